@@ -60,6 +60,7 @@ lib.fileset.toSource {
     ../docs/configuration-sources.md
     ../docs/configuration.md
     ../docs/examples
+    ../docs/log-formats.md
     ../docs/metrics.md
     ../docs/moving-from-alloy.md
     ../docs/openapi.json

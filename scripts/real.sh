@@ -53,6 +53,9 @@ need_runtimes() {
     need javac default-jdk-headless "logs of Java" || true
     need mvn maven "Spring Boot's libraries" || true
     need ruby ruby "logs of Ruby" || true
+    need php php-cli "logs of PHP" || true
+    /usr/bin/python3 -c 'import flask' 2>/dev/null || need flask python3-flask "logs of Flask" || true
+    need_conda redis-server redis-server || true
     need_conda go go || true
     # These two packages keep their programs in other directories. Installing Debian's PostgreSQL would start a service.
     for directory in /usr/lib/postgresql/*/bin "$(target_dir)/tools/dotnet/lib/dotnet"; do PATH=$PATH:$directory; done
@@ -63,6 +66,7 @@ case " $* " in *" --short "*) ;; "  " | *" loggers "*) need_runtimes ;; esac
 
 # The scenarios with senders of syslog and of Loki pushes are skipped if their program is missing.
 need_rsyslog BULKHEAD_RSYSLOG_BIN || true
+case " $* " in "  " | *" syslog_behind_haproxy "*) need haproxy haproxy "the PROXY protocol" || true ;; esac
 need logger bsdutils "sending syslog" || true
 need npm npm "logs of Node.js, and libraries that push to Loki" || true
 

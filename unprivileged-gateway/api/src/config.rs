@@ -70,6 +70,11 @@ serializable!(
         pub time: String,
         /// Whether the time comes from the sample. Otherwise it is the time of reading.
         pub has_own_time: bool,
+        /// The format that was recognised, if the record was parsed.
+        pub format: Option<String>,
+        /// Where the time and the level come from, in words such as `the format`.
+        pub time_from: String,
+        pub level_from: Option<String>,
         pub level: Option<String>,
         pub trace_id: Option<String>,
         pub span_id: Option<String>,

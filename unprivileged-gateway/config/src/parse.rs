@@ -2,6 +2,7 @@
 
 use crate::StrictYaml;
 use crate::unit::{self, DurationText, SizeText};
+use logs::level::Scale;
 use logs::multiline::{MAX_BYTES, MAX_LINES, WAIT};
 use logs::parse::{Choice, Format, MultilineSettings, Settings};
 use logs::time::{self, TimeZone};
@@ -73,9 +74,9 @@ pub struct ParseRules {
     /// How lines are joined to records. Defaults to `auto` for a source, and to `off` for a stage.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub multiline: Option<Multiline>,
-    /// The field that holds the level, or `off`. Defaults to the usual keys.
+    /// The field that holds the level, `off`, or a map that also says what its values mean. Defaults to the usual keys.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub level: Option<String>,
+    pub level: Option<Level>,
     /// The field that holds the time, `off`, or a map that also says how the time is written. Defaults to the usual
     /// keys, and to the start of a line without fields.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -149,6 +150,30 @@ impl Default for MultilineRules {
 pub enum Time {
     Field(String),
     Rules(TimeRules),
+}
+
+/// The name of a field, `off`, or a map.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(untagged)]
+#[schemars(inline)]
+pub enum Level {
+    Field(String),
+    Rules(LevelRules),
+}
+
+/// Where the level stands, and what its values mean.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct LevelRules {
+    /// The field that holds the level. Defaults to the usual keys.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub field: Option<String>,
+    /// The scale of levels that are numbers. By default the name of the field and the number decide.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub scale: Option<Scale>,
+    /// Further values and the levels that they mean, as `VALUE: LEVEL` pairs.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub values: BTreeMap<String, String>,
 }
 
 /// Where the time stands, and how it is written.
@@ -232,6 +257,11 @@ impl Parse {
             Some(Time::Field(field)) => TimeRules { field: Some(field), ..TimeRules::default() },
             None => TimeRules::default(),
         };
+        let level = match rules.level {
+            Some(Level::Rules(level)) => level,
+            Some(Level::Field(field)) => LevelRules { field: Some(field), ..LevelRules::default() },
+            None => LevelRules::default(),
+        };
         let choice = |field: Option<String>| match field {
             None => Choice::Usual,
             Some(field) if field == OFF => Choice::Off,
@@ -249,7 +279,9 @@ impl Parse {
                 max_lines: rules.max_lines as usize,
                 max_bytes: usize::try_from(rules.max_bytes).unwrap_or(usize::MAX).min(u32::MAX as usize),
             }),
-            level: choice(rules.level),
+            level: choice(level.field),
+            level_scale: level.scale,
+            level_values: level.values.into_iter().collect(),
             time: choice(time.field),
             layouts: time.layout.into_iter().chain(time.layouts).collect(),
             zone: time.zone,

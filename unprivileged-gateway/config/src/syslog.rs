@@ -2,11 +2,13 @@
 
 use crate::unit::{self, AddressOrOffText, SizeText};
 use crate::{Access, Auth, LabelKeys, Listener, Otlp, Relabel, ServerTls, TimeSource};
+use encoding_rs::Encoding;
+use ipnet::IpNet;
 use logs::time::{self, TimeZone};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 /// A listener for syslog. It detects RFC 5424 and RFC 3164, and both framings of TCP.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -45,6 +47,14 @@ pub struct SyslogReceiver {
     /// (`local`).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub time_zone: Option<String>,
+    /// The encoding of the messages that are not valid UTF-8, such as `iso-8859-1`, `windows-1251` or `gbk`. Without
+    /// it, their invalid bytes are replaced.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub encoding: Option<String>,
+    /// The addresses or networks of load balancers, such as `10.0.0.0/8`. Their connections to `tcp` may begin with a
+    /// header of the PROXY protocol, version 1 or 2, which gives the address of the sender.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub proxy_protocol_from: Vec<String>,
     /// The maximum size of a message with its header, from 480B to 1MiB. Longer messages are truncated.
     #[serde(with = "unit::size")]
     #[schemars(with = "SizeText")]
@@ -77,6 +87,8 @@ impl Default for SyslogReceiver {
             relabel: Vec::new(),
             time: TimeSource::Sender,
             time_zone: None,
+            encoding: None,
+            proxy_protocol_from: Vec::new(),
             max_message: 64 << 10,
             max_connections: Otlp::default().max_connections,
             max_streams: 20_000,
@@ -119,6 +131,18 @@ impl SyslogReceiver {
         let usual = usual.map(|(label, field)| (label.to_owned(), field.to_owned())).collect();
         let field_labels = self.field_labels.as_ref().unwrap_or(&usual);
         read(LabelKeys { labels: &labels, field_labels, relabel: &self.relabel })
+    }
+
+    /// Returns the configured encoding, or `None` if it is not set, unknown, or does not contain ASCII.
+    pub fn encoding(&self) -> Option<&'static Encoding> {
+        Encoding::for_label_no_replacement(self.encoding.as_ref()?.as_bytes()).filter(|it| it.is_ascii_compatible())
+    }
+
+    /// Returns each entry of `proxy_protocol_from` as a network, or `None` if it is invalid.
+    pub fn balancers(&self) -> impl Iterator<Item = Option<IpNet>> {
+        self.proxy_protocol_from
+            .iter()
+            .map(|text| text.parse().or_else(|_| text.parse::<IpAddr>().map(IpNet::from)).ok())
     }
 
     /// Returns the zone of times that name none, or `None` if `time_zone` is unknown.

@@ -2,14 +2,17 @@
 //! The codecs of logs, without sockets, clocks, disks or tasks.
 //!
 //! [`chunk`] turns the bytes of a [`mod@file`] into a [`record`], with the help of [`cri`] and [`multiline`]. [`parse`]
-//! reads its fields, and [`level`] and [`time`] interpret them. [`loki`] encodes records and OTLP requests as pushes.
+//! reads its fields with the table of [`formats`], and [`level`] and [`time`] interpret them. [`loki`] encodes records
+//! and OTLP requests as pushes.
 
 pub mod ansi;
 pub mod chunk;
 pub mod cri;
 pub mod file;
+pub mod formats;
 pub mod json;
 pub mod level;
+mod level_names;
 pub mod loki;
 pub mod multiline;
 pub mod parse;

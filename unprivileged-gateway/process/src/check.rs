@@ -101,7 +101,12 @@ impl<'a> StageValidator<'a> {
     pub(crate) fn parser(&mut self, settings: &Settings) -> Option<Parser> {
         let matched = matched_fields(&self.stages[self.at + 1..]);
         let errors = match Parser::new(&self.stage().name, settings, &matched, self.compiler.budget) {
-            Ok(parser) => return Some(parser),
+            Ok(parser) => {
+                for warning in parser.warnings() {
+                    self.warning(&format!("parse.{}", warning.path), warning.why, warning.help);
+                }
+                return Some(parser);
+            }
             Err(errors) => errors,
         };
         for error in errors {

@@ -30,6 +30,8 @@ pub(crate) fn compile(stages: &[Stage], options: CompileOptions<'_>) -> (Vec<Rul
                 kind,
                 error_mode,
                 writes_labels,
+                has_placeholder_times: options.has_placeholder_times,
+                has_joined_bodies: options.has_joined_bodies,
             });
         }
         all_findings.extend(findings.into_iter().map(|finding| StageFinding { at, finding }));

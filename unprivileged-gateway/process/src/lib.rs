@@ -18,12 +18,14 @@ mod compile;
 mod effect;
 mod forms;
 mod items;
+mod joined;
 mod kinds;
 mod label_values;
 mod lifted;
 pub mod lines;
 mod name;
 pub mod otlp;
+mod parsed_otlp;
 pub mod release;
 pub mod route;
 mod secrets;
@@ -96,6 +98,10 @@ pub struct CompileOptions<'a> {
     pub sources: Option<&'a [String]>,
     /// Whether a [`Tally`] gets a [`Step`] for each statement that runs.
     pub is_traced: bool,
+    /// Whether the times that the records have on arrival are made up, so that they are no evidence against others.
+    pub has_placeholder_times: bool,
+    /// Whether the bodies of OTLP records have been joined by `multiline: auto`.
+    pub has_joined_bodies: bool,
 }
 
 /// One stage as it is configured.
@@ -186,6 +192,7 @@ pub struct StagePipeline {
     rules: Vec<Rule>,
     matched_fields: Vec<String>,
     label_values: LabelValues,
+    has_placeholder_times: bool,
 }
 
 impl Default for StagePipeline {
@@ -194,6 +201,7 @@ impl Default for StagePipeline {
             rules: Vec::new(),
             matched_fields: Vec::new(),
             label_values: LabelValues::new(LABEL_VALUES_MAX),
+            has_placeholder_times: false,
         }
     }
 }
@@ -212,11 +220,21 @@ pub struct Rule {
     error_mode: ErrorMode,
     /// Whether [`StageKind::labels`] also applies to the labels and metadata of single lines.
     writes_labels: bool,
+    /// See [`CompileOptions`].
+    has_placeholder_times: bool,
+    has_joined_bodies: bool,
 }
 
 impl Rule {
     pub fn can_drop(&self) -> bool {
         self.kind.can_drop()
+    }
+
+    /// Returns the lines of a joined record that this rule must not drop with it; see [`joined`].
+    fn spared(&self, record: &dyn expression::Record, text: &[u8]) -> Option<joined::Spared> {
+        let holds = |condition: &Condition, line: &dyn expression::Record| condition.holds(line) == Ok(true);
+        let own = self.kind.drop_condition();
+        joined::spared(record, text, |line| holds(&self.selector, line) && own.is_none_or(|own| holds(own, line)))
     }
 }
 
@@ -237,7 +255,13 @@ impl StagePipeline {
         if !errors.is_empty() {
             return Err(errors);
         }
-        Ok(StagePipeline { rules, matched_fields: check::matched_fields(stages), ..StagePipeline::default() })
+        let has_placeholder_times = options.has_placeholder_times;
+        Ok(StagePipeline {
+            rules,
+            has_placeholder_times,
+            matched_fields: check::matched_fields(stages),
+            ..StagePipeline::default()
+        })
     }
 
     /// Sets the maximum number of values of a label that single records get.

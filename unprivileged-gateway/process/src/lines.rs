@@ -11,8 +11,9 @@ use crate::{Pairs, Rule, StagePipeline, StageSignal, Tally};
 use expression::Arena;
 use logs::chunk::assemble::{AssemblyRules, stream_index};
 use logs::chunk::split::Wrapping;
-use logs::multiline::Multiline;
-use logs::parse::{Failure, Parsed, Parser};
+use logs::level::NO_LEVEL;
+use logs::multiline::{self, Multiline};
+use logs::parse::{Explanation, Failure, History, Origin, Parsed, Parser};
 use logs::record::{Fields, Record};
 use logs::time::Reference;
 use model::aliases::is_same;
@@ -76,19 +77,33 @@ pub struct Draft<'a> {
     pub wants_time: bool,
     /// The parsed fields that are not stored.
     pub(crate) matched: Fields<'static>,
+    /// What the earlier records of its stream have shown to the first parser. The caller carries it to the next record.
+    pub history: History,
+    /// How the parsers have read it, if any has.
+    pub explanation: Option<Explanation>,
 }
 
 impl<'a> Draft<'a> {
     #[inline]
     pub fn new(record: Record<'a>, offset: u64, received_at: u64) -> Draft<'a> {
-        let reference = Reference { at: record.at, is_of_writing: record.stream.is_some(), received_at };
-        Draft { record, offset, reference, own_time: None, wants_time: false, matched: Fields::default() }
+        let reference =
+            Reference { at: record.at, is_of_writing: record.stream.is_some(), ..Reference::of_receipt(received_at) };
+        Draft {
+            record,
+            offset,
+            reference,
+            own_time: None,
+            wants_time: false,
+            matched: Fields::default(),
+            history: History::default(),
+            explanation: None,
+        }
     }
 
     /// Returns the draft of a record that comes from no file, and has the time that its sender gave it.
     #[inline]
     pub fn received(record: Record<'a>, received_at: u64) -> Draft<'a> {
-        let reference = Reference { at: record.at, is_of_writing: true, received_at };
+        let reference = Reference { at: record.at, is_of_writing: true, ..Reference::of_receipt(received_at) };
         Draft { reference, offset: record.at, ..Draft::new(record, 0, received_at) }
     }
 
@@ -99,9 +114,27 @@ impl<'a> Draft<'a> {
         LineRecord { frame, labels, own: OwnPart::Line { record: &self.record, parsed: &self.matched, at } }
     }
 
+    /// Only the first parser has a history, because the later ones read other texts.
+    pub(crate) fn history_for_next_parser(&self) -> History {
+        if self.explanation.is_none() { self.history } else { History::default() }
+    }
+
+    /// Returns the level that the sender or a parser has given the record, unless that is a guess.
+    pub(crate) fn known_level(&self) -> Option<&'static str> {
+        let is_guess = self.explanation.is_some_and(|explanation| explanation.level == Origin::Guess);
+        self.record.parsed_level.filter(|level| *level != NO_LEVEL && !is_guess)
+    }
+
     /// Takes over what a parser has read.
     #[inline]
-    pub(crate) fn merge(&mut self, parser: &Parser, parsed: Parsed) {
+    pub(crate) fn merge(&mut self, parser: &Parser, parsed: Parsed, history: History) {
+        self.explanation = Some(match self.explanation {
+            None => {
+                self.history = history;
+                parsed.explanation
+            }
+            Some(earlier) => earlier.followed_by(parsed.explanation),
+        });
         let record = &mut self.record;
         record.parsed_level = parsed.level.or(record.parsed_level);
         record.trace_id = parsed.trace_id.or(record.trace_id);
@@ -120,6 +153,11 @@ impl<'a> Draft<'a> {
 }
 
 impl StagePipeline {
+    /// Whether any stage has `multiline`.
+    pub fn joins_lines(&self) -> bool {
+        self.rules_of(StageSignal::Logs).any(|rule| rule.kind.parser().is_some_and(|it| it.multiline().is_some()))
+    }
+
     /// Prepares the stages for logs for one file.
     pub fn for_file<'a>(&'a self, source: FileSource<'a>) -> FileRules<'a> {
         let mut current = source.known.to_vec();
@@ -177,8 +215,20 @@ impl<'a> FileRules<'a> {
         kept.chain(&self.written).cloned().collect()
     }
 
-    pub(crate) fn multiline(&self) -> Option<&'a Multiline> {
+    pub fn multiline(&self) -> Option<&'a Multiline> {
         self.joining.and_then(Parser::multiline)
+    }
+
+    /// Whether lines are joined without a pattern of the user. Of the records that senders push, only those of syslog
+    /// are joined, and on TCP also without `multiline`.
+    fn joins_by_guess(&self) -> bool {
+        let is_syslog = self.source.frame.source.starts_with("syslog/");
+        match self.multiline() {
+            Some(multiline) => {
+                matches!(multiline.rule, multiline::Rule::Auto) && (is_syslog || !self.source.has_fields)
+            }
+            None => is_syslog,
+        }
     }
 
     /// Returns the parser that joins lines, or else the source's. Without one, each line is a record as it is.
@@ -196,11 +246,13 @@ impl<'a> FileRules<'a> {
     #[inline]
     pub fn apply(&self, draft: &mut Draft<'_>, tally: &mut Tally) -> bool {
         if let Some(parser) = self.source.parser.filter(|parser| parser.reads_fields()) {
-            let parsed = parser.parse(&draft.record.text, draft.reference);
+            let reference = Reference { is_placeholder: self.pipeline.has_placeholder_times, ..draft.reference };
+            let mut history = draft.history;
+            let parsed = parser.parse(&draft.record.text, reference, None, &mut history);
             if let Some(failure) = parsed.failure {
                 tally.fail(parser.name(), failure);
             }
-            draft.merge(parser, parsed);
+            draft.merge(parser, parsed, history);
             if self.source.is_annotated {
                 self.protect_file_labels(&mut draft.record);
             }
@@ -246,6 +298,9 @@ impl<'a> FileRules<'a> {
             tally,
         };
         let mut effect = rule.kind.line(&mut line);
+        if effect == Effect::Dropped && self.joins_by_guess() {
+            effect = line.drop_matching_lines();
+        }
         let record = &line.draft.record;
         let concerns_own =
             || record.labels.iter().chain(record.metadata.iter()).any(|(name, _)| rule.kind.concerns(name));
@@ -339,6 +394,22 @@ impl LineView<'_, '_> {
     pub(crate) fn set_labels(&mut self, changes: Pairs) {
         if !changes.is_empty() {
             write_labels(&mut self.draft.record, changes, self.shared_after);
+        }
+    }
+
+    /// Drops the record, except for the lines that the rule must spare.
+    fn drop_matching_lines(&mut self) -> Effect {
+        let spared = self.tally.rule.spared(&self.draft.as_record(self.frame, self.labels), &self.draft.record.text);
+        let record = &mut self.draft.record;
+        match spared {
+            None => Effect::Dropped,
+            Some(spared) if spared.text == *record.text => Effect::Unmatched,
+            Some(spared) => {
+                self.tally.all.fail(&self.tally.rule.name, Failure::LinesDropped);
+                record.parsed_level = spared.level.or(record.level());
+                record.text = spared.text.into();
+                Effect::Changed
+            }
         }
     }
 

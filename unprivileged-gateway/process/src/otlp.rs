@@ -7,13 +7,18 @@
 use crate::effect::Effect;
 use crate::forms::{FrameFields, GroupContext, RecordView};
 use crate::items::{EditResult, walk};
+use crate::parsed_otlp::with_parsed;
 use crate::secrets::otlp::Edited;
 use crate::tally::RuleTally;
 use crate::{Rule, StagePipeline, StageSignal, Tally, lifted};
+use logs::level::NO_LEVEL;
+use logs::parse::{Failure, Parsed};
 use model::attributes::{ResourceAttributes, ResourceAttributesBuilder};
-use model::edit::{EditError, FieldEdit, edit, edit_each};
+use model::edit::{EditError, FieldEdit, edit, edit_each, last};
 use model::envelope::{FrameKind, IntakeMetadata};
-use model::proto::otlp::{instrumentation_scope, request, resource, resource_group, scope_group};
+use model::proto::otlp::{
+    any_value, instrumentation_scope, log_record, request, resource, resource_group, scope_group,
+};
 use model::wire::{Fields, Value, put_bytes};
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -225,6 +230,8 @@ impl<'p, 'a> GroupPass<'p, 'a> {
         let mut written = 0;
         walk(shared, &mut |record| {
             let change = if is_selected(record, tally) { Some(edit(record, tally)?) } else { None };
+            let is_joined = tally.rule.has_joined_bodies && matches!(change, Some(FieldEdit::Drop));
+            let change = if is_joined { Some(without_matching_lines(tally, record)) } else { change };
             let effect = match &change {
                 None => Effect::Unmatched,
                 Some(FieldEdit::Keep) => unchanged,
@@ -298,6 +305,21 @@ impl<'p, 'a> GroupPass<'p, 'a> {
             _ => Ok(FieldEdit::Keep),
         };
         edit_each(content, resource_group::SCOPE_GROUPS, |container| Ok(edit(container, field)?.into()))
+    }
+}
+
+/// Drops a log record, except for the lines that the rule must spare.
+fn without_matching_lines(tally: &mut RuleTally<'_>, record: &RecordView<'_>) -> FieldEdit {
+    let text = last(last(record.content, log_record::BODY), any_value::STRING_VALUE);
+    match tally.rule.spared(record, text) {
+        None => FieldEdit::Drop,
+        Some(spared) if spared.text == text => FieldEdit::Keep,
+        Some(spared) => {
+            tally.all.fail(&tally.rule.name, Failure::LinesDropped);
+            let level = spared.level.filter(|level| *level != NO_LEVEL);
+            let parsed = Parsed { line: Some(spared.text), level, ..Parsed::default() };
+            with_parsed(record.content, &parsed).map_or(FieldEdit::Keep, FieldEdit::Put)
+        }
     }
 }
 

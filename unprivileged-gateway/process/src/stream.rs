@@ -7,7 +7,7 @@ use crate::Tally;
 use crate::lines::{Draft, FileRules};
 use logs::chunk::assemble::{Assembled, RecordAssembler, RecordSink, Times, stream_index};
 use logs::multiline::{MAX_BYTES, Multiline};
-use logs::parse::{Failure, char_boundary};
+use logs::parse::{Explanation, Failure, History, char_boundary};
 use logs::record::{Fields, Record, stored};
 use logs::time::timeline::Timeline;
 use model::envelope::FrameKind;
@@ -38,6 +38,7 @@ struct Output {
     /// Whether a parser was in use for any record in `stored`.
     is_parsed: bool,
     timeline: Timeline,
+    histories: [History; 3],
     /// For each stream whose last record continues: the number of parts so far, and the record without its text.
     continued: [Option<Box<(usize, Record<'static>)>>; 3],
     tally: Tally,
@@ -52,6 +53,7 @@ pub struct Traced {
     /// Its parts, or the record as it was when a stage dropped it.
     pub records: Vec<Record<'static>>,
     pub tally: Tally,
+    pub explanation: Option<Explanation>,
 }
 
 #[derive(Debug)]
@@ -211,7 +213,9 @@ impl RecordSink for Sink<'_, '_> {
             parts
         });
         let level = is_continued.then(|| draft.record.level()).flatten();
+        draft.history = output.histories[index];
         let is_kept = self.rules.apply(&mut draft, &mut output.tally);
+        output.histories[index] = draft.history;
         let mut parts = before.unwrap_or(0);
         let written = output.stored.len();
         if is_kept {
@@ -236,8 +240,11 @@ impl RecordSink for Sink<'_, '_> {
             }
         }
         if let Output { trace: Some(trace), stored, tally, .. } = self.output {
-            let records = stored::records(&stored[written..]).chain((!is_kept).then(|| draft.record.clone()));
-            trace.push(Traced { start, records: records.map(Record::into_owned).collect(), tally: tally.take() });
+            let dropped =
+                (!is_kept).then(|| Record { at: draft.own_time.unwrap_or(draft.record.at), ..draft.record.clone() });
+            let records = stored::records(&stored[written..]).chain(dropped);
+            let records = records.map(Record::into_owned).collect();
+            trace.push(Traced { start, records, tally: tally.take(), explanation: draft.explanation });
         }
         if is_continued {
             let parsed_level = draft.record.parsed_level.or(level);

@@ -31,3 +31,6 @@ pub fn add_components(
         all.add(probe::ProbeSettings::of(config), &(services.clone(), state.clone()));
     }
 }
+
+#[cfg(test)]
+mod fuzz_tests;

@@ -9,6 +9,8 @@ use crate::intake::{IncomingFrame, Refusal};
 use crate::process::{Stages, count, refusal_by_rules};
 use crate::{AppendResult, Receipt, Store};
 use bytes::Bytes;
+use logs::multiline::Multiline;
+use logs::parse::History;
 use logs::record::{Record, stored};
 use logs::time::timeline::Timeline;
 use model::envelope::{FileRef, FrameKind, IntakeMetadata};
@@ -42,6 +44,16 @@ impl ReceivedLogs {
         ReceivedLogs { stages, source, intake_meta, frames: VecDeque::new(), tally, records: 0, last: None }
     }
 
+    /// Returns how a stage wants the lines with these labels joined. The source does that before it adds them.
+    pub fn multiline(&self, labels: &Pairs) -> Option<Multiline> {
+        let pipeline = Some(&self.stages.pipeline).filter(|pipeline| pipeline.joins_lines())?;
+        let frame = FrameFields::of(&self.intake_meta.source, &self.intake_meta);
+        pipeline
+            .for_file(FileSource { frame, has_fields: true, known: labels, ..FileSource::default() })
+            .multiline()
+            .cloned()
+    }
+
     /// Applies the stages to records that have the same labels, and keeps the result as a frame.
     pub fn add<'a>(&mut self, labels: Pairs, records: impl IntoIterator<Item = Record<'a>>) {
         let frame = FrameFields::of(&self.intake_meta.source, &self.intake_meta);
@@ -50,10 +62,14 @@ impl ReceivedLogs {
         let mut body = Vec::new();
         let mut items = 0;
         let mut timeline = Timeline::default();
+        let mut history = History::default();
         for record in records {
             self.records += 1;
             let mut draft = Draft::received(record, self.intake_meta.received_at);
-            if rules.apply(&mut draft, &mut self.tally) {
+            draft.history = history;
+            let is_kept = rules.apply(&mut draft, &mut self.tally);
+            history = draft.history;
+            if is_kept {
                 if draft.wants_time && !draft.own_time.is_some_and(|own| is_rounded(draft.record.at, own)) {
                     draft.record.at = timeline.place(draft.own_time, draft.reference);
                 }

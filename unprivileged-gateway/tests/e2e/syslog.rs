@@ -62,7 +62,7 @@ async fn messages_arrive_over_udp_and_tcp_also_across_a_reload_and_a_stop() {
         let mut tcp = tcp_to(address);
         assert_eq!(gateway.status()["addresses"]["syslog"], format!("udp://{address}, tcp://{address}"));
         udp.send(b"<34>Oct 11 22:14:15 sw1 su: failed").expect("send the datagram");
-        tcp.write_all(b"25 <12>1 - sw2 a 7 - - b\nc d<15>1 - sw2 a - - - line\nnot syslog\n").expect("send");
+        tcp.write_all(b"25 <12>1 - sw2 a 7 - - b\nc d<15>1 - sw2 a - - - line\0not syslog\n").expect("send");
         eventually("four messages are accepted", TIMEOUT, || accepted(&setup) == 4);
 
         let rule = "{ source_labels: [ __syslog_message_severity ], target_label: level }";
@@ -145,5 +145,55 @@ async fn with_a_full_wal_tcp_waits_and_every_datagram_is_stored_or_counted() {
             gateway.destination("loki", "logs").sent + dropped("syslog_udp_overflow") as u64 == all
         });
         assert!(dropped("syslog_udp_overflow") <= DATAGRAMS as f64 && dropped("syslog_not_stored") == 0.0);
+    });
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn traces_are_joined_for_each_sender_and_only_a_listed_balancer_can_name_one() {
+    let _guard = shared().await;
+    let sink = sink().await;
+    let listed = free_address();
+    let other = free_address();
+    let receive = format!(
+        "syslog: {{ listed: {{ tcp: '{listed}', proxy_protocol_from: [ 127.0.0.0/8 ] }}, \
+         other: {{ tcp: '{other}', proxy_protocol_from: [ 192.0.2.1 ] }} }}"
+    );
+    let more = "process: [ { name: join, signal: logs, where: { app: shop }, parse: { multiline: { wait: 1m } } } ]";
+    let setup = Setup { receive, extra: more.into(), ..Setup::default().loki("logs", sink.loki, "") };
+    block_in_place(|| {
+        let mut gateway = setup.start();
+        let version_1 = b"PROXY TCP4 192.0.2.7 192.0.2.1 50000 514\r\n";
+        let version_2 =
+            b"\r\n\r\n\0\r\nQUIT\n\x21\x11\0\x14\xc0\0\x02\x08\xc0\0\x02\x01\xc3\x50\x02\x02\x04\0\x05empty";
+        let sent: [(SocketAddr, &[u8], &str); 4] = [
+            (listed, version_1, "<11>shop[7]: failed\n<11>shop[8]: other\n<11>shop[7]: \tat a\n"),
+            (listed, version_2, "<11>shop[7]: \tat b\n"),
+            (other, b"\x16\x03\x01\x00", "<11>tls: garbage\n"),
+            (other, version_1, "<11>python: failed\nTraceback:\n  File\n"),
+        ];
+        for (address, header, messages) in sent {
+            let mut stream = tcp_to(address);
+            stream.write_all(&[header, messages.as_bytes()].concat()).expect("send");
+            let _ = stream.shutdown(std::net::Shutdown::Write);
+            // The gateway closes the connection when it has read everything.
+            let _ = std::io::Read::read(&mut stream, &mut [0]);
+        }
+        // The records that are open at a stop are stored.
+        gateway.signal(Signal::SIGTERM);
+        assert!(gateway.wait_exit(TIMEOUT).success());
+        let log = std::fs::read_to_string(setup.stderr_path()).expect("read the process log");
+        assert!(log.contains("TLS on a plain port") && log.contains("ignoring a PROXY header"), "{log}");
+        let _gateway = setup.start();
+        let expected =
+            ["192.0.2.7 failed\n\tat a", "192.0.2.7 other", "192.0.2.8 \tat b", "127.0.0.1 failed\nTraceback:\n  File"];
+        let mut found = BTreeSet::new();
+        eventually("every record arrives", TIMEOUT, || {
+            for it in sink.recent() {
+                let host = it["labels"].as_str().and_then(|labels| labels.split('"').nth(3)).unwrap_or_default();
+                found.insert(format!("{host} {}", it["line"].as_str().unwrap_or_default()));
+            }
+            found.len() >= expected.len()
+        });
+        assert_eq!(found, expected.map(str::to_owned).into());
     });
 }

@@ -3,7 +3,7 @@
 The programs are in `writers`. Each runs in its own directory, where both of its outputs go to the file `log`. Before
 each event it appends a line to the file `events`: the Unix time in milliseconds, the size of `log`, the level, and the
 words `timed` and `traced` if the event has a time or the trace ID. An event ends where the next one begins, so no log
-is parsed here. For nginx and PostgreSQL, this module writes those lines. What precedes the first event is ignored.
+is parsed here. For the servers, this module writes those lines. What precedes the first event is ignored.
 """
 
 import os
@@ -17,13 +17,14 @@ from pathlib import Path
 
 from nginx import COMMON_HTTP, COMMON_MAIN
 from records import SECOND, now
-from stage import download, tool
+from stage import Unavailable, download, tool
 from testkit.checks import expect, wait_for
 from testkit.net import free_port, request
 from testkit.process import ENVIRONMENT, Server, output, run
 
 MILLISECOND = SECOND // 1000
 TRACE_ID, SPAN_ID = "7c1e5a90d3b24f68a1c0e9d47b35f826", "3f9a61c2e07d48b5"
+DEBIAN_PYTHON = "/usr/bin/python3"
 # Many loggers write the local time without a zone. In UTC, a gateway that ignores the local zone would pass.
 IN_ZONE = ("env", "TZ=Europe/Vienna")
 
@@ -103,6 +104,37 @@ def go(work: Path) -> Iterator[Log]:
     yield Log(work, "go-log", SECOND).run(work / "shop-go", "log")
     for style in ("text", "json"):
         yield Log(work, f"go-slog-{style}").run(work / "shop-go", style)
+
+
+def zap(work: Path) -> Iterator[Log]:
+    download(tool("go"), "build", "-mod=mod", "-o", "../shop-zap", cwd=work / "zap")
+    for style in ("production", "development"):
+        yield Log(work, f"go-zap-{style}").run(work / "shop-zap", style)
+
+
+def flask(work: Path) -> Iterator[Log]:
+    # Debian's Flask is installed only for Debian's Python.
+    if not Path(DEBIAN_PYTHON).exists() or run(DEBIAN_PYTHON, "-c", "import flask").returncode:
+        raise Unavailable("python3-flask is not installed")
+    yield Log(work, "flask", SECOND).run(DEBIAN_PYTHON, work / "flask_shop.py")
+
+
+def php(work: Path) -> Iterator[Log]:
+    settings = ["log_errors=1", "display_errors=0", "error_log=log", "date.timezone=America/New_York"]
+    yield Log(work, "php", SECOND).run(tool("php"), "-n", *(f"-d{one}" for one in settings), work / "shop.php")
+
+
+def redis(work: Path) -> Iterator[Log]:
+    log, port = Log(work, "redis"), free_port()
+    server = Server(tool("redis-server"), log.directory, "--bind", "127.0.0.1", "--port", port, port=port)
+    server.stdout = log.file
+    client = [tool("redis-cli"), "-p", port]
+    with server.start(*IN_ZONE):
+        wait_for("Redis", lambda: server.expect_running() and run(*client, "PING").returncode == 0)
+        for level, number in (("info", "redis.LOG_NOTICE"), ("warn", "redis.LOG_WARNING")):
+            log.announce(f"{level} timed")
+            output(*client, "EVAL", f"redis.log({number}, 'the ERROR count is {level}')", 0)
+        yield log.close()
 
 
 def ruby(work: Path) -> Iterator[Log]:
@@ -186,4 +218,4 @@ def postgresql(work: Path) -> Iterator[Log]:
 Runtime = Callable[[Path], Iterator[Log]]
 # These take a second, and need nothing that `make test-all` does not install anyway.
 QUICK: list[Runtime] = [python, nginx]
-RUNTIMES: list[Runtime] = [*QUICK, java, node, go, ruby, rust, dotnet, postgresql]
+RUNTIMES: list[Runtime] = [*QUICK, java, node, go, zap, flask, php, ruby, rust, dotnet, postgresql, redis]

@@ -20,7 +20,7 @@ from stage import Trial, scenario, tool
 from testkit.checks import Failed, expect, expect_equal, wait_for
 from testkit.loki_push import Entry
 from testkit.net import Json, free_port
-from testkit.process import certificate, output
+from testkit.process import Server, certificate, output
 from testkit.programs import Gateway
 from testkit.rsyslog import Rsyslog, statement
 
@@ -170,19 +170,42 @@ def syslog_from_logger(trial: Trial) -> None:
     verify(trial, receiver, sent)
 
 
-@scenario("rsyslog", short=True)
-def syslog_from_rsyslog(trial: Trial) -> None:
-    receiver, ways = Receiver(trial), routes(list(TEMPLATES), "tcp", "tls")
+def certificates_of_rsyslog(trial: Trial) -> str:
+    """Makes the certificates of both sides, and returns the statement that gives rsyslog its own."""
     tool("openssl")
     trial.directory.mkdir()
     ca = certificate(trial.directory, "ca")
     _, client = (certificate(trial.directory, name, "ca") for name in ("gateway", "rsyslog"))
     files = {"CAFile": ca, "CertFile": client, "KeyFile": client.with_suffix(".key")}
-    tls = statement("global", {f"DefaultNetstreamDriver{key}": path for key, path in files.items()})
+    return statement("global", {f"DefaultNetstreamDriver{key}": path for key, path in files.items()})
+
+
+@scenario("rsyslog", short=True)
+def syslog_from_rsyslog(trial: Trial) -> None:
+    receiver, ways = Receiver(trial), routes(list(TEMPLATES), "tcp", "tls")
+    tls = certificates_of_rsyslog(trial)
     gateway, local = start_gateway(trial, receiver, ways), start_rsyslog(trial, ways, tls)
     with paused(gateway):
         times = log_messages("--socket", local, "--socket-errors=on")
     verify(trial, receiver, [(route, times) for route in ways])
+
+
+@scenario("rsyslog")
+def syslog_behind_haproxy(trial: Trial) -> None:
+    """HAProxy connects from 127.0.0.2, so the sender's address can only come from its header."""
+    receiver, ways = Receiver(trial), [Route(one, "rfc5424", framing) for one in ("tcp", "tls") for framing in FRAMINGS]
+    program, tls = tool("haproxy"), certificates_of_rsyslog(trial)
+    start_gateway(trial, receiver, ways, proxy_protocol_from=["127.0.0.2"])
+    sections = ["defaults\n  mode tcp\n  timeout connect 10s\n  timeout client 1m\n  timeout server 1m"]
+    for route, version in zip(ways, ["send-proxy", "send-proxy-v2"] * 2, strict=True):
+        target, route.port = f"127.0.0.1:{route.port} source 127.0.0.2 {version}", free_port()
+        sections.append(f"listen {route.name}\n  bind 127.0.0.1:{route.port}\n  server gateway {target}")
+    balancer = trial.keep(Server(program, trial.directory / "haproxy", "-f", "haproxy.cfg", port=ways[-1].port))
+    (balancer.directory / "haproxy.cfg").write_text("\n".join(sections) + "\n")
+    balancer.start().wait_ready()
+    times = log_messages("--socket", start_rsyslog(trial, ways, tls), "--socket-errors=on")
+    verify(trial, receiver, [(route, times) for route in ways])
+    expect_equal("the senders", {entry.metadata["sender_address"] for entry in receiver.entries}, {"127.0.0.1"})
 
 
 def numbered(number: int) -> str:

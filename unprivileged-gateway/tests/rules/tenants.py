@@ -6,6 +6,7 @@ from pathlib import Path
 
 from rig import Rig, any_value, attributes
 from testkit.checks import expect, expect_equal, wait_for
+from testkit.net import Json
 
 BY_NAMESPACE = {"from": ["namespace"], "default": "unassigned"}
 RESOURCE = {"service.name": "login", "k8s.namespace.name": "platform"}
@@ -15,7 +16,7 @@ def check_tenants(bin_dir: Path, directory: Path) -> None:
     rig = Rig(bin_dir, directory)
     stages = [{"name": "fields", "signal": "logs", "parse": {"format": "auto", "metadata": "all"}}]
     with rig.serving():
-        loki = {"url": f"{rig.backend}/rejects/push", "tenant": "shared"}
+        loki: Json = {"url": f"{rig.backend}/rejects/push", "tenant": "shared"}
         send = {
             "loki": {"main": loki},
             "remote_write": {"main": {"url": f"{rig.backend}/write", "tenant": BY_NAMESPACE}},

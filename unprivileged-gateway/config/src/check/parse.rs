@@ -13,7 +13,12 @@ pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
             let message = format!("`{path}.source` cannot be used, because a source has no fields before it is parsed");
             checker.error(&format!("{path}.source"), message, "add a stage with `parse` to `process`");
         }
-        for error in Parser::new(&path, &settings, &[], &mut budget).err().into_iter().flatten() {
+        let parser = Parser::new(&path, &settings, &[], &mut budget);
+        for warning in parser.iter().flat_map(Parser::warnings) {
+            let path = format!("{path}.{}", warning.path);
+            checker.warning(&path, format!("`{path}` {}", warning.why), warning.help);
+        }
+        for error in parser.err().into_iter().flatten() {
             let path = format!("{path}.{}", error.path);
             checker.error(&path, format!("`{path}` {}", error.why), error.help);
         }

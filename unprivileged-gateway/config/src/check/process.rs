@@ -87,7 +87,7 @@ pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
     }
     let sources = conditions::sources(config);
     for StageFinding { at, finding } in
-        process::findings(&stages, CompileOptions { sources: Some(&sources), is_traced: false })
+        process::findings(&stages, CompileOptions { sources: Some(&sources), ..CompileOptions::default() })
     {
         let subject = format!("stage `{}`: `{}`", stages[at].name, finding.key);
         conditions::report(config, checker, &places[at], &subject, finding);

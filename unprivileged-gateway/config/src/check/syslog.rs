@@ -19,6 +19,7 @@ pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
         }
         check_addresses(syslog, &section, checker);
         check_limits(syslog, &section, checker);
+        check_senders(syslog, &section, checker);
         syslog.with_label_keys(|keys| keys.check(&section, checker));
         for (label, field) in syslog.field_labels.iter().flatten() {
             check_field(&format!("{section}.field_labels.{label}"), field, checker);
@@ -53,6 +54,27 @@ fn check_addresses(syslog: &SyslogReceiver, section: &str, checker: &mut Checker
         None => ("the listener has no `auth`", "add `auth: none` if every host that reaches this port may send to it"),
     };
     checker.error(&udp, format!("`{udp}` is {address}, which is reachable from other hosts, but {problem}"), help);
+}
+
+fn check_senders(syslog: &SyslogReceiver, section: &str, checker: &mut Checker<'_>) {
+    if let (Some(name), None) = (&syslog.encoding, syslog.encoding()) {
+        let help = "use a name from the WHATWG Encoding Standard other than UTF-16, such as iso-8859-1, windows-1251, \
+            shift_jis or gbk";
+        checker.error(&format!("{section}.encoding"), format!("syslog cannot have the encoding `{name}`"), help);
+    }
+    let key = format!("{section}.proxy_protocol_from");
+    for (at, _) in syslog.balancers().enumerate().filter(|(_, network)| network.is_none()) {
+        let message = format!("`{key}` has `{}`, which is no address or network", syslog.proxy_protocol_from[at]);
+        checker.error(
+            &format!("{key}.{at}"),
+            message,
+            "write an address such as 10.0.0.7, or a network such as 10.0.0.0/8",
+        );
+    }
+    if syslog.tcp.is_none() && !syslog.proxy_protocol_from.is_empty() {
+        let message = format!("`{key}` has no effect, because the PROXY protocol applies only to `tcp`");
+        checker.error(&key, message, "set an address for `tcp`, or remove `proxy_protocol_from`");
+    }
 }
 
 fn check_limits(syslog: &SyslogReceiver, section: &str, checker: &mut Checker<'_>) {

@@ -60,6 +60,12 @@ fn read(request: &ParseRequest) -> io::Result<(Vec<u8>, bool)> {
     let len = whole.map(|(_, line)| line.len()).sum();
     let is_cut = is_full || len < text.len();
     text.truncate(len);
+    // The probe also takes a carriage return for the end of a line, in a file that has no line feeds.
+    if !text.contains(&b'\n') {
+        for byte in text.iter_mut().filter(|byte| **byte == b'\r') {
+            *byte = b'\n';
+        }
+    }
     Ok((text, is_cut))
 }
 
@@ -83,7 +89,11 @@ fn as_text(records: &[SampleRecord], out: &mut dyn Write) -> io::Result<()> {
     for record in records {
         let time = if record.has_own_time { &record.time } else { "(time of reading)" };
         writeln!(out, "line {}  {time}  {}", record.line_number, record.level.as_deref().unwrap_or("(no level)"))?;
+        let level_from = record.level_from.as_ref().map(|origin| format!("; level from {origin}")).unwrap_or_default();
+        let read_as =
+            record.format.as_ref().map(|format| format!("{format}; time from {}{level_from}", record.time_from));
         let rows = [
+            ("read as", read_as),
             ("dropped by", record.dropped_by.clone()),
             ("trace", record.trace_id.clone()),
             ("span", record.span_id.clone()),
@@ -142,17 +152,20 @@ process: [ { name: quiet, signal: logs, drop: { level: debug } } ]";
     #[test]
     fn each_record_is_shown_with_what_the_rules_made_of_it() {
         let expected = r#"line 1  2026-03-01T10:00:00Z  warn
+  read as     logfmt; time from the key `ts`; level from the key `level`
   labels      job="app" zone="a"
   metadata    user="ann"
   | ts=2026-03-01T10:00:00Z level=warn z=a user=ann
   |   and more
 
 line 3  (time of reading)  debug
+  read as     logfmt; time from the moment of reading; level from the key `level`
   dropped by  quiet
   labels      job="app"
   | level=debug
 
 line 4  2026-03-01T10:00:00.000000001Z  (no level)
+  read as     text; time from the record before
   labels      job="app"
   problem     logs.files.app.parse: the record does not have the format
   | plain

@@ -93,7 +93,11 @@ struct OpenRecord {
     began: Option<LineStart>,
     /// The position after the last line, and the clock at its arrival.
     last: LineStart,
+    /// The origin of the last line, if the record has several.
+    last_began: LineStart,
+    /// The times of the first and of the last line.
     at: u64,
+    last_at: u64,
     stream: Option<Stream>,
     text: Vec<u8>,
     cut: bool,
@@ -231,17 +235,27 @@ impl RecordAssembler {
     fn add(&mut self, line: SplitLine<'_>, rules: AssemblyRules<'_>, clock: u64, sink: &mut impl RecordSink) {
         let index = stream_index(line.stream);
         let last = LineStart { position: self.position, time: clock };
+        if self.streams[index].joiner.takes_back_last_line(&line.text) {
+            self.split_before_last_line(index, rules, sink);
+        }
         let open = &mut self.streams[index];
         let mut is_part = false;
         if let Some(began) = open.began {
             let rule = rules.multiline.map(|multiline| &multiline.rule);
-            let continues = rule.is_some_and(|rule| open.joiner.continues(rule, &open.text, &line.text));
+            // A runtime knows when it has read a line. For other files only the arrival tells.
+            let gap_ns = match line.stream {
+                Some(_) => line.at.saturating_sub(open.last_at),
+                None => clock.saturating_sub(open.last.time),
+            };
+            let continues = rule.is_some_and(|rule| open.joiner.continues(rule, &open.text, &line.text, gap_ns));
             let is_young = clock.saturating_sub(began.time) < rules.wait_ns().saturating_mul(WAITS_MAX);
             if continues && is_young && self.position - began.position <= HELD_BYTES_MAX {
                 open.text.push(b'\n');
                 open.text.extend_from_slice(&line.text);
                 open.cut = open.cut || line.cut;
                 open.last = last;
+                open.last_at = line.at;
+                open.last_began = line.began;
                 if open.joiner.has_ended() {
                     self.pass_on(index, false, rules, sink);
                 }
@@ -264,8 +278,23 @@ impl RecordAssembler {
         open.began = Some(began);
         open.last = last;
         open.at = at;
+        open.last_at = at;
         open.stream = stream;
         open.cut = cut;
+    }
+
+    #[cold]
+    fn split_before_last_line(&mut self, index: usize, rules: AssemblyRules<'_>, sink: &mut impl RecordSink) {
+        let open = &mut self.streams[index];
+        let Some(end) = memchr::memrchr(b'\n', &open.text) else { return };
+        let line = open.text.split_off(end + 1);
+        let last = std::mem::replace(&mut open.last, open.last_began);
+        self.pass_on(index, false, rules, sink);
+        let open = &mut self.streams[index];
+        open.text = line;
+        open.began = Some(open.last_began);
+        open.last = last;
+        open.at = open.last_at;
     }
 
     #[inline]

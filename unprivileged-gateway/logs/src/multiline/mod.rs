@@ -1,15 +1,26 @@
 //! Decides which lines belong to one record: by a pattern, or by recognising stack traces ([`traces`]).
+//!
+//! All sources use the same [`Joiner`]. [`Writers`] holds the open records of those that mix the lines of many
+//! programs.
 
+mod signs;
 mod traces;
+mod writers;
+
+pub use writers::{Joinable, Writers};
 
 use model::pattern::Search;
+use std::ops::Range;
 use std::time::Duration;
-use traces::Trace;
+use traces::{Recogniser, Trace};
 
 /// The defaults of `wait`, `max_lines` and `max_bytes`. A record of this size is within Loki's default limit.
 pub const WAIT: Duration = Duration::from_secs(3);
 pub const MAX_LINES: u32 = 1_000;
 pub const MAX_BYTES: u64 = 256 << 10;
+
+/// A line follows at once if it is written within this time.
+const PROMPT_NS: u64 = 100_000_000;
 
 /// The compiled settings of `multiline`.
 #[derive(Clone, Debug)]
@@ -34,7 +45,7 @@ pub enum Rule {
 /// The state that decides about the next line of one stream.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Joiner {
-    trace: Trace,
+    auto: Recogniser,
     has_matched: bool,
 }
 
@@ -42,9 +53,9 @@ impl Joiner {
     /// Notes the first line of a record. Returns whether no further line can belong to it.
     #[inline]
     pub fn begin(&mut self, rule: &Rule, line: &[u8]) -> bool {
-        self.trace = Trace::default();
+        self.auto.begin(line);
         match rule {
-            Rule::Auto => Trace::is_whole(line),
+            Rule::Auto => signs::is_whole(line),
             Rule::FirstLine(pattern) => {
                 self.has_matched = self.has_matched || pattern.is_match(line);
                 !self.has_matched
@@ -55,23 +66,66 @@ impl Joiner {
 
     /// Notes that the record continues, although its first lines have been passed on.
     pub fn begin_part(&mut self) {
-        if self.trace == Trace::Text {
-            self.trace = Trace::Frames;
+        if self.auto.trace == Trace::Text {
+            self.auto.trace = Trace::Frames;
         }
     }
 
-    /// Returns whether `line` belongs to `record`, which holds the lines since [`Joiner::begin`].
+    /// Returns whether `line` belongs to `record`, which holds the lines since [`Joiner::begin`]. `gap_ns` is the
+    /// time since the last of those was written.
     #[inline]
-    pub fn continues(&mut self, rule: &Rule, record: &[u8], line: &[u8]) -> bool {
+    pub fn continues(&mut self, rule: &Rule, record: &[u8], line: &[u8], gap_ns: u64) -> bool {
         match rule {
-            Rule::Auto => self.trace.continues(record, line),
+            Rule::Auto => self.auto.continues(record, line, gap_ns <= PROMPT_NS),
             Rule::FirstLine(pattern) => !pattern.is_match(line),
             Rule::Continuation(pattern) => pattern.is_match(line),
         }
     }
 
+    /// Whether `line` shows that the line before it has begun a record. Call this before [`Joiner::continues`].
+    #[inline]
+    pub fn takes_back_last_line(&mut self, line: &[u8]) -> bool {
+        self.auto.takes_back_last_line(line)
+    }
+
     /// Whether the last line was the certain end of its record.
     pub fn has_ended(&self) -> bool {
-        self.trace == Trace::Ended
+        self.auto.trace == Trace::Ended
     }
+}
+
+/// Whether a line begins as a logger or a server begins its records.
+pub fn is_own_record(line: &[u8]) -> bool {
+    !line.is_empty() && signs::begins_record(line, &crate::ansi::strip(signs::head(line)))
+}
+
+/// Splits a record that `auto` has joined before each line of free text, so that each part certainly belongs together.
+pub fn certain_parts(record: &[u8]) -> Vec<Range<usize>> {
+    let mut parts: Vec<Range<usize>> = Vec::new();
+    let mut joiner = Joiner::default();
+    let mut start = 0;
+    for line in record.split(|byte| *byte == b'\n') {
+        let end = start + line.len();
+        match parts.last_mut().filter(|part| joiner.continues(&Rule::Auto, &record[(*part).clone()], line, u64::MAX)) {
+            Some(part) => part.end = end,
+            None => {
+                joiner.begin(&Rule::Auto, line);
+                parts.push(start..end);
+            }
+        }
+        start = end + 1;
+    }
+    parts
+}
+
+/// Returns the text that a record has without joining: its first line, or two lines for the loggers that write the
+/// message on the second one, or all of an object of JSON.
+pub fn own_text(record: &[u8]) -> &[u8] {
+    if crate::json::members(record, |_, _| {}) {
+        return record;
+    }
+    let first = crate::formats::first_line(record);
+    let is_dotnet = crate::formats::recognise(&first).is_some_and(|header| header.format.entry().name == "dotnet");
+    let further_lines = usize::from(is_dotnet || signs::is_java_header(&first));
+    &record[..memchr::memchr_iter(b'\n', record).nth(further_lines).unwrap_or(record.len())]
 }

@@ -1,18 +1,21 @@
 //! Recognises the lines that continue a record, for `multiline: auto`.
 //!
 //! It knows the traces of Java, .NET, Python, Go, Node, Ruby, Rust and PHP, the messages of PostgreSQL, MySQL's slow
-//! log and indented JSON. A line continues a record only if it looks like a part of one of those, so plain lines stay
-//! separate. The decision depends on the record so far and on the line, never on later lines.
+//! log and JSON in several lines. Any other line is *free text*. That continues a record only if it follows at once,
+//! and if the record begins with a time or an exception. A line that begins as loggers begin theirs is never joined.
+//! The decision depends on the record so far and on the line, never on later lines. Only the start of a Python
+//! traceback can be taken back by the line after it.
 //!
 //! Limitation: the trace of an uncaught exception is joined to a warning or an error directly before it in the same
-//! stream, if the language prints both in the same way.
+//! stream, if the language prints a logged exception in the same way.
 
-use crate::{ansi, level, time};
-use memchr::{memchr, memmem};
-use std::sync::LazyLock;
-
-/// Only this many bytes at the start of a line are searched for the signs of its kind.
-const HEAD_BYTES: usize = 256;
+use super::signs::{
+    begins_record, begins_with_level, has_ruby_message, head, indent, is_class_name, is_error_line, is_go_function,
+    is_goroutine, is_java_header, is_node_place, is_php_error, is_php_frame, is_postgresql_addition, is_ruby_frame,
+    is_rust_panic, is_whole, may_be_record, open_brackets, reports_failure, starts_with_any,
+};
+use crate::{ansi, formats, level, time};
+use memchr::memmem;
 
 /// The kind of the open record, as far as its lines have shown it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -35,13 +38,21 @@ pub(super) enum Trace {
     NodeError,
     /// `java.util.logging` has printed time and place. The level and the message follow.
     JavaHeader,
+    /// Ruby has printed an uncaught exception. After an empty line it shows the source.
+    RubyError,
+    /// Exactly one line of any text follows, such as the message of Rust's panic.
+    Announced,
     SlowQuery,
+    /// JSON whose members are indented, or which has this many open brackets.
     Json,
+    OpenJson(i32),
     Ended,
 }
 
 /// The maximum number of lines that are taken for the rest of an exception's message.
 const MESSAGE_LINES_MAX: u8 = 20;
+/// The maximum number of lines of free text in a record.
+const FREE_LINES_MAX: u8 = 200;
 
 /// These lines begin a record of their own, because the program is ending.
 const UNCAUGHT: [&str; 4] =
@@ -49,7 +60,7 @@ const UNCAUGHT: [&str; 4] =
 const GO_STARTS: [&str; 6] = ["panic: ", "fatal error: ", "SIGSEGV: ", "SIGQUIT: ", "SIGABRT: ", "runtime: "];
 const GO_LINES: [&str; 6] = ["created by ", "[signal ", "exit status ", "runtime stack:", "...", "PC=0x"];
 /// These lines never begin a record.
-const CONTINUATIONS: [&str; 14] = [
+const CONTINUATIONS: [&str; 16] = [
     "Caused by:",
     "Wrapped by: ",
     "--- End of ",
@@ -64,103 +75,185 @@ const CONTINUATIONS: [&str; 14] = [
     "Original Stack Trace:",
     "Error has been observed at the following site",
     "Require stack:",
+    "[stacktrace]",
+    "Did you mean?",
 ];
 const PYTHON_CHAINS: [&str; 2] = ["During handling of the above exception", "The above exception was the direct cause"];
 const PYTHON_START: &str = "Traceback (most recent call last):";
-/// The kinds of line that PostgreSQL adds to a message.
-const POSTGRESQL_ADDITIONS: [&str; 7] = ["DETAIL", "HINT", "STATEMENT", "CONTEXT", "QUERY", "LOCATION", "BACKTRACE"];
 
-impl Trace {
-    /// Whether a line is a whole record, so that it need not wait for the next one.
+/// The state of one stream.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Recogniser {
+    pub(super) trace: Trace,
+    /// The number of lines of free text in the open record.
+    free_lines: u8,
+    /// The number of records in a row, including the open one, whose first line begins with a digit or a bracket.
+    timed_records: u8,
+    /// Whether the last line is the start of a traceback that was joined as free text.
+    has_new_traceback: bool,
+}
+
+impl Recogniser {
     #[inline]
-    pub(super) fn is_whole(line: &[u8]) -> bool {
-        matches!(line, [] | [b'{', b'"', .., b'}'])
+    pub(super) fn begin(&mut self, line: &[u8]) {
+        let is_timed = matches!(line, [b'0'..=b'9' | b'[', ..]);
+        let timed_records = if is_timed { self.timed_records.saturating_add(1) } else { 0 };
+        *self = Recogniser { timed_records, ..Recogniser::default() };
     }
 
+    /// `is_prompt` says whether the line has followed the previous one at once.
     #[inline]
-    pub(super) fn continues(&mut self, record: &[u8], line: &[u8]) -> bool {
+    pub(super) fn continues(&mut self, record: &[u8], whole_line: &[u8], is_prompt: bool) -> bool {
         // Most lines begin with a date, and need no further look.
-        if let [b'1' | b'2', b'0'..=b'9', b'0'..=b'9', b'0'..=b'9', b'-' | b'/', b'0' | b'1', ..] = line {
-            return is_postgresql_addition(record, line);
+        if let [b'1' | b'2', b'0'..=b'9', b'0'..=b'9', b'0'..=b'9', b'-' | b'/', b'0' | b'1', ..] = whole_line {
+            return is_postgresql_addition(record, whole_line);
         }
         let first = ansi::strip(head(record));
-        if *self == Trace::Unknown {
-            *self = Trace::of_first_line(&first);
+        let line = ansi::strip(head(whole_line));
+        if self.trace == Trace::Unknown {
+            self.trace = Trace::of_first_line(record, &first);
         }
-        let next = self.after(record, &first, line, &ansi::strip(head(line)));
-        *self = next.unwrap_or(*self);
-        next.is_some()
+        self.trace = match self.trace.after(record, &first, whole_line, &line) {
+            Next::Record => return false,
+            Next::Trace(next) => next,
+            Next::FreeText(next) if is_prompt && self.takes_free_text(&first, &line) => {
+                self.free_lines = self.free_lines.saturating_add(1);
+                self.has_new_traceback = next == Trace::PythonFrames;
+                next
+            }
+            Next::FreeText(_) => return false,
+        };
+        true
     }
 
-    fn of_first_line(line: &[u8]) -> Trace {
+    /// The first frame of an uncaught exception is the program itself, while that of a logged one is its handler.
+    #[inline]
+    pub(super) fn takes_back_last_line(&mut self, line: &[u8]) -> bool {
+        let is_outermost =
+            || [&b"in <module>"[..], b"in _run_module_as_main"].iter().any(|end| line.trim_ascii_end().ends_with(end));
+        std::mem::take(&mut self.has_new_traceback) && is_outermost()
+    }
+
+    fn takes_free_text(&self, first: &[u8], line: &[u8]) -> bool {
+        if self.trace == Trace::Text && is_class_name(line) {
+            return begins_record(first, first);
+        }
+        let header = formats::recognise(first);
+        let has_time = header.is_some_and(|header| header.time.is_some()) || time::in_text(first).is_some();
+        let level = header.and_then(|header| header.level).or_else(|| level::detect(first));
+        let announces_more = first.trim_ascii_end().ends_with(b":");
+        // A rule against debug lines would take an uncaught exception with it.
+        let is_detail = matches!(level, Some("trace" | "debug")) && line.starts_with(PYTHON_START.as_bytes());
+        let is_loggers = has_time && (announces_more || !is_detail && (level.is_some() || self.timed_records > 2));
+        let is_expected = is_loggers || matches!(self.trace, Trace::Message(1..));
+        is_expected && self.free_lines < FREE_LINES_MAX && !may_be_record(first, line)
+    }
+}
+
+/// What a line is to the open record.
+enum Next {
+    /// It begins a new one.
+    Record,
+    /// It is a part of a known trace, which has this state afterwards.
+    Trace(Trace),
+    FreeText(Trace),
+}
+
+impl Trace {
+    /// `line` is the beginning of `record` without colours.
+    fn of_first_line(record: &[u8], line: &[u8]) -> Trace {
+        if record.starts_with(b"{\"") && matches!(record.trim_ascii_end(), [.., b',' | b'[' | b'{']) {
+            return Trace::OpenJson(open_brackets(record));
+        }
         match line.trim_ascii_end() {
             [b'{' | b'['] | [b'[', b'{'] | [.., b' ', b'{'] if !is_error_line(line) => Trace::Json,
             _ if starts_with_any(line, &GO_STARTS) || is_goroutine(line) => Trace::Go,
             _ if line.starts_with(PYTHON_START.as_bytes()) => Trace::PythonFrames,
-            _ if starts_with_any(line, &UNCAUGHT) || is_rust_panic(line) || is_class_name(line) => {
-                Trace::Message(MESSAGE_LINES_MAX)
-            }
+            _ if starts_with_any(line, &UNCAUGHT) => Trace::Message(MESSAGE_LINES_MAX),
+            _ if is_rust_panic(line) => Trace::Announced,
+            // Without its frames, nothing would show where the message of such an exception ends.
+            text if is_class_name(line) => Trace::Message(if text.ends_with(b":") { MESSAGE_LINES_MAX } else { 0 }),
             _ if starts_with_any(line, &["# Time: ", "# User@Host: "]) => Trace::SlowQuery,
             _ if is_node_place(line) => Trace::NodeSource,
-            _ if is_ruby_frame(line) => Trace::Frames,
+            _ if is_ruby_frame(line) => Trace::RubyError,
             _ if is_java_header(line) => Trace::JavaHeader,
             _ => Trace::Text,
         }
     }
 
-    /// Returns the state after a line, or `None` if the line begins a new record. `first` and `line` are the beginnings
-    /// of the record and of `whole_line`, without colours.
-    fn after(self, record: &[u8], first: &[u8], whole_line: &[u8], line: &[u8]) -> Option<Trace> {
+    /// `first` and `line` are the beginnings of the record and of `whole_line`, without colours.
+    fn after(self, record: &[u8], first: &[u8], whole_line: &[u8], line: &[u8]) -> Next {
+        let certain = |next: Option<Trace>| next.map_or(Next::Record, Next::Trace);
         let text = line.trim_ascii();
         match self {
-            _ if text.is_empty() => return Some(self),
+            Trace::RubyError if text.is_empty() => return Next::Trace(Trace::Announced),
+            _ if text.is_empty() => return Next::Trace(self),
             Trace::SlowQuery => {
                 let has_user = || memmem::find(record, b"# User@Host: ").is_some();
                 let is_next = line.starts_with(b"# Time: ") || line.starts_with(b"# User@Host: ") && has_user();
-                return (!is_next).then_some(self);
+                let is_other = is_whole(whole_line) || formats::recognise(line).is_some_and(|it| it.time.is_some());
+                return certain((!is_next && !is_other).then_some(self));
             }
-            Trace::NodeSource => return Some(Trace::NodeError),
-            Trace::JavaHeader if begins_with_level(line) => return Some(Trace::Text),
-            Trace::Json if matches!(line.trim_ascii_end(), b"}" | b"]" | b"}]") => return Some(Trace::Ended),
+            Trace::OpenJson(open) => {
+                let open = open.saturating_add(open_brackets(whole_line));
+                let next = if open > 0 { Trace::OpenJson(open) } else { Trace::Ended };
+                return certain(b"\"]}, \t".contains(&line[0]).then_some(next));
+            }
+            Trace::NodeSource => return Next::Trace(Trace::NodeError),
+            Trace::JavaHeader if begins_with_level(line) => return Next::Trace(Trace::Text),
+            Trace::Json if matches!(line.trim_ascii_end(), b"}" | b"]" | b"}]") => return Next::Trace(Trace::Ended),
             _ => {}
         }
         if indent(line) > 0 {
-            return self.after_indented(first, line, text);
+            return certain(self.after_indented(first, line, text));
         }
         if is_postgresql_addition(record, line) {
-            return Some(self);
+            return Next::Trace(self);
         }
         let is_new = starts_with_any(line, &UNCAUGHT) || is_rust_panic(line) || begins_record(whole_line, line);
         let is_failure = || self == Trace::Text && reports_failure(first);
-        match self {
-            Trace::Go if line.starts_with(b"fatal error: ") && first.starts_with(b"runtime: ") => Some(self),
-            _ if starts_with_any(line, &GO_STARTS) => None,
+        let first_frame_is_ruby = || record.split(|byte| *byte == b'\n').take(3).any(is_ruby_frame);
+        let is_logged = || begins_record(first, first);
+        Next::Trace(match self {
+            Trace::Go if line.starts_with(b"fatal error: ") && first.starts_with(b"runtime: ") => self,
+            _ if starts_with_any(line, &GO_STARTS) => return Next::Record,
             // The name of a Python exception may look like a level.
-            Trace::PythonFrames if !is_new || is_error_line(line) => Some(Trace::Message(python_message_lines(first))),
-            _ if is_new => None,
-            _ if starts_with_any(line, &PYTHON_CHAINS) => Some(Trace::PythonChain),
-            _ if line.starts_with(PYTHON_START.as_bytes()) => {
-                (self == Trace::PythonChain || is_failure()).then_some(Trace::PythonFrames)
+            Trace::PythonFrames if !is_new || is_error_line(line) => {
+                Trace::Message(if is_logged() { MESSAGE_LINES_MAX } else { 0 })
             }
-            _ if line.starts_with(b"Caused by: ") => Some(Trace::Message(MESSAGE_LINES_MAX)),
-            _ if starts_with_any(line, &CONTINUATIONS) || is_php_frame(line) => Some(Trace::Frames),
-            _ if text.iter().all(|byte| b"}]),;^~".contains(byte)) => Some(self),
-            _ if is_goroutine(line) => Some(Trace::Go),
-            Trace::Go if starts_with_any(line, &GO_LINES) || is_go_function(text) => Some(self),
-            Trace::Json if line.starts_with(b"\"") => Some(self),
-            Trace::NodeError => Some(Trace::Message(MESSAGE_LINES_MAX)),
-            Trace::Message(left @ 1..) => Some(Trace::Message(left - 1)),
+            _ if is_new => return Next::Record,
+            _ if starts_with_any(line, &PYTHON_CHAINS) => Trace::PythonChain,
+            _ if line.starts_with(PYTHON_START.as_bytes()) => match self {
+                _ if self == Trace::PythonChain || is_failure() => Trace::PythonFrames,
+                Trace::Text => return Next::FreeText(Trace::PythonFrames),
+                _ => return Next::Record,
+            },
+            _ if line.starts_with(b"Caused by: ") => Trace::Message(MESSAGE_LINES_MAX),
+            _ if starts_with_any(line, &CONTINUATIONS) || is_php_frame(line) => Trace::Frames,
+            Trace::Frames if line.starts_with(b"- /") || line.starts_with(b"Next ") && is_php_error(line) => self,
+            _ if text.iter().all(|byte| b"}]),;^~\"".contains(byte)) => self,
+            _ if is_goroutine(line) => Trace::Go,
+            Trace::Go if starts_with_any(line, &GO_LINES) || is_go_function(text) => self,
+            Trace::Json if line.starts_with(b"\"") => self,
+            Trace::NodeError => Trace::Message(MESSAGE_LINES_MAX),
+            Trace::Announced => Trace::Frames,
+            // MyBatis marks each line of its messages.
+            Trace::Message(_) if line.starts_with(b"### ") => self,
+            Trace::Message(left @ 1..) => return Next::FreeText(Trace::Message(left - 1)),
             // Ruby prints the causes of an exception in the same form as the exception.
-            Trace::Frames if is_ruby_frame(line) => Some(self),
-            _ if is_ruby_frame(line) => (is_failure() || !has_ruby_message(whole_line)).then_some(Trace::Frames),
-            Trace::Text if is_class_name(line) => {
-                (begins_record(first, first) || is_failure()).then_some(Trace::Message(MESSAGE_LINES_MAX))
+            Trace::Frames | Trace::RubyError if is_ruby_frame(line) && first_frame_is_ruby() => Trace::Frames,
+            _ if is_ruby_frame(line) => {
+                return certain((is_failure() || !has_ruby_message(whole_line)).then_some(Trace::Frames));
             }
-            Trace::Text if is_error_line(line) => (is_failure() && !is_error_line(first)).then_some(Trace::Frames),
+            Trace::Text if is_class_name(line) && is_failure() => Trace::Message(MESSAGE_LINES_MAX),
+            Trace::Text if is_class_name(line) => return Next::FreeText(Trace::Message(MESSAGE_LINES_MAX)),
+            Trace::Text if is_error_line(line) && is_failure() && !is_error_line(first) => Trace::Frames,
             // Go's loggers print functions without their arguments.
-            Trace::Text if is_go_function(text) => (begins_record(first, first) && is_failure()).then_some(Trace::Go),
-            _ => None,
-        }
+            Trace::Text if is_go_function(text) && is_logged() && is_failure() => Trace::Go,
+            // The frames are the end of a trace.
+            Trace::Text | Trace::Message(_) if !is_node_place(line) => return Next::FreeText(Trace::Text),
+            _ => return Next::Record,
+        })
     }
 
     fn after_indented(self, first: &[u8], line: &[u8], text: &[u8]) -> Option<Trace> {
@@ -169,142 +262,13 @@ impl Trace {
             // Some loggers align their levels to the right, and some programs indent every line.
             Trace::Text | Trace::Frames if line[0] == b' ' && indent(line) <= 2 && begins_record(text, text) => None,
             Trace::Text if indent(line) <= indent(first) && !is_frame(first.trim_ascii()) => None,
-            Trace::Text | Trace::Message(_) | Trace::JavaHeader if is_frame(text) => Some(Trace::Frames),
+            Trace::Text | Trace::Message(_) | Trace::JavaHeader | Trace::RubyError | Trace::Announced
+                if is_frame(text) =>
+            {
+                Some(Trace::Frames)
+            }
             Trace::Message(_) if text.starts_with(b"0: ") => Some(Trace::Frames),
             _ => Some(self),
         }
     }
-}
-
-/// Returns the beginning of the first line.
-fn head(text: &[u8]) -> &[u8] {
-    let text = &text[..text.len().min(HEAD_BYTES)];
-    &text[..memchr(b'\n', text).unwrap_or(text.len())]
-}
-
-fn indent(line: &[u8]) -> usize {
-    line.iter().take_while(|byte| matches!(byte, b' ' | b'\t')).count()
-}
-
-fn starts_with_any(line: &[u8], starts: &[&str]) -> bool {
-    starts.iter().any(|start| line.starts_with(start.as_bytes()))
-}
-
-fn contains(line: &[u8], text: &str) -> bool {
-    memmem::find(line, text.as_bytes()).is_some()
-}
-
-/// Whether a line begins as a logger begins its records.
-fn begins_record(whole_line: &[u8], line: &[u8]) -> bool {
-    let is_clock = |text: &[u8]| matches!(text, [b'0'..=b'2', b'0'..=b'9', b':', _, _, b':', _, b'0'..=b'9', ..]);
-    Trace::is_whole(whole_line)
-        || starts_with_any(line, &["time=", "ts=", "level=", "t="])
-        || is_clock(line.strip_prefix(b"[").unwrap_or(line))
-        || begins_with_level(line)
-        || time::in_text(line).is_some()
-}
-
-/// Whether a line begins with `ERROR`, `[warn]` or .NET's `fail:`, but not with JavaScript's `Error:`.
-fn begins_with_level(line: &[u8]) -> bool {
-    let text = line.strip_prefix(b"[").unwrap_or(line);
-    let (word, rest) = text.split_at(text.iter().take_while(|byte| byte.is_ascii_alphabetic()).count());
-    let is_marked =
-        word.iter().all(u8::is_ascii_uppercase) || rest.starts_with(b"]") || word.len() == 4 && rest.starts_with(b": ");
-    is_marked && level::named(word).is_some()
-}
-
-/// Whether an exception that follows this line probably belongs to it.
-fn reports_failure(first: &[u8]) -> bool {
-    match level::detect(first) {
-        Some("trace" | "debug" | "info") => first.ends_with(b":"),
-        Some(_) => true,
-        None => {
-            let first = first.to_ascii_lowercase();
-            first.ends_with(b":") || ["error", "fail", "exception"].iter().any(|word| contains(&first, word))
-        }
-    }
-}
-
-/// After a logger's line, the next record is recognisable, so the message of the exception may have several lines.
-fn python_message_lines(first: &[u8]) -> u8 {
-    if begins_record(first, first) { MESSAGE_LINES_MAX } else { 0 }
-}
-
-/// Returns the name at the start of a line such as `TypeError: text`, if it is the name of an exception.
-fn exception_name(line: &[u8]) -> Option<&[u8]> {
-    let is_in_name = |byte: &&u8| byte.is_ascii_alphanumeric() || b"._$".contains(byte);
-    let (name, rest) = line.split_at(line.iter().take_while(is_in_name).count());
-    let class = name.rsplit(|byte| *byte == b'.').next()?;
-    let is_exception = ["Error", "Exception", "Throwable", "Failure", "Fault"].iter().any(|end| contains(class, end));
-    (is_exception && matches!(rest, [] | [b':', ..] | [b' ', b'(' | b'[', ..])).then_some(name)
-}
-
-fn is_error_line(line: &[u8]) -> bool {
-    exception_name(line).is_some()
-}
-
-/// Whether a line begins with the qualified name of an exception, as in Java and .NET.
-fn is_class_name(line: &[u8]) -> bool {
-    exception_name(line).is_some_and(|name| name.contains(&b'.'))
-}
-
-fn is_goroutine(line: &[u8]) -> bool {
-    line.starts_with(b"goroutine ") && line.trim_ascii_end().ends_with(b"]:")
-}
-
-/// Whether a line is `main.run(0x1, 0x2)`, `panic({0x1, 0x2})` or `net/http.(*conn).serve`.
-fn is_go_function(text: &[u8]) -> bool {
-    let name = text.split(|byte| *byte == b' ').next().unwrap_or_default();
-    let is_call = name.contains(&b'(') && (text.ends_with(b")") || text.len() == HEAD_BYTES);
-    let is_name = name.len() == text.len() && name.contains(&b'.') && !name.ends_with(b".") && !name.contains(&b':');
-    name.first().is_some_and(u8::is_ascii_alphabetic) && (is_call || is_name)
-}
-
-fn is_rust_panic(line: &[u8]) -> bool {
-    line.starts_with(b"thread '") && contains(line, " panicked at ")
-}
-
-/// Whether a line is `/app/main.js:3` or `node:events:497`.
-fn is_node_place(line: &[u8]) -> bool {
-    let digits = line.iter().rev().take_while(|byte| byte.is_ascii_digit()).count();
-    let Some(file) = line[..line.len() - digits].strip_suffix(b":").filter(|_| digits > 0) else { return false };
-    let is_script = || [&b"js"[..], b".ts", b"[eval]"].iter().any(|end| file.ends_with(end));
-    file.starts_with(b"node:") || starts_with_any(file, &["/", "file://", "[eval]"]) && is_script()
-}
-
-/// Whether a line begins like `app.rb:3:in 'main'`.
-fn is_ruby_frame(line: &[u8]) -> bool {
-    let place = line.split(|byte| *byte == b' ').next().unwrap_or_default();
-    matches!(place, [.., b'0'..=b'9', b':', b'i', b'n'])
-}
-
-fn has_ruby_message(line: &[u8]) -> bool {
-    contains(line, "': ")
-}
-
-fn is_php_frame(line: &[u8]) -> bool {
-    matches!(line, [b'#', b'0'..=b'9', b' ', ..] | [b'#', b'0'..=b'9', b'0'..=b'9', b' ', ..])
-}
-
-/// Whether a line begins like `Mar 01, 2026 10:00:00 AM`.
-fn is_java_header(line: &[u8]) -> bool {
-    line.get(6..8) == Some(b", ") && time::in_text(line).is_some()
-}
-
-/// Whether a line adds to the PostgreSQL message that the same process wrote before it.
-#[inline]
-fn is_postgresql_addition(record: &[u8], line: &[u8]) -> bool {
-    static COLON: LazyLock<memmem::Finder<'static>> = LazyLock::new(|| memmem::Finder::new(b":  "));
-    // Returns the process ID, if the prefix has one in brackets, and the kind of the line.
-    fn parts(line: &[u8]) -> Option<(Option<&[u8]>, &[u8])> {
-        let prefix = &line[..COLON.find(&line[..line.len().min(HEAD_BYTES)])?];
-        let kind = prefix.iter().rev().take_while(|byte| byte.is_ascii_uppercase()).count();
-        let process =
-            prefix.split(|byte| *byte == b'[').nth(1).and_then(|rest| rest.split(|byte| *byte == b']').next());
-        Some((process, &prefix[prefix.len() - kind..]))
-    }
-    parts(line).is_some_and(|(process, kind)| {
-        POSTGRESQL_ADDITIONS.iter().any(|known| known.as_bytes() == kind)
-            && parts(head(record)).is_some_and(|(first, _)| first == process)
-    })
 }

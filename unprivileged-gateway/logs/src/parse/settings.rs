@@ -2,6 +2,7 @@
 
 use super::wanted::{Use, Wanted};
 use super::{Format, ORIGINAL_LINE, PATH_BYTES_MAX, Parser, Reader};
+use crate::level::{self, LEVELS, Scale, keys};
 use crate::multiline::{Multiline, Rule};
 use crate::time::layout::Layout;
 use crate::time::{self, TimeZone};
@@ -13,8 +14,7 @@ const LABELS_MAX: usize = 8;
 const METADATA_MAX: usize = 64;
 
 /// The usual keys of each meaning. A dot also reaches into a nested object.
-const LEVEL_KEYS: [&str; 8] = ["level", "lvl", "severity", "levelname", "level_name", "log.level", "LogLevel", "@l"];
-const TIME_KEYS: [&str; 12] = [
+pub(super) const TIME_KEYS: [&str; 15] = [
     "time",
     "ts",
     "t",
@@ -27,8 +27,11 @@ const TIME_KEYS: [&str; 12] = [
     "datetime",
     "time_iso8601",
     "time_local",
+    "instant",
+    "timeMillis",
+    "record.time.timestamp",
 ];
-const TRACE_KEYS: [&str; 11] = [
+const TRACE_KEYS: [&str; 16] = [
     "trace_id",
     "traceId",
     "traceID",
@@ -39,10 +42,30 @@ const TRACE_KEYS: [&str; 11] = [
     "otelTraceID",
     "mdc.trace_id",
     "mdc.traceId",
+    "contextMap.trace_id",
+    "contextMap.traceId",
+    "Scopes.0.TraceId",
+    "record.extra.trace_id",
+    "extra.trace_id",
     "traceparent",
 ];
-const SPAN_KEYS: [&str; 10] =
-    ["span_id", "spanId", "spanID", "spanid", "SpanId", "span.id", "@sp", "otelSpanID", "mdc.span_id", "mdc.spanId"];
+const SPAN_KEYS: [&str; 15] = [
+    "span_id",
+    "spanId",
+    "spanID",
+    "spanid",
+    "SpanId",
+    "span.id",
+    "@sp",
+    "otelSpanID",
+    "mdc.span_id",
+    "mdc.spanId",
+    "contextMap.span_id",
+    "contextMap.spanId",
+    "Scopes.0.SpanId",
+    "record.extra.span_id",
+    "extra.span_id",
+];
 
 /// The field from which a level, a time or an ID is read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -65,6 +88,10 @@ pub struct Settings {
     pub unwrap: bool,
     pub multiline: Option<MultilineSettings>,
     pub level: Choice,
+    /// The scale of numeric levels. Without it, the key and the number decide.
+    pub level_scale: Option<Scale>,
+    /// Pairs of a value of the level's field, and the level that it means.
+    pub level_values: Vec<(String, String)>,
     pub time: Choice,
     pub layouts: Vec<String>,
     pub zone: Option<String>,
@@ -123,6 +150,11 @@ impl Parser {
             has_wanted_fields: settings.keeps_all
                 || matched.iter().any(|name| name != ORIGINAL_LINE)
                 || settings.fields().next().is_some(),
+            level_values: settings
+                .level_values
+                .iter()
+                .filter_map(|(value, name)| compiler.level_value(value, name))
+                .collect(),
             layouts: settings.layouts.iter().filter_map(|layout| compiler.layout(layout)).collect(),
             zone: settings.zone.as_ref().and_then(|zone| compiler.zone(zone, &local_zone)),
             local_zone,
@@ -131,12 +163,23 @@ impl Parser {
         };
         if compiler.errors.is_empty() { Ok(parser) } else { Err(compiler.errors) }
     }
+
+    /// Returns the settings that are accepted, but cannot work.
+    pub fn warnings(&self) -> Vec<SettingError> {
+        let layouts = self.settings.layouts.iter().zip(&self.layouts).filter(|(_, layout)| layout.repeats_date());
+        let warning = |(text, _)| SettingError {
+            path: "time.layout".to_owned(),
+            why: format!("will match no time: `{text:.60}` looks like an example, and not like a layout"),
+            help: "write Go's reference time, as in '2006-01-02 15:04:05', or '%Y-%m-%d %H:%M:%S'".to_owned(),
+        };
+        layouts.map(warning).collect()
+    }
 }
 
 impl Settings {
     /// Returns each field that the settings name, with its key and its use.
     fn fields(&self) -> impl Iterator<Item = (String, &str, Use)> {
-        let chosen = self.choices().into_iter().filter_map(|(key, choice, _, used)| match choice {
+        let chosen = self.choices().into_iter().filter_map(|(key, choice, used)| match choice {
             Choice::Field(field) => Some((key.to_owned(), field.as_str(), used)),
             Choice::Usual | Choice::Off => None,
         });
@@ -149,19 +192,29 @@ impl Settings {
         chosen.chain(line).chain(labels).chain(metadata)
     }
 
-    fn choices(&self) -> [(&'static str, &Choice, &'static [&'static str], Use); 4] {
+    fn choices(&self) -> [(&'static str, &Choice, Use); 4] {
         [
-            ("level", &self.level, &LEVEL_KEYS, Use::Level),
-            ("time", &self.time, &TIME_KEYS, Use::Time),
-            ("trace_id", &self.trace_id, &TRACE_KEYS, Use::TraceId),
-            ("span_id", &self.span_id, &SPAN_KEYS, Use::SpanId),
+            ("level", &self.level, Use::Level),
+            ("time", &self.time, Use::Time),
+            ("trace_id", &self.trace_id, Use::TraceId),
+            ("span_id", &self.span_id, Use::SpanId),
         ]
     }
 }
 
+/// Returns the usual keys of a meaning, each with its use.
+fn usual_keys(used: &Use) -> Vec<(&'static str, Use)> {
+    match used {
+        Use::Level => keys::KEYS.iter().enumerate().map(|(at, key)| (key.name, Use::UsualLevel(at))).collect(),
+        Use::Time => TIME_KEYS.iter().enumerate().map(|(at, key)| (*key, Use::UsualTime(at))).collect(),
+        Use::TraceId => TRACE_KEYS.map(|key| (key, Use::TraceId)).into(),
+        _ => SPAN_KEYS.map(|key| (key, Use::SpanId)).into(),
+    }
+}
+
 fn wanted(settings: &Settings, matched: &[String]) -> Wanted {
-    let usual = settings.choices().into_iter().filter(|(_, choice, ..)| **choice == Choice::Usual);
-    let usual = usual.flat_map(|(_, _, keys, used)| keys.iter().map(move |key| (*key, used.clone())));
+    let usual = settings.choices().into_iter().filter(|(_, choice, _)| **choice == Choice::Usual);
+    let usual = usual.flat_map(|(_, _, used)| usual_keys(&used));
     let named = settings.fields().map(|(_, field, used)| (field, used));
     Wanted::new(usual.chain(named).chain(matched.iter().map(|field| (field.as_str(), Use::Matched))))
 }
@@ -183,6 +236,15 @@ impl Compiler<'_> {
             or a Go layout such as '2006-01-02 15:04:05'";
         let why = |why| format!("cannot be used: the layout `{layout:.60}` {why}");
         Layout::new(layout).map_err(|error| self.error("time.layout", why(error), help)).ok()
+    }
+
+    fn level_value(&mut self, value: &str, name: &str) -> Option<(String, &'static str)> {
+        let level = level::named(name.as_bytes());
+        if level.is_none() {
+            let help = format!("write one of {}", LEVELS.join(", "));
+            self.error(&format!("level.values.{value}"), format!("is an unknown level: `{name:.60}`"), help);
+        }
+        Some((value.to_owned(), level?))
     }
 
     fn zone(&mut self, name: &str, local: &TimeZone) -> Option<TimeZone> {

@@ -1,7 +1,8 @@
 //! Visits all fields of a text as parts of it, so that a rule can change them in their place.
 
-use super::formats::{self, Format, Visit};
-use super::{DEPTH_MAX, PATH_BYTES_MAX, Parser, Reader};
+use super::fields::{self, Visit};
+use super::{DEPTH_MAX, Format, PATH_BYTES_MAX, Parser, Reader};
+use crate::formats;
 use crate::json::{self, Value};
 
 /// Visits the members of a JSON object at any depth, with their dotted paths. Returns whether the text is one.
@@ -27,13 +28,18 @@ impl Parser {
             }
         };
         match self.reader {
-            Reader::Regex(ref regex) => formats::groups(regex, text, visit),
+            Reader::Regex(ref regex) => fields::groups(regex, text, visit),
             Reader::Format(Format::None | Format::Text) => false,
             Reader::Format(Format::Json) => only_bare || visit_json(text, visit),
-            Reader::Format(Format::Logfmt) => only_bare || formats::logfmt(text, visit),
+            Reader::Format(Format::Logfmt) => only_bare || fields::logfmt(text, visit),
             Reader::Format(Format::NginxAccess | Format::ApacheAccess) => formats::access_log(text, visit),
             Reader::Format(Format::Auto | Format::Docker) => visit_any_format(text, only_bare, visit),
-            Reader::Format(format) => formats::named(format, text, visit),
+            Reader::Format(Format::Known(format)) if format.entry().expression.is_some() => {
+                fields::by_expression(Some(format), text, visit)
+            }
+            Reader::Format(Format::Known(format)) => {
+                format.visit(text, |name, value| visit(name.as_bytes(), Value::plain(value))).is_some()
+            }
         };
     }
 }
@@ -42,7 +48,7 @@ fn visit_any_format<'t>(text: &'t [u8], only_bare: bool, visit: Visit<'_, 't>) -
     if text.trim_ascii_start().starts_with(b"{") {
         return only_bare || visit_json(text, visit);
     }
-    let is_bare = !formats::begins_as_logfmt(text)
-        && (formats::access_log(text, visit) || formats::named(Format::Auto, text, visit));
-    is_bare || only_bare || formats::logfmt(text, visit)
+    let is_bare = !fields::begins_as_logfmt(text)
+        && (formats::access_log(text, visit) || fields::by_expression(None, text, visit));
+    is_bare || only_bare || fields::logfmt(text, visit)
 }

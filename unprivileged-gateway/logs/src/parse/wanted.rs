@@ -5,8 +5,12 @@ use crate::record::is_equal;
 /// What a field becomes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Use {
+    /// The settings name the field as the level or the time.
     Level,
     Time,
+    /// The field is the usual key at this position of its list.
+    UsualLevel(usize),
+    UsualTime(usize),
     TraceId,
     SpanId,
     Line,

@@ -26,7 +26,7 @@ pub struct Record<'a> {
     pub text: Cow<'a, [u8]>,
     /// Whether the text was truncated.
     pub cut: bool,
-    /// The level that was read from a field. See [`Record::level`].
+    /// The level that a parser or the sender has given it, or [`level::NO_LEVEL`]. See [`Record::level`].
     pub parsed_level: Option<&'static str>,
     pub trace_id: Option<[u8; 16]>,
     pub span_id: Option<[u8; 8]>,
@@ -39,7 +39,7 @@ impl Record<'_> {
     /// Returns the level from a field, or else the one that the text shows.
     #[inline]
     pub fn level(&self) -> Option<&'static str> {
-        self.parsed_level.or_else(|| level::detect(&self.text))
+        self.parsed_level.or_else(|| level::detect(&self.text)).filter(|level| *level != level::NO_LEVEL)
     }
 
     /// Whether the record has IDs, labels or metadata of its own.

@@ -10,6 +10,9 @@ use model::{Malformed, wire};
 use std::borrow::Cow;
 use std::io::Write;
 
+/// The byte for [`level::NO_LEVEL`]. Earlier releases read it as 0.
+const NO_LEVEL: u8 = 255;
+
 const STDOUT: u8 = 1;
 const STDERR: u8 = 2;
 const CUT: u8 = 4;
@@ -30,7 +33,12 @@ pub fn write(out: &mut Vec<u8>, record: &Record<'_>) {
         | flag(record.trace_id.is_some(), TRACE_ID)
         | flag(record.span_id.is_some(), SPAN_ID)
         | flag(has_fields, FIELDS);
-    out.extend_from_slice(&[flags, record.parsed_level.map_or(0, |level| level::index(level) as u8 + 1)]);
+    let level = match record.parsed_level {
+        None => 0,
+        Some(level::NO_LEVEL) => NO_LEVEL,
+        Some(level) => level::index(level) as u8 + 1,
+    };
+    out.extend_from_slice(&[flags, level]);
     out.extend_from_slice(&record.at.to_le_bytes());
     if let Some(id) = &record.trace_id {
         out.extend_from_slice(id);
@@ -60,7 +68,10 @@ pub fn read<'a>(rest: &mut &'a [u8]) -> Option<Record<'a>> {
         stream: if has(STDOUT) { Some(Stream::Stdout) } else { has(STDERR).then_some(Stream::Stderr) },
         text: bytes()?,
         cut: has(CUT),
-        parsed_level: LEVELS.get(usize::from(level).wrapping_sub(1)).copied(),
+        parsed_level: LEVELS
+            .get(usize::from(level).wrapping_sub(1))
+            .copied()
+            .or((level == NO_LEVEL).then_some(level::NO_LEVEL)),
         trace_id,
         span_id,
         labels,

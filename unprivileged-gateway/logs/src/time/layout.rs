@@ -1,10 +1,11 @@
 //! Reads a time by a layout: a name, a strftime layout or a Go layout.
 //!
 //! Both kinds of layout are translated to one list of items. As in Go, a fraction may follow the seconds although the
-//! layout has none. Text after the last item is ignored, so a layout can also read the start of a line.
+//! layout has none. Text after the last item is ignored, so a layout can also read the start of a line. A
+//! layout may lack the year, or the whole date.
 
 use super::cursor::Cursor;
-use super::{Civil, Written, in_field, unix};
+use super::{Civil, Written, in_field, unix, zones};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Layout(Kind);
@@ -98,17 +99,47 @@ impl Layout {
     pub(crate) fn new(text: &str) -> Result<Layout, String> {
         let items = match text.to_ascii_lowercase().as_str() {
             "auto" | "rfc3339" | "rfc3339nano" => return Ok(Layout(Kind::Usual)),
-            "unix" | "%s" | "%s.%f" if !text.contains('S') => return Ok(Layout(Kind::Unix(1_000_000_000))),
+            "unix" | "%s" | "%s.%f" | "%s.%l" | "%s.%n" | "%s.%3f" | "%s%.f" if !text.contains('S') => {
+                return Ok(Layout(Kind::Unix(1_000_000_000)));
+            }
             "unix_ms" => return Ok(Layout(Kind::Unix(1_000_000))),
             "unix_us" => return Ok(Layout(Kind::Unix(1_000))),
             "unix_ns" => return Ok(Layout(Kind::Unix(1))),
             _ if text.contains('%') => strftime(text.as_bytes())?,
             _ => go(text.as_bytes()),
         };
-        if !(items.contains(&Day) && (items.contains(&Month) || items.contains(&MonthName))) {
+        let is_time_of_day =
+            !items.iter().any(|item| item.is_of_date()) && items.contains(&Hour) && items.contains(&Minute);
+        if !has_date(&items) && !is_time_of_day {
             return Err("has no month or no day".to_owned());
         }
         Ok(Layout(Kind::Items(items)))
+    }
+
+    /// Whether a part of the date occurs twice. That is the case if an arbitrary date is given as a Go layout.
+    pub(crate) fn repeats_date(&self) -> bool {
+        let Kind::Items(items) = &self.0 else { return false };
+        [Day, Month].iter().any(|part| items.iter().filter(|item| *item == part).count() > 1)
+    }
+
+    /// Whether a text in this layout can begin with this byte.
+    pub(crate) fn can_begin(&self, byte: u8) -> bool {
+        match &self.0 {
+            Kind::Items(items) if matches!(items.first(), Some(MonthName | Weekday)) => byte.is_ascii_alphabetic(),
+            _ => byte.is_ascii_digit(),
+        }
+    }
+
+    /// Reads the time at the start of a text whose format is only assumed, and returns the rest of the text.
+    pub(crate) fn split<'a>(&self, text: &'a [u8]) -> Option<(Written, &'a [u8])> {
+        let Kind::Items(items) = &self.0 else {
+            let len = text.iter().take_while(|byte| byte.is_ascii_digit() || b".e+".contains(byte)).count();
+            return Some((unix(&text[..len], None)?, &text[len..]));
+        };
+        let mut cursor = Cursor(text);
+        let civil = read_items(items, &mut cursor)?;
+        let is_order_assumed = items.starts_with(&[ShortYear, Literal(b'/')]);
+        Some((Written::Civil(Civil { is_order_assumed, ..civil }), cursor.0))
     }
 
     /// Compiles a layout of OTTL. Its `%s` is a fraction, and its `%D` has a year of four digits.
@@ -130,7 +161,11 @@ impl Layout {
         ];
         let expanded = expansions.into_iter().fold(text.to_owned(), |text, (short, long)| text.replace(short, long));
         let layout = Layout::new(&expanded)?;
-        if matches!(layout.0, Kind::Items(_)) { Ok(layout) } else { Err("has no month or no day".to_owned()) }
+        if matches!(&layout.0, Kind::Items(items) if has_date(items)) {
+            Ok(layout)
+        } else {
+            Err("has no month or no day".to_owned())
+        }
     }
 
     /// Reads a text that holds nothing but the time.
@@ -149,6 +184,16 @@ impl Layout {
     }
 }
 
+impl Item {
+    fn is_of_date(self) -> bool {
+        matches!(self, Year | ShortYear | Month | MonthName | Day)
+    }
+}
+
+fn has_date(items: &[Item]) -> bool {
+    items.contains(&Day) && (items.contains(&Month) || items.contains(&MonthName))
+}
+
 fn go(mut rest: &[u8]) -> Vec<Item> {
     let mut items = Vec::new();
     while let Some(&first) = rest.first() {
@@ -156,6 +201,10 @@ fn go(mut rest: &[u8]) -> Vec<Item> {
         let is_fraction = b".,".contains(&first) && zeros > 0 && !rest.get(1 + zeros).is_some_and(u8::is_ascii_digit);
         let (len, found): (usize, &[Item]) = match GO.iter().find(|(text, _)| rest.starts_with(text.as_bytes())) {
             _ if is_fraction => (1 + zeros, &[Fraction]),
+            // Go has no such fraction, but it is what people write for one after a colon.
+            _ if first == b':' && zeros >= 3 && items.last() == Some(&Second) => {
+                (1 + zeros, &[Literal(b':'), FractionDigits])
+            }
             // This is an underscore and a year, not a day.
             _ if rest.starts_with(b"_2006") => (1, &[Literal(b'_')]),
             Some((text, found)) => (text.len(), found),
@@ -190,7 +239,7 @@ fn strftime(mut rest: &[u8]) -> Result<Vec<Item>, String> {
 }
 
 fn read_items(items: &[Item], cursor: &mut Cursor<'_>) -> Option<Civil> {
-    let mut civil = Civil::default();
+    let mut civil = Civil { is_dateless: true, ..Civil::default() };
     for (index, item) in items.iter().enumerate() {
         if matches!(item, Day | Hour | Month) {
             cursor.spaces();
@@ -199,12 +248,21 @@ fn read_items(items: &[Item], cursor: &mut Cursor<'_>) -> Option<Civil> {
             // Several spaces count as one.
             Literal(b' ') if index > 0 && items[index - 1] == *item => {}
             Literal(b' ') => cursor.spaces()?,
+            Literal(b'Z') if index + 1 == items.len() && civil.zone == zones::Zone::Unstated => {
+                civil.zone = cursor.one_of(b"Z").map(|_| zones::Zone::UtcByDefault)?;
+            }
             Literal(byte) => _ = cursor.one_of(&[byte])?,
             Year => civil.year = Some(cursor.number(4, 4)?),
-            ShortYear => civil.year = cursor.number(2, 2).map(|year| year + if year < 69 { 2000 } else { 1900 }),
+            ShortYear => {
+                let year = cursor.number(2, 2)?;
+                civil.year = Some(year + if year < 69 { 2000 } else { 1900 });
+            }
             Month => civil.month = cursor.number(1, 2)?,
             MonthName => civil.month = cursor.month()?,
-            Day => civil.day = cursor.number(1, 2)?,
+            Day => {
+                civil.day = cursor.number(1, 2)?;
+                civil.is_dateless = false;
+            }
             Weekday => _ = cursor.weekday()?,
             Hour => civil.hour = cursor.number(1, 2)?,
             HalfOfDay => civil.hour = cursor.half_of_day(civil.hour)?,
@@ -218,8 +276,10 @@ fn read_items(items: &[Item], cursor: &mut Cursor<'_>) -> Option<Civil> {
             FractionDigits => civil.nanosecond = cursor.fraction_digits()?,
             Fraction => civil.nanosecond = cursor.fraction().unwrap_or(civil.nanosecond),
             Zone => {
-                let offset = cursor.attempt(Cursor::offset).map(Some).or_else(|| cursor.abbreviation())?;
-                civil.offset = civil.offset.or(offset);
+                let zone = cursor.zone()?;
+                if !matches!(civil.zone, zones::Zone::Offset(_)) {
+                    civil.zone = zone;
+                }
             }
         }
     }

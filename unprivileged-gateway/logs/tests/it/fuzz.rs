@@ -1,9 +1,16 @@
-//! Runs a fuzz body of `unprivileged-gateway/fuzz` briefly.
+//! Runs fuzz bodies of `unprivileged-gateway/fuzz` briefly.
 
+#[path = "../../../fuzz/bodies/log_text.rs"]
+mod log_text;
 #[path = "../../../fuzz/bodies/otlp_protobuf.rs"]
 mod otlp_protobuf;
 #[path = "../../../fuzz/bodies/smoke.rs"]
 mod smoke;
+
+#[test]
+fn arbitrary_records_and_layouts() {
+    smoke::run_case(&smoke::seeds("log_text"), log_text::record);
+}
 
 #[test]
 fn arbitrary_otlp_requests() {

@@ -12,8 +12,8 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 const SCOPE: &str = "traces_service_graph";
 const METRICS: [(&str, Option<usize>); 6] = [
     ("request_total", None),
-    ("request_client_seconds", Some(0)),
-    ("request_server_seconds", Some(1)),
+    ("request_client", Some(0)),
+    ("request_server", Some(1)),
     ("request_failed_total", None),
     ("unpaired_spans_total", None),
     ("dropped_spans_total", None),

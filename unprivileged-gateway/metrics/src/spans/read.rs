@@ -5,6 +5,7 @@
 
 use model::any_value::{Any, key_value, text};
 use model::envelope::IntakeMetadata;
+use model::otlp::EARLIEST_NS;
 use model::proto::otlp::{resource, resource_spans, scope_spans, span, status, traces_data};
 use model::wire::{Fields, Value};
 use std::sync::Arc;
@@ -116,7 +117,9 @@ impl<'a> Span<'a> {
                 _ => {}
             }
         }
-        span.duration_ns = end.saturating_sub(start);
+        // A start that is missing, or in another unit, would give a duration of decades.
+        let has_start = start > 0 && (start >= EARLIEST_NS || end < EARLIEST_NS);
+        span.duration_ns = if has_start { end.saturating_sub(start) } else { 0 };
         span
     }
 

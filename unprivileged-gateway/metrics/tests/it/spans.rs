@@ -74,7 +74,7 @@ fn span(kind: SpanKind, id: u8, parent: u8, pairs: &[(&str, &str)]) -> Span {
 }
 
 fn lasting(id: u8, duration_ns: u64) -> Span {
-    Span { end_time_unix_nano: duration_ns, ..span(Internal, id, 0, &[]) }
+    Span { start_time_unix_nano: NOW, end_time_unix_nano: NOW + duration_ns, ..span(Internal, id, 0, &[]) }
 }
 
 fn request(service: &str, spans: Vec<Span>) -> Vec<u8> {
@@ -149,6 +149,18 @@ fn deltas_hold_only_their_interval() {
         assert_eq!(points(&export(&mut analyzer, LATER), CALLS), [format!("cart work {count}")]);
     }
     assert!(export(&mut analyzer, LATER).is_empty());
+}
+
+#[test]
+fn a_span_without_a_start_is_a_call_without_a_duration() {
+    let mut analyzer = analyzer(1, |_| {});
+    let at = 1_772_359_200_000 * MS;
+    let from =
+        |id, start_time_unix_nano| Span { start_time_unix_nano, end_time_unix_nano: at + 5 * MS, ..lasting(id, 0) };
+    let spans = request("cart", vec![from(1, at), from(2, 0), from(3, at / MS)]);
+    analyzer.read(&Input::new(&spans, &IntakeMetadata::default()), NOW);
+    let [Data::Histogram(histogram)] = &data(&export(&mut analyzer, LATER), "duration")[..] else { panic!() };
+    assert_eq!((histogram.data_points[1].count, histogram.data_points[1].sum), (3, Some(5.0)));
 }
 
 #[test]

@@ -15,7 +15,9 @@ mod times;
 
 pub use repair::{Repair, repaired};
 pub use shape::{FieldLimit, Shape, occurrences, put_field};
-pub use times::{AHEAD_NS_MAX, EARLIEST_NS, ORIGINAL_TIME, has_impossible_times, with_possible_times};
+pub use times::{
+    AHEAD_NS_MAX, EARLIEST_NS, ORIGINAL_TIME, has_impossible_times, is_possible_time, unit_of_time, with_possible_times,
+};
 
 use crate::Malformed;
 use crate::proto::otlp::{

@@ -1,7 +1,8 @@
 //! Repairs times that cannot be true, which backends would reject for good.
 //!
-//! A log record's time is impossible before the year 2000 and from ten minutes after its receipt. The observed time or
-//! the time of receipt replaces it, and the original becomes an attribute. A data point is only repaired if its time is
+//! A log record's time is impossible before the year 2000 and from ten minutes after its receipt. It is converted if it
+//! is recent in another unit. Otherwise the observed time or the time of receipt replaces it. The original becomes an
+//! attribute. A data point is only repaired if its time is
 //! recent in another unit, because a new attribute would be a new series and equal times would be duplicates.
 
 use super::{Counts, RequestKind};
@@ -12,7 +13,6 @@ use crate::proto::otlp::{
     scope_metrics,
 };
 use crate::wire::{Fields, Value, fixed64_key};
-use std::ops::RangeInclusive;
 
 /// A number is a Unix time only from the year 2000 on, so that durations and counters are not mistaken for one.
 pub const EARLIEST_NS: u64 = 946_684_800_000_000_000;
@@ -20,7 +20,7 @@ pub const EARLIEST_NS: u64 = 946_684_800_000_000_000;
 pub const AHEAD_NS_MAX: u64 = 600_000_000_000;
 /// The attribute that keeps the time which a log record had.
 pub const ORIGINAL_TIME: &str = "original_time_unix_nano";
-/// A data point's time in another unit is converted if the result is at most this old.
+/// A time in another unit is converted if the result is at most this old.
 const RECENT_NS: u64 = 7 * 86_400_000_000_000;
 
 /// Returns the request with its times repaired, or `None` if all are possible. `counts` is the result of
@@ -29,35 +29,43 @@ pub fn with_possible_times(kind: RequestKind, request: &[u8], counts: Counts, no
     if !has_impossible_times(counts, now) {
         return None;
     }
-    let possible = EARLIEST_NS..=now.saturating_add(AHEAD_NS_MAX);
-    let mut replacement = now;
+    let mut count = 0;
     let repaired = match kind {
         RequestKind::Logs => rewrite(
             request,
             &[&[logs_data::RESOURCE_LOGS], &[resource_logs::SCOPE_LOGS], &[scope_logs::LOG_RECORDS]],
             &mut |record| {
                 // Each record gets its own nanosecond, so that Loki keeps equal lines and their order.
-                replacement += 1;
-                log_record(record, &possible, replacement)
+                count += 1;
+                log_record(record, now, count)
             },
         ),
-        RequestKind::Metrics => {
-            let recent = now.saturating_sub(RECENT_NS)..=*possible.end();
-            rewrite(
-                request,
-                &[
-                    &[metrics_data::RESOURCE_METRICS],
-                    &[resource_metrics::SCOPE_METRICS],
-                    &[scope_metrics::METRICS],
-                    &[metric::GAUGE, metric::SUM, metric::HISTOGRAM, metric::EXPONENTIAL_HISTOGRAM, metric::SUMMARY],
-                    &[metric_data::DATA_POINTS],
-                ],
-                &mut |point| data_point(point, &recent),
-            )
-        }
+        RequestKind::Metrics => rewrite(
+            request,
+            &[
+                &[metrics_data::RESOURCE_METRICS],
+                &[resource_metrics::SCOPE_METRICS],
+                &[scope_metrics::METRICS],
+                &[metric::GAUGE, metric::SUM, metric::HISTOGRAM, metric::EXPONENTIAL_HISTOGRAM, metric::SUMMARY],
+                &[metric_data::DATA_POINTS],
+            ],
+            &mut |point| data_point(point, now),
+        ),
         RequestKind::Traces => return None,
     };
     repaired.ok()?
+}
+
+/// Whether a log record that is received at `now` can have this time. Any time can if the gateway's clock is not set.
+#[inline]
+pub fn is_possible_time(at: u64, now: u64) -> bool {
+    now < EARLIEST_NS || (EARLIEST_NS..=now.saturating_add(AHEAD_NS_MAX)).contains(&at)
+}
+
+/// Returns the nanoseconds of the unit in which a time is recent, if its sender has not used nanoseconds.
+pub fn unit_of_time(at: u64, now: u64) -> Option<u64> {
+    let recent = now.saturating_sub(RECENT_NS)..=now.saturating_add(AHEAD_NS_MAX);
+    [1_000, 1_000_000, 1_000_000_000].into_iter().find(|unit| recent.contains(&at.saturating_mul(*unit)))
 }
 
 /// Whether [`with_possible_times`] may change the request. Nothing is judged if the gateway's own clock is not set.
@@ -76,24 +84,21 @@ fn rewrite(message: &[u8], path: &[&[u32]], change: Change<'_>) -> Result<Option
     })
 }
 
-fn log_record(record: &[u8], possible: &RangeInclusive<u64>, received_at: u64) -> Option<Vec<u8>> {
+fn log_record(record: &[u8], now: u64, count: u64) -> Option<Vec<u8>> {
     let time = time_of(record, log_record::TIME_UNIX_NANO);
     let observed = time_of(record, log_record::OBSERVED_TIME_UNIX_NANO);
-    let original = Some(if time > 0 { time } else { observed }).filter(|at| *at > 0 && !possible.contains(at))?;
-    let mut out = with_time(
-        record,
-        log_record::TIME_UNIX_NANO,
-        if possible.contains(&observed) { observed } else { received_at },
-    );
+    let original = Some(if time > 0 { time } else { observed }).filter(|at| *at > 0 && !is_possible_time(*at, now))?;
+    let converted = unit_of_time(original, now).map(|unit| original * unit + count % unit);
+    let repaired = converted.or(is_possible_time(observed, now).then_some(observed)).unwrap_or(now + count);
+    let mut out = with_time(record, log_record::TIME_UNIX_NANO, repaired);
     attributes::append(&mut out, log_record::ATTRIBUTES, ORIGINAL_TIME, &original.to_string());
     Some(out)
 }
 
-fn data_point(point: &[u8], recent: &RangeInclusive<u64>) -> Option<Vec<u8>> {
+fn data_point(point: &[u8], now: u64) -> Option<Vec<u8>> {
     let start = time_of(point, data_point::START_TIME_UNIX_NANO);
     let time = time_of(point, data_point::TIME_UNIX_NANO);
-    let unit =
-        [1_000, 1_000_000, 1_000_000_000].into_iter().find(|unit| recent.contains(&time.saturating_mul(*unit)))?;
+    let unit = unit_of_time(time, now)?;
     let point = with_time(point, data_point::TIME_UNIX_NANO, time * unit);
     Some(if (1..=time).contains(&start) {
         with_time(&point, data_point::START_TIME_UNIX_NANO, start * unit)
@@ -150,9 +155,10 @@ mod tests {
 
     #[test]
     fn an_impossible_time_of_a_log_record_is_replaced_and_kept_as_an_attribute() {
-        for time in
-            [NOW / SECOND, NOW / 1_000_000, 952_557_003_472_458, 11_651_379_494_838_206_464, NOW + 3600 * SECOND]
-        {
+        for time in [NOW / SECOND - 60, NOW / 1_000_000 - 60_000] {
+            assert_eq!(log(time, NOW, NOW), Some((NOW - 60 * SECOND + 1, time.to_string())));
+        }
+        for time in [86_400, 952_557_003_472_458, 11_651_379_494_838_206_464, NOW + 3600 * SECOND] {
             assert_eq!(log(time, 0, NOW), Some((NOW + 1, time.to_string())));
             assert_eq!(log(time, NOW - 5, NOW), Some((NOW - 5, time.to_string())));
             assert_eq!(log(0, time, NOW), Some((NOW + 1, time.to_string())));

@@ -58,6 +58,10 @@ impl StageKind for DropMatching {
         true
     }
 
+    fn drop_condition(&self) -> Option<&Condition> {
+        Some(&self.records)
+    }
+
     fn effect_without_change(&self) -> Effect {
         Effect::Unmatched
     }

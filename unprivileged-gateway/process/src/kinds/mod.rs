@@ -31,6 +31,11 @@ pub(crate) trait StageKind: std::fmt::Debug + Send + Sync {
     /// Whether the stage needs a counter of dropped records.
     fn can_drop(&self) -> bool;
 
+    /// Returns the condition that a record must meet to be dropped, in addition to `where`.
+    fn drop_condition(&self) -> Option<&Condition> {
+        None
+    }
+
     /// Returns the effect on a selected record that stays as it is.
     fn effect_without_change(&self) -> Effect {
         Effect::Matched

@@ -5,21 +5,22 @@
 
 use super::{Effect, StageKind};
 use crate::StageSignal;
-use crate::attributes::{self, any_text};
 use crate::check::StageValidator;
 use crate::forms::RecordView;
 use crate::lines::LineView;
 use crate::otlp::GroupPass;
+use crate::parsed_otlp::with_parsed;
 use crate::series::SeriesView;
 use crate::tally::RuleTally;
 use expression::{Arena, Draft, Name, Record};
-use logs::level;
-use logs::parse::{Parsed, Parser, Settings};
+use logs::level::{self, NO_LEVEL};
+use logs::loki::severity_level;
+use logs::parse::{History, Parser, Settings};
 use logs::time::Reference;
 use logs::time::timeline::Timeline;
 use model::edit::{EditError, FieldEdit};
 use model::proto::otlp::log_record;
-use model::wire::{Fields, Value, copy_fields, fixed64_key, put_bytes, put_varint, varint_key};
+use model::wire::{Fields, Value};
 
 /// A time that is written with whole seconds is less exact than the sender's time within that second.
 const SECOND_NS: u64 = 1_000_000_000;
@@ -53,92 +54,50 @@ impl Parse {
         &self,
         view: &RecordView<'_>,
         timeline: &mut Timeline,
+        history: &mut History,
         tally: &mut RuleTally<'_>,
     ) -> Result<FieldEdit, EditError> {
         let arena = Arena::default();
         let text = self.text(view, &arena);
         let mut sent_at = 0;
         let mut severity = 0;
-        let mut has_severity_text = false;
+        let mut severity_text = &[][..];
         for field in Fields(view.content) {
             match field? {
                 (log_record::TIME_UNIX_NANO, Value::Fixed64(at)) => sent_at = at,
                 (log_record::SEVERITY_NUMBER, Value::Varint(number)) => severity = number,
-                (log_record::SEVERITY_TEXT, Value::Bytes(name)) => has_severity_text = !name.is_empty(),
+                (log_record::SEVERITY_TEXT, Value::Bytes(name)) => severity_text = name,
                 _ => {}
             }
         }
         let is_of_writing = sent_at > 0;
         let received_at = tally.all.now;
-        let reference = Reference { at: if is_of_writing { sent_at } else { received_at }, is_of_writing, received_at };
-        let mut parsed = self.parser.parse(text, reference);
+        let at = if is_of_writing { sent_at } else { received_at };
+        let is_placeholder = tally.rule.has_placeholder_times;
+        let reference = Reference { at, is_of_writing, is_placeholder, ..Reference::of_receipt(received_at) };
+        // The journal gives every line of a service's output the priority `info`.
+        let is_journal = view.is_from_journal() == Ok(true);
+        let has_no_level =
+            severity == 0 && severity_text.is_empty() || is_journal && severity == level::severity_number("info");
+        let sender_level = (!has_no_level).then(|| severity_level(severity as i32, severity_text));
+        let mut parsed = self.parser.parse(text, reference, sender_level, history);
         if let Some(failure) = parsed.failure {
             tally.fail_to_parse(failure);
         }
-        // The journal gives every line of a service's output the priority `info`.
-        let is_journal = view.is_from_journal() == Ok(true);
-        if severity == 0 && !has_severity_text || is_journal && severity == level::severity_number("info") {
+        if has_no_level {
             parsed.level = parsed.level.or_else(|| level::detect(text).filter(|_| self.parser.reads_fields()));
         }
+        parsed.level.take_if(|level| *level == NO_LEVEL);
         if let Some(level) = parsed.level.filter(|_| is_journal && parsed.labels.get(b"level").is_none()) {
             parsed.labels.set(b"level", level.as_bytes());
         }
         parsed.at.take_if(|at| at.is_multiple_of(SECOND_NS) && *at / SECOND_NS == sent_at / SECOND_NS);
         parsed.at = parsed.at.map(|at| timeline.place(Some(at), reference));
-        if parsed == (Parsed { failure: parsed.failure, ..Parsed::default() }) {
+        if parsed.is_empty() {
             return Ok(FieldEdit::Keep);
         }
-        rewritten(view.content, &parsed).map(FieldEdit::Put)
+        with_parsed(view.content, &parsed).map(FieldEdit::Put)
     }
-}
-
-/// Returns a `LogRecord` with the parsed values in place of its own.
-fn rewritten(record: &[u8], parsed: &Parsed) -> Result<Vec<u8>, EditError> {
-    let is_stored = |name: &[u8]| parsed.labels.get(name).or(parsed.metadata.get(name)).is_some();
-    let without_attributes = attributes::without(record, log_record::ATTRIBUTES, is_stored)?;
-    let without_matched =
-        attributes::without(without_attributes.as_deref().unwrap_or(record), log_record::MATCHED_FIELD, |name| {
-            parsed.matched.get(name).is_some()
-        })?;
-    let own = without_matched.as_deref().or(without_attributes.as_deref()).unwrap_or(record);
-    let mut out = Vec::with_capacity(record.len() + 128);
-    if let Some(at) = parsed.at {
-        out.push(fixed64_key(log_record::TIME_UNIX_NANO));
-        out.extend_from_slice(&at.to_le_bytes());
-    }
-    if let Some(level) = parsed.level {
-        out.push(varint_key(log_record::SEVERITY_NUMBER));
-        put_varint(&mut out, level::severity_number(level));
-        put_bytes(&mut out, log_record::SEVERITY_TEXT, level.to_ascii_uppercase().as_bytes());
-    }
-    if let Some(line) = &parsed.line {
-        put_bytes(&mut out, log_record::BODY, &any_text(line));
-    }
-    copy_fields(&mut out, own, |number| match number {
-        log_record::TIME_UNIX_NANO => parsed.at.is_none(),
-        log_record::SEVERITY_NUMBER | log_record::SEVERITY_TEXT => parsed.level.is_none(),
-        log_record::BODY => parsed.line.is_none(),
-        log_record::TRACE_ID => parsed.trace_id.is_none(),
-        log_record::SPAN_ID => parsed.span_id.is_none(),
-        _ => true,
-    });
-    let metadata = parsed.metadata.iter().filter(|(name, _)| parsed.labels.get(name.as_bytes()).is_none());
-    for (name, value) in parsed.labels.iter().chain(metadata) {
-        attributes::append(&mut out, log_record::ATTRIBUTES, name, value);
-    }
-    if let Some(id) = &parsed.trace_id {
-        put_bytes(&mut out, log_record::TRACE_ID, id);
-    }
-    if let Some(id) = &parsed.span_id {
-        put_bytes(&mut out, log_record::SPAN_ID, id);
-    }
-    for (name, _) in parsed.labels.iter() {
-        put_bytes(&mut out, log_record::LABEL_NAME, name.as_bytes());
-    }
-    for (name, value) in parsed.matched.iter() {
-        attributes::append(&mut out, log_record::MATCHED_FIELD, name, value);
-    }
-    Ok(out)
 }
 
 impl StageKind for Parse {
@@ -152,18 +111,22 @@ impl StageKind for Parse {
 
     fn otlp(&self, pass: GroupPass<'_, '_>) -> Result<bool, EditError> {
         let mut timeline = Timeline::default();
-        pass.records(&mut |record, tally| self.record(record, &mut timeline, tally))
+        let mut history = History::default();
+        pass.records(&mut |record, tally| self.record(record, &mut timeline, &mut history, tally))
     }
 
     fn line(&self, line: &mut LineView<'_, '_>) -> Effect {
         line.arena.reset();
+        let mut history = line.draft.history_for_next_parser();
+        let reference = Reference { is_placeholder: line.tally.rule.has_placeholder_times, ..line.draft.reference };
         let record = line.draft.as_record(line.frame, line.labels);
-        let parsed = self.parser.parse(self.text(&record, line.arena), line.draft.reference);
+        let parsed =
+            self.parser.parse(self.text(&record, line.arena), reference, line.draft.known_level(), &mut history);
         if let Some(failure) = parsed.failure {
             line.tally.fail_to_parse(failure);
         }
-        let is_empty = parsed == Parsed { failure: parsed.failure, ..Parsed::default() };
-        line.draft.merge(&self.parser, parsed);
+        let is_empty = parsed.is_empty();
+        line.draft.merge(&self.parser, parsed, history);
         if is_empty { Effect::Matched } else { Effect::Changed }
     }
 

@@ -170,6 +170,52 @@ fn auto_joins_the_records_of_common_programs_and_nothing_else() {
 }
 
 #[test]
+fn free_text_is_joined_only_if_it_follows_at_once() {
+    let setup = Setup { is_pods: true, ..Setup::parsing(auto()) };
+    let log = |seconds: &str| {
+        let line = |seconds: &str, text: &str| format!("2026-01-01T00:00:{seconds}Z stdout F {text}\n");
+        [line("00.0", "2026-01-01 00:00:00 INFO a"), line(seconds, "b"), line("02.0", "\tc")].concat()
+    };
+    assert_eq!(setup.texts(&log("00.05")), ["2026-01-01 00:00:00 INFO a\nb\n\tc"]);
+    assert_eq!(setup.texts(&log("00.5")), ["2026-01-01 00:00:00 INFO a", "b\n\tc"]);
+}
+
+#[test]
+fn a_rule_does_not_delete_the_lines_that_auto_has_joined_to_the_one_that_it_matches() {
+    let kept = |settings, condition, log: &str| {
+        Setup::of(Some(settings), vec![logs(&[], Action::Drop(fields(&[condition])))]).texts(log)
+    };
+    let health = ("line", "healthz");
+    let info = ("level", "info");
+    let trace = "Traceback (most recent call last):\n  File \"healthz.py\", line 1\nKeyError: 1";
+    let failed = format!("2026-01-01 00:00:00 ERROR failed\n{trace}");
+    assert_eq!(kept(auto(), health, &format!("{failed}\nprobe of healthz\n")), [failed.as_str()]);
+    assert_eq!(kept(auto(), health, "2026-01-01 00:00:00 INFO healthz\n\tok\na note\n"), ["a note"]);
+    assert_eq!(kept(auto(), info, &format!("2026-01-01 00:00:00 INFO a\n{trace}\n")), [trace]);
+    for other in ["Segmentation fault", "java.lang.OutOfMemoryError: heap\n\tat a.B.c(B.java:1)"] {
+        assert_eq!(kept(auto(), info, &format!("2026-01-01 00:00:00 INFO a\n{other}\n")), [other]);
+    }
+    for whole in ["2026-01-01 00:00:00 INFO a:\nSELECT 1\n", "{\n  \"level\": \"info\"\n}\n"] {
+        assert_eq!(kept(auto(), info, whole), [""; 0]);
+    }
+    assert_eq!(kept(auto(), health, "info: Hosting[1]\n      GET /healthz\n"), [""; 0]);
+    let multiline = Some(MultilineSettings { first_line: Some("^2026".into()), ..multiline() });
+    assert_eq!(kept(Settings { multiline, ..auto() }, health, &format!("{failed}\n")), [""; 0]);
+}
+
+#[test]
+fn a_source_keeps_its_format_and_a_word_in_an_odd_line_is_no_level() {
+    let level_of_last = |records: usize, last: &str| {
+        let log = "{\"level\":\"info\"}\n".repeat(records) + last;
+        let (lines, counted) = Setup::parsing(auto()).lines(&log);
+        (lines[records].level(), counted)
+    };
+    assert_eq!(level_of_last(1, "push DEBUG count 0\n"), (Some("debug"), vec![]));
+    assert_eq!(level_of_last(3, "push DEBUG count 0\n"), (None, vec!["parse contradicted 1".to_owned()]));
+    assert_eq!(level_of_last(3, "panic: no stock\n"), (Some("fatal"), vec![]));
+}
+
+#[test]
 fn patterns_join_lines() {
     let with = |multiline| Setup::parsing(Settings { multiline: Some(multiline), ..auto() });
     let first_line = with(MultilineSettings { first_line: Some(r"^\[".into()), ..multiline() });

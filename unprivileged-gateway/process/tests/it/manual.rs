@@ -20,6 +20,21 @@ fn assert_current(page: &str, name: &str, lines: impl IntoIterator<Item = String
     assert!(stored == current, "{page} is out of date; run with BULKHEAD_REGENERATE=1");
 }
 
+#[test]
+fn the_manual_lists_every_format_of_text() {
+    let row = |format: logs::formats::FormatId| {
+        let entry = format.entry();
+        let groups = entry.expression.map(|text| text.split("(?P<").skip(1).filter_map(|rest| rest.split('>').next()));
+        let mut fields: Vec<&str> = groups.map_or_else(|| format.fields().collect(), Iterator::collect);
+        let mut seen = std::collections::HashSet::new();
+        fields.retain(|name| *name != "message" && seen.insert(*name));
+        let sample = entry.patterns[0].1.replace('|', "\\|").replace('\t', "→");
+        vec![format!("`{}`", entry.name), entry.writers.to_owned(), format!("`{sample}`"), fields.join(", ")]
+    };
+    let rows = logs::formats::FormatId::all().map(row);
+    assert_current("log-formats.md", "formats", table(&["`format`", "written by", "example", "fields"], rows));
+}
+
 fn table(head: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> Vec<String> {
     let rows = [head.iter().map(|title| (*title).to_owned()).collect()].into_iter().chain(rows);
     let mut lines: Vec<String> = rows.map(|cells| format!("| {} |", cells.join(" | "))).collect();

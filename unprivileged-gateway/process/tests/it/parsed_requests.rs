@@ -64,11 +64,11 @@ fn a_body_gives_its_time_level_ids_and_fields_and_labels_split_the_resource() {
         stage(StageSignal::Logs, &[], Action::Redact(owned(&[("line", r"\d{8}")]), stars())),
     ];
     let first =
-        format!("ts=2026-11-01T11:00:00Z level=warn trace_id={} region=eu card=12345678 msg=a", "01".repeat(16));
+        format!("ts=2026-11-01T11:30:00Z level=warn trace_id={} region=eu card=12345678 msg=a", "01".repeat(16));
     let bodies = [&first, "path=/healthz", "region=us msg=b path=/", "region=eu msg=c", "region=cn msg=d", "plain"];
     let sent = resource(&[("service.name", "shop")], bodies.map(record).into());
     let a = LogRecord {
-        time_unix_nano: 1_793_530_800_000_000_000,
+        time_unix_nano: 1_793_532_600_000_000_000,
         trace_id: vec![1; 16],
         attributes: attributes(&[("card", "***")]),
         ..with_level(13, "WARN", record("a"))

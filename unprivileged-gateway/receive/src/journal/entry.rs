@@ -6,20 +6,26 @@
 use super::export::{Fields, Wanted};
 use super::labels::{EntryLabels, Labelled};
 use logs::loki::{JOURNAL, JOURNAL_LABELS};
+use logs::multiline::Joinable;
 use otlp_types::common::any_value::Value as Any;
 use otlp_types::common::{AnyValue, KeyValue, Resource};
 use otlp_types::logs::{LogRecord, LogsData, ResourceLogs, ScopeLogs};
 use process::Pairs;
+use process::stream::PART;
+use std::hash::Hash;
 use std::sync::Arc;
+use xxhash_rust::xxh3::Xxh3;
 
 /// The default of the label `job`.
 const JOB: &str = "systemd-journal";
 /// The maximum length of a cursor that a WAL watermark can hold.
 const CURSOR_BYTES_MAX: usize = 255;
 /// The fields that are always requested from journalctl.
-const FIELDS: [&str; 14] = [
+const FIELDS: [&str; 17] = [
     "__CURSOR",
     "__REALTIME_TIMESTAMP",
+    "CONTAINER_ID",
+    "CONTAINER_PARTIAL_MESSAGE",
     "MESSAGE",
     "MESSAGE_ID",
     "PRIORITY",
@@ -27,6 +33,7 @@ const FIELDS: [&str; 14] = [
     "UNIT",
     "_COMM",
     "_HOSTNAME",
+    "_LINE_BREAK",
     "_PID",
     "_SYSTEMD_UNIT",
     "_SYSTEMD_USER_UNIT",
@@ -47,7 +54,12 @@ pub(super) struct Entry {
     pub(super) cursor: String,
     /// The timestamp, in Unix nanoseconds.
     at: u64,
-    pub(super) message: String,
+    /// The text, which need not be UTF-8 until its pieces are joined.
+    message: Vec<u8>,
+    /// Whether Docker, Podman or journald has cut the line, so that the writer's next entry continues it.
+    is_piece: bool,
+    /// The ID of the container, because one daemon writes for all of them.
+    container: String,
     unit: String,
     /// An entry that is dropped only advances the position.
     pub(super) labels: Labelled,
@@ -85,7 +97,9 @@ impl Entry {
         Ok(Entry {
             cursor,
             at: at.saturating_mul(1000),
-            message: field("MESSAGE"),
+            message: fields.get("MESSAGE").cloned().unwrap_or_default(),
+            is_piece: field("CONTAINER_PARTIAL_MESSAGE") == "true" || field("_LINE_BREAK") == "line-max",
+            container: field("CONTAINER_ID"),
             labels: labels.of(&defaults, fields),
             unit,
             level,
@@ -93,10 +107,11 @@ impl Entry {
         })
     }
 
-    /// Whether both entries are lines that the same process has written with the same priority.
-    pub(super) fn has_writer_of(&self, other: &Entry) -> bool {
-        (&self.unit, &self.labels, self.level, &self.attributes)
-            == (&other.unit, &other.labels, other.level, &other.attributes)
+    /// Returns a number that is equal for the lines that one process or container has written with one priority.
+    pub(super) fn writer(&self) -> u128 {
+        let mut hash = Xxh3::new();
+        (&self.unit, &self.container, &self.labels, self.level, &self.attributes).hash(&mut hash);
+        hash.digest128()
     }
 
     /// Returns the approximate number of bytes that the entry adds to a request.
@@ -104,6 +119,24 @@ impl Entry {
         let labels = self.labels.iter().flat_map(|labels| labels.iter()).map(|(_, value)| value);
         let values = self.attributes.iter().map(|(_, value)| value).chain(labels);
         64 + self.message.len() + values.map(|value| value.len() + 48).sum::<usize>()
+    }
+}
+
+impl Joinable for Entry {
+    fn text(&mut self) -> &mut Vec<u8> {
+        &mut self.message
+    }
+
+    fn written_at(&self) -> u64 {
+        self.at
+    }
+
+    fn is_piece(&self) -> bool {
+        self.is_piece
+    }
+
+    fn mark_part(&mut self, number: usize) {
+        self.attributes.push((PART, number.to_string()));
     }
 }
 
@@ -167,7 +200,7 @@ fn record(entry: &Entry) -> LogRecord {
         time_unix_nano: entry.at,
         severity_number,
         severity_text: level.to_owned(),
-        body: Some(AnyValue { value: Some(Any::StringValue(entry.message.clone())) }),
+        body: Some(AnyValue { value: Some(Any::StringValue(String::from_utf8_lossy(&entry.message).into_owned())) }),
         attributes: entry.attributes.iter().map(|(name, value)| pair(name, value.clone())).collect(),
         ..LogRecord::default()
     }
@@ -204,7 +237,7 @@ pub(super) mod tests {
         let entry = parse(export).expect("the entry is valid");
         assert_eq!(
             (entry.at, &entry.message[..], &entry.unit[..]),
-            (1_700_000_000_000_001_000, "hi\u{fffd}", "a.service")
+            (1_700_000_000_000_001_000, &b"hi\xff"[..], "a.service")
         );
         assert_eq!(entry.level, Some((17, "error")));
         for bad in [&b"\n"[..], b"__CURSOR=x\n\n", b"__CURSOR=x\n__REALTIME_TIMESTAMP=-1\n\n"] {

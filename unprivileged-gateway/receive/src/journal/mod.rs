@@ -2,22 +2,21 @@
 //!
 //! journalctl decodes the journal's files. The journal's cursor is stored in the same WAL record as the entries
 //! ([`wal::FrameOrigin::Journal`]), so reading resumes exactly after the stored entries. The first start begins with
-//! the newest [`FIRST_ENTRIES`] entries.
+//! the newest [`FIRST_ENTRIES`] entries. Lines and their pieces are joined by [`Writers`], and the stored cursor is
+//! always one of its boundaries.
 //!
 //! Limitation: if the cursor's entry has been vacuumed, journalctl resumes at the nearest remaining entry.
 
 mod entry;
 mod export;
-mod join;
 mod labels;
 
 use component::{Component, PrepareError, Prepared, Role, Task};
 use config::{Config, Journal, JournalSource};
 use entry::Entry;
 use export::{Fields, Wanted};
-use join::EntryJoiner;
 use labels::EntryLabels;
-use logs::multiline::Multiline;
+use logs::multiline::{Multiline, Writers};
 use logs::parse::Parser;
 use model::envelope::{FrameKind, IntakeMetadata};
 use model::signal::Signal;
@@ -234,26 +233,30 @@ impl JournalReader {
         let mut batch: Vec<Entry> = Vec::new();
         let mut bytes: usize = 0;
         let mut first: Option<Instant> = None;
-        let mut joiner = EntryJoiner::new(self.multiline.as_ref());
-        let mut last_entry = Instant::now();
+        let mut writers = Writers::new(true);
+        let mut cursor = String::new();
+        // The clock of the writers stands still while nothing is read.
+        let mut began = Instant::now();
         loop {
             let known = batch.len();
             let wait = first.map_or(POLL_INTERVAL, |at| LINGER.saturating_sub(at.elapsed()));
             let ended = match received.recv_timeout(wait) {
                 Ok(fields) => {
                     match Entry::parse(&fields, labels) {
-                        Ok(entry) => joiner.add(entry, &mut batch),
+                        Ok(mut entry) => {
+                            let cursor = std::mem::take(&mut entry.cursor);
+                            let clock = began.elapsed().as_nanos() as u64;
+                            writers.add(Entry::writer, entry, cursor, self.multiline.as_ref(), clock);
+                        }
                         Err(why) => self.unreadable(why),
                     }
-                    last_entry = Instant::now();
                     false
                 }
-                Err(RecvTimeoutError::Timeout) => {
-                    joiner.expire(last_entry.elapsed(), &mut batch);
-                    false
-                }
+                Err(RecvTimeoutError::Timeout) => false,
                 Err(RecvTimeoutError::Disconnected) => true,
             };
+            writers.expire(began.elapsed().as_nanos() as u64);
+            cursor = writers.take(&mut batch).unwrap_or(cursor);
             for entry in &batch[known..] {
                 bytes += entry.estimated_size();
                 first.get_or_insert_with(Instant::now);
@@ -261,11 +264,11 @@ impl JournalReader {
             let due = first.is_some_and(|at| at.elapsed() >= LINGER);
             if !batch.is_empty() && (ended || due || bytes >= BATCH_BYTES || batch.len() >= BATCH_ENTRIES) {
                 let storing = Instant::now();
-                self.store(&batch)?;
+                self.store(&batch, &cursor)?;
                 batch.clear();
                 bytes = 0;
                 first = None;
-                last_entry += storing.elapsed();
+                began += storing.elapsed();
             }
             if ended || self.stop.is_cancelled() {
                 return Ok(());
@@ -290,12 +293,11 @@ impl JournalReader {
 
     /// Retries a batch until it is accepted, and reads nothing meanwhile. Fails if the WAL holds an unexpected
     /// position.
-    fn store(&self, batch: &[Entry]) -> Result<(), String> {
+    fn store(&self, batch: &[Entry], cursor: &str) -> Result<(), String> {
         let (request, labels) = entry::request(batch);
         let body: bytes::Bytes = request.encode_to_vec().into();
         let items = batch.iter().filter(|entry| entry.labels.is_ok()).count() as u32;
         let len = body.len() as u64;
-        let cursor = batch.last().map(|entry| entry.cursor.clone()).unwrap_or_default();
         let mut backoff = Backoff::new(RETRY_FIRST, RETRY_MAX);
         loop {
             let mark = self.store.synced_watermark(Signal::Logs, &Stream::Journal(self.stream));
@@ -313,7 +315,7 @@ impl JournalReader {
                 },
                 body: vec![body.clone()],
                 source: Source::Journal,
-                origin: Some(FrameOrigin::Journal { journal: self.stream, seq, cursor: cursor.clone() }),
+                origin: Some(FrameOrigin::Journal { journal: self.stream, seq, cursor: cursor.to_owned() }),
             };
             match self.runtime.block_on(self.store.append_and_sync(frame)) {
                 Ok(SubmitResult::New) => {

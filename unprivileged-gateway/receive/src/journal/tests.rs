@@ -42,7 +42,7 @@ fn write(remote: &Path, directory: &Path, file: &str, from: u32, to: u32) {
     write_with(remote, directory, file, from..to, |_| String::new());
 }
 
-/// `more` returns additional fields for an entry.
+/// `more` returns additional fields for an entry. If they name a unit, they also replace the usual ones.
 fn write_with(
     remote: &Path,
     directory: &Path,
@@ -60,12 +60,12 @@ fn write_with(
     let mut input = child.stdin.take().expect("stdin is piped");
     for i in entries {
         let at = 1_700_000_000_000_000_u64 + u64::from(i);
+        let more = more(i);
+        let usual = format!("MESSAGE=entry {i}\nPRIORITY={}\n_SYSTEMD_UNIT=unit{}.service\n", i % 8, i % 3);
         let text = format!(
             "__REALTIME_TIMESTAMP={at}\n__MONOTONIC_TIMESTAMP={i}\n_BOOT_ID=0123456789abcdef0123456789abcdef\n\
-             MESSAGE=entry {i}\nPRIORITY={}\n_SYSTEMD_UNIT=unit{}.service\n_HOSTNAME=h1\n{}\n",
-            i % 8,
-            i % 3,
-            more(i)
+             {}_HOSTNAME=h1\n{more}\n",
+            if more.contains("_SYSTEMD_UNIT=") { "" } else { &usual },
         );
         input.write_all(text.as_bytes()).expect("the entry is written");
     }
@@ -239,4 +239,28 @@ fn entries_with_large_or_repeated_fields_arrive() {
     for (message, end) in node.messages().iter().zip(["entry 0\"", "x...[cut]\"", "x...[cut]\"", "entry 3\\ntoo\""]) {
         assert!(message.contains(end) && message.len() < large.len(), "{message:.100}");
     }
+}
+
+#[test]
+fn each_container_has_its_own_record_and_pieces_are_joined() {
+    let Some(remote) = writer() else { return };
+    let node = Node::new();
+    let entries = [
+        "ERROR failed\nCONTAINER_ID=a",
+        "card 4111\nCONTAINER_ID=b\nCONTAINER_PARTIAL_MESSAGE=true",
+        "  at one\nCONTAINER_ID=a\n_LINE_BREAK=line-max",
+        "1111\nCONTAINER_ID=b",
+        ".two\nCONTAINER_ID=a",
+    ];
+    let fields = |i: u32| format!("MESSAGE={}\n_SYSTEMD_UNIT=docker.service\n_PID=7\n", entries[i as usize]);
+    write_with(&remote, &node.dir.path().join("j"), "a.journal", 0..5, fields);
+    let (stop, thread) = node.start_with("parse: { format: none, multiline: { wait: 1s } }");
+    node.wait_for_entries(2);
+    drop(stop);
+    thread.join().expect("the reader ends");
+    let [first, second] = &node.messages()[..] else { panic!("there should be two records") };
+    assert!(
+        first.contains(r#""ERROR failed\n  at one.two""#) && second.contains(r#""card 41111111""#),
+        "{first} {second}"
+    );
 }

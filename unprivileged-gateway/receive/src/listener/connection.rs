@@ -8,6 +8,7 @@ use super::limits::{Admitted, Limits};
 use super::numbers::{ConnectionNumber, Numbered};
 use net::tls;
 use nix::sys::socket::{setsockopt, sockopt};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use telemetry::source::Source;
@@ -46,6 +47,16 @@ pub(crate) trait Service: Send + Sync + 'static {
     /// Returns the protocols that TLS offers.
     fn alpn(source: Source) -> &'static [&'static [u8]];
 
+    /// Reads what precedes the protocol and its TLS. Returns `false` if the connection is to be closed.
+    fn open(
+        &self,
+        _socket: &mut TcpStream,
+        _has_tls: bool,
+        _connection: &mut Connection,
+    ) -> impl Future<Output = bool> + Send {
+        std::future::ready(true)
+    }
+
     /// Serves a connection. It must begin to close at [`Connection::old_at`] and when the listener stops.
     fn serve(&self, stream: impl Stream, connection: Connection) -> impl Future<Output = ()> + Send;
 }
@@ -62,6 +73,8 @@ pub(super) struct Port {
 pub(crate) struct Connection {
     pub(crate) source: Source,
     pub(crate) admitted: Admitted,
+    /// The address of the peer, or the one that a load balancer has named.
+    pub(crate) sender: IpAddr,
     /// This is `None` if the connection has no maximum age.
     pub(crate) old_at: Option<Instant>,
     pub(crate) shared: ListenerContext,
@@ -132,7 +145,15 @@ pub(super) async fn serve(
         let numbers = shared.numbers.as_ref().filter(|_| matches!(source, Source::OtlpGrpc | Source::OtlpHttp));
         let numbered =
             numbers.and_then(|all| Some(all.add(socket.peer_addr().ok()?, socket.local_addr().ok()?.port())));
-        let connection = Connection { source, admitted, old_at, shared: shared.clone(), numbered, stop: stop.clone() };
+        let connection = Connection {
+            source,
+            sender: admitted.peer,
+            admitted,
+            old_at,
+            shared: shared.clone(),
+            numbered,
+            stop: stop.clone(),
+        };
         connections.spawn(handshake_and_serve(socket, port.tls.clone(), service.clone(), connection));
     }
     drop(port.socket);
@@ -157,15 +178,22 @@ async fn accept(listener: &TcpListener, limits: &Arc<Limits>) -> Option<(TcpStre
 }
 
 async fn handshake_and_serve(
-    socket: TcpStream,
+    mut socket: TcpStream,
     tls: Option<Arc<tls::Server>>,
     service: Arc<impl Service>,
-    connection: Connection,
+    mut connection: Connection,
 ) {
+    if !service.open(&mut socket, tls.is_some(), &mut connection).await {
+        return connection.count_failed_handshake();
+    }
     let Some(tls) = tls else { return service.serve(socket, connection).await };
     match timeout(HANDSHAKE, tls.accept(socket)).await {
         Ok(Ok(stream)) => service.serve(stream, connection).await,
-        _ => connection.count_failed_handshake(),
+        Ok(Err(error)) => {
+            connection.admitted.notices().handshake_failed(connection.sender, &error);
+            connection.count_failed_handshake();
+        }
+        Err(_) => connection.count_failed_handshake(),
     }
 }
 

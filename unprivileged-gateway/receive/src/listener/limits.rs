@@ -5,6 +5,7 @@
 //! [`BRIEF_MAX`] connections are brief at a time, and the rest wait in the kernel's accept queue. Receive windows come
 //! from one pool, which is a quarter of the memory budget.
 
+use super::notices::Notices;
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -24,6 +25,7 @@ pub(super) struct Limits {
     slots: Arc<Semaphore>,
     state: Mutex<ConnectionCounts>,
     warning: Once,
+    notices: Notices,
 }
 
 #[derive(Default)]
@@ -47,7 +49,15 @@ pub(crate) struct Admitted {
 impl Limits {
     pub(super) fn new(section: String, max: usize, budget_bytes: u64) -> Arc<Limits> {
         let state = Mutex::new(ConnectionCounts { free_window: budget_bytes / 4, ..ConnectionCounts::default() });
-        Arc::new(Limits { section, max, slots: Arc::new(Semaphore::new(max + BRIEF_MAX)), state, warning: Once::new() })
+        let notices = Notices::new(&section);
+        Arc::new(Limits {
+            notices,
+            section,
+            max,
+            slots: Arc::new(Semaphore::new(max + BRIEF_MAX)),
+            state,
+            warning: Once::new(),
+        })
     }
 
     /// Waits until one more connection may be accepted.
@@ -86,6 +96,10 @@ impl Limits {
 }
 
 impl Admitted {
+    pub(crate) fn notices(&self) -> &Notices {
+        &self.limits.notices
+    }
+
     /// Returns the maximum number of unread bytes that this connection may buffer.
     pub(crate) fn window(&self) -> u64 {
         self.window.max(WINDOW_MIN)

@@ -18,6 +18,7 @@ pub(crate) mod header_timeout;
 pub(crate) mod http;
 mod http2_preface;
 mod limits;
+pub(crate) mod notices;
 pub(crate) mod numbers;
 mod services;
 pub(crate) mod sockets;

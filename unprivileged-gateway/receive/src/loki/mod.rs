@@ -8,6 +8,8 @@
 //! stored.
 
 mod decode;
+#[doc(hidden)]
+pub mod fuzzing;
 mod labels;
 mod protocol;
 mod writer;
@@ -171,6 +173,13 @@ impl Receiver {
         let format = protocol::format(endpoint, &head.headers, &body);
         if format == Format::Protobuf && coding != Some(ContentCoding::Snappy) && !body.is_empty() {
             body = inflate(ContentCoding::Snappy, body, max, &mut memory).await.map_err(protocol::with_format_hint)?;
+        }
+        if format != Format::Protobuf
+            && let Some(encoding) = protocol::other_encoding(&head.headers, &body)
+        {
+            // No character has more than three bytes for each one of its source.
+            memory.reach(4 * body.len() as u64).await?;
+            body = encoding.decode_without_bom_handling(&body).0.into_owned().into();
         }
         Ok((format, body, memory))
     }

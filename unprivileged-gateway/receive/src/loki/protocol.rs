@@ -11,6 +11,7 @@ use crate::listener::decompress::ContentCoding;
 use crate::listener::errors::RequestError;
 use crate::listener::http::text;
 use bytes::Bytes;
+use encoding_rs::{Encoding, UTF_8, WINDOWS_1252};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body_util::Full;
 use std::collections::BTreeMap;
@@ -126,4 +127,14 @@ pub(super) fn refusal(error: &RequestError, auth_scheme: &'static str) -> Respon
         *response.status_mut() = StatusCode::TOO_MANY_REQUESTS;
     }
     response
+}
+
+/// Returns the encoding of a text that is not UTF-8: the `charset` of the request, or else Latin-1 if the text has no
+/// character in UTF-8 at all.
+pub(super) fn other_encoding(headers: &HeaderMap, text: &[u8]) -> Option<&'static Encoding> {
+    str::from_utf8(text).err()?;
+    let content_type = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    let label = content_type.split_once("charset=").map(|(_, label)| label.trim_matches(['"', ';', ' ']));
+    let named = label.and_then(|label| Encoding::for_label_no_replacement(label.as_bytes())).filter(|it| *it != UTF_8);
+    named.or_else(|| text.utf8_chunks().all(|chunk| chunk.valid().is_ascii()).then_some(WINDOWS_1252))
 }

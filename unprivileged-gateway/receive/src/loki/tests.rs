@@ -220,3 +220,33 @@ fn damaged_pushes_never_panic_and_yield_only_valid_records() {
         assert!(parts.all(|part| stored::check(part).is_ok()), "{}", body.escape_ascii());
     }
 }
+
+#[test]
+fn a_time_in_another_unit_is_converted_and_an_impossible_one_is_replaced() {
+    const SECOND: u64 = 1_000_000_000;
+    let now = 1_772_359_200 * SECOND;
+    let cache = LabelCache::new(LokiReceiver::default().label_keys().compile("").expect("the rules are valid"));
+    let times = ["1772359140", "1772359140000", "1772359140000000", "1772359140000000000", "86400"];
+    let values = times.map(|time| format!(r#"["{time}","x"]"#)).join(",");
+    let body = streams(&format!(r#"{{"stream":{{"a":"b"}},"values":[{values}]}}"#));
+    let mut writer = Writer::new(&cache, TimeSource::Sender, now, 1 << 20);
+    decode(Format::Json, &body, &mut writer).unwrap();
+    let decoded = writer.finish().expect("the capacity is sufficient");
+    let shown = |record: logs::record::Record<'_>| (record.at, record.metadata.get(b"original_timestamp").is_some());
+    let found: Vec<_> = stored::records(&decoded.streams[0].parts[0]).map(shown).collect();
+    let sent = now - 60 * SECOND;
+    assert_eq!(found, [(sent, true), (sent + 1, true), (sent + 2, true), (sent, false), (now + 4, true)]);
+}
+
+#[test]
+fn a_text_that_is_not_utf_8_has_the_charset_of_the_request_or_latin_1() {
+    let encoding = |content_type: &'static str, text: &[u8]| {
+        let headers =
+            http::HeaderMap::from_iter([(http::header::CONTENT_TYPE, http::HeaderValue::from_static(content_type))]);
+        super::protocol::other_encoding(&headers, text).map(|encoding| encoding.name())
+    };
+    assert_eq!(encoding("application/json; charset=gbk", b"\xd3\xc3"), Some("GBK"));
+    assert_eq!(encoding("application/json", b"Ger\xe4t"), Some("windows-1252"));
+    assert_eq!(encoding("application/json; charset=gbk", "ä".as_bytes()), None);
+    assert_eq!(encoding("application/json", b"\xc3\xa4 is cut: \xc3"), None);
+}

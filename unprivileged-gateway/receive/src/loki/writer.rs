@@ -9,6 +9,7 @@ use logs::level::{self, LEVELS};
 use logs::record::{Record, stored};
 use model::envelope::LABELS_BYTES_MAX;
 use model::labels::LabelsBuilder;
+use model::otlp::{is_possible_time, unit_of_time};
 use process::Pairs;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
@@ -17,7 +18,7 @@ use std::sync::Arc;
 
 /// The maximum number of pairs in the structured metadata of an entry. It is twice Loki's default limit.
 pub(super) const METADATA_PAIRS_MAX: usize = 256;
-/// The metadata that keeps a time that could not be read.
+/// The metadata that keeps a time that could not be read, or cannot be true.
 const ORIGINAL_TIME: &[u8] = b"original_timestamp";
 const ORIGINAL_TIME_BYTES_MAX: usize = 64;
 /// An upper bound of the size of a stored record without its text and metadata.
@@ -69,7 +70,7 @@ pub(super) struct Decoded {
     /// The number of entries that `relabel` has dropped.
     pub(super) dropped: u32,
     pub(super) skipped: BTreeMap<Flaw, Skipped>,
-    /// Whether an entry got the time of receipt because its own was unusable.
+    /// Whether an entry got another time because its own was unusable.
     pub(super) is_repaired: bool,
     /// The memory that this value and its frames need.
     pub(super) bytes: usize,
@@ -224,7 +225,12 @@ impl<'a> Writer<'a> {
         let receipt = self.received_at + self.written;
         let at = match time {
             _ if self.time == TimeSource::Receipt => receipt,
-            SenderTime::At(at) => at,
+            SenderTime::At(at) if is_possible_time(at, self.received_at) => at,
+            SenderTime::At(at) => {
+                self.record.metadata.set(ORIGINAL_TIME, at.to_string().as_bytes());
+                self.is_repaired = true;
+                unit_of_time(at, self.received_at).map_or(receipt, |unit| at * unit + self.written % unit)
+            }
             SenderTime::Unusable([]) => receipt,
             SenderTime::Unusable(text) => {
                 self.record.metadata.set(ORIGINAL_TIME, &text[..text.len().min(ORIGINAL_TIME_BYTES_MAX)]);

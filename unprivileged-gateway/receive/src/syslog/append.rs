@@ -5,6 +5,7 @@
 use super::SOURCE;
 use super::batch::{Batch, StreamRecords};
 use super::collector::{Collector, Room};
+use super::join::Joining;
 use model::envelope::IntakeMetadata;
 use model::signal::Signal;
 use process::Pairs;
@@ -15,7 +16,7 @@ use store::received::ReceivedLogs;
 use store::{PUSH_REFUSED_FROM, Receipt, SCRAPE_SKIPPED_FROM, Store};
 use telemetry::{Telemetry, now_ns};
 use tokio::task::JoinSet;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 /// How long a batch is filled. Each stream of a batch is a frame, which costs as much as dozens of messages.
@@ -57,18 +58,27 @@ impl Appender {
     /// a batch that is refused is dropped.
     pub(super) async fn run(self, is_read: &CancellationToken, give_up: impl Future<Output = ()> + Clone) {
         let mut syncs = JoinSet::new();
+        let mut joining = Joining::new();
+        // The clock for joining stands still while a batch is retried, because nothing is read then.
+        let mut began = Instant::now();
         loop {
             let room = self.wal_room();
             self.collector.set_wal_room(room);
             let gathered = async {
-                // While the WAL is short of room, this loop keeps checking it.
-                if room == Room::Ample {
+                // While the WAL is short of room or a record is open, this loop keeps checking it.
+                if room == Room::Ample && joining.is_empty() {
                     self.collector.begun.notified().await;
                 }
                 let _ = tokio::time::timeout(GATHER, self.collector.full.notified()).await;
             };
             let is_last = is_read.run_until_cancelled(gathered).await.is_none();
-            let appended = self.append(self.collector.take_batch(), &give_up).await;
+            let mut batch = self.collector.take_batch();
+            let appending = Instant::now();
+            let clock = (appending - began).as_nanos() as u64;
+            self.join(&mut batch, &mut joining, clock);
+            batch.groups.extend(joining.take((!is_last).then_some(clock)));
+            let appended = self.append(batch, &give_up).await;
+            began += appending.elapsed();
             if !appended.is_empty() {
                 syncs.spawn(count_when_synced(appended, self.store.clone(), self.telemetry.clone()));
             }
@@ -78,6 +88,16 @@ impl Appender {
             }
         }
         while syncs.join_next().await.is_some() {}
+    }
+
+    /// Moves the messages that are to be joined out of a batch.
+    fn join(&self, batch: &mut Batch, joining: &mut Joining, clock: u64) {
+        let intake_meta = IntakeMetadata { source: self.source.clone(), ..IntakeMetadata::default() };
+        let rules = ReceivedLogs::new(&self.store, SOURCE, intake_meta);
+        batch.groups.retain(|group| {
+            let multiline = rules.multiline(&group.labels);
+            multiline.map(|multiline| joining.add(group, &multiline, clock)).is_none()
+        });
     }
 
     fn wal_room(&self) -> Room {

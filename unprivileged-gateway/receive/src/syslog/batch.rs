@@ -1,13 +1,16 @@
 //! Turns messages into stored records, grouped by stream and sender so that each group can become one frame.
 
 use super::SettingsError;
+use super::clock::Clock;
 use super::message::Message;
+use super::parse::parse;
 use super::streams::{Header, Placed, Streams};
-use config::{SyslogReceiver, TimeSource};
+use crate::listener::notices::Notices;
+use config::SyslogReceiver;
+use encoding_rs::Encoding;
 use logs::parse::Failure;
 use logs::record::{Fields, Record, stored};
-use logs::time::{Reference, TimeZone, Written};
-use model::otlp::EARLIEST_NS;
+use logs::time::Reference;
 use process::{Pairs, Tally};
 use std::borrow::Cow;
 use std::net::IpAddr;
@@ -16,9 +19,6 @@ use std::sync::Arc;
 
 /// The estimated memory of a group and its frame, without the records.
 const GROUP_OVERHEAD_BYTES: usize = 512;
-const SECOND_NS: u64 = 1_000_000_000;
-/// An older time without a year comes from a clock that was never set. Loki would reject it by default.
-const YEARLESS_AGE_NS_MAX: u64 = 7 * 86_400 * SECOND_NS;
 
 /// The address that messages come from.
 pub(super) struct Sender {
@@ -46,6 +46,12 @@ pub(super) struct StreamRecords {
     pub(super) message_bytes: u64,
 }
 
+impl StreamRecords {
+    pub(super) fn new(labels: &Arc<Pairs>, sender: IpAddr) -> StreamRecords {
+        StreamRecords { labels: labels.clone(), sender, body: Vec::new(), records: 0, message_bytes: 0 }
+    }
+}
+
 #[derive(Default)]
 pub(super) struct Batch {
     pub(super) groups: Vec<StreamRecords>,
@@ -67,6 +73,8 @@ pub(super) struct Encoder {
     drop_rule: Arc<str>,
     streams: Streams,
     clock: Clock,
+    encoding: Option<&'static Encoding>,
+    notices: Notices,
     batch: Batch,
     batch_number: u64,
     /// These buffers keep their allocations from one message to the next.
@@ -82,7 +90,9 @@ impl Encoder {
             rule: section.into(),
             drop_rule: format!("{section}.relabel").into(),
             streams: Streams::new(config).map_err(SettingsError::Relabel)?,
-            clock: Clock { source: config.time, zone, last: None },
+            clock: Clock::new(config.time, zone),
+            encoding: config.encoding(),
+            notices: Notices::new(section),
             batch: Batch::default(),
             batch_number: 0,
             metadata: Fields::default(),
@@ -103,9 +113,9 @@ impl Encoder {
     pub(super) fn add(&mut self, bytes: &[u8], is_cut: bool, sender: &Sender, now: u64) {
         let Some(last) = bytes.iter().rposition(|byte| !matches!(byte, b'\n' | b'\r' | 0)) else { return };
         let whole =
-            str::from_utf8(&bytes[..=last]).map_or_else(|_| String::from_utf8_lossy(&bytes[..=last]), Cow::from);
+            str::from_utf8(&bytes[..=last]).map_or_else(|_| self.decode(&bytes[..=last], is_cut, sender), Cow::from);
         // One thread reads all senders of a listener, so a panic of the parser must not end it.
-        let message = catch_unwind(|| Message::parse(&whole));
+        let message = catch_unwind(|| parse(&whole));
         let message = message.unwrap_or_else(|_| Message { text: &whole, ..Message::default() });
         let Encoder { rule, batch, metadata, .. } = self;
         metadata.clear();
@@ -115,7 +125,7 @@ impl Encoder {
             return batch.tally.count_drops(&self.drop_rule, 1);
         };
 
-        let (own_time, is_time_wrong) = self.clock.time_of(&message, now);
+        let (own_time, is_time_wrong) = self.clock.time_of(&message, now, &mut stream.has_right_zone);
         let fields = SyslogReceiver::FIELDS.into_iter().zip(header).zip(is_label);
         let fields = fields.filter(|(_, is_label)| !is_label).map(|(field, _)| field);
         let others = [
@@ -127,7 +137,7 @@ impl Encoder {
             metadata.set_if_absent(name.as_bytes(), value.as_bytes());
         }
         let failures = [
-            (message.priority.is_none(), Failure::Format),
+            (message.priority.is_none() && message.time.is_none(), Failure::Format),
             (is_time_wrong, Failure::Time),
             (!demoted.is_empty(), Failure::LabelValues),
             (is_cut, Failure::Limit),
@@ -137,7 +147,7 @@ impl Encoder {
         }
 
         let record = Record {
-            at: stream.timeline.place(own_time.or(Some(now)), reference(now)),
+            at: stream.timeline.place(own_time.or(Some(now)), Reference::of_receipt(now)),
             text: message.text.as_bytes().into(),
             cut: is_cut,
             parsed_level: message.level(),
@@ -147,9 +157,7 @@ impl Encoder {
         let is_open =
             |(number, at): &(u64, usize)| *number == self.batch_number && batch.groups[*at].sender == sender.address;
         let (_, at) = stream.group.filter(is_open).unwrap_or_else(|| {
-            let labels = stream.labels.clone();
-            let sender = sender.address;
-            batch.groups.push(StreamRecords { labels, sender, body: Vec::new(), records: 0, message_bytes: 0 });
+            batch.groups.push(StreamRecords::new(&stream.labels, sender.address));
             batch.bytes += GROUP_OVERHEAD_BYTES;
             (self.batch_number, batch.groups.len() - 1)
         });
@@ -161,6 +169,22 @@ impl Encoder {
         group.records += 1;
         group.message_bytes += bytes.len() as u64;
     }
+
+    /// Decodes a message that is not valid UTF-8.
+    #[cold]
+    fn decode<'a>(&mut self, bytes: &'a [u8], is_cut: bool, sender: &Sender) -> Cow<'a, str> {
+        // The cut may have split the last character of a message in UTF-8.
+        if is_cut && str::from_utf8(bytes).is_err_and(|error| error.error_len().is_none()) {
+            return String::from_utf8_lossy(bytes);
+        }
+        let (text, has_replaced) = self.encoding.unwrap_or(encoding_rs::UTF_8).decode_without_bom_handling(bytes);
+        if has_replaced {
+            self.batch.tally.fail(&self.rule, Failure::Encoding);
+            let problem = "replacing bytes of a message that are invalid; set `encoding` to that of the sender";
+            self.notices.warn(sender.address, problem);
+        }
+        text
+    }
 }
 
 /// A message without a host name is attributed to the address that it comes from.
@@ -168,36 +192,4 @@ fn header<'a>(message: &'a Message<'_>, sender: &'a Sender) -> Header<'a> {
     let Message { hostname, app_name, proc_id, msg_id, .. } = message;
     let hostname = if hostname.is_empty() { sender.text.as_str() } else { hostname };
     [hostname, app_name, proc_id, msg_id, message.severity(), message.facility(), &sender.text]
-}
-
-fn reference(now: u64) -> Reference {
-    Reference { at: now, is_of_writing: false, received_at: now }
-}
-
-/// Completes the times of messages with a year and a zone.
-struct Clock {
-    source: TimeSource,
-    zone: TimeZone,
-    /// The last time that was written, the second of its receipt, and its result. Most messages repeat it.
-    last: Option<(Written, u64, Option<u64>)>,
-}
-
-impl Clock {
-    /// Returns the message's own time if that is to be used, and whether it has one that cannot be right.
-    #[inline]
-    fn time_of(&mut self, message: &Message<'_>, now: u64) -> (Option<u64>, bool) {
-        if self.source == TimeSource::Receipt || message.time_text.is_empty() {
-            return (None, false);
-        }
-        let at = message.time.and_then(|written| match self.last {
-            Some((last, second, at)) if second == now / SECOND_NS && last == written => at,
-            _ => {
-                let earliest = if written.has_year() { EARLIEST_NS } else { now.saturating_sub(YEARLESS_AGE_NS_MAX) };
-                let at = written.resolve(Some(&self.zone), &self.zone, reference(now)).filter(|at| *at >= earliest);
-                self.last = Some((written, now / SECOND_NS, at));
-                at
-            }
-        });
-        (at, at.is_none())
-    }
 }

@@ -2,6 +2,9 @@
 //!
 //! A message either follows its length and a space, or ends with a line feed or a NUL. The framing is detected for each
 //! message. A message that exceeds the maximum size is truncated, and its remainder is skipped.
+//!
+//! Some senders leave the line feeds of a stack trace in a message. So after a message with a priority, the lines
+//! without a header belong to it, as far as they fit into the maximum size.
 
 /// A longer number is not a length.
 const LENGTH_DIGITS_MAX: usize = 9;
@@ -32,15 +35,30 @@ pub(super) struct Framer {
     is_counted: bool,
     /// The start of a message whose end has not arrived.
     unfinished: Vec<u8>,
+    /// The length of the whole lines in `unfinished` that are a message unless a further line follows, or 0.
+    whole_bytes: usize,
 }
 
 impl Framer {
     pub(super) fn new(max_message: usize) -> Framer {
-        Framer { max_message, next: Next::Frame, is_counted: false, unfinished: Vec::new() }
+        Framer { max_message, next: Next::Frame, is_counted: false, unfinished: Vec::new(), whole_bytes: 0 }
     }
 
     pub(super) fn unfinished_bytes(&self) -> usize {
         self.unfinished.len()
+    }
+
+    /// Whether a message only waits for a further line.
+    pub(super) fn holds_whole_message(&self) -> bool {
+        self.whole_bytes > 0
+    }
+
+    /// Passes on the message that waits for a further line.
+    pub(super) fn release(&mut self, mut take: impl FnMut(&[u8], bool)) {
+        if let whole @ 1.. = std::mem::take(&mut self.whole_bytes) {
+            take(&self.unfinished[..whole - 1], false);
+            self.unfinished.drain(..whole);
+        }
     }
 
     /// Passes each message that `bytes` completes to `take`, together with whether it was truncated.
@@ -58,7 +76,11 @@ impl Framer {
     }
 
     /// Passes on the start of a message whose end has not arrived. If the end still comes, it is a message of its own.
-    pub(super) fn flush(&mut self, take: impl FnOnce(&[u8], bool)) {
+    pub(super) fn flush(&mut self, mut take: impl FnMut(&[u8], bool)) {
+        // The end of the bytes is also the end of the last line.
+        if self.holds_whole_message() {
+            self.push(b"\0", &mut take);
+        }
         let start = std::mem::take(&mut self.unfinished);
         if let Next::Counted(length) = &mut self.next {
             *length -= start.len();
@@ -85,6 +107,7 @@ impl Framer {
                     self.is_counted = false;
                     // One byte more is examined, to distinguish "exactly full" from "too long".
                     if let Some(end) = memchr::memchr2(b'\n', 0, &bytes[..bytes.len().min(max + 1)]) {
+                        let end = if first == b'<' { self.end_of_further_lines(bytes, end)? } else { end };
                         take(&bytes[..end], false);
                         return Some(end + 1);
                     }
@@ -112,6 +135,35 @@ impl Framer {
             }
         }
     }
+
+    /// Returns the end of a message whose first line ends at `end`, or `None` if more bytes are needed to know it.
+    #[inline]
+    fn end_of_further_lines(&mut self, bytes: &[u8], end: usize) -> Option<usize> {
+        let mut end = end.max(std::mem::take(&mut self.whole_bytes).saturating_sub(1));
+        while bytes[end] == b'\n' {
+            let rest = &bytes[end + 1..];
+            if let [b'<', b'0'..=b'9', ..] = rest {
+                break;
+            }
+            let window = &rest[..rest.len().min(self.max_message - end)];
+            match memchr::memchr2(b'\n', 0, window) {
+                Some(len) if !begins_message(&rest[..len]) => end += 1 + len,
+                None if window.len() == rest.len() && !matches!(prefix(rest, false), Prefix::Length(..)) => {
+                    self.whole_bytes = end + 1;
+                    return None;
+                }
+                _ => break,
+            }
+        }
+        Some(end)
+    }
+}
+
+/// Whether a line without a priority at its start is a message of its own.
+fn begins_message(line: &[u8]) -> bool {
+    matches!(prefix(line, false), Prefix::Length(..))
+        || logs::multiline::is_own_record(line)
+        || [&b"\xef\xbb\xbf<"[..], b"CEF:", b"LEEF:"].iter().any(|start| line.starts_with(start))
 }
 
 /// A line of text may begin with a number too. A number is therefore a length only if a priority follows it, or if the
@@ -148,13 +200,14 @@ mod tests {
         let mut framer = Framer::new(10);
         let mut found = Vec::new();
         let mut take = |message: &[u8], is_cut: bool| {
+            let message = &message[..message.iter().rposition(|byte| *byte != b'\n').map_or(0, |last| last + 1)];
             if !message.is_empty() {
                 found.push(format!("{}{}", message.escape_ascii(), if is_cut { "~" } else { "" }));
             }
         };
         for chunk in chunks {
             framer.push(chunk, &mut take);
-            assert!(framer.unfinished_bytes() <= 11, "the framer holds more than one message");
+            assert!(framer.unfinished_bytes() <= 12, "the framer holds more than one message");
         }
         framer.flush(&mut take);
         found
@@ -162,7 +215,9 @@ mod tests {
 
     #[test]
     fn both_framings_are_detected_however_the_bytes_are_split() {
-        let table: [(&[u8], &[&str]); 9] = [
+        let table: [(&[u8], &[&str]); 11] = [
+            (b"<1>a\n\tb\nc\0<2>d\n\ne", &["<1>a\\n\\tb\\nc", "<2>d\\n\\ne"]),
+            (b"<1>a\nb\ntoo long\nc\n", &["<1>a\\nb", "too long", "c"]),
             (b"<1>a\n<2>b\r\n\n<3>c\0<4>d", &["<1>a", "<2>b\\r", "<3>c", "<4>d"]),
             (b"6 <1>a\nb4 <2>c\n4 <3>d", &["<1>a\\nb", "<2>c", "<3>d"]),
             (b"4 <1>a<2>b\n4 <3>c", &["<1>a", "<2>b", "<3>c"]),

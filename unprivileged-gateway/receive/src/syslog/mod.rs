@@ -1,18 +1,26 @@
 //! Receives syslog over UDP, TCP and TLS.
 //!
-//! [`udp`] and [`tcp`] read on threads of their own, and [`framing`] finds the messages of a connection. [`message`]
-//! parses them, [`streams`] gives them labels, and [`batch`] encodes them as stored records. The [`collector`] holds
-//! the one batch of a listener, which [`append`] writes to the WAL ten times per second.
+//! [`udp`] and [`tcp`] read on threads of their own, and [`framing`] finds the messages of a connection, after
+//! its [`opening`]. [`mod@parse`] reads them, [`streams`] gives them labels, and [`batch`] encodes them as stored
+//! records. The [`collector`] holds the one batch of a listener, which [`append`] writes to the WAL ten times per
+//! second, after [`mod@join`].
 //!
 //! Invariants: a message that was read is stored, also at a stop or a reload, or else it is counted as dropped. Nothing
 //! is read while the WAL has no room. Limitation: syslog has no acknowledgements, so a crash loses what is not synced.
 
 mod append;
 mod batch;
+mod clock;
 mod collector;
 mod framing;
+#[doc(hidden)]
+pub mod fuzzing;
+mod join;
 mod message;
+mod opening;
+mod parse;
 mod rfc3164;
+mod rfc5424;
 mod streams;
 mod tcp;
 mod udp;
@@ -78,7 +86,8 @@ pub fn bind(
             let bound = udp::bind(&key, address, &access, max_message, collector.clone(), telemetry.clone(), shared);
             udp = Some(bound?);
         } else {
-            let service = tcp::SyslogService::new(collector.clone(), max_message);
+            let service =
+                tcp::SyslogService::new(collector.clone(), max_message, config.balancers().flatten().collect());
             let pause = service.pause();
             let bound = listener::bind_tcp(&access, &[(&key, address)], config.max_connections, None, shared, service)?;
             tcp = Some(Bound::on_thread(bound.addresses.clone(), "syslog-tcp", pause, |stop| bound.serve(stop)));

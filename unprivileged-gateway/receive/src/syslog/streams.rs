@@ -34,6 +34,8 @@ pub(super) type Header<'a> = [&'a str; FIELD_COUNT];
 pub(super) struct Stream {
     pub(super) labels: Arc<Pairs>,
     pub(super) timeline: Timeline,
+    /// See [`super::clock::Clock::time_of`].
+    pub(super) has_right_zone: bool,
     /// The number of the batch that the stream was last in, and its position there.
     pub(super) group: Option<(u64, usize)>,
     /// The hash of the host name of its first message.
@@ -91,7 +93,14 @@ impl Streams {
             seed: fastrand::u64(..),
             key: Vec::new(),
             by_labels: HashMap::from([(labels.clone(), 0)]),
-            streams: vec![Stream { labels, timeline: Timeline::default(), group: None, host: 0, used_at: 0 }],
+            streams: vec![Stream {
+                labels,
+                timeline: Timeline::default(),
+                has_right_zone: false,
+                group: None,
+                host: 0,
+                used_at: 0,
+            }],
             per_host: HashMap::new(),
             swept_at: 0,
             settings,
@@ -174,7 +183,14 @@ impl Streams {
         let index = self.streams.len() as u32;
         *self.per_host.entry(host).or_default() += 1;
         self.by_labels.insert(labels.clone(), index);
-        self.streams.push(Stream { labels, timeline: Timeline::default(), group: None, host, used_at: now });
+        self.streams.push(Stream {
+            labels,
+            timeline: Timeline::default(),
+            has_right_zone: false,
+            group: None,
+            host,
+            used_at: now,
+        });
         Some(index)
     }
 

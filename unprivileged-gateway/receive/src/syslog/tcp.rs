@@ -10,6 +10,7 @@ use super::collector::{Collector, Room};
 use super::framing::Framer;
 use crate::listener::body::BODY_IDLE;
 use crate::listener::connection::{Connection, DRAIN, REPLACED_DRAIN, Service, Stream};
+use ipnet::IpNet;
 use std::cell::RefCell;
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -21,6 +22,7 @@ use store::budget::{BudgetShare, Permit};
 use telemetry::now_ns;
 use telemetry::source::Source;
 use tokio::io::{AsyncWriteExt, ReadBuf};
+use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout, timeout_at};
 
 const READ_BYTES: usize = 64 << 10;
@@ -31,19 +33,22 @@ const YIELD_BYTES: usize = 8 << 10;
 const PAUSE: Duration = Duration::from_millis(20);
 /// The thread does not pause after it has read this much, because the buffers of the kernel might fill up meanwhile.
 const PAUSE_BELOW_BYTES: usize = 256 << 10;
+/// The last message of a read waits this long for a further line.
+const FURTHER_LINE_WITHIN: Duration = Duration::from_millis(100);
 /// A connection that is being closed is read until it has been silent for this long.
 const SILENCE: Duration = Duration::from_millis(250);
 
 pub(super) struct SyslogService {
     collector: Arc<Collector>,
     max_message: usize,
+    balancers: Vec<IpNet>,
     /// The number of bytes that were read since the thread was last idle.
     recent_bytes: Arc<AtomicUsize>,
 }
 
 impl SyslogService {
-    pub(super) fn new(collector: Arc<Collector>, max_message: usize) -> SyslogService {
-        SyslogService { collector, max_message, recent_bytes: Arc::default() }
+    pub(super) fn new(collector: Arc<Collector>, max_message: usize, balancers: Vec<IpNet>) -> SyslogService {
+        SyslogService { collector, max_message, balancers, recent_bytes: Arc::default() }
     }
 
     /// Returns the function that the thread calls before it waits for events.
@@ -66,11 +71,15 @@ impl Service for SyslogService {
         &[]
     }
 
+    async fn open(&self, socket: &mut TcpStream, has_tls: bool, connection: &mut Connection) -> bool {
+        super::opening::open(socket, has_tls, &self.balancers, connection).await
+    }
+
     async fn serve(&self, stream: impl Stream, connection: Connection) {
         let mut reader = Reader {
             service: self,
             stream,
-            sender: Sender::new(connection.admitted.peer),
+            sender: Sender::new(connection.sender),
             framer: Framer::new(self.max_message),
             permit: connection.shared.budget.permit(BudgetShare::Ingest),
             unfinished_since: Instant::now(),
@@ -110,7 +119,8 @@ impl<S: Stream> Reader<'_, S> {
     async fn read_to_end(&mut self, needed: Room, silence: Option<Duration>) {
         loop {
             // A message whose end never comes must neither be withheld nor keep its memory.
-            let overdue_at = (self.framer.unfinished_bytes() > 0).then(|| self.unfinished_since + BODY_IDLE);
+            let wait = if self.framer.holds_whole_message() { FURTHER_LINE_WITHIN } else { BODY_IDLE };
+            let overdue_at = (self.framer.unfinished_bytes() > 0).then(|| self.unfinished_since + wait);
             let reading = poll_fn(|context| self.poll_read(context, needed));
             let read = match silence.map(|silence| Instant::now() + silence).or(overdue_at) {
                 Some(deadline) => timeout_at(deadline, reading).await.ok(),
@@ -123,7 +133,7 @@ impl<S: Stream> Reader<'_, S> {
                     self.service.collector.wait_for_room(needed).await;
                     self.unfinished_since = Instant::now();
                 }
-                None if silence.is_none() => self.flush(),
+                None if silence.is_none() => self.flush(self.framer.holds_whole_message()),
                 Some(Read::Closed) | None => return,
             }
         }
@@ -161,20 +171,24 @@ impl<S: Stream> Reader<'_, S> {
             Some(more @ 1..) => permit.force_charge(more),
             _ => permit.shrink_to(unfinished as u64),
         }
-        if unfinished <= bytes.len() {
+        if unfinished <= bytes.len() || framer.holds_whole_message() {
             self.unfinished_since = Instant::now();
         }
     }
 
-    fn flush(&mut self) {
+    /// With `only_whole`, the start of a later message is kept.
+    fn flush(&mut self, only_whole: bool) {
         let Reader { service, sender, framer, permit, .. } = self;
-        service.collector.add(|encoder| framer.flush(|message, is_cut| encoder.add(message, is_cut, sender, now_ns())));
-        permit.shrink_to(0);
+        service.collector.add(|encoder| {
+            let take = |message: &[u8], is_cut| encoder.add(message, is_cut, sender, now_ns());
+            if only_whole { framer.release(take) } else { framer.flush(take) }
+        });
+        permit.shrink_to(framer.unfinished_bytes() as u64);
     }
 }
 
 impl<S: Stream> Drop for Reader<'_, S> {
     fn drop(&mut self) {
-        self.flush();
+        self.flush(false);
     }
 }

@@ -4,6 +4,7 @@ use super::batch::{Batch, Encoder, Sender};
 use super::streams::{HOST_STREAMS_MAX, UNUSED_NS};
 use config::{Relabel, RelabelAction, SyslogReceiver, TimeSource};
 use logs::cri::{time_ns, time_text};
+use logs::parse::Failure;
 use logs::record::stored;
 use std::collections::BTreeMap;
 
@@ -180,7 +181,7 @@ fn the_formats_of_cisco_are_read() {
         <189>11: 1w2d: %A-5-B: uptime
         now host=192.0.2.7 |11: 1w2d: %A-5-B: uptime|
 
-        <189>: 2025 Dec 31 23:59:59 CST: %A-5-B: x
+        <189>: 2025 Dec 31 17:59:59 CST: %A-5-B: x
         2025-12-31T23:59:59Z host=192.0.2.7 |%A-5-B: x| msg_id=A-5-B
 
         <166>Dec 31 2025 23:59:59 asa1 : %ASA-6-302013: Built
@@ -193,15 +194,126 @@ fn the_formats_of_cisco_are_read() {
 fn a_message_that_is_not_syslog_arrives_as_text_and_is_counted() {
     let mut encoder = encoder(&in_utc());
     let messages: [&[u8]; 6] =
-        [b"Dec 31 23:59:59 h a: x", b"<192>a: x", b"<>", b"<1234>", b"caf\xe9\nau lait", b"\r\n\0"];
+        [b"Dec 31 23:59:59 was a day", b"<192>a: x", b"<>", b"<1234>", b"caf\xe9\nau lait", b"\r\n\0"];
     for message in &messages {
         add(&mut encoder, message, now());
     }
     let texts: Vec<String> =
         shown(encoder.batch()).iter().filter_map(|it| Some(it.split_once(' ')?.1.into())).collect();
-    let expected = ["Dec 31 23:59:59 h a: x", "<192>a: x", "<>", "<1234>", "caf\u{fffd}\nau lait"];
+    let expected = ["Dec 31 23:59:59 was a day", "<192>a: x", "<>", "<1234>", "caf\u{fffd}\nau lait"];
     assert_eq!(texts, expected.map(|text| format!("host=192.0.2.7 |{text}|")));
-    assert_eq!(encoder.batch().tally.failed, [(("receive.syslog.a".into(), logs::parse::Failure::Format), 5)]);
+    let failed = [(Failure::Format, 5), (Failure::Encoding, 1)];
+    assert_eq!(encoder.batch().tally.failed, failed.map(|(why, count)| (("receive.syslog.a".into(), why), count)));
+}
+
+#[test]
+fn a_message_that_is_not_utf_8_has_the_encoding_of_the_listener() {
+    let mut encoder = encoder(&SyslogReceiver { encoding: Some("gbk".into()), ..in_utc() });
+    add(&mut encoder, b"<11>a: \xd3\xc3\xbb\xa7", now());
+    add(&mut encoder, "<11>b: ä", now());
+    assert_eq!(shown(encoder.batch()), ["now app=a host=192.0.2.7 |用户|", "now app=b host=192.0.2.7 |ä|"]);
+    assert_eq!(encoder.batch().tally.failed, []);
+}
+
+#[test]
+fn headers_that_are_near_the_standards_are_read() {
+    assert_table(
+        "
+        Dec 31 23:59:59 web1 sshd[12]: no priority
+        2025-12-31T23:59:59Z app=sshd host=web1 |no priority| proc_id=12
+
+        Dec 31 23:59:59 udm1 CEF:0|maker|model
+        2025-12-31T23:59:59Z host=udm1 |CEF:0|maker|model|
+
+        <134>1 2025-12-31T23:59:59 web shop 12 - - no zone
+        2025-12-31T23:59:59Z app=shop host=web |no zone| proc_id=12
+
+        <134>1 2026-01-01T00:59:59+0100 web shop - - - text
+        2025-12-31T23:59:59Z app=shop host=web |text|
+
+        <134>1 1767225599.5 MX84 flows src=192.0.2.1 pattern: allow
+        2025-12-31T23:59:59.5Z host=MX84 |flows src=192.0.2.1 pattern: allow|
+
+        <134>Dec 31 23:59:59 web1.example.org. sshd[12]: text
+        2025-12-31T23:59:59Z app=sshd host=web1.example.org. |text| proc_id=12
+
+        <38>Dec 31 23:59:59 Message forwarded from aix1: sshd[12]: text
+        2025-12-31T23:59:59Z app=sshd host=aix1 |text| proc_id=12
+
+        <134>Dec 31 23:59:59 slot1/lb1 notice tmsh[12]: text
+        2025-12-31T23:59:59Z app=tmsh host=lb1 |notice tmsh[12]: text| proc_id=12
+
+        <30>Dec 31 23:59:59 ap-hall 02005e,U6-6.6+1: hostapd[6]: ath0: up
+        2025-12-31T23:59:59Z app=hostapd host=ap-hall |02005e,U6-6.6+1: hostapd[6]: ath0: up| proc_id=6
+
+        <12>Dec 31 23:59:59 unity1@AZ01 storage[13]: text
+        2025-12-31T23:59:59Z app=storage host=unity1@AZ01 |text| proc_id=13
+
+        <30>Dec 31 23:59:59 shop/web:1.2/0123456789ab[7]: text
+        2025-12-31T23:59:59Z app=shop/web:1.2/0123456789ab host=192.0.2.7 |text| proc_id=7
+
+        <30>Dec 31 23:59:59 WEST kernel: text
+        2025-12-31T23:59:59Z app=kernel host=WEST |text|
+
+        <189>52: xr1 RP/0/RP0/CPU0:Dec 31 23:59:59.1 UTC: ifmgr[12]: %A-3-B : down
+        2025-12-31T23:59:59.1Z app=ifmgr host=xr1 |%A-3-B : down| proc_id=12 msg_id=A-3-B sequence=52
+
+        <134>wlc1: *task1: Dec 31 23:59:59.1: %A-4-B: text
+        2025-12-31T23:59:59.1Z app=task1 host=wlc1 |%A-4-B: text| msg_id=A-4-B
+        ",
+    );
+}
+
+#[test]
+fn a_word_that_may_belong_to_the_text_stays_in_it() {
+    assert_table(
+        "
+        <11>2025-12-31 23:59:59,5 ERROR shop.orders: failed
+        2025-12-31T23:59:59.5Z host=192.0.2.7 |2025-12-31 23:59:59,5 ERROR shop.orders: failed|
+
+        <14>2025-12-31 23:59:59 Payment 7 was refused
+        2025-12-31T23:59:59Z host=192.0.2.7 |2025-12-31 23:59:59 Payment 7 was refused|
+
+        <14>2025-12-31 23:59:59 sw1 su: failed
+        2025-12-31T23:59:59Z app=su host=sw1 |failed|
+
+        <11>Processing items[3] failed
+        now host=192.0.2.7 |Processing items[3] failed|
+
+        <11>order-18 failed: no stock
+        now host=192.0.2.7 |order-18 failed: no stock|
+
+        <30>Dec 31 23:59:59 eth0 link is down
+        2025-12-31T23:59:59Z host=192.0.2.7 |eth0 link is down|
+
+        <30>Dec 31 23:59:59 client sudo: text
+        2025-12-31T23:59:59Z app=sudo host=client |text|
+
+        <30>2025-12-31 23:59:59 sw1 sshd[1]: error: kex
+        2025-12-31T23:59:59Z app=sshd host=sw1 |error: kex| proc_id=1
+
+        <11>shop.models.DoesNotExist: no order
+        now host=192.0.2.7 |shop.models.DoesNotExist: no order|
+
+        <11>Error: order 19 failed
+        now host=192.0.2.7 |Error: order 19 failed|
+
+        <11>java.io.IOException: closed
+        now host=192.0.2.7 |java.io.IOException: closed|
+
+        <30>Dec 31 23:59:59 MikroTik user admin logged in
+        2025-12-31T23:59:59Z host=MikroTik |MikroTik user admin logged in|
+        ",
+    );
+}
+
+#[test]
+fn a_clock_that_has_gone_back_or_is_in_a_zone_further_west_is_not_trusted_but_a_backlog_is() {
+    let first = |messages: &[&str]| records_of(&in_utc(), messages).pop().expect("there is a record");
+    assert!(first(&["<13>1 2010-01-01T00:00:00Z h a - - - x"]).starts_with("now "));
+    let six_hours = "<13>Dec 31 18:00:29 h a: x";
+    assert_eq!(first(&[six_hours]), "now app=a host=h |x| original_timestamp=Dec 31 18:00:29");
+    assert_eq!(first(&["<13>Dec 31 17:50:00 h a: x", six_hours]), "2025-12-31T18:00:29Z app=a host=h |x|");
 }
 
 #[test]

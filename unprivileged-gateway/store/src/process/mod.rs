@@ -65,9 +65,10 @@ impl Stages {
         Stages::with_options(config, pods, CompileOptions::default())
     }
 
-    /// Returns stages whose tallies list the result of each statement.
-    pub fn traced(config: &Config, pods: &PodIndex) -> Result<Arc<Stages>, StagesError> {
-        Stages::with_options(config, pods, CompileOptions { is_traced: true, ..CompileOptions::default() })
+    /// Returns stages whose tallies list the result of each statement. See [`CompileOptions`] for the flag.
+    pub fn traced(config: &Config, pods: &PodIndex, has_placeholder_times: bool) -> Result<Arc<Stages>, StagesError> {
+        let options = CompileOptions { is_traced: true, has_placeholder_times, ..CompileOptions::default() };
+        Stages::with_options(config, pods, options)
     }
 
     fn with_options(config: &Config, pods: &PodIndex, options: CompileOptions<'_>) -> Result<Arc<Stages>, StagesError> {
@@ -79,7 +80,7 @@ impl Stages {
         }
         let logs = config.logs.clone().unwrap_or_default();
         // Validation of the configuration has already reported these errors, with line numbers and fixes.
-        let compile = |stages: &[Stage]| match StagePipeline::with_options(stages, options) {
+        let compile = |stages: &[Stage], options| match StagePipeline::with_options(stages, options) {
             Ok(pipeline) => Ok(pipeline.with_label_values(logs.max_label_values.unwrap_or(LABEL_VALUES_MAX))),
             Err(errors) => {
                 let first = errors.into_iter().next().expect("a pipeline is refused only with an error");
@@ -90,17 +91,19 @@ impl Stages {
                 })
             }
         };
-        let pipeline = compile(&stages)?;
+        let pipeline = compile(&stages, options)?;
         let of_traces = stages.iter().filter(|stage| stage.signal == StageSignal::Traces);
-        let span_edits = compile(&of_traces.filter_map(Stage::without_drops).collect::<Vec<_>>())?;
+        let span_edits = compile(&of_traces.filter_map(Stage::without_drops).collect::<Vec<_>>(), options)?;
         let mut journals = BTreeMap::new();
         for source in logs.journal_sources() {
             let Some(settings) = logs.journal_parser(source.settings) else { continue };
             // The journal's reader joins lines itself.
+            let multiline = settings.multiline.as_ref();
+            let has_joined_bodies = multiline.is_some_and(|it| it.first_line.is_none() && it.continuation.is_none());
             let action = Action::Parse(Box::new(Settings { multiline: None, ..settings }));
             let name = format!("{}.parse", source.path());
             stages.insert(0, Stage::new(name, StageSignal::Logs, action));
-            journals.insert(source.stored_name(), compile(&stages)?);
+            journals.insert(source.stored_name(), compile(&stages, CompileOptions { has_joined_bodies, ..options })?);
             stages.remove(0);
         }
         let files = FileParsers::new(config, &pipeline, pods)?;

@@ -11,6 +11,7 @@ use config::{Config, Parse};
 use logs::chunk::assemble::Times;
 use logs::cri;
 use logs::file::{LogFileInfo, PodLogPath};
+use logs::parse::Origin;
 use logs::record::{Line, stored};
 use model::envelope::{FileRef, FrameKind};
 use model::file_roots::PODS;
@@ -131,8 +132,9 @@ pub fn records(config: &Config, sample: &Sample<'_>, now: u64) -> Result<SampleR
     for stage in &mut config.process {
         stage.forget_key_file();
     }
-    let stages = Stages::traced(&config, &Default::default())?;
-    let text = if file.root == PODS { as_container_log(sample.text, now) } else { sample.text.to_vec() };
+    let wrapped = (file.root == PODS).then(|| as_container_log(sample.text, now)).flatten();
+    let stages = Stages::traced(&config, &Default::default(), wrapped.is_some())?;
+    let text = wrapped.unwrap_or_else(|| sample.text.to_vec());
     let (source, traced) = stages.trace(&LogFileInfo::new(&file, &[]), &text, now);
     let source = Arc::new(source);
     let labels = file_lines::labels(&config);
@@ -141,7 +143,7 @@ pub fn records(config: &Config, sample: &Sample<'_>, now: u64) -> Result<SampleR
     let mut traced = traced;
     let mut line_number = 1;
     traced.compact_sort_by_key(|one| one.start);
-    for Traced { start, records: parts, tally } in traced {
+    for Traced { start, records: parts, tally, explanation } in traced {
         while newlines.next_if(|at| (*at as u64) < start).is_some() {
             line_number += 1;
         }
@@ -151,10 +153,20 @@ pub fn records(config: &Config, sample: &Sample<'_>, now: u64) -> Result<SampleR
             let owned = line.metadata.iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
             // The path of a sample is made up.
             let real = |pairs: Vec<(String, String)>| pairs.into_iter().filter(|(name, _)| name != "filename");
+            let has_own_time = line.at.abs_diff(now) > text.len() as u64;
+            let read = explanation.unwrap_or_default();
+            let unparsed_time = match (line.stream, has_own_time) {
+                (Some(_), _) => "the runtime",
+                (None, true) => "the record before",
+                (None, false) => "the moment of reading",
+            };
             records.push(SampleRecord {
                 line_number,
                 time: cri::time_text(line.at).to_string(),
-                has_own_time: line.at.abs_diff(now) > text.len() as u64,
+                has_own_time,
+                format: explanation.map(|explanation| explanation.shape.name().to_owned()),
+                time_from: origin(read.time).unwrap_or_else(|| unparsed_time.to_owned()),
+                level_from: line.level().map(|_| origin(read.level).unwrap_or_else(|| "the text".to_owned())),
                 level: line.level().map(str::to_owned),
                 trace_id: line.trace_id.map(|id| hex(&id)),
                 span_id: line.span_id.map(|id| hex(&id)),
@@ -168,6 +180,16 @@ pub fn records(config: &Config, sample: &Sample<'_>, now: u64) -> Result<SampleR
         }
     }
     Ok(SampleResponse { records })
+}
+
+fn origin(origin: Origin) -> Option<String> {
+    Some(match origin {
+        Origin::Absent => return None,
+        Origin::Setting => "the settings".to_owned(),
+        Origin::Format => "the format".to_owned(),
+        Origin::Key(key) => format!("the key `{key}`"),
+        Origin::Guess => "the text".to_owned(),
+    })
 }
 
 /// Describes each rule that has failed.
@@ -193,12 +215,13 @@ pub fn hex(id: &[u8]) -> String {
     id.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Wraps the output of `kubectl logs` as a runtime does. A runtime's own file stays as it is.
-fn as_container_log(text: &[u8], now: u64) -> Vec<u8> {
+/// Wraps the output of `kubectl logs` as a runtime does. Returns `None` for a runtime's own file.
+fn as_container_log(text: &[u8], now: u64) -> Option<Vec<u8>> {
     let first = text.split(|byte| *byte == b'\n').next().unwrap_or_default();
     if cri::parse(first).is_some_and(|record| record.at.is_some()) || first.starts_with(br#"{"log":""#) {
-        return text.to_vec();
+        return None;
     }
     let prefix = format!("{} stdout F ", cri::time_text(now));
-    text.split_inclusive(|byte| *byte == b'\n').flat_map(|line| [prefix.as_bytes(), line]).flatten().copied().collect()
+    let lines = text.split_inclusive(|byte| *byte == b'\n');
+    Some(lines.flat_map(|line| [prefix.as_bytes(), line]).flatten().copied().collect())
 }

@@ -1292,10 +1292,13 @@ export interface SampleRecord {
   dropped_by: string | null;
   /** The rules that could not be applied in full, each with the reason. */
   failures: string[];
+  /** The format that was recognised, if the record was parsed. */
+  format: string | null;
   /** Whether the time comes from the sample. Otherwise it is the time of reading. */
   has_own_time: boolean;
   labels: { [k: string]: string };
   level: string | null;
+  level_from: string | null;
   line: string;
   /** The number of its first line in the sample, from 1. */
   line_number: number;
@@ -1304,6 +1307,8 @@ export interface SampleRecord {
   steps: SampleStep[];
   /** The time in RFC 3339. */
   time: string;
+  /** Where the time and the level come from, in words such as `the format`. */
+  time_from: string;
   trace_id: string | null;
 }
 /** The result of one statement of a `transform`. */

@@ -41,7 +41,8 @@ function record(one: SampleRecord): HTMLElement {
       .join(' ');
   const rows: [string, string | null | undefined, string?][] = [
     ['Dropped by', one.dropped_by, 'wait'],
-    ['Time', one.has_own_time ? one.time : 'the time of reading'],
+    ['Format', one.format],
+    ['Time', one.has_own_time ? `${one.time}, from ${one.time_from}` : 'the time of reading'],
     ['Level', one.level ?? 'none'],
     ['Trace ID', one.trace_id],
     ['Span ID', one.span_id],

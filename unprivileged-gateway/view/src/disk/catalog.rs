@@ -24,7 +24,7 @@ use wal::{Log, SegmentInfo};
 /// The directory of the files, next to those of the WALs.
 const DIRECTORY: &str = "search";
 /// Increase this number when a change of the code gives a record another time, key or word.
-const VERSION: u32 = 1;
+const VERSION: u32 = 2;
 /// A smaller segment is read in less time than its filters would be.
 const FILTERED_BYTES_MIN: u64 = 64 << 10;
 /// A WAL that retains nothing is indexed only where it has been waiting for delivery for this long.

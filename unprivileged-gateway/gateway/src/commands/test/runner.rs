@@ -86,7 +86,7 @@ impl<'a> TestRunner<'a> {
             stage
         };
         let process = config.process.iter().map(with_fixed_sampling).collect();
-        let stages = Stages::traced(&Config { process, ..config.clone() }, &PodIndex::default())
+        let stages = Stages::traced(&Config { process, ..config.clone() }, &PodIndex::default(), true)
             .map_err(|error| error.to_string())?;
         Ok(TestRunner { config, stages, steps: RefCell::default() })
     }

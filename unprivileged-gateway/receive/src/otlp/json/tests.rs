@@ -2,8 +2,7 @@
 
 #[path = "../../../../fuzz/bodies/otlp_json.rs"]
 mod fuzz;
-#[path = "../../../../fuzz/bodies/smoke.rs"]
-mod smoke;
+use crate::fuzz_tests::smoke;
 
 use super::schema::{ALL, Message as Table, Presence, Type};
 use super::*;

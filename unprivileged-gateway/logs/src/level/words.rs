@@ -1,0 +1,174 @@
+//! Guesses the level of a line that has no known format: the first level key, or a level's name as a separate word.
+//!
+//! Quoted text, nested objects, URLs and values of other keys are skipped. A name counts only before the sentence of
+//! the message has begun. Limitation: in `shop DEBUG mode is on`, the second word is taken for a level.
+
+use super::{Sign, keys};
+use crate::formats::HEAD_BYTES;
+use crate::level_names::{named, of_value};
+use aho_corasick::packed::Searcher;
+use std::sync::LazyLock;
+
+/// A bare word is a level only within these bytes or words of the line. Later words belong to the message. Words in
+/// brackets are not counted.
+const WORD_WITHIN_BYTES: usize = 96;
+const WORD_WITHIN_WORDS: usize = 6;
+/// The kinds of PostgreSQL's lines that have no level. They may hold any SQL.
+const WITHOUT_LEVEL: [&[u8]; 5] = [b"STATEMENT", b"DETAIL", b"HINT", b"CONTEXT", b"QUERY"];
+
+#[inline]
+pub(super) fn guess(line: &[u8]) -> Option<(&'static str, Sign)> {
+    may_name_level(line).then(|| scan(line))?
+}
+
+/// Whether three letters of any level occur. This lets most lines without a level skip the scan.
+fn may_name_level(line: &[u8]) -> bool {
+    const IN_CAPITALS: &[&str] = &["LOG", "FIN"];
+    // A searcher tells eight patterns apart. With many more, it stops at so many other letters that two are faster.
+    const IN_ANY_CASE: [&[&str]; 2] = [
+        &["err", "inf", "not", "war", "wrn", "deb", "dbg", "fat", "erb"],
+        &["tra", "pan", "cri", "eme", "ale", "sev", "ftl", "vrb", "trc"],
+    ];
+    // There is no searcher on a CPU without vector instructions.
+    static SEARCHERS: LazyLock<[Option<Searcher>; 3]> =
+        LazyLock::new(|| [IN_ANY_CASE[0], IN_ANY_CASE[1], IN_CAPITALS].map(Searcher::new));
+    let mut buffer = [0; HEAD_BYTES];
+    let ([Some(first), Some(second), Some(capitals)], Some(lower)) = (&*SEARCHERS, buffer.get_mut(..line.len())) else {
+        return true;
+    };
+    for (lower, byte) in lower.iter_mut().zip(line) {
+        *lower = byte | 0x20;
+    }
+    first.find(&lower).or_else(|| second.find(&lower)).or_else(|| capitals.find(line)).is_some()
+}
+
+fn scan(line: &[u8]) -> Option<(&'static str, Sign)> {
+    let mut prose = Prose::default();
+    let mut at = 0;
+    let mut depth = 0_u32;
+    let mut brackets = 0_u32;
+    let mut words = 0;
+    while let Some(&byte) = line.get(at) {
+        let before = at.checked_sub(1).map(|at| line[at]);
+        let mut end = at + 1;
+        let mut found = None;
+        match byte {
+            // Elastic's schema has the level in an object `log`.
+            b'{' => depth += u32::from(!line[..at].ends_with(br#""log":"#)),
+            b'}' => depth = if depth > 1 || line.get(end) != Some(&b',') { depth.saturating_sub(1) } else { depth },
+            b'[' => brackets += 1,
+            b']' => brackets = brackets.saturating_sub(1),
+            b' ' | b'\t' => words += usize::from(brackets == 0 && before != Some(byte)),
+            b'"' | b'\'' if byte == b'"' || depth > 0 || before == Some(b'=') => {
+                let text = &line[end..end + quoted_len(&line[end..], byte)];
+                end = (end + text.len() + 1).min(line.len());
+                let is_column = depth == 0 && matches!(before, None | Some(b',' | b';' | b'\t')) && is_capital(text);
+                found = if is_column {
+                    named(text).map(|level| (level, Sign::Word))
+                } else {
+                    keyed(text, &line[end..]).filter(|_| depth <= 1)
+                };
+            }
+            _ if byte.is_ascii_alphabetic() => {
+                end += line[end..].iter().take_while(|b| b.is_ascii_alphanumeric() || matches!(b, b'_' | b'.')).count();
+                let token = &line[at..end];
+                let rest = &line[end..];
+                if depth <= 1 && matches!(before, None | Some(b' ' | b'\t' | b',' | b'|' | b'[' | b'{')) {
+                    found = keyed(token, rest);
+                }
+                if rest.starts_with(b":  ") && WITHOUT_LEVEL.contains(&token) {
+                    return None;
+                }
+                let is_near = end <= WORD_WITHIN_BYTES || words <= WORD_WITHIN_WORDS && is_capital(token);
+                if depth == 0 && is_near && !prose.has_begun(before, rest) {
+                    found = found.or_else(|| Some((word(before, token, rest)?, Sign::Word)));
+                    if brackets == 0 {
+                        prose.add(before, token, rest);
+                    }
+                }
+            }
+            _ => {}
+        }
+        if found.is_some() {
+            return found;
+        }
+        at = end;
+    }
+    None
+}
+
+/// Returns the length of the text before its closing quote.
+fn quoted_len(text: &[u8], quote: u8) -> usize {
+    let mut at = 0;
+    while text.get(at).is_some_and(|byte| *byte != quote) {
+        at += if text[at] == b'\\' { 2 } else { 1 };
+    }
+    at.min(text.len())
+}
+
+/// Returns the level at the start of `rest`, if `key` is a level key.
+fn keyed(key: &[u8], rest: &[u8]) -> Option<(&'static str, Sign)> {
+    let [b':' | b'=', value @ ..] = rest.trim_ascii_start() else { return None };
+    let value = &value[value.iter().take_while(|b| matches!(b, b' ' | b'"' | b'\'')).count()..];
+    let name = &value[..value.iter().take_while(|b| b.is_ascii_alphabetic()).count()];
+    keys::position(key).filter(|_| name.len() > 1 && !value[name.len()..].starts_with(b": "))?;
+    Some((of_value(name)?, Sign::Key))
+}
+
+/// Counts the ordinary words of a line, to tell where its header ends.
+#[derive(Clone, Copy, Default)]
+struct Prose {
+    words: usize,
+    /// Whether the last word begins as a sentence does.
+    is_capitalised: bool,
+}
+
+impl Prose {
+    /// Adds a word that stands outside of brackets. `rest` follows it.
+    fn add(&mut self, before: Option<u8>, word: &[u8], rest: &[u8]) {
+        let is_separate =
+            matches!(before, None | Some(b' ' | b'\t')) && matches!(rest, [b' ', next, ..] if !next.is_ascii_digit());
+        let is_ordinary = is_separate && word.len() > 1 && word[1..].iter().all(u8::is_ascii_lowercase);
+        // A weekday and a month are followed by a number.
+        let is_of_date =
+            || word.len() == 3 && rest.iter().take(7).any(u8::is_ascii_digit) && word[0].is_ascii_uppercase();
+        if is_ordinary && !is_of_date() {
+            *self = Prose { words: self.words + 1, is_capitalised: word[0].is_ascii_uppercase() };
+        }
+    }
+
+    /// Whether a level's name would be a part of the message here. Before a level stand at most the name of a program,
+    /// and before one in brackets also that of a host.
+    fn has_begun(self, before: Option<u8>, rest: &[u8]) -> bool {
+        let is_in_sentence = before == Some(b' ') && matches!(rest, [] | [b' ', b'a'..=b'z', ..]);
+        let is_marked = matches!(before, Some(b'[' | b'<' | b'|'));
+        self.words > 1 + usize::from(is_marked) || self.is_capitalised && is_in_sentence
+    }
+}
+
+/// Parses a level in upper case, or in lower case between brackets or before a colon.
+fn word(before: Option<u8>, token: &[u8], rest: &[u8]) -> Option<&'static str> {
+    let after = rest.first().copied();
+    let is_request = token == b"TRACE" && rest.starts_with(b" /");
+    if matches!(before, Some(b'/' | b'=' | b'?' | b'&' | b'_' | b'\'' | b'`')) || after == Some(b'=') || is_request {
+        return None;
+    }
+    // Monolog writes `channel.ERROR:`.
+    let last = token.rsplit(|b| *b == b'.').find(|part| !part.is_empty())?;
+    let is_postgresql = rest.starts_with(b":  ") && token[0].is_ascii_uppercase() && token.len() > 2;
+    let is_java = matches!(token, b"FINE" | b"FINER" | b"FINEST") && (after == Some(b':') || rest.starts_with(b" ["));
+    match (before, after) {
+        _ if is_java || is_postgresql && !token.iter().any(u8::is_ascii_lowercase) => of_value(token),
+        _ if is_capital(last) => named(last),
+        (Some(b'[' | b'<' | b'('), Some(b']' | b'>' | b')' | b' ' | b':')) | (None, Some(b':')) => named(token),
+        // Apache writes `[module:error]` and `[module:trace3]`.
+        (Some(b':'), Some(b']')) => {
+            named(&token[..token.len() - usize::from(token.last().is_some_and(u8::is_ascii_digit))])
+        }
+        _ => None,
+    }
+}
+
+fn is_capital(word: &[u8]) -> bool {
+    word.iter().all(u8::is_ascii_uppercase)
+}

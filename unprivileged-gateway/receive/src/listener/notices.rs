@@ -1,0 +1,89 @@
+//! Logs what is wrong with a sender, at a limited rate. Many devices show no errors, so nobody else can tell.
+
+use parking_lot::Mutex;
+use rustls::{Error, InvalidMessage, PeerIncompatible};
+use std::collections::HashMap;
+use std::io;
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+/// Each problem of each sender is logged once in this time, and at most this many are.
+const INTERVAL: Duration = Duration::from_secs(600);
+const NOTICES_MAX: usize = 100;
+
+pub(crate) struct Notices {
+    section: String,
+    logged: Mutex<HashMap<(IpAddr, &'static str), Instant>>,
+}
+
+impl Notices {
+    pub(crate) fn new(section: &str) -> Notices {
+        Notices { section: section.to_owned(), logged: Mutex::default() }
+    }
+
+    /// `problem` says what has happened and what to do.
+    pub(crate) fn warn(&self, sender: IpAddr, problem: &'static str) {
+        if self.is_due(sender, problem) {
+            tracing::warn!(listener = self.section, sender = %sender.to_canonical(), "{problem}");
+        }
+    }
+
+    /// Explains a failed handshake. A peer that closes the connection is not logged, because health checks do that.
+    pub(super) fn handshake_failed(&self, sender: IpAddr, error: &io::Error) {
+        let Some(error) = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) else { return };
+        let cause = cause(error);
+        if self.is_due(sender, cause) {
+            let sender = sender.to_canonical();
+            tracing::warn!(listener = self.section, %sender, %error, "the TLS handshake has failed: {cause}");
+        }
+    }
+
+    fn is_due(&self, sender: IpAddr, problem: &'static str) -> bool {
+        let mut logged = self.logged.lock();
+        if logged.get(&(sender, problem)).is_some_and(|at| at.elapsed() < INTERVAL) {
+            return false;
+        }
+        logged.retain(|_, at| at.elapsed() < INTERVAL);
+        logged.len() < NOTICES_MAX && logged.insert((sender, problem), Instant::now()).is_none()
+    }
+}
+
+fn cause(error: &Error) -> &'static str {
+    match error {
+        Error::InvalidMessage(InvalidMessage::InvalidContentType | InvalidMessage::UnknownProtocolVersion) => {
+            "the sender writes plain text to a TLS port; turn on TLS there, or use a listener without `tls`"
+        }
+        Error::PeerIncompatible(
+            PeerIncompatible::Tls12NotOffered
+            | PeerIncompatible::Tls12NotOfferedOrEnabled
+            | PeerIncompatible::SupportedVersionsExtensionRequired
+            | PeerIncompatible::SignatureAlgorithmsExtensionRequired,
+        ) => "there is no common version; turn on TLS 1.2 or 1.3 at the sender",
+        Error::PeerIncompatible(_) => {
+            "there is no common cipher; let the sender offer ECDHE with AES-GCM or ChaCha20, for the type of our key"
+        }
+        Error::NoCertificatesPresented => {
+            "the sender has no client certificate; give it one that `client_ca_file` trusts"
+        }
+        Error::InvalidCertificate(_) => {
+            "the sender's certificate is refused; it must be valid, for clients, and trusted by `client_ca_file`"
+        }
+        Error::AlertReceived(_) => {
+            "the sender has refused it; check that it trusts our certificate, and the name in that"
+        }
+        _ => "check the sender's settings for TLS",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_problem_of_a_sender_is_logged_once_and_the_total_is_limited() {
+        let notices = Notices::new("receive.syslog.a");
+        let is_due = |sender: u8, problem| notices.is_due([192, 0, 2, sender].into(), problem);
+        assert_eq!([is_due(1, "a"), is_due(1, "a"), is_due(1, "b")], [true, false, true]);
+        assert_eq!((2..=255).filter(|sender| is_due(*sender, "a")).count(), NOTICES_MAX - 2);
+    }
+}

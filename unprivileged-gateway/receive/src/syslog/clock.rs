@@ -1,0 +1,69 @@
+//! Completes the times of messages with a year and a zone, and finds those that cannot be right.
+
+use super::message::Message;
+use config::TimeSource;
+use logs::time::{Reference, TimeZone, Written};
+
+const SECOND_NS: u64 = 1_000_000_000;
+const HOUR_NS: u64 = 3600 * SECOND_NS;
+/// An older time comes from a clock that was never set, or has gone back. Loki would reject it by default.
+const YEARLESS_AGE_NS_MAX: u64 = 7 * 24 * HOUR_NS;
+const AGE_NS_MAX: u64 = 2 * 365 * 24 * HOUR_NS;
+/// A device is in another zone if its time is behind by half hours and at most this much more or less.
+const ZONE_WITHIN_NS: u64 = 90 * SECOND_NS;
+const ZONE_BEHIND_NS_MAX: u64 = 26 * HOUR_NS;
+
+pub(super) struct Clock {
+    source: TimeSource,
+    zone: TimeZone,
+    /// The last time that was written, the second of its receipt, and its result. Most messages repeat it.
+    last: Option<(Written, u64, Option<u64>)>,
+}
+
+impl Clock {
+    pub(super) fn new(source: TimeSource, zone: TimeZone) -> Clock {
+        Clock { source, zone, last: None }
+    }
+
+    /// Returns the message's own time if that is to be used, and whether it has one that cannot be right.
+    ///
+    /// `has_right_zone` belongs to the stream. It is set by the first time that does not look like one of a zone
+    /// further west, so that a backlog is not mistaken for such a zone when its age passes a full hour.
+    #[inline]
+    pub(super) fn time_of(
+        &mut self,
+        message: &Message<'_>,
+        now: u64,
+        has_right_zone: &mut bool,
+    ) -> (Option<u64>, bool) {
+        if self.source == TimeSource::Receipt || message.time_text.is_empty() {
+            return (None, false);
+        }
+        let Some((written, at)) = message.time.and_then(|written| Some((written, self.resolve(written, now)?))) else {
+            return (None, true);
+        };
+        if !*has_right_zone && !written.has_zone() && is_behind_by_a_zone(now.saturating_sub(at)) {
+            return (None, true);
+        }
+        *has_right_zone = true;
+        (Some(at), false)
+    }
+
+    #[inline]
+    fn resolve(&mut self, written: Written, now: u64) -> Option<u64> {
+        if let Some((last, second, at)) = self.last
+            && (last, second) == (written, now / SECOND_NS)
+        {
+            return at;
+        }
+        let earliest = now.saturating_sub(if written.has_year() { AGE_NS_MAX } else { YEARLESS_AGE_NS_MAX });
+        let at = written.resolve(Some(&self.zone), &self.zone, Reference::of_receipt(now)).filter(|at| *at >= earliest);
+        self.last = Some((written, now / SECOND_NS, at));
+        at
+    }
+}
+
+fn is_behind_by_a_zone(age_ns: u64) -> bool {
+    let with_margin = age_ns + ZONE_WITHIN_NS;
+    (HOUR_NS..=ZONE_BEHIND_NS_MAX).contains(&with_margin) && with_margin % (HOUR_NS / 2) <= 2 * ZONE_WITHIN_NS
+}
