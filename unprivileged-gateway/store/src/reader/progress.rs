@@ -8,6 +8,8 @@
 use crate::ledger::Counted;
 use crate::{SignalLog, Store};
 use config::Routing;
+use process::route::RouteSettings;
+use process::{FieldTest, Selector};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io;
@@ -109,8 +111,29 @@ pub fn read_old(store: &Store, log: &Log, id: &DestinationId, current: &Generati
     let OldFile { owner, upto, behind } = serde_json::from_slice(&bytes).ok()?;
     let registered = log.stats().destinations.into_iter().find(|known| known.id == *id);
     let registered_at = registered.map(|known| known.registered_at);
-    let rules = format!("{registered_at:?} {:?} {:?}", current.routing.route(), current.labels);
+    let rules = format!("{registered_at:?} {} {:?}", old_description(&current.routing)?, current.labels);
     (owner == xxhash_rust::xxh3::xxh3_64(rules.as_bytes())).then(|| Generation { upto, behind, ..current.clone() })
+}
+
+/// Returns the text by which those versions identified their rules, or `None` for rules that they could not express.
+fn old_description(routing: &Routing) -> Option<String> {
+    let RouteSettings { selector, tenant_rules, tenant_fields, default_tenant } = routing.route()?;
+    let rule = |(selector, name): &(Selector, String)| Some(format!("({}, {name:?})", old_conditions(selector)?));
+    let rules = tenant_rules.iter().map(rule).collect::<Option<Vec<_>>>()?.join(", ");
+    Some(format!(
+        "Some(RouteSettings {{ selector: {}, tenant_rules: [{rules}], tenant_fields: {tenant_fields:?}, \
+         default_tenant: {default_tenant:?} }})",
+        old_conditions(&selector)?
+    ))
+}
+
+fn old_conditions(selector: &Selector) -> Option<String> {
+    let Selector::All(fields) = selector else { return None };
+    let field = |field: &Selector| {
+        let Selector::Field { name, test: FieldTest { matches, not, bounds }, .. } = field else { return None };
+        Some(format!("({name:?}, Condition {{ matches: {matches:?}, not: {not:?}, bounds: {bounds:?} }})"))
+    };
+    Some(format!("[{}]", fields.iter().map(field).collect::<Option<Vec<_>>>()?.join(", ")))
 }
 
 /// Removes the files of the destinations that a WAL no longer has.
@@ -132,6 +155,15 @@ mod tests {
     fn generation(upto: u64, behind: &[(&str, u64)]) -> Generation {
         let behind = behind.iter().map(|(name, position)| (name.to_string(), *position)).collect();
         Generation { upto, behind, ..Generation::default() }
+    }
+
+    #[test]
+    fn the_rules_of_version_0_3_are_described_as_that_version_did() {
+        let selector = r#"{ "status": { "ge": 500 } }"#;
+        let routing = Routing { selector: serde_json::from_str(selector).unwrap(), ..Routing::default() };
+        let expected = "Some(RouteSettings { selector: [(\"status\", Condition { matches: None, not: None, bounds: \
+                        [(AtLeast, \"500\")] })], tenant_rules: [], tenant_fields: [], default_tenant: \"\" })";
+        assert_eq!(old_description(&routing).unwrap(), expected);
     }
 
     #[test]
