@@ -18,7 +18,7 @@ const OUTAGE_FROM: Duration = Duration::from_secs(60);
 /// The patience once the WAL has reached its first warning level.
 const SHORT_PATIENCE: Duration = Duration::from_secs(60);
 /// The same for a tenant that was already behind before a reload or a restart, which must not prolong its wait.
-const RESUMED_PATIENCE: Duration = Duration::from_secs(10);
+const RESUMED_PATIENCE: Duration = Duration::from_secs(5);
 
 /// What the responses of all tenants have shown. An outage does not count against any tenant's patience.
 #[derive(Default)]
