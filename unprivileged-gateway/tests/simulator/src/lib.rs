@@ -1,7 +1,7 @@
 //! Simulates the whole data path. The real store, router, encoders, retry engines, quarantine, supervisor and hand-over
 //! run on simulated disks and in virtual time, against simulated backends.
 //!
-//! A seed selects a [`scenario`], which the [`world`] plays. The [`oracle`] knows only what was acknowledged and what
+//! A seed selects a `scenario`, which the `world` plays. The `oracle` knows only what was acknowledged and what
 //! the backends have stored, and shares no code with the product. The same seed always gives the same run.
 //!
 //! `BULKHEAD_SEEDS=FROM..TO` runs other seeds, and `BULKHEAD_TRACE=1` prints every event and request.
