@@ -1,6 +1,6 @@
 """The scenario `search`: queries of a large WAL with a cold cache, beside `grep` and VictoriaLogs with the same lines.
 
-The lines cover two hours. They come from 20 services, have words of a vocabulary of 20,000, and share a trace ID with
+The lines cover five hours. They come from 20 services, have words of a vocabulary of 20,000, and share a trace ID with
 three others. One service has an incident for 2 % of the time. Apart from that, errors are rare, and every block has
 warnings of every service, which is the worst case for the index.
 """
@@ -31,12 +31,16 @@ from testkit.process import Server, run
 from testkit.wire import blob, text, uint
 
 SERVICES, PER_BATCH, VARIANTS, VOCABULARY = 20, 4, 50, 20_000
-HOURS, RARE_LINES = 2, 10
+HOURS, RARE_LINES = 5, 10
 # The number of the batch replaces these bytes of each time, trace ID and order number.
 BLANK_TIME, BLANK_TRACE, BLANK_ORDER = b"\xf5" * 6, b"\xf6" * 8, b"N" * 7
 RARE_WORD, SERVICE = "deadlocked", "service-1"
 LOAD = f"{LOADS['50k'][1]} --connections 4"
 SEARCHES = 3
+COUNT_TITLE = "lines by level and service, in columns of five minutes"
+COUNTED_NS = 6 * 3600 * 10**9
+# No index can exclude a block for this query.
+FULL_SCAN = {"q": "/no.such.line/"}
 
 
 @dataclass(frozen=True)
@@ -110,7 +114,7 @@ class Lines:
             Query("errors of one service, all", *errors),
             Query("warnings of one service, which are in every block", *warnings),
             Query("a rare word", {"q": RARE_WORD}, RARE_WORD, RARE_WORD),
-            Query("an order number, which is not indexed", {"q": order}, f'"{order}"', order),
+            Query("an order number", {"q": order}, f'"{order}"', order),
         ]
 
 
@@ -150,6 +154,11 @@ def pages(gateway: Server, query: Query) -> Iterator[int]:
         ).json()
         yield len(page["records"])
         cursor, wanted = page["next"], wanted - len(page["records"]) if page["searched"]["has_more"] else 0
+
+
+def count(gateway: Server) -> int:
+    parameters = {"by": "service,level", "from_ms": (time.time_ns() - COUNTED_NS) // 10**6, "step_ms": 300_000}
+    return int(gateway.get("/api/v1/search/count", parameters).json()["total"]["count"])
 
 
 def grep(directory: Path, word: str) -> int:
@@ -233,11 +242,15 @@ def measure_gateway(stage: Stage, settings: Namespace, lines: Lines) -> Row:
             by_grep = cold(stage.data, 1, lambda: grep(stage.data, word))
             expect_equal(f"the lines of {query.title}", row["found"], by_grep["found"])
             timings.append(by_grep | {"query": query.title, "system": "grep"})
+    counted = cold(stage.data, settings.rounds, lambda: count(stage.sut))
+    expect_equal("the counted lines", counted["found"], lines.batches * BATCH)
+    timings.append(counted | {"query": COUNT_TITLE, "system": "bulkhead"})
     peak_mib = memory(stage.sut)["VmHWM"]
+    scan = Query("a scan", FULL_SCAN, "")
     latencies: list[Row] = []
-    quiet = index_cost(stage, lambda: latencies.append(under_load(stage, settings, queries[-1], 0)))
+    quiet = index_cost(stage, lambda: latencies.append(under_load(stage, settings, scan, 0)))
     costs.append({"load": LOADS["50k"][0], "cpu": quiet})
-    latencies.append(under_load(stage, settings, queries[-1], SEARCHES))
+    latencies.append(under_load(stage, settings, scan, SEARCHES))
     costs = [cost | {"disk": disk} for cost in costs]
     return {"timings": timings, "costs": costs, "latencies": latencies, "bytes": wal_bytes, "peak_mib": peak_mib}
 
@@ -262,4 +275,7 @@ def measure_victoria_logs(stage: Stage, settings: Namespace, lines: Lines) -> Ro
         | {"query": query.title, "system": stage.system.name}
         for query in lines.queries()
     ]
+    stats = '_time:6h | stats by (_time:5m, "service.name", severity_number) count() as lines'
+    counted = cold(stage.data, settings.rounds, lambda: sum(int(row["lines"]) for row in search(stats)))
+    timings.append(counted | {"query": COUNT_TITLE, "system": stage.system.name})
     return {"timings": timings, "bytes": size(files(stage.data)), "peak_mib": memory(stage.sut)["VmHWM"]}

@@ -11,6 +11,7 @@ import path from 'node:path';
 import { fileURLToPath } from 'node:url';
 
 const here = path.dirname(fileURLToPath(import.meta.url));
+/** The limit of what the browser loads to show any one page first. */
 const BYTES_MAX = 300_000;
 const COMPRESSED_BYTES_MAX = 200_000;
 
@@ -52,6 +53,8 @@ export async function buildPage(out = path.join(here, 'dist')) {
     absWorkingDir: here,
     entryPoints: { app: 'src/main.ts', style: 'src/style/page.css' },
     entryNames: 'assets/[name]-[hash]',
+    chunkNames: 'assets/[name]-[hash]',
+    splitting: true,
     outdir: out,
     bundle: true,
     minify: true,
@@ -66,22 +69,43 @@ export async function buildPage(out = path.join(here, 'dist')) {
     write: false,
     logLevel: 'warning',
   });
-  const name = (ext) => {
-    const file = result.outputFiles.find((f) => f.path.endsWith(ext));
+  const name = (entry, ext) => {
+    const file = result.outputFiles.find((f) => path.basename(f.path).startsWith(entry) && f.path.endsWith(ext));
     if (!file) throw new Error(`the build produced no ${ext} file`);
     return path.basename(file.path);
   };
   const template = await readFile(path.join(here, 'src/index.html'), 'utf8');
-  const html = template.replace('{{style}}', name('.css')).replace('{{script}}', name('.js'));
+  const html = template.replace('{{style}}', name('style', '.css')).replace('{{script}}', name('app', '.js'));
   await rm(out, { recursive: true, force: true });
   await mkdir(path.join(out, 'assets'), { recursive: true });
-  for (const { path: file, text } of result.outputFiles)
-    await writeFile(file, file.endsWith('.js') ? `${await shortened(text)}\n${await licences()}\n` : text);
+  const outputs = new Map(
+    Object.entries(result.metafile.outputs).map(([file, output]) => [path.basename(file), output]),
+  );
+  for (const { path: file, text } of result.outputFiles) {
+    const hasLibrary = Object.keys(outputs.get(path.basename(file)).inputs).some((input) =>
+      input.includes('node_modules'),
+    );
+    await writeFile(
+      file,
+      file.endsWith('.js') ? `${await shortened(text)}\n${hasLibrary ? `${await licences()}\n` : ''}` : text,
+    );
+  }
   await writeFile(path.join(out, 'index.html'), html);
-  return measure(out);
+  const first = (file) => withImports(['index.html', name('style', '.css'), name('app', '.js'), file], outputs);
+  return measure(out, [...outputs.keys()].map(first));
 }
 
-async function measure(out) {
+/** Returns the names of these files, and of all that they import at once. */
+function withImports(files, outputs) {
+  const names = new Set(files);
+  for (const name of names)
+    for (const { path: file, kind } of outputs.get(name)?.imports ?? [])
+      if (kind === 'import-statement') names.add(path.basename(file));
+  return names;
+}
+
+/** `pages` has the names of the files that each page needs. */
+async function measure(out, pages) {
   const rows = [];
   for (const file of (await readdir(out, { recursive: true })).sort()) {
     if (!/\.\w+$/.test(file)) continue;
@@ -91,13 +115,14 @@ async function measure(out) {
   const compressed = rows.reduce((sum, row) => sum + row.compressed, 0);
   if (compressed > COMPRESSED_BYTES_MAX)
     throw new Error(`the build is ${compressed} bytes compressed; the maximum is ${COMPRESSED_BYTES_MAX}`);
-  const bytes = rows.reduce((sum, row) => sum + row.bytes, 0);
-  if (bytes > BYTES_MAX) throw new Error(`the build is ${bytes} bytes; the maximum is ${BYTES_MAX}`);
-  return { rows, compressed };
+  const sizeOf = (names) => rows.reduce((sum, row) => sum + (names.has(path.basename(row.file)) ? row.bytes : 0), 0);
+  const bytes = Math.max(...pages.map(sizeOf));
+  if (bytes > BYTES_MAX) throw new Error(`the largest page is ${bytes} bytes; the maximum is ${BYTES_MAX}`);
+  return { rows, compressed, bytes };
 }
 
 if (process.argv[1] === fileURLToPath(import.meta.url)) {
-  const { rows, compressed } = await buildPage(process.argv[2] ? path.resolve(process.argv[2]) : undefined);
+  const { rows, compressed, bytes } = await buildPage(process.argv[2] ? path.resolve(process.argv[2]) : undefined);
   for (const row of rows) console.log(`${row.file}  ${row.bytes} bytes, ${row.compressed} compressed`);
-  console.log(`${compressed} bytes compressed in total`);
+  console.log(`${compressed} bytes compressed in total; the largest page loads ${bytes} bytes`);
 }

@@ -1,4 +1,4 @@
-//! `/api/v1/logs`, `traces`, `series`, `query_range`, `processes`, `profile` and `patterns`: queries of the local view.
+//! `/api/v1/logs`, `traces`, `processes`, `profile` and `patterns`: queries of this node's local view.
 
 use crate::api_error::{ApiError, json, typed};
 use crate::query_string::Query;
@@ -11,17 +11,13 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::SemaphorePermit;
 use view::{
-    ExportError, LINES_MAX, LineId, LogFilter, LogQuery, MergedProfile, NAMES_MAX, PatternFilter, ProfileQuery,
-    RangeQuery, Selector, Sum, TRACES_MAX, TraceOrder, TraceQuery, View,
+    ExportError, LINES_MAX, LineId, LogFilter, LogQuery, MergedProfile, PatternFilter, PodFilter, ProfileQuery,
+    SpanChoice, TRACES_MAX, TraceOrder, TraceQuery, View,
 };
 
 const DEFAULT_LINES: usize = 200;
 const DEFAULT_AROUND: usize = 20;
 const DEFAULT_TRACES: usize = 100;
-const DEFAULT_NAMES: usize = 500;
-const DEFAULT_POINTS: usize = 300;
-/// The maximum numbers of labels and of quantiles of a sum.
-const SUM_ITEMS_MAX: usize = 16;
 /// How long a query waits for a search permit.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -42,6 +38,15 @@ pub(super) async fn search_permit(app: &App) -> Result<SemaphorePermit<'_>, ApiE
     permit.ok().and_then(Result::ok).ok_or_else(|| ApiError::busy("too many searches are running; retry in a moment"))
 }
 
+fn place(query: &Query) -> PodFilter {
+    PodFilter { namespace: query.text("namespace").to_owned(), pod: query.text("pod").to_owned() }
+}
+
+fn level(name: &str) -> Result<String, ApiError> {
+    let unknown = || ApiError::bad("level must be trace, debug, info, warn, error, critical, fatal or unknown");
+    view::level_named(name).map(str::to_owned).ok_or_else(unknown)
+}
+
 /// Parses the log filter, which searches and live tails share. Fails if a time or the pattern is invalid.
 pub(super) fn filter(query: &Query) -> Result<LogFilter, ApiError> {
     let invalid = || ApiError::bad("pattern must be the filter of a pattern from /api/v1/patterns");
@@ -49,7 +54,8 @@ pub(super) fn filter(query: &Query) -> Result<LogFilter, ApiError> {
     Ok(LogFilter {
         pattern: pattern.map(|text| PatternFilter::parse(text).ok_or_else(invalid)).transpose()?,
         q: query.text("q").to_owned(),
-        levels: query.list("level"),
+        levels: query.list("level").iter().map(|name| level(name)).collect::<Result<_, _>>()?,
+        place: place(query),
         services: query.list("service"),
         trace_id: query.text("trace_id").to_owned(),
         pairs: query.prefixed("label."),
@@ -112,6 +118,8 @@ pub(super) fn trace_query(query: &Query) -> Result<TraceQuery, ApiError> {
     Ok(TraceQuery {
         service: query.text("service").to_owned(),
         q: query.text("q").to_owned(),
+        place: place(query),
+        spans: SpanChoice::Listed,
         failed,
         min_ms: query.number::<f64>("min_ms")?.filter(|ms| ms.is_finite()).unwrap_or(0.0),
         order,
@@ -140,50 +148,6 @@ pub(super) async fn trace(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
         ApiError::missing("trace not found; it is older than the local view, or its ID is not 32 hexadecimal digits")
     })?;
     Ok(json(StatusCode::OK, &detail))
-}
-
-pub(super) async fn series(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
-    let view = view(&app)?;
-    let query = Query::parse(uri.query());
-    let limit = query.number("limit")?.unwrap_or(DEFAULT_NAMES).min(NAMES_MAX);
-    let _permit = search_permit(&app).await?;
-    let result = blocking(move || view.series_names(query.text("q"), query.text("service"), limit)).await?;
-    Ok(json(StatusCode::OK, &result))
-}
-
-pub(super) async fn query_range(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
-    let view = view(&app)?;
-    let query = Query::parse(uri.query());
-    let rate = match query.text("rate") {
-        "" | "0" => false,
-        "1" => true,
-        _ => return Err(ApiError::bad("rate must be 0 or 1")),
-    };
-    let search = RangeQuery {
-        selector: Selector::parse(query.text("query")).map_err(|e| ApiError::bad(e.to_string()))?,
-        from_ms: query.number("from_ms")?,
-        to_ms: query.number("to_ms")?,
-        max_points: query.number("max_points")?.unwrap_or(DEFAULT_POINTS),
-        rate,
-        sum: sum(&query)?,
-    };
-    let _permit = search_permit(&app).await?;
-    let result = blocking(move || view.range(&search)).await?;
-    Ok(json(StatusCode::OK, &result))
-}
-
-fn sum(query: &Query) -> Result<Option<Sum>, ApiError> {
-    let by = query.list("by");
-    let quantiles = query.list("quantiles");
-    if by.len().max(quantiles.len()) > SUM_ITEMS_MAX {
-        return Err(ApiError::bad(format!("by and quantiles may each have at most {SUM_ITEMS_MAX} items")));
-    }
-    let quantile = |text: &String| text.parse().ok().filter(|quantile| (0.0..=1.0).contains(quantile));
-    let quantiles: Option<Vec<f64>> = quantiles.iter().map(quantile).collect();
-    let quantiles =
-        quantiles.ok_or_else(|| ApiError::bad("quantiles must be numbers from 0 to 1, such as 0.5,0.99"))?;
-    let is_wanted = query.text("sum") == "1" || !by.is_empty() || !quantiles.is_empty();
-    Ok(is_wanted.then_some(Sum { by, quantiles }))
 }
 
 /// Parses the parameters that select profiles. Fails on an invalid number or `kind`.

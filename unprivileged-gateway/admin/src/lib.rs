@@ -9,18 +9,22 @@ mod assets;
 mod authorization;
 mod changes;
 mod cluster;
+mod count;
 mod events;
+mod evidence;
 mod explore;
 mod fleet;
 mod forget;
 mod health;
 mod history;
 mod nodes;
+mod parameters;
 mod preview;
 mod query_string;
 mod release;
 pub mod reloads;
 mod search;
+mod series;
 mod serve;
 mod services;
 mod status;
@@ -122,6 +126,7 @@ struct App {
     /// WAL searches have their own limit, so that a long query does not block the web UI.
     wal_searches: Arc<Semaphore>,
     searcher: Searcher,
+    evidence: evidence::EvidenceCache,
     streams: Arc<Semaphore>,
     /// The latest status as JSON. It is empty until the first tick.
     latest_status: watch::Sender<Arc<str>>,
@@ -144,6 +149,7 @@ impl Admin {
             searches: Semaphore::new(SEARCHES_MAX),
             wal_searches: Arc::new(Semaphore::new(SEARCHES_MAX)),
             searcher: Searcher::default(),
+            evidence: evidence::EvidenceCache::default(),
             streams: Arc::new(Semaphore::new(events::STREAMS_MAX)),
             latest_status: watch::channel("".into()).0,
             ended: CancellationToken::new(),
@@ -189,12 +195,12 @@ fn routes() -> Vec<(&'static str, MethodRouter<Arc<App>>)> {
         ("/api/v1/logs", get(explore::logs)),
         ("/api/v1/traces", get(explore::traces)),
         ("/api/v1/traces/{id}", get(explore::trace)),
-        ("/api/v1/series", get(explore::series)),
-        ("/api/v1/query_range", get(explore::query_range)),
+        ("/api/v1/series", get(series::names)),
+        ("/api/v1/query_range", get(series::query_range)),
         ("/api/v1/processes", get(explore::processes)),
         ("/api/v1/profile", get(explore::profile)),
         ("/api/v1/logs/around", get(explore::around)),
-        ("/api/v1/patterns", get(explore::patterns)),
+        ("/api/v1/patterns", get(patterns)),
         ("/api/v1/services", get(services::list)),
         ("/api/v1/service", get(services::one)),
         ("/api/v1/service_map", get(services::map)),
@@ -207,6 +213,10 @@ fn routes() -> Vec<(&'static str, MethodRouter<Arc<App>>)> {
         ("/api/v1/search/traces", get(search::traces)),
         ("/api/v1/search/processes", get(search::processes)),
         ("/api/v1/search/profile", get(search::profile)),
+        ("/api/v1/search/count", get(count::count)),
+        ("/api/v1/search/patterns", get(count::patterns)),
+        ("/api/v1/search/terms", get(count::terms)),
+        (count::ROUND_PATH, get(count::round)),
         (search::PART_PATH, get(search::part)),
         ("/api/v1/release", post(release::release)),
         ("/api/v1/release/alertmanager", post(release::alertmanager)),
@@ -334,6 +344,14 @@ async fn log_level(uri: Uri) -> Result<Response, ApiError> {
     Ok(json(StatusCode::OK, &LogLevelResponse { level: logging::filter() }))
 }
 
+/// Counts the lines of the local view, or with a wider scope those of all nodes.
+async fn patterns(app: State<Arc<App>>, uri: Uri) -> Result<Response, ApiError> {
+    match nodes::Scope::of(&Query::parse(uri.query()), nodes::Scope::Node)? {
+        nodes::Scope::Node => explore::patterns(app, uri).await,
+        _ => count::patterns(app, uri).await,
+    }
+}
+
 async fn probe(State(app): State<Arc<App>>) -> Response {
     json(StatusCode::OK, &app.parts.probe.as_ref().map(ProbeState::shown).unwrap_or_default())
 }
@@ -369,7 +387,10 @@ async fn guard(State(app): State<Arc<App>>, request: Request, next: Next) -> Res
     };
     let decision = app.authorizer.load().authorize(request.method(), request.uri(), request.headers(), connection);
     with_headers(match decision {
-        Decision::Pass => next.run(request).await,
+        Decision::Pass => match parameters::check(request.uri()) {
+            Ok(()) => next.run(request).await,
+            Err(error) => error.into_response(),
+        },
         Decision::SetCookie { cookie, to } => redirect_with_cookie(&cookie, &to),
         Decision::Refuse { status, message, challenge } => refuse(&request, status, message, challenge),
     })

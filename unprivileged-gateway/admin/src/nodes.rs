@@ -111,6 +111,13 @@ impl Gathering {
         self.nodes.last().map_or("", |node| &node.name)
     }
 
+    /// Notes why the body that was returned last is missing from the result.
+    pub(super) fn refuse_latest(&mut self, why: &str) {
+        if let Some(node) = self.nodes.last_mut() {
+            node.error = Some(why.to_owned());
+        }
+    }
+
     /// Returns this node, and then the others by name.
     pub(super) fn nodes(mut self) -> Vec<NodeAnswer> {
         self.nodes[1..].compact_sort_by(|a, b| a.name.cmp(&b.name));
@@ -130,7 +137,8 @@ pub(super) fn from_json<T: serde::de::DeserializeOwned>(body: &[u8]) -> Result<T
 /// Returns whether other nodes may send this request.
 fn is_shared(method: &str, path: &str) -> bool {
     match (method, path.strip_prefix("/api/v1/")) {
-        ("GET", Some("services" | "targets" | "usage")) => true,
+        ("GET", Some("services" | "targets" | "usage" | "series" | "query_range")) => true,
+        ("GET", Some("stored/logs" | "stored/spans")) => true,
         ("GET", Some(path)) => path.starts_with("search/"),
         ("POST", Some(path)) => path == "release" || path.starts_with("wal/forget/"),
         _ => false,

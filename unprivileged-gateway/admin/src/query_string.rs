@@ -22,6 +22,17 @@ impl Query {
         self.0.iter().find(|(name, _)| name == key).map_or("", |(_, value)| value)
     }
 
+    /// Returns the keys that have a value.
+    pub(super) fn names(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().filter(|(_, value)| !value.is_empty()).map(|(name, _)| name.as_str())
+    }
+
+    /// Fails with `why` if a key that has a value begins with one of `prefixes`.
+    pub(super) fn refuse(&self, prefixes: &[&str], why: &str) -> Result<(), ApiError> {
+        let found = prefixes.iter().find(|prefix| self.names().any(|name| name.starts_with(**prefix)));
+        found.map_or(Ok(()), |name| Err(ApiError::bad(format!("{} {why}", name.trim_end_matches('.')))))
+    }
+
     /// Returns the items of a comma-separated value.
     pub(super) fn list(&self, key: &str) -> Vec<String> {
         self.text(key).split(',').filter(|item| !item.is_empty()).map(str::to_owned).collect()

@@ -5,6 +5,7 @@
 
 use crate::App;
 use crate::api_error::{ApiError, json};
+use crate::count::DEFAULT_WAIT_MS;
 use crate::explore::{encode_profile, filter, profile_query, trace_query};
 use crate::nodes::{self, Answer, Scope};
 use crate::query_string::Query;
@@ -20,6 +21,7 @@ use std::time::{Duration, Instant};
 use view::disk::{
     Order, PAGE_RECORDS_MAX, Paging, Part, ProfileSum, Records, Request, SpanDetail, Stopped, Storage, TraceSummaries,
 };
+use view::{SpanChoice, TraceQuery};
 
 pub(super) const PART_PATH: &str = "/api/v1/search/part";
 const DEFAULT_RECORDS: usize = 200;
@@ -29,7 +31,6 @@ const TRACES_MAX: usize = 100;
 const SUMMARY_PAGES_MAX: usize = 40;
 /// The maximum number of a service's pods that are named to other nodes.
 const PODS_MAX: usize = 100;
-const DEFAULT_WAIT_MS: u64 = 20_000;
 const INDEX_INTERVAL: Duration = Duration::from_secs(5);
 
 type ApiResult = Result<Response, ApiError>;
@@ -64,7 +65,7 @@ fn paging(query: &Query) -> Result<Paging, ApiError> {
     Ok(Paging { order, cursor: cursor.unwrap_or_default(), limit: query.number("limit")?.unwrap_or(DEFAULT_RECORDS) })
 }
 
-fn records(app: &App, query: &Query) -> Result<Records, ApiError> {
+pub(super) fn records(app: &App, query: &Query) -> Result<Records, ApiError> {
     let spans = |detail| Ok(Records::Spans { query: trace_query(query)?, trace_ids: query.list("trace_id"), detail });
     let windows = |with_stacks| {
         let mut selection = profile_query(app, query)?;
@@ -79,9 +80,13 @@ fn records(app: &App, query: &Query) -> Result<Records, ApiError> {
         "lines" => Ok(Records::Lines { filter: filter(query)?, with_context: query.text("context") == "1" }),
         "spans" => spans(SpanDetail::Whole),
         "brief_spans" => spans(SpanDetail::Brief),
+        "outlines" => {
+            let requests = TraceQuery { spans: SpanChoice::Requests, ..trace_query(query)? };
+            Ok(Records::Spans { query: requests, trace_ids: query.list("trace_id"), detail: SpanDetail::Outline })
+        }
         "profiles" => windows(true),
         "processes" => windows(false),
-        _ => Err(ApiError::bad("records must be lines, spans, brief_spans, profiles or processes")),
+        _ => Err(ApiError::bad("records must be lines, spans, brief_spans, outlines, profiles or processes")),
     }
 }
 
@@ -91,17 +96,20 @@ async fn gather(app: &App, query: &Query) -> Result<(Part, Order), ApiError> {
     let (store, config) = app.parts.wal.store()?;
     let request = Request {
         records: records(app, query)?,
-        namespace: query.text("namespace").to_owned(),
-        pod: query.text("pod").to_owned(),
         paging,
         node: app.parts.node.name.clone(),
         view: app.parts.view.clone(),
     };
     let passed_on = query.clone().with("scope", "");
     let others = nodes::ask(app, Scope::of(query, Scope::Cluster)?, Method::GET, PART_PATH, &passed_on);
+    let has_operators = view::has_operators(query.text("q"));
     let others = others.map(|Answer { name, body }| {
         let unreadable = |error| format!("its response cannot be read ({error}); it may run another release");
         let part = body.and_then(|body| serde_json::from_slice(&body).map_err(unreadable));
+        let part = part.and_then(|part: Part| {
+            let is_understood = !has_operators || part.knows_operators;
+            is_understood.then_some(part).ok_or_else(|| "its release would read this search differently".to_owned())
+        });
         Ok(part.unwrap_or_else(|error| Part::missing(name, error)))
     });
     let own = app.searcher.search(Storage::of(&store, &config), request).boxed();
@@ -115,7 +123,7 @@ async fn gather(app: &App, query: &Query) -> Result<(Part, Order), ApiError> {
     Ok((merged, paging.order))
 }
 
-async fn page(app: &App, query: &Query) -> Result<Page, ApiError> {
+pub(super) async fn page(app: &App, query: &Query) -> Result<Page, ApiError> {
     gather(app, query).await.map(|(part, order)| part.into_page(order))
 }
 
@@ -124,7 +132,9 @@ fn parse(uri: &Uri, records: &str) -> Query {
 }
 
 pub(super) async fn part(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
-    Ok(json(StatusCode::OK, &gather(&app, &Query::parse(uri.query())).await?.0))
+    let (mut part, _) = gather(&app, &Query::parse(uri.query())).await?;
+    part.knows_operators = true;
+    Ok(json(StatusCode::OK, &part))
 }
 
 pub(super) async fn logs(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {

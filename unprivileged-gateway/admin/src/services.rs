@@ -1,13 +1,14 @@
-//! `/api/v1/services`, `service` and `service_map`: the figures of the services in the local views of the nodes.
+//! `/api/v1/services`, `service` and `service_map`: the figures of the services on the nodes.
 //!
-//! With the parameter `counts`, `/api/v1/services` returns this node's counts for another node to combine.
+//! The live figures come from the local views, and those of a time range from the stored records. With the parameter
+//! `counts`, `/api/v1/services` returns this node's live counts for another node to combine.
 
 use crate::api_error::{ApiError, json, typed};
 use crate::explore::{search_permit, view};
 use crate::nodes::{Gathering, Scope};
 use crate::query_string::Query;
-use crate::{App, blocking};
-use api::{NodeAnswer, ServiceMapResponse, ServiceResponse, ServicesResponse};
+use crate::{App, blocking, count};
+use api::{FiguresPeriod, NodeAnswer, Searched, ServiceMapResponse, ServiceResponse, ServicesResponse};
 use axum::extract::State;
 use axum::response::Response;
 use http::{StatusCode, Uri};
@@ -15,17 +16,18 @@ use model::signal::Signal;
 use peers::query::Signals;
 use std::sync::Arc;
 use telemetry::unix_ms;
-use view::{COUNTS_VERSION, ServiceCounts, UnknownService};
+use view::{COUNTS_VERSION, Evidence, ServiceCounts, ServiceRange, UnknownService};
 
 /// An error repeats at most this many characters of a parameter.
 const QUOTED_CHARS_MAX: usize = 100;
 /// An error names at most this many nodes.
 const NAMED_MAX: usize = 5;
 
-/// The sum of the counts of several nodes at one time.
+/// The sum of the counts of the nodes.
 struct Combined {
     counts: ServiceCounts,
-    now_ms: u64,
+    period: FiguresPeriod,
+    /// This is empty if no other node was asked.
     nodes: Vec<NodeAnswer>,
 }
 
@@ -36,24 +38,77 @@ async fn own_counts(app: &App, query: &Query, curves_to_ms: u64) -> Result<Servi
     blocking(move || view.service_counts(query.text("name"), query.text("route"), unix_ms(), curves_to_ms)).await
 }
 
-/// Returns `None` if the request covers no other node.
-async fn combine(app: &App, query: &Query) -> Result<Option<Combined>, ApiError> {
-    let scope = Scope::of(query, Scope::Node)?;
+async fn live(app: &App, query: &Query) -> Result<Combined, ApiError> {
+    view(app)?;
     let now_ms = unix_ms();
     let asked = query.clone().with("counts", COUNTS_VERSION).with("now_ms", &now_ms.to_string());
-    let counted = Signals::of(&[Signal::Logs, Signal::Traces]);
-    let Some(mut others) = Gathering::begin(app, scope, Some(counted), "/api/v1/services", &asked).await else {
-        return Ok(None);
-    };
+    let counted = Some(Signals::of(&[Signal::Logs, Signal::Traces]));
+    let others = Gathering::begin(app, Scope::of(query, Scope::Node)?, counted, "/api/v1/services", &asked).await;
     let mut counts = own_counts(app, query, now_ms).await?;
-    while let Some((other, forwards)) = others.next(ServiceCounts::decode).await {
-        counts = blocking(move || {
-            counts.merge(other, |signal| forwards.contains(Signals::of(&[signal])));
-            counts
-        })
-        .await?;
+    let mut nodes = Vec::new();
+    if let Some(mut others) = others {
+        while let Some((other, forwards)) = others.next(ServiceCounts::decode).await {
+            counts = blocking(move || {
+                counts.merge(other, |signal| forwards.contains(Signals::of(&[signal])));
+                counts
+            })
+            .await?;
+        }
+        nodes = others.nodes();
     }
-    Ok(Some(Combined { counts, now_ms, nodes: others.nodes() }))
+    Ok(Combined { period: counts.period(now_ms), counts, nodes })
+}
+
+/// Counts the stored spans and lines from `from_ms` on. A time of 0 stands for that of the oldest record.
+async fn of_range(app: &App, query: &Query, from_ms: u64) -> Result<Combined, ApiError> {
+    let to_ms = query.number("to_ms")?.unwrap_or(u64::MAX).min(unix_ms());
+    let mut from_ms = from_ms;
+    if from_ms == 0 {
+        let of_spans = count::earliest_ms(app, query.text("scope"), "spans").await?;
+        let of_lines = count::earliest_ms(app, query.text("scope"), "lines").await?;
+        from_ms = of_spans.into_iter().chain(of_lines).fold(to_ms, u64::min);
+    }
+    if from_ms > to_ms {
+        return Err(ApiError::bad("from_ms is after to_ms, or in the future"));
+    }
+    let baseline_from_ms = ServiceRange { from_ms, to_ms, ..ServiceRange::default() }.baseline_from_ms();
+    let mut asked = query.clone().with("sums", "services");
+    for (key, ms) in [("start_ms", from_ms), ("from_ms", baseline_from_ms), ("to_ms", to_ms)] {
+        asked = asked.with(key, &ms.to_string());
+    }
+    let [of_spans, of_lines] = ["spans", "lines"].map(|records| asked.clone().with("records", records));
+    let (spans, lines) = tokio::try_join!(count::total(app, &of_spans), count::total(app, &of_lines))?;
+    let mut searched: Searched = spans.1;
+    searched.add(&lines.1);
+    searched.deleted_before_ms.take_if(|before| *before <= from_ms);
+    let mut counts = spans.0.services;
+    let counts = blocking(move || {
+        counts.merge(lines.0.services, |_| false);
+        counts
+    });
+    let counts = counts.await?;
+    let nodes = if searched.nodes.len() > 1 { searched.nodes.clone() } else { Vec::new() };
+    Ok(Combined { period: FiguresPeriod { searched: Some(searched), ..counts.period(to_ms) }, counts, nodes })
+}
+
+/// Combines the counts of the nodes, fetches the traces of what is marked, and builds the response from both.
+async fn respond(
+    app: &App,
+    query: Query,
+    build: impl FnOnce(Combined, &Evidence) -> Result<Response, ApiError> + Send + 'static,
+) -> Result<Response, ApiError> {
+    // The searches that follow would cover the cluster by default.
+    let query = if query.text("scope").is_empty() { query.with("scope", "node") } else { query };
+    let mut combined = match (query.number("from_ms")?, query.text("to_ms")) {
+        (Some(from_ms), _) => of_range(app, &query, from_ms).await?,
+        (None, "") => live(app, &query).await?,
+        (None, _) => return Err(ApiError::bad("to_ms needs from_ms; omit both for the live figures")),
+    };
+    let now_ms = combined.period.to_ms;
+    let (suspects, combined) = blocking(move || (combined.counts.suspects(now_ms), combined)).await?;
+    let evidence = app.evidence.get(app, &query, suspects, now_ms).await;
+    let _permit = search_permit(app).await?;
+    blocking(move || build(combined, &evidence)).await?
 }
 
 async fn counts(app: &App, query: &Query) -> Result<Response, ApiError> {
@@ -65,61 +120,48 @@ async fn counts(app: &App, query: &Query) -> Result<Response, ApiError> {
 }
 
 pub(super) async fn list(State(app): State<Arc<App>>, uri: Uri) -> Result<Response, ApiError> {
-    let view = view(&app)?;
     let query = Query::parse(uri.query());
     if !query.text("counts").is_empty() {
         return counts(&app, &query).await;
     }
-    let combined = combine(&app, &query).await?;
-    let _permit = search_permit(&app).await?;
-    let list = move || match combined {
-        Some(Combined { counts, now_ms, nodes }) => ServicesResponse { nodes, ..counts.list(now_ms) },
-        None => view.services(unix_ms()),
-    };
-    blocking(move || json(StatusCode::OK, &list())).await
+    respond(&app, query, |Combined { counts, period, nodes }, evidence| {
+        let list = counts.list(period.to_ms, evidence);
+        Ok(json(StatusCode::OK, &ServicesResponse { period, nodes, ..list }))
+    })
+    .await
 }
 
 pub(super) async fn map(State(app): State<Arc<App>>, uri: Uri) -> Result<Response, ApiError> {
-    let view = view(&app)?;
-    let combined = combine(&app, &Query::parse(uri.query())).await?;
-    let _permit = search_permit(&app).await?;
-    let map = move || match combined {
-        Some(Combined { counts, now_ms, nodes }) => ServiceMapResponse { asked_nodes: nodes, ..counts.map(now_ms) },
-        None => view.service_map(unix_ms()),
-    };
-    blocking(move || json(StatusCode::OK, &map())).await
+    respond(&app, Query::parse(uri.query()), |Combined { counts, period, nodes }, evidence| {
+        let map = counts.map(period.to_ms, evidence);
+        Ok(json(StatusCode::OK, &ServiceMapResponse { period, asked_nodes: nodes, ..map }))
+    })
+    .await
 }
 
 pub(super) async fn one(State(app): State<Arc<App>>, uri: Uri) -> Result<Response, ApiError> {
-    let view = view(&app)?;
     let query = Query::parse(uri.query());
     if query.text("name").is_empty() {
         return Err(ApiError::bad("name is required; /api/v1/services lists the names"));
     }
-    let combined = combine(&app, &query).await?;
-    let _permit = search_permit(&app).await?;
-    blocking(move || {
-        let name = query.text("name");
-        let route = query.text("route");
-        let (page, nodes) = match combined {
-            Some(Combined { counts, now_ms, nodes }) => (counts.page(name, route, now_ms), nodes),
-            None => (view.service(name, route, unix_ms()), Vec::new()),
-        };
+    respond(&app, query.clone(), move |Combined { counts, period, nodes }, evidence| {
+        let page = counts.page(query.text("name"), query.text("route"), period.to_ms, evidence);
         let page = page.map_err(|unknown| missing(&query, unknown, &nodes))?;
-        Ok(json(StatusCode::OK, &ServiceResponse { nodes, ..page }))
+        Ok(json(StatusCode::OK, &ServiceResponse { period, nodes, ..page }))
     })
-    .await?
+    .await
 }
 
 fn missing(query: &Query, unknown: UnknownService, nodes: &[NodeAnswer]) -> ApiError {
     let [name, route] = ["name", "route"].map(|key| query.text(key).chars().take(QUOTED_CHARS_MAX).collect::<String>());
+    let when = if query.text("from_ms").is_empty() { "in the last 15 minutes" } else { "in this time range" };
     let message = match unknown {
-        UnknownService::Route => format!(
-            "`{name}` has had no request named `{route}` in the last 15 minutes; omit the route to list its routes"
-        ),
+        UnknownService::Route => {
+            format!("`{name}` has had no request named `{route}` {when}; omit the route to list its routes")
+        }
         UnknownService::Name { nearest } => {
             let help = nearest.map_or("omit the name to list all".into(), |near| format!("did you mean `{near}`?"));
-            format!("no service named `{name}` has sent logs or spans in the last 15 minutes; {help}")
+            format!("no service named `{name}` has sent logs or spans {when}; {help}")
         }
     };
     let silent = nodes.iter().filter(|node| node.error.is_some()).map(|node| &*node.name);

@@ -1,68 +1,155 @@
-//! `/api/v1/stored/logs`, `spans` and `profile`: runs the queries of [`crate::explore`] on all records in the WAL.
+//! `/api/v1/stored/logs`, `spans` and `profile`: reads the WAL in order of arrival, by which a client can follow
+//! records.
+//!
+//! With a wider scope the cursor has a position for each node, so no late record is missed. A node without a position
+//! begins at `from_ms`. Limitation: the positions of all nodes must fit into a request, which allows some 300 nodes.
 
 use crate::api_error::{ApiError, json};
-use crate::explore::{encode_profile, filter, profile_query, trace_query};
+use crate::explore::{encode_profile, profile_query};
+use crate::nodes::{Gathering, Scope, from_json};
 use crate::query_string::Query;
+use crate::search::records;
 use crate::{App, blocking};
+use api::StoredPage;
 use axum::extract::State;
 use axum::response::Response;
-use config::Config;
 use http::{StatusCode, Uri};
 use model::signal::Signal;
+use model::sort::CompactSort;
+use peers::query::Signals;
+use serde_json::value::RawValue;
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use view::stored::{self, ReadError};
-use wal::Log;
+use view::disk::arrival::{self, ReadError};
+use view::disk::{Paging, Request, Storage};
+
+/// A position is `NODE~CURSOR`, where the node is named by this many digits of its ID. Positions are joined by `_`.
+const ID_DIGITS: usize = 10;
+const CURSOR_BYTES_MAX: usize = 12 << 10;
+/// Once a page is this large, the records of further nodes are left for the next one.
+const PAGE_BYTES: usize = 4 << 20;
 
 type ApiResult = Result<Response, ApiError>;
+type Page = StoredPage<Box<RawValue>>;
 
-async fn read(
+async fn read<T: Send + 'static>(
     app: &App,
-    signal: Signal,
-    query: impl FnOnce(&[Log], &Config) -> ApiResult + Send + 'static,
-) -> ApiResult {
+    work: impl FnOnce(&Storage) -> Result<T, ReadError> + Send + 'static,
+) -> Result<T, ApiError> {
     let (store, config) = app.parts.wal.store()?;
-    let shards: Vec<Log> = store.shards(signal).iter().map(|shard| shard.log.clone()).collect();
-    if shards.is_empty() {
-        let text = format!("this gateway stores no {signal}; configure a destination or the local view");
-        return Err(ApiError::missing(text));
-    }
+    let storage = Storage::of(&store, &config);
     let permit = app.wal_searches.clone().acquire_owned().await;
-    blocking(move || {
+    let result = blocking(move || {
         // The task holds the permit, because it keeps running if the client disconnects.
         let _permit = permit;
-        query(&shards, &config)
-    })
-    .await?
+        work(&storage)
+    });
+    let unreadable = |error| format!("cannot read the WAL: {error}; run `gateway wal verify`");
+    result.await?.map_err(|error| ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, unreadable(error)))
 }
 
-fn unreadable(error: ReadError) -> ApiError {
-    ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, format!("cannot read the WAL: {error}; run `gateway wal verify`"))
+fn require(app: &App, signal: Signal) -> Result<(), ApiError> {
+    let (store, _) = app.parts.wal.store()?;
+    if store.shards(signal).is_empty() {
+        return Err(ApiError::missing(format!(
+            "this gateway stores no {signal}; configure a destination or the local view"
+        )));
+    }
+    Ok(())
+}
+
+fn positions(cursor: &str) -> impl Iterator<Item = (&str, &str)> {
+    cursor.split('_').filter_map(|position| position.split_once('~'))
+}
+
+/// Returns this node's page. With the parameter `positions`, its `next` is a position.
+async fn own_page(app: &App, query: &Query) -> Result<Page, ApiError> {
+    let id: String = app.parts.node.id.chars().take(ID_DIGITS).collect();
+    let cursor = query.text("cursor");
+    let own = if cursor.contains('~') {
+        positions(cursor).find(|(node, _)| *node == id).unwrap_or_default().1
+    } else {
+        cursor
+    };
+    let own = (!own.is_empty()).then(|| own.parse()).transpose();
+    let own = own.map_err(|()| ApiError::bad("cursor must be the `next` of an earlier page"))?;
+    let request = Request { records: records(app, query)?, paging: Paging::default(), node: String::new(), view: None };
+    let mut page = read(app, move |storage| arrival::page(storage, &request, own)).await?;
+    if !query.text("positions").is_empty() {
+        page.next = format!("{id}~{}", page.next);
+    }
+    Ok(page)
+}
+
+/// The time of a line or a span.
+#[derive(serde::Deserialize)]
+struct Timed<'a> {
+    #[serde(alias = "start_ns")]
+    ts_ns: &'a str,
+}
+
+async fn page(app: &App, uri: &Uri, signal: Signal, kind: &str) -> ApiResult {
+    let query = Query::parse(uri.query()).with("records", kind);
+    let has_positions = query.text("cursor").is_empty() || query.text("cursor").contains('~');
+    // A cursor without positions was made for this node alone.
+    let scope = if has_positions { Scope::of(&query, Scope::Node)? } else { Scope::Node };
+    let asked = query.clone().with("positions", "1");
+    let Some(mut others) = Gathering::begin(app, scope, Some(Signals::of(&[signal])), uri.path(), &asked).await else {
+        if query.text("positions").is_empty() {
+            require(app, signal)?;
+        }
+        // A node that is alone now may be joined by others.
+        return Ok(json(StatusCode::OK, &own_page(app, if scope == Scope::Node { &query } else { &asked }).await?));
+    };
+    let mut page = own_page(app, &asked).await?;
+    let owned = |(node, cursor): (&str, &str)| (node.to_owned(), cursor.to_owned());
+    let mut next: BTreeMap<String, String> =
+        positions(query.text("cursor")).chain(positions(&page.next)).map(owned).collect();
+    let mut responding: Vec<String> = positions(&page.next).map(|(node, _)| node.to_owned()).collect();
+    while let Some((more, _)) = others.next(from_json::<Page>).await {
+        responding.extend(positions(&more.next).map(|(node, _)| node.to_owned()));
+        if page.records.iter().map(|record| record.get().len()).sum::<usize>() >= PAGE_BYTES {
+            page.has_more = true;
+            continue;
+        }
+        next.extend(positions(&more.next).map(owned));
+        page.records.extend(more.records);
+        page.has_more |= more.has_more;
+        page.unreadable = page.unreadable.saturating_add(more.unreadable);
+        page.held_since_ms = page.held_since_ms.max(more.held_since_ms);
+    }
+    page.nodes = others.nodes();
+    page.next = cursor_of(next, &responding)?;
+    let time = |record: &RawValue| serde_json::from_str::<Timed<'_>>(record.get()).ok()?.ts_ns.parse::<u64>().ok();
+    let mut timed: Vec<_> = page.records.drain(..).map(|record| (time(&record), record)).collect();
+    timed.compact_sort_by_key(|(at, _)| *at);
+    page.records = timed.into_iter().map(|(_, record)| record).collect();
+    Ok(json(StatusCode::OK, &page))
+}
+
+/// A node that has not responded keeps its position for as long as there is room.
+fn cursor_of(mut positions: BTreeMap<String, String>, responding: &[String]) -> Result<String, ApiError> {
+    let text = |positions: &BTreeMap<String, String>| {
+        positions.iter().map(|(node, cursor)| format!("{node}~{cursor}")).collect::<Vec<_>>().join("_")
+    };
+    if text(&positions).len() > CURSOR_BYTES_MAX {
+        positions.retain(|node, _| responding.contains(node));
+    }
+    let too_many = || ApiError::bad("too many nodes hold records to follow them all; follow one node with scope=node");
+    Some(text(&positions)).filter(|text| text.len() <= CURSOR_BYTES_MAX).ok_or_else(too_many)
 }
 
 pub(super) async fn logs(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
-    let query = Query::parse(uri.query());
-    read(&app, Signal::Logs, move |shards, config| {
-        let page =
-            stored::lines(shards, config, &filter(&query)?, query.text("context") == "1", query.number("cursor")?);
-        Ok(json(StatusCode::OK, &page.map_err(unreadable)?))
-    })
-    .await
+    page(&app, &uri, Signal::Logs, "lines").await
 }
 
 pub(super) async fn spans(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
-    let query = Query::parse(uri.query());
-    read(&app, Signal::Traces, move |shards, _| {
-        let page = stored::spans(shards, &trace_query(&query)?, query.text("trace_id"), query.number("cursor")?);
-        Ok(json(StatusCode::OK, &page.map_err(unreadable)?))
-    })
-    .await
+    page(&app, &uri, Signal::Traces, "spans").await
 }
 
 pub(super) async fn profile(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
     let query = Query::parse(uri.query());
     let search = profile_query(&app, &query)?;
-    read(&app, Signal::Profiles, move |shards, _| {
-        encode_profile(stored::profile(shards, &search).map_err(unreadable)?, query.text("format"))
-    })
-    .await
+    require(&app, Signal::Profiles)?;
+    read(&app, move |storage| Ok(encode_profile(arrival::profile(storage, &search)?, query.text("format")))).await?
 }

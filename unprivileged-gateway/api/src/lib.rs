@@ -75,5 +75,17 @@ deserializable!(
         pub unreadable: u64,
         /// The time of the oldest retained record. It is set on the first page if the requested range begins earlier.
         pub held_since_ms: Option<u64>,
+        /// The nodes that were asked. It is omitted if no other node was.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        pub nodes: Vec<NodeAnswer>,
     }
 );
+
+impl CoveredRange {
+    /// Returns the range of both.
+    pub fn with(self, other: CoveredRange) -> CoveredRange {
+        let starts = [self, other].into_iter().filter(|range| range.to_ms > 0).map(|range| range.from_ms);
+        let evicted = self.evicted.saturating_add(other.evicted);
+        CoveredRange { from_ms: starts.min().unwrap_or(0), to_ms: self.to_ms.max(other.to_ms), evicted }
+    }
+}

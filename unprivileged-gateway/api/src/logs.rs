@@ -1,6 +1,6 @@
 //! Log lines of the local view and the WAL, and their patterns.
 
-use crate::CoveredRange;
+use crate::{CoveredRange, Searched};
 use std::collections::BTreeMap;
 
 /// Returns a key that the lines of one file or stream share. The output and the errors of a container are one stream.
@@ -40,12 +40,15 @@ deserializable!(
         pub covers: CoveredRange,
         /// The number of lines that match the filter.
         pub matched: u64,
-        /// Whether lines were sampled, which makes the counts estimates.
+        /// Whether the counts are estimates, because the lines had too many different texts.
         pub sampled: bool,
         /// The number of lines that did not fit into the maximum number of patterns.
         pub other: u64,
         /// The patterns, most frequent first.
         pub patterns: Vec<P>,
+        /// What the counts cover. It is omitted for the local view.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub searched: Option<Searched>,
     }
 
     pub struct LogPattern {
@@ -56,7 +59,7 @@ deserializable!(
         pub service: String,
         pub level: String,
         pub count: u64,
-        /// The receive time of the pattern's first line in the view.
+        /// The time of the pattern's first line in the range.
         pub first_ms: u64,
         /// The number of lines in each equal part of the covered time range.
         pub trend: Vec<u64>,

@@ -37,6 +37,48 @@ deserializable!(
         pub error: Option<String>,
     }
 
+    /// The numbers of the matching records of all nodes. A line counts at its own time, and a span at its end.
+    pub struct CountResponse {
+        /// The fields by which the records are grouped.
+        pub by: Vec<String>,
+        /// The start of the first column, and the length of each. Both are 0 without columns.
+        pub t0_ms: u64,
+        pub step_ms: u64,
+        /// All matching records.
+        pub total: CountGroup,
+        /// The largest groups.
+        pub groups: Vec<CountGroup>,
+        /// The number of records that are in none of `groups`.
+        pub other: u64,
+        /// Whether there were too many different values. The counts of the groups may then be too low.
+        pub is_cut: bool,
+        /// While `has_more` is true, the counts before `reached_ms` are too low.
+        pub searched: Searched,
+    }
+
+    pub struct CountGroup {
+        /// The value of each field. It is empty if the records do not have the field.
+        pub values: Vec<String>,
+        pub count: u64,
+        /// The number of failed spans. Like the percentiles of their durations, it says nothing about lines.
+        pub failed: u64,
+        pub p50_ms: Option<f64>,
+        pub p95_ms: Option<f64>,
+        pub p99_ms: Option<f64>,
+        /// The number of records in each column.
+        pub columns: Vec<u64>,
+    }
+
+    /// How the text of a search is understood.
+    pub struct SearchTerms {
+        /// The search in words, such as `contains "timeout" and level is "error"`.
+        pub description: String,
+        /// The texts to highlight in the results.
+        pub highlights: Vec<String>,
+        /// The search for the whole text as it is, or null if that is what it means already.
+        pub literal: Option<String>,
+    }
+
     pub struct ProfileSearch {
         pub profile: ProfileResponse,
         pub searched: Searched,
@@ -51,6 +93,15 @@ serializable!(
 );
 
 impl Searched {
+    /// Adds what the search of another signal in the same time range covers.
+    pub fn add(&mut self, other: &Searched) {
+        self.has_more |= other.has_more;
+        self.reached_ms = self.reached_ms.max(other.reached_ms);
+        self.unreadable = self.unreadable.saturating_add(other.unreadable);
+        self.deleted_before_ms = self.deleted_before_ms.max(other.deleted_before_ms);
+        self.add_failures(other);
+    }
+
     /// Names the nodes that did not respond for another page, since the sum of both pages lacks their records.
     pub fn add_failures(&mut self, other: &Searched) {
         for failed in other.nodes.iter().filter(|node| node.error.is_some()) {

@@ -1,6 +1,6 @@
 //! The health of each service, the calls between services, and the volume that each one sends.
 
-use crate::NodeAnswer;
+use crate::{NodeAnswer, Searched};
 use std::collections::BTreeSet;
 
 serializable!(
@@ -25,6 +25,7 @@ serializable!(
         MoreErrors,
         Slower,
         Silent,
+        LessTraffic,
         New,
         #[default]
         #[serde(other)]
@@ -56,6 +57,8 @@ serializable!(
 deserializable!(
     pub struct ServicesResponse {
         pub services: Vec<ServiceSummary>,
+        /// The time range of the figures, and the length of a period of the curves.
+        pub period: FiguresPeriod,
         pub causes: Vec<Cause>,
         /// Whether services were omitted because there are too many or a name is too long.
         pub is_cut: bool,
@@ -64,19 +67,56 @@ deserializable!(
         pub nodes: Vec<NodeAnswer>,
     }
 
-    /// A service's rates over the current and the previous minute. A request is a root, server or consumer span.
+    /// Without a time range, figures cover the current and the previous minute, and curves the last 15 minutes.
+    pub struct FiguresPeriod {
+        pub from_ms: u64,
+        pub to_ms: u64,
+        /// The length of each of the 15 periods of a curve or trend. The last one contains `to_ms`.
+        pub step_ms: u64,
+        /// What the stored records cover. It is omitted for the live figures.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub searched: Option<Searched>,
+    }
+
+    /// Instances of a service that have begun to send within one minute.
+    #[derive(PartialEq)]
+    pub struct Start {
+        pub at_ms: u64,
+        /// Their `service.version`, or an empty string.
+        pub version: String,
+        /// Whether no earlier instance had this version.
+        pub is_deploy: bool,
+        pub instances: u64,
+    }
+
+    /// A service's figures. A span counts at its end, and a line at its own time. A request is a root, server or
+    /// consumer span.
     pub struct ServiceSummary {
         pub name: String,
         pub change: ServiceChange,
+        pub requests: u64,
+        pub errors: u64,
         pub requests_per_s: f64,
         pub errors_per_s: f64,
+        pub p50_ms: Option<f64>,
         pub p95_ms: Option<f64>,
+        pub p99_ms: Option<f64>,
+        /// During a slowdown, the duration above which a request is slow, and the share of such requests.
+        pub slow_above_ms: Option<f64>,
+        pub slow_share: Option<f64>,
+        /// The start of the period since which the rate has been below a quarter of `usual_requests_per_s`.
+        pub less_traffic_since_ms: Option<u64>,
+        pub usual_requests_per_s: Option<f64>,
+        /// The age of the records that arrive now, if they are too old for the curves.
+        pub late_by_ms: Option<u64>,
+        /// The deploys and restarts in the time of the curves.
+        pub starts: Vec<Start>,
         pub lines_per_s: f64,
         pub error_lines_per_s: f64,
         /// The time of the first error since the last whole minute without one. With `more_errors`, it is that of the
         /// first error since the last usual minute.
         pub errors_since_ms: Option<u64>,
-        /// The start of the minute since which the p95 has been much higher than usual.
+        /// The start of the minute since which the p95 or the share of slow requests has been unusual.
         pub slower_since_ms: Option<u64>,
         /// The p95 of the last minutes in which the service was not slower.
         pub usual_p95_ms: Option<f64>,
@@ -88,33 +128,45 @@ deserializable!(
         pub cores: Option<f64>,
         #[serde(skip_deserializing)]
         pub instances: BTreeSet<Instance>,
-        /// The failed requests and error lines of each of the last 15 minutes.
+        /// The failed requests and error lines of each of 15 periods.
         pub error_trend: Vec<u64>,
-        /// The p95 of each of the last 15 minutes, or null for a minute without requests.
+        /// The p95 of each of 15 periods, or null for a minute without requests.
         pub p95_trend: Vec<Option<f64>>,
     }
 
-    /// The requests of a service or route, or the calls from one node to another, in the current and the previous
-    /// minute. They are counted before sampling.
+    /// The requests of a service or route, or the calls from one node to another. The live figures are counted before
+    /// sampling.
     pub struct Figures {
         /// One of `more_errors`, `slower` and `none`.
         pub change: ServiceChange,
+        pub requests: u64,
+        pub errors: u64,
         pub requests_per_s: f64,
         pub errors_per_s: f64,
+        /// The calls that only the client has marked as failed, as it does after a status of 4xx. They are no errors.
+        pub client_errors_per_s: f64,
+        pub p50_ms: Option<f64>,
         pub p95_ms: Option<f64>,
+        pub p99_ms: Option<f64>,
+        /// During a slowdown, the duration above which a request is slow, and the share of such requests.
+        pub slow_above_ms: Option<f64>,
+        pub slow_share: Option<f64>,
         /// The p95 of the last minutes that were not slower.
         pub usual_p95_ms: Option<f64>,
         /// The time since which more have failed than usual.
         pub errors_since_ms: Option<u64>,
-        /// The start of the minute since which the p95 has been much higher than usual.
+        /// The start of the minute since which the p95 or the share of slow requests has been unusual.
         pub slower_since_ms: Option<u64>,
     }
 
-    /// One value for each of the last 15 minutes, oldest first. An unknown value is null.
+    /// One value for each of 15 periods, oldest first. An unknown value is null.
     pub struct Curves {
+        pub requests: Vec<u64>,
         pub requests_per_s: Vec<Option<f64>>,
         pub errors_per_s: Vec<Option<f64>>,
+        pub p50_ms: Vec<Option<f64>>,
         pub p95_ms: Vec<Option<f64>>,
+        pub p99_ms: Vec<Option<f64>>,
     }
 
     /// The requests of a service whose spans have one name.
@@ -133,7 +185,13 @@ deserializable!(
         pub name: String,
     }
 
-    /// A place where errors or a delay begin.
+    #[derive(PartialEq, Eq, PartialOrd, Ord)]
+    pub struct RouteName {
+        pub service: String,
+        pub route: String,
+    }
+
+    /// A place where errors or a delay begin, as the failed or the slow traces show.
     pub struct Cause {
         pub symptom: Symptom,
         pub origin: NodeName,
@@ -142,13 +200,23 @@ deserializable!(
         pub service: String,
         /// The services that fail or are slower as a result, the most distant caller first.
         pub affected: Vec<String>,
+        /// The routes through which the traces lead to it.
+        pub routes: Vec<RouteName>,
         pub since_ms: Option<u64>,
+        /// The version of `service` that was deployed just before, or null.
+        pub version: Option<String>,
+        /// The number of traces that show it, out of those that were examined, and the deepest span of one.
+        pub traces: u64,
+        pub examined: u64,
+        pub example: SpanReference,
         /// A sentence such as `front and orders fail because billing does`.
         pub text: String,
     }
 
     pub struct ServiceMapResponse {
         pub nodes: Vec<MapNode>,
+        /// The time range of the figures, and the length of a period of the curves.
+        pub period: FiguresPeriod,
         pub calls: Vec<Call>,
         pub causes: Vec<Cause>,
         /// Whether services or calls were omitted because there are too many or a name is too long.
@@ -181,9 +249,11 @@ deserializable!(
     /// the local view, so sampling lowers their counts.
     pub struct ServiceResponse {
         pub summary: ServiceSummary,
+        /// The time range of the figures, and the length of a period of the curves.
+        pub period: FiguresPeriod,
         /// The requests of the chosen route. Without one, it has all requests and an empty name.
         pub requests: Route,
-        /// The start of the first minute of every curve.
+        /// The start of the first period of every curve.
         pub curves_from_ms: u64,
         /// The routes that have changed, and then the busiest.
         pub routes: Vec<Route>,
@@ -191,16 +261,16 @@ deserializable!(
         pub calls: Vec<Call>,
         /// The causes that involve the service.
         pub causes: Vec<Cause>,
-        /// The receive time of the oldest span that was examined, or null if the service has none.
+        /// The end of the oldest span that was examined, or null if the service has none.
         pub spans_since_ms: Option<u64>,
         /// The most frequent types, up to 50.
         pub exceptions: Vec<ExceptionGroup>,
-        /// The slowest statements, up to 20.
+        /// The statements that have added the most time, and then those that take the most, up to 20.
         pub statements: Vec<Statement>,
         pub failed: Comparison,
         /// The slow requests take longer than `slow_above_ms`.
         pub slow: Comparison,
-        /// This is twice the usual p95 during a slowdown, and otherwise the p95 of the examined requests.
+        /// This is that of the figures during a slowdown, and otherwise the p95 of the examined requests.
         pub slow_above_ms: Option<f64>,
         /// The nodes that were asked. It is omitted if no other node was.
         #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -219,7 +289,7 @@ deserializable!(
         /// The number of log records that have it, and the `q` that finds them.
         pub lines: u64,
         pub lines_search: String,
-        /// The traces or the log records of each of the last 15 minutes, whichever are more.
+        /// The traces or the log records of each of 15 periods, whichever are more.
         pub trend: Vec<u64>,
         /// The latest span that has it.
         pub example: Option<SpanReference>,
@@ -239,9 +309,14 @@ deserializable!(
         pub calls: u64,
         pub errors: u64,
         pub total_ms: f64,
+        /// The calls and their time for each request of the last two periods.
+        pub calls_per_request: Option<f64>,
+        pub ms_per_request: Option<f64>,
+        /// How much that time has grown since the first periods, or null if it has hardly grown.
+        pub added_ms: Option<f64>,
         /// The p95 of the last two minutes in which the statement ran.
         pub p95_ms: f64,
-        /// The p95 of each of the last 15 minutes.
+        /// The p95 of each of 15 periods.
         pub p95_trend: Vec<Option<f64>>,
         pub max_ms: f64,
         pub slowest: SpanReference,

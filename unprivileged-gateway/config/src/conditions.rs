@@ -16,7 +16,8 @@ pub(crate) const OPERATORS: [&str; 3] = ["any", "all", "not"];
 pub enum Conditions {
     /// All of them must hold.
     Fields(BTreeMap<String, Condition>),
-    Ottl(String),
+    /// A search, or a condition in OTTL.
+    Text(String),
     /// One of them must hold.
     List(Vec<Conditions>),
 }
@@ -89,7 +90,7 @@ impl Conditions {
     pub fn selector(&self, key: &str) -> Selector {
         match self {
             Conditions::Fields(_) => Selector::All(self.parts(key)),
-            Conditions::Ottl(_) | Conditions::List(_) => Selector::Any(self.parts(key)),
+            Conditions::Text(_) | Conditions::List(_) => Selector::Any(self.parts(key)),
         }
     }
 
@@ -98,7 +99,7 @@ impl Conditions {
             Conditions::Fields(fields) => {
                 fields.iter().map(|(name, condition)| condition.selector(format!("{key}.{name}"), name)).collect()
             }
-            Conditions::Ottl(text) => vec![Selector::Ottl { key: key.to_owned(), text: text.clone() }],
+            Conditions::Text(text) => vec![Selector::Text { key: key.to_owned(), text: text.clone() }],
             Conditions::List(items) => {
                 items.iter().enumerate().map(|(at, item)| item.selector(&format!("{key}.{at}"))).collect()
             }

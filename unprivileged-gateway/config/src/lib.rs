@@ -118,6 +118,7 @@ pub use translation::OtlpTranslation;
 pub use url_mask::mask_url;
 
 use model::signal::Signal;
+pub use parse::local_zone;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

@@ -301,7 +301,7 @@ impl Parse {
 }
 
 /// Returns the zone of this machine as the C library finds it, or `None` for UTC.
-pub(super) fn local_zone() -> Option<TimeZone> {
+pub fn local_zone() -> Option<TimeZone> {
     let name = std::env::var("TZ").unwrap_or_else(|_| "/etc/localtime".to_owned());
     let name = name.strip_prefix(':').unwrap_or(&name);
     if !name.starts_with('/') {

@@ -1,13 +1,15 @@
 //! Compiles the conditions of a configuration, and finds those that cannot do what they say.
 //!
 //! A map of fields is a short notation for the tree: each value is a regular expression or a comparison, `any`, `all`
-//! and `not` combine maps, and a string is a condition in OTTL.
+//! and `not` combine maps, and a string is a search or a condition in OTTL.
 
 use crate::ottl::{self, Context};
+use crate::query::{self, Query};
 use crate::record::name::Meaning;
 use crate::suggest::nearest;
 use crate::text_test::{Quantity, TextTest};
 use crate::tree::Expr;
+use crate::tree::term::Purpose;
 use crate::{Arena, Comparison, Condition, FieldTest, Level, Name};
 use logs::level;
 use model::pattern::{Budget, Pattern, PatternError, Search};
@@ -19,8 +21,20 @@ pub enum Selector {
     All(Vec<Selector>),
     Any(Vec<Selector>),
     Not(Box<Selector>),
-    Field { key: String, name: String, test: FieldTest },
-    Ottl { key: String, text: String },
+    Field {
+        key: String,
+        name: String,
+        test: FieldTest,
+    },
+    Ottl {
+        key: String,
+        text: String,
+    },
+    /// A search, unless it is OTTL.
+    Text {
+        key: String,
+        text: String,
+    },
 }
 
 impl Default for Selector {
@@ -40,14 +54,14 @@ impl Selector {
         Selector::All(pairs.iter().map(field).collect())
     }
 
-    /// Returns its conditions on fields and those in OTTL.
+    /// Returns its conditions on fields and those that are strings.
     pub fn leaves(&self) -> Vec<&Selector> {
         match self {
             Selector::All(selectors) | Selector::Any(selectors) => {
                 selectors.iter().flat_map(Selector::leaves).collect()
             }
             Selector::Not(selector) => selector.leaves(),
-            Selector::Field { .. } | Selector::Ottl { .. } => vec![self],
+            Selector::Field { .. } | Selector::Ottl { .. } | Selector::Text { .. } => vec![self],
         }
     }
 
@@ -180,7 +194,37 @@ impl Compiler<'_> {
             Selector::Not(selector) => self.condition(selector).map(|condition| negated(condition.0)).map(Condition),
             Selector::Field { key, name, test } => self.field(key, name, test),
             Selector::Ottl { key, text } => self.ottl(key, text, ottl::condition),
+            Selector::Text { key, text } if self.is_ottl(text) => self.ottl(key, text, ottl::condition),
+            Selector::Text { key, text } => self.search(key, text),
         }
+    }
+
+    /// A text such as `severity_number<9` is valid in both notations. It is OTTL if it has only paths of OTTL for some
+    /// signal, so that the choice is the same for all signals.
+    fn is_ottl(&self, text: &str) -> bool {
+        let has_only_paths = |signal: Signal| {
+            let level = self.context.filter(|_| signal == self.signal);
+            let context = &mut Context { signal, level, budget: &mut Budget::default(), warnings: Vec::new() };
+            ottl::condition(text, context).is_ok_and(|condition| condition.reads().names.is_empty())
+        };
+        text.trim().is_empty() || query::has_signs_of_ottl(text) || Signal::ALL.into_iter().any(has_only_paths)
+    }
+
+    fn search(&mut self, key: &str, text: &str) -> Option<Condition> {
+        if query::is_too_long(text) {
+            let why = format!("is a search with more than {} words or brackets", query::WORDS_MAX);
+            self.report(Severity::Error, key, why, "write a list of shorter conditions");
+            return None;
+        }
+        let purpose = if self.place == Place::TenantRule { Purpose::Tenant } else { Purpose::Rule };
+        let query = Query::compile(text, self.signal, purpose);
+        for name in &query.keys {
+            // A log line may have a field `name`.
+            if name != "name" {
+                self.name(key, name)?;
+            }
+        }
+        Some(query.into_condition())
     }
 
     pub fn statement(&mut self, key: &str, text: &str) -> Option<crate::Statement> {

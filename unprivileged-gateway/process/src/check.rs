@@ -151,7 +151,9 @@ impl<'a> StageValidator<'a> {
                 Selector::Field { key, name, .. } if ["line", "level", "stream"].contains(&name.as_str()) => {
                     self.error(key, &why, help)
                 }
-                Selector::Ottl { key, .. } if self.reads_content(leaf) => self.error(key, &why, help),
+                Selector::Ottl { key, .. } | Selector::Text { key, .. } if self.reads_content(leaf) => {
+                    self.error(key, &why, help)
+                }
                 _ => {}
             }
         }

@@ -28,6 +28,7 @@ mod loki_input;
 mod membership_churn;
 mod metric_curves;
 mod node_logs;
+mod one_view;
 mod operations;
 mod orphans;
 mod otlp_series;

@@ -18,7 +18,7 @@ fn node(name: &str, more: &str) -> Setup {
 }
 
 /// An empty `key` makes a member without one.
-fn member(name: &str, listen: SocketAddr, join: SocketAddr, key: &str) -> Setup {
+pub(crate) fn member(name: &str, listen: SocketAddr, join: SocketAddr, key: &str) -> Setup {
     let mut setup = node(name, "");
     let file = setup.scratch.path().join("key");
     std::fs::write(&file, key.repeat(32)).expect("write the key");
@@ -48,17 +48,17 @@ fn send(to: &Setup, trace: usize) {
     }
 }
 
-fn get(at: &Setup, path: &str) -> Value {
+pub(crate) fn get(at: &Setup, path: &str) -> Value {
     http::get(at.http, &format!("/api/v1/{path}")).expect("send the HTTP request").json()
 }
 
-fn column(rows: &Value, key: &str) -> Vec<String> {
+pub(crate) fn column(rows: &Value, key: &str) -> Vec<String> {
     let rows = rows.as_array().into_iter().flatten();
     rows.map(|row| row[key].as_str().unwrap_or_default().to_owned()).collect()
 }
 
 /// Waits until exactly these other nodes are asked. Each has a part of its error, or an empty text if it responds.
-fn expect_nodes(at: &Setup, expected: &[(&str, &str)]) {
+pub(crate) fn expect_nodes(at: &Setup, expected: &[(&str, &str)]) {
     eventually(&format!("{} asks {expected:?}", at.name), TIMEOUT, || {
         let nodes = get(at, "targets?scope=cluster&limit=0")["data"]["nodes"].take();
         let found: Vec<_> = column(&nodes, "name").into_iter().zip(column(&nodes, "error")).skip(1).collect();

@@ -8,6 +8,7 @@ import re
 
 VARIABLE = [
     (r"\d{4}-\d\d-\d\dT[\d:.]+Z", "TIME"),
+    (r"\b\d\d:\d\d(:\d\d)?Z", "TIME"),
     (r"token=[0-9a-f]{48}", "token=TOKEN"),
     (r"node [0-9a-f]{32}", "node ID"),
     (r"^gateway \d+\.\d+\.\d+", "gateway VERSION"),
@@ -25,8 +26,9 @@ def stable_lines(command: str, output: str) -> list[str]:
     if MEASURING_COMMAND.search(command):
         return [QUANTITY.sub(lambda found: "N" if re.search("[1-9]", found[0]) else "0", line) for line in lines]
     if command.startswith("gateway services"):
-        # The rates, and with them the order and the last two columns, depend on the second of the query.
-        return lines[:1] + sorted(line.split()[0] for line in lines[1:])
+        # The rates, their order and the examined traces depend on the second of the query. The causes do not.
+        causes = [line for line in lines if " because " in line]
+        return lines[:1] + sorted(line.split()[0] for line in lines if " ms " in line) + causes
     return lines
 
 

@@ -67,6 +67,38 @@ export class Disks {
     return spans.map((s) => ({ ...s, start_ns: moved(s.start_ns), end_ns: moved(s.end_ns), instance: POD }));
   }
 
+  /** Returns the matching lines. The local view has its own, unless a test has given the disks a part. */
+  counted(params, from, to) {
+    const isAlone = this.nodes.length === 1 && !this.traces.length && this.scenario.name !== 'off';
+    const all = new URLSearchParams({ ...Object.fromEntries(params), limit: 1e6 });
+    if (isAlone) return this.scenario.logs(Date.now(), all).lines;
+    return this.lines.filter((line) => msOf(line) >= from && msOf(line) <= to).filter(matcher(params));
+  }
+
+  count(params, t0_ms, to) {
+    const by = params.get('by').split(',');
+    const length = Number(params.get('columns') ?? 1);
+    const step_ms = Math.floor((to - t0_ms) / length) + 1;
+    const lines = this.counted(params, t0_ms, to);
+    const groups = new Map();
+    for (const line of lines) {
+      const values = by.map((name) => line[name] ?? line.labels[name] ?? '');
+      const group = groups.get(values.join()) ?? { values, count: 0, failed: 0, columns: Array(length).fill(0) };
+      group.count++;
+      group.columns[Math.min(length - 1, Math.floor((msOf(line) - t0_ms) / step_ms))]++;
+      groups.set(values.join(), group);
+    }
+    return {
+      by,
+      t0_ms,
+      step_ms,
+      total: { count: lines.length },
+      groups: [...groups.values()],
+      other: 0,
+      is_cut: false,
+    };
+  }
+
   resume() {
     this.holds = null;
     for (const go of this.held.splice(0)) go();
@@ -91,6 +123,14 @@ export class Disks {
       if (params.get('wait_ms') === '1000' && to - from > PAGE_MS)
         Object.assign(searched, { has_more: true, reached_ms: to - PAGE_MS });
       return { [kind]: this.four[kind](Date.now(), new URLSearchParams()), searched };
+    }
+    if (kind === 'terms')
+      return { description: `contains ${params.get('q')}`, highlights: [params.get('q')], literal: null };
+    if (kind === 'count') return { ...this.count(params, from, to), searched };
+    if (kind === 'patterns') {
+      const count = this.counted(params, from, to).length;
+      const row = { pattern: 'order <*> minutes ago', filter: '1-1', service: 'cart', level: 'info', first_ms: from };
+      return { patterns: [{ ...row, count, trend: [count] }], sampled: false, other: 0, searched };
     }
     if (kind === 'spans') return { records: this.spans(params.get('trace_id')), next: '', searched };
     const isWanted = kind === 'logs' ? matcher(params) : (t) => t.duration_ms >= Number(params.get('min_ms'));

@@ -55,8 +55,10 @@ export class Services {
     this.loads = isEmpty ? {} : { ...SHOP, ...more };
     this.edges = isEmpty ? [] : [...CALLS, ...calls];
     this.since = (Math.floor(now / MINUTE_MS) - 3) * MINUTE_MS;
+    this.period = { from_ms: now - 90_000, to_ms: now, step_ms: MINUTE_MS };
+    const evidence = { routes: [], version: null, traces: 18, examined: 20, example: EXAMPLE };
     const cause = (symptom, origin, service, text) => {
-      return { symptom, origin, service, affected: ['front', 'orders'], since_ms: this.since, text };
+      return { symptom, origin, service, affected: ['front', 'orders'], since_ms: this.since, text, ...evidence };
     };
     this.causes = [
       cause('errors', node('billing'), 'billing', 'front and orders fail because billing does'),
@@ -69,7 +71,8 @@ export class Services {
       change: failed ? 'more_errors' : p95 > usual ? 'slower' : 'none',
       requests_per_s: rate,
       errors_per_s: rate * failed,
-      p95_ms: p95,
+      client_errors_per_s: 0,
+      ...{ p50_ms: usual / 2, p95_ms: p95, p99_ms: 1.2 * p95, slow_above_ms: null, slow_share: null },
       usual_p95_ms: usual,
       errors_since_ms: failed ? this.since : null,
       slower_since_ms: p95 > usual ? this.since : null,
@@ -82,7 +85,13 @@ export class Services {
       name,
       search: `service=${service}${name && ` span.request="${name}"`}`,
       figures: this.figures(load),
-      curves: { requests_per_s: curve(rate, rate), errors_per_s: curve(0, rate * failed), p95_ms: curve(usual, p95) },
+      curves: {
+        requests_per_s: curve(rate, rate),
+        errors_per_s: curve(0, rate * failed),
+        p50_ms: curve(usual / 2, usual / 2),
+        p95_ms: curve(usual, p95),
+        p99_ms: curve(1.2 * usual, 1.2 * p95),
+      },
     };
   }
 
@@ -91,8 +100,10 @@ export class Services {
     return {
       name,
       ...this.figures(load),
+      client_errors_per_s: undefined,
       slower_route: null,
-      silent_since_ms: null,
+      ...{ silent_since_ms: null, less_traffic_since_ms: null, late_by_ms: null },
+      starts: name === 'mailer' ? [{ at_ms: this.since, version: '1.5.0', is_deploy: true, instances: 1 }] : [],
       lines_per_s: 2 * load[0],
       error_lines_per_s: load[0] * load[1],
       cores: name === 'billing' ? null : load[0] / 80,
@@ -110,7 +121,12 @@ export class Services {
   }
 
   list() {
-    return { services: Object.keys(this.loads).map((name) => this.summary(name)), causes: this.causes, is_cut: false };
+    return {
+      services: Object.keys(this.loads).map((name) => this.summary(name)),
+      causes: this.causes,
+      is_cut: false,
+      period: this.period,
+    };
   }
 
   map() {
@@ -120,7 +136,7 @@ export class Services {
       const { change, requests_per_s, errors_per_s, p95_ms } = this.figures(load);
       return { node: one, change, requests_per_s, errors_per_s, p95_ms };
     });
-    return { nodes: described, calls: this.calls(), causes: this.causes, is_cut: false };
+    return { nodes: described, calls: this.calls(), causes: this.causes, is_cut: false, period: this.period };
   }
 
   /** Returns the details of a service, or null. All services have the routes, exceptions and statements of orders. */
@@ -137,6 +153,7 @@ export class Services {
       search: `service=${name} span.statement=${text.length}`,
       ...{ calls: 3600, errors: 0, total_ms: 900 * p95_ms, p95_ms, max_ms: 1.4 * p95_ms },
       ...{ p95_trend: curve(usual, p95_ms), slowest: EXAMPLE },
+      ...{ calls_per_request: 1, ms_per_request: p95_ms, added_ms: p95_ms > usual ? p95_ms - usual : null },
     });
     const difference = (key, value, requests, others) => ({
       key,
@@ -154,6 +171,7 @@ export class Services {
       summary: this.summary(name),
       requests: routes.find((one) => one.name === route) ?? this.route(name, '', this.loads[name]),
       curves_from_ms: (Math.floor(now / MINUTE_MS) - 14) * MINUTE_MS,
+      period: this.period,
       routes,
       calls: this.calls().filter((call) => call.from.name === name || call.to.name === name),
       causes: this.causes.filter((cause) => [cause.service, ...cause.affected].includes(name)),

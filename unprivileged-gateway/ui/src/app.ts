@@ -4,7 +4,6 @@ import type { StatusResponse } from './api/types';
 import type { History } from './history';
 import type { PageLifecycle } from './page_lifecycle';
 import type { TimeWindow } from './timewindow';
-import type { IconName } from './dom/icon';
 
 export interface App {
   readonly stream: Stream;
@@ -14,14 +13,15 @@ export interface App {
   status(): StatusResponse | null;
 }
 
+/** The pages about the telemetry, and then, from `overview` on, those about the pipeline. */
 export const PAGES = [
   'services',
   'map',
-  'overview',
-  'profiles',
   'logs',
   'traces',
+  'profiles',
   'metrics',
+  'overview',
   'usage',
   'targets',
   'cluster',
@@ -46,12 +46,15 @@ export interface PageContext {
 
 export interface Page {
   title: string;
-  icon: IconName;
   /** The key that opens this page when pressed after `g`. */
   key: string;
   /** Whether this page fills the window and scrolls internally. */
   fill?: boolean;
   /** Whether this page ignores the time window. */
   timeless?: boolean;
-  mount(context: PageContext): void;
+  /** The menu entry that is marked for this page, if it has none of its own. */
+  partOf?: PageName;
+  /** The filters that carry over to the other pages that have them. */
+  shares?: readonly string[];
+  load(): Promise<{ mount(context: PageContext): void }>;
 }

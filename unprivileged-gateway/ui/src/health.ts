@@ -372,7 +372,7 @@ function healthy(status: StatusResponse): Health {
   if (!status.ready.ok) {
     return { state: 'wait', word: 'Not ready', lead: 'Not ready.', detail: status.ready.why.join('; ') };
   }
-  return { state: 'ok', word: keepsLocal(status) ? 'Local view' : 'All delivered', lead: '', detail: '' };
+  return { state: 'ok', word: keepsLocal(status) ? 'No destination' : 'All delivered', lead: '', detail: '' };
 }
 
 const risk = (word: string, lead: string, detail: string): Health => ({ state: 'risk', word, lead, detail });

@@ -1,42 +1,23 @@
 // Starts the web UI. The theme is applied first, so that it is set before the first paint.
-import type { App, Page, PageName } from './app';
+import type { App } from './app';
 import { Stream } from './api/stream';
-import type { StatusResponse } from './api/types';
-import { cluster } from './cluster/page';
-import { config } from './config/page';
+import { getJson } from './api/client';
+import type { ServicesResponse, StatusResponse } from './api/types';
 import { History } from './history';
-import { logs } from './logs/page';
-import { map } from './map/page';
-import { metrics } from './metrics/page';
-import { overview } from './overview/page';
-import { probe } from './probe/page';
-import { profiles } from './profiles/page';
-import { forgetToken } from './shell/router';
+import { forgetToken, readRoute, routeOf } from './shell/router';
 import { Shell } from './shell/shell';
-import { targets } from './targets/page';
 import { startTheme } from './theme';
 import { TimeWindow } from './timewindow';
-import { traces } from './traces/page';
 import { saved } from './api/saved';
-import { beginWithServices, services } from './services/page';
-import { usage } from './usage/page';
-
-const pages: Record<PageName, Page> = {
-  services,
-  map,
-  usage,
-  overview,
-  profiles,
-  logs,
-  traces,
-  metrics,
-  targets,
-  cluster,
-  probe,
-  config,
-};
 
 const SHORTEST_RANGE_S = 300;
+
+/** Makes Services the start page if any service has sent spans. Otherwise Overview explains how to send data. */
+async function beginWithServices(): Promise<void> {
+  const response = await getJson<ServicesResponse>('services', { scope: 'cluster' }).catch(() => null);
+  if (response?.services.some((row) => row.requests_per_s > 0) && readRoute().page === 'overview')
+    location.replace(routeOf('services'));
+}
 
 function start(): void {
   startTheme();
@@ -70,7 +51,7 @@ function start(): void {
     if (range !== time.range_s) load();
     range = time.range_s;
   });
-  new Shell(app, pages);
+  new Shell(app);
   stream.start();
 }
 

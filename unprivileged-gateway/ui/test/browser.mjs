@@ -5,7 +5,7 @@ import path from 'node:path';
 import { chromium } from 'playwright-core';
 
 /** How long a test waits for an event. Only a failing test waits this long, so it allows for a busy machine. */
-export const WAIT_MAX_MS = 120_000;
+export const WAIT_MAX_MS = Number(process.env.BULKHEAD_WAIT_MS ?? 120_000);
 
 const FLAGS = [
   '--headless',

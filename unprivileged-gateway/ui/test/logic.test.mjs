@@ -25,6 +25,8 @@ const modules = [
   'profiles/tree',
   'probe/caps',
   'typed_range',
+  'logs/message',
+  'traces/fold',
 ];
 const source =
   modules.map((name) => `export * from './src/${name}';`).join('\n') +
@@ -91,7 +93,7 @@ test('a healthy gateway has no banner', () => {
     lead: '',
     detail: '',
   });
-  assert.equal(it.assessHealth(status('first'), steady).word, 'Local view');
+  assert.equal(it.assessHealth(status('first'), steady).word, 'No destination');
 });
 
 test('data is not reported as delivered or safe after records were rejected or dropped', () => {
@@ -583,4 +585,29 @@ test('ranges of different length are compared by shares', () => {
       nodes: [[0, 0, 0, 0, 0, a + b + c], ...[a, b, c].map((n, i) => [0, i + 1, 0, 0, n, n])],
     });
   assert.deepEqual(it.changes(tree(50, 40, 10), tree(2, 2, 6))[0], { name: 'c', self: [0.1, 0.6], total: [0.1, 0.6] });
+});
+
+test('a row begins with the message of its line', () => {
+  const trace = 'ab'.repeat(16);
+  for (const [line, expected] of [
+    [`{"level":50,"time":1,"pid":7,"trace_id":"${trace}","order":5,"msg":"declined"}`, ['declined', 'order=5']],
+    ['ts=2026-03-01T10:00:00Z level=info msg="cache miss" key=a', ['cache miss', 'key=a']],
+    [`2026-03-01 10:00:00,123 ERROR [orders] [trace_id=${trace}] - no stock`, ['no stock', '[orders]']],
+    ['[orders] ERROR is a word here', ['[orders] ERROR is a word here', '']],
+    ['10:00:00 INFO', ['10:00:00 INFO', '']],
+  ])
+    assert.deepEqual(it.splitMessage(line), expected);
+  assert.deepEqual(it.splitMessage('msg=paid user=ann pid=4711', ['4711']), ['paid', 'pid=4711 user=ann']);
+});
+
+test('five or more equal siblings are folded, unless they have failed or have children', () => {
+  const select = (row, { status = 'ok', children = 0 } = {}) => {
+    const attributes = { 'db.statement': `select * from reviews where item = ${row}` };
+    return { children, span: { parent_id: 'p', service: 'shop', name: 'select', status, attributes } };
+  };
+  const run = (length) => Array.from({ length }, (_, row) => select(row));
+  const lengths = (...spans) => [...it.runsOf(spans.flat()).values()].map((spans) => spans.length);
+  assert.deepEqual(lengths(run(30)), [30]);
+  assert.deepEqual(lengths(run(4), select(1, { status: 'error' }), run(5)), [5]);
+  assert.deepEqual(lengths(run(6), select(1, { children: 1 }), run(7)), [6, 7]);
 });

@@ -192,7 +192,7 @@ test('a trace opens as a waterfall', { skip }, () =>
     async (page) => {
       await page.getByTestId('trace-row').filter({ hasText: 'POST /checkout' }).first().click();
       await page.getByTestId('waterfall').waitFor();
-      await page.getByText('payment.charge').first().waitFor();
+      await page.getByText('POST /charge').first().waitFor();
     },
     'traces',
   ),
@@ -305,7 +305,8 @@ test('the rules are tried on pasted lines', { skip }, () =>
       await page.getByText('Show records').click();
       await page.getByText('2 records, 0 dropped.').waitFor();
       const [first, second] = await page.getByTestId('sample-record').allInnerTexts();
-      assert.match(first, /<b>no stock<\/b>\n\tat shop\.Stock\.take\s+Time\s+2026-03-01T10:00:00Z\s+Level\s+error/);
+      assert.match(first, /<b>no stock<\/b>\n\tat shop\.Stock\.take\s/);
+      assert.match(first, /Time\s+2026-03-01T10:00:00Z, from the text\s+Level\s+error/);
       assert.match(second, /^Line 3.*user="ann"$/s);
     },
     'config-sample',

@@ -34,16 +34,42 @@ test('a line from hours ago has its neighbours, also among lines of the same tim
   });
 });
 
-test('a pattern of found lines selects exactly the lines that were counted', { skip }, async () => {
+test('a pattern selects exactly the lines that were counted', { skip }, async () => {
   const odd = ['a "b" /c/ (Größe) 7\n\tat x=1', 'a "b" /c/ (Größe) x88\n\tat x=2', 'a "b" /c/ (Größe) y\n\tat x=1'];
-  await incident.logs({ odd: [...odd, `${odd[0]} more`, odd[0].toUpperCase()].map((text, i) => line(i, text)) });
+  const others = ['a "b" /c/ (Größe) 7 more', odd[0].toUpperCase()];
+  await incident.logs({ odd: [...odd, ...others].map((text, i) => line(i, text)) });
   await visit('logs?service=odd&view=patterns', async (page, see) => {
     await page
-      .getByRole('row', { name: / odd info 2 / })
+      .getByRole('row', { name: / odd info 3 / })
       .getByRole('link')
       .click();
+    await see('Found 3 lines.');
+    assert.deepEqual(await page.locator('.lg .ms').allTextContents(), odd);
+  });
+});
+
+test('lines of any format are split by a field, and a value leads to its lines', { skip }, async () => {
+  const lines = ['{"msg":"paid","plan":"gold"}', 'msg=refunded plan=gold', 'msg=paid plan=golden'];
+  await incident.logs({ till: lines.map((text, i) => line(i, text)) });
+  await visit('logs?service=till&view=split', async (page, see) => {
+    await page.locator('#split-by').fill('plan');
+    await page.getByRole('row', { name: /^gold 2 / }).waitFor();
+    await follow(page, 'gold');
     await see('Found 2 lines.');
-    assert.deepEqual(await page.locator('.lg .ms').allTextContents(), odd.slice(0, 2));
+    assert.deepEqual(await texts(page), ['paid plan=gold', 'refunded plan=gold']);
+  });
+});
+
+test('a search is shown as it was understood, and can be taken literally', { skip }, async () => {
+  await incident.logs({ worker: [line(0, 'retry OR abort'), line(1, 'abort')] });
+  await visit('logs?service=worker&q=retry OR abort', async (page, see) => {
+    await see('Found 2 lines.');
+    assert.match(await page.getByTestId('terms').innerText(), /retry.* or .*abort/i);
+    await page.getByText('Search for the text as it is').click();
+    await see('Found 1 line.');
+    await follow(page, 'Traces');
+    await page.waitForURL(/traces\?.*service=worker/);
+    assert.equal(await page.locator('#trace-filter').inputValue(), '"retry OR abort"');
   });
 });
 

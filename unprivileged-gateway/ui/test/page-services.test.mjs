@@ -40,7 +40,7 @@ test('the list names the causes, and says since when and by how much a service i
   on('incident', 'services', {}, async (page) => {
     const row = page.locator('tr', { hasText: 'orders' });
     assert.match(plain(await row.innerText()), /slower since \d\d:\d\d, 185 ms to 960 ms/);
-    assert.equal(await row.locator('[data-title="p95, 15 m"] i.wait').count(), 4);
+    assert.equal(await row.locator('[data-title="p95 over time"] i.wait').count(), 4);
     assert.match(
       await page.locator(id('cause')).first().innerText(),
       /^front and orders fail because billing does, since/,
@@ -68,7 +68,7 @@ test('the keyboard leads from a cause to the route and the statement, and every 
     assert.equal(argsOf(failed).q, 'service=orders span.request="POST /orders" status=error');
     await page.getByRole('link', { name: 'GET /orders/{id}/history' }).press('Enter');
     await page.getByRole('heading', { name: 'orders › GET /orders/{id}/history' }).waitFor();
-    assert.match(plain(await page.locator('.strip').last().innerText()), /usually 50.0 ms, now 950 ms/);
+    assert.match(plain(await page.locator('.strip').last().innerText()), /usually 50.0 ms, p95 950 ms/);
   }));
 
 test('a service that is gone shows no old figures', () =>

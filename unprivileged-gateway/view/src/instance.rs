@@ -1,6 +1,7 @@
-//! Identifies the instance of a service that sent a record: its pod, or its process on this host.
+//! Says where a record comes from: its pod or its process on this host, its source, and its frame.
 
 use api::Instance;
+use model::envelope::{FrameKind, IntakeMetadata};
 
 /// The maximum length of a name that the view keeps for a service or for one of its parts, such as a pod.
 pub(super) const NAME_BYTES_MAX: usize = 256;
@@ -14,4 +15,51 @@ pub(super) fn instance_of(namespace: Option<&str>, pod: Option<&str>, local_pid:
 
 pub(super) fn is_loopback(peer: &str) -> bool {
     peer.parse().is_ok_and(|address: std::net::IpAddr| address.is_loopback())
+}
+
+/// The values of the fields `source` and `sender_tenant`.
+#[derive(Clone, Debug, Default, Hash)]
+pub(super) struct SourceNames {
+    pub(super) name: String,
+    pub(super) tenant: String,
+}
+
+impl SourceNames {
+    pub(super) fn of(intake_meta: &IntakeMetadata, kind: FrameKind) -> SourceNames {
+        SourceNames { name: intake_meta.source_name(kind).into_owned(), tenant: intake_meta.tenant.clone() }
+    }
+}
+
+/// The frame that a record in memory was read from.
+#[derive(Clone, Copy, Debug)]
+pub struct FramePlace {
+    /// A number that ascends over the frames of all shards.
+    pub number: u64,
+    pub shard: usize,
+    pub seq: u64,
+}
+
+impl From<u64> for FramePlace {
+    /// Returns the place of a frame of the only shard.
+    fn from(seq: u64) -> FramePlace {
+        FramePlace { number: seq, shard: 0, seq }
+    }
+}
+
+/// Selects the records of a Kubernetes namespace and of a pod. An empty name matches all.
+#[derive(Clone, Debug, Default)]
+pub struct PodFilter {
+    pub namespace: String,
+    pub pod: String,
+}
+
+impl PodFilter {
+    pub(super) fn is_empty(&self) -> bool {
+        self.namespace.is_empty() && self.pod.is_empty()
+    }
+
+    /// `names` are those of a record's namespace and pod.
+    pub(super) fn has(&self, names: [&str; 2]) -> bool {
+        [&self.namespace, &self.pod].into_iter().zip(names).all(|(wanted, name)| wanted.is_empty() || wanted == name)
+    }
 }

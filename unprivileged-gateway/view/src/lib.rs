@@ -2,10 +2,14 @@
 //!
 //! The [`reader`] feeds frames to the [`View`], which decodes them in parts. After each part it evicts the oldest
 //! records beyond `max` bytes or the `window`. No signal is evicted below a quarter of the space. Allocator overhead is
-//! estimated. [`disk`] runs the same queries on the WAL, and [`stored`] follows the WAL in order of arrival.
+//! estimated. [`disk`] is the reader of everything that a node holds. For it the view is a cache, and both compare
+//! records with a search in the same way.
 
+mod counts;
 pub mod disk;
 mod figures_reader;
+mod grid;
+mod groups;
 mod instance;
 mod log_line;
 mod logs;
@@ -19,34 +23,39 @@ mod search;
 mod seek;
 mod services;
 mod span;
-pub mod stored;
 mod tail;
 mod text_search;
 mod traces;
 mod value;
 
+pub use grid::Grid;
+pub use groups::Grouping;
+pub use instance::{FramePlace, PodFilter};
 pub use logs::{LINES_MAX, LineId, LogFilter, LogQuery};
-pub use metrics::{BadSelector, NAMES_MAX, POINTS_MAX, RESPONSE_SERIES_MAX, RangeQuery, Selector, Sum};
-pub use patterns::PatternFilter;
+pub use metrics::{BadSelector, NAMES_MAX, POINTS_MAX, RESPONSE_SERIES_MAX, RangeQuery, SelectedSeries, Selector, Sum};
+pub use patterns::{PatternFilter, TREND_POINTS};
 pub use profiles::{ExportError, GROUPS_MAX, MergedProfile, NODES_MAX, PROCESSES_MAX, ProfileQuery};
+pub use search::{explain, has_operators, level_named};
 pub use services::combined::{COUNTS_VERSION, InvalidCounts, ServiceCounts};
+pub use services::evidence::{Evidence, Suspect};
+pub use services::replay::ServiceRange;
 pub use tail::Tail;
-pub use traces::{SPANS_MAX, TRACES_MAX, TraceOrder, TraceQuery};
+pub use traces::{SPANS_MAX, SpanChoice, TRACES_MAX, TraceOrder, TraceQuery};
 
 use ::logs::chunk::FileLabels;
 use ::metrics::translate::{ResumePoint, TranslateOptions, Translator};
 use api::{
-    AroundResponse, CoveredRange, LogsResponse, PatternsResponse, RangeResponse, SeriesResponse, ServiceMapResponse,
-    ServiceResponse, ServicesResponse, TraceResponse, TracesResponse,
+    AroundResponse, CoveredRange, LogsResponse, PatternsResponse, RangeResponse, SeriesResponse, TraceResponse,
+    TracesResponse,
 };
 use log_line::Chunk;
 use logs::{CompiledFilter, Logs};
 use metrics::Metrics;
 use model::envelope::IntakeMetadata;
 use parking_lot::{Mutex, MutexGuard};
+use patterns::Patterns;
 use profiles::Profiles;
-use services::Snapshot;
-use std::cell::LazyCell;
+use search::line::LineRecord;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::broadcast;
@@ -86,7 +95,7 @@ pub struct FrameError {
     pub source: Box<dyn std::error::Error + Send + Sync>,
 }
 
-/// The service or the route of a query has had no records in the last 15 minutes.
+/// The service or the route of a query has had no records in its time range.
 #[derive(Debug, PartialEq, Eq)]
 pub enum UnknownService {
     /// `nearest` is a known name that is similar.
@@ -138,9 +147,16 @@ impl View {
         self.0.buffers.lock()
     }
 
-    /// Adds one frame of OTLP logs and returns its number of lines, or 0 if `seq` was already added. After an error,
+    /// Adds one frame of OTLP logs and returns its number of lines, or 0 if it was already added. After an error,
     /// the lines before the damage may remain.
-    pub fn logs(&self, seq: u64, intake_meta: &IntakeMetadata, raw: &[u8]) -> Result<u64, FrameError> {
+    pub fn logs(
+        &self,
+        place: impl Into<FramePlace>,
+        intake_meta: &IntakeMetadata,
+        raw: &[u8],
+    ) -> Result<u64, FrameError> {
+        let place = place.into();
+        let seq = place.number;
         let seen = {
             let logs = &self.buffers().logs;
             if logs.last_seq.is_some_and(|last| seq <= last) {
@@ -148,9 +164,8 @@ impl View {
             }
             logs.seen
         };
-        let lines = log_line::decode(seq, intake_meta, raw, seen, &mut |chunk| {
+        let lines = log_line::decode(place, intake_meta, raw, seen, &mut |chunk| {
             self.add_chunks(seq, intake_meta.received_at, [chunk], true);
-            true
         });
         lines.map(u64::from).map_err(|e| FrameError { seq, signal: "logs", source: e.into() })
     }
@@ -159,12 +174,13 @@ impl View {
     /// number, or 0 if the frame was already added.
     pub fn lines(
         &self,
-        seq: u64,
+        place: FramePlace,
         first: u32,
-        received_at: u64,
+        intake_meta: &IntakeMetadata,
         lines: &[::logs::record::Line<'_>],
         labels: &FileLabels,
     ) -> u64 {
+        let seq = place.number;
         let seen = {
             let logs = &self.buffers().logs;
             if first == 0 && logs.last_seq.is_some_and(|last| seq <= last) {
@@ -172,8 +188,8 @@ impl View {
             }
             logs.seen
         };
-        let chunks = log_line::of_files(seq, first, received_at, lines, labels, seen);
-        self.add_chunks(seq, received_at, chunks, false);
+        let chunks = log_line::of_files(place, first, intake_meta, lines, labels, seen);
+        self.add_chunks(seq, intake_meta.received_at, chunks, false);
         lines.len() as u64
     }
 
@@ -186,7 +202,12 @@ impl View {
             let _ = self.0.tail.send(Arc::downgrade(&chunk));
             let service = &chunk.group.service;
             let at_ms = received_at / 1_000_000;
-            buffers.services.add_lines(service, at_ms, chunk.lines.iter().map(|line| line.level), is_sent);
+            buffers.services.add_lines(
+                service,
+                at_ms,
+                chunk.lines.iter().map(|line| (line.at / 1_000_000, line.level)),
+                is_sent,
+            );
             if let Some(instance) = &chunk.group.instance {
                 buffers.services.add_instance(service, instance, at_ms);
             }
@@ -197,23 +218,32 @@ impl View {
     }
 
     /// Adds one frame of traces like [`View::logs`], and returns its number of spans.
-    pub fn traces(&self, seq: u64, intake_meta: &IntakeMetadata, raw: &[u8]) -> Result<u64, FrameError> {
+    pub fn traces(
+        &self,
+        place: impl Into<FramePlace>,
+        intake_meta: &IntakeMetadata,
+        raw: &[u8],
+    ) -> Result<u64, FrameError> {
+        let place = place.into();
+        let seq = place.number;
         if self.buffers().traces.last_seq.is_some_and(|last| seq <= last) {
             return Ok(0);
         }
-        let mut take = |spans| {
-            self.add_spans(seq, intake_meta, spans);
-            true
-        };
-        span::decode(intake_meta, raw, &mut take).map_err(|e| FrameError { seq, signal: "traces", source: e.into() })
+        let mut take = |spans| self.add_spans(seq, intake_meta, spans);
+        span::decode(Some(place), intake_meta, raw, &mut take).map_err(|e| FrameError {
+            seq,
+            signal: "traces",
+            source: e.into(),
+        })
     }
 
     fn add_spans(&self, seq: u64, intake_meta: &IntakeMetadata, spans: Vec<span::HeldSpan>) {
         let mut buffers = self.buffers();
         buffers.traces.last_seq = Some(seq);
-        for span in spans.iter().filter(|span| span.is_request()) {
-            if let Some(instance) = &span.origin.instance {
-                buffers.services.add_instance(&span.origin.service, instance, intake_meta.received_at / 1_000_000);
+        for spans in spans.chunk_by(|a, b| Arc::ptr_eq(&a.origin, &b.origin)) {
+            if let Some(end) = spans.iter().filter(|span| span.is_request).map(|span| span.end).min() {
+                let received_ms = intake_meta.received_at / 1_000_000;
+                buffers.services.add_sender(&spans[0].origin, (end / 1_000_000).min(received_ms), received_ms);
             }
         }
         buffers.traces.push(spans, intake_meta.received_at);
@@ -232,9 +262,12 @@ impl View {
             let mut buffers = self.buffers();
             buffers.traces.push(spans, intake_meta.received_at);
             buffers.make_space(self.0.max);
-            true
         };
-        span::decode(intake_meta, raw, &mut take).map_err(|e| FrameError { seq: 0, signal: "traces", source: e.into() })
+        span::decode(None, intake_meta, raw, &mut take).map_err(|e| FrameError {
+            seq: 0,
+            signal: "traces",
+            source: e.into(),
+        })
     }
 
     /// Adds one frame of series like [`View::logs`], and returns its number of samples.
@@ -289,34 +322,14 @@ impl View {
     pub fn patterns(&self, filter: &LogFilter) -> PatternsResponse {
         let (chunks, covers) = self.buffers().logs.snapshot();
         let filter = CompiledFilter::new(filter);
-        patterns::patterns(&chunks, covers, |group, line| filter.passes(group, line))
-    }
-
-    /// Runs a query on the state of the services. Its second argument returns whether a service has recent samples.
-    fn query_services<T>(&self, now_ms: u64, query: impl FnOnce(&Snapshot<'_>, &dyn Fn(&str) -> bool) -> T) -> T {
-        let SignalBuffers { services, metrics, .. } = &mut *self.buffers();
-        let jobs = LazyCell::new(|| metrics.active_jobs(now_ms));
-        query(&services.snapshot(now_ms), &|service| jobs.iter().any(|job| metrics::is_job_of(job, service)))
-    }
-
-    pub fn services(&self, now_ms: u64) -> ServicesResponse {
-        let mut response = self.query_services(now_ms, |services, has_metrics| services.list(has_metrics));
-        self.add_processes(&mut response.services, now_ms);
-        response
-    }
-
-    pub fn service_map(&self, now_ms: u64) -> ServiceMapResponse {
-        self.query_services(now_ms, |services, has_metrics| services.map(has_metrics))
-    }
-
-    /// Describes a service, or one of its routes unless `route` is empty. It parses thousands of spans, so call it
-    /// where blocking is allowed.
-    pub fn service(&self, name: &str, route: &str, now_ms: u64) -> Result<ServiceResponse, UnknownService> {
-        let page = self.query_services(now_ms, |services, has_metrics| services.page(name, route, has_metrics));
-        let mut page = page.ok_or_else(|| self.buffers().services.unknown(name))?;
-        self.examine(&page).add_to(&mut page);
-        self.add_processes(std::slice::from_mut(&mut page.summary), now_ms);
-        Ok(page)
+        let grid = Grid::parts(covers.from_ms, covers.to_ms, TREND_POINTS);
+        let mut patterns = Patterns::default();
+        for chunk in &chunks {
+            for line in chunk.lines.iter().filter(|line| filter.passes(&chunk.group, line)) {
+                patterns.add(&LineRecord::held(&chunk.group, line), line.at, &grid);
+            }
+        }
+        patterns.into_response(covers)
     }
 
     pub fn each_series(&self, mut each: impl FnMut(model::labels::Labels)) {
@@ -332,7 +345,8 @@ impl View {
         let id = text_search::trace_id(id)?;
         let (detail, chunks) = {
             let buffers = self.buffers();
-            (buffers.traces.detail(&id, buffers.profiles.senders.span_linker()), buffers.logs.chunks.clone())
+            let link = buffers.profiles.senders.span_linker();
+            (buffers.traces.detail(&id, |span| link(span.shown(), &span.origin)), buffers.logs.chunks.clone())
         };
         let lines = chunks.iter().flat_map(|chunk| chunk.lines.iter());
         let logs = lines.filter(|line| line.trace_id == id).count() as u64;
@@ -340,8 +354,8 @@ impl View {
     }
 
     /// Returns a span with the process that has sent it, if that is known.
-    fn link_span(&self, span: &span::HeldSpan) -> api::Span {
-        self.buffers().profiles.senders.span_linker()(span)
+    fn link_span(&self, span: api::Span, origin: &span::SpanResource) -> api::Span {
+        self.buffers().profiles.senders.span_linker()(span, origin)
     }
 
     /// Adds one frame of OTLP metrics like [`View::logs`], and returns its number of samples.
@@ -373,7 +387,12 @@ impl View {
     }
 
     pub fn range(&self, query: &RangeQuery) -> RangeResponse {
-        self.buffers().metrics.range(query)
+        self.select_series(&query.selector).range(query)
+    }
+
+    /// Copies the samples of the matching series, to which those of other nodes can be added.
+    pub fn select_series(&self, selector: &Selector) -> SelectedSeries {
+        self.buffers().metrics.select(selector)
     }
 
     pub fn stats(&self) -> ViewStats {
@@ -381,11 +400,7 @@ impl View {
         let ranges =
             [buffers.logs.covers(), buffers.traces.covers(), buffers.metrics.covers(), buffers.profiles.covers()];
         let filled = ranges.iter().filter(|covers| covers.to_ms > 0);
-        let covers = filled.copied().reduce(|a, b| CoveredRange {
-            from_ms: a.from_ms.min(b.from_ms),
-            to_ms: a.to_ms.max(b.to_ms),
-            evicted: a.evicted + b.evicted,
-        });
+        let covers = filled.copied().reduce(CoveredRange::with);
         ViewStats {
             bytes: buffers.bytes() as u64,
             max_bytes: self.0.max as u64,

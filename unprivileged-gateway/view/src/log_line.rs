@@ -1,15 +1,16 @@
 //! Decodes OTLP logs and file lines into lines with the labels and metadata that they would have in Loki.
 //!
-//! Lines of one resource and scope share their labels and common metadata. A line is truncated at [`LINE_BYTES_MAX`].
+//! Lines of one resource and scope share their labels and common metadata. A line is shown up to [`LINE_BYTES_MAX`],
+//! and searched up to [`SEARCHED_BYTES_MAX`].
 
-use crate::instance::{instance_of, is_loopback};
+use crate::instance::{FramePlace, SourceNames, instance_of, is_loopback};
 use crate::records::{DecodeError, Encoded};
-use crate::value::{LINE_BYTES_MAX, VALUE_BYTES_MAX, cut, hex, metadata_name, text};
+use crate::value::{LINE_BYTES_MAX, VALUE_BYTES_MAX, cut, head, hex, metadata_name, text};
 use api::Instance;
 use logs::chunk::FileLabels;
 use logs::loki::{LabelTable, is_on_lines, severity_level};
 use logs::{ansi, record};
-use model::envelope::IntakeMetadata;
+use model::envelope::{FrameKind, IntakeMetadata};
 use model::otlp::RequestKind;
 use otlp_types::common::{InstrumentationScope, Resource};
 use otlp_types::logs::LogRecord;
@@ -23,7 +24,12 @@ const CHUNK_BYTES_MAX: usize = 256 << 10;
 /// The estimated overhead of one heap allocation.
 pub(super) const ALLOCATION_BYTES: usize = 16;
 
-const UNKNOWN: &str = "unknown";
+/// The maximum length of a line of a file, and of any text in memory, that a search sees.
+pub(super) const SEARCHED_BYTES_MAX: usize = 256 << 10;
+
+pub(super) const UNKNOWN: &str = "unknown";
+/// The names of the metadata that are made from other fields of a record. The last is one of its texts.
+pub(super) const DERIVED_METADATA: [&str; 4] = ["detected_level", "severity_text", "severity_number", "event_name"];
 
 pub(super) type Pairs = Vec<(String, String)>;
 
@@ -32,6 +38,7 @@ pub(super) type Pairs = Vec<(String, String)>;
 pub(super) struct LineGroup {
     pub(super) service: String,
     pub(super) instance: Option<Instance>,
+    pub(super) source: SourceNames,
     pub(super) labels: BTreeMap<String, String>,
     pub(super) metadata: BTreeMap<String, String>,
 }
@@ -39,6 +46,14 @@ pub(super) struct LineGroup {
 impl LineGroup {
     pub(super) fn origin(&self) -> Vec<&str> {
         api::origin(&self.service, &self.labels, &self.metadata)
+    }
+
+    /// Returns the Kubernetes namespace and the name of the pod, or empty texts.
+    pub(super) fn pod(&self) -> [&str; 2] {
+        [["namespace", "k8s_namespace_name"], ["pod", "k8s_pod_name"]].map(|names| {
+            let value = names.iter().find_map(|name| self.labels.get(*name).or_else(|| self.metadata.get(*name)));
+            value.map_or("", String::as_str)
+        })
     }
 
     fn with_instance(self, peer: &str) -> LineGroup {
@@ -54,7 +69,7 @@ impl LineGroup {
     }
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Line {
     /// The line's time in Unix nanoseconds.
     pub(super) at: u64,
@@ -63,9 +78,48 @@ pub(super) struct Line {
     pub(super) metadata: Box<[(String, String)]>,
     pub(super) trace_id: [u8; 16],
     pub(super) span_id: [u8; 8],
+    /// What a search must see although it is too long to show.
+    uncut: Option<Box<Uncut>>,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Uncut {
+    line: Option<String>,
+    values: Vec<String>,
+}
+
+impl Uncut {
+    /// Returns a value as it is shown.
+    fn shorten(&mut self, value: &str) -> String {
+        self.values.extend((value.len() > VALUE_BYTES_MAX).then(|| head(value, SEARCHED_BYTES_MAX).to_owned()));
+        cut(value, VALUE_BYTES_MAX)
+    }
+
+    /// Returns the text of the line as it is shown.
+    fn shorten_line(&mut self, line: &[u8]) -> Box<str> {
+        let line = ansi::strip(line);
+        let line = String::from_utf8_lossy(&line);
+        self.line = (line.len() > LINE_BYTES_MAX).then(|| head(&line, SEARCHED_BYTES_MAX).to_owned());
+        cut(&line, LINE_BYTES_MAX).into()
+    }
+
+    fn if_any(self) -> Option<Box<Uncut>> {
+        (self.line.is_some() || !self.values.is_empty()).then(|| Box::new(self))
+    }
 }
 
 impl Line {
+    pub(super) fn whole_text(&self) -> &str {
+        self.uncut.as_ref().and_then(|uncut| uncut.line.as_deref()).unwrap_or(&self.line)
+    }
+
+    /// Returns the texts in which a word is searched for.
+    pub(super) fn texts(&self) -> impl Iterator<Item = &str> {
+        let stored = self.metadata.iter().filter(|(name, _)| !DERIVED_METADATA[..3].contains(&name.as_str()));
+        let values = stored.map(|(_, value)| value).chain(self.uncut.iter().flat_map(|uncut| &uncut.values));
+        std::iter::once(self.whole_text()).chain(values.map(String::as_str))
+    }
+
     pub(super) fn trace_hex(&self) -> String {
         if self.trace_id == [0; 16] { String::new() } else { hex(&self.trace_id) }
     }
@@ -78,8 +132,7 @@ impl Line {
 /// Lines of one frame and group, in arrival order.
 #[derive(Debug)]
 pub(super) struct Chunk {
-    /// The sequence number of the WAL frame.
-    pub(super) seq: u64,
+    pub(super) place: FramePlace,
     /// The index of the first line within the frame.
     pub(super) first_index: u32,
     /// The number of lines that the view had seen before this chunk.
@@ -105,8 +158,9 @@ fn group_bytes(group: &LineGroup) -> usize {
     size_of::<LineGroup>() + group.service.len() + map_bytes(&group.labels) + map_bytes(&group.metadata)
 }
 
-fn line_bytes(line: &Line) -> usize {
-    let own = size_of::<Line>() + 2 * ALLOCATION_BYTES + line.line.len();
+pub(super) fn line_bytes(line: &Line) -> usize {
+    let uncut = line.uncut.iter().flat_map(|uncut| uncut.line.iter().chain(&uncut.values));
+    let own = size_of::<Line>() + 2 * ALLOCATION_BYTES + line.line.len() + uncut.map(String::len).sum::<usize>();
     own + pairs_bytes(line.metadata.iter().map(|(name, value)| (name, value)))
 }
 
@@ -115,16 +169,16 @@ pub(super) fn shown_bytes(group: &LineGroup, line: &Line) -> usize {
     group.service.len() + pairs_bytes(group.labels.iter().chain(&group.metadata)) + line_bytes(line)
 }
 
-/// Decodes one request and passes on each chunk as soon as it is complete, until `take` returns false. `seen` is how
+/// Decodes one request and passes on each chunk as soon as it is complete. `seen` is how
 /// many lines the view had before. Returns the number of lines.
 ///
 /// Fails if the request is invalid. Earlier chunks have been passed on by then.
 pub(super) fn decode(
-    seq: u64,
+    place: FramePlace,
     intake_meta: &IntakeMetadata,
     raw: &[u8],
     seen: u64,
-    take: &mut dyn FnMut(Chunk) -> bool,
+    take: &mut dyn FnMut(Chunk),
 ) -> Result<u32, DecodeError> {
     let mut index = 0_u32;
     let mut pending = Vec::new();
@@ -149,8 +203,8 @@ pub(super) fn decode(
                 }
                 let first_index = index;
                 index = index.saturating_add(pending.len() as u32);
-                let wants_more = take(Chunk {
-                    seq,
+                take(Chunk {
+                    place,
                     first_index,
                     first_number: seen + u64::from(first_index),
                     received_at: intake_meta.received_at,
@@ -158,9 +212,6 @@ pub(super) fn decode(
                     lines: pending.drain(..).collect(),
                     bytes: size_of::<Chunk>() + 3 * ALLOCATION_BYTES + group_bytes(&group) + std::mem::take(&mut bytes),
                 });
-                if !wants_more {
-                    return Ok(index);
-                }
             }
         }
     }
@@ -169,9 +220,9 @@ pub(super) fn decode(
 
 /// Converts file lines to chunks. Adjacent lines of one file and output stream share a chunk.
 pub(super) fn of_files(
-    seq: u64,
+    place: FramePlace,
     first: u32,
-    received_at: u64,
+    intake_meta: &IntakeMetadata,
     lines: &[record::Line<'_>],
     labels: &FileLabels,
     seen: u64,
@@ -181,7 +232,7 @@ pub(super) fn of_files(
     let same = |a: &record::Line<'_>, b: &record::Line<'_>| a.stream == b.stream && a.source == b.source;
     for lines in lines.chunk_by(same) {
         let Some(one) = lines.first() else { continue };
-        let group = Arc::new(file_group(one, labels));
+        let group = Arc::new(file_group(one, labels, intake_meta));
         for lines in lines.chunks(CHUNK_LINES_MAX) {
             let shown: Box<[Line]> = lines.iter().map(file_line).collect();
             let bytes = size_of::<Chunk>()
@@ -189,10 +240,10 @@ pub(super) fn of_files(
                 + group_bytes(&group)
                 + shown.iter().map(line_bytes).sum::<usize>();
             chunks.push(Chunk {
-                seq,
+                place,
                 first_index: index,
                 first_number: seen + u64::from(index - first),
-                received_at,
+                received_at: intake_meta.received_at,
                 group: group.clone(),
                 lines: shown,
                 bytes,
@@ -203,13 +254,19 @@ pub(super) fn of_files(
     chunks
 }
 
-pub(super) fn file_group(line: &record::Line<'_>, files: &FileLabels) -> LineGroup {
+/// `closing` belongs to the frame that completes the line.
+pub(super) fn file_group(line: &record::Line<'_>, files: &FileLabels, closing: &IntakeMetadata) -> LineGroup {
     let (labels, metadata) = files.of(&line.source, line.stream);
     let labels: BTreeMap<String, String> = labels.into_iter().map(|(n, v)| (n, cut(&v, VALUE_BYTES_MAX))).collect();
     let service =
         line.source.service().or_else(|| labels.get("job").map(String::as_str)).unwrap_or_default().to_owned();
     let metadata = metadata.into_iter().map(|(n, v)| (metadata_name(&n), cut(&v, VALUE_BYTES_MAX))).collect();
-    LineGroup { service, instance: None, labels, metadata }.with_instance("")
+    let source = if line.source.is_file() {
+        SourceNames { name: model::file_roots::source_name(&line.source.root).into_owned(), tenant: String::new() }
+    } else {
+        SourceNames::of(closing, FrameKind::LogRecords)
+    };
+    LineGroup { service, instance: None, source, labels, metadata }.with_instance("")
 }
 
 pub(super) fn file_level(line: &record::Line<'_>) -> &'static str {
@@ -221,15 +278,17 @@ pub(super) fn file_line(line: &record::Line<'_>) -> Line {
     // A line's own labels are kept with its metadata, so that the lines of a file still share one group.
     let own = line.metadata.iter().chain(line.labels.iter());
     let own = own.filter(|(name, _)| level == UNKNOWN || *name != "detected_level");
-    let own = own.map(|(name, value)| (metadata_name(name), cut(value, VALUE_BYTES_MAX)));
+    let mut uncut = Uncut::default();
+    let own = own.map(|(name, value)| (metadata_name(name), uncut.shorten(value)));
     let detected = (level != UNKNOWN).then(|| ("detected_level".to_owned(), level.to_owned()));
     Line {
         at: line.at,
         level,
-        line: cut(&String::from_utf8_lossy(&ansi::strip(&line.text)), LINE_BYTES_MAX).into(),
         metadata: own.chain(detected).collect(),
+        line: uncut.shorten_line(&line.text),
         trace_id: line.trace_id.unwrap_or_default(),
         span_id: line.span_id.unwrap_or_default(),
+        uncut: uncut.if_any(),
     }
 }
 
@@ -240,7 +299,7 @@ pub(super) fn otlp_group(
     resource: &Resource,
     scope: &InstrumentationScope,
 ) -> LineGroup {
-    let mut group = LineGroup::default();
+    let mut group = LineGroup { source: SourceNames::of(intake_meta, FrameKind::OtlpLogs), ..LineGroup::default() };
     let resource = &resource.attributes;
     let known = intake_meta.enrichment_of(number).filter(|(name, _)| is_on_lines(name, &intake_meta.promoted));
     let table = LabelTable::of(&intake_meta.labels, |wanted| resource.iter().any(|attribute| attribute.key == wanted));
@@ -301,8 +360,9 @@ fn severity(record: &LogRecord, level: &str) -> Pairs {
 pub(super) fn line(record: &LogRecord, received_at: u64) -> Line {
     let level = severity_level(record.severity_number, record.severity_text.as_bytes());
     let mut metadata = Pairs::new();
+    let mut uncut = Uncut::default();
     for attribute in &record.attributes {
-        metadata.push((metadata_name(&attribute.key), text(attribute.value.as_ref(), VALUE_BYTES_MAX)));
+        metadata.push((metadata_name(&attribute.key), uncut.shorten(&text(attribute.value.as_ref(), usize::MAX))));
     }
     if !record.event_name.is_empty() {
         metadata.push(("event_name".to_owned(), cut(&record.event_name, VALUE_BYTES_MAX)));
@@ -315,9 +375,10 @@ pub(super) fn line(record: &LogRecord, received_at: u64) -> Line {
     Line {
         at: at.unwrap_or(received_at),
         level,
-        line: String::from_utf8_lossy(&ansi::strip(text(record.body.as_ref(), LINE_BYTES_MAX).as_bytes())).into(),
+        line: uncut.shorten_line(text(record.body.as_ref(), usize::MAX).as_bytes()),
         metadata: metadata.into(),
         trace_id: record.trace_id.as_slice().try_into().unwrap_or_default(),
         span_id: record.span_id.as_slice().try_into().unwrap_or_default(),
+        uncut: uncut.if_any(),
     }
 }

@@ -2,11 +2,13 @@
 //!
 //! A query scans a snapshot without an index, which takes tens of milliseconds for 64 MiB.
 
+use crate::instance::PodFilter;
 use crate::log_line::{Chunk, Line, LineGroup, shown_bytes};
 use crate::patterns::PatternFilter;
-use crate::search::{Search, Searchable};
-use crate::value::metadata_name;
+use crate::search::Search;
+use crate::search::line::LineRecord;
 use api::{AroundResponse, CoveredRange, LogFacets, LogHistogram, LogLine, LogsResponse};
+use model::signal::Signal;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
@@ -22,11 +24,12 @@ const COLUMNS: u64 = 90;
 /// Selects log lines. The default selects all.
 #[derive(Clone, Debug, Default)]
 pub struct LogFilter {
-    /// See [`crate::search`].
+    /// See [`expression::query`].
     pub q: String,
     /// A line must have one of these levels. An empty list matches all.
     pub levels: Vec<String>,
     pub services: Vec<String>,
+    pub place: PodFilter,
     /// A hexadecimal trace id. An empty string matches all.
     pub trace_id: String,
     /// Label or metadata names with their exact values. All must match.
@@ -38,6 +41,12 @@ pub struct LogFilter {
 }
 
 impl LogFilter {
+    /// Whether only the service, the level and the time of a line decide.
+    pub(super) fn needs_no_content(&self) -> bool {
+        let LogFilter { q, trace_id, pairs, pattern, place, .. } = self;
+        q.trim().is_empty() && trace_id.is_empty() && pairs.is_empty() && pattern.is_none() && place.is_empty()
+    }
+
     pub(super) fn has_service(&self, service: &str) -> bool {
         self.services.is_empty() || self.services.iter().any(|wanted| wanted == service)
     }
@@ -69,7 +78,11 @@ impl LineId {
         Some(LineId { seq: u64::from_str_radix(seq, 16).ok()?, index: u32::from_str_radix(index, 16).ok()? })
     }
 
-    fn to_text(self) -> String {
+    pub(super) fn new(seq: u64, index: u32) -> LineId {
+        LineId { seq, index }
+    }
+
+    pub(super) fn to_text(self) -> String {
         format!("{:016x}{:08x}", self.seq, self.index)
     }
 }
@@ -117,7 +130,7 @@ impl Logs {
 /// A filter that is prepared for matching many lines.
 pub(super) struct CompiledFilter {
     filter: LogFilter,
-    search: Search,
+    pub(super) search: Search,
     trace_id: Option<[u8; 16]>,
     from: u64,
     to: u64,
@@ -128,7 +141,7 @@ impl CompiledFilter {
         let ns = |ms: u64| ms.saturating_mul(1_000_000);
         CompiledFilter {
             filter: filter.clone(),
-            search: Search::new(&filter.q),
+            search: Search::new(&filter.q, Signal::Logs),
             trace_id: crate::text_search::trace_id(&filter.trace_id),
             from: filter.from_ms.map_or(0, ns),
             to: filter.to_ms.map_or(u64::MAX, |ms| ns(ms).saturating_add(999_999)),
@@ -143,53 +156,21 @@ impl CompiledFilter {
         self.filter.levels.is_empty() || self.filter.levels.iter().any(|wanted| wanted == level())
     }
 
-    /// Applies all conditions except time, level and service.
-    fn matches_content(&self, group: &LineGroup, line: &Line) -> bool {
-        let trace = self.filter.trace_id.is_empty() || self.trace_id.is_some_and(|id| id == line.trace_id);
-        let pairs = || self.filter.pairs.iter().all(|(name, value)| label(group, line, name).as_ref() == Some(value));
-        let pattern = || self.filter.pattern.as_ref().is_none_or(|pattern| pattern.matches(group, line));
-        trace && pairs() && self.search.matches(&(group, line)) && pattern()
-    }
-
-    /// Returns `false` only if no line in these encoded bytes can match.
-    pub(super) fn may_be_in(&self, encoded: &[u8]) -> bool {
-        self.trace_id.is_none_or(|id| memchr::memmem::find(encoded, &id).is_some()) && self.search.may_be_in(encoded)
+    /// Applies all conditions except those on the time, the level, the service and the pod.
+    pub(super) fn matches_content(&self, line: &LineRecord<'_>, trace_id: [u8; 16]) -> bool {
+        let LogFilter { pairs, pattern, .. } = &self.filter;
+        (self.filter.trace_id.is_empty() || self.trace_id == Some(trace_id))
+            && pairs.iter().all(|(name, value)| line.has_label(name, value))
+            && self.search.query.matches(line)
+            && pattern.as_ref().is_none_or(|pattern| pattern.matches(line))
     }
 
     pub(super) fn passes(&self, group: &LineGroup, line: &Line) -> bool {
         self.in_time(line)
             && self.has_level(|| line.level)
             && self.filter.has_service(&group.service)
-            && self.matches_content(group, line)
-    }
-}
-
-/// Looks up a field. The record takes precedence over scope and resource, and metadata over labels.
-fn label(group: &LineGroup, line: &Line, name: &str) -> Option<String> {
-    match name {
-        "trace_id" => return Some(line.trace_hex()),
-        "span_id" => return Some(line.span_hex()),
-        _ => {}
-    }
-    let own = line.metadata.iter().rev().find(|(key, _)| key == name).map(|(_, value)| value);
-    own.or_else(|| group.metadata.get(name)).or_else(|| group.labels.get(name)).cloned()
-}
-
-impl Searchable for (&LineGroup, &Line) {
-    fn any_text(&self, test: &dyn Fn(&str) -> bool) -> bool {
-        test(&self.1.line) || self.1.metadata.iter().any(|(name, value)| name != "detected_level" && test(value))
-    }
-
-    fn ids(&self) -> [String; 2] {
-        [self.1.trace_hex(), self.1.span_hex()]
-    }
-
-    fn field(&self, key: &str) -> Option<String> {
-        match key {
-            "level" => Some(self.1.level.to_owned()),
-            "service" => Some(self.0.service.clone()),
-            _ => label(self.0, self.1, key).or_else(|| label(self.0, self.1, &metadata_name(key))),
-        }
+            && (self.filter.place.is_empty() || self.filter.place.has(group.pod()))
+            && self.matches_content(&LineRecord::held(group, line), line.trace_id)
     }
 }
 
@@ -216,7 +197,7 @@ pub(super) fn shown_line(group: &LineGroup, line: &Line, id: String) -> LogLine 
 
 fn id_of(chunk: &Chunk, index: usize) -> LineId {
     let index = u32::try_from(index).unwrap_or(u32::MAX);
-    LineId { seq: chunk.seq, index: chunk.first_index.saturating_add(index) }
+    LineId { seq: chunk.place.number, index: chunk.first_index.saturating_add(index) }
 }
 
 /// Searches a snapshot of the buffer. It takes milliseconds per MiB, so call it where blocking is allowed.
@@ -232,6 +213,7 @@ pub(super) fn search(chunks: &VecDeque<Arc<Chunk>>, covers: CoveredRange, query:
     };
     let mut bytes = 0;
     for chunk in chunks.iter().rev() {
+        let is_in_place = query.filter.place.has(chunk.group.pod());
         let service = query.filter.has_service(&chunk.group.service);
         for (index, line) in chunk.lines.iter().enumerate().rev() {
             if !compiled.in_time(line) {
@@ -239,7 +221,10 @@ pub(super) fn search(chunks: &VecDeque<Arc<Chunk>>, covers: CoveredRange, query:
             }
             response.total += 1;
             let level = compiled.has_level(|| line.level);
-            if !(level || service) || !compiled.matches_content(&chunk.group, line) {
+            if !(level || service)
+                || !is_in_place
+                || !compiled.matches_content(&LineRecord::held(&chunk.group, line), line.trace_id)
+            {
                 continue;
             }
             if service {

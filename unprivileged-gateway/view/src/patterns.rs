@@ -2,47 +2,56 @@
 //!
 //! Words with a digit are always variable. Among the patterns with the same service, level, length and first word, a
 //! line joins the most similar one if more than half of the constant words agree; the others become variable. Each
-//! level is sampled separately, to about [`SAMPLE_MAX`] lines, so that rare errors are counted exactly among many other
-//! lines. Each level has its own limit of patterns, and the newest lines are read first.
+//! level has its own limit of patterns, so that rare errors are never displaced.
 //!
-//! Lines are counted in a second pass, each for the most specific pattern that covers it. That rule needs no state, so
-//! a [`PatternFilter`] selects exactly the lines that were counted.
+//! A node counts its lines by their text without the words that have a digit. The asking node adds up those counts and
+//! only then finds the patterns, so the result does not depend on which node holds a line. Each text counts for the
+//! most specific pattern that covers it. That rule needs no state, so a [`PatternFilter`] selects exactly the lines
+//! that were counted. Limitation: above [`TEXTS_BYTES_MAX`] of different texts, a node finds patterns by itself, and
+//! the counts become estimates.
 
-use crate::log_line::{Chunk, Line, LineGroup};
+use crate::grid::{Grid, add_columns};
+use crate::instance::NAME_BYTES_MAX;
+use crate::search::line::LineRecord;
+use crate::value::head;
 use api::{CoveredRange, LogPattern, PatternsResponse};
 use model::sort::CompactSort;
-use std::collections::{HashMap, VecDeque};
+use serde::{Deserialize, Serialize};
+use std::collections::HashMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
-use std::sync::Arc;
 
-const SAMPLE_MAX: u64 = 20_000;
+const TEXTS_BYTES_MAX: usize = 3 << 20;
+/// The estimated size of a text's counts.
+const ROW_BYTES: usize = 300;
 /// The maximum number of patterns of one level, and of one level of one service.
 const PATTERNS_MAX: usize = 500;
 const SERVICE_PATTERNS_MAX: usize = 200;
 const WORDS_MAX: usize = 48;
 const LINE_BYTES_MAX: usize = 1024;
-const TREND_POINTS: usize = 24;
+pub const TREND_POINTS: usize = 24;
 const VARIABLE: &str = "<*>";
 
 /// Each word with the delimiter that follows it.
 type Words<'a> = Vec<(&'a str, &'a str)>;
 
-fn words(line: &str) -> Words<'_> {
+fn first_line(text: &str) -> &str {
+    head(text, LINE_BYTES_MAX).lines().next().unwrap_or_default()
+}
+
+fn words(line: &str) -> impl Iterator<Item = (&str, &str)> {
     const DELIMITERS: [char; 5] = [' ', '\t', '=', '"', ','];
-    let line = line[..line.floor_char_boundary(LINE_BYTES_MAX)].lines().next().unwrap_or_default();
     let split = line.split_inclusive(DELIMITERS).map(|part| part.split_at(part.trim_end_matches(DELIMITERS).len()));
     split
         .map(|(word, end)| (if word.bytes().any(|byte| byte.is_ascii_digit()) { VARIABLE } else { word }, end))
         .take(WORDS_MAX)
-        .collect()
 }
 
 /// What the lines of a pattern have in common apart from its constant words: the service, the level, the number of
 /// words and the first word.
 type Shape<'a> = (&'a str, &'a str, usize, &'a str);
 
-fn shape<'a>(group: &'a LineGroup, line: &Line, words: &Words<'a>) -> Shape<'a> {
-    (&group.service, line.level, words.len(), words.first().map_or("", |(word, _)| word))
+fn shape<'a>(service: &'a str, level: &'a str, words: &Words<'a>) -> Shape<'a> {
+    (head(service, NAME_BYTES_MAX), level, words.len(), words.first().map_or("", |(word, _)| word))
 }
 
 fn covers(pattern: &Words<'_>, line: &Words<'_>) -> bool {
@@ -104,38 +113,162 @@ impl PatternFilter {
         self.0.iter().map(|key| format!("{:x}-{:x}", key.constants, key.hash)).collect::<Vec<_>>().join(".")
     }
 
-    pub(super) fn matches(&self, group: &LineGroup, line: &Line) -> bool {
-        let words = words(&line.line);
-        let is_covered = |key: &PatternKey| PatternKey::at(key.constants, shape(group, line, &words), &words) == *key;
-        self.0.split_first().is_some_and(|(own, others)| is_covered(own) && !others.iter().any(is_covered))
+    pub(super) fn matches(&self, line: &LineRecord<'_>) -> bool {
+        line.with_text(|text| {
+            let words: Words<'_> = words(first_line(text)).collect();
+            let shape = shape(&line.group.service, line.own.level(), &words);
+            let is_covered = |key: &PatternKey| PatternKey::at(key.constants, shape, &words) == *key;
+            self.0.split_first().is_some_and(|(own, others)| is_covered(own) && !others.iter().any(is_covered))
+        })
     }
 }
 
+#[derive(Clone, Serialize, Deserialize)]
+struct Row {
+    count: u64,
+    first_ms: u64,
+    trend: Vec<u64>,
+}
+
+impl Row {
+    const EMPTY: Row = Row { count: 0, first_ms: u64::MAX, trend: Vec::new() };
+
+    fn merge(&mut self, other: &Row) {
+        self.count = self.count.saturating_add(other.count);
+        self.first_ms = self.first_ms.min(other.first_ms);
+        add_columns(&mut self.trend, &other.trend);
+    }
+}
+
+/// The lines of one or more nodes, counted by their text.
+#[derive(Default, Serialize, Deserialize)]
+pub struct Patterns {
+    /// A key has the level, the text and the service, separated by line feeds.
+    rows: HashMap<String, Row>,
+    /// The number of lines for whose pattern there was no room.
+    other: u64,
+    is_estimate: bool,
+    /// The size of the rows that were added since patterns were last found.
+    #[serde(skip)]
+    bytes: usize,
+    #[serde(skip)]
+    key: String,
+}
+
+/// A text with its counts.
+struct Counted<'a> {
+    shape: Shape<'a>,
+    words: Words<'a>,
+    row: &'a Row,
+}
+
+impl Patterns {
+    /// Adds a line whose time is `at`, in Unix nanoseconds.
+    pub(super) fn add(&mut self, line: &LineRecord<'_>, at: u64, grid: &Grid) {
+        let mut key = std::mem::take(&mut self.key);
+        key.clear();
+        key.extend([line.own.level(), "\n"]);
+        line.with_text(|text| key.extend(words(first_line(text)).flat_map(<[&str; 2]>::from)));
+        key.extend(["\n", head(&line.group.service, NAME_BYTES_MAX)]);
+        self.update(&key, |row| {
+            row.count += 1;
+            row.first_ms = row.first_ms.min(at / 1_000_000);
+            grid.add(&mut row.trend, at, 1);
+        });
+        self.key = key;
+    }
+
+    fn update(&mut self, key: &str, change: impl FnOnce(&mut Row)) {
+        if let Some(row) = self.rows.get_mut(key) {
+            return change(row);
+        }
+        change(self.rows.entry(key.to_owned()).or_insert(Row::EMPTY));
+        self.bytes += ROW_BYTES + key.len();
+        if self.bytes > TEXTS_BYTES_MAX {
+            let (patterns, other) = self.find();
+            let row = |it: LogPattern| {
+                let key = [it.level, it.pattern, it.service].join("\n");
+                (key, Row { count: it.count, first_ms: it.first_ms, trend: it.trend })
+            };
+            let rows = patterns.into_iter().map(row).collect();
+            *self = Patterns { rows, other, is_estimate: true, ..Patterns::default() };
+        }
+    }
+
+    pub(super) fn merge(&mut self, other: Patterns) {
+        self.other = self.other.saturating_add(other.other);
+        self.is_estimate |= other.is_estimate;
+        for (key, theirs) in other.rows {
+            self.update(&key, |row| row.merge(&theirs));
+        }
+    }
+
+    /// Returns the patterns, and the number of lines that have none.
+    fn find(&self) -> (Vec<LogPattern>, u64) {
+        let mut texts: Vec<Counted<'_>> = self.rows.iter().filter_map(|(key, row)| counted(key, row)).collect();
+        // The order decides which texts get a pattern when the limit is reached, so it must not depend on chance.
+        texts.compact_sort_by(|a, b| {
+            (b.row.count, b.words.len())
+                .cmp(&(a.row.count, a.words.len()))
+                .then_with(|| (a.shape, &a.words).cmp(&(b.shape, &b.words)))
+        });
+        let shapes = learn(&texts);
+        let mut rows = HashMap::<(Shape<'_>, usize), Row>::new();
+        let mut other = self.other;
+        for text in &texts {
+            match shapes.get(&text.shape).and_then(|known| known.iter().position(|it| covers(it, &text.words))) {
+                Some(at) => rows.entry((text.shape, at)).or_insert(Row::EMPTY).merge(text.row),
+                None => other = other.saturating_add(text.row.count),
+            }
+        }
+        let mut patterns = Vec::new();
+        for ((shape, at), row) in rows {
+            patterns.push(shown(shape, &shapes[&shape][at], &shapes[&shape][..at], row));
+        }
+        (patterns, other)
+    }
+
+    pub fn into_response(self, covers: CoveredRange) -> PatternsResponse {
+        let (mut patterns, other) = self.find();
+        patterns.compact_sort_by(|a, b| {
+            b.count.cmp(&a.count).then_with(|| (&a.pattern, &a.filter).cmp(&(&b.pattern, &b.filter)))
+        });
+        let matched = patterns.iter().fold(other, |sum, pattern| sum.saturating_add(pattern.count));
+        PatternsResponse { covers, matched, sampled: self.is_estimate, other, patterns, searched: None }
+    }
+}
+
+fn counted<'a>(key: &'a str, row: &'a Row) -> Option<Counted<'a>> {
+    let (level, rest) = key.split_once('\n')?;
+    let (text, service) = rest.split_once('\n')?;
+    let words: Words<'_> = words(text).collect();
+    Some(Counted { shape: shape(service, level, &words), words, row })
+}
+
 /// Returns the patterns of each shape, the most specific first.
-fn learn<'a>(lines: impl Iterator<Item = (&'a LineGroup, &'a Line)>) -> HashMap<Shape<'a>, Vec<Words<'a>>> {
+fn learn<'a>(texts: &[Counted<'a>]) -> HashMap<Shape<'a>, Vec<Words<'a>>> {
     let mut shapes: HashMap<Shape<'_>, Vec<Words<'_>>> = HashMap::new();
     let mut found: HashMap<(Option<&str>, &str), usize> = HashMap::new();
-    for (group, line) in lines {
-        let words = words(&line.line);
-        let shape = shape(group, line, &words);
-        let known = shapes.get_mut(&shape).map_or(&mut [][..], |known| known);
-        if known.iter().any(|pattern| covers(pattern, &words)) {
+    for Counted { shape, words, .. } in texts {
+        let known = shapes.get_mut(shape).map_or(&mut [][..], |known| known);
+        if known.iter().any(|pattern| covers(pattern, words)) {
             continue;
         }
-        let similar = known.iter_mut().filter_map(|pattern| Some((similarity(pattern, &words)?, pattern)));
+        let similar = known.iter_mut().filter_map(|pattern| Some((similarity(pattern, words)?, pattern)));
         if let Some((_, pattern)) = similar.max_by_key(|(equal, _)| *equal) {
-            let different = pattern.iter_mut().zip(&words).filter(|(known, word)| known.0 != word.0);
+            let different = pattern.iter_mut().zip(words).filter(|(known, word)| known.0 != word.0);
             for (known, _) in different {
                 known.0 = VARIABLE;
             }
             continue;
         }
-        let limits = [((None, line.level), PATTERNS_MAX), ((Some(&*group.service), line.level), SERVICE_PATTERNS_MAX)];
+        let (service, level, ..) = *shape;
+        let limits = [((None, level), PATTERNS_MAX), ((Some(service), level), SERVICE_PATTERNS_MAX)];
         if limits.iter().all(|(key, max)| found.get(key).is_none_or(|count| count < max)) {
             for (key, _) in limits {
                 *found.entry(key).or_default() += 1;
             }
-            shapes.entry(shape).or_default().push(words);
+            shapes.entry(*shape).or_default().push(words.clone());
         }
     }
     for patterns in shapes.values_mut() {
@@ -144,58 +277,15 @@ fn learn<'a>(lines: impl Iterator<Item = (&'a LineGroup, &'a Line)>) -> HashMap<
     shapes
 }
 
-/// Returns the patterns of the lines that `passes` selects.
-pub(super) fn patterns(
-    chunks: &VecDeque<Arc<Chunk>>,
-    range: CoveredRange,
-    passes: impl Fn(&LineGroup, &Line) -> bool,
-) -> PatternsResponse {
-    let lines = chunks.iter().rev().flat_map(|chunk| chunk.lines.iter().rev().map(move |line| (chunk, line)));
-    let lines = lines.filter(|(chunk, line)| passes(&chunk.group, line));
-    let mut by_level: HashMap<&str, u64> = HashMap::new();
-    for (_, line) in lines.clone() {
-        *by_level.entry(line.level).or_default() += 1;
-    }
-    let weight = |line: &Line| by_level[line.level].div_ceil(SAMPLE_MAX);
-    // Sampling is random because programs log in cycles, which would bias every Nth line.
-    let mut random = fastrand::Rng::with_seed(1);
-    let sample: Vec<_> = lines.filter(|(_, line)| random.u64(..weight(line)) == 0).collect();
-    let shapes = learn(sample.iter().map(|(chunk, line)| (&*chunk.group, *line)));
-    let mut rows = HashMap::<(Shape<'_>, usize), LogPattern>::new();
-    let mut other = 0;
-    for (chunk, line) in sample {
-        let words = words(&line.line);
-        let at_ms = chunk.received_at / 1_000_000;
-        let shape = shape(&chunk.group, line, &words);
-        let known = shapes.get(&shape).map_or(&[][..], |known| known);
-        let Some(at) = known.iter().position(|pattern| covers(pattern, &words)) else {
-            other += weight(line);
-            continue;
-        };
-        let row = rows.entry((shape, at)).or_insert_with(|| empty_row(shape, &known[at], &known[..at]));
-        let point =
-            at_ms.saturating_sub(range.from_ms) * TREND_POINTS as u64 / (range.to_ms.saturating_sub(range.from_ms) + 1);
-        row.trend[(point as usize).min(TREND_POINTS - 1)] += weight(line);
-        row.count += weight(line);
-        row.first_ms = row.first_ms.min(at_ms);
-    }
-    let mut patterns: Vec<LogPattern> = rows.into_values().collect();
-    patterns.compact_sort_by(|a, b| {
-        b.count.cmp(&a.count).then_with(|| (&a.pattern, &a.filter).cmp(&(&b.pattern, &b.filter)))
-    });
-    let sampled = by_level.values().any(|count| *count > SAMPLE_MAX);
-    PatternsResponse { covers: range, matched: by_level.values().sum(), sampled, other, patterns }
-}
-
-fn empty_row(shape: Shape<'_>, pattern: &Words<'_>, preferred: &[Words<'_>]) -> LogPattern {
+fn shown(shape: Shape<'_>, pattern: &Words<'_>, preferred: &[Words<'_>], row: Row) -> LogPattern {
     let keys = std::iter::once(pattern).chain(preferred.iter().filter(|other| overlap(pattern, other)));
     LogPattern {
         pattern: pattern.iter().copied().flat_map(<[&str; 2]>::from).collect(),
         filter: PatternFilter(keys.map(|pattern| PatternKey::of(shape, pattern)).collect()).to_text(),
         service: shape.0.to_owned(),
         level: shape.1.to_owned(),
-        count: 0,
-        first_ms: u64::MAX,
-        trend: vec![0; TREND_POINTS],
+        count: row.count,
+        first_ms: row.first_ms,
+        trend: row.trend,
     }
 }

@@ -2,9 +2,10 @@
 //!
 //! At startup a reader finds the beginning of its window by binary search, and reads all shards in order of receipt.
 
-use crate::View;
 use crate::figures_reader::FiguresReader;
+use crate::log_line::SEARCHED_BYTES_MAX;
 use crate::seek::first_since;
+use crate::{FramePlace, View};
 use component::Task;
 use config::Config;
 use futures_util::future::select_all;
@@ -30,8 +31,6 @@ use wal::{DestinationId, Frame, Log, MergedItem, MergedReader, SkipReason};
 const EXPIRE_EVERY: Duration = Duration::from_secs(5);
 /// The maximum number of a file chunk's lines that are added to the view at a time.
 const LINES_AT_A_TIME: usize = 4096;
-/// The maximum length of an assembled line. The web UI shows no more than this.
-const LINE_BYTES_MAX: usize = 32 << 10;
 
 /// Returns a reader for each signal, and one for the figures of services.
 pub fn tasks(config: &Config, store: &Store, view: &View, stop: &CancellationToken) -> Vec<Task> {
@@ -58,7 +57,7 @@ pub fn tasks(config: &Config, store: &Store, view: &View, stop: &CancellationTok
             view: view.clone(),
             stop: stop.clone(),
             labels: file_lines::labels(config),
-            assembler: file_lines::assembler(file_lines::open_line_bytes(config), LINE_BYTES_MAX),
+            assembler: file_lines::assembler(file_lines::open_line_bytes(config), SEARCHED_BYTES_MAX),
             idle_lines: IdleLineTimer::default(),
         };
         tasks.push(Task::thread(format!("view/{signal}"), move || reader.run(since)));
@@ -131,7 +130,7 @@ impl ViewReader {
                 Ok(items) => {
                     for (shard, item) in &items {
                         if let Some(frame) = item.frame().filter(|frame| !is_copy(frame)) {
-                            self.show(frame);
+                            self.show(*shard, frame);
                         }
                         self.shards[*shard].count(item);
                     }
@@ -150,22 +149,23 @@ impl ViewReader {
         }
     }
 
-    fn show(&mut self, frame: &Frame) {
+    fn show(&mut self, shard: usize, frame: &Frame) {
         // The view needs increasing numbers. Sequence numbers of shards overlap, so the time is used instead.
         self.number = if self.shards.len() == 1 { frame.seq } else { frame.appended_at.max(self.number + 1) };
+        let place = FramePlace { number: self.number, shard, seq: frame.seq };
         let DecodedFrame { kind, intake_meta, raw } = match frame_codec::open(frame) {
             Ok(decoded) => decoded,
             Err(e) => return tracing::warn!(seq = frame.seq, error = %e, "skipped a frame in the local view"),
         };
         self.view.note_sender(kind, &intake_meta, &raw);
         let shown = match kind {
-            FrameKind::OtlpLogs => self.view.logs(self.number, &intake_meta, &raw),
-            FrameKind::OtlpTraces => self.view.traces(self.number, &intake_meta, &raw),
+            FrameKind::OtlpLogs => self.view.logs(place, &intake_meta, &raw),
+            FrameKind::OtlpTraces => self.view.traces(place, &intake_meta, &raw),
             FrameKind::OtlpMetrics => self.view.otlp_metrics(self.number, &intake_meta, &raw),
             FrameKind::Series => self.view.series(self.number, &intake_meta, &raw),
             FrameKind::Pprof if !is_time_profile(&intake_meta) => return,
             FrameKind::Pprof => self.view.profiles(self.number, &intake_meta, &raw),
-            FrameKind::LogChunk | FrameKind::LogRecords => return self.show_lines(frame),
+            FrameKind::LogChunk | FrameKind::LogRecords => return self.show_lines(place, frame),
             // Profiles pushed to `/ingest` have many formats, and most lack the data that the view needs.
             FrameKind::Quarantined | FrameKind::PyroscopeIngest => return,
         };
@@ -175,18 +175,17 @@ impl ViewReader {
     }
 
     /// Adds the lines that a chunk completes in small batches, because empty lines expand a hundredfold when decoded.
-    fn show_lines(&mut self, frame: &Frame) {
+    fn show_lines(&mut self, place: FramePlace, frame: &Frame) {
         let Some(chunk) = Chunk::open(frame) else { return };
-        let received_at = chunk.decoded.intake_meta.received_at;
-        let mut place = None;
+        let mut position = None;
         let mut first = 0;
         loop {
             let mut shown = Vec::new();
-            let more = chunk.walk(&mut self.assembler, &mut place, &mut |line| {
+            let more = chunk.walk(&mut self.assembler, &mut position, &mut |line| {
                 shown.push(Line { source: line.source, record: line.record.into_owned() });
                 shown.len() < LINES_AT_A_TIME
             });
-            self.view.lines(self.number, first, received_at, &shown, &self.labels);
+            self.view.lines(place, first, &chunk.decoded.intake_meta, &shown, &self.labels);
             first += shown.len() as u32;
             if !more {
                 return;

@@ -62,6 +62,13 @@ impl<'a> Encoded<'a> {
         Encoded { bytes, shape }
     }
 
+    /// Returns an encoded span that is not part of a request.
+    pub(super) fn span(bytes: &'a [u8]) -> Option<Self> {
+        let scope =
+            Shape::of(RequestKind::Traces).child(request::RESOURCE_GROUPS)?.child(resource_group::SCOPE_GROUPS)?;
+        Some(Encoded { bytes, shape: scope.child(scope_group::ITEMS)? })
+    }
+
     pub(super) fn bytes(self) -> &'a [u8] {
         self.bytes
     }

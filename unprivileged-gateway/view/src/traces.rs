@@ -3,10 +3,14 @@
 //! Each trace's summary (root, duration, errors) is updated on arrival. The oldest trace is evicted first; its later
 //! spans begin a new one.
 
+use crate::instance::PodFilter;
 use crate::log_line::ALLOCATION_BYTES;
 use crate::search::Search;
+use crate::search::span::SpanRecord;
 use crate::span::{HeldSpan, SpanResource, origin_bytes, shown_bytes};
 use api::{CoveredRange, TraceResponse, TraceSummary, TracesResponse};
+use expression::Record;
+use model::signal::Signal;
 use model::sort::CompactSort;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -32,13 +36,26 @@ pub enum TraceOrder {
     Slowest,
 }
 
+/// The spans that a search of the WAL returns or counts, among those that pass its filters.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum SpanChoice {
+    /// All if the search has a wanted term or selects failures. Otherwise the roots, or the requests of its service.
+    #[default]
+    Listed,
+    Requests,
+    All,
+}
+
 /// Selects traces. The default selects all.
 #[derive(Clone, Debug, Default)]
 pub struct TraceQuery {
     /// A service that the trace must include. The duration of its span then counts for `min_ms` and for the order.
     pub service: String,
-    /// A search that at least one span must match, and whose excluded terms no span may have; see [`crate::search`].
+    /// A search that at least one span must match, and whose excluded terms no span may have; see
+    /// [`expression::query`].
     pub q: String,
+    pub place: PodFilter,
+    pub spans: SpanChoice,
     /// Whether to select only traces with a failed span.
     pub failed: bool,
     pub min_ms: f64,
@@ -55,15 +72,21 @@ pub struct TraceQuery {
 }
 
 impl TraceQuery {
-    /// Whether a search of the WAL lists a span. It lists the spans that match the terms or have failed, or else, if
-    /// the query has no other filter than excluded terms, the requests.
-    pub(super) fn lists(&self, span: &HeldSpan, search: &Search) -> bool {
-        let is_first = if self.service.is_empty() { span.parent_id.is_empty() } else { span.is_request() };
-        (if self.failed { span.status == "error" } else { is_first || search.has_wanted_term() })
+    /// Whether a search of the WAL lists a span. It does not test the pod.
+    pub(super) fn lists(&self, span: &SpanRecord<'_>, search: &Search) -> bool {
+        let head = &span.head;
+        let is_chosen = match self.spans {
+            SpanChoice::All => true,
+            SpanChoice::Listed if self.failed || search.query.has_wanted_term() => true,
+            SpanChoice::Listed if self.service.is_empty() => head.is_root(),
+            SpanChoice::Listed | SpanChoice::Requests => head.is_request(),
+        };
+        is_chosen
+            && (!self.failed || head.has_failed())
             && (self.service.is_empty() || *self.service == *span.origin.service)
-            && self.overlaps(span.start, span.end)
-            && (span.end - span.start) as f64 >= self.min_ms * 1e6
-            && search.matches(span)
+            && self.overlaps(head.start, head.end)
+            && (head.end - head.start) as f64 >= self.min_ms * 1e6
+            && search.query.matches(span)
     }
 
     fn overlaps(&self, start_ns: u64, end_ns: u64) -> bool {
@@ -163,7 +186,7 @@ impl Traces {
     }
 
     pub(super) fn list(&self, query: &TraceQuery) -> TracesResponse {
-        let search = Search::new(&query.q);
+        let search = Search::new(&query.q, Signal::Traces);
         let mut services = BTreeSet::new();
         let mut rows = Vec::new();
         for id in self.by_arrival.values().rev() {
@@ -224,16 +247,16 @@ impl Trace {
 
     fn add(&mut self, span: HeldSpan, shared: usize) {
         self.bytes += span.bytes() + shared;
-        self.shown_bytes += shown_bytes(&span);
+        self.shown_bytes += shown_bytes(&span.encoded, &span.origin);
         self.start = self.start.min(span.start);
         self.end = self.end.max(span.end);
-        self.errors += usize::from(span.status == "error");
+        self.errors += usize::from(span.has_failed);
         if self.services.len() < SERVICES_MAX && !self.services.contains(&span.origin.service) {
             self.services.push(span.origin.service.clone());
             self.bytes += size_of::<Arc<str>>();
         }
         // A span without a parent names the trace; until one comes, the earliest does.
-        let rank = |span: &HeldSpan| (!span.parent_id.is_empty(), span.start);
+        let rank = |span: &HeldSpan| (span.parent_id != [0; 8], span.start);
         if self.spans.get(self.root).is_none_or(|root| rank(&span) < rank(root)) {
             self.root = self.spans.len();
         }
@@ -246,8 +269,8 @@ impl Trace {
         self.spans.push(span);
     }
 
-    fn root(&self) -> (&str, Arc<str>) {
-        self.spans.get(self.root).map_or(("", "".into()), |span| (&span.name, span.origin.service.clone()))
+    fn root(&self) -> (String, Arc<str>) {
+        self.spans.get(self.root).map(|span| (span.name(), span.origin.service.clone())).unwrap_or_default()
     }
 
     /// Returns the duration of the trace in nanoseconds, or that of the longest span of the query's service.
@@ -259,12 +282,20 @@ impl Trace {
             own.map(|span| span.end - span.start).max()?
         };
         let is_hidden = query.without_own && self.services.iter().all(|name| **name == *telemetry::OWN_SERVICE);
+        let is_in_place = |span: &HeldSpan| query.place.has(span.origin.pod().each_ref().map(String::as_str));
         let is_match = !is_hidden
             && query.overlaps(self.start, self.end)
             && (!query.failed || self.errors > 0)
             && duration as f64 / 1e6 >= query.min_ms
-            && search.matches_among(&self.spans);
+            && (query.place.is_empty() || self.spans.iter().any(is_in_place))
+            && (search.query.selects_all() || self.matches(search));
         is_match.then_some(duration)
+    }
+
+    fn matches(&self, search: &Search) -> bool {
+        let records: Vec<_> =
+            self.spans.iter().map(|span| SpanRecord { origin: &span.origin, head: span.head() }).collect();
+        search.query.matches_among(&records.iter().map(|record| record as &dyn Record).collect::<Vec<_>>())
     }
 }
 
@@ -282,7 +313,7 @@ impl Row<'_> {
         TraceSummary {
             trace_id: crate::value::hex(id),
             service,
-            name: name.to_owned(),
+            name,
             start_ms: trace.start as f64 / 1e6,
             duration_ms: trace.end.saturating_sub(trace.start) as f64 / 1e6,
             service_ms: has_service.then_some(duration as f64 / 1e6),
@@ -306,25 +337,4 @@ fn overview<'a, 'b>(rows: &'a mut [Row<'b>]) -> Vec<&'a Row<'b>> {
         picked.into_iter().map(move |at| &column[at])
     };
     rows.chunk_by(|a, b| ms(a) / width == ms(b) / width).flat_map(pick).collect()
-}
-
-pub(super) fn shown(span: &HeldSpan) -> api::Span {
-    api::Span {
-        trace_id: crate::value::hex(&span.trace_id),
-        instance: span.origin.instance.clone(),
-        has_profiles: false,
-        span_id: span.span_id.clone(),
-        parent_id: span.parent_id.clone(),
-        service: span.origin.service.clone(),
-        name: span.name.clone(),
-        kind: span.kind.to_owned(),
-        start_ns: span.start.to_string(),
-        end_ns: span.end.to_string(),
-        status: span.status.to_owned(),
-        status_message: span.status_message.clone(),
-        scope: span.scope.clone(),
-        attributes: span.attributes.clone(),
-        resource: Some(span.origin.resource.clone()),
-        events: span.events.clone(),
-    }
 }

@@ -14,6 +14,8 @@ pub(super) const DEPTH_MAX: usize = 32;
 pub(super) const VALUE_BYTES_MAX: usize = 8 * 1024;
 /// The maximum length of a line in the view.
 pub(super) const LINE_BYTES_MAX: usize = 32 * 1024;
+const MARKER_END: &str = " bytes in total)";
+const MARKER_BYTES_MAX: usize = 48;
 const TOO_DEEP: &str = "(truncated: nested too deeply)";
 
 /// Returns lowercase hexadecimal digits.
@@ -31,10 +33,11 @@ pub(super) fn head(text: &str, bytes_max: usize) -> &str {
 
 /// Truncates `text` to `bytes_max` bytes and appends its full length, if it is longer.
 pub(super) fn cut(text: &str, bytes_max: usize) -> String {
-    if text.len() <= bytes_max {
+    let is_cut = || text.len() <= bytes_max.saturating_add(MARKER_BYTES_MAX) && text.ends_with(MARKER_END);
+    if text.len() <= bytes_max || is_cut() {
         return text.to_owned();
     }
-    format!("{}… (truncated, {} bytes in total)", head(text, bytes_max), text.len())
+    format!("{}… (truncated, {}{MARKER_END}", head(text, bytes_max), text.len())
 }
 
 /// Formats a body or attribute as Loki receives it: strings unchanged, lists and maps as JSON, bytes as base64.

@@ -6,7 +6,8 @@ use schemars::JsonSchema;
 
 const TIME_RANGE: &[Parameter] =
     &[("from_ms", "integer", "The start of the time range."), ("to_ms", "integer", "The end of the time range.")];
-const SEARCH: Parameter = ("q", "string", "A search: words, \"a phrase\", -excluded, key=value or /regex/.");
+const SEARCH: Parameter =
+    ("q", "string", "A search, such as `timeout OR refused`, `status>=500` or `\"a phrase\" -health`.");
 const LIMIT: Parameter = ("limit", "integer", "The maximum number of results.");
 const CURSOR: Parameter = ("cursor", "string", "The `next` of the previous page.");
 const CONTEXT: Parameter = ("context", "string", "`1` adds the other lines of the services, marked with `is_context`.");
@@ -16,15 +17,13 @@ const LOG_FILTER: &[Parameter] = &[
     ("level", "string", "Levels, separated by commas."),
     ("service", "string", "Services, separated by commas."),
     TRACE_ID,
+    NAMESPACE,
+    POD,
     ("pattern", "string", "The `filter` of a pattern."),
     ("label.NAME", "string", "The exact value of the label or metadata NAME. There may be several such parameters."),
 ];
-const TRACE_FILTER: &[Parameter] = &[
-    SEARCH,
-    ("service", "string", "The name of a service."),
-    ("status", "string", "`error` selects failures."),
-    ("min_ms", "number", "The minimum duration."),
-];
+const TRACE_FILTER: &[Parameter] =
+    &[SEARCH, ("service", "string", "The name of a service."), NAMESPACE, POD, STATUS, DURATION];
 const PROFILE_FILTER: &[Parameter] = &[
     ("service", "string", "The service of the profile or of its process's records, or a program's or script's name."),
     ("pid", "integer", "A process ID."),
@@ -35,8 +34,18 @@ const WIDER_SCOPE: Parameter =
     ("scope", "string", "`node` (the default), `edges` for this node and its edges, or `cluster`.");
 const SCOPE: Parameter =
     ("scope", "string", "`cluster` (the default), `edges` for this node and its edges, or `node`.");
-const PLACE: &[Parameter] =
-    &[("namespace", "string", "A Kubernetes namespace."), ("pod", "string", "The name of a pod.")];
+const NAMESPACE: Parameter = ("namespace", "string", "A Kubernetes namespace.");
+const POD: Parameter = ("pod", "string", "The name of a pod.");
+const STATUS: Parameter = ("status", "string", "`error` selects failed spans.");
+const DURATION: Parameter = ("min_ms", "number", "The minimum duration of a span.");
+const RECORDS: Parameter =
+    ("records", "string", "`lines` (the default), `spans`, or `requests` for the root, server and consumer spans.");
+const SERVICE_RANGE: &[Parameter] = &[
+    ("from_ms", "integer", "The start of a time range, whose stored records are counted instead of the live figures."),
+    TIME_RANGE[1],
+    WAIT,
+    WIDER_SCOPE,
+];
 const PAGING: &[Parameter] = &[("order", "string", "`newest` (the default) or `oldest`."), LIMIT, CURSOR, SCOPE];
 const WAIT: Parameter =
     ("wait_ms", "integer", "The time after which the newest part of the range is returned. The default is 20,000.");
@@ -71,6 +80,7 @@ pub(super) fn add_all(api: &mut Document) {
     cluster(api);
     queries(api);
     searches(api);
+    counts(api);
     releases(api);
     wal(api);
 }
@@ -202,13 +212,17 @@ fn queries(api: &mut Document) {
         ])
         .json::<AroundResponse>()
         .errors(&[(404, "The line is not in the local view."), NO_VIEW]);
-    api.route("GET /api/v1/patterns", "Counts the log lines in the local view by pattern.")
-        .parameters(LOG_FILTER)
-        .parameters(TIME_RANGE)
-        .json::<PatternsResponse>()
-        .errors(&[NO_VIEW]);
+    api.route(
+        "GET /api/v1/patterns",
+        "Counts the lines of the local view by pattern. With `scope`, it equals `search/patterns`.",
+    )
+    .parameters(LOG_FILTER)
+    .parameters(TIME_RANGE)
+    .parameters(&[WIDER_SCOPE])
+    .json::<PatternsResponse>()
+    .errors(&[NO_VIEW]);
     api.route("GET /api/v1/services", "Returns the rates, errors and latency of each service.")
-        .parameters(&[WIDER_SCOPE])
+        .parameters(SERVICE_RANGE)
         .json::<ServicesResponse>()
         .errors(&[NO_VIEW]);
     api.route("GET /api/v1/service", "Returns the routes, calls, exceptions and statements of one service.")
@@ -216,11 +230,11 @@ fn queries(api: &mut Document) {
             ("name!", "string", "The name of the service."),
             ("route", "string", "The name of a route, to which the requests and what is found in them are limited."),
         ])
-        .parameters(&[WIDER_SCOPE])
+        .parameters(SERVICE_RANGE)
         .json::<ServiceResponse>()
-        .errors(&[(404, "The service or the route is not in the local view."), NO_VIEW]);
+        .errors(&[(404, "The service or the route has no records in that time."), NO_VIEW]);
     api.route("GET /api/v1/service_map", "Returns who calls whom, and where errors and delays begin.")
-        .parameters(&[WIDER_SCOPE])
+        .parameters(SERVICE_RANGE)
         .json::<ServiceMapResponse>()
         .errors(&[NO_VIEW]);
     api.route("GET /api/v1/traces", "Searches the traces in the local view.")
@@ -241,6 +255,7 @@ fn queries(api: &mut Document) {
     api.route("GET /api/v1/series", "Lists the metrics in the local view.")
         .parameters(&[("q", "string", "Text that the name or the help text must contain."), LIMIT])
         .parameters(&[("service", "string", "Selects the series whose `job` is this service.")])
+        .parameters(&[WIDER_SCOPE])
         .json::<SeriesResponse>()
         .errors(&[NO_VIEW]);
     api.route("GET /api/v1/query_range", "Returns the points of the matching series in the local view.")
@@ -253,6 +268,7 @@ fn queries(api: &mut Document) {
             ("max_points", "integer", "The maximum number of points per series. The default is 300."),
         ])
         .parameters(TIME_RANGE)
+        .parameters(&[WIDER_SCOPE])
         .json::<RangeResponse>()
         .errors(&[NO_VIEW]);
     api.route("GET /api/v1/processes", "Lists the processes in the local view by CPU time.")
@@ -265,17 +281,17 @@ fn queries(api: &mut Document) {
         .errors(&[(404, "No samples match, and the format is `folded` or `pprof`."), NO_VIEW]);
     profile::<ProfileResponse>(api.route("GET /api/v1/stored/profile", "Merges the matching profiles in the WAL."))
         .errors(&[(404, "The gateway stores no profiles, or no samples match and the format is not `json`.")]);
-    api.route("GET /api/v1/stored/logs", "Searches the log lines in the WAL.")
+    api.route("GET /api/v1/stored/logs", "Returns the matching log lines of the WAL in order of arrival.")
         .parameters(&[CONTEXT])
         .parameters(LOG_FILTER)
         .parameters(TIME_RANGE)
-        .parameters(&[CURSOR])
+        .parameters(&[CURSOR, WIDER_SCOPE])
         .json::<StoredPage<LogLine>>()
         .errors(&[NOT_STORED]);
-    api.route("GET /api/v1/stored/spans", "Searches the spans in the WAL.")
+    api.route("GET /api/v1/stored/spans", "Returns the matching spans of the WAL in order of arrival.")
         .parameters(TRACE_FILTER)
         .parameters(TIME_RANGE)
-        .parameters(&[TRACE_ID, CURSOR])
+        .parameters(&[TRACE_ID, CURSOR, WIDER_SCOPE])
         .json::<StoredPage<Span>>()
         .errors(&[NOT_STORED]);
 }
@@ -284,14 +300,12 @@ fn searches(api: &mut Document) {
     api.route("GET /api/v1/search/logs", "Searches the log lines in the WALs of all nodes.")
         .parameters(&[CONTEXT])
         .parameters(LOG_FILTER)
-        .parameters(PLACE)
         .parameters(TIME_RANGE)
         .parameters(PAGING)
         .json::<SearchPage<LogLine>>();
     api.route("GET /api/v1/search/spans", "Searches the spans in the WALs of all nodes, or returns those of a trace.")
         .parameters(TRACE_FILTER)
         .parameters(&[TRACE_ID])
-        .parameters(PLACE)
         .parameters(TIME_RANGE)
         .parameters(PAGING)
         .json::<SearchPage<Span>>();
@@ -300,7 +314,6 @@ fn searches(api: &mut Document) {
         "Lists the traces of the matching spans. Two pages may list the same trace.",
     )
     .parameters(TRACE_FILTER)
-    .parameters(PLACE)
     .parameters(TIME_RANGE)
     .parameters(PAGING)
     .json::<SearchPage<TraceSummary>>();
@@ -315,6 +328,32 @@ fn searches(api: &mut Document) {
         .parameters(&[("timeline", "string", "`1` adds the usage of the selected processes in the time range.")])
         .parameters(&[WAIT, SCOPE])
         .errors(&[(404, "No samples match, and the format is `folded` or `pprof`.")]);
+}
+
+fn counts(api: &mut Document) {
+    api.route("GET /api/v1/search/count", "Counts the matching lines or spans of all nodes, by fields and over time.")
+        .parameters(&[
+            RECORDS,
+            ("by", "string", "Up to four fields, separated by commas, such as `service,level` or `customer.id`."),
+            ("step_ms", "integer", "The length of a column of time."),
+            ("columns", "integer", "The approximate maximum number of columns, from which a round length is chosen."),
+            ("limit", "integer", "The maximum number of groups. The default is 100."),
+        ])
+        .parameters(LOG_FILTER)
+        .parameters(&[STATUS, DURATION])
+        .parameters(TIME_RANGE)
+        .parameters(&[WAIT, SCOPE])
+        .json::<CountResponse>();
+    api.route("GET /api/v1/search/patterns", "Counts the matching lines of all nodes by pattern.")
+        .parameters(LOG_FILTER)
+        .parameters(TIME_RANGE)
+        .parameters(&[WAIT, SCOPE])
+        .json::<PatternsResponse>();
+    api.route("GET /api/v1/search/terms", "Explains how the text of a search is understood.")
+        .parameters(&[SEARCH, RECORDS])
+        .json::<SearchTerms>();
+    api.route("GET /api/v1/search/round", "Internal: returns what a node has counted in one round.")
+        .status(200, "The sums, in MessagePack.");
 }
 
 fn profile<T: JsonSchema>(operation: Operation<'_>) -> Operation<'_> {
@@ -340,7 +379,6 @@ fn releases(api: &mut Document) {
     let not_configured = (409, "No destination of any node has `release_ignores`.");
     api.route("POST /api/v1/release", "Sends held-back records of a trace, or of a pod or service in a time range.")
         .parameters(&[TRACE_ID, ("service", "string", "The name of a service.")])
-        .parameters(PLACE)
         .parameters(TIME_RANGE)
         .parameters(options)
         .parameters(&[("job", "integer", "Set by nodes, which repeat a request with it until the release has ended.")])

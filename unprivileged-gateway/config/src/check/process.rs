@@ -97,7 +97,7 @@ pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
 /// Warns about keys that do nothing in this stage.
 fn check_unused_keys(path: &str, stage: &Stage, selectors: &[Selector], checker: &mut Checker<'_>) {
     let mut leaves = selectors.iter().flat_map(Selector::leaves);
-    let has_ottl = stage.transform.is_some() || leaves.any(|leaf| matches!(leaf, Selector::Ottl { .. }));
+    let has_ottl = stage.transform.is_some() || leaves.any(|leaf| matches!(leaf, Selector::Text { .. }));
     for (key, is_set) in
         [("context", stage.context.is_some()), ("error_mode", stage.error_mode.is_some() && stage.parse.is_none())]
     {

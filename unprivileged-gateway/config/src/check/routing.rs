@@ -71,12 +71,12 @@ fn check_conditions(
         conditions::check_operators(checker, path, selector);
     }
     for leaf in selectors(settings).flat_map(Selector::leaves) {
-        if let Selector::Ottl { key, .. } = leaf
+        if let Selector::Text { key, .. } = leaf
             && !to.signals().iter().any(|signal| route::applies_to(*signal, leaf))
         {
             let at = format!("{path}.{key}");
             let help = "use `log` for logs, `span` for traces, `metric` or `datapoint` for metrics, or `resource`";
-            checker.error(&at, format!("`{at}` has a path that the records of `{path}` do not have"), help);
+            checker.error(&at, format!("`{at}` has a path or a field that the records of `{path}` do not have"), help);
         }
     }
 }

@@ -1,9 +1,12 @@
 //! The interface by which every form of record yields its fields, and by which statements change them.
 
 pub(crate) mod name;
+mod texts;
 
 use crate::arena::ArenaVec;
 use crate::{Arena, Fault, Field, Layer, Name, Value};
+use model::signal::Signal;
+pub use texts::{TextVisitor, any_text};
 
 /// A record as it is stored: an OTLP message, a line with the labels of its file, a series, or the labels of a profile.
 pub trait Record {
@@ -19,6 +22,11 @@ pub trait Record {
 
     /// Returns the label or attribute that a name refers to in one layer. [`Name`] knows the order of the layers.
     fn attribute<'a>(&'a self, name: &Name, layer: Layer, arena: &'a Arena) -> Result<Option<Value<'a>>, Fault>;
+
+    /// Whether one of the texts in which a word is searched for passes the test.
+    fn any_text(&self, signal: Signal, arena: &Arena, test: TextVisitor<'_>) -> Result<bool, Fault> {
+        any_text(self, signal, arena, test)
+    }
 
     /// Whether the sender has given the record its own attributes, which then override those of its resource.
     fn prefers_own(&self) -> bool {

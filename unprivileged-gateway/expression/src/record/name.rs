@@ -158,6 +158,10 @@ impl Name {
         Name { meaning: Some(Meaning::Service), reads_attribute: false, ..Name::attribute("service", signal) }
     }
 
+    pub(crate) fn without_attribute(self) -> Name {
+        Name { reads_attribute: false, ..self }
+    }
+
     /// Whether it has one value for all records of a resource that says where they come from.
     pub fn is_of_resource(&self) -> bool {
         self.level() == Level::Resource

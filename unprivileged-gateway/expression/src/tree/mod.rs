@@ -3,6 +3,7 @@
 pub mod functions;
 pub(crate) mod path;
 pub(crate) mod reads;
+pub(crate) mod term;
 
 use crate::text_test::TextTest;
 use crate::tree::functions::{Call, Prepared};
@@ -31,6 +32,8 @@ pub(crate) enum Expr {
     Compare(Box<Expr>, Relation, Box<Expr>),
     /// A test of the notation in maps.
     Test(Box<Expr>, Box<TextTest>),
+    /// A term of a search.
+    Term(Box<term::Term>),
     Not(Box<Expr>),
     All(Vec<Expr>),
     /// The `or` of OTTL, which a fault ends.
@@ -60,7 +63,9 @@ pub(crate) enum Relation {
 impl Expr {
     pub(crate) fn children(&self) -> Vec<&Expr> {
         match self {
-            Expr::Scalar(_) | Expr::Text(_) | Expr::Bytes(_) | Expr::Prepared(_) | Expr::Name(_) => Vec::new(),
+            Expr::Scalar(_) | Expr::Text(_) | Expr::Bytes(_) | Expr::Prepared(_) | Expr::Name(_) | Expr::Term(_) => {
+                Vec::new()
+            }
             Expr::List(items) | Expr::All(items) | Expr::Or(items) | Expr::Any(items) => items.iter().collect(),
             Expr::Map(pairs) => pairs.iter().flat_map(|(key, value)| [key, value]).collect(),
             Expr::Path(path) => path.keys.iter().collect(),
@@ -84,7 +89,13 @@ impl Expr {
             Expr::Name(name) => name.kind(),
             Expr::Call(call) => call.function.result,
             Expr::Prepared(_) | Expr::Index(..) | Expr::Math(..) => Type::Any,
-            Expr::Compare(..) | Expr::Test(..) | Expr::Not(_) | Expr::All(_) | Expr::Or(_) | Expr::Any(_) => Type::Bool,
+            Expr::Compare(..)
+            | Expr::Test(..)
+            | Expr::Term(_)
+            | Expr::Not(_)
+            | Expr::All(_)
+            | Expr::Or(_)
+            | Expr::Any(_) => Type::Bool,
         }
     }
 
@@ -135,6 +146,7 @@ impl Expr {
         match self {
             Expr::Compare(left, relation, right) => relation.holds(left.eval(draft)?, right.eval(draft)?, draft.arena),
             Expr::Test(value, test) => test.holds(value.eval(draft)?, draft.arena),
+            Expr::Term(term) => term.holds(draft),
             Expr::Not(condition) => Ok(!condition.holds(draft)?),
             Expr::All(conditions) => find(conditions, false, false, draft).map(|is_found| !is_found),
             Expr::Or(conditions) => find(conditions, true, false, draft),

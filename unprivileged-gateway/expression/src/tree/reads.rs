@@ -41,6 +41,7 @@ impl Reads {
     pub(crate) fn add_expr(&mut self, expr: &Expr) {
         match expr {
             Expr::Name(name) => self.add_name(name),
+            Expr::Term(term) => term.add_reads(self),
             Expr::Path(path) => {
                 self.level = self.level.max(path.level);
                 self.has_resource_path |= path.level == Level::Resource;

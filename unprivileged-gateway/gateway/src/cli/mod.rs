@@ -11,6 +11,7 @@ mod exit;
 mod man_pages;
 pub mod query;
 pub mod release;
+mod times;
 mod verbs;
 mod wal;
 
@@ -114,6 +115,9 @@ pub fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Invocation, cla
         CliCommand::Logs(args) => Invocation::Query { request: request(args.config), query: Query::Logs(args.query) },
         CliCommand::Traces(args) => {
             Invocation::Query { request: request(args.config), query: Query::Traces(args.query) }
+        }
+        CliCommand::Metrics(args) => {
+            Invocation::Query { request: request(args.config), query: Query::Metrics(args.query) }
         }
         CliCommand::Profile(args) => {
             Invocation::Query { request: request(args.config), query: Query::Profile(args.query) }

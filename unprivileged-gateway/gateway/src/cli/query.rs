@@ -1,16 +1,16 @@
 //! Arguments of the commands that query what a running gateway has stored.
 
+use super::times::{self, End};
 use super::{CONFIGURATION, ConfigArgs, Format};
 use clap::builder::FalseyValueParser;
 use clap::{Args, ValueEnum};
-use model::quantity::parse_duration;
 use std::path::PathBuf;
-use std::time::Duration;
 
 #[derive(Clone, Debug)]
 pub enum Query {
     Logs(LogsQuery),
     Traces(TracesQuery),
+    Metrics(MetricsQuery),
     Profile(ProfileQuery),
     Services(ServicesQuery),
     Usage { by: String, format: Format },
@@ -26,17 +26,32 @@ pub(super) struct QueryArgs<T: Args> {
 }
 
 #[derive(Args, Clone, Debug)]
+pub struct TimeRange {
+    /// Start of the time range: a duration before now (2h), a time of day (14:05), a timestamp (2026-03-01T03:10Z) or
+    /// `all` [default: 15m, or all for a single trace].
+    #[arg(long, value_name = "TIME", env = "BULKHEAD_SINCE", hide_env_values = true, value_parser = times::unix_ms)]
+    pub since: Option<u64>,
+    /// End of the time range: a duration before now, a time of day or a timestamp.
+    #[arg(long, value_name = "TIME", env = "BULKHEAD_UNTIL", hide_env_values = true, value_parser = times::end)]
+    pub until: Option<End>,
+}
+
+impl TimeRange {
+    /// Returns the parameters of the API. `default_ms` is the start if none was given.
+    pub fn parameters(&self, default_ms: Option<u64>) -> String {
+        let until = self.until.as_ref().map(|end| end.after(self.since.unwrap_or(0)));
+        let [from, to] = [self.since.or(default_ms), until].map(|ms| ms.map(|ms| ms.to_string()).unwrap_or_default());
+        format!("from_ms={from}&to_ms={to}")
+    }
+}
+
+#[derive(Args, Clone, Debug)]
 pub struct Selection {
     /// Show only this service.
     #[arg(long, value_name = "NAME", env = "BULKHEAD_SERVICE", hide_env_values = true)]
     pub service: Option<String>,
-    /// Start of the time range: a duration before now (2h), a timestamp (2026-03-01T03:10Z) or `all` [default: 15m, or
-    /// all for a single trace].
-    #[arg(long, value_name = "TIME", env = "BULKHEAD_SINCE", hide_env_values = true, value_parser = unix_ms)]
-    pub since: Option<u64>,
-    /// End of the time range: a duration before now or a timestamp.
-    #[arg(long, value_name = "TIME", env = "BULKHEAD_UNTIL", hide_env_values = true, value_parser = unix_ms)]
-    pub until: Option<u64>,
+    #[command(flatten)]
+    pub range: TimeRange,
     /// Search only this gateway, and not the other members, collectors and edges.
     #[arg(long, env = "BULKHEAD_LOCAL", hide_env_values = true, value_parser = FalseyValueParser::new())]
     pub local: bool,
@@ -46,16 +61,26 @@ pub struct Selection {
 pub struct Listing {
     #[command(flatten)]
     pub selection: Selection,
-    /// Search expression: words in any order, "a phrase", -excluded, key=value or /regex/.
+    /// Search, such as `timeout OR refused`, `status>=500` or `"a phrase" -health`.
     #[arg(long, value_name = "SEARCH", env = "BULKHEAD_GREP", hide_env_values = true, allow_hyphen_values = true)]
     pub grep: Option<String>,
     /// Show only the records of this Kubernetes namespace.
-    #[arg(long, value_name = "NAME", env = "BULKHEAD_NAMESPACE", hide_env_values = true, conflicts_with = "follow")]
+    #[arg(long, value_name = "NAME", env = "BULKHEAD_NAMESPACE", hide_env_values = true)]
     pub namespace: Option<String>,
     /// Show only the records of this pod.
-    #[arg(long, value_name = "NAME", env = "BULKHEAD_POD", hide_env_values = true, conflicts_with = "follow")]
+    #[arg(long, value_name = "NAME", env = "BULKHEAD_POD", hide_env_values = true)]
     pub pod: Option<String>,
-    /// Keep printing new records as they arrive at this gateway. Other nodes are not asked.
+    /// Count the records by up to four fields, such as `service,level`.
+    #[arg(
+        long,
+        value_name = "FIELDS",
+        env = "BULKHEAD_COUNT_BY",
+        hide_env_values = true,
+        value_delimiter = ',',
+        conflicts_with_all = ["follow", "details"]
+    )]
+    pub count_by: Vec<String>,
+    /// Keep printing new records as they arrive.
     #[arg(
         short,
         long,
@@ -73,15 +98,32 @@ pub struct Listing {
     pub format: Format,
 }
 
+const SERVICES_SINCE: &str = "Count the stored records from this time on, instead of showing the live figures: a \
+    duration before now (2h), a time of day (14:05), a timestamp (2026-03-01T03:10Z) or `all`";
+
 pub const LEVELS: [&str; 7] = ["trace", "debug", "info", "warn", "error", "critical", "fatal"];
 
 #[derive(Args, Clone, Debug)]
 pub struct LogsQuery {
+    /// Search, as with --grep. Put `--` before a term that begins with a minus sign.
+    #[arg(value_name = "SEARCH")]
+    pub words: Vec<String>,
     #[command(flatten)]
     pub listing: Listing,
-    /// Show only this level and more severe ones.
-    #[arg(long, value_name = "LEVEL", env = "BULKHEAD_LEVEL", hide_env_values = true, value_parser = LEVELS)]
-    pub level: Option<String>,
+    /// Show only the last N lines of the time range.
+    #[arg(
+        short = 'n',
+        long,
+        value_name = "N",
+        env = "BULKHEAD_TAIL",
+        hide_env_values = true,
+        value_parser = clap::value_parser!(u32).range(1..=100_000),
+        conflicts_with_all = ["follow", "context", "patterns", "count_by"]
+    )]
+    pub tail: Option<u32>,
+    /// Show only this level and more severe ones: trace, debug, info, warn, error, critical or fatal.
+    #[arg(long, value_name = "LEVEL", env = "BULKHEAD_LEVEL", hide_env_values = true, value_parser = level)]
+    pub level: Option<&'static str>,
     /// Show only the lines of this trace.
     #[arg(long, value_name = "ID", env = "BULKHEAD_TRACE", hide_env_values = true, value_parser = trace_id)]
     pub trace: Option<String>,
@@ -93,16 +135,16 @@ pub struct LogsQuery {
         value_name = "N",
         env = "BULKHEAD_CONTEXT",
         hide_env_values = true,
-        conflicts_with = "patterns"
+        conflicts_with_all = ["patterns", "count_by"]
     )]
     pub context: Option<u16>,
-    /// Count the lines of the local view by pattern.
+    /// Count the lines by pattern.
     #[arg(
         long,
         env = "BULKHEAD_PATTERNS",
         hide_env_values = true,
         value_parser = FalseyValueParser::new(),
-        conflicts_with_all = ["follow", "namespace", "pod"]
+        conflicts_with_all = ["follow", "count_by"]
     )]
     pub patterns: bool,
 }
@@ -110,7 +152,7 @@ pub struct LogsQuery {
 #[derive(Args, Clone, Debug)]
 pub struct TracesQuery {
     /// Print this trace as a tree.
-    #[arg(value_name = "ID", value_parser = trace_id, conflicts_with_all = ["follow", "slowest"])]
+    #[arg(value_name = "ID", value_parser = trace_id, conflicts_with_all = ["follow", "slowest", "count_by"])]
     pub id: Option<String>,
     #[command(flatten)]
     pub listing: Listing,
@@ -118,8 +160,70 @@ pub struct TracesQuery {
     #[arg(long, value_name = "LEVEL", env = "BULKHEAD_LEVEL", hide_env_values = true, value_parser = ["error"])]
     pub level: Option<String>,
     /// Show only the N slowest spans.
-    #[arg(long, value_name = "N", env = "BULKHEAD_SLOWEST", hide_env_values = true, conflicts_with = "follow")]
+    #[arg(
+        long,
+        value_name = "N",
+        env = "BULKHEAD_SLOWEST",
+        hide_env_values = true,
+        conflicts_with_all = ["follow", "count_by"]
+    )]
     pub slowest: Option<u16>,
+    /// With --count-by, count all spans and not only the requests.
+    #[arg(
+        long,
+        env = "BULKHEAD_ALL_SPANS",
+        hide_env_values = true,
+        value_parser = FalseyValueParser::new(),
+        requires = "count_by"
+    )]
+    pub all_spans: bool,
+}
+
+#[derive(Args, Clone, Debug)]
+pub struct MetricsQuery {
+    /// Print the matching series, such as `up` or `up{job="node"}`.
+    #[arg(value_name = "SELECTOR", conflicts_with_all = ["grep", "service"])]
+    pub selector: Option<String>,
+    /// List only the metrics whose name or help contains this text.
+    #[arg(long, value_name = "TEXT", env = "BULKHEAD_GREP", hide_env_values = true)]
+    pub grep: Option<String>,
+    /// List only the metrics of this service.
+    #[arg(long, value_name = "NAME", env = "BULKHEAD_SERVICE", hide_env_values = true)]
+    pub service: Option<String>,
+    /// Print the increase per second.
+    #[arg(
+        long,
+        env = "BULKHEAD_RATE",
+        hide_env_values = true,
+        value_parser = FalseyValueParser::new(),
+        requires = "selector"
+    )]
+    pub rate: bool,
+    /// Print the sum of the series.
+    #[arg(
+        long,
+        env = "BULKHEAD_SUM",
+        hide_env_values = true,
+        value_parser = FalseyValueParser::new(),
+        requires = "selector"
+    )]
+    pub sum: bool,
+    /// Print one sum for each combination of these labels.
+    #[arg(
+        long,
+        value_name = "LABELS",
+        env = "BULKHEAD_SUM_BY",
+        hide_env_values = true,
+        value_delimiter = ',',
+        requires = "selector"
+    )]
+    pub sum_by: Vec<String>,
+    #[command(flatten)]
+    pub range: TimeRange,
+    #[command(flatten)]
+    pub nodes: super::ScopeArgs,
+    #[command(flatten)]
+    pub output: FormatArgs,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -172,6 +276,7 @@ pub struct ProfileQuery {
 }
 
 #[derive(Args, Clone, Debug)]
+#[command(mut_arg("since", |arg| arg.help(SERVICES_SINCE)))]
 pub struct ServicesQuery {
     /// Print the routes, calls, exceptions and slowest statements of this service.
     #[arg(value_name = "NAME", conflicts_with = "calls")]
@@ -182,6 +287,8 @@ pub struct ServicesQuery {
     /// List who calls whom, including databases and queues.
     #[arg(long, env = "BULKHEAD_CALLS", hide_env_values = true, value_parser = FalseyValueParser::new())]
     pub calls: bool,
+    #[command(flatten)]
+    pub range: TimeRange,
     #[command(flatten)]
     pub nodes: super::ScopeArgs,
     #[command(flatten)]
@@ -195,14 +302,9 @@ pub struct FormatArgs {
     pub format: Format,
 }
 
-pub(super) fn unix_ms(text: &str) -> Result<u64, &'static str> {
-    let ago = |ago: Duration| telemetry::unix_ms().saturating_sub(ago.as_millis().try_into().unwrap_or(u64::MAX));
-    let at = || text.parse::<jiff::Timestamp>().ok()?.as_millisecond().try_into().ok();
-    (text == "all")
-        .then_some(0)
-        .or(parse_duration(text).ok().map(ago))
-        .or_else(at)
-        .ok_or("expected a duration such as 2h, or a timestamp with a time zone such as 2026-03-01T03:10Z")
+fn level(text: &str) -> Result<&'static str, &'static str> {
+    let level = view::level_named(text).filter(|level| LEVELS.contains(level));
+    level.ok_or("expected trace, debug, info, warn, error, critical or fatal")
 }
 
 pub(super) fn trace_id(text: &str) -> Result<String, &'static str> {

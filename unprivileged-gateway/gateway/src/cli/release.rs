@@ -1,7 +1,8 @@
 //! Arguments of `gateway release`.
 
 use super::Format;
-use super::query::{trace_id, unix_ms};
+use super::query::trace_id;
+use super::times::unix_ms;
 use clap::builder::{FalseyValueParser, NonEmptyStringValueParser};
 use clap::{ArgGroup, Args};
 use model::quantity::parse_duration;

@@ -43,10 +43,12 @@ pub(super) enum CliCommand {
     Run(RunArgs),
     /// List services with their request rate, errors and latency and say where an incident begins, or show one service.
     Services(QueryArgs<query::ServicesQuery>),
-    /// Print or search the stored log lines.
+    /// Print, search or count the stored log lines.
     Logs(QueryArgs<query::LogsQuery>),
-    /// List the stored spans, or print one trace as a tree.
+    /// List or count the stored spans, or print one trace as a tree.
     Traces(QueryArgs<query::TracesQuery>),
+    /// List the metrics of the local view, or print the series of one.
+    Metrics(QueryArgs<query::MetricsQuery>),
     /// Show the functions that use the most CPU, or save a profile in pprof format.
     Profile(QueryArgs<query::ProfileQuery>),
     /// Send the held-back debug lines and spans of a trace, a pod or a service.

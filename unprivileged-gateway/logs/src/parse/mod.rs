@@ -18,7 +18,7 @@ pub use evidence::{Explanation, History, Origin, Shape};
 pub use fields::begins_as_logfmt;
 pub use format::Format;
 pub use settings::{Choice, MultilineSettings, SettingError, Settings};
-pub use visit::visit_json;
+pub use visit::{visit_fields, visit_json};
 
 use crate::multiline::Multiline;
 use crate::record::Fields;

@@ -10,6 +10,11 @@ pub fn visit_json<'t>(text: &'t [u8], visit: &mut dyn FnMut(&[u8], Value<'t>)) -
     json::members(text, |key, value| with_children(key, value, 0, visit))
 }
 
+/// Visits the fields of a text in any format that `auto` recognises.
+pub fn visit_fields<'t>(text: &'t [u8], visit: &mut dyn FnMut(&[u8], Value<'t>)) {
+    visit_any_format(text, false, visit);
+}
+
 fn with_children<'t>(path: &[u8], value: Value<'t>, depth: usize, visit: Visit<'_, 't>) {
     visit(path, value);
     if depth < DEPTH_MAX && path.len() < PATH_BYTES_MAX {

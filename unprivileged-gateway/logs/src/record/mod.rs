@@ -42,6 +42,12 @@ impl Record<'_> {
         self.parsed_level.or_else(|| level::detect(&self.text)).filter(|level| *level != level::NO_LEVEL)
     }
 
+    /// Whether its text without colours, or the value of one of its own labels or metadata, passes a test.
+    pub fn any_text(&self, test: &mut dyn FnMut(&[u8]) -> bool) -> bool {
+        let mut fields = self.metadata.pairs().chain(self.labels.pairs());
+        test(&crate::ansi::strip(&self.text)) || fields.any(|(name, value)| name != b"detected_level" && test(value))
+    }
+
     /// Whether the record has IDs, labels or metadata of its own.
     #[inline]
     pub fn has_fields(&self) -> bool {

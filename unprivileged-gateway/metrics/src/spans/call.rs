@@ -38,6 +38,10 @@ pub struct Call {
     pub has_failed: bool,
     /// The time at which its last span was received, in Unix nanoseconds.
     pub received_at: u64,
+    /// The earlier end of its two spans, or the end of the consumer's.
+    pub ended_at: u64,
+    /// Whether only the client has failed, after the server had responded. SDKs record a status of 4xx in this way.
+    pub is_client_error: bool,
     is_repeat: bool,
     sides: Sides,
 }
@@ -55,6 +59,11 @@ impl Call {
             connection: if is_messaging { Connection::Messaging } else { Connection::Direct },
             has_failed: client.has_failed || server.has_failed,
             received_at: client.received_at.max(server.received_at),
+            ended_at: if is_messaging { server.ended_at } else { client.ended_at.min(server.ended_at) },
+            is_client_error: !is_messaging
+                && client.has_failed
+                && !server.has_failed
+                && client.duration_ns >= server.duration_ns,
             is_repeat: client.is_paired,
             sides: Sides::Both([Side::of(client.clone()), Side::of(server)]),
         }
@@ -66,9 +75,9 @@ impl Call {
             _ if half.is_database => Connection::Database,
             _ => Connection::Virtual,
         };
-        let Half { has_failed, received_at, kind, .. } = half;
+        let Half { has_failed, received_at, ended_at, kind, .. } = half;
         let sides = if kind.is_caller() { Sides::Client(Side::of(half)) } else { Sides::Server(Side::of(half)) };
-        Call { connection, has_failed, received_at, is_repeat: false, sides }
+        Call { connection, has_failed, received_at, ended_at, is_client_error: false, is_repeat: false, sides }
     }
 
     /// Returns the client's and the server's side. The one that exists also stands for a virtual one.

@@ -18,6 +18,8 @@ pub struct Request<'a> {
     pub duration_ns: u64,
     /// The time at which a gateway first received the span, in Unix nanoseconds.
     pub received_at: u64,
+    /// The end of the span, which is never after `received_at`.
+    pub ended_at: u64,
 }
 
 #[derive(Debug)]
@@ -67,7 +69,8 @@ impl Facts {
         if is_request && self.reserve(size_of::<HeldRequest>() + service.len() + span.name.len()) {
             let start = self.names.len();
             self.names.push_str(&String::from_utf8_lossy(span.name));
-            let rest = Request { service: "", name: "", kind, is_root, has_failed, duration_ns, received_at };
+            let ended_at = span.ended_at(received_at);
+            let rest = Request { service: "", name: "", kind, is_root, has_failed, duration_ns, received_at, ended_at };
             self.requests.push(HeldRequest { service: service.clone(), name: start..self.names.len(), rest });
         }
     }

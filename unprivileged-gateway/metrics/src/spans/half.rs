@@ -16,6 +16,8 @@ const PARTIES_BYTES_MAX: usize = 16 << 20;
 const VERSION: u8 = 1;
 /// The maximum size of a half with its party in a batch.
 const ENTRY_BYTES_MAX: usize = (4 + 2 * NAMES_MAX) * (VALUE_BYTES_MAX + 16);
+/// The age of a half is sent only from this many seconds on.
+const LATE_S: u64 = 20;
 /// The name of a callee about which its client span says nothing.
 const UNKNOWN: &str = "unknown";
 
@@ -211,6 +213,7 @@ pub(super) struct Half {
     pub(super) link: [u8; 8],
     pub(super) duration_ns: u64,
     pub(super) received_at: u64,
+    pub(super) ended_at: u64,
     pub(super) expires_at: u64,
     pub(super) kind: Kind,
     /// The number of times that the half was sent to another member.
@@ -242,6 +245,7 @@ impl Half {
             link: if kind.is_caller() { id.span } else { span.parent },
             duration_ns,
             received_at,
+            ended_at: span.ended_at(received_at),
             expires_at,
             kind,
             hops: 0,
@@ -288,7 +292,9 @@ pub(super) fn batches(mut halves: Vec<(usize, Half)>, bytes_max: usize, now: u64
             out.extend_from_slice(id);
         }
         put_varint(out, half.duration_ns);
-        put_varint(out, half.expires_at.saturating_sub(now) / 1_000_000);
+        let wait_ms = (half.expires_at.saturating_sub(now) / 1_000_000).min(u32::MAX.into());
+        let age_s = Some(now.saturating_sub(half.ended_at) / 1_000_000_000).filter(|age_s| *age_s >= LATE_S);
+        put_varint(out, age_s.unwrap_or(0).min(u32::MAX.into()) << u32::BITS | wait_ms);
         batch.halves += 1;
         batches.push(batch);
     }
@@ -312,13 +318,18 @@ pub(super) fn read_batch(batch: &[u8], parties: &mut Parties, wait_ns: u64, now:
         } else {
             halves.last()?.party.clone()
         };
+        let id = SpanId { trace: take(rest)?, span: take(rest)? };
+        let link = take(rest)?;
+        let duration_ns = wire::varint(rest).ok()?;
+        let times = wire::varint(rest).ok()?;
         halves.push(Half {
             party,
-            id: SpanId { trace: take(rest)?, span: take(rest)? },
-            link: take(rest)?,
-            duration_ns: wire::varint(rest).ok()?,
+            id,
+            link,
+            duration_ns,
             received_at: now,
-            expires_at: now + wire::varint(rest).ok()?.saturating_mul(1_000_000).min(wait_ns),
+            ended_at: now.saturating_sub((times >> u32::BITS) * 1_000_000_000),
+            expires_at: now + (u64::from(times as u32) * 1_000_000).min(wait_ns),
             kind: Kind::of(kind.into()),
             hops,
             has_failed,

@@ -200,6 +200,15 @@ impl Analyzer {
         }
     }
 
+    /// Returns the name that a client or producer span gives its callee, and whether that is a database.
+    pub fn callee(&mut self, encoded: &[u8]) -> (String, bool) {
+        let span = Span::read(encoded);
+        let mut attributes = Attributes::default();
+        attributes.read(span.attributes, span::ATTRIBUTES, &self.names);
+        let (party, is_database) = self.parties.of_span(span.kind, &Resource::default(), &attributes);
+        (party.peer.clone(), is_database)
+    }
+
     /// Resolves the halves that have waited long enough. It visits all halves, so call it about once per second.
     pub fn expire(&mut self, now: u64) {
         self.pairing.expire(now, now, &mut self.outputs);

@@ -78,6 +78,7 @@ pub(super) struct Span<'a> {
     pub(super) kind: Kind,
     pub(super) status: Status,
     pub(super) duration_ns: u64,
+    end: u64,
     trace_state: &'a [u8],
     /// The fields of the span from its first attribute on, and from its first event on.
     pub(super) attributes: &'a [u8],
@@ -120,7 +121,13 @@ impl<'a> Span<'a> {
         // A start that is missing, or in another unit, would give a duration of decades.
         let has_start = start > 0 && (start >= EARLIEST_NS || end < EARLIEST_NS);
         span.duration_ns = if has_start { end.saturating_sub(start) } else { 0 };
+        span.end = end;
         span
+    }
+
+    /// Returns the time at which the span counts. That is its end, unless the end is missing or still to come.
+    pub(super) fn ended_at(&self, received_at: u64) -> u64 {
+        if self.end >= EARLIEST_NS { self.end.min(received_at) } else { received_at }
     }
 
     pub(super) fn events(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {

@@ -7,10 +7,11 @@
 //! fields, in this order. The text of a line can therefore not hide the namespace that it comes from.
 
 use super::FrameFields;
-use expression::{Arena, Fault, Field, Layer, Level, Map, Name, Pair, Record, Value};
+use expression::{Arena, Fault, Field, Layer, Level, Map, Name, Pair, Record, TextVisitor, Value, any_text};
 use logs::level::severity_number;
 use logs::record::{self, Fields};
 use model::aliases::{as_attribute, is_same};
+use model::signal::Signal;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 pub(super) const SERVICE_NAME: &str = "service.name";
@@ -192,6 +193,14 @@ impl Record for LineRecord<'_> {
             _ => None,
         };
         Ok(value.map(Value::Text))
+    }
+
+    /// The attributes that only name the file or the stream are no texts of a line.
+    fn any_text(&self, signal: Signal, arena: &Arena, test: TextVisitor<'_>) -> Result<bool, Fault> {
+        match self.own {
+            OwnPart::Line { record, .. } => Ok(record.any_text(test)),
+            _ => any_text(self, signal, arena, test),
+        }
     }
 
     fn can_set(&self, field: Field) -> bool {

@@ -25,7 +25,7 @@ export function remember(address: string, signal: AbortSignal, pages = 1): void 
   const params = new URLSearchParams(query);
   const section = [
     path.replace(/traces\/.*/, 'trace'),
-    ['query', 'limit', 'order'].map((name) => params.get(name)),
+    ['query', 'limit', 'order', 'by', 'columns'].map((name) => params.get(name)),
     ['before', 'baseline', 'held', 'timeline'].map((name) => params.has(name)),
   ].join(' ');
   requests.set(section, { address, signal, pages });

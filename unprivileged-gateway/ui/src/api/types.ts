@@ -23,7 +23,7 @@ export type NodeState = 'ok' | 'behind' | 'silent' | 'failing';
 /** A pod or process, which links records to CPU profiles. */
 export type Instance = { namespace: string; pod: string } | { pid: number };
 /** How a service differs from its usual state. Services are listed in the order of these values. */
-export type ServiceChange = 'more_errors' | 'slower' | 'silent' | 'new' | 'none';
+export type ServiceChange = 'more_errors' | 'slower' | 'silent' | 'less_traffic' | 'new' | 'none';
 
 export interface Schema {
   [k: string]: unknown;
@@ -123,18 +123,30 @@ export interface Call {
   to: NodeName;
 }
 /**
- * The requests of a service or route, or the calls from one node to another, in the current and the
- * previous minute. They are counted before sampling.
+ * The requests of a service or route, or the calls from one node to another. The live figures are counted
+ * before sampling.
  */
 export interface Figures {
   /** One of `more_errors`, `slower` and `none`. */
-  change: 'more_errors' | 'slower' | 'silent' | 'new' | 'none';
+  change: 'more_errors' | 'slower' | 'silent' | 'less_traffic' | 'new' | 'none';
+  /**
+   * The calls that only the client has marked as failed, as it does after a status of 4xx. They are no
+   * errors.
+   */
+  client_errors_per_s: number;
+  errors: number;
   errors_per_s: number;
   /** The time since which more have failed than usual. */
   errors_since_ms: number | null;
+  p50_ms: number | null;
   p95_ms: number | null;
+  p99_ms: number | null;
+  requests: number;
   requests_per_s: number;
-  /** The start of the minute since which the p95 has been much higher than usual. */
+  /** During a slowdown, the duration above which a request is slow, and the share of such requests. */
+  slow_above_ms: number | null;
+  slow_share: number | null;
+  /** The start of the minute since which the p95 or the share of slow requests has been unusual. */
   slower_since_ms: number | null;
   /** The p95 of the last minutes that were not slower. */
   usual_p95_ms: number | null;
@@ -156,11 +168,15 @@ export interface CapabilitySets {
   /** The capabilities that the process may make effective. */
   permitted: number;
 }
-/** A place where errors or a delay begin. */
+/** A place where errors or a delay begin, as the failed or the slow traces show. */
 export interface Cause {
   /** The services that fail or are slower as a result, the most distant caller first. */
   affected: string[];
+  examined: number;
+  example: SpanReference;
   origin: NodeName;
+  /** The routes through which the traces lead to it. */
+  routes: RouteName[];
   /**
    * The service whose spans show the details. It is the origin, or its caller if only the calls to the origin
    * have changed.
@@ -170,6 +186,18 @@ export interface Cause {
   symptom: Symptom;
   /** A sentence such as `front and orders fail because billing does`. */
   text: string;
+  /** The number of traces that show it, out of those that were examined, and the deepest span of one. */
+  traces: number;
+  /** The version of `service` that was deployed just before, or null. */
+  version: string | null;
+}
+export interface SpanReference {
+  span_id: string;
+  trace_id: string;
+}
+export interface RouteName {
+  route: string;
+  service: string;
 }
 /**
  * A directory that the probe cannot enter or a file that it cannot read, although a sampled process runs
@@ -330,6 +358,60 @@ export interface ConnectedEdge {
   name: string;
   since_ms: number;
 }
+export interface CountGroup {
+  /** The number of records in each column. */
+  columns: number[];
+  count: number;
+  /** The number of failed spans. Like the percentiles of their durations, it says nothing about lines. */
+  failed: number;
+  p50_ms: number | null;
+  p95_ms: number | null;
+  p99_ms: number | null;
+  /** The value of each field. It is empty if the records do not have the field. */
+  values: string[];
+}
+/** The numbers of the matching records of all nodes. A line counts at its own time, and a span at its end. */
+export interface CountResponse {
+  /** The fields by which the records are grouped. */
+  by: string[];
+  /** The largest groups. */
+  groups: CountGroup[];
+  /** Whether there were too many different values. The counts of the groups may then be too low. */
+  is_cut: boolean;
+  /** The number of records that are in none of `groups`. */
+  other: number;
+  searched: Searched;
+  step_ms: number;
+  /** The start of the first column, and the length of each. Both are 0 without columns. */
+  t0_ms: number;
+  total: CountGroup1;
+}
+/** While `has_more` is true, the counts before `reached_ms` are too low. */
+export interface Searched {
+  /** The time before which some node has deleted records. It is set if the requested range begins earlier. */
+  deleted_before_ms: number | null;
+  /** Whether a part of the time range has not been searched yet. */
+  has_more: boolean;
+  /** The nodes that were asked, beginning with the one that responds. */
+  nodes: NodeAnswer[];
+  /** While `has_more` is true, the time up to which the search has come. */
+  reached_ms: number;
+  /** The number of damaged records in the searched part. */
+  unreadable: number;
+}
+/** All matching records. */
+export interface CountGroup1 {
+  /** The number of records in each column. */
+  columns: number[];
+  count: number;
+  /** The number of failed spans. Like the percentiles of their durations, it says nothing about lines. */
+  failed: number;
+  p50_ms: number | null;
+  p95_ms: number | null;
+  p99_ms: number | null;
+  /** The value of each field. It is empty if the records do not have the field. */
+  values: string[];
+}
 /** The range of receive times that the local view covers. Both ends are zero while it is empty. */
 export interface CoveredRange {
   /** The lines, spans or samples that were evicted for space. Expired ones are not counted. */
@@ -356,10 +438,13 @@ export interface CpuTimeline {
   step_ms: number;
   t0_ms: number;
 }
-/** One value for each of the last 15 minutes, oldest first. An unknown value is null. */
+/** One value for each of 15 periods, oldest first. An unknown value is null. */
 export interface Curves {
   errors_per_s: (number | null)[];
+  p50_ms: (number | null)[];
   p95_ms: (number | null)[];
+  p99_ms: (number | null)[];
+  requests: number[];
   requests_per_s: (number | null)[];
 }
 export interface DestinationReplay {
@@ -698,12 +783,8 @@ export interface ExceptionGroup {
   /** The number of traces that have it, and the `q` that finds them. */
   traces: number;
   traces_search: string;
-  /** The traces or the log records of each of the last 15 minutes, whichever are more. */
+  /** The traces or the log records of each of 15 periods, whichever are more. */
   trend: number[];
-}
-export interface SpanReference {
-  span_id: string;
-  trace_id: string;
 }
 export interface ExportResponse {
   frames: ExportedFrame[];
@@ -743,6 +824,28 @@ export interface UnreadableRange {
    */
   was_synced: boolean;
   why: string;
+}
+/** Without a time range, figures cover the current and the previous minute, and curves the last 15 minutes. */
+export interface FiguresPeriod {
+  from_ms: number;
+  /** What the stored records cover. It is omitted for the live figures. */
+  searched?: Searched1 | null;
+  /** The length of each of the 15 periods of a curve or trend. The last one contains `to_ms`. */
+  step_ms: number;
+  to_ms: number;
+}
+/** How far a search has come, and which nodes took part. */
+export interface Searched1 {
+  /** The time before which some node has deleted records. It is set if the requested range begins earlier. */
+  deleted_before_ms: number | null;
+  /** Whether a part of the time range has not been searched yet. */
+  has_more: boolean;
+  /** The nodes that were asked, beginning with the one that responds. */
+  nodes: NodeAnswer[];
+  /** While `has_more` is true, the time up to which the search has come. */
+  reached_ms: number;
+  /** The number of damaged records in the searched part. */
+  unreadable: number;
 }
 /** A node with its latest report. Counts begin at the node's start. */
 export interface FleetNode {
@@ -833,6 +936,8 @@ export interface LogLinePage {
   held_since_ms: number | null;
   /** The `cursor` of the next page. */
   next: string;
+  /** The nodes that were asked. It is omitted if no other node was. */
+  nodes?: NodeAnswer[];
   records: LogLine[];
   /** The number of records that were deleted during the query, or are damaged. */
   unreadable: number;
@@ -843,26 +948,13 @@ export interface LogLineSearchPage {
   next: string;
   /** The records in the requested order of their own times. A record that several nodes hold occurs once. */
   records: LogLine[];
-  searched: Searched;
-}
-/** How far a search has come, and which nodes took part. */
-export interface Searched {
-  /** The time before which some node has deleted records. It is set if the requested range begins earlier. */
-  deleted_before_ms: number | null;
-  /** Whether a part of the time range has not been searched yet. */
-  has_more: boolean;
-  /** The nodes that were asked, beginning with the one that responds. */
-  nodes: NodeAnswer[];
-  /** While `has_more` is true, the time up to which the search has come. */
-  reached_ms: number;
-  /** The number of damaged records in the searched part. */
-  unreadable: number;
+  searched: Searched1;
 }
 export interface LogPattern {
   count: number;
   /** An opaque value for the parameter `pattern`, which selects the lines that are counted here. */
   filter: string;
-  /** The receive time of the pattern's first line in the view. */
+  /** The time of the pattern's first line in the range. */
   first_ms: number;
   level: string;
   /** The line with `<*>` in place of its variable words. */
@@ -926,8 +1018,10 @@ export interface PatternsResponse {
   other: number;
   /** The patterns, most frequent first. */
   patterns: LogPattern[];
-  /** Whether lines were sampled, which makes the counts estimates. */
+  /** Whether the counts are estimates, because the lines had too many different texts. */
   sampled: boolean;
+  /** What the counts cover. It is omitted for the local view. */
+  searched?: Searched1 | null;
 }
 /** A decoded payload. */
 export interface Payload {
@@ -1120,7 +1214,7 @@ export interface ProcessesResponse {
 }
 export interface ProcessesSearch {
   processes: ProcessesResponse;
-  searched: Searched;
+  searched: Searched1;
 }
 /** One flame graph. */
 export interface ProfileResponse {
@@ -1149,7 +1243,7 @@ export interface ProfileResponse {
 }
 export interface ProfileSearch {
   profile: ProfileResponse;
-  searched: Searched;
+  searched: Searched1;
 }
 export interface PurgeResponse {
   destinations: PurgedItems[];
@@ -1221,6 +1315,8 @@ export interface RangeResponse {
   /** The number of matching series that were omitted. */
   cut: number;
   name: string;
+  /** The nodes that were asked. It is omitted if no other node was. */
+  nodes?: NodeAnswer[];
   /** Whether the values are increases per second. */
   rate: boolean;
   series: RangeSeries[];
@@ -1341,6 +1437,15 @@ export interface ScrapeJob {
   unknown: number;
   up: number;
 }
+/** How the text of a search is understood. */
+export interface SearchTerms {
+  /** The search in words, such as `contains "timeout" and level is "error"`. */
+  description: string;
+  /** The texts to highlight in the results. */
+  highlights: string[];
+  /** The search for the whole text as it is, or null if that is what it means already. */
+  literal: string | null;
+}
 export interface Segment {
   bytes: number;
   /** The condition of the segment's header. */
@@ -1384,6 +1489,8 @@ export interface SeriesName {
 export interface SeriesResponse {
   covers: CoveredRange;
   names: SeriesName[];
+  /** The nodes that were asked. It is omitted if no other node was. */
+  nodes?: NodeAnswer[];
   /** The number of series of all matching names, listed or not. */
   series: number;
   /** The number of matching names, regardless of the limit. */
@@ -1397,6 +1504,16 @@ export interface ServiceMapResponse {
   /** Whether services or calls were omitted because there are too many or a name is too long. */
   is_cut: boolean;
   nodes: MapNode[];
+  period: FiguresPeriod1;
+}
+/** The time range of the figures, and the length of a period of the curves. */
+export interface FiguresPeriod1 {
+  from_ms: number;
+  /** What the stored records cover. It is omitted for the live figures. */
+  searched?: Searched1 | null;
+  /** The length of each of the 15 periods of a curve or trend. The last one contains `to_ms`. */
+  step_ms: number;
+  to_ms: number;
 }
 /**
  * One service, or one of its routes. The exceptions, statements and comparisons come from the stored
@@ -1407,24 +1524,34 @@ export interface ServiceResponse {
   calls: Call[];
   /** The causes that involve the service. */
   causes: Cause[];
-  /** The start of the first minute of every curve. */
+  /** The start of the first period of every curve. */
   curves_from_ms: number;
   /** The most frequent types, up to 50. */
   exceptions: ExceptionGroup[];
   failed: Comparison;
   /** The nodes that were asked. It is omitted if no other node was. */
   nodes?: NodeAnswer[];
+  period: FiguresPeriod2;
   requests: Route1;
   /** The routes that have changed, and then the busiest. */
   routes: Route[];
   slow: Comparison1;
-  /** This is twice the usual p95 during a slowdown, and otherwise the p95 of the examined requests. */
+  /** This is that of the figures during a slowdown, and otherwise the p95 of the examined requests. */
   slow_above_ms: number | null;
-  /** The receive time of the oldest span that was examined, or null if the service has none. */
+  /** The end of the oldest span that was examined, or null if the service has none. */
   spans_since_ms: number | null;
-  /** The slowest statements, up to 20. */
+  /** The statements that have added the most time, and then those that take the most, up to 20. */
   statements: Statement[];
   summary: ServiceSummary;
+}
+/** The time range of the figures, and the length of a period of the curves. */
+export interface FiguresPeriod2 {
+  from_ms: number;
+  /** What the stored records cover. It is omitted for the live figures. */
+  searched?: Searched1 | null;
+  /** The length of each of the 15 periods of a curve or trend. The last one contains `to_ms`. */
+  step_ms: number;
+  to_ms: number;
 }
 /** The requests of the chosen route. Without one, it has all requests and an empty name. */
 export interface Route1 {
@@ -1444,12 +1571,17 @@ export interface Comparison1 {
 }
 /** The database statements that differ only in their values. */
 export interface Statement {
+  /** How much that time has grown since the first periods, or null if it has hardly grown. */
+  added_ms: number | null;
   calls: number;
+  /** The calls and their time for each request of the last two periods. */
+  calls_per_request: number | null;
   errors: number;
   max_ms: number;
+  ms_per_request: number | null;
   /** The p95 of the last two minutes in which the statement ran. */
   p95_ms: number;
-  /** The p95 of each of the last 15 minutes. */
+  /** The p95 of each of 15 periods. */
   p95_trend: (number | null)[];
   /** The `q` that finds the traces. */
   search: string;
@@ -1458,14 +1590,18 @@ export interface Statement {
   text: string;
   total_ms: number;
 }
-/** A service's rates over the current and the previous minute. A request is a root, server or consumer span. */
+/**
+ * A service's figures. A span counts at its end, and a line at its own time. A request is a root, server or
+ * consumer span.
+ */
 export interface ServiceSummary {
   change: ServiceChange;
   /** The CPU cores in use, or null if no instance is profiled. */
   cores: number | null;
   error_lines_per_s: number;
-  /** The failed requests and error lines of each of the last 15 minutes. */
+  /** The failed requests and error lines of each of 15 periods. */
   error_trend: number[];
+  errors: number;
   errors_per_s: number;
   /**
    * The time of the first error since the last whole minute without one. With `more_errors`, it is that of
@@ -1473,20 +1609,42 @@ export interface ServiceSummary {
    */
   errors_since_ms: number | null;
   instances: Instance[];
+  /** The age of the records that arrive now, if they are too old for the curves. */
+  late_by_ms: number | null;
+  /** The start of the period since which the rate has been below a quarter of `usual_requests_per_s`. */
+  less_traffic_since_ms: number | null;
   lines_per_s: number;
   name: string;
+  p50_ms: number | null;
   p95_ms: number | null;
-  /** The p95 of each of the last 15 minutes, or null for a minute without requests. */
+  /** The p95 of each of 15 periods, or null for a minute without requests. */
   p95_trend: (number | null)[];
+  p99_ms: number | null;
+  requests: number;
   requests_per_s: number;
   /** The time of the last span or OTLP log record, if the service has sent no records or metrics for a minute. */
   silent_since_ms: number | null;
+  /** During a slowdown, the duration above which a request is slow, and the share of such requests. */
+  slow_above_ms: number | null;
+  slow_share: number | null;
   /** The route that has slowed down the most, or null if none has. It may be too rare to change `p95_ms`. */
   slower_route: Route | null;
-  /** The start of the minute since which the p95 has been much higher than usual. */
+  /** The start of the minute since which the p95 or the share of slow requests has been unusual. */
   slower_since_ms: number | null;
+  /** The deploys and restarts in the time of the curves. */
+  starts: Start[];
   /** The p95 of the last minutes in which the service was not slower. */
   usual_p95_ms: number | null;
+  usual_requests_per_s: number | null;
+}
+/** Instances of a service that have begun to send within one minute. */
+export interface Start {
+  at_ms: number;
+  instances: number;
+  /** Whether no earlier instance had this version. */
+  is_deploy: boolean;
+  /** Their `service.version`, or an empty string. */
+  version: string;
 }
 export interface ServicesResponse {
   causes: Cause[];
@@ -1494,7 +1652,17 @@ export interface ServicesResponse {
   is_cut: boolean;
   /** The nodes that were asked. It is omitted if no other node was. */
   nodes?: NodeAnswer[];
+  period: FiguresPeriod3;
   services: ServiceSummary[];
+}
+/** The time range of the figures, and the length of a period of the curves. */
+export interface FiguresPeriod3 {
+  from_ms: number;
+  /** What the stored records cover. It is omitted for the live figures. */
+  searched?: Searched1 | null;
+  /** The length of each of the 15 periods of a curve or trend. The last one contains `to_ms`. */
+  step_ms: number;
+  to_ms: number;
 }
 /** Records that will be quarantined at the next retry. */
 export interface SetAsideRecords {
@@ -1548,6 +1716,8 @@ export interface SpanPage {
   held_since_ms: number | null;
   /** The `cursor` of the next page. */
   next: string;
+  /** The nodes that were asked. It is omitted if no other node was. */
+  nodes?: NodeAnswer[];
   records: Span[];
   /** The number of records that were deleted during the query, or are damaged. */
   unreadable: number;
@@ -1558,7 +1728,7 @@ export interface SpanSearchPage {
   next: string;
   /** The records in the requested order of their own times. A record that several nodes hold occurs once. */
   records: Span[];
-  searched: Searched;
+  searched: Searched1;
 }
 export interface Target {
   discoveredLabels: { [k: string]: string };
@@ -1637,7 +1807,7 @@ export interface TraceSummarySearchPage {
   next: string;
   /** The records in the requested order of their own times. A record that several nodes hold occurs once. */
   records: TraceSummary[];
-  searched: Searched;
+  searched: Searched1;
 }
 export interface TracesResponse {
   covers: CoveredRange;

@@ -1,5 +1,5 @@
 // The Cluster page lists the members with their round-trip time and targets, and compares their membership lists.
-import type { Page, PageContext } from '../app';
+import type { PageContext } from '../app';
 import { getJson } from '../api/client';
 import { isUserActive } from '../user_activity';
 import type { ClusterResponse, ClusterEvent, PeerViewDiff, ClusterMember } from '../api/types';
@@ -18,20 +18,14 @@ const DEPARTED_ROW_MS = 3_600_000;
 
 const STATES: Record<ClusterMember['state'], State> = { participant: 'ok', viewer: 'wait', terminating: 'off' };
 
-export const cluster: Page = {
-  title: 'Cluster',
-  icon: 'cluster',
-  key: 'c',
-  timeless: true,
-  mount(context) {
-    const body = h('div', { testid: 'cluster' }, skeleton([40, 220]));
-    context.main.append(body, fleet(context));
-    const view = new ClusterView(context, body);
-    let ticks = 0;
-    context.scope.every(POLL_MS, () => (isUserActive() || ticks++ % IDLE_REFRESH_FACTOR === 0) && void view.load());
-    context.scope.add(context.app.stream.changed.on((link) => link === 'live' && void view.load()));
-  },
-};
+export function mount(context: PageContext): void {
+  const body = h('div', { testid: 'cluster' }, skeleton([40, 220]));
+  context.main.append(body, fleet(context));
+  const view = new ClusterView(context, body);
+  let ticks = 0;
+  context.scope.every(POLL_MS, () => (isUserActive() || ticks++ % IDLE_REFRESH_FACTOR === 0) && void view.load());
+  context.scope.add(context.app.stream.changed.on((link) => link === 'live' && void view.load()));
+}
 
 class ClusterView {
   #requestId = 0;

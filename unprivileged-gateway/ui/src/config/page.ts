@@ -1,6 +1,6 @@
 // The Config page shows the active configuration and the layer of each value. The gateway masks secrets before it sends
 // them.
-import type { Page, PageContext } from '../app';
+import type { PageContext } from '../app';
 import { getJson } from '../api/client';
 import type { ConfigResponse, ConfigValue } from '../api/types';
 import { fill, h, region, type Child } from '../dom/element';
@@ -14,39 +14,33 @@ import { sample } from './sample';
 type Layer = 'all' | 'set' | ConfigValue['layer'];
 type View = 'effective' | 'explain';
 
-export const config: Page = {
-  title: 'Config',
-  icon: 'config',
-  key: 'f',
-  timeless: true,
-  mount(context) {
-    const body = h('div');
-    context.main.append(preview(context.scope.signal), sample(context.scope.signal), body);
-    body.append(skeleton([28, 400]));
-    const load = () => {
-      getJson<ConfigResponse>('config', {}, context.scope.signal).then(
-        (response) => {
-          context.summary(
-            response.files.length ? `from ${response.files.join(', ')}` : 'from defaults, flags and the environment',
-          );
-          fill(body, new ConfigView(context, response).el);
-        },
-        (cause) => {
-          if (!context.scope.signal.aborted) fill(body, errorNotice(cause, load));
-        },
-      );
-    };
-    context.scope.add(context.app.stream.changed.on((link) => link === 'live' && load()));
-    let shown = JSON.stringify(context.app.status()?.config);
-    context.scope.add(
-      context.app.stream.status.on((status) => {
-        if (shown !== JSON.stringify(status.config)) load();
-        shown = JSON.stringify(status.config);
-      }),
+export function mount(context: PageContext): void {
+  const body = h('div');
+  context.main.append(preview(context.scope.signal), sample(context.scope.signal), body);
+  body.append(skeleton([28, 400]));
+  const load = () => {
+    getJson<ConfigResponse>('config', {}, context.scope.signal).then(
+      (response) => {
+        context.summary(
+          response.files.length ? `from ${response.files.join(', ')}` : 'from defaults, flags and the environment',
+        );
+        fill(body, new ConfigView(context, response).el);
+      },
+      (cause) => {
+        if (!context.scope.signal.aborted) fill(body, errorNotice(cause, load));
+      },
     );
-    load();
-  },
-};
+  };
+  context.scope.add(context.app.stream.changed.on((link) => link === 'live' && load()));
+  let shown = JSON.stringify(context.app.status()?.config);
+  context.scope.add(
+    context.app.stream.status.on((status) => {
+      if (shown !== JSON.stringify(status.config)) load();
+      shown = JSON.stringify(status.config);
+    }),
+  );
+  load();
+}
 
 class ConfigView {
   readonly el: HTMLElement;

@@ -11,7 +11,7 @@ export const noLines = (): HTMLElement =>
   );
 
 /** `held_ms` is the time of the oldest line that is held if the chosen range begins before it, and otherwise 0. */
-export const noMatch = (q: string, held_ms: number, clear: () => void): HTMLElement =>
+export const noMatch = (held_ms: number, clear: () => void): HTMLElement =>
   h(
     'div.empty',
     h('p', 'No log lines match in this time range. ', h('button.linklike', { onclick: clear }, 'Clear all filters')),
@@ -22,12 +22,5 @@ export const noMatch = (q: string, held_ms: number, clear: () => void): HTMLElem
         'because it is no longer held. ',
         h('code', 'storage.retain'),
         ' keeps delivered lines on disk for longer.',
-      ),
-    q &&
-      h(
-        'p.dim',
-        'The text or attributes of a line must contain every term of ',
-        h('code', q),
-        ', in any order. Case is ignored.',
       ),
   );

@@ -45,18 +45,13 @@ export class Facets {
   readonly el = h('div.facet');
   #counts: LogsResponse['facets'] = { level: {}, service: {} };
 
-  /** The services that searches have found. A filter hides the others from a search, but they can still be chosen. */
-  #found: string[] | null = null;
-
   constructor(
     private readonly choice: () => Choice,
     private readonly choose: (change: Partial<Choice>) => void,
   ) {}
 
-  /** `areFound` says that only the lines that a search has found are counted. */
-  setData(facets: LogsResponse['facets'], areFound = false): void {
+  setData(facets: LogsResponse['facets']): void {
     this.#counts = facets;
-    this.#found = areFound ? [...new Set([...(this.#found ?? []), ...Object.keys(facets.service)])] : null;
     this.draw();
   }
 
@@ -70,12 +65,11 @@ export class Facets {
     const order = [...new Set(levels)].sort(
       (a, b) => LEVELS.indexOf(levelClass(a)) - LEVELS.indexOf(levelClass(b)) || LEVELS.indexOf(b) - LEVELS.indexOf(a),
     );
-    const services = [...new Set([...Object.keys(this.#counts.service), ...service, ...(this.#found ?? [])])].sort(
+    const services = [...new Set([...Object.keys(this.#counts.service), ...service])].sort(
       (a, b) => (this.#counts.service[b] ?? 0) - (this.#counts.service[a] ?? 0),
     );
     fill(
       this.el,
-      this.#found && h('p.dim.none', 'Counts of the lines found'),
       h('h2.fh', 'Level'),
       order.map((v) => this.#row('level', v, level, `--lv-${levelClass(v)}`)),
       h('h2.fh', 'Service'),
@@ -98,7 +92,7 @@ export class Facets {
       'button.pick',
       { 'aria-pressed': String(on.has(value)), 'data-key': `${kind} ${value}`, onclick: toggle },
       h('span.a', color ? h('span.sw', { style: { background: `var(${color})` } }) : null, h('span', value || 'none')),
-      h('span.b', format.num(this.#counts[kind][value] ?? (this.#found ? NaN : 0))),
+      h('span.b', format.num(this.#counts[kind][value] ?? 0)),
     );
   }
 }

@@ -7,11 +7,14 @@ import { button, copy, keyValues } from '../dom/parts';
 import type { PageLifecycle } from '../page_lifecycle';
 import { narrow } from '../theme';
 import { levelClass } from './facets';
-import { jsonFields } from './fields';
+import { fieldTerm } from '../search/terms';
+import { fieldsOf } from './fields';
+import { splitMessage } from './message';
 import { identifier, isMemoryId } from './identity';
 
 const ROWS_MAX = 400;
 const MARKS_MAX = 16;
+const FILTERED_CHARS_MAX = 200;
 const NEAR_END_PX = 30;
 const RESOURCE = /^(cloud|container|deployment|host|k8s|os|process|scope|service|telemetry)_/;
 
@@ -22,6 +25,9 @@ interface Actions {
   /** `before` is the ID of the oldest line from the local view, or empty if lines from disk are shown. */
   older(before: string): void;
   only(service: string): void;
+  /** Adds a term to the search. */
+  narrow(term: string): void;
+  highlights(): readonly string[];
   /** Returns the address of the lines around a line. */
   around(line: LogLine): string;
   /** Returns the address of the lines of a line's pod around its time, or null if it has no pod. */
@@ -57,20 +63,20 @@ export class LogList {
   }
 
   /** Replaces the lines. Like `prepend`, it takes them newest first. */
-  show(lines: LogLine[], q: string, open: string): void {
+  show(lines: LogLine[], open: string): void {
     fill(
       this.el,
       this.#more,
-      ordered(lines).map((line) => this.#row(line, q)),
+      ordered(lines).map((line) => this.#row(line)),
     );
     this.expand(open);
     this.#toEnd();
   }
 
   /** Shows a line among its neighbours, in the order in which they were written. */
-  showAround({ lines, has_earlier, has_later }: AroundResponse, q: string, widen: (() => void) | null): void {
+  showAround({ lines, has_earlier, has_later }: AroundResponse, widen: (() => void) | null): void {
     const more = (label: string) => widen && h('button.linklike.older', { onclick: widen }, label);
-    const rows = lines.map((line) => this.#row(line, q));
+    const rows = lines.map((line) => this.#row(line));
     fill(this.el, has_earlier && more('Earlier lines'), rows, has_later && more('Later lines'));
     const chosen = rows[lines.findIndex((line) => !line.is_context)];
     chosen?.setAttribute('aria-current', 'true');
@@ -83,7 +89,7 @@ export class LogList {
   }
 
   /** Takes lines oldest first. `skipped` is Infinity if the number of lines that are missing before them is unknown. */
-  append(lines: LogLine[], q: string, skipped: number): void {
+  append(lines: LogLine[], skipped: number): void {
     if (!this.el.querySelector('.lg')) fill(this.el, this.#more);
     // Skip the lines that a reload has already added.
     const newest = this.#ids().filter(isMemoryId).sort().at(-1) ?? '';
@@ -106,17 +112,17 @@ export class LogList {
         row = row.previousElementSibling
       )
         next = row;
-      next = this.el.insertBefore(this.#row(line, q), next);
+      next = this.el.insertBefore(this.#row(line), next);
     }
     this.#trim('first');
     this.#toEnd();
   }
 
   /** Adds older lines, except for those that are shown already. Returns the number of added lines. */
-  prepend(lines: LogLine[], q: string): number {
+  prepend(lines: LogLine[]): number {
     const shown = this.lines;
     const known = new Set([...shown, ...identifier()(shown)].map((line) => line.id));
-    const rows = ordered(lines.filter((line) => !known.has(line.id))).map((line) => this.#row(line, q));
+    const rows = ordered(lines.filter((line) => !known.has(line.id))).map((line) => this.#row(line));
     if (!rows.length) return 0;
     if (!shown.length) fill(this.el, this.#more);
     const height = this.el.scrollHeight;
@@ -173,8 +179,10 @@ export class LogList {
     if (!end) this.#actions.pause();
   }
 
-  #row(line: LogLine, q: string): HTMLElement {
+  #row(line: LogLine): HTMLElement {
     const ms = format.nanosToMs(line.ts_ns);
+    const highlights = this.#actions.highlights();
+    const [message, rest] = splitMessage(line.line, highlights);
     const el = h(
       'div.lg',
       {
@@ -189,7 +197,7 @@ export class LogList {
       h('span.ts', Number.isFinite(ms) ? format.stamp(ms, !narrow()) : '–'),
       h('span.lv', { 'data-letter': line.level.charAt(0).toUpperCase() }, line.level),
       h('span.ap', line.service),
-      h('span.ms', marked(line.line, q)),
+      h('span.ms', marked(message, highlights), rest && h('span.dim', ' ', marked(rest, highlights))),
     );
     this.#lines.set(el, line);
     return el;
@@ -219,11 +227,7 @@ export class LogList {
   #details(line: LogLine): HTMLElement {
     const ms = format.nanosToMs(line.ts_ns);
     const block = (title: string, values: Record<string, string>) =>
-      h(
-        'div',
-        h('div.dim', title),
-        Object.keys(values).length ? keyValues(Object.entries(values)) : h('div.dim', 'none'),
-      );
+      h('div', h('div.dim', title), Object.keys(values).length ? this.#fields(values) : h('div.dim', 'none'));
     const trace = line.trace_id
       ? h(
           'a.btn',
@@ -241,7 +245,7 @@ export class LogList {
     const { exception_type: type, exception_message: message, exception_stacktrace: stack, ...others } = line.metadata;
     const part = (ofResource: boolean) =>
       Object.fromEntries(Object.entries(others).filter(([name]) => RESOURCE.test(name) === ofResource));
-    const fields = jsonFields(line.line);
+    const fields = fieldsOf(line.line);
     const pod = this.#actions.pod(line);
     const ids = {
       ...(line.trace_id ? { trace_id: line.trace_id } : {}),
@@ -261,11 +265,26 @@ export class LogList {
       type || message || stack
         ? h('pre.raw', [[type, message].filter(Boolean).join(': '), stack].filter(Boolean).join('\n'))
         : null,
+      splitMessage(line.line)[0] !== line.line && h('pre.raw', { testid: 'raw-line' }, line.line),
       fields.length ? block('Fields of the line', Object.fromEntries(fields)) : null,
       block('Structured metadata', { timestamp: when, ...ids, ...part(false) }),
       block('Stream labels', line.labels),
-      h('details', h('summary.dim', 'Resource'), keyValues(Object.entries(part(true)))),
+      h('details', h('summary.dim', 'Resource'), this.#fields(part(true))),
     );
+  }
+
+  /** Lists fields, each with buttons that filter by its value or exclude it. */
+  #fields(values: Record<string, string>): HTMLElement {
+    const row = ([key, value]: [string, string]): [string, Child] => {
+      if (key === 'timestamp' || !value || value.length > FILTERED_CHARS_MAX) return [key, value];
+      const act = (label: string, sign: string, prefix: string) => {
+        const title = `${label} ${key}`;
+        const onclick = () => this.#actions.narrow(prefix + fieldTerm(key, value));
+        return h('button.narrow', { title, 'aria-label': title, 'data-sign': sign, onclick });
+      };
+      return [key, [value, act('Only this', '+', ''), act('Exclude this', '−', '-')]];
+    };
+    return keyValues(Object.entries(values).map(row));
   }
 
   #key(event: KeyboardEvent): void {
@@ -292,14 +311,9 @@ const byText = (a: string, b: string) => (a < b ? -1 : a > b ? 1 : 0);
 /** Timestamps are decimal strings, so a shorter one is earlier. */
 const byTime = (a: LogLine, b: LogLine) => a.ts_ns.length - b.ts_ns.length || byText(a.ts_ns, b.ts_ns);
 
-/** Highlights the words and phrases of the search. */
-function marked(line: string, q: string): Child {
-  const terms = (q.match(/-?"[^"]+"|\S+/g) ?? [])
-    .filter((term) => !term.startsWith('-'))
-    .map((term) => term.replace(/^"(.+)"$/, '$1').replace(/[^\w\s]/g, '\\$&'));
-  return terms.length
-    ? line
-        .split(new RegExp(`(${terms.join('|')})`, 'i'))
-        .map((part, i) => (i % 2 && i < 2 * MARKS_MAX ? h('mark', part) : part))
-    : line;
+function marked(line: string, highlights: readonly string[]): Child {
+  const terms = highlights.filter(Boolean).map((term) => term.replace(/[^\w\s]/g, '\\$&'));
+  if (!terms.length) return line;
+  const parts = line.split(new RegExp(`(${terms.join('|')})`, 'i'));
+  return parts.map((part, i) => (i % 2 && i < 2 * MARKS_MAX ? h('mark', part) : part));
 }

@@ -3,36 +3,31 @@
 // One query (filter, facets and range) drives the list, the facets with the histogram, and the tail. Scrolling up,
 // expanding a line or selecting a range pauses the tail, which then counts new lines instead of showing them.
 //
-// If the local view is enough, it gives the lines, exact counts and the tail, and the list continues on disk where the
-// local view ends. Otherwise a search gives the lines, only those are counted, and the tail polls the search.
-import type { Page, PageContext } from '../app';
+// All counts come from the gateway, and cover all nodes and the whole range. If the local view is enough, it gives the
+// lines and the tail, and the list continues on disk where it ends. Otherwise the tail polls a search.
+import type { PageContext } from '../app';
 import { getJson, type Query } from '../api/client';
 import { saved } from '../api/saved';
-import type {
-  AroundResponse,
-  CoveredRange,
-  LogLine,
-  LogsResponse,
-  LogsEvent,
-  PatternsResponse,
-  Searched,
-} from '../api/types';
+import type { AroundResponse, CoveredRange, LogLine, LogsResponse, LogsEvent, PatternsResponse } from '../api/types';
 import { setClass, fill, h, text } from '../dom/element';
 import * as format from '../dom/format';
 import { icon } from '../dom/icon';
 import { chip, segments, debounce, field, setMark, sidePanel, stateMark, toast } from '../dom/parts';
-import { refill } from '../dom/table';
 import { dimmed, errorNotice } from '../placeholders';
 import { releaseButton } from '../search/release';
-import { Search } from '../search/search';
+import { Pace } from '../search/pace';
+import { Search, continued } from '../search/search';
+import { Split } from '../search/split';
+import { SEARCH_HINT, TermsLine, withTerm } from '../search/terms';
+import { missingOf } from '../shell/nodes';
 import { Sources } from '../search/sources';
 import { SearchStatus, heldSince, shadeOf } from '../search/status';
 import { isUserActive } from '../user_activity';
 import { originOf, searchAround } from './around';
 import { noLines, noMatch } from './empty';
 import { Facets, emptyChoice, type Choice } from './facets';
-import { FoundLines, countLines } from './found';
-import { patternsOf } from './found_patterns';
+import { countLines, type Counts } from './counts';
+import { FoundLines } from './found';
 import { firstColumn, histogram, type Histogram } from './histogram';
 import { identifier, isMemoryId, timeOfId } from './identity';
 import { LogList } from './list';
@@ -51,16 +46,18 @@ const IDLE_POLL_FACTOR = 5;
 const TYPING_MS = 200;
 const FLUSH_MS = 250;
 
-export const logs: Page = {
-  title: 'Logs',
-  icon: 'logs',
-  key: 'l',
-  fill: true,
-  mount: (context) => withStatus(context, [45, 88, 400], () => void new LogsPage(context)),
-};
+export const mount = (context: PageContext): void =>
+  withStatus(context, [45, 88, 400], () => void new LogsPage(context));
+
+const VIEWS = [
+  ['lines', 'Lines'],
+  ['patterns', 'Patterns'],
+  ['split', 'Split'],
+] as const;
+type View = (typeof VIEWS)[number][0];
 
 class LogsPage {
-  #view: 'lines' | 'patterns';
+  #view: View;
   /** The ID of the expanded line. */
   #line: string;
   /** The ID of the line whose neighbours are shown in place of the matches, and their number on each side. */
@@ -91,6 +88,10 @@ class LogsPage {
   readonly #chart: Histogram;
   readonly #input: ReturnType<typeof field>;
   readonly #status = new SearchStatus();
+  readonly #terms = new TermsLine('lines', (q) => this.#type(q));
+  readonly #split: Split;
+  readonly #pace = new Pace();
+  #counts: Counts | null = null;
   readonly #release: HTMLElement | null;
   readonly #chips = h('span.chips');
   readonly #mark = stateMark('ok');
@@ -120,13 +121,23 @@ class LogsPage {
       const what = `all log lines and spans of the pod ${format.shown(pod)} from ${format.interval(range)}`;
       return [what, { namespace, pod, ...app.time.toQuery(range) }];
     });
-    this.#view = args.get('view') === 'patterns' ? 'patterns' : 'lines';
+    this.#view = VIEWS.find(([view]) => view === args.get('view'))?.[0] ?? 'lines';
+    this.#split = new Split({
+      scope,
+      records: 'lines',
+      by: args.get('by') ?? '',
+      query: () => ({ ...this.#query(), ...this.#bounds() }),
+      routeOf: (term) => routeOf('logs', { ...this.#args(), q: withTerm(this.#choice.q, term) }),
+      changed: () => this.#keep(),
+    });
     this.#list = new LogList({
       scope,
       pause: () => this.#pause(),
       follow: () => this.#follow(),
       older: (before) => void this.#older(before),
       only: (service) => this.#choose({ service: new Set([service]) }),
+      narrow: (term) => this.#type(withTerm(this.#choice.q, term)),
+      highlights: () => this.#terms.highlights,
       around: (line) =>
         routeOf('logs', { ...this.#args(), around: line.id, origin: isMemoryId(line.id) ? '' : originOf(line) }),
       pod: ({ labels, metadata, ts_ns }) => {
@@ -142,7 +153,7 @@ class LogsPage {
       () => this.#choice,
       (change) => this.#choose(change),
     );
-    this.#input = field('Words, "a phrase", -exclude, key=value, /regex/', this.#choice.q, () => typed(), 'log-filter');
+    this.#input = field(SEARCH_HINT, this.#choice.q, () => typed(), 'log-filter');
     const typed = debounce(TYPING_MS, () => this.#choose({ q: this.#input.input.value }));
     const chartHost = h('div.chart', { testid: 'chart' });
     main.append(this.#layout(chartHost));
@@ -160,30 +171,25 @@ class LogsPage {
     scope.every(POLL_MS, () => (ticks++ % IDLE_POLL_FACTOR === 0 || isUserActive()) && void this.#poll());
     scope.add(app.stream.changed.on((link) => link === 'live' && this.#following && void this.#reload()));
     this.#refresh();
-    scope.every(FACETS_MS, () => void this.#reloadFacets());
+    scope.every(
+      FACETS_MS,
+      () => this.#counts && this.#pace.isDue && app.time.live && !saved && void this.#reloadCounts(),
+    );
   }
 
   #layout(chartHost: HTMLElement): HTMLElement {
-    const views = segments(
-      'View',
-      [
-        ['lines', 'Lines'],
-        ['patterns', 'Patterns'],
-      ],
-      this.#view,
-      (view) => {
-        this.#view = view;
-        this.#choose({});
-      },
-    );
+    const views = segments('View', VIEWS, this.#view, (view) => {
+      this.#view = view;
+      this.#choose({});
+    });
     const saves = saveButtons(async () => {
       const [query, signal] = [{ ...this.#query(), ...this.#bounds() }, this.#signal];
       const isOnDisk = this.#isSearched || (await this.#sources.lacks(query.from_ms, signal, this.#covers));
-      return [isOnDisk ? query : this.#memoryQuery(query), isOnDisk, this.#context.scope.signal];
+      return [query, isOnDisk, this.#context.scope.signal];
     });
     const bar = h('div.toolbar', h('div.grow', this.#input.el), this.#chips, views.el, this.#release, saves);
     const tail = h('div.tailbar', h('span.state', this.#mark, this.#state), this.#count, h('span.push'), this.#resume);
-    const pane = h('div.pane', bar, h('div.hist', chartHost), this.#status.el, this.#list.el, tail);
+    const pane = h('div.pane', bar, this.#terms.el, h('div.hist', chartHost), this.#status.el, this.#list.el, tail);
     return h('div.split', sidePanel('Facets', this.#facets.el), pane);
   }
 
@@ -193,6 +199,7 @@ class LogsPage {
       line: this.#line,
       around: this.#around,
       origin: this.#around && this.#origin,
+      by: this.#view === 'split' ? this.#split.by : '',
       view: this.#view === 'lines' ? '' : this.#view,
     });
   }
@@ -205,22 +212,16 @@ class LogsPage {
 
   #query(): Query {
     const { q, level, service, trace_id, namespace, pod, pattern = '' } = this.#args();
-    // The filter of a pattern of found lines is a term.
+    // In the links of earlier versions, the filter of a pattern may be a term.
     const text = pattern.startsWith('/') ? { q: `${pattern} ${q}` } : { q, pattern };
     return { ...text, level, service, trace_id, namespace, pod };
-  }
-
-  /** The local view knows a pod only by its labels. */
-  #memoryQuery(more: Query): Query {
-    const { namespace, pod, ...others } = { ...this.#query(), ...more };
-    return { ...others, 'label.namespace': namespace, 'label.pod': pod };
   }
 
   #bounds(): { from_ms: number; to_ms: number | undefined } {
     return this.#context.app.time.toQuery(this.#range);
   }
 
-  #fromMemory<T>(path: string, query: Query): Promise<T> {
+  #load<T>(path: string, query: Query): Promise<T> {
     return dimmed(this.#list.el, getJson<T>(path, query, this.#signal));
   }
 
@@ -228,6 +229,11 @@ class LogsPage {
     this.#choice = { ...this.#choice, ...change };
     this.#line = this.#around = '';
     this.#refresh();
+  }
+
+  #type(q: string): void {
+    this.#input.input.value = q;
+    this.#choose({ q });
   }
 
   #clear(): void {
@@ -247,32 +253,43 @@ class LogsPage {
     this.#missed = 0;
     this.#buffered = [];
     this.#bufferedSkipped = 0;
-    void this.#reload(true);
+    void this.#reload();
   }
 
-  async #reload(withFacets = false): Promise<void> {
+  async #reload(): Promise<void> {
     const signal = (this.#signal = this.#nextSignal());
     const { stream, time } = this.#context.app;
-    this.#found = null;
+    this.#found = this.#counts = null;
     this.#searchOlder = undefined;
     this.#status.hide();
     this.#keep();
     await this.#guarded(async () => {
       const isRecent = time.isRecent && !this.#range && !timeOfId(this.#line);
-      const wasSearched = this.#isSearched;
+      await this.#terms.show(this.#choice.q, signal);
       this.#isSearched = isRecent
         ? this.#sources.isAlwaysSearched
         : (await this.#sources.isSearched(this.#bounds().from_ms, signal)) || timeOfId(this.#line) > 0;
       signal.throwIfAborted();
-      stream.follow(this.#isSearched ? null : this.#memoryQuery({}));
-      if (withFacets || wasSearched) void this.#reloadFacets();
+      stream.follow(this.#isSearched ? null : this.#query());
       this.#drawState();
-      await (this.#around ? this.#loadAround() : this.#isSearched ? this.#search() : this.#loadFromMemory());
+      void this.#reloadCounts();
+      if (this.#around) await this.#loadAround();
+      else if (this.#view !== 'lines') await this.#loadTable();
+      else await (this.#isSearched ? this.#search() : this.#loadFromMemory());
     });
   }
 
+  async #loadTable(): Promise<void> {
+    if (this.#view === 'split') {
+      if (!this.#split.el.isConnected) this.#list.showMessage(h('div.pad', this.#split.el));
+      return this.#split.load();
+    }
+    const patterns = await this.#load<PatternsResponse>('search/patterns', { ...this.#query(), ...this.#bounds() });
+    this.#list.showMessage(patternTable(patterns, this.#args()));
+  }
+
   /** Reports an error in place of the list, or beside it if the query has results that are worth keeping. */
-  async #guarded(load: () => Promise<void>, keepsLines = () => this.#found?.lines.length): Promise<void> {
+  async #guarded(load: () => Promise<void>, keepsLines = () => this.#found?.size): Promise<void> {
     const signal = this.#signal;
     try {
       await load();
@@ -286,19 +303,12 @@ class LogsPage {
 
   async #loadFromMemory(): Promise<void> {
     const bounds = this.#bounds();
-    if (this.#view === 'patterns') {
-      const patterns = await this.#fromMemory<PatternsResponse>('patterns', this.#memoryQuery(bounds));
-      return this.#list.showMessage(patternTable(patterns, this.#args()));
-    }
     // If the URL names a line, load that line and the ones before it.
     const before = isMemoryId(this.#line) ? (BigInt(`0x${this.#line}`) + 1n).toString(16).padStart(24, '0') : '';
-    const response = await this.#fromMemory<LogsResponse>(
-      'logs',
-      this.#memoryQuery({ ...bounds, before, limit: LINES_MAX }),
-    );
+    const response = await this.#load<LogsResponse>('logs', { ...this.#query(), ...bounds, before, limit: LINES_MAX });
     const { lines, covers, matched } = response;
-    this.#list.show(lines, this.#choice.q, this.#line);
-    this.#showResponse(response);
+    this.#list.show(lines, this.#line);
+    this.#covers = covers;
     if (matched > lines.length) return;
     const isOnDisk = await this.#sources.lacks(bounds.from_ms, this.#signal, covers);
     if (isOnDisk)
@@ -313,7 +323,7 @@ class LogsPage {
   #showEmpty(held_ms: number): void {
     if (this.#list.lines.length) return;
     const unheld_ms = held_ms > this.#bounds().from_ms ? held_ms : 0;
-    this.#list.showMessage(held_ms < Infinity ? noMatch(this.#choice.q, unheld_ms, () => this.#clear()) : noLines());
+    this.#list.showMessage(held_ms < Infinity ? noMatch(unheld_ms, () => this.#clear()) : noLines());
   }
 
   async #search(): Promise<void> {
@@ -328,42 +338,40 @@ class LogsPage {
   #searchOn(found: FoundLines): Promise<void> {
     const { search } = found;
     const take = (lines: LogLine[]) => {
-      if (this.#view === 'patterns') {
-        const patterns = patternsOf(found.lines, this.#range ?? this.#context.app.time.bounds());
-        return refill(
-          this.#list.el,
-          (found.lines.length || !search.searched.has_more) && patternTable(patterns, this.#args()),
-        );
-      }
-      // Once the list is full, or has loaded older lines itself, the search only counts.
+      // The list may have loaded older lines itself.
       const room = this.#searchOlder ? 0 : LINES_MAX - this.#list.lines.length;
-      if (room > 0) this.#list.prepend(lines.slice(0, room), this.#choice.q);
+      if (room > 0) this.#list.prepend(lines.slice(0, room));
       if (search.searched.has_more || this.#searchOlder) return;
       if (lines.length <= room) this.#list.endOlder();
       this.#showEmpty(heldSince(search.searched));
     };
-    return found.searchOn(take, () => this.#showFound(found));
+    return found.searchOn(LINES_MAX, take, () => this.#showFound(found));
   }
 
   #showFound(found: FoundLines): void {
     const { search } = found;
-    const total = this.#showCounts(found.lines, search.searched);
+    const counts = this.#counts;
+    const isListed = found.size >= LINES_MAX || this.#searchOlder !== undefined;
     const toggle = () => {
       if (!search.isRunning) return void this.#guarded(() => this.#searchOn(found));
       search.stop();
       this.#showFound(found);
     };
-    this.#status.show(search, `Found ${format.counted(total, 'line')}.`, found.isFull || saved ? undefined : toggle);
+    // Once the list is full, only the counts can lack a part of the range.
+    const reach = counts && isListed ? counts.searched : search.searched;
+    const { nodes } = counts ? continued(search.searched, counts.searched) : search.searched;
+    const progress = {
+      searched: { ...reach, nodes },
+      isRunning: search.isRunning || (!counts && isListed),
+      followError: search.followError,
+    };
+    const words = counts ? `Found ${this.#matchedText(counts)}.` : '';
+    this.#status.show(progress, words, isListed || saved ? undefined : toggle);
   }
 
-  /** Shows the facets and the histogram of lines from disk, and returns their number. */
-  #showCounts(lines: LogLine[], searched: Searched): number {
-    const { facets, histogram, total, oldest_ms } = countLines(lines, this.#context.app.time.bounds());
-    this.#facets.setData(facets, true);
-    this.#chart.setData(histogram, shadeOf(searched, oldest_ms), this.#choice.level);
-    this.#context.summary('');
-    text(this.#count, '');
-    return total;
+  #matchedText({ matched, searched }: Counts): string {
+    const isPartial = searched.has_more || missingOf(searched.nodes).length > 0;
+    return `${isPartial ? 'at least ' : ''}${format.counted(matched, 'line')}`;
   }
 
   async #poll(): Promise<void> {
@@ -384,15 +392,13 @@ class LogsPage {
       void this.#reload();
     };
     const show = (response: AroundResponse) =>
-      this.#list.showAround(response, this.#choice.q, this.#aroundLines < AROUND_LINES_MAX ? widen : null);
+      this.#list.showAround(response, this.#aroundLines < AROUND_LINES_MAX ? widen : null);
     if (isMemoryId(this.#around))
-      return show(await this.#fromMemory('logs/around', { id: this.#around, lines: this.#aroundLines }));
+      return show(await this.#load('logs/around', { id: this.#around, lines: this.#aroundLines }));
     let drawn = '';
     await searchAround(this.#around, this.#origin, this.#aroundLines, this.#signal, (response, progress) => {
       const { lines, has_earlier, has_later } = response;
       this.#status.show({ ...progress, searched: { ...progress.searched, reached_ms: 0 } });
-      if (this.#isSearched)
-        this.#showCounts(lines, { ...progress.searched, has_more: true, reached_ms: timeOfId(lines[0]?.id ?? '') });
       // Drawing moves the focus, so it is done only if something has changed.
       const state = [lines.length, has_earlier, has_later].join();
       if (state !== drawn) show(response);
@@ -402,38 +408,35 @@ class LogsPage {
     });
   }
 
-  /** Reloads only the facets and the histogram. Errors are ignored here, because the list reports them. */
-  async #reloadFacets(): Promise<void> {
-    if (this.#isSearched || this.#sources.isAlwaysSearched) return;
-    const query = this.#memoryQuery({ ...this.#context.app.time.toQuery(null), limit: 1 });
-    await getJson<LogsResponse>('logs', query, this.#signal).then(
-      (response) => this.#isSearched || this.#showResponse(response),
-      () => null,
-    );
+  /** Reloads only the facets and the histogram. */
+  #reloadCounts(): Promise<void> {
+    const signal = this.#signal;
+    const whole = { ...this.#query(), ...this.#context.app.time.toQuery(null) };
+    return this.#pace.run(async () => {
+      try {
+        this.#showCounts(await countLines(whole, this.#range && this.#bounds(), this.#choice, signal));
+      } catch (cause) {
+        if (!signal.aborted) text(this.#count, `The lines were not counted: ${format.messageOf(cause)}`);
+      }
+    });
   }
 
-  #showResponse(response: LogsResponse): void {
-    const { covers, histogram } = response;
-    this.#covers = covers;
-    this.#facets.setData(response.facets);
-    // A line may be older than the time at which it was received.
-    this.#chart.setData(histogram, [Math.min(covers.from_ms, firstColumn(histogram))], this.#choice.level);
-    const evicted = covers.evicted ? `, ${format.int(covers.evicted)} older evicted` : '';
-    this.#context.summary(
-      response.total
-        ? `covers ${format.hourMinute(covers.from_ms)} to ` +
-            `${this.#context.app.time.live ? 'now' : format.hourMinute(covers.to_ms)}${evicted}`
-        : 'no data yet',
-    );
-    text(this.#count, `${format.int(response.matched)} of ${format.counted(response.total, 'line')} matched`);
+  #showCounts(counts: Counts): void {
+    const { facets, histogram, searched } = (this.#counts = counts);
+    this.#facets.setData(facets);
+    this.#chart.setData(histogram, shadeOf(searched, firstColumn(histogram)), this.#choice.level);
+    const held_ms = heldSince(searched);
+    this.#context.summary(held_ms < Infinity ? `held since ${format.stamp(held_ms)}` : 'no data yet');
+    text(this.#count, `${this.#matchedText(counts)} matched`);
+    if (this.#found) this.#showFound(this.#found);
   }
 
   #older(before: string): Promise<void> {
     const load = async () => {
       if (!before) return this.#olderOnDisk(Math.floor(format.nanosToMs(this.#list.lines[0]?.ts_ns ?? '')));
-      const query = this.#memoryQuery({ ...this.#bounds(), before, limit: LINES_MAX });
-      const { lines, covers } = await this.#fromMemory<LogsResponse>('logs', query);
-      if (lines.length) this.#list.prepend(lines, this.#choice.q);
+      const query = { ...this.#query(), ...this.#bounds(), before, limit: LINES_MAX };
+      const { lines, covers } = await this.#load<LogsResponse>('logs', query);
+      if (lines.length) this.#list.prepend(lines);
       else if (await this.#sources.lacks(this.#bounds().from_ms, this.#signal, covers))
         await this.#olderOnDisk(covers.from_ms);
       else this.#list.endOlder();
@@ -455,14 +458,10 @@ class LogsPage {
     let total = 0;
     const changed = () => {
       const { has_more, nodes } = search.searched;
-      // The usual empty result of a short search below the local view needs no words.
-      const isNotable = has_more ? nodes.length : total || nodes.some((node) => node.error !== null);
+      // The usual short search below the local view needs no words.
+      const isNotable = has_more ? nodes.length : nodes.some((node) => node.error !== null);
       if (this.#found) this.#found.search.include(search);
-      else if (isNotable)
-        this.#status.show(
-          search,
-          `Found ${format.counted(total, 'older line')} on disk, which the chart does not count.`,
-        );
+      else if (isNotable) this.#status.show(search);
       else this.#status.hide();
       if (has_more) return;
       this.#list.endOlder();
@@ -471,7 +470,7 @@ class LogsPage {
     this.#searchOlder = async () => {
       const wanted = total + LINES_MAX / 2;
       const take = (records: LogLine[]) => {
-        total += this.#list.prepend(identify(records), this.#choice.q);
+        total += this.#list.prepend(identify(records));
         this.#list.expand(this.#line);
         return total >= wanted;
       };
@@ -483,7 +482,7 @@ class LogsPage {
 
   #append(lines: LogLine[], skipped: number): void {
     const oldest = this.#list.lines[0];
-    this.#list.append(lines, this.#choice.q, skipped);
+    this.#list.append(lines, skipped);
     // If the oldest lines were removed, a search for older ones must start again.
     if (oldest !== this.#list.lines[0]) this.#searchOlder = undefined;
   }
@@ -538,7 +537,7 @@ class LogsPage {
     if (isNewRange) this.#range = null;
     if (isNewRange || (live && !this.#range)) return this.#choose({});
     if (!live) this.#pause();
-    void this.#reloadFacets();
+    void this.#reloadCounts();
   }
 
   #brush(range: Range | null, done: boolean): void {

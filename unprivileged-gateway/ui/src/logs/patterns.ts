@@ -3,6 +3,7 @@ import type { PatternsResponse } from '../api/types';
 import { h, type Child } from '../dom/element';
 import * as format from '../dom/format';
 import { table, trend, type Column } from '../dom/table';
+import { coverageNotice } from '../search/status';
 import { routeOf } from '../shell/router';
 
 const TEXT_CHARS_MAX = 40;
@@ -30,13 +31,18 @@ const columns = (args: Record<string, string>): Column<PatternsResponse['pattern
 
 /** `args` are the filters with which the patterns were counted. */
 export function patternTable(
-  { patterns, sampled, other }: Pick<PatternsResponse, 'patterns' | 'sampled' | 'other'>,
+  { patterns, sampled, other, searched }: PatternsResponse,
   args: Record<string, string>,
 ): Child {
   const notes = [
     !patterns.length && 'No log lines match.',
-    sampled && 'Counts for frequent levels are estimated from a sample. ',
+    sampled && 'The counts are estimates, because the lines have too many different texts. ',
     other > 0 && `Other patterns account for ${format.counted(other, 'line')}.`,
   ];
-  return h('div.pad', table('Patterns', columns(args), patterns), h('p.dim', notes));
+  return h(
+    'div.pad',
+    searched && coverageNotice(searched),
+    table('Patterns', columns(args), patterns),
+    h('p.dim', notes),
+  );
 }

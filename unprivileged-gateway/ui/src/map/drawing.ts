@@ -177,7 +177,9 @@ export class Drawing {
       setClass(el, `vertex ${node.node.kind} is-${tone}${origin ? ' origin' : ''}`);
       el.setAttribute('aria-pressed', String(key === selected));
       el.title = format.shown(node.node.name);
-      const change = { more_errors: 'more errors', slower: 'slower', silent: '', new: '', none: '' }[node.change];
+      const change = { more_errors: 'more errors', slower: 'slower', silent: '', less_traffic: '', new: '', none: '' }[
+        node.change
+      ];
       fill(
         el,
         h('span.name', null, stateMark(tone), named(node.node.name)),

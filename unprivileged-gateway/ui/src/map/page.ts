@@ -1,18 +1,18 @@
 // The Map page shows who calls whom, and marks where errors and delays begin.
 // A large map is narrowed to the surroundings of the selected node, or else of what has changed.
-import type { Page, PageContext } from '../app';
-import { getJson } from '../api/client';
+import type { PageContext } from '../app';
+import { getJson, type Query } from '../api/client';
 import type { Call, MapNode, ServiceMapResponse } from '../api/types';
 import { fill, h, text, type Child } from '../dom/element';
 import * as format from '../dom/format';
 import { button, field, head, link, segments, stateMark } from '../dom/parts';
 import { withView } from '../local_view_guard';
 import { errorNotice } from '../placeholders';
-import { REFRESH_MS, banners, callTable, keyOfNode, named, openCause, refresh } from '../services/figures';
+import { banners, callTable, keyOfNode, named, openCause, refresh } from '../services/figures';
 import { serviceRoute, stateOf, to } from '../services/figures';
 import { Drawing, edgeOf } from './drawing';
 import { around } from './graph';
-import { nodesNotice } from '../shell/nodes';
+import { keepLoading, periodNotice, periodText, views, whenOf } from '../services/period';
 
 /** This many nodes can be read at a glance. */
 const NODES_SHOWN = 24;
@@ -23,18 +23,19 @@ const MATCHES_SHOWN = 8;
 
 type Extent = 'near' | 'all';
 
-export const map: Page = {
-  title: 'Map',
-  icon: 'map',
-  key: 'w',
-  timeless: true,
-  mount: (context) => withView(context, [45, 400], () => void new MapPage(context)),
-};
+export const mount = (context: PageContext): void => withView(context, [45, 400], () => void new MapPage(context));
 
 const keyOf = (node: MapNode) => keyOfNode(node.node);
 
 class MapPage {
-  private response: ServiceMapResponse = { nodes: [], calls: [], causes: [], is_cut: false };
+  private response: ServiceMapResponse = {
+    nodes: [],
+    calls: [],
+    causes: [],
+    is_cut: false,
+    period: { from_ms: 0, to_ms: 0, step_ms: 0 },
+  };
+  private readonly reload: () => void;
   private selected: string;
   private extent: Extent;
   /** The drawn nodes, and what they were chosen for. They stay while only the rates change. */
@@ -65,7 +66,7 @@ class MapPage {
       h('button.btn.icon', { type: 'button', 'aria-label': label, onclick: () => this.drawing.zoomBy(steps) }, sign);
     const fit = button('Fit', () => this.drawing.fit());
     const zooms = h('span.push.chips', null, zoom('Zoom out', '−', -1), zoom('Zoom in', '+', 1), fit);
-    const tools = h('div.row.map-tools', null, this.search.el, this.extents, zooms);
+    const tools = h('div.row.map-tools', null, views('map'), this.search.el, this.extents, zooms);
     this.content = h(
       'div',
       { hidden: true },
@@ -85,20 +86,17 @@ class MapPage {
     });
     context.filter(this.search.input);
     context.main.append(this.message, this.content);
-    context.scope.every(REFRESH_MS, () => void this.load());
+    this.reload = keepLoading(context, (query, signal) => this.load(query, signal));
   }
 
-  private async load(): Promise<void> {
+  private async load(query: Query, signal: AbortSignal): Promise<void> {
     try {
-      this.response = await getJson<ServiceMapResponse>('service_map', { scope: 'cluster' }, this.context.scope.signal);
+      this.response = await getJson<ServiceMapResponse>('service_map', query, signal);
       this.draw();
     } catch (cause) {
-      if (this.context.scope.signal.aborted) return;
+      if (signal.aborted) return;
       this.content.hidden = true;
-      fill(
-        this.message,
-        errorNotice(cause, () => void this.load()),
-      );
+      fill(this.message, errorNotice(cause, this.reload));
     }
   }
 
@@ -151,13 +149,13 @@ class MapPage {
   }
 
   private draw(): void {
-    const { nodes, calls, causes, is_cut } = this.response;
+    const { nodes, calls, causes, is_cut, period } = this.response;
     this.context.keep({ focus: this.selected, show: this.extent === 'all' ? 'all' : '' });
-    this.context.summary(`${format.counted(nodes.length, 'node')}; rates cover the last one to two minutes`);
+    this.context.summary(`${format.counted(nodes.length, 'node')}; ${periodText(period)}`);
     this.content.hidden = nodes.length === 0;
     const help = link('How to send data', '#/overview');
-    const empty = h('div.empty', null, h('p', null, 'No service has sent spans in the last 15 minutes. ', help));
-    refresh(this.message, nodesNotice(this.response.asked_nodes ?? []), this.content.hidden && empty);
+    const empty = h('div.empty', null, h('p', null, `No service has sent spans ${whenOf(period)}. `, help));
+    refresh(this.message, periodNotice(period, this.response.asked_nodes), this.content.hidden && empty);
     if (this.content.hidden) return;
 
     const selected = nodes.find((node) => keyOf(node) === this.selected);
@@ -179,7 +177,7 @@ class MapPage {
       centre: seeds[0] ?? '',
     });
     const notes = [
-      this.selected && !selected && 'The selected node has had no requests or calls in the last 15 minutes.',
+      this.selected && !selected && `The selected node has had no requests or calls ${whenOf(period)}.`,
       isNarrowed && `${shown.length} of ${nodes.length} nodes are shown, around ${subject}.`,
       drawn.length < between.length &&
         `${drawn.length} of ${between.length} arrows are drawn; use Focus to see the rest.`,

@@ -1,6 +1,7 @@
 // A small metric chart. It loads its series when it becomes visible, and reloads them as the time window moves.
 //
 // The gateway computes all sums and quantiles, because only it has every series with the times of its samples.
+import { missingOf, namesOf } from '../shell/nodes';
 import { getJson, type Query } from '../api/client';
 import type { RangeResponse, SeriesName } from '../api/types';
 import { Lines, last, type Line } from '../chart/lines';
@@ -112,6 +113,7 @@ export class MetricChart {
           from_ms: Math.round(from - BEFORE_MS),
           to_ms: Math.round(to),
           max_points: POINTS_MAX,
+          scope: 'cluster',
           rate: this.#rate(part.name) ? 1 : 0,
           ...this.#grouping(part.name),
         },
@@ -119,7 +121,10 @@ export class MetricChart {
       );
     try {
       const responses = await Promise.all(this.plan.of.map(one));
-      if (requestId === this.#requestId) this.#show(responses);
+      if (requestId !== this.#requestId) return;
+      this.#show(responses);
+      const missing = responses.map(({ nodes = [] }) => missingOf(nodes)).find((nodes) => nodes.length);
+      if (missing) this.#legend.append(h('span.wait', `without ${namesOf(missing)}`));
     } catch (cause) {
       if (!scope.signal.aborted && requestId === this.#requestId)
         fill(this.#legend, h('span.wait', { role: 'alert' }, cause instanceof Error ? cause.message : String(cause)));

@@ -1,11 +1,12 @@
 // The Metrics page shows charts of the stored series on a shared time axis.
-import type { Page, PageContext } from '../app';
+import type { PageContext } from '../app';
 import { getJson } from '../api/client';
 import { isUserActive } from '../user_activity';
 import type { SeriesResponse, SeriesName } from '../api/types';
 import { fill, h, region, text } from '../dom/element';
 import * as format from '../dom/format';
 import { button, chip, debounce, field, head, link } from '../dom/parts';
+import { nodesNotice } from '../shell/nodes';
 import { routeOf } from '../shell/router';
 import { PageLifecycle } from '../page_lifecycle';
 import { narrow } from '../theme';
@@ -26,15 +27,9 @@ const TICK_MS = 1_000;
 const CHART_REFRESH_MS = 5_000;
 const CHART_IDLE_REFRESH_MS = 15_000;
 
-export const metrics: Page = {
-  title: 'Metrics',
-  icon: 'metrics',
-  key: 'm',
-  fill: true,
-  mount(context) {
-    withView(context, [45, 180, 400], () => void new MetricsPage(context));
-  },
-};
+export function mount(context: PageContext): void {
+  withView(context, [45, 180, 400], () => void new MetricsPage(context));
+}
 
 class MetricsPage {
   #q: string;
@@ -51,6 +46,7 @@ class MetricsPage {
   #drawnKey = '';
   readonly #list = h('div.pins', { role: 'group', 'aria-label': 'Metric names' });
   readonly #pane = h('div.pane.scroll.pad', region('Charts'));
+  readonly #missing = h('div.searched');
   readonly #found = h('p.dim.none', { role: 'status' });
   readonly #visibilityObserver: IntersectionObserver;
   readonly #context: PageContext;
@@ -79,7 +75,7 @@ class MetricsPage {
     const service =
       this.#service &&
       chip('service', this.#service, () => (location.hash = routeOf('metrics', { q: this.#q, name: this.#name })));
-    main.append(h('div.split.wideside', h('div.finder', input.el, open, service), side, this.#pane));
+    main.append(this.#missing, h('div.split.wideside', h('div.finder', input.el, open, service), side, this.#pane));
     this.#visibilityObserver = new IntersectionObserver((entries) => this.#onVisibilityChange(entries));
     scope.add(() => this.#visibilityObserver.disconnect());
     scope.add(() => this.#inner.end());
@@ -115,7 +111,7 @@ class MetricsPage {
         this.#list,
         getJson<SeriesResponse>(
           'series',
-          { q: this.#q, service: this.#service, limit: NAMES_LOADED_MAX },
+          { q: this.#q, service: this.#service, limit: NAMES_LOADED_MAX, scope: 'cluster' },
           this.#context.scope.signal,
         ),
       );
@@ -138,6 +134,7 @@ class MetricsPage {
           ? `${format.int(response.total - response.names.length)} more; filter by name`
           : '',
       );
+      fill(this.#missing, nodesNotice(response.nodes ?? []));
       this.#drawList();
       const key = JSON.stringify([this.#q, this.#name, this.#count, response.names.map((row) => row.name)]);
       if (key !== this.#drawnKey) this.#drawCharts(key);

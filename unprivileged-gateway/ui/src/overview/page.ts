@@ -1,5 +1,5 @@
 // The Overview page shows whether all data is delivered, the backlog, the remaining disk space, and any data loss.
-import type { Page, PageContext } from '../app';
+import type { PageContext } from '../app';
 import type { StatusResponse } from '../api/types';
 import { fill, h, text } from '../dom/element';
 import * as format from '../dom/format';
@@ -22,61 +22,56 @@ export interface Part {
   update(status: StatusResponse): void;
 }
 
-export const overview: Page = {
-  title: 'Overview',
-  icon: 'overview',
-  key: 'o',
-  mount(context) {
-    const { app, main, scope, summary } = context;
-    const banner = h('div', { role: 'status' });
-    const body = h('div.stack');
-    const down = h('span');
-    const targets = h(
-      'div.banner',
-      { hidden: true, testid: 'targets-down' },
-      down,
-      link('Show them', '#/targets?show=down'),
-    );
-    main.append(banner, targets, body);
-    let shape = '';
-    let inner = new PageLifecycle();
-    let parts: Part[] = [];
-    scope.add(() => inner.end());
-    const update = () => {
-      const status = app.status();
-      if (!status) return;
-      const now = shapeOf(status);
-      if (now !== shape) {
-        shape = now;
-        inner.end();
-        inner = new PageLifecycle();
-        parts = build({ ...context, scope: inner }, status);
-        fill(
-          body,
-          parts.map((part) => part.el),
-        );
-      }
-      for (const part of parts) part.update(status);
-      drawBanner(banner, status, context);
-      targets.hidden = !status.targets.down;
-      text(
-        down,
-        `${format.int(status.targets.down)} of ${format.counted(status.targets.total, 'target')} cannot be scraped. `,
+export function mount(context: PageContext): void {
+  const { app, main, scope, summary } = context;
+  const banner = h('div', { role: 'status' });
+  const body = h('div.stack');
+  const down = h('span');
+  const targets = h(
+    'div.banner',
+    { hidden: true, testid: 'targets-down' },
+    down,
+    link('Show them', '#/targets?show=down'),
+  );
+  main.append(banner, targets, body);
+  let shape = '';
+  let inner = new PageLifecycle();
+  let parts: Part[] = [];
+  scope.add(() => inner.end());
+  const update = () => {
+    const status = app.status();
+    if (!status) return;
+    const now = shapeOf(status);
+    if (now !== shape) {
+      shape = now;
+      inner.end();
+      inner = new PageLifecycle();
+      parts = build({ ...context, scope: inner }, status);
+      fill(
+        body,
+        parts.map((part) => part.el),
       );
-      summary(`${status.node.name}, up ${format.dur((status.now_ms - status.node.started_ms) / 1000)}`);
-    };
-    if (!app.status()) body.append(skeleton([384, 76, 160]));
-    scope.add(
-      app.stream.status.on(() => {
-        if (!document.hidden) update();
-      }),
+    }
+    for (const part of parts) part.update(status);
+    drawBanner(banner, status, context);
+    targets.hidden = !status.targets.down;
+    text(
+      down,
+      `${format.int(status.targets.down)} of ${format.counted(status.targets.total, 'target')} cannot be scraped. `,
     );
-    scope.listen(document, 'visibilitychange', () => {
+    summary(`${status.node.name}, up ${format.dur((status.now_ms - status.node.started_ms) / 1000)}`);
+  };
+  if (!app.status()) body.append(skeleton([384, 76, 160]));
+  scope.add(
+    app.stream.status.on(() => {
       if (!document.hidden) update();
-    });
-    update();
-  },
-};
+    }),
+  );
+  scope.listen(document, 'visibilitychange', () => {
+    if (!document.hidden) update();
+  });
+  update();
+}
 
 /** Returns a key for everything that affects the layout. Sections are rebuilt only when it changes. */
 function shapeOf(status: StatusResponse): string {

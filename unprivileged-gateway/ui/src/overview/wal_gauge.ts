@@ -74,6 +74,8 @@ export function walGauge(context: PageContext): Part {
 
 function shareOf(waiting: number, status: StatusResponse, oldest_s: number): string {
   const { max_bytes } = status.storage;
+  const quarantined = status.quarantine.records;
+  if (waiting === 0 && quarantined) return `nothing waiting; ${format.int(quarantined)} in quarantine`;
   if (waiting === 0) return `of ${format.size(max_bytes)}, all delivered`;
   const share = format.percent(fullest(status), 0);
   return `of ${format.size(max_bytes)}, WAL ${share} full, oldest record ${format.dur(oldest_s)}`;

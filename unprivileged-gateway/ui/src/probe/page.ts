@@ -1,5 +1,5 @@
 // The Probe page shows lost samples and log data, the probe's resource usage, and its actual privileges.
-import type { Page, PageContext } from '../app';
+import type { PageContext } from '../app';
 import { getJson } from '../api/client';
 import { isUserActive } from '../user_activity';
 import type { ProbeResponse, ProbeHello, ProbeStatus } from '../api/types';
@@ -16,21 +16,15 @@ const POLL_MS = 2_000;
 const IDLE_REFRESH_FACTOR = 5;
 const GROUPS_SHOWN = 8;
 
-export const probe: Page = {
-  title: 'Probe',
-  icon: 'probe',
-  key: 'b',
-  timeless: true,
-  mount(context) {
-    const body = h('div', { testid: 'probe' });
-    context.main.append(body);
-    body.append(skeleton([60, 220, 220]));
-    const view = new ProbeView(context, body);
-    let ticks = 0;
-    context.scope.every(POLL_MS, () => (isUserActive() || ticks++ % IDLE_REFRESH_FACTOR === 0) && void view.load());
-    context.scope.add(context.app.stream.changed.on((link) => link === 'live' && void view.load()));
-  },
-};
+export function mount(context: PageContext): void {
+  const body = h('div', { testid: 'probe' });
+  context.main.append(body);
+  body.append(skeleton([60, 220, 220]));
+  const view = new ProbeView(context, body);
+  let ticks = 0;
+  context.scope.every(POLL_MS, () => (isUserActive() || ticks++ % IDLE_REFRESH_FACTOR === 0) && void view.load());
+  context.scope.add(context.app.stream.changed.on((link) => link === 'live' && void view.load()));
+}
 
 interface Parts {
   update(response: ProbeResponse, hello: ProbeHello | null, status: ProbeStatus): void;

@@ -1,5 +1,5 @@
 // The Profiles page shows the CPU usage of processes and functions over time, and the share of truncated stacks.
-import type { Page, PageContext } from '../app';
+import type { PageContext } from '../app';
 import { getJson, type Query } from '../api/client';
 import { isUserActive } from '../user_activity';
 import type {
@@ -59,15 +59,9 @@ const REASONS_SHOWN = 3;
 
 type View = 'all' | 'callers' | 'callees';
 
-export const profiles: Page = {
-  title: 'Profiles',
-  icon: 'profiles',
-  key: 'p',
-  fill: true,
-  mount(context) {
-    withStatus(context, [72, 45, 400], () => void new ProfilesPage(context));
-  },
-};
+export function mount(context: PageContext): void {
+  withStatus(context, [72, 45, 400], () => void new ProfilesPage(context));
+}
 
 class ProfilesPage {
   #picked: Picked;

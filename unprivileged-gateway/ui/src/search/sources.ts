@@ -1,6 +1,6 @@
 // Decides whether the local view is enough for a query of one signal, or whether the WALs must be searched.
 //
-// The local view responds at once, and has exact counts. It is enough if no other node holds records, and the WAL
+// The local view responds at once, and announces new records. It is enough if no other node holds records, and the WAL
 // holds nothing in the range that the local view lacks.
 import { getJson } from '../api/client';
 import type { CoveredRange, NodeAnswer, Searched } from '../api/types';

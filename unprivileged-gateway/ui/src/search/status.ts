@@ -1,7 +1,7 @@
 // Shows how far a search has come, since when the nodes hold records, and which nodes did not respond.
 import type { Searched } from '../api/types';
 import type { Shade } from '../chart/axis';
-import { fill, h, text } from '../dom/element';
+import { fill, h, text, type Child } from '../dom/element';
 import * as format from '../dom/format';
 import { button } from '../dom/parts';
 import { nodesNotice } from '../shell/nodes';
@@ -22,6 +22,20 @@ export const shadeOf = (searched: Searched, oldest_ms: number): Shade =>
   searched.has_more
     ? [searched.reached_ms || Infinity, 'not searched yet']
     : [Math.min(heldSince(searched), oldest_ms), 'not held'];
+
+/** Says what a count lacks, or returns nothing if it is complete. */
+export function coverageNotice({ nodes, has_more, reached_ms, deleted_before_ms, unreadable }: Searched): Child {
+  const sentences = [
+    has_more && `The counts before ${format.stamp(reached_ms)} are too low, because counting took too long. `,
+    deleted_before_ms !== null &&
+      `The records before ${format.stamp(deleted_before_ms)} are no longer held completely. `,
+    unreadable > 0 && `Skipped ${format.counted(unreadable, 'damaged record')}.`,
+  ].filter(Boolean);
+  return [
+    nodesNotice(nodes),
+    sentences.length > 0 && h('div.banner.nodes', { testid: 'coverage' }, h('span', sentences)),
+  ];
+}
 
 export class SearchStatus {
   readonly #missing = h('div', { role: 'status' });

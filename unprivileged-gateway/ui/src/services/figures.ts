@@ -1,12 +1,12 @@
 // What the pages of services and the map share: links, notes on changes, small curves, and the table of calls.
-import type { Call, Cause, Figures, NodeName, ServiceChange, ServiceSummary } from '../api/types';
+import type { Call, Cause, Figures, NodeName, ServiceChange, ServiceSummary, Start } from '../api/types';
 import { h, type Child } from '../dom/element';
 import * as format from '../dom/format';
 import { stateMark, type State } from '../dom/parts';
 import { refill, table, trend, type Column } from '../dom/table';
+import { fieldTerm } from '../search/terms';
 import { routeOf } from '../shell/router';
 
-export const REFRESH_MS = 3_000;
 export const ERROR_LEVELS = 'error,critical,fatal';
 const CAUSES_SHOWN = 4;
 /** The gateway marks a p95 above this multiple of the usual one. */
@@ -22,13 +22,21 @@ export const serviceRoute = (name: string, route = ''): string => routeOf('servi
 export const mapRoute = (node: NodeName): string => routeOf('map', { focus: keyOfNode(node) });
 
 export const stateOf = (change: ServiceChange): State =>
-  change === 'more_errors' ? 'risk' : change === 'slower' || change === 'silent' ? 'wait' : 'ok';
+  change === 'more_errors' ? 'risk' : ['slower', 'silent', 'less_traffic'].includes(change) ? 'wait' : 'ok';
 
-type Slowdown = Pick<Figures, 'slower_since_ms' | 'usual_p95_ms' | 'p95_ms'>;
+type Slowdown = Pick<Figures, 'slower_since_ms' | 'usual_p95_ms' | 'p95_ms' | 'slow_above_ms' | 'slow_share'>;
 
-function slowdown({ slower_since_ms: since, usual_p95_ms: usual, p95_ms: now }: Slowdown): string {
+function slowdown({
+  slower_since_ms: since,
+  usual_p95_ms: usual,
+  p95_ms: now,
+  slow_share,
+  slow_above_ms,
+}: Slowdown): string {
   if (since === null) return '';
-  const change = usual === null || now === null ? '' : `, ${ms(usual)} to ${ms(now)}`;
+  const hasDoubled = usual !== null && now !== null && now > SLOW_ABOVE * usual;
+  const share = slow_share && slow_above_ms ? `, ${format.percent(slow_share)} take over ${ms(slow_above_ms)}` : '';
+  const change = hasDoubled ? `, ${ms(usual)} to ${ms(now)}` : share;
   return `slower since ${format.hourMinute(since)}${change}`;
 }
 
@@ -38,16 +46,27 @@ export const noteOf = (figures: Figures): string =>
   joined(
     figures.errors_since_ms !== null && `more errors since ${format.time(figures.errors_since_ms)}`,
     slowdown(figures),
+    figures.client_errors_per_s > 0 &&
+      `${format.percent(figures.client_errors_per_s / figures.requests_per_s)} refused with 4xx`,
   );
+
+export const labelOfStart = ({ is_deploy, version }: Start): string =>
+  is_deploy ? `deploy of ${format.shown(version)}` : 'new instance';
 
 export function noteOfService(row: ServiceSummary): string {
   const route = row.slower_route;
+  const start = row.starts.findLast((one) => one.is_deploy) ?? row.starts.at(-1);
   return joined(
     row.change === 'new' && 'new',
     row.errors_since_ms !== null &&
       `${row.change === 'more_errors' ? 'more ' : ''}errors since ${format.time(row.errors_since_ms)}`,
     slowdown(row) || (route && `${format.shown(route.name)} is ${slowdown(route.figures)}`),
     row.silent_since_ms !== null && `stopped sending at ${format.time(row.silent_since_ms)}`,
+    row.less_traffic_since_ms !== null &&
+      `less traffic since ${format.hourMinute(row.less_traffic_since_ms)}, ` +
+        `usually ${format.num(row.usual_requests_per_s ?? NaN)}/s`,
+    row.late_by_ms !== null && `its records arrive ${ms(row.late_by_ms)} late`,
+    start !== undefined && `${labelOfStart(start)} at ${format.hourMinute(start.at_ms)}`,
   );
 }
 
@@ -72,13 +91,11 @@ export function links(rates: Rates, service: string, q: string): [Child, Child, 
   return [
     rates.requests_per_s ? to(routeOf('traces', { service, q }), format.num(rates.requests_per_s)) : none(),
     rates.errors_per_s ? to(failed, format.percent(rates.errors_per_s / rates.requests_per_s), 'risk') : none(),
-    rates.p95_ms === null ? none() : to(routeOf('traces', { service, q, order: 'slow' }), ms(rates.p95_ms)),
+    duration(rates.p95_ms, service, q),
   ];
 }
 
-/** Returns the search term for the spans of a service. The syntax cannot express a name with a quote. */
-export const serviceTerm = (name: string): string =>
-  name.includes('"') ? '' : `service=${/\s/.test(name) ? `"${name}"` : name}`;
+export const serviceTerm = (name: string): string => fieldTerm('service', name);
 
 export const nodeLink = (node: NodeName): Child =>
   node.kind === 'service'
@@ -107,6 +124,7 @@ export function banners(causes: readonly Cause[], actions: (cause: Cause) => Chi
       'div.banner.cause',
       { class: cause.symptom === 'errors' && 'risk', 'data-testid': 'cause' },
       h('span', null, h('b', null, named(cause.text)), cause.since_ms !== null && `, since ${sinceOf(cause)}`),
+      evidenceOf(cause),
       actions(cause),
     );
   const rest = causes.slice(CAUSES_SHOWN);
@@ -116,6 +134,15 @@ export function banners(causes: readonly Cause[], actions: (cause: Cause) => Chi
     rest.length > 0 && h('p.t2.cause', null, 'Other errors or delays begin at ', rest.map(origin), '.'),
   ];
 }
+
+function evidenceOf({ traces, examined, symptom, example }: Cause): Child {
+  const href = routeOf('traces', { id: example.trace_id, span: example.span_id });
+  return to(href, `${traces} of ${examined} ${symptom === 'errors' ? 'failed' : 'slow'} traces show it`);
+}
+
+/** Returns a duration as a link to the slowest traces that `q` finds. */
+export const duration = (value: number | null, service: string, q: string): Child =>
+  value === null ? none() : to(routeOf('traces', { service, q, order: 'slow' }), ms(value));
 
 /** A delay is known only to the minute. */
 const sinceOf = (cause: Cause) => (cause.symptom === 'errors' ? format.time : format.hourMinute)(cause.since_ms ?? 0);

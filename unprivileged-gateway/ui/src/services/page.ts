@@ -1,36 +1,24 @@
 // The Services page lists request rates, errors and latency by service. Each number links to the records behind it.
 // With `name` in the URL it shows one service.
-import type { Page, PageContext } from '../app';
-import { getJson } from '../api/client';
+import type { PageContext } from '../app';
+import { getJson, type Query } from '../api/client';
 import type { ServiceSummary, ServicesResponse } from '../api/types';
 import { fill, h, type Child } from '../dom/element';
 import * as format from '../dom/format';
 import { field, link } from '../dom/parts';
 import { table, trend, type Column } from '../dom/table';
 import { withView } from '../local_view_guard';
-import { errorNotice } from '../placeholders';
-import { readRoute, routeOf } from '../shell/router';
+import { dimmed, errorNotice } from '../placeholders';
+import { routeOf } from '../shell/router';
 import { NO_PROCESS } from '../profiles/notices';
 import { cores, errorLines, lines } from './cells';
-import { REFRESH_MS, banners, links, named, none, noteOfService, openCause, p95Bars, refresh } from './figures';
+import { banners, duration, links, named, none, noteOfService, openCause, p95Bars, refresh } from './figures';
 import { serviceRoute, serviceTerm, showCause, stateOfService, title, to } from './figures';
 import { showService } from './service';
-import { nodesNotice } from '../shell/nodes';
+import { keepLoading, periodNotice, periodText, views, whenOf } from './period';
 
-export const services: Page = {
-  title: 'Services',
-  icon: 'services',
-  key: 's',
-  timeless: true,
-  mount: (context) => withView(context, [45, 400], () => (context.args.get('name') ? showService : start)(context)),
-};
-
-/** Makes this the start page if any service has sent spans. Otherwise Overview explains how to send data. */
-export async function beginWithServices(): Promise<void> {
-  const response = await getJson<ServicesResponse>('services', { scope: 'cluster' }).catch(() => null);
-  if (response?.services.some((row) => row.requests_per_s > 0) && readRoute().page === 'overview')
-    location.replace(routeOf('services'));
-}
+export const mount = (context: PageContext): void =>
+  withView(context, [45, 400], () => (context.args.get('name') ? showService : start)(context));
 
 function instances({ instances: all }: ServiceSummary): Child {
   const names = all.map((one) => ('pod' in one ? one.pod : `pid ${one.pid}`));
@@ -50,9 +38,11 @@ const COLUMNS: Column<ServiceSummary>[] = [
   ['Service', (r) => title(stateOfService(r), nameOf(r), noteOfService(r)), 'lead'],
   ['Requests/s', (r) => requests(r)[0], 'r'],
   ['Failed', (r) => requests(r)[1], 'r'],
+  ['p50', (r) => duration(r.p50_ms, r.name, serviceTerm(r.name)), 'r'],
   ['p95', (r) => requests(r)[2], 'r'],
-  ['p95, 15 m', (r) => p95Bars(r.p95_trend, r)],
-  ['Errors, 15 m', (r) => trend(r.error_trend, 'risk')],
+  ['p99', (r) => duration(r.p99_ms, r.name, serviceTerm(r.name)), 'r'],
+  ['p95 over time', (r) => p95Bars(r.p95_trend, r)],
+  ['Errors', (r) => trend(r.error_trend, 'risk')],
   ['Lines/s', lines, 'r'],
   ['Error lines/s', errorLines, 'r'],
   ['Cores', cores, 'r'],
@@ -63,15 +53,16 @@ const COLUMNS: Column<ServiceSummary>[] = [
 function start(context: PageContext): void {
   const [causes, body] = [h('div'), h('div.tw.gap')];
   const cure = h('details.gap.dim', { hidden: true }, h('summary', null, 'Why are some cores missing?'), NO_PROCESS);
-  let response: ServicesResponse = { services: [], causes: [], is_cut: false };
+  let response: ServicesResponse | undefined;
   const draw = () => {
+    if (!response) return;
     const q = filter.input.value.toLowerCase();
     const rows = response.services.filter((row) => row.name.toLowerCase().includes(q));
     context.keep({ q });
     context.summary(
       `${format.counted(response.services.length, 'service')}, ` +
         `${response.services.filter((row) => row.errors_since_ms).length} with errors; ` +
-        'rates cover the last one to two minutes',
+        periodText(response.period),
     );
     const empty = h(
       'div.empty',
@@ -81,12 +72,12 @@ function start(context: PageContext): void {
         null,
         q
           ? 'No services match.'
-          : ['No service has sent logs or spans in the last 15 minutes. ', link('How to send data', '#/overview')],
+          : [`No service has sent logs or spans ${whenOf(response.period)}. `, link('How to send data', '#/overview')],
       ),
     );
     refresh(
       causes,
-      nodesNotice(response.nodes ?? []),
+      periodNotice(response.period, response.nodes),
       banners(response.causes, (cause) => [openCause(cause), showCause(cause)]),
     );
     refresh(
@@ -96,17 +87,15 @@ function start(context: PageContext): void {
     );
     cure.hidden = !rows.some((row) => row.cores === null && row.requests_per_s > 0);
   };
-  const load = async () => {
+  const load = async (query: Query, signal: AbortSignal) => {
     try {
-      response = await getJson<ServicesResponse>('services', { scope: 'cluster' }, context.scope.signal);
+      response = await dimmed(body, getJson<ServicesResponse>('services', query, signal));
       // A banner that appears would move the rows under the pointer.
       if (!body.querySelector('a:hover')) draw();
     } catch (cause) {
+      if (signal.aborted) return;
       fill(causes);
-      fill(
-        body,
-        errorNotice(cause, () => void load()),
-      );
+      fill(body, errorNotice(cause, reload));
     }
   };
   const search = () => {
@@ -115,6 +104,6 @@ function start(context: PageContext): void {
   };
   const filter = field('Service', context.args.get('q') ?? '', search, 'service-filter');
   context.filter(filter.input);
-  context.main.append(causes, h('div.row', null, filter.el), body, cure);
-  context.scope.every(REFRESH_MS, () => void load());
+  context.main.append(causes, h('div.row', null, views('services'), filter.el), body, cure);
+  const reload = keepLoading(context, load);
 }

@@ -5,7 +5,20 @@ import * as format from '../dom/format';
 import { head } from '../dom/parts';
 import { table, trend, type Column } from '../dom/table';
 import { routeOf } from '../shell/router';
-import { callTable, links, ms, named, none, noteOf, p95Bars, serviceRoute, stateOf, title, to } from './figures';
+import {
+  callTable,
+  links,
+  ms,
+  named,
+  none,
+  noteOf,
+  p95Bars,
+  duration,
+  serviceRoute,
+  stateOf,
+  title,
+  to,
+} from './figures';
 
 type Args = Record<string, string>;
 
@@ -22,10 +35,12 @@ function routes(service: string, rows: readonly Route[]): HTMLElement {
     ['Route', (r) => title(stateOf(r.figures.change), label(r), noteOf(r.figures)), 'lead'],
     ['Requests/s', (r) => cells(r)[0], 'r'],
     ['Failed', (r) => cells(r)[1], 'r'],
+    ['p50', (r) => duration(r.figures.p50_ms, service, r.search), 'r'],
     ['p95', (r) => cells(r)[2], 'r'],
-    ['Requests, 15 m', (r) => trend(r.curves.requests_per_s, 'dim', format.num), 'curve'],
-    ['Failed, 15 m', (r) => trend(r.curves.errors_per_s, 'risk', format.num), 'curve'],
-    ['p95, 15 m', (r) => p95Bars(r.curves.p95_ms, r.figures), 'curve'],
+    ['p99', (r) => duration(r.figures.p99_ms, service, r.search), 'r'],
+    ['Requests', (r) => trend(r.curves.requests_per_s, 'dim', format.num), 'curve'],
+    ['Failures', (r) => trend(r.curves.errors_per_s, 'risk', format.num), 'curve'],
+    ['p95 over time', (r) => p95Bars(r.curves.p95_ms, r.figures), 'curve'],
   ];
   return table('Routes', columns, rows);
 }
@@ -41,7 +56,7 @@ function exceptions(service: string, rows: readonly ExceptionGroup[]): HTMLEleme
     ['Traces', (r) => (r.traces ? to(traces(r), format.int(r.traces)) : none()), 'r'],
     ['Log records', (r) => (r.lines ? to(lines(r), format.int(r.lines)) : none()), 'r'],
     ['Latest', (r) => to(latest(r), format.time(r.last_ms)), 'r'],
-    ['Last 15 m', (r) => trend(r.trend, 'risk'), 'curve'],
+    ['Over time', (r) => trend(r.trend, 'risk'), 'curve'],
   ];
   return table('Exceptions', columns, rows);
 }
@@ -53,14 +68,22 @@ function statements(service: string, rows: readonly Statement[]): HTMLElement {
   const failed = (row: Statement) => traces(row, { q: `${row.search} status=error` });
   const columns: Column<Statement>[] = [
     ['Statement', (r) => h('span.statement', { title: r.text }, code(r.text)), 'lead'],
+    ['Calls per request', (r) => to(traces(r), format.num(r.calls_per_request ?? NaN)), 'r'],
+    [
+      'Time per request',
+      (r) => [
+        duration(r.ms_per_request, service, r.search),
+        r.added_ms !== null && h('span.wait', ` +${ms(r.added_ms)}`),
+      ],
+      'r',
+    ],
     ['Recent p95', (r) => to(traces(r, { order: 'slow' }), ms(r.p95_ms)), 'r'],
     ['Slowest', (r) => to(slowest(r), ms(r.max_ms)), 'r'],
-    ['Total', (r) => to(traces(r, { order: 'slow' }), ms(r.total_ms)), 'r'],
     ['Calls', (r) => to(traces(r), format.int(r.calls)), 'r'],
     ['Failed', (r) => (r.errors ? to(failed(r), format.int(r.errors), 'risk') : none()), 'r'],
-    ['p95, 15 m', (r) => trend(r.p95_trend, 'dim', ms), 'curve'],
+    ['p95 over time', (r) => trend(r.p95_trend, 'dim', ms), 'curve'],
   ];
-  return table('Slowest statements', columns, rows);
+  return table('Statements', columns, rows);
 }
 
 /** `narrow` returns the arguments that limit a search to the compared requests. */
@@ -122,7 +145,7 @@ export function sections(page: ServiceResponse): Child {
       comparison(page, 'failed', 'failed', page.failed, failed),
       comparison(page, 'slow', `took over ${ms(page.slow_above_ms ?? 0)}`, page.slow, slow),
     ),
-    page.statements.length > 0 && section('Slowest statements', stored, statements(name, page.statements)),
+    page.statements.length > 0 && section('Statements', stored, statements(name, page.statements)),
     page.calls.length > 0 && section('Calls', isWhole ? '' : 'of the whole service', callTable(page.calls)),
     page.routes.length > 0 &&
       !stored &&

@@ -1,28 +1,25 @@
 // Shows one service, or one of its routes: figures and curves, followed by the sections of sections.ts.
 import type { PageContext } from '../app';
-import { ApiError, getJson } from '../api/client';
+import { ApiError, getJson, type Query } from '../api/client';
 import type { Curves, ServiceResponse } from '../api/types';
 import { Lines, type LinesOptions, type Point } from '../chart/lines';
 import { fill, h, type Child } from '../dom/element';
 import * as format from '../dom/format';
-import { link } from '../dom/parts';
+import { head, link } from '../dom/parts';
 import { errorNotice } from '../placeholders';
 import { routeOf } from '../shell/router';
-import { isUserActive } from '../user_activity';
+import { Split } from '../search/split';
 import { NO_PROCESS } from '../profiles/notices';
 import { cores, errorLines, lines } from './cells';
-import { REFRESH_MS, banners, links, mapRoute, ms, named, noteOf, noteOfService, openCause } from './figures';
+import { banners, labelOfStart, links, mapRoute, ms, named, noteOf, noteOfService, openCause } from './figures';
 import { refresh, serviceRoute, showCause, stateOf, stateOfService, title, to } from './figures';
 import { sections } from './sections';
-import { nodesNotice } from '../shell/nodes';
-
-const MINUTE_MS = 60_000;
-const IDLE_REFRESH_FACTOR = 5;
+import { keepLoading, periodNotice, periodText } from './period';
 
 const CHARTS: readonly { curve: keyof Curves; label: string; figure: string; color: string }[] = [
-  { curve: 'requests_per_s', label: 'Requests per second', figure: 'now', color: '--traces' },
-  { curve: 'errors_per_s', label: 'Failed per second', figure: 'share now', color: '--risk' },
-  { curve: 'p95_ms', label: 'p95', figure: 'now', color: '--logs' },
+  { curve: 'requests_per_s', label: 'Requests per second', figure: '', color: '--traces' },
+  { curve: 'errors_per_s', label: 'Failed per second', figure: 'share ', color: '--risk' },
+  { curve: 'p95_ms', label: 'p50, p95 and p99', figure: 'p95 ', color: '--logs' },
 ];
 
 function heading({ summary, requests }: ServiceResponse): Child {
@@ -63,53 +60,77 @@ export function showService(context: PageContext): void {
     return { ...chart, el, host: figure, options, lines: new Lines(host, options) };
   });
   const strips = h('div.strips.curves.sec', { hidden: true }, ...charts.map((chart) => chart.el));
+  let requestsSearch = '';
+  const split: Split = new Split({
+    scope,
+    records: 'requests',
+    by: args.get('by') ?? '',
+    query: () => ({ service: name, q: requestsSearch, ...app.time.toQuery(null) }),
+    routeOf: (term) => routeOf('traces', { service: name, q: `${requestsSearch} ${term}` }),
+    changed: () => context.keep({ name, route, by: split.by }),
+  });
+  const splitting = h(
+    'section.sec',
+    { hidden: true, 'aria-label': 'Split' },
+    head('Split', 'the stored requests of the time range'),
+    split.el,
+  );
 
   const draw = (page: ServiceResponse) => {
     const { figures, curves, search } = page.requests;
-    const now = app.time.now();
-    bounds = [page.curves_from_ms, now];
-    context.summary('rates cover the last one to two minutes, and curves the last 15');
+    const { from_ms, to_ms, step_ms, searched } = page.period;
+    bounds = [searched ? from_ms : page.curves_from_ms, to_ms];
+    context.summary(periodText(page.period));
     const actions = banners(page.causes, (cause) => [cause.service !== name && openCause(cause), showCause(cause)]);
-    refresh(top, heading(page), nodesNotice(page.nodes ?? []), actions);
+    refresh(top, heading(page), periodNotice(page.period, page.nodes), actions);
     const values = links(figures, name, search);
     strips.hidden = page.routes.length === 0;
     charts.forEach((chart, at) => {
       const usual = chart.curve === 'p95_ms' ? figures.usual_p95_ms : null;
       if (usual !== null) chart.options.limit = usual;
-      const note = `${usual === null ? '' : `usually ${ms(usual)}, `}${chart.figure} `;
+      const note = `${usual === null ? '' : `usually ${ms(usual)}, `}${chart.figure}`;
       refresh(chart.host, h('span.dim', null, note), values[at]);
-      const point = (value: number | null, minute: number): Point => [
-        Math.min(now, page.curves_from_ms + (minute + 0.5) * MINUTE_MS),
+      const point = (value: number | null, period: number): Point => [
+        Math.min(to_ms, page.curves_from_ms + (period + 0.5) * step_ms),
         value,
       ];
-      chart.lines.show([{ name: chart.label, color: chart.color, points: curves[chart.curve].map(point) }], MINUTE_MS);
+      const line = (name: string, color: string, values: (number | null)[]) => ({
+        name,
+        color,
+        points: values.map(point),
+      });
+      const others =
+        chart.curve === 'p95_ms' ? [line('p50', '--traces', curves.p50_ms), line('p99', '--t3', curves.p99_ms)] : [];
+      chart.options.marks = page.summary.starts.map((start) => [start.at_ms, labelOfStart(start)]);
+      chart.lines.show(
+        [line(others.length ? 'p95' : chart.label, chart.color, curves[chart.curve]), ...others],
+        step_ms,
+      );
     });
+    splitting.hidden = strips.hidden;
+    if (search !== requestsSearch || searched) {
+      requestsSearch = search;
+      void split.load();
+    }
     refresh(below, sections(page), page.summary.cores === null && h('p.dim.sec', null, NO_PROCESS));
     fill(failure);
   };
-  const load = async () => {
+  const load = async (query: Query, signal: AbortSignal) => {
     try {
-      draw(await getJson<ServiceResponse>('service', { name, route, scope: 'cluster' }, scope.signal));
+      draw(await getJson<ServiceResponse>('service', { name, route, ...query }, signal));
     } catch (cause) {
-      if (scope.signal.aborted) return;
+      if (signal.aborted) return;
       // Old figures must not stay as if they were current.
       [top, below].forEach((el) => fill(el));
-      strips.hidden = true;
+      strips.hidden = splitting.hidden = true;
       const back = route ? link('All routes', serviceRoute(name)) : link('All services', routeOf('services'));
       if (cause instanceof ApiError && cause.kind === 'missing')
         refresh(failure, h('div.empty', null, h('p', null, cause.message), h('p', null, back)));
-      else
-        fill(
-          failure,
-          errorNotice(cause, () => void load()),
-        );
+      else fill(failure, errorNotice(cause, reload));
     }
   };
-  main.append(failure, top, strips, below);
-  let ticks = 0;
-  scope.every(REFRESH_MS, () => {
-    if (ticks++ % IDLE_REFRESH_FACTOR === 0 || isUserActive()) void load();
-  });
+  main.append(failure, top, strips, below, splitting);
+  const reload = keepLoading(context, load);
 }
 
 const tickOfMs = (value: number) => (value < 1000 ? `${format.tick(value)} ms` : `${format.tick(value / 1000)} s`);

@@ -1,4 +1,5 @@
 // Searches the gateway's data for the command palette: services, metrics, targets, processes and trace IDs.
+// Any text can also be searched for in logs and traces.
 import type { PageName } from '../app';
 import { getJson } from '../api/client';
 import type {
@@ -22,7 +23,8 @@ const entry = (group: string, name: string, hint: string, page: PageName, args: 
   run: () => void (location.hash = routeOf(page, args)),
 });
 
-export async function lookUp(text: string, hasView: boolean): Promise<Entry[]> {
+export async function lookUp(typed: string, hasView: boolean): Promise<Entry[]> {
+  const text = typed.toLowerCase();
   if (/^[0-9a-f]{32}$/.test(text)) return [entry('Trace', text, '', 'traces', { id: text })];
   const matching = (entries: Entry[]) =>
     entries.filter((e) => `${e.name} ${e.hint}`.toLowerCase().includes(text)).slice(0, EACH_MAX);
@@ -33,7 +35,7 @@ export async function lookUp(text: string, hasView: boolean): Promise<Entry[]> {
     getJson<ServiceMapResponse>('service_map', { scope: 'cluster' }).then((a) =>
       matching(a.nodes.map(({ node }) => entry('Map', node.name, '', 'map', { focus: keyOfNode(node) }))),
     ),
-    getJson<SeriesResponse>('series', { q: text, limit: EACH_MAX }).then((a) =>
+    getJson<SeriesResponse>('series', { q: text, limit: EACH_MAX, scope: 'cluster' }).then((a) =>
       a.names.map(({ name }) => entry('Metric', name, '', 'metrics', { name, q: name })),
     ),
     getJson<ProcessesResponse>('processes').then((a) =>
@@ -60,5 +62,9 @@ export async function lookUp(text: string, hasView: boolean): Promise<Entry[]> {
     ),
   );
   const results = await Promise.allSettled([...(hasView ? inView() : []), targets]);
-  return results.flatMap((result) => (result.status === 'fulfilled' ? result.value : []));
+  return [
+    ...results.flatMap((result) => (result.status === 'fulfilled' ? result.value : [])),
+    entry('Search', 'Logs with this text', typed, 'logs', { q: typed }),
+    entry('Search', 'Traces with this text', typed, 'traces', { q: typed }),
+  ];
 }

@@ -20,7 +20,7 @@ export class Palette {
   readonly #list = h('ul', { role: 'listbox', id: 'palette-list', 'aria-label': 'Results' });
   readonly #input = h('input', {
     type: 'text',
-    placeholder: 'Page, service, metric, target, process, trace ID',
+    placeholder: 'Page, service, metric, target, process, trace ID, any text',
     role: 'combobox',
     'aria-expanded': 'true',
     'aria-controls': 'palette-list',
@@ -67,7 +67,7 @@ export class Palette {
   }
 
   async #searchData(): Promise<void> {
-    const [text, before] = [this.#input.value.trim().toLowerCase(), this.#found];
+    const [text, before] = [this.#input.value.trim(), this.#found];
     if (text.length < 2 || !this.el.open) return;
     const more = await this.lookUp(text);
     if (this.#found !== before) return;

@@ -12,7 +12,7 @@ export class RangePicker {
   readonly #lengths = segments('Time range', RANGES, 900, (s) => this.#time.setRange(s));
   readonly #input = h('input.range', {
     type: 'text',
-    placeholder: '2d, 14:05..14:20',
+    placeholder: 'Other range',
     'aria-label': 'Other time range',
     title: `Type a time range, such as ${RANGE_EXAMPLES}, and press Enter (r)`,
     spellcheck: 'false',

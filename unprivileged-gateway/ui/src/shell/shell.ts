@@ -7,6 +7,8 @@ import { setMark, stateMark } from '../dom/parts';
 import { hideTip } from '../dom/tip';
 import { assessHealth, catchingUp, fullest, isStalled, nameOf, type Health } from '../health';
 import { walRatesOf } from '../fill_rate';
+import { pages, sharedArgs } from '../pages';
+import { errorNotice } from '../placeholders';
 import { PageLifecycle } from '../page_lifecycle';
 import { prefersReducedMotion, flipTheme } from '../theme';
 import { helpDialog } from './help';
@@ -18,6 +20,8 @@ import { readRoute, rewrite, routeOf } from './router';
 import { requests, saved } from '../api/saved';
 import { lookUp } from './lookup';
 import { save, viewAsHtml } from './save';
+
+const PRELOAD_AFTER_MS = 2_000;
 
 export class Shell {
   #current: PageName = 'overview';
@@ -52,10 +56,7 @@ export class Shell {
   );
   readonly #app: App;
 
-  constructor(
-    app: App,
-    private readonly pages: Record<PageName, Page>,
-  ) {
+  constructor(app: App) {
     this.#app = app;
     this.#range = new RangePicker(app.time);
     fill(this.#times, this.#range.elements, this.#live);
@@ -70,10 +71,11 @@ export class Shell {
   #buildRail(): HTMLElement {
     const nav = h('div.nav');
     for (const name of PAGES) {
-      if (name === 'targets') nav.append(h('div.sep'));
-      const page = this.pages[name];
+      if (name === 'overview') nav.append(h('div.sep'), h('span.t.group', 'Pipeline'));
+      const page = pages[name];
+      if (page.partOf) continue;
       const n = h('span.n');
-      const a = h('a', { href: routeOf(name), title: page.title }, icon(page.icon), h('span.t', page.title), n);
+      const a = h('a', { href: routeOf(name), title: page.title }, icon(name), h('span.t', page.title), n);
       this.#links.set(name, { a, n });
       nav.append(a);
     }
@@ -135,7 +137,7 @@ export class Shell {
   /** Unmounts the current page and mounts the one that the URL names. */
   #enter(): void {
     const { page: name, args } = readRoute();
-    const page = this.pages[name];
+    const page = pages[name];
     this.#scope.end();
     this.#scope = new PageLifecycle();
     this.#current = name;
@@ -154,18 +156,33 @@ export class Shell {
     text(this.#sum, '');
     this.#times.hidden = page.timeless === true || saved !== null;
     for (const [key, { a }] of this.#links)
-      key === name ? a.setAttribute('aria-current', 'page') : a.removeAttribute('aria-current');
+      key === (page.partOf ?? name) ? a.setAttribute('aria-current', 'page') : a.removeAttribute('aria-current');
     this.#drawTools();
-    page.mount({
+    void this.#mount(page, args);
+    this.#drawStatus();
+  }
+
+  async #mount(page: Page, args: URLSearchParams): Promise<void> {
+    const scope = this.#scope;
+    const code = await page.load().catch(() => null);
+    if (scope.signal.aborted) return;
+    const why = 'this page could not be loaded; the gateway may be down, or may have been upgraded';
+    if (!code)
+      return fill(
+        this.#main,
+        errorNotice(why, () => location.reload()),
+      );
+    code.mount({
       app: this.#app,
       main: this.#main,
-      scope: this.#scope,
+      scope,
       args,
       summary: (line) => text(this.#sum, line),
       filter: (input) => (this.#filter = input),
       keep: (state) => this.#keep(state),
     });
-    this.#drawStatus();
+    // The other pages are loaded soon, so that they still open when the gateway is down or has been upgraded.
+    scope.after(PRELOAD_AFTER_MS, () => void Promise.allSettled(PAGES.map((name) => pages[name].load())));
   }
 
   #drawStatus(): void {
@@ -185,13 +202,13 @@ export class Shell {
       const lines = [
         status.node.name,
         `gateway ${status.node.version}`,
-        local ? 'local view' : `role ${status.node.role}`,
+        local ? 'no destination' : `role ${status.node.role}`,
       ];
       lines.forEach((line, i) =>
         text(this.#nodeInfo.children[i] ?? this.#nodeInfo.appendChild(h(i ? 'span' : 'b')), line),
       );
     }
-    document.title = `${badge ? `(${badge}) ` : ''}${this.pages[this.#current].title} · Bulkhead`;
+    document.title = `${badge ? `(${badge}) ` : ''}${pages[this.#current].title} · Bulkhead`;
   }
 
   #drawBadge(page: PageName, badge: string, state: string): void {
@@ -240,6 +257,11 @@ export class Shell {
   #keep(args: Record<string, string>): void {
     this.#args = args;
     rewrite(this.#current, { ...args, ...this.#app.time.toArgs() });
+    for (const [name, { a }] of this.#links) a.setAttribute('href', this.#routeTo(name));
+  }
+
+  #routeTo(name: PageName): string {
+    return routeOf(name, sharedArgs(this.#current, this.#args, name));
   }
 
   #save(): void {
@@ -261,8 +283,8 @@ export class Shell {
   }
 
   #jump(letter: string): boolean {
-    const name = PAGES.find((page) => this.pages[page].key === letter);
-    if (name) location.hash = routeOf(name);
+    const name = PAGES.find((page) => pages[page].key === letter);
+    if (name) location.hash = this.#routeTo(name);
     return name !== undefined;
   }
 
@@ -272,9 +294,9 @@ export class Shell {
     return [
       ...PAGES.map((name) => ({
         group: 'Go to',
-        name: this.pages[name].title,
-        hint: `g ${this.pages[name].key}`,
-        run: go(routeOf(name)),
+        name: pages[name].title,
+        hint: `g ${pages[name].key}`,
+        run: go(this.#routeTo(name)),
       })),
       ...(status?.destinations ?? []).map((d) => ({
         group: 'Destination',

@@ -1,5 +1,5 @@
 // The Targets page lists the scraped and dropped targets, and the reasons why scrapes fail.
-import type { Page, PageContext } from '../app';
+import type { PageContext } from '../app';
 import { getJson, type Query } from '../api/client';
 import { isUserActive } from '../user_activity';
 import type { ScrapeJob, Target, TargetsResponse } from '../api/types';
@@ -26,16 +26,9 @@ const SHOWS: readonly (readonly [Show, string])[] = [
   ['dropped', 'Dropped'],
 ];
 
-export const targets: Page = {
-  title: 'Targets',
-  icon: 'targets',
-  key: 'a',
-  fill: true,
-  timeless: true,
-  mount(context) {
-    new TargetsPage(context);
-  },
-};
+export function mount(context: PageContext): void {
+  new TargetsPage(context);
+}
 
 class TargetsPage {
   private q: string;

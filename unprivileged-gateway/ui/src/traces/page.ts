@@ -2,7 +2,7 @@
 //
 // The list has the traces of the local view, and those that a search finds in the part of the range that the local view
 // lacks. With other nodes that part is the whole range.
-import type { Page, PageContext } from '../app';
+import type { PageContext } from '../app';
 import { getJson, type Query } from '../api/client';
 import { saved } from '../api/saved';
 import { isUserActive } from '../user_activity';
@@ -14,6 +14,7 @@ import { button, debounce, field, segments, toast } from '../dom/parts';
 import { dimmed, errorNotice } from '../placeholders';
 import { Sources } from '../search/sources';
 import { SearchStatus, heldSince, shadeOf } from '../search/status';
+import { SEARCH_HINT, TermsLine } from '../search/terms';
 import { TraceDetail } from './detail';
 import { FoundTraces, addTraces, newestFirst, slowestFirst } from './found';
 import { scatter } from './scatter';
@@ -31,13 +32,8 @@ const IDLE_REFRESH_FACTOR = 5;
 type Show = 'all' | 'error' | 'slow';
 type Order = 'new' | 'slow';
 
-export const traces: Page = {
-  title: 'Traces',
-  icon: 'traces',
-  key: 't',
-  fill: true,
-  mount: (context) => withStatus(context, [45, 116, 400], () => void new TracesPage(context)),
-};
+export const mount = (context: PageContext): void =>
+  withStatus(context, [45, 116, 400], () => void new TracesPage(context));
 
 class TracesPage {
   #range: Range | null;
@@ -59,7 +55,11 @@ class TracesPage {
   /** The signal of the current query. */
   #signal: AbortSignal;
   #isLoading = false;
+  /** Whether the user or the URL has selected the trace, and whether the search had ended at the last drawing. */
+  #isChosen: boolean;
+  #hasSettled = false;
   readonly #status = new SearchStatus();
+  readonly #terms: TermsLine;
   readonly #list: TraceList;
   readonly #detail: TraceDetail;
   /** The services that have occurred in any result, so that a filter does not remove them from the choice. */
@@ -79,6 +79,7 @@ class TracesPage {
     const show = args.get('show');
     this.#show = show === 'error' || show === 'slow' ? show : 'all';
     this.#selected = args.get('id') ?? '';
+    this.#isChosen = this.#selected !== '';
     this.#sources = new Sources(context, 'traces', () => {
       void this.#load();
       if (this.#selected) this.#open();
@@ -90,8 +91,9 @@ class TracesPage {
     this.#order = args.get('order') === 'slow' ? 'slow' : 'new';
     this.#range = rangeFromArg(args.get('time'));
     this.#list = new TraceList((id) => this.#select(id));
-    const input = field('Name, trace ID, key=value', this.#q, () => typed(), 'trace-filter');
+    const input = field(`Trace ID, duration>1s, ${SEARCH_HINT}`, this.#q, () => typed(), 'trace-filter');
     const typed = debounce(TYPING_MS, () => this.#request({ q: input.input.value }));
+    this.#terms = new TermsLine('spans', (q) => this.#request({ q: (input.input.value = q) }));
     context.filter(input.input);
     const host = h('div.chart', { testid: 'chart' });
     const shows = segments<Show>(
@@ -132,6 +134,7 @@ class TracesPage {
         narrowed,
         this.#showNewButton,
       ),
+      this.#terms.el,
       h('div.hist.tall', host),
       this.#status.el,
       h('div.two', this.#list.el, this.#detail.el),
@@ -220,6 +223,7 @@ class TracesPage {
     this.#found = null;
     this.#status.hide();
     this.#isLoading = true;
+    void this.#terms.show(this.#q, signal);
     await this.#guarded(async () => {
       const local = await this.#loadLocal();
       if (local && !sources.hasOthers) {
@@ -243,8 +247,8 @@ class TracesPage {
       ...this.#query(),
       // Until a range is chosen, a single gateway lists all its traces, whatever the clocks of their senders say.
       ...(isChosen || !live || this.#range || this.#sources.hasOthers ? {} : { from_ms: undefined }),
-      // The gateway's own traces are listed only in search results.
-      own: this.#service || this.#q ? '' : 0,
+      // The gateway's own traces are listed only by a search that does more than exclude.
+      own: this.#service || this.#q.replace(/(^|\s)(-|NOT +)("[^"]*"|\S+)/g, '').trim() ? '' : 0,
       sort: this.#order === 'slow' ? 'slowest' : '',
       limit: TRACES_MAX,
       overview: 1,
@@ -299,7 +303,8 @@ class TracesPage {
     // There is room for the traces of the local view, and for a last page that has more traces than were wanted.
     const listed = found && this.#order === 'new' ? found.wanted + 2 * TRACES_MAX : TRACES_MAX;
     this.#rows = [...all.values()].sort(this.#order === 'new' ? newestFirst : slowestFirst).slice(0, listed);
-    addTraces(all, local?.overview ?? []);
+    // The sample favours failed traces, so it is omitted for the time that a search has not reached.
+    addTraces(all, searched?.has_more && this.#sources.isAlwaysSearched ? [] : (local?.overview ?? []));
     this.#plotted = [...all.values()];
     const oldest_ms = this.#plotted.reduce((oldest, t) => Math.min(oldest, t.start_ms), Infinity);
     const local_ms = Math.min(local?.covers.from_ms ?? 0, oldest_ms);
@@ -314,7 +319,12 @@ class TracesPage {
     this.#dots.update();
     this.#drawServices();
     this.#drawSummary(total, isEmpty);
-    if (!this.#selected && (!this.#sources.isAlwaysSearched || searched?.nodes.length)) this.#selectFirst();
+    // The slowest trace may change until the search has ended.
+    const isOpen =
+      !this.#selected ||
+      (this.#order === 'slow' && !this.#isChosen && found?.search.isRunning === false && !this.#hasSettled);
+    if (isOpen && (!this.#sources.isAlwaysSearched || searched?.nodes.length)) this.#selectFirst();
+    this.#hasSettled = found?.search.isRunning === false;
     if (this.#spansOfSelected() > this.#detail.spanCount) this.#open(); // more spans have arrived
   }
 
@@ -357,6 +367,7 @@ class TracesPage {
   #select(id: string, byUser = true): void {
     if (id !== this.#selected) this.#detail.span = '';
     this.#selected = id;
+    this.#isChosen = byUser;
     if (byUser) this.#keep();
     this.#list.mark(id);
     this.#dots.update();

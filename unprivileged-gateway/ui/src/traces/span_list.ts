@@ -29,6 +29,7 @@ export class SpanList {
 
   show(spans: readonly Timed[]): void {
     this.#spans = spans;
+    this.#drawn.clear();
     this.#body.style.height = `${spans.length * ROW_PX}px`;
     this.#body.style.paddingTop = '0';
     this.#body.replaceChildren();

@@ -7,6 +7,7 @@ import { buildSpanTree, type Placed } from './tree';
 import { routeOf, routeOfPodLines } from '../shell/router';
 import { save } from '../shell/save';
 import { rangeToArg, type Range } from '../timewindow';
+import { runsOf, statementOf } from './fold';
 import { asOtlp } from './otlp';
 import { SpanList } from './span_list';
 import { selfTimeByService, timeSpans, type Timed } from './timing';
@@ -38,14 +39,21 @@ export function waterfall(
     fill(details, spanDetails(p, axis));
     list.mark(p);
   };
+  const runs = runsOf(spans);
+  for (const [head, run] of runs) if (run.some((p) => p.span.span_id === wanted)) runs.delete(head);
+  const folded = () => {
+    const hidden = new Set([...runs.values()].flatMap((run) => run.slice(1)));
+    return spans.filter((p) => !hidden.has(p));
+  };
   const list = new SpanList(
-    (p) => spanRow(p, axis, hue(p.span.service)),
+    (p) => spanRow(p, axis, hue(p.span.service), runs.get(p)),
     (p) => {
+      if (runs.delete(p)) list.show(folded());
       open(p);
       chosen(p.span.span_id);
     },
   );
-  list.show(spans);
+  list.show(folded());
   const first = spans.find((p) => p.span.span_id === wanted) ?? spans.findLast(hasFailed) ?? spans[0];
   // The list can be scrolled only after the caller has attached it to the document.
   if (first) queueMicrotask(() => open(first));
@@ -74,7 +82,7 @@ export function waterfall(
       button('Save OTLP', () => save(`trace-${response.trace_id}.json`, asOtlp(response))),
       release,
     ),
-    tools(spans, list),
+    tools(spans, list, () => runs.clear()),
     h(
       'div.legend',
       { testid: 'time-by-service' },
@@ -100,7 +108,8 @@ const rangeOf = (span: Span): Range => [format.nanosToMs(span.start_ns), format.
 
 const hasFailed = (p: Timed) => p.span.status === 'error';
 
-function tools(spans: readonly Timed[], list: SpanList): HTMLElement {
+/** `unfold` is called before the spans are narrowed. */
+function tools(spans: readonly Timed[], list: SpanList, unfold: () => void): HTMLElement {
   let isCritical = false;
   let texts: string[] | undefined;
   const found = h('span.dim', { role: 'status' });
@@ -120,6 +129,7 @@ function tools(spans: readonly Timed[], list: SpanList): HTMLElement {
     const kept = spans.filter(
       (p, i) => (p.critical || !isCritical) && words.every((word) => texts?.[i]?.includes(word)),
     );
+    unfold();
     list.show(kept);
     fill(found, kept.length < spans.length && format.counted(kept.length, 'span'));
   };
@@ -172,10 +182,12 @@ function header(axis: Axis): HTMLElement {
   return h('div.wf.wfh', h('span.nm', 'Span'), h('span.ax', [0, 0.25, 0.5, 0.75, 1].map(label)));
 }
 
-function spanRow(p: Placed, axis: Axis, color: string): HTMLElement {
+/** `run` has the equal spans for which the row stands. Selecting it shows them all. */
+function spanRow(p: Placed, axis: Axis, color: string, run?: readonly Placed[]): HTMLElement {
   const { span } = p;
   const failed = span.status === 'error';
-  const length_s = format.nanosBetween(span.start_ns, span.end_ns);
+  const length_s = format.nanosBetween(span.start_ns, (run?.at(-1) ?? p).span.end_ns);
+  const name = run ? `${format.int(run.length)} × ${statementOf(p) || span.name}` : span.name;
   const left = share(format.nanosBetween(axis.start_ns, span.start_ns), axis);
   const wide = Math.min(100 - left, share(length_s, axis));
   const words = `${format.dur(length_s)}${failed && span.status_message ? `  ${span.status_message}` : ''}`;
@@ -192,7 +204,7 @@ function spanRow(p: Placed, axis: Axis, color: string): HTMLElement {
       'span.nm',
       { style: { 'padding-left': `${Math.min(p.depth, DEPTH_SHOWN) * INDENT_PX}px` } },
       h('span.sw.cat'),
-      h('span', failed ? h('span.vh', 'failed ') : null, span.name, ' ', h('span.dim', span.service)),
+      h('span', failed ? h('span.vh', 'failed ') : null, name, ' ', h('span.dim', span.service)),
     ),
     h('span.ax', h('i', { style: { left: `${left}%`, width: `${wide}%` } }), barLabel(words, left, wide, failed)),
   );

@@ -1,5 +1,5 @@
 // The Usage page shows the data volume and cost of each sender.
-import type { Page } from '../app';
+import type { PageContext } from '../app';
 import { getJson } from '../api/client';
 import type { UsageResponse } from '../api/types';
 import { fill, h, type Child } from '../dom/element';
@@ -17,38 +17,32 @@ const DIMENSIONS = [
   ['app', 'Application'],
 ] as const;
 
-export const usage: Page = {
-  title: 'Usage',
-  icon: 'usage',
-  key: 'u',
-  timeless: true,
-  mount(context) {
-    let by: string = DIMENSIONS.find(([key]) => key === context.args.get('by'))?.[0] ?? 'service';
-    const body = h('div.tw.gap', { tabindex: '0', role: 'region', 'aria-label': 'Usage' });
-    let isGroupOpen = false;
-    const draw = (response: UsageResponse): void => {
-      const hadFocus = body.querySelector('button:focus') !== null;
-      const toggle = () => {
-        isGroupOpen = !isGroupOpen;
-        draw(response);
-      };
-      fill(body, nodesNotice(response.nodes ?? []), senders(response, isGroupOpen, toggle));
-      if (hadFocus) body.querySelector('button')?.focus({ preventScroll: true });
+export function mount(context: PageContext): void {
+  let by: string = DIMENSIONS.find(([key]) => key === context.args.get('by'))?.[0] ?? 'service';
+  const body = h('div.tw.gap', { tabindex: '0', role: 'region', 'aria-label': 'Usage' });
+  let isGroupOpen = false;
+  const draw = (response: UsageResponse): void => {
+    const hadFocus = body.querySelector('button:focus') !== null;
+    const toggle = () => {
+      isGroupOpen = !isGroupOpen;
+      draw(response);
     };
-    const load = (): void =>
-      void getJson<UsageResponse>('usage', { by, grouped: 1, scope: 'cluster' }, context.scope.signal).then(
-        (response) => draw(response),
-        (cause) => fill(body, errorNotice(cause, load)),
-      );
-    const choice = segments<string>('Group by', DIMENSIONS, by, (value) => {
-      context.keep({ by: (by = value) });
-      load();
-    });
-    context.summary('bytes before compression; rates of the last one to two minutes; totals since startup');
-    context.main.append(h('div.row', null, choice.el), body);
-    context.scope.every(REFRESH_MS, load);
-  },
-};
+    fill(body, nodesNotice(response.nodes ?? []), senders(response, isGroupOpen, toggle));
+    if (hadFocus) body.querySelector('button')?.focus({ preventScroll: true });
+  };
+  const load = (): void =>
+    void getJson<UsageResponse>('usage', { by, grouped: 1, scope: 'cluster' }, context.scope.signal).then(
+      (response) => draw(response),
+      (cause) => fill(body, errorNotice(cause, load)),
+    );
+  const choice = segments<string>('Group by', DIMENSIONS, by, (value) => {
+    context.keep({ by: (by = value) });
+    load();
+  });
+  context.summary('bytes before compression; rates of the last one to two minutes; totals since startup');
+  context.main.append(h('div.row', null, choice.el), body);
+  context.scope.every(REFRESH_MS, load);
+}
 
 /** The programs that the probe profiles are one row, which `toggle` opens and closes. */
 function senders({ rows }: UsageResponse, isGroupOpen: boolean, toggle: () => void): Child {

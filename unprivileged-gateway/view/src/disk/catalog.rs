@@ -5,11 +5,12 @@
 
 use super::file::{self, Filters};
 use super::filter::{Blocks, FilterWriter, Wanted};
-use super::table::{self, Table};
-use super::walk::Walker;
+use super::table::{self, Block, Table};
+use super::walk::{Visitor, Walker};
 use super::worker::{Stopped, Turn};
 use config::Config;
 use logs::chunk::FileLabels;
+use metrics::spans::CallSettings;
 use model::signal::Signal;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,7 +25,7 @@ use wal::{Log, SegmentInfo};
 /// The directory of the files, next to those of the WALs.
 const DIRECTORY: &str = "search";
 /// Increase this number when a change of the code gives a record another time, key or word.
-const VERSION: u32 = 2;
+const VERSION: u32 = 3;
 /// A smaller segment is read in less time than its filters would be.
 const FILTERED_BYTES_MIN: u64 = 64 << 10;
 /// A WAL that retains nothing is indexed only where it has been waiting for delivery for this long.
@@ -38,6 +39,8 @@ pub struct Storage {
     pub(crate) directory: PathBuf,
     pub(crate) logs: Vec<(Signal, Log)>,
     pub(crate) labels: Arc<FileLabels>,
+    /// How the callee of a span is named.
+    pub(crate) calls: CallSettings,
 }
 
 impl Storage {
@@ -47,7 +50,13 @@ impl Storage {
             directory: store.directory().path().join(DIRECTORY),
             logs: shards.map(|shard| (shard.signal, shard.log.clone())).collect(),
             labels: store::reader::file_lines::labels(config),
+            calls: config.span_settings("").calls,
         }
+    }
+
+    /// Returns the WALs of a signal, in the order of their shards.
+    pub(crate) fn shards(&self, signal: Signal) -> impl Iterator<Item = &Log> {
+        self.logs.iter().filter(move |(of, _)| *of == signal).map(|(_, log)| log)
     }
 
     /// Hashes what the indexes depend on, other than their segments. The labels of a file source name its service.
@@ -59,8 +68,9 @@ impl Storage {
 /// The index of one segment.
 pub(super) struct Entry {
     pub(super) table: Table,
-    /// The filters, with the stamp of the storage for which they were made.
-    filters: Option<(Filters, u64)>,
+    filters: Option<Filters>,
+    /// The stamp of the storage for which it was made.
+    stamp: u64,
     /// Whether the filters could not be written. That is not retried, since it would fail on a full disk each time.
     is_unwritable: bool,
 }
@@ -71,7 +81,6 @@ pub(super) struct Indexed {
     pub(super) segment: SegmentInfo,
     /// This is `None` if the segment cannot be opened.
     pub(super) entry: Option<Arc<Entry>>,
-    stamp: u64,
 }
 
 /// The entries by the name of their file.
@@ -82,9 +91,24 @@ fn file_name(log: &Log, segment: &SegmentInfo) -> String {
     format!("{}-{:016x}.index", log.name(), segment.number)
 }
 
-impl Entry {
-    fn has_filters(&self, stamp: u64) -> bool {
-        self.filters.as_ref().is_some_and(|(_, made_for)| *made_for == stamp)
+impl Indexed {
+    /// Walks the records of a block, and returns the number of those that are unreadable.
+    pub(super) fn read(&self, block: &Block, walker: &mut Walker, visitor: &mut impl Visitor) -> u64 {
+        let mut unread = block.items.end.saturating_sub(block.items.start);
+        let mut reader = match self.log.read_segment(&self.segment, block.offsets.clone()) {
+            Ok(reader) => reader,
+            Err(error) => return if error.kind() == io::ErrorKind::NotFound { 0 } else { unread },
+        };
+        walker.seek(&self.log, block.read_from, block.first_seq);
+        let mut has_damage = false;
+        for (_, frame) in &mut reader {
+            if walker.walk(&frame, visitor) {
+                unread = unread.saturating_sub(frame.items.into());
+            } else {
+                has_damage = true;
+            }
+        }
+        if has_damage || reader.take_damage() { unread } else { 0 }
     }
 }
 
@@ -99,11 +123,11 @@ impl Catalog {
     ) -> Result<Option<Vec<Indexed>>, Stopped> {
         let mut all = Vec::new();
         let mut maker = Maker::new(storage);
-        for (_, log) in storage.logs.iter().filter(|(of, _)| *of == signal) {
+        for log in storage.shards(signal) {
             let mut before = None;
             for segment in log.segments() {
                 let name = file_name(log, &segment);
-                let known = self.0.lock().get(&name).cloned();
+                let known = self.get(&name, maker.stamp);
                 let entry = match known {
                     Some(entry) if entry.table.end() >= segment.offsets.end => Some(entry),
                     // The newest segment always has more to read, so it must not be a reason to return nothing.
@@ -112,32 +136,37 @@ impl Catalog {
                     }
                     known => match maker.table(log, &segment, known, before.as_deref(), turn)? {
                         Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-                        made => made.ok().map(|entry| self.insert(name, entry, maker.stamp)),
+                        made => made.ok().map(|entry| self.insert(name, entry)),
                     },
                 };
                 before.clone_from(&entry);
-                all.push(Indexed { log: log.clone(), segment, entry, stamp: maker.stamp });
+                all.push(Indexed { log: log.clone(), segment, entry });
             }
         }
         Ok(Some(all))
     }
 
+    fn get(&self, name: &str, stamp: u64) -> Option<Arc<Entry>> {
+        self.0.lock().get(name).filter(|entry| entry.stamp == stamp).cloned()
+    }
+
     /// Keeps the entry, unless another thread has made one with filters meanwhile.
-    fn insert(&self, name: String, entry: Entry, stamp: u64) -> Arc<Entry> {
+    fn insert(&self, name: String, entry: Entry) -> Arc<Entry> {
         let mut entries = self.0.lock();
         match entries.get(&name) {
-            Some(known) if known.has_filters(stamp) && !entry.has_filters(stamp) => known.clone(),
+            Some(known) if known.stamp == entry.stamp && known.filters.is_some() && entry.filters.is_none() => {
+                known.clone()
+            }
             _ => entries.entry(name).insert_entry(Arc::new(entry)).get().clone(),
         }
     }
 
     /// Returns the blocks of a segment that may have a match. Damaged filters are removed, to be made again.
     pub(super) fn blocks(&self, indexed: &Indexed, wanted: &Wanted) -> Option<Blocks> {
-        let entry =
-            indexed.entry.as_ref().filter(|entry| entry.has_filters(indexed.stamp) && !wanted.is_everything())?;
-        let (filters, _) = entry.filters.as_ref()?;
+        let entry = indexed.entry.as_ref().filter(|_| !wanted.is_everything())?;
+        let filters = entry.filters.as_ref()?;
         filters.blocks(wanted).or_else(|| {
-            let entry = Entry { table: entry.table.clone(), filters: None, is_unwritable: false };
+            let entry = Entry { table: entry.table.clone(), filters: None, stamp: entry.stamp, is_unwritable: false };
             self.0.lock().insert(file_name(&indexed.log, &indexed.segment), Arc::new(entry));
             if std::fs::remove_file(&filters.path).is_ok() {
                 tracing::warn!(path = %filters.path.display(), "a search index is damaged and will be rebuilt");
@@ -162,17 +191,17 @@ impl Catalog {
             let mut before = None;
             for segment in &segments[..staying] {
                 let name = file_name(log, segment);
-                let known = self.0.lock().get(&name).cloned().filter(|entry| entry.table.end() == segment.offsets.end);
+                let known = self.get(&name, maker.stamp).filter(|entry| entry.table.end() == segment.offsets.end);
                 let is_small = segment.offsets.end.saturating_sub(segment.offsets.start) < FILTERED_BYTES_MIN;
                 let made = match known {
-                    Some(entry) if is_small || entry.is_unwritable || entry.has_filters(maker.stamp) => {
+                    Some(entry) if is_small || entry.is_unwritable || entry.filters.is_some() => {
                         before = Some(entry);
                         continue;
                     }
                     _ if is_small => maker.table(log, segment, None, before.as_deref(), turn)?,
                     _ => maker.filters(log, segment, before.as_deref(), turn)?,
                 };
-                before = made.ok().map(|entry| self.insert(name, entry, maker.stamp));
+                before = made.ok().map(|entry| self.insert(name, entry));
             }
         }
         Ok(())
@@ -224,7 +253,7 @@ impl Maker<'_> {
         self.has_worked = true;
         let (path, stamp) = self.file(log, segment);
         let (table, filters) = file::read(&path, stamp)?;
-        Some(Entry { table, filters: Some((filters, self.stamp)), is_unwritable: false })
+        Some(Entry { table, filters: Some(filters), stamp: self.stamp, is_unwritable: false })
     }
 
     /// Returns an entry that has at least a complete table.
@@ -242,7 +271,7 @@ impl Maker<'_> {
         let begun =
             known.map_or_else(|| Table::begin(segment, before.map(|entry| &entry.table)), |known| known.table.clone());
         let table = table::extend(begun, log, segment, self.walker(log), None, turn)?;
-        Ok(table.map(|table| Entry { table, filters: None, is_unwritable: false }))
+        Ok(table.map(|table| Entry { table, filters: None, stamp: self.stamp, is_unwritable: false }))
     }
 
     fn filters(&mut self, log: &Log, segment: &SegmentInfo, before: Option<&Entry>, turn: &mut Turn<'_>) -> Made {
@@ -259,7 +288,7 @@ impl Maker<'_> {
                 tracing::warn!(path = %path.display(), %error, "failed to write a search index; searches are slower");
                 let _ = std::fs::remove_file(&path);
             });
-            Entry { table, is_unwritable: filters.is_err(), filters: filters.ok().map(|filters| (filters, self.stamp)) }
+            Entry { table, is_unwritable: filters.is_err(), filters: filters.ok(), stamp: self.stamp }
         }))
     }
 }

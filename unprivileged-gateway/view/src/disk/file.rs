@@ -12,7 +12,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-const HEADER_BYTES_MAX: usize = 64 << 10;
+const HEADER_BYTES_MAX: usize = 2 << 20;
 /// The length of the header and its checksum.
 const PREFIX_BYTES: usize = 16;
 const CHECKSUM_BYTES: usize = 8;
@@ -54,7 +54,7 @@ impl Filters {
         let file = File::open(&self.path).ok()?;
         let mut page = vec![0; PAGE_ROWS * self.width + CHECKSUM_BYTES];
         let mut held = None;
-        wanted.blocks(self.layout, |row| {
+        wanted.among(Blocks::MAX, self.layout, &mut |row| {
             let number = row / PAGE_ROWS;
             if held.replace(number) != Some(number) {
                 let at = self.pages_at + (number * page.len()) as u64;

@@ -1,10 +1,12 @@
-//! The Bloom filters of the blocks of one segment: one of keys, such as services and trace IDs, and one of words.
+//! The Bloom filters of the blocks of one segment: one of keys, such as services, IDs and numbers, and one of
+//! words.
 //!
 //! The filters are bit-sliced. A row holds the same bit of every block, so one small read covers the whole
 //! segment. A word is entered as its runs of four letters at even offsets, ignoring case. A search term is in a block
-//! only if all its runs at even offsets are, or all those at odd offsets. Limitation: digits are not indexed, because
-//! IDs would set every bit, so a term needs five letters in a row to exclude any block.
+//! only if all its runs at even offsets are, or all those at odd offsets. Limitation: a term needs five letters
+//! in a row, a long number or an ID to exclude any block.
 
+use crate::search::hint::{self, Hint};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -13,8 +15,8 @@ pub(super) type Blocks = u64;
 pub(super) const BLOCKS_MAX: u64 = Blocks::BITS as u64;
 /// The number of rows that are read and checked together.
 pub(super) const PAGE_ROWS: usize = 512;
-/// The bytes of a block for each bit of its filters. Together the filters take 2.3 % of a segment.
-const BYTES_PER_KEY_ROW: u64 = 8;
+/// The bytes of a block for each bit of its filters. Together the filters take 3.3 % of a segment.
+const BYTES_PER_KEY_ROW: u64 = 5;
 const BYTES_PER_WORD_ROW: u64 = 16;
 /// The number of bits that a key sets. All are in one page.
 const KEY_BITS: usize = 4;
@@ -27,6 +29,8 @@ pub(super) enum FilterKey<'a> {
     Namespace(&'a str),
     Pod(&'a str),
     Trace(&'a [u8; 16]),
+    /// A number, or the beginning of an ID, within a text.
+    Token(&'a [u8]),
 }
 
 impl FilterKey<'_> {
@@ -37,6 +41,7 @@ impl FilterKey<'_> {
             FilterKey::Records(service, level) => text(level, !text(service, 1)),
             FilterKey::Namespace(name) => text(Some(name), 2),
             FilterKey::Pod(name) => text(Some(name), 3),
+            FilterKey::Token(token) => xxh3_64_with_seed(token, 4),
             FilterKey::Trace(id) => xxh3_64_with_seed(id, 0),
         }
     }
@@ -100,6 +105,11 @@ impl FilterWriter {
         }
     }
 
+    #[inline]
+    pub(super) fn add_tokens(&mut self, text: &[u8]) {
+        hint::tokens(text, &mut |_, token| self.add_key(FilterKey::Token(token)));
+    }
+
     pub(super) fn add_words(&mut self, text: &[u8]) {
         let bits = &mut self.current[self.layout.word_rows()];
         let count = bits.len();
@@ -126,51 +136,63 @@ impl FilterWriter {
 }
 
 /// What a block must hold to have a match.
-#[derive(Default)]
-pub(super) struct Wanted {
-    /// A block must have one key of each list.
-    keys: Vec<Vec<u64>>,
-    /// For each term, the hashes of its runs at even and at odd offsets.
-    terms: Vec<[Vec<u32>; 2]>,
+pub(super) enum Wanted {
+    All(Vec<Wanted>),
+    Any(Vec<Wanted>),
+    Key(u64),
+    /// The hash of a run of four letters.
+    Run(u32),
 }
 
 impl Wanted {
-    pub(super) fn require_one_of<'a>(&mut self, keys: impl IntoIterator<Item = FilterKey<'a>>) {
-        self.keys.push(keys.into_iter().map(FilterKey::hash).collect());
+    pub(super) fn key(key: FilterKey<'_>) -> Wanted {
+        Wanted::Key(key.hash())
     }
 
-    pub(super) fn require_term(&mut self, term: &str) {
+    pub(super) fn of(hint: &Hint) -> Wanted {
+        match hint {
+            Hint::All(hints) => Wanted::All(hints.iter().map(Wanted::of).collect()),
+            Hint::Any(hints) => Wanted::Any(hints.iter().map(Wanted::of).collect()),
+            Hint::Text { needle, .. } => Wanted::text(needle.literal.as_bytes()),
+            Hint::Token(token) => Wanted::key(FilterKey::Token(token)),
+            Hint::Trace(id) => Wanted::key(FilterKey::Trace(id)),
+        }
+    }
+
+    fn text(text: &[u8]) -> Wanted {
         /// Further runs exclude hardly any more blocks, and each costs a read.
         const RUNS_MAX: usize = 8;
-        let runs = [0, 1].map(|start| {
-            let runs = term.as_bytes().windows(4).skip(start).step_by(2).filter_map(<[u8]>::first_chunk);
-            runs.map(|run| run_hash(*run)).filter(|hash| *hash != 0).take(RUNS_MAX).collect::<Vec<_>>()
-        });
-        if runs.iter().all(|runs| !runs.is_empty()) {
-            self.terms.push(runs);
-        }
+        let from = |start| {
+            let runs = text.windows(4).skip(start).step_by(2).filter_map(<[u8]>::first_chunk);
+            let hashes = runs.map(|run| run_hash(*run)).filter(|hash| *hash != 0);
+            Wanted::All(hashes.take(RUNS_MAX).map(Wanted::Run).collect())
+        };
+        Wanted::Any(vec![from(0), from(1)])
     }
 
     pub(super) fn is_everything(&self) -> bool {
-        self.keys.is_empty() && self.terms.is_empty()
+        match self {
+            Wanted::All(parts) => parts.iter().all(Wanted::is_everything),
+            Wanted::Any(parts) => parts.iter().any(Wanted::is_everything),
+            Wanted::Key(_) | Wanted::Run(_) => false,
+        }
     }
 
-    /// Returns the blocks that may have a match, or `None` if `row` fails to read one of the rows.
-    pub(super) fn blocks(&self, layout: Layout, mut row: impl FnMut(usize) -> Option<Blocks>) -> Option<Blocks> {
-        let mut all_of = |blocks: Blocks, rows: &mut dyn Iterator<Item = usize>| {
-            let mut rows = rows.into_iter();
-            Iterator::try_fold(&mut rows, blocks, |blocks, at| Some(if blocks == 0 { 0 } else { blocks & row(at)? }))
-        };
-        let mut blocks = Blocks::MAX;
-        let words = layout.word_rows();
-        for keys in &self.keys {
-            let with = |any, key: &u64| Some(any | all_of(blocks, &mut layout.key_rows(*key).into_iter())?);
-            blocks = keys.iter().try_fold(0, with)?;
+    /// Returns those of `blocks` that may have a match, or `None` if `row` fails to read one of the rows.
+    pub(super) fn among(
+        &self,
+        blocks: Blocks,
+        layout: Layout,
+        row: &mut dyn FnMut(usize) -> Option<Blocks>,
+    ) -> Option<Blocks> {
+        match self {
+            _ if blocks == 0 => Some(0),
+            Wanted::All(parts) => parts.iter().try_fold(blocks, |blocks, part| part.among(blocks, layout, row)),
+            Wanted::Any(parts) => parts.iter().try_fold(0, |any, part| Some(any | part.among(blocks, layout, row)?)),
+            Wanted::Key(hash) => {
+                layout.key_rows(*hash).into_iter().try_fold(blocks, |blocks, at| Some(blocks & row(at)?))
+            }
+            Wanted::Run(hash) => Some(blocks & row(layout.word_rows().start + scale(*hash, layout.word_rows().len()))?),
         }
-        for term in &self.terms {
-            let row = |hash: &u32| words.start + scale(*hash, words.len());
-            blocks = term.iter().try_fold(0, |any, runs| Some(any | all_of(blocks, &mut runs.iter().map(row))?))?;
-        }
-        Some(blocks)
     }
 }

@@ -1,23 +1,31 @@
-//! Searches the WALs of this node in the order of the records' own times, with the help of an index (ADR 31).
+//! The one reader of stored records (ADR 40). It finds which records of this node match a search, or how many.
 //!
 //! | topic | module |
 //! |---|---|
 //! | reading records without decoding them | `walk` |
-//! | the index of a segment | `table`, `filter`, `file` |
+//! | the index of a segment | `table`, `filter`, `summary`, `file` |
 //! | keeping the indexes of all segments | `catalog` |
-//! | finding one page | `scan`, `queries` |
+//! | what matches a search | `queries` |
+//! | what a node holds, and the records that only its memory still has | `held` |
+//! | one page in the order of the records' times, or of their arrival | `scan`, `arrival` |
+//! | counting | `count` |
 //! | merging the pages of nodes | `part`; `traces` and [`ProfileSum`] sum up the results |
 //! | the CPU that all of it may use | `worker` |
 //!
-//! Invariant: the index only decides which blocks are read. Every result comes from the WAL and passes the whole
-//! filter, so a missing or damaged index costs time and nothing else. A search never holds back deletion.
+//! Invariant: the index only decides which blocks are read. Every result passes the whole filter, and a summary
+//! equals the count of its records, so a missing or damaged index costs time and nothing else. A search never holds
+//! back deletion.
 
+pub mod arrival;
 mod catalog;
+mod count;
 mod file;
 mod filter;
+mod held;
 mod part;
 mod queries;
 mod scan;
+mod summary;
 mod table;
 mod traces;
 mod walk;
@@ -25,6 +33,7 @@ mod worker;
 
 pub use crate::profiles::transfer::ProfileSum;
 pub use catalog::Storage;
+pub use count::{Aggregation, Round, Sums};
 pub use part::{Cursor, Order, PAGE_RECORDS_MAX, Paging, Part};
 pub use queries::{Records, Request, SpanDetail};
 pub use traces::TraceSummaries;
@@ -35,10 +44,17 @@ use std::sync::Arc;
 use worker::Workers;
 
 /// A cheaply cloneable handle to the indexes of all WALs, and to the threads that read them.
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub struct Searcher {
     catalog: Arc<Catalog>,
     workers: Workers,
+    pub(crate) round_time: std::time::Duration,
+}
+
+impl Default for Searcher {
+    fn default() -> Searcher {
+        Searcher { catalog: Arc::default(), workers: Workers::default(), round_time: count::ROUND_TIME }
+    }
 }
 
 impl Searcher {
@@ -46,6 +62,18 @@ impl Searcher {
     pub async fn search(&self, storage: Storage, request: Request) -> Result<Part, Stopped> {
         let catalog = self.catalog.clone();
         self.run(move |turn| scan::page(&catalog, &storage, &request, turn)).await
+    }
+
+    /// Counts for about a second. `cursor` is the `next` of the previous round.
+    pub async fn count(
+        &self,
+        storage: Storage,
+        request: Request,
+        aggregation: Aggregation,
+        cursor: Option<u64>,
+    ) -> Result<Round, Stopped> {
+        let searcher = self.clone();
+        self.run(move |turn| count::round(&searcher, &storage, &request, &aggregation, cursor, turn)).await
     }
 
     /// Indexes the sealed segments that stay on the disk, and removes the indexes of deleted ones.

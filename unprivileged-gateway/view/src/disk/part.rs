@@ -7,6 +7,7 @@
 //! Records with the same time and content are shown as often as the node with the most copies has them. Limitation: if
 //! one timestamp has more records than fit into a page, a request that was retried to another node may be shown twice.
 
+use super::held::Held;
 use api::{NodeAnswer, SearchPage, Searched};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -81,7 +82,7 @@ impl std::str::FromStr for Cursor {
     }
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct Paging {
     pub order: Order,
     pub cursor: Cursor,
@@ -124,6 +125,8 @@ pub struct Part {
     /// The time before which a node has deleted records, in Unix milliseconds.
     pub(super) deleted_before_ms: Option<u64>,
     pub nodes: Vec<NodeAnswer>,
+    /// Whether the responding node knows the operators of a search. One of an earlier release takes them for words.
+    pub knows_operators: bool,
     #[serde(skip)]
     bytes: usize,
 }
@@ -144,6 +147,11 @@ mod as_list {
 }
 
 impl Part {
+    /// Returns the empty part of this node.
+    pub(super) fn of(held: Held) -> Part {
+        Part { deleted_before_ms: held.deleted_before_ms, nodes: vec![held.node], ..Part::default() }
+    }
+
     /// Returns the part of a node that has not responded.
     pub fn missing(name: String, error: String) -> Part {
         Part { nodes: vec![NodeAnswer { name, held_since_ms: None, error: Some(error) }], ..Part::default() }

@@ -1,22 +1,25 @@
 //! What a search asks for, and how a record is compared with it.
 //!
-//! A record passes three tests of increasing cost: the filters of its block, its undecoded head and bytes, and the
-//! whole filter of the local view. Invariant: the first test excludes only what the second would exclude too.
+//! A record passes three tests of increasing cost: the filters of its block, its head and its bytes, and the whole
+//! filter. Invariant: a test excludes only what the last one would exclude too. Only a record that is shown is decoded.
 
-use super::filter::{self, Wanted};
+use super::catalog::Storage;
+use super::filter::{FilterKey, Wanted};
 use super::part::{Paging, SortKey};
 use super::table::Block;
-use super::walk::{self, Content, FAILED, Head, Sender, SenderDetails};
+use super::walk::{Content, FAILED, Head, Sender, SenderDetails};
 use crate::logs::{self, CompiledFilter};
 use crate::profiles::transfer::ShownWindow;
-use crate::records::{self, Encoded};
+use crate::records::Encoded;
 use crate::search::Search;
-use crate::span::{self, HeldSpan};
-use crate::value::hex;
-use crate::{LogFilter, ProfileQuery, TraceQuery, View, log_line, text_search, traces};
+use crate::search::line::{LineRecord, OwnPart};
+use crate::search::span::SpanRecord;
+use crate::services::evidence::Outline;
+use crate::span::{self, SpanHead};
+use crate::{LogFilter, PodFilter, ProfileQuery, TraceQuery, View, log_line, text_search};
 use ::logs::record::Line;
 use api::{Instance, LogLine};
-use bytes::Bytes;
+use metrics::spans::{Analyzer, Settings};
 use model::otlp::{RequestKind, Shape};
 use model::signal::Signal;
 use serde_json::value::{RawValue, to_raw_value};
@@ -26,17 +29,15 @@ use std::sync::Arc;
 use store::frame_codec::DecodedFrame;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// One page of a search on one node.
+/// A search on one node.
 #[derive(Clone)]
 pub struct Request {
     pub records: Records,
-    /// The Kubernetes namespace and the name of the pod. An empty string matches all.
-    pub namespace: String,
-    pub pod: String,
+    /// Only a search for the records themselves has pages.
     pub paging: Paging,
     /// The name of this node.
     pub node: String,
-    /// The local view, which knows the processes of senders.
+    /// The local view, which knows the processes of senders and may hold records that the WAL has deleted.
     pub view: Option<View>,
 }
 
@@ -55,9 +56,15 @@ pub enum SpanDetail {
     Whole,
     /// A span has no attributes, resource and events.
     Brief,
+    /// A span is an [`Outline`].
+    Outline,
 }
 
 impl Records {
+    pub(super) fn has_context(&self) -> bool {
+        matches!(self, Records::Lines { with_context: true, .. })
+    }
+
     pub(super) fn start_ms(&self) -> Option<u64> {
         match self {
             Records::Lines { filter, .. } => filter.from_ms,
@@ -66,7 +73,7 @@ impl Records {
         }
     }
 
-    pub(super) fn signal(&self) -> Signal {
+    pub fn signal(&self) -> Signal {
         match self {
             Records::Lines { .. } => Signal::Logs,
             Records::Spans { .. } => Signal::Traces,
@@ -75,46 +82,67 @@ impl Records {
     }
 }
 
-/// A record that may match, and that outlives the walk of its frame.
+/// A record that will be shown if the response has room for it, and that outlives the walk of its frame.
 pub(super) struct Candidate {
     sender: Arc<Sender>,
     received_at: u64,
-    content: Held,
+    content: Kept,
+    is_context: bool,
 }
 
-enum Held {
-    Otlp(Bytes, Shape),
-    Line(Box<Line<'static>>),
+enum Kept {
+    OtlpLine(Box<[u8]>, Shape),
+    FileLine(Box<Line<'static>>),
+    Line(Box<log_line::Line>),
+    Span(Box<[u8]>),
     Profile(Box<DecodedFrame>),
 }
 
 impl Candidate {
     /// Also returns the values of the record's [`SortKey`].
-    pub(super) fn new(
-        frame: &DecodedFrame,
-        sender: &Arc<Sender>,
-        index: u64,
-        head: &Head<'_>,
-    ) -> (Candidate, [u64; 4]) {
+    pub(super) fn new(sender: &Arc<Sender>, index: u64, head: &Head<'_>, is_match: bool) -> (Candidate, [u64; 4]) {
         let (bytes, content) = match head.content {
-            Content::Otlp(record, _) => (record.bytes(), Held::Otlp(walk::slice(frame, record), record.shape())),
-            Content::Line(line) => {
-                let owned = Line { source: line.source.clone(), record: line.record.clone().into_owned() };
-                (&*line.text, Held::Line(Box::new(owned)))
+            Content::Line(OwnPart::Otlp(record, _)) => {
+                (record.bytes(), Kept::OtlpLine(record.bytes().into(), record.shape()))
             }
-            Content::Profile(_) => (&*frame.raw, Held::Profile(Box::new(frame.clone()))),
+            Content::Line(OwnPart::File(line)) => {
+                let owned = Line { source: line.source.clone(), record: line.record.clone().into_owned() };
+                (&*line.text, Kept::FileLine(Box::new(owned)))
+            }
+            Content::Line(OwnPart::Held(line)) => (line.line.as_bytes(), Kept::Line(Box::new(line.clone()))),
+            Content::Span(span) => (span.encoded, Kept::Span(span.encoded.into())),
+            Content::Profile(_, frame) => (&*frame.raw, Kept::Profile(Box::new(frame.clone()))),
         };
-        let received_at = frame.intake_meta.received_at;
+        let received_at = head.received_at;
         let hash = xxh3_64_with_seed(bytes, sender.identity);
         // A program may write the same line twice at one time. Equal spans or profiles are always copies.
         let arrival = if matches!(sender.shared, SenderDetails::Lines(_)) { [received_at, index] } else { [0, 0] };
-        (Candidate { sender: sender.clone(), received_at, content }, [head.at, arrival[0], arrival[1], hash])
+        let candidate = Candidate { sender: sender.clone(), received_at, content, is_context: !is_match };
+        (candidate, [head.at, arrival[0], arrival[1], hash])
     }
 
-    /// Returns the memory that the candidate needs in addition to its frame.
     pub(super) fn bytes(&self) -> usize {
-        let line = |line: &Line<'_>| size_of_val(line) + line.text.len() + line.metadata.as_bytes().len();
-        size_of::<(SortKey, Candidate)>() + if let Held::Line(held) = &self.content { line(held) } else { 0 }
+        let content = match &self.content {
+            Kept::OtlpLine(bytes, _) | Kept::Span(bytes) => bytes.len(),
+            Kept::FileLine(line) => size_of::<Line<'_>>() + line.text.len() + line.metadata.as_bytes().len(),
+            Kept::Line(line) => log_line::line_bytes(line),
+            Kept::Profile(frame) => frame.raw.len(),
+        };
+        size_of::<(SortKey, Candidate)>() + content
+    }
+
+    /// Decodes a line, and returns it with this ID.
+    pub(super) fn line(&self, id: String) -> Option<LogLine> {
+        let SenderDetails::Lines(group) = &self.sender.shared else { return None };
+        let line = match &self.content {
+            Kept::OtlpLine(bytes, shape) => {
+                &log_line::line(&Encoded::new(bytes, *shape).record().ok()?, self.received_at)
+            }
+            Kept::FileLine(line) => &log_line::file_line(line),
+            Kept::Line(line) => line,
+            Kept::Span(_) | Kept::Profile(_) => return None,
+        };
+        Some(LogLine { is_context: self.is_context, ..logs::shown_line(group, line, id) })
     }
 }
 
@@ -123,12 +151,10 @@ impl Candidate {
 struct Coarse<'a> {
     services: &'a [String],
     levels: Vec<&'a str>,
-    namespace: &'a str,
-    pod: &'a str,
+    place: PodFilter,
     /// The IDs, sorted. A list that is present and empty matches nothing.
     trace_ids: Option<Vec<[u8; 16]>>,
     duration_ns_min: u64,
-    q: &'a str,
     from_ms: Option<u64>,
     to_ms: Option<u64>,
 }
@@ -141,19 +167,29 @@ fn trace_ids(texts: &[String]) -> Option<Vec<[u8; 16]>> {
 
 impl<'a> Coarse<'a> {
     fn of(request: &'a Request) -> Coarse<'a> {
-        let place = Coarse { namespace: &request.namespace, pod: &request.pod, ..Coarse::default() };
         match &request.records {
             Records::Lines { filter, with_context } => {
-                let context =
-                    Coarse { services: &filter.services, from_ms: filter.from_ms, to_ms: filter.to_ms, ..place };
+                let context = Coarse {
+                    services: &filter.services,
+                    from_ms: filter.from_ms,
+                    to_ms: filter.to_ms,
+                    place: filter.place.clone(),
+                    ..Coarse::default()
+                };
                 if *with_context {
                     return context;
                 }
                 let levels = filter.levels.iter().map(String::as_str).collect();
-                Coarse { levels, trace_ids: trace_ids(std::slice::from_ref(&filter.trace_id)), q: &filter.q, ..context }
+                Coarse { levels, trace_ids: trace_ids(std::slice::from_ref(&filter.trace_id)), ..context }
             }
             Records::Spans { query, trace_ids: ids, .. } => {
-                let whole = Coarse { trace_ids: trace_ids(ids), from_ms: query.from_ms, to_ms: query.to_ms, ..place };
+                let whole = Coarse {
+                    trace_ids: trace_ids(ids),
+                    from_ms: query.from_ms,
+                    to_ms: query.to_ms,
+                    place: query.place.clone(),
+                    ..Coarse::default()
+                };
                 if whole.trace_ids.is_some() {
                     return whole;
                 }
@@ -161,13 +197,13 @@ impl<'a> Coarse<'a> {
                     services: if query.service.is_empty() { &[] } else { std::slice::from_ref(&query.service) },
                     levels: query.failed.then_some(FAILED).into_iter().collect(),
                     duration_ns_min: (query.min_ms * 1e6) as u64,
-                    q: &query.q,
                     ..whole
                 }
             }
             Records::Windows { query, .. } => {
                 let (namespace, pod) = query.pod.split_once('/').unwrap_or_default();
-                Coarse { namespace, pod, from_ms: query.from_ms, to_ms: query.to_ms, ..place }
+                let place = PodFilter { namespace: namespace.to_owned(), pod: pod.to_owned() };
+                Coarse { place, from_ms: query.from_ms, to_ms: query.to_ms, ..Coarse::default() }
             }
         }
     }
@@ -178,27 +214,21 @@ impl<'a> Coarse<'a> {
         }
         /// More pairs of a service and a level would cost more reads than they save.
         const PAIRS_MAX: usize = 256;
-        let mut wanted = Wanted::default();
+        let mut wanted = vec![Wanted::of(&search.hint)];
         if let Some(ids) = &self.trace_ids {
-            wanted.require_one_of(ids.iter().map(filter::FilterKey::Trace));
+            wanted.push(Wanted::Any(ids.iter().map(|id| Wanted::key(FilterKey::Trace(id))).collect()));
         }
         let services = or_any(self.services.iter().map(String::as_str));
         let levels = or_any(self.levels.iter().copied());
         if (services[0].is_some() || levels[0].is_some()) && services.len() * levels.len() <= PAIRS_MAX {
-            let with_levels = |service| levels.iter().map(move |level| filter::FilterKey::Records(service, *level));
-            wanted.require_one_of(services.into_iter().flat_map(with_levels));
+            let with_levels =
+                |service| levels.iter().map(move |level| Wanted::key(FilterKey::Records(service, *level)));
+            wanted.push(Wanted::Any(services.into_iter().flat_map(with_levels).collect()));
         }
-        let places = [
-            (self.namespace, filter::FilterKey::Namespace(self.namespace)),
-            (self.pod, filter::FilterKey::Pod(self.pod)),
-        ];
-        for (_, key) in places.into_iter().filter(|(name, _)| !name.is_empty()) {
-            wanted.require_one_of([key]);
-        }
-        for term in search.stored_terms().filter(|term| term.is_ascii()) {
-            wanted.require_term(term);
-        }
-        wanted
+        let PodFilter { namespace, pod } = &self.place;
+        let places = [(namespace, FilterKey::Namespace(namespace)), (pod, FilterKey::Pod(pod))];
+        wanted.extend(places.into_iter().filter(|(name, _)| !name.is_empty()).map(|(_, key)| Wanted::key(key)));
+        Wanted::All(wanted)
     }
 }
 
@@ -207,28 +237,43 @@ pub(super) struct Matcher<'a> {
     request: &'a Request,
     coarse: Coarse<'a>,
     /// The time range in Unix nanoseconds, which a record must overlap.
-    times: RangeInclusive<u64>,
+    pub(super) times: RangeInclusive<u64>,
+    /// The search that every returned record matches. It is empty if the context of lines or whole traces are wanted.
     search: Search,
-    has_stored_terms: bool,
+    /// Whether the bytes of a record must have some text, and whether those of its sender may have it instead.
+    needs_text: bool,
+    may_share_text: bool,
+    sender_has_text: bool,
     pub(super) wanted: Wanted,
     lines: Option<CompiledFilter>,
     /// The services of the pods and processes that the local view knows.
     services: BTreeMap<Instance, String>,
+    /// Names the callees of outlines.
+    analyzer: Analyzer,
     /// The parts of a record that the search terms apply to, joined.
     text: Vec<u8>,
 }
 
 impl<'a> Matcher<'a> {
-    pub(super) fn new(request: &'a Request) -> Matcher<'a> {
+    pub(super) fn new(request: &'a Request, storage: &Storage) -> Matcher<'a> {
         let coarse = Coarse::of(request);
         let ns = |ms: u64| ms.saturating_mul(1_000_000);
-        let search = Search::new(coarse.q);
-        let view = request.view.as_ref().filter(|_| request.records.signal() == Signal::Profiles);
+        let signal = request.records.signal();
+        let search = match &request.records {
+            Records::Lines { filter, with_context: false } => Search::new(&filter.q, signal),
+            Records::Spans { query, .. } if coarse.trace_ids.is_none() => Search::new(&query.q, signal),
+            _ => Search::new("", signal),
+        };
+        let view = request.view.as_ref().filter(|_| signal == Signal::Profiles);
+        let mut analyzer = Analyzer::for_view(fastrand::u64(..));
+        analyzer.configure(Settings { calls: storage.calls.clone(), ..Settings::default() }, 0);
         Matcher {
             request,
             times: coarse.from_ms.map_or(0, ns)..=coarse.to_ms.map_or(u64::MAX, |ms| ns(ms).saturating_add(999_999)),
             wanted: coarse.wanted(&search),
-            has_stored_terms: search.stored_terms().count() > 0,
+            needs_text: search.hint.any_text(&|_, _| true),
+            may_share_text: search.hint.any_text(&|_, may_be_shared| may_be_shared),
+            sender_has_text: false,
             search,
             coarse,
             lines: if let Records::Lines { filter, .. } = &request.records {
@@ -237,6 +282,7 @@ impl<'a> Matcher<'a> {
                 None
             },
             services: view.map(|view| view.instances().into_iter().collect()).unwrap_or_default(),
+            analyzer,
             text: Vec::new(),
         }
     }
@@ -254,14 +300,22 @@ impl<'a> Matcher<'a> {
             _ => true,
         };
         // A span also matches the name of its service, which the request may not contain.
-        has_trace && (kind != RequestKind::Logs || !self.has_stored_terms || self.search.may_be_in(raw))
+        let needs_text = kind == RequestKind::Logs && self.needs_text && !self.may_share_text;
+        has_trace && (!needs_text || self.search.hint.may_be_in(raw))
     }
 
-    pub(super) fn has_sender(&self, sender: &Sender) -> bool {
-        let Coarse { services, namespace, pod, .. } = self.coarse;
-        (services.is_empty() || services.iter().any(|service| **service == *sender.service))
-            && (namespace.is_empty() || namespace == sender.namespace)
-            && (pod.is_empty() || pod == sender.pod)
+    /// Returns whether any record of a sender may match. It must be called before those are tested.
+    pub(super) fn has_sender(&mut self, sender: &Sender) -> bool {
+        let Coarse { services, place, .. } = &self.coarse;
+        let is_wanted = (services.is_empty() || services.iter().any(|service| **service == *sender.service))
+            && place.has([&sender.namespace, &sender.pod]);
+        self.sender_has_text = is_wanted
+            && self.may_share_text
+            && self
+                .search
+                .hint
+                .any_text(&|needle, may_be_shared| may_be_shared && sender.any_text(&mut |text| needle.is_in(text)));
+        is_wanted
     }
 
     #[inline]
@@ -274,71 +328,68 @@ impl<'a> Matcher<'a> {
         {
             return false;
         }
-        let parts = match (&head.content, &self.request.records) {
-            (Content::Profile(window), Records::Windows { query, .. }) => return window.is_within(query),
-            (Content::Profile(_), _) => return false,
-            (Content::Otlp(record, _), Records::Spans { .. }) => [record.bytes(), sender.service.as_bytes(), &[]],
-            (Content::Otlp(record, _), _) => [record.bytes(), &[], &[]],
-            (Content::Line(line), _) => [&line.text, line.labels.as_bytes(), line.metadata.as_bytes()],
+        let parts: [&[u8]; 3] = match &head.content {
+            Content::Span(span) => [span.encoded, sender.service.as_bytes(), &[]],
+            Content::Line(OwnPart::Otlp(record, _)) => [record.bytes(), &[], &[]],
+            Content::Line(OwnPart::File(line)) => [&line.text, line.labels.as_bytes(), line.metadata.as_bytes()],
+            Content::Line(OwnPart::Held(_)) => return levels.is_empty() || levels.contains(&head.level()),
+            Content::Profile(..) => return true,
         };
         let has_terms = match parts {
-            _ if !self.has_stored_terms => true,
-            [only, [], []] => self.search.may_be_in(only),
+            _ if !self.needs_text || self.sender_has_text => true,
+            [only, [], []] => self.search.hint.may_be_in(only),
             _ => {
                 self.text.clear();
                 for part in &parts {
                     self.text.extend(part.iter().chain(b"\n"));
                 }
-                self.search.may_be_in(&self.text)
+                self.search.hint.may_be_in(&self.text)
             }
         };
         has_terms && (levels.is_empty() || levels.contains(&head.level()))
     }
 
-    /// Decodes a candidate, and returns it as JSON if it matches.
-    pub(super) fn shown(&self, key: SortKey, candidate: &Candidate) -> Option<Box<RawValue>> {
-        match (&self.request.records, &candidate.sender.shared, &candidate.content) {
-            (Records::Lines { with_context, .. }, SenderDetails::Lines(group), content) => {
-                let line = match content {
-                    Held::Otlp(bytes, shape) => log_line::line(&decode(bytes, *shape)?, candidate.received_at),
-                    Held::Line(line) => log_line::file_line(line),
-                    Held::Profile(_) => return None,
-                };
-                let is_context = !self.lines.as_ref()?.passes(group, &line);
-                let id = || key.0.map(|rank| format!("{:016x}", self.request.paging.order.rank(rank))).concat();
-                let shown = (*with_context || !is_context).then(|| logs::shown_line(group, &line, id()))?;
-                to_raw_value(&LogLine { is_context, ..shown }).ok()
+    /// Applies the rest of the filter to a record that has passed [`Matcher::may_match`].
+    #[inline]
+    pub(super) fn matches(&self, sender: &Sender, head: &Head<'_>) -> bool {
+        match (&self.request.records, &sender.shared, &head.content) {
+            (Records::Lines { with_context, .. }, SenderDetails::Lines(group), Content::Line(own)) => {
+                self.lines.as_ref().is_some_and(|lines| {
+                    (!with_context || lines.has_level(|| own.level()))
+                        && lines.matches_content(&LineRecord { group, own: *own }, head.trace_id)
+                })
             }
-            (Records::Spans { query, detail, .. }, SenderDetails::Spans(origin, scope), Held::Otlp(bytes, shape)) => {
-                let span = span::held_span(&decode(bytes, *shape)?, scope, origin)?;
-                let is_wanted = self.coarse.trace_ids.is_some() || query.lists(&span, &self.search);
-                is_wanted.then(|| to_raw_value(&self.shown_span(&span, *detail)).ok())?
+            (Records::Spans { query, .. }, SenderDetails::Spans(origin, _), Content::Span(head)) => {
+                head.trace_id != [0; 16]
+                    && (self.coarse.trace_ids.is_some()
+                        || query.lists(&SpanRecord { origin, head: *head }, &self.search))
             }
-            (Records::Windows { query, with_stacks }, _, Held::Profile(frame)) => {
+            (Records::Windows { query, .. }, _, Content::Profile(window, _)) => window.is_within(query),
+            _ => false,
+        }
+    }
+
+    /// Decodes a candidate, and returns it as JSON.
+    pub(super) fn shown(&mut self, key: SortKey, candidate: &Candidate) -> Option<Box<RawValue>> {
+        let request = self.request;
+        match (&request.records, &candidate.sender.shared, &candidate.content) {
+            (Records::Spans { detail, .. }, SenderDetails::Spans(origin, scope), Kept::Span(encoded)) => {
+                let head = SpanHead::read(encoded).ok()?;
+                let whole = || span::shown(&head, scope, origin);
+                match (detail, request.view.as_ref().filter(|_| self.coarse.trace_ids.is_some())) {
+                    (SpanDetail::Whole, Some(view)) => to_raw_value(&view.link_span(whole(), origin)).ok(),
+                    (SpanDetail::Whole, None) => to_raw_value(&whole()).ok(),
+                    (SpanDetail::Brief, _) => to_raw_value(&span::brief(&head, origin)).ok(),
+                    (SpanDetail::Outline, _) => to_raw_value(&Outline::of(&head, origin, &mut self.analyzer)).ok(),
+                }
+            }
+            (Records::Windows { query, with_stacks }, _, Kept::Profile(frame)) => {
                 to_raw_value(&ShownWindow::new(frame, query, &self.services, *with_stacks)?).ok()
             }
-            _ => None,
+            _ => {
+                let id = key.0.map(|rank| format!("{:016x}", request.paging.order.rank(rank))).concat();
+                to_raw_value(&candidate.line(id)?).ok()
+            }
         }
     }
-
-    fn shown_span(&self, span: &HeldSpan, detail: SpanDetail) -> api::Span {
-        match (detail, &self.request.view) {
-            (SpanDetail::Whole, Some(view)) if self.coarse.trace_ids.is_some() => view.link_span(span),
-            (SpanDetail::Whole, _) => traces::shown(span),
-            (SpanDetail::Brief, _) => api::Span {
-                trace_id: hex(&span.trace_id),
-                parent_id: span.parent_id.clone(),
-                service: span.origin.service.clone(),
-                name: span.name.clone(),
-                start_ns: span.start.to_string(),
-                end_ns: span.end.to_string(),
-                status: span.status.to_owned(),
-                ..api::Span::default()
-            },
-        }
-    }
-}
-
-fn decode<M: records::Attributed>(bytes: &[u8], shape: Shape) -> Option<M> {
-    Encoded::new(bytes, shape).record().ok()
 }

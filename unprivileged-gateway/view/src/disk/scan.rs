@@ -9,19 +9,17 @@
 
 use super::catalog::{Catalog, Indexed, Storage};
 use super::filter::Blocks;
+use super::held::{self, Held};
 use super::part::{Part, SortKey};
 use super::queries::{Candidate, Matcher, Request};
 use super::table::Block;
 use super::walk::{Head, Sender, Visitor, Walker};
 use super::worker::{Stopped, Turn};
-use api::NodeAnswer;
 use model::otlp::RequestKind;
 use model::sort::CompactSort;
 use std::collections::HashMap;
-use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use store::frame_codec::DecodedFrame;
 
 /// A page is returned after this time even if it is empty, so that the client can show progress.
 const EMPTY_PAGE_TIME: Duration = Duration::from_secs(1);
@@ -61,8 +59,8 @@ pub(super) fn page(
     let cursor = request.paging.cursor.from;
     let mut scan = Scan {
         request,
-        matcher: Matcher::new(request),
-        part: held(storage, request),
+        matcher: Matcher::new(request, storage),
+        part: Part::of(Held::of(storage, request)),
         candidates: Vec::new(),
         bytes: 0,
     };
@@ -93,35 +91,25 @@ pub(super) fn page(
             segment.log.read_ahead(&segment.segment, soon.map(|next| next.block.offsets.clone()));
             announced = from + visits[from..to].iter().take_while(|next| next.place.0 == visit.place.0).count();
             let walker = walkers.entry(segment.log.name()).or_insert_with(|| Walker::new(storage.labels.clone()));
-            let unreadable = scan.read(segment, visit.block, walker);
+            let unreadable = segment.read(visit.block, walker, &mut scan);
+            scan.decode();
             scan.report(visit.first, unreadable);
         }
     }
     for Indexed { segment, .. } in segments.iter().filter(|segment| segment.entry.is_none()) {
         scan.report(0, segment.items.end.saturating_sub(segment.items.start));
     }
+    held::walk_cache(request, &segments, storage, &mut scan);
+    scan.decode();
     scan.part.align();
     Ok(scan.part)
-}
-
-/// Returns an empty part that says since when this node has records.
-fn held(storage: &Storage, request: &Request) -> Part {
-    let logs = storage.logs.iter().filter(|(signal, _)| *signal == request.records.signal());
-    let oldest: Vec<_> = logs.filter_map(|(_, log)| log.segments().into_iter().next()).collect();
-    let ms = |segment: &wal::SegmentInfo| segment.begun_at / 1_000_000;
-    let mut part = Part::default();
-    part.deleted_before_ms = oldest.iter().filter(|segment| segment.items.start > 0).map(ms).max();
-    part.deleted_before_ms.take_if(|before| Some(*before) <= request.records.start_ms());
-    part.nodes =
-        vec![NodeAnswer { name: request.node.clone(), held_since_ms: oldest.iter().map(ms).min(), error: None }];
-    part
 }
 
 struct Scan<'a> {
     request: &'a Request,
     matcher: Matcher<'a>,
     part: Part,
-    /// The records that have passed the coarse filters, and their size.
+    /// The records that match, and their size.
     candidates: Vec<(SortKey, Candidate)>,
     bytes: usize,
 }
@@ -148,29 +136,6 @@ impl Scan<'_> {
         }
         visits.compact_sort_by_key(|visit| visit.from);
         visits
-    }
-
-    /// Adds the matches of a block, and returns its number of unreadable records.
-    fn read(&mut self, Indexed { log, segment, .. }: &Indexed, block: &Block, walker: &mut Walker) -> u64 {
-        let mut unread = block.items.end.saturating_sub(block.items.start);
-        let mut reader = match log.read_segment(segment, block.offsets.clone()) {
-            Ok(reader) => reader,
-            Err(error) => return if error.kind() == ErrorKind::NotFound { 0 } else { unread },
-        };
-        walker.seek(log, block.read_from, block.first_seq);
-        let mut has_damage = false;
-        for (_, frame) in &mut reader {
-            let waiting = self.candidates.len();
-            if walker.walk(&frame, self) {
-                unread = unread.saturating_sub(frame.items.into());
-            } else {
-                has_damage = true;
-            }
-            // A candidate keeps its whole frame in memory.
-            self.hold(if self.candidates.len() > waiting { frame.raw_len as usize } else { 0 });
-        }
-        self.decode();
-        if has_damage || reader.take_damage() { unread } else { 0 }
     }
 
     fn report(&mut self, time: u64, unreadable: u64) {
@@ -205,12 +170,12 @@ impl Visitor for Scan<'_> {
         self.matcher.may_be_in_request(kind, raw)
     }
 
-    fn sender(&mut self, sender: &Sender) -> bool {
+    fn sender(&mut self, sender: &Arc<Sender>) -> bool {
         self.matcher.has_sender(sender)
     }
 
     #[inline]
-    fn record(&mut self, frame: &DecodedFrame, sender: &Arc<Sender>, index: u64, head: Head<'_>) {
+    fn record(&mut self, sender: &Arc<Sender>, index: u64, head: Head<'_>) {
         let order = self.request.paging.order;
         let cursor = self.request.paging.cursor.from;
         let time = order.rank(head.at);
@@ -218,7 +183,11 @@ impl Visitor for Scan<'_> {
         {
             return;
         }
-        let (candidate, key) = Candidate::new(frame, sender, index, &head);
+        let is_match = self.matcher.matches(sender, &head);
+        if !is_match && !self.request.records.has_context() {
+            return;
+        }
+        let (candidate, key) = Candidate::new(sender, index, &head, is_match);
         let key = SortKey(key.map(|value| order.rank(value)));
         if key >= cursor && self.part.admits(key) {
             let bytes = candidate.bytes();

@@ -1,18 +1,25 @@
-//! Divides a segment into blocks, and records where each one lies and which times it holds.
+//! Divides a segment into blocks, and records where each one lies and which times it holds. It also sums up
+//! its log lines.
 //!
 //! A sealed segment has at most 64 blocks, usually of 1 MiB, which also get filters. The table of a segment that still
 //! grows has no filters, and is extended when a search needs it.
 
 use super::filter::{BLOCKS_MAX, FilterKey, FilterWriter};
-use super::walk::{self, Content, Head, Sender, Visitor, Walker};
+use super::summary::{Summary, SummaryWriter};
+use super::walk::{Content, Head, Sender, Visitor, Walker};
 use super::worker::{Stopped, Turn};
+use crate::search::line::OwnPart;
+use expression::Arena;
 use logs::ansi;
+use model::edit::last;
 use model::otlp::RequestKind;
+use model::proto::otlp::{any_value, log_record};
+use model::signal::Signal;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
+use std::collections::HashSet;
 use std::ops::Range;
 use std::sync::Arc;
-use store::frame_codec::DecodedFrame;
 use wal::{Log, SegmentInfo, SegmentReader};
 
 const BLOCK_BYTES: u64 = 1 << 20;
@@ -28,6 +35,8 @@ pub(super) struct Table {
     pub(super) blocks: Vec<Block>,
     /// The frame in which the oldest line begins that is unfinished after the last block.
     pub(super) read_from: Option<u64>,
+    /// The lines of all blocks but the last, and those of the last, which is read again if it grows.
+    pub(super) summaries: [Summary; 2],
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -60,6 +69,7 @@ impl Table {
         Table {
             blocks: vec![Block { offsets, first_seq, items: segment.items.clone(), read_from, ..Block::default() }],
             read_from,
+            summaries: Default::default(),
         }
     }
 }
@@ -119,7 +129,17 @@ pub(super) fn extend(
     };
     walker.seek(log, block.read_from, block.first_seq);
     let size = if filters.is_some() { block_bytes(segment) } else { BLOCK_BYTES };
-    let mut builder = Builder { block, filters, service: None, levels: Vec::new() };
+    let mut builder = Builder {
+        block,
+        filters,
+        summary: SummaryWriter::default(),
+        senders: HashSet::new(),
+        service: None,
+        levels: Vec::new(),
+        arena: Arena::default(),
+    };
+    let mut earlier_lines = SummaryWriter::default();
+    earlier_lines.add_all(&table.summaries[0]);
     let mut last_at = segment.begun_at;
     while let Some((offset, frame)) = reader.next() {
         if reader.take_damage() {
@@ -133,6 +153,7 @@ pub(super) fn extend(
             let next =
                 Block { offsets, first_seq: frame.seq, items, read_from: walker.read_from(), ..Block::default() };
             builder.end_block(next, &mut table);
+            earlier_lines.add_all(&std::mem::take(&mut builder.summary).finish());
             turn.pass()?;
         }
         last_at = frame.appended_at;
@@ -146,15 +167,40 @@ pub(super) fn extend(
     let offset = segment.offsets.end;
     let items = segment.items.end;
     builder.end_block(Block { offsets: offset..offset, items: items..items, ..Block::default() }, &mut table);
-    Ok(Ok(Table { read_from: walker.read_from(), ..table }))
+    Ok(Ok(Table {
+        read_from: walker.read_from(),
+        summaries: [earlier_lines.finish(), builder.summary.finish()],
+        ..table
+    }))
 }
 
 struct Builder<'a> {
     block: Block,
     filters: Option<&'a mut FilterWriter>,
+    summary: SummaryWriter,
+    /// The senders whose values are in the filters of the block. They are kept, so that no other has their address.
+    senders: HashSet<SameSender>,
+    arena: Arena,
     /// The service of the current sender, and the levels that have been entered for it.
     service: Option<Arc<str>>,
     levels: Vec<&'static str>,
+}
+
+/// Compares senders by their address.
+struct SameSender(Arc<Sender>);
+
+impl PartialEq for SameSender {
+    fn eq(&self, other: &SameSender) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+}
+
+impl Eq for SameSender {}
+
+impl std::hash::Hash for SameSender {
+    fn hash<H: std::hash::Hasher>(&self, state: &mut H) {
+        Arc::as_ptr(&self.0).hash(state);
+    }
 }
 
 impl Builder<'_> {
@@ -167,6 +213,7 @@ impl Builder<'_> {
         self.block.times.shrink_to_fit();
         table.blocks.push(std::mem::replace(&mut self.block, next));
         self.service = None;
+        self.senders.clear();
     }
 }
 
@@ -178,43 +225,65 @@ impl Visitor for Builder<'_> {
         true
     }
 
-    fn sender(&mut self, sender: &Sender) -> bool {
-        let Some(filters) = &mut self.filters else { return true };
-        filters.add_key(FilterKey::Namespace(&sender.namespace));
-        filters.add_key(FilterKey::Pod(&sender.pod));
-        if self.service.as_ref() != Some(&sender.service) {
-            filters.add_key(FilterKey::Records(Some(&sender.service), None));
-            // A span matches the name of its service, which may come from enrichment instead of the request.
-            filters.add_words(sender.service.as_bytes());
+    fn sender(&mut self, sender: &Arc<Sender>) -> bool {
+        let is_other_service = self.service.as_ref() != Some(&sender.service);
+        if is_other_service {
+            self.summary.begin_service(&sender.service);
             self.service = Some(sender.service.clone());
             self.levels.clear();
+        }
+        let Some(filters) = &mut self.filters else { return true };
+        if self.senders.insert(SameSender(sender.clone())) {
+            filters.add_key(FilterKey::Namespace(&sender.namespace));
+            filters.add_key(FilterKey::Pod(&sender.pod));
+            filters.add_key(FilterKey::Records(Some(&sender.service), None));
+            // These values may come from the metadata of a pod or from the configuration instead of the request.
+            sender.any_text(&mut |text| {
+                filters.add_words(text);
+                filters.add_tokens(text);
+                false
+            });
         }
         true
     }
 
     #[inline]
-    fn record(&mut self, _: &DecodedFrame, sender: &Arc<Sender>, _: u64, head: Head<'_>) {
+    fn record(&mut self, sender: &Arc<Sender>, _: u64, head: Head<'_>) {
         self.block.add_time(head.at);
         self.block.longest_ns = self.block.longest_ns.max(head.end - head.at);
+        let level = head.level();
+        let is_line = matches!(head.content, Content::Line(_));
+        if is_line {
+            self.summary.add(head.at, level);
+        }
         let Some(filters) = &mut self.filters else { return };
         if head.trace_id != [0; 16] {
             filters.add_key(FilterKey::Trace(&head.trace_id));
         }
-        let level = head.level();
         if !self.levels.contains(&level) {
             self.levels.push(level);
             filters.add_key(FilterKey::Records(Some(&sender.service), Some(level)));
             filters.add_key(FilterKey::Records(None, Some(level)));
         }
+        // The bytes around a value may be digits, so numbers are taken from the texts that a search sees.
+        let mut add_tokens = |text: &[u8]| {
+            filters.add_tokens(text);
+            false
+        };
+        self.arena.reset();
+        let signal = if is_line { Signal::Logs } else { Signal::Traces };
+        head.with_record(sender, |record| record.any_text(signal, &self.arena, &mut add_tokens));
         let text = match head.content {
-            Content::Otlp(_, body) if memchr::memchr(0x1b, body).is_some() => walk::string_of(body),
-            Content::Otlp(..) | Content::Profile(_) => return,
-            Content::Line(line) => {
+            Content::Line(OwnPart::Otlp(record, _)) => {
+                last(last(record.bytes(), log_record::BODY), any_value::STRING_VALUE)
+            }
+            Content::Line(OwnPart::File(line)) => {
                 for text in &[&*line.text, line.labels.as_bytes(), line.metadata.as_bytes()] {
                     filters.add_words(text);
                 }
                 &line.text
             }
+            _ => return,
         };
         // A colour code may split a word.
         if let Cow::Owned(plain) = ansi::strip(text) {

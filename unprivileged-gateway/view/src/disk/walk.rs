@@ -4,20 +4,21 @@
 //! or level. A line of a file belongs to the frame that completes it. The copies that a release has
 //! appended are skipped.
 
-use crate::log_line::{self, LineGroup};
+use crate::log_line::{self, LineGroup, SEARCHED_BYTES_MAX};
 use crate::profiles::Window;
 use crate::reader::is_time_profile;
 use crate::records::{DecodeError, Encoded};
-use crate::span::{self, SpanResource};
-use crate::value::LINE_BYTES_MAX;
-use bytes::Bytes;
+use crate::search::line::{LineRecord, OwnPart};
+use crate::search::span::SpanRecord;
+use crate::span::{self, SpanHead, SpanResource};
+use expression::Record;
 use logs::chunk::FileLabels;
 use logs::chunk::join::LineAssembler;
 use logs::loki::severity_level;
 use logs::record::Line;
 use model::envelope::{FrameKind, IntakeMetadata};
 use model::otlp::RequestKind;
-use model::proto::otlp::{self, any_value, log_record, status};
+use model::proto::otlp::log_record;
 use model::wire::{Fields, Value, WireError};
 use std::collections::HashMap;
 use std::hash::{Hash, Hasher};
@@ -59,22 +60,76 @@ pub(super) struct Head<'a> {
     pub(super) at: u64,
     /// The end of a span or profile. For a line it equals `at`.
     pub(super) end: u64,
+    pub(super) received_at: u64,
     pub(super) trace_id: [u8; 16],
-    level: &'static str,
     pub(super) content: Content<'a>,
 }
 
 pub(super) enum Content<'a> {
-    /// An OTLP record, and the encoded body if it is a log record.
-    Otlp(Encoded<'a>, &'a [u8]),
-    Line(&'a Line<'a>),
-    Profile(&'a Window),
+    Line(OwnPart<'a>),
+    Span(SpanHead<'a>),
+    Profile(&'a Window, &'a DecodedFrame),
 }
 
-impl Head<'_> {
+impl Sender {
+    pub(super) fn of_lines(group: Arc<LineGroup>, identity: u64) -> Sender {
+        let [namespace, pod] = group.pod().map(str::to_owned);
+        Sender { service: group.service.as_str().into(), namespace, pod, identity, shared: SenderDetails::Lines(group) }
+    }
+
+    /// A span has IDs of its own, so its sender adds nothing to its identity.
+    pub(super) fn of_spans(origin: Arc<SpanResource>, scope: Arc<str>) -> Sender {
+        let [namespace, pod] = origin.pod();
+        Sender {
+            service: origin.service.clone(),
+            namespace,
+            pod,
+            identity: 0,
+            shared: SenderDetails::Spans(origin, scope),
+        }
+    }
+
+    /// Whether its service, or the value of one of its labels or attributes, passes a test.
+    pub(super) fn any_text(&self, test: &mut dyn FnMut(&[u8]) -> bool) -> bool {
+        let arena = expression::Arena::default();
+        test(self.service.as_bytes())
+            || match &self.shared {
+                SenderDetails::Lines(group) => {
+                    group.labels.values().chain(group.metadata.values()).any(|value| test(value.as_bytes()))
+                }
+                SenderDetails::Spans(origin, _) => {
+                    let pairs = origin.attributes().pairs(&arena).unwrap_or_default();
+                    pairs.iter().any(|(_, value)| value.to_text(&arena).is_ok_and(&mut *test))
+                }
+                SenderDetails::Nothing => false,
+            }
+    }
+}
+
+impl<'a> Head<'a> {
+    #[inline]
+    pub(super) fn of_span(span: SpanHead<'a>, received_at: u64) -> Head<'a> {
+        Head { at: span.start, end: span.end, received_at, trace_id: span.trace_id, content: Content::Span(span) }
+    }
+
     /// For a line of a file, this searches the text.
+    #[inline]
     pub(super) fn level(&self) -> &'static str {
-        if let Content::Line(line) = self.content { log_line::file_level(line) } else { self.level }
+        match &self.content {
+            Content::Line(own) => own.level(),
+            Content::Span(span) if span.has_failed() => FAILED,
+            _ => "",
+        }
+    }
+
+    /// Passes a line or a span in the form in which conditions read it.
+    #[inline]
+    pub(super) fn with_record<T>(&self, sender: &Sender, then: impl FnOnce(&dyn Record) -> T) -> Option<T> {
+        match (&self.content, &sender.shared) {
+            (Content::Line(own), SenderDetails::Lines(group)) => Some(then(&LineRecord { group, own: *own })),
+            (Content::Span(head), SenderDetails::Spans(origin, _)) => Some(then(&SpanRecord { origin, head: *head })),
+            _ => None,
+        }
     }
 }
 
@@ -82,9 +137,9 @@ pub(super) trait Visitor {
     /// Returns whether to walk an OTLP request.
     fn request(&mut self, kind: RequestKind, raw: &[u8]) -> bool;
     /// Returns whether to walk the records that follow, up to the next sender.
-    fn sender(&mut self, sender: &Sender) -> bool;
+    fn sender(&mut self, sender: &Arc<Sender>) -> bool;
     /// `index` is the position of the record among those of its sender in the frame, after that of the sender.
-    fn record(&mut self, frame: &DecodedFrame, sender: &Arc<Sender>, index: u64, head: Head<'_>);
+    fn record(&mut self, sender: &Arc<Sender>, index: u64, head: Head<'_>);
 }
 
 /// Walks the frames of one WAL in their order.
@@ -123,8 +178,7 @@ impl Senders {
 
 impl Walker {
     pub(super) fn new(labels: Arc<FileLabels>) -> Walker {
-        // The few extra bytes let a line that is too long be marked as truncated.
-        let assembler = LineAssembler::new(LINE_BYTES_MAX + 8, OPEN_LINES_BYTES_MAX);
+        let assembler = LineAssembler::new(SEARCHED_BYTES_MAX, OPEN_LINES_BYTES_MAX);
         Walker { labels, assembler, next_seq: 0, senders: Senders::default() }
     }
 
@@ -185,7 +239,7 @@ impl Walker {
                 known.clear();
             }
             let at = known.iter().position(|(stream, _)| *stream == line.stream).unwrap_or_else(|| {
-                known.push((line.stream, file_sender(senders, &line, labels)));
+                known.push((line.stream, file_sender(senders, &line, labels, &chunk.decoded.intake_meta)));
                 known.len() - 1
             });
             let sender = &known[at].1;
@@ -195,9 +249,10 @@ impl Walker {
             index += 1;
             if current.is_some_and(|(_, is_wanted)| is_wanted) {
                 let trace_id = line.trace_id.unwrap_or_default();
-                let content = Content::Line(&line);
-                let head = Head { at: line.at, end: line.at, trace_id, level: "", content };
-                visitor.record(&chunk.decoded, sender, index, head);
+                let content = Content::Line(OwnPart::File(&line));
+                let received_at = chunk.decoded.intake_meta.received_at;
+                let head = Head { at: line.at, end: line.at, received_at, trace_id, content };
+                visitor.record(sender, index, head);
             }
             true
         });
@@ -228,9 +283,9 @@ impl Walker {
                 for (index, record) in (scopes << 32..).zip(scope.encoded_records()) {
                     let head = match kind {
                         RequestKind::Logs => log_head(record?, frame.intake_meta.received_at)?,
-                        _ => span_head(record?)?,
+                        _ => Head::of_span(SpanHead::read(record?.bytes())?, frame.intake_meta.received_at),
                     };
-                    visitor.record(frame, &sender, index, head);
+                    visitor.record(&sender, index, head);
                 }
             }
         }
@@ -262,6 +317,7 @@ fn hash_resource(
     for pair in meta.enrichment_of(number) {
         pair.hash(&mut hasher);
     }
+    (&meta.source, &meta.tenant).hash(&mut hasher);
     match kind {
         RequestKind::Logs => (&meta.promoted, &meta.labels).hash(&mut hasher),
         _ => (&meta.peer, meta.connection).hash(&mut hasher),
@@ -278,40 +334,23 @@ fn otlp_sender(
     hash: u64,
 ) -> Result<Sender, DecodeError> {
     if kind == RequestKind::Logs {
-        return Ok(line_sender(log_line::otlp_group(meta, number, &resource.header()?, &scope.header()?), hash));
+        return Ok(Sender::of_lines(
+            log_line::otlp_group(meta, number, &resource.header()?, &scope.header()?).into(),
+            hash,
+        ));
     }
-    let origin = span::origin(meta, number, &resource.header()?);
-    let attributes: serde_json::Value = serde_json::from_str(origin.resource.get()).unwrap_or_default();
-    let [namespace, pod] =
-        ["k8s.namespace.name", "k8s.pod.name"].map(|name| attributes[name].as_str().unwrap_or_default().to_owned());
-    let service = origin.service.clone();
-    let shared = SenderDetails::Spans(Arc::new(origin), span::scope_name(scope)?);
-    // A span has IDs of its own, so its sender adds nothing to its identity.
-    Ok(Sender { service, namespace, pod, identity: 0, shared })
+    Ok(Sender::of_spans(span::origin(meta, number, resource.header()?).into(), span::scope_name(scope)?))
 }
 
-fn file_sender(senders: &mut Senders, line: &Line<'_>, labels: &FileLabels) -> Arc<Sender> {
+fn file_sender(senders: &mut Senders, line: &Line<'_>, labels: &FileLabels, closing: &IntakeMetadata) -> Arc<Sender> {
     let source = &line.source;
     let stream = line.stream.map(|stream| stream.name());
     // The labels of a file depend on the configuration of the node that reads it, so its identity has none of them.
     let identity = hash_of((&source.root, &source.path, source.id, stream));
     let hash = hash_of((identity, &source.enrichment, &source.written, source.pod.as_ref().map(|pod| &pod.pod)));
-    let decode = || line_sender(log_line::file_group(line, labels), identity);
+    let hash = if source.is_file() { hash } else { hash_of((hash, &closing.source, &closing.tenant)) };
+    let decode = || Sender::of_lines(log_line::file_group(line, labels, closing).into(), identity);
     senders.get(hash, source.path.len(), || Ok(decode())).unwrap_or_else(|_| Arc::new(decode()))
-}
-
-fn line_sender(group: LineGroup, identity: u64) -> Sender {
-    let [namespace, pod] = [["namespace", "k8s_namespace_name"], ["pod", "k8s_pod_name"]].map(|names| {
-        let value = names.iter().find_map(|name| group.labels.get(*name).or_else(|| group.metadata.get(*name)));
-        value.cloned().unwrap_or_default()
-    });
-    Sender {
-        service: group.service.as_str().into(),
-        namespace,
-        pod,
-        identity,
-        shared: SenderDetails::Lines(Arc::new(group)),
-    }
 }
 
 #[inline]
@@ -336,28 +375,7 @@ fn log_head(record: Encoded<'_>, received_at: u64) -> Result<Head<'_>, WireError
     let in_text = || logs::level::detect(model::edit::last(body, model::proto::otlp::any_value::STRING_VALUE));
     let level =
         (number == 0 && text.is_empty()).then(in_text).flatten().unwrap_or_else(|| severity_level(number, text));
-    Ok(Head { at, end: at, trace_id, level, content: Content::Otlp(record, body) })
-}
-
-#[inline]
-fn span_head(record: Encoded<'_>) -> Result<Head<'_>, WireError> {
-    let mut head = Head { at: 0, end: 0, trace_id: [0; 16], level: "", content: Content::Otlp(record, &[]) };
-    for field in Fields(record.bytes()) {
-        match field? {
-            (otlp::span::TRACE_ID, Value::Bytes(id)) => head.trace_id = id.try_into().unwrap_or_default(),
-            (otlp::span::START_TIME_UNIX_NANO, Value::Fixed64(start)) => head.at = start,
-            (otlp::span::END_TIME_UNIX_NANO, Value::Fixed64(end)) => head.end = end,
-            (otlp::span::STATUS, Value::Bytes(status)) => {
-                for field in Fields(status) {
-                    if let (status::CODE, Value::Varint(code)) = field? {
-                        head.level = if code as i32 == 2 { FAILED } else { "" };
-                    }
-                }
-            }
-            _ => {}
-        }
-    }
-    Ok(Head { end: head.end.max(head.at), ..head })
+    Ok(Head { at, end: at, received_at, trace_id, content: Content::Line(OwnPart::Otlp(record, level)) })
 }
 
 fn walk_profile(frame: &DecodedFrame, visitor: &mut impl Visitor) -> bool {
@@ -365,26 +383,22 @@ fn walk_profile(frame: &DecodedFrame, visitor: &mut impl Visitor) -> bool {
     let (namespace, pod) = window.pod();
     let (at, end) = window.times();
     let identity = hash_of(&frame.intake_meta.enrichment);
-    let sender = Sender {
+    let sender = Arc::new(Sender {
         service: "".into(),
         namespace: namespace.into(),
         pod: pod.into(),
         identity,
         shared: SenderDetails::Nothing,
-    };
+    });
     if visitor.sender(&sender) {
-        let head = Head { at, end, trace_id: [0; 16], level: "", content: Content::Profile(&window) };
-        visitor.record(frame, &Arc::new(sender), 0, head);
+        let head = Head {
+            at,
+            end,
+            received_at: frame.intake_meta.received_at,
+            trace_id: [0; 16],
+            content: Content::Profile(&window, frame),
+        };
+        visitor.record(&sender, 0, head);
     }
     true
-}
-
-/// Returns the string in an encoded `AnyValue`.
-pub(super) fn string_of(value: &[u8]) -> &[u8] {
-    model::otlp::occurrences(value, any_value::STRING_VALUE).flatten().last().unwrap_or_default()
-}
-
-/// Returns the part of a frame that holds a record, without a copy.
-pub(super) fn slice(frame: &DecodedFrame, record: Encoded<'_>) -> Bytes {
-    frame.raw.slice_ref(record.bytes())
 }

@@ -17,16 +17,17 @@ use api::{CoveredRange, RangeResponse, RangeSeries, SeriesName, SeriesResponse};
 use metrics::series::{Part, Type, parts};
 use model::labels::NAME;
 use points::Window;
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
 /// The maximum number of series. Samples of further series are counted as evicted.
 const SERIES_MAX: usize = 50_000;
+/// The maximum number of samples that a query takes from all nodes together.
+const MERGED_SAMPLES_MAX: usize = 4_000_000;
 /// The maximum number of names in a response.
 pub const NAMES_MAX: usize = 10_000;
 /// The maximum number of series in a response, which also reports how many were omitted.
 pub const RESPONSE_SERIES_MAX: usize = 200;
-/// The maximum number of values per label in a response.
-const VALUES_MAX: usize = 100;
 /// The maximum number of families whose type and help are stored, and the maximum length of name and help.
 const FAMILIES_MAX: usize = 10_000;
 const HELP_BYTES_MAX: usize = 1024;
@@ -252,7 +253,7 @@ impl Metrics {
     /// Returns the metrics whose name or help contains `q`, ignoring case.
     pub(super) fn list(&self, q: &str, service: &str, limit: usize) -> SeriesResponse {
         let needle = Needle::new(q);
-        let mut response = SeriesResponse { covers: self.covers(), total: 0, series: 0, names: Vec::new() };
+        let mut response = SeriesResponse { covers: self.covers(), ..SeriesResponse::default() };
         for (name, by_labels) in &self.names {
             let (kind, help) = self.metadata(name);
             if !needle.is_in(name) && !needle.is_in(help) {
@@ -267,7 +268,7 @@ impl Metrics {
                 let name = name.to_string();
                 let help = help.to_owned();
                 let labels = label_values(own, series);
-                response.names.push(SeriesName { name, kind, help, series, labels });
+                response.names.push(SeriesName { name, kind: kind.to_owned(), help, series, labels });
             }
         }
         response
@@ -308,31 +309,71 @@ impl Metrics {
         }
     }
 
-    /// Returns the points of the series that match a selector.
-    pub(super) fn range(&self, query: &RangeQuery) -> RangeResponse {
-        let covers = self.covers();
-        let name = query.selector.name.as_str();
-        let (kind, _) = self.metadata(name);
-        let by_labels = self.names.get(name);
-        let matching = by_labels.into_iter().flatten().filter(|(labels, _)| {
-            query.selector.matches(|label| if label == NAME { name } else { label_of(labels, label) })
-        });
-        let name = name.to_owned();
-        let rate = query.rate;
+    pub(super) fn select(&self, selector: &Selector) -> SelectedSeries {
+        let name = selector.name.as_str();
+        let matching =
+            self.names.get(name).into_iter().flatten().filter(|(labels, _)| {
+                selector.matches(|label| if label == NAME { name } else { label_of(labels, label) })
+            });
+        let series = matching.map(|(labels, stored)| (labels.clone(), self.samples_of(stored))).collect();
+        SelectedSeries { covers: self.covers(), kind: self.metadata(name).0.to_owned(), series }
+    }
+}
+
+/// The samples of the series that match a selector, on one or more nodes.
+#[derive(Serialize, Deserialize)]
+pub struct SelectedSeries {
+    covers: CoveredRange,
+    kind: String,
+    series: BTreeMap<Labels, Vec<(i64, f64)>>,
+}
+
+impl SelectedSeries {
+    /// Fields are identified by position, so any change of a contained type needs a new version.
+    pub const VERSION: &str = "1";
+
+    pub fn encode(&self) -> Vec<u8> {
+        rmp_serde::to_vec(self).expect("MessagePack can represent every value of these types")
+    }
+
+    pub fn decode(bytes: &[u8]) -> Result<SelectedSeries, String> {
+        rmp_serde::from_slice(bytes).map_err(|error| format!("its samples are invalid: {error}"))
+    }
+
+    /// Adds another node's series. The samples of a series that both have are joined, and copies count once.
+    pub fn merge(&mut self, other: SelectedSeries) -> Result<(), &'static str> {
+        let samples = |selected: &SelectedSeries| selected.series.values().map(Vec::len).sum::<usize>();
+        if samples(self) + samples(&other) > MERGED_SAMPLES_MAX {
+            return Err("its series are too many to add; select fewer by their labels");
+        }
+        self.covers = self.covers.with(other.covers);
+        if self.kind.is_empty() {
+            self.kind = other.kind;
+        }
+        for (labels, more) in other.series {
+            let samples = self.series.entry(labels).or_default();
+            samples.extend(more);
+            samples.sort_by_key(|(at, _)| *at);
+            samples.dedup_by_key(|(at, _)| *at);
+        }
+        Ok(())
+    }
+
+    /// Returns the points of the series, or of their sums.
+    pub fn range(self, query: &RangeQuery) -> RangeResponse {
+        let SelectedSeries { covers, kind, series } = self;
+        let name = query.selector.name.as_str().to_owned();
+        let mut response = RangeResponse { covers, name, kind, rate: query.rate, ..RangeResponse::default() };
         if let Some(sum) = &query.sum {
             let sum::Sums { series, step_ms, cut } =
-                sum::sums(&matching.collect::<Vec<_>>(), |stored| self.samples_of(stored), query, sum);
-            return RangeResponse { covers, name, kind, rate, step_ms, cut, series };
+                sum::sums(&series.iter().collect::<Vec<_>>(), Vec::clone, query, sum);
+            return RangeResponse { step_ms, cut, series, ..response };
         }
         let mut window = Window::new(query);
-        let mut response = RangeResponse { covers, name, kind, rate, step_ms: 0, cut: 0, series: Vec::new() };
-        for (labels, stored) in matching {
-            if response.series.len() >= RESPONSE_SERIES_MAX {
-                response.cut += 1;
-                continue;
-            }
+        response.cut = series.len().saturating_sub(RESPONSE_SERIES_MAX) as u64;
+        for (labels, samples) in series.into_iter().take(RESPONSE_SERIES_MAX) {
             let labels = labels.iter().map(|(label, value)| (label.to_string(), value.to_string())).collect();
-            response.series.push(RangeSeries { labels, points: window.points(self.samples_of(stored)) });
+            response.series.push(RangeSeries { labels, points: window.points(samples) });
         }
         response.step_ms = window.step_ms();
         response
@@ -345,7 +386,7 @@ fn label_values<'a>(series: impl Iterator<Item = &'a Labels>, count: u64) -> BTr
     for (label, value) in series.flatten() {
         let (seen, values) = labels.entry(label).or_default();
         *seen += 1;
-        if values.len() < VALUES_MAX {
+        if values.len() < SeriesResponse::VALUES_MAX {
             values.insert(value);
         }
     }

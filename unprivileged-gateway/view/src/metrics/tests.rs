@@ -57,7 +57,7 @@ fn names_are_found_with_type_help_and_label_values() {
     let found = view.series_names("CPU", "", 500);
     let cpu = &found.names[0];
     assert_eq!(
-        (cpu.name.as_str(), cpu.kind, cpu.help.as_str()),
+        (cpu.name.as_str(), &*cpu.kind, cpu.help.as_str()),
         ("node_cpu_seconds_total", "counter", "Seconds the CPUs spent.")
     );
     assert_eq!(cpu.series, 2);
@@ -74,7 +74,7 @@ fn the_points_of_a_series_are_its_samples_where_they_fit() {
     minute(&view);
     let response = query(&view, "node_load1", 300, false);
     assert_eq!(values(&response), (0..60).map(|i| Some(f64::from(i))).collect::<Vec<_>>());
-    assert_eq!((response.step_ms, response.cut, response.kind), (1000, 0, "gauge"));
+    assert_eq!((response.step_ms, response.cut, &*response.kind), (1000, 0, "gauge"));
     let labels: Vec<_> = response.series[0].labels.iter().map(|(n, v)| format!("{n}={v}")).collect();
     assert_eq!(labels, ["instance=n1", "job=host"], "the name and empty labels should be omitted");
     let part = RangeQuery {

@@ -5,7 +5,7 @@
 //! belongs to none. At most [`LINKS_MAX`] connections are kept, and the matched ones are the last to be removed.
 
 use crate::records::Encoded;
-use crate::span::HeldSpan;
+use crate::span::SpanResource;
 use api::{Instance, ProcessSamples};
 use model::envelope::{FrameKind, IntakeMetadata};
 use model::otlp::RequestKind;
@@ -136,16 +136,15 @@ impl Senders {
         found.into_iter().filter_map(|(pid, service)| Some((pid, service?))).collect()
     }
 
-    /// Returns a function that shows a span with the process that has sent it. That overrides the span's `process.pid`,
+    /// Returns a function that adds to a span the process that has sent it. That overrides the span's `process.pid`,
     /// which may be the PID within a container or that of the parent of a forked worker.
-    pub(crate) fn span_linker(&self) -> impl Fn(&HeldSpan) -> api::Span {
+    pub(crate) fn span_linker(&self) -> impl Fn(api::Span, &SpanResource) -> api::Span {
         let processes = self.processes();
         let services: BTreeSet<&str> = processes.values().copied().collect();
-        move |span| {
-            let mut shown = crate::traces::shown(span);
-            let service = &*span.origin.service;
+        move |mut shown, origin| {
+            let service = &*origin.service;
             shown.has_profiles = services.contains(service);
-            let link = span.origin.connection.and_then(|connection| self.links.get(&connection));
+            let link = origin.connection.and_then(|connection| self.links.get(&connection));
             if let Some(&pid) = link.filter(|link| link.pids.len() == 1).and_then(|link| link.pids.first())
                 && processes.get(&pid) == Some(&service)
             {

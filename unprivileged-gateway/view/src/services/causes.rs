@@ -1,150 +1,361 @@
-//! Finds where errors or a delay begin.
+//! Finds where errors or a delay begin, from the traces of the requests that fail or are slow.
 //!
-//! Each service and each call has an excess: the failures, or the time, per second beyond the usual. Starting at every
-//! service that has the symptom, the search follows the calls whose excess accounts for that of the caller. The symptom
-//! begins at a service whose calls leave most of its excess unexplained, or at a callee that does not show the excess
-//! of the calls to it: a database, a queue, or a service that is unreachable. Messages are not followed to their
+//! Each trace points to one origin, or to none. For a failed request that is the deepest failure that has made it fail.
+//! For a slow one it is the service or the callee that has taken more than half of its time. A cause is stated only
+//! if enough traces point to it, and more than the usual failures would explain.
+//!
+//! A response of 4xx is no failure of the callee. A failed call does not explain a failure if the caller has gone on to
+//! call another service with success, or if far more such calls fail than requests. Messages are not followed to their
 //! consumers, since a producer does not wait for them.
-//!
-//! This compares rates and not single traces, so two incidents of a similar size can be mistaken for one if a service
-//! tolerates the failures of a callee while it fails for a reason of its own.
 
-use api::{Cause, NodeKind, NodeName, Symptom};
+use super::Snapshot;
+use super::evidence::{Evidence, Outline, SETTLED_MS, Suspect};
+use super::periods::MINUTE_MS;
+use super::service::since_ms;
+use api::{Cause, NodeKind, NodeName, RouteName, SpanReference, Symptom};
 use model::sort::CompactSort;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-/// A symptom begins at a service if its calls explain less than this share of its excess.
-const OWN_BELOW: f64 = 0.5;
-/// Calls that together explain less than this share of the excess are not followed.
-const EXPLAINED_MIN: f64 = 0.25;
-/// A call with less than this share of the excess of the caller's worst call is not followed.
-const CALL_SHARE_MIN: f64 = 0.1;
-/// A callee must show this share of the excess of the calls to it. Otherwise the fault lies between the two.
-const CALLEE_SHARE_MIN: f64 = 0.5;
+/// A cause needs this many traces, and this share of those that were examined beyond the share of the usual failures.
+const TRACES_MIN: usize = 3;
+const SHARE_MIN: f64 = 0.2;
+/// If this many calls fail for each request that does, their failures are tolerated rather than retried.
+const TOLERATED_FROM: f64 = 5.0;
+/// This many calls to one callee, each of which is as fast as usual, are a delay of the caller.
+const REPEATS_MIN: usize = 5;
+/// A deploy this long before a symptom is named with it.
+const DEPLOY_BEFORE_MS: u64 = 2 * MINUTE_MS;
+/// Deeper spans count as part of their ancestor. This also ends a cycle of parents.
+const DEPTH_MAX: usize = 100;
 /// A sentence names at most this many affected services.
 const NAMED_MAX: usize = 3;
 
-/// A service as it shows one symptom.
-#[derive(Default)]
-pub(super) struct ServiceExcess<'a> {
-    pub(super) excess: f64,
-    /// The time since which the service is marked, or `None` if it is not.
-    pub(super) since_ms: Option<u64>,
-    /// The calls that the service waits for.
-    pub(super) calls: Vec<CallExcess<'a>>,
+/// Where one trace says that a symptom begins.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Origin {
+    node: NodeName,
+    /// Whether it begins in the calls to the node, and not within it.
+    is_call: bool,
+    /// The callee that the node calls many times in each request.
+    repeated: Option<NodeName>,
 }
 
-pub(super) struct CallExcess<'a> {
-    pub(super) callee: &'a NodeName,
-    pub(super) excess: f64,
-    pub(super) since_ms: Option<u64>,
-}
-
-pub(super) type ExcessByService<'a> = BTreeMap<&'a str, ServiceExcess<'a>>;
-
-impl<'a> ServiceExcess<'a> {
-    fn explained(&self) -> f64 {
-        self.calls.iter().map(|call| call.excess).sum::<f64>() / self.excess.max(f64::MIN_POSITIVE)
+impl Origin {
+    fn within(service: &str) -> Origin {
+        Origin { node: NodeName { kind: NodeKind::Service, name: service.to_owned() }, is_call: false, repeated: None }
     }
 
-    fn followed(&self) -> impl Iterator<Item = &CallExcess<'a>> {
-        let worst = self.calls.iter().map(|call| call.excess).fold(0.0, f64::max);
-        let is_explained = self.explained() >= EXPLAINED_MIN;
-        self.calls.iter().filter(move |call| is_explained && call.excess >= CALL_SHARE_MIN * worst)
+    fn calls_to(node: NodeName) -> Origin {
+        Origin { node, is_call: true, repeated: None }
     }
 }
 
-/// The services that the search has reached.
-#[derive(Default)]
-struct Search<'a> {
-    /// For each service, the callers that pass its symptom on.
-    callers: BTreeMap<&'a str, Vec<&'a str>>,
-    /// For each callee that does not show the symptom itself, the callers that see it.
-    ends: BTreeMap<&'a NodeName, Vec<(&'a str, &'a CallExcess<'a>)>>,
+/// An origin with the requests that lead to it, the outermost first.
+#[derive(Clone)]
+struct Finding<'a> {
+    origin: Origin,
+    path: Vec<&'a Outline>,
+    span: &'a Outline,
+    /// The number of calls that it stands for.
+    calls: usize,
 }
 
-impl<'a> Search<'a> {
-    fn run(services: &'a ExcessByService<'a>) -> Search<'a> {
-        let mut search = Search::default();
-        let marked = services.iter().filter(|(_, service)| service.since_ms.is_some());
-        let mut pending: Vec<&str> = marked.map(|(name, _)| *name).collect();
-        search.callers.extend(pending.iter().map(|name| (*name, Vec::new())));
-        while let Some(caller) = pending.pop() {
-            for call in services[caller].followed() {
-                let name = &*call.callee.name;
-                let callee = services.get(name).filter(|_| call.callee.kind == NodeKind::Service);
-                if callee.is_some_and(|callee| callee.excess >= CALLEE_SHARE_MIN * call.excess) {
-                    pending.extend((!search.callers.contains_key(name)).then_some(name));
-                    search.callers.entry(name).or_default().push(caller);
-                } else {
-                    search.ends.entry(call.callee).or_default().push((caller, call));
+struct Trace<'a> {
+    snapshot: &'a Snapshot<'a>,
+    children: HashMap<u64, Vec<&'a Outline>>,
+    /// Whether every span that will arrive is known.
+    is_complete: bool,
+}
+
+impl<'a> Trace<'a> {
+    /// Returns the spans that a span waits for.
+    fn children(&self, span: &Outline) -> impl DoubleEndedIterator<Item = &'a Outline> + use<'a, '_> {
+        self.children.get(&span.id).into_iter().flatten().copied().filter(|child| !child.is_consumer)
+    }
+
+    /// Returns the calls that a span makes, also through other spans of its service. A call is a client span, or a span
+    /// of another service whose client is not traced.
+    fn calls(&self, span: &Outline, depth: usize, calls: &mut Vec<&'a Outline>) {
+        for child in self.children(span).filter(|_| depth < DEPTH_MAX) {
+            let is_wrapper =
+                || self.children(child).any(|inner| inner.callee.is_some() && inner.service == child.service);
+            if child.route.is_some() || child.service != span.service || child.callee.is_some() && !is_wrapper() {
+                calls.push(child);
+            } else {
+                self.calls(child, depth + 1, calls);
+            }
+        }
+    }
+
+    /// Returns the span of the service that has handled a call.
+    fn server(&self, call: &'a Outline) -> Option<&'a Outline> {
+        if call.callee.is_none() || call.route.is_some() && call.parent != 0 {
+            return Some(call);
+        }
+        self.children(call).rfind(|child| child.route.is_some() || child.service != call.service)
+    }
+
+    /// Returns the node that a call without a server has gone to, or `None` if the server's span may still arrive.
+    fn callee(&self, call: &Outline) -> Option<NodeName> {
+        let named = call.callee.clone()?;
+        let known = self.snapshot.addresses.get(&named.name).and_then(Option::as_deref);
+        let service = known.or(self.snapshot.service(&named.name).map(|service| service.name));
+        match service.filter(|_| named.kind == NodeKind::External) {
+            Some(service) => self.is_complete.then(|| Origin::within(service).node),
+            None => (self.is_complete || named.kind != NodeKind::External).then_some(named),
+        }
+    }
+
+    fn is_tolerated(&self, caller: &str, callee: &NodeName) -> bool {
+        self.snapshot.service(caller).is_some_and(|service| {
+            let calls = service.calls.iter().find(|(node, _)| *node == callee);
+            calls.is_some_and(|(_, calls)| {
+                calls.figures.errors_per_s >= TOLERATED_FROM * service.requests.figures.errors_per_s
+            })
+        })
+    }
+
+    /// Follows a failed request down to its deepest failure.
+    fn failure(&self, request: &'a Outline) -> Option<Finding<'a>> {
+        let mut path = vec![request];
+        while let Some(&current) = path.last().filter(|_| path.len() < DEPTH_MAX) {
+            let mut calls = Vec::new();
+            self.calls(current, 0, &mut calls);
+            // A root span may itself be a call.
+            calls.extend((calls.is_empty() && current.callee.is_some()).then_some(current));
+            let has_failed = |call: &&'a Outline| match self.server(call) {
+                Some(server) => {
+                    server.has_failed || call.has_failed && call.end - call.start < server.end - server.start
                 }
+                None => call.has_failed && !call.is_client_error,
+            };
+            let failed = calls.iter().copied().filter(has_failed).max_by_key(|call| call.end);
+            let has_gone_on = |failed: &&'a Outline| {
+                calls.iter().any(|call| call.start >= failed.end && !call.has_failed && self.server(call).is_some())
+            };
+            let Some(call) = failed.filter(|failed| !has_gone_on(failed)) else {
+                return Some(Finding { origin: Origin::within(&current.service), path, span: current, calls: 0 });
+            };
+            let server = self.server(call);
+            let callee = server.map(|server| Origin::within(&server.service).node).or_else(|| self.callee(call))?;
+            if self.is_tolerated(&current.service, &callee) {
+                return None;
+            }
+            match server.filter(|server| server.has_failed) {
+                Some(server) => path.push(server),
+                None => return Some(Finding { origin: Origin::calls_to(callee), path, span: call, calls: 1 }),
             }
         }
-        search
+        None
     }
 
-    /// Returns `first` and all their direct and indirect callers, nearest first.
-    fn upstream(&self, first: impl IntoIterator<Item = &'a str>) -> Vec<&'a str> {
-        let mut pending = VecDeque::from_iter(first);
-        let mut seen = BTreeSet::new();
-        let mut found = Vec::new();
-        while let Some(name) = pending.pop_front() {
-            if seen.insert(name) {
-                found.push(name);
-                pending.extend(&self.callers[name]);
+    /// Adds the time between `from` and `to` that a span and those on its critical path have taken themselves.
+    fn add_time(&self, span: &'a Outline, from: u64, to: u64, path: &mut Vec<&'a Outline>, times: &mut Times<'a>) {
+        let is_request = span.route.is_some() || path.last().is_none_or(|last| last.service != span.service);
+        path.extend(is_request.then_some(span));
+        times.depth += 1;
+        let mut own = 0;
+        let mut end = to;
+        for child in self.children(span).rev().filter(|_| times.depth < DEPTH_MAX).collect::<Vec<_>>() {
+            // A server's times are those of another clock, so only its duration is used.
+            let length = (child.end - child.start).min(end - from);
+            let is_remote = child.service != span.service;
+            let child_end = if is_remote { end } else { child.end.min(end) };
+            let child_start = if is_remote { end - length } else { child.start.max(from) };
+            if child_start < child_end {
+                own += end - child_end;
+                let start = if is_remote { child.start } else { child_start };
+                self.add_time(child, start, start + (child_end - child_start), path, times);
+                end = child_start;
             }
         }
-        found
+        own += end - from;
+        let server = self.children(span).find(|child| child.service != span.service);
+        let origin = match (&span.callee, server) {
+            (None, _) => Some(Origin::within(&span.service)),
+            (Some(_), Some(server)) => Some(Origin::calls_to(Origin::within(&server.service).node)),
+            (Some(_), None) => self.callee(span).map(Origin::calls_to),
+        };
+        if let Some(origin) = origin {
+            times.add(own, Finding { origin, path: path.clone(), span, calls: 1 });
+        }
+        times.depth -= 1;
+        path.truncate(path.len() - usize::from(is_request));
+    }
+
+    /// Finds what has taken more than half of the time of a slow request.
+    fn delay(&self, request: &'a Outline) -> Option<Finding<'a>> {
+        let mut times = Times::default();
+        self.add_time(request, request.start, request.end, &mut Vec::new(), &mut times);
+        let longest = times.by_origin.into_values().max_by_key(|time| time.total)?;
+        let finding = (2 * longest.total > request.end - request.start).then_some(longest.finding)?;
+        let caller = &finding.span.service;
+        let is_call_slower = self.snapshot.service(caller).is_some_and(|service| {
+            service
+                .calls
+                .iter()
+                .any(|(node, calls)| **node == finding.origin.node && calls.figures.slower_since_ms.is_some())
+        });
+        let is_repeated = finding.calls >= REPEATS_MIN && 2 * longest.largest < longest.total && !is_call_slower;
+        if finding.origin.is_call && is_repeated {
+            let origin = Origin { repeated: Some(finding.origin.node.clone()), ..Origin::within(caller) };
+            return Some(Finding { origin, ..finding });
+        }
+        Some(finding)
     }
 }
 
-/// Returns the causes of one symptom, those that affect the most services first.
-pub(super) fn find(symptom: Symptom, services: &ExcessByService<'_>) -> Vec<Cause> {
-    let search = Search::run(services);
-    let mut origins: Vec<&str> = search.callers.keys().copied().collect();
-    origins.retain(|name| services[name].explained() < OWN_BELOW);
-    let callers_of_ends = search.ends.values().flatten().map(|(caller, _)| *caller);
-    let mut settled = BTreeSet::from_iter(search.upstream(origins.iter().copied().chain(callers_of_ends)));
-    // In a cycle every member explains another. The one with the most excess of its own stands for all of them.
-    let mut rest: Vec<&str> = search.callers.keys().copied().filter(|name| !settled.contains(name)).collect();
-    let own_excess = |name: &str| services[name].excess * (1.0 - services[name].explained());
-    let reach: BTreeMap<&str, usize> = rest.iter().map(|name| (*name, search.upstream([*name]).len())).collect();
-    rest.compact_sort_by(|a, b| reach[b].cmp(&reach[a]).then(own_excess(b).total_cmp(&own_excess(a))));
-    for name in rest {
-        if !settled.contains(name) {
-            origins.push(name);
-            settled.extend(search.upstream([name]));
+#[derive(Default)]
+struct Times<'a> {
+    by_origin: BTreeMap<Origin, Time<'a>>,
+    depth: usize,
+}
+
+struct Time<'a> {
+    total: u64,
+    /// The largest part, which `finding` describes.
+    largest: u64,
+    finding: Finding<'a>,
+}
+
+impl<'a> Times<'a> {
+    fn add(&mut self, ns: u64, finding: Finding<'a>) {
+        let Some(time) = self.by_origin.get_mut(&finding.origin) else {
+            self.by_origin.insert(finding.origin.clone(), Time { total: ns, largest: ns, finding });
+            return;
+        };
+        time.total += ns;
+        time.finding.calls += 1;
+        if ns > time.largest {
+            time.largest = ns;
+            time.finding = Finding { calls: time.finding.calls, ..finding };
         }
     }
+}
 
-    let cause = |origin: NodeName, service: &str, upstream: &[&str], since_ms: Option<u64>| {
-        let mut affected: Vec<String> = upstream.iter().rev().map(|name| (*name).to_owned()).collect();
-        affected.retain(|name| services[&**name].since_ms.is_some());
-        let since_ms = since_ms.or_else(|| upstream.iter().filter_map(|name| services[name].since_ms).min());
-        let is_own = origin.kind == NodeKind::Service && origin.name == service;
-        let text = sentence(symptom, &origin, is_own, &affected);
-        Cause { symptom, origin, service: service.to_owned(), affected, since_ms, text }
-    };
-    let mut causes = Vec::new();
-    for name in &origins {
-        let origin = NodeName { kind: NodeKind::Service, name: (*name).to_owned() };
-        causes.push(cause(origin, name, &search.upstream([*name])[1..], services[name].since_ms));
+/// Returns where the trace of a request points, and `None` if it does not prove anything.
+fn examine<'a>(
+    snapshot: &'a Snapshot<'a>,
+    evidence: &'a Evidence,
+    suspect: &Suspect,
+    request: &'a Outline,
+) -> Option<Finding<'a>> {
+    let mut children: HashMap<u64, Vec<&Outline>> = HashMap::new();
+    let mut seen = BTreeSet::new();
+    // With unique IDs the spans below a request form a tree, unless the request is its own ancestor.
+    let spans = evidence.traces.get(&request.trace_id)?.iter();
+    for span in spans.filter(|span| span.parent != 0 && span.id != request.id && seen.insert(span.id)) {
+        children.entry(span.parent).or_default().push(span);
     }
-    for (callee, calls) in &search.ends {
-        let Some((worst, _)) = calls.iter().max_by(|a, b| a.1.excess.total_cmp(&b.1.excess)) else { continue };
-        let since_ms = calls.iter().filter_map(|(_, call)| call.since_ms).min();
-        causes.push(cause((*callee).clone(), worst, &search.upstream(calls.iter().map(|call| call.0)), since_ms));
+    for siblings in children.values_mut() {
+        siblings.compact_sort_by_key(|span| span.end);
     }
-    causes.compact_sort_by_key(|cause| std::cmp::Reverse(cause.affected.len()));
+    let now_ms = snapshot.service(&suspect.service)?.clock.now_ms;
+    let is_complete = !evidence.lacks_spans && request.end / 1_000_000 + SETTLED_MS / 2 <= now_ms;
+    let trace = Trace { snapshot, children, is_complete };
+    if suspect.symptom == Symptom::Errors { trace.failure(request) } else { trace.delay(request) }
+}
+
+/// The findings that prove one origin, and the number of requests that were examined for them.
+#[derive(Default)]
+struct Proof<'a> {
+    findings: Vec<Finding<'a>>,
+    suspects: Vec<&'a Suspect>,
+    examined: BTreeSet<&'a str>,
+}
+
+/// Returns the causes of errors and then those of delays. Those that affect the most services come first.
+pub(super) fn find(snapshot: &Snapshot<'_>, evidence: &Evidence) -> Vec<Cause> {
+    let mut proofs: BTreeMap<(Symptom, Origin), Proof<'_>> = BTreeMap::new();
+    // The evidence may be a few seconds old.
+    let is_marked =
+        |suspect: &Suspect| snapshot.service(&suspect.service).is_some_and(|it| it.since_ms(suspect.symptom).is_some());
+    for (suspect, requests) in evidence.requests.iter().filter(|(suspect, _)| is_marked(suspect)) {
+        let mut by_origin: BTreeMap<Origin, Vec<Finding<'_>>> = BTreeMap::new();
+        for finding in requests.iter().filter_map(|request| examine(snapshot, evidence, suspect, request)) {
+            by_origin.entry(finding.origin.clone()).or_default().push(finding);
+        }
+        let usual_share = if suspect.symptom == Symptom::Errors { suspect.usual_share } else { 0.0 };
+        let needed = TRACES_MIN.max(((SHARE_MIN + usual_share) * requests.len() as f64).ceil() as usize);
+        for (origin, findings) in by_origin.into_iter().filter(|(_, findings)| findings.len() >= needed) {
+            let proof = proofs.entry((suspect.symptom, origin)).or_default();
+            proof.findings.extend(findings);
+            proof.suspects.push(suspect);
+            proof.examined.extend(requests.iter().map(|request| &*request.trace_id));
+        }
+    }
+    let mut causes: Vec<Cause> =
+        proofs.into_iter().filter_map(|((symptom, origin), proof)| cause(snapshot, symptom, origin, &proof)).collect();
+    causes.compact_sort_by_key(|cause| (cause.symptom, std::cmp::Reverse(cause.affected.len())));
     causes
 }
 
-fn sentence(symptom: Symptom, origin: &NodeName, is_own: bool, affected: &[String]) -> String {
-    let name = &origin.name;
+fn cause(snapshot: &Snapshot<'_>, symptom: Symptom, origin: Origin, proof: &Proof<'_>) -> Option<Cause> {
+    let example = proof.findings.first()?;
+    let mut distances: BTreeMap<&str, usize> = BTreeMap::new();
+    let mut routes = BTreeSet::new();
+    for (distance, request) in proof.findings.iter().flat_map(|finding| finding.path.iter().rev().enumerate()) {
+        let known = distances.entry(&request.service).or_default();
+        *known = distance.max(*known);
+        routes.extend(request.route.clone().map(|route| RouteName { service: request.service.clone(), route }));
+    }
+    let marked_since = |name: &str| snapshot.service(name)?.since_ms(symptom);
+    let is_affected = |name: &&str| (origin.is_call || *name != origin.node.name) && marked_since(name).is_some();
+    let mut affected: Vec<&str> = distances.keys().copied().filter(is_affected).collect();
+    affected.compact_sort_by_key(|name| std::cmp::Reverse(distances[name]));
+    let service = &example.span.service;
+    let readings = snapshot.service(service)?;
+    let own = proof.suspects.iter().filter(|suspect| suspect.service == *service).map(|suspect| suspect.since_ms).min();
+    let of_calls = readings.calls.iter().find(|(node, _)| origin.is_call && **node == origin.node);
+    let since_ms = own.or(of_calls.and_then(|(_, calls)| since_ms(calls, symptom)));
+    let since_ms = since_ms.or(proof.suspects.iter().map(|suspect| suspect.since_ms).min())?;
+    let deployed = since_ms.saturating_sub(DEPLOY_BEFORE_MS)..since_ms + readings.clock.periods.length_ms;
+    let deploy = readings.starts().into_iter().rfind(|start| start.is_deploy && deployed.contains(&start.at_ms));
+    // A delay is known only to the period, which may begin before the deploy.
+    let since_ms = match &deploy {
+        Some(deploy) if symptom == Symptom::Delay => since_ms.max(deploy.at_ms),
+        _ => since_ms,
+    };
+    let route = match &proof.suspects[..] {
+        [only] if affected.is_empty() && readings.routes.len() > 1 => &only.route,
+        _ => "",
+    };
+    let mut text = sentence(symptom, &origin, example.calls, route, &affected);
+    text.extend(deploy.iter().map(|deploy| format!(", after the deploy of {service} {}", deploy.version)));
+    let traces: BTreeSet<&str> = proof.findings.iter().map(|finding| &*finding.span.trace_id).collect();
+    Some(Cause {
+        symptom,
+        origin: origin.node,
+        service: service.clone(),
+        affected: affected.into_iter().map(str::to_owned).collect(),
+        routes: routes.into_iter().collect(),
+        since_ms: Some(since_ms),
+        version: deploy.map(|deploy| deploy.version),
+        traces: traces.len() as u64,
+        examined: proof.examined.len() as u64,
+        example: SpanReference {
+            trace_id: example.span.trace_id.clone(),
+            span_id: format!("{:016x}", example.span.id),
+        },
+        text,
+    })
+}
+
+fn described(node: &NodeName) -> String {
+    match node.kind {
+        NodeKind::Database => format!("the database {}", node.name),
+        NodeKind::Queue => format!("the queue {}", node.name),
+        NodeKind::Service | NodeKind::External => node.name.clone(),
+    }
+}
+
+/// `route` is the only route that has the symptom, or is empty.
+fn sentence(symptom: Symptom, origin: &Origin, calls: usize, route: &str, affected: &[&str]) -> String {
+    let name = &origin.node.name;
     let (subject, is_plural) = match affected {
-        [] => (name.clone(), false),
-        [only] => (only.clone(), false),
+        [] if route.is_empty() => (name.clone(), false),
+        [] => (format!("{route} of {name}"), false),
+        [only] => ((*only).to_owned(), false),
         [first @ .., last] if affected.len() <= NAMED_MAX => (format!("{} and {last}", first.join(", ")), true),
         _ => (format!("{} and {} other services", affected[..2].join(", "), affected.len() - 2), true),
     };
@@ -152,12 +363,14 @@ fn sentence(symptom: Symptom, origin: &NodeName, is_own: bool, affected: &[Strin
         Symptom::Errors => ("fails", "fail", "errors begin", ["does", "do"]),
         Symptom::Delay => ("is slower", "are slower", "delay begins", ["is", "are"]),
     };
-    let reason = match origin.kind {
-        _ if affected.is_empty() => format!(", and the {noun} there"),
-        _ if is_own => format!(" because {name} {does}"),
-        NodeKind::Database => format!(" because calls to the database {name} {both_do}"),
-        NodeKind::Queue => format!(" because calls to the queue {name} {both_do}"),
-        NodeKind::Service | NodeKind::External => format!(" because calls to {name} {both_do}"),
+    let reason = match &origin.repeated {
+        Some(callee) => {
+            let who = if affected.is_empty() { "it" } else { name };
+            format!(" because {who} calls {} {calls} times in a request", described(callee))
+        }
+        None if origin.is_call => format!(" because calls to {} {both_do}", described(&origin.node)),
+        None if affected.is_empty() => format!(", and the {noun} there"),
+        None => format!(" because {name} {does}"),
     };
     format!("{subject} {}{reason}", if is_plural { plural } else { singular })
 }

@@ -1,24 +1,26 @@
 //! Combines the services of several nodes.
 //!
-//! Each node contributes its tracks, and the marks and causes are found in their sum as on one node. Counts and the
-//! histograms of the current and the previous minute add up exactly. Settled minutes and baselines have only their p95,
-//! so [`Track::merge`] chooses one node's. The limits of one node also apply to the sum.
+//! Each node contributes its tracks, and the marks and causes are found in their sum as on one node. Counts and
+//! histograms add up exactly. A live baseline has only its p95, so [`Track::merge`] chooses one node's. The limits of
+//! one node also apply to the sum.
 
-use super::details::{self, Details};
+use super::details::{self, Details, Scope};
+use super::evidence::{Evidence, Suspect};
 use super::service::Service;
 use super::track::Track;
 use super::{
-    CALLEES_MAX, INSTANCES_MAX, MINUTE_MS, NAME_BYTES_MAX, OTHER_ROUTE, PARTS_MAX, ROUTES_MAX, SERVICES_MAX, Services,
-    Snapshot,
+    CALLEES_MAX, INSTANCES_MAX, NAME_BYTES_MAX, OTHER_ROUTE, PARTS_MAX, ROUTES_MAX, SERVICES_MAX, Services, Snapshot,
 };
 use crate::{UnknownService, View, metrics};
-use api::{Instance, NodeKind, NodeName, ServiceMapResponse, ServiceResponse, ServiceSummary, ServicesResponse};
+use api::{
+    FiguresPeriod, Instance, NodeKind, NodeName, ServiceMapResponse, ServiceResponse, ServiceSummary, ServicesResponse,
+};
 use model::signal::Signal;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The version of the encoding. Fields are identified by position, so any change of a contained type needs a new one.
-pub const COUNTS_VERSION: &str = "1";
+pub const COUNTS_VERSION: &str = "2";
 /// The maximum number of pods with their cores, and of scraped jobs.
 const NAMES_MAX: usize = 100_000;
 
@@ -60,14 +62,12 @@ impl View {
             let buffers = &mut *self.buffers();
             buffers.services.expire(now_ms);
             let jobs = buffers.metrics.active_jobs(now_ms).into_iter().map(str::to_owned).collect();
-            ServiceCounts { jobs, ..ServiceCounts::of(&buffers.services) }
+            ServiceCounts { jobs, ..ServiceCounts::of(&buffers.services, name) }
         };
-        let snapshot = counts.services.snapshot(now_ms);
-        if let Some(mut page) = snapshot.page(name, route, |_| false) {
-            page.curves_from_ms = super::curves_from_ms(curves_to_ms);
-            counts.details = self.examine(&page);
+        if !name.is_empty() {
+            counts.details = self.examine(&Scope::new(&counts.services, name, route, curves_to_ms));
         }
-        let mut rows = snapshot.list(|_| false).services;
+        let mut rows = counts.services.snapshot(now_ms).list(&Evidence::default(), |_| false).services;
         self.add_processes(&mut rows, now_ms);
         for mut row in rows {
             counts.cores_of_services.extend(row.cores.map(|cores| (row.name.clone(), cores)));
@@ -78,12 +78,13 @@ impl View {
         counts
     }
 
-    pub(crate) fn examine(&self, page: &ServiceResponse) -> Details {
+    fn examine(&self, scope: &Scope) -> Details {
         let (spans, chunks) = {
             let buffers = self.buffers();
-            (details::sample(&buffers.traces, page), buffers.logs.chunks.clone())
+            (details::sample(&buffers.traces, scope), buffers.logs.chunks.clone())
         };
-        Details::find(page, &spans, &chunks)
+        let chunks = chunks.iter().rev().filter(|chunk| chunk.group.service == scope.name);
+        Details::find(scope, &spans, chunks.flat_map(|chunk| chunk.lines.iter().rev()))
     }
 }
 
@@ -93,12 +94,18 @@ impl View {
 pub struct InvalidCounts(rmp_serde::decode::Error);
 
 impl ServiceCounts {
-    pub(super) fn of(services: &Services) -> ServiceCounts {
+    pub(super) fn of_range(services: Services, details: Details) -> ServiceCounts {
+        ServiceCounts { services, details, ..ServiceCounts::default() }
+    }
+
+    /// Only the service `name` keeps the curves of its routes.
+    pub(super) fn of(services: &Services, name: &str) -> ServiceCounts {
         let mut by_name = services.by_name.clone();
-        // Calls have no curves.
-        for service in by_name.values_mut() {
-            for call in service.calls.values_mut().chain(service.messages.values_mut()) {
-                call.forget_curves();
+        for (own_name, service) in &mut by_name {
+            // The list shows the curves of a slower route.
+            let routes = service.routes.values_mut().filter(|route| own_name != name && !route.was_slower());
+            for track in service.calls.values_mut().chain(service.messages.values_mut()).chain(routes) {
+                track.forget_curves();
             }
         }
         let services = Services { by_name, addresses: services.addresses.clone(), ..*services };
@@ -115,6 +122,9 @@ impl ServiceCounts {
 
     /// Adds another node's counts, except those of the signals that it has forwarded to a node of this sum.
     pub fn merge(&mut self, mut other: ServiceCounts, is_forwarded: impl Fn(Signal) -> bool) {
+        if self.services.by_name.is_empty() {
+            self.services.periods = other.services.periods;
+        }
         let has_lines = !is_forwarded(Signal::Logs);
         let has_spans = !is_forwarded(Signal::Traces);
         for (name, mut service) in std::mem::take(&mut other.services.by_name) {
@@ -122,8 +132,8 @@ impl ServiceCounts {
                 service.lines = Track::default();
             }
             if !has_spans {
-                let Service { first_ms, lines, sent, instances, latest_minute, .. } = service;
-                service = Service { first_ms, lines, sent, instances, latest_minute, ..Service::default() };
+                let Service { first_ms, lines, sent, instances, latest_period, .. } = service;
+                service = Service { first_ms, lines, sent, instances, latest_period, ..Service::default() };
             }
             self.services.merge(name, service);
         }
@@ -165,21 +175,38 @@ impl ServiceCounts {
         row.cores = of_pods.into_iter().chain(self.cores_of_services.get(&row.name).copied()).reduce(f64::max);
     }
 
-    pub fn list(mut self, now_ms: u64) -> ServicesResponse {
-        let mut response = self.query(now_ms, |services, has_metrics| services.list(has_metrics));
+    /// Returns the requests whose traces [`Evidence`] needs.
+    pub fn suspects(&mut self, now_ms: u64) -> Vec<Suspect> {
+        self.query(now_ms, |services, _| services.suspects())
+    }
+
+    pub fn period(&self, now_ms: u64) -> FiguresPeriod {
+        let periods = self.services.periods;
+        let from_ms = periods.start_ms(periods.first_covered(now_ms));
+        FiguresPeriod { from_ms, to_ms: now_ms, step_ms: periods.length_ms, searched: None }
+    }
+
+    pub fn list(mut self, now_ms: u64, evidence: &Evidence) -> ServicesResponse {
+        let mut response = self.query(now_ms, |services, has_metrics| services.list(evidence, has_metrics));
         for row in &mut response.services {
             self.add_cores(row);
         }
         response
     }
 
-    pub fn map(mut self, now_ms: u64) -> ServiceMapResponse {
-        self.query(now_ms, |services, has_metrics| services.map(has_metrics))
+    pub fn map(mut self, now_ms: u64, evidence: &Evidence) -> ServiceMapResponse {
+        self.query(now_ms, |services, has_metrics| services.map(evidence, has_metrics))
     }
 
     /// Describes the service or the route for which the counts were made.
-    pub fn page(mut self, name: &str, route: &str, now_ms: u64) -> Result<ServiceResponse, UnknownService> {
-        let page = self.query(now_ms, |services, has_metrics| services.page(name, route, has_metrics));
+    pub fn page(
+        mut self,
+        name: &str,
+        route: &str,
+        now_ms: u64,
+        evidence: &Evidence,
+    ) -> Result<ServiceResponse, UnknownService> {
+        let page = self.query(now_ms, |services, has_metrics| services.page(name, route, evidence, has_metrics));
         let mut page = page.ok_or_else(|| self.services.unknown(name))?;
         self.add_cores(&mut page.summary);
         self.details.add_to(&mut page);
@@ -195,8 +222,10 @@ impl Services {
         }
         let service = self.by_name.entry(name).or_insert(Service { first_ms: other.first_ms, ..Service::default() });
         service.first_ms = service.first_ms.min(other.first_ms);
-        service.latest_minute = service.latest_minute.max(other.latest_minute);
+        service.latest_period = service.latest_period.max(other.latest_period);
         service.sent = (service.sent.0.saturating_add(other.sent.0), service.sent.1.max(other.sent.1));
+        service.late = service.late.max(other.late);
+        service.starts.merge(other.starts);
         service.requests.merge(other.requests);
         service.lines.merge(other.lines);
         for (instance, minute) in other.instances {
@@ -220,7 +249,7 @@ impl Services {
                     tracks.entry(node).or_default().merge(track);
                     self.parts += 1;
                 } else {
-                    self.calls_cut_in = Some(u64::MAX / MINUTE_MS);
+                    self.calls_cut_in = Some(u64::MAX);
                 }
             }
         }

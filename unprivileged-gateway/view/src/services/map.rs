@@ -1,10 +1,13 @@
 //! Lists the nodes of the service map and the calls between them.
 
-use super::counts::Counts;
+use super::causes;
+use super::evidence::Evidence;
+use super::service::Readings;
 use super::track::Reading;
 use super::{Snapshot, UNKNOWN_PEER};
-use crate::span::{phrase, term};
+use crate::counts::Counts;
 use api::{Call, Figures, MapNode, NodeKind, NodeName, ServiceChange, ServiceMapResponse};
+use expression::query::{field_term, phrase};
 use model::sort::CompactSort;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -27,7 +30,7 @@ fn search(service: &str, kind: &str, node: &NodeName) -> String {
         None if node.kind == NodeKind::Service || node.name == UNKNOWN_PEER => String::new(),
         None => format!(" {}", phrase(&node.name)),
     };
-    format!("{} kind={kind}{words}", term("service", service))
+    format!("{} kind={kind}{words}", field_term("service", service))
 }
 
 impl Snapshot<'_> {
@@ -38,9 +41,7 @@ impl Snapshot<'_> {
             for (callee, reading) in service.calls.iter().filter(|(callee, _)| is_wanted(&own, callee)) {
                 // A callee that is down has no spans in the traces of the failed calls.
                 let is_up = |name: &str| {
-                    let found = self.services.binary_search_by_key(&name, |service| service.name);
-                    found.is_ok_and(|at| {
-                        let requests = &self.services[at].requests;
+                    self.service(name).is_some_and(|Readings { requests, .. }| {
                         requests.counts.records > 0 && 2.0 * requests.extra_errors >= reading.extra_errors
                     })
                 };
@@ -68,7 +69,7 @@ impl Snapshot<'_> {
         calls
     }
 
-    pub(crate) fn map(&self, has_metrics: impl Fn(&str) -> bool) -> ServiceMapResponse {
+    pub(super) fn map(&self, evidence: &Evidence, has_metrics: impl Fn(&str) -> bool) -> ServiceMapResponse {
         let mut incoming: BTreeMap<&NodeName, Vec<&Reading>> = BTreeMap::new();
         for service in &self.services {
             for (callee, reading) in &service.calls {
@@ -99,6 +100,12 @@ impl Snapshot<'_> {
         }));
         let calls = self.calls(|_, _| true);
         let is_cut = self.is_cut || self.are_calls_cut;
-        ServiceMapResponse { nodes, calls, causes: self.causes(), is_cut, asked_nodes: Vec::new() }
+        ServiceMapResponse {
+            nodes,
+            calls,
+            causes: causes::find(self, evidence),
+            is_cut,
+            ..ServiceMapResponse::default()
+        }
     }
 }

@@ -1,27 +1,34 @@
 //! Summarises each service: its requests, routes and calls, its error lines, and its instances.
 //!
 //! Requests and calls come from the analysis that also makes the span metrics, so sampling does not change them.
-//! Everything is counted per minute on arrival, so the rates stay correct after the records are evicted. A request is a
-//! root, server or consumer span. The number of [`track::Track`]s is limited, and each takes about 2 KiB.
+//! A record is counted on arrival, in the period of its own time, so the rates stay correct after it is evicted and a
+//! backlog fills its hole. The figures of another time range are counted from the stored records ([`replay`]). A
+//! request is a root, server or consumer span. The number of [`track::Track`]s is limited, and each takes about 4 KiB.
 
 mod baseline;
 mod causes;
 pub(super) mod combined;
-mod counts;
 pub(super) mod details;
+pub(super) mod evidence;
 mod map;
+mod periods;
+pub(super) mod replay;
 mod service;
+mod starts;
 mod track;
 
 use crate::UnknownService;
 use crate::instance::NAME_BYTES_MAX;
-use api::{Cause, Instance, NodeKind, NodeName, ServiceResponse, ServiceSummary, ServicesResponse, Symptom};
+use crate::span::SpanResource;
+use api::{Instance, NodeKind, NodeName, ServiceResponse, ServiceSummary, ServicesResponse, Symptom};
+use evidence::{Evidence, Suspect};
 use metrics::spans::{Call, Connection, Facts};
 use model::sort::CompactSort;
+use periods::{MINUTE_MS, POINTS, Periods};
 use serde::{Deserialize, Serialize};
 use service::{Readings, Service};
 use std::collections::BTreeMap;
-use track::Track;
+use track::Observation;
 
 const SERVICES_MAX: usize = 500;
 const INSTANCES_MAX: usize = 64;
@@ -30,6 +37,8 @@ const ROUTES_MAX: usize = 100;
 const CALLEES_MAX: usize = 256;
 /// The maximum number of routes and calls of all services. Routes may take only half, so that the map stays whole.
 const PARTS_MAX: usize = 8000;
+/// The traces of at most this many services or routes are examined for each symptom.
+const SUSPECTS_MAX: usize = 8;
 const ADDRESSES_MAX: usize = 2000;
 /// The name under which the requests beyond [`ROUTES_MAX`] are counted.
 const OTHER_ROUTE: &str = "(other)";
@@ -37,28 +46,10 @@ const OTHER_ROUTE: &str = "(other)";
 const UNKNOWN_PEER: &str = "unknown";
 /// One half of a call waits this long for the other.
 const PAIRING_MS: u64 = 10_000;
-const MINUTES: u64 = 15;
-const MINUTE_MS: u64 = 60_000;
 /// A service that has stopped sending is listed for this long.
 const SILENT_MS_MAX: u64 = 60 * MINUTE_MS;
 /// Fewer records are not enough to detect a change of latency or rate.
 const RECORDS_MIN: u64 = 10;
-
-/// One request or call.
-#[derive(Clone, Copy)]
-struct Observation {
-    at_ms: u64,
-    /// How much later it has become known. It counts for that time, or else the latest rates would be too low.
-    late_ms: u64,
-    duration_ns: u64,
-    has_failed: bool,
-}
-
-impl Observation {
-    fn add_to(self, track: &mut Track) {
-        track.add((self.at_ms + self.late_ms) / MINUTE_MS, self.at_ms, Some(self.duration_ns), self.has_failed);
-    }
-}
 
 #[derive(Clone, Copy, PartialEq)]
 enum Direction {
@@ -68,13 +59,14 @@ enum Direction {
 
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Services {
+    periods: Periods,
     by_name: BTreeMap<String, Service>,
     /// The number of routes and calls. It may be too high until the next [`Services::expire`].
     parts: usize,
     /// The service that responds at each address, or `None` if several do. It names a callee that is unreachable.
     addresses: BTreeMap<String, Option<String>>,
     is_cut: bool,
-    /// The last minute in which a call was omitted.
+    /// The last period in which a call was omitted.
     calls_cut_in: Option<u64>,
 }
 
@@ -92,74 +84,105 @@ impl Services {
             self.by_name.insert(name.to_owned(), Service { first_ms: at_ms, ..Service::default() });
         }
         let service = self.by_name.get_mut(name)?;
-        let minute = at_ms / MINUTE_MS;
+        let period = self.periods.number(at_ms);
         // After a restart, logs and traces are reread independently, so records may arrive out of order.
         service.first_ms = service.first_ms.min(at_ms);
-        if minute > service.latest_minute {
-            service.latest_minute = minute;
-            service.advance(minute);
+        // The records of a time range are read in any order, so its periods are settled only at the end.
+        if period > service.latest_period && self.periods.is_live() {
+            service.advance(self.periods, at_ms);
         }
+        service.latest_period = service.latest_period.max(period);
         Some(service)
     }
 
     pub(super) fn add_instance(&mut self, name: &str, instance: &Instance, at_ms: u64) {
+        let period = self.periods.number(at_ms);
         let Some(Service { instances, .. }) = self.service(name, at_ms) else { return };
         if let Some(last) = instances.get_mut(instance) {
-            *last = (at_ms / MINUTE_MS).max(*last);
+            *last = period.max(*last);
         } else if instances.len() < INSTANCES_MAX {
-            instances.insert(instance.clone(), at_ms / MINUTE_MS);
+            instances.insert(instance.clone(), period);
         }
     }
 
-    /// Adds lines by their levels. `is_sent` says that the service has sent them itself.
+    /// Notes the instance and the version that has sent a request which ended at `at_ms`.
+    pub(super) fn add_sender(&mut self, origin: &SpanResource, at_ms: u64, received_ms: u64) {
+        if let Some(instance) = &origin.instance {
+            self.add_instance(&origin.service, instance, received_ms);
+        }
+        if let Some(service) = self.service(&origin.service, at_ms) {
+            service.starts.add(origin, at_ms, received_ms);
+        }
+    }
+
+    /// Adds lines by their times and levels. `is_sent` says that the service has sent them itself.
     pub(super) fn add_lines<'a>(
         &mut self,
         name: &str,
-        at_ms: u64,
-        levels: impl Iterator<Item = &'a str>,
+        received_ms: u64,
+        lines: impl Iterator<Item = (u64, &'a str)>,
         is_sent: bool,
     ) {
-        let Some(service) = self.service(name, at_ms) else { return };
-        for level in levels {
-            service.lines.add(at_ms / MINUTE_MS, at_ms, None, is_error_level(level));
-            if is_sent {
-                service.sent = (service.sent.0 + 1, service.sent.1.max(at_ms));
+        let periods = self.periods;
+        let Some(service) = self.service(name, received_ms) else { return };
+        for (at_ms, level) in lines {
+            let at_ms = at_ms.min(received_ms);
+            let line = Observation {
+                at_ms,
+                delay_ms: received_ms - at_ms,
+                has_failed: is_error_level(level),
+                ..Observation::default()
+            };
+            if service.note(line, periods, is_sent) {
+                service.lines.add(periods.number(at_ms), line);
             }
         }
     }
 
     /// Times are limited to `now`, so that an edge whose clock is ahead cannot make the current minutes expire.
     pub(super) fn add_facts(&mut self, facts: &Facts, now: u64) {
+        let observation = |ended_at: u64, received_at: u64, duration_ns, has_failed| {
+            let at_ms = ended_at.min(now) / 1_000_000;
+            let delay_ms = (received_at.min(now) / 1_000_000).saturating_sub(at_ms);
+            Observation { at_ms, delay_ms, duration_ns: Some(duration_ns), has_failed, is_client_error: false }
+        };
         for request in facts.requests() {
-            let at_ms = request.received_at.min(now) / 1_000_000;
-            let duration_ns = request.duration_ns;
-            let observation = Observation { at_ms, late_ms: 0, duration_ns, has_failed: request.has_failed };
-            self.add_request(request.service, request.name, observation);
+            let seen = observation(request.ended_at, request.received_at, request.duration_ns, request.has_failed);
+            self.add_request(request.service, request.name, seen);
         }
         for call in facts.calls() {
-            self.add_fact_of_call(call, call.received_at.min(now) / 1_000_000);
+            let has_failed = call.has_failed && !call.is_client_error;
+            let seen = observation(call.ended_at, call.received_at, call.client_ns(), has_failed);
+            self.add_fact_of_call(call, Observation { is_client_error: call.is_client_error, ..seen });
         }
     }
 
     fn add_request(&mut self, name: &str, route: &str, request: Observation) {
         let has_space = self.parts < PARTS_MAX / 2;
+        let periods = self.periods;
+        let number = periods.number(request.at_ms);
         let Some(service) = self.service(name, request.at_ms) else { return };
-        service.sent = (service.sent.0 + 1, service.sent.1.max(request.at_ms));
-        request.add_to(&mut service.requests);
+        if !service.note(request, periods, true) {
+            return;
+        }
+        service.requests.add(number, request);
         if let Some(track) = service.routes.get_mut(route) {
-            return request.add_to(track);
+            return track.add(number, request);
         }
         let known = service.routes.len();
         let fits = has_space && known < ROUTES_MAX && (1..=NAME_BYTES_MAX).contains(&route.len());
-        request.add_to(service.routes.entry(if fits { route } else { OTHER_ROUTE }.to_owned()).or_default());
+        service.routes.entry(if fits { route } else { OTHER_ROUTE }.to_owned()).or_default().add(number, request);
         self.parts += service.routes.len() - known;
     }
 
-    fn add_fact_of_call(&mut self, call: &Call, at_ms: u64) {
+    fn add_fact_of_call(&mut self, call: &Call, seen: Observation) {
+        if seen.delay_ms >= POINTS * self.periods.length_ms {
+            return;
+        }
         let has_waited =
             call.connection != Connection::Database && (call.is_client_virtual() || call.is_server_virtual());
-        let late_ms = if has_waited { PAIRING_MS } else { 0 };
-        let of_client = Observation { at_ms, late_ms, duration_ns: call.client_ns(), has_failed: call.has_failed };
+        let waited_ms = if has_waited && self.periods.is_live() { PAIRING_MS } else { 0 };
+        let of_client = Observation { delay_ms: seen.delay_ms + waited_ms, ..seen };
         let node = |kind, name: &str| NodeName { kind, name: name.to_owned() };
         let callee = match call.connection {
             Connection::Messaging => return self.add_message(call, of_client),
@@ -186,7 +209,7 @@ impl Services {
             self.add_call(call.client(), Direction::Outgoing, queue.clone(), published);
         }
         if !call.is_server_virtual() {
-            let consumed = Observation { duration_ns: call.server_ns(), ..of_client };
+            let consumed = Observation { duration_ns: Some(call.server_ns()), ..of_client };
             self.add_call(call.server(), Direction::Consumed, queue, consumed);
         }
     }
@@ -203,27 +226,28 @@ impl Services {
     }
 
     fn add_call(&mut self, name: &str, direction: Direction, other: NodeName, call: Observation) {
+        let number = self.periods.number(call.at_ms);
         let has_space = self.parts < PARTS_MAX && other.name.len() <= NAME_BYTES_MAX;
         let Some(service) = self.service(name, call.at_ms) else { return };
         let tracks = if direction == Direction::Outgoing { &mut service.calls } else { &mut service.messages };
         if let Some(track) = tracks.get_mut(&other) {
-            call.add_to(track);
+            track.add(number, call);
         } else if has_space && tracks.len() < CALLEES_MAX {
-            call.add_to(tracks.entry(other).or_default());
+            tracks.entry(other).or_default().add(number, call);
             self.parts += 1;
         } else {
-            self.calls_cut_in = Some(call.at_ms / MINUTE_MS);
+            self.calls_cut_in = Some(number);
         }
     }
 
     pub(super) fn expire(&mut self, now_ms: u64) {
         self.by_name.retain(|_, service| {
-            service.advance(now_ms / MINUTE_MS);
+            service.advance(self.periods, now_ms);
             let is_missed = service.last_sent_ms().is_some_and(|at_ms| now_ms < at_ms + SILENT_MS_MAX);
-            !service.is_idle() || !service.instances.is_empty() || is_missed && !self.is_cut
+            !service.is_idle() || service.late.is_some() || !service.instances.is_empty() || is_missed && !self.is_cut
         });
         self.parts = self.by_name.values().map(Service::part_count).sum();
-        self.calls_cut_in.take_if(|minute| *minute + MINUTES <= now_ms / MINUTE_MS);
+        self.calls_cut_in.take_if(|period| period.saturating_add(POINTS) <= self.periods.number(now_ms));
     }
 
     pub(super) fn instances(&self) -> impl Iterator<Item = (&Instance, &str)> {
@@ -245,16 +269,13 @@ impl Services {
     pub(super) fn snapshot(&mut self, now_ms: u64) -> Snapshot<'_> {
         self.expire(now_ms);
         Snapshot {
-            services: self.by_name.iter().map(|(name, service)| service.read(name, now_ms)).collect(),
+            services: self.by_name.iter().map(|(name, service)| service.read(name, self.periods, now_ms)).collect(),
             oldest_ms: self.by_name.values().map(|service| service.first_ms).min().unwrap_or(0),
+            addresses: &self.addresses,
             is_cut: self.is_cut,
             are_calls_cut: self.calls_cut_in.is_some(),
         }
     }
-}
-
-fn curves_from_ms(now_ms: u64) -> u64 {
-    (now_ms / MINUTE_MS + 1).saturating_sub(MINUTES) * MINUTE_MS
 }
 
 fn is_error_level(level: &str) -> bool {
@@ -265,42 +286,58 @@ fn is_error_level(level: &str) -> bool {
 pub(super) struct Snapshot<'a> {
     services: Vec<Readings<'a>>,
     oldest_ms: u64,
+    addresses: &'a BTreeMap<String, Option<String>>,
     is_cut: bool,
     are_calls_cut: bool,
 }
 
 impl Snapshot<'_> {
-    fn causes(&self) -> Vec<Cause> {
+    /// Returns what is marked, the largest changes first.
+    pub(super) fn suspects(&self) -> Vec<Suspect> {
         let of = |symptom| {
-            let services = self.services.iter().map(|service| (service.name, service.excess(symptom))).collect();
-            causes::find(symptom, &services)
+            let mut suspects: Vec<_> = self.services.iter().flat_map(|service| service.suspects(symptom)).collect();
+            suspects.compact_sort_by(|a, b| b.excess.total_cmp(&a.excess));
+            suspects.into_iter().take(SUSPECTS_MAX)
         };
         [Symptom::Errors, Symptom::Delay].into_iter().flat_map(of).collect()
     }
 
-    pub(super) fn list(&self, has_metrics: impl Fn(&str) -> bool) -> ServicesResponse {
-        let causes = self.causes();
+    fn service(&self, name: &str) -> Option<&Readings<'_>> {
+        self.services.binary_search_by_key(&name, |service| service.name).ok().map(|at| &self.services[at])
+    }
+
+    pub(super) fn list(&self, evidence: &Evidence, has_metrics: impl Fn(&str) -> bool) -> ServicesResponse {
+        let causes = causes::find(self, evidence);
         let mut services: Vec<ServiceSummary> =
             self.services.iter().map(|service| service.summary(self.oldest_ms, &has_metrics)).collect();
         services.compact_sort_by_key(|row| {
             let is_origin = causes.iter().any(|cause| cause.service == row.name);
             (row.change, !is_origin, row.errors_since_ms.is_none(), row.p95_ms.is_none())
         });
-        ServicesResponse { services, causes, is_cut: self.is_cut, nodes: Vec::new() }
+        ServicesResponse { services, causes, is_cut: self.is_cut, ..ServicesResponse::default() }
     }
 
     /// Returns the figures of a service, to which [`details`] adds the rest. `route` may be empty.
-    pub(super) fn page(&self, name: &str, route: &str, has_metrics: impl Fn(&str) -> bool) -> Option<ServiceResponse> {
-        let service = self.services.iter().find(|service| service.name == name)?;
+    pub(super) fn page(
+        &self,
+        name: &str,
+        route: &str,
+        evidence: &Evidence,
+        has_metrics: impl Fn(&str) -> bool,
+    ) -> Option<ServiceResponse> {
+        let service = self.service(name)?;
         let mut routes: Vec<_> = service.routes.iter().filter_map(|(name, _)| service.route(name)).collect();
         routes.compact_sort_by(|a, b| map::by_urgency(&a.figures, &b.figures));
         let node = NodeName { kind: NodeKind::Service, name: name.to_owned() };
-        let mut causes = self.causes();
+        let mut causes = causes::find(self, evidence);
         causes.retain(|cause| cause.origin == node || cause.service == name || cause.affected.contains(&node.name));
+        causes
+            .retain(|cause| route.is_empty() || cause.routes.iter().any(|it| it.service == name && it.route == route));
+        let periods = service.clock.periods;
         Some(ServiceResponse {
             summary: service.summary(self.oldest_ms, has_metrics),
             requests: service.route(route)?,
-            curves_from_ms: curves_from_ms(service.clock.now_ms),
+            curves_from_ms: periods.start_ms(periods.first_of_curves(service.clock.now_ms)),
             routes,
             calls: self.calls(|from, to| *from == node || *to == node),
             causes,

@@ -1,16 +1,21 @@
 //! The tracks of one service: its requests, routes, calls and log lines.
 
 use super::baseline::FAILURES_MIN;
-use super::causes::{CallExcess, ServiceExcess};
-use super::track::{Clock, Reading, Track};
-use super::{MINUTE_MS, MINUTES, OTHER_ROUTE, RECORDS_MIN};
-use crate::span::{REQUEST_FIELD, term};
-use api::{Instance, NodeKind, NodeName, Route, ServiceChange, ServiceSummary, Symptom};
+use super::evidence::Suspect;
+use super::periods::{Clock, MINUTE_MS, POINTS, Periods};
+use super::starts::Starts;
+use super::track::{Observation, Reading, Track};
+use super::{OTHER_ROUTE, RECORDS_MIN};
+use crate::span::REQUEST_FIELD;
+use api::{Instance, NodeName, Route, ServiceChange, ServiceSummary, Symptom};
+use expression::query::field_term;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// A service that was active for a shorter time is a job that has finished.
 const ACTIVE_MS_MIN: u64 = 2 * MINUTE_MS;
+/// If more routes are marked, the requests of the whole service are examined together.
+const SUSPECTED_ROUTES_MAX: usize = 3;
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct Service {
@@ -25,11 +30,14 @@ pub(super) struct Service {
     /// The number of records that the service has sent itself, and the time of the last one. Its files and its journal
     /// may be quiet for any time.
     pub(super) sent: (u64, u64),
-    /// Each instance with the last minute in which it sent records.
+    /// Each instance with the last period in which it sent records.
     #[serde(with = "only_pods")]
     pub(super) instances: BTreeMap<Instance, u64>,
-    /// The latest minute of any record.
-    pub(super) latest_minute: u64,
+    /// The latest period of any record.
+    pub(super) latest_period: u64,
+    /// The time at which a record last arrived that was older than the curves, and its age.
+    pub(super) late: Option<(u64, u64)>,
+    pub(super) starts: Starts,
 }
 
 /// A process ID means nothing on another machine.
@@ -75,12 +83,27 @@ impl Service {
         self.requests.is_empty() && self.lines.is_empty() && self.part_count() == 0
     }
 
-    /// Settles the minutes that are no longer part of "now" in `minute`, and removes those that no curve shows.
-    pub(super) fn advance(&mut self, minute: u64) {
+    /// Notes the arrival of a request or a line, and returns whether it is recent enough for a curve.
+    pub(super) fn note(&mut self, record: Observation, periods: Periods, is_sent: bool) -> bool {
+        let arrived_ms = record.at_ms + record.delay_ms;
+        if is_sent {
+            self.sent = (self.sent.0 + 1, self.sent.1.max(arrived_ms));
+        }
+        let is_recent = record.delay_ms < POINTS * periods.length_ms;
+        if is_recent {
+            self.first_ms = self.first_ms.min(record.at_ms);
+        } else {
+            self.late = self.late.max(Some((arrived_ms, record.delay_ms)));
+        }
+        is_recent
+    }
+
+    /// Settles the periods that the figures no longer cover at `now_ms`, and removes those that no curve shows.
+    pub(super) fn advance(&mut self, periods: Periods, now_ms: u64) {
         loop {
             let own = [self.requests.first_open(), self.lines.first_open()];
             let open = self.parts().map(|track| track.first_open()).chain(own).flatten().min();
-            let Some(open) = open.filter(|open| open + 1 < minute) else { break };
+            let Some(open) = open.filter(|open| *open < periods.first_covered(now_ms)) else { break };
             for track in self.routes.values_mut() {
                 track.settle(open, false);
             }
@@ -92,7 +115,9 @@ impl Service {
                 track.settle(open, is_incident);
             }
         }
-        let first = (minute + 1).saturating_sub(MINUTES);
+        let first = periods.first_of_curves(now_ms);
+        self.late.take_if(|(arrived_ms, _)| *arrived_ms < periods.start_ms(first));
+        self.starts.keep_from(periods.start_ms(first));
         self.requests.keep_from(first);
         self.lines.keep_from(first);
         self.routes.retain(|_, track| track.keep_from(first));
@@ -107,8 +132,8 @@ impl Service {
         (records >= RECORDS_MIN && last_ms >= self.first_ms + ACTIVE_MS_MIN).then_some(last_ms)
     }
 
-    pub(super) fn read<'a>(&'a self, name: &'a str, now_ms: u64) -> Readings<'a> {
-        let clock = Clock { now_ms, first_ms: self.first_ms };
+    pub(super) fn read<'a>(&'a self, name: &'a str, periods: Periods, now_ms: u64) -> Readings<'a> {
+        let clock = Clock { periods, now_ms, first_ms: self.first_ms };
         Readings {
             name,
             service: self,
@@ -120,7 +145,7 @@ impl Service {
     }
 }
 
-fn since_ms(reading: &Reading, symptom: Symptom) -> Option<u64> {
+pub(super) fn since_ms(reading: &Reading, symptom: Symptom) -> Option<u64> {
     match symptom {
         Symptom::Errors => reading.figures.errors_since_ms,
         Symptom::Delay => reading.figures.slower_since_ms,
@@ -142,7 +167,7 @@ impl<'a> Readings<'a> {
     }
 
     /// Returns the time since which the service or one of its routes has a symptom.
-    fn since_ms(&self, symptom: Symptom) -> Option<u64> {
+    pub(super) fn since_ms(&self, symptom: Symptom) -> Option<u64> {
         let own = since_ms(&self.requests, symptom).filter(|_| self.requests.counts.records > 0);
         // Among many routes with rare failures, one would always have more than usual by chance.
         let is_clear = |reading: &Reading| symptom == Symptom::Delay || reading.counts.failures >= FAILURES_MIN;
@@ -158,21 +183,36 @@ impl<'a> Readings<'a> {
         }
     }
 
-    pub(super) fn excess(&self, symptom: Symptom) -> ServiceExcess<'a> {
-        let of_routes = self.marked_routes(symptom).map(|(_, reading)| excess(reading, symptom)).sum();
-        let of_call = |(callee, reading): &(&'a NodeName, Reading)| CallExcess {
-            callee,
-            excess: excess(reading, symptom),
-            since_ms: since_ms(reading, symptom),
+    /// Returns the requests whose traces show where a symptom of this service begins.
+    pub(super) fn suspects(&self, symptom: Symptom) -> Vec<Suspect> {
+        let Some(service_since_ms) = self.since_ms(symptom) else { return Vec::new() };
+        let suspect = |route: &str, reading: &Reading| {
+            let since_ms = since_ms(reading, symptom).unwrap_or(service_since_ms);
+            let usual_errors = reading.figures.errors_per_s - reading.extra_errors;
+            Suspect {
+                service: self.name.to_owned(),
+                route: route.to_owned(),
+                symptom,
+                since_ms,
+                from_ms: since_ms.max(self.clock.covered_from_ms()),
+                slow_above_ms: reading.figures.slow_above_ms.filter(|_| symptom == Symptom::Delay).unwrap_or(0.0),
+                excess: excess(reading, symptom),
+                usual_share: usual_errors / reading.figures.errors_per_s.max(f64::MIN_POSITIVE),
+            }
         };
-        // A few very slow calls need not change the p95, so a call that is not marked may still explain a delay.
-        let calls = self.calls.iter().map(of_call).filter(|call| symptom == Symptom::Delay || call.since_ms.is_some());
-        let is_own = |call: &CallExcess<'_>| call.callee.kind == NodeKind::Service && call.callee.name == self.name;
-        let (own, calls): (Vec<_>, Vec<_>) = calls.filter(|call| call.excess > 0.0).partition(is_own);
-        // A service that calls itself has counted that excess in the inner and in the outer request.
-        let all = excess(&self.requests, symptom).max(of_routes);
-        let repeated = own.first().map_or(0.0, |call| call.excess.min(all / 2.0));
-        ServiceExcess { excess: all - repeated, since_ms: self.since_ms(symptom), calls }
+        // Each route is slow above a duration of its own, and the usual failures of one may outnumber those of another.
+        let routes = self.marked_routes(symptom).filter(|(name, _)| *name != OTHER_ROUTE);
+        let routes = routes.filter(|(_, reading)| symptom == Symptom::Delay || reading.counts.failures >= FAILURES_MIN);
+        let routes: Vec<Suspect> = routes.map(|(name, reading)| suspect(name, reading)).collect();
+        if routes.is_empty() || routes.len() > SUSPECTED_ROUTES_MAX && since_ms(&self.requests, symptom).is_some() {
+            return vec![suspect("", &self.requests)];
+        }
+        routes
+    }
+
+    pub(super) fn starts(&self) -> Vec<api::Start> {
+        let Clock { periods, now_ms, first_ms } = self.clock;
+        self.service.starts.since(periods.start_ms(periods.first_of_curves(now_ms)), first_ms)
     }
 
     /// Describes one route, or all requests if `name` is empty.
@@ -181,9 +221,9 @@ impl<'a> Readings<'a> {
             "" => (&self.service.requests, &self.requests),
             _ => (self.service.routes.get(name)?, &self.routes.iter().find(|(route, _)| *route == name)?.1),
         };
-        let mut search = term("service", self.name);
+        let mut search = field_term("service", self.name);
         if !["", OTHER_ROUTE].contains(&name) {
-            search = format!("{search} {}", term(REQUEST_FIELD, name));
+            search = format!("{search} {}", field_term(REQUEST_FIELD, name));
         }
         let curves = track.curves(self.clock, &reading.figures);
         Some(Route { name: name.to_owned(), search, figures: reading.figures.clone(), curves })
@@ -194,31 +234,44 @@ impl<'a> Readings<'a> {
         let Readings { name, service, clock, .. } = *self;
         let requests = &self.requests.figures;
         let lines = service.lines.read(clock).figures;
-        let recent_ms = clock.recent_minute() * MINUTE_MS;
-        let is_quiet = service.latest_minute < clock.recent_minute();
+        let recent_ms = clock.covered_from_ms();
+        let last_ms = service.sent.1.max(clock.periods.start_ms(service.latest_period));
+        let is_quiet = clock.periods.number(last_ms) + 1 < clock.periods.number(clock.now_ms);
         let silent_since_ms = service.last_sent_ms().filter(|_| is_quiet && !has_metrics(name));
         let more_errors_ms = self.since_ms(Symptom::Errors).into_iter().chain(lines.errors_since_ms).min();
         let any_errors = [(&service.requests, requests), (&service.lines, &lines)].into_iter();
         let any_errors = any_errors.filter(|(_, figures)| figures.errors_per_s > 0.0);
         let slower_since_ms = requests.slower_since_ms.filter(|_| silent_since_ms.is_none());
         let slower_route = self.marked_routes(Symptom::Delay).max_by(|a, b| a.1.extra_ms.total_cmp(&b.1.extra_ms));
-        let is_new = service.first_ms >= recent_ms && oldest_ms + MINUTE_MS < service.first_ms;
+        let lost = service.requests.lost_traffic(clock).filter(|_| silent_since_ms.is_none());
+        let is_new =
+            clock.periods.is_live() && service.first_ms >= recent_ms && oldest_ms + MINUTE_MS < service.first_ms;
         let change = match () {
             () if more_errors_ms.is_some() => ServiceChange::MoreErrors,
             () if slower_since_ms.is_some() || slower_route.is_some() => ServiceChange::Slower,
             () if silent_since_ms.is_some() => ServiceChange::Silent,
+            () if lost.is_some() => ServiceChange::LessTraffic,
             () if is_new => ServiceChange::New,
             () => ServiceChange::None,
         };
-        let instances = service.instances.iter().filter(|(_, minute)| **minute >= clock.recent_minute());
-        let failures =
-            service.requests.failure_trend(clock.now_ms).into_iter().zip(service.lines.failure_trend(clock.now_ms));
+        let instances = service.instances.iter().filter(|(_, period)| **period >= clock.first_covered());
+        let failures = service.requests.failure_trend(clock).into_iter().zip(service.lines.failure_trend(clock));
         ServiceSummary {
             name: name.to_owned(),
             change,
+            requests: requests.requests,
+            errors: requests.errors,
             requests_per_s: requests.requests_per_s,
             errors_per_s: requests.errors_per_s,
+            p50_ms: requests.p50_ms,
             p95_ms: requests.p95_ms,
+            p99_ms: requests.p99_ms,
+            slow_above_ms: requests.slow_above_ms,
+            slow_share: requests.slow_share,
+            less_traffic_since_ms: lost.map(|(since_ms, _)| since_ms),
+            usual_requests_per_s: lost.map(|(_, usual)| usual),
+            late_by_ms: service.late.filter(|(arrived_ms, _)| *arrived_ms >= recent_ms).map(|(_, age_ms)| age_ms),
+            starts: self.starts(),
             lines_per_s: lines.requests_per_s,
             error_lines_per_s: lines.errors_per_s,
             errors_since_ms: more_errors_ms.or(any_errors.filter_map(|(track, _)| track.failures_since_ms()).min()),
@@ -229,7 +282,7 @@ impl<'a> Readings<'a> {
             cores: None,
             instances: instances.map(|(instance, _)| instance.clone()).collect(),
             error_trend: failures.map(|(requests, lines)| requests + lines).collect(),
-            p95_trend: service.requests.p95_trend(clock.now_ms),
+            p95_trend: service.requests.percentile_trend(clock, 95),
         }
     }
 }

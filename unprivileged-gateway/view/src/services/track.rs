@@ -1,81 +1,62 @@
-//! The last minutes of one stream of records, such as the requests of a route, together with their baselines.
+//! The last periods of one stream of records, such as the requests of a route, together with their baselines.
 //!
-//! "Now" is the current and the previous minute. An earlier minute is settled: it joins the baselines, and only the p95
-//! remains of its durations. A record that arrives for a settled minute changes only the curves of the rates.
+//! A record counts in the period of its own time. A period before those that the figures cover is settled, which adds
+//! it to the baselines. A record that arrives for a settled period changes only the curves.
 
 use super::baseline::{FailureBaseline, LatencyBaseline};
-use super::counts::{Counts, is_negligible};
-use super::{MINUTE_MS, MINUTES};
+use super::periods::{Clock, MINUTE_MS, POINTS};
+use crate::counts::Counts;
 use api::{Curves, Figures, ServiceChange};
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
-/// SDKs send a batch every 5 s, so rates over shorter times would be inflated.
-const MEASURED_MS_MIN: u64 = 5_000;
-/// For the same reason, a shorter part of a minute does not make a point of a curve.
+/// A shorter part of a period does not make a point of a curve, because SDKs send in batches.
 const POINT_MS_MIN: u64 = 30_000;
+/// A record that takes longer to arrive is part of a backlog, and says nothing about the usual delay.
+pub(super) const USUAL_DELAY_MS_MAX: u64 = 30_000;
+/// The weight of one record in the mean of the delays.
+const DELAY_WEIGHT: f64 = 0.02;
+/// Traffic is lost if it falls below this share of its usual rate, of which at least [`LOST_RATE_MIN`] a second are
+/// needed to tell.
+const LOST_BELOW: f64 = 0.25;
+const LOST_RATE_MIN: f64 = 0.5;
+const USUAL_PERIODS_MIN: usize = 3;
 
-/// The time of a query, and the time since which the service has been counted.
-#[derive(Clone, Copy)]
-pub(super) struct Clock {
-    pub(super) now_ms: u64,
-    pub(super) first_ms: u64,
-}
-
-impl Clock {
-    /// Returns the first minute of "now".
-    pub(super) fn recent_minute(self) -> u64 {
-        (self.now_ms / MINUTE_MS).saturating_sub(1)
-    }
-
-    /// Converts an amount of "now" to an amount per second.
-    pub(super) fn rate(self, amount: f64) -> f64 {
-        let from_ms = self.first_ms.max(self.recent_minute() * MINUTE_MS);
-        amount * 1e3 / self.now_ms.saturating_sub(from_ms).max(MEASURED_MS_MIN) as f64
-    }
-}
-
-/// Returns the value of each minute of a curve, oldest first.
-fn curve<T: Default>(now_ms: u64, value: impl Fn(u64) -> T) -> Vec<T> {
-    (0..MINUTES).rev().map(|ago| (now_ms / MINUTE_MS).checked_sub(ago).map(&value).unwrap_or_default()).collect()
+/// One request, call or log line.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Observation {
+    pub(super) at_ms: u64,
+    /// How much later it has become known.
+    pub(super) delay_ms: u64,
+    /// A log line has none.
+    pub(super) duration_ns: Option<u64>,
+    pub(super) has_failed: bool,
+    pub(super) is_client_error: bool,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
-struct Minute {
+struct Period {
     number: u64,
     counts: Counts,
-    settled_p95_ms: Option<f64>,
-}
-
-impl Minute {
-    fn p95_ms(&self) -> Option<f64> {
-        self.settled_p95_ms.or_else(|| self.counts.p95_ms())
-    }
-
-    /// Without both histograms, the p95 is the higher one, unless that node has too few records to affect it.
-    fn merge(&mut self, other: &Minute) {
-        if self.settled_p95_ms.or(other.settled_p95_ms).is_some() {
-            let p95_ms = |of: &Minute, beside: &Minute| {
-                of.p95_ms().filter(|_| !is_negligible(of.counts.records, beside.counts.records))
-            };
-            self.settled_p95_ms = p95_ms(self, other).into_iter().chain(p95_ms(other, self)).reduce(f64::max);
-        }
-        self.counts = std::mem::take(&mut self.counts).merge(&other.counts);
-    }
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct Track {
-    minutes: VecDeque<Minute>,
-    /// The minutes before this one are settled.
+    periods: VecDeque<Period>,
+    /// The periods before this one are settled.
     open_from: u64,
     latency: LatencyBaseline,
     failures: FailureBaseline,
     /// The times of the first and last failure in the current run of failures.
     failures_ms: Option<(u64, u64)>,
+    /// The mean time that a record takes to become known. That much of the latest records is still missing.
+    delay_ms: Option<f64>,
+    /// When a backlog last arrived. The newer records that come with it say nothing about the usual delay either.
+    #[serde(skip)]
+    backlog_at_ms: u64,
 }
 
-/// The state of a track now.
+/// The state of a track in the periods that the figures cover.
 pub(super) struct Reading {
     pub(super) counts: Counts,
     pub(super) figures: Figures,
@@ -86,12 +67,19 @@ pub(super) struct Reading {
 }
 
 impl Track {
-    /// Adds a request or call with its duration, or a log line without one, to the minute `number`.
-    pub(super) fn add(&mut self, number: u64, at_ms: u64, duration_ns: Option<u64>, has_failed: bool) {
-        let at = self.position(number);
-        match duration_ns.filter(|_| number >= self.open_from) {
-            Some(ns) => self.minutes[at].counts.add_timed(at_ms, ns, has_failed),
-            None => self.minutes[at].counts.add(at_ms, has_failed),
+    pub(super) fn add(&mut self, number: u64, observation: Observation) {
+        let Observation { at_ms, delay_ms, duration_ns, has_failed, is_client_error } = observation;
+        let counts = self.counts_mut(number);
+        counts.client_errors += u64::from(is_client_error);
+        match duration_ns {
+            Some(ns) => counts.add_timed(at_ms, ns, has_failed),
+            None => counts.add(at_ms, has_failed),
+        }
+        if delay_ms > USUAL_DELAY_MS_MAX {
+            self.backlog_at_ms = at_ms + delay_ms;
+        } else if at_ms >= self.backlog_at_ms {
+            let mean = self.delay_ms.get_or_insert(delay_ms as f64);
+            *mean += DELAY_WEIGHT * (delay_ms as f64 - *mean);
         }
         if has_failed {
             self.failures_ms = Some(match self.failures_ms {
@@ -102,26 +90,29 @@ impl Track {
         }
     }
 
-    /// Returns the index of a minute, which is added if it is missing.
-    fn position(&mut self, number: u64) -> usize {
-        self.minutes.binary_search_by_key(&number, |minute| minute.number).unwrap_or_else(|at| {
-            self.minutes.insert(at, Minute { number, counts: Counts::default(), settled_p95_ms: None });
+    fn counts_mut(&mut self, number: u64) -> &mut Counts {
+        let at = self.periods.binary_search_by_key(&number, |period| period.number).unwrap_or_else(|at| {
+            self.periods.insert(at, Period { number, counts: Counts::default() });
             at
-        })
+        });
+        &mut self.periods[at].counts
     }
 
-    /// Adds another node's track. A minute that either node has settled is settled.
+    /// Adds another node's track. A period that either node has settled is settled.
     pub(super) fn merge(&mut self, other: Track) {
         let open_records = |track: &Track| {
-            let open = track.minutes.iter().filter(|minute| minute.number >= track.open_from);
-            open.fold(0, |sum: u64, minute| sum.saturating_add(minute.counts.records))
+            let open = track.periods.iter().filter(|period| period.number >= track.open_from);
+            open.fold(0, |sum: u64, period| sum.saturating_add(period.counts.records))
         };
         let records = open_records(self);
         let other_records = open_records(&other);
-        for minute in other.minutes.iter().rev().take(MINUTES as usize + 1) {
-            let at = self.position(minute.number);
-            self.minutes[at].merge(minute);
+        for period in other.periods.iter().rev().take(2 * POINTS as usize) {
+            let counts = self.counts_mut(period.number);
+            *counts = std::mem::take(counts).merge(&period.counts);
         }
+        let share = other_records as f64 / (records as f64 + other_records as f64).max(1.0);
+        let mean = self.delay_ms.zip(other.delay_ms).map(|(own, theirs)| own + share * (theirs - own));
+        self.delay_ms = mean.or(self.delay_ms).or(other.delay_ms);
         self.open_from = self.open_from.max(other.open_from);
         self.latency.merge(records, other.latency, other_records);
         self.failures.merge(&other.failures);
@@ -133,44 +124,42 @@ impl Track {
         };
     }
 
-    /// Removes the settled minutes, except the last one, which keeps the track from expiring.
+    /// Removes the settled periods, except the last one, which keeps the track from expiring.
     pub(super) fn forget_curves(&mut self) {
-        let settled = self.minutes.partition_point(|minute| minute.number < self.open_from);
-        self.minutes.drain(..settled.saturating_sub(1));
+        let settled = self.periods.partition_point(|period| period.number < self.open_from);
+        self.periods.drain(..settled.saturating_sub(1));
     }
 
-    /// Returns the first minute that has records and is not settled.
+    /// Returns the first period that has records and is not settled.
     pub(super) fn first_open(&self) -> Option<u64> {
-        self.minutes.iter().map(|minute| minute.number).find(|number| *number >= self.open_from)
+        self.periods.iter().map(|period| period.number).find(|number| *number >= self.open_from)
     }
 
-    /// Settles a minute if it is the first open one. [`LatencyBaseline::add`] explains `is_incident`.
+    /// Settles a period if it is the first open one. [`LatencyBaseline::add`] explains `is_incident`.
     pub(super) fn settle(&mut self, number: u64, is_incident: bool) {
-        let open = self.minutes.iter_mut().find(|minute| minute.number >= self.open_from);
-        let Some(minute) = open.filter(|minute| minute.number == number) else { return };
-        minute.settled_p95_ms = minute.counts.p95_ms();
-        let are_requests = minute.settled_p95_ms.is_some();
+        let open = self.periods.iter().find(|period| period.number >= self.open_from);
+        let Some(Period { counts, .. }) = open.filter(|period| period.number == number) else { return };
+        let are_requests = counts.p95_ms().is_some();
         if are_requests {
-            self.latency.add(number, &minute.counts, is_incident);
+            self.latency.add(number, counts, is_incident);
         }
-        self.failures.add(&minute.counts, are_requests);
-        minute.counts.forget_durations();
+        self.failures.add(counts, are_requests);
         self.open_from = number + 1;
     }
 
-    /// Whether the last settled minute was part of a slowdown.
+    /// Whether the last settled period was part of a slowdown.
     pub(super) fn was_slower(&self) -> bool {
         self.latency.slower_since.is_some()
     }
 
-    /// Removes the minutes before `first`, and returns whether any remain.
+    /// Removes the periods before `first`, and returns whether any remain.
     pub(super) fn keep_from(&mut self, first: u64) -> bool {
-        self.minutes.retain(|minute| minute.number >= first);
+        self.periods.retain(|period| period.number >= first);
         !self.is_empty()
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.minutes.is_empty()
+        self.periods.is_empty()
     }
 
     /// Returns the time of the first failure since the last whole minute without one.
@@ -178,71 +167,96 @@ impl Track {
         self.failures_ms.map(|(first, _)| first)
     }
 
-    /// The minutes before "now" must have been settled.
+    fn known(&self, clock: Clock) -> Clock {
+        clock.known_after(self.delay_ms.unwrap_or(0.0))
+    }
+
+    /// The periods before those that the figures cover must have been settled.
     pub(super) fn read(&self, clock: Clock) -> Reading {
-        let recent = self.minutes.iter().filter(|minute| minute.number >= clock.recent_minute());
-        let counts = recent.clone().fold(Counts::default(), |sum, minute| sum.merge(&minute.counts));
-        let slower_since = match self.latency.is_slow(&counts) {
-            Some(true) => {
-                let first = recent.clone().find(|minute| self.latency.is_slow(&minute.counts) != Some(false));
-                self.latency.slower_since.or(first.map(|minute| minute.number)).or(Some(clock.recent_minute()))
-            }
-            Some(false) => None,
-            None => self.latency.slower_since,
-        };
+        let covered = self.periods.iter().filter(|period| period.number >= clock.first_covered());
+        let counts = covered.clone().fold(Counts::default(), |sum, period| sum.merge(&period.counts));
+        let slower_since = self.latency.since(covered.clone().map(|period| (period.number, &period.counts)), &counts);
         let errors_since_ms = self.failures.fails_more(&counts).then(|| {
-            let first = recent.map(|minute| &minute.counts).find(|counts| self.failures.fails_more(counts));
+            let first = covered.map(|period| &period.counts).find(|counts| self.failures.fails_more(counts));
             self.failures.more_since_ms.or(first.unwrap_or(&counts).first_failure_ms)
         });
+        let rate = |amount: f64| self.known(clock).rate(amount);
+        let slow_above_ms = slower_since.and(self.latency.slow_above_ms(&counts));
         let figures = Figures {
             change: match (errors_since_ms, slower_since) {
                 (Some(_), _) => ServiceChange::MoreErrors,
                 (None, Some(_)) => ServiceChange::Slower,
                 (None, None) => ServiceChange::None,
             },
-            requests_per_s: clock.rate(counts.records as f64),
-            errors_per_s: clock.rate(counts.failures as f64),
+            requests: counts.records,
+            errors: counts.failures,
+            requests_per_s: rate(counts.records as f64),
+            errors_per_s: rate(counts.failures as f64),
+            client_errors_per_s: rate(counts.client_errors as f64),
+            p50_ms: counts.percentile_ms(50),
             p95_ms: counts.p95_ms(),
+            p99_ms: counts.percentile_ms(99),
             usual_p95_ms: self.latency.usual_p95_ms(),
             errors_since_ms: errors_since_ms.flatten(),
-            slower_since_ms: slower_since.map(|minute| minute * MINUTE_MS),
+            slower_since_ms: slower_since.map(|number| clock.periods.start_ms(number)),
+            slow_above_ms,
+            slow_share: slow_above_ms.map(|ms| counts.longer_than(ms) as f64 / counts.records.max(1) as f64),
         };
-        let extra = |each: f64| clock.rate(each.max(0.0) * counts.records as f64);
+        let extra = |each: f64| rate(each.max(0.0) * counts.records as f64);
         let extra_errors = extra(counts.failed_share() - self.failures.usual_share());
         let extra_ms = self.latency.usual_mean_ms().map_or(0.0, |usual| extra(counts.mean_ms() - usual));
         Reading { counts, figures, extra_errors, extra_ms }
     }
 
-    fn minute(&self, number: u64) -> Option<&Minute> {
-        self.minutes.iter().find(|minute| minute.number == number)
+    /// Returns the start of the period since which the rate has been far below that of the earlier periods of the
+    /// curve, and the median of those.
+    pub(super) fn lost_traffic(&self, clock: Clock) -> Option<(u64, f64)> {
+        let points = clock.curve(|number| Some((number, self.rate(clock, number, |counts| counts.records)?)));
+        let points: Vec<(u64, f64)> = points.into_iter().flatten().collect();
+        (USUAL_PERIODS_MIN..points.len()).find_map(|first| {
+            let mut earlier: Vec<f64> = points[..first].iter().map(|(_, rate)| *rate).collect();
+            earlier.sort_by(f64::total_cmp);
+            let usual = earlier[(first - 1) / 2];
+            let is_lost = usual >= LOST_RATE_MIN && points[first..].iter().all(|(_, rate)| *rate < LOST_BELOW * usual);
+            is_lost.then(|| (clock.periods.start_ms(points[first].0), usual))
+        })
     }
 
-    pub(super) fn failure_trend(&self, now_ms: u64) -> Vec<u64> {
-        curve(now_ms, |number| self.minute(number).map_or(0, |minute| minute.counts.failures))
+    fn counts(&self, number: u64) -> Option<&Counts> {
+        self.periods.iter().find(|period| period.number == number).map(|period| &period.counts)
     }
 
-    pub(super) fn p95_trend(&self, now_ms: u64) -> Vec<Option<f64>> {
-        curve(now_ms, |number| self.minute(number).and_then(Minute::p95_ms))
+    /// Returns `None` if too little of the period has been counted.
+    fn rate(&self, clock: Clock, number: u64, count: fn(&Counts) -> u64) -> Option<f64> {
+        let length_ms = Some(self.known(clock).counted_ms(number)).filter(|ms| *ms >= POINT_MS_MIN)?;
+        Some(self.counts(number).map_or(0, count) as f64 * 1e3 / length_ms as f64)
+    }
+
+    pub(super) fn record_trend(&self, clock: Clock) -> Vec<u64> {
+        clock.curve(|number| self.counts(number).map_or(0, |counts| counts.records))
+    }
+
+    pub(super) fn failure_trend(&self, clock: Clock) -> Vec<u64> {
+        clock.curve(|number| self.counts(number).map_or(0, |counts| counts.failures))
+    }
+
+    pub(super) fn percentile_trend(&self, clock: Clock, percent: u64) -> Vec<Option<f64>> {
+        clock.curve(|number| self.counts(number)?.percentile_ms(percent))
     }
 
     /// Until the current minute is long enough, its rates are those of `figures`.
     pub(super) fn curves(&self, clock: Clock, figures: &Figures) -> Curves {
-        let rates = |count: fn(&Counts) -> u64, rate_now: f64| -> Vec<Option<f64>> {
-            let rate = |number: u64| {
-                let from_ms = number * MINUTE_MS;
-                let to_ms = (number + 1) * MINUTE_MS;
-                let length_ms = to_ms.min(clock.now_ms).saturating_sub(from_ms.max(clock.first_ms));
-                if length_ms < POINT_MS_MIN {
-                    return (from_ms..to_ms).contains(&clock.now_ms).then_some(rate_now);
-                }
-                Some(self.minute(number).map_or(0, |minute| count(&minute.counts)) as f64 * 1e3 / length_ms as f64)
-            };
-            curve(clock.now_ms, rate)
+        let is_current = |number| clock.periods.is_live() && number == clock.periods.number(clock.now_ms);
+        let rates = |count: fn(&Counts) -> u64, rate_now: f64| {
+            clock.curve(|number| self.rate(clock, number, count).or(is_current(number).then_some(rate_now)))
         };
         Curves {
+            requests: self.record_trend(clock),
             requests_per_s: rates(|counts| counts.records, figures.requests_per_s),
             errors_per_s: rates(|counts| counts.failures, figures.errors_per_s),
-            p95_ms: self.p95_trend(clock.now_ms),
+            p50_ms: self.percentile_trend(clock, 50),
+            p95_ms: self.percentile_trend(clock, 95),
+            p99_ms: self.percentile_trend(clock, 99),
         }
     }
 }

@@ -1,28 +1,32 @@
-//! Decodes an OTLP trace request into spans for display.
+//! Reads the spans of an OTLP trace request.
 //!
-//! Each span is converted once, on arrival, into the JSON that the web UI gets, so the view stores text instead of
-//! trees. A search for `key=value` parses it again.
+//! A span stays encoded, and is searched in that form. It is decoded and shortened only when it is shown.
 
 pub(super) mod statement;
 
-use crate::instance::{instance_of, is_loopback};
+use crate::instance::{FramePlace, SourceNames, instance_of, is_loopback};
 use crate::log_line::ALLOCATION_BYTES;
 use crate::records::{DecodeError, Encoded};
-use crate::search::Searchable;
-use crate::value::{DEPTH_MAX, VALUE_BYTES_MAX, cut, hex, object};
+use crate::value::{DEPTH_MAX, VALUE_BYTES_MAX, cut, hex, object, text};
 use api::{Instance, SpanEvent};
-use model::envelope::IntakeMetadata;
+use expression::{Arena, Map};
+use model::edit::all;
+use model::envelope::{FrameKind, IntakeMetadata};
 use model::otlp::RequestKind;
-use otlp_types::common::{InstrumentationScope, Resource};
+use model::proto::otlp::{self, span_event, status};
+use model::wire::{Fields, Value, WireError};
+use otlp_types::common::{AnyValue, InstrumentationScope, KeyValue, Resource, any_value};
 use otlp_types::trace::{Span, span};
-use serde_json::Value;
+use prost::Message;
 use serde_json::value::{RawValue, to_raw_value};
 use std::sync::Arc;
 
-/// The maximum number of events kept per span.
+/// The maximum number of events that are shown of a span.
 const EVENTS_MAX: usize = 256;
 /// A batch ends with the span that reaches this size.
 const BATCH_BYTES_MAX: usize = 2 << 20;
+/// A larger span is shortened before it is held in memory.
+const HELD_BYTES_MAX: usize = 256 << 10;
 const _: () = assert!(DEPTH_MAX < 100, "prost limits recursion to 100 levels");
 
 /// The search field that holds the name of a span that is a request.
@@ -32,15 +36,8 @@ pub(super) const STATEMENT_FIELD: &str = "span.statement";
 /// The attribute of an event or log record that holds the type of an exception. It is also a search field of spans.
 pub(super) const EXCEPTION_FIELD: &str = "exception.type";
 
-/// Returns the type and the message of the span's last `exception` event.
-pub(super) fn exception_of(span: &HeldSpan) -> Option<(String, String)> {
-    let events: Vec<Value> =
-        span.events.get().contains(EXCEPTION_FIELD).then(|| serde_json::from_str(span.events.get()))?.ok()?;
-    events.iter().rev().find_map(|event| {
-        let text = |name: &str| event["attributes"][name].as_str().map(str::to_owned);
-        Some((text(EXCEPTION_FIELD)?, text("exception.message").unwrap_or_default()))
-    })
-}
+const KINDS: [&str; 6] = ["unspecified", "internal", "server", "client", "producer", "consumer"];
+const STATUSES: [&str; 3] = ["unset", "ok", "error"];
 
 /// The data that the spans of one resource share.
 #[derive(Debug)]
@@ -48,137 +45,208 @@ pub(super) struct SpanResource {
     pub(super) service: Arc<str>,
     pub(super) instance: Option<Instance>,
     pub(super) connection: Option<u64>,
-    pub(super) resource: Arc<RawValue>,
+    pub(super) source: SourceNames,
+    /// The `Resource` with the metadata of the sender's pod. Its texts are shortened.
+    pub(super) encoded: Box<[u8]>,
+}
+
+impl SpanResource {
+    pub(super) fn attributes(&self) -> Map<'_> {
+        Map::Encoded(&self.encoded, otlp::resource::ATTRIBUTES)
+    }
+
+    /// Returns the Kubernetes namespace and the name of the pod, or empty texts.
+    pub(super) fn pod(&self) -> [String; 2] {
+        ["k8s.namespace.name", "k8s.pod.name"].map(|key| first_text(self.attributes(), &[key]).unwrap_or_default())
+    }
+}
+
+/// The fields of an encoded span that are not nested. Times are in Unix nanoseconds.
+#[derive(Clone, Copy, Default)]
+pub(super) struct SpanHead<'a> {
+    pub(super) encoded: &'a [u8],
+    pub(super) trace_id: [u8; 16],
+    pub(super) span_id: [u8; 8],
+    pub(super) parent_id: [u8; 8],
+    pub(super) name: &'a [u8],
+    pub(super) kind: u8,
+    pub(super) start: u64,
+    pub(super) end: u64,
+    pub(super) status: u8,
+    pub(super) status_message: &'a [u8],
+}
+
+impl<'a> SpanHead<'a> {
+    #[inline]
+    pub(super) fn read(encoded: &'a [u8]) -> Result<SpanHead<'a>, WireError> {
+        let mut head = SpanHead { encoded, ..SpanHead::default() };
+        let known = |number: u64, names: &[&str]| if number < names.len() as u64 { number as u8 } else { 0 };
+        for field in Fields(encoded) {
+            match field? {
+                (otlp::span::TRACE_ID, Value::Bytes(id)) => head.trace_id = id.try_into().unwrap_or_default(),
+                (otlp::span::SPAN_ID, Value::Bytes(id)) => head.span_id = id.try_into().unwrap_or_default(),
+                (otlp::span::PARENT_SPAN_ID, Value::Bytes(id)) => head.parent_id = id.try_into().unwrap_or_default(),
+                (otlp::span::NAME, Value::Bytes(name)) => head.name = name,
+                (otlp::span::KIND, Value::Varint(kind)) => head.kind = known(kind, &KINDS),
+                (otlp::span::START_TIME_UNIX_NANO, Value::Fixed64(start)) => head.start = start,
+                (otlp::span::END_TIME_UNIX_NANO, Value::Fixed64(end)) => head.end = end,
+                (otlp::span::STATUS, Value::Bytes(status)) => {
+                    for field in Fields(status) {
+                        match field? {
+                            (status::CODE, Value::Varint(code)) => head.status = known(code, &STATUSES),
+                            (status::MESSAGE, Value::Bytes(message)) => head.status_message = message,
+                            _ => {}
+                        }
+                    }
+                }
+                _ => {}
+            }
+        }
+        Ok(SpanHead { end: head.end.max(head.start), ..head })
+    }
+
+    pub(super) fn kind(&self) -> &'static str {
+        KINDS[usize::from(self.kind)]
+    }
+
+    pub(super) fn status(&self) -> &'static str {
+        STATUSES[usize::from(self.status)]
+    }
+
+    pub(super) fn has_failed(&self) -> bool {
+        self.status() == "error"
+    }
+
+    pub(super) fn is_root(&self) -> bool {
+        self.parent_id == [0; 8]
+    }
+
+    /// Whether the span is an entry point into its service.
+    pub(super) fn is_request(&self) -> bool {
+        self.is_root() || matches!(self.kind(), "server" | "consumer")
+    }
+
+    pub(super) fn attributes(&self) -> Map<'a> {
+        Map::Encoded(self.encoded, otlp::span::ATTRIBUTES)
+    }
+
+    /// Returns the type and the message of the span's last `exception` event.
+    pub(super) fn exception(&self) -> Option<(String, String)> {
+        let of_event = |event| {
+            let attributes = Map::Encoded(event, span_event::ATTRIBUTES);
+            let message = || first_text(attributes, &["exception.message"]).unwrap_or_default();
+            Some((first_text(attributes, &[EXCEPTION_FIELD])?, message()))
+        };
+        all(self.encoded, otlp::span::EVENTS).filter_map(of_event).last()
+    }
+}
+
+/// Returns the value of the first of these attributes that a map has, as text.
+pub(super) fn first_text(attributes: Map<'_>, keys: &[&str]) -> Option<String> {
+    let arena = Arena::default();
+    let value = keys.iter().find_map(|key| attributes.get(key.as_bytes(), &arena).ok()?)?;
+    Some(cut(&String::from_utf8_lossy(value.to_text(&arena).ok()?), VALUE_BYTES_MAX))
 }
 
 #[derive(Clone, Debug)]
 pub(super) struct HeldSpan {
     pub(super) trace_id: [u8; 16],
-    pub(super) span_id: Box<str>,
-    pub(super) parent_id: Box<str>,
-    pub(super) name: Box<str>,
-    pub(super) kind: &'static str,
-    /// The start and end are in Unix nanoseconds.
+    pub(super) span_id: [u8; 8],
+    pub(super) parent_id: [u8; 8],
+    /// The start, the end and the time of receipt are in Unix nanoseconds.
     pub(super) start: u64,
     pub(super) end: u64,
-    pub(super) status: &'static str,
-    pub(super) status_message: Box<str>,
+    pub(super) received_at: u64,
+    pub(super) has_failed: bool,
+    pub(super) is_request: bool,
+    /// This is `None` for the gateway's own spans, which are in no WAL.
+    pub(super) place: Option<FramePlace>,
+    pub(super) encoded: Arc<[u8]>,
     pub(super) scope: Arc<str>,
-    pub(super) attributes: Box<RawValue>,
-    pub(super) events: Box<RawValue>,
     pub(super) origin: Arc<SpanResource>,
 }
 
-impl Searchable for HeldSpan {
-    fn any_text(&self, test: &dyn Fn(&str) -> bool) -> bool {
-        [&*self.name, &self.origin.service, &self.status_message, self.attributes.get(), self.events.get()]
-            .into_iter()
-            .any(test)
-    }
-
-    fn ids(&self) -> [String; 2] {
-        [hex(&self.trace_id), String::new()]
-    }
-
-    fn field(&self, key: &str) -> Option<String> {
-        match key {
-            "service" => Some(self.origin.service.to_string()),
-            "status" => Some(self.status.to_owned()),
-            "span_id" => Some(self.span_id.to_string()),
-            "kind" => Some(self.kind.to_owned()),
-            REQUEST_FIELD => self.is_request().then(|| self.name.to_string()),
-            STATEMENT_FIELD => statement::id_of(self),
-            EXCEPTION_FIELD => exception_of(self).map(|(name, _)| name).or_else(|| self.attribute(key)),
-            _ => self.attribute(key),
-        }
-    }
-}
-
-/// Returns the search term for a text. A phrase cannot contain a quote, so the longest part without one is used.
-pub(super) fn phrase(text: &str) -> String {
-    format!("\"{}\"", text.split('"').max_by_key(|part| part.len()).unwrap_or_default())
-}
-
-/// Returns the search term for a field's value. If the syntax cannot express it, the term also matches other records.
-pub(super) fn term(key: &str, value: &str) -> String {
-    let is_odd_key = key.starts_with(['-', '/']) || key.contains(|c: char| c.is_whitespace() || "=\"".contains(c));
-    match value {
-        _ if is_odd_key || value.contains('"') => phrase(value),
-        _ if value.contains(char::is_whitespace) => format!("{key}=\"{value}\""),
-        _ => format!("{key}={value}"),
-    }
-}
-
-pub(super) fn plain(value: &Value) -> String {
-    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
-}
-
 impl HeldSpan {
-    /// Looks up an attribute of the span, or else of its resource.
-    fn attribute(&self, key: &str) -> Option<String> {
-        [self.attributes.get(), self.origin.resource.get()]
-            .into_iter()
-            .filter(|json| json.contains(key))
-            .find_map(|json| serde_json::from_str::<Value>(json).ok()?.get(key).map(plain))
+    pub(super) fn new(
+        head: &SpanHead<'_>,
+        received_at: u64,
+        scope: &Arc<str>,
+        origin: &Arc<SpanResource>,
+    ) -> Result<HeldSpan, DecodeError> {
+        Ok(HeldSpan {
+            trace_id: head.trace_id,
+            span_id: head.span_id,
+            parent_id: head.parent_id,
+            start: head.start,
+            end: head.end,
+            received_at,
+            has_failed: head.has_failed(),
+            is_request: head.is_request(),
+            place: None,
+            encoded: held_bytes(head.encoded)?,
+            scope: scope.clone(),
+            origin: origin.clone(),
+        })
     }
 
-    /// Whether the span is an entry point into its service.
-    pub(super) fn is_request(&self) -> bool {
-        self.parent_id.is_empty() || matches!(self.kind, "server" | "consumer")
+    pub(super) fn head(&self) -> SpanHead<'_> {
+        // The span was read in the same way before it was held.
+        SpanHead::read(&self.encoded).unwrap_or_default()
+    }
+
+    pub(super) fn name(&self) -> String {
+        cut(&String::from_utf8_lossy(self.head().name), VALUE_BYTES_MAX)
     }
 
     /// Returns the span's bytes on the heap. Its trace counts the struct itself, and [`origin_bytes`] once per batch.
     pub(super) fn bytes(&self) -> usize {
-        let texts = [&self.span_id, &self.parent_id, &self.name, &self.status_message];
-        8 * ALLOCATION_BYTES
-            + texts.iter().map(|text| text.len()).sum::<usize>()
-            + self.scope.len()
-            + self.attributes.get().len()
-            + self.events.get().len()
+        3 * ALLOCATION_BYTES + self.scope.len() + self.encoded.len()
+    }
+
+    pub(super) fn shown(&self) -> api::Span {
+        shown(&self.head(), &self.scope, &self.origin)
     }
 }
 
 pub(super) fn origin_bytes(origin: &SpanResource) -> usize {
-    size_of::<SpanResource>() + 3 * ALLOCATION_BYTES + origin.service.len() + origin.resource.get().len()
+    size_of::<SpanResource>() + 5 * ALLOCATION_BYTES + origin.service.len() + origin.encoded.len()
 }
 
-/// Returns the approximate size of a span in a response, which repeats its resource.
-pub(super) fn shown_bytes(span: &HeldSpan) -> usize {
-    span.bytes() + origin_bytes(&span.origin)
+/// Returns the approximate size of a span in a response, which repeats its resource and is JSON.
+pub(super) fn shown_bytes(encoded: &[u8], origin: &SpanResource) -> usize {
+    2 * (encoded.len() + origin_bytes(origin))
 }
 
-fn raw(value: impl serde::Serialize) -> Box<RawValue> {
-    to_raw_value(&value).unwrap_or_else(|_| RawValue::NULL.to_owned())
-}
-
-/// Decodes one request and passes on its spans in batches, until `take` returns false. Returns their number. A span
-/// without a valid trace id is skipped.
+/// Reads one request and passes on its spans in batches. Returns their number. A span without a valid trace ID is
+/// skipped.
 ///
 /// Fails if the request is invalid. Earlier batches have been passed on by then.
 pub(super) fn decode(
+    place: Option<FramePlace>,
     intake_meta: &IntakeMetadata,
     bytes: &[u8],
-    take: &mut dyn FnMut(Vec<HeldSpan>) -> bool,
+    take: &mut dyn FnMut(Vec<HeldSpan>),
 ) -> Result<u64, DecodeError> {
     let mut batch = Vec::new();
     let mut batch_bytes = 0;
     let mut count = 0;
     for (i, resource_spans) in Encoded::resources(RequestKind::Traces, bytes).enumerate() {
         let resource_spans = resource_spans?;
-        let resource: Resource = resource_spans.header()?;
-        let origin = Arc::new(origin(intake_meta, i, &resource));
+        let origin = Arc::new(origin(intake_meta, i, resource_spans.header()?));
         for scope_spans in resource_spans.scopes() {
             let scope_spans = scope_spans?;
             let scope = scope_name(scope_spans)?;
-            for span in scope_spans.records::<Span>() {
-                let Some(span) = held_span(&span?, &scope, &origin) else { continue };
-                batch_bytes += shown_bytes(&span);
+            for encoded in scope_spans.encoded_records() {
+                let head = SpanHead::read(encoded?.bytes())?;
+                if head.trace_id == [0; 16] {
+                    continue;
+                }
+                let span = HeldSpan { place, ..HeldSpan::new(&head, intake_meta.received_at, &scope, &origin)? };
+                batch_bytes += shown_bytes(&span.encoded, &origin);
                 count += 1;
                 batch.push(span);
                 if batch_bytes >= BATCH_BYTES_MAX {
-                    if !take(std::mem::take(&mut batch)) {
-                        return Ok(count);
-                    }
+                    take(std::mem::take(&mut batch));
                     batch_bytes = 0;
                 }
             }
@@ -188,51 +256,98 @@ pub(super) fn decode(
     Ok(count)
 }
 
+fn held_bytes(encoded: &[u8]) -> Result<Arc<[u8]>, DecodeError> {
+    if encoded.len() <= HELD_BYTES_MAX {
+        return Ok(encoded.into());
+    }
+    let mut span: Span = Encoded::span(encoded).ok_or(WireError::Type)?.record()?;
+    span.name = cut(&span.name, VALUE_BYTES_MAX);
+    span.events.truncate(EVENTS_MAX);
+    span.links.clear();
+    shorten(&mut span.attributes);
+    for event in &mut span.events {
+        shorten(&mut event.attributes);
+    }
+    Ok(span.encode_to_vec().into())
+}
+
+fn shorten(attributes: &mut [KeyValue]) {
+    for value in attributes.iter_mut().filter_map(|attribute| attribute.value.as_mut()?.value.as_mut()) {
+        if let any_value::Value::StringValue(text) = value
+            && text.len() > VALUE_BYTES_MAX
+        {
+            *text = cut(text, VALUE_BYTES_MAX);
+        }
+    }
+}
+
 pub(super) fn scope_name(scope: Encoded<'_>) -> Result<Arc<str>, DecodeError> {
     Ok(cut(&scope.header::<InstrumentationScope>()?.name, VALUE_BYTES_MAX).into())
 }
 
 /// `number` is the position of the resource in its request.
-pub(super) fn origin(meta: &IntakeMetadata, number: usize, resource: &Resource) -> SpanResource {
-    let sent = object(&resource.attributes, 0);
-    let known = meta.enrichment_of(number);
+pub(super) fn origin(meta: &IntakeMetadata, number: usize, mut resource: Resource) -> SpanResource {
     // Enrichment never overwrites the sender's attributes.
-    let mut all: serde_json::Map<String, Value> =
-        known.map(|(name, value)| (name.to_owned(), Value::from(cut(value, VALUE_BYTES_MAX)))).collect();
-    all.extend(sent);
-    let service = all.get("service.name").and_then(Value::as_str).unwrap_or_default().into();
-    let text = |name| all.get(name).and_then(Value::as_str);
-    let pid = all.get("process.pid").filter(|_| is_loopback(&meta.peer) && !all.contains_key("container.id"));
-    let instance =
-        instance_of(text("k8s.namespace.name"), text("k8s.pod.name"), pid.and_then(|pid| plain(pid).parse().ok()));
-    SpanResource { service, instance, connection: meta.connection, resource: raw(all).into() }
+    for (key, value) in meta.enrichment_of(number) {
+        if resource.attributes.iter().all(|attribute| attribute.key != key) {
+            let value = Some(AnyValue { value: Some(any_value::Value::StringValue(value.to_owned())) });
+            resource.attributes.push(KeyValue { key: key.to_owned(), value, ..KeyValue::default() });
+        }
+    }
+    shorten(&mut resource.attributes);
+    let value = |name: &str| {
+        let attribute = resource.attributes.iter().rfind(|attribute| attribute.key == name)?;
+        Some(text(attribute.value.as_ref(), VALUE_BYTES_MAX))
+    };
+    let pid = value("process.pid").filter(|_| is_loopback(&meta.peer) && value("container.id").is_none());
+    let namespace = value("k8s.namespace.name");
+    let pod = value("k8s.pod.name");
+    SpanResource {
+        service: value("service.name").unwrap_or_default().into(),
+        instance: instance_of(namespace.as_deref(), pod.as_deref(), pid.and_then(|pid| pid.parse().ok())),
+        connection: meta.connection,
+        source: SourceNames::of(meta, FrameKind::OtlpTraces),
+        encoded: resource.encode_to_vec().into(),
+    }
 }
 
-pub(super) fn held_span(span: &Span, scope: &Arc<str>, origin: &Arc<SpanResource>) -> Option<HeldSpan> {
-    let trace_id: [u8; 16] = span.trace_id.as_slice().try_into().ok().filter(|id| *id != [0; 16])?;
-    let id = |bytes: &[u8]| {
-        if bytes.iter().all(|byte| *byte == 0) { "".into() } else { hex(&bytes[..bytes.len().min(8)]).into() }
-    };
-    let status = span.status.as_ref();
-    Some(HeldSpan {
-        trace_id,
-        span_id: id(&span.span_id),
-        parent_id: id(&span.parent_span_id),
-        name: cut(&span.name, VALUE_BYTES_MAX).into(),
-        kind: kind(span.kind),
-        start: span.start_time_unix_nano,
-        end: span.end_time_unix_nano.max(span.start_time_unix_nano),
-        status: match status.map_or(0, |status| status.code) {
-            1 => "ok",
-            2 => "error",
-            _ => "unset",
-        },
-        status_message: status.map(|status| cut(&status.message, VALUE_BYTES_MAX)).unwrap_or_default().into(),
+/// Returns hexadecimal digits, or an empty text for an ID that is not set.
+pub(super) fn shown_id(id: [u8; 8]) -> Box<str> {
+    if id == [0; 8] { "".into() } else { hex(&id).into() }
+}
+
+/// Returns a span without its attributes, events and resource.
+pub(super) fn brief(head: &SpanHead<'_>, origin: &SpanResource) -> api::Span {
+    api::Span {
+        trace_id: hex(&head.trace_id),
+        span_id: shown_id(head.span_id),
+        parent_id: shown_id(head.parent_id),
+        service: origin.service.clone(),
+        name: cut(&String::from_utf8_lossy(head.name), VALUE_BYTES_MAX).into(),
+        kind: head.kind().to_owned(),
+        start_ns: head.start.to_string(),
+        end_ns: head.end.to_string(),
+        status: head.status().to_owned(),
+        ..api::Span::default()
+    }
+}
+
+pub(super) fn shown(head: &SpanHead<'_>, scope: &Arc<str>, origin: &SpanResource) -> api::Span {
+    let span: Span = Encoded::span(head.encoded).and_then(|encoded| encoded.record().ok()).unwrap_or_default();
+    let resource = Resource::decode(&*origin.encoded).unwrap_or_default();
+    api::Span {
+        instance: origin.instance.clone(),
+        status_message: cut(&String::from_utf8_lossy(head.status_message), VALUE_BYTES_MAX).into(),
         scope: scope.clone(),
         attributes: raw(object(&span.attributes, 0)),
+        resource: Some(raw(object(&resource.attributes, 0)).into()),
         events: raw(span.events.iter().take(EVENTS_MAX).map(event).collect::<Vec<_>>()),
-        origin: origin.clone(),
-    })
+        ..brief(head, origin)
+    }
+}
+
+pub(super) fn raw(value: impl serde::Serialize) -> Box<RawValue> {
+    to_raw_value(&value).unwrap_or_else(|_| RawValue::NULL.to_owned())
 }
 
 fn event(event: &span::Event) -> SpanEvent {
@@ -240,16 +355,5 @@ fn event(event: &span::Event) -> SpanEvent {
         ts_ns: event.time_unix_nano.to_string(),
         name: cut(&event.name, VALUE_BYTES_MAX),
         attributes: object(&event.attributes, 0),
-    }
-}
-
-fn kind(kind: i32) -> &'static str {
-    match kind {
-        1 => "internal",
-        2 => "server",
-        3 => "client",
-        4 => "producer",
-        5 => "consumer",
-        _ => "unspecified",
     }
 }

@@ -1,10 +1,9 @@
 //! Finds the database statement of a span, and normalises it so that statements that differ only in their values are
 //! equal.
 
-use super::HeldSpan;
+use super::{SpanHead, first_text};
 use crate::value::head;
 use regex::{Captures, Regex};
-use serde_json::{Map, Value};
 use std::sync::LazyLock;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -39,12 +38,11 @@ pub(crate) fn normalise(statement: &str) -> String {
 }
 
 /// Returns the statement of a call to a database, or the span's name if the statement was not recorded.
-pub(crate) fn statement(span: &HeldSpan) -> Option<String> {
-    let json = Some(span.attributes.get()).filter(|json| json.contains("\"db."))?;
-    let attributes: Map<String, Value> = serde_json::from_str(json).ok()?;
-    let text = |names: [&str; 2]| names.iter().find_map(|name| attributes.get(*name)?.as_str());
-    let unrecorded = || text(["db.system.name", "db.system"]).map(|_| &*span.name);
-    text(["db.query.text", "db.statement"]).or_else(unrecorded).map(str::to_owned)
+pub(crate) fn statement(span: &SpanHead<'_>) -> Option<String> {
+    memchr::memmem::find(span.encoded, b"db.")?;
+    let text = |names: [&str; 2]| first_text(span.attributes(), &names);
+    let unrecorded = || text(["db.system.name", "db.system"]).map(|_| String::from_utf8_lossy(span.name).into_owned());
+    text(["db.query.text", "db.statement"]).or_else(unrecorded)
 }
 
 pub(crate) fn id(normalised: &str) -> String {
@@ -52,7 +50,7 @@ pub(crate) fn id(normalised: &str) -> String {
 }
 
 /// Returns the value by which a search finds the statements of one group.
-pub(super) fn id_of(span: &HeldSpan) -> Option<String> {
+pub(crate) fn id_of(span: &SpanHead<'_>) -> Option<String> {
     statement(span).map(|text| id(&normalise(&text)))
 }
 

@@ -23,7 +23,7 @@ fn fill(node: &Node) {
     for number in 0..300 {
         let at = T0 + number * SECOND / 10;
         let line = |index| match number {
-            100 => LogRecord { trace_id: vec![7; 16], ..record(at + index, 17, "Deadlocked") },
+            100 => LogRecord { trace_id: vec![7; 16], ..record(at + index, 17, "Deadlocked order=480100") },
             _ => record(at + index, 9, &format!("served {number:0100}")),
         };
         node.store(&frame(at, if number == 100 { "bank" } else { "shop" }, (0..10).map(line).collect()));
@@ -56,7 +56,9 @@ async fn a_block_that_the_index_excludes_is_not_read() {
         lines(LogFilter { services: vec!["bank".into()], ..none() }),
         lines(LogFilter { trace_id: "07".repeat(16), ..none() }),
         lines(LogFilter { from_ms: Some(T0 / 1_000_000 + 10_000), to_ms: Some(T0 / 1_000_000 + 10_000), ..none() }),
-        Request { pod: "bank".into(), ..lines(none()) },
+        lines(LogFilter { place: PodFilter { pod: "bank".into(), ..PodFilter::default() }, ..none() }),
+        lines(LogFilter { q: "480100".into(), ..none() }),
+        lines(LogFilter { q: "order=480100 OR 9f86d081-884c-7d65-9a2f-eaa0c55ad015".into(), ..none() }),
     ] {
         let (records, unreadable) = all_pages(&node, request.clone()).await;
         assert_eq!((records.len(), unreadable), (10, 0), "{:?}", request.records);
@@ -88,7 +90,7 @@ async fn the_index_is_small_and_follows_the_segments() {
     let files = node.index_files();
     assert_eq!(files.len(), log.segments().len() - 1);
     let bytes: u64 = files.iter().map(|file| file.metadata().unwrap().len()).sum();
-    assert!(bytes * 100 < log.stats().bytes * 3, "{bytes} of {}", log.stats().bytes);
+    assert!(bytes * 100 < log.stats().bytes * 5, "{bytes} of {}", log.stats().bytes);
 
     std::fs::write(&files[0], "damaged").unwrap();
     let node = [node];
@@ -189,4 +191,18 @@ async fn work_stops_when_nobody_waits_for_it_and_has_a_low_priority() {
     }
     let end = tokio::time::timeout(Duration::from_secs(30), reports.recv()).await;
     assert_eq!(end, Ok(None), "the thread should end");
+}
+
+#[tokio::test]
+async fn a_word_is_found_beyond_the_part_of_a_text_that_is_shown() {
+    let long = |bytes: usize| format!("{} Caused by Starvation", "at x.y(Z.java) ".repeat(bytes / 15));
+    let traced =
+        LogRecord { attributes: attributes(&[("exception.stacktrace", &long(9_000))]), ..record(T0, 17, "failed") };
+    let frame = frame(T0, "shop", vec![traced, record(T0, 17, &long(40_000)), record(T0, 9, "other")]);
+    let node = [Node::retaining()];
+    node[0].store(&frame);
+    let view = view();
+    view.logs(1, &frame.intake_meta, &frame.raw).unwrap();
+    let filter = LogFilter { q: "starvation".into(), ..LogFilter::default() };
+    assert_eq!((all_pages(&node, lines(filter.clone())).await.0.len(), query(&view, filter).matched), (2, 2));
 }

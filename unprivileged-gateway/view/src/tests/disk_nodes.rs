@@ -43,7 +43,12 @@ impl Node {
             (signal, log)
         };
         let logs = SIGNALS.into_iter().zip(&disks).map(open).collect();
-        let storage = Storage { directory: directory.path().join("search"), logs, labels: Arc::default() };
+        let storage = Storage {
+            directory: directory.path().join("search"),
+            logs,
+            labels: Arc::default(),
+            calls: Default::default(),
+        };
         Node { storage, searcher: Searcher::default(), disks, _directory: directory }
     }
 
@@ -51,7 +56,8 @@ impl Node {
         Node::new(1_000_000 * SECOND)
     }
 
-    pub(crate) fn store(&self, frame: &Frame) {
+    /// Returns the frame's sequence number.
+    pub(crate) fn store(&self, frame: &Frame) -> u64 {
         let signal = match frame.kind {
             FrameKind::OtlpTraces => 1,
             FrameKind::Pprof => 2,
@@ -63,8 +69,10 @@ impl Node {
         let appended_at = frame.intake_meta.received_at;
         let parts = &[&header[..], &frame.raw];
         let items = frame.items as u32;
+        let seq = log.stats().synced_seq;
         log.append(NewFrame { parts, items, codec: Codec::Raw, raw_len, appended_at, ..NewFrame::default() }).unwrap();
         assert!(log.commit(appended_at).unwrap().wrote());
+        seq
     }
 
     pub(crate) async fn index(&self) {
@@ -84,7 +92,7 @@ impl Node {
 
 pub(crate) fn first_page(records: Records, order: Order, limit: usize) -> Request {
     let paging = Paging { order, cursor: Default::default(), limit };
-    Request { records, namespace: String::new(), pod: String::new(), paging, node: "node".into(), view: None }
+    Request { records, paging, node: "node".into(), view: None }
 }
 
 /// Returns the records of all pages, and the number of unreadable ones.

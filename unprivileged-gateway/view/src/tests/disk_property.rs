@@ -175,20 +175,21 @@ impl World {
         let list = |is_set: bool, text: &str| Vec::from_iter(is_set.then(|| text.to_owned()));
         let trace_id = format!("{:02x}", like.trace).repeat(16);
         let q = word;
+        let place = PodFilter { pod: when(by_pod, &like.pod), ..PodFilter::default() };
         let records = if like.is_span {
             let service = when(by_service, like.service);
-            let query = TraceQuery { service, q, failed: by_error, from_ms, to_ms, ..TraceQuery::default() };
+            let query = TraceQuery { service, q, place, failed: by_error, from_ms, to_ms, ..TraceQuery::default() };
             Records::Spans { query, trace_ids: list(by_trace, &trace_id), detail: SpanDetail::Whole }
         } else {
             let services = list(by_service, like.service);
             let levels = list(by_error, "error");
             let trace_id = when(by_trace, &trace_id);
-            let filter = LogFilter { q, services, levels, trace_id, from_ms, to_ms, ..LogFilter::default() };
+            let filter = LogFilter { q, place, services, levels, trace_id, from_ms, to_ms, ..LogFilter::default() };
             Records::Lines { filter, with_context: false }
         };
         let order = if rng.bool() { Order::Newest } else { Order::Oldest };
         let limit = [Vec::len(&expected) / 6 + 1, 5_000][rng.usize(..2)];
-        (Request { pod: when(by_pod, &like.pod), ..first_page(records, order, limit) }, expected)
+        (first_page(records, order, limit), expected)
     }
 }
 

@@ -75,12 +75,16 @@ fn lines_without_a_constant_word_take_one_place_among_the_patterns() {
 }
 
 #[test]
-fn rare_errors_are_counted_exactly_while_the_other_lines_are_sampled() {
+fn patterns_are_counted_exactly_until_the_texts_are_too_many() {
     let view = view();
     add(&view, "orders", 17, vec!["card expired".to_owned(); 7]);
     add(&view, "orders", 9, vec!["served".to_owned(); 21_000]);
     let response = view.patterns(&LogFilter::default());
-    assert_eq!((response.sampled, response.matched, response.patterns[1].count), (true, 21_007, 7));
+    assert_eq!((response.sampled, response.matched, response.patterns[1].count), (false, 21_007, 7));
+    add(&view, "orders", 9, (0..12_000).map(|number| format!("served the cart of {}", word(number))));
+    let response = view.patterns(&LogFilter::default());
+    let counts: Vec<u64> = response.patterns.iter().map(|row| row.count).collect();
+    assert_eq!((response.sampled, counts), (true, vec![21_000, 12_000, 7]));
 }
 
 #[test]

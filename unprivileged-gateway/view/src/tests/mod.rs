@@ -1,4 +1,5 @@
 mod disk;
+mod disk_counts;
 pub(crate) mod disk_nodes;
 mod disk_property;
 mod incident;
@@ -47,6 +48,10 @@ fn intake_meta(at: u64) -> IntakeMetadata {
 
 fn view() -> View {
     View::new(64 << 20, Duration::from_secs(900))
+}
+
+fn service_page(view: &View, name: &str, route: &str, now_ms: u64) -> Result<api::ServiceResponse, UnknownService> {
+    view.service_counts(name, route, now_ms, now_ms).page(name, route, now_ms, &Evidence::default())
 }
 
 /// Returns a view with two services, three levels and one trace.

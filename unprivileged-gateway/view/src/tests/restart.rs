@@ -26,7 +26,10 @@ fn config(directory: &std::path::Path) -> Config {
 /// counts them.
 async fn store_trace(store: &Store, age_s: u64, spans: Vec<Span>) {
     let status = Some(Status { code: 2, ..Status::default() });
-    let spans: Vec<Span> = spans.into_iter().map(|span| Span { status: status.clone(), ..span }).collect();
+    let end_time_unix_nano = now_ns() - age_s * SECOND;
+    let start_time_unix_nano = end_time_unix_nano - SECOND;
+    let failed = |span| Span { status: status.clone(), start_time_unix_nano, end_time_unix_nano, ..span };
+    let spans: Vec<Span> = spans.into_iter().map(failed).collect();
     // The sender's address chooses the shard.
     let intake_meta =
         IntakeMetadata { peer: format!("10.0.0.{}", age_s / 10), ..intake_meta(now_ns() - age_s * SECOND) };
@@ -70,7 +73,7 @@ async fn requests_and_calls_in_the_window_are_counted_once_after_a_restart() {
         reader::tasks(&config, &store, &view, &stop).into_iter().map(component::Task::spawn_thread).collect();
     store_trace(&store, 0, vec![request(5, "last")]).await;
     let page = testkit::eventually("the last request is counted", Duration::from_secs(30), || {
-        view.service("orders", "last", unix_ms()).ok()
+        service_page(&view, "orders", "last", unix_ms()).ok()
     });
     let mut routes: Vec<&str> = page.routes.iter().map(|route| &*route.name).collect();
     routes.sort_unstable();

@@ -1,10 +1,10 @@
-//! `gateway logs`: prints stored log lines, or counts them by pattern.
+//! `gateway logs`: prints stored log lines, or counts them.
 
 use super::context::Context;
-use super::pages::each_page;
-use super::{Failure, TIMEOUT, detail, nanoseconds, parameter, parameters, time};
+use super::pages::{Warnings, each_page, filters};
+use super::{Failure, TIMEOUT, WAIT, counts, detail, nanoseconds, parameters, time};
 use crate::cli::Format;
-use crate::cli::query::{LEVELS, LogsQuery};
+use crate::cli::query::{LEVELS, Listing, LogsQuery};
 use crate::commands::client::{Client, WithJson};
 use crate::commands::text::Alignment::{Left, Right};
 use crate::commands::text::{counted, printable, table};
@@ -17,12 +17,21 @@ pub(super) fn show(
     out: &mut dyn Write,
     err: &mut dyn Write,
 ) -> Result<(), Failure> {
-    let listing = &query.listing;
-    let levels: Vec<&str> = LEVELS.into_iter().skip_while(|level| Some(*level) != query.level.as_deref()).collect();
+    let words = (!query.words.is_empty()).then(|| query.words.join(" "));
+    let grep = match (&query.listing.grep, words) {
+        (Some(grep), Some(words)) => Some(format!("({grep}) ({words})")),
+        (grep, words) => words.or(grep.clone()),
+    };
+    let listing = &Listing { grep, ..query.listing.clone() };
+    let levels: Vec<&str> = LEVELS.into_iter().skip_while(|level| Some(*level) != query.level).collect();
     let filter = format!("{}&level={}", parameters(&listing.selection, &query.trace), levels.join(","));
+    if !listing.count_by.is_empty() {
+        return counts::show(client, "line", &filter, listing, out, err);
+    }
     if query.patterns {
-        let path = format!("patterns?{filter}&q={}", parameter(&listing.grep));
+        let path = format!("search/patterns?{filter}&{}&wait_ms={}", filters(listing), WAIT.as_millis());
         let response: PatternsResponse<WithJson<LogPattern>> = client.get(&path, TIMEOUT)?;
+        Warnings::print_for_count(&response.searched.clone().unwrap_or_default(), err)?;
         return Ok(match listing.format {
             Format::Json => response.patterns.iter().try_for_each(|pattern| writeln!(out, "{}", pattern.json)),
             Format::Text => patterns(&response, out),
@@ -41,8 +50,18 @@ pub(super) fn show(
     };
     let mut context = query.context.map(|lines| Context::new(lines.into()));
     let path = format!("logs?{filter}&context={}", u8::from(context.is_some()));
+    if let Some(last) = query.tail {
+        let mut newest_first = Vec::new();
+        each_page(client, &path, listing, Some(last as usize), err, |lines| {
+            for line in lines {
+                newest_first.push(print(line)?);
+            }
+            Ok(!lines.is_empty())
+        })?;
+        return Ok(newest_first.iter().rev().try_for_each(|line| out.write_all(line))?);
+    }
     let mut has_printed = false;
-    each_page(client, &path, listing, err, |lines| {
+    each_page(client, &path, listing, None, err, |lines| {
         for line in lines {
             let Some(context) = &mut context else {
                 out.write_all(&print(line)?)?;
@@ -82,7 +101,7 @@ fn patterns(response: &PatternsResponse<WithJson<LogPattern>>, out: &mut dyn Wri
     };
     let headers = [("LINES", Right), ("FIRST", Left), ("LEVEL", Left), ("SERVICE", Left), ("PATTERN", Left)];
     table(&headers, &response.patterns.iter().map(row).collect::<Vec<_>>(), out)?;
-    let note = if response.sampled { " (estimated from a sample)" } else { "" };
+    let note = if response.sampled { " (estimated, because the lines have too many different texts)" } else { "" };
     let lines = counted(response.matched, "line");
     let since = time(response.covers.from_ms);
     writeln!(out, "\n{lines} since {since}{note}; {} with other patterns", response.other)

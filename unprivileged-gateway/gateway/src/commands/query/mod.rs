@@ -1,10 +1,12 @@
-//! `gateway services`, `logs`, `traces`, `profile` and `top --by`: queries of the running gateway.
+//! `gateway services`, `logs`, `traces`, `metrics`, `profile` and `top --by`: queries of the running gateway.
 //!
 //! Lists are fetched and printed one page at a time. Times are in UTC. Control characters in stored text never reach
 //! the terminal.
 
 mod context;
+mod counts;
 mod logs;
+mod metrics;
 mod pages;
 mod profile;
 mod services;
@@ -24,6 +26,8 @@ use std::time::Duration;
 
 /// The timeout is long because a profile that covers days is computed in one request.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(600);
+/// The gateway returns what it has shortly before the request would time out.
+const WAIT: Duration = TIMEOUT.saturating_sub(Duration::from_secs(30));
 const DEFAULT_SINCE_MS: u64 = 15 * 60_000;
 
 #[derive(Debug, thiserror::Error)]
@@ -43,6 +47,7 @@ pub fn run(config: &Config, query: &Query, out: &mut dyn Write, err: &mut dyn Wr
         Query::Traces(query) => traces::show(&client, query, out, err),
         // pprof is binary and must not be escaped. The text formats are escaped when they are generated.
         Query::Profile(query) => profile::show(&client, query, &mut out.0, err),
+        Query::Metrics(query) => metrics::show(&client, query, out),
         Query::Services(query) => services::show(&client, query, out),
         Query::Usage { by, format } => services::usage(&client, by, *format, out),
         Query::Status => Ok(writeln!(out, "{:#}", client.get::<Value>("status", TIMEOUT)?)?),
@@ -71,12 +76,11 @@ fn parameter(value: &Option<impl ToString>) -> String {
 
 /// A search for one trace has no default time limit, because a trace ID is cheap to find.
 fn parameters(selection: &Selection, trace: &Option<String>) -> String {
-    let since = selection.since.or(trace.is_none().then(|| telemetry::unix_ms() - DEFAULT_SINCE_MS));
+    let default_ms = trace.is_none().then(|| telemetry::unix_ms() - DEFAULT_SINCE_MS);
     format!(
-        "service={}&from_ms={}&to_ms={}&trace_id={}&scope={}",
+        "service={}&{}&trace_id={}&scope={}",
         parameter(&selection.service),
-        parameter(&since),
-        parameter(&selection.until),
+        selection.range.parameters(default_ms),
         parameter(trace),
         if selection.local { "node" } else { "cluster" }
     )
@@ -84,8 +88,8 @@ fn parameters(selection: &Selection, trace: &Option<String>) -> String {
 
 /// Returns an explanation if the gateway has not received any record of a service.
 fn unknown_service(client: &Client, name: &str) -> Option<String> {
-    let senders = client.get::<UsageResponse>("usage", TIMEOUT).ok()?.rows;
-    let services = client.get::<api::ServicesResponse>("services", TIMEOUT).unwrap_or_default().services;
+    let senders = client.get::<UsageResponse>("usage?scope=cluster", TIMEOUT).ok()?.rows;
+    let services = client.get::<api::ServicesResponse>("services?scope=cluster", TIMEOUT).unwrap_or_default().services;
     let known = senders.iter().map(|row| &*row.name).chain(services.iter().map(|row| &*row.name));
     if known.clone().any(|known| known == name) {
         return None;
@@ -111,6 +115,14 @@ fn nanoseconds(text: &str) -> u64 {
 
 fn time(ms: u64) -> String {
     format!("{:.3}", jiff::Timestamp::from_millisecond(ms as i64).unwrap_or_default())
+}
+
+/// Formats a time to the second, or to the minute, without its date if that is today's. `--since` accepts the result.
+fn short_time(ms: u64, with_seconds: bool) -> String {
+    const DAY_MS: u64 = 86_400_000;
+    let date = if ms / DAY_MS == telemetry::unix_ms() / DAY_MS { "" } else { "%Y-%m-%dT" };
+    let format = [date, if with_seconds { "%H:%M:%SZ" } else { "%H:%MZ" }].concat();
+    jiff::Timestamp::from_millisecond(ms as i64).unwrap_or_default().strftime(&format).to_string()
 }
 
 fn duration(ns: f64) -> String {

@@ -1,13 +1,13 @@
 //! Fetches the pages of `gateway logs` and `gateway traces`, and reports what they lack.
 //!
-//! A search covers all nodes, oldest record first. `--follow` reads this gateway's WAL in order of arrival instead, so
+//! A search covers all nodes, oldest record first. `--follow` reads their WALs in order of arrival instead, so
 //! that it misses no late record. So does a query of a gateway that is too old to have the search.
 
 use super::{Failure, TIMEOUT, parameter, time, unknown_service};
 use crate::cli::query::Listing;
 use crate::commands::client::{Client, ClientError, WithJson, encode};
 use crate::commands::text::{counted, printable};
-use api::{SearchPage, Searched, StoredPage};
+use api::{SearchPage, SearchTerms, Searched, StoredPage};
 use serde::de::DeserializeOwned;
 use std::collections::BTreeSet;
 use std::io::{self, Write};
@@ -24,6 +24,15 @@ pub(super) struct Warnings {
 }
 
 impl Warnings {
+    /// Prints everything that a count lacks.
+    pub(super) fn print_for_count(searched: &Searched, err: &mut dyn Write) -> io::Result<()> {
+        note_deleted(searched, err)?;
+        if searched.has_more {
+            writeln!(err, "warning: the counts before {} are too low; shorten the range", time(searched.reached_ms))?;
+        }
+        Warnings::default().print(searched, err)
+    }
+
     pub(super) fn print(&mut self, searched: &Searched, err: &mut dyn Write) -> io::Result<()> {
         for (name, error) in searched.nodes.iter().filter_map(|node| Some((&node.name, node.error.as_ref()?))) {
             if self.named.insert(name.clone()) {
@@ -43,57 +52,88 @@ impl Warnings {
     }
 }
 
+fn note_deleted(searched: &Searched, err: &mut dyn Write) -> io::Result<()> {
+    let Some(ms) = searched.deleted_before_ms else { return Ok(()) };
+    writeln!(
+        err,
+        "note: no records before {} are stored; raise storage.retain to keep delivered records longer",
+        time(ms)
+    )
+}
+
 /// Whether the gateway is from a release without `/api/v1/search`.
 pub(super) fn has_no_search(error: &ClientError) -> bool {
     matches!(error, ClientError::Refused { status: 404, message, .. } if message == "unknown API path")
 }
 
 fn from_stored<T: Default>(page: StoredPage<T>) -> SearchPage<T> {
-    let StoredPage { records, next, has_more, unreadable, held_since_ms } = page;
-    let searched = Searched { has_more, unreadable, deleted_before_ms: held_since_ms, ..Searched::default() };
+    let StoredPage { records, next, has_more, unreadable, held_since_ms, nodes } = page;
+    let searched = Searched { has_more, unreadable, deleted_before_ms: held_since_ms, nodes, reached_ms: 0 };
     SearchPage { records, next, searched }
 }
 
-/// Calls `on_page` with the records of each page. It returns whether any of them match.
+/// Returns the parameters of the filters that lines and spans share.
+pub(super) fn filters(listing: &Listing) -> String {
+    let [grep, namespace, pod] = [&listing.grep, &listing.namespace, &listing.pod].map(parameter);
+    format!("q={grep}&namespace={namespace}&pod={pod}")
+}
+
+/// Says how a search was understood, since a sign in pasted text may have a meaning.
+fn understood(client: &Client, path: &str, listing: &Listing) -> Option<String> {
+    let records = if path.starts_with("logs") { "lines" } else { "spans" };
+    let path = format!("search/terms?records={records}&q={}", encode(listing.grep.as_ref()?));
+    let terms: SearchTerms = client.get(&path, TIMEOUT).ok()?;
+    let [description, literal] = [terms.description, terms.literal?].map(|text| printable(&text, 1000));
+    Some(format!("the search means: {description}; for the text as it is, search for {literal}"))
+}
+
+/// Calls `on_page` with the records of each page. It returns whether any of them match. With `last`, only that many
+/// records are fetched, newest first.
 pub(super) fn each_page<T: DeserializeOwned + Default>(
     client: &Client,
     path: &str,
     listing: &Listing,
+    last: Option<usize>,
     err: &mut dyn Write,
     mut on_page: impl FnMut(&[WithJson<T>]) -> Result<bool, Failure>,
 ) -> Result<(), Failure> {
-    let [grep, namespace, pod] = [&listing.grep, &listing.namespace, &listing.pod].map(parameter);
-    let path = format!("{path}&q={grep}&namespace={namespace}&pod={pod}&order=oldest&limit={PAGE_RECORDS_MAX}");
+    let order = if last.is_some() { "newest" } else { "oldest" };
+    let path = format!("{path}&{}&order={order}", filters(listing));
+    let mut wanted = last.unwrap_or(usize::MAX);
     let mut cursor = String::new();
     let mut has_any = false;
     let mut warnings = Warnings::default();
     let mut is_search = !listing.follow;
     loop {
-        let path = format!("{path}&cursor={cursor}");
+        let path = format!("{path}&limit={}&cursor={cursor}", wanted.min(PAGE_RECORDS_MAX));
         let page = if is_search {
             client.get::<SearchPage<WithJson<T>>>(&format!("search/{path}"), TIMEOUT)
         } else {
             client.get(&format!("stored/{path}"), TIMEOUT).map(from_stored)
         };
-        // An older gateway would ignore the namespace and the pod.
-        if is_search && namespace.is_empty() && pod.is_empty() && page.as_ref().is_err_and(has_no_search) {
+        // An older gateway would ignore the namespace, the pod and the order.
+        let is_plain = listing.namespace.is_none() && listing.pod.is_none() && last.is_none();
+        if is_search && is_plain && page.as_ref().is_err_and(has_no_search) {
             is_search = false;
             continue;
         }
         let SearchPage { records, next, searched } = page?;
-        if let Some(ms) = searched.deleted_before_ms.filter(|_| cursor.is_empty()) {
-            let help = "raise storage.retain to keep delivered records longer";
-            writeln!(err, "note: no records before {} are stored; {help}", time(ms))?;
+        if cursor.is_empty() {
+            note_deleted(&searched, err)?;
         }
         warnings.print(&searched, err)?;
         has_any |= on_page(&records)?;
         cursor = encode(&next);
-        match (searched.has_more, listing.follow) {
+        wanted = wanted.saturating_sub(records.len());
+        match (searched.has_more && wanted > 0, listing.follow) {
             (true, _) => {}
             // The route responds at once when it has no new records, so the next request waits.
             (false, true) => std::thread::sleep(FOLLOW_INTERVAL),
             (false, false) if has_any => return Ok(()),
             (false, false) => {
+                if let Some(note) = understood(client, &path, listing) {
+                    writeln!(err, "note: {note}")?;
+                }
                 let unknown = listing.selection.service.as_ref().and_then(|name| unknown_service(client, name));
                 let help = unknown.unwrap_or_else(|| "use `--since all` to search all stored records".into());
                 return Err(Failure::Other(format!("no records match; {help}")));

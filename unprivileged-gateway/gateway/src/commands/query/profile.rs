@@ -1,7 +1,7 @@
 //! `gateway profile`: prints or saves a profile from the stored samples.
 
 use super::pages::{Warnings, has_no_search};
-use super::{Failure, TIMEOUT, duration, parameter, parameters, time, unknown_service};
+use super::{Failure, TIMEOUT, WAIT, duration, parameter, parameters, time, unknown_service};
 use crate::cli::query::{ProfileFormat, ProfileOrder, ProfileQuery};
 use crate::commands::client::{Client, ClientError};
 use crate::commands::text::Alignment::{Left, Right};
@@ -15,8 +15,6 @@ use std::collections::BTreeMap;
 use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
 
-/// The gateway returns what it has shortly before the request would time out.
-const WAIT: Duration = TIMEOUT.saturating_sub(Duration::from_secs(30));
 const ROWS: usize = 30;
 const TEXT_CHARACTERS: usize = 80;
 const NO_PROCESS: &str = "no process of this service is known. The probe must run on the sender's machine, and the \

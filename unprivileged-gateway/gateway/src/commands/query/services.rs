@@ -1,6 +1,7 @@
 //! `gateway services` and `gateway top --by`.
 
-use super::{Failure, TIMEOUT, duration, parameter, services_page, time};
+use super::pages::Warnings;
+use super::{Failure, TIMEOUT, WAIT, duration, parameter, services_page, short_time};
 use crate::cli::Format;
 use crate::cli::query::ServicesQuery;
 use crate::commands::client::{Client, WithJson};
@@ -8,8 +9,8 @@ use crate::commands::missing_nodes::print_missing;
 use crate::commands::text::Alignment::{Left, Right};
 use crate::commands::text::{counted, print, printable, size, table};
 use api::{
-    Call, Cause, Figures, NodeKind, NodeName, SenderUsage, ServiceChange, ServiceMapResponse, ServiceSummary,
-    ServicesResponse, UsageResponse,
+    Call, Cause, Figures, FiguresPeriod, NodeKind, NodeName, Searched, SenderUsage, ServiceChange, ServiceMapResponse,
+    ServiceSummary, ServicesResponse, Symptom, UsageResponse,
 };
 use std::io::{self, Write};
 
@@ -21,52 +22,98 @@ pub(super) fn milliseconds(value: impl Into<Option<f64>>) -> String {
     value.into().map_or("-".into(), |ms| duration(ms * 1e6))
 }
 
+pub(super) fn share(part: f64, whole: f64) -> String {
+    match 100.0 * part / whole {
+        percent if percent >= 0.1 => format!("{percent:.1} %"),
+        percent if percent > 0.0 => "<0.1 %".into(),
+        _ => "-".into(),
+    }
+}
+
 pub(super) fn show(client: &Client, query: &ServicesQuery, out: &mut dyn Write) -> Result<(), Failure> {
     let format = query.output.format;
-    let scope = query.nodes.scope();
+    let start_ms = query.range.until.as_ref().map(|end| end.after(0).saturating_sub(super::DEFAULT_SINCE_MS));
+    let selection =
+        format!("scope={}&{}&wait_ms={}", query.nodes.scope(), query.range.parameters(start_ms), WAIT.as_millis());
     if query.name.is_some() {
-        let path = format!("service?name={}&route={}&scope={scope}", parameter(&query.name), parameter(&query.route));
+        let path = format!("service?name={}&route={}&{selection}", parameter(&query.name), parameter(&query.route));
         print(&client.get(&path, TIMEOUT)?, format, services_page::print, out)?;
     } else if query.calls {
-        print(&client.get(&format!("service_map?scope={scope}"), TIMEOUT)?, format, print_map, out)?;
+        print(&client.get(&format!("service_map?{selection}"), TIMEOUT)?, format, print_map, out)?;
     } else {
-        print(&client.get(&format!("services?scope={scope}"), TIMEOUT)?, format, print_list, out)?;
+        print(&client.get(&format!("services?{selection}"), TIMEOUT)?, format, print_list, out)?;
     }
     Ok(())
 }
 
-fn slowdown(since_ms: Option<u64>, usual_p95_ms: Option<f64>) -> Option<String> {
-    since_ms.map(|since| format!("slower since {}, usually {}", time(since), milliseconds(usual_p95_ms)))
+/// Names the time range of figures that are not live, and what they lack.
+pub(super) fn print_period(period: &FiguresPeriod, out: &mut dyn Write) -> io::Result<()> {
+    let Some(searched) = &period.searched else { return Ok(()) };
+    let [from, to] = [period.from_ms, period.to_ms].map(|ms| short_time(ms, true));
+    writeln!(out, "\nthe figures are those of the stored records from {from} to {to}")?;
+    Warnings::print_for_count(&Searched { nodes: Vec::new(), ..searched.clone() }, out)
 }
 
-/// Describes how a service differs from its usual state, except for its errors.
+fn slowdown(since_ms: Option<u64>) -> Option<String> {
+    since_ms.map(|since| format!("slower since {}", short_time(since, false)))
+}
+
+fn errors(since_ms: Option<u64>, are_more: bool) -> Option<String> {
+    since_ms.map(|since| format!("{}errors since {}", if are_more { "more " } else { "" }, short_time(since, true)))
+}
+
+/// Describes how a service differs from its usual state, the most urgent change first.
 pub(super) fn notes(row: &ServiceSummary) -> impl Iterator<Item = String> {
-    let of_route = row.slower_route.as_ref().and_then(|route| {
-        let Figures { slower_since_ms, usual_p95_ms, p95_ms, .. } = route.figures;
-        let slowdown = slowdown(slower_since_ms, usual_p95_ms)?;
-        Some(format!("{} {slowdown}, now {}", printable(&route.name, 64), milliseconds(p95_ms)))
-    });
+    let of_route = row
+        .slower_route
+        .as_ref()
+        .and_then(|route| Some(format!("{} {}", printable(&route.name, 40), slowdown(route.figures.slower_since_ms)?)));
+    let start = row
+        .starts
+        .iter()
+        .rfind(|start| start.is_deploy)
+        .map(|start| format!("version {} since {}", printable(&start.version, 40), short_time(start.at_ms, false)));
     let notes = [
+        errors(row.errors_since_ms, row.change == ServiceChange::MoreErrors),
+        slowdown(row.slower_since_ms).or(of_route),
+        row.silent_since_ms.map(|since| format!("silent since {}", short_time(since, true))),
+        row.less_traffic_since_ms.map(|since| format!("less traffic since {}", short_time(since, false))),
+        row.late_by_ms.map(|ms| format!("its records arrive {} min late", ms / 60_000)),
         (row.change == ServiceChange::New).then(|| "new".to_owned()),
-        slowdown(row.slower_since_ms, row.usual_p95_ms).or(of_route),
-        row.silent_since_ms.map(|since| format!("silent since {}", time(since))),
+        start,
     ];
     notes.into_iter().flatten()
 }
 
 /// Returns the cells of the rate, the failures, the p95 and the change.
 pub(super) fn cells(figures: &Figures) -> [String; 4] {
-    let errors = figures.errors_since_ms.map(|since| format!("more errors since {}", time(since)));
-    let notes: Vec<String> =
-        errors.into_iter().chain(slowdown(figures.slower_since_ms, figures.usual_p95_ms)).collect();
-    [decimal(figures.requests_per_s), decimal(figures.errors_per_s), milliseconds(figures.p95_ms), notes.join(", ")]
+    let Figures { requests_per_s, errors_per_s, client_errors_per_s, .. } = *figures;
+    let slow = figures.slow_share.zip(figures.slow_above_ms);
+    let notes = [
+        errors(figures.errors_since_ms, true),
+        slowdown(figures.slower_since_ms),
+        slow.map(|(part, ms)| format!("{} over {}", share(part, 1.0), milliseconds(ms))),
+        (client_errors_per_s > 0.0).then(|| format!("{} refused (4xx)", share(client_errors_per_s, requests_per_s))),
+    ];
+    let notes: Vec<String> = notes.into_iter().flatten().collect();
+    [decimal(requests_per_s), share(errors_per_s, requests_per_s), milliseconds(figures.p95_ms), notes.join(", ")]
 }
 
-/// Prints one sentence for each cause, after an empty line.
+/// Prints one sentence for each cause with its evidence, after an empty line.
 pub(super) fn print_causes(causes: &[Cause], out: &mut dyn Write) -> io::Result<()> {
     for (index, cause) in causes.iter().enumerate() {
-        let since = cause.since_ms.map(|since| format!(", since {}", time(since))).unwrap_or_default();
+        let is_errors = cause.symptom == Symptom::Errors;
+        let since = cause.since_ms.map(|since| format!(", since {}", short_time(since, is_errors))).unwrap_or_default();
         writeln!(out, "{}{}{since}", if index == 0 { "\n" } else { "" }, printable(&cause.text, 1000))?;
+        let Cause { traces, examined, example, .. } = cause;
+        let kind = if is_errors { "failed" } else { "slow" };
+        if *traces > 0 {
+            writeln!(
+                out,
+                "  {traces} of {examined} {kind} traces show it, such as {}",
+                printable(&example.trace_id, 32)
+            )?;
+        }
     }
     Ok(())
 }
@@ -83,7 +130,7 @@ pub(super) fn print_calls(calls: &[Call], out: &mut dyn Write) -> io::Result<()>
     };
     let row = |call: &Call| [node(&call.from), node(&call.to)].into_iter().chain(cells(&call.figures)).collect();
     let headers =
-        [("FROM", Left), ("TO", Left), ("CALLS/S", Right), ("FAILED/S", Right), ("P95", Right), ("CHANGE", Left)];
+        [("FROM", Left), ("TO", Left), ("CALLS/S", Right), ("FAILED", Right), ("P95", Right), ("CHANGE", Left)];
     table(&headers, &calls.iter().map(row).collect::<Vec<_>>(), out)
 }
 
@@ -93,32 +140,34 @@ fn print_map(response: &ServiceMapResponse, out: &mut dyn Write) -> io::Result<(
     if response.is_cut {
         writeln!(out, "\nsome services or calls are omitted, because there are too many")?;
     }
+    print_period(&response.period, out)?;
     print_missing(&response.asked_nodes, out)
 }
 
 fn print_list(response: &ServicesResponse, out: &mut dyn Write) -> io::Result<()> {
     let row = |row: &ServiceSummary| {
-        let errors = (row.change == ServiceChange::MoreErrors).then(|| "more errors".to_owned());
         vec![
             printable(&row.name, 64),
             decimal(row.requests_per_s),
-            decimal(row.errors_per_s),
+            share(row.errors_per_s, row.requests_per_s),
+            milliseconds(row.p50_ms),
             milliseconds(row.p95_ms),
+            milliseconds(row.p99_ms),
             decimal(row.error_lines_per_s),
             decimal(row.cores),
-            errors.into_iter().chain(notes(row)).collect::<Vec<_>>().join(", "),
-            row.errors_since_ms.map(time).unwrap_or_default(),
+            notes(row).take(2).collect::<Vec<_>>().join(", "),
         ]
     };
     let headers = [
         ("SERVICE", Left),
         ("REQUESTS/S", Right),
-        ("FAILED/S", Right),
+        ("FAILED", Right),
+        ("P50", Right),
         ("P95", Right),
+        ("P99", Right),
         ("ERROR LINES/S", Right),
         ("CORES", Right),
         ("CHANGE", Left),
-        ("ERRORS SINCE", Left),
     ];
     table(&headers, &response.services.iter().map(row).collect::<Vec<_>>(), out)?;
     print_causes(&response.causes, out)?;
@@ -128,6 +177,7 @@ fn print_list(response: &ServicesResponse, out: &mut dyn Write) -> io::Result<()
     if response.is_cut {
         writeln!(out, "\nsome services are omitted; `gateway top --by service` lists more")?;
     }
+    print_period(&response.period, out)?;
     print_missing(&response.nodes, out)
 }
 

@@ -1,17 +1,17 @@
 //! `gateway services NAME`: the details of one service as text.
 
-use super::services::{cells, decimal, milliseconds, notes, print_calls, print_causes};
-use super::time;
+use super::services::{cells, decimal, milliseconds, notes, print_calls, print_causes, print_period};
+use super::short_time;
 use crate::commands::missing_nodes::print_missing;
 use crate::commands::text::Alignment::{self, Left, Right};
 use crate::commands::text::{counted, printable, table};
-use api::{Comparison, Difference, ExceptionGroup, Route, ServiceChange, ServiceResponse, Statement};
+use api::{Comparison, Difference, ExceptionGroup, Route, ServiceResponse, Statement};
 use std::io::{self, Write};
 
 const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 
-/// Draws one character per minute, scaled from zero to the highest value. A minute without a value is a dot.
-fn curve(values: &[Option<f64>]) -> String {
+/// Draws one character per value, scaled from zero to the highest one. A missing value is a dot.
+pub(super) fn curve(values: &[Option<f64>]) -> String {
     let highest = values.iter().flatten().fold(f64::MIN_POSITIVE, |highest, value| value.max(highest));
     let bar = |value: f64| BARS[((value / highest * 7.0).round() as usize).min(7)];
     values.iter().map(|value| value.map_or('·', bar)).collect()
@@ -45,9 +45,12 @@ pub(super) fn print(page: &ServiceResponse, out: &mut dyn Write) -> io::Result<(
     print_comparison("failed", &page.failed, out)?;
     print_comparison(&format!("took over {}", milliseconds(page.slow_above_ms)), &page.slow, out)?;
     match page.spans_since_ms {
-        Some(since) => writeln!(out, "\nexceptions, statements and differences cover the spans since {}", time(since)),
-        None => writeln!(out, "\nthe local view has no spans of this service"),
+        Some(since) => {
+            writeln!(out, "\nexceptions, statements and differences cover the spans since {}", short_time(since, true))
+        }
+        None => writeln!(out, "\nno spans of this service are held for this time"),
     }?;
+    print_period(&page.period, out)?;
     print_missing(&page.nodes, out)
 }
 
@@ -55,17 +58,18 @@ fn print_heading(page: &ServiceResponse, out: &mut dyn Write) -> io::Result<()> 
     let summary = &page.summary;
     writeln!(
         out,
-        "{}: {} requests/s, {} failed/s, p95 {}, {} error lines/s{}",
+        "{}: {} requests/s, {} of {} failed, p50 {}, p95 {}, p99 {}, {} error lines/s{}",
         printable(&summary.name, 256),
         decimal(summary.requests_per_s),
-        decimal(summary.errors_per_s),
+        summary.errors,
+        summary.requests,
+        milliseconds(summary.p50_ms),
         milliseconds(summary.p95_ms),
+        milliseconds(summary.p99_ms),
         decimal(summary.error_lines_per_s),
         summary.cores.map(|cores| format!(", {} cores", decimal(cores))).unwrap_or_default(),
     )?;
-    let more = if summary.change == ServiceChange::MoreErrors { "more " } else { "" };
-    let errors = summary.errors_since_ms.map(|since| format!("{more}errors since {}", time(since)));
-    let notes: Vec<String> = errors.into_iter().chain(notes(summary)).collect();
+    let notes: Vec<String> = notes(summary).collect();
     if notes.is_empty() { Ok(()) } else { writeln!(out, "{}", notes.join(", ")) }
 }
 
@@ -73,10 +77,10 @@ fn print_routes(routes: &[Route], out: &mut dyn Write) -> io::Result<()> {
     let headers = [
         ("ROUTE", Left),
         ("REQUESTS/S", Right),
-        ("FAILED/S", Right),
-        ("FAILED, 15 MIN", Left),
+        ("FAILED", Right),
+        ("FAILURES", Left),
         ("P95", Right),
-        ("P95, 15 MIN", Left),
+        ("P95 OVER TIME", Left),
         ("CHANGE", Left),
     ];
     let row = |Route { name, figures, curves, .. }: &Route| {
@@ -99,6 +103,9 @@ fn print_exceptions(exceptions: &[ExceptionGroup], out: &mut dyn Write) -> io::R
 
 fn print_statements(statements: &[Statement], out: &mut dyn Write) -> io::Result<()> {
     let headers = [
+        ("CALLS/REQUEST", Right),
+        ("TIME/REQUEST", Right),
+        ("ADDED", Right),
         ("P95", Right),
         ("MAX", Right),
         ("CALLS", Right),
@@ -108,6 +115,9 @@ fn print_statements(statements: &[Statement], out: &mut dyn Write) -> io::Result
     ];
     let row = |statement: &Statement| {
         vec![
+            decimal(statement.calls_per_request),
+            milliseconds(statement.ms_per_request),
+            milliseconds(statement.added_ms),
             milliseconds(statement.p95_ms),
             milliseconds(statement.max_ms),
             statement.calls.to_string(),

@@ -1,7 +1,7 @@
 //! `gateway traces`: a list of spans, or one trace as a tree.
 
 use super::pages::each_page;
-use super::{Failure, detail, duration, nanoseconds, parameter, parameters, time};
+use super::{Failure, counts, detail, duration, nanoseconds, parameter, parameters, time};
 use crate::cli::Format;
 use crate::cli::query::TracesQuery;
 use crate::commands::client::{Client, WithJson};
@@ -83,7 +83,18 @@ pub(super) fn show(
     out: &mut dyn Write,
     err: &mut dyn Write,
 ) -> Result<(), Failure> {
-    let path = format!("spans?{}&status={}", parameters(&query.listing.selection, &query.id), parameter(&query.level));
+    let filter = format!("{}&status={}", parameters(&query.listing.selection, &query.id), parameter(&query.level));
+    if !query.listing.count_by.is_empty() {
+        return counts::show(
+            client,
+            if query.all_spans { "span" } else { "request" },
+            &filter,
+            &query.listing,
+            out,
+            err,
+        );
+    }
+    let path = format!("spans?{filter}");
     let is_json = query.listing.format == Format::Json;
     let line = |WithJson { body, json }: &WithJson<api::Span>| {
         let span = Span::new(body, query.listing.details);
@@ -101,7 +112,7 @@ pub(super) fn show(
     };
     let mut slowest = Vec::new();
     let mut trace = Vec::new();
-    each_page(client, &path, &query.listing, err, |spans| {
+    each_page(client, &path, &query.listing, None, err, |spans| {
         if let Some(count) = query.slowest {
             slowest.extend(spans.iter().map(line));
             slowest.compact_sort_by(Ord::cmp);

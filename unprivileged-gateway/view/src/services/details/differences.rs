@@ -3,13 +3,16 @@
 //! A request has its route, the attributes of its span and those of its resource. A value that adds nothing to a larger
 //! difference is omitted, such as the URL or the method of a route that is already reported.
 
-use super::Sampled;
+use super::{Sampled, Scope};
+use crate::grid::add_columns;
 use crate::instance::NAME_BYTES_MAX;
-use crate::services::baseline::BEGINS_ABOVE;
-use crate::span::{REQUEST_FIELD, SpanResource, plain, term};
+use crate::services::periods::POINTS;
+use crate::span::{REQUEST_FIELD, SpanResource};
 use api::{Comparison, Difference, Route};
+use expression::query::field_term;
+use expression::{Arena, Map};
 use model::sort::CompactSort;
-use serde_json::{Map, Value};
+use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -36,33 +39,99 @@ const OUTCOMES: [&str; 8] = [
     "grpc.error",
 ];
 
-/// For each key and value, the indexes of the requests that have it, in ascending order.
-type Values = HashMap<(String, String), Vec<u32>>;
+/// These attributes differ between any two connections or processes, and so explain nothing.
+const EPHEMERAL: [&str; 5] = ["net.peer.port", "net.sock.peer.port", "network.peer.port", "client.port", "thread.id"];
+/// Of two attributes that set the same requests apart, the one that comes first here is shown.
+const PREFERRED: [&str; 2] = ["service.version", REQUEST_FIELD];
+/// The maximum number of requests of all nodes, and the size of the values that one node sends.
+const REQUESTS_MAX: usize = 200_000;
+const VALUES_BYTES_MAX: usize = 2 << 20;
 
-fn attributes(json: &str) -> Vec<(String, String)> {
-    let attributes: Map<String, Value> = serde_json::from_str(json).unwrap_or_default();
-    let pairs = attributes.into_iter().take(ATTRIBUTES_MAX).map(|(key, value)| (key, plain(&value)));
-    pairs.filter(|(key, value)| key.len().max(value.len()) <= NAME_BYTES_MAX).collect()
+/// The examined requests of one or more nodes, reduced to what a comparison needs.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Requests {
+    /// The duration of each in milliseconds, and whether it has failed.
+    outcomes: Vec<(f32, bool)>,
+    /// Each key and value with the indexes of the requests that have it, in ascending order.
+    values: Vec<((String, String), Vec<u32>)>,
+    /// The number of requests in each period.
+    pub(super) trend: Vec<u64>,
 }
 
-fn values(requests: &[&Sampled]) -> Values {
-    let mut values = Values::new();
-    let mut resource: Option<(&Arc<SpanResource>, Vec<_>)> = None;
-    for (index, Sampled { span, .. }) in (0..).zip(requests) {
-        if resource.as_ref().is_none_or(|(origin, _)| !Arc::ptr_eq(origin, &span.origin)) {
-            resource = Some((&span.origin, attributes(span.origin.resource.get())));
-        }
-        let route = (REQUEST_FIELD.to_owned(), span.name.to_string());
-        let shared = resource.iter().flat_map(|(_, pairs)| pairs.iter().cloned());
-        for pair in [route].into_iter().chain(attributes(span.attributes.get())).chain(shared) {
-            if let Some(indexes) = values.get_mut(&pair) {
-                indexes.extend((indexes.last() != Some(&index)).then_some(index));
-            } else if values.len() < VALUES_MAX {
-                values.insert(pair, vec![index]);
+fn attributes(map: Map<'_>) -> Vec<(String, String)> {
+    let arena = Arena::default();
+    let text = |bytes: &[u8]| (bytes.len() <= NAME_BYTES_MAX).then(|| String::from_utf8_lossy(bytes).into_owned());
+    let pairs = map.pairs(&arena).unwrap_or_default().iter().take(ATTRIBUTES_MAX);
+    let pairs = pairs.filter_map(|(key, value)| text(key).zip(text(value.to_text(&arena).ok()?)));
+    pairs.filter(|(key, _)| !EPHEMERAL.contains(&key.as_str())).collect()
+}
+
+impl Requests {
+    pub(super) fn of(scope: &Scope, spans: &[Sampled]) -> Requests {
+        let mut requests = Requests { trend: vec![0; POINTS as usize], ..Requests::default() };
+        let mut values: HashMap<(String, String), Vec<u32>> = HashMap::new();
+        let mut resource: Option<(&Arc<SpanResource>, Vec<_>)> = None;
+        for (index, sampled) in (0..).zip(spans.iter().filter(|sampled| sampled.span.is_request)) {
+            let span = &sampled.span;
+            requests.outcomes.push((sampled.duration_ms() as f32, span.has_failed));
+            if let Some(column) = scope.column(sampled.at_ms) {
+                requests.trend[column] += 1;
+            }
+            if resource.as_ref().is_none_or(|(origin, _)| !Arc::ptr_eq(origin, &span.origin)) {
+                resource = Some((&span.origin, attributes(span.origin.attributes())));
+            }
+            let route = (REQUEST_FIELD.to_owned(), span.name());
+            let shared = resource.iter().flat_map(|(_, pairs)| pairs.iter().cloned());
+            for pair in [route].into_iter().chain(attributes(span.head().attributes())).chain(shared) {
+                if let Some(indexes) = values.get_mut(&pair) {
+                    indexes.extend((indexes.last() != Some(&index)).then_some(index));
+                } else if values.len() < VALUES_MAX {
+                    values.insert(pair, vec![index]);
+                }
             }
         }
+        requests.values = values.into_iter().collect();
+        requests.keep_frequent(VALUES_BYTES_MAX);
+        requests
     }
-    values
+
+    fn keep_frequent(&mut self, bytes_max: usize) {
+        self.values.compact_sort_by(|a, b| b.1.len().cmp(&a.1.len()).then_with(|| a.0.cmp(&b.0)));
+        let mut bytes = 0;
+        self.values.retain(|((key, value), indexes)| {
+            bytes += key.len() + value.len() + 16 + size_of_val(&indexes[..]);
+            bytes <= bytes_max
+        });
+    }
+
+    pub(super) fn merge(&mut self, other: Requests) {
+        let offset = self.outcomes.len() as u32;
+        let count = other.outcomes.len();
+        if self.outcomes.len() + count > REQUESTS_MAX {
+            return;
+        }
+        self.outcomes.extend(other.outcomes);
+        add_columns(&mut self.trend, &other.trend);
+        let mut values: HashMap<_, _> = std::mem::take(&mut self.values).into_iter().collect();
+        for (pair, indexes) in other.values {
+            let valid = indexes.into_iter().filter(|index| (*index as usize) < count);
+            values.entry(pair).or_default().extend(valid.map(|index| offset + index));
+        }
+        self.values = values.into_iter().collect();
+        self.keep_frequent(8 * VALUES_BYTES_MAX);
+    }
+
+    /// Returns the comparisons of the failed and of the slow requests, and the duration above which a request is slow.
+    pub(super) fn compare(&self, route: &Route) -> (Comparison, Comparison, Option<f64>) {
+        let mut durations: Vec<f64> = self.outcomes.iter().map(|(ms, _)| f64::from(*ms)).collect();
+        durations.compact_sort_by(f64::total_cmp);
+        let p95_ms = durations.get((95 * durations.len()).div_ceil(100).saturating_sub(1)).copied();
+        // During a slowdown the p95 may itself be slow, and would leave most slow requests among the others.
+        let slow_above_ms = route.figures.slow_above_ms.or(p95_ms);
+        let has_failed: Vec<bool> = self.outcomes.iter().map(|(_, has_failed)| *has_failed).collect();
+        let is_slow: Vec<bool> = self.outcomes.iter().map(|(ms, _)| Some(f64::from(*ms)) > slow_above_ms).collect();
+        (comparison(route, self, &has_failed, &OUTCOMES), comparison(route, self, &is_slow, &[]), slow_above_ms)
+    }
 }
 
 /// How many requests have a value, out of how many.
@@ -81,14 +150,15 @@ fn gap(chosen: Frequency, others: Frequency) -> Option<f64> {
     (chosen.with >= REQUESTS_MIN && gap >= GAP_MIN && gap >= ERRORS_MIN * standard_error).then_some(gap)
 }
 
-fn comparison(route: &Route, values: &Values, is_chosen: &[bool], skipped: &[&str]) -> Comparison {
+fn comparison(route: &Route, requests: &Requests, is_chosen: &[bool], skipped: &[&str]) -> Comparison {
     let chosen = is_chosen.iter().filter(|is_chosen| **is_chosen).count();
     let others = is_chosen.len() - chosen;
     let split = |indexes: &[u32]| {
         let with = indexes.iter().filter(|index| is_chosen[**index as usize]).count();
         (with, indexes.len() - with)
     };
-    let mut candidates: Vec<_> = values
+    let mut candidates: Vec<_> = requests
+        .values
         .iter()
         .filter(|((key, _), _)| !skipped.iter().any(|prefix| key.starts_with(prefix)))
         .filter_map(|(pair, indexes)| {
@@ -97,9 +167,8 @@ fn comparison(route: &Route, values: &Values, is_chosen: &[bool], skipped: &[&st
             Some((gap, pair, indexes))
         })
         .collect();
-    candidates.compact_sort_by(|a, b| {
-        b.0.total_cmp(&a.0).then((a.1.0 != REQUEST_FIELD).cmp(&(b.1.0 != REQUEST_FIELD))).then(a.1.cmp(b.1))
-    });
+    let rank = |key: &str| PREFERRED.iter().position(|preferred| *preferred == key).unwrap_or(PREFERRED.len());
+    candidates.compact_sort_by(|a, b| b.0.total_cmp(&a.0).then(rank(&a.1.0).cmp(&rank(&b.1.0))).then(a.1.cmp(b.1)));
     let mut shown: Vec<(&(String, String), &Vec<u32>)> = Vec::new();
     for (_, pair, indexes) in candidates {
         // A value must make a difference among the requests that have an earlier value, or among those that lack it.
@@ -121,7 +190,7 @@ fn comparison(route: &Route, values: &Values, is_chosen: &[bool], skipped: &[&st
     }
     let difference = |((key, value), indexes): (&(String, String), &Vec<u32>)| {
         let (with, others_with) = split(indexes);
-        let search = format!("{} {}", route.search, term(key, value));
+        let search = format!("{} {}", route.search, field_term(key, value));
         Difference { key: key.clone(), value: value.clone(), search, requests: with as u64, others: others_with as u64 }
     };
     Comparison {
@@ -129,19 +198,4 @@ fn comparison(route: &Route, values: &Values, is_chosen: &[bool], skipped: &[&st
         others: others as u64,
         differences: shown.into_iter().map(difference).collect(),
     }
-}
-
-/// Returns the comparisons of the failed and of the slow requests, and the duration above which a request is slow.
-pub(super) fn compare(route: &Route, spans: &[Sampled]) -> (Comparison, Comparison, Option<f64>) {
-    let requests: Vec<&Sampled> = spans.iter().filter(|sampled| sampled.span.is_request()).collect();
-    let mut durations: Vec<f64> = requests.iter().map(|request| request.duration_ms()).collect();
-    durations.compact_sort_by(f64::total_cmp);
-    // During a slowdown the p95 is itself slow, and would leave most slow requests among the others.
-    let usual_ms = route.figures.slower_since_ms.and(route.figures.usual_p95_ms);
-    let p95_ms = durations.get((95 * durations.len()).div_ceil(100).saturating_sub(1)).copied();
-    let slow_above_ms = usual_ms.map(|usual| BEGINS_ABOVE * usual).or(p95_ms);
-    let has_failed: Vec<bool> = requests.iter().map(|request| request.span.status == "error").collect();
-    let is_slow: Vec<bool> = requests.iter().map(|request| Some(request.duration_ms()) > slow_above_ms).collect();
-    let values = values(&requests);
-    (comparison(route, &values, &has_failed, &OUTCOMES), comparison(route, &values, &is_slow, &[]), slow_above_ms)
 }

@@ -7,10 +7,13 @@
 use super::{Sampled, Scope};
 use crate::instance::NAME_BYTES_MAX;
 use crate::log_line::Line;
-use crate::services::{MINUTES, is_error_level};
-use crate::span::{EXCEPTION_FIELD, exception_of, phrase, term};
+use crate::search::line::OwnPart;
+use crate::services::is_error_level;
+use crate::services::periods::POINTS;
+use crate::span::EXCEPTION_FIELD;
 use crate::value::head;
 use api::ExceptionGroup;
+use expression::query::{field_term, phrase};
 use model::sort::CompactSort;
 use regex::Regex;
 use std::collections::{HashMap, HashSet};
@@ -26,6 +29,16 @@ static NAMED: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(r"(?m)(?:^|[ \t])((?:[A-Za-z_][0-9A-Za-z_]*\.)*[A-Z][0-9A-Za-z_$]*(?:Exception|Error))(?::(.*)|$)")
         .expect("the expression is valid")
 });
+
+/// Whether it is worth decoding a line to look for its exception.
+pub(crate) fn may_have_exception(line: OwnPart<'_>, level: &str) -> bool {
+    is_error_level(level)
+        || match line {
+            OwnPart::Otlp(record, _) => memchr::memmem::find(record.bytes(), EXCEPTION_FIELD.as_bytes()).is_some(),
+            OwnPart::File(line) => line.metadata.pairs().any(|(name, _)| name.starts_with(b"exception")),
+            OwnPart::Held(line) => of_line(line).is_some(),
+        }
+}
 
 /// Returns the type and the message, and whether they come from attributes.
 fn of_line(line: &Line) -> Option<(&str, &str, bool)> {
@@ -43,8 +56,8 @@ fn of_line(line: &Line) -> Option<(&str, &str, bool)> {
 struct ExceptionTally {
     row: ExceptionGroup,
     traces: HashSet<[u8; 16]>,
-    /// The traces and the log records of each minute.
-    trend: [(u64, u64); MINUTES as usize],
+    /// The traces and the log records of each period.
+    trend: [(u64, u64); POINTS as usize],
     is_named_in_text: bool,
 }
 
@@ -66,22 +79,23 @@ fn entry<'a>(
     Some(group)
 }
 
-/// The spans and the lines with their receive times must be newest first.
+/// The spans must be newest first.
 pub(super) fn group<'a>(
     scope: &Scope,
     spans: &[Sampled],
-    lines: impl Iterator<Item = (u64, &'a Line)>,
+    lines: impl Iterator<Item = &'a Line>,
 ) -> Vec<ExceptionGroup> {
     let mut groups = HashMap::new();
     for sampled in spans {
-        let Some((name, message)) = exception_of(&sampled.span) else { continue };
+        let Some((name, message)) = sampled.span.head().exception() else { continue };
         let Some(group) = entry(&mut groups, &name, &message, sampled.at_ms) else { continue };
         group.row.example.get_or_insert_with(|| sampled.reference());
         if let (true, Some(column)) = (group.traces.insert(sampled.span.trace_id), scope.column(sampled.at_ms)) {
             group.trend[column].0 += 1;
         }
     }
-    for (at_ms, line) in lines {
+    for line in lines {
+        let at_ms = line.at / 1_000_000;
         let Some((name, message, is_attribute)) = of_line(line) else { continue };
         let Some(group) = entry(&mut groups, name, message, at_ms) else { continue };
         group.row.lines += 1;
@@ -92,8 +106,8 @@ pub(super) fn group<'a>(
     }
     let row = |(name, group): (String, ExceptionTally)| ExceptionGroup {
         traces: group.traces.len() as u64,
-        traces_search: format!("{} {}", scope.service, term(EXCEPTION_FIELD, &name)),
-        lines_search: if group.is_named_in_text { phrase(&name) } else { term(EXCEPTION_FIELD, &name) },
+        traces_search: format!("{} {}", scope.service, field_term(EXCEPTION_FIELD, &name)),
+        lines_search: if group.is_named_in_text { phrase(&name) } else { field_term(EXCEPTION_FIELD, &name) },
         trend: group.trend.iter().map(|(traces, lines)| *traces.max(lines)).collect(),
         name,
         ..group.row

@@ -1,8 +1,8 @@
-//! Groups database statements that differ only in their values, and finds the slowest.
+//! Groups database statements that differ only in their values, and finds those that add the most time to a request.
 
 use super::{Sampled, Scope};
-use crate::services::MINUTES;
-use crate::services::counts::Counts;
+use crate::counts::Counts;
+use crate::services::periods::POINTS;
 use crate::span::STATEMENT_FIELD;
 use crate::span::statement::{id, normalise, statement};
 use api::Statement;
@@ -11,6 +11,9 @@ use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 
 const SHOWN_MAX: usize = 20;
+/// The time per request in this many of the last periods is compared with that in as many of the first.
+const RECENT_PERIODS: usize = 2;
+const ADDED_MS_MIN: f64 = 1.0;
 /// More statements are kept than are shown, because one that is fast on this node may be among the slowest of all.
 const MEASURED_MAX: usize = 200;
 
@@ -26,7 +29,7 @@ impl Measured {
     /// Derives the figures of the row from the counts.
     fn update(&mut self) {
         let Measured { row, all, minutes } = self;
-        let recent = minutes.iter().rev().filter(|counts| counts.records > 0).take(2);
+        let recent = minutes.iter().rev().filter(|counts| counts.records > 0).take(RECENT_PERIODS);
         row.calls = all.records;
         row.errors = all.failures;
         row.total_ms = all.total_ms;
@@ -39,11 +42,11 @@ impl Measured {
 
 fn row(scope: &Scope, text: &str, calls: &[&Sampled]) -> Option<Measured> {
     let slowest = calls.iter().max_by(|a, b| a.duration_ms().total_cmp(&b.duration_ms()))?;
-    let mut minutes = vec![Counts::default(); MINUTES as usize];
+    let mut minutes = vec![Counts::default(); POINTS as usize];
     let mut all = Counts::default();
     for call in calls {
         let add = |counts: &mut Counts| {
-            counts.add_timed(call.at_ms, call.span.end - call.span.start, call.span.status == "error");
+            counts.add_timed(call.at_ms, call.span.end - call.span.start, call.span.has_failed);
         };
         add(&mut all);
         if let Some(column) = scope.column(call.at_ms) {
@@ -63,7 +66,7 @@ fn row(scope: &Scope, text: &str, calls: &[&Sampled]) -> Option<Measured> {
 pub(super) fn measure(scope: &Scope, spans: &[Sampled]) -> Vec<Measured> {
     let mut by_text: HashMap<String, Vec<&Sampled>> = HashMap::new();
     for sampled in spans {
-        if let Some(text) = statement(&sampled.span) {
+        if let Some(text) = statement(&sampled.span.head()) {
             by_text.entry(text).or_default().push(sampled);
         }
     }
@@ -81,7 +84,7 @@ fn rank(rows: &mut Vec<Measured>) {
     for row in rows.iter_mut() {
         row.update();
     }
-    rows.compact_sort_by(|a, b| b.row.p95_ms.total_cmp(&a.row.p95_ms).then_with(|| a.row.text.cmp(&b.row.text)));
+    rows.compact_sort_by(|a, b| b.row.total_ms.total_cmp(&a.row.total_ms).then_with(|| a.row.text.cmp(&b.row.text)));
     rows.truncate(MEASURED_MAX);
 }
 
@@ -102,6 +105,31 @@ pub(super) fn merge(rows: &mut Vec<Measured>, others: Vec<Measured>) {
     rank(rows);
 }
 
-pub(super) fn slowest(rows: Vec<Measured>) -> Vec<Statement> {
-    rows.into_iter().take(SHOWN_MAX).map(|measured| measured.row).collect()
+/// Returns the statements that have added the most time to a request, and then those that take the most. `requests`
+/// are the numbers of the examined requests in each period.
+pub(super) fn slowest(rows: Vec<Measured>, requests: &[u64]) -> Vec<Statement> {
+    let busy: Vec<usize> = (0..requests.len()).filter(|at| requests[*at] > 0).collect();
+    let (earlier, recent) = busy.split_at(busy.len().saturating_sub(RECENT_PERIODS));
+    let earlier = &earlier[..earlier.len().min(RECENT_PERIODS)];
+    let shown = |Measured { row, minutes, .. }: Measured| {
+        let per_request = |periods: &[usize], amount: fn(&Counts) -> f64| {
+            let sum: f64 = periods.iter().filter_map(|at| minutes.get(*at)).map(amount).sum();
+            (!periods.is_empty()).then(|| sum / periods.iter().map(|at| requests[*at] as f64).sum::<f64>())
+        };
+        let ms_per_request = per_request(recent, |counts| counts.total_ms);
+        let earlier_ms = per_request(earlier, |counts| counts.total_ms);
+        let added_ms = ms_per_request.zip(earlier_ms).map(|(now, before)| now - before);
+        // A smaller change is the usual variation.
+        let added_ms = added_ms.filter(|added| Some(*added) >= earlier_ms.map(|ms| (ms / 2.0).max(ADDED_MS_MIN)));
+        Statement {
+            calls_per_request: per_request(recent, |counts| counts.records as f64),
+            ms_per_request,
+            added_ms,
+            ..row
+        }
+    };
+    let mut rows: Vec<Statement> = rows.into_iter().map(shown).collect();
+    rows.compact_sort_by(|a, b| b.added_ms.unwrap_or(0.0).total_cmp(&a.added_ms.unwrap_or(0.0)));
+    rows.truncate(SHOWN_MAX);
+    rows
 }

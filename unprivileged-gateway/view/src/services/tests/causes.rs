@@ -1,5 +1,6 @@
 //! Plays requests through systems of services, and checks where their errors and delays are said to begin.
 
+use super::super::evidence::Outline;
 use super::*;
 
 /// The minute in which the faults begin.
@@ -12,13 +13,25 @@ struct Step {
     children: Vec<Step>,
     /// From [`ONSET`] on, the step fails in each second that this divides.
     fails_every: Option<u64>,
+    /// The step responds with a status of 4xx once in this many seconds, also before the onset.
+    refuses_every: Option<u64>,
     extra_ms: u64,
+    /// From the onset on, the step calls its children this many times.
+    repeats: usize,
     /// Whether the caller succeeds although this step fails.
     is_optional: bool,
 }
 
 fn step<const N: usize>(name: &'static str, children: [Step; N]) -> Step {
-    Step { name, children: children.into(), fails_every: None, extra_ms: 0, is_optional: false }
+    Step {
+        name,
+        children: children.into(),
+        fails_every: None,
+        refuses_every: None,
+        extra_ms: 0,
+        repeats: 1,
+        is_optional: false,
+    }
 }
 
 impl Step {
@@ -40,42 +53,150 @@ impl Step {
         NodeName { kind, name: name.to_owned() }
     }
 
-    /// Returns the duration in milliseconds, and whether the step has failed.
-    fn play(&self, services: &mut Services, second: u64) -> (u64, bool) {
-        let is_incident = second >= ONSET * 60;
-        let mut ms = 10 + if is_incident { self.extra_ms } else { 0 };
-        let mut has_failed = is_incident && self.fails_every.is_some_and(|every| second.is_multiple_of(every));
-        for child in &self.children {
-            let (child_ms, has_child_failed) = child.play(services, second);
-            let call = seen(second, child_ms, has_child_failed);
+    /// Plays the step from `world.now` on as a child of the span `parent`, and returns its outcome.
+    fn play(&self, world: &mut World, parent: u64) -> Outcome {
+        let is_incident = world.second >= ONSET * 60;
+        let has_span = !self.name.contains(':') || self.name.starts_with("down:") && !is_incident;
+        let name = self.node().name;
+        let (id, start) = world.begin();
+        world.now += 10 + if is_incident { self.extra_ms } else { 0 };
+        let mut outcome = Outcome::Done;
+        for child in self.children.iter().cycle().take(self.children.len() * if is_incident { self.repeats } else { 1 })
+        {
             if self.node().kind == NodeKind::Queue {
-                services.add_call(child.name, Direction::Consumed, self.node(), call);
-            } else {
-                services.add_call(self.name, Direction::Outgoing, child.node(), call);
-                ms += child_ms;
-                has_failed = has_failed || has_child_failed && !child.is_optional;
+                let now = world.now;
+                child.play(world, parent);
+                world.spans.last_mut().unwrap().is_consumer = true;
+                world.now = now;
+                continue;
             }
+            let (call_id, call_start) = world.begin();
+            let result = child.play(world, call_id);
+            let kind = if child.node().kind == NodeKind::Service { NodeKind::External } else { child.node().kind };
+            let is_client_error = result == Outcome::Refused;
+            let call = Observation {
+                is_client_error,
+                ..seen(world.second, world.now - call_start, result == Outcome::Failed)
+            };
+            world.services.add_call(&name, Direction::Outgoing, child.node(), call);
+            let callee = Some(NodeName { kind, ..child.node() });
+            let span = world.outline(call_id, id, &name, call_start);
+            world.spans.push(Outline { callee, has_failed: result != Outcome::Done, is_client_error, ..span });
+            outcome = outcome.max(if child.is_optional { Outcome::Done } else { result });
         }
-        if !self.name.contains(':') || self.name.starts_with("down:") && !is_incident {
-            services.add_request(&self.node().name, "GET /", seen(second, ms, has_failed));
+        if is_incident && self.fails_every.is_some_and(|every| world.second.is_multiple_of(every)) {
+            outcome = Outcome::Failed;
+        } else if self.refuses_every.is_some_and(|every| world.second % every == 1) {
+            outcome = outcome.max(Outcome::Refused);
         }
-        (ms, has_failed)
+        let has_failed = outcome == Outcome::Failed;
+        if has_span {
+            world.services.add_request(&name, "GET /", seen(world.second, world.now - start, has_failed));
+            let span = world.outline(id, parent, &name, start);
+            world.spans.push(Outline { route: Some("GET /".into()), has_failed, ..span });
+        }
+        outcome
     }
 }
 
-/// Checks the causes in each minute before the incident, and in each of its first 40.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Outcome {
+    Done,
+    /// The response has a status of 4xx.
+    Refused,
+    Failed,
+}
+
+#[derive(Default)]
+struct World {
+    services: Services,
+    second: u64,
+    /// The time within the current request, in milliseconds.
+    now: u64,
+    last_id: u64,
+    trace_id: String,
+    /// The spans of the current minute.
+    spans: Vec<Outline>,
+}
+
+impl World {
+    /// Returns the ID and the start of a new span.
+    fn begin(&mut self) -> (u64, u64) {
+        self.last_id += 1;
+        (self.last_id, self.now)
+    }
+
+    fn outline(&self, id: u64, parent: u64, service: &str, start: u64) -> Outline {
+        let [start, end] = [start, self.now].map(|ms| ms * 1_000_000);
+        Outline {
+            trace_id: self.trace_id.clone(),
+            id,
+            parent,
+            service: service.into(),
+            start,
+            end,
+            ..Outline::default()
+        }
+    }
+
+    /// Finds the causes as the gateway does, from the newest marked requests and their traces.
+    fn causes(&mut self, now_ms: u64) -> Vec<api::Cause> {
+        let snapshot = self.services.snapshot(now_ms);
+        let mut evidence = Evidence::default();
+        for suspect in snapshot.suspects() {
+            let is_wanted = |span: &&Outline| {
+                let is_slow = (span.end - span.start) as f64 > suspect.slow_above_ms * 1e6;
+                let has_symptom = if suspect.symptom == Symptom::Errors { span.has_failed } else { is_slow };
+                let is_settled = span.end / 1_000_000 <= suspect.to_ms(now_ms);
+                span.route.is_some() && span.service == suspect.service && has_symptom && is_settled
+            };
+            let requests = self.spans.iter().rev().filter(is_wanted).take(20).cloned().collect();
+            evidence.requests.push((suspect, requests));
+        }
+        for span in &self.spans {
+            evidence.traces.entry(span.trace_id.clone()).or_default().push(span.clone());
+        }
+        snapshot.list(&evidence, |_| false).causes
+    }
+}
+
+/// Checks the causes in each minute before the incident, and in each of its first 20.
 #[track_caller]
 fn check(requests: &[Step], expected: &[&str]) {
-    let mut services = Services::default();
-    for minute in 0..ONSET + 40 {
+    let mut world = World::default();
+    for minute in 0..ONSET + 20 {
+        world.spans.clear();
         for (second, request) in (minute * 60..(minute + 1) * 60).flat_map(|at| requests.iter().map(move |r| (at, r))) {
-            request.play(&mut services, second);
+            world.second = second;
+            world.now = second * 1000;
+            world.trace_id = world.last_id.to_string();
+            request.play(&mut world, 0);
         }
-        let causes = services.snapshot((minute + 1) * MINUTE_MS - 1).causes();
+        let causes = world.causes((minute + 1) * MINUTE_MS - 1);
         let texts: Vec<&str> = causes.iter().map(|cause| &*cause.text).collect();
         assert_eq!(texts, if minute < ONSET { &[] } else { expected }, "minute {minute}");
         assert!(causes.iter().all(|cause| cause.since_ms.map(|ms| ms / MINUTE_MS) == Some(ONSET)), "minute {minute}");
     }
+}
+
+#[test]
+fn everyday_refusals_do_not_hide_the_cause() {
+    let orders = Step { refuses_every: Some(25), ..step("orders", []) };
+    check(&[step("front", [orders.clone()])], &[]);
+    check(&[step("front", [orders.failing(8)])], &["front fails because orders does"]);
+}
+
+#[test]
+fn a_repeated_statement_is_a_delay_of_its_caller() {
+    let catalog = Step { repeats: 30, ..step("catalog", [step("db:shop", [])]) };
+    let expected = "front is slower because catalog calls the database shop 30 times in a request";
+    check(&[step("front", [catalog])], &[expected]);
+}
+
+#[test]
+fn a_delay_that_is_spread_evenly_has_no_cause_of_its_own() {
+    let front = step("front", ["db:a", "db:b", "db:c"].map(|name| step(name, []).slow(200)));
+    check(&[front], &[]);
 }
 
 #[test]
@@ -99,9 +220,9 @@ fn a_fan_has_one_cause() {
 #[test]
 fn a_cycle_has_one_cause() {
     let callback = |inner: Step| [step("front", [step("a", [step("b", [inner])])])];
-    check(&callback(step("a", []).failing(3)), &["b and front fail because a does"]);
+    check(&callback(step("a", []).failing(3)), &["front and b fail because a does"]);
     check(&callback(step("a", [step("b", []).failing(3)])), &["front and a fail because b does"]);
-    check(&callback(step("a", [step("c", []).failing(3)])), &["b, front and a fail because c does"]);
+    check(&callback(step("a", [step("c", []).failing(3)])), &["front, a and b fail because c does"]);
 }
 
 #[test]

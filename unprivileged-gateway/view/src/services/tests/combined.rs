@@ -6,9 +6,9 @@ use model::signal::Signal;
 use serde_json::Value;
 
 fn combine(nodes: &[Services], forwarded: &[Signal]) -> ServiceCounts {
-    let mut sum = ServiceCounts::of(&nodes[0]);
+    let mut sum = ServiceCounts::of(&nodes[0], "");
     for node in &nodes[1..] {
-        let received = ServiceCounts::decode(&ServiceCounts::of(node).encode()).expect("the counts decode");
+        let received = ServiceCounts::decode(&ServiceCounts::of(node, "").encode()).expect("the counts decode");
         sum.merge(received, |signal| forwarded.contains(&signal));
     }
     sum
@@ -29,7 +29,7 @@ fn incident(count: usize, node: impl Fn(&str, u64) -> usize) -> Vec<Services> {
         let front = node("front", second);
         let billing = node("billing", second);
         nodes[front].add_request("front", "GET /", request);
-        nodes[front].add_lines("front", second * 1000, ["info"].into_iter(), true);
+        nodes[front].add_lines("front", second * 1000, [(second * 1000, "info")].into_iter(), true);
         let kind = if count == 1 { NodeKind::Service } else { NodeKind::External };
         nodes[front].add_call("front", Direction::Outgoing, NodeName { kind, name: "billing".into() }, request);
         nodes[billing].add_request("billing", "POST /pay", request);
@@ -41,23 +41,18 @@ fn incident(count: usize, node: impl Fn(&str, u64) -> usize) -> Vec<Services> {
 }
 
 #[test]
-fn three_nodes_show_the_figures_and_the_cause_that_one_would() {
+fn three_nodes_show_the_figures_that_one_would() {
     let now_ms = 599_000;
     let mut one = incident(1, |_, _| 0).remove(0);
-    let list = one.snapshot(now_ms).list(|_| false);
-    let map = one.snapshot(now_ms).map(|_| false);
-    assert_eq!(list.causes[0].text, "front fails because billing does");
+    let list = one.snapshot(now_ms).list(&Evidence::default(), |_| false);
+    let map = one.snapshot(now_ms).map(&Evidence::default(), |_| false);
+    assert!(list.services.iter().all(|row| row.change == ServiceChange::MoreErrors));
     let by_turns: fn(&str, u64) -> usize = |_, second| second as usize % 3;
     for node in [by_turns, |service, second| if service == "front" { second as usize % 2 } else { 2 }] {
         let nodes = incident(3, node);
-        let mut combined = combine(&nodes, &[]).list(now_ms);
-        let mut expected = list.clone();
-        // The curves of settled minutes are estimates.
-        for row in combined.services.iter_mut().chain(&mut expected.services) {
-            drop(row.p95_trend.drain(..13));
-        }
-        assert_eq!(json(&combined), json(&expected));
-        assert_eq!(json(&combine(&nodes, &[]).map(now_ms)), json(&map));
+        let combined = combine(&nodes, &[]).list(now_ms, &Evidence::default());
+        assert_eq!(json(&combined), json(&list));
+        assert_eq!(json(&combine(&nodes, &[]).map(now_ms, &Evidence::default())), json(&map));
     }
 }
 
@@ -65,7 +60,10 @@ fn three_nodes_show_the_figures_and_the_cause_that_one_would() {
 fn a_forwarded_signal_is_not_added() {
     let nodes = [incident(1, |_, _| 0).remove(0), incident(1, |_, _| 0).remove(0)];
     let rates = |forwarded: &[Signal]| {
-        let row = combine(&nodes, forwarded).page("front", "", 599_999).expect("the service is known").summary;
+        let row = combine(&nodes, forwarded)
+            .page("front", "", 599_999, &Evidence::default())
+            .expect("the service is known")
+            .summary;
         (row.requests_per_s.round(), row.lines_per_s.round())
     };
     assert_eq!([rates(&[]), rates(&[Signal::Logs]), rates(&[Signal::Traces])], [(2.0, 2.0), (2.0, 1.0), (1.0, 2.0)]);
@@ -73,7 +71,7 @@ fn a_forwarded_signal_is_not_added() {
 
 #[test]
 fn a_node_that_is_always_slower_is_no_slowdown_and_a_new_node_does_not_hide_one() {
-    let change = |nodes: &[Services]| combine(nodes, &[]).list(599_000).services[0].change;
+    let change = |nodes: &[Services]| combine(nodes, &[]).list(599_000, &Evidence::default()).services[0].change;
     let node = |minutes: Range<u64>, before: u64, after: u64| {
         let mut services = Services::default();
         serve(&mut services, "orders", minutes, |second| (if second < 300 { before } else { after }, false));
@@ -98,13 +96,16 @@ fn the_sum_has_the_limits_of_one_node() {
         services
     };
     let nodes = [node(1), node(7)];
-    let list = combine(&nodes, &[]).list(0);
+    let list = combine(&nodes, &[]).list(0, &Evidence::default());
     assert!(list.is_cut && list.services.len() == SERVICES_MAX);
-    assert_eq!(combine(&nodes, &[]).page("s0", "", 0).expect("the service is known").routes.len(), ROUTES_MAX + 1);
+    assert_eq!(
+        combine(&nodes, &[]).page("s0", "", 0, &Evidence::default()).expect("the service is known").routes.len(),
+        ROUTES_MAX + 1
+    );
 }
 
 #[test]
 fn a_change_of_the_encoding_needs_a_new_version() {
-    let encoded = ServiceCounts::of(&incident(1, |_, _| 0)[0]).encode();
-    assert_eq!((crate::COUNTS_VERSION, xxhash_rust::xxh3::xxh3_64(&encoded)), ("1", 95_532_289_406_034_099));
+    let encoded = ServiceCounts::of(&incident(1, |_, _| 0)[0], "").encode();
+    assert_eq!((crate::COUNTS_VERSION, xxhash_rust::xxh3::xxh3_64(&encoded)), ("2", 14_987_719_525_853_549_513));
 }

@@ -6,7 +6,7 @@ use api::ServiceChange;
 use std::ops::Range;
 
 fn seen(second: u64, ms: u64, has_failed: bool) -> Observation {
-    Observation { at_ms: second * 1000, late_ms: 0, duration_ns: ms * 1_000_000, has_failed }
+    Observation { at_ms: second * 1000, duration_ns: Some(ms * 1_000_000), has_failed, ..Observation::default() }
 }
 
 /// Adds one request a second, and expires as the reader does.
@@ -19,7 +19,7 @@ fn serve(services: &mut Services, name: &str, minutes: Range<u64>, request: impl
 }
 
 fn row_at(services: &mut Services, minute: u64) -> ServiceSummary {
-    services.snapshot(minute * MINUTE_MS).list(|_| false).services.remove(0)
+    services.snapshot(minute * MINUTE_MS).list(&Evidence::default(), |_| false).services.remove(0)
 }
 
 #[test]
@@ -33,7 +33,7 @@ fn changed_services_come_first_with_their_rates_and_first_error() {
         request("web", 10, is_late || second == 30);
         request(if second < 540 { "gone" } else { "fresh" }, 10, false);
     }
-    let rows = services.snapshot(600_000).list(|_| false).services;
+    let rows = services.snapshot(600_000).list(&Evidence::default(), |_| false).services;
     let order: Vec<_> = rows.iter().map(|row| (&*row.name, row.change)).collect();
     assert_eq!(
         order,
@@ -101,15 +101,15 @@ fn a_storm_of_errors_stays_marked_and_a_steady_few_do_not() {
 fn only_a_sender_without_metrics_is_silent_and_it_stays_listed() {
     let mut services = Services::default();
     for second in 0..300 {
-        services.add_lines("file", second * 1000, ["info"].into_iter(), false);
-        services.add_lines("sdk", second * 1000, ["info"].into_iter(), true);
+        services.add_lines("file", second * 1000, [(second * 1000, "info")].into_iter(), false);
+        services.add_lines("sdk", second * 1000, [(second * 1000, "info")].into_iter(), true);
         services.add_request("idle", "GET /", seen(second, 1, false));
     }
     let changes = |services: &mut Services, minute: u64| -> Vec<_> {
-        let rows = services.snapshot(minute * MINUTE_MS).list(|name| name == "idle").services;
+        let rows = services.snapshot(minute * MINUTE_MS).list(&Evidence::default(), |name| name == "idle").services;
         rows.into_iter().map(|row| (row.name, row.change == ServiceChange::Silent)).collect()
     };
-    assert_eq!(changes(&mut services, 8), [("sdk".into(), true), ("file".into(), false), ("idle".into(), false)]);
+    assert_eq!(changes(&mut services, 8), [("sdk".into(), true), ("idle".into(), false), ("file".into(), false)]);
     services.expire(40 * MINUTE_MS);
     assert_eq!(changes(&mut services, 40), [("sdk".into(), true), ("idle".into(), false)]);
 }
@@ -138,7 +138,12 @@ fn a_program_that_logs_only_errors_is_marked_when_they_multiply() {
     let mut services = Services::default();
     for (minutes, lines, change) in [(0..20, 2, ServiceChange::None), (20..60, 200, ServiceChange::MoreErrors)] {
         for minute in minutes.clone() {
-            services.add_lines("postgres", minute * MINUTE_MS, std::iter::repeat_n("error", lines), false);
+            services.add_lines(
+                "postgres",
+                minute * MINUTE_MS,
+                std::iter::repeat_n((minute * MINUTE_MS, "error"), lines),
+                false,
+            );
         }
         assert_eq!(row_at(&mut services, minutes.end).change, change);
     }
@@ -164,7 +169,7 @@ fn steady_random_traffic_is_almost_never_marked() {
 fn a_route_that_is_too_rare_to_change_the_p95_marks_its_service() {
     let mut services = Services::default();
     for second in 0..3600 {
-        for _ in 0..10 {
+        for _ in 0..30 {
             services.add_request("orders", "GET /cart", seen(second, 20, false));
         }
         if second % 5 == 0 {
@@ -183,7 +188,7 @@ fn a_curve_has_the_true_rate_in_minutes_that_are_incomplete() {
     let mut services = Services::default();
     for second in 20..221 {
         services.add_request("web", "GET /", seen(second, 10, false));
-        let page = services.snapshot((second + 1) * 1000).page("web", "", |_| false).unwrap();
+        let page = services.snapshot((second + 1) * 1000).page("web", "", &Evidence::default(), |_| false).unwrap();
         let rates: Vec<f64> = page.requests.curves.requests_per_s.into_iter().flatten().collect();
         assert!(second < 25 || !rates.is_empty() && rates.iter().all(|rate| *rate == 1.0), "{second}: {rates:?}");
     }
@@ -200,10 +205,65 @@ fn routes_and_calls_are_limited_and_the_routes_still_add_up() {
         services.add_call(&name, Direction::Outgoing, callee, call);
     }
     let snapshot = services.snapshot(10_000);
-    let page = snapshot.page("s00", "", |_| false).unwrap();
+    let page = snapshot.page("s00", "", &Evidence::default(), |_| false).unwrap();
     assert_eq!((page.routes.len(), &*page.routes[0].name, page.calls.len()), (101, OTHER_ROUTE, CALLEES_MAX));
     assert_eq!(page.routes.iter().map(|route| route.figures.requests_per_s).sum::<f64>().round(), 30.0);
-    assert!(snapshot.map(|_| false).is_cut);
+    assert!(snapshot.map(&Evidence::default(), |_| false).is_cut);
     assert!(services.parts <= PARTS_MAX + 50, "{}", services.parts);
-    assert!(!services.snapshot(20 * MINUTE_MS).map(|_| false).is_cut && services.parts == 0);
+    assert!(!services.snapshot(20 * MINUTE_MS).map(&Evidence::default(), |_| false).is_cut && services.parts == 0);
+}
+
+#[test]
+fn a_few_very_slow_requests_mark_a_service_from_one_start_on() {
+    for percent in [3, 5] {
+        let mut services = Services::default();
+        let mut random = fastrand::Rng::with_seed(percent);
+        for second in 0..40 * 60 {
+            for _ in 0..6 {
+                let is_slow = second >= 600 && random.u64(..100) < percent;
+                let ms = if is_slow { random.u64(2000..5000) } else { random.u64(40..100) };
+                services.add_request("payments", "POST /pay", seen(second, ms, false));
+            }
+            if second >= 720 && second % 10 == 0 {
+                let row = services.snapshot(second * 1000).list(&Evidence::default(), |_| false).services.remove(0);
+                assert_eq!(row.slower_since_ms, Some(600_000), "{percent} % at second {second}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_slow_ramp_does_not_become_usual() {
+    let mut services = Services::default();
+    serve(&mut services, "front", 0..10, |_| (60, false));
+    serve(&mut services, "front", 10..50, |second| (60 + (second - 600) / 20, false));
+    let row = row_at(&mut services, 50);
+    assert_eq!((row.change, row.usual_p95_ms.map(f64::round)), (ServiceChange::Slower, Some(60.0)));
+}
+
+#[test]
+fn lost_traffic_is_marked() {
+    let mut services = Services::default();
+    for second in 0..600 {
+        for _ in 0..if second < 420 { 20 } else { 1 } {
+            services.add_request("web", "GET /", seen(second, 10, false));
+        }
+    }
+    let row = row_at(&mut services, 10);
+    let expected = (ServiceChange::LessTraffic, Some(420_000), Some(20.0));
+    assert_eq!((row.change, row.less_traffic_since_ms, row.usual_requests_per_s), expected);
+}
+
+#[test]
+fn a_backlog_fills_its_hole_and_does_not_mark_the_present() {
+    let mut services = Services::default();
+    serve(&mut services, "web", 0..5, |_| (10, false));
+    services.expire(480_000);
+    for second in 300..480 {
+        let request = Observation { delay_ms: (480 - second) * 1000, ..seen(second, 10, (305..324).contains(&second)) };
+        services.add_request("web", "GET /", request);
+    }
+    let page = services.snapshot(480_000).page("web", "", &Evidence::default(), |_| false).unwrap();
+    assert_eq!((page.summary.change, page.summary.errors, page.summary.requests_per_s), (ServiceChange::None, 0, 1.0));
+    assert_eq!((&page.requests.curves.requests[6..14], page.summary.error_trend[11]), (&[60; 8][..], 19));
 }

@@ -5,12 +5,14 @@ use serde::{Deserialize, Serialize};
 const BUCKETS_PER_DOUBLING: f64 = 8.0;
 
 #[derive(Clone, Default, Serialize, Deserialize)]
-pub(super) struct Counts {
-    pub(super) records: u64,
-    pub(super) failures: u64,
+pub(crate) struct Counts {
+    pub(crate) records: u64,
+    pub(crate) failures: u64,
+    /// The calls that only the client has marked as failed. They are no `failures`.
+    pub(crate) client_errors: u64,
     /// The sum of the durations.
-    pub(super) total_ms: f64,
-    pub(super) first_failure_ms: Option<u64>,
+    pub(crate) total_ms: f64,
+    pub(crate) first_failure_ms: Option<u64>,
     /// A histogram of the durations, sorted by the logarithm of their microseconds.
     buckets: Vec<(u8, u32)>,
 }
@@ -20,13 +22,13 @@ fn bucket_ms(bucket: u8) -> f64 {
 }
 
 /// Returns whether a node has so few of the records that it cannot change their p95.
-pub(super) fn is_negligible(records: u64, others: u64) -> bool {
+pub(crate) fn is_negligible(records: u64, others: u64) -> bool {
     records.saturating_mul(19) < others
 }
 
 impl Counts {
     /// Adds a record without a duration.
-    pub(super) fn add(&mut self, at_ms: u64, has_failed: bool) {
+    pub(crate) fn add(&mut self, at_ms: u64, has_failed: bool) {
         self.records += 1;
         if has_failed {
             self.failures += 1;
@@ -34,7 +36,7 @@ impl Counts {
         }
     }
 
-    pub(super) fn add_timed(&mut self, at_ms: u64, duration_ns: u64, has_failed: bool) {
+    pub(crate) fn add_timed(&mut self, at_ms: u64, duration_ns: u64, has_failed: bool) {
         self.add(at_ms, has_failed);
         let bucket = ((duration_ns as f64 / 1e3).log2() * BUCKETS_PER_DOUBLING).round() as u8;
         // The last bucket also limits the sum, so that one span with a wrong clock does not count as years.
@@ -49,42 +51,42 @@ impl Counts {
         }
     }
 
-    pub(super) fn merge(mut self, other: &Counts) -> Counts {
+    pub(crate) fn merge(mut self, other: &Counts) -> Counts {
         for (bucket, count) in &other.buckets {
             self.add_to_bucket(*bucket, *count);
         }
         self.records = self.records.saturating_add(other.records);
         self.failures = self.failures.saturating_add(other.failures);
+        self.client_errors = self.client_errors.saturating_add(other.client_errors);
         self.total_ms += other.total_ms;
         self.first_failure_ms = self.first_failure_ms.into_iter().chain(other.first_failure_ms).min();
         self
     }
 
-    pub(super) fn failed_share(&self) -> f64 {
+    pub(crate) fn failed_share(&self) -> f64 {
         self.failures as f64 / self.records.max(1) as f64
     }
 
-    pub(super) fn mean_ms(&self) -> f64 {
+    pub(crate) fn mean_ms(&self) -> f64 {
         self.total_ms / self.records.max(1) as f64
     }
 
-    pub(super) fn p95_ms(&self) -> Option<f64> {
+    pub(crate) fn p95_ms(&self) -> Option<f64> {
+        self.percentile_ms(95)
+    }
+
+    pub(crate) fn percentile_ms(&self, percent: u64) -> Option<f64> {
         let timed = self.longer_than(0.0);
         let mut below = 0;
         let (bucket, _) = self.buckets.iter().find(|(_, count)| {
             below += u64::from(*count);
-            100 * below >= 95 * timed
+            100 * below >= percent * timed
         })?;
         Some(bucket_ms(*bucket))
     }
 
-    pub(super) fn longer_than(&self, ms: f64) -> u64 {
+    pub(crate) fn longer_than(&self, ms: f64) -> u64 {
         let longer = self.buckets.iter().filter(|(bucket, _)| bucket_ms(*bucket) > ms);
         longer.map(|(_, count)| u64::from(*count)).sum()
-    }
-
-    /// Frees the histogram, which is most of the size.
-    pub(super) fn forget_durations(&mut self) {
-        self.buckets = Vec::new();
     }
 }

@@ -1,0 +1,238 @@
+//! `/api/v1/search/count`, `patterns` and `terms`: counts the records of all nodes, and explains a search.
+//!
+//! Nodes count in rounds of about a second, through [`ROUND_PATH`]. A further round names the nodes that have not
+//! finished, each with its cursor. A node that fails is named in the response, and does not fail the count. An edge
+//! that forwards the signal is not asked, because its core has counted its records.
+
+use crate::api_error::{ApiError, json, typed};
+use crate::explore::{filter, trace_query};
+use crate::nodes::{Gathering, Scope};
+use crate::query_string::Query;
+use crate::{App, blocking};
+use api::{CoveredRange, NodeAnswer, PatternsResponse, Searched};
+use axum::extract::State;
+use axum::response::Response;
+use http::{StatusCode, Uri};
+use model::signal::Signal;
+use model::sort::CompactSort;
+use peers::query::Signals;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use telemetry::unix_ms;
+use view::disk::{Aggregation, Paging, Records, Request, Round, SpanDetail, Storage, Sums};
+use view::{Grid, Grouping, ServiceRange, SpanChoice, TREND_POINTS, TraceQuery};
+
+pub(super) const ROUND_PATH: &str = "/api/v1/search/round";
+pub(super) const DEFAULT_WAIT_MS: u64 = 20_000;
+const DEFAULT_GROUPS: usize = 100;
+const FIELDS_MAX: usize = 4;
+/// The cursors of this many nodes fit into one request. Further nodes continue in a later round.
+const CURSORS_MAX: usize = 500;
+
+type ApiResult = Result<Response, ApiError>;
+
+fn records(query: &Query) -> Result<Records, ApiError> {
+    let spans = |spans| {
+        query.refuse(&["level", "pattern", "label.", "trace_id"], "applies only to records=lines")?;
+        let query = TraceQuery { spans, ..trace_query(query)? };
+        Ok(Records::Spans { query, trace_ids: Vec::new(), detail: SpanDetail::Brief })
+    };
+    match query.text("records") {
+        "" | "lines" => {
+            query.refuse(&["status", "min_ms"], "applies only to records=spans and records=requests")?;
+            Ok(Records::Lines { filter: filter(query)?, with_context: false })
+        }
+        "spans" => spans(SpanChoice::All),
+        "requests" => spans(SpanChoice::Requests),
+        _ => Err(ApiError::bad("records must be lines, spans or requests")),
+    }
+}
+
+fn range_ms(query: &Query, start: &str) -> Result<[u64; 2], ApiError> {
+    Ok([query.number(start)?.unwrap_or(0), query.number("to_ms")?.unwrap_or(0)])
+}
+
+fn grouping(query: &Query) -> Result<Grouping, ApiError> {
+    let by = query.list("by");
+    if by.len() > FIELDS_MAX {
+        return Err(ApiError::bad(format!("by may have at most {FIELDS_MAX} fields")));
+    }
+    let [from_ms, to_ms] = range_ms(query, "start_ms")?;
+    let too_many = || ApiError::bad(format!("step_ms must divide the range into 1 to {} columns", Grid::COLUMNS_MAX));
+    let grid = match (query.number("step_ms")?, query.number("columns")?) {
+        (Some(step_ms), _) => Grid::with_step(from_ms, to_ms, step_ms).ok_or_else(too_many)?,
+        (None, Some(columns)) => Grid::about(from_ms, to_ms, columns),
+        (None, None) => Grid::default(),
+    };
+    Ok(Grouping { by, grid })
+}
+
+/// Every node derives the same aggregation from the query that [`with_range`] has completed.
+fn aggregation(query: &Query) -> Result<Aggregation, ApiError> {
+    let [from_ms, to_ms] = range_ms(query, "start_ms")?;
+    let [name, route] = ["name", "route"].map(|key| query.text(key).to_owned());
+    Ok(match query.text("sums") {
+        "patterns" => Aggregation::Patterns(Grid::parts(from_ms, to_ms, TREND_POINTS)),
+        "services" => Aggregation::Services(ServiceRange { from_ms, to_ms, name, route }),
+        _ => Aggregation::Groups(grouping(query)?),
+    })
+}
+
+/// Runs this node's round, or returns `None` if the query continues only other nodes.
+async fn own_round(app: &App, query: &Query) -> Result<Option<Round>, ApiError> {
+    let node = &app.parts.node;
+    let cursors = query.list("cursors");
+    let cursor = cursors.iter().find_map(|entry| entry.strip_prefix(&node.id)?.strip_prefix('.')?.parse().ok());
+    if cursor.is_none() && !cursors.is_empty() {
+        return Ok(None);
+    }
+    let (store, config) = app.parts.wal.store()?;
+    let view = app.parts.view.clone();
+    let request = Request { records: records(query)?, paging: Paging::default(), node: node.name.clone(), view };
+    let mut round = app.searcher.count(Storage::of(&store, &config), request, aggregation(query)?, cursor).await?;
+    round.node_id.clone_from(&node.id);
+    Ok(Some(round))
+}
+
+pub(super) async fn round(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
+    let query = Query::parse(uri.query());
+    if query.text("version") != Round::VERSION {
+        return Err(ApiError::bad("it counts in another format; run the same version on all nodes"));
+    }
+    let round = own_round(&app, &query).await?;
+    blocking(move || typed(StatusCode::OK, "application/msgpack", round.map(|it| it.encode()).unwrap_or_default()))
+        .await
+}
+
+/// A node that has more to count.
+struct Unfinished {
+    name: String,
+    cursor: u64,
+    reached_ms: u64,
+}
+
+/// The rounds of all nodes so far.
+#[derive(Default)]
+struct Total {
+    sums: Sums,
+    searched: Searched,
+    /// The nodes by their IDs.
+    unfinished: BTreeMap<String, Unfinished>,
+}
+
+impl Total {
+    async fn add(mut self, round: Option<Round>) -> Result<Total, ApiError> {
+        let Some(round) = round else { return Ok(self) };
+        round.report(&mut self.searched);
+        let name = round.node_name().to_owned();
+        match round.next {
+            Some(cursor) => {
+                self.unfinished.insert(round.node_id, Unfinished { name, cursor, reached_ms: round.reached_ms })
+            }
+            None => self.unfinished.remove(&round.node_id),
+        };
+        blocking(move || {
+            self.sums.merge(round.sums);
+            self
+        })
+        .await
+    }
+
+    /// Notes the failures of a round. In a later round, those of the nodes that had finished do not matter.
+    fn add_failures(&mut self, mut nodes: Vec<NodeAnswer>, is_first: bool) {
+        nodes.retain(|node| is_first || self.unfinished.values().any(|it| it.name == node.name));
+        self.searched.add_failures(&Searched { nodes, ..Searched::default() });
+    }
+
+    /// Gives up on the nodes that were asked for a round, and have not responded with a new cursor.
+    fn give_up(&mut self, silent: impl Iterator<Item = String>) {
+        for Unfinished { name, .. } in silent.filter_map(|id| self.unfinished.remove(&id)) {
+            let node = self.searched.nodes.iter_mut().find(|node| node.name == name);
+            if let Some(node) = node {
+                node.error.get_or_insert_with(|| "it has left before it had counted all of its records".into());
+            }
+        }
+    }
+}
+
+/// Adds the rounds of all nodes in the scope, until all have finished or `wait_ms` has passed.
+pub(super) async fn total(app: &App, query: &Query) -> Result<(Sums, Searched), ApiError> {
+    let scope = Scope::of(query, Scope::Cluster)?;
+    let counted = Some(Signals::of(&[records(query)?.signal()]));
+    aggregation(query)?;
+    let wait = Duration::from_millis(query.number("wait_ms")?.unwrap_or(DEFAULT_WAIT_MS));
+    let begun = Instant::now();
+    let parse = |body: &[u8]| (!body.is_empty()).then(|| Round::decode(body)).transpose();
+    let mut total = Total::default();
+    loop {
+        let mut silent: Vec<String> = total.unfinished.keys().take(CURSORS_MAX).cloned().collect();
+        let cursors: Vec<String> = silent.iter().map(|id| format!("{id}.{}", total.unfinished[id].cursor)).collect();
+        let asked = query.clone().with("version", Round::VERSION).with("cursors", &cursors.join(","));
+        let (own, others) =
+            tokio::join!(own_round(app, &asked), Gathering::begin(app, scope, counted, ROUND_PATH, &asked));
+        total = total.add(own?).await?;
+        silent.retain(|id| *id != app.parts.node.id);
+        if let Some(mut others) = others {
+            while let Some((round, _)) = others.next(parse).await {
+                silent.retain(|id| round.as_ref().is_none_or(|round| round.node_id != *id));
+                total = total.add(round).await?;
+            }
+            total.add_failures(others.nodes(), cursors.is_empty());
+        }
+        total.give_up(silent.into_iter());
+        if total.unfinished.is_empty() || begun.elapsed() >= wait {
+            break;
+        }
+    }
+    let Total { sums, mut searched, unfinished } = total;
+    searched.has_more = !unfinished.is_empty();
+    searched.reached_ms = unfinished.values().map(|node| node.reached_ms).max().unwrap_or(0);
+    searched.nodes[1..].compact_sort_by(|a, b| a.name.cmp(&b.name));
+    Ok((sums, searched))
+}
+
+/// Returns the time of the earliest of these records on any node, or `None` if there are none.
+pub(super) async fn earliest_ms(app: &App, scope: &str, records: &str) -> Result<Option<u64>, ApiError> {
+    let nothing =
+        Query::default().with("scope", scope).with("records", records).with("to_ms", "0").with("wait_ms", "0");
+    let (sums, searched) = total(app, &nothing).await?;
+    Ok(searched.nodes.iter().filter_map(|node| node.held_since_ms).chain(sums.earliest_ms).min())
+}
+
+/// Fixes the time range of the columns as `start_ms` and `to_ms`. By default it lasts from the oldest record until now.
+async fn with_range(app: &App, query: Query) -> Result<Query, ApiError> {
+    let to_ms = query.number("to_ms")?.unwrap_or_else(unix_ms);
+    let start_ms = match query.number("from_ms")? {
+        Some(from_ms) if from_ms > to_ms => return Err(ApiError::bad("from_ms is after to_ms, or in the future")),
+        Some(from_ms @ 1..) => from_ms,
+        _ => earliest_ms(app, query.text("scope"), query.text("records")).await?.map_or(to_ms, |ms| ms.min(to_ms)),
+    };
+    Ok(query.with("start_ms", &start_ms.to_string()).with("to_ms", &to_ms.to_string()))
+}
+
+pub(super) async fn count(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
+    let mut query = Query::parse(uri.query());
+    if !query.text("step_ms").is_empty() || !query.text("columns").is_empty() {
+        query = with_range(&app, query).await?;
+    }
+    let limit = query.number("limit")?.unwrap_or(DEFAULT_GROUPS);
+    let grouping = grouping(&query)?;
+    let (sums, searched) = total(&app, &query).await?;
+    blocking(move || json(StatusCode::OK, &sums.groups.into_response(&grouping, limit, searched))).await
+}
+
+pub(super) async fn patterns(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
+    let query = with_range(&app, Query::parse(uri.query()).with("sums", "patterns")).await?;
+    let [from_ms, to_ms] = range_ms(&query, "start_ms")?;
+    let (sums, searched) = total(&app, &query).await?;
+    let covers = CoveredRange { from_ms, to_ms, evicted: 0 };
+    let response = move || PatternsResponse { searched: Some(searched), ..sums.patterns.into_response(covers) };
+    blocking(move || json(StatusCode::OK, &response())).await
+}
+
+pub(super) async fn terms(uri: Uri) -> ApiResult {
+    let query = Query::parse(uri.query());
+    let signal: Signal = records(&query)?.signal();
+    blocking(move || json(StatusCode::OK, &view::explain(query.text("q"), signal))).await
+}

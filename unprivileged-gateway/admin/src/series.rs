@@ -1,0 +1,108 @@
+//! `/api/v1/series` and `query_range`: the metrics in the local views of the nodes.
+//!
+//! With the parameter `samples`, `/api/v1/query_range` returns this node's samples for another node, which computes the
+//! rates and the sums from those of all nodes.
+
+use crate::api_error::{ApiError, json, typed};
+use crate::explore::{search_permit, view};
+use crate::nodes::{Gathering, Scope, from_json};
+use crate::query_string::Query;
+use crate::{App, blocking};
+use api::{RangeResponse, SeriesResponse};
+use axum::extract::State;
+use axum::response::Response;
+use http::{StatusCode, Uri};
+use model::signal::Signal;
+use peers::query::Signals;
+use std::sync::Arc;
+use view::{NAMES_MAX, RangeQuery, SelectedSeries, Selector, Sum};
+
+const DEFAULT_NAMES: usize = 500;
+const DEFAULT_POINTS: usize = 300;
+/// The maximum numbers of labels and of quantiles of a sum.
+const SUM_ITEMS_MAX: usize = 16;
+
+type ApiResult = Result<Response, ApiError>;
+
+async fn others(app: &App, path: &str, query: &Query) -> Result<Option<Gathering>, ApiError> {
+    let counted = Some(Signals::of(&[Signal::Metrics]));
+    Ok(Gathering::begin(app, Scope::of(query, Scope::Node)?, counted, path, query).await)
+}
+
+pub(super) async fn names(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
+    let view = view(&app)?;
+    let query = Query::parse(uri.query());
+    let limit = query.number("limit")?.unwrap_or(DEFAULT_NAMES).min(NAMES_MAX);
+    let others = others(&app, "/api/v1/series", &query).await?;
+    let permit = search_permit(&app).await?;
+    let mut names = blocking(move || view.series_names(query.text("q"), query.text("service"), limit)).await?;
+    drop(permit);
+    if let Some(mut others) = others {
+        while let Some((more, _)) = others.next(from_json::<SeriesResponse>).await {
+            names.merge(more, limit);
+        }
+        names.nodes = others.nodes();
+    }
+    Ok(json(StatusCode::OK, &names))
+}
+
+pub(super) async fn query_range(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
+    let view = view(&app)?;
+    let query = Query::parse(uri.query());
+    let range = range_query(&query)?;
+    let others = others(&app, "/api/v1/query_range", &query.clone().with("samples", SelectedSeries::VERSION)).await?;
+    let permit = search_permit(&app).await?;
+    let selector = range.selector.clone();
+    let mut selected = blocking(move || view.select_series(&selector)).await?;
+    drop(permit);
+    match query.text("samples") {
+        "" => {}
+        SelectedSeries::VERSION => {
+            return blocking(move || typed(StatusCode::OK, "application/msgpack", selected.encode())).await;
+        }
+        _ => return Err(ApiError::bad("it has samples in another format; run the same version on all nodes")),
+    }
+    let mut nodes = Vec::new();
+    if let Some(mut others) = others {
+        while let Some((more, _)) = others.next(SelectedSeries::decode).await {
+            let result;
+            (result, selected) = blocking(move || (selected.merge(more), selected)).await?;
+            if let Err(why) = result {
+                others.refuse_latest(why);
+            }
+        }
+        nodes = others.nodes();
+    }
+    let _permit = search_permit(&app).await?;
+    blocking(move || json(StatusCode::OK, &RangeResponse { nodes, ..selected.range(&range) })).await
+}
+
+fn range_query(query: &Query) -> Result<RangeQuery, ApiError> {
+    let rate = match query.text("rate") {
+        "" | "0" => false,
+        "1" => true,
+        _ => return Err(ApiError::bad("rate must be 0 or 1")),
+    };
+    Ok(RangeQuery {
+        selector: Selector::parse(query.text("query")).map_err(|e| ApiError::bad(e.to_string()))?,
+        from_ms: query.number("from_ms")?,
+        to_ms: query.number("to_ms")?,
+        max_points: query.number("max_points")?.unwrap_or(DEFAULT_POINTS),
+        rate,
+        sum: sum(query)?,
+    })
+}
+
+fn sum(query: &Query) -> Result<Option<Sum>, ApiError> {
+    let by = query.list("by");
+    let quantiles = query.list("quantiles");
+    if by.len().max(quantiles.len()) > SUM_ITEMS_MAX {
+        return Err(ApiError::bad(format!("by and quantiles may each have at most {SUM_ITEMS_MAX} items")));
+    }
+    let quantile = |text: &String| text.parse().ok().filter(|quantile| (0.0..=1.0).contains(quantile));
+    let quantiles: Option<Vec<f64>> = quantiles.iter().map(quantile).collect();
+    let quantiles =
+        quantiles.ok_or_else(|| ApiError::bad("quantiles must be numbers from 0 to 1, such as 0.5,0.99"))?;
+    let is_wanted = query.text("sum") == "1" || !by.is_empty() || !quantiles.is_empty();
+    Ok(is_wanted.then_some(Sum { by, quantiles }))
+}

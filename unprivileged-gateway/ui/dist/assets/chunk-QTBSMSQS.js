@@ -1,0 +1,1 @@
+var t=class{#t=0;#a=0;get isDue(){return Date.now()>=this.#t}async run(t,a=0){let n=++this.#a,s=Date.now();this.#t=1/0;try{await t()}finally{n===this.#a&&(this.#t=Date.now()+Math.max(a,10*(Date.now()-s)))}}};export{t as a};

@@ -1,0 +1,1 @@
+var e=performance.now(),o=()=>e=performance.now();for(let e of["pointermove","pointerdown","keydown","wheel","focus"])addEventListener(e,o,{passive:!0,capture:!0});var r=()=>performance.now()-e<2e4;export{r as a};

@@ -1,0 +1,48 @@
+// Writes terms of a search, and shows how the gateway has understood one.
+import { getJson } from '../api/client';
+import type { SearchTerms } from '../api/types';
+import { fill, h } from '../dom/element';
+import * as format from '../dom/format';
+
+export const SEARCH_HINT = 'timeout OR refused, status>=500, "a phrase", -health';
+
+/** Returns the term that selects the records in which a field has exactly this value. */
+export function fieldTerm(key: string, value: string): string {
+  const phrase = `"${value.replace(/\\+$/, '').replaceAll('"', '\\"')}"`;
+  if (!/^[\p{L}_@][\p{L}\p{N}_.@/-]*$/u.test(key)) return phrase;
+  return `${key}=${/^[\p{L}\p{N}][\p{L}\p{N}_.@/-]*$/u.test(value) ? value : phrase}`;
+}
+
+/** Returns a search that needs both. */
+export const withTerm = (q: string, term: string): string => `${/\bOR\b/.test(q) ? `(${q})` : q} ${term}`.trim();
+
+export class TermsLine {
+  readonly el = h('p.terms.dim', { hidden: true, testid: 'terms' });
+  /** The texts to highlight in the results. */
+  highlights: string[] = [];
+  #q = '';
+
+  /** `choose` replaces the search. */
+  constructor(
+    private readonly records: 'lines' | 'spans',
+    private readonly choose: (q: string) => void,
+  ) {}
+
+  /** A failure only hides the line, because the search itself reports it. */
+  async show(q: string, signal: AbortSignal): Promise<void> {
+    if (q === this.#q) return;
+    const request = () => getJson<SearchTerms>('search/terms', { q, records: this.records }, signal);
+    const terms = q.trim() ? await request().catch(() => null) : null;
+    if (signal.aborted) return;
+    this.#q = q;
+    this.highlights = terms?.highlights ?? [];
+    this.el.hidden = !terms?.description;
+    const literal = terms?.literal;
+    fill(
+      this.el,
+      `A ${this.records === 'lines' ? 'line' : 'span'} matches if: `,
+      h('bdi.t2', format.shown(terms?.description ?? '')),
+      literal && [' ', h('button.linklike', { onclick: () => this.choose(literal) }, 'Search for the text as it is')],
+    );
+  }
+}

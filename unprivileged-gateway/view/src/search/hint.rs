@@ -1,0 +1,199 @@
+//! Derives from a search what the stored bytes of a matching record must contain, so that most records and blocks need
+//! not be read.
+//!
+//! Invariant: a hint never excludes a record that matches. The exception is a match within an attribute of type bytes,
+//! which is stored raw and shown in base64.
+
+use expression::SHORT_NAMES;
+use expression::query::{Edge, NUMBER_DIGITS_MIN, Needle, Required};
+use std::ops::Range;
+
+/// An ID is indexed by this many of its first digits.
+const ID_PREFIX_DIGITS: usize = 8;
+/// The values of these fields are computed, and so are in no record as text.
+const COMPUTED_PREFIXES: [&str; 4] = ["span.", "detected_level", "severity_", "bulkhead_"];
+
+pub(crate) enum Hint {
+    /// An empty list says nothing.
+    All(Vec<Hint>),
+    Any(Vec<Hint>),
+    /// The text occurs in the encoded record. With `may_be_shared`, it may occur in its resource or labels instead.
+    Text {
+        needle: Box<Needle>,
+        may_be_shared: bool,
+    },
+    /// One of the record's texts, or of those that it shares with others, has this token. See [`tokens`].
+    Token(Vec<u8>),
+    /// The record belongs to this trace.
+    Trace([u8; 16]),
+}
+
+impl Hint {
+    pub(super) fn of(required: &Required) -> Hint {
+        match required {
+            Required::All(parts) => Hint::All(parts.iter().map(Hint::of).filter(|hint| !hint.is_empty()).collect()),
+            Required::Any(parts) => Hint::any(parts.iter().map(Hint::of).collect()),
+            Required::Text { needle, may_be_id: false } => Hint::of_needle(needle, false),
+            Required::Text { needle, may_be_id: true } => match crate::text_search::trace_id(&needle.literal) {
+                Some(id) => Hint::any(vec![Hint::Trace(id), Hint::of_needle(needle, false)]),
+                // A whole number is compared only with an ID of its own length.
+                None if needle.edges[1] == Edge::Digit && needle.literal.len() != 16 => Hint::of_needle(needle, false),
+                None => Hint::All(Vec::new()),
+            },
+            Required::Value { key, .. } if is_computed(key) => Hint::All(Vec::new()),
+            Required::Value { needle, .. } => Hint::of_needle(needle, true),
+        }
+    }
+
+    fn any(hints: Vec<Hint>) -> Hint {
+        if hints.iter().any(Hint::is_empty) { Hint::All(Vec::new()) } else { Hint::Any(hints) }
+    }
+
+    fn of_needle(needle: &Needle, may_be_shared: bool) -> Hint {
+        let literal = needle.literal.as_bytes();
+        let mut hints = Vec::new();
+        tokens(literal, &mut |range, token| {
+            let is_number = token.iter().all(u8::is_ascii_digit);
+            let may_begin_earlier = range.start == 0 && needle.edges[0] == Edge::Open;
+            let may_go_on = is_number && range.end == literal.len() && needle.edges[1] == Edge::Open;
+            // In JSON, the digits of an escape such as `\u0026` join those of the token.
+            let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b" _-./:".contains(byte);
+            let may_follow_escape = may_be_shared && !literal[..range.start].last().is_none_or(is_plain);
+            if !may_begin_earlier && !may_go_on && !may_follow_escape {
+                hints.push(Hint::Token(token.to_vec()));
+            }
+        });
+        // JSON may escape any other character, and a list or a map gets its punctuation only when it is decoded.
+        let parts = needle.literal.split(|c: char| !c.is_ascii_alphanumeric() && !" _-.".contains(c));
+        let part = parts.filter(|part| is_stored_as_written(part)).max_by_key(|part| part.len());
+        hints.extend(part.map(|part| Hint::Text { needle: Box::new(Needle::plain(part)), may_be_shared }));
+        Hint::All(hints)
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        matches!(self, Hint::All(hints) if hints.is_empty())
+    }
+
+    /// Whether any text in it passes the test, which also gets `may_be_shared`.
+    pub(crate) fn any_text(&self, test: &dyn Fn(&Needle, bool) -> bool) -> bool {
+        match self {
+            Hint::All(hints) | Hint::Any(hints) => hints.iter().any(|hint| hint.any_text(test)),
+            Hint::Text { needle, may_be_shared } => test(needle, *may_be_shared),
+            Hint::Token(_) | Hint::Trace(_) => false,
+        }
+    }
+
+    /// Whether a record within these encoded bytes can match, unless a value that it shares with others does.
+    pub(crate) fn may_be_in(&self, encoded: &[u8]) -> bool {
+        // A colour code may split a word. Its first bytes also occur in IDs, so the final `m` is required.
+        let has_colour = || {
+            memchr::memmem::find_iter(encoded, b"\x1b[")
+                .any(|at| encoded[at + 2..].iter().find(|byte| !matches!(byte, b'0'..=b';')) == Some(&b'm'))
+        };
+        self.has_texts(encoded) || has_colour()
+    }
+
+    fn has_texts(&self, encoded: &[u8]) -> bool {
+        match self {
+            Hint::All(hints) => hints.iter().all(|hint| hint.has_texts(encoded)),
+            Hint::Any(hints) => hints.iter().any(|hint| hint.has_texts(encoded)),
+            Hint::Text { needle, .. } => needle.is_in(encoded),
+            Hint::Token(_) | Hint::Trace(_) => true,
+        }
+    }
+}
+
+fn is_computed(key: &str) -> bool {
+    let is_label = ["namespace", "pod", "container", "node", "hostname", "service", "line", "name"].contains(&key);
+    !is_label && SHORT_NAMES.iter().any(|short| short.name == key)
+        || COMPUTED_PREFIXES.iter().any(|prefix| key.starts_with(prefix))
+}
+
+/// Numbers, IDs and constants become text only when a record is decoded.
+fn is_stored_as_written(text: &str) -> bool {
+    // A number has at most two minus signs, so a UUID is not one.
+    let is_no_number = text.matches('-').count() > 2;
+    (is_no_number || text.chars().any(|c| c.is_alphabetic() && !c.is_ascii_hexdigit()))
+        && !"true false null nan -infinity".contains(&text.to_ascii_lowercase())
+}
+
+/// Visits what an index holds of the numbers and IDs in a text, each with its place: every run of at least
+/// [`NUMBER_DIGITS_MIN`] digits, and the beginning of every longer run of hexadecimal digits in lower case.
+#[inline]
+pub(crate) fn tokens(text: &[u8], visit: &mut impl FnMut(Range<usize>, &[u8])) {
+    let mut end = 0;
+    while let Some(digit) = next_digit(text, end) {
+        let start = digit - text[end..digit].iter().rev().take_while(|byte| byte.is_ascii_hexdigit()).count();
+        end = digit + text[digit..].iter().take_while(|byte| byte.is_ascii_hexdigit()).count();
+        if end - start < NUMBER_DIGITS_MIN {
+            continue;
+        }
+        let mut at = start;
+        for number in text[start..end].split(|byte| !byte.is_ascii_digit()) {
+            if number.len() >= NUMBER_DIGITS_MIN {
+                visit(at..at + number.len(), number);
+            }
+            at += number.len() + 1;
+        }
+        if let Some(prefix) = text[start..end].first_chunk::<ID_PREFIX_DIGITS>()
+            && digit < start + ID_PREFIX_DIGITS
+            && !prefix.iter().all(u8::is_ascii_digit)
+        {
+            visit(start..start + ID_PREFIX_DIGITS, &prefix.map(|byte| byte.to_ascii_lowercase()));
+        }
+    }
+}
+
+#[inline]
+fn next_digit(text: &[u8], from: usize) -> Option<usize> {
+    // The fold has no branches, so it tests all bytes of a chunk at once.
+    let has_digit = |chunk: &&[u8; 16]| chunk.iter().fold(false, |any, byte| any | byte.is_ascii_digit());
+    let skipped = 16 * text[from..].as_chunks().0.iter().take_while(|chunk| !has_digit(chunk)).count();
+    text[from + skipped..].iter().position(u8::is_ascii_digit).map(|at| from + skipped + at)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::search::Search;
+    use model::signal::Signal;
+
+    fn hint(query: &str) -> Hint {
+        Search::new(query, Signal::Logs).hint
+    }
+
+    fn wanted_tokens(hint: &Hint) -> Vec<String> {
+        match hint {
+            Hint::All(hints) | Hint::Any(hints) => hints.iter().flat_map(wanted_tokens).collect(),
+            Hint::Token(token) => vec![String::from_utf8(token.clone()).unwrap()],
+            _ => Vec::new(),
+        }
+    }
+
+    #[test]
+    fn bytes_are_skipped_only_for_a_word_that_would_be_in_them() {
+        for query in ["47 refund", "refund OR declined", "customer=globex", "0af76519-16cd-43dd-8448-eb211c80319c"] {
+            assert!(!hint(query).may_be_in(b"checkout"), "{query}");
+        }
+        for query in ["47 true level=error -refund /x+/ CHECK", "refund OR 47", "NOT refund", "kind=server"] {
+            assert!(hint(query).may_be_in(b"checkout"), "{query}");
+        }
+        assert!(hint("refund").may_be_in(b"re\x1b[1mfund"));
+    }
+
+    #[test]
+    fn only_a_number_or_an_id_whose_ends_are_known_is_looked_up() {
+        for (query, expected) in [
+            ("480100", &["480100"][..]),
+            ("order-480100", &["480100"]),
+            ("order=480100", &["480100"]),
+            ("0AF76519-16cd-43dd-8448-EB211C80319c", &["76519", "80319", "eb211c80"]),
+            ("order=订单12345", &[]),
+            ("48010*", &[]),
+            ("4801", &[]),
+            ("af765191", &[]),
+        ] {
+            assert_eq!(wanted_tokens(&hint(query)), expected, "{query}");
+        }
+    }
+}
