@@ -19,6 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use store::release::{self, ReleaseRequest, Selection};
 use tokio::time::{Instant, timeout};
+use view::disk::Storage;
 
 const PATH: &str = "/api/v1/release";
 /// How long a node waits for its search before it responds.
@@ -76,7 +77,8 @@ async fn round(app: &App, job: u64, query: &Query) -> Result<ReleaseResponse, Ap
     let request = request_of(query)?;
     let scope = Scope::of(query, Scope::Cluster)?;
     let (store, config) = app.parts.wal.store()?;
-    let mut progress = store.release(job, config, request);
+    let frames = app.searcher.for_release(Storage::of(&store, &config), request.selection.clone());
+    let mut progress = store.release(job, config, request, frames);
     // Only these parameters are passed on, because the query may also have the client's token.
     let keys = ["trace_id", "namespace", "pod", "service", "from_ms", "to_ms", "destination", "dry_run"];
     let passed = keys.into_iter().fold(Query::default(), |passed, key| passed.with(key, query.text(key)));

@@ -65,10 +65,6 @@ impl Matcher {
         }
     }
 
-    pub fn selection(&self) -> &Selection {
-        &self.selection
-    }
-
     /// Whether the trace ID occurs in these bytes, or none is selected.
     pub fn has_trace(&self, bytes: &[u8]) -> bool {
         self.trace.as_ref().is_none_or(|forms| forms.iter().any(|form| form.find(bytes).is_some()))

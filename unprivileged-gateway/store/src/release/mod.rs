@@ -16,9 +16,11 @@ pub use process::release::{Selection, trace_id};
 use crate::Store;
 use api::{NodeAnswer, ReleaseResponse};
 use config::Config;
+use model::signal::Signal;
 use notes::Notes;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::watch;
@@ -35,6 +37,17 @@ pub struct ReleaseRequest {
     pub destination: String,
     pub is_dry_run: bool,
 }
+
+/// Frames of one WAL that may hold selected records.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FrameRange {
+    pub seqs: Range<u64>,
+    /// The frame in which the oldest line begins that is unfinished before these frames.
+    pub read_from: Option<u64>,
+}
+
+/// Returns the frames of a WAL that a release must read, oldest first. It may block.
+pub type FrameSearch = Box<dyn Fn(Signal, &wal::Log) -> Result<Vec<FrameRange>, String> + Send>;
 
 /// The result of a release on this node so far. It is final once `is_running` is false.
 pub type Progress = watch::Receiver<ReleaseResponse>;
@@ -86,7 +99,7 @@ impl Drop for Reporter {
 
 impl Store {
     /// Starts a release, unless one with the ID `job` is known. It must be called within a Tokio runtime.
-    pub fn release(&self, job: u64, config: Arc<Config>, request: ReleaseRequest) -> Progress {
+    pub fn release(&self, job: u64, config: Arc<Config>, request: ReleaseRequest, frames: FrameSearch) -> Progress {
         let mut jobs = self.0.releases.jobs.lock();
         if let Some((_, progress)) = jobs.iter().find(|(known, _)| *known == job) {
             return progress.clone();
@@ -107,7 +120,7 @@ impl Store {
         let runtime = tokio::runtime::Handle::current();
         let spawned = std::thread::Builder::new().name("release".into()).spawn(move || {
             let _turn = store.0.releases.turn.lock();
-            let error = search::run(&store, &runtime, &config, &request, &reporter.0).err();
+            let error = search::run(&store, &runtime, &config, &request, &frames, &reporter.0).err();
             let ReleaseResponse { logs, spans, is_cut, .. } = *reporter.0.borrow();
             let Selection { trace_id, namespace, pod, service, .. } = &request.selection;
             let trace_id = trace_id.map(|id| format!("{:032x}", u128::from_be_bytes(id)));

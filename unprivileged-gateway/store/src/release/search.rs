@@ -3,10 +3,8 @@
 //! A record is copied if the destination's `where` rejected it when it was passed, if it meets the conditions that
 //! `release_ignores` does not name, and if no earlier copy has it. A release keeps one batch of frames and the keys of
 //! the earlier copies in memory.
-//!
-//! Limitation: frames received more than [`EARLY_NS`] before the selected time are not searched.
 
-use super::ReleaseRequest;
+use super::{FrameRange, FrameSearch, ReleaseRequest};
 use crate::append::PUSH_REFUSED_FROM;
 use crate::reader::BATCH_BYTES;
 use crate::reader::file_lines::{self, Chunk, OTLP_LINE_BYTES};
@@ -32,11 +30,8 @@ use std::time::{Duration, Instant};
 use telemetry::now_ns;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
-use wal::inspect::LogView;
 use wal::{Appended, DestinationId, Frame, Log, NewFrame, SkipReason};
 
-/// How far the clock of a sender may be ahead.
-const EARLY_NS: u64 = 60_000_000_000;
 /// The maximum number of log lines, and of spans, that one release copies on one node.
 const RECORDS_MAX: u64 = 100_000;
 /// The maximum number of keys of earlier copies in one WAL, which take about 36 MiB.
@@ -48,16 +43,6 @@ const UNSYNCED_BYTES_MAX: usize = 1 << 20;
 
 /// Receives each frame that is read, and the number of damaged records before it.
 type FrameVisitor<'a> = &'a mut dyn FnMut(Option<&Frame>, u64) -> Result<ControlFlow<()>, String>;
-
-/// Passes the frames that may hold selected records to `visit`, oldest first. A line of a file can span several chunks,
-/// so the chunks of a file that may have a match must be passed without gaps.
-fn find_frames(log: &Log, matcher: &Matcher, visit: FrameVisitor<'_>) -> Result<(), String> {
-    // A record may arrive at any time after its own, so the search continues to the end.
-    let from = matcher.selection().time.start().saturating_sub(EARLY_NS);
-    let view = LogView::live(log).map_err(unreadable)?;
-    let first = view.segments().take_while(|segment| segment.first_time <= from).last();
-    read_frames(log, first.map_or(0, |segment| segment.first_seq)..view.next_seq, visit)
-}
 
 fn read_frames(log: &Log, seqs: Range<u64>, visit: FrameVisitor<'_>) -> Result<(), String> {
     let mut reader = log.reader(seqs.start);
@@ -87,6 +72,7 @@ pub(super) fn run(
     runtime: &Handle,
     config: &Config,
     request: &ReleaseRequest,
+    frames: &FrameSearch,
     progress: &watch::Sender<ReleaseResponse>,
 ) -> Result<(), String> {
     let all = config.send.all().map(|(name, to)| (DestinationId::new(to.kind().name(), name), to));
@@ -117,7 +103,8 @@ pub(super) fn run(
             let unsynced = (!request.is_dry_run).then(Vec::new);
             let writer = CopyWriter { store, runtime, shard, progress, unsynced, unsynced_bytes: 0 };
             let mut search = ShardSearch { finder, targets, writer, allowance, deadline };
-            search.run(file_lines::assembler(file_lines::open_line_bytes(config), OTLP_LINE_BYTES))?;
+            let assembler = file_lines::assembler(file_lines::open_line_bytes(config), OTLP_LINE_BYTES);
+            search.run(&frames(signal, &shard.log)?, &assembler)?;
             allowance = search.allowance;
         }
     }
@@ -295,25 +282,40 @@ struct ShardSearch<'a> {
 }
 
 impl ShardSearch<'_> {
-    fn run(&mut self, mut assembler: LineAssembler) -> Result<(), String> {
+    fn run(&mut self, ranges: &[FrameRange], assembler: &LineAssembler) -> Result<(), String> {
         let log = &self.writer.shard.log;
         let notes = &self.writer.store.0.releases.notes;
         for range in notes.copies(log).map_err(unreadable)? {
-            read_frames(log, range, &mut |frame, _| self.note_copy(frame, &assembler))?;
+            read_frames(log, range, &mut |frame, _| self.note_copy(frame, assembler))?;
         }
-        let searched = find_frames(log, self.finder.matcher, &mut |frame, damaged| {
+        let searched = ranges.iter().try_for_each(|range| self.copy_range(range, assembler.new_empty()));
+        let synced = self.writer.sync();
+        // Listing the new copies now saves the next release from reading everything that arrives until then.
+        let listed = notes.copies(log).map(drop).map_err(unreadable);
+        searched.and(synced).and(listed)
+    }
+
+    fn copy_range(&mut self, range: &FrameRange, mut assembler: LineAssembler) -> Result<(), String> {
+        if self.allowance == 0 && self.writer.progress.borrow().is_cut {
+            return Ok(());
+        }
+        let first_seq = range.read_from.unwrap_or(range.seqs.start);
+        read_frames(&self.writer.shard.log, first_seq..range.seqs.end, &mut |frame, damaged| {
             self.writer.progress.send_if_modified(|response| {
                 response.unreadable += damaged;
                 false
             });
             // Records that an edge has released are routed as released ones already.
-            let original = frame.filter(|frame| mark(frame.codec, &frame.payload).is_none());
-            original.map_or(Ok(ControlFlow::Continue(())), |frame| self.copy_from(frame, &mut assembler))
-        });
-        let synced = self.writer.sync();
-        // Listing the new copies now saves the next release from reading everything that arrives until then.
-        let listed = notes.copies(log).map(drop).map_err(unreadable);
-        searched.and(synced).and(listed)
+            match frame.filter(|frame| mark(frame.codec, &frame.payload).is_none()) {
+                Some(frame) if frame.seq >= range.seqs.start => return self.copy_from(frame, &mut assembler),
+                earlier => {
+                    if let Some(chunk) = earlier.and_then(Chunk::open) {
+                        chunk.read_open_lines(&mut assembler);
+                    }
+                }
+            }
+            Ok(ControlFlow::Continue(()))
+        })
     }
 
     fn check_limits(&self) -> Result<(), String> {

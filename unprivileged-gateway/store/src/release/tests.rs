@@ -74,12 +74,16 @@ impl Node {
 
     /// Releases a trace, or else the whole pod.
     fn start(&self, job: u64, trace: &str) -> Progress {
+        self.start_in(job, trace, FrameRange { seqs: 0..self.log().stats().synced_seq, read_from: None })
+    }
+
+    fn start_in(&self, job: u64, trace: &str, range: FrameRange) -> Progress {
         let pod = "web".to_owned();
         let namespace = "shop".to_owned();
         let service = String::new();
         let selection = Selection { trace_id: trace_id(trace), namespace, pod, service, time: 0..=u64::MAX };
         let request = ReleaseRequest { selection, destination: String::new(), is_dry_run: false };
-        self.store.release(job, self.config.clone(), request)
+        self.store.release(job, self.config.clone(), request, Box::new(move |_, _| Ok(vec![range.clone()])))
     }
 
     async fn release(&self, trace: &str) -> ReleaseResponse {
@@ -135,6 +139,21 @@ async fn a_line_that_spans_chunks_is_released_whole_and_once() {
     let overlapping = node.release("").await;
     assert_eq!((overlapping.logs, overlapping.released_earlier), (1, 1));
     assert_eq!(node.released(), [&traced, "DEBUG other"]);
+    node.store.close();
+}
+
+#[tokio::test]
+async fn only_the_lines_that_end_in_the_found_frames_are_released() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut node = Node::open(dir.path(), "main", HOLDS_DEBUG);
+    let text = lines(&["DEBUG before", "DEBUG within"]);
+    let (first, second) = text.split_at(text.len() - 5);
+    for bytes in [first, second, &lines(&["DEBUG after"])] {
+        node.write(bytes).await;
+    }
+    let seq = node.frames()[0].seq;
+    finished(node.start_in(new_job(), "", FrameRange { seqs: seq + 1..seq + 2, read_from: Some(seq) })).await;
+    assert_eq!(node.released(), ["DEBUG within"]);
     node.store.close();
 }
 

@@ -4,8 +4,8 @@
 //! them. A search makes the tables that are missing, and reads every block of a segment without filters.
 
 use super::file::{self, Filters};
-use super::filter::{Blocks, FilterWriter, Wanted};
-use super::table::{self, Block, Table};
+use super::filter::{FilterWriter, Selected, Wanted};
+use super::table::{self, Extent, Table};
 use super::walk::{Visitor, Walker};
 use super::worker::{Stopped, Turn};
 use config::Config;
@@ -92,14 +92,14 @@ fn file_name(log: &Log, segment: &SegmentInfo) -> String {
 }
 
 impl Indexed {
-    /// Walks the records of a block, and returns the number of those that are unreadable.
-    pub(super) fn read(&self, block: &Block, walker: &mut Walker, visitor: &mut impl Visitor) -> u64 {
-        let mut unread = block.items.end.saturating_sub(block.items.start);
-        let mut reader = match self.log.read_segment(&self.segment, block.offsets.clone()) {
+    /// Walks the records of an extent, and returns the number of those that are unreadable.
+    pub(super) fn read(&self, extent: &Extent, walker: &mut Walker, visitor: &mut impl Visitor) -> u64 {
+        let mut unread = extent.items.end.saturating_sub(extent.items.start);
+        let mut reader = match self.log.read_segment(&self.segment, extent.offsets.clone()) {
             Ok(reader) => reader,
             Err(error) => return if error.kind() == io::ErrorKind::NotFound { 0 } else { unread },
         };
-        walker.seek(&self.log, block.read_from, block.first_seq);
+        walker.seek(&self.log, extent.read_from, extent.first_seq);
         let mut has_damage = false;
         for (_, frame) in &mut reader {
             if walker.walk(&frame, visitor) {
@@ -161,11 +161,11 @@ impl Catalog {
         }
     }
 
-    /// Returns the blocks of a segment that may have a match. Damaged filters are removed, to be made again.
-    pub(super) fn blocks(&self, indexed: &Indexed, wanted: &Wanted) -> Option<Blocks> {
+    /// Returns the sections of a segment that may have a match. Damaged filters are removed, to be made again.
+    pub(super) fn select(&self, indexed: &Indexed, wanted: &Wanted) -> Option<Selected> {
         let entry = indexed.entry.as_ref().filter(|_| !wanted.is_everything())?;
         let filters = entry.filters.as_ref()?;
-        filters.blocks(wanted).or_else(|| {
+        filters.select(wanted).or_else(|| {
             let entry = Entry { table: entry.table.clone(), filters: None, stamp: entry.stamp, is_unwritable: false };
             self.0.lock().insert(file_name(&indexed.log, &indexed.segment), Arc::new(entry));
             if std::fs::remove_file(&filters.path).is_ok() {

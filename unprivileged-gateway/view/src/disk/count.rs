@@ -209,17 +209,15 @@ impl<'a> Count<'a> {
                 block.is_damaged || !self.summarised.contains(&from) || !self.summarised.contains(&to)
             })
         };
-        let mut blocks: Vec<_> = entry.table.blocks.iter().enumerate().filter(|(_, block)| is_open(block)).collect();
-        if !blocks.is_empty()
-            && let Some(allowed) = catalog.blocks(indexed, &self.matcher.wanted)
-        {
-            blocks.retain(|(number, block)| block.is_damaged || allowed >> number & 1 == 1);
-        }
-        indexed.log.read_ahead(&indexed.segment, blocks.iter().map(|(_, block)| block.offsets.clone()));
+        let blocks: Vec<_> = entry.table.blocks.iter().enumerate().filter(|(_, block)| is_open(block)).collect();
+        let selected = if blocks.is_empty() { None } else { catalog.select(indexed, &self.matcher.wanted) };
+        let extents: Vec<_> =
+            blocks.iter().flat_map(|(number, block)| block.extents(*number, selected.as_ref())).collect();
+        indexed.log.read_ahead(&indexed.segment, extents.iter().map(|extent| extent.offsets.clone()));
         let mut unreadable = 0;
-        for (_, block) in blocks {
+        for extent in &extents {
             turn.pass()?;
-            unreadable += indexed.read(block, walker, self);
+            unreadable += indexed.read(extent, walker, self);
         }
         if let Counter::Services(replay) = &mut self.counter {
             replay.end_segment();

@@ -3,9 +3,10 @@
 //! The header and each page have a checksum, and that of a page also covers the header. So a file needs no sync: one
 //! that is torn, damaged or stale is recognised and built again. The layout may change with any release.
 
-use super::filter::{Blocks, FilterWriter, Layout, PAGE_ROWS, Wanted};
+use super::filter::{Blocks, FilterWriter, Layout, PAGE_ROWS, Selected, Wanted};
 use super::table::Table;
 use serde::{Deserialize, Serialize};
+use std::collections::HashMap;
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
 use std::os::unix::fs::FileExt;
@@ -49,23 +50,29 @@ impl Filters {
         xxh3_64_with_seed(rows, self.header_checksum ^ number as u64).to_le_bytes()
     }
 
-    /// Returns the blocks that may have a match, or `None` if the file is missing or damaged.
-    pub(super) fn blocks(&self, wanted: &Wanted) -> Option<Blocks> {
+    /// Returns the sections that may have a match, or `None` if the file is missing or damaged.
+    pub(super) fn select(&self, wanted: &Wanted) -> Option<Selected> {
         let file = File::open(&self.path).ok()?;
-        let mut page = vec![0; PAGE_ROWS * self.width + CHECKSUM_BYTES];
-        let mut held = None;
-        wanted.among(Blocks::MAX, self.layout, &mut |row| {
-            let number = row / PAGE_ROWS;
-            if held.replace(number) != Some(number) {
-                let at = self.pages_at + (number * page.len()) as u64;
-                file.read_exact_at(&mut page, at).ok()?;
-                let (rows, checksum) = page.split_last_chunk()?;
-                (self.page_checksum(number, rows) == *checksum).then_some(())?;
-            }
+        let mut pages = HashMap::new();
+        let mut row = |row: usize| {
+            let page = pages.entry(row / PAGE_ROWS).or_insert_with_key(|number| self.page(&file, *number)).as_ref()?;
             let mut blocks = [0; size_of::<Blocks>()];
             blocks[..self.width].copy_from_slice(&page[row % PAGE_ROWS * self.width..][..self.width]);
             Some(Blocks::from_le_bytes(blocks))
-        })
+        };
+        let mut selected = Selected::default();
+        for (section, blocks) in selected.iter_mut().enumerate() {
+            *blocks = wanted.among(Blocks::MAX, section, self.layout, &mut row)?;
+        }
+        Some(selected)
+    }
+
+    fn page(&self, file: &File, number: usize) -> Option<Vec<u8>> {
+        let mut page = vec![0; PAGE_ROWS * self.width + CHECKSUM_BYTES];
+        let at = self.pages_at + (number * page.len()) as u64;
+        file.read_exact_at(&mut page, at).ok()?;
+        let (rows, checksum) = page.split_last_chunk()?;
+        (self.page_checksum(number, rows) == *checksum).then_some(page)
     }
 }
 

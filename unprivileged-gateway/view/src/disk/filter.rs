@@ -5,6 +5,8 @@
 //! segment. A word is entered as its runs of four letters at even offsets, ignoring case. A search term is in a block
 //! only if all its runs at even offsets are, or all those at odd offsets. Limitation: a term needs five letters
 //! in a row, a long number or an ID to exclude any block.
+//!
+//! Services and levels occur in most blocks, so they are entered for each section of a block.
 
 use crate::search::hint::{self, Hint};
 use serde::{Deserialize, Serialize};
@@ -13,6 +15,10 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 /// A set of the blocks of a segment.
 pub(super) type Blocks = u64;
 pub(super) const BLOCKS_MAX: u64 = Blocks::BITS as u64;
+/// The maximum number of sections of a block.
+pub(super) const SECTIONS: usize = 8;
+/// For each section number, the blocks in which that section may have a match.
+pub(super) type Selected = [Blocks; SECTIONS];
 /// The number of rows that are read and checked together.
 pub(super) const PAGE_ROWS: usize = 512;
 /// The bytes of a block for each bit of its filters. Together the filters take 3.3 % of a segment.
@@ -24,8 +30,6 @@ const KEY_BITS: usize = 4;
 /// A value that the filter of keys holds.
 #[derive(Clone, Copy)]
 pub(super) enum FilterKey<'a> {
-    /// A service and a level. `None` stands for any.
-    Records(Option<&'a str>, Option<&'a str>),
     Namespace(&'a str),
     Pod(&'a str),
     Trace(&'a [u8; 16]),
@@ -36,14 +40,29 @@ pub(super) enum FilterKey<'a> {
 impl FilterKey<'_> {
     #[inline]
     pub(super) fn hash(self) -> u64 {
-        let text = |text: Option<&str>, seed: u64| text.map_or(seed, |text| xxh3_64_with_seed(text.as_bytes(), seed));
         match self {
-            FilterKey::Records(service, level) => text(level, !text(service, 1)),
-            FilterKey::Namespace(name) => text(Some(name), 2),
-            FilterKey::Pod(name) => text(Some(name), 3),
+            FilterKey::Namespace(name) => xxh3_64_with_seed(name.as_bytes(), 2),
+            FilterKey::Pod(name) => xxh3_64_with_seed(name.as_bytes(), 3),
             FilterKey::Token(token) => xxh3_64_with_seed(token, 4),
             FilterKey::Trace(id) => xxh3_64_with_seed(id, 0),
         }
+    }
+}
+
+/// A service and a level, which the filter of keys holds for each section.
+#[derive(Clone, Copy)]
+pub(super) struct SectionKey(u64);
+
+impl SectionKey {
+    /// `None` stands for any service or level.
+    pub(super) fn new(service: Option<&str>, level: Option<&str>) -> SectionKey {
+        let text = |text: Option<&str>, seed: u64| text.map_or(seed, |text| xxh3_64_with_seed(text.as_bytes(), seed));
+        SectionKey(text(level, !text(service, 1)))
+    }
+
+    /// Only the lower half depends on the section, so that the rows of all sections are in one page.
+    fn hash(self, section: usize) -> u64 {
+        self.0 ^ u64::from((section as u32).wrapping_mul(0x9e37_79b1))
     }
 }
 
@@ -100,7 +119,16 @@ impl FilterWriter {
 
     #[inline]
     pub(super) fn add_key(&mut self, key: FilterKey<'_>) {
-        for row in self.layout.key_rows(key.hash()) {
+        self.add_hash(key.hash());
+    }
+
+    pub(super) fn add_section_key(&mut self, key: SectionKey, section: usize) {
+        self.add_hash(key.hash(section));
+    }
+
+    #[inline]
+    fn add_hash(&mut self, hash: u64) {
+        for row in self.layout.key_rows(hash) {
             self.current[row] = 1;
         }
     }
@@ -140,6 +168,7 @@ pub(super) enum Wanted {
     All(Vec<Wanted>),
     Any(Vec<Wanted>),
     Key(u64),
+    InSection(SectionKey),
     /// The hash of a run of four letters.
     Run(u32),
 }
@@ -174,24 +203,30 @@ impl Wanted {
         match self {
             Wanted::All(parts) => parts.iter().all(Wanted::is_everything),
             Wanted::Any(parts) => parts.iter().any(Wanted::is_everything),
-            Wanted::Key(_) | Wanted::Run(_) => false,
+            Wanted::Key(_) | Wanted::InSection(_) | Wanted::Run(_) => false,
         }
     }
 
-    /// Returns those of `blocks` that may have a match, or `None` if `row` fails to read one of the rows.
+    /// Returns those of `blocks` in which this section may have a match, or `None` if `row` fails to read a row.
     pub(super) fn among(
         &self,
         blocks: Blocks,
+        section: usize,
         layout: Layout,
         row: &mut dyn FnMut(usize) -> Option<Blocks>,
     ) -> Option<Blocks> {
         match self {
             _ if blocks == 0 => Some(0),
-            Wanted::All(parts) => parts.iter().try_fold(blocks, |blocks, part| part.among(blocks, layout, row)),
-            Wanted::Any(parts) => parts.iter().try_fold(0, |any, part| Some(any | part.among(blocks, layout, row)?)),
+            Wanted::All(parts) => {
+                parts.iter().try_fold(blocks, |blocks, part| part.among(blocks, section, layout, row))
+            }
+            Wanted::Any(parts) => {
+                parts.iter().try_fold(0, |any, part| Some(any | part.among(blocks, section, layout, row)?))
+            }
             Wanted::Key(hash) => {
                 layout.key_rows(*hash).into_iter().try_fold(blocks, |blocks, at| Some(blocks & row(at)?))
             }
+            Wanted::InSection(key) => Wanted::Key(key.hash(section)).among(blocks, section, layout, row),
             Wanted::Run(hash) => Some(blocks & row(layout.word_rows().start + scale(*hash, layout.word_rows().len()))?),
         }
     }

@@ -9,6 +9,7 @@
 //! | what a node holds, and the records that only its memory still has | `held` |
 //! | one page in the order of the records' times, or of their arrival | `scan`, `arrival` |
 //! | counting | `count` |
+//! | the frames that a release reads | `release` |
 //! | merging the pages of nodes | `part`; `traces` and [`ProfileSum`] sum up the results |
 //! | the CPU that all of it may use | `worker` |
 //!
@@ -24,6 +25,7 @@ mod filter;
 mod held;
 mod part;
 mod queries;
+mod release;
 mod scan;
 mod summary;
 mod table;

@@ -4,7 +4,7 @@
 //! filter. Invariant: a test excludes only what the last one would exclude too. Only a record that is shown is decoded.
 
 use super::catalog::Storage;
-use super::filter::{FilterKey, Wanted};
+use super::filter::{FilterKey, SectionKey, Wanted};
 use super::part::{Paging, SortKey};
 use super::table::Block;
 use super::walk::{Content, FAILED, Head, Sender, SenderDetails};
@@ -222,7 +222,7 @@ impl<'a> Coarse<'a> {
         let levels = or_any(self.levels.iter().copied());
         if (services[0].is_some() || levels[0].is_some()) && services.len() * levels.len() <= PAIRS_MAX {
             let with_levels =
-                |service| levels.iter().map(move |level| Wanted::key(FilterKey::Records(service, *level)));
+                |service| levels.iter().map(move |level| Wanted::InSection(SectionKey::new(service, *level)));
             wanted.push(Wanted::Any(services.into_iter().flat_map(with_levels).collect()));
         }
         let PodFilter { namespace, pod } = &self.place;

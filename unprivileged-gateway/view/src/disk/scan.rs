@@ -8,11 +8,11 @@
 //! the whole WAL make every page a full scan.
 
 use super::catalog::{Catalog, Indexed, Storage};
-use super::filter::Blocks;
+use super::filter::Selected;
 use super::held::{self, Held};
 use super::part::{Part, SortKey};
 use super::queries::{Candidate, Matcher, Request};
-use super::table::Block;
+use super::table::{Block, Extent};
 use super::walk::{Head, Sender, Visitor, Walker};
 use super::worker::{Stopped, Turn};
 use model::otlp::RequestKind;
@@ -42,9 +42,9 @@ struct Visit<'a> {
 }
 
 impl Visit<'_> {
-    /// Whether the block must be read, given the blocks that the filters of its segment allow.
-    fn is_among(&self, blocks: Option<Blocks>) -> bool {
-        self.block.is_damaged || blocks.is_none_or(|blocks| blocks >> self.place.1 & 1 == 1)
+    /// Returns what must be read of the block, given what the filters of its segment allow.
+    fn extents(&self, selected: Option<&Selected>) -> Vec<Extent> {
+        self.block.extents(self.place.1, selected)
     }
 }
 
@@ -81,17 +81,18 @@ pub(super) fn page(
             break;
         }
         let segment = &segments[visit.place.0];
-        let blocks: Option<Blocks> =
-            *filtered[visit.place.0].get_or_insert_with(|| catalog.blocks(segment, &scan.matcher.wanted));
-        if visit.is_among(blocks) {
+        let selected = filtered[visit.place.0].get_or_insert_with(|| catalog.select(segment, &scan.matcher.wanted));
+        let extents = visit.extents(selected.as_ref());
+        if !extents.is_empty() {
             turn.pass()?;
             let from = announced.max(at);
             let to = visits.len().min(at + READ_AHEAD_BLOCKS);
-            let soon = visits[from..to].iter().filter(|next| next.place.0 == visit.place.0 && next.is_among(blocks));
-            segment.log.read_ahead(&segment.segment, soon.map(|next| next.block.offsets.clone()));
+            let soon = visits[from..to].iter().filter(|next| next.place.0 == visit.place.0);
+            let soon = soon.flat_map(|next| next.extents(selected.as_ref()));
+            segment.log.read_ahead(&segment.segment, soon.map(|extent| extent.offsets));
             announced = from + visits[from..to].iter().take_while(|next| next.place.0 == visit.place.0).count();
             let walker = walkers.entry(segment.log.name()).or_insert_with(|| Walker::new(storage.labels.clone()));
-            let unreadable = segment.read(visit.block, walker, &mut scan);
+            let unreadable = extents.iter().map(|extent| segment.read(extent, walker, &mut scan)).sum();
             scan.decode();
             scan.report(visit.first, unreadable);
         }

@@ -4,7 +4,7 @@
 //! A sealed segment has at most 64 blocks, usually of 1 MiB, which also get filters. The table of a segment that still
 //! grows has no filters, and is extended when a search needs it.
 
-use super::filter::{BLOCKS_MAX, FilterKey, FilterWriter};
+use super::filter::{BLOCKS_MAX, FilterKey, FilterWriter, SECTIONS, SectionKey, Selected};
 use super::summary::{Summary, SummaryWriter};
 use super::walk::{Content, Head, Sender, Visitor, Walker};
 use super::worker::{Stopped, Turn};
@@ -20,7 +20,7 @@ use std::borrow::Cow;
 use std::collections::HashSet;
 use std::ops::Range;
 use std::sync::Arc;
-use wal::{Log, SegmentInfo, SegmentReader};
+use wal::{Frame, Log, SegmentInfo, SegmentReader};
 
 const BLOCK_BYTES: u64 = 1 << 20;
 /// A row of the filters is a whole number of bytes, so the number of blocks is a multiple of this.
@@ -53,6 +53,24 @@ pub(super) struct Block {
     pub(super) longest_ns: u64,
     /// Whether some records were unreadable. Such a block is always read, so that a search can report them.
     pub(super) is_damaged: bool,
+    /// The starts of its sections after the first. Only a block with filters has any.
+    sections: Vec<SectionStart>,
+}
+
+/// The distance from the start of a block to that of a section. No line is unfinished there.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+struct SectionStart {
+    bytes: u32,
+    frames: u32,
+    items: u32,
+}
+
+/// Adjacent sections of a block, which are read together. The fields are those of [`Block`].
+pub(super) struct Extent {
+    pub(super) offsets: Range<u64>,
+    pub(super) first_seq: u64,
+    pub(super) items: Range<u64>,
+    pub(super) read_from: Option<u64>,
 }
 
 impl Table {
@@ -75,6 +93,45 @@ impl Table {
 }
 
 impl Block {
+    /// Returns what must be read of the block with this number. `selected` is `None` if no filter has been asked.
+    pub(super) fn extents(&self, number: usize, selected: Option<&Selected>) -> Vec<Extent> {
+        let mut extents: Vec<Extent> = Vec::new();
+        let starts = [SectionStart::default()].into_iter().chain(self.sections.iter().copied());
+        for (section, start) in starts.enumerate() {
+            if !self.is_damaged && selected.is_some_and(|selected| selected[section] >> number & 1 == 0) {
+                continue;
+            }
+            let next = self.sections.get(section);
+            let offset = self.offsets.start + u64::from(start.bytes);
+            let end = next.map_or(self.offsets.end, |next| self.offsets.start + u64::from(next.bytes));
+            let items_end = next.map_or(self.items.end, |next| self.items.start + u64::from(next.items));
+            if let Some(last) = extents.last_mut().filter(|last| last.offsets.end == offset) {
+                last.offsets.end = end;
+                last.items.end = items_end;
+                continue;
+            }
+            extents.push(Extent {
+                offsets: offset..end,
+                first_seq: self.first_seq + u64::from(start.frames),
+                items: self.items.start + u64::from(start.items)..items_end,
+                read_from: self.read_from.filter(|_| section == 0),
+            });
+        }
+        extents
+    }
+
+    /// Returns the start of a section at this frame, if the current section is large enough and may have a successor.
+    fn next_section(&self, offset: u64, frame: &Frame, bytes_min: u64) -> Option<SectionStart> {
+        let distance = |to: u64, from: u64| u32::try_from(to.checked_sub(from)?).ok();
+        let start = SectionStart {
+            bytes: distance(offset, self.offsets.start)?,
+            frames: distance(frame.seq, self.first_seq)?,
+            items: distance(frame.items_before, self.items.start)?,
+        };
+        let bytes = start.bytes - self.sections.last().map_or(0, |last| last.bytes);
+        (u64::from(bytes) >= bytes_min && self.sections.len() + 1 < SECTIONS).then_some(start)
+    }
+
     #[inline]
     fn add_time(&mut self, at: u64) {
         let is_near =
@@ -155,6 +212,12 @@ pub(super) fn extend(
             builder.end_block(next, &mut table);
             earlier_lines.add_all(&std::mem::take(&mut builder.summary).finish());
             turn.pass()?;
+        } else if builder.filters.is_some()
+            && let Some(start) = builder.block.next_section(offset, &frame, size / SECTIONS as u64)
+            && walker.read_from().is_none()
+        {
+            builder.block.sections.push(start);
+            builder.levels.clear();
         }
         last_at = frame.appended_at;
         if !walker.walk(&frame, &mut builder) {
@@ -181,7 +244,7 @@ struct Builder<'a> {
     /// The senders whose values are in the filters of the block. They are kept, so that no other has their address.
     senders: HashSet<SameSender>,
     arena: Arena,
-    /// The service of the current sender, and the levels that have been entered for it.
+    /// The service of the current sender, and the levels that have been entered for it in this section.
     service: Option<Arc<str>>,
     levels: Vec<&'static str>,
 }
@@ -211,6 +274,7 @@ impl Builder<'_> {
             filters.end_block(table.blocks.len());
         }
         self.block.times.shrink_to_fit();
+        self.block.sections.shrink_to_fit();
         table.blocks.push(std::mem::replace(&mut self.block, next));
         self.service = None;
         self.senders.clear();
@@ -236,7 +300,6 @@ impl Visitor for Builder<'_> {
         if self.senders.insert(SameSender(sender.clone())) {
             filters.add_key(FilterKey::Namespace(&sender.namespace));
             filters.add_key(FilterKey::Pod(&sender.pod));
-            filters.add_key(FilterKey::Records(Some(&sender.service), None));
             // These values may come from the metadata of a pod or from the configuration instead of the request.
             sender.any_text(&mut |text| {
                 filters.add_words(text);
@@ -262,8 +325,10 @@ impl Visitor for Builder<'_> {
         }
         if !self.levels.contains(&level) {
             self.levels.push(level);
-            filters.add_key(FilterKey::Records(Some(&sender.service), Some(level)));
-            filters.add_key(FilterKey::Records(None, Some(level)));
+            let service = Some(&*sender.service);
+            for (service, level) in [(service, Some(level)), (service, None), (None, Some(level))] {
+                filters.add_section_key(SectionKey::new(service, level), self.block.sections.len());
+            }
         }
         // The bytes around a value may be digits, so numbers are taken from the texts that a search sees.
         let mut add_tokens = |text: &[u8]| {

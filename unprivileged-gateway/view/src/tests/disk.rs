@@ -4,6 +4,8 @@ use super::disk_nodes::{Frame, Node, all_pages, first_page, parsed};
 use super::*;
 use crate::disk::{Order, Records, Request, SpanDetail, Stopped, TraceSummaries};
 use model::envelope::FrameKind;
+use model::signal::Signal;
+use store::release::Selection;
 
 pub(super) fn spans_request(resource: &[(&str, &str)], spans: Vec<Span>) -> Vec<u8> {
     let resource = Some(Resource { attributes: attributes(resource), ..Resource::default() });
@@ -65,6 +67,56 @@ async fn a_block_that_the_index_excludes_is_not_read() {
     }
     let (records, unreadable) = all_pages(&node, lines(none())).await;
     assert_eq!((records.len(), unreadable), (2_990, 10));
+}
+
+#[tokio::test]
+async fn of_a_block_only_the_sections_with_the_service_and_the_level_are_read() {
+    let node = [Node::retaining()];
+    fill(&node[0]);
+    node[0].index().await;
+    for segment in node[0].storage.logs[0].1.segments() {
+        let name = format!("{:016x}.seg", segment.number);
+        for number in [98, 102] {
+            let text = format!("served {number:0100}");
+            if let Some(at) = memchr::memmem::find(&node[0].disks[0].content(&name).unwrap(), text.as_bytes()) {
+                assert!(node[0].disks[0].flip(&name, at, 0));
+            }
+        }
+    }
+    let (records, unreadable) = all_pages(&node, lines(LogFilter { q: "deadlock".into(), ..Default::default() })).await;
+    assert!(records.len() == 10 && unreadable > 0, "a damaged frame should be in the same block");
+    let errors = LogFilter { levels: vec!["error".into()], ..Default::default() };
+    let (records, unreadable) = all_pages(&node, lines(errors)).await;
+    assert_eq!((records.len(), unreadable), (10, 0));
+}
+
+#[tokio::test]
+async fn a_release_reads_only_the_blocks_that_may_have_its_records() {
+    let node = Node::retaining();
+    fill(&node);
+    let mention = format!("retrying trace={}", "ab12".repeat(8));
+    let mentioned_in = node.store(&frame(T0 + 30 * SECOND, "shop", vec![record(T0, 9, &mention)]));
+    fill(&node);
+    node.index().await;
+    let bank = node.storage.logs[0].1.segments()[0].seqs.start + 100;
+    let all = Selection {
+        trace_id: None,
+        namespace: String::new(),
+        pod: String::new(),
+        service: String::new(),
+        time: 0..=u64::MAX,
+    };
+    for (selection, seq) in [
+        (Selection { trace_id: Some([7; 16]), ..all.clone() }, bank),
+        (Selection { trace_id: store::release::trace_id(&"ab12".repeat(8)), ..all.clone() }, mentioned_in),
+        (Selection { pod: "bank".into(), time: T0 + 10 * SECOND..=T0 + 11 * SECOND, ..all.clone() }, bank),
+    ] {
+        let search = node.searcher.for_release(node.storage.clone(), selection.clone());
+        let log = node.storage.logs[0].1.clone();
+        let ranges = tokio::task::spawn_blocking(move || search(Signal::Logs, &log)).await.unwrap().unwrap();
+        let seqs: Vec<u64> = ranges.into_iter().flat_map(|range| range.seqs).collect();
+        assert!(seqs.contains(&seq) && seqs.len() < 150, "{selection:?}: {seqs:?}");
+    }
 }
 
 #[tokio::test]
