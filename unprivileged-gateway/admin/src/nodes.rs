@@ -66,7 +66,8 @@ fn replies(
     // The user's credential must not reach other nodes.
     let query = query.clone().with("token", "").with("scope", "").encode();
     let request = ApiRequest { method: method.to_string(), path: path.to_owned(), query };
-    app.parts.queries.ask(Reach { cluster, counted }, request)
+    let with_departed = ["/search/", "/services", "/query_range"].iter().any(|route| path.contains(route));
+    app.parts.queries.ask(Reach { cluster, counted, with_departed }, request)
 }
 
 /// The replies of the other nodes to a GET request, for a response that adds them up.

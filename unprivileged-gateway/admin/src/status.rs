@@ -129,7 +129,7 @@ fn sources(parts: &AdminContext, snapshot: &StatusSnapshot, components: &[Compon
             Source::Probe => parts.probe.is_some(),
             Source::Edge => !parts.telemetry.edges().peers().is_empty(),
             Source::Scrape => !parts.targets.loop_status.watched().is_empty(),
-            Source::OtlpGrpc | Source::OtlpHttp | Source::Journal | Source::Host => true,
+            Source::OtlpGrpc | Source::OtlpHttp | Source::Host => true,
             other => components.iter().flat_map(|component| &component.sources).any(|name| name == other.name()),
         };
         let listener = is_configured && row.source.can_carry(row.signal) && log_of(snapshot, row.signal).is_some();

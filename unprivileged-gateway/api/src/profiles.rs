@@ -57,6 +57,8 @@ deserializable!(
     pub struct ProfileResponse {
         pub covers: CoveredRange,
         pub samples: u64,
+        /// The samples of threads that wait for work, which a condensed profile of time asleep omits.
+        pub idle_samples: u64,
         pub period_ns: u64,
         /// Samples by the reason for which unwinding stopped.
         pub ends: BTreeMap<String, u64>,

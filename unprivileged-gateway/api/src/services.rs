@@ -109,7 +109,7 @@ deserializable!(
         pub usual_requests_per_s: Option<f64>,
         /// The age of the records that arrive now, if they are too old for the curves.
         pub late_by_ms: Option<u64>,
-        /// The deploys and restarts in the time of the curves.
+        /// The deploys and restarts in the time of the curves, and an earlier deploy at the start of an incident.
         pub starts: Vec<Start>,
         pub lines_per_s: f64,
         pub error_lines_per_s: f64,
@@ -126,6 +126,9 @@ deserializable!(
         pub silent_since_ms: Option<u64>,
         /// The CPU cores in use, or null if no instance is profiled.
         pub cores: Option<f64>,
+        /// The number of instances that have sent requests, and the number of those that `cores` covers.
+        pub replicas: u64,
+        pub profiled_replicas: u64,
         #[serde(skip_deserializing)]
         pub instances: BTreeSet<Instance>,
         /// The failed requests and error lines of each of 15 periods.

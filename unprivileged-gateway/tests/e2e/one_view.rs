@@ -104,6 +104,9 @@ async fn the_cause_is_found_in_the_traces_of_both_members_now_and_for_an_earlier
         assert_eq!(causes, expected);
         let before = get(at, &format!("services?scope=cluster&{}", cluster.range(180, 300)));
         assert!(before["causes"] == json!([]) && before["services"][0]["requests"] == 120, "{before}");
+        let calls = get(at, &format!("service_map?scope=cluster&{}", cluster.range(180, 300)));
+        let call = &calls["calls"][0]["figures"];
+        assert!(call["errors"] == 0 && call["client_errors_per_s"] != 0.0, "a 402 is no failure: {calls}");
         let during = get(at, &format!("service?name=orders&scope=cluster&{}", cluster.range(300, 480)));
         assert_eq!(column(&during["causes"], "text"), expected, "{during}");
         assert_eq!(during["causes"][0]["since_ms"], cluster.start_ms + ONSET * 1000 + 27);
@@ -146,7 +149,8 @@ async fn counts_and_patterns_cover_both_members_and_name_one_that_is_missing() {
     let refused = http::get(asked.http, "/api/v1/search/count?servce=orders").expect("send the HTTP request");
     assert!(refused.status == 400 && refused.text().contains("did you mean `service`?"), "{}", refused.text());
 
-    cluster.gateways.remove(1).kill();
+    cluster.gateways.remove(1).terminate();
+    eventually("the member has left", TIMEOUT, || get(asked, &path).to_string().contains("it has left the cluster"));
     let count = get(asked, &path);
     assert!(count["total"]["count"] == 20 && count["searched"]["nodes"][1]["error"].is_string(), "{count}");
 }

@@ -7,6 +7,8 @@ use crate::View;
 use crate::seek::first_since;
 use metrics::spans::Input;
 use model::envelope::FrameKind;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
 use store::frame_codec;
 use store::reader::BATCH_BYTES;
 use store::release::is_copy;
@@ -18,7 +20,11 @@ use wal::{Log, MergedReader};
 /// Looking for calls without a second half scans all that wait, so it is done only once in this time.
 const EXPIRE_EVERY_NS: u64 = 1_000_000_000;
 
+const SAVE_EVERY: Duration = Duration::from_secs(60);
+
 pub(super) struct FiguresReader {
+    /// The directory of the saved baselines.
+    pub(super) directory: PathBuf,
     /// The shards of the traces WAL.
     pub(super) logs: Vec<Log>,
     pub(super) subscription: Subscription,
@@ -30,12 +36,26 @@ impl FiguresReader {
     /// Runs until it is stopped. `since` is the start of the view's window in Unix nanoseconds.
     pub(super) async fn run(mut self, since: u64) {
         self.reread(since);
+        let mut saved_at = None;
         while let Some(facts) = self.stop.run_until_cancelled(self.subscription.next()).await {
             if facts.skipped > 0 {
                 let skipped = facts.skipped;
                 tracing::warn!(skipped, "the local view is behind; the rates of its services omit requests and calls");
             }
             self.view.facts(&facts, now_ns());
+            if saved_at.get_or_insert_with(Instant::now).elapsed() >= SAVE_EVERY {
+                saved_at = Some(Instant::now());
+                self.save();
+            }
+        }
+        if saved_at.is_some() {
+            self.save();
+        }
+    }
+
+    fn save(&self) {
+        if let Err(error) = self.view.save_baselines(&self.directory) {
+            tracing::debug!(%error, "failed to save the baselines of services");
         }
     }
 

@@ -2,6 +2,7 @@
 //!
 //! At startup a reader finds the beginning of its window by binary search, and reads all shards in order of receipt.
 
+use crate::disk::Storage;
 use crate::figures_reader::FiguresReader;
 use crate::log_line::SEARCHED_BYTES_MAX;
 use crate::seek::first_since;
@@ -39,7 +40,10 @@ pub fn tasks(config: &Config, store: &Store, view: &View, stop: &CancellationTok
     // The view shows the same series that the first remote-write destination gets.
     view.translate_with(config.translate_options(config.send.remote_write.values().next()));
     let since = now_ns().saturating_sub(u64::try_from(settings.window.as_nanos()).unwrap_or(u64::MAX));
+    let directory = Storage::of(store, config).directory;
+    view.restore_baselines(&directory);
     let figures = FiguresReader {
+        directory,
         logs: store.shards(Signal::Traces).iter().map(|shard| shard.log.clone()).collect(),
         subscription: store.subscribe_to_spans(),
         view: view.clone(),

@@ -16,7 +16,7 @@ pub use crate::tree::term::{Edge, Lookup, NUMBER_DIGITS_MIN, Needle};
 pub(crate) use syntax::{WORDS_MAX, is_too_long};
 
 use crate::tree::Expr;
-use crate::tree::term::{FieldTerm, Form, Purpose, Term, Text, Word};
+use crate::tree::term::{FieldTerm, Form, Key, Operator, Purpose, Term, Text, Word};
 use crate::{Condition, Record};
 use model::signal::Signal;
 use std::sync::Arc;
@@ -194,7 +194,16 @@ impl Compiler {
                 Compiled { expr, description, is_compound: false, required: Required::All(Vec::new()) }
             }
             Syntax::Text(text) => self.word(text, is_negated),
+            // The commands print the ID of a trace in this form.
+            Syntax::Field(key, id) if self.purpose == Purpose::Search && key.name == "trace" && id.text.len() == 32 => {
+                self.word(id, is_negated)
+            }
             Syntax::Field(key, value) => {
+                let is_status = self.purpose == Purpose::Search
+                    && self.signal == Signal::Traces
+                    && key.name == "level"
+                    && value.text.eq_ignore_ascii_case("error");
+                let key = &if is_status { Key { name: "status", operator: Operator::Equal, ..*key } } else { *key };
                 let Some(field) = FieldTerm::new(*key, value, self.signal, self.purpose) else {
                     let text = format!("{}{}{}", key.name, key.sign, value.text);
                     return self.word(&Text { text, is_quoted: true }, is_negated);

@@ -12,11 +12,12 @@ const QUOTES_MAX: usize = 4 * WORDS_MAX;
 const DEPTH_MAX: usize = 16;
 
 /// An operator comes before those that it begins with.
-const OPERATORS: [(&str, Operator); 10] = [
+const OPERATORS: [(&str, Operator); 11] = [
     (":>=", Operator::AtLeast),
     (":<=", Operator::AtMost),
     (":>", Operator::Greater),
     (":<", Operator::Less),
+    ("==", Operator::Equal),
     ("!=", Operator::Unequal),
     (">=", Operator::AtLeast),
     ("<=", Operator::AtMost),
@@ -146,14 +147,23 @@ fn are_balanced(tokens: &[Token<'_>]) -> bool {
     tokens.iter().try_fold(0, step) == Some(0) && !tokens.windows(2).any(is_empty_group)
 }
 
+fn is_of_name(c: char) -> bool {
+    c.is_alphanumeric() || "_.-@/".contains(c)
+}
+
+fn is_name(word: &str) -> bool {
+    word.starts_with(|c: char| c.is_alphabetic() || "_@".contains(c))
+        && !word.ends_with('-')
+        && word.chars().all(is_of_name)
+}
+
 /// Splits `key=value`. A time, a URL and a word that ends with its colon have no key.
 fn split_key(word: &str) -> Option<(Key<'_>, &str)> {
-    let (name, rest) = word.split_at(word.find(|c: char| !c.is_alphanumeric() && !"_.-@/".contains(c))?);
+    let (name, rest) = word.split_at(word.find(|c| !is_of_name(c))?);
     let (sign, operator) = OPERATORS.into_iter().chain([(":", Operator::Equal)]).find(|it| rest.starts_with(it.0))?;
     let value = &rest[sign.len()..];
-    let is_name = name.starts_with(|c: char| c.is_alphabetic() || "_@".contains(c)) && !name.ends_with('-');
     let is_value = !value.is_empty() && !value.starts_with([':', '=', '>', '<']) && !rest.starts_with("://");
-    (is_name && is_value).then_some((Key { name, operator, sign }, value))
+    (is_name(name) && is_value).then_some((Key { name, operator, sign }, value))
 }
 
 fn unquoted(word: &str) -> Text {
@@ -197,6 +207,13 @@ impl<'a> Parser<'_, 'a> {
         if self.eat("NOT") {
             return Syntax::Not(Box::new(self.operand()));
         }
+        if let [Token::Word(name), Token::Word(sign), Token::Word(value), rest @ ..] = self.rest
+            && let Some((sign, operator)) = OPERATORS.into_iter().find(|(known, _)| known == sign)
+            && is_name(name)
+        {
+            self.rest = rest;
+            return field(Key { name, operator, sign }, value);
+        }
         let Some((token, rest)) = self.rest.split_first() else { return Syntax::All(Vec::new()) };
         self.rest = rest;
         match *token {
@@ -204,10 +221,7 @@ impl<'a> Parser<'_, 'a> {
             Token::Open(key) => self.group(key),
             Token::Close => Syntax::All(Vec::new()),
             Token::Word(word) => match self.key.map(|key| (key, word)).or_else(|| split_key(word)) {
-                Some((key, value)) if key.operator == Operator::Unequal => {
-                    Syntax::Not(Box::new(Syntax::Field(equal(key), unquoted(value))))
-                }
-                Some((key, value)) => Syntax::Field(key, unquoted(value)),
+                Some((key, value)) => field(key, value),
                 None => Syntax::Text(unquoted(word)),
             },
         }
@@ -221,6 +235,13 @@ impl<'a> Parser<'_, 'a> {
         self.key = outer;
         self.rest = self.rest.get(1..).unwrap_or_default();
         if is_negated { Syntax::Not(Box::new(inner)) } else { inner }
+    }
+}
+
+fn field<'a>(key: Key<'a>, value: &str) -> Syntax<'a> {
+    match key.operator {
+        Operator::Unequal => Syntax::Not(Box::new(Syntax::Field(equal(key), unquoted(value)))),
+        _ => Syntax::Field(key, unquoted(value)),
     }
 }
 

@@ -93,6 +93,8 @@ fn a_field_has_the_same_value_in_every_format() {
         "product=1",
         "status>=500 status<503",
         "status:>500",
+        "status >= 500 customer != acme",
+        "customer==globex",
         "took>1s",
         "msg=\"upstream failed\"",
         "msg='upstream failed'",
@@ -103,8 +105,16 @@ fn a_field_has_the_same_value_in_every_format() {
         "pod=\"web 1\"",
         "missing=\"\"",
     ];
-    let others =
-        ["customer=glob", "customer!=(acme OR globex)", "status>502", "took>2s", "level<warn", "pod=web", "x:*"];
+    let others = [
+        "customer=glob",
+        "customer!=(acme OR globex)",
+        "status>502",
+        "took>2s",
+        "level<warn",
+        "pod=web",
+        "x:*",
+        "status > 502",
+    ];
     for line in lines {
         check(line, &matching, &others);
     }
@@ -119,7 +129,14 @@ fn a_span_is_compared_by_its_duration_and_its_http_status() {
     let finds = |query| Query::new(query, Signal::Traces).matches(&Sample("GET /cart"));
     let matching = ["duration>1s", "duration=2000ms", "status>=500", "status=502", "status=unset", "name:GET*"];
     assert_eq!(matching.map(finds), [true; 6]);
+    assert_eq!(Query::new("level:error", Signal::Traces).description, "status is \"error\"");
     assert_eq!(["duration>2s", "status=500", "status=error", "name=GET"].map(finds), [false; 4]);
+}
+
+#[test]
+fn a_trace_is_found_as_the_commands_print_it() {
+    assert!(finds("trace=4bf92f3577b34da6a3ce929d0e0e4736", "served"));
+    assert!(!finds("trace=5bf92f3577b34da6a3ce929d0e0e4736", "served"));
 }
 
 #[test]

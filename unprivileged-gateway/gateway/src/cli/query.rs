@@ -37,6 +37,10 @@ pub struct TimeRange {
 }
 
 impl TimeRange {
+    pub fn is_reversed(&self) -> bool {
+        self.since.zip(self.until.as_ref()).is_some_and(|(since, until)| until.after(since) < since)
+    }
+
     /// Returns the parameters of the API. `default_ms` is the start if none was given.
     pub fn parameters(&self, default_ms: Option<u64>) -> String {
         let until = self.until.as_ref().map(|end| end.after(self.since.unwrap_or(0)));

@@ -75,9 +75,9 @@ impl Call {
             _ if half.is_database => Connection::Database,
             _ => Connection::Virtual,
         };
-        let Half { has_failed, received_at, ended_at, kind, .. } = half;
+        let Half { has_failed, is_client_error, received_at, ended_at, kind, .. } = half;
         let sides = if kind.is_caller() { Sides::Client(Side::of(half)) } else { Sides::Server(Side::of(half)) };
-        Call { connection, has_failed, received_at, ended_at, is_client_error: false, is_repeat: false, sides }
+        Call { connection, has_failed, received_at, ended_at, is_client_error, is_repeat: false, sides }
     }
 
     /// Returns the client's and the server's side. The one that exists also stands for a virtual one.

@@ -57,6 +57,7 @@ struct Slots {
     host: Vec<Slot>,
     port: Vec<Slot>,
     url: Vec<Slot>,
+    status: Vec<Slot>,
     database: Vec<Slot>,
     database_system: Vec<Slot>,
     queue: Vec<Slot>,
@@ -88,6 +89,7 @@ impl Parties {
             host: names.add_all(["server.address", "net.peer.name"]),
             port: names.add_all(["server.port", "net.peer.port"]),
             url: names.add_all(["url.full", "http.url"]),
+            status: names.add_all(["http.response.status_code", "http.status_code"]),
             database: names.add_all(&settings.database_attributes),
             database_system: names.add_all(["db.system.name", "db.system"]),
             queue: names.add_all(["messaging.destination.name", "messaging.destination", "messaging.system"]),
@@ -101,6 +103,11 @@ impl Parties {
     /// Whether [`Parties::of_span`] reads the attributes of such a span.
     pub(super) fn needs_attributes(&self, kind: Kind) -> bool {
         kind != Kind::Server || !self.slots.dimensions.is_empty()
+    }
+
+    pub(super) fn has_status_4xx(&mut self, own: &Attributes<'_>) -> bool {
+        let status = self.slots.status.iter().find_map(|slot| own.get(*slot));
+        status.is_some_and(|status| read::text_of(status, &mut self.buffer).starts_with(b"4"))
     }
 
     /// Returns the party of a span, and whether the span is a request to a database.
@@ -219,6 +226,8 @@ pub(super) struct Half {
     /// The number of times that the half was sent to another member.
     pub(super) hops: u8,
     pub(super) has_failed: bool,
+    /// Whether it is a client span that has failed with a status of 4xx.
+    pub(super) is_client_error: bool,
     pub(super) is_database: bool,
     /// Whether the span is stored, and can therefore be an exemplar.
     pub(super) is_example: bool,
@@ -250,6 +259,7 @@ impl Half {
             kind,
             hops: 0,
             has_failed: span.status == Status::Error,
+            is_client_error: false,
             is_database,
             is_example,
             is_exported,
@@ -281,7 +291,8 @@ pub(super) fn batches(mut halves: Vec<(usize, Half)>, bytes_max: usize, now: u64
         let open = batches.pop_if(|batch| batch.member == *member && batch.bytes.len() + ENTRY_BYTES_MAX <= bytes_max);
         let has_party = last.replace(Arc::as_ptr(&half.party)) != Some(Arc::as_ptr(&half.party)) || open.is_none();
         let mut batch = open.unwrap_or_else(|| Batch { member: *member, halves: 0, bytes: Batch::EMPTY.to_vec() });
-        let flags = [has_party, half.has_failed, half.is_example, half.is_exported, half.is_paired];
+        let flags =
+            [has_party, half.has_failed, half.is_example, half.is_exported, half.is_paired, half.is_client_error];
         let out = &mut batch.bytes;
         out.extend([flags.iter().rfold(0, |bits, flag| bits << 1 | u8::from(*flag)), half.kind as u8, half.hops + 1]);
         for part in half.party.parts().into_iter().filter(|_| has_party) {
@@ -310,8 +321,8 @@ pub(super) fn read_batch(batch: &[u8], parties: &mut Parties, wait_ns: u64, now:
     let mut halves = Vec::<Half>::new();
     while !rest.is_empty() {
         let [flags, kind, hops] = take(rest)?;
-        let [has_party, has_failed, is_example, is_exported, is_paired] =
-            [0, 1, 2, 3, 4].map(|at| flags >> at & 1 == 1);
+        let [has_party, has_failed, is_example, is_exported, is_paired, is_client_error] =
+            [0, 1, 2, 3, 4, 5].map(|at| flags >> at & 1 == 1);
         let party = if has_party {
             let mut part = || wire::bytes(rest).ok();
             parties.of_parts([part()?, part()?, part()?, part()?, part()?])
@@ -333,6 +344,7 @@ pub(super) fn read_batch(batch: &[u8], parties: &mut Parties, wait_ns: u64, now:
             kind: Kind::of(kind.into()),
             hops,
             has_failed,
+            is_client_error,
             is_database: false,
             is_example,
             is_exported,

@@ -193,7 +193,10 @@ impl Analyzer {
                 if is_half {
                     let (party, is_database) = parties.of_span(span.kind, &resource, &attributes);
                     let expires_at = now.saturating_add(settings.calls.wait_ns);
-                    let half = Half::new(&span, party, is_database, received_at, expires_at, is_example, is_exported);
+                    let mut half =
+                        Half::new(&span, party, is_database, received_at, expires_at, is_example, is_exported);
+                    half.is_client_error =
+                        half.has_failed && span.kind == Kind::Client && parties.has_status_4xx(&attributes);
                     pairing.add(half, &settings.calls, outputs, now);
                 }
             }

@@ -43,11 +43,11 @@ impl EventLog {
         self.0.push_back(ClusterEvent { at_ms, member: member.clone(), what: what.to_owned() });
     }
 
-    /// Returns the members whose latest event is their loss at or after `since_ms`, each with the time of that event.
-    pub(super) fn lost_since(&self, since_ms: u64) -> Vec<(Name, u64)> {
+    /// Returns the members whose latest event is their loss or departure at or after `since_ms`, as those events.
+    pub(super) fn gone_since(&self, since_ms: u64) -> Vec<ClusterEvent> {
         let latest: BTreeMap<&Name, &ClusterEvent> = self.0.iter().map(|event| (&event.member, event)).collect();
-        let lost = latest.into_values().filter(|event| event.what == "lost" && event.at_ms >= since_ms);
-        lost.map(|event| (event.member.clone(), event.at_ms)).collect()
+        let is_gone = |event: &&ClusterEvent| ["lost", "left"].contains(&&*event.what) && event.at_ms >= since_ms;
+        latest.into_values().filter(is_gone).cloned().collect()
     }
 
     /// Returns the events, newest first.

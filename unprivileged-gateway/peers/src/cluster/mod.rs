@@ -90,6 +90,9 @@ pub struct HandOverInfo {
     pub backlog: Box<dyn Fn() -> (u64, u64) + Send + Sync>,
 }
 
+const LOST: &str = "the cluster has lost contact with it";
+const LEFT: &str = "it has left the cluster, and its records are no longer searched";
+
 /// A member that a query covers.
 pub(crate) struct OtherMember {
     pub(crate) name: String,
@@ -299,8 +302,8 @@ impl Cluster {
         all.iter().map(|info| (info.name.to_string(), SocketAddr::new(info.addr.ip(), info.hand_over))).collect()
     }
 
-    /// Returns the other members, and those that were recently lost without announcing their departure.
-    pub(crate) fn other_members(&self) -> Vec<OtherMember> {
+    /// Returns the other members, and those that were recently lost. `with_departed` adds those that have left.
+    pub(crate) fn other_members(&self, with_departed: bool) -> Vec<OtherMember> {
         let table = self.0.table.load();
         let present = table.members.iter().filter(|member| !member.is_self).map(|Member { info, .. }| OtherMember {
             name: info.name.to_string(),
@@ -312,13 +315,14 @@ impl Cluster {
             is_leaving: info.state == MemberState::Terminating,
         });
         let since_ms = telemetry::unix_ms().saturating_sub(MISSED_FOR.as_millis() as u64);
-        let lost = self.0.event_log.lock().lost_since(since_ms).into_iter().map(|(name, at_ms)| OtherMember {
-            name: name.to_string(),
-            incarnation: at_ms,
-            address: Err("the cluster has lost contact with it".to_owned()),
+        let gone = self.0.event_log.lock().gone_since(since_ms).into_iter();
+        let gone = gone.filter(|event| with_departed || event.what == "lost").map(|event| OtherMember {
+            name: event.member.to_string(),
+            incarnation: event.at_ms,
+            address: Err(if event.what == "lost" { LOST } else { LEFT }.to_owned()),
             is_leaving: false,
         });
-        present.chain(lost).collect()
+        present.chain(gone).collect()
     }
 
     /// Returns true if gossip uses the HTTP port.

@@ -81,7 +81,7 @@ async fn a_node_answers_once_despite_two_routes_a_loop_and_a_lost_link() {
     assert_eq!(ask(&root, Reach::default()).await, ["n01: 1", "n02: 2", "n03: 3", "n04: 4"]);
     drop(elsewhere);
     assert_eq!(ask(&root, Reach::default()).await[3..], ["n04: it has disconnected"]);
-    let counted = |signal| Reach { cluster: None, counted: Some(Signals::of(&[signal])) };
+    let counted = |signal| Reach { counted: Some(Signals::of(&[signal])), ..Reach::default() };
     assert_eq!(ask(&root, counted(Signal::Logs)).await, [""; 0]);
     assert_eq!(ask(&root, counted(Signal::Traces)).await.len(), 4);
 }

@@ -34,6 +34,8 @@ pub struct Reach {
     pub cluster: Option<Cluster>,
     /// An edge that forwards all of these signals is omitted, because its core has counted them.
     pub counted: Option<Signals>,
+    /// Whether the query is about the past, for which a member that has recently left is missing.
+    pub with_departed: bool,
 }
 
 #[derive(Debug)]
@@ -111,7 +113,7 @@ impl Queries {
             missing: BTreeMap::new(),
         };
         let mut task = JoinSet::new();
-        task.spawn(walk.run(reach.cluster));
+        task.spawn(walk.run(reach.cluster, reach.with_departed));
         let next = |(mut receiver, task): (mpsc::Receiver<Reply>, JoinSet<()>)| async {
             Some((receiver.recv().await?, (receiver, task)))
         };
@@ -154,13 +156,13 @@ async fn within(limit: Duration, response: impl Future<Output = Result<Bytes, St
 }
 
 impl Walk {
-    async fn run(mut self, cluster: Option<Cluster>) {
+    async fn run(mut self, cluster: Option<Cluster>, with_departed: bool) {
         let queries = self.queries.clone();
         let here = Route { member: None, via: Vec::new() };
         let mut links = queries.links().list();
         links.retain(|link| cluster.is_some() || link.forwards.is_some());
         self.note(&here, links);
-        for member in cluster.iter().flat_map(Cluster::other_members) {
+        for member in cluster.iter().flat_map(|cluster| cluster.other_members(with_departed)) {
             let name = member.name.clone();
             let life = (member.name.clone(), member.incarnation);
             let forwards = Signals::default();

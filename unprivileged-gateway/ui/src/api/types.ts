@@ -1224,6 +1224,8 @@ export interface ProfileResponse {
   /** Samples by the reason for which unwinding stopped. */
   ends: { [k: string]: number };
   files: string[];
+  /** The samples of threads that wait for work, which a condensed profile of time asleep omits. */
+  idle_samples: number;
   names: string[];
   /**
    * Each node is parent, name, file, kind, self and total; the first three are indices. Node 0 is the root,
@@ -1620,6 +1622,9 @@ export interface ServiceSummary {
   /** The p95 of each of 15 periods, or null for a minute without requests. */
   p95_trend: (number | null)[];
   p99_ms: number | null;
+  profiled_replicas: number;
+  /** The number of instances that have sent requests, and the number of those that `cores` covers. */
+  replicas: number;
   requests: number;
   requests_per_s: number;
   /** The time of the last span or OTLP log record, if the service has sent no records or metrics for a minute. */
@@ -1631,7 +1636,7 @@ export interface ServiceSummary {
   slower_route: Route | null;
   /** The start of the minute since which the p95 or the share of slow requests has been unusual. */
   slower_since_ms: number | null;
-  /** The deploys and restarts in the time of the curves. */
+  /** The deploys and restarts in the time of the curves, and an earlier deploy at the start of an incident. */
   starts: Start[];
   /** The p95 of the last minutes in which the service was not slower. */
   usual_p95_ms: number | null;

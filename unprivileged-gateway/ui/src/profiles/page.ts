@@ -414,11 +414,15 @@ class ProfilesPage {
     const [from, to] = this.#context.app.time.bounds();
     const range = this.#requested ?? [Math.max(profile.covers.from_ms, from), Math.min(profile.covers.to_ms || to, to)];
     const small = profile.cut ? `, ${format.counted(profile.cut, 'small frame')} omitted` : '';
+    const time = (samples: number) => format.dur((samples * profile.period_ns) / 1e9);
+    const idle = profile.idle_samples ? `, without ${time(profile.idle_samples)} of waiting for work` : '';
+    const amount = this.#kind
+      ? `${time(profile.samples)} asleep${idle}`
+      : `${format.counted(profile.samples, 'sample')}, ${time(profile.samples)} of CPU`;
     fill(
       this.#cover,
       this.#requested && 'profiles that overlap ',
-      `${format.interval(range)}, ${format.counted(profile.samples, 'sample')}, ` +
-        `${format.dur((profile.samples * profile.period_ns) / 1e9)} ${this.#kind ? 'asleep' : 'of CPU'}${small}`,
+      `${format.interval(range)}, ${amount}${small}`,
       this.#requested ? [' ', button('Clear selection', () => this.#brush(null, true), 'ghost')] : null,
     );
     const reasons = Object.entries(profile.ends)

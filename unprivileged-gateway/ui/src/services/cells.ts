@@ -17,4 +17,8 @@ export const errorLines = (row: ServiceSummary): Child =>
 export const cores = (row: ServiceSummary): Child =>
   row.cores === null
     ? h('span.dim', { title: NO_PROCESS }, '–')
-    : to(routeOf('profiles', { service: row.name }), format.num(row.cores));
+    : [
+        to(routeOf('profiles', { service: row.name }), format.num(row.cores)),
+        row.profiled_replicas < row.replicas &&
+          h('span.dim', { title: NO_PROCESS }, ` ${row.profiled_replicas} of ${row.replicas} replicas`),
+      ];

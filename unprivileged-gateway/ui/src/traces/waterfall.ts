@@ -147,17 +147,19 @@ function tools(spans: readonly Timed[], list: SpanList, unfold: () => void): HTM
   );
 }
 
-/** Returns a link to the profiles of the span's process or pod that overlap the span. */
+/** Returns links to the profiles of the span's process or pod that overlap the span. */
 function stacksLink(span: Span): Child {
   const { instance, has_profiles, service } = span;
   if (!instance && !has_profiles) return null;
   const instanceFilter =
     instance && ('pid' in instance ? { pid: String(instance.pid) } : { pod: `${instance.namespace}/${instance.pod}` });
-  return h(
-    'a.btn',
-    { href: routeOf('profiles', { service, ...instanceFilter, time: rangeToArg(rangeOf(span)) }) },
-    'Stacks at this time',
-  );
+  const link = (label: string, kind = '') =>
+    h(
+      'a.btn',
+      { href: routeOf('profiles', { service, ...instanceFilter, kind, time: rangeToArg(rangeOf(span)) }) },
+      label,
+    );
+  return [link('Stacks at this time'), link('Sleeps at this time', 'off_cpu')];
 }
 
 function axisOf(spans: readonly Span[]): Axis {

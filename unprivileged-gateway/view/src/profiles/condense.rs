@@ -2,7 +2,8 @@
 //!
 //! [`Condenser`] removes frames whose time belongs to their caller. [`trunk`] finds the frames of servers and
 //! frameworks that nearly all samples only pass through. Both judge by the names of files and functions, and neither
-//! changes the total of a function that stays. Stored and delivered profiles are not affected.
+//! changes the total of a function that stays, except that threads which wait for work are omitted. Stored and
+//! delivered profiles are not affected.
 
 use api::ProfileResponse;
 use pprof::{Frame, LocationKind, Profile};
@@ -24,6 +25,8 @@ const LIBRARY_NAMES: [&str; 31] = [
     "runtime.", "net/http.", "google.golang.org/", "go.opentelemetry.io/",
     "std::", "core::", "alloc::", "tokio::", "hyper::",
 ];
+/// The kernel's functions in which a thread waits for a connection or an event.
+const IDLE_IN_KERNEL: [&str; 3] = ["inet_csk_accept", "ep_poll", "do_epoll_wait"];
 /// A frame only passes its samples on if one callee has at least this percentage of them.
 const PASSED_PERCENT_MIN: u64 = 90;
 /// The minimum number of frames in a trunk.
@@ -37,9 +40,12 @@ const NATIVE_CALLERS_KEPT: usize = 8;
 enum Role {
     /// A function of Python, Java, JavaScript, PHP or Ruby.
     Managed,
+    /// Such a function of a runtime or a library, or the top level of a script.
+    ManagedLibrary,
     Interpreter,
     CLibrary,
     Kernel,
+    KernelIdle,
     /// The root of a truncated stack.
     Marker,
     Other,
@@ -52,17 +58,19 @@ fn begins_with(text: &str, prefixes: &[&str]) -> bool {
 fn role(frame: &Frame<'_>) -> Role {
     let file = frame.file.rsplit('/').next().unwrap_or_default();
     match frame.kind {
+        LocationKind::Kernel if IDLE_IN_KERNEL.contains(&frame.name) => Role::KernelIdle,
         LocationKind::Kernel => Role::Kernel,
         LocationKind::User if begins_with(file, &C_LIBRARIES) => Role::CLibrary,
         LocationKind::User if begins_with(file.trim_start_matches("lib"), &INTERPRETERS) => Role::Interpreter,
         LocationKind::User => Role::Other,
         LocationKind::Truncated => Role::Marker,
         LocationKind::Java if begins_with(frame.name, &JVM_GLUE) => Role::Interpreter,
-        LocationKind::Python
-        | LocationKind::Java
-        | LocationKind::JavaScript
-        | LocationKind::Php
-        | LocationKind::Ruby => Role::Managed,
+        LocationKind::Java if begins_with(frame.name, &LIBRARY_NAMES) => Role::ManagedLibrary,
+        LocationKind::Java => Role::Managed,
+        LocationKind::Python | LocationKind::JavaScript | LocationKind::Php | LocationKind::Ruby => {
+            let is_library = frame.name == "<module>" || LIBRARY_PATHS.iter().any(|part| frame.file.contains(part));
+            if is_library { Role::ManagedLibrary } else { Role::Managed }
+        }
     }
 }
 
@@ -70,11 +78,21 @@ fn role(frame: &Frame<'_>) -> Role {
 pub(super) struct Condenser {
     roles: Vec<Role>,
     off_cpu: bool,
+    /// An application that is installed as a package cannot be told from its libraries.
+    has_own_code: bool,
 }
 
 impl Condenser {
     pub(super) fn new(profile: &Profile<'_>, off_cpu: bool) -> Condenser {
-        Condenser { roles: profile.frames.iter().map(role).collect(), off_cpu }
+        let roles: Vec<Role> = profile.frames.iter().map(role).collect();
+        Condenser { has_own_code: roles.contains(&Role::Managed), roles, off_cpu }
+    }
+
+    /// Whether a sleeping thread only waits for work. It then waits for a connection or an event, or runs only
+    /// functions of libraries.
+    pub(super) fn is_idle(&self, frames: &[u32]) -> bool {
+        let has = |role| frames.iter().any(|frame| self.roles.get(*frame as usize) == Some(&role));
+        self.off_cpu && (has(Role::KernelIdle) || self.has_own_code && has(Role::ManagedLibrary) && !has(Role::Managed))
     }
 
     /// Removes from a stack with managed code the interpreter's frames, and the C library's at its root. Threads
@@ -82,7 +100,7 @@ impl Condenser {
     /// of the C library and the kernel, so these are removed too.
     pub(super) fn shorten(&self, frames: &mut Vec<u32>) {
         let role = |frame: &u32| self.roles.get(*frame as usize).copied().unwrap_or(Role::Other);
-        if frames.iter().any(|frame| role(frame) == Role::Managed) {
+        if frames.iter().any(|frame| matches!(role(frame), Role::Managed | Role::ManagedLibrary)) {
             frames.retain(|frame| role(frame) != Role::Interpreter);
             while frames.pop_if(|frame| role(frame) == Role::CLibrary).is_some() {}
         }

@@ -374,6 +374,7 @@ pub struct MergedProfile {
     tree: Tree,
     ends: BTreeMap<&'static str, u64>,
     header: pprof::ProfileHeader<'static>,
+    idle_samples: u64,
 }
 
 impl MergedProfile {
@@ -395,10 +396,14 @@ impl MergedProfile {
         let condenser = query.is_condensed.then(|| Condenser::new(&profile, window.off_cpu));
         let pids: BTreeSet<u32> = window.selected(query).map(|process| process.pid).collect();
         for sample in profile.samples.iter_mut().filter(|sample| pids.contains(&sample.pid)) {
+            sample.count = (sample.count as f64 * window.period_ns as f64 / header.period_ns as f64).round() as u64;
             if let Some(condenser) = &condenser {
+                if condenser.is_idle(&sample.frames) {
+                    self.idle_samples = self.idle_samples.saturating_add(sample.count);
+                    continue;
+                }
                 condenser.shorten(&mut sample.frames);
             }
-            sample.count = (sample.count as f64 * window.period_ns as f64 / header.period_ns as f64).round() as u64;
             let end = u8::try_from(sample.end).ok().and_then(UnwindEnd::from_number).map_or("unknown", UnwindEnd::name);
             let sum = self.ends.entry(end).or_default();
             *sum = sum.saturating_add(sample.count);
@@ -411,6 +416,7 @@ impl MergedProfile {
         let mut response = ProfileResponse {
             covers: self.covers,
             samples,
+            idle_samples: self.idle_samples,
             period_ns: self.header.period_ns,
             ends: self.ends.into_iter().map(|(end, samples)| (end.to_owned(), samples)).collect(),
             names,

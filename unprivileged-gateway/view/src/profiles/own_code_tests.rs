@@ -23,7 +23,7 @@ fn origin(name: &str) -> (LocationKind, &'static str) {
         "Py" => (LocationKind::User, "/usr/lib/libpython3.11.so.1.0"),
         "libc" => (LocationKind::User, "/usr/lib/libc.so.6"),
         "numpy" => (LocationKind::User, "/srv/venv/lib/python3.11/site-packages/numpy/umath.so"),
-        "sys" => (LocationKind::Kernel, ""),
+        "sys" | "ep" => (LocationKind::Kernel, ""),
         "org" | "com" | "java" | "StubRoutines" => (LocationKind::Java, "Some.java"),
         _ => (LocationKind::User, "/usr/bin/server"),
     }
@@ -152,6 +152,16 @@ fn the_time_of_an_interpreter_or_a_sleep_belongs_to_the_caller() {
         let folded = condensed(name, &[(7, 3, stack)]).folded().unwrap();
         assert_eq!(String::from_utf8(folded).unwrap(), format!("{expected} 3\n"));
     }
+}
+
+#[test]
+fn threads_that_wait_for_work_are_omitted_from_the_time_asleep() {
+    let idle = [(7, 80, "django_worker django_get libc_wait"), (7, 15, "app_main libc_epoll ep_poll sys_schedule")];
+    let waiting = (7, 5, "django_worker app_convert django_lock libc_wait");
+    let graph = condensed(pprof::OFF_CPU, &[idle[0], idle[1], waiting]).flame_graph();
+    assert_eq!((graph.samples, graph.idle_samples), (5, 95));
+    assert_eq!(condensed(pprof::OFF_CPU, &idle[..1]).flame_graph().samples, 80, "no function is known as its own");
+    assert_eq!(condensed(pprof::CPU, &[idle[0], waiting]).flame_graph().samples, 85);
 }
 
 #[test]

@@ -1,8 +1,8 @@
 //! Compares lines and spans with a search, in the form in which they are held and before they are shortened for
 //! display.
 //!
-//! The crate `expression` defines what a search means. [`line`] and [`span`] present the records to it, and [`hint`]
-//! says what their stored bytes must contain.
+//! The crate `expression` defines what a search means. [`mod@line`] and [`span`] present the records to it, and
+//! [`hint`] says what their stored bytes must contain.
 
 pub(crate) mod hint;
 pub(crate) mod line;

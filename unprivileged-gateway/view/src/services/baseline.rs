@@ -3,7 +3,7 @@
 //! Records are slower if their p95 has doubled, or if a small share of them takes many times as long as usual.
 //!
 //! Minutes are added in order. Only normal ones become part of the baseline, so an incident never hides itself or the
-//! next one, however long it lasts. Limitation: a lasting change stays marked until the gateway restarts.
+//! next one.
 
 use super::RECORDS_MIN;
 use crate::counts::{Counts, is_negligible};

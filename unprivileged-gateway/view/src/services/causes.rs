@@ -10,7 +10,6 @@
 
 use super::Snapshot;
 use super::evidence::{Evidence, Outline, SETTLED_MS, Suspect};
-use super::periods::MINUTE_MS;
 use super::service::since_ms;
 use api::{Cause, NodeKind, NodeName, RouteName, SpanReference, Symptom};
 use model::sort::CompactSort;
@@ -23,8 +22,6 @@ const SHARE_MIN: f64 = 0.2;
 const TOLERATED_FROM: f64 = 5.0;
 /// This many calls to one callee, each of which is as fast as usual, are a delay of the caller.
 const REPEATS_MIN: usize = 5;
-/// A deploy this long before a symptom is named with it.
-const DEPLOY_BEFORE_MS: u64 = 2 * MINUTE_MS;
 /// Deeper spans count as part of their ancestor. This also ends a cycle of parents.
 const DEPTH_MAX: usize = 100;
 /// A sentence names at most this many affected services.
@@ -309,8 +306,7 @@ fn cause(snapshot: &Snapshot<'_>, symptom: Symptom, origin: Origin, proof: &Proo
     let of_calls = readings.calls.iter().find(|(node, _)| origin.is_call && **node == origin.node);
     let since_ms = own.or(of_calls.and_then(|(_, calls)| since_ms(calls, symptom)));
     let since_ms = since_ms.or(proof.suspects.iter().map(|suspect| suspect.since_ms).min())?;
-    let deployed = since_ms.saturating_sub(DEPLOY_BEFORE_MS)..since_ms + readings.clock.periods.length_ms;
-    let deploy = readings.starts().into_iter().rfind(|start| start.is_deploy && deployed.contains(&start.at_ms));
+    let deploy = readings.deploy_at(since_ms);
     // A delay is known only to the period, which may begin before the deploy.
     let since_ms = match &deploy {
         Some(deploy) if symptom == Symptom::Delay => since_ms.max(deploy.at_ms),

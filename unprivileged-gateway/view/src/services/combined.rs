@@ -30,7 +30,8 @@ pub struct ServiceCounts {
     services: Services,
     /// The jobs that have recent samples.
     jobs: BTreeSet<String>,
-    cores_of_services: BTreeMap<String, f64>,
+    /// The cores of each service, and the number of its processes that are profiled.
+    cores_of_services: BTreeMap<String, (f64, u64)>,
     /// The cores by namespace and pod. The node that profiles a pod may not know its service.
     cores_of_pods: BTreeMap<(String, String), f64>,
     #[serde(with = "as_json")]
@@ -70,8 +71,9 @@ impl View {
         let mut rows = counts.services.snapshot(now_ms).list(&Evidence::default(), |_| false).services;
         self.add_processes(&mut rows, now_ms);
         for mut row in rows {
-            counts.cores_of_services.extend(row.cores.map(|cores| (row.name.clone(), cores)));
             row.instances.retain(|instance| matches!(instance, Instance::Process { .. }));
+            let processes = row.instances.len() as u64;
+            counts.cores_of_services.extend(row.cores.map(|cores| (row.name.clone(), (cores, processes))));
             counts.processes.insert(row.name, row.instances);
         }
         counts.cores_of_pods = self.cores_of_pods(now_ms);
@@ -147,8 +149,9 @@ impl ServiceCounts {
         self.jobs.extend(other.jobs.into_iter().take(NAMES_MAX.saturating_sub(self.jobs.len())));
         if !is_forwarded(Signal::Profiles) {
             other.cores_of_services.retain(|name, _| self.services.by_name.contains_key(name));
-            for (name, cores) in other.cores_of_services {
-                *self.cores_of_services.entry(name).or_default() += cores;
+            for (name, (cores, processes)) in other.cores_of_services {
+                let sum = self.cores_of_services.entry(name).or_default();
+                *sum = (sum.0 + cores, sum.1.saturating_add(processes));
             }
             let space = NAMES_MAX.saturating_sub(self.cores_of_pods.len());
             self.cores_of_pods.extend(other.cores_of_pods.into_iter().take(space));
@@ -172,7 +175,13 @@ impl ServiceCounts {
         };
         // The two sums overlap, and either may lack instances.
         let of_pods = row.instances.iter().filter_map(of_pod).reduce(|sum, cores| sum + cores);
-        row.cores = of_pods.into_iter().chain(self.cores_of_services.get(&row.name).copied()).reduce(f64::max);
+        let of_service = self.cores_of_services.get(&row.name);
+        row.cores = of_pods.into_iter().chain(of_service.map(|(cores, _)| *cores)).reduce(f64::max);
+        let profiled =
+            row.instances.iter().filter_map(of_pod).count() as u64 + of_service.map_or(0, |(_, count)| *count);
+        // A profile may also be matched only by the name of its program, which then covers all replicas.
+        row.profiled_replicas =
+            if profiled == 0 && row.cores.is_some() { row.replicas } else { profiled.min(row.replicas) };
     }
 
     /// Returns the requests whose traces [`Evidence`] needs.

@@ -27,6 +27,8 @@ pub struct Suspect {
     pub(super) since_ms: u64,
     /// The start of the time in which its requests are searched for.
     pub from_ms: u64,
+    /// The end of the incident, or of the figures if it goes on.
+    pub(super) until_ms: u64,
     pub(super) slow_above_ms: f64,
     /// The failures, or the milliseconds, per second beyond the usual.
     pub(super) excess: f64,
@@ -46,7 +48,8 @@ impl Suspect {
 
     /// Returns the end of the time in which its requests are searched for. The latest traces may lack spans.
     pub fn to_ms(&self, now_ms: u64) -> u64 {
-        if now_ms >= self.from_ms + 2 * SETTLED_MS { now_ms - SETTLED_MS } else { now_ms }
+        let settled_ms = if now_ms >= self.from_ms + 2 * SETTLED_MS { now_ms - SETTLED_MS } else { now_ms };
+        settled_ms.min(self.until_ms)
     }
 
     /// Returns what identifies it from one query to the next.

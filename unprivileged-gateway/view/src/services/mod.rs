@@ -11,8 +11,10 @@ pub(super) mod combined;
 pub(super) mod details;
 pub(super) mod evidence;
 mod map;
+mod marks;
 mod periods;
 pub(super) mod replay;
+pub(super) mod saved;
 mod service;
 mod starts;
 mod track;
@@ -38,7 +40,7 @@ const CALLEES_MAX: usize = 256;
 /// The maximum number of routes and calls of all services. Routes may take only half, so that the map stays whole.
 const PARTS_MAX: usize = 8000;
 /// The traces of at most this many services or routes are examined for each symptom.
-const SUSPECTS_MAX: usize = 8;
+const SUSPECTS_MAX: usize = 12;
 const ADDRESSES_MAX: usize = 2000;
 /// The name under which the requests beyond [`ROUTES_MAX`] are counted.
 const OTHER_ROUTE: &str = "(other)";

@@ -8,6 +8,8 @@ use serde::{Deserialize, Serialize};
 pub(super) const MINUTE_MS: u64 = 60_000;
 /// The number of periods in a curve.
 pub(super) const POINTS: u64 = 15;
+/// The maximum number of periods before a time range that make its baselines.
+pub(super) const BASELINE_PERIODS: u64 = 30;
 /// SDKs send a batch every 5 s, so rates over shorter times would be inflated.
 const MEASURED_MS_MIN: u64 = 5_000;
 
@@ -29,7 +31,7 @@ impl Periods {
     /// Both ends of the range are part of it.
     pub(super) fn of_range(from_ms: u64, to_ms: u64) -> Periods {
         let length_ms = (to_ms.saturating_sub(from_ms) / POINTS + 1).max(MINUTE_MS);
-        let first = (from_ms / length_ms).min(POINTS);
+        let first = (from_ms / length_ms).min(BASELINE_PERIODS);
         Periods { origin_ms: from_ms - first * length_ms, length_ms, first: Some(first) }
     }
 

@@ -8,7 +8,7 @@
 use super::Services;
 use super::combined::ServiceCounts;
 use super::details::{self, Details, Scope};
-use super::periods::{MINUTE_MS, Periods};
+use super::periods::{BASELINE_PERIODS, MINUTE_MS, Periods};
 use crate::View;
 use crate::log_line::{self, Line, LineGroup};
 use crate::search::line::OwnPart;
@@ -20,7 +20,7 @@ use model::proto::otlp::{any_value, key_value, request, resource, resource_group
 use model::wire::put_bytes;
 use std::sync::Arc;
 
-const BASELINE_MS: u64 = 10 * MINUTE_MS;
+const BASELINE_MS: u64 = BASELINE_PERIODS * MINUTE_MS;
 /// The size of the spans, and of the lines, that one round keeps for the details of a service.
 const KEPT_BYTES_MAX: usize = 16 << 20;
 /// The facts are added to the figures after this many spans, long before their buffer is full.

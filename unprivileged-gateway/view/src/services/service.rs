@@ -9,13 +9,16 @@ use super::{OTHER_ROUTE, RECORDS_MIN};
 use crate::span::REQUEST_FIELD;
 use api::{Instance, NodeName, Route, ServiceChange, ServiceSummary, Symptom};
 use expression::query::field_term;
+use model::sort::CompactSort;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// A service that was active for a shorter time is a job that has finished.
 const ACTIVE_MS_MIN: u64 = 2 * MINUTE_MS;
-/// If more routes are marked, the requests of the whole service are examined together.
-const SUSPECTED_ROUTES_MAX: usize = 3;
+/// A deploy this long before a symptom is named with it.
+const DEPLOY_BEFORE_MS: u64 = 2 * MINUTE_MS;
+/// If more routes of a service are marked, those with the largest changes are examined.
+const SUSPECTED_ROUTES_MAX: usize = 5;
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct Service {
@@ -72,6 +75,16 @@ pub(super) struct Readings<'a> {
 impl Service {
     fn parts(&mut self) -> impl Iterator<Item = &mut Track> {
         self.routes.values_mut().chain(self.calls.values_mut()).chain(self.messages.values_mut())
+    }
+
+    /// Removes all that is counted again after a restart.
+    pub(super) fn keep_baselines(&mut self) {
+        self.requests.keep_baselines();
+        self.lines.keep_baselines();
+        for track in self.parts() {
+            track.keep_baselines();
+        }
+        self.latest_period = 0;
     }
 
     /// Returns the number of tracks of routes, calls and messages.
@@ -188,31 +201,44 @@ impl<'a> Readings<'a> {
         let Some(service_since_ms) = self.since_ms(symptom) else { return Vec::new() };
         let suspect = |route: &str, reading: &Reading| {
             let since_ms = since_ms(reading, symptom).unwrap_or(service_since_ms);
-            let usual_errors = reading.figures.errors_per_s - reading.extra_errors;
+            let until_ms = if symptom == Symptom::Errors { reading.errors_until_ms } else { reading.slower_until_ms };
             Suspect {
                 service: self.name.to_owned(),
                 route: route.to_owned(),
                 symptom,
                 since_ms,
                 from_ms: since_ms.max(self.clock.covered_from_ms()),
+                until_ms: if until_ms == 0 { self.clock.now_ms } else { until_ms },
                 slow_above_ms: reading.figures.slow_above_ms.filter(|_| symptom == Symptom::Delay).unwrap_or(0.0),
                 excess: excess(reading, symptom),
-                usual_share: usual_errors / reading.figures.errors_per_s.max(f64::MIN_POSITIVE),
+                usual_share: reading.usual_errors_share,
             }
         };
         // Each route is slow above a duration of its own, and the usual failures of one may outnumber those of another.
         let routes = self.marked_routes(symptom).filter(|(name, _)| *name != OTHER_ROUTE);
         let routes = routes.filter(|(_, reading)| symptom == Symptom::Delay || reading.counts.failures >= FAILURES_MIN);
-        let routes: Vec<Suspect> = routes.map(|(name, reading)| suspect(name, reading)).collect();
-        if routes.is_empty() || routes.len() > SUSPECTED_ROUTES_MAX && since_ms(&self.requests, symptom).is_some() {
+        let mut routes: Vec<Suspect> = routes.map(|(name, reading)| suspect(name, reading)).collect();
+        if routes.is_empty() {
             return vec![suspect("", &self.requests)];
         }
+        routes.compact_sort_by(|a, b| b.excess.total_cmp(&a.excess));
+        routes.truncate(SUSPECTED_ROUTES_MAX);
         routes
     }
 
-    pub(super) fn starts(&self) -> Vec<api::Start> {
+    /// Returns the last deploy that may have caused a symptom which begins in the period at `since_ms`.
+    pub(super) fn deploy_at(&self, since_ms: u64) -> Option<api::Start> {
+        let starts = self.service.starts.since(since_ms.saturating_sub(DEPLOY_BEFORE_MS), self.clock.first_ms);
+        starts.into_iter().rfind(|start| start.is_deploy && start.at_ms < since_ms + self.clock.periods.length_ms)
+    }
+
+    /// Returns the starts in the time of the curves, after an earlier deploy with which a marked incident has begun.
+    fn starts(&self) -> Vec<api::Start> {
         let Clock { periods, now_ms, first_ms } = self.clock;
-        self.service.starts.since(periods.start_ms(periods.first_of_curves(now_ms)), first_ms)
+        let from_ms = periods.start_ms(periods.first_of_curves(now_ms));
+        let since_ms = self.since_ms(Symptom::Errors).or(self.since_ms(Symptom::Delay));
+        let earlier = since_ms.and_then(|ms| self.deploy_at(ms)).filter(|deploy| deploy.at_ms < from_ms);
+        earlier.into_iter().chain(self.service.starts.since(from_ms, first_ms)).collect()
     }
 
     /// Describes one route, or all requests if `name` is empty.
@@ -242,6 +268,8 @@ impl<'a> Readings<'a> {
         let any_errors = [(&service.requests, requests), (&service.lines, &lines)].into_iter();
         let any_errors = any_errors.filter(|(_, figures)| figures.errors_per_s > 0.0);
         let slower_since_ms = requests.slower_since_ms.filter(|_| silent_since_ms.is_none());
+        // A slowdown is known only to the period, which may begin before the deploy.
+        let slower_since_ms = slower_since_ms.map(|ms| self.deploy_at(ms).map_or(ms, |deploy| deploy.at_ms.max(ms)));
         let slower_route = self.marked_routes(Symptom::Delay).max_by(|a, b| a.1.extra_ms.total_cmp(&b.1.extra_ms));
         let lost = service.requests.lost_traffic(clock).filter(|_| silent_since_ms.is_none());
         let is_new =
@@ -280,6 +308,8 @@ impl<'a> Readings<'a> {
             slower_route: slower_route.and_then(|(name, _)| self.route(name)),
             silent_since_ms,
             cores: None,
+            replicas: service.starts.running_since(recent_ms),
+            profiled_replicas: 0,
             instances: instances.map(|(instance, _)| instance.clone()).collect(),
             error_trend: failures.map(|(requests, lines)| requests + lines).collect(),
             p95_trend: service.requests.percentile_trend(clock, 95),

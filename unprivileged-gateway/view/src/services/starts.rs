@@ -9,7 +9,7 @@ use crate::value::head;
 use api::Start;
 use model::sort::CompactSort;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 const INSTANCES_MAX: usize = 128;
 /// The instances that appear this soon after the first one were probably running before.
@@ -40,22 +40,35 @@ impl Starts {
         }
     }
 
-    /// Forgets the instances that have not sent since `from_ms`.
+    /// Makes room for new instances, by forgetting those that have not sent since `from_ms`. They are kept until then,
+    /// because they show that the version after them was a deploy.
     pub(super) fn keep_from(&mut self, from_ms: u64) {
-        self.0.retain(|_, (_, last_ms)| *last_ms >= from_ms);
+        if self.0.len() > INSTANCES_MAX / 2 {
+            self.0.retain(|_, (_, last_ms)| *last_ms >= from_ms);
+        }
+    }
+
+    /// Returns the number of instances that have sent since `from_ms`.
+    pub(super) fn running_since(&self, from_ms: u64) -> u64 {
+        self.0.values().filter(|(_, last_ms)| *last_ms >= from_ms).count() as u64
     }
 
     /// Returns the starts since `from_ms`, oldest first. Those of one version within a minute are one. `first_ms` is
     /// the time of the service's first record.
     pub(super) fn since(&self, from_ms: u64, first_ms: u64) -> Vec<Start> {
-        let mut instances: Vec<(u64, &str)> =
-            self.0.iter().map(|((version, _), (at_ms, _))| (*at_ms, &**version)).collect();
+        let mut instances: Vec<((u64, u64), &str)> =
+            self.0.iter().map(|((version, _), times)| (*times, &**version)).collect();
         instances.compact_sort_by(Ord::cmp);
-        let running_ms = instances.first().map_or(0, |(at_ms, _)| first_ms.max(*at_ms).saturating_add(GRACE_MS));
-        let mut versions = BTreeSet::new();
+        let running_ms = instances.first().map_or(0, |((at_ms, _), _)| first_ms.max(*at_ms).saturating_add(GRACE_MS));
+        let mut last_seen: BTreeMap<&str, u64> = BTreeMap::new();
+        let mut previous = "";
         let mut starts: Vec<Start> = Vec::new();
-        for (at_ms, version) in instances {
-            let is_deploy = versions.insert(version) && !version.is_empty();
+        for ((at_ms, last_ms), version) in instances {
+            // A rollback is a deploy too.
+            let seen_ms = last_seen.entry(version).or_default();
+            let is_deploy = !version.is_empty() && version != previous && *seen_ms + MINUTE_MS < at_ms;
+            *seen_ms = last_ms.max(*seen_ms);
+            previous = version;
             if at_ms < from_ms.max(running_ms) {
                 continue;
             }

@@ -4,7 +4,8 @@
 //! it to the baselines. A record that arrives for a settled period changes only the curves.
 
 use super::baseline::{FailureBaseline, LatencyBaseline};
-use super::periods::{Clock, MINUTE_MS, POINTS};
+use super::marks::Marks;
+use super::periods::{BASELINE_PERIODS, Clock, MINUTE_MS, POINTS};
 use crate::counts::Counts;
 use api::{Curves, Figures, ServiceChange};
 use serde::{Deserialize, Serialize};
@@ -21,6 +22,8 @@ const DELAY_WEIGHT: f64 = 0.02;
 const LOST_BELOW: f64 = 0.25;
 const LOST_RATE_MIN: f64 = 0.5;
 const USUAL_PERIODS_MIN: usize = 3;
+/// A change that has lasted this long becomes usual.
+const INCIDENT_MINUTES_MAX: u64 = 24 * 60;
 
 /// One request, call or log line.
 #[derive(Clone, Copy, Default)]
@@ -64,6 +67,11 @@ pub(super) struct Reading {
     pub(super) extra_errors: f64,
     /// The milliseconds per second that the records take beyond their usual mean.
     pub(super) extra_ms: f64,
+    /// The ends of the failures and of the slowdown that are marked. In a time range they may be over.
+    pub(super) errors_until_ms: u64,
+    pub(super) slower_until_ms: u64,
+    /// The share of the marked failures that would have happened anyway.
+    pub(super) usual_errors_share: f64,
 }
 
 impl Track {
@@ -106,7 +114,7 @@ impl Track {
         };
         let records = open_records(self);
         let other_records = open_records(&other);
-        for period in other.periods.iter().rev().take(2 * POINTS as usize) {
+        for period in other.periods.iter().rev().take((POINTS + BASELINE_PERIODS) as usize) {
             let counts = self.counts_mut(period.number);
             *counts = std::mem::take(counts).merge(&period.counts);
         }
@@ -130,6 +138,13 @@ impl Track {
         self.periods.drain(..settled.saturating_sub(1));
     }
 
+    /// Removes all counts, which are counted again after a restart, and keeps the baselines.
+    pub(super) fn keep_baselines(&mut self) {
+        self.periods.clear();
+        // A track without periods would expire.
+        self.periods.extend(self.open_from.checked_sub(1).map(|number| Period { number, counts: Counts::default() }));
+    }
+
     /// Returns the first period that has records and is not settled.
     pub(super) fn first_open(&self) -> Option<u64> {
         self.periods.iter().map(|period| period.number).find(|number| *number >= self.open_from)
@@ -139,6 +154,12 @@ impl Track {
     pub(super) fn settle(&mut self, number: u64, is_incident: bool) {
         let open = self.periods.iter().find(|period| period.number >= self.open_from);
         let Some(Period { counts, .. }) = open.filter(|period| period.number == number) else { return };
+        if self.latency.slower_since.is_some_and(|first| first + INCIDENT_MINUTES_MAX <= number) {
+            self.latency = LatencyBaseline::default();
+        }
+        if self.failures.more_since_ms.is_some_and(|ms| ms / MINUTE_MS + INCIDENT_MINUTES_MAX <= number) {
+            self.failures = FailureBaseline::default();
+        }
         let are_requests = counts.p95_ms().is_some();
         if are_requests {
             self.latency.add(number, counts, is_incident);
@@ -175,15 +196,14 @@ impl Track {
     pub(super) fn read(&self, clock: Clock) -> Reading {
         let covered = self.periods.iter().filter(|period| period.number >= clock.first_covered());
         let counts = covered.clone().fold(Counts::default(), |sum, period| sum.merge(&period.counts));
-        let slower_since = self.latency.since(covered.clone().map(|period| (period.number, &period.counts)), &counts);
-        let errors_since_ms = self.failures.fails_more(&counts).then(|| {
-            let first = covered.map(|period| &period.counts).find(|counts| self.failures.fails_more(counts));
-            self.failures.more_since_ms.or(first.unwrap_or(&counts).first_failure_ms)
-        });
+        let periods = covered.map(|period| (period.number, &period.counts));
+        let find = if clock.periods.is_live() { Marks::current } else { Marks::worst };
+        let Marks { failing, slowdown, usual_p95_ms } = find(&self.failures, &self.latency, periods.collect(), clock);
+        let errors_since_ms = failing.as_ref().map(|failing| failing.since_ms);
+        let slower_since_ms = slowdown.as_ref().map(|slowdown| slowdown.since_ms);
         let rate = |amount: f64| self.known(clock).rate(amount);
-        let slow_above_ms = slower_since.and(self.latency.slow_above_ms(&counts));
         let figures = Figures {
-            change: match (errors_since_ms, slower_since) {
+            change: match (errors_since_ms, slower_since_ms) {
                 (Some(_), _) => ServiceChange::MoreErrors,
                 (None, Some(_)) => ServiceChange::Slower,
                 (None, None) => ServiceChange::None,
@@ -196,16 +216,21 @@ impl Track {
             p50_ms: counts.percentile_ms(50),
             p95_ms: counts.p95_ms(),
             p99_ms: counts.percentile_ms(99),
-            usual_p95_ms: self.latency.usual_p95_ms(),
-            errors_since_ms: errors_since_ms.flatten(),
-            slower_since_ms: slower_since.map(|number| clock.periods.start_ms(number)),
-            slow_above_ms,
-            slow_share: slow_above_ms.map(|ms| counts.longer_than(ms) as f64 / counts.records.max(1) as f64),
+            usual_p95_ms,
+            errors_since_ms,
+            slower_since_ms,
+            slow_above_ms: slowdown.as_ref().and_then(|slowdown| slowdown.slow_above_ms),
+            slow_share: slowdown.as_ref().and_then(|slowdown| slowdown.slow_share),
         };
-        let extra = |each: f64| rate(each.max(0.0) * counts.records as f64);
-        let extra_errors = extra(counts.failed_share() - self.failures.usual_share());
-        let extra_ms = self.latency.usual_mean_ms().map_or(0.0, |usual| extra(counts.mean_ms() - usual));
-        Reading { counts, figures, extra_errors, extra_ms }
+        Reading {
+            counts,
+            figures,
+            extra_errors: failing.as_ref().map_or(0.0, |failing| rate(failing.extra)),
+            extra_ms: slowdown.as_ref().map_or(0.0, |slowdown| rate(slowdown.extra_ms)),
+            errors_until_ms: failing.as_ref().map_or(0, |failing| failing.until_ms),
+            slower_until_ms: slowdown.map_or(0, |slowdown| slowdown.until_ms),
+            usual_errors_share: failing.map_or(0.0, |failing| failing.usual_share),
+        }
     }
 
     /// Returns the start of the period since which the rate has been far below that of the earlier periods of the

@@ -1,6 +1,6 @@
 //! `--count-by` of `gateway logs` and `gateway traces`: counts the matching records of all nodes by any fields.
 
-use super::pages::{Warnings, filters};
+use super::pages::{Warnings, filters, understood};
 use super::services::{milliseconds, share};
 use super::{Failure, TIMEOUT, WAIT};
 use crate::cli::Format;
@@ -25,6 +25,14 @@ pub(super) fn show(
         format!("search/count?records={noun}s&by={by}&{selection}&{}&wait_ms={}", filters(listing), WAIT.as_millis());
     let WithJson::<CountResponse> { body, json } = client.get(&path, TIMEOUT)?;
     Warnings::print_for_count(&body.searched, err)?;
+    if body.total.count == 0 {
+        if let Some(note) = understood(client, &format!("{noun}s"), listing) {
+            writeln!(err, "note: {note}")?;
+        }
+        if noun == "request" {
+            writeln!(err, "note: only requests are counted; add --all-spans to count calls and other spans too")?;
+        }
+    }
     if listing.format == Format::Json {
         return Ok(writeln!(out, "{json}")?);
     }

@@ -79,8 +79,7 @@ pub(super) fn filters(listing: &Listing) -> String {
 }
 
 /// Says how a search was understood, since a sign in pasted text may have a meaning.
-fn understood(client: &Client, path: &str, listing: &Listing) -> Option<String> {
-    let records = if path.starts_with("logs") { "lines" } else { "spans" };
+pub(super) fn understood(client: &Client, records: &str, listing: &Listing) -> Option<String> {
     let path = format!("search/terms?records={records}&q={}", encode(listing.grep.as_ref()?));
     let terms: SearchTerms = client.get(&path, TIMEOUT).ok()?;
     let [description, literal] = [terms.description, terms.literal?].map(|text| printable(&text, 1000));
@@ -131,11 +130,14 @@ pub(super) fn each_page<T: DeserializeOwned + Default>(
             (false, true) => std::thread::sleep(FOLLOW_INTERVAL),
             (false, false) if has_any => return Ok(()),
             (false, false) => {
-                if let Some(note) = understood(client, &path, listing) {
+                let records = if path.starts_with("logs") { "lines" } else { "spans" };
+                if let Some(note) = understood(client, records, listing) {
                     writeln!(err, "note: {note}")?;
                 }
                 let unknown = listing.selection.service.as_ref().and_then(|name| unknown_service(client, name));
-                let help = unknown.unwrap_or_else(|| "use `--since all` to search all stored records".into());
+                let is_reversed = listing.selection.range.is_reversed();
+                let help = unknown.or(is_reversed.then(|| "--until is before --since".into()));
+                let help = help.unwrap_or_else(|| "use `--since all` to search all stored records".into());
                 return Err(Failure::Other(format!("no records match; {help}")));
             }
         }

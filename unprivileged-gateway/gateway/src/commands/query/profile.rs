@@ -57,7 +57,7 @@ pub(super) fn show(
     };
     if format == ProfileFormat::Text {
         let tree: ProfileResponse = client.parse(&bytes)?;
-        if tree.samples == 0 {
+        if tree.samples == 0 && tree.idle_samples == 0 {
             return Err(no_samples(client, query));
         }
         bytes = functions(&tree, query)?.into();
@@ -192,7 +192,12 @@ fn functions(tree: &ProfileResponse, query: &ProfileQuery) -> io::Result<Vec<u8>
         0 => String::new(),
         omitted => format!("; {omitted} of the common trunk are shown only with --all-frames"),
     };
-    let mut out = format!("{} {kind} in {}{omitted}\n\n", time(tree.samples), counted(all, "function")).into_bytes();
+    let idle = match tree.idle_samples {
+        0 => String::new(),
+        samples => format!(", without {} of waiting for work", time(samples)),
+    };
+    let mut out =
+        format!("{} {kind} in {}{omitted}{idle}\n\n", time(tree.samples), counted(all, "function")).into_bytes();
     table(
         &[("SELF", Right), ("TOTAL", Right), ("TIME", Right), ("FUNCTION", Left), ("FILE", Left)],
         &sums.iter().take(ROWS).map(row).collect::<Vec<_>>(),

@@ -118,6 +118,12 @@ pub(super) fn print_causes(causes: &[Cause], out: &mut dyn Write) -> io::Result<
     Ok(())
 }
 
+/// Says how many replicas the cores of a service cover, unless they cover all.
+pub(super) fn replicas_of_cores(row: &ServiceSummary) -> String {
+    let is_partial = row.cores.is_some() && row.profiled_replicas < row.replicas;
+    if is_partial { format!(" ({} of {} replicas)", row.profiled_replicas, row.replicas) } else { String::new() }
+}
+
 pub(super) fn print_calls(calls: &[Call], out: &mut dyn Write) -> io::Result<()> {
     let node = |node: &NodeName| {
         let kind = match node.kind {
@@ -154,7 +160,7 @@ fn print_list(response: &ServicesResponse, out: &mut dyn Write) -> io::Result<()
             milliseconds(row.p95_ms),
             milliseconds(row.p99_ms),
             decimal(row.error_lines_per_s),
-            decimal(row.cores),
+            decimal(row.cores) + &replicas_of_cores(row),
             notes(row).take(2).collect::<Vec<_>>().join(", "),
         ]
     };

@@ -1,6 +1,8 @@
 //! `gateway services NAME`: the details of one service as text.
 
-use super::services::{cells, decimal, milliseconds, notes, print_calls, print_causes, print_period};
+use super::services::{
+    cells, decimal, milliseconds, notes, print_calls, print_causes, print_period, replicas_of_cores,
+};
 use super::short_time;
 use crate::commands::missing_nodes::print_missing;
 use crate::commands::text::Alignment::{self, Left, Right};
@@ -67,7 +69,10 @@ fn print_heading(page: &ServiceResponse, out: &mut dyn Write) -> io::Result<()> 
         milliseconds(summary.p95_ms),
         milliseconds(summary.p99_ms),
         decimal(summary.error_lines_per_s),
-        summary.cores.map(|cores| format!(", {} cores", decimal(cores))).unwrap_or_default(),
+        summary
+            .cores
+            .map(|cores| format!(", {} cores{}", decimal(cores), replicas_of_cores(summary)))
+            .unwrap_or_default(),
     )?;
     let notes: Vec<String> = notes(summary).collect();
     if notes.is_empty() { Ok(()) } else { writeln!(out, "{}", notes.join(", ")) }

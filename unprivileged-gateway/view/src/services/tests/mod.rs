@@ -74,6 +74,21 @@ fn a_service_is_slower_until_it_recovers_and_the_next_incident_has_the_same_base
 }
 
 #[test]
+fn a_change_that_has_lasted_for_a_day_becomes_usual() {
+    let mut services = Services::default();
+    let mut changes = Vec::new();
+    for minute in 0..1_500 {
+        for second in 0..50 {
+            let is_changed = minute >= 10;
+            let request = seen(minute * 60 + second, if is_changed { 900 } else { 20 }, is_changed && second % 10 == 0);
+            services.add_request("orders", "GET /", request);
+        }
+        changes.push(row_at(&mut services, minute + 1).change);
+    }
+    assert_eq!([changes[1_400], changes[1_499]], [ServiceChange::MoreErrors, ServiceChange::None]);
+}
+
+#[test]
 fn a_service_with_few_requests_is_judged_over_several_minutes() {
     let mut services = Services::default();
     for minute in 0..60 {
@@ -266,4 +281,45 @@ fn a_backlog_fills_its_hole_and_does_not_mark_the_present() {
     let page = services.snapshot(480_000).page("web", "", &Evidence::default(), |_| false).unwrap();
     assert_eq!((page.summary.change, page.summary.errors, page.summary.requests_per_s), (ServiceChange::None, 0, 1.0));
     assert_eq!((&page.requests.curves.requests[6..14], page.summary.error_trend[11]), (&[60; 8][..], 19));
+}
+
+fn row_of_range(minutes: Range<u64>, request: impl Fn(u64) -> (u64, bool)) -> (ServiceSummary, Vec<Suspect>) {
+    let to_ms = minutes.end * MINUTE_MS - 1;
+    let mut services = Services { periods: Periods::of_range(minutes.start * MINUTE_MS, to_ms), ..Services::default() };
+    for second in 60 * 60..minutes.end * 60 {
+        let (ms, has_failed) = request(second / 60);
+        services.add_request("orders", "GET /", seen(second, ms, has_failed));
+    }
+    let snapshot = services.snapshot(to_ms);
+    (snapshot.list(&Evidence::default(), |_| false).services.remove(0), snapshot.suspects())
+}
+
+#[test]
+fn a_time_range_is_marked_for_its_worst_incident_wherever_it_begins() {
+    let request =
+        |minute| (if (90..96).contains(&minute) { 900 } else { 20 }, minute == 78 || (84..88).contains(&minute));
+    // The first range begins before the first record.
+    for minutes in [30..120, 75..105, 86..101] {
+        let (row, suspects) = row_of_range(minutes.clone(), request);
+        assert_eq!(row.slower_since_ms.map(|ms| ms.div_ceil(2 * MINUTE_MS)), Some(45), "{minutes:?}");
+        let errors_since = if minutes.start == 30 { 78 } else { 84 };
+        assert_eq!(row.errors_since_ms, Some(errors_since * MINUTE_MS), "{minutes:?}");
+        assert!(suspects.iter().all(|suspect| suspect.to_ms(u64::MAX) <= 97 * MINUTE_MS), "{suspects:?}");
+    }
+    let (row, _) = row_of_range(110..115, |minute| (if minute >= 90 { 900 } else { 20 }, false));
+    assert_eq!(row.slower_since_ms, Some(90 * MINUTE_MS));
+}
+
+#[test]
+fn a_slowdown_keeps_its_start_and_its_baseline_after_a_restart() {
+    let directory = tempfile::tempdir().unwrap();
+    let [before, after] = [(); 2].map(|()| crate::View::new(1 << 20, std::time::Duration::from_secs(900)));
+    serve(&mut before.buffers().services, "orders", 0..40, |second| (if second < 600 { 185 } else { 900 }, false));
+    before.save_baselines(directory.path()).unwrap();
+    after.restore_baselines(directory.path());
+    let services = &mut after.buffers().services;
+    serve(services, "orders", 27..42, |_| (900, false));
+    let row = row_at(services, 42);
+    assert_eq!((row.slower_since_ms, row.usual_p95_ms.map(f64::round)), (Some(10 * MINUTE_MS), Some(185.0)));
+    assert_eq!(row.requests_per_s, 1.0);
 }

@@ -1,0 +1,50 @@
+//! Keeps the baselines of services in a file, so that an incident stays marked after a restart.
+//!
+//! The file is only a cache. It is not synced, and one that is damaged or of another version is ignored. The counts
+//! themselves come from the WAL again. Limitation: baselines expire if the gateway is down for more than 15 minutes.
+
+use super::Services;
+use super::combined::COUNTS_VERSION;
+use crate::View;
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::Path;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+const FILE: &str = "baselines";
+
+fn checksum(encoded: &[u8]) -> [u8; 8] {
+    xxh3_64_with_seed(encoded, xxh3_64(COUNTS_VERSION.as_bytes())).to_le_bytes()
+}
+
+impl Services {
+    pub(super) fn baselines(&self) -> Services {
+        let mut by_name = self.by_name.clone();
+        for service in by_name.values_mut() {
+            service.keep_baselines();
+        }
+        Services { by_name, addresses: self.addresses.clone(), ..*self }
+    }
+}
+
+impl View {
+    pub(crate) fn save_baselines(&self, directory: &Path) -> io::Result<()> {
+        let baselines = self.buffers().services.baselines();
+        let encoded = rmp_serde::to_vec(&baselines).map_err(io::Error::other)?;
+        let temporary = directory.join(FILE).with_extension("tmp");
+        std::fs::DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+        std::fs::write(&temporary, [&checksum(&encoded)[..], &encoded].concat())?;
+        std::fs::rename(temporary, directory.join(FILE))
+    }
+
+    /// Does nothing if the view already has services, as it does after a reload.
+    pub(crate) fn restore_baselines(&self, directory: &Path) {
+        let bytes = std::fs::read(directory.join(FILE)).unwrap_or_default();
+        let encoded = bytes.split_first_chunk().filter(|(sum, encoded)| **sum == checksum(encoded));
+        let saved = encoded.and_then(|(_, encoded)| rmp_serde::from_slice::<Services>(encoded).ok());
+        let services = &mut self.buffers().services;
+        if let Some(saved) = saved.filter(|_| services.by_name.is_empty()) {
+            *services = saved;
+        }
+    }
+}
