@@ -25,6 +25,7 @@ lib.fileset.toSource {
     ../unprivileged-gateway/convert
     ../unprivileged-gateway/deliver
     ../unprivileged-gateway/discovery
+    ../unprivileged-gateway/bloom
     ../unprivileged-gateway/frames
     ../unprivileged-gateway/fuzz/bodies
     ../unprivileged-gateway/fuzz/seeds

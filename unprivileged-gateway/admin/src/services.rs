@@ -59,18 +59,17 @@ async fn live(app: &App, query: &Query) -> Result<Combined, ApiError> {
     Ok(Combined { period: counts.period(now_ms), counts, nodes })
 }
 
-/// Counts the stored spans and lines from `from_ms` on. A time of 0 stands for that of the oldest record.
-async fn of_range(app: &App, query: &Query, from_ms: u64) -> Result<Combined, ApiError> {
+/// Counts the stored spans and lines from `wanted_ms` on, or from the earliest record if that is later.
+async fn of_range(app: &App, query: &Query, wanted_ms: u64) -> Result<Combined, ApiError> {
     let to_ms = query.number("to_ms")?.unwrap_or(u64::MAX).min(unix_ms());
-    let mut from_ms = from_ms;
-    if from_ms == 0 {
-        let of_spans = count::earliest_ms(app, query.text("scope"), "spans").await?;
-        let of_lines = count::earliest_ms(app, query.text("scope"), "lines").await?;
-        from_ms = of_spans.into_iter().chain(of_lines).fold(to_ms, u64::min);
-    }
-    if from_ms > to_ms {
+    if wanted_ms > to_ms {
         return Err(ApiError::bad("from_ms is after to_ms, or in the future"));
     }
+    let scope = query.text("scope");
+    let (of_spans, of_lines) =
+        tokio::try_join!(count::earliest_ms(app, scope, "spans"), count::earliest_ms(app, scope, "lines"))?;
+    // Time without records would make the periods so long that the first already contains an incident.
+    let from_ms = of_spans.into_iter().chain(of_lines).fold(to_ms, u64::min).max(wanted_ms);
     let baseline_from_ms = ServiceRange { from_ms, to_ms, ..ServiceRange::default() }.baseline_from_ms();
     let mut asked = query.clone().with("sums", "services");
     for (key, ms) in [("start_ms", from_ms), ("from_ms", baseline_from_ms), ("to_ms", to_ms)] {
@@ -80,7 +79,7 @@ async fn of_range(app: &App, query: &Query, from_ms: u64) -> Result<Combined, Ap
     let (spans, lines) = tokio::try_join!(count::total(app, &of_spans), count::total(app, &of_lines))?;
     let mut searched: Searched = spans.1;
     searched.add(&lines.1);
-    searched.deleted_before_ms.take_if(|before| *before <= from_ms);
+    searched.deleted_before_ms.take_if(|before| *before <= wanted_ms);
     let mut counts = spans.0.services;
     let counts = blocking(move || {
         counts.merge(lines.0.services, |_| false);

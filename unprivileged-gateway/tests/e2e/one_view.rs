@@ -117,6 +117,8 @@ async fn the_cause_is_found_in_the_traces_of_both_members_now_and_for_an_earlier
     }
     let all = get(&cluster.setups[0], "services?scope=cluster&from_ms=0");
     assert_eq!(all["services"][0]["requests"], SECONDS, "the spans are older than their arrival: {all}");
+    let day = get(&cluster.setups[0], &format!("services?scope=cluster&from_ms={}", cluster.start_ms - 86_400_000));
+    assert_eq!(column(&day["causes"], "text"), expected, "{day}");
     let printed = cluster.setups[0].run_ok(&["traces", "--service", "orders", "--count-by", "customer.id"]);
     let row = printed.lines().find(|line| line.starts_with("globex")).unwrap_or_default();
     assert_eq!(

@@ -4,10 +4,10 @@
 //! them. A search makes the tables that are missing, and reads every block of a segment without filters.
 
 use super::file::{self, Filters};
-use super::filter::{FilterWriter, Selected, Wanted};
 use super::table::{self, Extent, Table};
 use super::walk::{Visitor, Walker};
 use super::worker::{Stopped, Turn};
+use bloom::{FilterWriter, Selected, Wanted};
 use config::Config;
 use logs::chunk::FileLabels;
 use metrics::spans::CallSettings;
@@ -25,7 +25,7 @@ use wal::{Log, SegmentInfo};
 /// The directory of the files, next to those of the WALs.
 const DIRECTORY: &str = "search";
 /// Increase this number when a change of the code gives a record another time, key or word.
-const VERSION: u32 = 3;
+const VERSION: u32 = 4;
 /// A smaller segment is read in less time than its filters would be.
 const FILTERED_BYTES_MIN: u64 = 64 << 10;
 /// A WAL that retains nothing is indexed only where it has been waiting for delivery for this long.

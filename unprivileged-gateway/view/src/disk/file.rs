@@ -3,8 +3,8 @@
 //! The header and each page have a checksum, and that of a page also covers the header. So a file needs no sync: one
 //! that is torn, damaged or stale is recognised and built again. The layout may change with any release.
 
-use super::filter::{Blocks, FilterWriter, Layout, PAGE_ROWS, Selected, Wanted};
 use super::table::Table;
+use bloom::{Blocks, FilterWriter, Layout, PAGE_ROWS, Selected, Wanted};
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 use std::fs::File;

@@ -3,7 +3,7 @@
 //! | topic | module |
 //! |---|---|
 //! | reading records without decoding them | `walk` |
-//! | the index of a segment | `table`, `filter`, `summary`, `file` |
+//! | the index of a segment | `table`, `summary`, `file`, and the crate `bloom` |
 //! | keeping the indexes of all segments | `catalog` |
 //! | what matches a search | `queries` |
 //! | what a node holds, and the records that only its memory still has | `held` |
@@ -21,7 +21,6 @@ pub mod arrival;
 mod catalog;
 mod count;
 mod file;
-mod filter;
 mod held;
 mod part;
 mod queries;

@@ -4,7 +4,6 @@
 //! filter. Invariant: a test excludes only what the last one would exclude too. Only a record that is shown is decoded.
 
 use super::catalog::Storage;
-use super::filter::{FilterKey, SectionKey, Wanted};
 use super::part::{Paging, SortKey};
 use super::table::Block;
 use super::walk::{Content, FAILED, Head, Sender, SenderDetails};
@@ -19,6 +18,7 @@ use crate::span::{self, SpanHead};
 use crate::{LogFilter, PodFilter, ProfileQuery, TraceQuery, View, log_line, text_search};
 use ::logs::record::Line;
 use api::{Instance, LogLine};
+use bloom::{FilterKey, SectionKey, Wanted};
 use metrics::spans::{Analyzer, Settings};
 use model::otlp::{RequestKind, Shape};
 use model::signal::Signal;
@@ -214,7 +214,7 @@ impl<'a> Coarse<'a> {
         }
         /// More pairs of a service and a level would cost more reads than they save.
         const PAIRS_MAX: usize = 256;
-        let mut wanted = vec![Wanted::of(&search.hint)];
+        let mut wanted = vec![search.hint.wanted()];
         if let Some(ids) = &self.trace_ids {
             wanted.push(Wanted::Any(ids.iter().map(|id| Wanted::key(FilterKey::Trace(id))).collect()));
         }

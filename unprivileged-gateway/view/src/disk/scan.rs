@@ -8,13 +8,13 @@
 //! the whole WAL make every page a full scan.
 
 use super::catalog::{Catalog, Indexed, Storage};
-use super::filter::Selected;
 use super::held::{self, Held};
 use super::part::{Part, SortKey};
 use super::queries::{Candidate, Matcher, Request};
 use super::table::{Block, Extent};
 use super::walk::{Head, Sender, Visitor, Walker};
 use super::worker::{Stopped, Turn};
+use bloom::Selected;
 use model::otlp::RequestKind;
 use model::sort::CompactSort;
 use std::collections::HashMap;

@@ -4,19 +4,15 @@
 //! A sealed segment has at most 64 blocks, usually of 1 MiB, which also get filters. The table of a segment that still
 //! grows has no filters, and is extended when a search needs it.
 
-use super::filter::{BLOCKS_MAX, FilterKey, FilterWriter, SECTIONS, SectionKey, Selected};
 use super::summary::{Summary, SummaryWriter};
 use super::walk::{Content, Head, Sender, Visitor, Walker};
 use super::worker::{Stopped, Turn};
 use crate::search::line::OwnPart;
+use bloom::{BLOCKS_MAX, FilterKey, FilterWriter, SECTIONS, SectionKey, Selected};
 use expression::Arena;
-use logs::ansi;
-use model::edit::last;
 use model::otlp::RequestKind;
-use model::proto::otlp::{any_value, log_record};
 use model::signal::Signal;
 use serde::{Deserialize, Serialize};
-use std::borrow::Cow;
 use std::collections::HashSet;
 use std::ops::Range;
 use std::sync::Arc;
@@ -271,7 +267,7 @@ impl Builder<'_> {
         self.block.offsets.end = next.offsets.start;
         self.block.items.end = next.items.start;
         if let Some(filters) = &mut self.filters {
-            filters.end_block(table.blocks.len());
+            filters.end_block();
         }
         self.block.times.shrink_to_fit();
         self.block.sections.shrink_to_fit();
@@ -330,6 +326,16 @@ impl Visitor for Builder<'_> {
                 filters.add_section_key(SectionKey::new(service, level), self.block.sections.len());
             }
         }
+        match head.content {
+            Content::Line(OwnPart::Otlp(record, _)) if filters.add_log_record(record.bytes()).is_some() => return,
+            Content::Line(OwnPart::File(line)) => {
+                for text in &[&*line.text, line.labels.as_bytes(), line.metadata.as_bytes()] {
+                    filters.add_words(text);
+                }
+                filters.add_without_colours(&line.text);
+            }
+            _ => {}
+        }
         // The bytes around a value may be digits, so numbers are taken from the texts that a search sees.
         let mut add_tokens = |text: &[u8]| {
             filters.add_tokens(text);
@@ -338,21 +344,5 @@ impl Visitor for Builder<'_> {
         self.arena.reset();
         let signal = if is_line { Signal::Logs } else { Signal::Traces };
         head.with_record(sender, |record| record.any_text(signal, &self.arena, &mut add_tokens));
-        let text = match head.content {
-            Content::Line(OwnPart::Otlp(record, _)) => {
-                last(last(record.bytes(), log_record::BODY), any_value::STRING_VALUE)
-            }
-            Content::Line(OwnPart::File(line)) => {
-                for text in &[&*line.text, line.labels.as_bytes(), line.metadata.as_bytes()] {
-                    filters.add_words(text);
-                }
-                &line.text
-            }
-            _ => return,
-        };
-        // A colour code may split a word.
-        if let Cow::Owned(plain) = ansi::strip(text) {
-            filters.add_words(&plain);
-        }
     }
 }

@@ -4,12 +4,10 @@
 //! Invariant: a hint never excludes a record that matches. The exception is a match within an attribute of type bytes,
 //! which is stored raw and shown in base64.
 
+use bloom::{FilterKey, Wanted, tokens};
 use expression::SHORT_NAMES;
-use expression::query::{Edge, NUMBER_DIGITS_MIN, Needle, Required};
-use std::ops::Range;
+use expression::query::{Edge, Needle, Required};
 
-/// An ID is indexed by this many of its first digits.
-const ID_PREFIX_DIGITS: usize = 8;
 /// The values of these fields are computed, and so are in no record as text.
 const COMPUTED_PREFIXES: [&str; 4] = ["span.", "detected_level", "severity_", "bulkhead_"];
 
@@ -70,6 +68,17 @@ impl Hint {
         Hint::All(hints)
     }
 
+    /// Returns what a block must hold to have a match.
+    pub(crate) fn wanted(&self) -> Wanted {
+        match self {
+            Hint::All(hints) => Wanted::All(hints.iter().map(Hint::wanted).collect()),
+            Hint::Any(hints) => Wanted::Any(hints.iter().map(Hint::wanted).collect()),
+            Hint::Text { needle, .. } => Wanted::text(needle.literal.as_bytes()),
+            Hint::Token(token) => Wanted::key(FilterKey::Token(token)),
+            Hint::Trace(id) => Wanted::key(FilterKey::Trace(id)),
+        }
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         matches!(self, Hint::All(hints) if hints.is_empty())
     }
@@ -115,41 +124,6 @@ fn is_stored_as_written(text: &str) -> bool {
     let is_no_number = text.matches('-').count() > 2;
     (is_no_number || text.chars().any(|c| c.is_alphabetic() && !c.is_ascii_hexdigit()))
         && !"true false null nan -infinity".contains(&text.to_ascii_lowercase())
-}
-
-/// Visits what an index holds of the numbers and IDs in a text, each with its place: every run of at least
-/// [`NUMBER_DIGITS_MIN`] digits, and the beginning of every longer run of hexadecimal digits in lower case.
-#[inline]
-pub(crate) fn tokens(text: &[u8], visit: &mut impl FnMut(Range<usize>, &[u8])) {
-    let mut end = 0;
-    while let Some(digit) = next_digit(text, end) {
-        let start = digit - text[end..digit].iter().rev().take_while(|byte| byte.is_ascii_hexdigit()).count();
-        end = digit + text[digit..].iter().take_while(|byte| byte.is_ascii_hexdigit()).count();
-        if end - start < NUMBER_DIGITS_MIN {
-            continue;
-        }
-        let mut at = start;
-        for number in text[start..end].split(|byte| !byte.is_ascii_digit()) {
-            if number.len() >= NUMBER_DIGITS_MIN {
-                visit(at..at + number.len(), number);
-            }
-            at += number.len() + 1;
-        }
-        if let Some(prefix) = text[start..end].first_chunk::<ID_PREFIX_DIGITS>()
-            && digit < start + ID_PREFIX_DIGITS
-            && !prefix.iter().all(u8::is_ascii_digit)
-        {
-            visit(start..start + ID_PREFIX_DIGITS, &prefix.map(|byte| byte.to_ascii_lowercase()));
-        }
-    }
-}
-
-#[inline]
-fn next_digit(text: &[u8], from: usize) -> Option<usize> {
-    // The fold has no branches, so it tests all bytes of a chunk at once.
-    let has_digit = |chunk: &&[u8; 16]| chunk.iter().fold(false, |any, byte| any | byte.is_ascii_digit());
-    let skipped = 16 * text[from..].as_chunks().0.iter().take_while(|chunk| !has_digit(chunk)).count();
-    text[from + skipped..].iter().position(u8::is_ascii_digit).map(|at| from + skipped + at)
 }
 
 #[cfg(test)]
