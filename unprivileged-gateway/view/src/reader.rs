@@ -5,6 +5,7 @@
 use crate::disk::Storage;
 use crate::figures_reader::FiguresReader;
 use crate::log_line::SEARCHED_BYTES_MAX;
+use crate::profiles::is_time_profile;
 use crate::seek::first_since;
 use crate::{FramePlace, View};
 use component::Task;
@@ -13,7 +14,7 @@ use futures_util::future::select_all;
 use logs::chunk::FileLabels;
 use logs::chunk::join::LineAssembler;
 use logs::record::Line;
-use model::envelope::{FrameKind, IntakeMetadata};
+use model::envelope::FrameKind;
 use model::signal::Signal;
 use std::sync::Arc;
 use std::time::Duration;
@@ -217,12 +218,4 @@ impl ViewReader {
             () = tokio::time::sleep(EXPIRE_EVERY) => self.view.expire(now_ns()),
         }
     }
-}
-
-/// Whether a profile measures CPU or off-CPU time. The view does not show memory and lock profiles.
-pub(super) fn is_time_profile(intake_meta: &IntakeMetadata) -> bool {
-    !intake_meta
-        .enrichment
-        .iter()
-        .any(|(name, value)| name == "__name__" && ![pprof::CPU, pprof::OFF_CPU].contains(&&**value))
 }

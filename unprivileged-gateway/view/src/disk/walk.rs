@@ -5,8 +5,7 @@
 //! appended are skipped.
 
 use crate::log_line::{self, LineGroup, SEARCHED_BYTES_MAX};
-use crate::profiles::Window;
-use crate::reader::is_time_profile;
+use crate::profiles::{Window, is_time_profile};
 use crate::records::{DecodeError, Encoded};
 use crate::search::line::{LineRecord, OwnPart};
 use crate::search::span::SpanRecord;

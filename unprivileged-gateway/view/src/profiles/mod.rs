@@ -190,6 +190,14 @@ impl Window {
     }
 }
 
+/// Whether a profile measures CPU or off-CPU time. The view does not show memory and lock profiles.
+pub(super) fn is_time_profile(intake_meta: &IntakeMetadata) -> bool {
+    !intake_meta
+        .enrichment
+        .iter()
+        .any(|(name, value)| name == "__name__" && ![pprof::CPU, pprof::OFF_CPU].contains(&&**value))
+}
+
 /// Returns the file of a stack's outermost interpreted frame that does not belong to the runtime.
 fn script<'a>(profile: &Profile<'a>, sample: &pprof::Sample) -> Option<&'a str> {
     let mut frames = sample.frames.iter().rev().filter_map(|frame| profile.frames.get(*frame as usize));
