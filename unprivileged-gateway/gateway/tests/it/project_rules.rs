@@ -12,7 +12,7 @@ const LAYERS: [&[&str]; 11] = [
     &["store", "render", "discovery"],
     &["net", "component", "convert"],
     &["config", "telemetry", "pods", "frames"],
-    &["process"],
+    &["process", "bloom"],
     &["expression"],
     &["logs", "metrics", "pprof"],
     &["model", "otlp-types", "wal", "cluster", "retry", "api"],
