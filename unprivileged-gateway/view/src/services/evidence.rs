@@ -72,7 +72,7 @@ pub(crate) struct Outline {
     pub(super) start: u64,
     pub(super) end: u64,
     pub(super) has_failed: bool,
-    /// Whether nobody waits for this span, because it handles a message.
+    /// Whether this span handles a message. Its producer does not wait for it.
     pub(super) is_consumer: bool,
     /// What a client or producer span calls, as it names it.
     pub(super) callee: Option<NodeName>,
