@@ -220,6 +220,9 @@ pub struct Process {
     pub tgid: u32,
     /// The command name.
     pub comm: String,
+    /// The resident memory at the end of the window, or `None` if the process has exited.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub resident_kib: Option<u32>,
 }
 
 /// A counter since the probe's start.

@@ -22,6 +22,7 @@ const TABLE_BYTES_MAX: usize = ipc::STACKS_BULK_BYTES_MAX - (512 << 10);
 /// Upper limits for the encoded size of a process or a connection, and for the other fields of a [`Stacks`] message.
 const ENTRY_BYTES_MAX: usize = 80;
 const OTHER_FIELDS_BYTES_MAX: usize = 8 << 10;
+const ENTRIES_MAX: usize = (ipc::CONTROL_BYTES_MAX - OTHER_FIELDS_BYTES_MAX) / ENTRY_BYTES_MAX;
 
 /// The time range of a window in Unix nanoseconds, and its sampling rate.
 #[derive(Clone, Copy, Debug)]
@@ -76,6 +77,14 @@ pub(super) fn fold(
     done
 }
 
+/// Returns the resident memory of a process. A kernel thread has none.
+fn resident_kib(tgid: u32) -> Option<u32> {
+    let statm = std::fs::read_to_string(format!("/proc/{tgid}/statm")).ok()?;
+    let pages: u64 = statm.split(' ').nth(1)?.parse().ok()?;
+    let page_bytes = nix::unistd::sysconf(nix::unistd::SysconfVar::PAGE_SIZE).ok()??;
+    u32::try_from(pages.saturating_mul(page_bytes as u64) / 1024).ok().filter(|kib| *kib > 0)
+}
+
 struct Builder {
     stacks: Stacks,
     strings: StringTable,
@@ -100,7 +109,7 @@ impl Builder {
     }
 
     fn full(&self) -> bool {
-        self.table.stacks.len() >= STACKS_MAX || self.bytes >= TABLE_BYTES_MAX
+        self.table.stacks.len() >= STACKS_MAX || self.bytes >= TABLE_BYTES_MAX || self.processes.len() >= ENTRIES_MAX
     }
 
     fn add(
@@ -142,7 +151,8 @@ impl Builder {
     fn process(&mut self, tgid: u32, seen: &ProcessInfo) -> u32 {
         let next = self.stacks.processes.len() as u32;
         *self.processes.entry(tgid).or_insert_with(|| {
-            self.stacks.processes.push(Process { tgid, comm: seen.comm.clone() });
+            let resident_kib = if self.stacks.off_cpu { None } else { resident_kib(tgid) };
+            self.stacks.processes.push(Process { tgid, comm: seen.comm.clone(), resident_kib });
             self.stacks.connections.extend(&seen.connections);
             next
         })
@@ -233,8 +243,7 @@ impl Builder {
     }
 
     fn finish(mut self) -> (Stacks, Vec<u8>) {
-        let entries = (ipc::CONTROL_BYTES_MAX - OTHER_FIELDS_BYTES_MAX) / ENTRY_BYTES_MAX;
-        self.stacks.connections.truncate(entries.saturating_sub(self.stacks.processes.len()));
+        self.stacks.connections.truncate(ENTRIES_MAX.saturating_sub(self.stacks.processes.len()));
         self.table.strings = self.strings.into_list();
         (self.stacks, self.table.encode())
     }

@@ -9,7 +9,7 @@ use crate::explore::{filter, trace_query};
 use crate::nodes::{Gathering, Scope};
 use crate::query_string::Query;
 use crate::{App, blocking};
-use api::{CoveredRange, NodeAnswer, PatternsResponse, Searched};
+use api::{CountResponse, CoveredRange, NodeAnswer, PatternsResponse, Searched};
 use axum::extract::State;
 use axum::response::Response;
 use http::{StatusCode, Uri};
@@ -212,14 +212,17 @@ async fn with_range(app: &App, query: Query) -> Result<Query, ApiError> {
 }
 
 pub(super) async fn count(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
-    let mut query = Query::parse(uri.query());
+    Ok(json(StatusCode::OK, &groups(&app, Query::parse(uri.query())).await?))
+}
+
+pub(super) async fn groups(app: &App, mut query: Query) -> Result<CountResponse, ApiError> {
     if !query.text("step_ms").is_empty() || !query.text("columns").is_empty() {
-        query = with_range(&app, query).await?;
+        query = with_range(app, query).await?;
     }
     let limit = query.number("limit")?.unwrap_or(DEFAULT_GROUPS);
     let grouping = grouping(&query)?;
-    let (sums, searched) = total(&app, &query).await?;
-    blocking(move || json(StatusCode::OK, &sums.groups.into_response(&grouping, limit, searched))).await
+    let (sums, searched) = total(app, &query).await?;
+    blocking(move || sums.groups.into_response(&grouping, limit, searched)).await
 }
 
 pub(super) async fn patterns(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {

@@ -17,6 +17,7 @@ mod fleet;
 mod forget;
 mod health;
 mod history;
+mod indexing;
 mod nodes;
 mod parameters;
 mod preview;
@@ -26,6 +27,7 @@ pub mod reloads;
 mod search;
 mod series;
 mod serve;
+mod service_changes;
 mod services;
 mod status;
 mod stored;
@@ -169,7 +171,7 @@ impl Admin {
         // Dropping the set on return aborts the tasks.
         let mut ticks = JoinSet::new();
         ticks.spawn(tick(self.app.clone()));
-        ticks.spawn(search::keep_index(self.app.clone()));
+        ticks.spawn(indexing::keep_index(self.app.clone()));
         nodes::answer_queries(&self.app);
         serve::serve(self, listener, tls, shutdown).await;
     }
@@ -203,6 +205,8 @@ fn routes() -> Vec<(&'static str, MethodRouter<Arc<App>>)> {
         ("/api/v1/patterns", get(patterns)),
         ("/api/v1/services", get(services::list)),
         ("/api/v1/service", get(services::one)),
+        ("/api/v1/service/changes", get(service_changes::changes)),
+        ("/api/v1/service/replicas", get(service_changes::replicas)),
         ("/api/v1/service_map", get(services::map)),
         ("/api/v1/usage", get(usage::usage)),
         ("/api/v1/stored/logs", get(stored::logs)),

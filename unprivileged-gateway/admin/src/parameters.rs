@@ -39,6 +39,8 @@ fn known(path: &str) -> Option<&'static [&'static str]> {
         "search/processes" | "search/profile" | "stored/profile" => &[PROFILES, FORM, TIME, "limit scope wait_ms"],
         "services" | "service_map" => &[TIME, "scope wait_ms"],
         "service" => &[TIME, "name route scope wait_ms"],
+        "service/changes" => &[TIME, "name before_from_ms before_to_ms version before_version scope wait_ms"],
+        "service/replicas" => &[TIME, "name scope wait_ms"],
         _ => return None,
     })
 }

@@ -31,23 +31,9 @@ const TRACES_MAX: usize = 100;
 const SUMMARY_PAGES_MAX: usize = 40;
 /// The maximum number of a service's pods that are named to other nodes.
 const PODS_MAX: usize = 100;
-const INDEX_INTERVAL: Duration = Duration::from_secs(5);
 
 type ApiResult = Result<Response, ApiError>;
 type Page = SearchPage<Box<RawValue>>;
-
-/// Keeps the index current. It never returns.
-pub(super) async fn keep_index(app: Arc<App>) {
-    loop {
-        if let Ok((store, config)) = app.parts.wal.store()
-            && let Err(error) = app.searcher.update_index(Storage::of(&store, &config)).await
-        {
-            tracing::warn!(%error, "failed to update the search index, will retry");
-        }
-        // The index polls, so that a commit never has to notify it. Until then, a search scans the new segments.
-        tokio::time::sleep(INDEX_INTERVAL).await;
-    }
-}
 
 impl From<Stopped> for ApiError {
     fn from(stopped: Stopped) -> ApiError {
@@ -171,7 +157,7 @@ pub(super) async fn traces(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
 }
 
 /// Adds the pages of a search for profiles, newest first, until all are added or the time is up.
-async fn sum(app: &App, query: &Query) -> Result<(ProfileSum, Searched), ApiError> {
+pub(super) async fn sum(app: &App, query: &Query) -> Result<(ProfileSum, Searched), ApiError> {
     let selection = profile_query(app, query)?;
     let begun = Instant::now();
     let wait = Duration::from_millis(query.number("wait_ms")?.unwrap_or(DEFAULT_WAIT_MS));

@@ -24,9 +24,9 @@ const QUOTED_CHARS_MAX: usize = 100;
 const NAMED_MAX: usize = 5;
 
 /// The sum of the counts of the nodes.
-struct Combined {
-    counts: ServiceCounts,
-    period: FiguresPeriod,
+pub(super) struct Combined {
+    pub(super) counts: ServiceCounts,
+    pub(super) period: FiguresPeriod,
     /// This is empty if no other node was asked.
     nodes: Vec<NodeAnswer>,
 }
@@ -60,7 +60,7 @@ async fn live(app: &App, query: &Query) -> Result<Combined, ApiError> {
 }
 
 /// Counts the stored spans and lines from `wanted_ms` on, or from the earliest record if that is later.
-async fn of_range(app: &App, query: &Query, wanted_ms: u64) -> Result<Combined, ApiError> {
+pub(super) async fn of_range(app: &App, query: &Query, wanted_ms: u64) -> Result<Combined, ApiError> {
     let to_ms = query.number("to_ms")?.unwrap_or(u64::MAX).min(unix_ms());
     if wanted_ms > to_ms {
         return Err(ApiError::bad("from_ms is after to_ms, or in the future"));
@@ -151,7 +151,7 @@ pub(super) async fn one(State(app): State<Arc<App>>, uri: Uri) -> Result<Respons
     .await
 }
 
-fn missing(query: &Query, unknown: UnknownService, nodes: &[NodeAnswer]) -> ApiError {
+pub(super) fn missing(query: &Query, unknown: UnknownService, nodes: &[NodeAnswer]) -> ApiError {
     let [name, route] = ["name", "route"].map(|key| query.text(key).chars().take(QUOTED_CHARS_MAX).collect::<String>());
     let when = if query.text("from_ms").is_empty() { "in the last 15 minutes" } else { "in this time range" };
     let message = match unknown {

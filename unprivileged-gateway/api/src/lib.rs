@@ -25,6 +25,7 @@ macro_rules! deserializable {
     )*};
 }
 
+mod changes;
 mod cluster;
 mod config;
 mod logs;
@@ -43,8 +44,8 @@ mod traces;
 mod wal;
 
 pub use {
-    cluster::*, config::*, logs::*, metrics::*, probe::*, profiles::*, quarantine::*, release::*, search::*,
-    services::*, status::*, targets::*, traces::*, wal::*,
+    changes::*, cluster::*, config::*, logs::*, metrics::*, probe::*, profiles::*, quarantine::*, release::*,
+    search::*, services::*, status::*, targets::*, traces::*, wal::*,
 };
 
 deserializable!(

@@ -43,6 +43,9 @@ deserializable!(
         pub script: Arc<str>,
         pub service: String,
         pub samples: u64,
+        /// The resident memory at the end of the latest profile that has it. It is omitted if the probe has sent none.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub resident_bytes: Option<u64>,
     }
 
     /// The CPU cores that the selected processes used over time, or the average number of their sleeping threads.

@@ -9,8 +9,10 @@
 //! Services and levels occur in most blocks, so they are entered for each section of a block.
 
 mod log_record;
+mod page;
 mod tokens;
 
+pub use page::{pack, unpack};
 pub use tokens::tokens;
 
 use serde::{Deserialize, Serialize};

@@ -98,6 +98,9 @@ pub struct IntakeMetadata {
     /// For a profile of the probe, such numbers with the PID at the other end. At most [`SENDERS_MAX`] are kept.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub senders: Vec<(u64, u32)>,
+    /// For a profile of the probe, PIDs with their resident memory in KiB. At most [`SENDERS_MAX`] are kept.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub resident_kib: Vec<(u32, u32)>,
     /// Set if a release has copied the records (ADR 33). It names the only destination of the copy, and is empty once
     /// the copy has been sent to another gateway.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -184,7 +187,7 @@ const PAIR_OVERHEAD_BYTES: usize = 11;
 pub const NAMED_LABELS_MAX: usize = 32;
 /// The maximum number of senders of a profile.
 pub const SENDERS_MAX: usize = 512;
-/// The maximum encoded size of a sender or of a connection's number, including the key.
+/// The maximum encoded size of a sender, a process's memory or a connection's number, including the key.
 const SENDER_BYTES: usize = 26;
 /// The maximum encoded size of a digest with its key.
 const DIGEST_BYTES: usize = 48;
@@ -211,7 +214,9 @@ pub fn header(kind: FrameKind, intake_meta: &IntakeMetadata) -> Vec<u8> {
     let released_bytes = released.map_or(0, |name| 2 * PAIR_OVERHEAD_BYTES + name.len());
     let names_bytes = 2 * PAIR_OVERHEAD_BYTES + peer.len() + source.len() + tenant.len() + released_bytes;
     let senders = &intake_meta.senders[..intake_meta.senders.len().min(SENDERS_MAX)];
-    let numbers_bytes = digest_bytes + SENDER_BYTES * (senders.len() + usize::from(intake_meta.connection.is_some()));
+    let resident_kib = &intake_meta.resident_kib[..intake_meta.resident_kib.len().min(SENDERS_MAX)];
+    let numbers = senders.len() + resident_kib.len() + usize::from(intake_meta.connection.is_some());
+    let numbers_bytes = digest_bytes + SENDER_BYTES * numbers;
     let reserved = MAP_OVERHEAD_BYTES + names_bytes + file_bytes + promoted_bytes + labels_bytes + numbers_bytes;
     let mut space = INTAKE_META_BYTES_MAX - reserved;
     let mut used = FIXED_BYTES + reserved;
@@ -240,6 +245,7 @@ pub fn header(kind: FrameKind, intake_meta: &IntakeMetadata) -> Vec<u8> {
         counted,
         connection,
         senders,
+        resident_kib,
     };
     let table = if resources.is_empty() { 0 } else { resources.written_max() };
     let wide = used + table > INTAKE_META_BYTES_MAX && table > 0;
@@ -292,6 +298,8 @@ struct EncodedMetadata<'a> {
     connection: Option<u64>,
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     senders: &'a [(u64, u32)],
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    resident_kib: &'a [(u32, u32)],
 }
 
 /// The borrowed form of [`FileRef`] for serialisation.
@@ -405,6 +413,7 @@ mod tests {
                     counted: if digest.is_some() { Counted::ALL } else { Counted::default() },
                     released: connection.map(|_| source.clone()),
                     connection,
+                    resident_kib: senders.iter().map(|(number, pid)| (*pid, *number as u32)).collect(),
                     senders,
                     source,
                     tenant,

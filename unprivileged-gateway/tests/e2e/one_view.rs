@@ -199,3 +199,55 @@ async fn a_sum_of_series_covers_both_members() {
     assert_eq!(latest.map(|point| &point[1]), Some(&json!(5.0)), "{sum}");
     assert_eq!(asked.run_ok(&["metrics", "queued"]).matches("replica=").count(), 2);
 }
+
+#[tokio::test]
+async fn two_versions_or_two_ranges_are_compared_across_the_members() {
+    let _guard = shared().await;
+    let cluster = Cluster::start();
+    // Version 2 runs a statement 30 times in each request, and one member gets the spans of each version.
+    for (to, version, seconds, reviews) in [(0, "1", 0..ONSET + 20, 0), (1, "2", ONSET..SECONDS, 30)] {
+        let mut spans = Vec::new();
+        for (second, id) in seconds.flat_map(|second| (1..3 + reviews).map(move |id| (second, id))) {
+            let statement = format!("select * from {} where id = {second}", if id == 2 { "orders" } else { "reviews" });
+            let start_ms = cluster.start_ms + second * 1000;
+            let database = [attribute("db.system", "postgresql"), attribute("db.statement", &statement)];
+            spans.push(json!({
+                "traceId": format!("{version}{:031x}", second + 1), "spanId": format!("{id:016x}"),
+                "parentSpanId": if id == 1 { String::new() } else { format!("{:016x}", 1) },
+                "name": if id == 1 { "GET /order" } else { "select" }, "kind": if id == 1 { 2 } else { 3 },
+                "startTimeUnixNano": format!("{start_ms}000000"), "endTimeUnixNano": format!("{}000000", start_ms + 2),
+                "attributes": database[..if id == 1 { 0 } else { 2 }],
+            }));
+        }
+        let resource =
+            json!({ "attributes": [attribute("service.name", "orders"), attribute("service.version", version)] });
+        let group = json!({ "resource": resource, "scopeSpans": [{ "spans": spans }] });
+        post(&cluster.setups[to], "traces", &json!({ "resourceSpans": [group] }));
+    }
+    let line = |second: u64, text: &str| (cluster.start_ms + second * 1000, format!("{text} for {}", customer(second)));
+    post_lines(&cluster.setups[0], (0..SECONDS).map(|second| line(second, "served an order")));
+    post_lines(&cluster.setups[1], [line(ONSET + 5, "cache is cold")].into_iter());
+
+    let changes = |response: &Value| -> Vec<String> {
+        let rounded = |value: &Value| value.as_f64().unwrap_or(-1.0).round();
+        let row =
+            |it: &Value| format!("{} {} {} {}", it["kind"], it["name"], rounded(&it["before"]), rounded(&it["after"]));
+        response["changes"].as_array().into_iter().flatten().map(|it| row(it).replace('"', "")).collect()
+    };
+    let expected = [
+        "pattern unknown: cache is cold for globex 0 0",
+        "call postgresql 1 31",
+        "statement select * from reviews where id = ? 0 30",
+    ];
+    for at in &cluster.setups {
+        let versions = get(at, "service/changes?name=orders");
+        assert_eq!([&versions["before"]["version"], &versions["after"]["version"]], ["1", "2"]);
+        assert_eq!(versions["after"]["requests"], SECONDS - ONSET, "{versions}");
+        assert_eq!(changes(&versions), expected, "{versions}");
+        let calm = get(at, &format!("service/changes?name=orders&{}", cluster.range(120, 240)));
+        assert!(calm["before"]["requests"] == 120 && changes(&calm).is_empty(), "{calm}");
+    }
+    let since = ["services", "orders", "--changes", "--since", "2m", "--baseline", "8m"];
+    let printed = cluster.setups[0].run_ok(&since);
+    assert!(printed.contains("30.00/request") && printed.contains("no profile of the service"), "{printed}");
+}

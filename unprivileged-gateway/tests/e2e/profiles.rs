@@ -93,7 +93,7 @@ fn window(seq: u64, to_ns: u64) -> (Stacks, Table) {
         to_ns,
         hz: 97,
         comm: "app".into(),
-        processes: vec![Process { tgid: 7, comm: "app".into() }],
+        processes: vec![Process { tgid: 7, comm: "app".into(), resident_kib: Some(seq as u32 * 102_400) }],
         samples: count.into(),
         ..Stacks::default()
     };
@@ -113,6 +113,21 @@ pub(crate) fn setup(pyroscope: SocketAddr) -> Setup {
         socket(&setup).display()
     );
     setup
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_memory_of_a_replica_is_stored_with_its_profiles() {
+    let _guard = shared().await;
+    let setup = setup(e2e::free_address());
+    let probe = FakeProbe::listen(&setup);
+    let gateway = setup.start();
+    probe.greet().windows(1..=10);
+    gateway.kill();
+    let _gateway = setup.start();
+    let response = crate::queries::get(&setup, "service/replicas?name=app");
+    let replica = &response["replicas"][0];
+    let trend: Vec<u64> = replica["memory_trend"].as_array().unwrap().iter().filter_map(|it| it.as_u64()).collect();
+    assert!(replica["pid"] == 7 && replica["resident_bytes"] == 1000 << 20 && trend[0] < 500 << 20, "{response}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

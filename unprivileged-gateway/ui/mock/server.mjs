@@ -10,7 +10,7 @@ import { Cluster, FLEET } from './cluster.mjs';
 import { Four } from './four.mjs';
 import { Scenario, SCENARIOS, matcher } from './scenario.mjs';
 import { Disks } from './search.mjs';
-import { Services } from './services.mjs';
+import { Services, changes, replicas } from './services.mjs';
 import { Targets } from './targets.mjs';
 
 const here = path.dirname(fileURLToPath(import.meta.url));
@@ -130,6 +130,8 @@ export class Mock {
     if (this.scenario.name === 'off') return json(response, 409, { error: 'the local view is disabled' });
     if (route === 'services') return json(response, 200, this.services.list());
     if (route === 'service_map') return json(response, 200, this.services.map());
+    if (route === 'service/replicas') return json(response, 200, replicas(now));
+    if (route === 'service/changes') return json(response, 200, changes(url.searchParams));
     if (route === 'service') {
       const page = this.services.page(url.searchParams, now);
       return json(response, page ? 200 : 404, page ?? { error: 'no service has this name' });

@@ -191,3 +191,36 @@ export class Services {
     };
   }
 }
+
+const searched = { has_more: false, reached_ms: 0, unreadable: 0, deleted_before_ms: null, nodes: [] };
+
+export function replicas(now) {
+  const replica = (name, mib, restarts_ms) => {
+    const memory_trend = Array.from({ length: 15 }, (_, at) => mib(at) * 2 ** 20);
+    const times = { first_ms: now - 900_000, last_ms: now, restarts_ms };
+    const figures = { cores: 0.4, resident_bytes: memory_trend[14], memory_trend };
+    return { node: 'node-1', pod: `shop/${name}`, pid: null, program: 'app.py', ...times, ...figures };
+  };
+  const rows = [replica('orders-0', (at) => 57 + 13 * at, []), replica('orders-1', () => 61, [now - 120_000])];
+  return { replicas: rows, searched };
+}
+
+export function changes(params) {
+  const [from_ms, to_ms] = ['from_ms', 'to_ms'].map((key) => Number(params.get(key)));
+  const side = (version) => ({ from_ms, to_ms, version: params.has('before_from_ms') ? '' : version, requests: 900 });
+  const searches = { traces_search: '', lines_search: '', pattern: '' };
+  const row = (kind, name, unit, before, after, more) => ({ kind, name, unit, before, after, ...searches, ...more });
+  return {
+    before: side('1.4.2'),
+    after: side('1.5.0'),
+    figures: [row('figure', 'rate', 'per_second', 3, 3), row('figure', 'p95', 'ms', 185, 960)],
+    changes: [
+      row('pattern', 'warn: <b>cache</b> is cold for <*>', 'per_request', 0, 0.2, { pattern: '1-1' }),
+      row('statement', 'select * from reviews where id = ?', 'per_request', 1, 30, { traces_search: 'reviews' }),
+      row('function', 'render_review', 'ms_per_request', 0.4, 12),
+      row('memory', 'the largest replica', 'bytes', 61 * 2 ** 20, 239 * 2 ** 20),
+    ],
+    notes: [],
+    searched,
+  };
+}

@@ -191,6 +191,8 @@ test('an old trace leads to its lines, to those of its pod, and to its flame gra
     assert.equal((await follow('Pod logs at this time', 'search/logs')).pod, 'cart-0');
     const { pod, service } = await follow('Stacks at this time', 'search/profile');
     assert.deepEqual([pod, service], ['shop/cart-0', undefined]);
+    const sleeper = page.locator(`${id('waited-in')} a`).first();
+    assert.match(await sleeper.getAttribute('href'), /kind=off_cpu.*q=\w/);
   }));
 
 test('a profile shows its newest part while the rest is read', () => {

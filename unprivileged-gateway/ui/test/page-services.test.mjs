@@ -20,7 +20,7 @@ for (const [theme, width] of [
     on('incident', 'services', { theme, width }, async (page, mock) => {
       for (const [route, ready] of [
         ['services', 'table[aria-label=Services]'],
-        ['services?name=orders', '.statement'],
+        ['services?name=orders&compare=versions', 'table[aria-label=Changes]'],
         ['map?focus=service:orders', '.vertex'],
       ]) {
         await page.goto(`${mock.url}/#/${route}`);
@@ -63,7 +63,7 @@ test('the keyboard leads from a cause to the route and the statement, and every 
     const { id: trace, span, service } = argsOf(await page.evaluate(() => document.activeElement.href));
     assert.deepEqual([trace, span, service], ['ab'.repeat(16), 'cd'.repeat(8), 'orders']);
     const unlinked = (cells) => cells.filter((td) => /\d/.test(td.textContent) && !td.querySelector('a')).length;
-    assert.equal(await page.locator('td.r').evaluateAll(unlinked), 0);
+    assert.equal(await page.locator('table:not([aria-label=Replicas]) td.r').evaluateAll(unlinked), 0);
     const failed = await page.locator('[aria-label=Routes] [data-title=Failed] a').getAttribute('href');
     assert.equal(argsOf(failed).q, 'service=orders span.request="POST /orders" status=error');
     await page.getByRole('link', { name: 'GET /orders/{id}/history' }).press('Enter');
@@ -71,12 +71,26 @@ test('the keyboard leads from a cause to the route and the statement, and every 
     assert.match(plain(await page.locator('.strip').last().innerText()), /usually 50.0 ms, p95 950 ms/);
   }));
 
+test('a service shows its replicas, and compares versions or ranges on request', () =>
+  on('incident', 'services?name=orders', {}, async (page, mock) => {
+    assert.match(plain(await page.locator('tr', { hasText: 'orders-0' }).innerText()), /239 MiB/);
+    assert.equal(mock.requests.filter((url) => url.includes('service/changes')).length, 0);
+    await page.getByRole('button', { name: 'Last deploy' }).click();
+    const row = page.locator('tr', { hasText: 'warn: <b>cache</b> is cold' });
+    assert.match(await row.innerText(), /new$/);
+    assert.equal(argsOf(await row.locator('a').getAttribute('href')).pattern, '1-1');
+    await page.getByRole('button', { name: 'A day earlier' }).click();
+    await page.getByText('1.4.2').waitFor({ state: 'detached' });
+    const asked = argsOf(mock.requests.findLast((url) => url.includes('service/changes')));
+    assert.deepEqual([asked.from_ms - asked.before_from_ms, argsOf(page.url()).compare], [86_400_000, 'day']);
+  }));
+
 test('a service that is gone shows no old figures', () =>
   on('incident', 'services?name=orders', { expect: /404/ }, async (page, mock) => {
     await page.locator('.statement').first().waitFor();
     mock.become('well');
     await page.getByText('no service has this name').waitFor();
-    assert.equal(await page.locator('table, canvas:visible').count(), 0);
+    assert.equal(await page.locator('table:visible, canvas:visible').count(), 0);
   }));
 
 test('the map marks the origins, and works with the keyboard alone', () =>

@@ -228,6 +228,20 @@ impl Patterns {
         (patterns, other)
     }
 
+    /// Finds the patterns of both together, so that a text has the same one in each. The `trend` of a pattern has its
+    /// number of lines in `self`, and then that in `later`.
+    pub(crate) fn compare(self, later: Patterns) -> Vec<LogPattern> {
+        let mut both = Patterns::default();
+        for (side, mut patterns) in [self, later].into_iter().enumerate() {
+            for row in patterns.rows.values_mut() {
+                row.trend = vec![0; 2];
+                row.trend[side] = row.count;
+            }
+            both.merge(patterns);
+        }
+        both.find().0
+    }
+
     pub fn into_response(self, covers: CoveredRange) -> PatternsResponse {
         let (mut patterns, other) = self.find();
         patterns.compact_sort_by(|a, b| {

@@ -142,6 +142,7 @@ impl Inner {
     ) -> io::Result<Option<PendingCommit>> {
         let mut begun = None;
         let place = if roll { self.begin(c)? } else { c.place };
+        let follower_lags = self.visible.lock().follower_lags();
         let mut intake = self.intake.lock();
         let mut registry = self.registry.lock();
         let totals = intake.totals;
@@ -155,7 +156,8 @@ impl Inner {
         }
         let cursors: Vec<(u64, Cursor)> =
             registry.by_uid.values().filter(|d| d.has_unsaved_cursor()).map(|d| (d.uid, d.cursor)).collect();
-        let is_read_from_disk = self.is_read_from_disk(&registry, &totals);
+        // A copy in the page cache costs more than the write and the sync, so it is made only if it will soon be read.
+        let is_read_from_disk = follower_lags || self.has_lagging_destination(&registry, &totals);
         let group = &mut intake.group;
         if group.buf.is_empty() && c.state_records.is_empty() && cursors.is_empty() {
             return Ok(None);
@@ -184,12 +186,10 @@ impl Inner {
         Ok(Some(PendingCommit { group, totals, cursors, begun, is_direct }))
     }
 
-    /// Whether new frames will soon be read from their file, by a destination that lags or by the search index. Only
-    /// then is a copy in the page cache worth its cost, which exceeds that of the write and the sync.
-    fn is_read_from_disk(&self, registry: &Registry, totals: &RunningTotals) -> bool {
+    fn has_lagging_destination(&self, registry: &Registry, totals: &RunningTotals) -> bool {
         let lag = |destination: &RegisteredDestination| totals.bytes.saturating_sub(destination.cursor.bytes);
         let lag_max = LAGGING_TAILS * self.tail_bytes as u64;
-        self.retain_ns > 0 || registry.by_uid.values().any(|destination| lag(destination) > lag_max)
+        registry.by_uid.values().any(|destination| lag(destination) > lag_max)
     }
 
     /// Creates a new segment's file. Its header is written with the group.

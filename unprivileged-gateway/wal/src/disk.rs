@@ -3,7 +3,9 @@
 //! [`RealDisk`] uses the operating system; tests use a simulated one. Nothing is durable before `sync_data` (bytes) and
 //! `sync_dir` (names), even if it was written with direct I/O.
 
+use crate::page_cache::ReadPages;
 use nix::fcntl::{FcntlArg, OFlag, PosixFadviseAdvice, fcntl};
+use parking_lot::Mutex;
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::ops::Range;
@@ -137,11 +139,18 @@ pub(crate) struct RealFile {
     file: File,
     /// Whether the file system has refused direct I/O.
     needs_cache: AtomicBool,
+    read_pages: Mutex<ReadPages>,
+}
+
+impl Drop for RealFile {
+    fn drop(&mut self) {
+        self.read_pages.get_mut().deactivate(&self.file);
+    }
 }
 
 impl RealFile {
     pub(crate) fn new(file: File) -> RealFile {
-        RealFile { file, needs_cache: AtomicBool::new(false) }
+        RealFile { file, needs_cache: AtomicBool::new(false), read_pages: Mutex::default() }
     }
 }
 
@@ -156,6 +165,7 @@ impl DiskFile for RealFile {
                 Err(e) => return Err(e),
             }
         }
+        self.read_pages.lock().add(&self.file, offset..offset + done as u64);
         Ok(done)
     }
 

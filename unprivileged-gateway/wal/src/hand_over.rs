@@ -3,9 +3,10 @@
 //! Each frame carries the destinations that already have it. [`HandOverReader::ack`] returns the cursor movement for
 //! each destination ([`CursorAdvance`]); the caller applies it. Intake and delivery must have stopped.
 
+use crate::frame::Frame;
 use crate::log::Log;
 use crate::origin::Epoch;
-use crate::reader::{Frame, ReadBatch, ReadError, Reader, Skipped};
+use crate::reader::{ReadBatch, ReadError, Reader, Skipped};
 use crate::state::DestinationId;
 use std::collections::VecDeque;
 

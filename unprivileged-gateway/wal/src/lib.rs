@@ -17,8 +17,9 @@
 //! | read-only inspection | [`inspect`] |
 //! | offset lookup | [`Index`] |
 //! | reading by offset, for a search | `segment_reader` ([`SegmentReader`]) |
+//! | the memory that reading a file takes | `page_cache` |
 //! | transfer to another node | `hand_over` ([`HandOverReader`]), `relay` |
-#![forbid(unsafe_code)]
+#![deny(unsafe_code)]
 
 mod commit;
 mod cutoff;
@@ -26,6 +27,7 @@ mod delete;
 mod destinations;
 mod directory;
 mod disk;
+mod frame;
 mod full_disk;
 mod group;
 mod hand_over;
@@ -36,6 +38,7 @@ mod log;
 mod merged_reader;
 mod open;
 mod origin;
+mod page_cache;
 mod progress_marker;
 mod reader;
 mod record;
@@ -61,6 +64,7 @@ pub use cutoff::keep_newest;
 pub use destinations::Registration;
 pub use directory::{Directory, DirectoryError, DirectoryOptions};
 pub use disk::{Disk, DiskFile, RealDisk};
+pub use frame::Frame;
 pub use hand_over::{
     CursorAdvance, DESTINATIONS_MAX, EpochRange, HandOverItem, HandOverReader, InvalidAck, UNACKED_MAX,
 };
@@ -71,7 +75,7 @@ pub use log::{
 pub use merged_reader::{MergedItem, MergedReader};
 pub use open::OpenError;
 pub use origin::{Epoch, FileKey, FrameOrigin, NodeId, Stream, Watermark};
-pub use reader::{Frame, ReadBatch, ReadError, Reader, SkipReason, Skipped};
+pub use reader::{ReadBatch, ReadError, Reader, SkipReason, Skipped};
 pub use record::{Codec, PAYLOAD_BYTES_MAX};
 pub use recover::{Recovery, SeqRange, StateFound};
 pub use relay::StreamProgress;

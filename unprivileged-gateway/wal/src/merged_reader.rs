@@ -2,7 +2,8 @@
 //!
 //! Each shard has its own sequence numbers, so only the time of appending orders the frames of different shards.
 
-use crate::reader::{Frame, ReadError, Reader, Skipped};
+use crate::frame::Frame;
+use crate::reader::{ReadError, Reader, Skipped};
 use std::collections::VecDeque;
 
 /// The minimum size of a read from one shard.

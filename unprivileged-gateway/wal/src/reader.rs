@@ -5,96 +5,17 @@
 //! group in memory.
 
 use crate::disk::DiskFile;
+use crate::frame::Frame;
 use crate::group::FramePosition;
 use crate::log::{Inner, Log};
-use crate::origin::{Epoch, FrameOrigin};
-use crate::record::{self, Codec, HEADER_BYTES, Header, kind};
+use crate::record::{self, Header, kind};
 use crate::scan::{ScanStep, ScannedRecord, Scanner};
 use crate::segment::{self, Segment};
-use crate::state::{Cursor, DELIVERED_PREFIX, DestinationId, oldest_needed};
+use crate::state::{Cursor, oldest_needed};
 use crate::visible::{SyncedGroup, VisibleState, frames_from};
-use bytes::Bytes;
 use std::io::ErrorKind;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-
-/// A frame as it was appended.
-#[derive(Clone, Debug)]
-pub struct Frame {
-    pub seq: u64,
-    /// The epoch that assigned the sequence number.
-    pub epoch: Epoch,
-    /// The number of records in the payload.
-    pub items: u32,
-    pub codec: Codec,
-    /// The length of the payload after decompression.
-    pub raw_len: u32,
-    /// The number of gateways that the frame has passed.
-    pub hops: u8,
-    /// The time in Unix nanoseconds.
-    pub appended_at: u64,
-    /// The frame's position in its source.
-    pub origin: Option<FrameOrigin>,
-    /// The IDs ("kind/name") of the destinations that no longer need the frame.
-    pub done: Vec<String>,
-    /// The number of records in all earlier frames.
-    pub items_before: u64,
-    /// The XXH3-128 of the payload as stored.
-    pub hash: u128,
-    /// The payload as stored, which may be compressed.
-    pub payload: Bytes,
-    /// See [`crate::NewFrame::original`].
-    pub original: Option<Bytes>,
-}
-
-impl Frame {
-    /// Builds a frame from a record's header, the result of [`record::read_ext`], and the payload.
-    pub(crate) fn of(h: &Header, origin: Option<FrameOrigin>, done: Vec<String>, payload: Bytes) -> Frame {
-        Frame {
-            seq: h.seq,
-            epoch: h.epoch,
-            items: h.items,
-            codec: h.codec,
-            raw_len: h.raw_len,
-            hops: h.hops,
-            appended_at: h.appended_at,
-            origin,
-            done,
-            items_before: h.items_before,
-            hash: h.hash,
-            payload,
-            original: None,
-        }
-    }
-
-    /// Returns a frame that is in no WAL, with an uncompressed payload.
-    pub fn unstored(payload: Bytes, items: u32) -> Frame {
-        Frame {
-            seq: 0,
-            epoch: Epoch::default(),
-            items,
-            codec: Codec::Raw,
-            raw_len: u32::try_from(payload.len()).unwrap_or(u32::MAX),
-            hops: 0,
-            appended_at: 0,
-            origin: None,
-            done: Vec::new(),
-            items_before: 0,
-            hash: 0,
-            payload,
-            original: None,
-        }
-    }
-
-    pub fn is_done(&self, d: &DestinationId) -> bool {
-        self.done.iter().any(|id| id.strip_prefix(DELIVERED_PREFIX).unwrap_or(id) == d.as_str())
-    }
-
-    /// Whether another node has already delivered it to that destination.
-    pub fn was_delivered(&self, d: &DestinationId) -> bool {
-        self.done.iter().any(|id| id.strip_prefix(DELIVERED_PREFIX) == Some(d.as_str()))
-    }
-}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SkipReason {
@@ -345,10 +266,7 @@ impl Reader {
                 return false;
             }
             self.resume = (chunk.first_seq, at + h.record_bytes());
-            let ext = chunk.bytes.slice(at + HEADER_BYTES..at + h.payload_at());
-            let payload = chunk.bytes.slice(at + h.payload_at()..at + h.record_bytes());
-            let original = chunk.original(h.seq);
-            self.take(h, &ext, payload, original, batch, bytes_left);
+            self.take(&h, chunk.frame(at, &h), batch, bytes_left);
             if *bytes_left == 0 {
                 break;
             }
@@ -411,7 +329,8 @@ impl Reader {
             let seq = header.seq + 1;
             let items_before = header.items_before + u64::from(header.items);
             last = Some(FramePosition { seq, offset: 0, items_before, bytes_before, appended_at: header.appended_at });
-            self.take(header, &ext, payload, None, batch, bytes_left);
+            let (origin, done) = record::read_ext(&ext).unwrap_or_default();
+            self.take(&header, Frame::of(&header, origin, done, payload), batch, bytes_left);
         }
         if !self.is_search {
             let mut visible = self.inner.visible.lock();
@@ -488,22 +407,13 @@ impl Reader {
         true
     }
 
-    fn take(
-        &mut self,
-        h: Header,
-        ext: &[u8],
-        payload: Bytes,
-        original: Option<Bytes>,
-        batch: &mut ReadBatch,
-        bytes_left: &mut usize,
-    ) {
-        *bytes_left = bytes_left.saturating_sub(payload.len().max(1));
+    fn take(&mut self, h: &Header, frame: Frame, batch: &mut ReadBatch, bytes_left: &mut usize) {
+        *bytes_left = bytes_left.saturating_sub(frame.payload.len().max(1));
         self.next = h.seq + 1;
-        self.bytes = h.bytes_before + payload.len() as u64;
+        self.bytes = h.bytes_before + frame.payload.len() as u64;
         self.tried.clear();
         self.items = Some(h.items_before + u64::from(h.items));
-        let (origin, done) = record::read_ext(ext).unwrap_or_default();
-        batch.frames.push(Frame { original, ..Frame::of(&h, origin, done, payload) });
+        batch.frames.push(frame);
     }
 }
 

@@ -5,9 +5,10 @@
 //! remembered, so that a cursor's bytes and age are exact there. Elsewhere they are estimated.
 
 use crate::disk::BLOCK_BYTES;
+use crate::frame::Frame;
 use crate::group::{CommitGroup, FramePosition, RunningTotals};
 use crate::origin::Watermarks;
-use crate::record::{self, Header, MARKER_BYTES, MARKER_MAGIC, kind};
+use crate::record::{self, HEADER_BYTES, Header, MARKER_BYTES, MARKER_MAGIC, kind};
 use crate::segment::Segment;
 use crate::state::{Cursor, RegisteredDestination};
 use crate::stats::{DestinationStats, Waiting};
@@ -29,6 +30,8 @@ const NEEDED_MEMORY_FACTOR: usize = 2;
 
 /// A written group, kept for readers.
 pub(crate) struct SyncedGroup {
+    /// The number of its segment, and its offset there.
+    pub(crate) segment: u64,
     pub(crate) base: u64,
     pub(crate) records_at: usize,
     pub(crate) first_seq: u64,
@@ -40,9 +43,14 @@ pub(crate) struct SyncedGroup {
 }
 
 impl SyncedGroup {
-    pub(crate) fn original(&self, seq: u64) -> Option<Bytes> {
-        let index = self.originals.binary_search_by_key(&seq, |(seq, _)| *seq).ok()?;
-        Some(self.originals[index].1.clone())
+    /// Returns the frame that [`frames_from`] has found at a position.
+    pub(crate) fn frame(&self, at: usize, header: &Header) -> Frame {
+        let ext = &self.bytes[at + HEADER_BYTES..at + header.payload_at()];
+        let (origin, done) = record::read_ext(ext).unwrap_or_default();
+        let payload = self.bytes.slice(at + header.payload_at()..at + header.record_bytes());
+        let original = self.originals.binary_search_by_key(&header.seq, |(seq, _)| *seq).ok();
+        let original = original.map(|index| self.originals[index].1.clone());
+        Frame { original, ..Frame::of(header, origin, done, payload) }
     }
 }
 
@@ -54,6 +62,8 @@ pub(crate) struct VisibleState {
     /// The memory that `chunks` hold, and the part of it that their records fill.
     pub(crate) chunk_bytes: usize,
     filled_bytes: usize,
+    /// The first frame that the search index has not read, if the index follows this WAL.
+    pub(crate) followed_from: Option<u64>,
     /// The totals of the synced frames.
     pub(crate) totals: RunningTotals,
     pub(crate) marks: Watermarks,
@@ -72,6 +82,11 @@ impl VisibleState {
     /// Whether a sequence number was assigned and then refused.
     pub(crate) fn has_refused(&self, seq: u64) -> bool {
         self.refused.iter().any(|&(a, b)| a <= seq && seq < b)
+    }
+
+    /// Whether the search index needs a frame that is no longer in memory.
+    pub(crate) fn follower_lags(&self) -> bool {
+        self.followed_from.zip(self.chunks.front()).is_some_and(|(seq, oldest)| seq < oldest.first_seq)
     }
 
     /// The size of all segment files.
@@ -169,6 +184,7 @@ impl VisibleState {
         if group.frames == 0 {
             return spares;
         }
+        let passed = self.followed_from.map_or(passed, |seq| seq.min(passed));
         let CommitGroup { first_seq, base, records_at, originals, .. } = group;
         let (capacity, bytes) = if group.buf.len() * COPY_OUT_RATIO < group.buf.capacity() {
             // A small group in a large buffer would keep the whole buffer allocated.
@@ -182,6 +198,7 @@ impl VisibleState {
         self.chunk_bytes += capacity;
         self.filled_bytes += bytes.len();
         self.chunks.push_back(Arc::new(SyncedGroup {
+            segment: self.segments.last().map_or(0, |segment| segment.n),
             base,
             records_at,
             first_seq,

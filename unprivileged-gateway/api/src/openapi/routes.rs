@@ -233,6 +233,29 @@ fn queries(api: &mut Document) {
         .parameters(SERVICE_RANGE)
         .json::<ServiceResponse>()
         .errors(&[(404, "The service or the route has no records in that time."), NO_VIEW]);
+    api.route("GET /api/v1/service/changes", "Compares two time ranges or two versions of a service.")
+        .parameters(&[
+            ("name!", "string", "The name of the service."),
+            ("from_ms", "integer", "The start of the time range. The default is 15 minutes before its end."),
+            TIME_RANGE[1],
+            ("before_from_ms", "integer", "Compares the range with the one that begins at this time."),
+            ("before_to_ms", "integer", "The end of that range. By default both are equally long."),
+            ("version", "string", "The later `service.version`. The default is the newest one in the range."),
+            ("before_version", "string", "The earlier version. The default is the last other one in the range."),
+            WAIT,
+            SCOPE,
+        ])
+        .json::<ChangesResponse>()
+        .errors(&[(404, "The service or a version has no records in that time.")]);
+    api.route("GET /api/v1/service/replicas", "Returns the cores, memory and restarts of each replica of a service.")
+        .parameters(&[
+            ("name!", "string", "The name of the service."),
+            ("from_ms", "integer", "The start of the time range. The default is 15 minutes before its end."),
+            TIME_RANGE[1],
+            WAIT,
+            SCOPE,
+        ])
+        .json::<ReplicasResponse>();
     api.route("GET /api/v1/service_map", "Returns who calls whom, and where errors and delays begin.")
         .parameters(SERVICE_RANGE)
         .json::<ServiceMapResponse>()

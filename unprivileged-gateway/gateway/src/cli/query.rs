@@ -114,7 +114,7 @@ pub struct LogsQuery {
     pub words: Vec<String>,
     #[command(flatten)]
     pub listing: Listing,
-    /// Show only the last N lines of the time range.
+    /// Show only the last N lines of the time range. With --follow, new lines follow them.
     #[arg(
         short = 'n',
         long,
@@ -122,7 +122,7 @@ pub struct LogsQuery {
         env = "BULKHEAD_TAIL",
         hide_env_values = true,
         value_parser = clap::value_parser!(u32).range(1..=100_000),
-        conflicts_with_all = ["follow", "context", "patterns", "count_by"]
+        conflicts_with_all = ["context", "patterns", "count_by"]
     )]
     pub tail: Option<u32>,
     /// Show only this level and more severe ones: trace, debug, info, warn, error, critical or fatal.
@@ -160,6 +160,17 @@ pub struct TracesQuery {
     pub id: Option<String>,
     #[command(flatten)]
     pub listing: Listing,
+    /// Show only the last N spans of the time range. With --follow, new spans follow them.
+    #[arg(
+        short = 'n',
+        long,
+        value_name = "N",
+        env = "BULKHEAD_TAIL",
+        hide_env_values = true,
+        value_parser = clap::value_parser!(u32).range(1..=100_000),
+        conflicts_with_all = ["id", "slowest", "count_by"]
+    )]
+    pub tail: Option<u32>,
     /// Show only failed spans.
     #[arg(long, value_name = "LEVEL", env = "BULKHEAD_LEVEL", hide_env_values = true, value_parser = ["error"])]
     pub level: Option<String>,
@@ -288,6 +299,37 @@ pub struct ServicesQuery {
     /// Examine only the requests of this route, such as "GET /cart".
     #[arg(long, value_name = "ROUTE", env = "BULKHEAD_ROUTE", hide_env_values = true, requires = "name")]
     pub route: Option<String>,
+    /// Print what has changed: between the two newest versions in the time range, or else since the range before it.
+    #[arg(
+        long,
+        env = "BULKHEAD_CHANGES",
+        hide_env_values = true,
+        value_parser = FalseyValueParser::new(),
+        requires = "name",
+        conflicts_with = "route"
+    )]
+    pub changes: bool,
+    /// With --changes, compare with the equally long range that begins at this time.
+    #[arg(
+        long,
+        value_name = "TIME",
+        env = "BULKHEAD_BASELINE",
+        hide_env_values = true,
+        value_parser = times::unix_ms,
+        requires = "changes"
+    )]
+    pub baseline: Option<u64>,
+    /// With --changes, compare these two versions, such as `1.4.2,1.5.0`.
+    #[arg(
+        long,
+        value_name = "OLD,NEW",
+        env = "BULKHEAD_VERSIONS",
+        hide_env_values = true,
+        value_parser = versions,
+        requires = "changes",
+        conflicts_with = "baseline"
+    )]
+    pub versions: Option<[String; 2]>,
     /// List who calls whom, including databases and queues.
     #[arg(long, env = "BULKHEAD_CALLS", hide_env_values = true, value_parser = FalseyValueParser::new())]
     pub calls: bool,
@@ -304,6 +346,11 @@ pub struct FormatArgs {
     /// Output format.
     #[arg(long, value_name = "FORMAT", env = "BULKHEAD_FORMAT", hide_env_values = true, default_value = "text")]
     pub format: Format,
+}
+
+fn versions(text: &str) -> Result<[String; 2], &'static str> {
+    let (old, new) = text.split_once(',').ok_or("expected two versions, such as 1.4.2,1.5.0")?;
+    Ok([old, new].map(|version| version.trim().to_owned()))
 }
 
 fn level(text: &str) -> Result<&'static str, &'static str> {

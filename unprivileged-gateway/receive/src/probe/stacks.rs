@@ -58,6 +58,7 @@ pub(super) fn window(head: &Stacks, bulk: &[u8], from: &WindowContext<'_>, limit
     let labels = labels(head, from);
     let sender = |end: &ipc::Connection| Some((from.connections.find(end.local, end.remote_port)?, end.tgid));
     let senders: Vec<(u64, u32)> = head.connections.iter().filter_map(sender).collect();
+    let resident_kib: Vec<(u32, u32)> = head.processes.iter().filter_map(|p| Some((p.tgid, p.resident_kib?))).collect();
     let last = pieces.len().saturating_sub(1);
     let frame = |(at, gzip): (usize, Vec<u8>)| IncomingFrame {
         signal: Signal::Profiles,
@@ -68,6 +69,7 @@ pub(super) fn window(head: &Stacks, bulk: &[u8], from: &WindowContext<'_>, limit
             peer: PEER.into(),
             enrichment: labels.clone(),
             senders: senders.clone(),
+            resident_kib: resident_kib.clone(),
             ..IntakeMetadata::default()
         },
         body: vec![Bytes::from(gzip)],

@@ -3,6 +3,9 @@
 /** What a node of the map is. `external` is a callee that sends no spans. */
 export type NodeKind = 'service' | 'database' | 'queue' | 'external';
 export type Symptom = 'errors' | 'delay';
+/** Changes are listed in the order of these values. */
+export type ChangeKind = ('exception' | 'pattern' | 'call' | 'statement' | 'function' | 'memory') | 'figure';
+export type ChangeUnit = ('per_request' | 'per_second' | 'ms_per_request' | 'ms_per_second' | 'ms' | 'bytes') | 'share';
 export type SignalName = 'logs' | 'traces' | 'metrics' | 'profiles';
 /** The data of an event named `status`, `logs` or `traces`. */
 export type EventData = StatusResponse | LogsEvent | TracesEvent;
@@ -199,6 +202,52 @@ export interface RouteName {
   route: string;
   service: string;
 }
+export interface Change {
+  after: number;
+  /** `before` is 0 for what is new, and `after` for what is gone. */
+  before: number;
+  kind: ChangeKind;
+  lines_search: string;
+  name: string;
+  pattern: string;
+  /**
+   * The `q` that finds the traces or the log records, and the `pattern` that finds the lines. They may be
+   * empty.
+   */
+  traces_search: string;
+  unit: ChangeUnit;
+}
+export interface ChangesResponse {
+  after: ComparedSide;
+  before: ComparedSide;
+  /** The differences that are large and unlikely to be chance, up to 10 of each kind. */
+  changes: Change[];
+  /** The rate, the failures and the percentiles of the requests, whether or not they have changed. */
+  figures: Change[];
+  /** Sentences that say what could not be compared. */
+  notes: string[];
+  searched: Searched;
+}
+export interface ComparedSide {
+  from_ms: number;
+  requests: number;
+  to_ms: number;
+  /** The `service.version`, or an empty string if time ranges are compared. */
+  version: string;
+}
+/** What the records of both sides cover. */
+export interface Searched {
+  /** The time before which some node has deleted records. It is set if the requested range begins earlier. */
+  deleted_before_ms: number | null;
+  /** Whether a part of the time range has not been searched yet. */
+  has_more: boolean;
+  /** The nodes that were asked, beginning with the one that responds. */
+  nodes: NodeAnswer[];
+  /** While `has_more` is true, the time up to which the search has come. */
+  reached_ms: number;
+  /** The number of damaged records in the searched part. */
+  unreadable: number;
+}
 /**
  * A directory that the probe cannot enter or a file that it cannot read, although a sampled process runs
  * code from it.
@@ -380,14 +429,14 @@ export interface CountResponse {
   is_cut: boolean;
   /** The number of records that are in none of `groups`. */
   other: number;
-  searched: Searched;
+  searched: Searched1;
   step_ms: number;
   /** The start of the first column, and the length of each. Both are 0 without columns. */
   t0_ms: number;
   total: CountGroup1;
 }
 /** While `has_more` is true, the counts before `reached_ms` are too low. */
-export interface Searched {
+export interface Searched1 {
   /** The time before which some node has deleted records. It is set if the requested range begins earlier. */
   deleted_before_ms: number | null;
   /** Whether a part of the time range has not been searched yet. */
@@ -829,13 +878,13 @@ export interface UnreadableRange {
 export interface FiguresPeriod {
   from_ms: number;
   /** What the stored records cover. It is omitted for the live figures. */
-  searched?: Searched1 | null;
+  searched?: Searched2 | null;
   /** The length of each of the 15 periods of a curve or trend. The last one contains `to_ms`. */
   step_ms: number;
   to_ms: number;
 }
 /** How far a search has come, and which nodes took part. */
-export interface Searched1 {
+export interface Searched2 {
   /** The time before which some node has deleted records. It is set if the requested range begins earlier. */
   deleted_before_ms: number | null;
   /** Whether a part of the time range has not been searched yet. */
@@ -948,7 +997,7 @@ export interface LogLineSearchPage {
   next: string;
   /** The records in the requested order of their own times. A record that several nodes hold occurs once. */
   records: LogLine[];
-  searched: Searched1;
+  searched: Searched2;
 }
 export interface LogPattern {
   count: number;
@@ -1021,7 +1070,7 @@ export interface PatternsResponse {
   /** Whether the counts are estimates, because the lines had too many different texts. */
   sampled: boolean;
   /** What the counts cover. It is omitted for the local view. */
-  searched?: Searched1 | null;
+  searched?: Searched2 | null;
 }
 /** A decoded payload. */
 export interface Payload {
@@ -1190,6 +1239,11 @@ export interface ProcessGroup {
 export interface ProcessSamples {
   comm: string;
   pid: number;
+  /**
+   * The resident memory at the end of the latest profile that has it. It is omitted if the probe has sent
+   * none.
+   */
+  resident_bytes?: number | null;
   samples: number;
   /** The script that the process runs. It is empty if unknown, as is `service`. */
   script: string;
@@ -1214,7 +1268,7 @@ export interface ProcessesResponse {
 }
 export interface ProcessesSearch {
   processes: ProcessesResponse;
-  searched: Searched1;
+  searched: Searched2;
 }
 /** One flame graph. */
 export interface ProfileResponse {
@@ -1245,7 +1299,7 @@ export interface ProfileResponse {
 }
 export interface ProfileSearch {
   profile: ProfileResponse;
-  searched: Searched1;
+  searched: Searched2;
 }
 export interface PurgeResponse {
   destinations: PurgedItems[];
@@ -1374,6 +1428,32 @@ export interface SignalReplay {
   stopped_at_ms: number | null;
   /** Why the replay stopped, or else the reason for the first rejection. */
   why: string | null;
+}
+/** A pod, or a process outside of pods, that the probe has profiled. */
+export interface Replica {
+  /** The average between those times. */
+  cores: number;
+  /** The start of its first profile in the time range, and the end of its last one. */
+  first_ms: number;
+  last_ms: number;
+  /** The resident memory in each of 15 parts of the time range. */
+  memory_trend: (number | null)[];
+  node: string;
+  /** This is null for a pod. */
+  pid: number | null;
+  /** The pod as `NAMESPACE/POD`, or an empty string. */
+  pod: string;
+  /** The script or the name of its busiest process. */
+  program: string;
+  /** The latest resident memory of its processes, or null if the probe has sent none. */
+  resident_bytes: number | null;
+  /** The times at which all processes of that program were replaced. */
+  restarts_ms: number[];
+}
+export interface ReplicasResponse {
+  /** Those with the most memory come first, up to 100. */
+  replicas: Replica[];
+  searched: Searched2;
 }
 /** The requests of a service whose spans have one name. */
 export interface Route {
@@ -1512,7 +1592,7 @@ export interface ServiceMapResponse {
 export interface FiguresPeriod1 {
   from_ms: number;
   /** What the stored records cover. It is omitted for the live figures. */
-  searched?: Searched1 | null;
+  searched?: Searched2 | null;
   /** The length of each of the 15 periods of a curve or trend. The last one contains `to_ms`. */
   step_ms: number;
   to_ms: number;
@@ -1550,7 +1630,7 @@ export interface ServiceResponse {
 export interface FiguresPeriod2 {
   from_ms: number;
   /** What the stored records cover. It is omitted for the live figures. */
-  searched?: Searched1 | null;
+  searched?: Searched2 | null;
   /** The length of each of the 15 periods of a curve or trend. The last one contains `to_ms`. */
   step_ms: number;
   to_ms: number;
@@ -1664,7 +1744,7 @@ export interface ServicesResponse {
 export interface FiguresPeriod3 {
   from_ms: number;
   /** What the stored records cover. It is omitted for the live figures. */
-  searched?: Searched1 | null;
+  searched?: Searched2 | null;
   /** The length of each of the 15 periods of a curve or trend. The last one contains `to_ms`. */
   step_ms: number;
   to_ms: number;
@@ -1733,7 +1813,7 @@ export interface SpanSearchPage {
   next: string;
   /** The records in the requested order of their own times. A record that several nodes hold occurs once. */
   records: Span[];
-  searched: Searched1;
+  searched: Searched2;
 }
 export interface Target {
   discoveredLabels: { [k: string]: string };
@@ -1812,7 +1892,7 @@ export interface TraceSummarySearchPage {
   next: string;
   /** The records in the requested order of their own times. A record that several nodes hold occurs once. */
   records: TraceSummary[];
-  searched: Searched1;
+  searched: Searched2;
 }
 export interface TracesResponse {
   covers: CoveredRange;

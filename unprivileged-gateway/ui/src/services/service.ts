@@ -11,6 +11,8 @@ import { routeOf } from '../shell/router';
 import { Split } from '../search/split';
 import { NO_PROCESS } from '../profiles/notices';
 import { cores, errorLines, lines } from './cells';
+import { Changes } from './changes';
+import { replicas } from './replicas';
 import { banners, labelOfStart, links, mapRoute, ms, named, noteOf, noteOfService, openCause } from './figures';
 import { refresh, serviceRoute, showCause, stateOf, stateOfService, title, to } from './figures';
 import { sections } from './sections';
@@ -61,14 +63,17 @@ export function showService(context: PageContext): void {
   });
   const strips = h('div.strips.curves.sec', { hidden: true }, ...charts.map((chart) => chart.el));
   let requestsSearch = '';
+  const keep = (): void => context.keep({ name, route, by: split.by, compare: changes.choice });
   const split: Split = new Split({
     scope,
     records: 'requests',
     by: args.get('by') ?? '',
     query: () => ({ service: name, q: requestsSearch, ...app.time.toQuery(null) }),
     routeOf: (term) => routeOf('traces', { service: name, q: `${requestsSearch} ${term}` }),
-    changed: () => context.keep({ name, route, by: split.by }),
+    changed: keep,
   });
+  const changes = new Changes(context, name, keep);
+  const ofWhole = h('div', { hidden: true }, !route && [changes.el, replicas(context, name)]);
   const splitting = h(
     'section.sec',
     { hidden: true, 'aria-label': 'Split' },
@@ -108,6 +113,7 @@ export function showService(context: PageContext): void {
       );
     });
     splitting.hidden = strips.hidden;
+    ofWhole.hidden = false;
     if (search !== requestsSearch || searched) {
       requestsSearch = search;
       void split.load();
@@ -122,14 +128,14 @@ export function showService(context: PageContext): void {
       if (signal.aborted) return;
       // Old figures must not stay as if they were current.
       [top, below].forEach((el) => fill(el));
-      strips.hidden = splitting.hidden = true;
+      strips.hidden = splitting.hidden = ofWhole.hidden = true;
       const back = route ? link('All routes', serviceRoute(name)) : link('All services', routeOf('services'));
       if (cause instanceof ApiError && cause.kind === 'missing')
         refresh(failure, h('div.empty', null, h('p', null, cause.message), h('p', null, back)));
       else fill(failure, errorNotice(cause, reload));
     }
   };
-  main.append(failure, top, strips, below, splitting);
+  main.append(failure, top, strips, ofWhole, below, splitting);
   const reload = keepLoading(context, load);
 }
 

@@ -6,9 +6,10 @@ import { button, copy, field, keyValues } from '../dom/parts';
 import { buildSpanTree, type Placed } from './tree';
 import { routeOf, routeOfPodLines } from '../shell/router';
 import { save } from '../shell/save';
-import { rangeToArg, type Range } from '../timewindow';
+import { rangeToArg } from '../timewindow';
 import { runsOf, statementOf } from './fold';
 import { asOtlp } from './otlp';
+import { profileLinks, rangeOf, waitedIn } from './profiles';
 import { SpanList } from './span_list';
 import { selfTimeByService, timeSpans, type Timed } from './timing';
 
@@ -104,8 +105,6 @@ function timeOf({ start_ns, length_s }: Axis): string {
   return rangeToArg([start_ms - EDGE_MS, start_ms + length_s * 1000 + EDGE_MS]);
 }
 
-const rangeOf = (span: Span): Range => [format.nanosToMs(span.start_ns), format.nanosToMs(span.end_ns) + 1];
-
 const hasFailed = (p: Timed) => p.span.status === 'error';
 
 /** `unfold` is called before the spans are narrowed. */
@@ -145,21 +144,6 @@ function tools(spans: readonly Timed[], list: SpanList, unfold: () => void): HTM
     critical,
     found,
   );
-}
-
-/** Returns links to the profiles of the span's process or pod that overlap the span. */
-function stacksLink(span: Span): Child {
-  const { instance, has_profiles, service } = span;
-  if (!instance && !has_profiles) return null;
-  const instanceFilter =
-    instance && ('pid' in instance ? { pid: String(instance.pid) } : { pod: `${instance.namespace}/${instance.pod}` });
-  const link = (label: string, kind = '') =>
-    h(
-      'a.btn',
-      { href: routeOf('profiles', { service, ...instanceFilter, kind, time: rangeToArg(rangeOf(span)) }) },
-      label,
-    );
-  return [link('Stacks at this time'), link('Sleeps at this time', 'off_cpu')];
 }
 
 function axisOf(spans: readonly Span[]): Axis {
@@ -250,8 +234,9 @@ function spanDetails(p: Timed, axis: Axis): Child {
       instance &&
         'pod' in instance &&
         h('a.btn', { href: routeOfPodLines(instance.namespace, instance.pod, rangeOf(span)) }, 'Pod logs at this time'),
-      stacksLink(span),
+      profileLinks(span),
     ),
+    waitedIn(span, p.self),
     h(
       'div.cols',
       h('div.c6', keyValues(facts)),

@@ -1,10 +1,11 @@
 //! Keeps the index of every segment: its table in memory, and its filters in a file.
 //!
 //! Only segments that stay on the disk get filters, so a gateway that deletes what it has delivered spends nothing on
-//! them. A search makes the tables that are missing, and reads every block of a segment without filters.
+//! them. In a WAL that retains records they are filled while the segment grows, from the WAL's memory. A search makes
+//! the tables that are missing, and reads every block of a segment without filters.
 
 use super::file::{self, Filters};
-use super::table::{self, Extent, Table};
+use super::table::{self, Extent, Table, TableWriter};
 use super::walk::{Visitor, Walker};
 use super::worker::{Stopped, Turn};
 use bloom::{FilterWriter, Selected, Wanted};
@@ -25,9 +26,9 @@ use wal::{Log, SegmentInfo};
 /// The directory of the files, next to those of the WALs.
 const DIRECTORY: &str = "search";
 /// Increase this number when a change of the code gives a record another time, key or word.
-const VERSION: u32 = 4;
-/// A smaller segment is read in less time than its filters would be.
-const FILTERED_BYTES_MIN: u64 = 64 << 10;
+const VERSION: u32 = 5;
+/// A segment that is smaller than this fraction of a block is read in less time than its filters would be.
+const FILTERED_DIVISOR: u64 = 2;
 /// A WAL that retains nothing is indexed only where it has been waiting for delivery for this long.
 const BACKLOG_NS: u64 = 60_000_000_000;
 /// A WAL keeps this many segments although they have been delivered.
@@ -54,6 +55,11 @@ impl Storage {
         }
     }
 
+    /// Returns the payload bytes that the WALs which retain records have received so far.
+    pub fn followed_bytes(&self) -> u64 {
+        self.logs.iter().filter(|(_, log)| log.retains()).map(|(_, log)| log.synced_bytes()).sum()
+    }
+
     /// Returns the WALs of a signal, in the order of their shards.
     pub(crate) fn shards(&self, signal: Signal) -> impl Iterator<Item = &Log> {
         self.logs.iter().filter(move |(of, _)| *of == signal).map(|(_, log)| log)
@@ -75,6 +81,12 @@ pub(super) struct Entry {
     is_unwritable: bool,
 }
 
+impl Entry {
+    fn without_filters(table: Table, stamp: u64) -> Entry {
+        Entry { table, filters: None, stamp, is_unwritable: false }
+    }
+}
+
 /// A segment with its index.
 pub(super) struct Indexed {
     pub(super) log: Log,
@@ -83,12 +95,32 @@ pub(super) struct Indexed {
     pub(super) entry: Option<Arc<Entry>>,
 }
 
-/// The entries by the name of their file.
 #[derive(Default)]
-pub(super) struct Catalog(Mutex<BTreeMap<String, Arc<Entry>>>);
+pub(super) struct Catalog {
+    /// The entries by the name of their file.
+    entries: Mutex<BTreeMap<String, Arc<Entry>>>,
+    /// The unfinished index of each WAL's newest segment, by the name of the WAL.
+    growing: Mutex<BTreeMap<String, Growing>>,
+}
+
+struct Growing {
+    /// The number and the nonce of the segment, and the stamp of the storage.
+    made_for: (u64, Option<u64>, u64),
+    writer: TableWriter,
+    walker: Walker,
+}
 
 fn file_name(log: &Log, segment: &SegmentInfo) -> String {
     format!("{}-{:016x}.index", log.name(), segment.number)
+}
+
+fn is_small(log: &Log, segment: &SegmentInfo) -> bool {
+    segment.offsets.end.saturating_sub(segment.offsets.start) < table::block_bytes(log) / FILTERED_DIVISOR
+}
+
+fn filter_writer(log: &Log, segment: &SegmentInfo, before: Option<&Entry>) -> TableWriter {
+    let begun = Table::begin(segment, before.map(|entry| &entry.table));
+    TableWriter::new(begun, segment, Some(FilterWriter::new(table::block_bytes(log))))
 }
 
 impl Indexed {
@@ -147,12 +179,12 @@ impl Catalog {
     }
 
     fn get(&self, name: &str, stamp: u64) -> Option<Arc<Entry>> {
-        self.0.lock().get(name).filter(|entry| entry.stamp == stamp).cloned()
+        self.entries.lock().get(name).filter(|entry| entry.stamp == stamp).cloned()
     }
 
     /// Keeps the entry, unless another thread has made one with filters meanwhile.
     fn insert(&self, name: String, entry: Entry) -> Arc<Entry> {
-        let mut entries = self.0.lock();
+        let mut entries = self.entries.lock();
         match entries.get(&name) {
             Some(known) if known.stamp == entry.stamp && known.filters.is_some() && entry.filters.is_none() => {
                 known.clone()
@@ -166,8 +198,8 @@ impl Catalog {
         let entry = indexed.entry.as_ref().filter(|_| !wanted.is_everything())?;
         let filters = entry.filters.as_ref()?;
         filters.select(wanted).or_else(|| {
-            let entry = Entry { table: entry.table.clone(), filters: None, stamp: entry.stamp, is_unwritable: false };
-            self.0.lock().insert(file_name(&indexed.log, &indexed.segment), Arc::new(entry));
+            let entry = Entry::without_filters(entry.table.clone(), entry.stamp);
+            self.entries.lock().insert(file_name(&indexed.log, &indexed.segment), Arc::new(entry));
             if std::fs::remove_file(&filters.path).is_ok() {
                 tracing::warn!(path = %filters.path.display(), "a search index is damaged and will be rebuilt");
             }
@@ -177,6 +209,7 @@ impl Catalog {
 
     /// Makes the filters that are missing, and removes the indexes of deleted segments. `now` is in Unix nanoseconds.
     pub(super) fn update(&self, storage: &Storage, now: u64, turn: &mut Turn<'_>) -> Result<(), Stopped> {
+        self.follow(storage, turn)?;
         let logs: Vec<_> = storage.logs.iter().map(|(_, log)| (log, log.segments())).collect();
         let names = logs.iter().flat_map(|(log, segments)| segments.iter().map(|segment| file_name(log, segment)));
         self.keep_only(storage, &names.collect());
@@ -184,7 +217,8 @@ impl Catalog {
         for (log, segments) in &logs {
             let old = |segment: &&SegmentInfo| segment.sealed_at.is_some_and(|at| at.saturating_add(BACKLOG_NS) < now);
             let staying = if log.retains() {
-                segments.iter().take_while(|segment| segment.sealed_at.is_some()).count()
+                let followed = self.followed(log).unwrap_or(u64::MAX);
+                segments.iter().take_while(|segment| segment.sealed_at.is_some() && segment.number < followed).count()
             } else {
                 segments.iter().rev().skip(ALWAYS_KEPT).rev().take_while(old).count()
             };
@@ -192,23 +226,96 @@ impl Catalog {
             for segment in &segments[..staying] {
                 let name = file_name(log, segment);
                 let known = self.get(&name, maker.stamp).filter(|entry| entry.table.end() == segment.offsets.end);
-                let is_small = segment.offsets.end.saturating_sub(segment.offsets.start) < FILTERED_BYTES_MIN;
-                let made = match known {
-                    Some(entry) if is_small || entry.is_unwritable || entry.filters.is_some() => {
-                        before = Some(entry);
-                        continue;
+                before = match known {
+                    Some(entry) if is_small(log, segment) || entry.is_unwritable || entry.filters.is_some() => {
+                        Some(entry)
                     }
-                    _ if is_small => maker.table(log, segment, None, before.as_deref(), turn)?,
-                    _ => maker.filters(log, segment, before.as_deref(), turn)?,
+                    _ => maker.filters(log, segment, before.as_deref(), turn)?.ok().map(|made| self.insert(name, made)),
                 };
-                before = made.ok().map(|entry| self.insert(name, entry));
             }
         }
         Ok(())
     }
 
+    /// Returns the number of the segment whose index is unfinished.
+    fn followed(&self, log: &Log) -> Option<u64> {
+        self.growing.lock().get(log.name()).map(|growing| growing.made_for.0)
+    }
+
+    /// Indexes the frames that the WALs which retain records have received since the last call.
+    pub(super) fn follow(&self, storage: &Storage, turn: &mut Turn<'_>) -> Result<(), Stopped> {
+        let mut maker = Maker::new(storage);
+        for log in storage.logs.iter().map(|(_, log)| log).filter(|log| log.retains()) {
+            let segments = log.segments();
+            let mut growing = self.growing.lock().remove(log.name());
+            let first = growing.as_ref().and_then(|growing| {
+                segments.iter().position(|segment| growing.made_for == (segment.number, segment.nonce, maker.stamp))
+            });
+            growing = growing.filter(|_| first.is_some());
+            let first = first.unwrap_or_else(|| segments.iter().take_while(|one| one.sealed_at.is_some()).count());
+            for (at, segment) in segments.iter().enumerate().skip(first) {
+                let current = match growing.take() {
+                    Some(current) => current,
+                    None => self.begin(&mut maker, log, &segments[..at], segment, turn)?,
+                };
+                growing = self.advance(current, &maker, log, segment, turn)?;
+            }
+            log.follow_from(segments.last().map_or(0, |segment| segment.seqs.end));
+            self.growing.lock().extend(growing.map(|growing| (log.name().to_owned(), growing)));
+        }
+        Ok(())
+    }
+
+    /// Begins the index of a segment. A line may begin in the `earlier` ones, so their tables are needed.
+    fn begin(
+        &self,
+        maker: &mut Maker<'_>,
+        log: &Log,
+        earlier: &[SegmentInfo],
+        segment: &SegmentInfo,
+        turn: &mut Turn<'_>,
+    ) -> Result<Growing, Stopped> {
+        let mut before: Option<Arc<Entry>> = None;
+        for segment in earlier {
+            let name = file_name(log, segment);
+            before = match self.get(&name, maker.stamp) {
+                Some(entry) if entry.table.end() >= segment.offsets.end => Some(entry),
+                _ => maker.filters(log, segment, before.as_deref(), turn)?.ok().map(|entry| self.insert(name, entry)),
+            };
+        }
+        Ok(Growing {
+            made_for: (segment.number, segment.nonce, maker.stamp),
+            writer: filter_writer(log, segment, before.as_deref()),
+            walker: Walker::new(maker.storage.labels.clone()),
+        })
+    }
+
+    /// Adds the new frames of a segment to its index, and returns that if the segment still grows.
+    fn advance(
+        &self,
+        mut growing: Growing,
+        maker: &Maker<'_>,
+        log: &Log,
+        segment: &SegmentInfo,
+        turn: &mut Turn<'_>,
+    ) -> Result<Option<Growing>, Stopped> {
+        let blocks_before = growing.writer.blocks();
+        if growing.writer.advance(log, segment, &mut growing.walker, turn)?.is_err() {
+            return Ok(None);
+        }
+        let name = file_name(log, segment);
+        if segment.sealed_at.is_some() {
+            self.insert(name, maker.save(log, segment, growing.writer));
+            return Ok(None);
+        }
+        if growing.writer.blocks() > blocks_before {
+            self.insert(name, Entry::without_filters(growing.writer.finished_blocks(), maker.stamp));
+        }
+        Ok(Some(growing))
+    }
+
     fn keep_only(&self, storage: &Storage, names: &BTreeSet<String>) {
-        self.0.lock().retain(|name, _| names.contains(name));
+        self.entries.lock().retain(|name, _| names.contains(name));
         for file in std::fs::read_dir(&storage.directory).into_iter().flatten().flatten() {
             if file.file_name().to_str().is_some_and(|name| name.ends_with(".index") && !names.contains(name)) {
                 // A file that cannot be removed is retried with the next update.
@@ -270,25 +377,37 @@ impl Maker<'_> {
         }
         let begun =
             known.map_or_else(|| Table::begin(segment, before.map(|entry| &entry.table)), |known| known.table.clone());
-        let table = table::extend(begun, log, segment, self.walker(log), None, turn)?;
-        Ok(table.map(|table| Entry { table, filters: None, stamp: self.stamp, is_unwritable: false }))
+        let mut writer = TableWriter::new(begun, segment, None);
+        let read = writer.advance(log, segment, self.walker(log), turn)?;
+        Ok(read.map(|()| self.save(log, segment, writer)))
     }
 
+    /// Returns the entry of a sealed segment, which has filters unless the segment is small.
     fn filters(&mut self, log: &Log, segment: &SegmentInfo, before: Option<&Entry>, turn: &mut Turn<'_>) -> Made {
+        if is_small(log, segment) {
+            return self.table(log, segment, None, before, turn);
+        }
         if let Some(entry) = self.read(log, segment) {
             return Ok(Ok(entry));
         }
-        let begun = Table::begin(segment, before.map(|entry| &entry.table));
+        let mut writer = filter_writer(log, segment, before);
+        let read = writer.advance(log, segment, self.walker(log), turn)?;
+        Ok(read.map(|()| self.save(log, segment, writer)))
+    }
+
+    /// Finishes an index, and writes its file if it has filters that are worth their space.
+    fn save(&self, log: &Log, segment: &SegmentInfo, writer: TableWriter) -> Entry {
+        let (table, filters) = writer.finish(segment);
+        let Some(filters) = filters.filter(|_| !is_small(log, segment)) else {
+            return Entry::without_filters(table, self.stamp);
+        };
         let (path, stamp) = self.file(log, segment);
-        let mut writer = FilterWriter::new(table::block_bytes(segment));
-        Ok(table::extend(begun, log, segment, self.walker(log), Some(&mut writer), turn)?.map(|table| {
-            // If the directory is still missing, writing the file fails and reports it.
-            let _ = std::fs::DirBuilder::new().mode(0o700).create(&self.storage.directory);
-            let filters = file::write(&path, stamp, &table, &writer).inspect_err(|error| {
-                tracing::warn!(path = %path.display(), %error, "failed to write a search index; searches are slower");
-                let _ = std::fs::remove_file(&path);
-            });
-            Entry { table, is_unwritable: filters.is_err(), filters: filters.ok(), stamp: self.stamp }
-        }))
+        // If the directory is still missing, writing the file fails and reports it.
+        let _ = std::fs::DirBuilder::new().mode(0o700).create(&self.storage.directory);
+        let filters = file::write(&path, stamp, &table, &filters).inspect_err(|error| {
+            tracing::warn!(path = %path.display(), %error, "failed to write a search index; searches are slower");
+            let _ = std::fs::remove_file(&path);
+        });
+        Entry { table, is_unwritable: filters.is_err(), filters: filters.ok(), stamp: self.stamp }
     }
 }

@@ -4,7 +4,7 @@
 //! that is torn, damaged or stale is recognised and built again. The layout may change with any release.
 
 use super::table::Table;
-use bloom::{Blocks, FilterWriter, Layout, PAGE_ROWS, Selected, Wanted};
+use bloom::{Blocks, FilterWriter, Layout, PAGE_ROWS, Selected, Wanted, unpack};
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 use std::fs::File;
@@ -29,7 +29,7 @@ struct Header {
 pub(super) struct Filters {
     pub(super) path: PathBuf,
     layout: Layout,
-    /// The number of bytes in a row.
+    /// The number of bits in a row, which is that of the blocks.
     width: usize,
     pages_at: u64,
     header_checksum: u64,
@@ -40,7 +40,7 @@ impl Filters {
         Filters {
             path: path.to_owned(),
             layout: header.layout,
-            width: header.table.blocks.len().div_ceil(8).clamp(1, size_of::<Blocks>()),
+            width: header.table.blocks.len().clamp(1, Blocks::BITS as usize),
             pages_at: (PREFIX_BYTES + encoded.len()) as u64,
             header_checksum: xxh3_64_with_seed(encoded, stamp),
         }
@@ -56,9 +56,7 @@ impl Filters {
         let mut pages = HashMap::new();
         let mut row = |row: usize| {
             let page = pages.entry(row / PAGE_ROWS).or_insert_with_key(|number| self.page(&file, *number)).as_ref()?;
-            let mut blocks = [0; size_of::<Blocks>()];
-            blocks[..self.width].copy_from_slice(&page[row % PAGE_ROWS * self.width..][..self.width]);
-            Some(Blocks::from_le_bytes(blocks))
+            Some(unpack(page, row % PAGE_ROWS, self.width))
         };
         let mut selected = Selected::default();
         for (section, blocks) in selected.iter_mut().enumerate() {
@@ -68,7 +66,7 @@ impl Filters {
     }
 
     fn page(&self, file: &File, number: usize) -> Option<Vec<u8>> {
-        let mut page = vec![0; PAGE_ROWS * self.width + CHECKSUM_BYTES];
+        let mut page = vec![0; PAGE_ROWS / 8 * self.width + CHECKSUM_BYTES];
         let at = self.pages_at + (number * page.len()) as u64;
         file.read_exact_at(&mut page, at).ok()?;
         let (rows, checksum) = page.split_last_chunk()?;
@@ -86,12 +84,7 @@ pub(super) fn write(path: &Path, stamp: u64, table: &Table, writer: &FilterWrite
     file.write_all(&encoded)?;
     let mut page = Vec::new();
     for (number, rows) in writer.rows.chunks(PAGE_ROWS).enumerate() {
-        page.clear();
-        for row in rows {
-            // Appending all bytes and removing the unused ones is faster than a copy of variable length.
-            page.extend(row.to_le_bytes());
-            page.truncate(page.len() + filters.width - size_of::<Blocks>());
-        }
+        bloom::pack(rows, filters.width, &mut page);
         file.write_all(&page)?;
         file.write_all(&filters.page_checksum(number, &page))?;
     }

@@ -83,6 +83,12 @@ impl Searcher {
         self.run(move |turn| catalog.update(&storage, telemetry::now_ns(), turn)).await
     }
 
+    /// Indexes only the newest frames, which is cheap enough to be done many times a second.
+    pub async fn follow(&self, storage: Storage) -> Result<(), Stopped> {
+        let catalog = self.catalog.clone();
+        self.run(move |turn| catalog.follow(&storage, turn)).await
+    }
+
     /// Runs other work that belongs to a search within the same limits of CPU.
     pub async fn run<T: Send + 'static>(
         &self,

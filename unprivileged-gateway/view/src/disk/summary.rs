@@ -41,7 +41,7 @@ impl Summary {
     }
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct SummaryWriter {
     rows: BTreeMap<(Arc<str>, u32, u8), u32>,
     is_incomplete: bool,

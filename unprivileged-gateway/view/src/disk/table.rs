@@ -1,8 +1,8 @@
 //! Divides a segment into blocks, and records where each one lies and which times it holds. It also sums up
 //! its log lines.
 //!
-//! A sealed segment has at most 64 blocks, usually of 1 MiB, which also get filters. The table of a segment that still
-//! grows has no filters, and is extended when a search needs it.
+//! A segment has at most 64 blocks, usually of 1 MiB. The writer can pause after any frame, so it follows a segment
+//! that still grows.
 
 use super::summary::{Summary, SummaryWriter};
 use super::walk::{Content, Head, Sender, Visitor, Walker};
@@ -16,11 +16,11 @@ use serde::{Deserialize, Serialize};
 use std::collections::HashSet;
 use std::ops::Range;
 use std::sync::Arc;
-use wal::{Frame, Log, SegmentInfo, SegmentReader};
+use wal::{Frame, Log, SegmentInfo};
 
 const BLOCK_BYTES: u64 = 1 << 20;
-/// A row of the filters is a whole number of bytes, so the number of blocks is a multiple of this.
-const BLOCKS_STEP: u64 = 8;
+/// The blocks of a WAL with small segments are smaller, so that a full segment has at least this many.
+const BLOCKS_MIN: u64 = 8;
 /// A block keeps a few separate intervals, so that a sender with a wrong clock does not make it match every range.
 const INTERVALS_MAX: usize = 4;
 /// A time that is this near to an interval extends it.
@@ -159,83 +159,130 @@ impl Block {
     }
 }
 
-/// Returns the size of the blocks of a sealed segment.
-pub(super) fn block_bytes(segment: &SegmentInfo) -> u64 {
-    let bytes = segment.offsets.end.saturating_sub(segment.offsets.start);
-    bytes / bytes.div_ceil(BLOCK_BYTES).next_multiple_of(BLOCKS_STEP).clamp(BLOCKS_STEP, BLOCKS_MAX) + 1
+/// Returns the size of the blocks of a WAL.
+pub(super) fn block_bytes(log: &Log) -> u64 {
+    BLOCK_BYTES.min(log.segment_bytes().div_ceil(BLOCKS_MIN))
 }
 
-/// Reads the rest of a segment into its table. `filters` is filled too, for which the table must be new.
-pub(super) fn extend(
-    mut table: Table,
-    log: &Log,
-    segment: &SegmentInfo,
-    walker: &mut Walker,
-    filters: Option<&mut FilterWriter>,
-    turn: &mut Turn<'_>,
-) -> Result<std::io::Result<Table>, Stopped> {
-    // The last block is read again, because it may have grown.
-    let block = table.blocks.pop().unwrap_or_default();
-    let mut reader: SegmentReader = match log.read_segment(segment, block.offsets.start..segment.offsets.end) {
-        Ok(reader) => reader,
-        Err(error) => return Ok(Err(error)),
-    };
-    walker.seek(log, block.read_from, block.first_seq);
-    let size = if filters.is_some() { block_bytes(segment) } else { BLOCK_BYTES };
-    let mut builder = Builder {
-        block,
-        filters,
-        summary: SummaryWriter::default(),
-        senders: HashSet::new(),
-        service: None,
-        levels: Vec::new(),
-        arena: Arena::default(),
-    };
-    let mut earlier_lines = SummaryWriter::default();
-    earlier_lines.add_all(&table.summaries[0]);
-    let mut last_at = segment.begun_at;
-    while let Some((offset, frame)) = reader.next() {
-        if reader.take_damage() {
-            builder.block.add_damage(last_at);
+/// Adds the frames of a segment to its table.
+pub(super) struct TableWriter {
+    /// The finished blocks.
+    table: Table,
+    earlier_lines: SummaryWriter,
+    builder: Builder,
+    /// The offset up to which the segment has been read, and the frame that is next there.
+    offset: u64,
+    seq: u64,
+    /// The result of [`Walker::read_from`] at that offset.
+    read_from: Option<u64>,
+    last_at: u64,
+}
+
+impl TableWriter {
+    /// Continues a table at the start of its last block, which may have grown. With `filters`, the table must be new.
+    pub(super) fn new(mut table: Table, segment: &SegmentInfo, filters: Option<FilterWriter>) -> TableWriter {
+        let block = Block { sections: Vec::new(), ..table.blocks.pop().unwrap_or_default() };
+        let mut earlier_lines = SummaryWriter::default();
+        earlier_lines.add_all(&table.summaries[0]);
+        TableWriter {
+            table,
+            earlier_lines,
+            offset: block.offsets.start,
+            seq: block.first_seq,
+            read_from: block.read_from,
+            last_at: segment.begun_at,
+            builder: Builder {
+                block,
+                filters,
+                summary: SummaryWriter::default(),
+                senders: HashSet::new(),
+                service: None,
+                levels: Vec::new(),
+                arena: Arena::default(),
+            },
         }
+    }
+
+    /// Reads the rest of the segment, as far as it is synced.
+    pub(super) fn advance(
+        &mut self,
+        log: &Log,
+        segment: &SegmentInfo,
+        walker: &mut Walker,
+        turn: &mut Turn<'_>,
+    ) -> Result<std::io::Result<()>, Stopped> {
+        // Only the filters follow a segment. They pause between groups, whereas a block may begin within one.
+        let opened = match self.builder.filters {
+            Some(_) => log.follow_segment(segment, self.offset, self.seq),
+            None => log.read_segment(segment, self.offset..segment.offsets.end),
+        };
+        let mut reader = match opened {
+            Ok(reader) => reader,
+            Err(error) => return Ok(Err(error)),
+        };
+        walker.seek(log, self.read_from, self.seq);
+        let size = block_bytes(log);
         // A block ends at a multiple of the size, so that large frames cannot make the blocks too many.
-        let number = |offset: u64| (offset - segment.offsets.start) / size;
-        if number(offset) > number(builder.block.offsets.start) {
-            let offsets = offset..offset;
-            let items = frame.items_before..frame.items_before;
-            let next =
-                Block { offsets, first_seq: frame.seq, items, read_from: walker.read_from(), ..Block::default() };
-            builder.end_block(next, &mut table);
-            earlier_lines.add_all(&std::mem::take(&mut builder.summary).finish());
-            turn.pass()?;
-        } else if builder.filters.is_some()
-            && let Some(start) = builder.block.next_section(offset, &frame, size / SECTIONS as u64)
-            && walker.read_from().is_none()
-        {
-            builder.block.sections.push(start);
-            builder.levels.clear();
+        let number = |offset: u64| ((offset - segment.offsets.start) / size).min(BLOCKS_MAX - 1);
+        while let Some((offset, frame)) = reader.next() {
+            let builder = &mut self.builder;
+            if reader.take_damage() {
+                builder.block.add_damage(self.last_at);
+            }
+            if number(offset) > number(builder.block.offsets.start) {
+                let offsets = offset..offset;
+                let items = frame.items_before..frame.items_before;
+                let read_from = walker.read_from();
+                let next = Block { offsets, first_seq: frame.seq, items, read_from, ..Block::default() };
+                builder.end_block(next, &mut self.table);
+                self.earlier_lines.add_all(&std::mem::take(&mut builder.summary).finish());
+                turn.pass()?;
+            } else if builder.filters.is_some()
+                && let Some(start) = builder.block.next_section(offset, &frame, size / SECTIONS as u64)
+                && walker.read_from().is_none()
+            {
+                builder.block.sections.push(start);
+                builder.levels.clear();
+            }
+            self.last_at = frame.appended_at;
+            if !walker.walk(&frame, builder) {
+                builder.block.add_damage(self.last_at);
+            }
         }
-        last_at = frame.appended_at;
-        if !walker.walk(&frame, &mut builder) {
-            builder.block.add_damage(last_at);
+        if reader.take_damage() {
+            self.builder.block.add_damage(self.last_at);
         }
+        self.offset = segment.offsets.end;
+        self.seq = segment.seqs.end;
+        self.read_from = walker.read_from();
+        Ok(Ok(()))
     }
-    if reader.take_damage() {
-        builder.block.add_damage(last_at);
+
+    pub(super) fn blocks(&self) -> usize {
+        self.table.blocks.len()
     }
-    let offset = segment.offsets.end;
-    let items = segment.items.end;
-    builder.end_block(Block { offsets: offset..offset, items: items..items, ..Block::default() }, &mut table);
-    Ok(Ok(Table {
-        read_from: walker.read_from(),
-        summaries: [earlier_lines.finish(), builder.summary.finish()],
-        ..table
-    }))
+
+    /// Returns a table of the finished blocks, which [`TableWriter::new`] can continue.
+    pub(super) fn finished_blocks(&self) -> Table {
+        let Block { offsets, first_seq, items, read_from, .. } = self.builder.block.clone();
+        let mut blocks = self.table.blocks.clone();
+        blocks.push(Block { offsets, first_seq, items, read_from, ..Block::default() });
+        Table { blocks, read_from, summaries: [self.earlier_lines.clone().finish(), Summary::default()] }
+    }
+
+    /// Ends the last block. `segment` must be that of the last [`TableWriter::advance`].
+    pub(super) fn finish(self, segment: &SegmentInfo) -> (Table, Option<FilterWriter>) {
+        let TableWriter { mut table, earlier_lines, mut builder, offset, read_from, .. } = self;
+        let items = segment.items.end;
+        builder.end_block(Block { offsets: offset..offset, items: items..items, ..Block::default() }, &mut table);
+        let summaries = [earlier_lines.finish(), builder.summary.finish()];
+        (Table { read_from, summaries, ..table }, builder.filters)
+    }
 }
 
-struct Builder<'a> {
+struct Builder {
     block: Block,
-    filters: Option<&'a mut FilterWriter>,
+    filters: Option<FilterWriter>,
     summary: SummaryWriter,
     /// The senders whose values are in the filters of the block. They are kept, so that no other has their address.
     senders: HashSet<SameSender>,
@@ -262,7 +309,7 @@ impl std::hash::Hash for SameSender {
     }
 }
 
-impl Builder<'_> {
+impl Builder {
     fn end_block(&mut self, next: Block, table: &mut Table) {
         self.block.offsets.end = next.offsets.start;
         self.block.items.end = next.items.start;
@@ -277,7 +324,7 @@ impl Builder<'_> {
     }
 }
 
-impl Visitor for Builder<'_> {
+impl Visitor for Builder {
     fn request(&mut self, _: RequestKind, raw: &[u8]) -> bool {
         if let Some(filters) = &mut self.filters {
             filters.add_words(raw);

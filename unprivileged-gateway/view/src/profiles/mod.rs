@@ -6,6 +6,7 @@
 mod condense;
 mod export;
 mod queries;
+mod replicas;
 mod senders;
 pub(super) mod transfer;
 mod tree;
@@ -95,6 +96,8 @@ pub(super) struct Window {
     period_ns: u64,
     off_cpu: bool,
     labels: ProfileLabels,
+    /// The machine, within which a PID is unique.
+    node: Arc<str>,
     processes: Box<[ProcessSamples]>,
     /// The numbers of the connections to the gateway, each with its process.
     senders: Vec<(u64, u32)>,
@@ -122,7 +125,7 @@ impl Window {
             found.map_or("", |(_, value)| value.as_str()).into()
         };
         let first_of = |names: [&str; 2]| names.into_iter().map(label).find(|v| !v.is_empty()).unwrap_or_default();
-        let processes = summary(&profile);
+        let processes = summary(&profile, &intake_meta.resident_kib);
         let names: usize = processes.iter().map(|p| p.comm.len() + p.script.len() + 2 * ALLOCATION_BYTES).sum();
         let duration = profile.duration_ns.min(WINDOW_NS_MAX);
         Ok(Window {
@@ -137,13 +140,14 @@ impl Window {
                 namespace: label("namespace"),
                 pod: first_of(["pod", "pod_uid"]),
             },
+            node: label("node"),
             senders: intake_meta.senders.clone(),
             samples: processes.iter().map(|p| p.samples).sum(),
             bytes: size_of::<Window>()
                 + raw.len()
                 + names
                 + processes.len() * size_of::<ProcessSamples>()
-                + 4 * ALLOCATION_BYTES,
+                + 5 * ALLOCATION_BYTES,
             processes: processes.into(),
             gzip: raw.into(),
         })
@@ -212,7 +216,7 @@ fn script<'a>(profile: &Profile<'a>, sample: &pprof::Sample) -> Option<&'a str> 
 }
 
 /// Returns the samples of each process, in descending order.
-fn summary(profile: &Profile<'_>) -> Vec<ProcessSamples> {
+fn summary(profile: &Profile<'_>, resident_kib: &[(u32, u32)]) -> Vec<ProcessSamples> {
     let mut samples: BTreeMap<u32, (u64, Option<&str>)> = BTreeMap::new();
     for sample in &profile.samples {
         let (sum, file) = samples.entry(sample.pid).or_default();
@@ -220,12 +224,14 @@ fn summary(profile: &Profile<'_>) -> Vec<ProcessSamples> {
         *file = file.or_else(|| script(profile, sample));
     }
     let names: BTreeMap<u32, &str> = profile.processes.iter().copied().collect();
+    let resident_kib: BTreeMap<u32, u32> = resident_kib.iter().copied().collect();
     let row = |(pid, (samples, script)): (u32, (u64, Option<&str>))| ProcessSamples {
         pid,
         script: head(script.unwrap_or_default(), PROCESS_NAME_BYTES_MAX).into(),
         service: String::new(),
         comm: head(names.get(&pid).copied().unwrap_or_default(), PROCESS_NAME_BYTES_MAX).into(),
         samples,
+        resident_bytes: resident_kib.get(&pid).map(|kib| u64::from(*kib) << 10),
     };
     let mut rows: Vec<ProcessSamples> = samples.into_iter().map(row).collect();
     rows.compact_sort_by_key(|p| (std::cmp::Reverse(p.samples), p.pid));
@@ -299,6 +305,7 @@ fn processes(
             let row = sum.processes.entry((process.pid, process.comm.clone()));
             let row = row.or_insert_with(|| ProcessSamples { samples: 0, ..process.clone() });
             row.samples = row.samples.saturating_add(process.samples);
+            row.resident_bytes = process.resident_bytes.or(row.resident_bytes);
             if row.script.is_empty() {
                 row.script = process.script.clone();
             }

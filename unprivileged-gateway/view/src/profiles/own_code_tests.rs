@@ -99,7 +99,14 @@ fn link_of_span(resources: &[&[(&str, &str)]], pids: &[u32]) -> (Option<Instance
     view.note_sender(FrameKind::OtlpTraces, &intake_meta, &raw);
     view.traces(1, &intake_meta, &raw).unwrap();
     for &pid in pids {
-        let process = ProcessSamples { pid, comm: "app".into(), script: "".into(), service: String::new(), samples: 1 };
+        let process = ProcessSamples {
+            pid,
+            comm: "app".into(),
+            script: "".into(),
+            service: String::new(),
+            samples: 1,
+            resident_bytes: None,
+        };
         view.buffers().profiles.senders.add_process(1, &process, T0_NS);
     }
     let span = view.trace(&"01".repeat(16)).unwrap().spans.remove(0);

@@ -160,7 +160,7 @@ mod tests {
     use super::*;
 
     fn add(senders: &mut Senders, connection: u64, service: &str, pid: u32, comm: &str) {
-        let process = ProcessSamples { pid, comm: comm.into(), script: "".into(), service: String::new(), samples: 1 };
+        let process = ProcessSamples { pid, comm: comm.into(), samples: 1, ..ProcessSamples::default() };
         senders.add_process(connection, &process, connection);
         senders.add_services(connection, &[service.into()].into(), connection);
     }

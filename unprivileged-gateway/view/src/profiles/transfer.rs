@@ -4,7 +4,7 @@
 //! processes, because only it knows their services.
 
 use super::{MergedProfile, ProfileLabels, ProfileQuery, Window, processes, timeline};
-use api::{CoveredRange, Instance, ProcessSamples, ProcessesResponse};
+use api::{CoveredRange, Instance, ProcessSamples, ProcessesResponse, Replica};
 use model::sort::CompactSort;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -22,6 +22,8 @@ pub(crate) struct ShownWindow {
     to_ns: u64,
     period_ns: u64,
     labels: ProfileLabels,
+    #[serde(default)]
+    node: Arc<str>,
     processes: Vec<ProcessSamples>,
     /// The gzipped pprof in base64, or an empty string.
     stacks: String,
@@ -41,8 +43,8 @@ impl ShownWindow {
         };
         let processes = window.selected(query).map(named).collect();
         let stacks = if with_stacks { model::base64::encode(&window.gzip) } else { String::new() };
-        let Window { from_ns, to_ns, period_ns, labels, .. } = window;
-        Some(ShownWindow { from_ns, to_ns, period_ns, labels, processes, stacks })
+        let Window { from_ns, to_ns, period_ns, labels, node, .. } = window;
+        Some(ShownWindow { from_ns, to_ns, period_ns, labels, node, processes, stacks })
     }
 }
 
@@ -72,6 +74,7 @@ impl ProfileSum {
             period_ns: shown.period_ns,
             off_cpu: self.query.off_cpu,
             labels: shown.labels,
+            node: shown.node,
             samples: shown.processes.iter().fold(0, |sum, process| process.samples.saturating_add(sum)),
             processes: shown.processes.into(),
             senders: Vec::new(),
@@ -102,6 +105,12 @@ impl ProfileSum {
             timeline: self.query.with_timeline.then(|| timeline(&self.summaries, &self.query)),
             ..self.merged
         }
+    }
+
+    /// Returns the pods and processes that have run in a time range, which the query must have selected.
+    pub fn replicas(&mut self, from_ms: u64, to_ms: u64) -> Vec<Replica> {
+        self.summaries.compact_sort_by_key(|window| window.from_ns);
+        super::replicas::of(&self.summaries, from_ms..to_ms)
     }
 
     pub fn processes(mut self) -> ProcessesResponse {

@@ -7,6 +7,7 @@
 
 mod baseline;
 mod causes;
+pub(crate) mod changes;
 pub(super) mod combined;
 pub(super) mod details;
 pub(super) mod evidence;

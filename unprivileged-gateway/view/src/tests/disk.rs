@@ -164,6 +164,40 @@ async fn the_index_is_small_and_follows_the_segments() {
 }
 
 #[tokio::test]
+async fn an_index_that_follows_the_wal_reads_no_frame_from_the_disk_and_equals_a_rebuilt_one() {
+    let [followed, damaged] = [(); 2].map(|()| Node::with_memory(1_000 * SECOND, 1 << 20));
+    for number in 0..300 {
+        let at = T0 + number * SECOND / 10;
+        let request =
+            frame(at, "shop", (0..10).map(|index| record(at + index, 9, &format!("served {number:0100}"))).collect());
+        for node in [&followed, &damaged] {
+            node.store(&request);
+        }
+        if number == 0 {
+            damage_first_frame(&damaged);
+        }
+        for node in [&followed, &damaged].into_iter().filter(|_| number % 7 == 0) {
+            node.searcher.follow(node.storage.clone()).await.unwrap();
+        }
+    }
+    damaged.index().await;
+    // A block with damage would be read by every search.
+    let absent = lines(LogFilter { q: "deadlock".into(), ..LogFilter::default() });
+    assert_eq!(all_pages(&[damaged], absent).await.1, 0);
+
+    let contents = |node: &Node| -> std::collections::BTreeSet<Vec<u8>> {
+        node.index_files().iter().map(|path| std::fs::read(path).unwrap()).collect()
+    };
+    let mut node = followed;
+    node.index().await;
+    let written = contents(&node);
+    std::fs::remove_dir_all(&node.storage.directory).unwrap();
+    node.restart();
+    node.index().await;
+    assert!(written.len() >= 3 && written == contents(&node));
+}
+
+#[tokio::test]
 async fn a_wal_that_retains_nothing_is_not_indexed() {
     let node = Node::new(0);
     fill(&node);

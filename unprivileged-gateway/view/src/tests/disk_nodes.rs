@@ -30,6 +30,11 @@ pub(crate) struct Node {
 
 impl Node {
     pub(crate) fn new(retain_ns: u64) -> Node {
+        Node::with_memory(retain_ns, 0)
+    }
+
+    /// Each WAL keeps up to `tail_bytes` of its newest frames in memory.
+    pub(crate) fn with_memory(retain_ns: u64, tail_bytes: usize) -> Node {
         let directory = tempfile::tempdir().unwrap();
         let disks = [0, 1, 2].map(|seed| Arc::new(SimulatedDisk::new(seed)));
         let space = Space::new(1 << 30, &SIGNALS.map(Signal::name));
@@ -37,7 +42,7 @@ impl Node {
             let epoch = Epoch { counter: 1, random: 1 };
             let nonce = Box::new(|| fastrand::u64(..));
             let options = LogOptions::new(signal.name(), NodeId([1; 16]), epoch, space.clone(), nonce);
-            let options = LogOptions { segment_bytes: SEGMENT_BYTES, retain_ns, tail_bytes: 0, ..options };
+            let options = LogOptions { segment_bytes: SEGMENT_BYTES, retain_ns, tail_bytes, ..options };
             let (log, _) = Log::open(disk.clone(), options, T0).unwrap();
             log.register(&[], T0).unwrap();
             (signal, log)

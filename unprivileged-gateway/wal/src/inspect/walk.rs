@@ -5,8 +5,8 @@
 //! opened only when it may hold a lower sequence number than all open ones.
 
 use super::{HeaderCondition, LogView, SegmentRange};
+use crate::frame::Frame;
 use crate::origin::Epoch;
-use crate::reader::Frame;
 use crate::record::{self, Header, kind};
 use crate::scan::{self, ScannedRecord, Scanner};
 use crate::state::{Cursor, DestinationId, LiveState, RegisteredDestination};

@@ -51,8 +51,11 @@ fn commit_1000_bytes(log: &Log) {
 }
 
 /// Commits ten groups, and returns the number of direct writes.
-fn direct_writes(tail_bytes: usize, retain_ns: u64) -> u64 {
-    let (log, disk) = open("loki", tail_bytes, retain_ns);
+fn direct_writes(tail_bytes: usize, is_followed: bool) -> u64 {
+    let (log, disk) = open(if is_followed { "view" } else { "loki" }, tail_bytes, 1);
+    if is_followed {
+        log.follow_from(0);
+    }
     let before = disk.direct_writes();
     for _ in 0..10 {
         commit_1000_bytes(&log);
@@ -61,11 +64,11 @@ fn direct_writes(tail_bytes: usize, retain_ns: u64) -> u64 {
 }
 
 #[test]
-fn the_page_cache_is_used_only_for_a_lagging_destination_or_for_retention() {
+fn the_page_cache_is_used_only_for_a_lagging_destination_or_index() {
     // The first group may begin within a block.
-    assert!(direct_writes(1 << 20, 0) >= 9);
-    assert!((3..=4).contains(&direct_writes(2_000, 0)));
-    assert_eq!(direct_writes(1 << 20, 1), 0);
+    assert!(direct_writes(1 << 20, false) >= 9);
+    assert!((3..=4).contains(&direct_writes(2_000, false)));
+    assert!(direct_writes(2_000, true) <= 1);
 }
 
 #[test]

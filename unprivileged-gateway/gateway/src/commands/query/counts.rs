@@ -1,7 +1,7 @@
 //! `--count-by` of `gateway logs` and `gateway traces`: counts the matching records of all nodes by any fields.
 
+use super::figures::{milliseconds, share};
 use super::pages::{Warnings, filters, understood};
-use super::services::{milliseconds, share};
 use super::{Failure, TIMEOUT, WAIT};
 use crate::cli::Format;
 use crate::cli::query::Listing;

@@ -50,18 +50,8 @@ pub(super) fn show(
     };
     let mut context = query.context.map(|lines| Context::new(lines.into()));
     let path = format!("logs?{filter}&context={}", u8::from(context.is_some()));
-    if let Some(last) = query.tail {
-        let mut newest_first = Vec::new();
-        each_page(client, &path, listing, Some(last as usize), err, |lines| {
-            for line in lines {
-                newest_first.push(print(line)?);
-            }
-            Ok(!lines.is_empty())
-        })?;
-        return Ok(newest_first.iter().rev().try_for_each(|line| out.write_all(line))?);
-    }
     let mut has_printed = false;
-    each_page(client, &path, listing, None, err, |lines| {
+    each_page(client, &path, listing, query.tail, err, |lines| {
         for line in lines {
             let Some(context) = &mut context else {
                 out.write_all(&print(line)?)?;

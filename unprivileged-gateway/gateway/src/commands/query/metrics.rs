@@ -1,6 +1,6 @@
 //! `gateway metrics`: lists the metrics in the local views of all nodes, or prints the series of one.
 
-use super::services_page::curve;
+use super::figures::curve;
 use super::{Failure, TIMEOUT, parameter};
 use crate::cli::query::MetricsQuery;
 use crate::commands::client::{Client, encode};

@@ -5,10 +5,12 @@
 
 mod context;
 mod counts;
+mod figures;
 mod logs;
 mod metrics;
 mod pages;
 mod profile;
+mod service_changes;
 mod services;
 mod services_page;
 mod traces;

@@ -86,15 +86,43 @@ pub(super) fn understood(client: &Client, records: &str, listing: &Listing) -> O
     Some(format!("the search means: {description}; for the text as it is, search for {literal}"))
 }
 
-/// Calls `on_page` with the records of each page. It returns whether any of them match. With `last`, only that many
-/// records are fetched, newest first.
+/// Calls `on_page` with the records of each page, oldest first. It returns whether any of them match. With `last`, the
+/// time range contributes only that many records.
 pub(super) fn each_page<T: DeserializeOwned + Default>(
+    client: &Client,
+    path: &str,
+    listing: &Listing,
+    last: Option<u32>,
+    err: &mut dyn Write,
+    mut on_page: impl FnMut(&[WithJson<T>]) -> Result<bool, Failure>,
+) -> Result<(), Failure> {
+    let Some(last) = last else { return fetch(client, path, listing, None, err, |records| on_page(&records)) };
+    // The first of two equal parameters counts, so these limit both parts to their side of one moment.
+    let now_ms = telemetry::unix_ms();
+    let with =
+        |parameter: String| if listing.follow { path.replacen('?', &format!("?{parameter}&"), 1) } else { path.into() };
+    let mut records = Vec::new();
+    let stored = Listing { follow: false, ..listing.clone() };
+    fetch(client, &with(format!("to_ms={now_ms}")), &stored, Some(last as usize), err, |page| {
+        records.extend(page);
+        Ok(listing.follow || !records.is_empty())
+    })?;
+    records.reverse();
+    on_page(&records)?;
+    if !listing.follow {
+        return Ok(());
+    }
+    fetch(client, &with(format!("from_ms={}", now_ms + 1)), listing, None, err, |records| on_page(&records))
+}
+
+/// With `last`, only that many records are fetched, newest first.
+fn fetch<T: DeserializeOwned + Default>(
     client: &Client,
     path: &str,
     listing: &Listing,
     last: Option<usize>,
     err: &mut dyn Write,
-    mut on_page: impl FnMut(&[WithJson<T>]) -> Result<bool, Failure>,
+    mut on_page: impl FnMut(Vec<WithJson<T>>) -> Result<bool, Failure>,
 ) -> Result<(), Failure> {
     let order = if last.is_some() { "newest" } else { "oldest" };
     let path = format!("{path}&{}&order={order}", filters(listing));
@@ -121,9 +149,9 @@ pub(super) fn each_page<T: DeserializeOwned + Default>(
             note_deleted(&searched, err)?;
         }
         warnings.print(&searched, err)?;
-        has_any |= on_page(&records)?;
         cursor = encode(&next);
         wanted = wanted.saturating_sub(records.len());
+        has_any |= on_page(records)?;
         match (searched.has_more && wanted > 0, listing.follow) {
             (true, _) => {}
             // The route responds at once when it has no new records, so the next request waits.

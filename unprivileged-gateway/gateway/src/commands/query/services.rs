@@ -1,7 +1,8 @@
 //! `gateway services` and `gateway top --by`.
 
+use super::figures::{decimal, milliseconds, share};
 use super::pages::Warnings;
-use super::{Failure, TIMEOUT, WAIT, duration, parameter, services_page, short_time};
+use super::{Failure, TIMEOUT, WAIT, parameter, service_changes, services_page, short_time};
 use crate::cli::Format;
 use crate::cli::query::ServicesQuery;
 use crate::commands::client::{Client, WithJson};
@@ -14,30 +15,24 @@ use api::{
 };
 use std::io::{self, Write};
 
-pub(super) fn decimal(value: impl Into<Option<f64>>) -> String {
-    value.into().map_or("-".into(), |number| format!("{number:.2}"))
-}
-
-pub(super) fn milliseconds(value: impl Into<Option<f64>>) -> String {
-    value.into().map_or("-".into(), |ms| duration(ms * 1e6))
-}
-
-pub(super) fn share(part: f64, whole: f64) -> String {
-    match 100.0 * part / whole {
-        percent if percent >= 0.1 => format!("{percent:.1} %"),
-        percent if percent > 0.0 => "<0.1 %".into(),
-        _ => "-".into(),
-    }
-}
-
 pub(super) fn show(client: &Client, query: &ServicesQuery, out: &mut dyn Write) -> Result<(), Failure> {
     let format = query.output.format;
     let start_ms = query.range.until.as_ref().map(|end| end.after(0).saturating_sub(super::DEFAULT_SINCE_MS));
     let selection =
         format!("scope={}&{}&wait_ms={}", query.nodes.scope(), query.range.parameters(start_ms), WAIT.as_millis());
-    if query.name.is_some() {
+    if query.changes {
+        let [old, new] = query.versions.clone().unwrap_or_default().map(|version| parameter(&Some(version)));
+        let compared = format!("before_from_ms={}&before_version={old}&version={new}", parameter(&query.baseline));
+        let path = format!("service/changes?name={}&{compared}&{selection}", parameter(&query.name));
+        print(&client.get(&path, TIMEOUT)?, format, service_changes::print, out)?;
+    } else if query.name.is_some() {
         let path = format!("service?name={}&route={}&{selection}", parameter(&query.name), parameter(&query.route));
         print(&client.get(&path, TIMEOUT)?, format, services_page::print, out)?;
+        // An older gateway does not have the route, and the page says if a service has no profile.
+        let path = format!("service/replicas?name={}&{selection}", parameter(&query.name));
+        if let Some(Ok(replicas)) = (format == Format::Text).then(|| client.get(&path, TIMEOUT)) {
+            service_changes::print_replicas(&replicas, out)?;
+        }
     } else if query.calls {
         print(&client.get(&format!("service_map?{selection}"), TIMEOUT)?, format, print_map, out)?;
     } else {

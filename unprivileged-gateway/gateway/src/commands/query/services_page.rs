@@ -1,23 +1,13 @@
 //! `gateway services NAME`: the details of one service as text.
 
-use super::services::{
-    cells, decimal, milliseconds, notes, print_calls, print_causes, print_period, replicas_of_cores,
-};
+use super::figures::{curve, decimal, milliseconds};
+use super::services::{cells, notes, print_calls, print_causes, print_period, replicas_of_cores};
 use super::short_time;
 use crate::commands::missing_nodes::print_missing;
 use crate::commands::text::Alignment::{self, Left, Right};
 use crate::commands::text::{counted, printable, table};
 use api::{Comparison, Difference, ExceptionGroup, Route, ServiceResponse, Statement};
 use std::io::{self, Write};
-
-const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
-
-/// Draws one character per value, scaled from zero to the highest one. A missing value is a dot.
-pub(super) fn curve(values: &[Option<f64>]) -> String {
-    let highest = values.iter().flatten().fold(f64::MIN_POSITIVE, |highest, value| value.max(highest));
-    let bar = |value: f64| BARS[((value / highest * 7.0).round() as usize).min(7)];
-    values.iter().map(|value| value.map_or('·', bar)).collect()
-}
 
 /// Prints a table after an empty line, unless it has no rows.
 fn section<T>(

@@ -112,7 +112,7 @@ pub(super) fn show(
     };
     let mut slowest = Vec::new();
     let mut trace = Vec::new();
-    each_page(client, &path, &query.listing, None, err, |spans| {
+    each_page(client, &path, &query.listing, query.tail, err, |spans| {
         if let Some(count) = query.slowest {
             slowest.extend(spans.iter().map(line));
             slowest.compact_sort_by(Ord::cmp);

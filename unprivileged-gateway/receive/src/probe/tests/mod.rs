@@ -268,7 +268,7 @@ pub(super) fn window(seq: u64, count: u32) -> (Stacks, Table) {
         to_ns: (seq + 1) * second,
         hz: 97,
         comm: "app".into(),
-        processes: vec![Process { tgid: 7, comm: "app".into() }],
+        processes: vec![Process { tgid: 7, comm: "app".into(), resident_kib: None }],
         samples: count.into(),
         ..Stacks::default()
     };

@@ -1,0 +1,225 @@
+//! `/api/v1/service/changes` and `replicas`: compares two time ranges or versions of a service, and lists its replicas.
+//!
+//! Both read the stored records of all nodes. Without further parameters, the two newest versions in the time range are
+//! compared, or else the range and the equally long one before it.
+
+use crate::api_error::{ApiError, json};
+use crate::query_string::Query;
+use crate::services::{self, Combined};
+use crate::{App, blocking, count, search};
+use api::{ChangesResponse, ComparedSide, ReplicasResponse, Searched};
+use axum::extract::State;
+use axum::response::Response;
+use http::{StatusCode, Uri};
+use model::sort::CompactSort;
+use std::ops::Range;
+use std::sync::Arc;
+use telemetry::unix_ms;
+use view::{Evidence, Observed, field_term};
+
+const DEFAULT_RANGE_MS: u64 = 15 * 60_000;
+const VERSION: &str = "service.version";
+/// The start of a version is known to this fraction of the range.
+const COLUMNS: &str = "240";
+/// A shorter time in which only one version ran has too few records, and no whole profile.
+const ALONE_MS_MIN: u64 = 30_000;
+
+/// What to read for one side.
+#[derive(Default)]
+struct Side {
+    range: Range<u64>,
+    version: String,
+    /// The versions whose records are not wanted. Lines of files have no version, so they count by their time alone.
+    other_versions: Vec<String>,
+    /// Profiles have no version either. This is the time in which no other version ran.
+    profiled: Range<u64>,
+}
+
+impl Side {
+    fn of_range(range: Range<u64>) -> Side {
+        Side { profiled: range.clone(), range, ..Side::default() }
+    }
+}
+
+fn name(query: &Query) -> Result<&str, ApiError> {
+    let missing = || ApiError::bad("name is required; /api/v1/services lists the names");
+    Some(query.text("name")).filter(|name| !name.is_empty()).ok_or_else(missing)
+}
+
+fn range(query: &Query) -> Result<Range<u64>, ApiError> {
+    let to_ms = query.number("to_ms")?.unwrap_or(u64::MAX).min(unix_ms());
+    let from_ms = query.number("from_ms")?.unwrap_or(to_ms.saturating_sub(DEFAULT_RANGE_MS));
+    if from_ms > to_ms { Err(ApiError::bad("from_ms is after to_ms, or in the future")) } else { Ok(from_ms..to_ms) }
+}
+
+/// Returns a query of the same nodes for a time range.
+fn within(query: &Query, range: &Range<u64>) -> Query {
+    let same = Query::default().with("scope", query.text("scope")).with("wait_ms", query.text("wait_ms"));
+    same.with("from_ms", &range.start.to_string()).with("to_ms", &range.end.to_string())
+}
+
+/// Returns each version of the service with the time of its requests, in the order in which they began.
+async fn versions(app: &App, query: &Query, range: &Range<u64>) -> Result<Vec<(String, Range<u64>)>, ApiError> {
+    let asked = within(query, range).with("records", "requests").with("service", name(query)?);
+    let counted = count::groups(app, asked.with("by", VERSION).with("columns", COLUMNS)).await?;
+    let time = |column: usize| (counted.t0_ms + column as u64 * counted.step_ms).clamp(range.start, range.end);
+    let mut versions = Vec::new();
+    for group in &counted.groups {
+        let first = group.columns.iter().position(|count| *count > 0);
+        let last = group.columns.iter().rposition(|count| *count > 0);
+        if let (Some(version), Some(first), Some(last)) =
+            (group.values.first().filter(|it| !it.is_empty()), first, last)
+        {
+            versions.push((version.clone(), time(first)..time(last + 1)));
+        }
+    }
+    versions.compact_sort_by_key(|(_, range)| (range.start, range.end));
+    Ok(versions)
+}
+
+/// Returns `None` if no version is asked for, and the range has fewer than two.
+fn sides_of_versions(query: &Query, versions: &[(String, Range<u64>)]) -> Result<Option<[Side; 2]>, ApiError> {
+    let wanted = ["before_version", "version"].map(|key| query.text(key));
+    let find = |wanted: &str, other: &str| match wanted {
+        "" => versions.iter().rfind(|(version, _)| version != other),
+        _ => versions.iter().find(|(version, _)| version == wanted && version != other),
+    };
+    let later = find(wanted[1], wanted[0]);
+    let Some((earlier, later)) = later.and_then(|later| Some((find(wanted[0], &later.0)?, later))) else {
+        let known: Vec<&str> = versions.iter().map(|(version, _)| &**version).collect();
+        return match (wanted, known.is_empty()) {
+            (["", ""], _) => Ok(None),
+            (_, true) => {
+                Err(ApiError::missing("the service has no requests with a service.version in this time range"))
+            }
+            (_, false) => Err(ApiError::missing(format!(
+                "this time range does not have both versions; choose two of {}, or a longer range",
+                known.join(", ")
+            ))),
+        };
+    };
+    let side = |own: &(String, Range<u64>), other: &Range<u64>| {
+        let (version, range) = own.clone();
+        let until_other = range.start..range.end.min(other.start.saturating_sub(1));
+        let after_other = range.start.max(other.end)..range.end;
+        let is_long = |alone: &Range<u64>| alone.start + ALONE_MS_MIN <= alone.end;
+        Side {
+            profiled: [until_other.clone(), after_other].into_iter().find(is_long).unwrap_or_default(),
+            // Otherwise the lines that the newer version writes to files would not look new.
+            range: Some(until_other).filter(is_long).unwrap_or(range),
+            other_versions: versions.iter().map(|(other, _)| other.clone()).filter(|other| *other != version).collect(),
+            version,
+        }
+    };
+    Ok(Some([side(earlier, &later.1), side(later, &earlier.1)]))
+}
+
+async fn sides(app: &App, query: &Query) -> Result<[Side; 2], ApiError> {
+    let range = range(query)?;
+    let length_ms = range.end - range.start;
+    let earlier = match query.number::<u64>("before_from_ms")? {
+        Some(from_ms) => {
+            query.refuse(&["version", "before_version"], "cannot be combined with before_from_ms")?;
+            let to_ms = query.number("before_to_ms")?.unwrap_or(from_ms.saturating_add(length_ms)).min(unix_ms());
+            if from_ms > to_ms {
+                return Err(ApiError::bad("before_from_ms is after before_to_ms, or in the future"));
+            }
+            from_ms..to_ms
+        }
+        None => {
+            query.refuse(&["before_to_ms"], "needs before_from_ms")?;
+            if let Some(sides) = sides_of_versions(query, &versions(app, query, &range).await?)? {
+                return Ok(sides);
+            }
+            range.start.saturating_sub(length_ms + 1)..range.start.saturating_sub(1)
+        }
+    };
+    Ok([earlier, range].map(Side::of_range))
+}
+
+/// Reads one side, and adds what it lacks to `searched`. The page has no name if the service has no records.
+async fn observe(app: &App, query: &Query, side: &Side, searched: &mut Searched) -> Result<Observed, ApiError> {
+    let name = name(query)?.to_owned();
+    let others = side.other_versions.iter().map(|version| format!("NOT {}", field_term(VERSION, version)));
+    let terms: Vec<String> = [field_term("service", &name)].into_iter().chain(others).collect();
+    let records = within(query, &side.range).with("q", &terms.join(" "));
+    let Combined { counts, period, .. } =
+        services::of_range(app, &records.clone().with("name", &name), side.range.start).await?;
+    let of_services = period.searched.unwrap_or_default();
+    if searched.nodes.is_empty() {
+        searched.nodes.clone_from(&of_services.nodes);
+    }
+    searched.add(&of_services);
+    let (lines, of_lines) = count::total(app, &records.with("sums", "patterns")).await?;
+    searched.has_more |= of_lines.has_more;
+    let mut observed = Observed {
+        seconds: period.to_ms.saturating_sub(period.from_ms) as f64 / 1e3,
+        patterns: lines.patterns,
+        ..Observed::default()
+    };
+    let mut profiles = None;
+    if !side.profiled.is_empty() {
+        let asked = within(query, &side.profiled).with("service", &name).with("condensed", "1");
+        let (sum, of_profiles) = search::sum(app, &asked.with("records", "profiles").with("timeline", "1")).await?;
+        searched.add_failures(&of_profiles);
+        profiles = Some(sum);
+    }
+    let profiled = side.profiled.clone();
+    blocking(move || {
+        observed.page = counts.page(&name, "", period.to_ms, &Evidence::default()).unwrap_or_default();
+        if let Some(mut sum) = profiles {
+            observed.replicas = sum.replicas(profiled.start, profiled.end);
+            observed.profile = sum.profile().flame_graph();
+            let covers = observed.profile.covers;
+            observed.profiled_seconds = covers.to_ms.saturating_sub(covers.from_ms) as f64 / 1e3;
+        }
+        observed
+    })
+    .await
+}
+
+fn notes(sides: &[Side; 2], observed: &[Observed; 2]) -> Vec<String> {
+    let note = if observed[0].page.summary.name.is_empty() {
+        "The service has no stored records in the earlier range, so there is nothing to compare with."
+    } else if sides.iter().any(|side| side.profiled.is_empty()) {
+        "Functions and memory are not compared, because one version has not run for 30 seconds without the other."
+    } else if observed.iter().any(|side| side.profile.samples == 0) {
+        "Functions and memory are not compared, because the probe has no profile of the service for both sides."
+    } else {
+        return Vec::new();
+    };
+    vec![note.to_owned()]
+}
+
+pub(super) async fn changes(State(app): State<Arc<App>>, uri: Uri) -> Result<Response, ApiError> {
+    let query = Query::parse(uri.query());
+    name(&query)?;
+    let sides = sides(&app, &query).await?;
+    let mut searched = Searched::default();
+    let before = observe(&app, &query, &sides[0], &mut searched).await?;
+    let after = observe(&app, &query, &sides[1], &mut searched).await?;
+    let observed = [before, after];
+    if observed.iter().all(|side| side.page.summary.name.is_empty()) {
+        let unknown = view::UnknownService::Name { nearest: None };
+        return Err(services::missing(&query.with("from_ms", "0"), unknown, &searched.nodes));
+    }
+    let notes = notes(&sides, &observed);
+    let [before, after] = [0, 1].map(|at| ComparedSide {
+        from_ms: sides[at].range.start,
+        to_ms: sides[at].range.end,
+        version: sides[at].version.clone(),
+        requests: observed[at].page.summary.requests,
+    });
+    let has_earlier = !observed[0].page.summary.name.is_empty();
+    let (figures, changes) = blocking(move || has_earlier.then(|| view::compare(observed)).unwrap_or_default()).await?;
+    Ok(json(StatusCode::OK, &ChangesResponse { before, after, figures, changes, notes, searched }))
+}
+
+pub(super) async fn replicas(State(app): State<Arc<App>>, uri: Uri) -> Result<Response, ApiError> {
+    let query = Query::parse(uri.query());
+    let range = range(&query)?;
+    let asked = within(&query, &range).with("service", name(&query)?).with("records", "processes");
+    let (mut sum, searched) = search::sum(&app, &asked).await?;
+    let replicas = blocking(move || sum.replicas(range.start, range.end)).await?;
+    Ok(json(StatusCode::OK, &ReplicasResponse { replicas, searched }))
+}
