@@ -1,6 +1,11 @@
 # `make chart` generates values.schema.json and the table in README.md from this file. Each `# --` comment becomes a row
 # of the table, and `# @schema` narrows the type that follows from the default.
 
+# -- Turn on the usual set-up: parsing of pod logs, events, the kubelet and cAdvisor, alerts and dashboards, and
+# resource requests that follow measured use. It decides the values whose default is `auto`, and any value that you set
+# wins.
+recommended: false
+
 # -- Replaces the chart's name in object names.
 nameOverride: ""
 # -- Replaces the combination of release name and chart name in object names.
@@ -81,9 +86,10 @@ gateway:
     # -- The target CPU utilisation, in percent of the request. 0 disables scaling on CPU.
     # @schema { minimum: 0 }
     cpu: 70
-    # -- The target memory utilisation, in percent of the request. 0 disables scaling on memory.
-    # @schema { minimum: 0 }
-    memory: 80
+    # -- The target memory utilisation, in percent of the request. 0 disables scaling on memory. `auto` is 0 with
+    # `recommended`, and 80 otherwise.
+    # @schema { type: [ integer, string ], minimum: 0, pattern: "^auto$" }
+    memory: auto
     backlog:
       # -- Also scale on `bulkhead_backlog_seconds`. `keda` creates a ScaledObject. `hpa` uses the custom metrics API,
       # which needs an adapter.
@@ -113,10 +119,13 @@ gateway:
   # -- Secrets to mount at `/etc/bulkhead/secrets/NAME/`, for keys such as `bearer_file` and `tenant_tokens`.
   # @schema { items: { type: string, minLength: 1 } }
   secrets: []
+  # -- Collect Kubernetes events as logs, like `config.logs.events`. `auto` does so with `recommended`.
+  # @schema { type: [ string, boolean ], enum: [ auto, true, false ] }
+  events: auto
   kubelet:
-    # -- Scrape the kubelet and cAdvisor of every node without an operator. Leave this off if a ServiceMonitor already
-    # covers them.
-    enabled: false
+    # -- Scrape the kubelet and cAdvisor of every node without an operator. `auto` does so with `recommended`, unless
+    # Helm finds a ServiceMonitor that covers them. @schema { type: [ string, boolean ], enum: [ auto, true, false ] }
+    enabled: auto
     # -- Verify the kubelets' certificates against the cluster's CA. In many clusters they are self-signed.
     verifyCertificate: false
   cluster:
@@ -191,10 +200,11 @@ gateway:
     # -- The number or percentage of replicas that may be unavailable during a node drain. Defaults to 1.
     # @schema { type: [ integer, string, "null" ] }
     maxUnavailable: null
-  # -- Resource requests and limits of each replica.
+  # -- Resource requests and limits of each replica. `auto` requests 200m and 192Mi with `recommended`, and 500m and 1Gi
+  # otherwise.
   # @schema { $ref: "#/definitions/Resources" }
   resources:
-    requests: { cpu: 500m, memory: 1Gi }
+    requests: { cpu: auto, memory: auto }
     limits: { cpu: "4", memory: 4Gi }
   serviceAccount:
     # -- Create a service account. If false, `name` must refer to an existing one.
@@ -292,6 +302,13 @@ collector:
   reportToGateway: auto
   # -- Let the users of the gateway replicas search and release each node's records. Requires `reportToGateway`.
   allowQueries: true
+  # -- Send to the gateway replicas instead of the destinations in `send`. The backlog of an outage then lies on the
+  # replicas' volumes, and survives the loss of a node.
+  sendThroughGateway: false
+  # -- An existing Secret for `sendThroughGateway`, with `ca.crt`, and with `tls.crt` and `tls.key` for server and
+  # client authentication as `NAME-cluster.NAMESPACE.svc`. If empty, Helm generates one, provided that it has access to
+  # the cluster.
+  edgeSecret: ""
   journal:
     # -- The journal directory on the node, which is mounted if `config.logs` has `journal` or `journals`.
     # @schema { pattern: "^/" }
@@ -342,15 +359,17 @@ collector:
     extraVolumeMounts: []
     # -- Overrides for individual keys of the probe container's `securityContext`.
     securityContext: {}
-    # -- Resource requests and limits of the probe container.
+    # -- Resource requests and limits of the probe container. `auto` requests 25m and 96Mi with `recommended`, and 50m
+    # and 128Mi otherwise.
     # @schema { $ref: "#/definitions/Resources" }
     resources:
-      requests: { cpu: 50m, memory: 128Mi }
+      requests: { cpu: auto, memory: auto }
       limits: { memory: 512Mi }
-  # -- Resource requests and limits of the gateway container.
+  # -- Resource requests and limits of the gateway container. `auto` requests 25m and 96Mi with `recommended`, and 100m
+  # and 128Mi otherwise.
   # @schema { $ref: "#/definitions/Resources" }
   resources:
-    requests: { cpu: 100m, memory: 128Mi }
+    requests: { cpu: auto, memory: auto }
     limits: { memory: 512Mi }
   serviceAccount:
     # -- Create a service account. If false, `name` must refer to an existing one.
@@ -415,6 +434,16 @@ collector:
   # -- The priority class of the pods, such as `system-node-critical`.
   priorityClassName: ""
 
+egress:
+  # -- Create NetworkPolicies that allow the connections that the configuration needs, and no others.
+  enabled: false
+  # -- The networks of the API server. If empty, ports 443 and 6443 are allowed on any address.
+  # @schema { items: { type: string, pattern: "^[0-9a-fA-F:.]+/[0-9]+$" } }
+  apiServer: []
+  # -- Additional rules for both workloads, in the form of a NetworkPolicy's `egress`.
+  # @schema { items: { type: object } }
+  extraRules: []
+
 # -- Run `gateway check` on the configuration before an install or upgrade changes anything.
 checkBeforeInstall: true
 
@@ -435,14 +464,18 @@ monitoring:
   tlsConfig: {}
 
 rules:
-  # -- Create a PrometheusRule with the alerts.
-  enabled: false
-  # -- Labels by which the operator selects the PrometheusRule.
+  # -- Create a PrometheusRule with the alerts. `auto` does so with `recommended`, if the cluster has that kind.
+  # @schema { type: [ string, boolean ], enum: [ auto, true, false ] }
+  enabled: auto
+  # -- Labels by which the operator selects the PrometheusRule. With `recommended`, they default to the `ruleSelector`
+  # of the Prometheus objects that Helm finds.
   labels: {}
 
 dashboards:
-  # -- Create a ConfigMap for each Grafana dashboard.
-  enabled: false
+  # -- Create a ConfigMap for each Grafana dashboard. `auto` does so with `recommended`, if the cluster has the kind
+  # PrometheusRule.
+  # @schema { type: [ string, boolean ], enum: [ auto, true, false ] }
+  enabled: auto
   # -- Labels by which Grafana's sidecar selects the ConfigMaps.
   labels: { grafana_dashboard: "1" }
 

@@ -8,7 +8,7 @@ GATEWAY validates the rendered configurations, unless it is empty. `--update` re
 The defaults and each file in ci/ must pass strict lint, the schemas of the oldest and the newest Kubernetes version,
 rules.py and `gateway check --offline`, and must match their golden file. Values that were converted from Alloy and the
 output of `helm install` have no golden file. refused.yaml lists values that must be rejected, rights.yaml lists the
-expected permissions, and lookup.py checks the generated key.
+expected permissions, egress.yaml the expected egress rules, and lookup.py checks the generated key.
 """
 
 import copy
@@ -149,6 +149,14 @@ def wrong_rights(chart, case):
             yield f"{account} is granted {granted}"
 
 
+def wrong_egress(chart, case):
+    config = {key: value for key, value in case.items() if key != "rules"}
+    _, objects = render(chart, {"existingSecret": "keys", "egress": {"enabled": True}, "gateway": {"config": config}})
+    policy = next(o for o in objects if rules.name(o) == f"NetworkPolicy/{RELEASE}-gateway-egress")
+    if (derived := policy["spec"]["egress"][3:]) != case["rules"]:
+        yield f"the rules are {derived}"
+
+
 def missing_objects():
     """Checks that each file with rules or a dashboard becomes an object, including two that are added here."""
     with tempfile.TemporaryDirectory() as directory:
@@ -237,6 +245,8 @@ def main():
         for case in rights:
             score.report(f"rights: {case['name']}", wrong_rights(chart, case))
         print(f"{'rights':18}{'':9}{len(rights):12}")
+        for number, case in enumerate(yaml.safe_load((HERE / "egress.yaml").read_text()), 1):
+            score.report(f"egress: case {number}", wrong_egress(chart, case))
         score.report("every rule detects its mutation", undetected_mutations(rendered.values()))
         score.report("rules and dashboards become objects", missing_objects())
         score.report("lookups create the key once", lookup.problems(chart, RELEASE, NAMESPACE))

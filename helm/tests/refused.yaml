@@ -59,3 +59,9 @@
     values: { gateway: { config: { receive: { loki: { auth: { tenant_tokens: /etc/bulkhead/secrets/tenants } } } } } } }
 - { says: "move it to gateway.config.logs.events", values: { collector: { config: { logs: { events: {} } } } } }
 - { says: "is for machines without Kubernetes", values: { collector: { config: { logs: { docker: {} } } } } }
+- { says: "set collector.edgeSecret", values: { existingSecret: a, collector: { sendThroughGateway: true } } }
+- { says: "name another gateway in collector.config.send.edge", values: { gateway: { enabled: false }, collector: { sendThroughGateway: true } } }
+- { says: "has its own certificate here",
+    values: { collector: { sendThroughGateway: true }, gateway: { config: { receive: { edge: { tls: { cert_file: a, key_file: b } } } } } } }
+- { says: "add one to egress.extraRules", values: { egress: { enabled: true }, send: { loki: { logs: { url: "${LOKI}" } } } } }
+- { says: "/gateway/autoscaling/memory", values: { gateway: { autoscaling: { memory: "80%" } } } }

@@ -66,6 +66,15 @@ def every_name_is_short_and_used_once(objects):
             yield f"{name(o)} has an invalid name"
 
 
+@rule(lambda all: first(all, "Service")["metadata"].pop("namespace"))
+def every_object_names_its_namespace(objects):
+    for o in objects:
+        # A user's own objects are rendered as they are written.
+        is_ours = "helm.sh/chart" in o["metadata"].get("labels", {})
+        if is_ours and ("namespace" in o["metadata"]) == o["kind"].startswith("Cluster"):
+            yield f"{name(o)} has the namespace {o['metadata'].get('namespace')}"
+
+
 @rule(lambda all: first(all, "Service")["spec"]["selector"].update(stray="x"))
 def every_selector_finds_pods(objects):
     for o in of(objects, *WORKLOADS):
@@ -342,6 +351,7 @@ def acknowledged_records_survive_the_pod(objects):
     for o, text in configurations(objects):
         spec, config = o["spec"], yaml.safe_load(text)
         receivers = [section for key, section in config.get("receive", {}).items() if key not in ("edge", "syslog")]
+        receivers += [it for it in config.get("receive", {}).get("syslog", {}).values() if "udp" in it]
         delay = max((int(section.get("shutdown_delay", "0s").removesuffix("s")) for section in receivers), default=0)
         if receivers and o["kind"] != "DaemonSet" and not delay:
             yield f"{name(o)} closes its listeners before the Service has dropped it"
@@ -407,7 +417,7 @@ def a_policy_by_address_sees_the_sender(objects):
     blocks = {
         p["ipBlock"]["cidr"]
         for o in of(objects, "NetworkPolicy")
-        for i in o["spec"]["ingress"]
+        for i in o["spec"].get("ingress", [])
         for p in i.get("from", [])
         if "ipBlock" in p
     }

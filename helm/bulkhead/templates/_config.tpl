@@ -9,6 +9,9 @@ precedence. They are detected with `hasKey`, because the merge functions treat `
 {{- $gateway := eq .component "gateway" -}}
 {{- $config := deepCopy (index $root.Values .component "config" | default dict) -}}
 {{- include "bulkhead.removeNulls" $config -}}
+{{- $workload := dict "root" $root "component" .component "config" $config -}}
+{{- include "bulkhead.addRecommended" $workload -}}
+{{- $hasEdges := include "bulkhead.edgeSecret" $root -}}
 {{- $http := $config.http | default dict -}}
 {{- if not (hasKey $http "auth") -}}
 {{- /* Without a Secret the web UI is inaccessible, because this token exists only on the volume. */ -}}
@@ -20,6 +23,7 @@ precedence. They are detected with `hasKey`, because the merge functions treat `
 {{- $send := $config.send | default dict -}}
 {{- $shared := deepCopy ($root.Values.send | default dict) -}}
 {{- include "bulkhead.removeNulls" $shared -}}
+{{- if and $hasEdges (not $gateway) }}{{ $shared = dict }}{{ end -}}
 {{- range $kind, $entries := $shared -}}
 {{- $destinations := get $send $kind | default dict -}}
 {{- range $name, $entry := $entries -}}
@@ -46,10 +50,14 @@ precedence. They are detected with `hasKey`, because the merge functions treat `
 {{- /* A Service sends requests to a terminating pod until every kube-proxy has updated its rules. */ -}}
 {{- range $receivers }}{{ $_ := set . "shutdown_delay" "5s" }}{{ end -}}
 {{- end -}}
+{{- range $receive.syslog -}}
+{{- /* A sender over UDP stays with its replica until that one has failed its readiness checks. */ -}}
+{{- if and (include "bulkhead.port" .udp) (not (hasKey . "shutdown_delay")) }}{{ $_ := set . "shutdown_delay" "10s" }}{{ end -}}
+{{- end -}}
 {{- if and (hasKey $logs "events") (not (hasKey $logs.events "lease")) -}}
 {{- $_ := set $logs.events "lease" (printf "%s-events" (include "bulkhead.fullname" $root)) -}}
 {{- end -}}
-{{- if ($root.Values.gateway.kubelet).enabled }}{{ include "bulkhead.addKubeletJobs" (list $root.Values.gateway.kubelet $config) }}{{ end -}}
+{{- if include "bulkhead.scrapesKubelets" $root }}{{ include "bulkhead.addKubeletJobs" (list $root.Values.gateway.kubelet $config) }}{{ end -}}
 {{- $size := $root.Values.gateway.storage.size -}}
 {{- if not (hasKey $storage "max") }}{{ $_ := set $storage "max" (printf "%dMiB" (div (mul 9 (include "bulkhead.mebibytes" $size | int64)) 10)) }}{{ end -}}
 {{- if ne $root.Values.gateway.storage.type "claim" }}{{ $_ := set $storage "ephemeral" true }}{{ end -}}
@@ -81,7 +89,7 @@ precedence. They are detected with `hasKey`, because the merge functions treat `
 {{- if include "bulkhead.collectorsReport" $root -}}
 {{- $gatewayHttp := $root.Values.gateway.config.http -}}
 {{- $scheme := ternary "http" "https" (empty $gatewayHttp.tls) -}}
-{{- $url := printf "%s://%s-cluster.%s.svc:%s" $scheme (include "bulkhead.fullname" $root) $root.Release.Namespace (include "bulkhead.port" $gatewayHttp.listen) -}}
+{{- $url := printf "%s://%s:%s" $scheme (include "bulkhead.replicasHost" $root) (include "bulkhead.port" $gatewayHttp.listen) -}}
 {{- $fleet := merge ($config.fleet | default dict) (dict "url" $url "bearer_file" "/etc/bulkhead/secret/page-token") -}}
 {{- $allowed := and (ne (toString $root.Values.collector.allowQueries) "false") (eq $fleet.url $url) -}}
 {{- if and $allowed (not (hasKey $fleet "allow_queries")) }}{{ $_ := set $fleet "allow_queries" true }}{{ end -}}
@@ -93,6 +101,7 @@ precedence. They are detected with `hasKey`, because the merge functions treat `
 {{- $_ := set $config "kubernetes" $kubernetes -}}
 {{- end -}}
 {{- end -}}
+{{- if $hasEdges }}{{ include (ternary "bulkhead.addEdgeListener" "bulkhead.addEdgeDestination" $gateway) $workload }}{{ end -}}
 {{- $_ := set $config "http" $http -}}
 {{- $_ := set $config "storage" $storage -}}
 {{- $_ := set $config "node" $node -}}
@@ -129,8 +138,9 @@ labels are kube-prometheus-stack's, so that its dashboards work. The user's keys
 {{- $config := include "bulkhead.config" . | fromYaml -}}
 {{- $start := toDate "2006" "2000" -}}
 {{- $seconds := 0 -}}
-{{- range list "otlp" "remote_write" "loki" -}}
-{{- $delay := dig "receive" . "shutdown_delay" "0s" $config | toString -}}
+{{- $receive := $config.receive | default dict -}}
+{{- range concat (values (pick $receive "otlp" "remote_write" "loki")) (values ($receive.syslog | default dict)) -}}
+{{- $delay := .shutdown_delay | default "0s" | toString -}}
 {{- $seconds = max $seconds (sub ($start | dateModify $delay | dateModify "999ms" | unixEpoch) (unixEpoch $start)) -}}
 {{- end -}}
 {{- $seconds -}}
@@ -198,7 +208,8 @@ the Service, the NetworkPolicy and the pod always match it.
 {{- end }}
 {{- end }}
 {{- with dig "receive" "edge" nil $config }}
-- { name: edge, port: {{ include "bulkhead.port" (get . "listen" | default "0.0.0.0:4319") }}, protocol: UDP, for: producers }
+{{- $for := ternary "collectors" "producers" (and (eq $.component "gateway") (ne (include "bulkhead.edgeSecret" $.root) "")) }}
+- { name: edge, port: {{ include "bulkhead.port" (get . "listen" | default "0.0.0.0:4319") }}, protocol: UDP, for: {{ $for }} }
 {{- end }}
 {{- range (index .root.Values .component).extraPorts }}
 - { name: {{ .name }}, port: {{ .port }}, protocol: {{ .protocol | default "TCP" }}, for: producers }

@@ -25,6 +25,11 @@
 {{- .Values.gateway.service.name | default (include "bulkhead.fullname" .) -}}
 {{- end -}}
 
+{{/* Returns the name under which the collectors find every replica. */}}
+{{- define "bulkhead.replicasHost" -}}
+{{- include "bulkhead.fullname" . }}-cluster.{{ .Release.Namespace }}.svc
+{{- end -}}
+
 {{/* The Service of the web UI, the API and `/metrics`, which is never reachable from outside the cluster. */}}
 {{- define "bulkhead.uiService" -}}
 {{- if eq .Values.gateway.service.type "ClusterIP" }}{{ include "bulkhead.service" . }}{{ else }}{{ include "bulkhead.fullname" . }}-ui{{ end -}}
@@ -75,15 +80,13 @@ result is empty. Access is tested by looking up kube-system, which exists in eve
 
 {{/* Returns "true" if the collectors report to the gateway replicas, and nothing otherwise. */}}
 {{- define "bulkhead.collectorsReport" -}}
-{{- $wanted := toString .Values.collector.reportToGateway -}}
 {{- $http := .Values.gateway.config.http | default dict -}}
 {{- $isCustom := or $http.auth $http.tls (.Values.collector.config | default dict).fleet -}}
 {{- $isPossible := and .Values.gateway.enabled .Values.collector.enabled (include "bulkhead.secret" .) (not $isCustom) -}}
-{{- if or (eq $wanted "true") (and (eq $wanted "auto") $isPossible) -}}true{{- end -}}
+{{- include "bulkhead.isOn" (list .Values.collector.reportToGateway $isPossible) -}}
 {{- end -}}
 
 {{/* Returns "true" if clustering is enabled, and nothing otherwise. */}}
 {{- define "bulkhead.clustered" -}}
-{{- $wanted := toString .Values.gateway.cluster.enabled -}}
-{{- if or (eq $wanted "true") (and (eq $wanted "auto") (include "bulkhead.secret" .)) -}}true{{- end -}}
+{{- include "bulkhead.isOn" (list .Values.gateway.cluster.enabled (include "bulkhead.secret" .)) -}}
 {{- end -}}

@@ -81,7 +81,7 @@ ports:
   - { name: {{ .name }}, containerPort: {{ .port }}, protocol: {{ .protocol }} }
   {{- end }}
 {{ include "bulkhead.probes" . }}
-resources:  {{- toYaml $values.resources | nindent 2 }}
+resources:  {{- include "bulkhead.resources" (dict "root" .root "resources" $values.resources "of" .component) | nindent 2 }}
 securityContext:  {{- include "bulkhead.securityContext" . | nindent 2 }}
 {{- end -}}
 
@@ -104,7 +104,8 @@ startupProbe:
   failureThreshold: 120
 readinessProbe:
   httpGet: { path: /-/ready, port: http-metrics, scheme: {{ $scheme }} }
-  periodSeconds: 5
+  {{- /* Three failed checks must fit into the `shutdown_delay` of syslog over UDP. */}}
+  periodSeconds: {{ ternary 2 5 (and (eq .component "gateway") (contains "name: syslog-u-" (include "bulkhead.ports" .))) }}
   timeoutSeconds: 2
 livenessProbe:
   httpGet: { path: /-/live, port: http-metrics, scheme: {{ $scheme }} }
@@ -118,6 +119,9 @@ livenessProbe:
 - { name: config, mountPath: /etc/bulkhead/config, readOnly: true }
 {{- if include "bulkhead.secret" .root }}
 - { name: keys, mountPath: /etc/bulkhead/secret, readOnly: true }
+{{- end }}
+{{- if include "bulkhead.edgeSecret" .root }}
+- { name: edge, mountPath: /etc/bulkhead/edge, readOnly: true }
 {{- end }}
 {{- range include "bulkhead.secrets" . | fromYamlArray }}
 - { name: secret-{{ replace "." "-" . }}, mountPath: /etc/bulkhead/secrets/{{ . }}, readOnly: true }
@@ -149,6 +153,10 @@ livenessProbe:
     # The collector does not get the cluster's key.
     items: [ { key: page-token, path: page-token } ]
     {{- end }}
+{{- end }}
+{{- with include "bulkhead.edgeSecret" .root }}
+- name: edge
+  secret: { secretName: {{ . }}, defaultMode: 0440 }
 {{- end }}
 {{- range include "bulkhead.secrets" . | fromYamlArray }}
 - name: secret-{{ replace "." "-" . }}

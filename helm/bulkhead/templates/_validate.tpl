@@ -48,6 +48,7 @@
 {{- end -}}
 {{- end -}}
 {{- if .Values.collector.enabled }}{{ include "bulkhead.validate.collector" . }}{{ end -}}
+{{- if include "bulkhead.edgeSecret" . }}{{ include "bulkhead.validate.edge" . }}{{ end -}}
 {{- if $gateway.enabled -}}
 {{- include "bulkhead.validate.exposure" . -}}
 {{- include "bulkhead.validate.claims" . -}}
@@ -56,10 +57,11 @@
 {{- if not (or (kindIs "invalid" $gateway.podDisruptionBudget.minAvailable) (kindIs "invalid" $gateway.podDisruptionBudget.maxUnavailable)) -}}
 {{- fail "gateway.podDisruptionBudget has both minAvailable and maxUnavailable: set only one of them" -}}
 {{- end -}}
-{{- if and ($gateway.kubelet).enabled (or (not (hasKey $config "kubernetes")) (has (toString ($config.kubernetes).api) (list "off" "false"))) -}}
+{{- if and (include "bulkhead.scrapesKubelets" .) (not (include "bulkhead.gatewayUsesApi" .)) -}}
 {{- fail "gateway.kubelet.enabled discovers nodes through the Kubernetes API, which is disabled in gateway.config.kubernetes: set gateway.config.kubernetes={}" -}}
 {{- end -}}
 {{- $scaling := $gateway.autoscaling -}}
+{{- $targets := include "bulkhead.scalingTargets" . | fromYaml -}}
 {{- if and $scaling.enabled (gt (int $scaling.min) (int $scaling.max)) -}}
 {{- fail (printf "gateway.autoscaling.min is %d and max is %d: min must not exceed max" (int $scaling.min) (int $scaling.max)) -}}
 {{- end -}}
@@ -67,11 +69,11 @@
 {{- if and $scaling.enabled (eq $backlog "keda") (not $scaling.backlog.prometheusUrl) $config.http.tls -}}
 {{- fail "KEDA would connect to each replica by IP address, which the certificate in gateway.config.http.tls does not cover: set gateway.autoscaling.backlog.prometheusUrl" -}}
 {{- end -}}
-{{- if and $scaling.enabled (not $scaling.cpu) (not $scaling.memory) (eq $backlog "none") -}}
+{{- if and $scaling.enabled (not $targets.cpu) (not $targets.memory) (eq $backlog "none") -}}
 {{- fail "gateway.autoscaling has no metric to scale on: set cpu, memory or backlog.source, or set gateway.autoscaling.enabled=false" -}}
 {{- end -}}
 {{- range $name := list "cpu" "memory" -}}
-{{- if and $scaling.enabled (get $scaling $name) (not (dig "requests" $name "" ($gateway.resources | default dict))) -}}
+{{- if and $scaling.enabled (get $targets $name) (not (dig "requests" $name "" ($gateway.resources | default dict))) -}}
 {{- fail (printf "gateway.autoscaling.%s is a percentage of the request, but gateway.resources.requests.%s is not set: set the request, or set the percentage to 0" $name $name) -}}
 {{- end -}}
 {{- end -}}

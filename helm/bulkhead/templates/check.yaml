@@ -13,6 +13,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ $name }}
+  namespace: {{ $.Release.Namespace }}
   labels:  {{- include "bulkhead.labels" (dict "root" . "component" "check") | nindent 4 }}
   annotations:
     helm.sh/hook: pre-install,pre-upgrade
@@ -27,6 +28,7 @@ apiVersion: batch/v1
 kind: Job
 metadata:
   name: {{ $name }}
+  namespace: {{ $.Release.Namespace }}
   labels:  {{- include "bulkhead.labels" (dict "root" . "component" "check") | nindent 4 }}
   annotations:
     helm.sh/hook: pre-install,pre-upgrade

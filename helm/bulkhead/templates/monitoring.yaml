@@ -5,6 +5,7 @@ apiVersion: {{ .Values.monitoring.apiGroup | default "monitoring.coreos.com" }}/
 kind: ServiceMonitor
 metadata:
   name: {{ $name }}
+  namespace: {{ $.Release.Namespace }}
   labels: {{- $labels | nindent 4 }}
     {{- with .Values.monitoring.labels }}{{ toYaml . | nindent 4 }}{{ end }}
 spec:
@@ -20,6 +21,7 @@ apiVersion: {{ .Values.monitoring.apiGroup | default "monitoring.coreos.com" }}/
 kind: PodMonitor
 metadata:
   name: {{ include "bulkhead.collector.fullname" . }}
+  namespace: {{ $.Release.Namespace }}
   labels: {{- $labels | nindent 4 }}
     {{- with .Values.monitoring.labels }}{{ toYaml . | nindent 4 }}{{ end }}
 spec:
@@ -28,25 +30,27 @@ spec:
   podMetricsEndpoints:
     {{- include "bulkhead.monitorEndpoint" (dict "root" . "component" "collector") | nindent 4 }}
 {{- end }}
-{{- if .Values.rules.enabled }}
+{{- if include "bulkhead.installs" (list . "rules") }}
 {{- range $path, $bytes := .Files.Glob "files/rules/*.yaml" }}
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
   name: {{ $name }}-{{ base $path | trimSuffix ".yaml" }}
+  namespace: {{ $.Release.Namespace }}
   labels: {{- $labels | nindent 4 }}
-    {{- with $.Values.rules.labels }}{{ toYaml . | nindent 4 }}{{ end }}
+    {{- with include "bulkhead.ruleLabels" $ }}{{ nindent 4 . }}{{ end }}
 spec:  {{- toString $bytes | fromYaml | toYaml | nindent 2 }}
 {{- end }}
 {{- end }}
-{{- if .Values.dashboards.enabled }}
+{{- if include "bulkhead.installs" (list . "dashboards") }}
 {{- range $path, $bytes := .Files.Glob "files/dashboards/*.json" }}
 ---
 apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ $name }}-{{ base $path | trimSuffix ".json" }}
+  namespace: {{ $.Release.Namespace }}
   labels: {{- $labels | nindent 4 }}
     {{- with $.Values.dashboards.labels }}{{ toYaml . | nindent 4 }}{{ end }}
 data:

@@ -6,9 +6,33 @@ apiVersion: v1
 kind: Secret
 metadata:
   name: {{ $name }}
+  namespace: {{ $.Release.Namespace }}
   labels:  {{- include "bulkhead.labels" (dict "root" . "component" "gateway") | nindent 4 }}
 type: Opaque
 data:
   cluster-key: {{ get $old "cluster-key" | default (randAlphaNum 48 | b64enc) }}
   page-token: {{ get $old "page-token" | default (randAlphaNum 32 | b64enc) }}
+{{- end }}
+{{- if and (include "bulkhead.edgeSecret" .) (not .Values.collector.edgeSecret) }}
+{{- $name := include "bulkhead.edgeSecret" . }}
+---
+apiVersion: v1
+kind: Secret
+metadata:
+  name: {{ $name }}
+  namespace: {{ $.Release.Namespace }}
+  labels:  {{- include "bulkhead.labels" (dict "root" . "component" "gateway") | nindent 4 }}
+type: Opaque
+data:
+  {{- with (lookup "v1" "Secret" .Release.Namespace $name).data }}
+  {{- toYaml . | nindent 2 }}
+  {{- else }}
+  {{- /* The CA's key is not kept, so no other certificate can be issued. */}}
+  {{- $ca := genCA $name 3650 }}
+  {{- $host := include "bulkhead.replicasHost" . }}
+  {{- $certificate := genSignedCert "bulkhead" nil (list $host) 3650 $ca }}
+  ca.crt: {{ b64enc $ca.Cert }}
+  tls.crt: {{ b64enc $certificate.Cert }}
+  tls.key: {{ b64enc $certificate.Key }}
+  {{- end }}
 {{- end }}

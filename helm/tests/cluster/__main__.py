@@ -84,7 +84,7 @@ def print_table(trials: list[Trial], outcomes: dict[str, str]) -> None:
 def main() -> None:
     known = [scenario.name for scenario in SCENARIOS]
     parser = argparse.ArgumentParser(prog="scripts/cluster.sh", description=__doc__)
-    parser.add_argument("names", nargs="*", metavar="SCENARIO", help=f"default: all of {', '.join(known)}")
+    parser.add_argument("names", nargs="*", metavar="SCENARIO", help=f"any of {', '.join(known)}")
     parser.add_argument("--short", action="store_true", help="run only the quick scenarios")
     parser.add_argument("--jobs", type=int, default=4, help="number of scenarios that run in parallel")
     parser.add_argument("--list", action="store_true", help="print the selected scenarios and exit")
@@ -94,7 +94,8 @@ def main() -> None:
     options = parser.parse_args()
     if unknown := [name for name in options.names if name not in known]:
         parser.error(f"there is no scenario {', '.join(unknown)}; choose from {', '.join(known)}")
-    chosen = [s for s in SCENARIOS if s.name in (options.names or known) and (s.is_short or not options.short)]
+    names = options.names or [s.name for s in SCENARIOS if not s.must_be_named]
+    chosen = [s for s in SCENARIOS if s.name in names and (s.is_short or not options.short)]
     if not chosen or options.jobs < 1:
         parser.error("nothing would run: --short runs only the quick scenarios, and --jobs must be at least 1")
     if options.list:

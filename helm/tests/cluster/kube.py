@@ -28,10 +28,16 @@ GROUPS = {
     "apis/batch/v1": ("Job",),
     "apis/coordination.k8s.io/v1": ("Lease",),
     "apis/discovery.k8s.io/v1": ("EndpointSlice",),
-    "apis/monitoring.coreos.com/v1": ("ServiceMonitor", "PodMonitor", "Probe"),
+    "apis/monitoring.coreos.com/v1": ("ServiceMonitor", "PodMonitor", "Probe", "Prometheus", "PrometheusRule"),
     "apis/monitoring.coreos.com/v1alpha1": ("ScrapeConfig",),
-    "apis/networking.k8s.io/v1": ("Ingress",),
+    "apis/networking.k8s.io/v1": ("Ingress", "NetworkPolicy"),
     "apis/rbac.authorization.k8s.io/v1": ("Role", "RoleBinding"),
+}
+PLURALS = {
+    "Endpoints": "endpoints",
+    "Ingress": "ingresses",
+    "NetworkPolicy": "networkpolicies",
+    "Prometheus": "prometheuses",
 }
 
 
@@ -53,7 +59,7 @@ def group_of(kind: str) -> str:
 
 
 def path_of(kind: str, namespace: str = "", name: str = "") -> str:
-    plural = {"Endpoints": "endpoints", "Ingress": "ingresses"}.get(kind, kind.lower() + "s")
+    plural = PLURALS.get(kind, kind.lower() + "s")
     return "/" + "/".join(filter(None, [group_of(kind), namespace and f"namespaces/{namespace}", plural, name]))
 
 

@@ -53,10 +53,10 @@ class Release:
 
     def overrides(self, text: str, chart: Path) -> Json:
         settings = self.trial.settings
-        image = {"tag": settings.tag}
+        image = {"tag": settings.tag if chart == CHART else settings.earlier_tag}
         values: Json = {
             "global": {"imageRegistry": settings.registry},
-            "images": {"gateway": image if chart == CHART else {"tag": settings.earlier_tag}, "probe": image},
+            "images": {"gateway": image, "probe": image},
             "monitoring": {"enabled": self.trial.cluster.serves("ServiceMonitor")},
             "gateway": {
                 # Many replicas have to fit on two nodes, and only the scenario may change their number.
@@ -93,7 +93,7 @@ class Release:
 
     def upgrade(self, settings: str, *flags: str) -> None:
         # With --reuse-values, the values that an earlier chart lacks have no defaults, which the templates must allow.
-        self.helm("upgrade", CHART, "--reuse-values", "--set", settings, TIMEOUT, *flags)
+        self.helm("upgrade", CHART, "--reuse-values", "--set", settings, TIMEOUT, "--history-max=0", *flags)
 
     def plan(self, settings: str) -> str:
         """Returns the manifests that an upgrade would apply."""
@@ -140,6 +140,12 @@ class Release:
         """Deletes a replica, and returns as soon as its replacement is ready."""
         self.trial.kubectl("delete", "pod", pod)
         wait_for(f"{pod} to be ready", lambda: is_ready(self.trial.get("Pod", pod)))
+
+    def signal(self, pod: Json, container: str, signal: str) -> None:
+        """Sends a signal to the first process of a container, from its node."""
+        status = next(status for status in pod["status"]["containerStatuses"] if status["name"] == container)
+        task = status["containerID"].removeprefix("containerd://")
+        self.trial.on_node(pod["spec"]["nodeName"], f"ctr -n k8s.io tasks kill --signal {signal} {task}")
 
     def metric(self, pod: str, name: str, *labels: str) -> float:
         return metric_sum(self.get(pod, "/metrics"), name, *labels)

@@ -10,7 +10,7 @@ from testkit.checks import expect, interrupted
 from testkit.net import Json
 from trial import Row, Trial
 
-DESTINATIONS = {"logs": ["loki"], "traces": ["tempo"], "metrics": ["prometheus", "mimir"]}
+DESTINATIONS = {"logs": ["loki"], "traces": ["tempo"], "metrics": ["prometheus", "mimir"], "profiles": ["pyroscope"]}
 # Records count as missing when none has arrived for this long, which is longer than any pause between retries.
 SILENCE_SECONDS = 120
 
@@ -72,9 +72,11 @@ class Backend:
 class Sender:
     """Sends through the Service `alloy`, from its creation until `finish`."""
 
-    def __init__(self, trial: Trial, backend: Backend) -> None:
+    def __init__(self, trial: Trial, backend: Backend, metadata: Json = None, with_profiles: bool = False) -> None:
         self.trial, self.backend = trial, backend
-        trial.create_pod("sender", trial.container("sender", "sender.py", f"alloy.{trial.namespace}.svc"))
+        self.signals = [signal for signal in DESTINATIONS if with_profiles or signal != "profiles"]
+        container = trial.container("sender", "sender.py", f"alloy.{trial.namespace}.svc", *self.signals)
+        trial.create_pod("sender", container, metadata)
         wait_for("the sender", self.state)
         self.send_more()
 
@@ -94,13 +96,34 @@ class Sender:
         """Stops sending, starts the backend and counts. With `may_fail`, failed requests are only reported."""
         self.send_more()
         state = json.loads(self.trial.call("sender", "POST", "/stop"))
-        failures = [failure for signal in DESTINATIONS for failure in state["failures"][signal]]
+        failures = [failure for signal in self.signals for failure in state["failures"][signal]]
         self.trial.check(may_fail or not failures, f"{len(failures)} requests failed: {sorted(failures)[:10]}")
         self.backend.start()
         rows = {
             signal: {
-                f"{to}/{source}": sent[signal] for source, sent in state["acknowledged"].items() for to in destinations
+                f"{to}/{source}": sent[signal]
+                for source, sent in state["acknowledged"].items()
+                for to in DESTINATIONS[signal]
             }
-            for signal, destinations in DESTINATIONS.items()
+            for signal in self.signals
         }
-        self.backend.count(rows, {signal: len(state["failures"][signal]) for signal in DESTINATIONS})
+        self.backend.count(rows, {signal: len(state["failures"][signal]) for signal in self.signals})
+
+
+class Writer:
+    """A pod that writes numbered lines, from its creation until `stop`."""
+
+    def __init__(
+        self, trial: Trial, name: str, metadata: Json = None, program: list[str] | None = None, **spec: Json
+    ) -> None:
+        self.trial, self.name = trial, name
+        # A collector also reads the pods of the scenarios that run at the same time.
+        self.source = f"{name}-{trial.namespace}"
+        self.key = f"loki/{self.source}"
+        container = trial.container("writer", *(program or ["writer.py", self.source, "200"]))
+        trial.create_pod(name, container, metadata, **spec)
+        self.node: str = trial.wait_for_phase(name, "Running")["spec"]["nodeName"]
+        wait_for(f"lines of {name}", lambda: json.loads(trial.call(name, "GET", "/state"))["written"] > 20)
+
+    def stop(self) -> range:
+        return range(json.loads(self.trial.call(self.name, "POST", "/stop"))["written"])

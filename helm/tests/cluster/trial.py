@@ -50,14 +50,17 @@ class Scenario:
     test: Callable[["Trial"], None]
     is_short: bool
     runs_alone: bool
+    must_be_named: bool
 
 
 SCENARIOS: list[Scenario] = []
 
 
-def scenario(*, short: bool = False, alone: bool = False) -> Callable[[Callable[["Trial"], None]], None]:
+def scenario(
+    *, short: bool = False, alone: bool = False, by_name: bool = False
+) -> Callable[[Callable[["Trial"], None]], None]:
     """Registers a scenario. `short` ones are selected by `--short`, and those that affect others run `alone`."""
-    return lambda test: SCENARIOS.append(Scenario(test.__name__.replace("_", "-"), test, short, alone))
+    return lambda test: SCENARIOS.append(Scenario(test.__name__.replace("_", "-"), test, short, alone, by_name))
 
 
 @dataclass

@@ -14,6 +14,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: bulkhead-check
+  namespace: telemetry
   labels:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
@@ -57,6 +58,7 @@ apiVersion: batch/v1
 kind: Job
 metadata:
   name: bulkhead-check
+  namespace: telemetry
   labels:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
@@ -136,6 +138,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: bulkhead-collector
+  namespace: telemetry
   labels:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
@@ -175,6 +178,7 @@ apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: bulkhead-collector
+  namespace: telemetry
   labels:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
@@ -215,6 +219,7 @@ apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
   name: bulkhead-collector
+  namespace: telemetry
   labels:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
@@ -237,6 +242,7 @@ apiVersion: apps/v1
 kind: DaemonSet
 metadata:
   name: bulkhead-collector
+  namespace: telemetry
   labels:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead

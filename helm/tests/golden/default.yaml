@@ -26,6 +26,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: bulkhead-check
+  namespace: telemetry
   labels:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
@@ -99,6 +100,7 @@ apiVersion: batch/v1
 kind: Job
 metadata:
   name: bulkhead-check
+  namespace: telemetry
   labels:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
@@ -196,6 +198,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: bulkhead-collector
+  namespace: telemetry
   labels:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
@@ -235,6 +238,7 @@ apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: bulkhead-collector
+  namespace: telemetry
   labels:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
@@ -275,6 +279,7 @@ apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
   name: bulkhead-collector
+  namespace: telemetry
   labels:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
@@ -297,6 +302,7 @@ apiVersion: apps/v1
 kind: DaemonSet
 metadata:
   name: bulkhead-collector
+  namespace: telemetry
   labels:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
@@ -474,6 +480,7 @@ apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: bulkhead
+  namespace: telemetry
   labels:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
@@ -515,6 +522,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: bulkhead
+  namespace: telemetry
   labels:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
@@ -559,6 +567,7 @@ apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
   name: bulkhead
+  namespace: telemetry
   labels:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
@@ -588,6 +597,7 @@ apiVersion: autoscaling/v2
 kind: HorizontalPodAutoscaler
 metadata:
   name: bulkhead
+  namespace: telemetry
   labels:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
@@ -614,6 +624,7 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: bulkhead
+  namespace: telemetry
   labels:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
@@ -636,6 +647,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: bulkhead
+  namespace: telemetry
   labels:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
@@ -659,6 +671,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: bulkhead-cluster
+  namespace: telemetry
   labels:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
@@ -679,6 +692,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: bulkhead
+  namespace: telemetry
   labels:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead

@@ -21,6 +21,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: bulkhead-check
+  namespace: telemetry
   labels:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
@@ -76,6 +77,7 @@ apiVersion: batch/v1
 kind: Job
 metadata:
   name: bulkhead-check
+  namespace: telemetry
   labels:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
@@ -146,6 +148,7 @@ apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: bulkhead
+  namespace: telemetry
   labels:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
@@ -188,6 +191,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
   name: bulkhead
+  namespace: telemetry
   labels:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
@@ -203,6 +207,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
   name: bulkhead
+  namespace: telemetry
   labels:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
@@ -218,6 +223,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: bulkhead
+  namespace: telemetry
   labels:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
@@ -270,6 +276,7 @@ apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
   name: bulkhead
+  namespace: telemetry
   labels:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
@@ -329,6 +336,7 @@ apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata:
   name: bulkhead
+  namespace: telemetry
   labels:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
@@ -352,6 +360,7 @@ apiVersion: autoscaling/v2
 kind: HorizontalPodAutoscaler
 metadata:
   name: bulkhead
+  namespace: telemetry
   labels:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
@@ -376,6 +385,7 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: bulkhead
+  namespace: telemetry
   labels:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
@@ -398,6 +408,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: bulkhead
+  namespace: telemetry
   labels:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
@@ -421,6 +432,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: bulkhead-cluster
+  namespace: telemetry
   labels:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
@@ -445,6 +457,7 @@ apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: bulkhead
+  namespace: telemetry
   labels:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead

@@ -20,6 +20,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: bulkhead-check
+  namespace: telemetry
   labels:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
@@ -71,6 +72,7 @@ apiVersion: batch/v1
 kind: Job
 metadata:
   name: bulkhead-check
+  namespace: telemetry
   labels:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
@@ -150,6 +152,7 @@ apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: bulkhead
+  namespace: telemetry
   labels:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
@@ -197,6 +200,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: bulkhead
+  namespace: telemetry
   labels:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
@@ -245,6 +249,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: bulkhead
+  namespace: telemetry
   labels:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
@@ -268,6 +273,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: bulkhead-cluster
+  namespace: telemetry
   labels:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
@@ -288,6 +294,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: bulkhead
+  namespace: telemetry
   labels:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead

@@ -27,6 +27,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: bulkhead-check
+  namespace: telemetry
   labels:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
@@ -121,6 +122,7 @@ apiVersion: batch/v1
 kind: Job
 metadata:
   name: bulkhead-check
+  namespace: telemetry
   labels:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
@@ -221,6 +223,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: bulkhead-collector
+  namespace: telemetry
   labels:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
@@ -269,6 +272,7 @@ apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: bulkhead-collector
+  namespace: telemetry
   labels:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
@@ -316,6 +320,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: bulkhead-collector
+  namespace: telemetry
   labels:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
@@ -336,6 +341,7 @@ apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
   name: bulkhead-collector
+  namespace: telemetry
   labels:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
@@ -360,6 +366,7 @@ apiVersion: apps/v1
 kind: DaemonSet
 metadata:
   name: bulkhead-collector
+  namespace: telemetry
   labels:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
@@ -574,6 +581,7 @@ apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: bulkhead
+  namespace: telemetry
   labels:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
@@ -618,6 +626,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
   name: bulkhead
+  namespace: telemetry
   labels:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
@@ -635,6 +644,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
   name: bulkhead
+  namespace: telemetry
   labels:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
@@ -650,6 +660,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: bulkhead
+  namespace: telemetry
   labels:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
@@ -706,6 +717,7 @@ apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
   name: bulkhead
+  namespace: telemetry
   labels:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
@@ -752,6 +764,7 @@ apiVersion: autoscaling/v2
 kind: HorizontalPodAutoscaler
 metadata:
   name: bulkhead
+  namespace: telemetry
   labels:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
@@ -776,6 +789,7 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: bulkhead
+  namespace: telemetry
   labels:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
@@ -798,6 +812,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: bulkhead
+  namespace: telemetry
   labels:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
@@ -825,6 +840,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: bulkhead-cluster
+  namespace: telemetry
   labels:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
@@ -849,6 +865,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: bulkhead
+  namespace: telemetry
   labels:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
@@ -988,6 +1005,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
   name: bulkhead
+  namespace: telemetry
   labels:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
@@ -1015,6 +1033,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
   name: bulkhead-collector
+  namespace: telemetry
   labels:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead

@@ -80,17 +80,18 @@ END
 
 # The custom resources that the chart reads or writes. Unlike the real definitions, these accept any field.
 definitions() {
-    local group version kind
-    while read -r group version kind; do
+    local group version kind plural
+    while read -r group version kind plural; do
+        plural=${plural:-${kind,,}s}
         cat <<END
 ---
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
-metadata: { name: ${kind,,}s.$group, annotations: { api-approved.kubernetes.io: unapproved } }
+metadata: { name: $plural.$group, annotations: { api-approved.kubernetes.io: unapproved } }
 spec:
   group: $group
   scope: Namespaced
-  names: { kind: $kind, plural: ${kind,,}s }
+  names: { kind: $kind, plural: $plural }
   versions:
     - name: $version
       served: true
@@ -101,6 +102,7 @@ END
 monitoring.coreos.com v1 ServiceMonitor
 monitoring.coreos.com v1 PodMonitor
 monitoring.coreos.com v1 Probe
+monitoring.coreos.com v1 Prometheus prometheuses
 monitoring.coreos.com v1 PrometheusRule
 monitoring.coreos.com v1alpha1 ScrapeConfig
 keda.sh v1alpha1 ScaledObject

@@ -69,8 +69,15 @@ gateway_image() {
         "Entrypoint":["/usr/bin/gateway"]}' "${tags[@]/#/$REGISTRY/bulkhead-gateway:}"
 }
 
+# probe_image PROGRAM TAG
+probe_image() {
+    new_image
+    add_program "$1" probe
+    load_image '{"User":"0:0","Env":["PATH=/usr/bin"],"Entrypoint":["/usr/bin/probe"]}' "$REGISTRY/bulkhead-probe:$2"
+}
+
 # images GATEWAY PROBE: users, paths and entry points match the Dockerfile, and there is no shell. The libraries
-# come from this machine. The upgrade scenario uses the tag `earlier`, which has BULKHEAD_OLD_GATEWAY if that is set.
+# come from this machine. The tag `earlier` has BULKHEAD_OLD_GATEWAY and BULKHEAD_OLD_PROBE, if they are set.
 images() {
     local version
     version=$(sed -n 's/^appVersion: "\(.*\)"$/\1/p' "$ROOT/helm/bulkhead/Chart.yaml")
@@ -80,8 +87,6 @@ images() {
     else
         gateway_image "$1" "$version" earlier
     fi
-    new_image
-    add_program "$2" probe
-    load_image '{"User":"0:0","Env":["PATH=/usr/bin"],"Entrypoint":["/usr/bin/probe"]}' \
-        "$REGISTRY/bulkhead-probe:$version"
+    probe_image "${BULKHEAD_OLD_PROBE:-$2}" earlier
+    probe_image "$2" "$version"
 }

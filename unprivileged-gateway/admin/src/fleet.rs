@@ -84,6 +84,15 @@ fn last_error(parts: &AdminContext, snapshot: &StatusSnapshot, now_ms: u64) -> O
     if let Some(why) = snapshot.ready.why.first() {
         return Some((0, format!("not ready: {why}")));
     }
+    if snapshot.kubernetes.waiting_for_pods_ms.is_some() {
+        return Some((0, "records wait for their pods, which the Kubernetes API has not reported".to_owned()));
+    }
+    if snapshot.kubernetes.is_without_pods {
+        return Some((
+            0,
+            "records are stored without their pods, which the Kubernetes API has not reported".to_owned(),
+        ));
+    }
     if parts.probe.as_ref().is_some_and(|probe| !probe.is_connected()) {
         return Some((0, "the probe is not connected".to_owned()));
     }

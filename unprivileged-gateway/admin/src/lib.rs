@@ -301,6 +301,7 @@ async fn tick(app: Arc<App>) {
         if let Some(view) = &app.parts.view {
             view.expire(now_ms.saturating_mul(1_000_000));
         }
+        app.parts.telemetry.fleet().note_lost(std::time::Instant::now());
         app.parts.telemetry.fleet().set_own(fleet::own_report(&app.parts, &snapshot, now_ms));
         if let Ok(status) = serde_json::to_string(&status::status(&app.parts, &snapshot)) {
             app.latest_status.send_replace(status.into());

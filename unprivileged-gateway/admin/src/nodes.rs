@@ -11,8 +11,11 @@ use http::{Method, Request};
 use hyper::service::Service as _;
 use hyper_util::service::TowerToHyperService;
 use model::sort::CompactSort;
-use peers::query::{ApiRequest, RESPONSE_BYTES_MAX, Reach, Reply, Signals};
+use peers::query::{ApiRequest, Past, RESPONSE_BYTES_MAX, Reach, Reply, Signals};
 use std::sync::Arc;
+
+/// The time that the live curves cover.
+const LIVE_MS: u64 = 15 * 60_000;
 
 /// The nodes that a request covers, in addition to the one that receives it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,11 +66,27 @@ fn replies(
         Scope::Edges => None,
         Scope::Cluster => Some(app.parts.cluster.clone()),
     };
+    let past = past(path, query);
     // The user's credential must not reach other nodes.
     let query = query.clone().with("token", "").with("scope", "").encode();
     let request = ApiRequest { method: method.to_string(), path: path.to_owned(), query };
-    let with_departed = ["/search/", "/services", "/query_range"].iter().any(|route| path.contains(route));
-    app.parts.queries.ask(Reach { cluster, counted, with_departed }, request)
+    app.parts.queries.ask(Reach { cluster, counted, past }, request)
+}
+
+/// Returns the time range of a request for records. The others are about the present state of the nodes.
+fn past(path: &str, query: &Query) -> Option<Past> {
+    let live_from_ms = telemetry::unix_ms().saturating_sub(LIVE_MS);
+    let (default_from_ms, uses_history) = match path.strip_prefix("/api/v1/")? {
+        "services" => (live_from_ms, true),
+        "query_range" => (live_from_ms, false),
+        "release" => (0, false),
+        path if path.starts_with("search/") => (0, true),
+        _ => return None,
+    };
+    // A count of services begins before its range, in order to find the baselines.
+    let time = |keys: &[&str]| keys.iter().find_map(|key| query.number(key).ok()?);
+    let range_ms = time(&["start_ms", "from_ms"]).unwrap_or(default_from_ms)..time(&["to_ms"]).unwrap_or(u64::MAX);
+    Some(Past { range_ms, uses_history })
 }
 
 /// The replies of the other nodes to a GET request, for a response that adds them up.

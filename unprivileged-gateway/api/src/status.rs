@@ -365,6 +365,13 @@ serializable!(
         /// The number of ServiceMonitors and PodMonitors in use.
         pub monitors: usize,
         pub rejected: Vec<RejectedMonitor>,
+        /// How long records have been waiting for pods on which a rule depends. It is omitted if none wait.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub waiting_for_pods_ms: Option<u64>,
+        /// Whether records are stored without their pods, because the API server has not reported them. It is omitted
+        /// if false.
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        pub is_without_pods: bool,
         /// The number of failed lists and watches since startup.
         #[serde(skip)]
         pub failures: u64,

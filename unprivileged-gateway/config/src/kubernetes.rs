@@ -1,5 +1,6 @@
 //! Settings of the Kubernetes API and of discovery through it. `docs/kubernetes.md` lists the permissions.
 
+use crate::Relabel;
 use crate::pod_metadata::PodMetadata;
 use crate::unit::{self, DurationText, FreeText, PathText};
 use http::Uri;
@@ -33,6 +34,22 @@ pub struct Kubernetes {
     /// Labels and annotations of pods, namespaces and nodes to add to the records of pods.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub metadata: Vec<crate::PodMetadata>,
+    /// How long records wait while the API server is unreachable, if a stage, a `where` or a tenant depends on their
+    /// pod. After that time they are stored without it. `0s` turns the wait off.
+    #[serde(with = "unit::duration", skip_serializing_if = "is_default_wait")]
+    #[schemars(with = "DurationText", extend("default" = "1h"))]
+    pub wait_for_pods: Duration,
+    /// Let records wait for their pod even if no rule of this gateway depends on it. Set it if another gateway or the
+    /// backend chooses tenants by the pod.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[schemars(extend("default" = false))]
+    pub always_wait_for_pods: bool,
+}
+
+const WAIT_FOR_PODS: Duration = Duration::from_secs(3600);
+
+fn is_default_wait(wait: &Duration) -> bool {
+    *wait == WAIT_FOR_PODS
 }
 
 impl Default for Kubernetes {
@@ -43,6 +60,8 @@ impl Default for Kubernetes {
             node: String::new(),
             namespaces: Vec::new(),
             metadata: Vec::new(),
+            wait_for_pods: WAIT_FOR_PODS,
+            always_wait_for_pods: false,
         }
     }
 }
@@ -143,6 +162,13 @@ pub struct AnnotatedPods {
     pub names: Names,
     /// Pods of these applications are skipped, regardless of their annotations.
     pub exclude_apps: Vec<String>,
+    /// Rules that change or drop targets before the scrape, like Prometheus' `relabel_configs`. They see the meta
+    /// labels of the role `pod`, and the labels `namespace`, `pod` and `container`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub relabel: Vec<Relabel>,
+    /// Rules that change or drop series after the scrape, like Prometheus' `metric_relabel_configs`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub metric_relabel: Vec<Relabel>,
 }
 
 impl Default for AnnotatedPods {
@@ -153,6 +179,8 @@ impl Default for AnnotatedPods {
             clustered: true,
             names: Names::default(),
             exclude_apps: apps.map(str::to_owned).into(),
+            relabel: Vec::new(),
+            metric_relabel: Vec::new(),
         }
     }
 }

@@ -50,7 +50,8 @@ impl Config {
     /// The longest `shutdown_delay` with its section, unless all are zero.
     pub fn shutdown_delay(&self) -> Option<(Duration, Cow<'static, str>)> {
         let delays = self.receivers().into_iter().map(|it| (it.shutdown_delay, it.access.section));
-        delays.filter(|(delay, _)| !delay.is_zero()).max()
+        let of_syslog = self.receive.syslog.iter().map(|(name, it)| (it.shutdown_delay, it.access(name).section));
+        delays.chain(of_syslog).filter(|(delay, _)| !delay.is_zero()).max()
     }
 }
 

@@ -1,5 +1,6 @@
 //! Settings of `receive.syslog`: named listeners for syslog over UDP, TCP and TLS.
 
+use crate::unit::DurationText;
 use crate::unit::{self, AddressOrOffText, SizeText};
 use crate::{Access, Auth, LabelKeys, Listener, Otlp, Relabel, ServerTls, TimeSource};
 use encoding_rs::Encoding;
@@ -9,6 +10,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
 
 /// A listener for syslog. It detects RFC 5424 and RFC 3164, and both framings of TCP.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -64,6 +66,11 @@ pub struct SyslogReceiver {
     /// The maximum number of label sets within an hour. Messages with further label sets get only `labels`, and their
     /// other labels become metadata.
     pub max_streams: u32,
+    /// How long the gateway keeps receiving after SIGTERM while it reports that it is not ready, at most 1m. The
+    /// longest `shutdown_delay` of all listeners applies.
+    #[serde(with = "unit::duration", skip_serializing_if = "Duration::is_zero")]
+    #[schemars(with = "DurationText", extend("default" = "0s"))]
+    pub shutdown_delay: Duration,
 }
 
 /// The kinds of `auth` that syslog can have.
@@ -92,6 +99,7 @@ impl Default for SyslogReceiver {
             max_message: 64 << 10,
             max_connections: Otlp::default().max_connections,
             max_streams: 20_000,
+            shutdown_delay: Duration::ZERO,
         }
     }
 }

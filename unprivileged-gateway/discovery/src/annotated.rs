@@ -10,7 +10,8 @@
 //! | `prometheus.io/scheme`, `path`, `param_NAME` | `http` or `https`; the path; a query parameter |
 //!
 //! Each address is one target, whatever the number of containers. The `container` label names the container that
-//! declares the port, and is omitted if none does. Terminated pods are not scraped.
+//! declares the port, and is omitted if none does. The ports of native sidecars count only if no other container has
+//! one. Terminated pods are not scraped.
 
 use crate::discovered::Source;
 use crate::object_cache::ObjectCache;
@@ -19,8 +20,9 @@ use crate::relabel_cache::{Identified, Identity, RelabelCache};
 use crate::role::labels::{Attached, sanitised, write_address};
 use crate::role::pod::PodPort;
 use crate::{Access, Job, Jobs, Settings, TargetDefaults};
-use metrics::relabel::{Rule, Rules};
+use metrics::relabel::{Rule, RuleError, Rules};
 use model::labels::LabelsBuilder;
+use model::names::Names;
 use pods::object::Pod;
 use std::sync::Arc;
 
@@ -40,16 +42,18 @@ pub struct AnnotatedPods {
 
 impl AnnotatedPods {
     /// Pods are skipped if their label `app.kubernetes.io/name` or `app` is in `exclude_apps`.
-    pub fn new(settings: Settings, exclude_apps: Vec<String>) -> AnnotatedPods {
+    /// Fails if one of the rules in `relabel` is invalid.
+    pub fn new(settings: Settings, exclude_apps: Vec<String>, relabel: &[Rule]) -> Result<AnnotatedPods, RuleError> {
         let settings = restricted_settings(settings);
-        AnnotatedPods {
+        let rules = Rules::with_utf8(&[&names_of_pod()[..], relabel].concat(), settings.names == Names::Utf8)?;
+        Ok(AnnotatedPods {
             defaults: TargetDefaults::new(JOB, &settings).into(),
             settings: settings.into(),
             exclude_apps,
-            rules: copies(&["namespace", "pod_name", "pod_container_name"], &["namespace", "pod", "container"]),
+            rules,
             cache: RelabelCache::default(),
             job: None,
-        }
+        })
     }
 
     /// Returns the job `annotated_pods`, which is the same `Arc` as in the last round if nothing changed.
@@ -70,15 +74,13 @@ pub(super) fn restricted_settings(settings: Settings) -> Settings {
     Settings { access: Arc::new(Access::default()), follow_redirects: false, only_addresses: true, ..settings }
 }
 
-/// Returns rules that copy meta labels to labels.
-pub(super) fn copies(from: &[&str], to: &[&str]) -> Rules {
-    let copy = |(from, to): (&&str, &&str)| Rule {
+/// Returns the rules that give a target the labels `namespace`, `pod` and `container`.
+pub(super) fn names_of_pod() -> [Rule; 3] {
+    [["namespace", "namespace"], ["pod_name", "pod"], ["pod_container_name", "container"]].map(|[from, to]| Rule {
         source_labels: vec![format!("__meta_kubernetes_{from}")],
-        target_label: (*to).to_owned(),
+        target_label: to.to_owned(),
         ..Rule::default()
-    };
-    // The names are constants; a test checks the result.
-    Rules::new(&from.iter().zip(to).map(copy).collect::<Vec<_>>()).unwrap_or_default()
+    })
 }
 
 /// Looks up an annotation by its sanitised name, such as `prometheus_io_scrape` for `prometheus.io/scrape`.
@@ -137,7 +139,10 @@ fn annotated_ports(pod: &Arc<Pod>) -> Vec<AnnotatedPort> {
     let declared =
         PodPort::all(pod, &Attached::default()).filter(|at| at.port().is_some_and(|port| port.protocol != "UDP"));
     let mut endpoints: Vec<AnnotatedPort> = Vec::new();
-    for at in declared.filter(|at| pod.containers.get(at.container).is_some_and(|container| !container.init)) {
+    let (regular, others): (Vec<PodPort>, Vec<PodPort>) = declared.partition(|at| !pod.containers[at.container].init);
+    // The ports of a mesh's sidecar are no endpoints of the application, so they count only if there is no other.
+    let of_sidecars = others.into_iter().filter(|at| pod.containers[at.container].is_sidecar);
+    for at in if regular.is_empty() { of_sidecars.collect() } else { regular } {
         let port = at.port().map(|port| port.number);
         if endpoints.iter().all(|endpoint| endpoint.port != port) {
             endpoints.push(AnnotatedPort { at, port });
@@ -178,7 +183,7 @@ mod tests {
         change(&mut pod);
         let mut pods = ObjectCache::default();
         pods.put(pod.into());
-        let job = AnnotatedPods::new(Settings::default(), vec!["loki".to_owned()]).job(&pods);
+        let job = AnnotatedPods::new(Settings::default(), vec!["loki".to_owned()], &[]).unwrap().job(&pods);
         assert!(!job.settings.follow_redirects && *job.settings.access == Access::default());
         assert_eq!(job.problem, None);
         let one = |target: &Arc<crate::Target>| {
@@ -200,6 +205,22 @@ mod tests {
             targets(&port("1234"), |pod| pod.containers.truncate(1)),
             ["http://10.0.0.1:1234/metrics shop web-1 app"]
         );
+    }
+
+    #[test]
+    fn the_port_of_a_native_sidecar_is_used_if_there_is_no_other() {
+        let init = |name, port, is_sidecar| pods::object::Container {
+            init: true,
+            is_sidecar,
+            ..container(name, &[("m", port)])
+        };
+        let with = |app: &'static [(&str, u16)]| {
+            targets(&[ON], |pod| {
+                pod.containers = vec![init("setup", 1, false), init("exporter", 9187, true), container("app", app)]
+            })
+        };
+        assert_eq!(with(&[]), ["http://10.0.0.1:9187/metrics shop web-1 exporter"]);
+        assert_eq!(with(&[("web", 8080)]), ["http://10.0.0.1:8080/metrics shop web-1 app"]);
     }
 
     #[test]

@@ -6,7 +6,7 @@
 //!
 //! Each type is a job, because each has its own path. This module only finds targets.
 
-use crate::annotated::{annotation, copies, restricted_settings};
+use crate::annotated::{annotation, names_of_pod, restricted_settings};
 use crate::discovered::Source;
 use crate::object_cache::ObjectCache;
 use crate::provider::{Inputs, Needs, Provider};
@@ -104,7 +104,8 @@ impl ProfiledPods {
         ProfiledPods {
             types: types.iter().map(one).collect(),
             settings: settings.into(),
-            rules: copies(&["namespace", "pod_name", "pod_container_name"], &["namespace", "pod", "container"]),
+            // The names are constants; a test checks the result.
+            rules: Rules::new(&names_of_pod()).unwrap_or_default(),
         }
     }
 

@@ -7,8 +7,9 @@ use crate::monitor::{CustomJobs, Monitors};
 use crate::operator::{ProbeSpec, ScrapeConfigSpec};
 use crate::provider::Provider;
 use crate::role::RoleJob;
-use config::{Pull, Scrape};
-use metrics::relabel::RuleError;
+use config::{Pull, Relabel, Scrape};
+use metrics::relabel::{Rule, RuleError, Rules};
+use model::names::Names;
 
 /// Returns the providers that a configuration enables. Fails if a relabelling rule is invalid.
 pub(crate) fn configured(scrape: &Scrape, pull: Option<&Pull>) -> Result<Vec<Box<dyn Provider>>, RuleError> {
@@ -26,8 +27,10 @@ pub(crate) fn configured(scrape: &Scrape, pull: Option<&Pull>) -> Result<Vec<Box
         providers.push(Box::new(CustomJobs::<ScrapeConfigSpec>::new(section)));
     }
     if let Some(pods) = &scrape.annotated_pods {
-        let settings = Settings { names: pods.names, ..Settings::every(pods.interval, pods.clustered) };
-        providers.push(Box::new(AnnotatedPods::new(settings, pods.exclude_apps.clone())));
+        let rules = |rules: &[Relabel]| -> Vec<Rule> { rules.iter().map(Relabel::rule).collect() };
+        let metric_relabel = Rules::with_utf8(&rules(&pods.metric_relabel), pods.names == Names::Utf8)?.into();
+        let settings = Settings { names: pods.names, metric_relabel, ..Settings::every(pods.interval, pods.clustered) };
+        providers.push(Box::new(AnnotatedPods::new(settings, pods.exclude_apps.clone(), &rules(&pods.relabel))?));
     }
     if let Some(pull) = pull {
         let settings = annotated_profiles::settings(pull);

@@ -123,6 +123,8 @@ fn open(loaded: &Loaded) -> Result<Opened, Failure> {
     let cluster_auth = edge::ClusterAuth::open(active_config.clone())
         .map_err(|e| Failure(Exit::Config, format!("cluster.key_file: {e}")))?;
     let queries = Queries::new(store.directory().node(), cluster_auth.clone());
+    queries.restore_roster(&config.storage.path);
+    store.restore_handed_over();
     let edge_parts = edge::receive::Parts {
         store: &store,
         telemetry: &telemetry,
@@ -140,7 +142,7 @@ fn open(loaded: &Loaded) -> Result<Opened, Failure> {
         OpenError::Bind(_) => unavailable(&e),
         _ => Failure(Exit::Config, e.to_string()),
     })?;
-    let status = Status::new(&config, store.clone(), budget.clone(), watched.status.clone(), cluster.clone());
+    let status = Status::new(&config, store.clone(), budget.clone(), watched.clone(), cluster.clone());
     let pods = watched.pods.clone();
     if config.kubernetes.is_some() {
         pods.expect();
@@ -196,6 +198,7 @@ struct Running {
     store: Store,
     status: Status,
     cluster: Cluster,
+    queries: Queries,
     active_config: Arc<ArcSwap<Config>>,
     cluster_auth: Option<edge::ClusterAuth>,
     systemd: Systemd,
@@ -267,7 +270,11 @@ async fn start(
     systemd.ready(&format!("serving; the web UI is at {http_address}"));
     // This task is never stopped, so that the watchdog is also fed during shutdown.
     tokio::spawn(systemd.clone().run_watchdog(Arc::new(status.clone())));
-    let reporter = Reporter { node: store.directory().node(), telemetry: telemetry.clone(), queries };
+    tasks.spawn(watch(
+        "list of nodes",
+        Box::pin(queries.clone().keep_roster(cluster.clone(), store.clone(), stopped.clone())),
+    ));
+    let reporter = Reporter { node: store.directory().node(), telemetry: telemetry.clone(), queries: queries.clone() };
     tokio::spawn(watch("fleet reports", Box::pin(reporter.run(active_config.clone()))));
     let reloader =
         Reloader { request, config: active_config.clone(), parts, admin, telemetry, systemd: systemd.clone(), reloads };
@@ -279,6 +286,7 @@ async fn start(
         store,
         status,
         cluster,
+        queries,
         active_config,
         cluster_auth,
         systemd,
@@ -308,6 +316,7 @@ async fn drain(running: Running, config: &Config, is_leave_requested: bool) -> R
     let Running {
         store,
         cluster,
+        queries,
         active_config,
         cluster_auth,
         stop,
@@ -337,9 +346,16 @@ async fn drain(running: Running, config: &Config, is_leave_requested: bool) -> R
             if let Err(error) = store.open_unserved(&config) {
                 tracing::error!(%error, "failed to open a WAL that has no destinations; it is not handed over");
             }
-            leave::LeavingNode { config: &config, store: &store, cluster_auth, cluster: &cluster, reason }
-                .leave(until)
-                .await
+            leave::LeavingNode {
+                config: &config,
+                store: &store,
+                cluster_auth,
+                cluster: &cluster,
+                queries: &queries,
+                reason,
+            }
+            .leave(until)
+            .await
         }
         // No other member takes over the backlog.
         _ => leave::check_undelivered(&config, &store),

@@ -33,7 +33,7 @@ pub struct Status(Arc<Inner>);
 struct Inner {
     store: Store,
     budget: Budget,
-    kubernetes: kubernetes::Status,
+    kubernetes: kubernetes::WatchOutputs,
     cluster: Cluster,
     path: String,
     max_bytes: u64,
@@ -45,7 +45,7 @@ impl Status {
         config: &Config,
         store: Store,
         budget: Budget,
-        kubernetes: kubernetes::Status,
+        kubernetes: kubernetes::WatchOutputs,
         cluster: Cluster,
     ) -> Status {
         Status(Arc::new(Inner {

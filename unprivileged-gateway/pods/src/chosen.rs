@@ -37,6 +37,12 @@ struct Objects {
 }
 
 impl ChosenMetadata {
+    /// Sets the rules before there is a connection to the API, so that it is known which records need their pods.
+    pub fn announce_rules(&self, rules: &Arc<[MetadataRule]>) {
+        self.state.write().rules = rules.clone();
+        self.has_rules.store(!rules.is_empty(), Relaxed);
+    }
+
     /// Replaces the rules. Objects that they still need are kept until their watch has a new list.
     pub fn set_rules(&self, rules: &Arc<[MetadataRule]>) {
         let mut state = self.state.write();
@@ -118,6 +124,20 @@ impl Selection<'_> {
             Some(value[..value.floor_char_boundary(VALUE_BYTES_MAX)].to_owned())
         };
         self.rules().filter_map(|rule| Some((rule.name.as_str(), value_of(rule)?))).collect()
+    }
+
+    /// Whether the rules read a namespace or a node that is unknown. With `None`, whether no object of such a kind is.
+    pub(crate) fn lacks_object(&self, pod: Option<&Pod>) -> bool {
+        let state = self.chosen.state.read();
+        let lacks = |objects: &Objects, name: Option<&Arc<str>>| match name {
+            Some(name) => !objects.by_name.contains_key(name),
+            None => objects.by_name.is_empty(),
+        };
+        self.rules().flat_map(|rule| &rule.from).any(|source| match source.object() {
+            SourceObject::Pod => false,
+            SourceObject::Namespace => lacks(&state.namespaces, pod.map(|pod| &pod.meta.key.namespace)),
+            SourceObject::Node => lacks(&state.nodes, pod.map(|pod| &pod.node)),
+        })
     }
 
     /// Like [`Selection::attributes`], but with the names that Prometheus and Pyroscope allow for labels.

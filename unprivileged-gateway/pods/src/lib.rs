@@ -3,28 +3,31 @@
 //!
 //! [`index`] holds the pods and decides who owns an address. [`hop`] recognises pods that forward the records of
 //! others, and [`waits`] limits how often a sender waits for the watch. [`chosen`] holds the values that
-//! `kubernetes.metadata` adds.
+//! `kubernetes.metadata` adds. [`required`] makes records wait much longer if a rule depends on their pod.
 
 pub mod chosen;
 pub mod hop;
 mod index;
 pub mod object;
+mod required;
 mod waits;
 
 pub use index::{AddressOwner, ENDED_GRACE, NameMatch};
+pub use required::{PodNeeds, Subject, Waiting};
 pub use waits::WAIT_MAX;
 
 use crate::object::{Container, Meta, Pod, bare};
 use chosen::ChosenMetadata;
 use index::{Index, PodLookupKey};
-use model::pod_metadata::SourceObject;
+use model::pod_metadata::{MetadataTarget, SourceObject};
 use parking_lot::{Mutex, RwLock};
+use required::Requirement;
 use std::net::IpAddr;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use waits::Waits;
 
@@ -50,6 +53,11 @@ struct IndexAndWaits {
     index: RwLock<Index>,
     waits: Mutex<Waits>,
     chosen: ChosenMetadata,
+    /// Whether [`Requirement::needs`] has any target. This copy can be read without its lock.
+    has_needs: AtomicBool,
+    required: Mutex<Requirement>,
+    /// Signals that a record waits for an unknown pod.
+    asked: Notify,
     changes: watch::Sender<()>,
 }
 
@@ -59,6 +67,7 @@ impl PodIndex {
         // Earlier waits for these addresses timed out before this update, so they must not prevent the next one.
         for address in pod.ips.iter().filter(|_| !pod.host_network) {
             self.end_wait(*address);
+            self.0.required.lock().forget(*address);
         }
         self.change(|index, now| index.put(pod, now));
     }
@@ -114,6 +123,10 @@ impl PodIndex {
         self.0.watched.store(true, Relaxed);
         self.change(|index, now| index.replace_all(pods, now));
         self.0.expected.store(false, Relaxed);
+        let mut required = self.0.required.lock();
+        required.is_listed = true;
+        required.pods_arrived();
+        drop(required);
         self.0.changes.send_replace(());
     }
 
@@ -211,6 +224,104 @@ impl PodIndex {
         drop(index);
         self.0.has_source.store(true, Relaxed);
         self.0.changes.send_replace(());
+    }
+}
+
+/// The waits of the records on whose pods a rule depends.
+impl PodIndex {
+    pub fn require(&self, needs: PodNeeds) {
+        let mut required = self.0.required.lock();
+        self.0.has_needs.store(!needs.targets.is_empty(), Relaxed);
+        required.needs = needs;
+    }
+
+    /// Records whether there is an API server at all. Without one, nothing waits.
+    pub fn set_api_off(&self, is_off: bool) {
+        self.0.required.lock().is_api_off = is_off;
+    }
+
+    /// Records whether the API server refuses a watch for lack of permission.
+    pub fn set_forbidden(&self, is_forbidden: bool) {
+        self.0.required.lock().is_forbidden = is_forbidden;
+    }
+
+    /// Whether a rule for these records depends on their pod. Without any such rule this costs one atomic load.
+    pub fn is_required(&self, target: MetadataTarget) -> bool {
+        self.0.has_needs.load(Relaxed) && self.0.required.lock().applies_to(target)
+    }
+
+    /// Whether a list of pods has ever arrived.
+    pub fn is_listed(&self) -> bool {
+        self.0.required.lock().is_listed
+    }
+
+    /// Whether a record must keep waiting for its unknown pod. The caller must ask again at least twice a second.
+    pub fn must_wait_for(&self, subject: Subject) -> bool {
+        self.ask(|required| required.wait_for_pod(Some(subject), Instant::now()))
+    }
+
+    /// Whether all records of pods must keep waiting, because the first list has not arrived.
+    pub fn must_wait_for_list(&self) -> bool {
+        self.ask(|required| {
+            let is_needed = !required.is_listed && MetadataTarget::ALL.into_iter().any(|it| required.applies_to(it));
+            is_needed && required.wait_for_pod(None, Instant::now())
+        })
+    }
+
+    fn ask(&self, must_wait: impl FnOnce(&mut Requirement) -> bool) -> bool {
+        let asked_at = Instant::now();
+        let mut required = self.0.required.lock();
+        let must_wait = must_wait(&mut required);
+        if required.is_asked_since(asked_at) {
+            self.0.asked.notify_one();
+        }
+        must_wait
+    }
+
+    /// Whether a record must keep waiting, because a namespace or a node that it reads is unknown. With `None`, this
+    /// asks for their first lists.
+    pub fn must_wait_for_objects(&self, target: MetadataTarget, pod: Option<&Pod>) -> bool {
+        self.chosen().for_target(target).is_some_and(|chosen| chosen.lacks_object(pod))
+            && self.0.required.lock().wait_for_object(Instant::now())
+    }
+
+    /// Whether a record of the pod with this uid must keep waiting for anything that a rule depends on.
+    pub fn must_wait_for_uid(&self, target: MetadataTarget, uid: &str) -> bool {
+        self.is_required(target)
+            && match self.by_uid(uid) {
+                Some(pod) => self.must_wait_for_objects(target, Some(&pod)),
+                None => self.must_wait_for(Subject::Uid(uid.to_owned())),
+            }
+    }
+
+    /// Records that a namespace or a node has arrived.
+    pub fn objects_arrived(&self) {
+        self.0.required.lock().objects_arrived();
+    }
+
+    /// Waits until a record has lacked its pod for [`WAIT_MAX`], in which a working watch would have reported it.
+    pub async fn doubted(&self) {
+        /// The records that still wait have asked again within this time.
+        const ASKED_WITHIN: Duration = Duration::from_secs(1);
+        loop {
+            self.0.asked.notified().await;
+            tokio::time::sleep(WAIT_MAX).await;
+            let mut required = self.0.required.lock();
+            if !self.is_watched() || required.is_asked_since(Instant::now() - ASKED_WITHIN) {
+                return;
+            }
+            required.pods_arrived();
+        }
+    }
+
+    /// Records that a watch which was opened after `opened_after` has reported all that it knows.
+    pub fn confirm(&self, opened_after: Instant) {
+        self.0.required.lock().confirm(opened_after - WAIT_MAX);
+        self.0.changes.send_replace(());
+    }
+
+    pub fn waiting(&self) -> Option<Waiting> {
+        self.0.required.lock().waiting(Instant::now())
     }
 }
 

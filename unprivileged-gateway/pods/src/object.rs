@@ -102,6 +102,8 @@ pub struct Container {
     /// The ID before the last restart, or an empty string.
     pub previous_id: String,
     pub init: bool,
+    /// Whether it is an init container that keeps running beside the others.
+    pub is_sidecar: bool,
     pub ports: Vec<ContainerPort>,
 }
 

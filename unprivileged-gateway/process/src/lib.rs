@@ -274,6 +274,11 @@ impl StagePipeline {
         &self.matched_fields
     }
 
+    /// Whether a stage for this signal may read a label or an attribute whose name passes a test.
+    pub fn reads_key(&self, signal: StageSignal, test: &dyn Fn(&str) -> bool) -> bool {
+        self.rules_of(signal).any(|rule| rule.selector.reads().has_any_key(test) || rule.kind.reads().has_any_key(test))
+    }
+
     /// Whether any stage applies to this signal.
     pub fn is_for(&self, signal: StageSignal) -> bool {
         self.rules_of(signal).next().is_some()

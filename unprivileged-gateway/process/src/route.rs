@@ -172,6 +172,11 @@ impl Route {
         names.iter().flat_map(Name::keys).map(str::to_owned).collect()
     }
 
+    /// Whether it may read a label or an attribute whose name passes a test.
+    pub fn reads_key(&self, test: &dyn Fn(&str) -> bool) -> bool {
+        self.reads.has_any_key(test)
+    }
+
     /// Whether two lines of a file without a parser can have different targets.
     pub fn reads_lines(&self) -> bool {
         self.reads.has_content() || self.reads.has_key(STREAM)

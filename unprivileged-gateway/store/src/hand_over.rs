@@ -184,6 +184,11 @@ pub struct Incoming {
 }
 
 impl Incoming {
+    /// Whether the frames are those of [`crate::history`].
+    pub fn is_history(&self) -> bool {
+        self.listed.first().is_some_and(|id| id.kind() == VIEW.0)
+    }
+
     /// Returns the destinations that do not need a frame, for [`crate::Relayed::done`].
     pub fn done(&self, bits: u64) -> Vec<DestinationId> {
         let listed = self.listed.iter().enumerate().filter(|(bit, _)| bits >> bit & 1 == 1).map(|(_, id)| id);
@@ -216,7 +221,8 @@ impl Store {
             renamed.map_or_else(|| id.clone(), wal::Destination::id)
         };
         let listed: Vec<DestinationId> = ids.iter().map(current_name).collect();
-        shard.log.adopt(&listed, now_ns()).map_err(|error| unavailable(RefusalReason::Closed, error.to_string()))?;
+        let backlogs: Vec<DestinationId> = listed.iter().filter(|id| id.kind() != VIEW.0).cloned().collect();
+        shard.log.adopt(&backlogs, now_ns()).map_err(|error| unavailable(RefusalReason::Closed, error.to_string()))?;
         let registered = shard.log.stats().destinations.into_iter().map(|destination| destination.id);
         let others = registered.filter(|id| id.kind() != VIEW.0 && !listed.contains(id)).collect();
         Ok(Incoming { listed, others })

@@ -61,6 +61,8 @@ pub enum RefusalReason {
     Quota,
     /// A stage with `error_mode: propagate` has failed.
     StageFailed,
+    /// A rule depends on the sender's pod, which is not known yet.
+    UnknownPod,
 }
 
 impl RefusalReason {
@@ -81,6 +83,7 @@ impl RefusalReason {
             Self::Slow => "slow",
             Self::Quota => "quota",
             Self::StageFailed => "stage_failed",
+            Self::UnknownPod => "unknown_pod",
         }
     }
 }

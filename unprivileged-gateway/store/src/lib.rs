@@ -16,6 +16,7 @@ mod commit_window;
 pub mod destination_config;
 pub mod enrich;
 pub mod hand_over;
+pub mod history;
 mod indexer;
 pub mod intake;
 mod ledger;

@@ -5,7 +5,7 @@
 
 use crate::append::unavailable;
 use crate::intake::{Refusal, RefusalReason};
-use crate::{Store, recipient};
+use crate::{Store, history, recipient};
 use model::signal::Signal;
 use std::sync::atomic::Ordering;
 use telemetry::now_ns;
@@ -46,8 +46,9 @@ impl Store {
         let origin = FrameOrigin::Gateway { node: frame.node, epoch: frame.epoch, seq: frame.seq };
         let is_forwarded = signal_log.is_forwarded.load(Ordering::Relaxed);
         let is_copy = recipient::addressee(frame.codec, frame.payload).is_some();
-        let spans =
-            (signal == Signal::Traces && !is_copy).then(|| self.0.spans.of_relayed(frame, source, is_forwarded));
+        let is_old = !frame.done.is_empty() && frame.done.contains(&history::destination().delivered());
+        let spans = (signal == Signal::Traces && !is_copy && !is_old)
+            .then(|| self.0.spans.of_relayed(frame, source, is_forwarded));
         let (spans, marked) = spans.flatten().unzip();
         let marked = marked.flatten();
         let (payload, codec, raw_len) = match &marked {

@@ -2,6 +2,7 @@
 //!
 //! Memory is bounded by [`NODES_MAX`] nodes with three strings of [`TEXT_BYTES_MAX`] each.
 
+use crate::exposition::Family;
 use api::{FleetNode, NodeReport, NodeState};
 use model::sort::CompactSort;
 use parking_lot::Mutex;
@@ -16,12 +17,32 @@ const SILENT_AFTER: Duration = Duration::from_secs(35);
 const REMOVE_AFTER: Duration = Duration::from_secs(3_600);
 /// A smaller lag is normal batching, and an older error is considered resolved.
 pub const NOTABLE_MS: u64 = 30_000;
+/// Younger records were only in flight when the node reported them, and are no backlog.
+const BACKLOG_MS_MIN: u64 = 5_000;
+/// The maximum number of lost nodes that have a series.
+const LOST_SERIES_MAX: usize = 100;
+
+const STATES: [(&str, NodeState); 4] = [
+    ("ok", NodeState::Ok),
+    ("behind", NodeState::Behind),
+    ("failing", NodeState::Failing),
+    ("silent", NodeState::Silent),
+];
 
 #[derive(Default)]
 pub struct Fleet {
     own: Mutex<Option<NodeReport>>,
     /// The latest report and its arrival time, by node ID.
     nodes: Mutex<BTreeMap<String, (Instant, NodeReport)>>,
+    lost: Mutex<Lost>,
+}
+
+/// The nodes that have fallen silent with a backlog.
+#[derive(Default)]
+struct Lost {
+    /// The name and the backlog in bytes of those that are still listed, by ID.
+    nodes: BTreeMap<String, (String, u64)>,
+    total: u64,
 }
 
 impl Fleet {
@@ -43,6 +64,56 @@ impl Fleet {
         {
             nodes.remove(&oldest);
         }
+    }
+
+    /// Logs and counts the nodes that have fallen silent with a backlog since the last call.
+    pub fn note_lost(&self, now: Instant) {
+        let is_lost = |at: &Instant, report: &NodeReport| {
+            (SILENT_AFTER..REMOVE_AFTER).contains(&now.duration_since(*at)) && report.lag_ms >= BACKLOG_MS_MIN
+        };
+        let nodes = self.nodes.lock();
+        let mut lost = self.lost.lock();
+        let before = std::mem::take(&mut lost.nodes);
+        for (id, (_, report)) in nodes.iter().filter(|(_, (at, report))| is_lost(at, report)) {
+            if !before.contains_key(id) {
+                lost.total += 1;
+                tracing::error!(
+                    node = report.name,
+                    bytes = report.waiting_bytes,
+                    oldest_seconds = report.lag_ms / 1000,
+                    "a node has fallen silent with a backlog, which is lost unless its disk returns"
+                );
+            }
+            lost.nodes.insert(id.clone(), (report.name.clone(), report.waiting_bytes));
+        }
+    }
+
+    pub(crate) fn families(&self, now: Instant) -> Vec<Family> {
+        let states: Vec<NodeState> = self.nodes(now).into_iter().map(|node| node.state).collect();
+        if states.is_empty() {
+            return Vec::new();
+        }
+        let mut nodes = Family::gauge("bulkhead_fleet_nodes", "Nodes that report to this gateway, by state.");
+        for (name, wanted) in STATES {
+            let count = states.iter().filter(|state| **state == wanted).count();
+            nodes.count(vec![("state", name.to_owned())], count as u64);
+        }
+        let lost = self.lost.lock();
+        let mut total = Family::counter("bulkhead_fleet_lost_nodes", "Nodes that have fallen silent with a backlog.");
+        total.count(Vec::new(), lost.total);
+        let mut backlog = Family::gauge(
+            "bulkhead_fleet_lost_backlog_bytes",
+            "The last reported backlog of a node that has fallen silent within the last hour.",
+        );
+        let mut by_name: BTreeMap<&str, u64> = BTreeMap::new();
+        for (name, bytes) in lost.nodes.values().take(LOST_SERIES_MAX) {
+            let sum = by_name.entry(name).or_default();
+            *sum = sum.saturating_add(*bytes);
+        }
+        for (name, bytes) in by_name {
+            backlog.count(vec![("node", name.to_owned())], bytes);
+        }
+        vec![nodes, total, backlog]
     }
 
     /// Returns the nodes ordered by urgency, then by losses, then by name.
@@ -117,5 +188,23 @@ mod tests {
         let nodes = fleet.nodes(start);
         assert_eq!(nodes.len(), NODES_MAX);
         assert!(nodes.iter().all(|node| node.id != "0" && node.report.name.len() == TEXT_BYTES_MAX));
+    }
+
+    #[test]
+    fn a_node_that_falls_silent_with_a_backlog_is_counted_once_until_it_returns() {
+        let (fleet, start) = (Fleet::default(), Instant::now());
+        let report =
+            |name: &str, lag_ms| NodeReport { name: name.into(), lag_ms, waiting_bytes: 814, ..Default::default() };
+        fleet.record("1".into(), report("spot", 100_000), start);
+        fleet.record("2".into(), report("drained", 200), start);
+        let lost_after = |seconds| {
+            fleet.note_lost(start + Duration::from_secs(seconds));
+            let lost = fleet.lost.lock();
+            (lost.total, lost.nodes.values().cloned().collect::<Vec<_>>())
+        };
+        assert_eq!(lost_after(30), (0, vec![]));
+        assert_eq!([lost_after(40), lost_after(50)], [0; 2].map(|_| (1, vec![("spot".to_owned(), 814)])));
+        fleet.record("1".into(), report("spot", 0), start + Duration::from_secs(55));
+        assert_eq!(lost_after(60), (1, vec![]));
     }
 }

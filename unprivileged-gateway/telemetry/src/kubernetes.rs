@@ -27,7 +27,17 @@ pub(super) fn families(snapshot: &StatusSnapshot) -> Vec<Family> {
         "Failed list and watch requests to the Kubernetes API. A kind that is not installed does not count.",
     );
     failures.count(Vec::new(), state.failures);
-    vec![events, failures, objects]
+    let mut waiting = Family::gauge(
+        "bulkhead_kubernetes_pod_wait_seconds",
+        "How long records have been waiting for pods on which a rule or a tenant depends.",
+    );
+    waiting.count(Vec::new(), state.waiting_for_pods_ms.unwrap_or(0) / 1000);
+    let mut without = Family::gauge(
+        "bulkhead_kubernetes_without_pods",
+        "Whether records are stored without their pods, because the API server has not reported them.",
+    );
+    without.count(Vec::new(), state.is_without_pods.into());
+    vec![events, failures, objects, waiting, without]
 }
 
 /// The values of the `event` label of `prometheus_sd_kubernetes_events_total`.

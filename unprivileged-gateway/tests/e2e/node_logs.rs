@@ -26,7 +26,7 @@ fn now_ns() -> u64 {
     std::time::UNIX_EPOCH.elapsed().expect("read the clock").as_nanos() as u64
 }
 
-fn now_text() -> String {
+pub(crate) fn now_text() -> String {
     let printed = Command::new("date").args(["-u", "+%Y-%m-%dT%H:%M:%S.%NZ"]).output().expect("run date");
     String::from_utf8_lossy(&printed.stdout).trim().to_owned()
 }

@@ -64,7 +64,10 @@ export class Disks {
     if (!old) return spans.length ? [...spans, { ...spans[1], span_id: 'ab'.repeat(8), name: 'on n2' }] : [];
     const shift = BigInt(old.start_ms - this.scenario.started) * 1_000_000n;
     const moved = (ns) => String(BigInt(ns) + shift);
-    return spans.map((s) => ({ ...s, start_ns: moved(s.start_ns), end_ns: moved(s.end_ns), instance: POD }));
+    const stored = spans.map((s) => ({ ...s, start_ns: moved(s.start_ns), end_ns: moved(s.end_ns), instance: POD }));
+    // The root spends half a second by itself, so that the page asks where it waited.
+    stored[0].end_ns = String(BigInt(stored[0].end_ns) + 500_000_000n);
+    return stored;
   }
 
   /** Returns the matching lines. The local view has its own, unless a test has given the disks a part. */

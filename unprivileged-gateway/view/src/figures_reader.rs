@@ -10,8 +10,8 @@ use model::envelope::FrameKind;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 use store::frame_codec;
+use store::history::is_recent_original;
 use store::reader::BATCH_BYTES;
-use store::release::is_copy;
 use store::spans::Subscription;
 use telemetry::now_ns;
 use tokio_util::sync::CancellationToken;
@@ -66,7 +66,8 @@ impl FiguresReader {
         'frames: while !self.stop.is_cancelled() {
             // The reader of the spans reports a WAL that cannot be read.
             let Some(items) = reader.read(BATCH_BYTES).ok().filter(|items| !items.is_empty()) else { break };
-            for frame in items.iter().filter_map(|(_, item)| item.frame()).filter(|frame| !is_copy(frame)) {
+            let frames = items.iter().filter_map(|(shard, item)| Some((&self.logs[*shard], item.frame()?)));
+            for (_, frame) in frames.filter(|(log, frame)| is_recent_original(log, frame)) {
                 if frame.appended_at >= self.subscription.since() {
                     break 'frames;
                 }

@@ -19,9 +19,9 @@ use model::signal::Signal;
 use std::sync::Arc;
 use std::time::Duration;
 use store::frame_codec::{self, DecodedFrame};
+use store::history::is_recent_original;
 use store::reader::BATCH_BYTES;
 use store::reader::file_lines::{self, Chunk, IdleLineTimer};
-use store::release::is_copy;
 use store::{CursorStep, Outcome};
 use store::{Ledger, SignalLog, Store, VIEW};
 use telemetry::now_ns;
@@ -134,7 +134,9 @@ impl ViewReader {
                 Ok(items) if items.is_empty() => self.wait().await,
                 Ok(items) => {
                     for (shard, item) in &items {
-                        if let Some(frame) = item.frame().filter(|frame| !is_copy(frame)) {
+                        if let Some(frame) =
+                            item.frame().filter(|frame| is_recent_original(&self.shards[*shard].log, frame))
+                        {
                             self.show(*shard, frame);
                         }
                         self.shards[*shard].count(item);

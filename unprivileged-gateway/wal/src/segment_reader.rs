@@ -12,6 +12,7 @@ use crate::visible::{SyncedGroup, frames_of};
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The synced part of a segment that holds frames.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -116,6 +117,24 @@ impl Log {
                 file.read_ahead(range);
             }
         }
+    }
+
+    /// Marks frames that another node has taken over for searches. They stay until they are deleted as usual.
+    pub fn set_handed_over(&self, seqs: Vec<Range<u64>>) {
+        self.0.visible.lock().handed_over = seqs;
+    }
+
+    pub fn handed_over(&self) -> Vec<Range<u64>> {
+        self.0.visible.lock().handed_over.clone()
+    }
+
+    pub fn is_handed_over(&self, seq: u64) -> bool {
+        self.0.visible.lock().handed_over.iter().any(|seqs| seqs.contains(&seq))
+    }
+
+    /// How long delivered segments are kept.
+    pub fn retention(&self) -> Duration {
+        Duration::from_nanos(self.0.retain_ns)
     }
 
     /// Whether delivered segments are kept for a time.

@@ -64,6 +64,8 @@ pub(crate) struct VisibleState {
     filled_bytes: usize,
     /// The first frame that the search index has not read, if the index follows this WAL.
     pub(crate) followed_from: Option<u64>,
+    /// See [`crate::Log::set_handed_over`].
+    pub(crate) handed_over: Vec<std::ops::Range<u64>>,
     /// The totals of the synced frames.
     pub(crate) totals: RunningTotals,
     pub(crate) marks: Watermarks,

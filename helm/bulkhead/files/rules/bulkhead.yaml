@@ -212,6 +212,13 @@ groups:
         annotations:
           summary: "{{ $labels.node }} has left the cluster with a backlog on its volume (records: {{ $value | humanize }})."
           runbook: docs/runbook/OrphanedWal.md
+      - alert: NodeLostWithBacklog
+        expr: max by (cluster, namespace, job, node) (bulkhead_fleet_lost_backlog_bytes) > 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.node }} has fallen silent with a backlog of {{ $value | humanize1024 }}B."
+          runbook: docs/runbook/NodeLostWithBacklog.md
   - name: bulkhead_destinations
     rules:
       - alert: DestinationBehind
@@ -334,6 +341,13 @@ groups:
         annotations:
           summary: "Log data or profiles were lost between the probe and the gateway of {{ $labels.instance }}."
           runbook: docs/runbook/ProbeGaps.md
+      - alert: PodsUnknown
+        expr: bulkhead_kubernetes_pod_wait_seconds + bulkhead_kubernetes_without_pods > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The API server does not report pods to {{ $labels.instance }}, whose records wait or lack their pods."
+          runbook: docs/runbook/PodsUnknown.md
       - alert: LogTailBehind
         expr: >-
           sum without (state) (bulkhead_probe_log_bytes_total{state="read"})

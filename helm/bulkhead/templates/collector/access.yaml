@@ -5,6 +5,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ $name }}
+  namespace: {{ $.Release.Namespace }}
   labels:  {{- include "bulkhead.labels" $workload | nindent 4 }}
 data:
   10-chart.yaml: | {{- include "bulkhead.config" $workload | nindent 4 }}
@@ -14,6 +15,7 @@ apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: {{ include "bulkhead.collector.serviceAccount" . }}
+  namespace: {{ $.Release.Namespace }}
   labels:  {{- include "bulkhead.labels" $workload | nindent 4 }}
   {{- with include "bulkhead.accountAnnotations" $workload }}
   annotations:  {{- nindent 4 . }}
@@ -31,6 +33,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ $name }}
+  namespace: {{ $.Release.Namespace }}
   labels:  {{- include "bulkhead.labels" $workload | nindent 4 }}
 spec:
   internalTrafficPolicy: Local
@@ -46,6 +49,7 @@ apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
   name: {{ $name }}
+  namespace: {{ $.Release.Namespace }}
   labels:  {{- include "bulkhead.labels" $workload | nindent 4 }}
 spec:
   podSelector:

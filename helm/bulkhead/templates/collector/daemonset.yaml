@@ -13,6 +13,7 @@ apiVersion: apps/v1
 kind: DaemonSet
 metadata:
   name: {{ $name }}
+  namespace: {{ $.Release.Namespace }}
   labels:  {{- include "bulkhead.labels" $workload | nindent 4 }}
 spec:
   selector:
@@ -113,7 +114,7 @@ spec:
             {{- range $linkRoots }}
             - {{ printf "--link-root=%s" . | quote }}
             {{- end }}
-          resources:  {{- toYaml $values.probe.resources | nindent 12 }}
+          resources:  {{- include "bulkhead.resources" (dict "root" . "resources" $values.probe.resources "of" "probe") | nindent 12 }}
           securityContext:  {{- include "bulkhead.override" (list (include "bulkhead.probe.privileges" .) $values.probe.securityContext) | nindent 12 }}
           volumeMounts:
             - { name: socket, mountPath: /run/bulkhead }

@@ -2,15 +2,17 @@
 {{- $workload := dict "root" . "component" "gateway" }}
 {{- $policy := .Values.gateway.networkPolicy }}
 {{- $from := dict "producers" (include "bulkhead.producers" . | fromYamlArray) "viewers" $policy.viewers }}
+{{- $collectors := dict "podSelector" (dict "matchLabels" (include "bulkhead.selector" (dict "root" . "component" "collector") | fromYaml)) }}
+{{- $_ := set $from "collectors" (list $collectors) }}
 {{- if and $policy.viewers (include "bulkhead.collectorsReport" .) }}
-{{- $collectors := include "bulkhead.selector" (dict "root" . "component" "collector") | fromYaml }}
-{{- $_ := set $from "viewers" (append $policy.viewers (dict "podSelector" (dict "matchLabels" $collectors))) }}
+{{- $_ := set $from "viewers" (append $policy.viewers $collectors) }}
 {{- end }}
 {{- if $policy.enabled }}
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
   name: {{ include "bulkhead.fullname" . }}
+  namespace: {{ $.Release.Namespace }}
   labels:  {{- include "bulkhead.labels" $workload | nindent 4 }}
 spec:
   podSelector:
@@ -43,6 +45,7 @@ apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata:
   name: {{ include "bulkhead.fullname" . }}
+  namespace: {{ $.Release.Namespace }}
   labels:  {{- include "bulkhead.labels" $workload | nindent 4 }}
   {{- with .Values.gateway.ingress.annotations }}
   annotations:  {{- toYaml . | nindent 4 }}
@@ -68,6 +71,7 @@ apiVersion: gateway.networking.k8s.io/v1
 kind: HTTPRoute
 metadata:
   name: {{ include "bulkhead.fullname" . }}
+  namespace: {{ $.Release.Namespace }}
   labels:  {{- include "bulkhead.labels" $workload | nindent 4 }}
 spec:
   parentRefs:  {{- toYaml .Values.gateway.httpRoute.parentRefs | nindent 4 }}

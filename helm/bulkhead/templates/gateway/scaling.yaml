@@ -3,10 +3,15 @@
 scaleDown:
   stabilizationWindowSeconds: 300
   policies: [ { type: Pods, value: 1, periodSeconds: 60 } ]
+{{- if .Values.recommended }}
+# A search uses several times the CPU request for some seconds, which is no reason to add a replica.
+scaleUp: { stabilizationWindowSeconds: 120 }
+{{- end }}
 {{- end }}
 {{- if .Values.gateway.enabled }}
 {{- $workload := dict "root" . "component" "gateway" }}
 {{- $scaling := .Values.gateway.autoscaling }}
+{{- $targets := include "bulkhead.scalingTargets" . | fromYaml }}
 {{- $source := ($scaling.backlog).source | default "none" }}
 {{- $seconds := ($scaling.backlog).seconds | default 10 | quote }}
 {{- if and $scaling.enabled (eq $source "keda") }}
@@ -14,6 +19,7 @@ apiVersion: keda.sh/v1alpha1
 kind: ScaledObject
 metadata:
   name: {{ include "bulkhead.fullname" . }}
+  namespace: {{ $.Release.Namespace }}
   labels:  {{- include "bulkhead.labels" $workload | nindent 4 }}
   annotations:
     # An upgrade creates this object before it deletes the chart's own autoscaler, which KEDA's webhook would reject.
@@ -45,7 +51,7 @@ spec:
         targetValue: {{ $seconds }}
     {{- end }}
     {{- range $name := list "cpu" "memory" }}
-    {{- with get $scaling $name }}
+    {{- with get $targets $name }}
     - { type: {{ $name }}, metricType: Utilization, metadata: { value: {{ quote . }} } }
     {{- end }}
     {{- end }}
@@ -54,6 +60,7 @@ apiVersion: autoscaling/v2
 kind: HorizontalPodAutoscaler
 metadata:
   name: {{ include "bulkhead.fullname" . }}
+  namespace: {{ $.Release.Namespace }}
   labels:  {{- include "bulkhead.labels" $workload | nindent 4 }}
 spec:
   scaleTargetRef: { apiVersion: apps/v1, kind: {{ .Values.gateway.kind }}, name: {{ include "bulkhead.fullname" . }} }
@@ -65,7 +72,7 @@ spec:
       pods: { metric: { name: bulkhead_backlog_seconds }, target: { type: AverageValue, averageValue: {{ $seconds }} } }
     {{- end }}
     {{- range $name := list "cpu" "memory" }}
-    {{- with get $scaling $name }}
+    {{- with get $targets $name }}
     - type: Resource
       resource: { name: {{ $name }}, target: { type: Utilization, averageUtilization: {{ . }} } }
     {{- end }}
@@ -78,6 +85,7 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: {{ include "bulkhead.fullname" . }}
+  namespace: {{ $.Release.Namespace }}
   labels:  {{- include "bulkhead.labels" $workload | nindent 4 }}
 spec:
   {{- $budget := pick .Values.gateway.podDisruptionBudget "minAvailable" "maxUnavailable" }}

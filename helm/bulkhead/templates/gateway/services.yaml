@@ -15,6 +15,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ include "bulkhead.service" . }}
+  namespace: {{ $.Release.Namespace }}
   labels:  {{- include "bulkhead.labels" $workload | nindent 4 }}
   {{- with mergeOverwrite $annotations ($service.annotations | default dict) }}
   annotations:  {{- toYaml . | nindent 4 }}
@@ -46,6 +47,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ include "bulkhead.uiService" . }}
+  namespace: {{ $.Release.Namespace }}
   labels:  {{- include "bulkhead.labels" $workload | nindent 4 }}
 spec:
   selector:  {{- include "bulkhead.selector" $workload | nindent 4 }}
@@ -58,6 +60,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ include "bulkhead.fullname" . }}-cluster
+  namespace: {{ $.Release.Namespace }}
   labels:  {{- include "bulkhead.labels" $workload | nindent 4 }}
 spec:
   clusterIP: None

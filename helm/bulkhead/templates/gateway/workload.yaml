@@ -7,6 +7,7 @@ apiVersion: apps/v1
 kind: {{ $values.kind }}
 metadata:
   name: {{ include "bulkhead.fullname" . }}
+  namespace: {{ $.Release.Namespace }}
   labels:  {{- include "bulkhead.labels" $workload | nindent 4 }}
   {{- if $kept }}
   annotations: { bulkhead/keeps-replicas: "true" }

@@ -1,7 +1,8 @@
 """A stand-in for every backend. It accepts Loki's, remote write's, OTLP's and Pyroscope's requests on one port.
 
 A numbered record is a line or span that contains `record SOURCE NUMBER;`, or a sample of `numbered{source="SOURCE"}`.
-`GET /state` lists them with their labels. After `POST /down` every push gets 503, until `POST /up`.
+`GET /state` lists them with their labels and tenants, and counts those that have a secret. After `POST /down` every
+push gets 503, until `POST /up`. OTLP logs are discarded.
 """
 
 import gzip
@@ -9,9 +10,10 @@ import json
 import re
 import struct
 import threading
-from collections import defaultdict
+from collections import Counter, defaultdict
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
+from otlp import SECRET
 from wire import fields, read_text, unsnappy
 
 RECORD = re.compile(rb"record ([\w-]+) (\d+);")
@@ -22,9 +24,11 @@ SERIES = re.compile(
 
 lock = threading.Lock()
 is_down = threading.Event()
-# Both are keyed by `DESTINATION/SOURCE`. The source of a series or profile that is not numbered is its name.
+# These are keyed by `DESTINATION/SOURCE`. The source of a series or profile that is not numbered is its name.
 numbers: defaultdict[str, list[int]] = defaultdict(list)
 label_sets: defaultdict[str, list[dict[str, str]]] = defaultdict(list)
+tenants: defaultdict[str, Counter[str]] = defaultdict(Counter)
+secrets: Counter[str] = Counter()
 
 
 def keep_labels(key: str, labels: dict[str, str]) -> None:
@@ -40,9 +44,11 @@ def loki(name: str, body: bytes) -> None:
     for stream in fields(unsnappy(body), 1):
         labels = dict(re.findall(r'(\w+)="([^"]*)"', read_text(stream, 1)))
         for entry in fields(stream, 2):
-            if found := RECORD.search(next(fields(entry, 2), b"")):
+            line = next(fields(entry, 2), b"")
+            if found := RECORD.search(line):
                 key = f"{name}/{found[1].decode()}"
                 numbers[key].append(int(found[2]))
+                secrets[key] += SECRET.encode() in line
                 keep_labels(key, labels | {read_text(pair, 1): read_text(pair, 2) for pair in fields(entry, 3)})
 
 
@@ -57,9 +63,12 @@ def remote_write(name: str, body: bytes) -> None:
             keep_labels(f"{name}/{labels['__name__']}", labels)
 
 
-def spans(name: str, body: bytes) -> None:
-    for source, number in RECORD.findall(body):
-        numbers[f"{name}/{source.decode()}"].append(int(number))
+def plain(name: str, body: bytes) -> None:
+    """Finds the records in a request whose strings are not compressed."""
+    for found in RECORD.finditer(body):
+        key = f"{name}/{found[1].decode()}"
+        numbers[key].append(int(found[2]))
+        secrets[key] += body.startswith(f" {SECRET}".encode(), found.end())
 
 
 def profiles(name: str, body: bytes) -> None:
@@ -74,7 +83,8 @@ ROUTES = {
     "/loki/api/v1/push": ("loki", loki),
     "/api/v1/write": ("prometheus", remote_write),
     "/api/v1/push": ("mimir", remote_write),
-    "/v1/traces": ("tempo", spans),
+    "/v1/traces": ("tempo", plain),
+    "/ingest": ("pyroscope", plain),
     "/push.v1.PusherService/Push": ("pyroscope", profiles),
 }
 
@@ -84,7 +94,7 @@ class Handler(BaseHTTPRequestHandler):
 
     def do_GET(self) -> None:
         with lock:
-            state = json.dumps({"numbers": numbers, "labels": label_sets})
+            state = json.dumps({"numbers": numbers, "labels": label_sets, "tenants": tenants, "secrets": secrets})
         self.respond(200, state.encode())
 
     def do_POST(self) -> None:
@@ -95,10 +105,14 @@ class Handler(BaseHTTPRequestHandler):
             is_down.clear()
         elif is_down.is_set():
             return self.respond(503)
-        else:
-            name, read = ROUTES[self.path]
+        elif self.path != "/v1/logs":
+            name, read = ROUTES[self.path.partition("?")[0]]
             with lock:
+                before = {key: len(known) for key, known in numbers.items()}
                 read(name, gzip.decompress(body) if self.headers.get("Content-Encoding") == "gzip" else body)
+                for key, known in numbers.items():
+                    if added := len(known) - before.get(key, 0):
+                        tenants[key][self.headers.get("X-Scope-OrgID", "")] += added
             if read in (loki, remote_write):
                 return self.respond(204)
         self.respond(200)

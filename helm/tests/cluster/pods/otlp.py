@@ -6,6 +6,8 @@ import time
 from http.client import HTTPConnection, HTTPException
 
 SIGNALS = ("logs", "traces", "metrics")
+# Each line and span has this text, which a scenario may redact.
+SECRET = "password=hunter2"
 
 
 def attribute(key: str, value: str) -> dict[str, object]:
@@ -13,7 +15,7 @@ def attribute(key: str, value: str) -> dict[str, object]:
 
 
 def request(signal: str, source: str, number: int) -> dict[str, object]:
-    now, name = str(time.time_ns()), f"record {source} {number};"
+    now, name = str(time.time_ns()), f"record {source} {number}; {SECRET}"
     resource = {"attributes": [attribute("service.name", source)]}
     if signal == "logs":
         line = {"timeUnixNano": now, "body": {"stringValue": name}}
@@ -29,8 +31,13 @@ def request(signal: str, source: str, number: int) -> dict[str, object]:
 
 def send(connection: HTTPConnection, signal: str, source: str, number: int) -> None:
     """Sends one record, without a retry. Raises `OSError` or `HTTPException` unless it is acknowledged."""
-    body = json.dumps(request(signal, source, number)).encode()
-    connection.request("POST", f"/v1/{signal}", body, {"Content-Type": "application/json"})
+    if signal == "profiles":
+        now = int(time.time())
+        path = f"/ingest?name={source}&from={now - 1}&until={now}&format=folded"
+        connection.request("POST", path, f"record {source} {number};main 1\n".encode())
+    else:
+        body = json.dumps(request(signal, source, number)).encode()
+        connection.request("POST", f"/v1/{signal}", body, {"Content-Type": "application/json"})
     response = connection.getresponse()
     response.read()
     if response.status != 200:

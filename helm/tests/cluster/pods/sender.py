@@ -1,6 +1,6 @@
-"""Sends numbered logs, spans and samples to a Service until `POST /stop`, and never retries.
+"""Sends numbered records to a Service until `POST /stop`, and never retries.
 
-usage: sender.py HOST
+usage: sender.py HOST SIGNAL...
 
 The source `connecting` opens a connection for each request, and `keep-alive` reuses one for as long as the gateway
 allows. `GET /state` lists the numbers that were acknowledged and the requests that failed.
@@ -15,8 +15,9 @@ import time
 from http.client import HTTPConnection, HTTPException
 from http.server import BaseHTTPRequestHandler, HTTPServer
 
-from otlp import SIGNALS, send
+from otlp import send
 
+SIGNALS = sys.argv[2:]
 SOURCES = ("connecting", "keep-alive")
 stop = threading.Event()
 acknowledged: dict[str, dict[str, list[int]]] = {source: {signal: [] for signal in SIGNALS} for source in SOURCES}

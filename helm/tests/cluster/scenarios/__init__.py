@@ -1,3 +1,18 @@
 """The scenarios. Importing a module registers those in it; the longest come first, to shorten a parallel run."""
 
-from . import upgrades, scaling, install, collector, search, senders, events, roles, monitors, manual  # noqa: F401
+from . import (  # noqa: F401
+    upgrades,
+    scaling,
+    outages,
+    history,
+    usual,
+    install,
+    collector,
+    search,
+    senders,
+    events,
+    roles,
+    monitors,
+    manual,
+    chaos,
+)

@@ -50,6 +50,7 @@ def examples(trial: Trial) -> None:
     for values in sorted(CHART.glob("ci/*.yaml")):
         settings = "--set=monitoring.apiGroup=monitoring.coreos.com,rules.enabled=true"
         objects = Release(trial).helm("template", CHART, f"--values={values}", settings)
-        trial.cluster.run(
-            "kubectl", "create", "-n", "shop", "--dry-run=server", "--validate=strict", "-f-", stdin=objects
-        )
+        # Without `-n`, an object that does not name its namespace would go to `default`.
+        command = ["kubectl", "create", "--dry-run=server", "--validate=strict", "-f-"]
+        created = trial.cluster.run(*command, "-o", "jsonpath={.metadata.namespace} ", stdin=objects)
+        trial.check("default" not in created or "extraObjects" in values.read_text(), f"{values.name} uses `default`")

@@ -73,13 +73,13 @@ def can_sample(release: Release) -> bool:
     return all(feature["on"] for feature in features if feature["name"] == "cpu")
 
 
-def kill(trial: Trial, pod: Json) -> None:
+def kill(release: Release, pod: Json) -> None:
     """Kills the last replica for good. It is stopped first, so that it cannot leave in good order."""
-    task = pod["status"]["containerStatuses"][0]["containerID"].removeprefix("containerd://")
-    trial.on_node(pod["spec"]["nodeName"], f"ctr -n k8s.io tasks kill --signal SIGSTOP {task}")
+    trial = release.trial
+    release.signal(pod, "gateway", "SIGSTOP")
     trial.patch("StatefulSet", "bulkhead", {"spec": {"replicas": len(REPLICAS) - 1}})
     wait_for("the pod's deletion", lambda: "deletionTimestamp" in trial.get("Pod", REPLICAS[-1])["metadata"])
-    trial.on_node(pod["spec"]["nodeName"], f"ctr -n k8s.io tasks kill --signal SIGKILL {task}")
+    release.signal(pod, "gateway", "SIGKILL")
 
 
 def pause(trial: Trial, searcher: Searcher) -> None:
@@ -139,7 +139,7 @@ def search(trial: Trial) -> None:
         wait_until_passes("the cause", searcher.find_cause, SECONDS)
         pause(trial, searcher)
 
-        kill(trial, replicas[REPLICAS[-1]])
+        kill(release, replicas[REPLICAS[-1]])
         searcher.missing = REPLICAS[-1:]
         find(first, SERVICES[:-1])
         find(fail_request([*REPLICAS[:-1], REPLICAS[1]]), SERVICES)

@@ -1,17 +1,18 @@
 """Upgrades, rollbacks and the change of storage class, all while the backends are down."""
 
+import os
 import re
 from pathlib import Path
 
 import documents
-from kube import ROOT
-from release import CHART, TIMEOUT, Release
+from kube import ROOT, wait_for
+from release import CHART, TIMEOUT, Release, is_ready
 from testkit.checks import Failed, expect
-from traffic import Backend, Sender
+from traffic import Backend, Sender, Writer
 from trial import Skipped, Trial, scenario
 
-# This commit is the release 0.2.0.
-EARLIER = "30eee2b"
+# The default is the release 0.2.0.
+EARLIER = os.environ.get("BULKHEAD_OLD_REVISION", "30eee2b")
 
 
 def earlier_chart(trial: Trial) -> Path:
@@ -24,11 +25,11 @@ def earlier_chart(trial: Trial) -> Path:
     return trial.directory / "helm/bulkhead"
 
 
-def upgrade_from_earlier(trial: Trial) -> tuple[Release, Backend]:
+def upgrade_from_earlier(trial: Trial, *flags: str) -> tuple[Release, Backend]:
     chart = earlier_chart(trial)
-    trial.create_namespace()
+    trial.create_namespace(level="privileged" if flags else "restricted")
     backend, release = Backend(trial, is_up=False), Release(trial)
-    release.install("alloy-gateway", chart=chart)
+    release.install("alloy-gateway", *flags, chart=chart)
     release.wait_for_replicas(2)
     trial.kubectl("scale", "statefulset/bulkhead", "--replicas=3")
     release.wait_for_replicas(3)
@@ -52,6 +53,32 @@ def upgrade(trial: Trial) -> None:
     release.wait_for_replicas(2)
     # The earlier chart's pods close their listeners before the Service has dropped them.
     sender.finish(may_fail=True)
+
+
+@scenario()
+def mixed_versions(trial: Trial) -> None:
+    """Old and new replicas hand their backlogs to each other, and the collectors are upgraded with theirs."""
+    release, backend = upgrade_from_earlier(trial, "--set=collector.enabled=true,collector.probe.hz=0")
+    sender, writer = Sender(trial, backend), Writer(trial, "writer")
+    trial.patch("StatefulSet", "bulkhead", {"spec": {"updateStrategy": {"type": "OnDelete", "rollingUpdate": None}}})
+    release.upgrade(f"images.gateway.tag={trial.settings.tag},images.probe.tag={trial.settings.tag}")
+
+    def scale(replicas: int) -> None:
+        sender.send_more()
+        trial.kubectl("scale", "statefulset/bulkhead", f"--replicas={replicas}")
+        wait_for(f"{replicas} replicas", lambda: [*map(is_ready, release.pods().values())] == [True] * replicas)
+
+    # A new replica leaves the old ones, and then an old one leaves the new ones.
+    scale(4)
+    scale(3)
+    for pod in ("bulkhead-0", "bulkhead-1"):
+        release.replace(pod)
+    scale(2)
+    release.wait_for_replicas(2)
+    trial.kubectl("rollout", "status", "daemonset/bulkhead-collector", TIMEOUT)
+    written = writer.stop()
+    sender.finish(may_fail=True)
+    backend.count({"pod logs": {writer.key: written}})
 
 
 @scenario()

@@ -2,9 +2,14 @@
 
 use super::checker::Checker;
 use super::names::namespaces;
+use super::scrape::rules;
 use super::scrape::{INTERVAL_MAX, INTERVAL_MIN};
 use crate::validate::join;
 use crate::{Config, LabelSelector};
+use model::names::Names;
+use std::time::Duration;
+
+const WAIT_FOR_PODS_MAX: Duration = Duration::from_secs(30 * 86_400);
 
 pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
     if let Some(kubernetes) = &config.kubernetes {
@@ -27,6 +32,12 @@ pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
     }
     if let Some(pods) = &scrape.annotated_pods {
         checker.within("scrape.annotated_pods.interval", pods.interval, INTERVAL_MIN, INTERVAL_MAX);
+        let allows_utf8 = pods.names == Names::Utf8;
+        rules(checker, "scrape.annotated_pods.relabel", &pods.relabel, allows_utf8);
+        rules(checker, "scrape.annotated_pods.metric_relabel", &pods.metric_relabel, allows_utf8);
+    }
+    if let Some(kubernetes) = &config.kubernetes {
+        checker.within("kubernetes.wait_for_pods", kubernetes.wait_for_pods, Duration::ZERO, WAIT_FOR_PODS_MAX);
     }
     if config.kubernetes.is_none() && !checker.is_tainted("kubernetes") {
         for path in scrape.kubernetes_sections() {

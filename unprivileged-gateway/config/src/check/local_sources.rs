@@ -96,7 +96,12 @@ fn probe(config: &Config, checker: &mut Checker<'_>) {
         }
         return;
     }
+    // A core reads no files itself, but these sections choose the labels of the lines that its edges send.
+    let of_edges: &[&str] = if config.receive.edge.is_some() { &["logs.pods", "logs.files"] } else { &[] };
     for path in ["logs.pods", "logs.files", "logs.docker", "profiles.cpu"] {
+        if of_edges.contains(&path) {
+            continue;
+        }
         if sources(config).iter().any(|(source, _)| *source == path) && !checker.is_tainted("probe") {
             let message = format!("`{path}` requires the probe, but there is no `probe` section");
             checker.warning(path, message, "add `probe: {}`, or remove this section");

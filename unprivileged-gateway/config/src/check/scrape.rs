@@ -184,7 +184,7 @@ fn job_settings(checker: &mut Checker<'_>, path: &str, name: &str, requested: &S
     }
 }
 
-fn rules(checker: &mut Checker<'_>, path: &str, rules: &[Relabel], allows_utf8: bool) {
+pub(super) fn rules(checker: &mut Checker<'_>, path: &str, rules: &[Relabel], allows_utf8: bool) {
     for (at, rule) in rules.iter().enumerate() {
         if let Err(bad) = Rules::with_utf8(&[rule.rule()], allows_utf8) {
             let help = match Rules::with_utf8(&[rule.rule()], true) {

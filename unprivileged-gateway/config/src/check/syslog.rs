@@ -5,6 +5,7 @@ use super::names::is_name;
 use crate::{Config, SyslogAuth, SyslogReceiver, nearest};
 use model::quantity::print_size;
 use model::signal::Signal;
+use std::time::Duration;
 
 /// RFC 5424 requires that receivers accept messages of this size.
 const MESSAGE_BYTES_MIN: u64 = 480;
@@ -20,6 +21,12 @@ pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
         check_addresses(syslog, &section, checker);
         check_limits(syslog, &section, checker);
         check_senders(syslog, &section, checker);
+        checker.within(
+            &format!("{section}.shutdown_delay"),
+            syslog.shutdown_delay,
+            Duration::ZERO,
+            Duration::from_secs(60),
+        );
         syslog.with_label_keys(|keys| keys.check(&section, checker));
         for (label, field) in syslog.field_labels.iter().flatten() {
             check_field(&format!("{section}.field_labels.{label}"), field, checker);

@@ -4,10 +4,13 @@
 //! the watches connect, and retry forever. [`WatchRateLimit`] guards against a server that closes every watch
 //! immediately, since `kube` would then open hundreds of watches per second.
 
-use super::transport::{self, TransportError};
+use super::transport::{self, ResponseBody, TransportError};
+use bytes::Bytes;
 use config::Api;
 use futures_util::future::BoxFuture;
+use futures_util::{StreamExt, TryFutureExt};
 use http::{Request, Response};
+use http_body_util::{BodyExt, BodyStream, StreamBody};
 use kube::client::{Body, ConfigExt};
 use kube::config::{InClusterError, KubeConfigOptions, Kubeconfig};
 use kube::{Client, Config};
@@ -16,6 +19,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
+use tokio::sync::watch;
 use tokio::time::Instant;
 use tower::{BoxError, Layer, Service, ServiceBuilder};
 
@@ -92,13 +96,13 @@ async fn read_kubeconfig(path: &Path) -> Result<Config, BoxError> {
 /// Returns a client for single requests. The error is for users.
 pub async fn plain_client(kubernetes: &config::Kubernetes) -> Result<Client, ClientError> {
     match find(kubernetes).await? {
-        ApiLocation::At(found) => client(*found, Duration::ZERO, Arc::new(|_| ())),
+        ApiLocation::At(found) => client(*found, Duration::ZERO, Arc::new(|_| None)),
         ApiLocation::Off(why) => Err(ClientError::Unused(why)),
     }
 }
 
-/// A callback that receives the [`watch_id`] of every watch that is opened.
-pub(super) type Opened = Arc<dyn Fn(&str) + Send + Sync>;
+/// Is called with the ID of each watch that has been opened. A change of the returned receiver ends its response.
+pub(super) type Opened = Arc<dyn Fn(&str) -> Option<watch::Receiver<()>> + Send + Sync>;
 
 /// Returns the path and the field selector, which identify the requests of one watch.
 pub(super) fn watch_id(uri: &http::Uri) -> String {
@@ -118,6 +122,16 @@ pub(super) fn client(mut config: Config, min_interval: Duration, opened: Opened)
         .layer(config.extra_headers_layer().map_err(unusable)?)
         .service(transport);
     Ok(Client::new(service, config.default_namespace))
+}
+
+/// Ends a response at the next renewal. `kube` ignores an incomplete last event, and asks for it again.
+fn until_renewed<B>(body: B, renewal: Option<watch::Receiver<()>>) -> ResponseBody
+where
+    B: hyper::body::Body<Data = Bytes, Error = BoxError> + Send + 'static,
+{
+    let Some(mut renewal) = renewal else { return body.boxed_unsync() };
+    let renewed = async move { drop(renewal.changed().await) };
+    StreamBody::new(BodyStream::new(body).take_until(renewed)).boxed_unsync()
 }
 
 struct WatchRateLimitLayer {
@@ -152,11 +166,11 @@ where
     S: Service<Request<Body>, Response = Response<B>>,
     S::Future: Send + 'static,
     S::Error: 'static,
-    B: Send + 'static,
+    B: hyper::body::Body<Data = Bytes, Error = BoxError> + Send + 'static,
 {
-    type Response = Response<B>;
+    type Response = Response<ResponseBody>;
     type Error = S::Error;
-    type Future = BoxFuture<'static, Result<Response<B>, S::Error>>;
+    type Future = BoxFuture<'static, Result<Self::Response, S::Error>>;
 
     fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
         self.inner.poll_ready(cx)
@@ -165,7 +179,7 @@ where
     fn call(&mut self, request: Request<Body>) -> Self::Future {
         let query = request.uri().query().unwrap_or_default();
         if !query.split('&').any(|pair| pair == "watch=true") {
-            return Box::pin(self.inner.call(request));
+            return Box::pin(self.inner.call(request).map_ok(|response| response.map(BodyExt::boxed_unsync)));
         }
         let id = watch_id(request.uri());
         let now = Instant::now();
@@ -177,10 +191,8 @@ where
         Box::pin(async move {
             let response = response.await?;
             tokio::time::sleep_until(due).await;
-            if response.status().is_success() {
-                opened(&id);
-            }
-            Ok(response)
+            let renewal = response.status().is_success().then(|| opened(&id)).flatten();
+            Ok(response.map(|body| until_renewed(body, renewal)))
         })
     }
 }

@@ -8,6 +8,7 @@ pub mod events;
 pub mod status;
 
 mod client;
+mod confirm;
 mod identity;
 mod job_publisher;
 mod pod_feed;
@@ -39,11 +40,14 @@ use pods::PodIndex;
 use secrets::SecretCache;
 use std::sync::Arc;
 use std::time::Duration;
+use telemetry::kubernetes::KubernetesSnapshot;
 use watch::Watch;
 use watch_set::WatchSet;
 
 /// The retry interval when the API's settings cannot be read.
 const SETTINGS_RETRY_INTERVAL: Duration = Duration::from_secs(30);
+/// A working watch ends every wait sooner.
+const NOTABLE_WAIT: Duration = Duration::from_secs(5);
 
 /// The indexes and registries that the watches update.
 #[derive(Clone, Default)]
@@ -56,16 +60,36 @@ pub struct WatchOutputs {
 }
 
 impl WatchOutputs {
+    /// Returns the state of the watches, and of the records that wait for them. It is called every second, so it also
+    /// tells the index about missing permissions.
+    pub fn snapshot(&self) -> KubernetesSnapshot {
+        self.pods.set_forbidden(self.status.is_metadata_forbidden());
+        let waiting = self.pods.waiting().filter(|waiting| waiting.duration >= NOTABLE_WAIT);
+        let mut snapshot = self.status.snapshot();
+        let is_unlisted = !snapshot.server.is_empty() && !self.pods.is_listed() && self.status.awaited().is_none();
+        snapshot.waiting_for_pods_ms = waiting.filter(|it| !it.has_given_up).map(|it| it.duration.as_millis() as u64);
+        snapshot.is_without_pods = waiting.map_or(is_unlisted, |waiting| waiting.has_given_up);
+        snapshot
+    }
+
+    /// Returns the reason why `/-/ready` should wait.
+    pub fn awaited(&self) -> Option<String> {
+        let why = "records wait for the first list of pods, on which a rule depends (kubernetes.wait_for_pods)";
+        self.pods.must_wait_for_list().then(|| why.to_owned()).or_else(|| self.status.awaited())
+    }
+
     /// Returns the callback for a watch that was opened or reopened.
     fn opened(&self, feed: &PodFeed) -> client::Opened {
-        let ids = feed.scopes.iter().map(|scope| watch::id::<wire::Pods>(scope.namespace.as_deref(), &scope.fields));
         let outputs = self.clone();
-        let pod_watch_ids = ids.collect::<Vec<_>>();
+        let pod_watch_ids = feed.watch_ids();
+        let renewals = feed.renewals.clone();
         Arc::new(move |id| {
+            let renewal = pod_watch_ids.iter().any(|known| known == id).then(|| renewals.subscribe());
             outputs.status.opened(id);
-            if pod_watch_ids.iter().any(|known| known == id) {
+            if renewal.is_some() {
                 outputs.pods.watched(true);
             }
+            renewal
         })
     }
 }
@@ -89,7 +113,8 @@ pub async fn run(config: &WatchSettings, outputs: WatchOutputs, clients: LookupC
     let has_all_pods = feed.scopes.iter().any(|scope| scope.fields.is_empty())
         || scrape.scrapeconfigs.is_some()
         || scrape.kubernetes.values().any(has_pods);
-    let (outputs, _metadata_tasks) = pod_metadata::start(config, &client, outputs, delays, has_all_pods);
+    let (outputs, mut tasks) = pod_metadata::start(config, &client, outputs, delays, has_all_pods);
+    tasks.spawn(confirm::run(outputs.pods.clone(), outputs.status.clone(), feed.watch_ids(), feed.renewals.clone()));
     let watch = |fields: String| Watch { client: client.clone(), fields, delays, status: outputs.status.clone() };
     if providers.is_empty() {
         let feed = &feed;
@@ -118,11 +143,13 @@ async fn connect(
 ) -> Option<Client> {
     let kubernetes = config.kubernetes.as_ref()?;
     let mut reported = String::new();
+    outputs.pods.set_api_off(false);
     loop {
         let why = match client::find(kubernetes).await {
             Ok(ApiLocation::Off(why)) => {
                 tracing::info!("the Kubernetes API is not used: {why}");
                 outputs.status.unused();
+                outputs.pods.set_api_off(true);
                 return None;
             }
             Ok(ApiLocation::At(mut found)) => {
@@ -139,7 +166,7 @@ async fn connect(
         };
         outputs.status.unused();
         if why != reported {
-            tracing::warn!("cannot use the Kubernetes API: {why}; retrying, and running without it meanwhile");
+            tracing::warn!("cannot use the Kubernetes API: {why}; retrying");
             reported = why;
             outputs.pods.watched(false);
         }

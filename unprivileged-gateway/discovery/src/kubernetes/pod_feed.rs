@@ -3,10 +3,11 @@
 //! It runs in the watches' own tasks, so that a record never waits for scrape jobs to be built.
 
 use super::settings::WatchSettings;
-use super::watch::WatchEvent;
+use super::watch::{self, WatchEvent};
 use crate::object_cache::Resource;
 use crate::object_cache::{ObjectCache, Store};
 use crate::provider::{Needs, Scope};
+use crate::wire;
 use parking_lot::Mutex;
 use pods::PodIndex;
 use pods::object::Pod;
@@ -18,6 +19,8 @@ pub(super) struct PodFeed {
     pub(super) scopes: BTreeSet<Scope>,
     /// The pods of all watches. With several namespaces they must be merged, since the index takes one complete list.
     merged: Mutex<Merged>,
+    /// A change ends the responses of the watches, which are then opened again.
+    pub(super) renewals: tokio::sync::watch::Sender<()>,
 }
 
 struct Merged {
@@ -40,7 +43,12 @@ impl PodFeed {
         let mut needs = Needs::default();
         needs.watch(Resource::Pods, &kubernetes.namespaces, &fields);
         let merged = Merged { pods: ObjectCache::default(), pending: needs.scopes.clone() };
-        PodFeed { index, scopes: needs.scopes, merged: Mutex::new(merged) }
+        PodFeed { index, scopes: needs.scopes, merged: Mutex::new(merged), renewals: Default::default() }
+    }
+
+    /// Returns the names under which the client reports the watches as opened.
+    pub(super) fn watch_ids(&self) -> Vec<String> {
+        self.scopes.iter().map(|scope| watch::id::<wire::Pods>(scope.namespace.as_deref(), &scope.fields)).collect()
     }
 
     /// Applies an event of the watch of `scope`.

@@ -115,7 +115,7 @@ fn own_pod() -> (String, String) {
 }
 
 fn connect(api: Box<kube::Config>) -> Result<Client, ClientError> {
-    client::client(*api, Duration::ZERO, Arc::new(|_| ()))
+    client::client(*api, Duration::ZERO, Arc::new(|_| None))
 }
 
 /// Returns the pods that match `selector`, except this one and terminated ones. The error is for users.

@@ -31,6 +31,10 @@ struct WatchState {
     id: String,
     objects: usize,
     trouble: Option<String>,
+    is_forbidden: bool,
+    /// Whether it needs a list, or is reading one.
+    is_listing: bool,
+    opened_at: Option<tokio::time::Instant>,
 }
 
 impl Inner {
@@ -91,7 +95,18 @@ impl Status {
         inner.snapshot.kinds.entry(plural).or_default().kind = kind;
         inner.watches_started += 1;
         let number = inner.watches_started;
-        inner.watches.insert(number, WatchState { plural, id, objects: 0, trouble: None });
+        inner.watches.insert(
+            number,
+            WatchState {
+                plural,
+                id,
+                objects: 0,
+                trouble: None,
+                is_forbidden: false,
+                is_listing: true,
+                opened_at: None,
+            },
+        );
         WatchStatus { status: self.clone(), number, kind, plural }
     }
 
@@ -100,8 +115,29 @@ impl Status {
         let mut inner = self.0.lock();
         let numbers: Vec<u64> = inner.watches.iter().filter(|(_, watch)| watch.id == id).map(|(at, _)| *at).collect();
         for number in numbers {
+            inner.watches.entry(number).and_modify(|watch| watch.opened_at = Some(tokio::time::Instant::now()));
             inner.recovered(number);
         }
+    }
+
+    /// Returns the time since which all of these watches have been open, or `None` if one fails or reads a list.
+    pub(super) fn open_since(&self, ids: &[String]) -> Option<tokio::time::Instant> {
+        let inner = self.0.lock();
+        let since = |id: &String| {
+            let watch = inner.watches.values().find(|watch| watch.id == *id)?;
+            watch.opened_at.filter(|_| !watch.is_listing && watch.trouble.is_none())
+        };
+        ids.iter().map(since).min()?
+    }
+
+    /// Whether a permission is missing for a kind from which records get their metadata.
+    pub(super) fn is_metadata_forbidden(&self) -> bool {
+        let is_forbidden = |watch: &WatchState| watch.is_forbidden && watch.trouble.is_some();
+        self.0
+            .lock()
+            .watches
+            .values()
+            .any(|it| ["pods", "namespaces", "nodes"].contains(&it.plural) && is_forbidden(it))
     }
 
     /// Records how many monitors are served, and which were rejected.
@@ -134,13 +170,20 @@ impl WatchStatus {
     pub(super) fn works(&self, objects: usize) {
         let mut inner = self.status.0.lock();
         inner.snapshot.kinds.entry(self.plural).or_default().listed = true;
-        inner.watches.entry(self.number).and_modify(|watch| watch.objects = objects);
+        inner.watches.entry(self.number).and_modify(|watch| {
+            watch.objects = objects;
+            watch.is_listing = false;
+        });
         inner.recovered(self.number);
     }
 
     pub(super) fn fails(&self, trouble: &ListWatchError) {
         let mut inner = self.status.0.lock();
         let plural = self.plural;
+        inner.watches.entry(self.number).and_modify(|watch| {
+            watch.is_listing |= trouble.needs_new_list();
+            watch.is_forbidden = matches!(trouble, ListWatchError::Forbidden(_));
+        });
         if *trouble == ListWatchError::Outdated {
             return;
         }
@@ -151,9 +194,7 @@ impl WatchStatus {
             ListWatchError::Unreachable(why) => {
                 if !matches!(inner.snapshot.reach, ApiState::Unreachable(_)) {
                     let server = &inner.snapshot.server;
-                    tracing::warn!(
-                        "cannot reach the Kubernetes API at {server}: {why}; retrying, and running without it meanwhile"
-                    );
+                    tracing::warn!("cannot reach the Kubernetes API at {server}: {why}; retrying");
                 }
                 inner.snapshot.reach = ApiState::Unreachable(why.clone());
             }

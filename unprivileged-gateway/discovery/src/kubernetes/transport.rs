@@ -23,7 +23,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The read timeout if the caller has set none. The server itself ends a request after a minute.
 const DEFAULT_READ_TIMEOUT: Duration = Duration::from_secs(300);
 
-type ResponseBody = http_body_util::combinators::UnsyncBoxBody<Bytes, BoxError>;
+pub(super) type ResponseBody = http_body_util::combinators::UnsyncBoxBody<Bytes, BoxError>;
 
 /// The certificates for the API server cannot be used.
 #[derive(Debug, thiserror::Error)]

@@ -40,6 +40,8 @@ struct ContainerWire {
     image: String,
     #[serde(deserialize_with = "absent")]
     ports: Vec<ContainerPortWire>,
+    #[serde(rename = "restartPolicy", deserialize_with = "absent")]
+    restart_policy: String,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -120,6 +122,7 @@ fn container(wire: ContainerWire, init: bool, statuses: &mut [ContainerStatusWir
         name: wire.name,
         image: wire.image,
         init,
+        is_sidecar: init && wire.restart_policy == "Always",
     }
 }
 

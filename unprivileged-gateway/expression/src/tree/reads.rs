@@ -11,6 +11,8 @@ pub struct Reads {
     pub level: Level,
     /// Whether a path of OTTL reads the resource.
     pub has_resource_path: bool,
+    /// The attribute of the resource that each such path reads, or `None` if it may read any.
+    pub resource_keys: Vec<Option<String>>,
 }
 
 impl Reads {
@@ -25,11 +27,18 @@ impl Reads {
         self.names.extend(other.names);
         self.level = self.level.max(other.level);
         self.has_resource_path |= other.has_resource_path;
+        self.resource_keys.extend(other.resource_keys);
     }
 
     /// Whether anything but labels and attributes of single records is read.
     pub fn has_content(&self) -> bool {
         self.level > Level::Scope
+    }
+
+    /// Whether a label or an attribute may be read whose name passes a test.
+    pub fn has_any_key(&self, test: &dyn Fn(&str) -> bool) -> bool {
+        self.names.iter().flat_map(Name::keys).any(test)
+            || self.resource_keys.iter().any(|key| key.as_deref().is_none_or(test))
     }
 
     /// Whether any of the names may refer to the label or attribute `key`.
@@ -45,6 +54,12 @@ impl Reads {
             Expr::Path(path) => {
                 self.level = self.level.max(path.level);
                 self.has_resource_path |= path.level == Level::Resource;
+                if path.field == Field::ResourceAttributes {
+                    self.resource_keys.push(match path.keys.first() {
+                        Some(Expr::Text(key)) => Some(String::from_utf8_lossy(key).into_owned()),
+                        _ => None,
+                    });
+                }
             }
             Expr::Call(call) => self.level = self.level.max(call.function.level),
             _ => {}

@@ -7,6 +7,7 @@ use super::span_metrics::SpanMetricsTask;
 use crate::events::EventSettings;
 use crate::status::Status;
 use component::{Components, Endpoint, STOP_TIMEOUT, StartError, Supervisor, Threads};
+use config::Kubernetes;
 use config::{Config, ServiceGraph, SpanMetrics, Stage};
 use deliver::{DeliveryServices, DeliverySettings};
 use discovery::kubernetes;
@@ -144,9 +145,12 @@ impl Parts {
 
     /// Applies the plan of `config`, and returns the names of the parts that have changed. It blocks on the disk.
     pub async fn apply(&mut self, plan: Plan, config: &Config) -> Vec<String> {
-        let SharedServices { store, targets, .. } = &self.services;
+        let SharedServices { store, targets, watched, .. } = &self.services;
         let switch = || {
             store.reconfigure(config);
+            let rules = config.kubernetes.as_ref().map(Kubernetes::metadata_rules).unwrap_or_default();
+            watched.pods.chosen().announce_rules(&rules.into());
+            watched.pods.require(plan.stages.pod_needs(config));
             store.process(plan.stages);
             let needs_start_times = config.send.remote_write.values().any(|to| to.protocol == 2)
                 || config.send.otlp.values().any(|to| to.series);

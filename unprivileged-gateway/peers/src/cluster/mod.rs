@@ -90,9 +90,6 @@ pub struct HandOverInfo {
     pub backlog: Box<dyn Fn() -> (u64, u64) + Send + Sync>,
 }
 
-const LOST: &str = "the cluster has lost contact with it";
-const LEFT: &str = "it has left the cluster, and its records are no longer searched";
-
 /// A member that a query covers.
 pub(crate) struct OtherMember {
     pub(crate) name: String,
@@ -302,8 +299,11 @@ impl Cluster {
         all.iter().map(|info| (info.name.to_string(), SocketAddr::new(info.addr.ip(), info.hand_over))).collect()
     }
 
-    /// Returns the other members, and those that were recently lost. `with_departed` adds those that have left.
-    pub(crate) fn other_members(&self, with_departed: bool) -> Vec<OtherMember> {
+    pub(crate) fn name(&self) -> &str {
+        &self.0.me
+    }
+
+    pub(crate) fn present_members(&self) -> Vec<OtherMember> {
         let table = self.0.table.load();
         let present = table.members.iter().filter(|member| !member.is_self).map(|Member { info, .. }| OtherMember {
             name: info.name.to_string(),
@@ -314,15 +314,14 @@ impl Cluster {
             },
             is_leaving: info.state == MemberState::Terminating,
         });
+        present.collect()
+    }
+
+    /// Returns the names of the members with which contact was recently lost.
+    pub(crate) fn lost_members(&self) -> Vec<String> {
         let since_ms = telemetry::unix_ms().saturating_sub(MISSED_FOR.as_millis() as u64);
         let gone = self.0.event_log.lock().gone_since(since_ms).into_iter();
-        let gone = gone.filter(|event| with_departed || event.what == "lost").map(|event| OtherMember {
-            name: event.member.to_string(),
-            incarnation: event.at_ms,
-            address: Err(if event.what == "lost" { LOST } else { LEFT }.to_owned()),
-            is_leaving: false,
-        });
-        present.chain(gone).collect()
+        gone.filter(|event| event.what == "lost").map(|event| event.member.to_string()).collect()
     }
 
     /// Returns true if gossip uses the HTTP port.

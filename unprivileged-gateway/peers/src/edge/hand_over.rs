@@ -81,9 +81,9 @@ pub struct SuccessorConnection {
     pub name: String,
 }
 
-struct ShardConnection {
+pub(super) struct ShardConnection {
     endpoint: Endpoint,
-    connection: Connection,
+    pub(super) connection: Connection,
     control: SendStream,
     /// This stream is kept open, because closing it would end the connection.
     _responses: MessageReader<RecvStream>,
@@ -92,6 +92,7 @@ struct ShardConnection {
     successor: String,
     /// An earlier version makes no offers. It has the same destinations, or it would have refused the connection.
     offers: Option<Vec<Offer>>,
+    pub(super) takes_history: bool,
 }
 
 impl SuccessorConnection {
@@ -172,7 +173,7 @@ fn number_of(outgoing: &Outgoing<'_>) -> u8 {
 }
 
 impl ShardConnection {
-    async fn connect(
+    pub(super) async fn connect(
         at: SocketAddr,
         cluster_auth: &ClusterAuth,
         store: &Store,
@@ -235,11 +236,12 @@ impl ShardConnection {
             control,
             _responses: responses,
             held,
+            takes_history: welcome.takes_history,
             successor: welcome.name,
         })
     }
 
-    async fn finish(mut self, remains: Option<UndeliveredRest>) {
+    pub(super) async fn finish(mut self, remains: Option<UndeliveredRest>) {
         let reported = async {
             if let Some(remains) = remains {
                 let _ = self.control.write_all(&Message::Remains(remains).bytes(0)).await;

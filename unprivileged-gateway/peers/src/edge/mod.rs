@@ -9,6 +9,7 @@
 
 mod bundle;
 pub mod hand_over;
+pub(crate) mod history;
 mod message_reader;
 pub mod receive;
 pub mod send;

@@ -4,6 +4,8 @@
 //! before anything is sent to it. After an interruption, [`reconcile_after_restart`] queries the successors, so nothing
 //! is sent twice. [`LeavePlan`] and [`ReturnPlan`] make the decisions.
 //!
+//! The retained records follow the backlog, and the other members are told which of them have stayed behind.
+//!
 //! Limitation: if a successor is unreachable after a crash, the last second of the hand-over is delivered twice.
 
 pub use crate::orphans::OrphanedLogs;
@@ -11,7 +13,9 @@ pub use crate::orphans::OrphanedLogs;
 use crate::cluster::{Cluster, HandOverInfo};
 use crate::cluster_auth::ClusterAuth;
 use crate::edge::hand_over::{HandOverScope, SuccessorConnection};
+use crate::edge::history::HistorySender;
 use crate::edge::receive::{HandOverListenError, Listener, Parts};
+use crate::query::{Departure, Queries};
 use crate::wire::UndeliveredRest;
 use ::cluster::{HandOverOutcome, HandOverRecord, LeavePlan, LeaveStep, ReturnPlan, ReturnStep};
 use config::{Config, Transport};
@@ -21,6 +25,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
+use store::history::History;
 use store::{Store, VIEW};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
@@ -29,6 +34,8 @@ use tokio::time::{Instant, timeout_at};
 pub const GRACE: Duration = Duration::from_secs(25);
 /// The timeout for querying the desired number of replicas from the API server.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
+/// The time for telling the other members what has stayed behind.
+const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The name of the hand-over record in `storage.path`. Each line has an address and a name.
 const RECORD_FILE: &str = "handed-over";
 /// The total time that startup may wait for the recorded successors and for the local disk.
@@ -145,6 +152,7 @@ pub struct LeavingNode<'a> {
     pub cluster_auth: &'a ClusterAuth,
     /// The cluster's engine must still run, so that members that start from now on are found.
     pub cluster: &'a Cluster,
+    pub queries: &'a Queries,
     pub reason: LeaveReason,
 }
 
@@ -168,7 +176,12 @@ pub struct RecordsLost {
 impl LeavingNode<'_> {
     /// Hands over the backlog and logs the result. Fails if records will be lost with an ephemeral disk.
     pub async fn leave(&self, until: Instant) -> Result<KeepHandOverFile, RecordsLost> {
+        let mut histories = History::of(self.store);
         let (UndeliveredRest { records, bytes, .. }, unsure) = self.hand_over(until).await;
+        if records == 0 {
+            self.hand_over_history(&mut histories, until - ANNOUNCE_TIMEOUT).await;
+        }
+        self.announce(&histories).await;
         check_undelivered(self.config, self.store)?;
         if records > 0 {
             let path = self.config.storage.path.display();
@@ -179,6 +192,38 @@ impl LeavingNode<'_> {
             );
         }
         Ok(unsure)
+    }
+
+    /// Only one member is tried. A second one could get a part of a segment that the first has too.
+    async fn hand_over_history(&self, histories: &mut [History], until: Instant) {
+        let successors = self.reason.rank_successors(self.cluster.successors());
+        let Some(successor) = successors.into_iter().find(|successor| !successor.is_leaving) else { return };
+        if histories.iter().all(|history| history.segments().is_empty()) {
+            return;
+        }
+        let sender = HistorySender { cluster_auth: self.cluster_auth, store: self.store, name: &self.config.node.name };
+        match sender.send(successor.at, histories, until).await {
+            Ok(()) => tracing::info!("handed the retained records over to {}", successor.name),
+            Err(why) => {
+                tracing::warn!("searches will miss retained records that {} has not taken: {why}", successor.name)
+            }
+        }
+        if let Err(error) = self.store.save_handed_over(histories) {
+            tracing::warn!(%error, "cannot note the hand-over; if this volume returns, its records count twice");
+        }
+    }
+
+    async fn announce(&self, histories: &[History]) {
+        let now_ms = telemetry::unix_ms();
+        let missing_until_ms = histories.iter().map(|history| history.missing_until_ms(now_ms)).max();
+        let departure = Departure {
+            name: self.config.node.name.clone(),
+            life: self.cluster.incarnation(),
+            missing_until_ms: missing_until_ms.unwrap_or(now_ms),
+            is_disk_lost: self.config.storage.ephemeral && missing_until_ms.is_some(),
+        };
+        // A member that does not hear of it names all of this one's records as missing.
+        let _ = tokio::time::timeout(ANNOUNCE_TIMEOUT, self.queries.announce(self.cluster, departure)).await;
     }
 
     async fn hand_over(&self, until: Instant) -> (UndeliveredRest, KeepHandOverFile) {

@@ -3,6 +3,7 @@
 //! The node that a user asks finds all others ([`walk`]), and each of them responds only for itself. Members are
 //! reached over QUIC with the cluster key ([`members`]). Edges and collectors are reached over the connection that they
 //! have opened ([`links`]), through the node that holds it. [`quic`] and [`http2`] carry the messages of [`wire`].
+//! The [`roster`] remembers the nodes that are away.
 //!
 //! Invariants: a node responds only on a connection for which its own configuration allows that, and the [`Handler`]
 //! decides which requests it runs. Every response is read as soon as it arrives, so that it never occupies the receive
@@ -12,12 +13,16 @@ pub mod http2;
 pub(crate) mod links;
 pub(crate) mod members;
 pub(crate) mod quic;
+mod roster;
+mod roster_keeper;
 #[cfg(test)]
 mod tests;
 mod walk;
 mod wire;
 
 pub use crate::wire::Signals;
+pub(crate) use roster::Departure;
+pub use roster::Past;
 pub use walk::{Reach, Reply};
 pub use wire::{ApiRequest, RESPONSE_BYTES_MAX};
 
@@ -56,6 +61,7 @@ struct Inner {
     /// Requests run on this runtime, and not on the thread that sends an edge's records.
     handler: OnceLock<(Handle, Handler)>,
     links: Links,
+    roster: parking_lot::Mutex<roster::Roster>,
     running: Semaphore,
     memory: Arc<Semaphore>,
     walks: walk::WalkLimits,
@@ -81,6 +87,7 @@ impl Queries {
             cluster_auth,
             handler: OnceLock::new(),
             links: Links::default(),
+            roster: Default::default(),
             running: Semaphore::new(RUNNING_MAX),
             memory: Arc::new(Semaphore::new(MEMORY_BYTES)),
             walks: walk::WalkLimits::default(),
@@ -114,7 +121,12 @@ impl Queries {
             return self.call(&channel, &request).await;
         }
         let Some(request) = request.api else {
-            let listing = Listing { node: self.0.node.clone(), links: self.links().list() };
+            let roster = request.wants_roster.then(|| self.0.roster.lock().clone());
+            if let Some(mut departure) = request.departure {
+                departure.name = wire::shown(&departure.name);
+                self.0.roster.lock().depart(departure, telemetry::unix_ms());
+            }
+            let listing = Listing { node: self.0.node.clone(), links: self.links().list(), roster };
             return wire::success(serde_json::to_vec(&listing).map_err(|e| e.to_string())?.into()).await;
         };
         let _turn = self.0.running.acquire().await;

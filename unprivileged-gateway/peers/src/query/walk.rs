@@ -5,6 +5,7 @@
 //! asked by the shortest route, is not missed at one gateway while it is connected to another, and ends a loop.
 
 use super::links::LINKS_MAX;
+use super::roster::{Gap, Past};
 use super::wire::{self, ApiRequest, Link, Listing, Request};
 use super::{Channel, Queries, RESPONSE_TIMEOUT, Signals, members};
 use crate::cluster::{Cluster, OtherMember};
@@ -24,6 +25,10 @@ const REQUESTS_MAX: usize = 16;
 const LISTING_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a node that could not list its links is skipped, unless it restarts or reconnects.
 const SKIPPED_FOR: Duration = Duration::from_secs(20);
+const LOST: &str = "the cluster has lost contact with it";
+const LEFT: &str = "it has left the cluster";
+const NOT_CONNECTED: &str = "it is not connected";
+const OTHER_DISK: &str = "it has started with another disk";
 /// The length of a node ID in hexadecimal digits.
 const ID_BYTES: usize = 32;
 
@@ -34,8 +39,8 @@ pub struct Reach {
     pub cluster: Option<Cluster>,
     /// An edge that forwards all of these signals is omitted, because its core has counted them.
     pub counted: Option<Signals>,
-    /// Whether the query is about the past, for which a member that has recently left is missing.
-    pub with_departed: bool,
+    /// This is set for a query of earlier records, which lacks the nodes that have gone since.
+    pub past: Option<Past>,
 }
 
 #[derive(Debug)]
@@ -113,7 +118,7 @@ impl Queries {
             missing: BTreeMap::new(),
         };
         let mut task = JoinSet::new();
-        task.spawn(walk.run(reach.cluster, reach.with_departed));
+        task.spawn(walk.run(reach.cluster, reach.past));
         let next = |(mut receiver, task): (mpsc::Receiver<Reply>, JoinSet<()>)| async {
             Some((receiver.recv().await?, (receiver, task)))
         };
@@ -143,7 +148,7 @@ impl Queries {
     }
 
     async fn send(&self, route: &Route, api: Option<ApiRequest>) -> Result<Bytes, String> {
-        let request = Request { via: route.via.clone(), api };
+        let request = Request { via: route.via.clone(), api, ..Request::default() };
         match &route.member {
             Some(channel) => self.call(channel, &request).await,
             None => self.clone().run(request).await,
@@ -156,13 +161,13 @@ async fn within(limit: Duration, response: impl Future<Output = Result<Bytes, St
 }
 
 impl Walk {
-    async fn run(mut self, cluster: Option<Cluster>, with_departed: bool) {
+    async fn run(mut self, cluster: Option<Cluster>, past: Option<Past>) {
         let queries = self.queries.clone();
         let here = Route { member: None, via: Vec::new() };
         let mut links = queries.links().list();
         links.retain(|link| cluster.is_some() || link.forwards.is_some());
         self.note(&here, links);
-        for member in cluster.iter().flat_map(|cluster| cluster.other_members(with_departed)) {
+        for member in cluster.iter().flat_map(Cluster::present_members) {
             let name = member.name.clone();
             let life = (member.name.clone(), member.incarnation);
             let forwards = Signals::default();
@@ -171,7 +176,7 @@ impl Walk {
             self.enqueue(Node { name, life, forwards, member, route, has_listed: false });
         }
         if self.waiting.is_empty() && self.found.is_empty() {
-            return;
+            return self.name_missing(cluster, past).await;
         }
         let _turn = queries.0.walks.turns.acquire().await;
         let mut running = JoinSet::new();
@@ -199,7 +204,7 @@ impl Walk {
                     let why = format!("the query failed on this gateway: {error}");
                     return self.reply("other nodes".to_owned(), Signals::default(), Err(why)).await;
                 }
-                None => return self.name_missing().await,
+                None => return self.name_missing(cluster, past).await,
             }
         }
     }
@@ -219,7 +224,7 @@ impl Walk {
         self.unlisted -= 1;
         let parse = |body: Bytes| serde_json::from_slice(&body).map_err(|e| format!("its response is invalid: {e}"));
         match body.and_then(parse) {
-            Ok(Listing { node: id, links }) => {
+            Ok(Listing { node: id, links, .. }) => {
                 // Gossip does not carry the IDs of members, and a member can also be an edge of another one.
                 if node.member.is_some() {
                     self.seen.insert(id);
@@ -228,7 +233,7 @@ impl Walk {
                 node.has_listed = true;
                 self.waiting.push_back(node);
             }
-            Err(_) if node.member.is_some_and(|member| member.is_leaving) => {}
+            Err(_) if node.member.is_some_and(|member| member.is_leaving) => drop(self.present.remove(&node.name)),
             Err(why) => self.reply(node.name, node.forwards, Err(wire::shown(&why))).await,
         }
     }
@@ -264,6 +269,7 @@ impl Walk {
             let forwards = link.forwards.unwrap_or_default();
             if self.counted.is_some_and(|counted| forwards.contains(counted)) {
                 self.seen.insert(id);
+                self.present.insert(link.name);
             } else if link.error.is_some() {
                 self.missing.entry(id).or_insert(link);
             } else if self.seen.insert(id.clone()) {
@@ -275,15 +281,33 @@ impl Walk {
         }
     }
 
-    async fn name_missing(&self) {
+    async fn name_missing(&self, cluster: Option<Cluster>, past: Option<Past>) {
+        let own_name = cluster.as_ref().map(Cluster::name);
+        let is_present = |name: &str| self.present.contains(name) || Some(name) == own_name;
+        let past = past.filter(|_| cluster.is_some());
+        let gaps = past.map(|past| self.queries.0.roster.lock().gaps(&past, telemetry::unix_ms(), is_present));
+        let mut gaps = gaps.unwrap_or_default();
         // A node that has lost its disk returns with another ID, and an old edge has an ID for each of its shards.
         let is_replaced = |link: &Link| link.is_lost && self.present.contains(&link.name);
-        let mut named = BTreeSet::new();
-        for (id, link) in &self.missing {
-            if !self.seen.contains(id) && !is_replaced(link) && named.insert((&link.name, &link.error)) {
-                let why = link.error.clone().unwrap_or_default();
-                self.reply(link.name.clone(), link.forwards.unwrap_or_default(), Err(why)).await;
-            }
+        let links = self.missing.iter().filter(|(id, link)| !self.seen.contains(*id) && !is_replaced(link));
+        let mut missing: BTreeMap<(String, String), Signals> = links
+            .map(|(_, link)| {
+                ((link.name.clone(), link.error.clone().unwrap_or_default()), link.forwards.unwrap_or_default())
+            })
+            .collect();
+        let lost = cluster.iter().flat_map(Cluster::lost_members).filter(|name| !is_present(name));
+        missing.extend(lost.map(|name| ((name, LOST.to_owned()), Signals::default())));
+        for ((name, why), forwards) in missing {
+            let why = gaps.remove(&name).map_or(why.clone(), |gap| with_period(&why, &gap));
+            self.reply(name, forwards, Err(why)).await;
+        }
+        for (name, gap) in gaps {
+            let why = match gap.is_member {
+                _ if is_present(&name) => OTHER_DISK,
+                true => LEFT,
+                false => NOT_CONNECTED,
+            };
+            self.reply(wire::shown(&name), Signals::default(), Err(with_period(why, &gap))).await;
         }
     }
 
@@ -291,4 +315,13 @@ impl Walk {
         // This task is aborted when the receiver is dropped.
         let _ = self.replies.send(Reply { name, forwards, body }).await;
     }
+}
+
+fn with_period(why: &str, Gap { period_ms, .. }: &Gap) -> String {
+    let time = |ms: u64| jiff::Timestamp::from_second((ms / 1000) as i64).unwrap_or_default();
+    format!(
+        "{why}; this affects the time from {} to {}",
+        time(period_ms.start),
+        time(period_ms.end.saturating_add(999))
+    )
 }

@@ -1,5 +1,6 @@
 //! The messages of queries, as specified in `docs/wire.md`. Each request has one response.
 
+use super::roster::{Departure, Roster};
 use crate::wire::{HOPS_MAX, Signals};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -21,6 +22,11 @@ pub(super) struct Request {
     pub(super) via: Vec<String>,
     /// Without this, the response is a [`Listing`].
     pub(super) api: Option<ApiRequest>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) wants_roster: bool,
+    /// The sender leaves the cluster.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) departure: Option<Departure>,
 }
 
 /// A request of the HTTP API, which has no body.
@@ -37,6 +43,8 @@ pub struct ApiRequest {
 pub(super) struct Listing {
     pub(super) node: String,
     pub(super) links: Vec<Link>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) roster: Option<Roster>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -52,9 +60,16 @@ pub(super) struct Link {
     pub(super) is_lost: bool,
 }
 
+impl Link {
+    /// Whether it is a collector that can be asked now.
+    pub(super) fn is_collector(&self) -> bool {
+        self.forwards.is_none() && self.error.is_none()
+    }
+}
+
 impl Request {
     pub(super) fn encode(&self) -> Bytes {
-        serde_json::to_vec(self).expect("a request has only strings").into()
+        serde_json::to_vec(self).expect("a request has only strings and numbers").into()
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Result<Request, String> {

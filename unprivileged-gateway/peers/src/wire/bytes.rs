@@ -95,6 +95,7 @@ impl Message {
                 out.extend(welcome.bundles.to_le_bytes());
                 out.push(welcome.takes_reports.into());
                 out.extend(welcome.offers.into_iter().flat_map(u16::to_le_bytes));
+                out.extend(welcome.offers.map(|_| u8::from(welcome.takes_history)));
                 2
             }
             Message::Leaving(leaving) => {
@@ -273,6 +274,7 @@ impl Fields<'_> {
                 bundles: if self.0.is_empty() { 0 } else { self.u32()? },
                 takes_reports: self.u8() == Some(1),
                 offers: if self.0.is_empty() { None } else { Some(u16::from_le_bytes(self.take()?)) },
+                takes_history: self.u8() == Some(1),
             }),
             3 => Message::Leaving(match self.u8()? {
                 0 => GoAway::Aged,
@@ -362,6 +364,7 @@ mod tests {
                 bundles: 9,
                 takes_reports: true,
                 offers: Some(2),
+                takes_history: true,
             }),
             Message::Offer(Offer { signal: Signal::Traces, id: DestinationId::new("otlp", "a"), was: "b".into() }),
             Message::Leaving(GoAway::Aged),
@@ -462,6 +465,7 @@ mod tests {
             name,
             bundles: 0,
             takes_reports: false,
+            takes_history: false,
             offers: None,
         });
         let Ok((Message::Welcome(read), 0)) = read(&message.bytes(0)) else { panic!("cannot decode the message") };

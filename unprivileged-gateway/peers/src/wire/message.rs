@@ -86,6 +86,8 @@ pub struct Welcome {
     pub takes_reports: bool,
     /// The number of [`Message::Offer`]s that follow the positions of a hand-over. Earlier versions make no offers.
     pub offers: Option<u16>,
+    /// Whether it takes the retained records of a leaving member. It is sent only with `offers`.
+    pub takes_history: bool,
 }
 
 /// Announces that the core stops reading, acknowledges its synced frames and closes the connection.

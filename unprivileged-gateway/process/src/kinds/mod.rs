@@ -21,7 +21,7 @@ use crate::lines::LineView;
 use crate::otlp::GroupPass;
 use crate::series::SeriesView;
 use crate::{Action, CompileOptions, ErrorMode, Pairs};
-use expression::Condition;
+use expression::{Condition, Reads};
 use logs::parse::Parser;
 use model::edit::EditError;
 use std::sync::Arc;
@@ -34,6 +34,11 @@ pub(crate) trait StageKind: std::fmt::Debug + Send + Sync {
     /// Returns the condition that a record must meet to be dropped, in addition to `where`.
     fn drop_condition(&self) -> Option<&Condition> {
         None
+    }
+
+    /// Returns the fields whose values decide what it does, in addition to those of `where`.
+    fn reads(&self) -> Reads {
+        self.drop_condition().map(Condition::reads).unwrap_or_default()
     }
 
     /// Returns the effect on a selected record that stays as it is.

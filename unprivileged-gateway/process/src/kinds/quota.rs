@@ -13,6 +13,7 @@ use crate::lines::LineView;
 use crate::otlp::GroupPass;
 use crate::series::{self, SeriesView};
 use crate::tally::RuleTally;
+use expression::Reads;
 use expression::{Arena, Draft, Name, Record};
 use model::edit::{EditError, FieldEdit};
 use parking_lot::Mutex;
@@ -145,6 +146,10 @@ impl Quota {
 }
 
 impl StageKind for Quota {
+    fn reads(&self) -> Reads {
+        Reads { names: self.names.clone(), ..Reads::default() }
+    }
+
     fn can_drop(&self) -> bool {
         !self.settings.refuses
     }

@@ -11,6 +11,7 @@ use crate::lines::LineView;
 use crate::otlp::GroupPass;
 use crate::series::SeriesView;
 use crate::{Pairs, StageSignal};
+use expression::Reads;
 use logs::cri::Stream;
 use metrics::relabel::{Rule, Rules};
 use model::edit::{EditError, FieldEdit, last};
@@ -20,19 +21,26 @@ use model::proto::otlp::{instrumentation_scope, metric, resource};
 use std::collections::BTreeMap;
 
 #[derive(Debug)]
-pub(super) struct Relabel(Rules);
+pub(super) struct Relabel(Rules, Reads);
 
 impl Relabel {
     pub(super) fn new(rules: &[Rule], check: &mut StageValidator<'_>) -> Relabel {
-        Relabel(Rules::new(rules).unwrap_or_else(|error| {
+        let sources = rules.iter().flat_map(|rule| &rule.source_labels);
+        let reads = Reads { resource_keys: sources.cloned().map(Some).collect(), ..Reads::default() };
+        let compiled = Rules::new(rules).unwrap_or_else(|error| {
             let help = "the keys and their meaning are those of Prometheus' relabel_configs";
             check.error(&format!("relabel.{}", error.at), format!("cannot be used: {}", error.why), help);
             Rules::default()
-        }))
+        });
+        Relabel(compiled, reads)
     }
 }
 
 impl StageKind for Relabel {
+    fn reads(&self) -> Reads {
+        self.1.clone()
+    }
+
     fn can_drop(&self) -> bool {
         true
     }

@@ -9,6 +9,7 @@ use crate::lines::LineView;
 use crate::name::WrittenName;
 use crate::otlp::{AttributeRewrite, GroupPass, List};
 use crate::series::SeriesView;
+use expression::Reads;
 use model::edit::EditError;
 
 #[derive(Debug)]
@@ -24,6 +25,10 @@ impl Rename {
 }
 
 impl StageKind for Rename {
+    fn reads(&self) -> Reads {
+        Reads { names: self.0.iter().map(|written| written.name.clone()).collect(), ..Reads::default() }
+    }
+
     fn can_drop(&self) -> bool {
         false
     }

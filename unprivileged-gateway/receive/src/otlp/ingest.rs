@@ -15,6 +15,7 @@ use http::{Request, Response, StatusCode, header};
 use http_body::Body;
 use http_body_util::Full;
 use model::envelope::{CONTENT_TYPE, FrameKind, IntakeMetadata, QUERY};
+use model::pod_metadata::MetadataTarget;
 use model::signal::Signal;
 use std::fmt::Display;
 use std::net::IpAddr;
@@ -80,10 +81,10 @@ where
     let length = body.len() as u64;
     memory.shrink_to(length);
     let received_at = now_ns();
-    if shared.labels_profiles().await
-        && let Some(labelled) = shared.attribute(sender, body.len(), |finder| with_chosen_labels(finder, &query)).await
-    {
-        query = labelled;
+    if shared.labels_profiles().await {
+        let find = |finder: &mut PodFinder<'_>| with_chosen_labels(finder, &query);
+        let labelled = shared.attribute(MetadataTarget::Profiles, sender, body.len(), find).await;
+        query = labelled.map_err(|refusal| RequestError::Refused(refusal, 1))?.unwrap_or(query);
     }
     let intake_meta = IntakeMetadata {
         received_at,

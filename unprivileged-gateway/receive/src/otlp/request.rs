@@ -20,7 +20,7 @@ use std::sync::Arc;
 use store::budget::Budget;
 use store::enrich::otlp::RequestMetadata;
 use store::enrich::{Attributor, PodFinder, Sender};
-use store::intake::{IncomingFrame, Intake};
+use store::intake::{IncomingFrame, Intake, Refusal};
 use store::profiles::LabelledProfile;
 use store::{enrich, profiles};
 use telemetry::now_ns;
@@ -86,10 +86,10 @@ impl<I: Intake> ReceiverContext<I> {
         repair: Option<Repair>,
         mut memory: RequestMemory,
     ) -> Result<Accepted, RequestError> {
-        let (kind, request) = match signal {
-            Signal::Logs => (FrameKind::OtlpLogs, RequestKind::Logs),
-            Signal::Traces => (FrameKind::OtlpTraces, RequestKind::Traces),
-            Signal::Metrics => (FrameKind::OtlpMetrics, RequestKind::Metrics),
+        let (kind, request, target) = match signal {
+            Signal::Logs => (FrameKind::OtlpLogs, RequestKind::Logs, MetadataTarget::OtlpLogs),
+            Signal::Traces => (FrameKind::OtlpTraces, RequestKind::Traces, MetadataTarget::OtlpTraces),
+            Signal::Metrics => (FrameKind::OtlpMetrics, RequestKind::Metrics, MetadataTarget::OtlpMetrics),
             Signal::Profiles => return self.offer_profiles(source, sender, &tenant, &bytes, memory).await,
         };
         let Validated { items, bytes, repair } =
@@ -102,8 +102,10 @@ impl<I: Intake> ReceiverContext<I> {
         let length = bytes.len() as u64;
         memory.shrink_to(length + original.as_ref().map_or(0, |original| original.len() as u64));
         let received_at = now_ns();
+        let found =
+            self.attribute(target, sender, bytes.len(), |finder| enrich::otlp::metadata(finder, signal, &bytes));
         let RequestMetadata { resources, promoted } =
-            self.attribute(sender, bytes.len(), |finder| enrich::otlp::metadata(finder, signal, &bytes)).await;
+            found.await.map_err(|refusal| RequestError::Refused(refusal, items))?;
         let intake_meta = IntakeMetadata {
             received_at,
             peer: sender.address.to_string(),
@@ -126,13 +128,15 @@ impl<I: Intake> ReceiverContext<I> {
     /// Runs `work` to find the pods of a request of `bytes` bytes, and counts how they were found.
     pub(super) async fn attribute<T: Default>(
         &self,
+        target: MetadataTarget,
         sender: Sender,
         bytes: usize,
         work: impl Fn(&mut PodFinder<'_>) -> T,
-    ) -> T {
-        let Some((result, counts)) = self.attributor.attribute(sender, bytes, work).await else { return T::default() };
+    ) -> Result<T, Refusal> {
+        let found = self.attributor.attribute_for(target, sender, bytes, work).await?;
+        let Some((result, counts)) = found else { return Ok(T::default()) };
         self.counters.attributed(&counts);
-        result
+        Ok(result)
     }
 
     /// Pushed profiles get only the values of `kubernetes.metadata`, so without any their pod is not looked up.
@@ -160,7 +164,9 @@ impl<I: Intake> ReceiverContext<I> {
                 |profile: &LabelledProfile| profile.gzip.capacity() + enrich::profiles::size_of_labels(&profile.labels);
             let held = request.len() + converted.iter().map(size).sum::<usize>();
             memory.shrink_to((held + enrich::profiles::ADDED_BYTES_MAX) as u64);
-            let missing = self.attribute(sender, held, |finder| enrich::profiles::of_request(finder, &converted)).await;
+            let find = |finder: &mut PodFinder<'_>| enrich::profiles::of_request(finder, &converted);
+            let missing = self.attribute(MetadataTarget::Profiles, sender, held, find).await;
+            let missing = missing.map_err(|refusal| RequestError::Refused(refusal, converted.len() as u32))?;
             for (profile, labels) in converted.iter_mut().zip(missing) {
                 profile.labels.extend(labels);
             }

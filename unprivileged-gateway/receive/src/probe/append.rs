@@ -6,6 +6,7 @@ use super::containers;
 use super::files::{ChunkContext, LogFile};
 use super::records::{BuiltFrame, Chunk, OpenRecords};
 use super::session::Disconnect;
+use super::stacks;
 use super::stream_queue::{AppendedTotals, Gap, QueuedFrame};
 use bytes::Bytes;
 use ipc::Closed;
@@ -26,7 +27,7 @@ const PIECE_BYTES_MIN: usize = 4 << 10;
 
 /// The reason why a frame stays at the front of the queue.
 pub(super) enum BlockedReason {
-    /// The metadata of the frame's pod may arrive in a moment.
+    /// The metadata of the frame's pod has not arrived yet.
     AwaitsMetadata,
     Refused(Refusal),
     Lost(Disconnect),
@@ -56,7 +57,15 @@ impl AppendAttempt<'_> {
                 self.bytes(file, offset, bytes, chunk_context)
             }
             QueuedFrame::Close { file, closed, chunk_context } => self.close(file, closed, chunk_context),
-            QueuedFrame::Window { seq, start, pieces, unreadable } => self.window(*seq, *start, pieces, *unreadable),
+            QueuedFrame::Window { origin, .. } if origin.must_wait(self.names.pods()) => {
+                Err(BlockedReason::AwaitsMetadata)
+            }
+            QueuedFrame::Window { seq, start, origin, pieces, unreadable } => {
+                for piece in pieces.iter_mut() {
+                    piece.intake_meta.enrichment = stacks::labels(origin, self.names.pods());
+                }
+                self.window(*seq, *start, pieces, *unreadable)
+            }
         }
     }
 

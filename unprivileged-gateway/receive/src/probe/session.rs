@@ -3,7 +3,7 @@
 use super::containers::ContainerRules;
 use super::files::{AnnouncedFiles, ChunkContext, Sources};
 use super::inbox::{FrameError, FrameReader, ReceivedFrame};
-use super::stacks::{self, WindowContext};
+use super::stacks::{self, WindowContext, WindowOrigin};
 use super::status::ProbeState;
 use super::stream_queue::{Gap, QueuedFrame, StreamQueue, Synced};
 use super::window_check::WindowCheck;
@@ -333,8 +333,6 @@ impl<S: AsyncRead + AsyncWrite> Session<'_, S> {
         let from = WindowContext {
             start: self.start,
             seq,
-            node: &self.context.node,
-            pods: self.context.lines.pods(),
             connections: self.context.probe_state.connections(),
             received_at: now_ns(),
         };
@@ -346,7 +344,8 @@ impl<S: AsyncRead + AsyncWrite> Session<'_, S> {
                 (Default::default(), true)
             }
         };
-        self.profiles.push(QueuedFrame::Window { seq, start: self.start, pieces, unreadable }, permit);
+        let origin = Box::new(WindowOrigin::new(head, &self.context.node));
+        self.profiles.push(QueuedFrame::Window { seq, start: self.start, origin, pieces, unreadable }, permit);
         Ok(())
     }
 

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use ipc::Stacks;
 use ipc::stacks::{self, Table};
 use model::envelope::{FrameKind, IntakeMetadata};
+use model::pod_metadata::MetadataTarget;
 use model::signal::Signal;
 use pods::PodIndex;
 use pprof::{Limits, Location, Mapping, ProfileHeader, Stack, Tables};
@@ -28,13 +29,36 @@ pub(super) struct Window {
     pub(super) pieces: Vec<IncomingFrame>,
 }
 
+/// What the labels of a window are made of. They are added when it is appended, because it may wait for its pod.
+pub(super) struct WindowOrigin {
+    container: String,
+    pod_uid: String,
+    comm: String,
+    off_cpu: bool,
+    node: String,
+}
+
+impl WindowOrigin {
+    pub(super) fn new(head: &Stacks, node: &str) -> WindowOrigin {
+        let Stacks { container, pod_uid, comm, off_cpu, .. } = head;
+        WindowOrigin {
+            container: container.clone(),
+            pod_uid: pod_uid.clone(),
+            comm: comm.clone(),
+            off_cpu: *off_cpu,
+            node: node.to_owned(),
+        }
+    }
+
+    pub(super) fn must_wait(&self, pods: &PodIndex) -> bool {
+        !self.pod_uid.is_empty() && pods.must_wait_for_uid(MetadataTarget::Profiles, &self.pod_uid)
+    }
+}
+
 /// The metadata that a window is appended with.
 pub(super) struct WindowContext<'a> {
     pub(super) start: [u8; 16],
     pub(super) seq: u64,
-    /// The node's name, which becomes a label.
-    pub(super) node: &'a str,
-    pub(super) pods: &'a PodIndex,
     pub(super) connections: &'a ConnectionNumbers,
     /// The time at which the window was received, in Unix nanoseconds.
     pub(super) received_at: u64,
@@ -55,7 +79,6 @@ pub(super) fn window(head: &Stacks, bulk: &[u8], from: &WindowContext<'_>, limit
         processes: head.processes.iter().map(|p| (p.tgid, p.comm.as_str())).collect(),
     };
     let pieces = build(&header, head, &table, limits)?;
-    let labels = labels(head, from);
     let sender = |end: &ipc::Connection| Some((from.connections.find(end.local, end.remote_port)?, end.tgid));
     let senders: Vec<(u64, u32)> = head.connections.iter().filter_map(sender).collect();
     let resident_kib: Vec<(u32, u32)> = head.processes.iter().filter_map(|p| Some((p.tgid, p.resident_kib?))).collect();
@@ -67,7 +90,6 @@ pub(super) fn window(head: &Stacks, bulk: &[u8], from: &WindowContext<'_>, limit
         intake_meta: IntakeMetadata {
             received_at: from.received_at,
             peer: PEER.into(),
-            enrichment: labels.clone(),
             senders: senders.clone(),
             resident_kib: resident_kib.clone(),
             ..IntakeMetadata::default()
@@ -129,10 +151,10 @@ fn kind(kind: stacks::LocationKind) -> pprof::LocationKind {
 }
 
 /// Returns the series labels of a window. The service is named after the container, or else after the program.
-fn labels(head: &Stacks, from: &WindowContext<'_>) -> Vec<(String, String)> {
-    let known = enrich::stacks::container(from.pods, &head.container, &head.pod_uid);
-    let id = head.container.get(..CONTAINER_DIGITS).unwrap_or(&head.container);
-    let service = match (&known, head.comm.as_str(), id) {
+pub(super) fn labels(origin: &WindowOrigin, pods: &PodIndex) -> Vec<(String, String)> {
+    let known = enrich::stacks::container(pods, &origin.container, &origin.pod_uid);
+    let id = origin.container.get(..CONTAINER_DIGITS).unwrap_or(&origin.container);
+    let service = match (&known, origin.comm.as_str(), id) {
         (Some(known), ..) => {
             known.service.clone().unwrap_or_else(|| format!("ebpf/{}/{}", known.namespace, known.container))
         }
@@ -141,9 +163,9 @@ fn labels(head: &Stacks, from: &WindowContext<'_>) -> Vec<(String, String)> {
         (None, _, id) => format!("ebpf/container/{id}"),
     };
     let mut labels = vec![
-        ("__name__", if head.off_cpu { pprof::OFF_CPU } else { pprof::CPU }),
+        ("__name__", if origin.off_cpu { pprof::OFF_CPU } else { pprof::CPU }),
         ("service_name", &service),
-        ("node", from.node),
+        ("node", &origin.node),
     ];
     match &known {
         Some(known) => labels.extend([
@@ -151,7 +173,7 @@ fn labels(head: &Stacks, from: &WindowContext<'_>) -> Vec<(String, String)> {
             ("pod", &*known.pod),
             ("container", known.container.as_str()),
         ]),
-        None => labels.extend([("container_id", id), ("pod_uid", head.pod_uid.as_str())]),
+        None => labels.extend([("container_id", id), ("pod_uid", origin.pod_uid.as_str())]),
     }
     for (name, value) in known.iter().flat_map(|known| &known.chosen) {
         if labels.iter().all(|(own, _)| own != name) {

@@ -8,6 +8,7 @@ use super::append::{AppendAttempt, BlockedReason};
 use super::files::{ChunkContext, LogFile};
 use super::records::OpenRecords;
 use super::session::Disconnect;
+use super::stacks::WindowOrigin;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use ipc::Closed;
@@ -49,6 +50,7 @@ pub(super) enum QueuedFrame {
     Window {
         seq: u64,
         start: [u8; 16],
+        origin: Box<WindowOrigin>,
         pieces: VecDeque<store::intake::IncomingFrame>,
         unreadable: bool,
     },

@@ -4,7 +4,8 @@
 //! for a static pod, its uid in the API. The first chunk of a file may arrive before the watch reports the pod. It then
 //! waits briefly, because lines with and without `app` would form two streams.
 //!
-//! Waiting delays later lines, so it is suspended for a while after a timeout.
+//! Waiting delays later lines, so it is suspended for a while after a timeout. If a rule depends on the pod, every
+//! chunk waits until the pod is known or has turned out not to exist.
 
 use super::names;
 use logs::file::{POD_NAME, POD_UID, PodLogPath};
@@ -70,6 +71,14 @@ impl LogFileMetadata {
     /// Returns whether a chunk received at `since` should keep waiting for its pod's metadata. `first` marks the first
     /// chunk of a file; later chunks do not wait for an unknown pod.
     pub fn should_wait(&mut self, file: &PodLogPath, first: bool, since: Instant) -> bool {
+        if self.pods.is_required(MetadataTarget::PodLogs) {
+            let must_wait = self.pods.must_wait_for_uid(MetadataTarget::PodLogs, &file.uid);
+            if first && !must_wait && self.pods.by_uid(&file.uid).is_none() {
+                let PodLogPath { namespace, pod, .. } = file;
+                tracing::warn!(namespace, pod, "the pod of a log file is unknown, so rules do not see its labels");
+            }
+            return must_wait;
+        }
         let is_late = || first && self.pods.is_watched() && self.pods.by_uid(&file.uid).is_none();
         if !(self.pods.is_expected() || is_late()) {
             return false;

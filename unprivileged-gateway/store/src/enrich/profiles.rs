@@ -92,7 +92,7 @@ mod tests {
         };
         let profiles: Vec<_> = profiles.iter().map(profile).collect();
         let sender = Sender::new([10, 0, 0, 1].into(), Via::Direct);
-        PodFinder::run(&pods, sender, None, &|finder| of_request(finder, &profiles)).0
+        PodFinder::run(&pods, sender, None, false, &|finder| of_request(finder, &profiles)).0
     }
 
     #[test]

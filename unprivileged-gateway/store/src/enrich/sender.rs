@@ -47,6 +47,8 @@ pub struct PodFinder<'a> {
     /// Whether a resource lacks a pod that may be starting, or the id of a container that may have been restarted.
     needs_starting_pod: bool,
     needs_container: bool,
+    /// The pods that were found, if a rule depends on them.
+    pub(super) found: Option<Vec<Arc<Pod>>>,
 }
 
 enum Named {
@@ -65,6 +67,7 @@ impl<'a> PodFinder<'a> {
         pods: &'a PodIndex,
         sender: Sender,
         waiting_since: Option<Instant>,
+        is_required: bool,
         work: &impl Fn(&mut PodFinder<'_>) -> T,
     ) -> (T, PodFinder<'a>) {
         let mut finder = PodFinder {
@@ -78,11 +81,12 @@ impl<'a> PodFinder<'a> {
             had_starting_pods: pods.has_starting_pods(),
             needs_starting_pod: false,
             needs_container: false,
+            found: is_required.then(Vec::new),
         };
         let result = work(&mut finder);
         if finder.counts.count(Attribution::ByAddress) > 0 && finder.has_seen_other_origin() {
             let (result, mut retried) =
-                PodFinder::run(pods, Sender { via: Via::Forwarded, ..sender }, waiting_since, work);
+                PodFinder::run(pods, Sender { via: Via::Forwarded, ..sender }, waiting_since, is_required, work);
             retried.needs_container = finder.needs_container;
             return (result, retried);
         }
@@ -99,6 +103,11 @@ impl<'a> PodFinder<'a> {
         !self.needs_container && !self.needs_starting_pod
     }
 
+    /// Whether a resource lacks a pod that a failing watch may have missed.
+    pub(super) fn may_lack_pod(&self) -> bool {
+        self.needs_starting_pod || self.counts.count(Attribution::UnknownPod) > 0
+    }
+
     /// Whether the connection's address was a pod's until a moment ago.
     pub(super) fn is_contested(&self) -> bool {
         matches!(self.peer, Some(Some(AddressOwner::Contested)))
@@ -110,6 +119,9 @@ impl<'a> PodFinder<'a> {
             Ok((pod, how)) => {
                 (self.needs_starting_pod, self.needs_container) = needs_before;
                 self.counts.add(how);
+                if let Some(found) = &mut self.found {
+                    found.push(pod.clone());
+                }
                 if how != Attribution::ByAddress {
                     self.named = match &self.named {
                         Named::None => Named::One(pod.clone()),

@@ -3,9 +3,14 @@
 //! The kubelet reports a pod's address and its containers' ids about a second after they have begun to run. A request
 //! waits for at most [`pods::WAIT_MAX`], and the pod index decides how often an address may do so. Waiting requests
 //! keep their memory, so together they may hold only a small part of the budget.
+//!
+//! If a rule depends on the pod, a request is refused while the API server cannot say who has sent it.
 
 use super::sender::{PodFinder, Sender};
-use pods::PodIndex;
+use crate::append::unavailable;
+use crate::intake::{Refusal, RefusalReason};
+use model::pod_metadata::MetadataTarget;
+use pods::{PodIndex, Subject};
 use std::time::Duration;
 use telemetry::attribution::{PodWait, RequestAttribution};
 use tokio::sync::Semaphore;
@@ -17,6 +22,10 @@ const BUDGET_DIVISOR: u64 = 8;
 const REQUEST_BYTES_MIN: usize = 8 << 10;
 /// In a busy cluster the index changes all the time. A request is examined again at most this often.
 const RETRY_INTERVAL: Duration = Duration::from_millis(25);
+
+/// A working watch is opened again within this time. Senders usually give up after 10 s.
+const REQUIRED_WAIT_MAX: Duration = Duration::from_secs(5);
+const REQUIRED_RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Finds the pods of the requests of one receiver.
 pub struct Attributor {
@@ -35,6 +44,55 @@ impl Attributor {
         &self.pods
     }
 
+    /// Like [`Attributor::attribute`], but fails if a rule for these records depends on a pod that is still unknown.
+    pub async fn attribute_for<T>(
+        &self,
+        target: MetadataTarget,
+        sender: Sender,
+        bytes: usize,
+        work: impl Fn(&mut PodFinder<'_>) -> T,
+    ) -> Result<Option<(T, RequestAttribution)>, Refusal> {
+        if !self.pods.is_required(target) {
+            return Ok(self.attribute(sender, bytes, work).await);
+        }
+        // The wait is boxed to keep the future of an ordinary request small.
+        Box::pin(self.wait_until_known(target, sender, bytes, &work)).await.map(Some)
+    }
+
+    async fn wait_until_known<T>(
+        &self,
+        target: MetadataTarget,
+        sender: Sender,
+        bytes: usize,
+        work: &impl Fn(&mut PodFinder<'_>) -> T,
+    ) -> Result<(T, RequestAttribution), Refusal> {
+        let pods = &self.pods;
+        pods.listed().await;
+        let since = Instant::now();
+        let mut permit = None;
+        loop {
+            let (result, mut finder) = PodFinder::run(pods, sender, permit.is_some().then_some(since), true, work);
+            let lacks_pod = finder.may_lack_pod() && pods.must_wait_for(Subject::Address(sender.address));
+            let lacks_object = finder.found.iter().flatten().any(|pod| pods.must_wait_for_objects(target, Some(pod)));
+            let lacks_list = !pods.is_watched() && pods.must_wait_for_list();
+            if !lacks_pod && !lacks_object && !lacks_list {
+                if finder.may_find_more() && permit.is_none() {
+                    return Ok(self.wait(sender, bytes, result, finder, work).await);
+                }
+                let outcome = if finder.is_complete() { PodWait::Found } else { PodWait::NotFound };
+                finder.counts.wait = permit.map(|_| outcome);
+                return Ok((result, finder.counts));
+            }
+            permit = permit.or_else(|| self.waiting_bytes.try_acquire_many(weight(bytes)).ok());
+            if permit.is_none() || !pods.is_watched() || since.elapsed() >= REQUIRED_WAIT_MAX {
+                let message =
+                    "a rule depends on the sender's pod, which the Kubernetes API has not reported yet; retry";
+                return Err(unavailable(RefusalReason::UnknownPod, message.to_owned()));
+            }
+            tokio::time::sleep(REQUIRED_RETRY_INTERVAL).await;
+        }
+    }
+
     /// Runs `work` on a request of `bytes` bytes, and repeats it while the watch may still report a missing pod.
     ///
     /// Without Kubernetes the result is `None`, for the cost of two atomic loads.
@@ -49,7 +107,7 @@ impl Attributor {
         if !pods.has_source() {
             return None;
         }
-        let (result, finder) = PodFinder::run(pods, sender, None, &work);
+        let (result, finder) = PodFinder::run(pods, sender, None, false, &work);
         if !finder.may_find_more() {
             return Some((result, finder.counts));
         }
@@ -68,15 +126,14 @@ impl Attributor {
         let pods = &self.pods;
         let since = Instant::now();
         let Some(until) = pods.begin_wait(sender.address) else { return (result, finder.counts) };
-        let weight = u32::try_from(bytes.max(REQUEST_BYTES_MIN)).unwrap_or(u32::MAX);
-        let Ok(_permit) = self.waiting_bytes.try_acquire_many(weight) else {
+        let Ok(_permit) = self.waiting_bytes.try_acquire_many(weight(bytes)) else {
             finder.counts.wait = Some(PodWait::NoMemory);
             return (result, finder.counts);
         };
         let mut changes = pods.changes();
         loop {
             let now = Instant::now();
-            (result, finder) = PodFinder::run(pods, sender, Some(since), work);
+            (result, finder) = PodFinder::run(pods, sender, Some(since), false, work);
             if !finder.may_find_more() || !pods.is_watched() || now >= until {
                 break;
             }
@@ -90,4 +147,8 @@ impl Attributor {
         finder.counts.wait = Some(if finder.is_complete() { PodWait::Found } else { PodWait::NotFound });
         (result, finder.counts)
     }
+}
+
+fn weight(request_bytes: usize) -> u32 {
+    u32::try_from(request_bytes.max(REQUEST_BYTES_MIN)).unwrap_or(u32::MAX)
 }

@@ -8,6 +8,7 @@
 
 mod error;
 pub mod files;
+mod pod_needs;
 pub mod sample;
 
 pub use error::{ParserError, StagesError};

@@ -11,6 +11,11 @@ export type SignalName = 'logs' | 'traces' | 'metrics' | 'profiles';
 export type EventData = StatusResponse | LogsEvent | TracesEvent;
 /** The watches of the Kubernetes API. `state` is `off` if Kubernetes is not configured or was not found. */
 export type KubernetesSnapshot = {
+  /**
+   * Whether records are stored without their pods, because the API server has not reported them. It is
+   * omitted if false.
+   */
+  is_without_pods?: boolean;
   /** The watches, by the plural name of their kind. */
   kinds: { [k: string]: WatchedKind };
   /** The number of ServiceMonitors and PodMonitors in use. */
@@ -18,6 +23,8 @@ export type KubernetesSnapshot = {
   rejected: RejectedMonitor[];
   /** The URL of the API server. It is empty if there is none. */
   server: string;
+  /** How long records have been waiting for pods on which a rule depends. It is omitted if none wait. */
+  waiting_for_pods_ms?: number | null;
 } & KubernetesSnapshot1;
 export type KubernetesSnapshot1 =
   { state: 'off' } | { state: 'connecting' } | { state: 'reachable' } | { state: 'unreachable'; why: string };

@@ -172,7 +172,9 @@ impl Catalog {
                     },
                 };
                 before.clone_from(&entry);
-                all.push(Indexed { log: log.clone(), segment, entry });
+                if !log.is_handed_over(segment.seqs.end - 1) {
+                    all.push(Indexed { log: log.clone(), segment, entry });
+                }
             }
         }
         Ok(Some(all))

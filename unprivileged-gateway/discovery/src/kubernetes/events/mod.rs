@@ -119,7 +119,7 @@ impl<S: EventSink> EventReader<S> {
                 Ok(ApiLocation::At(mut found)) => {
                     let retries = self.timing.retries;
                     found.read_timeout = Some(retries.silence_max());
-                    if let Ok(client) = client::client(*found, retries.watches, Arc::new(|_| ())) {
+                    if let Ok(client) = client::client(*found, retries.watches, Arc::new(|_| None)) {
                         return Some(client);
                     }
                 }

@@ -73,6 +73,9 @@ fn node_selector(rules: &[MetadataRule], node: &str, has_all_pods: bool) -> Stri
 async fn follow<const NODES: bool>(watch: Watch, pods: PodIndex, changes: watch::Sender<()>) {
     let object = Reduced::<NODES>::OBJECT;
     let feed = |event: WatchEvent<Meta>| {
+        if !matches!(event, WatchEvent::Interrupted(_)) {
+            pods.objects_arrived();
+        }
         match event {
             WatchEvent::Listed { all, .. } => pods.chosen().replace_all(object, &all),
             WatchEvent::Changed(change) => match change.new {

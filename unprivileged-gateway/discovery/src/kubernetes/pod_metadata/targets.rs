@@ -29,6 +29,9 @@ pub(super) async fn label(
     let mut objects = changes.subscribe();
     let _ =
         tokio::time::timeout(FIRST_LISTS_TIMEOUT, objects.wait_for(|()| !pods.chosen().is_awaited())).await.map(drop);
+    while pods.is_required(target) && pods.must_wait_for_objects(target, None) {
+        let _ = tokio::time::timeout(FIRST_LISTS_TIMEOUT, objects.changed()).await;
+    }
     let mut labeller = Labeller { selection, jobs: HashMap::new() };
     let mut objects_changed = false;
     loop {

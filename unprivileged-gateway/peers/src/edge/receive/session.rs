@@ -189,6 +189,7 @@ async fn serve(
         bundles: context.bundles(),
         takes_reports: matches!(context.listener, PeerAuth::Edges(_)),
         offers: offers.as_ref().map(|offers| u16::try_from(offers.len()).unwrap_or(u16::MAX)),
+        takes_history: offers.is_some(),
     });
     if let Err(e) = control.out.write_all(&welcome.bytes(0)).await {
         return e.to_string();

@@ -34,6 +34,8 @@ const DISK_TIMEOUT: Duration = Duration::from_secs(10);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long appended frames may take to be synced when the stream ends.
 const SETTLE_MAX: Duration = Duration::from_secs(2);
+/// The space for a leaving member's history is checked whenever this much has arrived.
+const HISTORY_CHECK_BYTES: u64 = 256 << 10;
 /// The retry delay if the WAL gives none.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 /// The retry delay for a signal that has no destination here.
@@ -86,6 +88,7 @@ struct SignalReceiver {
     acked: u64,
     appended: VecDeque<UnsyncedFrames>,
     unsynced: u64,
+    history_bytes: u64,
     front: Option<PendingFrame>,
     /// The remaining frames of a bundle, with its permit.
     bundle: Option<(BundleReader, Option<Permit>)>,
@@ -142,6 +145,7 @@ pub(super) async fn run(
         acked: begin.next,
         appended: VecDeque::new(),
         unsynced: 0,
+        history_bytes: 0,
         front: None,
         bundle: None,
         begin,
@@ -276,6 +280,7 @@ impl SignalReceiver {
                         ..refused(Reason::UnacceptableFrame, Duration::ZERO, hop_limit_message())
                     }));
                 }
+                self.check_space_for_history(frame, front.payload.len() as u64)?;
                 match self.relay(frame, &front.payload) {
                     Ok(new) => {
                         let bytes = front.payload.len() as u64;
@@ -295,6 +300,20 @@ impl SignalReceiver {
             }
         }
         Ok(())
+    }
+
+    fn check_space_for_history(&mut self, frame: &Frame, bytes: u64) -> Result<(), End> {
+        let before = self.history_bytes;
+        self.history_bytes += bytes;
+        let is_due = before == 0 || before / HISTORY_CHECK_BYTES < self.history_bytes / HISTORY_CHECK_BYTES;
+        if !self.waiting.is_history() || !is_due {
+            return Ok(());
+        }
+        // No record is at risk, so this is not counted as a refusal.
+        let checked = self.context.store.check_space_for_history(self.signal, before);
+        checked.map_err(|refusal| {
+            End::Refused(Refused { at: frame.seq, ..refused(Reason::Full, RETRY_AFTER, refusal.message) })
+        })
     }
 
     fn relay(&self, frame: &Frame, payload: &[u8]) -> Result<bool, Refusal> {

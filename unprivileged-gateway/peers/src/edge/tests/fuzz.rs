@@ -25,6 +25,7 @@ fn arbitrary_stream() {
             name: String::new(),
             bundles: 9,
             takes_reports: true,
+            takes_history: true,
             offers: None,
         }),
         Message::Begin(Begin { signal: 2, epoch, first: 5, next: 6, last: 9 }),

@@ -101,6 +101,7 @@ pub(super) async fn welcome(edge: &Connection, bundles: u32) -> SendStream {
         name: "played".into(),
         bundles,
         takes_reports: false,
+        takes_history: false,
         offers: None,
     };
     control.write_all(&Message::Welcome(welcome).bytes(0)).await.expect("the write succeeds");

@@ -150,6 +150,14 @@ fn step(statement: &Statement, result: Result<Option<bool>, Fault>, draft: &Draf
 }
 
 impl StageKind for Transform {
+    fn reads(&self) -> Reads {
+        let mut reads = Reads::default();
+        for statement in &self.statements {
+            reads.add(statement.reads());
+        }
+        reads
+    }
+
     fn can_drop(&self) -> bool {
         false
     }

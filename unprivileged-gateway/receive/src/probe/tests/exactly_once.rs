@@ -132,13 +132,10 @@ fn a_window_too_large_for_one_profile_is_stored_in_pieces_and_each_piece_once() 
     let (head, mut table) = window(3, 1);
     table.stacks = (0..100).map(|n| Stack { count: n + 1, ..table.stacks[0].clone() }).collect();
     let mut names = empty_metadata();
-    let pods = names.pods().clone();
     let from = super::super::stacks::WindowContext {
         connections: &Default::default(),
         start: [1; 16],
         seq: 3,
-        node: "n",
-        pods: &pods,
         received_at: 1,
     };
     let limits = pprof::Limits { samples: 30, ..Default::default() };
@@ -158,6 +155,7 @@ fn a_window_too_large_for_one_profile_is_stored_in_pieces_and_each_piece_once() 
         let item = super::super::stream_queue::QueuedFrame::Window {
             seq: 3,
             start: [1; 16],
+            origin: Box::new(super::super::stacks::WindowOrigin::new(&head, "n")),
             pieces: pieces.into(),
             unreadable: false,
         };

@@ -52,7 +52,8 @@ fn text(set: &[u8]) -> String {
 
 fn names(pods: &PodIndex, signal: Signal, peer: &str, resources: &[&[(&str, &str)]]) -> Vec<String> {
     let bytes = request(resources);
-    let (table, _) = PodFinder::run(pods, direct(peer), None, &|finder| metadata(finder, signal, &bytes).resources);
+    let (table, _) =
+        PodFinder::run(pods, direct(peer), None, false, &|finder| metadata(finder, signal, &bytes).resources);
     (0..resources.len()).map(|i| text(table.of(i))).collect()
 }
 
@@ -68,7 +69,7 @@ fn uids(finder: &mut PodFinder<'_>, resources: &[&[(&str, &str)]]) -> String {
 
 /// Returns the uids of the resources' pods, followed by the results that were counted.
 fn attributed(pods: &PodIndex, sender: Sender, resources: &[&[(&str, &str)]]) -> String {
-    let (uids, finder) = PodFinder::run(pods, sender, None, &|finder| uids(finder, resources));
+    let (uids, finder) = PodFinder::run(pods, sender, None, false, &|finder| uids(finder, resources));
     let counted = Attribution::ALL.into_iter().filter(|result| finder.counts.count(*result) > 0);
     format!("{uids} {}", counted.map(Attribution::name).collect::<Vec<_>>().join(" "))
 }
@@ -234,7 +235,7 @@ fn addresses_of_nodes_and_hops_identify_no_pod() {
 async fn nothing_is_added_without_kubernetes_or_to_an_invalid_request() {
     assert!(Attributor::new(PodIndex::default(), 0).attribute(direct(PEER), 1, |_| ()).await.is_none());
     for bytes in [&b"\xff"[..], b"\x0a\x05\x0a\x03\x0a\x01\xff", b"\x0a\xff", b"\x08\x01"] {
-        PodFinder::run(&cluster(), direct(PEER), None, &|finder| metadata(finder, Signal::Traces, bytes));
+        PodFinder::run(&cluster(), direct(PEER), None, false, &|finder| metadata(finder, Signal::Traces, bytes));
     }
 }
 

@@ -1,0 +1,47 @@
+{{/* With `collector.sendThroughGateway`, each collector is an edge of the replicas, which deliver its records. */}}
+
+{{/* Returns the name of the Secret with the certificate of both sides, or nothing if the collectors send directly. */}}
+{{- define "bulkhead.edgeSecret" -}}
+{{- if and .Values.collector.enabled .Values.collector.sendThroughGateway -}}
+{{- .Values.collector.edgeSecret | default (printf "%s-edge" (include "bulkhead.fullname" .)) -}}
+{{- end -}}
+{{- end -}}
+
+{{/* Called with a dict of `root` and the replicas' `config`, to which it adds the listener. */}}
+{{- define "bulkhead.addEdgeListener" -}}
+{{- $tls := dict "cert_file" "/etc/bulkhead/edge/tls.crt" "key_file" "/etc/bulkhead/edge/tls.key" "client_ca_file" "/etc/bulkhead/edge/ca.crt" -}}
+{{- $_ := merge .config (dict "receive" (dict "edge" (dict "tls" $tls "max_connections" 10000))) -}}
+{{- /* The gateway that delivers a line of a file chooses its labels. */ -}}
+{{- $logs := (.root.Values.collector.config).logs | default dict -}}
+{{- if hasKey ($logs.pods | default dict) "labels" }}{{ $_ := merge .config (dict "logs" (dict "pods" (pick $logs.pods "labels"))) }}{{ end -}}
+{{- range $name, $files := $logs.files -}}
+{{- with ($files).labels }}{{ $_ := merge $.config (dict "logs" (dict "files" (dict $name (dict "labels" .)))) }}{{ end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* Called with a dict of `root` and a collector's `config`, to which it adds the destination. */}}
+{{- define "bulkhead.addEdgeDestination" -}}
+{{- $listen := (((.root.Values.gateway.config).receive).edge).listen | default "0.0.0.0:4319" -}}
+{{- $edge := dict "endpoint" (printf "%s:%s" (include "bulkhead.replicasHost" .root) (include "bulkhead.port" $listen)) -}}
+{{- $_ := set $edge "tls" (dict "cert_file" "/etc/bulkhead/edge/tls.crt" "key_file" "/etc/bulkhead/edge/tls.key" "ca_file" "/etc/bulkhead/edge/ca.crt") -}}
+{{- if (.config.fleet).allow_queries }}{{ $_ := set $edge "allow_queries" true }}{{ end -}}
+{{- $_ := merge .config (dict "send" (dict "edge" (dict "gateway" $edge))) -}}
+{{- /* A collector cannot see that a destination of the replicas depends on the pod. */ -}}
+{{- $replicas := include "bulkhead.config" (dict "root" .root "component" "gateway") | fromYaml -}}
+{{- $hasRules := regexMatch "\"where\":|\"tenant\":\\{" (toJson $replicas.send) -}}
+{{- if and $hasRules (hasKey .config "kubernetes") (not (hasKey .config.kubernetes "always_wait_for_pods")) -}}
+{{- $_ := set .config.kubernetes "always_wait_for_pods" true -}}
+{{- end -}}
+{{- end -}}
+
+{{- define "bulkhead.validate.edge" -}}
+{{- if not .Values.gateway.enabled -}}
+{{- fail "collector.sendThroughGateway needs the gateway of this release: set gateway.enabled, or name another gateway in collector.config.send.edge" -}}
+{{- end -}}
+{{- if (((.Values.gateway.config).receive).edge).tls -}}
+{{- fail "collector.sendThroughGateway uses the listener receive.edge, which has its own certificate here: remove that value, and name the listener in collector.config.send.edge" -}}
+{{- end -}}
+{{- if not (or .Values.collector.edgeSecret (lookup "v1" "Namespace" "" "kube-system")) -}}
+{{- fail (printf "collector.sendThroughGateway needs a certificate. Without access to the cluster, a generated one would change at every rendering: set collector.edgeSecret to a Secret with ca.crt, and with tls.crt and tls.key for %s" (include "bulkhead.replicasHost" .)) -}}
+{{- end -}}
+{{- end -}}

@@ -1,0 +1,115 @@
+"""The API server is away, or a node is lost."""
+
+import json
+
+import network
+import teams
+from kube import wait_for
+from release import TIMEOUT, Release
+from testkit.net import Json
+from traffic import Backend, Sender, Writer
+from trial import Trial, scenario
+
+COLLECTORS = "daemonset/bulkhead-collector"
+
+
+@scenario(alone=True)
+def api_outage(trial: Trial) -> None:
+    """Collectors start without the API server. Lines wait for their pods, and the nodes say so."""
+    trial.require_local("it filters packets on the nodes")
+    trial.create_namespace(level="privileged")
+    backend, release = Backend(trial), Release(trial)
+    release.install("alloy-gateway", values=teams.values())
+    writers = [Writer(trial, "early", teams.labels("early"))]
+
+    def waits(pod: str) -> bool:
+        return release.metric(pod, "bulkhead_kubernetes_pod_wait_seconds") >= 10
+
+    def errors() -> list[str]:
+        return [node["last_error"] for node in release.api("bulkhead-0", "/api/v1/fleet")["nodes"]]
+
+    with network.filtered(trial, network.api_outage()):
+        trial.kubectl("delete", "pod", *release.pods("collector"))
+        writers.append(Writer(trial, "late", teams.labels("late")))
+        wait_for("the collectors to wait", lambda: [*map(waits, release.pods("collector"))] == [True, True])
+        wait_for("the fleet to show the wait", lambda: any("pods" in error for error in errors()))
+    sender = Sender(trial, backend, teams.labels("sender"))
+    sender.finish()
+    backend.count({"pod logs": {writer.key: writer.stop() for writer in writers}})
+    teams.check_delivery(trial, backend, [*(writer.source for writer in writers), "connecting", "keep-alive"])
+
+
+def lose_collector(trial: Trial, release: Release, node: str) -> None:
+    """Ends a node's collector without warning, and deletes its files and those of the namespace's pods."""
+    pod = next(pod for pod in release.pods("collector").values() if pod["spec"]["nodeName"] == node)
+    release.signal(pod, "gateway", "SIGSTOP")
+    elsewhere = {"matchFields": [{"key": "metadata.name", "operator": "NotIn", "values": [node]}]}
+    affinity = {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": [elsewhere]}}}
+    strategy = {"type": "OnDelete", "rollingUpdate": None}
+    change = {"spec": {"updateStrategy": strategy, "template": {"spec": {"affinity": affinity}}}}
+    trial.patch("DaemonSet", "bulkhead-collector", change)
+    wait_for("the pod's deletion", lambda: "deletionTimestamp" in trial.get("Pod", pod["metadata"]["name"])["metadata"])
+    release.signal(pod, "gateway", "SIGKILL")
+    trial.on_node(node, f"rm -rf /var/lib/bulkhead/{trial.namespace}.* /var/log/pods/{trial.namespace}_writer_*")
+
+
+def write_during_outage(trial: Trial, values: Json) -> tuple[Backend, Release, Writer]:
+    trial.require_local("it kills processes and deletes files on a node")
+    trial.create_namespace(level="privileged")
+    backend, release = Backend(trial, is_up=False), Release(trial)
+    release.install("alloy-gateway", values=values)
+    return backend, release, Writer(trial, "writer", teams.labels("writer"))
+
+
+@scenario()
+def lost_node(trial: Trial) -> None:
+    """The replicas count a node that disappears with a backlog, and name it."""
+    _, release, writer = write_during_outage(trial, teams.values())
+
+    def has_reported_backlog() -> bool:
+        fleets = [release.api(pod, "/api/v1/fleet")["nodes"] for pod in release.pods()]
+        return all(any(node["name"] == writer.node and node["lag_ms"] > 5000 for node in nodes) for nodes in fleets)
+
+    wait_for("a report of the backlog", has_reported_backlog)
+    lose_collector(trial, release, writer.node)
+    for pod in release.pods():
+        lost = wait_for(
+            "the report of the lost node",
+            lambda: release.metric(pod, "bulkhead_fleet_lost_backlog_bytes", f'node="{writer.node}"'),
+        )
+        trial.check(release.metric(pod, "bulkhead_fleet_lost_nodes_total") == 1, f"{pod} does not count one node")
+        trial.check("has fallen silent with a backlog" in trial.log(pod, "gateway"), f"{pod} has not logged the loss")
+    trial.notes.append(f"{lost:.0f} bytes were reported as lost")
+
+
+@scenario()
+def through_gateway(trial: Trial) -> None:
+    """With `sendThroughGateway`, a node's lines survive the node, with their labels and their tenant."""
+    values = teams.values()
+    values["collector"]["sendThroughGateway"] = True
+    values["collector"]["config"]["logs"] = {"pods": {"labels": ["namespace", "pod"]}}
+    backend, release, writer = write_during_outage(trial, values)
+    certificate = trial.get("Secret", "bulkhead-edge")["data"]
+    release.upgrade("gateway.config.scrape.self.interval=20s")
+    release.wait_for_replicas(2)
+    trial.kubectl("rollout", "status", COLLECTORS, TIMEOUT)
+    trial.check(trial.get("Secret", "bulkhead-edge")["data"] == certificate, "an upgrade has changed the certificate")
+    release.check_log()
+    release.check_log("collector")
+    written = writer.stop()
+
+    def has_all(scope: str) -> bool:
+        query = f"/api/v1/search/count?namespace={trial.namespace}&pod=writer&scope={scope}"
+        found = [release.api(pod, query) for pod in (release.pods() if scope == "node" else ["bulkhead-0"])]
+        total = sum(count["total"]["count"] for count in found)
+        errors = [node for count in found for node in count["searched"]["nodes"] if node["error"]]
+        return not errors and (total >= len(written) if scope == "node" else total == len(written))
+
+    wait_for("the lines to be on the replicas", lambda: has_all("node"))
+    wait_for("a search to count each line once", lambda: has_all("cluster"), 60)
+    lose_collector(trial, release, writer.node)
+    backend.start()
+    backend.count({"pod logs": {writer.key: written}})
+    teams.check_delivery(trial, backend, [writer.source])
+    labels = json.dumps(backend.labels(writer.key))
+    trial.check('"pod"' in labels and '"container"' not in labels, f"the lines have the labels {labels}")

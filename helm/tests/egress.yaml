@@ -1,0 +1,21 @@
+# Settings, and the egress rules that follow from them besides those for DNS, the API server and the replicas.
+- send: { loki: { a: { url: "https://user@logs.example.org/push" }, b: { url: "http://10.1.2.3:3100/push" } } }
+  rules:
+    - ports: [ { port: 443, protocol: TCP } ]
+    - { to: [ { ipBlock: { cidr: 10.1.2.3/32 } } ], ports: [ { port: 3100, protocol: TCP } ] }
+- send: { otlp: { a: { endpoint: "tempo-0.tempo.tracing.svc.cluster.local.:4317" }, b: { endpoint: "jaeger:4317" } } }
+  rules:
+    - to: [ { namespaceSelector: { matchLabels: { kubernetes.io/metadata.name: tracing } } } ]
+    - to: [ { podSelector: {} } ]
+- send: { loki: { a: { url: "http://loki.monitoring/push", proxy: "http://[fd00::1]:3128" }, b: { url: "http://localhost:1" } } }
+  rules:
+    - ports: [ { port: 80, protocol: TCP } ]
+    - to: [ { namespaceSelector: { matchLabels: { kubernetes.io/metadata.name: monitoring } } } ]
+    - ports: [ { port: 3128, protocol: TCP } ]
+- send: { edge: { core: { endpoint: "${CORE}:4319", tls: { cert_file: a, key_file: b } } } }
+  rules: [ { ports: [ { port: 4319, protocol: UDP } ] } ]
+- scrape: { static: { a: { targets: [ "db.shop.svc:9187" ] } }, annotated_pods: {}, kubernetes: { a: { role: node } } }
+  rules:
+    - to: [ { namespaceSelector: { matchLabels: { kubernetes.io/metadata.name: shop } } } ]
+    - to: [ { namespaceSelector: {} } ]
+    - ports: [ { port: 10250, protocol: TCP } ]

@@ -1,0 +1,143 @@
+//! Sends the retained records of a leaving member to another member. [`store::history`] decides which.
+//!
+//! Each WAL has one stream, whose frames are numbered anew because the newest segment goes first. The connections have
+//! a node ID of their own, so that those numbers are never mistaken for positions in the backlog.
+
+use super::hand_over::{HandshakeError, ShardConnection};
+use super::message_reader::{MessageReader, ReadFailure};
+use crate::cluster_auth::ClusterAuth;
+use crate::wire::{Ack, Begin, Frame, Message, PendingDestination, Refused};
+use futures_util::future::{join_all, try_join_all};
+use quinn::{Connection, RecvStream, SendStream};
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+use store::Store;
+use store::history::{self, History};
+use tokio::time::{Instant, timeout_at};
+use wal::{Epoch, NodeId};
+
+const FIRST_SEQ: u64 = 1;
+
+/// Why some of the records have stayed behind.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum HistoryError {
+    #[error(transparent)]
+    Handshake(#[from] HandshakeError),
+    #[error("it runs an older version, which takes only the backlog")]
+    OlderVersion,
+    #[error("the time for the shutdown has run out")]
+    TimedOut,
+    #[error("{0}")]
+    Refused(String),
+    #[error("cannot read a segment: {0}")]
+    Disk(#[from] std::io::Error),
+    #[error(transparent)]
+    Connection(#[from] quinn::ConnectionError),
+    #[error(transparent)]
+    Write(#[from] quinn::WriteError),
+    #[error(transparent)]
+    Read(#[from] ReadFailure),
+}
+
+/// The member that is leaving.
+pub(crate) struct HistorySender<'a> {
+    pub(crate) cluster_auth: &'a ClusterAuth,
+    pub(crate) store: &'a Store,
+    pub(crate) name: &'a str,
+}
+
+impl HistorySender<'_> {
+    /// Sends what the member at `at` accepts before `until`, and notes that in `histories`.
+    pub(crate) async fn send(
+        &self,
+        at: SocketAddr,
+        histories: &mut [History],
+        until: Instant,
+    ) -> Result<(), HistoryError> {
+        let HistorySender { cluster_auth, store, name } = *self;
+        let attempt: u64 = fastrand::u64(..);
+        let node = |shard: usize| {
+            let identity = format!("{} hands over history {attempt}", store.directory().node().of_shard(shard));
+            NodeId(xxhash_rust::xxh3::xxh3_128(identity.as_bytes()).to_le_bytes())
+        };
+        let connect = |shard| ShardConnection::connect(at, cluster_auth, store, node(shard), name);
+        let shards = timeout_at(until, try_join_all((0..store.shard_count()).map(connect))).await;
+        let shards = shards.map_err(|_| HistoryError::TimedOut)??;
+        let result = if shards.iter().all(|shard| shard.takes_history) {
+            let epoch = store.directory().epoch();
+            let streams =
+                histories.iter_mut().map(|history| send_wal(&shards[history.shard].connection, epoch, history));
+            timeout_at(until, join_all(streams)).await.map_or(Err(HistoryError::TimedOut), Result::from_iter)
+        } else {
+            Err(HistoryError::OlderVersion)
+        };
+        join_all(shards.into_iter().map(|shard| shard.finish(None))).await;
+        result
+    }
+}
+
+/// The state that the writing and the reading half of a stream share.
+struct Progress<'a> {
+    history: &'a mut History,
+    /// The number after the last frame of each segment that has been sent and is not confirmed.
+    segment_ends: VecDeque<u64>,
+    acknowledged: u64,
+}
+
+impl Progress<'_> {
+    fn confirm(&mut self) {
+        while self.segment_ends.pop_front_if(|end| *end <= self.acknowledged).is_some() {
+            self.history.confirm_segment();
+        }
+    }
+}
+
+async fn send_wal(connection: &Connection, epoch: Epoch, history: &mut History) -> Result<(), HistoryError> {
+    if history.segments().is_empty() {
+        return Ok(());
+    }
+    let (mut out, from) = connection.open_bi().await?;
+    let begin = Begin { signal: history.signal as u8, epoch, first: FIRST_SEQ, next: FIRST_SEQ, last: FIRST_SEQ };
+    let listed = PendingDestination { id: history::destination().to_string(), last: true };
+    out.write_all(&[Message::Begin(begin).bytes(0), Message::Waiting(listed).bytes(0)].concat()).await?;
+    let progress = RefCell::new(Progress { history, segment_ends: VecDeque::new(), acknowledged: FIRST_SEQ });
+    let (written, read) = tokio::join!(write(out, &progress), read(MessageReader::new(from, None), &progress));
+    // The successor's reason is more useful than the stream's error.
+    read.and(written)
+}
+
+async fn write(mut out: SendStream, progress: &RefCell<Progress<'_>>) -> Result<(), HistoryError> {
+    let segments = progress.borrow().history.segments();
+    let mut seq = FIRST_SEQ;
+    for segment in segments {
+        let frames = progress.borrow().history.frames(&segment, telemetry::now_ns())?;
+        for (wal::Frame { items, raw_len, codec, hops, payload, .. }, done) in frames {
+            let header = Message::Frame(Frame { seq, items, raw_len, codec, hops, done });
+            out.write_all(&header.bytes(payload.len())).await?;
+            out.write_chunk(payload).await?;
+            seq += 1;
+        }
+        progress.borrow_mut().segment_ends.push_back(seq);
+        progress.borrow_mut().confirm();
+        // Reading a segment that has only backlog never waits, and the deadline must still be noticed.
+        tokio::task::yield_now().await;
+    }
+    let _ = out.finish();
+    Ok(())
+}
+
+async fn read(mut inbox: MessageReader<RecvStream>, progress: &RefCell<Progress<'_>>) -> Result<(), HistoryError> {
+    while let Some(received) = inbox.next().await? {
+        match received.message {
+            Message::Durable(Ack { upto }) => {
+                let mut progress = progress.borrow_mut();
+                progress.acknowledged = upto;
+                progress.confirm();
+            }
+            Message::Refused(Refused { why, .. }) => return Err(HistoryError::Refused(why)),
+            _ => return Err(HistoryError::Refused("it has sent an unexpected message".into())),
+        }
+    }
+    Ok(())
+}

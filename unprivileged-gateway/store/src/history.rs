@@ -1,0 +1,161 @@
+//! Hands the retained records of a leaving member to its successor, after the backlog (ADR 19).
+//!
+//! They travel like a backlog that no destination needs, so the successor only stores them for searches. The newest
+//! segment goes first, because time may run out.
+//!
+//! Invariants: history never fills a WAL in which it cannot be deleted. A member that starts on its volume again does
+//! not search the segments that it has handed over, so no record counts twice.
+
+use crate::append::unavailable;
+use crate::intake::{Refusal, RefusalReason};
+use crate::release::is_copy;
+use crate::{SignalLog, Store, VIEW};
+use model::signal::Signal;
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::Range;
+use std::path::PathBuf;
+use wal::{DestinationId, Frame, Log, SegmentInfo};
+
+/// The file in `storage.path` that lists the sequence numbers of each WAL that another member has taken over.
+const FILE: &str = "history.json";
+/// Older records are of no use for the live figures.
+const LIVE_NS: u64 = 15 * 60_000_000_000;
+/// One hand-over may displace this fraction of a WAL's own history.
+const SHARE_DIVISOR: u64 = 4;
+/// Records behind a backlog cannot be deleted, so no history is accepted while that is above this fraction of the WAL.
+const BACKLOG_DIVISOR: u64 = 10;
+
+type HandedOver = BTreeMap<String, Vec<Range<u64>>>;
+
+/// A stream of history lists only this destination. Its bit in `done` marks a frame that is too old for the local view.
+pub fn destination() -> DestinationId {
+    DestinationId::new(VIEW.0, VIEW.1)
+}
+
+/// Whether the local view should show a frame.
+pub fn is_recent_original(log: &Log, frame: &Frame) -> bool {
+    let is_old = !frame.done.is_empty() && frame.is_done(&destination());
+    !is_old && !is_copy(frame) && !log.is_handed_over(frame.seq)
+}
+
+/// The retained records of one WAL.
+pub struct History {
+    pub signal: Signal,
+    pub shard: usize,
+    log: Log,
+    /// The position of each destination before the backlog was handed over.
+    cursors: Vec<(DestinationId, u64)>,
+    /// The segments that the successor does not have yet, oldest first.
+    remaining: Vec<SegmentInfo>,
+    taken: Option<SegmentInfo>,
+    end_seq: u64,
+}
+
+impl History {
+    /// It must be called before the backlog is handed over.
+    pub fn of(store: &Store) -> Vec<History> {
+        let of_shard = |shard: &SignalLog| {
+            let log = shard.log.clone();
+            let stats = log.stats();
+            let destinations = stats.destinations.into_iter().filter(|destination| destination.id.kind() != VIEW.0);
+            let mut remaining = log.segments();
+            remaining.retain(|segment| !log.is_handed_over(segment.seqs.end - 1));
+            History {
+                signal: shard.signal,
+                shard: shard.shard,
+                cursors: destinations.map(|destination| (destination.id, destination.cursor.seq)).collect(),
+                end_seq: remaining.last().map_or(0, |segment| segment.seqs.end),
+                remaining,
+                taken: None,
+                log,
+            }
+        };
+        store.logs().filter(|shard| shard.signal != Signal::Metrics && shard.log.retains()).map(of_shard).collect()
+    }
+
+    /// Returns the segments to send, newest first.
+    pub fn segments(&self) -> Vec<SegmentInfo> {
+        self.remaining.iter().rev().cloned().collect()
+    }
+
+    /// Returns the frames of a segment that were not part of the backlog, each with its bits of `done`.
+    pub fn frames(&self, segment: &SegmentInfo, now: u64) -> io::Result<impl Iterator<Item = (Frame, u64)> + use<>> {
+        let cursors = self.cursors.clone();
+        let is_backlog = move |frame: &Frame| cursors.iter().any(|(id, seq)| frame.seq >= *seq && !frame.is_done(id));
+        let view = destination();
+        let with_bits = move |frame: Frame| {
+            let is_old = frame.is_done(&view) || frame.appended_at + LIVE_NS < now;
+            (frame, u64::from(is_old))
+        };
+        let frames = self.log.read_segment(segment, segment.offsets.clone())?.map(|(_, frame)| frame);
+        Ok(frames.filter(move |frame| !is_backlog(frame) && !is_copy(frame)).map(with_bits))
+    }
+
+    /// Records that the successor has synced the newest remaining segment.
+    pub fn confirm_segment(&mut self) {
+        self.taken = self.remaining.pop().or(self.taken.take());
+    }
+
+    /// Returns the time in Unix milliseconds up to which records have stayed behind, or 0 if none have.
+    pub fn missing_until_ms(&self, now_ms: u64) -> u64 {
+        match (self.remaining.is_empty(), &self.taken) {
+            (true, _) => 0,
+            (false, Some(oldest)) => oldest.begun_at / 1_000_000,
+            (false, None) => now_ms,
+        }
+    }
+}
+
+impl Store {
+    fn history_file(&self) -> PathBuf {
+        self.directory().path().join(FILE)
+    }
+
+    /// Marks the segments that an earlier process has handed over. Without the file, they are only found twice.
+    pub fn restore_handed_over(&self) {
+        let file = std::fs::read(self.history_file()).unwrap_or_default();
+        let mut all: HandedOver = serde_json::from_slice(&file).unwrap_or_default();
+        for SignalLog { log, .. } in self.logs() {
+            let stats = log.stats();
+            let mut ranges = all.remove(log.name()).unwrap_or_default();
+            ranges.retain(|seqs| stats.oldest_seq < seqs.end && seqs.end <= stats.next_seq);
+            log.set_handed_over(ranges);
+        }
+    }
+
+    pub fn save_handed_over(&self, histories: &[History]) -> io::Result<()> {
+        let ranges = |history: &History| {
+            let mut ranges = history.log.handed_over();
+            ranges.extend(history.taken.as_ref().map(|oldest| oldest.seqs.start..history.end_seq));
+            (history.log.name().to_owned(), ranges)
+        };
+        let all: HandedOver = histories.iter().map(ranges).filter(|(_, ranges)| !ranges.is_empty()).collect();
+        if all.is_empty() {
+            return Ok(());
+        }
+        let fresh = self.history_file().with_extension("new");
+        std::fs::write(&fresh, serde_json::to_vec(&all)?)?;
+        std::fs::rename(fresh, self.history_file())
+    }
+
+    /// Fails if a WAL that has taken `taken_bytes` of a member's history has no space for more.
+    pub fn check_space_for_history(&self, signal: Signal, taken_bytes: u64) -> Result<(), Refusal> {
+        let log = &self.log_for(signal)?.log;
+        let capacity = self.space().capacity(signal.name());
+        let destinations = log.stats().destinations.into_iter().filter(|destination| destination.id.kind() != VIEW.0);
+        let why = if !log.retains() {
+            "does not retain them (storage.retain)"
+        } else if destinations.map(|destination| destination.waiting.bytes).max() > Some(capacity / BACKLOG_DIVISOR) {
+            "needs the space for its backlog"
+        } else if taken_bytes > capacity / SHARE_DIVISOR {
+            "has given a quarter of its WAL to them"
+        } else {
+            return Ok(());
+        };
+        Err(unavailable(
+            RefusalReason::Full,
+            format!("the successor takes no more delivered {signal}, because it {why}"),
+        ))
+    }
+}

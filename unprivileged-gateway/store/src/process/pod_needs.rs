@@ -1,0 +1,73 @@
+//! Finds the kinds of record for which a stage, a `where` or a tenant reads something that comes from the pod.
+//!
+//! When in doubt a name counts as one of the pod, because waiting only delays a record.
+
+use super::Stages;
+use config::Config;
+use model::metric_names::label;
+use model::pod_metadata::MetadataTarget;
+use model::signal::Signal;
+use pods::PodNeeds;
+use process::StageSignal;
+use process::route::Route;
+
+/// What the path and the content of a pod's log file say. A stage can match every label of the pod, so any other name
+/// may be one of those.
+const OF_FILES: [&str; 10] = [
+    "namespace",
+    "pod",
+    "container",
+    "k8s_namespace_name",
+    "k8s_pod_name",
+    "k8s_container_name",
+    "stream",
+    "filename",
+    "trace_id",
+    "span_id",
+];
+/// The other names of the attributes that begin with `k8s.` or `container.`.
+const OF_PODS: [&str; 5] = ["namespace", "pod", "container", "node", "app"];
+
+impl Stages {
+    pub fn pod_needs(&self, config: &Config) -> PodNeeds {
+        let Some(kubernetes) = &config.kubernetes else { return PodNeeds::default() };
+        let is_of_pod = |target: MetadataTarget, key: &str| {
+            let key = label(key);
+            let is_chosen = kubernetes.metadata.iter().any(|it| it.to.contains(&target) && label(&it.name) == key);
+            let is_built_in = OF_PODS.contains(&&*key) || key.starts_with("k8s_") || key.starts_with("container_");
+            match target {
+                MetadataTarget::PodLogs => !OF_FILES.contains(&&*key),
+                // A target is found through its pod, so only the values of other objects can be missing.
+                MetadataTarget::Scrapes => is_chosen,
+                MetadataTarget::Profiles => is_chosen || is_built_in || key.starts_with("service"),
+                _ => is_chosen || is_built_in,
+            }
+        };
+        let has_source = |target: &MetadataTarget| match target {
+            MetadataTarget::PodLogs => config.probe.is_some(),
+            MetadataTarget::Scrapes => config.scrape.is_some(),
+            MetadataTarget::Profiles => config.probe.is_some() || config.receive.otlp.is_some(),
+            _ => config.receive.otlp.is_some(),
+        };
+        let is_needed = |target: &MetadataTarget| {
+            let test = |key: &str| is_of_pod(*target, key);
+            let signal = signal_of(*target);
+            let destinations = config.send.all().filter(|(_, to)| to.signals().contains(&signal));
+            let mut routes = destinations.filter_map(|(_, to)| Route::new(&to.routing().route()?, signal).ok());
+            StageSignal::of(signal).is_some_and(|signal| self.pipeline.reads_key(signal, &test))
+                || routes.any(|route| route.reads_key(&test))
+        };
+        let is_forced = |target: &MetadataTarget| kubernetes.always_wait_for_pods || is_needed(target);
+        let targets = MetadataTarget::ALL.into_iter().filter(has_source).filter(is_forced).collect();
+        PodNeeds { targets, limit: kubernetes.wait_for_pods }
+    }
+}
+
+fn signal_of(target: MetadataTarget) -> Signal {
+    match target {
+        MetadataTarget::PodLogs | MetadataTarget::OtlpLogs => Signal::Logs,
+        MetadataTarget::OtlpTraces => Signal::Traces,
+        MetadataTarget::OtlpMetrics | MetadataTarget::Scrapes => Signal::Metrics,
+        MetadataTarget::Profiles => Signal::Profiles,
+    }
+}
