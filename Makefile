@@ -14,8 +14,10 @@ test-all:
 
 # Runs many seeds of the simulator of the data path, and its long scenarios. 100,000 seeds take about an hour of CPU time.
 SEEDS ?= 0..5000
+SAMPLING_SEEDS ?= 0..500
 simulate:
-	@BULKHEAD_SEEDS=$(SEEDS) cargo test --locked --profile simulator -p simulator -- --include-ignored
+	@BULKHEAD_SEEDS=$(SEEDS) cargo test --locked --profile simulator -p simulator -- --include-ignored --skip sampling
+	@BULKHEAD_SEEDS=$(SAMPLING_SEEDS) cargo test --locked --profile simulator -p simulator sampling
 
 # Tests against real servers, most of which it installs (docs/backends.md). SCENARIO=nginx selects scenarios.
 real:

@@ -44,6 +44,7 @@ lib.fileset.toSource {
     ../unprivileged-gateway/receive
     ../unprivileged-gateway/render
     ../unprivileged-gateway/retry
+    ../unprivileged-gateway/sampling
     ../unprivileged-gateway/scrape
     ../unprivileged-gateway/store
     ../unprivileged-gateway/telemetry

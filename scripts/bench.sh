@@ -36,6 +36,7 @@ used_by BENCH_ROTEL 'saturation|50k|10k|kill|stall'
 used_by BENCH_OTELCOL_FILELOG records
 used_by BENCH_OTELCOL_SYSLOG syslog
 used_by BENCH_OTELCOL_SPANMETRICS spans
+used_by BENCH_OTELCOL_TAILSAMPLING sampling
 used_by BENCH_OTELCOL_TRANSFORM ottl
 used_by BENCH_VLAGENT 'records|syslog|push'
 used_by BENCH_VICTORIALOGS search
@@ -46,12 +47,13 @@ used_by BENCH_VMAGENT scrape
 : "${BENCH_OTELCOL=$(otelcol otelcol)}" "${BENCH_ROTEL=$(rotel)}"
 : "${BENCH_OTELCOL_FILELOG=$(otelcol otelcol-filelog)}" "${BENCH_OTELCOL_SYSLOG=$(otelcol otelcol-syslog)}"
 : "${BENCH_OTELCOL_SPANMETRICS=$(otelcol otelcol-spanmetrics)}"
+: "${BENCH_OTELCOL_TAILSAMPLING=$(otelcol otelcol-tailsampling)}"
 : "${BENCH_OTELCOL_TRANSFORM=$(otelcol otelcol-transform)}"
 : "${BENCH_VLAGENT=$(need zstd zstd "reading vlagent's requests" >&2 && victoria vlagent VictoriaLogs vlagent v1.52.2)}"
 : "${BENCH_VICTORIALOGS=$(victoria victoria-logs-optimised VictoriaLogs victoria-logs v1.52.2)}"
 : "${BENCH_PROMETHEUS=$(prometheus_3 prometheus-optimised "$OPTIMISED")}"
 : "${BENCH_VMAGENT=$(victoria vmagent VictoriaMetrics vmagent v1.151.0)}"
-export BENCH_OTELCOL{,_FILELOG,_SYSLOG,_SPANMETRICS,_TRANSFORM}
+export BENCH_OTELCOL{,_FILELOG,_SYSLOG,_SPANMETRICS,_TAILSAMPLING,_TRANSFORM}
 export BENCH_{VLAGENT,VICTORIALOGS,ROTEL,PROMETHEUS,VMAGENT}
 need_rsyslog BENCH_RSYSLOG || true
 need_snappy || true

@@ -15,9 +15,18 @@ local_cluster=helm/tests/local-cluster/cluster.sh
 
 case " $* " in *" --list "* | *" --help "* | *" -h "*) exec "${runner[@]}" ;; esac
 selected=$("${runner[@]}" --list)
-if [[ " $selected " == *" roles "* ]] && [ -z "${BULKHEAD_PROMETHEUS_BIN+set}" ]; then
-    BULKHEAD_PROMETHEUS_BIN=$(prometheus_3 prometheus) || true
-    export BULKHEAD_PROMETHEUS_BIN
+
+# provide SCENARIO VARIABLE COMMAND...: if the scenario runs, sets an unset variable to the path that the command prints.
+provide() {
+    if [[ " $selected " == *" $1 "* ]] && [ -z "${!2+set}" ]; then
+        export "$2=$("${@:3}" || true)"
+    fi
+}
+provide roles BULKHEAD_PROMETHEUS_BIN prometheus_3 prometheus
+if [ -z "$kubeconfig_path" ]; then
+    provide tail-sampling BULKHEAD_JAEGER_BIN jaeger
+    provide collector-tiers BULKHEAD_JAEGER_BIN jaeger
+    provide collector-tiers BULKHEAD_OTELCOL_TAILSAMPLING_BIN otelcol otelcol-tailsampling
 fi
 
 if [ -n "$kubeconfig_path" ]; then

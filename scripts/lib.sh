@@ -129,6 +129,12 @@ otelcol() {
     [ -x "$directory/otelcol" ] && printf '%s' "$directory/otelcol"
 }
 
+# Prints the path of Jaeger 2, as go_program does.
+jaeger() {
+    go_program jaeger github.com/jaegertracing/jaeger/cmd/jaeger@v1.75.0 \
+        -ldflags='-s -X github.com/jaegertracing/jaeger/internal/version.latestVersion=v2.12.0'
+}
+
 # prometheus_3 NAME [FLAG...]: prints the path of Prometheus 3 with Kubernetes and DNS discovery, as go_program does.
 prometheus_3() {
     go_program "$1" github.com/prometheus/prometheus/cmd/prometheus@v0.316.0 "${@:2}" \

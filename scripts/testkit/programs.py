@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from .checks import Failed
-from .net import Json, free_address
+from .net import Json, free_address, free_port, request
 from .process import Process, Server, run
 
 
@@ -128,3 +128,48 @@ class Prometheus(Server):
         """Returns the values from two hours ago to three hours ahead, ordered by series and then by time."""
         rows = self.query(f"{selector}[5h]", time=time.time() + 3 * 3600)
         return [float(value) for row in rows for _, value in row["values"]]
+
+
+class Jaeger(Server):
+    """Jaeger 2, which keeps traces in memory. Its own `port` is that of the query API."""
+
+    ready_path = "/api/services"
+    TRACES_MAX = 1_000_000
+
+    def __init__(self, program: Path, directory: Path, host: str = "127.0.0.1") -> None:
+        """`host` is the address at which it receives OTLP."""
+        super().__init__(program, directory)
+        self.host = host
+        self.otlp_grpc, self.otlp_http = free_port(), free_port()
+
+    def otlp_url(self) -> str:
+        return f"http://{self.host}:{self.otlp_http}"
+
+    def arguments(self) -> list[str]:
+        def listen(host: str, grpc: int, http: int) -> Json:
+            return {"grpc": {"endpoint": f"{host}:{grpc}"}, "http": {"endpoint": f"{host}:{http}"}}
+
+        extensions = {
+            "jaeger_storage": {"backends": {"memory": {"memory": {"max_traces": self.TRACES_MAX}}}},
+            "jaeger_query": {"storage": {"traces": "memory"}, **listen("127.0.0.1", free_port(), self.port)},
+        }
+        config = {
+            "extensions": extensions,
+            "receivers": {"otlp": {"protocols": listen(self.host, self.otlp_grpc, self.otlp_http)}},
+            "exporters": {"jaeger_storage_exporter": {"trace_storage": "memory"}},
+            "service": {
+                "extensions": list(extensions),
+                "pipelines": {"traces": {"receivers": ["otlp"], "exporters": ["jaeger_storage_exporter"]}},
+                "telemetry": {"metrics": {"level": "none"}},
+            },
+        }
+        return ["--config", str(write_json(self.directory / "jaeger.yaml", config))]
+
+    def is_ready(self) -> bool:
+        """The receivers start after the query API. They return 404 for this path."""
+        return super().is_ready() and request(self.otlp_url() + "/").status == 404
+
+    def traces(self, service: str) -> list[Json]:
+        """Returns the traces as Jaeger's web UI requests them, except that repeated spans are not merged."""
+        query = {"service": service, "limit": self.TRACES_MAX, "raw": "true"}
+        return self.get("/api/traces", query).json()["data"] or []

@@ -4,7 +4,8 @@
 The systems take turns in each round, so that other load on the machine affects all of them alike. CPU time is counted
 until the backlog is drained, and divided by the unique records at the sink, so a system cannot hide work by accepting
 faster than it delivers. BENCH_ALLOY, BENCH_OTELCOL, BENCH_OTELCOL_FILELOG, BENCH_OTELCOL_SYSLOG,
-BENCH_OTELCOL_SPANMETRICS, BENCH_OTELCOL_TRANSFORM, BENCH_ROTEL, BENCH_PROMETHEUS, BENCH_VMAGENT, BENCH_VLAGENT,
+BENCH_OTELCOL_SPANMETRICS, BENCH_OTELCOL_TAILSAMPLING,
+BENCH_OTELCOL_TRANSFORM, BENCH_ROTEL, BENCH_PROMETHEUS, BENCH_VMAGENT, BENCH_VLAGENT,
 BENCH_VICTORIALOGS and BENCH_RSYSLOG name the other programs, and BENCH_EARLIER another build of the gateway. On
 loopback, some of the receiver's work runs on the sender's core, which is the same for all systems.
 """
@@ -29,6 +30,7 @@ import pod_files
 import prepared
 import records
 import routing
+import sampling
 import searching
 import spans
 import statements
@@ -45,6 +47,7 @@ from testkit.process import output
 DRIFT_MAX = 0.05
 FOREIGN_LOAD_MAX = 0.3
 LANES = [*lanes.LOADS, "kill", "backlog", "pod-logs", "records", "syslog", "push", "where", "spans", "ottl"]
+LANES += ["sampling"]
 LANES += ["cores", "stall", "small-disk", "parse", "scrape", "hop", "far", "search"]
 
 
@@ -60,6 +63,7 @@ class Bench:
             records.file_readers(settings.bin_dir),
             listeners.receivers(settings.bin_dir),
         )
+        self.sampling_collector = sampling.otelcol(settings.bin_dir)
         self.span_collector = spans.otelcol(settings.bin_dir)
         self.ottl_collector = statements.otelcol(settings.bin_dir)
         self.victoria_logs = searching.victoria_logs(settings.bin_dir)
@@ -140,6 +144,11 @@ class Bench:
                 for round, (system, work) in product(rounds, pairs):
                     if system.binary:
                         self.once(work.name, system, spans.measure, work, round=round)
+            case "sampling":
+                pairs = [*((gateway, work) for work in sampling.WORKS), (self.sampling_collector, sampling.SAMPLED)]
+                for round, (system, work) in product(rounds, pairs):
+                    if system.binary:
+                        self.once(work.name, system, sampling.measure, work, round=round)
             case "ottl":
                 requests = prepared.otlp(settings.records, statements.json_fields)
                 with on_load_core():

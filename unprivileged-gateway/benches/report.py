@@ -13,6 +13,7 @@ from pathlib import Path
 from shutil import which
 from statistics import median
 
+import sampling
 import spans
 from lanes import LOADS
 from records import WORKS
@@ -71,6 +72,7 @@ SPANS = {
     "CPU relative to bulkhead forwarding only": "{ratio}",
     "peak MiB": "{VmHWM:.0f}",
 }
+SAMPLING = {**SPANS, "spans sent": "{share:.1%}"}
 CORES = {
     "system": "{system}",
     "work": "{work}",
@@ -254,6 +256,8 @@ def markdown(info: Row, settings: Namespace, rows: list[Row], invalid: list[Row]
     lines += table("`where` and tenants", WHERE, work_rows(routed, [route.name for route in ROUTES if not route.keys]))
     counted = [row for work in spans.WORKS for row in rows_of(work.name)]
     lines += table(f"Span metrics, {spans.INPUT}", SPANS, work_rows(counted, [spans.PLAIN.name]))
+    sampled = [row for work in sampling.WORKS for row in rows_of(work.name)]
+    lines += table(f"Tail sampling, {spans.INPUT}", SAMPLING, work_rows(sampled, [sampling.PLAIN.name]))
     by_cores = (row for row, _ in medians(rows_of("cores"), "system", "work", "cores"))
     lines += table("One core and two, with one sender", CORES, by_cores)
     for key, (title, columns) in SEARCH_TABLES.items():

@@ -24,6 +24,7 @@ mod preview;
 mod query_string;
 mod release;
 pub mod reloads;
+mod sampling;
 mod search;
 mod series;
 mod serve;
@@ -173,6 +174,7 @@ impl Admin {
         ticks.spawn(tick(self.app.clone()));
         ticks.spawn(indexing::keep_index(self.app.clone()));
         nodes::answer_queries(&self.app);
+        sampling::offer_index(&self.app);
         serve::serve(self, listener, tls, shutdown).await;
     }
 }
@@ -222,6 +224,8 @@ fn routes() -> Vec<(&'static str, MethodRouter<Arc<App>>)> {
         ("/api/v1/search/terms", get(count::terms)),
         (count::ROUND_PATH, get(count::round)),
         (search::PART_PATH, get(search::part)),
+        ("/api/v1/sampling/trace", get(sampling::decisions)),
+        ("/api/v1/sampling/preview", get(sampling::preview)),
         ("/api/v1/release", post(release::release)),
         ("/api/v1/release/alertmanager", post(release::alertmanager)),
         ("/api/v1/config/diff", post(preview::diff)),

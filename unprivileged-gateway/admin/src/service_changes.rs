@@ -211,7 +211,8 @@ pub(super) async fn changes(State(app): State<Arc<App>>, uri: Uri) -> Result<Res
         requests: observed[at].page.summary.requests,
     });
     let has_earlier = !observed[0].page.summary.name.is_empty();
-    let (figures, changes) = blocking(move || has_earlier.then(|| view::compare(observed)).unwrap_or_default()).await?;
+    let (figures, changes) =
+        blocking(move || if has_earlier { view::compare(observed) } else { Default::default() }).await?;
     Ok(json(StatusCode::OK, &ChangesResponse { before, after, figures, changes, notes, searched }))
 }
 

@@ -22,6 +22,7 @@ pub(super) fn status(parts: &AdminContext, snapshot: &StatusSnapshot) -> StatusR
     let components = telemetry.components().all();
     StatusResponse {
         now_ms,
+        sampling: telemetry.sampling().all(),
         node: NodeStatus {
             name: node.name.clone(),
             id: node.id.clone(),

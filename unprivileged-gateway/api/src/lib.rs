@@ -36,6 +36,7 @@ mod probe;
 mod profiles;
 mod quarantine;
 mod release;
+mod sampling;
 mod search;
 mod services;
 mod status;
@@ -45,7 +46,7 @@ mod wal;
 
 pub use {
     changes::*, cluster::*, config::*, logs::*, metrics::*, probe::*, profiles::*, quarantine::*, release::*,
-    search::*, services::*, status::*, targets::*, traces::*, wal::*,
+    sampling::*, search::*, services::*, status::*, targets::*, traces::*, wal::*,
 };
 
 deserializable!(

@@ -31,6 +31,9 @@ deserializable!(
         /// The stages of `process`, in their order. Each group of statements counts for itself.
         #[serde(default)]
         pub rules: Vec<RuleStatus>,
+        /// The destinations that have `tail_sampling`.
+        #[serde(default)]
+        pub sampling: Vec<crate::SamplerStatus>,
     }
 
     /// The numbers of records that a stage has worked on.

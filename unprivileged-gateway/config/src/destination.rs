@@ -173,6 +173,9 @@ pub struct OtlpDestination {
     /// The limits of this backend.
     #[serde(default)]
     pub limits: OtlpLimits,
+    /// Send only the traces that policies select, once all their spans have arrived (docs/tail-sampling.md).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tail_sampling: Option<crate::TailSampling>,
     #[serde(flatten)]
     pub common: Common,
 }
@@ -232,6 +235,10 @@ pub struct Common {
     /// other conditions always apply. If not set, a release sends nothing to this destination.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub release_ignores: Vec<String>,
+    /// A destination with `tail_sampling`, as `otlp/NAME`. The log lines of the traces that it keeps are released to
+    /// this destination, as far as `release_ignores` allows.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub follow_traces: Option<String>,
     /// The TLS settings, or `off` for an unencrypted connection. It is required for an endpoint without a scheme.
     /// Otherwise the scheme decides, and `https://` trusts the system's CAs by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -300,6 +307,7 @@ impl Default for Common {
         Common {
             selector: Conditions::default(),
             release_ignores: Vec::new(),
+            follow_traces: None,
             tls: None,
             route: Route::default(),
             credential: Credential::None,

@@ -151,6 +151,10 @@ impl<'a> DestinationRef<'a> {
         })
     }
 
+    pub fn tail_sampling(self) -> Option<&'a crate::TailSampling> {
+        if let DestinationRef::Otlp(to) = self { to.tail_sampling.as_ref() } else { None }
+    }
+
     pub fn tenant_choice(self) -> Option<&'a TenantChoice> {
         if let Some(Tenant::Chosen(choice)) = self.tenant_setting() { Some(choice) } else { None }
     }

@@ -30,8 +30,8 @@ pub(super) enum Schema {
     Enum(Vec<String>),
     /// An unsigned integer up to this maximum.
     Integer(u64),
-    /// A number that is not negative.
-    Number,
+    /// A finite number from this minimum on.
+    Number(f64),
     Bool,
     /// The value of `where`. This is the shape of the condition on one field.
     Conditions(Box<Schema>),
@@ -80,7 +80,7 @@ impl Schema {
                 matches!(**inner, Schema::Either { .. }) && inner.is_credential()
             }
             Schema::Either { scalar, map } => scalar.is_credential() || map.is_credential(),
-            Schema::Enum(_) | Schema::Integer(_) | Schema::Number | Schema::Bool | Schema::Conditions(_) => false,
+            Schema::Enum(_) | Schema::Integer(_) | Schema::Number(_) | Schema::Bool | Schema::Conditions(_) => false,
         }
     }
 
@@ -96,7 +96,7 @@ impl Schema {
             Schema::Text(form) => form.describe().to_owned(),
             Schema::Enum(words) => format!("one of {}", list_of(words.iter())),
             Schema::Integer(_) => "a non-negative integer".to_owned(),
-            Schema::Number => "a number, such as 0.5".to_owned(),
+            Schema::Number(_) => "a number, such as 0.5".to_owned(),
             Schema::Bool => "true or false".to_owned(),
             Schema::Either { scalar, map } => format!("{}, or {}", scalar.describe(), map.describe()),
         }
@@ -160,9 +160,10 @@ fn shape_of(schema: &Json) -> Option<Schema> {
         "integer" => match schema.get("format")?.as_str()? {
             "uint16" => Some(Schema::Integer(u16::MAX.into())),
             "uint32" => Some(Schema::Integer(u32::MAX.into())),
+            "uint64" => Some(Schema::Integer(u64::MAX)),
             _ => None,
         },
-        "number" => Some(Schema::Number),
+        "number" => Some(Schema::Number(schema["minimum"].as_f64().unwrap_or(f64::MIN))),
         "boolean" => Some(Schema::Bool),
         _ => None,
     }
@@ -260,7 +261,7 @@ pub(super) fn is_harmless_key(key: &str) -> bool {
                     for (key, field) in fields {
                         let scalar = matches!(
                             field.shape,
-                            Schema::Text(_) | Schema::Enum(_) | Schema::Integer(_) | Schema::Number | Schema::Bool
+                            Schema::Text(_) | Schema::Enum(_) | Schema::Integer(_) | Schema::Number(_) | Schema::Bool
                         );
                         let word_or_map = matches!(field.shape, Schema::Either { .. } | Schema::Struct { .. });
                         let harmless = (scalar || word_or_map) && !field.shape.is_credential();

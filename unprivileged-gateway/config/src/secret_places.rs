@@ -66,7 +66,7 @@ pub(super) fn hide_secrets(node: &Node, shape: Option<&Schema>, sources: &mut So
                 | Schema::Conditions(_)
                 | Schema::Enum(_)
                 | Schema::Integer(_)
-                | Schema::Number
+                | Schema::Number(_)
                 | Schema::Bool,
             ),
         ) => {

@@ -105,7 +105,7 @@ impl Walk {
             }
             (
                 Value::Scalar(scalar),
-                Schema::Text(_) | Schema::Enum(_) | Schema::Integer(_) | Schema::Number | Schema::Bool,
+                Schema::Text(_) | Schema::Enum(_) | Schema::Integer(_) | Schema::Number(_) | Schema::Bool,
             ) => match validate_scalar(scalar, shape, &safe_key(path)) {
                 Ok(json) => return json,
                 Err(wrong) => self.findings.push(Finding { path: path.to_owned(), place: Some(node.place), ..*wrong }),
@@ -188,7 +188,7 @@ impl Walk {
             Schema::Map(_) | Schema::Conditions(_) => Json::Object(Map::new()),
             Schema::List(_) => Json::Array(Vec::new()),
             Schema::Enum(words) => Json::String(words.first().cloned().unwrap_or_default()),
-            Schema::Integer(_) | Schema::Number => Json::from(1),
+            Schema::Integer(_) | Schema::Number(_) => Json::from(1),
             Schema::Bool => Json::Bool(true),
             Schema::Either { scalar, .. } => self.placeholder(scalar, path),
             Schema::Text(form) => Json::from(match form {
@@ -236,8 +236,8 @@ fn validate_scalar(scalar: &Scalar, shape: &Schema, path: &str) -> Result<Json, 
             Ok(number) if number <= *max && (text == "0" || !text.starts_with(['0', '+'])) => Ok(Json::from(number)),
             _ => invalid(mismatch(&shape.describe())),
         },
-        Schema::Number => match text.parse() {
-            Ok(number @ 0.0..=f64::MAX) => Ok(Json::from(number)),
+        Schema::Number(minimum) => match text.parse::<f64>() {
+            Ok(number) if (*minimum..=f64::MAX).contains(&number) => Ok(Json::from(number)),
             _ => invalid(mismatch(&shape.describe())),
         },
         Schema::Bool => match text {

@@ -23,6 +23,7 @@ pub mod replay;
 pub mod replay_sender;
 mod response;
 mod run;
+mod sampling;
 mod sender;
 mod series_as_otlp;
 mod settings;
@@ -30,6 +31,7 @@ mod start;
 mod transform;
 mod transport;
 
+pub use self::sampling::SamplerSettings;
 pub use settings::DeliverySettings;
 pub use start::{DeliveryServices, validate};
 pub use transport::Transport;

@@ -112,6 +112,12 @@ fn main() -> ExitCode {
             }
             Err(code) => code,
         },
+        Invocation::Sampling { request, args } => match load(&request) {
+            Ok(loaded) => {
+                exit_code(gateway::commands::sampling::run(&loaded.config, &args, &mut stdout(), &mut stderr()))
+            }
+            Err(code) => code,
+        },
         Invocation::Diff { request, format } => match load(&request) {
             Ok(loaded) => {
                 exit_code(gateway::commands::diff::run(&request, &loaded, format, &mut stdout(), &mut stderr()))

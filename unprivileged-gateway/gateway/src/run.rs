@@ -142,6 +142,7 @@ fn open(loaded: &Loaded) -> Result<Opened, Failure> {
         OpenError::Bind(_) => unavailable(&e),
         _ => Failure(Exit::Config, e.to_string()),
     })?;
+    queries.connect_samplers(store.samplers(), cluster.clone());
     let status = Status::new(&config, store.clone(), budget.clone(), watched.clone(), cluster.clone());
     let pods = watched.pods.clone();
     if config.kubernetes.is_some() {

@@ -28,6 +28,7 @@ pub mod otlp;
 mod parsed_otlp;
 pub mod release;
 pub mod route;
+pub mod sampling;
 mod secrets;
 pub mod series;
 pub mod source_labels;

@@ -15,7 +15,7 @@ use model::edit::{EditError, FieldEdit, all, last};
 use model::envelope::IntakeMetadata;
 use model::proto::otlp::{log_record, request, span};
 use model::signal::Signal;
-use model::wire::{Fields, Value, put_bytes};
+use model::wire::{Fields, Value, copy_fields, put_bytes};
 use std::ops::RangeInclusive;
 use xxhash_rust::xxh3::Xxh3;
 
@@ -169,6 +169,22 @@ impl<'a> Candidate<'a> {
         Candidate { frame, received_at, form: Form::Line(line, labels) }
     }
 
+    pub(crate) fn otlp(record: &'a RecordView<'a>) -> Self {
+        Candidate { frame: record.shared.frame, received_at: record.shared.frame.received_at, form: Form::Otlp(record) }
+    }
+
+    /// Returns the trace ID of a log record.
+    pub fn trace_id(&self) -> Option<u128> {
+        let id = match self.form {
+            Form::Otlp(record) => last(record.content, log_record::TRACE_ID).try_into().ok(),
+            Form::Line(line, _) => line.trace_id.or_else(|| {
+                let (_, text) = line.metadata.pairs().find(|(key, _)| *key == b"trace_id")?;
+                logs::parse::ids::id(text)
+            }),
+        };
+        id.map(u128::from_be_bytes).filter(|id| *id != 0)
+    }
+
     pub fn is_wanted(&self, route: &Route) -> bool {
         let target = match self.form {
             Form::Otlp(record) => route.target(self.frame, record),
@@ -192,7 +208,12 @@ impl<'a> Candidate<'a> {
         };
         match self.form {
             Form::Otlp(RecordView { content, shared, .. }) => {
-                for part in [&self.received_at.to_le_bytes(), shared.resource, shared.scope, content] {
+                // Tail sampling changes the trace state of the spans that it copies.
+                let mut own = Vec::with_capacity(content.len());
+                copy_fields(&mut own, content, |number| {
+                    shared.signal != StageSignal::Traces || number != span::TRACE_STATE
+                });
+                for part in [&self.received_at.to_le_bytes(), shared.resource, shared.scope, &own] {
                     add(part);
                 }
             }

@@ -8,10 +8,11 @@ use wal::{Destination, DestinationId, OnRemove, StartAt};
 /// The kind and name of the local view. It is registered like a destination, but its backlog is evicted for space.
 pub const VIEW: (&str, &str) = ("view", "local");
 
-/// Returns the configured destinations of a signal, including the local view.
+/// Returns the configured destinations of a signal, including the local view and the samplers.
 pub fn destinations_of(config: &Config, signal: Signal) -> Vec<Destination> {
     let mut out: Vec<Destination> =
         configured(config, signal).map(|(kind, name, common)| destination(kind, name, common)).collect();
+    out.extend(crate::sampling::cursors(config, signal));
     if config.local_view.is_some() {
         // The view rereads its window at startup regardless of its cursor, and needs no backlog once it is disabled.
         out.push(Destination {
@@ -25,11 +26,12 @@ pub fn destinations_of(config: &Config, signal: Signal) -> Vec<Destination> {
     out
 }
 
-/// Returns the destinations of a signal that have `intake: false`.
+/// Returns the done set of a new frame, for `intake: false` and for tail sampling.
 pub(super) fn draining(config: &Config, signal: Signal) -> Vec<DestinationId> {
     configured(config, signal)
         .filter(|(_, _, c)| !c.intake)
         .map(|(kind, name, _)| DestinationId::new(kind, name))
+        .chain(crate::sampling::marks(config, signal))
         .collect()
 }
 

@@ -11,6 +11,7 @@ use crate::append::unavailable;
 use crate::intake::{Refusal, RefusalReason};
 use crate::ledger::{CursorStep, Outcome};
 use crate::reader::progress::ProgressFiles;
+use crate::sampling::SAMPLER;
 use crate::{INTAKE_OFF, SignalLog, Store, VIEW};
 use model::signal::Signal;
 use std::collections::{BTreeMap, BTreeSet};
@@ -64,6 +65,16 @@ impl Agreement {
             name.extend(format!(" without {signal} of {id}").bytes());
         }
         NodeId(xxhash_rust::xxh3::xxh3_128(&name).to_le_bytes())
+    }
+
+    /// Keeps all spans that wait for a sampler which the successor does not have, so that they follow their destination.
+    /// It blocks on the disk.
+    pub fn settle_samplers(&self, store: &Store) {
+        for (signal, cursor) in self.refused.iter().filter(|(_, id)| id.kind() == SAMPLER) {
+            for shard in store.shards(*signal) {
+                store.keep_undecided(shard, cursor);
+            }
+        }
     }
 
     /// Returns the destinations with a backlog that the successor does not take.

@@ -31,6 +31,7 @@ mod recipient;
 mod refused_tenants;
 mod relay;
 pub mod release;
+pub mod sampling;
 pub mod spans;
 mod unconfigured;
 mod usage;
@@ -48,6 +49,7 @@ pub use watch::watch;
 
 use crate::process::Stages;
 use crate::reader::progress::{self, ProgressFiles};
+use crate::sampling::SAMPLER;
 use arc_swap::ArcSwap;
 use commit::CommitSettings;
 use config::Config;
@@ -92,7 +94,7 @@ pub struct SignalLog {
     ledgers: ArcSwap<Ledgers>,
     /// The destinations of the signal in the active configuration.
     configured: ArcSwap<Vec<wal::Destination>>,
-    /// The destinations with `intake: false`. Every new frame is marked as done for them.
+    /// The destinations with `intake: false` or with tail sampling. Every new frame is marked as done for them.
     draining: ArcSwap<Vec<DestinationId>>,
     /// The tenants of each destination that have used up their share of the disk.
     refused_tenants: ArcSwap<BTreeMap<DestinationId, Arc<refused_tenants::RefusedTenants>>>,
@@ -124,6 +126,7 @@ struct Inner {
     stages: ArcSwap<Stages>,
     spans: Arc<spans::Spans>,
     releases: release::Releases,
+    samplers: sampling::Samplers,
     commits: CommitSettings,
     /// The size of the newest frames that each WAL keeps in memory for its readers.
     tail_bytes: usize,
@@ -185,6 +188,7 @@ impl Store {
             stages: ArcSwap::default(),
             spans: Arc::new(spans::Spans::new(config)),
             releases: release::Releases::open(&directory),
+            samplers: sampling::Samplers::default(),
             commits,
             tail_bytes,
             reconfiguring: Mutex::default(),
@@ -235,10 +239,11 @@ impl Store {
                 shard.log.inherit(&absent, now_ns());
                 shard.register(config, self);
                 if shard.shard == 0 {
-                    absent.extend(shard.log.stats().destinations.into_iter().filter(|d| !d.configured).map(|d| d.id));
+                    absent.extend(shard.log.unconfigured().into_iter().filter(|id| id.kind() != SAMPLER));
                 }
             }
         }
+        self.retire_samplers(config);
         self.0.releases.notes.follow(self, config);
         self.configure_spans(config);
         watch::limit_backlogs(self, config);
@@ -420,7 +425,9 @@ impl SignalLog {
             });
             (d.id, ledger)
         };
-        let ledgers: Ledgers = self.log.stats().destinations.into_iter().map(ledger).collect();
+        // A sampler has a ledger of its own kind.
+        let delivering = self.log.stats().destinations.into_iter().filter(|d| d.id.kind() != SAMPLER);
+        let ledgers: Ledgers = delivering.map(ledger).collect();
         for old in known.values().filter(|old| ledgers.get(&old.id).is_none_or(|new| !Arc::ptr_eq(old, new))) {
             // A delivery loop that has not stopped in time must not move the cursor behind the new ledger's back.
             old.begin_reading();
@@ -435,7 +442,12 @@ impl SignalLog {
         self.keeps_originals.store(is_compressed, Ordering::Relaxed);
         self.compresses.store(is_forwarded || config.storage.compress, Ordering::Relaxed);
         self.configured.store(Arc::new(wanted));
-        for id in self.log.unconfigured().iter().filter(|id| self.shard == 0 && !was_unconfigured.contains(id)) {
+        for id in self
+            .log
+            .unconfigured()
+            .iter()
+            .filter(|id| self.shard == 0 && id.kind() != SAMPLER && !was_unconfigured.contains(id))
+        {
             tracing::warn!(
                 destination = %id, %signal, records = self.log.waiting(id).items,
                 "a destination is no longer configured, and its backlog is kept until the WAL fills; configure it \

@@ -48,6 +48,10 @@ impl Recipient {
         Recipient { id: id.clone(), was: was.filter(|was| config.send.find(was.as_str()).is_none()) }
     }
 
+    pub(crate) fn named(id: &DestinationId) -> Recipient {
+        Recipient { id: id.clone(), was: None }
+    }
+
     pub fn id(&self) -> &DestinationId {
         &self.id
     }

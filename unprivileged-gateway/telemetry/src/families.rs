@@ -27,6 +27,7 @@ pub(super) fn own(telemetry: &Telemetry, snapshot: &StatusSnapshot) -> Vec<Famil
     families.extend(telemetry.probe().families());
     families.extend(telemetry.scrapes().families());
     families.extend(telemetry.edges().families());
+    families.extend(telemetry.sampling().families());
     families.extend(telemetry.fleet().families(std::time::Instant::now()));
     families
 }

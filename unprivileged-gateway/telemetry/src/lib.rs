@@ -26,6 +26,7 @@ mod probe;
 mod remote_storage;
 mod remote_storage_families;
 pub mod rules;
+pub mod sampling;
 pub mod scrape;
 mod snapshot;
 pub mod source;
@@ -121,6 +122,7 @@ struct Inner {
     scrapes: Scrapes,
     edges: Edges,
     fleet: fleet::Fleet,
+    sampling: sampling::Sampling,
     usage: usage::Usage,
     /// The time at which metrics were last accepted, in Unix milliseconds.
     newest_metrics: AtomicU64,
@@ -205,6 +207,7 @@ impl Telemetry {
             scrapes: Scrapes::default(),
             edges: Edges::default(),
             fleet: fleet::Fleet::default(),
+            sampling: sampling::Sampling::default(),
             usage: usage::Usage::default(),
             newest_metrics: AtomicU64::default(),
         }))
@@ -377,6 +380,10 @@ impl Telemetry {
 
     pub fn edges(&self) -> &Edges {
         &self.0.edges
+    }
+
+    pub fn sampling(&self) -> &sampling::Sampling {
+        &self.0.sampling
     }
 
     pub fn fleet(&self) -> &fleet::Fleet {

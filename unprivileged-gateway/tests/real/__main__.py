@@ -26,6 +26,7 @@ import pyroscope  # noqa: F401
 import span_metrics  # noqa: F401
 import standstill
 import syslog_senders  # noqa: F401
+import tail_sampling  # noqa: F401
 import tempo  # noqa: F401
 import work
 from stage import SCENARIOS, Program, Result, Scenario, Stage, Trial, Unavailable
@@ -40,6 +41,7 @@ VARIABLES = {
     "victorialogs": ["BULKHEAD_VICTORIALOGS_BIN"],
     "jaeger": ["BULKHEAD_JAEGER_BIN"],
     "otelcol": ["BULKHEAD_OTELCOL_BIN"],
+    "otelcol-tailsampling": ["BULKHEAD_OTELCOL_TAILSAMPLING_BIN"],
     "otelcol-transform": ["BULKHEAD_OTELCOL_TRANSFORM_BIN"],
     "nginx": ["BULKHEAD_NGINX_BIN"],
     "rsyslog": ["BULKHEAD_RSYSLOG_BIN"],

@@ -9,12 +9,12 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from nginx import Nginx, Route
-from servers import Jaeger, VictoriaLogs, VictoriaMetrics
+from servers import VictoriaLogs, VictoriaMetrics
 from stage import Application, Trial
 from testkit.checks import Failed, wait_equal
 from testkit.net import Json
 from testkit.process import Server
-from testkit.programs import Gateway, Prometheus
+from testkit.programs import Gateway, Jaeger, Prometheus
 
 # This is the maximum round size at which each order has its own sample; see application.py.
 ROUND = 20

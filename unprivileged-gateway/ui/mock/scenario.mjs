@@ -334,6 +334,7 @@ export class Scenario {
         { name: 'probe', title: 'Probe', signal: 'profiles', accepted: many(16), refused: 0, bytes: many(16) * 900 },
       ],
       destinations,
+      sampling: this.sampling ?? [],
       view: {
         enabled: this.name !== 'off',
         bytes: 31e6,

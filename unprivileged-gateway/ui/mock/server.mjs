@@ -125,6 +125,7 @@ export class Mock {
     if (route === 'cluster/compare') return json(response, 200, this.cluster.compare());
     if (route === 'probe') return json(response, 200, this.four.probe(now));
     if (route === 'release' && request.method === 'POST') return json(response, 200, this.disks.release());
+    if (route === 'sampling/trace') return json(response, 200, { destinations: this.scenario.decisions ?? [] });
     if (route.startsWith('search/'))
       return json(response, 200, await this.disks.search(route.slice('search/'.length), url.searchParams, response));
     if (this.scenario.name === 'off') return json(response, 409, { error: 'the local view is disabled' });

@@ -229,6 +229,35 @@ test('a release is explained before it is sent, and its result afterwards', () =
     assert.ok(to_ms - from_ms > 60_000 && to_ms - from_ms < 65_000);
   }));
 
+function sampled(mock) {
+  inCluster(mock);
+  const ledger = { undecided: 1_204, oldest_ms: 30_000, chosen: 310, unjudged: 0, not_chosen: 8_012, late: 4 };
+  mock.scenario.sampling = [
+    {
+      destination: 'otlp/tempo',
+      ledgers: [{ destination: 'otlp/tempo', signal: 'traces', damaged: 0, ...ledger }],
+      kept_traces: { _memory: 0, _unreachable: 3, '<b>errors': 41 },
+      missing_members: ['n3'],
+      error: null,
+    },
+  ];
+  mock.scenario.decisions = [
+    { destination: 'otlp/tempo', state: 'sent', policy: '<b>errors' },
+    { destination: 'otlp/archive', state: 'not_chosen', policy: null },
+  ];
+}
+
+test('a trace says what tail sampling has done with it, and the Overview has its ledger', () =>
+  on('well', `traces?id=${OLD_TRACE}`, { prepare: sampled, expect: /404/ }, async (page) => {
+    await page.getByText('Sent to otlp/tempo by the policy <b>errors. No policy has chosen this trace for').waitFor();
+    await press(page, 'Overview', 'link');
+    const section = page.getByTestId('sampling');
+    await section.getByText('3 because a member could not be reached, 41 by the policy <b>errors.').waitFor();
+    await section.getByText('have other policies for otlp/tempo: n3.').waitFor();
+    const cells = await section.getByRole('cell').allTextContents();
+    assert.deepEqual(cells, ['otlp/tempo traces', '1,204', '310', '8,012', '4', '0']);
+  }));
+
 test('the lines of a search can be saved, and so can the view with all its pages', () =>
   on('well', 'logs?range=21600', { prepare: inCluster, expect: /404/ }, async (page, mock) => {
     const download = async (name) => {

@@ -282,6 +282,20 @@ groups:
         annotations:
           summary: "{{ $labels.destination }} was removed from the configuration of {{ $labels.instance }}, but its backlog still uses space in the WAL."
           runbook: docs/runbook/DestinationForgotten.md
+      - alert: TracesNotJudged
+        expr: rate(bulkhead_sampling_kept_traces_total{policy=~"_.*"}[5m]) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} sends traces to {{ $labels.destination }} that it cannot judge ({{ $labels.policy }})."
+          runbook: docs/runbook/TracesNotJudged.md
+      - alert: TailSamplingBehind
+        expr: bulkhead_sampling_oldest_undecided_seconds > 1200 or bulkhead_sampling_failing == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The tail sampling of {{ $labels.instance }} does not pass records on to {{ $labels.destination }}."
+          runbook: docs/runbook/TailSamplingBehind.md
   - name: bulkhead_collecting
     rules:
       - alert: ReloadFailed

@@ -4,6 +4,7 @@ from . import (  # noqa: F401
     upgrades,
     scaling,
     outages,
+    sampling,
     history,
     usual,
     install,

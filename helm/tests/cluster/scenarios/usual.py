@@ -35,7 +35,7 @@ def recommended(trial: Trial) -> None:
     trial.create_namespace(level="privileged")
     backend, release = Backend(trial), Release(trial)
     trial.create("Prometheus", "stack", spec={"ruleSelector": {"matchLabels": {"release": "stack"}}})
-    send = {"loki": {"logs": {"tenant": "demo"}}}
+    send = {"remote_write": {"mimir": {"url": f"http://backend.{trial.namespace}.svc:8080/api/v1/push"}}}
     values = {"send": send, "collector": {"sendThroughGateway": False}, "gateway": {"service": {"name": "alloy"}}}
     release.install("recommended", "--set=gateway.resources.requests.memory=auto", values=values)
     release.wait_for_replicas(2)

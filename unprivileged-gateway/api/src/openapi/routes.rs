@@ -82,6 +82,7 @@ pub(super) fn add_all(api: &mut Document) {
     searches(api);
     counts(api);
     releases(api);
+    sampling(api);
     wal(api);
 }
 
@@ -391,6 +392,23 @@ fn profile<T: JsonSchema>(operation: Operation<'_>) -> Operation<'_> {
         .json::<T>()
         .content::<String>(200, "text/plain")
         .content::<String>(200, "application/octet-stream")
+}
+
+fn sampling(api: &mut Document) {
+    api.route("GET /api/v1/sampling/trace", "Says whether tail sampling has sent a trace, and by which policy.")
+        .parameters(&[
+            TRACE_ID,
+            ("ended_ms", "integer", "The end of the trace. Without it, only a kept trace is known."),
+        ])
+        .json::<TraceDecisions>();
+    api.route("GET /api/v1/sampling/preview", "Tries policies of tail sampling on the stored traces.")
+        .parameters(&[
+            ("settings", "string", "The section `tail_sampling` as JSON."),
+            ("from_ms", "integer", "The time from which spans count. The default is an hour ago."),
+            ("part", "boolean", "Set by nodes, which ask each other for the summaries of their traces."),
+            SCOPE,
+        ])
+        .json::<SamplingPreview>();
 }
 
 fn releases(api: &mut Document) {

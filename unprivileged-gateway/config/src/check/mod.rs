@@ -24,6 +24,7 @@ mod send;
 mod source_labels;
 mod span_metrics;
 mod syslog;
+mod tail_sampling;
 mod translation;
 
 pub use scrape::{INTERVAL_MAX as SCRAPE_INTERVAL_MAX, INTERVAL_MIN as SCRAPE_INTERVAL_MIN};
@@ -85,6 +86,7 @@ pub(super) fn check(mut config: Config, tree: &Node, tainted: &BTreeSet<String>,
     span_metrics::check(&config, &mut checker);
     send::send(&config.send, &mut checker);
     routing::check(&config, &mut checker);
+    tail_sampling::check(&config, &mut checker);
     send::at_most(&config, &mut checker);
     if let Some(fleet) = &config.fleet {
         connection::url(&mut checker, "fleet.url", &fleet.url);

@@ -35,10 +35,7 @@ pub(crate) fn advice(kind: &str) -> &'static str {
         _ if kind.starts_with("mimir.") || kind.starts_with("loki.rules.") => {
             "sync the rules from a CI pipeline, with mimirtool or lokitool"
         }
-        _ if kind.ends_with("tail_sampling") => {
-            "sample a fixed percentage of traces with `sample` in `process`, or run a tail-sampling collector behind \
-             the gateway"
-        }
+        _ if kind.ends_with("tail_sampling") => "write its policies in `tail_sampling` of the OTLP destination",
         _ if kind.starts_with("otelcol.processor.") => "do this in the application that produces the data",
         _ if kind.starts_with("loki.source.") || kind.starts_with("otelcol.receiver.") => {
             "keep it in Alloy, with the components that follow it"

@@ -11,6 +11,7 @@ mod exit;
 mod man_pages;
 pub mod query;
 pub mod release;
+pub mod sampling;
 mod times;
 mod verbs;
 mod wal;
@@ -33,28 +34,92 @@ use verbs::{Cli, CliCommand};
 
 #[derive(Clone, Debug)]
 pub enum Invocation {
-    Run { request: Request, log_format: LogFormat, log_level: Option<String> },
-    Check { request: Request, offline: bool, format: Format },
-    Test { request: Request, files: Vec<PathBuf>, format: Format },
-    Parse { request: Request, sample: ParseRequest },
+    Run {
+        request: Request,
+        log_format: LogFormat,
+        log_level: Option<String>,
+    },
+    Check {
+        request: Request,
+        offline: bool,
+        format: Format,
+    },
+    Test {
+        request: Request,
+        files: Vec<PathBuf>,
+        format: Format,
+    },
+    Parse {
+        request: Request,
+        sample: ParseRequest,
+    },
     ConfigSchema,
-    ConfigPrint { request: Request, explain: bool },
-    Demo { endpoint: Option<String> },
-    Wal { request: Request, verb: WalCommand },
-    Relabel { rules: PathBuf, labels: Labels, format: Format },
-    Targets { request: Request, shown: ShownTargets },
-    Top { request: Request, refresh: RefreshOptions },
-    Cluster { request: Request, verb: ClusterCommand },
-    Leave { request: Request },
-    Reload { request: Request },
-    Query { request: Request, query: Query },
-    Release { request: Request, args: release::ReleaseArgs },
-    Diff { request: Request, format: Format },
+    ConfigPrint {
+        request: Request,
+        explain: bool,
+    },
+    Demo {
+        endpoint: Option<String>,
+    },
+    Wal {
+        request: Request,
+        verb: WalCommand,
+    },
+    Relabel {
+        rules: PathBuf,
+        labels: Labels,
+        format: Format,
+    },
+    Targets {
+        request: Request,
+        shown: ShownTargets,
+    },
+    Top {
+        request: Request,
+        refresh: RefreshOptions,
+    },
+    Cluster {
+        request: Request,
+        verb: ClusterCommand,
+    },
+    Leave {
+        request: Request,
+    },
+    Reload {
+        request: Request,
+    },
+    Query {
+        request: Request,
+        query: Query,
+    },
+    Release {
+        request: Request,
+        args: release::ReleaseArgs,
+    },
+    /// Try the policies of tail sampling.
+    Sampling {
+        request: Request,
+        args: sampling::SamplingArgs,
+    },
+    Diff {
+        request: Request,
+        format: Format,
+    },
     Convert(ConvertRequest),
-    LogLevel { request: Request, level: String },
-    Support { request: Request, output: Option<PathBuf> },
-    Man { dir: PathBuf },
-    Completions { shell: clap_complete::Shell },
+    LogLevel {
+        request: Request,
+        level: String,
+    },
+    Support {
+        request: Request,
+        output: Option<PathBuf>,
+    },
+    Man {
+        dir: PathBuf,
+    },
+    Completions {
+        shell: clap_complete::Shell,
+    },
 }
 
 /// Parses a command line that starts with the program name. `--help` and `--version` also return `Err`; see
@@ -122,6 +187,7 @@ pub fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Invocation, cla
         CliCommand::Profile(args) => {
             Invocation::Query { request: request(args.config), query: Query::Profile(args.query) }
         }
+        CliCommand::Sampling(args) => Invocation::Sampling { request: request(args.config), args: args.query },
         CliCommand::Release(args) => Invocation::Release { request: request(args.config), args: args.query },
         CliCommand::Diff(args) => Invocation::Diff { request: request(args.config), format: args.query.format },
         CliCommand::Top(TopArgs { by: Some(by), format, config, .. }) => {

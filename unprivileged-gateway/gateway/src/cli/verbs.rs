@@ -5,7 +5,7 @@ use super::arguments::{
     SupportArgs, TargetsArgs, TestArgs, TopArgs, WalArgs,
 };
 use super::query::{self, FormatArgs, QueryArgs};
-use super::{convert, release};
+use super::{convert, release, sampling};
 use clap::{Parser, Subcommand};
 use std::path::PathBuf;
 
@@ -56,6 +56,10 @@ pub(super) enum CliCommand {
     /// Every node sends the stored records that the `where` of a destination has held back, if the destination has
     /// `release_ignores`. No record is sent twice, so the command can be repeated. Exits with 69 if a node fails.
     Release(QueryArgs<release::ReleaseArgs>),
+    /// Show which share of the stored traces the tail sampling of the configuration given with -c would keep.
+    ///
+    /// The running gateway applies the policies to the spans of all nodes, and changes nothing.
+    Sampling(QueryArgs<sampling::SamplingArgs>),
     /// Show how the configuration given with -c differs from the running one.
     Diff(QueryArgs<FormatArgs>),
     /// Make the running gateway read its configuration again.

@@ -18,6 +18,7 @@ pub mod query;
 pub mod relabel;
 pub mod release;
 pub mod reload;
+pub mod sampling;
 pub mod support;
 pub mod targets;
 pub mod test;

@@ -9,7 +9,7 @@ use crate::status::Status;
 use component::{Components, Endpoint, STOP_TIMEOUT, StartError, Supervisor, Threads};
 use config::Kubernetes;
 use config::{Config, ServiceGraph, SpanMetrics, Stage};
-use deliver::{DeliveryServices, DeliverySettings};
+use deliver::{DeliveryServices, DeliverySettings, SamplerSettings};
 use discovery::kubernetes;
 use peers::cluster::Cluster;
 use peers::edge::receive::{Binder, EdgeListenerServices, EdgeListenerSettings};
@@ -61,6 +61,7 @@ impl SharedServices {
         let SharedServices { store, budget, queries, watched, .. } = self;
         let mut all = Components::default();
         all.add(DeliverySettings::all(config), &DeliveryServices::new(store.clone(), budget.clone()));
+        all.add(SamplerSettings::all(config), store);
         all.add(EdgeSettings::all(config), &(store.clone(), queries.clone()));
         receive::add_components(&mut all, config, &self.listeners, &self.remote_write, self.probe.as_ref());
         let edges = EdgeListenerServices {

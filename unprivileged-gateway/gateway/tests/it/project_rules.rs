@@ -13,7 +13,7 @@ const LAYERS: [&[&str]; 11] = [
     &["net", "component", "convert"],
     &["config", "telemetry", "pods", "frames"],
     &["process", "bloom"],
-    &["expression"],
+    &["expression", "sampling"],
     &["logs", "metrics", "pprof"],
     &["model", "otlp-types", "wal", "cluster", "retry", "api"],
     &["ipc", "ebpf-abi"],

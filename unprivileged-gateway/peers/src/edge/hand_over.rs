@@ -114,6 +114,7 @@ impl SuccessorConnection {
             let connection =
                 SuccessorConnection { name: shards[0].successor.clone(), shards, agreement: agreement.clone() };
             if is_agreed {
+                agreement.settle_samplers(store);
                 return Ok(connection);
             }
             connection.finish(None).await;

@@ -15,6 +15,7 @@ pub(crate) mod members;
 pub(crate) mod quic;
 mod roster;
 mod roster_keeper;
+mod sampling;
 #[cfg(test)]
 mod tests;
 mod walk;
@@ -60,6 +61,7 @@ struct Inner {
     cluster_auth: Option<ClusterAuth>,
     /// Requests run on this runtime, and not on the thread that sends an edge's records.
     handler: OnceLock<(Handle, Handler)>,
+    samplers: OnceLock<store::sampling::Samplers>,
     links: Links,
     roster: parking_lot::Mutex<roster::Roster>,
     running: Semaphore,
@@ -86,6 +88,7 @@ impl Queries {
             node: node.to_string(),
             cluster_auth,
             handler: OnceLock::new(),
+            samplers: OnceLock::new(),
             links: Links::default(),
             roster: Default::default(),
             running: Semaphore::new(RUNNING_MAX),
@@ -106,6 +109,11 @@ impl Queries {
     /// Returns the encoded response to an encoded request. Dropping the future cancels the request.
     async fn respond(&self, request: &[u8]) -> Bytes {
         let response = async {
+            if let Some((&wire::SAMPLING, message)) = request.split_first() {
+                let samplers = self.0.samplers.get().ok_or("it is still starting")?;
+                let ack = samplers.receive(message).await.ok_or("it does not sample for that destination")?;
+                return Ok([&[wire::SAMPLING], &ack[..]].concat().into());
+            }
             let request = Request::decode(request)?;
             let (runtime, _) = self.0.handler.get().ok_or("it is still starting")?;
             let mut task = JoinSet::new();
@@ -136,9 +144,13 @@ impl Queries {
 
     /// Sends a request and returns the encoded response. The node that began the query sets the timeout.
     async fn call(&self, channel: &Channel, request: &Request) -> Result<Bytes, String> {
+        self.call_encoded(channel, request.encode()).await
+    }
+
+    async fn call_encoded(&self, channel: &Channel, request: Bytes) -> Result<Bytes, String> {
         match channel {
-            Channel::Quic(connection) => self.read(quic::send(connection, request.encode()).await?).await,
-            Channel::Http2(sender) => self.read(http2::send(sender.clone(), request.encode()).await?).await,
+            Channel::Quic(connection) => self.read(quic::send(connection, request).await?).await,
+            Channel::Http2(sender) => self.read(http2::send(sender.clone(), request).await?).await,
         }
     }
 

@@ -6,7 +6,9 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 /// The maximum size of a request. The API accepts a target of 16 KiB, which escapes can make three times as long.
-pub(super) const REQUEST_BYTES_MAX: usize = 64 << 10;
+pub(super) const REQUEST_BYTES_MAX: usize = 5 << 20;
+/// The first byte of a message of tail sampling and of its response. Other requests begin with `{`.
+pub(super) const SAMPLING: u8 = 2;
 /// The maximum size of a response, before and after compression.
 pub const RESPONSE_BYTES_MAX: usize = 8 << 20;
 /// The maximum length of a name or a reason that another node has sent.

@@ -8,7 +8,7 @@
 //! thread of its own, and continues if its client goes away.
 
 mod notes;
-mod search;
+pub(crate) mod search;
 
 pub use crate::recipient::{Recipient, forwarded, is_copy};
 pub use process::release::{Selection, trace_id};
@@ -57,7 +57,7 @@ pub(crate) struct Releases {
     /// The recent releases by their IDs, oldest first.
     jobs: Mutex<VecDeque<(u64, Progress)>>,
     /// The running release holds this lock, because it must see the copies of all earlier ones.
-    turn: Mutex<()>,
+    pub(crate) turn: Mutex<()>,
     is_closed: AtomicBool,
 }
 

@@ -175,7 +175,7 @@ impl Notes {
 
     /// Returns the ranges that hold all synced copies, after reading the frames that may be unlisted ones. Calls must
     /// not overlap.
-    pub(super) fn copies(&self, log: &Log) -> Result<Vec<Range<u64>>, ReadError> {
+    pub(crate) fn copies(&self, log: &Log) -> Result<Vec<Range<u64>>, ReadError> {
         let listed = self.state.lock().wals.get(log.name()).map(|notes| (notes.copies.clone(), notes.unlisted_from));
         let (mut copies, unlisted_from) = listed.unwrap_or_default();
         let Some(from) = unlisted_from else { return Ok(copies) };

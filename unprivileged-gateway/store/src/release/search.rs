@@ -10,6 +10,7 @@ use crate::reader::BATCH_BYTES;
 use crate::reader::file_lines::{self, Chunk, OTLP_LINE_BYTES};
 use crate::reader::router::{labels_for_conditions, labels_of, metadata_of_lines};
 use crate::recipient::{addressee, mark};
+use crate::sampling::{cursor_of, is_sampled};
 use crate::{Receipt, SignalLog, Store, frame_codec};
 use api::{DestinationRelease, ReleaseResponse};
 use config::{Config, DestinationKind, DestinationRef};
@@ -30,7 +31,7 @@ use std::time::{Duration, Instant};
 use telemetry::now_ns;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
-use wal::{Appended, DestinationId, Frame, Log, NewFrame, SkipReason};
+use wal::{Appended, DestinationId, Frame, Log, NewFrame, Refused, SkipReason};
 
 /// The maximum number of log lines, and of spans, that one release copies on one node.
 const RECORDS_MAX: u64 = 100_000;
@@ -44,7 +45,7 @@ const UNSYNCED_BYTES_MAX: usize = 1 << 20;
 /// Receives each frame that is read, and the number of damaged records before it.
 type FrameVisitor<'a> = &'a mut dyn FnMut(Option<&Frame>, u64) -> Result<ControlFlow<()>, String>;
 
-fn read_frames(log: &Log, seqs: Range<u64>, visit: FrameVisitor<'_>) -> Result<(), String> {
+pub(crate) fn read_frames(log: &Log, seqs: Range<u64>, visit: FrameVisitor<'_>) -> Result<(), String> {
     let mut reader = log.reader(seqs.start);
     while reader.position() < seqs.end {
         let batch = reader.read(BATCH_BYTES).map_err(unreadable)?;
@@ -77,8 +78,9 @@ pub(super) fn run(
 ) -> Result<(), String> {
     let all = config.send.all().map(|(name, to)| (DestinationId::new(to.kind().name(), name), to));
     let is_named = |id: &DestinationId| request.destination.is_empty() || request.destination == id.as_str();
-    let destinations: Vec<(DestinationId, DestinationRef<'_>)> =
-        all.filter(|(id, to)| is_named(id) && !to.common().release_ignores.is_empty()).collect();
+    let destinations: Vec<(DestinationId, DestinationRef<'_>)> = all
+        .filter(|(id, to)| is_named(id) && (!to.common().release_ignores.is_empty() || to.tail_sampling().is_some()))
+        .collect();
     let row = |(id, _): &(DestinationId, _)| DestinationRelease { destination: id.to_string(), ..Default::default() };
     progress.send_modify(|response| response.destinations = destinations.iter().map(row).collect());
     let matcher = Matcher::new(&request.selection);
@@ -123,8 +125,18 @@ struct Target {
     routes: Vec<(u64, Route)>,
     /// The conditions that a release does not override.
     binding: Route,
+    sampling: Option<Sampling>,
     /// The number of selected records with each key in earlier copies, less the originals that have been found.
     released: HashMap<u64, u32>,
+}
+
+/// The sampler that also copies records for a target.
+struct Sampling {
+    cursor: DestinationId,
+    /// It has passed the frames before this position.
+    decided_seq: u64,
+    /// Whether it holds back every span that it does not copy. Lines are held back by `where`.
+    holds_spans: bool,
 }
 
 impl Target {
@@ -138,7 +150,14 @@ impl Target {
     ) -> Option<Target> {
         let signal = shard.signal;
         let has_ignored_field = to.common().release_ignores.iter().any(|field| route::has_field(signal, field));
-        let binding = to.routing().release_route().filter(|_| has_ignored_field && to.signals().contains(&signal))?;
+        let sampling = is_sampled(*to, signal).then(|| {
+            let cursor = cursor_of(id);
+            let decided_seq = shard.log.cursor(&cursor).unwrap_or_default().seq;
+            Sampling { cursor, decided_seq, holds_spans: signal == Signal::Traces }
+        });
+        let routing = to.routing();
+        let binding = routing.release_route().filter(|_| has_ignored_field && to.signals().contains(&signal));
+        let binding = binding.or_else(|| sampling.as_ref().map(|_| routing.route().unwrap_or_default()))?;
         let history = store.0.releases.notes.history(&shard.log, id.as_str());
         // A `where` of another version that cannot be compiled counts as one that has held nothing back.
         let compile = |settings| Route::new(&settings, signal).or(Route::new(&RouteSettings::default(), signal)).ok();
@@ -150,11 +169,20 @@ impl Target {
             former_names: history.former_names,
             gets_whole_chunks: to.kind() == DestinationKind::Edge,
             binding: Route::new(&binding, signal).ok()?,
+            sampling,
             released: HashMap::new(),
         })
     }
 
     fn has_held_back(&self, frame: &Frame, record: &Candidate<'_>, is_of_chunk: bool) -> bool {
+        match &self.sampling {
+            // The sampler may yet copy the record.
+            Some(sampling) if frame.seq >= sampling.decided_seq => return false,
+            Some(Sampling { cursor, holds_spans: true, .. }) if frame.was_delivered(&self.id) => {
+                return !frame.is_done(cursor) && record.is_wanted(&self.binding);
+            }
+            _ => {}
+        }
         let Some((_, route)) = self.routes.iter().rfind(|(from, _)| *from <= frame.seq) else { return false };
         let was_sent =
             if self.gets_whole_chunks && is_of_chunk { record.is_file_wanted(route) } else { record.is_wanted(route) };
@@ -169,12 +197,33 @@ impl Target {
 }
 
 /// Records of one frame that go to one target.
-struct Extract {
-    target: usize,
-    kind: FrameKind,
-    intake_meta: IntakeMetadata,
-    body: Vec<u8>,
-    items: u32,
+pub(crate) struct Extract {
+    pub(crate) target: usize,
+    pub(crate) kind: FrameKind,
+    pub(crate) intake_meta: IntakeMetadata,
+    pub(crate) body: Vec<u8>,
+    pub(crate) items: u32,
+}
+
+pub(crate) fn append_copy(
+    log: &Log,
+    to: &DestinationId,
+    original: &Frame,
+    extract: Extract,
+) -> Result<Appended, Refused> {
+    let Extract { kind, intake_meta, body, items, .. } = extract;
+    let header = envelope::header(kind, &IntakeMetadata { released: Some(to.to_string()), ..intake_meta });
+    let raw_len = (header.len() + body.len()) as u32;
+    let parts = &[&header[..], &body];
+    // The original may be within the limit for one frame only because it is compressed.
+    log.append_beyond_cap(NewFrame {
+        parts,
+        items,
+        raw_len,
+        hops: original.hops,
+        appended_at: now_ns(),
+        ..NewFrame::default()
+    })
 }
 
 /// Decides whether the target with an index gets a record. The flag says whether it is a line of a chunk.
@@ -182,14 +231,14 @@ type Keep<'a> = &'a mut dyn FnMut(usize, &Candidate<'_>, bool) -> bool;
 
 /// Finds the selected records in frames.
 #[derive(Clone, Copy)]
-struct RecordFinder<'a> {
-    matcher: &'a Matcher,
-    files: &'a FileLabels,
+pub(crate) struct RecordFinder<'a> {
+    pub(crate) matcher: &'a Matcher,
+    pub(crate) files: &'a FileLabels,
 }
 
 impl RecordFinder<'_> {
     /// Returns the selected records that `keep` accepts for each of `targets`, or `None` if the frame is malformed.
-    fn extract(
+    pub(crate) fn extract(
         self,
         frame: &Frame,
         assembler: &mut LineAssembler,
@@ -285,7 +334,12 @@ impl ShardSearch<'_> {
     fn run(&mut self, ranges: &[FrameRange], assembler: &LineAssembler) -> Result<(), String> {
         let log = &self.writer.shard.log;
         let notes = &self.writer.store.0.releases.notes;
-        for range in notes.copies(log).map_err(unreadable)? {
+        let mut copies = notes.copies(log).map_err(unreadable)?;
+        // The copies of a sampler are not listed. Like all others, they lie after their originals.
+        if let Some(first) = ranges.first().filter(|_| self.targets.iter().any(|target| target.sampling.is_some())) {
+            copies = std::iter::once(first.seqs.start..log.stats().synced_seq).collect();
+        }
+        for range in copies {
             read_frames(log, range, &mut |frame, _| self.note_copy(frame, assembler))?;
         }
         let searched = ranges.iter().try_for_each(|range| self.copy_range(range, assembler.new_empty()));
@@ -391,7 +445,8 @@ struct CopyWriter<'a> {
 
 impl CopyWriter<'_> {
     fn append(&mut self, target: &Target, original: &Frame, extract: Extract) -> Result<(), String> {
-        let Extract { kind, intake_meta, body, items, .. } = extract;
+        let items = extract.items;
+        let bytes = extract.body.len();
         let Some(unsynced) = &mut self.unsynced else {
             self.count(target.row, items.into());
             return Ok(());
@@ -399,16 +454,8 @@ impl CopyWriter<'_> {
         let store = self.store;
         let SignalLog { log, committer, .. } = self.shard;
         store.check_capacity_below(self.shard, PUSH_REFUSED_FROM).map_err(|refusal| refusal.message)?;
-        let header = envelope::header(kind, &IntakeMetadata { released: Some(target.id.to_string()), ..intake_meta });
-        let parts = &[&header[..], &body];
-        let bytes = header.len() + body.len();
-        let raw_len = bytes as u32;
-        let hops = original.hops;
-        let appended_at = now_ns();
-        let frame = NewFrame { parts, items, raw_len, hops, appended_at, ..NewFrame::default() };
-        // The original may be within the limit for one frame only because it is compressed.
-        let appended =
-            store.0.releases.notes.cover(log, || log.append_beyond_cap(frame)).map_err(|error| error.to_string())?;
+        let append = || append_copy(log, &target.id, original, extract);
+        let appended = store.0.releases.notes.cover(log, append).map_err(|error| error.to_string())?;
         let Appended::New { seq } = appended.map_err(|refused| refused.to_string())? else {
             unreachable!("a frame without an origin is always new")
         };

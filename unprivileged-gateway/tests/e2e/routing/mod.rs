@@ -4,6 +4,7 @@
 mod backend;
 mod isolation;
 mod release;
+mod sampling;
 
 use crate::edge::Certificates;
 use crate::shared;

@@ -14,29 +14,29 @@ use std::fs;
 use std::process::Command;
 use tokio::task::block_in_place;
 
-const SPANS: &str = "/v1/traces";
-const HOLDS_DEBUG: &str = "where: { level: { not: debug } }, release_ignores: [ level ]";
-const OTLP: &str = "signals: [ traces ], protocol: http, compression: none";
+pub(super) const SPANS: &str = "/v1/traces";
+pub(super) const HOLDS_DEBUG: &str = "where: { level: { not: debug } }, release_ignores: [ level ]";
+pub(super) const OTLP: &str = "signals: [ traces ], protocol: http, compression: none";
 const HOLDS_SPANS: &str = "where: { trace_percent: { lt: 0 } }, release_ignores: [ trace_percent ]";
 const HOUR_MS: u64 = 3_600_000;
 
-fn retaining() -> Setup {
+pub(super) fn retaining() -> Setup {
     Setup { storage_more: "retain: { logs: 1h, traces: 1h }".into(), ..Setup::default() }
 }
 
-fn trace(number: u32) -> String {
+pub(super) fn trace(number: u32) -> String {
     format!("{number:032x}")
 }
 
 /// Returns the resource of a pod, which is named `NAMESPACE/POD`. Its service has the pod's name.
-fn resource(pod: &str) -> Value {
+pub(super) fn resource(pod: &str) -> Value {
     let (namespace, pod) = pod.split_once('/').expect("a pod has a namespace");
     let names = [("k8s.namespace.name", namespace), ("k8s.pod.name", pod), ("service.name", pod)];
     json!({ "attributes": attributes(&names) })
 }
 
 /// Sends lines, each with its level, its marker, the number of its trace and its age.
-fn log(to: &Setup, pod: &str, lines: &[(&str, &str, u32, u64)]) {
+pub(super) fn log(to: &Setup, pod: &str, lines: &[(&str, &str, u32, u64)]) {
     let record = |&(level, marker, number, age_ms): &(&str, &str, u32, u64)| {
         let body = json!({ "stringValue": format!("<<{marker}>>") });
         let time = (now_ms() - age_ms) * 1_000_000;
@@ -61,14 +61,14 @@ fn spans(to: &Setup, pod: &str, traces: impl IntoIterator<Item = u32>) {
 
 /// Runs `gateway release`, and returns the numbers of log lines and spans.
 #[track_caller]
-fn release(at: &Setup, arguments: &str) -> (u64, u64) {
+pub(super) fn release(at: &Setup, arguments: &str) -> (u64, u64) {
     let words: Vec<&str> = ["release", "--format", "json"].into_iter().chain(arguments.split(' ')).collect();
     let response: Value = serde_json::from_str(&at.run_ok(&words)).expect("the output should be JSON");
     ["logs", "spans"].map(|key| response[key].as_u64().expect("a number")).into()
 }
 
 #[track_caller]
-fn receives(backend: &Backend, path: &str, expected: &[&str]) {
+pub(super) fn receives(backend: &Backend, path: &str, expected: &[&str]) {
     let received = eventually("the records arrive", TIMEOUT, || {
         Some(backend.received(path)).filter(|received| received.len() >= expected.len())
     });

@@ -2,9 +2,10 @@
 
 use futures_util::FutureExt;
 use store::hand_over::{Agreement, Outgoing};
+use store::history::{self, History};
 use store::{Relayed, SignalLog, Store};
 use telemetry::source::Source;
-use wal::{HandOverItem, NodeId, Stream};
+use wal::{Epoch, HandOverItem, NodeId, Stream};
 
 /// How far the transfer gets. Whatever the successor has received by then is synced, but is not acknowledged.
 pub(crate) struct Interruption {
@@ -32,6 +33,22 @@ pub(crate) fn transfer(leaving: &Store, successor: &Store, interruption: &mut In
         transfer_wal(outgoing, shard, sender(leaving, &agreement, shard), successor, interruption)
     };
     leaving.logs().map(transfer).filter(Option::is_none).count() == 0
+}
+
+/// Gives the successor all retained records.
+pub(crate) fn transfer_history(histories: &[History], successor: &Store) {
+    for history in histories {
+        let (signal, node, epoch) = (history.signal, NodeId(fastrand::u128(..).to_le_bytes()), Epoch::default());
+        let incoming = successor.admit(signal, &[history::destination()]).unwrap();
+        successor.begin_relay(signal, node, epoch, 1, 1).unwrap();
+        let frames = history.segments().into_iter().flat_map(|it| history.frames(&it, telemetry::now_ns()).unwrap());
+        for (seq, (wal::Frame { items, codec, raw_len, hops, payload, .. }, done)) in (1..).zip(frames) {
+            let done = &incoming.done(done);
+            let frame = Relayed { node, epoch, seq, items, codec, raw_len, hops, done, payload: &payload };
+            successor.relay(signal, Source::HandOver, &frame).unwrap();
+        }
+        successor.log(signal).unwrap().committer.commit_now();
+    }
 }
 
 fn transfer_wal(

@@ -4,6 +4,8 @@
 //! A seed selects a `scenario`, which the `world` plays. The `oracle` knows only what was acknowledged and what
 //! the backends have stored, and shares no code with the product. The same seed always gives the same run.
 //!
+//! `sampling` has a world and an oracle of its own.
+//!
 //! `BULKHEAD_SEEDS=FROM..TO` runs other seeds, and `BULKHEAD_TRACE=1` prints every event and request.
 //!
 //! Limitations: the listeners and the connection of a hand-over are not simulated, and sizes are about a thousandth of
@@ -16,6 +18,7 @@ mod hand_over;
 mod member;
 mod oracle;
 mod records;
+mod sampling;
 mod scenario;
 mod settings;
 mod targeted;
@@ -23,28 +26,23 @@ mod world;
 
 use scenario::Scenario;
 
-#[test]
-fn no_mix_of_faults_breaks_a_rule() {
-    let seeds = std::env::var("BULKHEAD_SEEDS").unwrap_or_else(|_| "0..300".into());
+/// Runs the seeds that the environment names, or else the `usual` ones, and fails if any of them does.
+fn for_each_seed(usual: &str, mut run: impl FnMut(u64) -> Result<(), String>) {
+    let seeds = std::env::var("BULKHEAD_SEEDS").unwrap_or_else(|_| usual.into());
     let (from, to) = seeds.split_once("..").expect("BULKHEAD_SEEDS must be FROM..TO");
     let seeds = from.parse::<u64>().expect("FROM must be a number")..to.parse().expect("TO must be a number");
     let failures_max = std::env::var("BULKHEAD_FAILURES").map_or(3, |max| max.parse().unwrap());
-    let mut total = world::Totals::default();
-    let mut broken = Vec::new();
-    for seed in seeds.clone() {
-        match world::run(&Scenario::random(seed)) {
-            Ok(run) => total.add(&run),
-            Err(violation) => {
-                println!("seed {seed}: {violation}");
-                broken.push(seed);
-            }
-        }
-        if broken.len() >= failures_max {
-            break;
-        }
-    }
+    let is_broken = |seed: &u64| run(*seed).inspect_err(|violation| println!("seed {seed}: {violation}")).is_err();
+    let broken: Vec<u64> = seeds.clone().filter(is_broken).take(failures_max).collect();
     assert!(broken.is_empty(), "these seeds have broken a rule: {broken:?}");
-    println!("seeds {seeds:?}: {total:?}");
+    println!("seeds {seeds:?} have passed");
+}
+
+#[test]
+fn no_mix_of_faults_breaks_a_rule() {
+    let mut total = world::Totals::default();
+    for_each_seed("0..300", |seed| world::run(&Scenario::random(seed)).map(|run| total.add(&run)));
+    println!("{total:?}");
     assert!(total.confirmed > 0);
 }
 

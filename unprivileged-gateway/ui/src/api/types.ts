@@ -34,6 +34,7 @@ export type NodeState = 'ok' | 'behind' | 'silent' | 'failing';
 export type Instance = { namespace: string; pod: string } | { pid: number };
 /** How a service differs from its usual state. Services are listed in the order of these values. */
 export type ServiceChange = 'more_errors' | 'slower' | 'silent' | 'less_traffic' | 'new' | 'none';
+export type TraceState = ('sent' | 'undecided' | 'not_chosen') | 'unknown';
 
 export interface Schema {
   [k: string]: unknown;
@@ -683,6 +684,8 @@ export interface StatusResponse {
   ready: Readiness;
   /** The stages of `process`, in their order. Each group of statements counts for itself. */
   rules: RuleStatus[];
+  /** The destinations that have `tail_sampling`. */
+  sampling: SamplerStatus[];
   /** The status of each of the four signals, by its name. */
   signals: { [k: string]: SignalStatus };
   sources: SourceStatus[];
@@ -761,6 +764,49 @@ export interface RuleStatus {
   name: string;
   seen: number;
   signal: string;
+}
+/** The tail sampling of one destination on this node. */
+export interface SamplerStatus {
+  /** The spans that have arrived up to this time are decided. */
+  decided_until_ms: number;
+  /** The destination as `KIND/NAME`. */
+  destination: string;
+  /** Why no copies can be made at present. */
+  error: string | null;
+  /** The size of the summaries and decisions that were sent to other nodes. */
+  exchanged_bytes: number;
+  /** The traces that were kept late, and whose earlier records were not looked for because too many were due. */
+  incomplete_traces: number;
+  /**
+   * The traces that this node has kept, by policy. `_unreachable` and `_memory` count those that it could not
+   * judge.
+   */
+  kept_traces: { [k: string]: number };
+  /** The ledger of its spans, and those of the destinations whose log lines follow them. */
+  ledgers: SamplingLedger[];
+  memory_bytes: number;
+  /** The members that do not respond, or have other policies. */
+  missing_members: string[];
+  /** The traces that this node owns and has not decided. */
+  open_traces: number;
+}
+/** The records of one destination and signal that tail sampling chooses among. */
+export interface SamplingLedger {
+  /** The records that were added to the destination's backlog. */
+  chosen: number;
+  damaged: number;
+  destination: string;
+  /** The records that were not chosen at first, and were added when their trace was kept. */
+  late: number;
+  /** The records that stay only on the disk. */
+  not_chosen: number;
+  /** The age of the oldest of them. */
+  oldest_ms: number;
+  signal: string;
+  /** The records that wait for the decision about their trace. */
+  undecided: number;
+  /** Those of the chosen records that were taken because decisions had been lost. */
+  unjudged: number;
 }
 export interface SignalStatus {
   accepted?: number;
@@ -1509,6 +1555,23 @@ export interface SampleStep {
 export interface SampleResponse {
   records: SampleRecord[];
 }
+/** What policies would keep of the stored traces. The numbers are estimated from a sample if there are many. */
+export interface SamplingPreview {
+  all: TraceTotals;
+  /** The time from which the stored spans were read. */
+  from_ms: number;
+  kept: TraceTotals;
+  nodes: NodeAnswer[];
+  /** The kept traces by the policy that has selected them. */
+  policies: { [k: string]: TraceTotals };
+  /** One in this many traces was judged. */
+  sampled_one_in: number;
+}
+export interface TraceTotals {
+  bytes: number;
+  spans: number;
+  traces: number;
+}
 /** The totals of one job. Filters do not affect them. */
 export interface ScrapeJob {
   down: number;
@@ -1870,6 +1933,17 @@ export interface TargetsResponse {
   data: TargetsData;
   /** Always `success`. */
   status: string;
+}
+export interface TraceDecision {
+  destination: string;
+  /** The policy that has kept the trace. */
+  policy: string | null;
+  state: TraceState;
+}
+/** What tail sampling has done with one trace. */
+export interface TraceDecisions {
+  /** One entry for each destination that has `tail_sampling`. */
+  destinations: TraceDecision[];
 }
 export interface TraceResponse {
   /** The number of log lines in the view that have this trace ID. */

@@ -12,6 +12,7 @@ import { facts } from './facts';
 import { firstRun, sendSomething } from './firstrun';
 import { ledger } from './ledger';
 import { rules } from './rules';
+import { sampling } from './sampling';
 import { pipeline } from './pipeline';
 import { quarantine } from './quarantine';
 import { strips } from './throughput';
@@ -94,7 +95,15 @@ function build(context: PageContext, status: StatusResponse): Part[] {
   if (silent && keepsLocal(status)) return [firstRun(context, status)];
   const facts_ = facts();
   const below: Part = { el: h('section.sec.narrowed', head('This instance'), facts_.el), update: facts_.update };
-  const parts = [pipeline(context, status), strips(context, status), ledger(), rules(), quarantine(context), below];
+  const parts = [
+    pipeline(context, status),
+    strips(context, status),
+    ledger(),
+    sampling(),
+    rules(),
+    quarantine(context),
+    below,
+  ];
   // Only the machine's own telemetry has arrived, so the instructions for sending are shown.
   return silent
     ? [sendSomething(status), ...parts]

@@ -1,11 +1,11 @@
 // Shows what each stage of process has done, and names the rules and destinations that have matched nothing.
 import type { RuleStatus, StatusResponse } from '../api/types';
-import { fill, h, region, type Child } from '../dom/element';
+import { h, region, type Child } from '../dom/element';
 import * as format from '../dom/format';
-import { head } from '../dom/parts';
 import { table, type Column } from '../dom/table';
 import { titleOf } from '../health';
 import type { Part } from './page';
+import { section } from './section';
 
 function details(rule: RuleStatus): Child {
   if (rule.failure) return h('span.wait', format.shown(rule.failure));
@@ -31,18 +31,4 @@ function content(status: StatusResponse): Child[] {
   ];
 }
 
-export function rules(): Part {
-  const body = h('div');
-  const el = h('section.sec', { testid: 'rules' }, head('Rules since startup'), body);
-  let shown = '';
-  return {
-    el,
-    update(status) {
-      // Replacing the table ends a selection of text, so it stays while nothing changes.
-      const next = h('div', content(status));
-      el.hidden = !next.textContent;
-      if (next.textContent !== shown) fill(body, next);
-      shown = next.textContent;
-    },
-  };
-}
+export const rules = (): Part => section('rules', 'Rules since startup', content);

@@ -11,6 +11,7 @@ import { Search } from '../search/search';
 import type { Sources } from '../search/sources';
 import { missingOf, namesOf } from '../shell/nodes';
 import { routeOf } from '../shell/router';
+import { decision } from './decision';
 import { waterfall } from './waterfall';
 
 const PAGE_SPANS = 5_000;
@@ -49,7 +50,7 @@ export class TraceDetail {
       const count = await this.#load(id, signal, (trace) => {
         isDrawn = true;
         undim();
-        this.#draw(trace);
+        this.#draw(trace, signal);
       });
       this.spanCount = Math.max(listed, count);
       if (!count) fill(this.#body, notFound(id));
@@ -118,14 +119,15 @@ export class TraceDetail {
     return drawn;
   }
 
-  #draw(trace: TraceResponse): void {
+  #draw(trace: TraceResponse, signal: AbortSignal): void {
     const { trace_id } = trace;
     const release = releaseButton(this.#context, () => ['the spans and log lines of this trace', { trace_id }]);
     const choose = (span: string) => {
       this.span = span;
       this.#spanChosen();
     };
-    fill(this.#body, waterfall(trace, this.span, choose, release));
+    const isSampled = this.#context.app.status()?.sampling?.length;
+    fill(this.#body, waterfall(trace, this.span, choose, release, isSampled ? decision(trace, signal) : null));
   }
 }
 

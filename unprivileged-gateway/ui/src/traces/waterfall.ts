@@ -29,6 +29,7 @@ export function waterfall(
   wanted: string,
   chosen: (span: string) => void,
   release: Child,
+  decision: Child,
 ): HTMLElement {
   const axis = axisOf(response.spans);
   const spans = timeSpans(buildSpanTree(response.spans), axis.start_ns);
@@ -83,6 +84,7 @@ export function waterfall(
       button('Save OTLP', () => save(`trace-${response.trace_id}.json`, asOtlp(response))),
       release,
     ),
+    decision,
     tools(spans, list, () => runs.clear()),
     h(
       'div.legend',

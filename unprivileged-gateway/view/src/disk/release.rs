@@ -11,6 +11,7 @@ use super::worker::{Stopped, Turn};
 use crate::{LogFilter, TraceQuery};
 use expression::query::field_term;
 use model::signal::Signal;
+use std::ops::Range;
 use std::time::{Duration, Instant};
 use store::release::{FrameRange, FrameSearch, Selection};
 
@@ -24,12 +25,57 @@ impl Searcher {
         let runtime = tokio::runtime::Handle::current();
         Box::new(move |signal, log| {
             let storage = Storage { logs: vec![(signal, log.clone())], ..storage.clone() };
-            let records = records(&selection, signal);
-            let request = Request { records, paging: Paging::default(), node: String::new(), view: None };
+            let request = request(&selection, signal);
             let catalog = searcher.catalog.clone();
             let found = runtime.block_on(searcher.run(move |turn| frames(&catalog, &storage, &request, turn)));
             found.map_err(|stopped| stopped.to_string())
         })
+    }
+
+    /// Returns the frames that may have records of some traces. Each is looked for in a range of `log`.
+    pub async fn frames_of_traces(
+        &self,
+        storage: Storage,
+        signal: Signal,
+        log: wal::Log,
+        traces: Vec<(u128, Range<u64>)>,
+    ) -> Result<Vec<Range<u64>>, Stopped> {
+        let storage = Storage { logs: vec![(signal, log)], ..storage };
+        let catalog = self.catalog.clone();
+        let search = move |turn: &mut Turn<'_>| {
+            let segments = segments(&catalog, &storage, signal, turn)?;
+            let mut found = Vec::new();
+            for (id, seqs) in traces {
+                let [namespace, pod, service] = Default::default();
+                let selection =
+                    Selection { trace_id: Some(id.to_be_bytes()), namespace, pod, service, time: 0..=u64::MAX };
+                let request = request(&selection, signal);
+                let matcher = Matcher::new(&request, &storage);
+                let clip = |range: &Range<u64>| range.start.max(seqs.start)..range.end.min(seqs.end);
+                let overlapping = segments.iter().filter(|indexed| !clip(&indexed.segment.seqs).is_empty());
+                let blocks = overlapping.flat_map(|indexed| in_segment(&catalog, indexed, &matcher));
+                found.extend(blocks.map(|block| clip(&block.seqs)).filter(|range| !range.is_empty()));
+            }
+            Ok(found)
+        };
+        self.run(search).await
+    }
+}
+
+fn request(selection: &Selection, signal: Signal) -> Request {
+    Request { records: records(selection, signal), paging: Paging::default(), node: String::new(), view: None }
+}
+
+fn segments(
+    catalog: &Catalog,
+    storage: &Storage,
+    signal: Signal,
+    turn: &mut Turn<'_>,
+) -> Result<Vec<Indexed>, Stopped> {
+    loop {
+        if let Some(segments) = catalog.segments(storage, signal, Instant::now() + ROUND_TIME, turn)? {
+            return Ok(segments);
+        }
     }
 }
 
@@ -58,12 +104,7 @@ fn frames(
     request: &Request,
     turn: &mut Turn<'_>,
 ) -> Result<Vec<FrameRange>, Stopped> {
-    let segments = loop {
-        let deadline = Instant::now() + ROUND_TIME;
-        if let Some(segments) = catalog.segments(storage, request.records.signal(), deadline, turn)? {
-            break segments;
-        }
-    };
+    let segments = segments(catalog, storage, request.records.signal(), turn)?;
     let matcher = Matcher::new(request, storage);
     let mut ranges: Vec<FrameRange> = Vec::new();
     for range in segments.iter().flat_map(|indexed| in_segment(catalog, indexed, &matcher)) {

@@ -94,9 +94,10 @@ fn differ_or_new(counts: [f64; 2], expected_share: f64) -> bool {
 pub fn compare(mut sides: [Observed; 2]) -> (Vec<Change>, Vec<Change>) {
     let [before, after] = sides.each_mut().map(|side| std::mem::take(&mut side.patterns));
     let requests = sides.each_ref().map(|side| side.page.summary.requests as f64);
-    let (unit, divisors) = match requests.contains(&0.0) {
-        true => (ChangeUnit::PerSecond, sides.each_ref().map(|side| side.seconds)),
-        false => (ChangeUnit::PerRequest, requests),
+    let (unit, divisors) = if requests.contains(&0.0) {
+        (ChangeUnit::PerSecond, sides.each_ref().map(|side| side.seconds))
+    } else {
+        (ChangeUnit::PerRequest, requests)
     };
     let mut patterns = Tallies::new(ChangeKind::Pattern, unit, divisors);
     for pattern in before.compare(after) {

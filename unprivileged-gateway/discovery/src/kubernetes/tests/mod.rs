@@ -85,7 +85,7 @@ impl WatchSetup {
 
     /// Waits until `holds` returns true.
     async fn until(&self, what: &str, holds: impl Fn(&WatchSetup) -> bool) {
-        eventually_async(what, TIMEOUT, || if holds(self) { Ok(()) } else { Err(self.snapshot()) }).await;
+        eventually_async(what, TIMEOUT, || if holds(self) { Ok(()) } else { Err(Box::new(self.snapshot())) }).await;
     }
 
     fn lists(&self) -> usize {

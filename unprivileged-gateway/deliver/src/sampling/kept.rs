@@ -1,0 +1,119 @@
+//! The traces that the cluster has kept, in memory and in the journal.
+//!
+//! Invariant: a trace is in the journal before a cursor moves on because of it, unless the disk fails.
+
+use sampling::message::Chunk;
+use sampling::{Recent, Rules, Threshold, TraceId, key};
+use store::sampling::Journal;
+
+/// The table of kept traces has `max_memory` divided by this.
+const MEMORY_DIVISOR: usize = 4;
+
+pub(super) struct Kept {
+    pub(super) traces: Recent<Threshold>,
+    pub(super) journal: Journal,
+    /// The chunks that other nodes have sent since the last call of [`Kept::add`].
+    pub(super) received: Vec<Chunk>,
+    /// Whether the journal says that no late copies are due.
+    is_caught_up: bool,
+    /// The time at which the journal could last not be written.
+    pub(super) failed_ms: u64,
+    /// The start of this sampler if the journal could not be read then, and otherwise 0.
+    pub(super) unreadable_ms: u64,
+    started_ms: u64,
+}
+
+fn ids(chunk: &Chunk) -> impl Iterator<Item = (TraceId, Threshold)> {
+    chunk.groups.iter().flat_map(|group| group.ids().map(|id| (id, group.threshold)))
+}
+
+impl Kept {
+    /// Also returns the traces whose earlier records may not have been copied.
+    pub(super) fn restore(journal: Journal, rules: &Rules, now_ms: u64) -> (Kept, Vec<TraceId>) {
+        let mut traces = Recent::new(rules.late_ms + rules.give_up_ms(), rules.memory_bytes / MEMORY_DIVISOR);
+        let mut unfinished = Vec::new();
+        // The lifetime of the decisions runs only while there is a sampler to apply them.
+        let ended_ms = journal.end().0.min(now_ms);
+        let mut position = journal.position_at(ended_ms.saturating_sub(rules.late_ms));
+        let mut unreadable_ms = 0;
+        while position < journal.end() {
+            let chunks = journal.read(&mut position).unwrap_or_else(|error| {
+                tracing::error!(%error, "cannot read the journal of tail sampling; waiting spans are sent");
+                unreadable_ms = now_ms;
+                position = journal.end();
+                Vec::new()
+            });
+            for chunk in chunks {
+                if chunk.is_caught_up {
+                    unfinished.clear();
+                }
+                for (id, threshold) in ids(&chunk) {
+                    traces.insert(key(id), threshold, now_ms - ended_ms.saturating_sub(position.0));
+                    unfinished.push(id);
+                }
+            }
+        }
+        let is_caught_up = unfinished.is_empty();
+        (
+            Kept {
+                traces,
+                journal,
+                received: Vec::new(),
+                is_caught_up,
+                failed_ms: 0,
+                unreadable_ms,
+                started_ms: now_ms,
+            },
+            unfinished,
+        )
+    }
+
+    /// Notes the time from which the journal has every decision.
+    pub(super) fn begin(&mut self, now_ms: u64) {
+        if self.journal.begun_ms().is_none() {
+            self.write(vec![Chunk::default()], true, now_ms);
+        }
+    }
+
+    /// Adds this member's decisions and the received ones. Returns the chunks, reduced to the traces that are new.
+    pub(super) fn add(&mut self, own: Vec<Chunk>, now_ms: u64) -> Vec<Chunk> {
+        let received = self.received.drain(..).map(|chunk| Chunk { is_own: false, is_caught_up: false, ..chunk });
+        let mut chunks: Vec<Chunk> = received.chain(own).collect();
+        for chunk in &mut chunks {
+            // A member that has just joined gets the earlier decisions, which are not news to the cluster.
+            let learnt_ms = if chunk.decided_ms < self.started_ms { chunk.decided_ms } else { now_ms };
+            let learnt_ms = learnt_ms.max(self.traces.oldest_ms(now_ms));
+            for group in &mut chunk.groups {
+                let threshold = group.threshold;
+                group.retain(|id| {
+                    let is_new = self.traces.get(key(id)).is_none();
+                    if is_new {
+                        self.traces.insert(key(id), threshold, learnt_ms);
+                    }
+                    is_new
+                });
+            }
+            chunk.groups.retain(|group| !group.ids.is_empty());
+        }
+        chunks.retain(|chunk| !chunk.groups.is_empty());
+        self.traces.expire(now_ms);
+        chunks
+    }
+
+    /// `is_caught_up` says whether the earlier records of all kept traces, including these, have been copied.
+    pub(super) fn write(&mut self, mut chunks: Vec<Chunk>, is_caught_up: bool, now_ms: u64) {
+        if is_caught_up && !(self.is_caught_up && chunks.is_empty()) {
+            chunks.push(Chunk { is_caught_up, ..Chunk::default() });
+        }
+        if chunks.is_empty() {
+            return;
+        }
+        self.is_caught_up = is_caught_up;
+        if let Err(error) = self.journal.append(&chunks, now_ms) {
+            if now_ms > self.failed_ms + 60_000 {
+                tracing::error!(%error, "cannot write the journal of tail sampling; other members send all their spans");
+            }
+            self.failed_ms = now_ms;
+        }
+    }
+}

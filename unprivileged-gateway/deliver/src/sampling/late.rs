@@ -1,0 +1,151 @@
+//! Copies the records that a stream has passed before their trace was kept.
+//!
+//! [`Passed`] names the periods that may have such records, and the search index narrows them to blocks. One job runs
+//! at a time, for all traces that are due. A record that a release has sent is skipped.
+
+use super::kept::Kept;
+use super::stream::{StreamError, outcome};
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use sampling::{Passed, TraceId, key};
+use std::collections::{BTreeMap, HashMap};
+use std::ops::Range;
+use store::reader::BATCH_BYTES;
+use store::sampling::{Copier, FrameRole, Samplers};
+use wal::Outcome;
+
+/// The number of periods that are looked up in the index for one job. Beyond it, reading them is cheaper.
+const LOOKUPS_MAX: usize = 4_096;
+/// The maximum number of traces that wait for a job, which take about 16 MiB.
+const DUE_MAX: usize = 100_000;
+
+/// The frames in which each trace may have records that were not chosen.
+type Traces = BTreeMap<TraceId, Vec<Range<u64>>>;
+
+enum Frames {
+    Searching(BoxFuture<'static, Option<Vec<Range<u64>>>>),
+    /// The ranges that are left to read, with the first one last.
+    Found(Vec<Range<u64>>),
+}
+
+struct Job {
+    traces: Traces,
+    frames: Frames,
+    /// The keys of the records that releases have copied, once a frame has to be read.
+    released: Option<HashMap<u64, u32>>,
+    copies: Vec<u64>,
+}
+
+#[derive(Default)]
+pub(super) struct Late {
+    due: Traces,
+    job: Option<Job>,
+}
+
+/// Sorts and joins ranges, and returns them with the first one last.
+fn joined(mut ranges: Vec<Range<u64>>) -> Vec<Range<u64>> {
+    ranges.sort_unstable_by_key(|range| range.start);
+    let mut joined: Vec<Range<u64>> = Vec::new();
+    for range in ranges {
+        match joined.last_mut().filter(|last| last.end >= range.start) {
+            Some(last) => last.end = last.end.max(range.end),
+            None => joined.push(range),
+        }
+    }
+    joined.reverse();
+    joined
+}
+
+impl Late {
+    /// Notes a trace that has just been kept. Returns false if it has passed records, and there is no room for it.
+    pub(super) fn add(&mut self, id: TraceId, passed: &Passed) -> bool {
+        let ranges: Vec<_> = passed.ranges(key(id)).collect();
+        let is_lost = !ranges.is_empty() && self.due.len() >= DUE_MAX;
+        if !ranges.is_empty() && !is_lost {
+            self.due.insert(id, ranges);
+        }
+        !is_lost
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.due.is_empty() && self.job.is_none()
+    }
+
+    /// Whether the next call of [`Late::copy`] has frames to read.
+    pub(super) fn is_reading(&self) -> bool {
+        self.job
+            .as_ref()
+            .is_some_and(|job| job.released.is_some() && matches!(&job.frames, Frames::Found(left) if !left.is_empty()))
+    }
+
+    /// Begins a job if traces are due and none is running.
+    pub(super) fn search(&mut self, copier: &Copier, samplers: &Samplers) {
+        if self.job.is_some() || self.due.is_empty() {
+            return;
+        }
+        let traces = std::mem::take(&mut self.due);
+        let wanted = traces.iter().flat_map(|(id, ranges)| ranges.iter().map(|range| (*id, range.clone())));
+        let wanted: Vec<_> = wanted.collect();
+        let shard = copier.shard();
+        let frames = match samplers.index().filter(|_| wanted.len() <= LOOKUPS_MAX) {
+            Some(index) => index(shard.signal, shard.log.clone(), wanted),
+            None => std::future::ready(None).boxed(),
+        };
+        self.job = Some(Job { traces, frames: Frames::Searching(frames), released: None, copies: Vec::new() });
+    }
+
+    /// Continues the job with one batch, and returns the number of copied records.
+    pub(super) fn copy(&mut self, copier: &Copier, kept: &Kept) -> Result<u64, StreamError> {
+        let Some(job) = &mut self.job else { return Ok(0) };
+        if let Frames::Searching(search) = &mut job.frames {
+            let Some(found) = search.now_or_never() else { return Ok(0) };
+            job.frames =
+                Frames::Found(joined(found.unwrap_or_else(|| job.traces.values().flatten().cloned().collect())));
+        }
+        let records = job.read(copier, kept)?;
+        if matches!(&job.frames, Frames::Found(left) if left.is_empty()) {
+            match outcome(&copier.shard().log, &job.copies) {
+                Outcome::Pending => return Ok(records),
+                Outcome::Refused => self.due.append(&mut job.traces),
+                Outcome::Synced => {}
+            }
+            self.job = None;
+        }
+        Ok(records)
+    }
+}
+
+impl Job {
+    fn read(&mut self, copier: &Copier, kept: &Kept) -> Result<u64, StreamError> {
+        let Job { traces, frames: Frames::Found(left), released, copies } = self else { return Ok(0) };
+        let Some(range) = left.last_mut() else { return Ok(0) };
+        if released.is_none() {
+            *released = copier.released(range.start, &|id| traces.contains_key(&id));
+        }
+        let Some(released) = released else { return Ok(0) };
+        let shard = copier.shard();
+        let mut reader = shard.log.search_reader(range.start);
+        let frames = reader.read(BATCH_BYTES)?.frames;
+        let end = if frames.is_empty() { range.end } else { reader.position() };
+        let mut records = 0;
+        for mut frame in frames.into_iter().take_while(|frame| frame.seq < range.end).collect::<Vec<_>>() {
+            if matches!(copier.role(&mut frame), FrameRole::Undecided | FrameRole::Inherited) {
+                let copied = copier.copy(&frame, &mut |id, record| {
+                    traces.get(&id)?.iter().find(|passed| passed.contains(&frame.seq))?;
+                    let earlier = released.get_mut(&record.key()).filter(|count| **count > 0);
+                    earlier.map(|count| *count -= 1).is_none().then(|| kept.traces.get(key(id)).unwrap_or(0))
+                })?;
+                let copied = copied.unwrap_or_default();
+                records += copied.records;
+                copies.extend(copied.seqs);
+            }
+            range.start = frame.seq + 1;
+        }
+        range.start = range.start.max(end);
+        left.pop_if(|range| range.is_empty());
+        if records > 0 {
+            shard.committer.wake(shard.log.pending().bytes, true);
+        }
+        Ok(records)
+    }
+}

@@ -1,0 +1,94 @@
+//! Tail sampling for one destination, as a component with one thread (ADR 41).
+//!
+//! ```text
+//!  WAL -> report -> owner's node -> kept traces -> journal -> other nodes
+//!   '------------ stream: waits for the verdicts, then copies the kept spans -> WAL -> delivery
+//!                 late: copies the earlier spans of a trace that is kept afterwards -^
+//! ```
+//!
+//! [`sampling::Node`] makes the decisions. [`sampler`] runs it, [`report`] reads the new spans for it, and [`feed`]
+//! exchanges its messages. Each WAL has a [`stream`] with its [`late`] traces, and so has each log that follows.
+
+mod feed;
+mod kept;
+mod late;
+mod report;
+mod sampler;
+mod stream;
+
+use component::{Component, PrepareError, Prepared, Role, Task};
+use config::{Config, DestinationKind, Routing, TailSampling};
+use logs::chunk::FileLabels;
+use model::signal::Signal;
+use sampler::Sampler;
+use std::sync::Arc;
+use std::time::Duration;
+use store::Store;
+use store::reader::file_lines;
+use store::release::Recipient;
+use tokio_util::sync::CancellationToken;
+use wal::DestinationId;
+
+/// The journal keeps decisions for `storage.retain`, within `storage.max` divided by this.
+const JOURNAL_DIVISOR: u64 = 64;
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct SamplerSettings {
+    sampling: TailSampling,
+    /// The value of `node.name`.
+    node: String,
+    sampled: (Recipient, Routing),
+    /// The destinations whose log lines follow the traces.
+    followers: Vec<(Recipient, Routing)>,
+    files: Arc<FileLabels>,
+    retain: Duration,
+    journal_bytes_max: u64,
+}
+
+impl SamplerSettings {
+    pub fn all(config: &Config) -> impl Iterator<Item = SamplerSettings> {
+        config.send.all().filter_map(|(name, to)| {
+            let id = DestinationId::new(DestinationKind::Otlp.name(), name);
+            let sampling = to.tail_sampling()?.clone();
+            let following =
+                config.send.all().filter(|(_, to)| to.common().follow_traces.as_deref() == Some(id.as_str()));
+            let followers = following
+                .map(|(name, to)| (Recipient::new(config, &DestinationId::new(to.kind().name(), name)), to.routing()));
+            Some(SamplerSettings {
+                sampling,
+                node: config.node.name.clone(),
+                sampled: (Recipient::new(config, &id), to.routing()),
+                followers: followers.collect(),
+                files: file_lines::labels(config),
+                retain: config.storage.retain.get(&Signal::Traces).copied().unwrap_or_default(),
+                journal_bytes_max: config.storage.max / JOURNAL_DIVISOR,
+            })
+        })
+    }
+
+    fn id(&self) -> &DestinationId {
+        self.sampled.0.id()
+    }
+}
+
+impl Component for SamplerSettings {
+    type Services = Store;
+    const ROLE: Role = Role::Destination;
+
+    fn name(&self) -> String {
+        format!("{}.tail_sampling", self.sampled.0.section())
+    }
+
+    fn prepare(&self, store: &Store, stop: &CancellationToken) -> Result<Prepared, PrepareError> {
+        let compiled = self.sampling.compiled()?;
+        let settings = self.clone();
+        let store = store.clone();
+        let stop = stop.clone();
+        let run = async move || Sampler::new(settings, compiled, store).run(stop).await;
+        Ok(Task::thread(format!("sampler/{}", self.id().name()), run).into())
+    }
+
+    fn remove(&self, store: &Store) {
+        store.telemetry().sampling().remove(self.id().as_str());
+    }
+}

@@ -1,0 +1,71 @@
+//! Reads the new spans of one WAL, and gives their summaries to the node.
+
+use super::kept::Kept;
+use model::envelope::FrameKind;
+use process::FrameFields;
+use process::sampling::Summariser;
+use sampling::{Doubt, Node, Summary, TraceId, key};
+use store::frame_codec;
+use store::reader::BATCH_BYTES;
+use store::sampling::{Copier, FrameRole};
+use wal::{Frame, FrameOrigin, ReadError, Reader};
+
+pub(super) fn arrived_ms(frame: &Frame) -> u64 {
+    frame.appended_at / 1_000_000
+}
+
+/// Calls `add` with the time at which a gateway has first received the frame, and with its traces.
+pub(super) fn summarise(summariser: &Summariser, frame: &Frame, add: &mut dyn FnMut(u64, TraceId, &Summary)) {
+    let Some(decoded) = frame_codec::open(frame).ok().filter(|it| it.kind == FrameKind::OtlpTraces) else { return };
+    let intake_meta = &decoded.intake_meta;
+    let source = intake_meta.source_name(decoded.kind);
+    let received_ms = intake_meta.received_at / 1_000_000;
+    let fields = FrameFields::of(&source, intake_meta);
+    summariser.summarise(fields, &decoded.raw, intake_meta, &mut |id, summary| add(received_ms, id, summary));
+}
+
+#[derive(Default)]
+pub(super) struct Reporter {
+    reader: Option<Reader>,
+}
+
+impl Reporter {
+    /// Reports one batch, and returns its size.
+    pub(super) fn report(
+        &mut self,
+        copier: &Copier,
+        summariser: &Summariser,
+        kept: &Kept,
+        node: &mut Node,
+        now_ms: u64,
+    ) -> Result<usize, ReadError> {
+        let shard = copier.shard();
+        let Some(from) = node.unreported(shard.shard) else { return Ok(0) };
+        self.reader.take_if(|reader| reader.position() != from);
+        let reader = self.reader.get_or_insert_with(|| shard.log.search_reader(from));
+        let synced_seq = shard.log.stats().synced_seq;
+        let mut frames = reader.read(BATCH_BYTES)?.frames;
+        for frame in &mut frames {
+            if copier.role(frame) != FrameRole::Undecided {
+                continue;
+            }
+            // A hand-over does not count as a hop.
+            let is_handed_over = matches!(frame.origin, Some(FrameOrigin::Gateway { .. })) && frame.hops == 0;
+            let arrived_ms = arrived_ms(frame);
+            let mut is_missed = None;
+            summarise(summariser, frame, &mut |received_ms, id, summary| {
+                if id == 0 || kept.traces.get(key(id)).is_some() {
+                    return;
+                }
+                if *is_missed.get_or_insert_with(|| node.is_missed(received_ms, arrived_ms, is_handed_over)) {
+                    node.keep(id, Doubt::Unreachable);
+                } else {
+                    node.report(shard.shard, frame.seq, id, summary, arrived_ms.min(now_ms));
+                }
+            });
+        }
+        let through_ms = if reader.position() >= synced_seq { now_ms } else { frames.last().map_or(0, arrived_ms) };
+        node.reported(shard.shard, reader.position(), through_ms.min(now_ms));
+        Ok(frames.iter().map(|frame| frame.payload.len()).sum())
+    }
+}

@@ -1,0 +1,370 @@
+//! The loop of one destination's sampler. All its state belongs to this one thread.
+//!
+//! Each turn reports new spans, decides the traces that are due, writes the kept ones to the journal, passes the frames
+//! that are decided, and sends the messages that are due. That order keeps the invariants of [`Node`].
+
+use super::SamplerSettings;
+use super::feed::{Exchanged, Feed};
+use super::kept::Kept;
+use super::report::{Reporter, arrived_ms, summarise};
+use super::stream::{Gate, Stream, StreamError};
+use api::{SamplerStatus, SamplingLedger};
+use config::CompiledSampling;
+use futures_util::StreamExt;
+use model::signal::Signal;
+use process::sampling::Summariser;
+use sampling::message::{Ack, Chunk, Message};
+use sampling::{Doubt, Node, Roll, Rules, TraceId, key};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use store::Store;
+use store::reader::BATCH_BYTES;
+use store::sampling::{Copier, Journal, Peer};
+use telemetry::unix_ms;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use wal::{Disk, Durability, Frame};
+
+const ROLL_FILE: &str = "members.json";
+/// The pause while spans arrive quickly or copies wait for their sync. New frames are then still in the WAL's memory.
+const BUSY_PAUSE_MS: u64 = 50;
+/// The interval at which old files are removed and the list of members is saved.
+const TIDY_EVERY_MS: u64 = 10_000;
+/// The time for the last messages and the last sync.
+const STOP_TIMEOUT: Duration = Duration::from_millis(500);
+/// The filters of the passed traces have `max_memory` divided by this.
+const FILTERS_DIVISOR: usize = 8;
+
+/// What a gateway that this node has connected to has said last.
+struct Upstream {
+    heard_ms: u64,
+    decided_ms: u64,
+}
+
+pub(super) struct Sampler {
+    settings: SamplerSettings,
+    store: Store,
+    files: Arc<dyn Disk>,
+    rules: Rules,
+    summariser: Summariser,
+    node: Node,
+    life: u64,
+    kept: Kept,
+    feed: Feed,
+    /// The streams of the shards of traces come first, each with a reporter.
+    streams: Vec<Stream>,
+    reporters: Vec<Reporter>,
+    upstream: BTreeMap<String, Upstream>,
+    /// The times at which members have recently sent their last messages.
+    partings_ms: Vec<u64>,
+    saved_roll: Roll,
+    round_ms: u64,
+    tidy_ms: u64,
+    status: SamplerStatus,
+}
+
+impl Sampler {
+    pub(super) fn new(settings: SamplerSettings, compiled: CompiledSampling, store: Store) -> Sampler {
+        let CompiledSampling { rules, summariser } = compiled;
+        let now_ms = unix_ms();
+        let files = store.sampler_files(settings.id().name());
+        let roll: Roll = serde_json::from_slice(&files.read_file(ROLL_FILE).unwrap_or_default()).unwrap_or_default();
+        let (kept, unfinished) = Kept::restore(Journal::open(files.clone()), &rules, now_ms);
+        let of_logs = settings.followers.iter().map(|follower| (Signal::Logs, follower));
+        let mut streams = Vec::new();
+        for (signal, (recipient, routing)) in [(Signal::Traces, &settings.sampled)].into_iter().chain(of_logs) {
+            for shard in store.shards(signal) {
+                let copier = Copier::new(&store, shard, recipient.clone(), routing, &settings.files);
+                streams.push(Stream::new(copier, files.clone(), &rules, now_ms));
+            }
+        }
+        let mut status = store.telemetry().sampling().get(settings.id().as_str()).unwrap_or_default();
+        status.destination = settings.id().to_string();
+        status.ledgers.retain(|ledger| streams.iter().any(|stream| is_of(ledger, stream)));
+        for name in rules.policies.iter().filter(|policy| !policy.drops).map(|policy| &policy.name) {
+            status.kept_traces.entry(name.clone()).or_default();
+        }
+        for doubt in Doubt::ALL {
+            status.kept_traces.entry(doubt.name().to_owned()).or_default();
+        }
+        let life = fastrand::u64(1..);
+        let mut sampler = Sampler {
+            node: Node::new(settings.node.clone(), life, rules.clone(), roll.clone(), now_ms),
+            feed: Feed::new(settings.id().name(), &rules),
+            reporters: store.shards(Signal::Traces).iter().map(|_| Reporter::default()).collect(),
+            upstream: BTreeMap::new(),
+            partings_ms: Vec::new(),
+            saved_roll: roll,
+            round_ms: 0,
+            tidy_ms: 0,
+            settings,
+            store,
+            files,
+            rules,
+            summariser,
+            life,
+            kept,
+            streams,
+            status,
+        };
+        sampler.find_late(unfinished.into_iter());
+        sampler.kept.begin(now_ms);
+        sampler
+    }
+
+    pub(super) async fn run(mut self, stop: CancellationToken) {
+        let mut inbox = self.store.samplers().open_inbox(self.settings.id().name());
+        loop {
+            let pause_ms = self.turn(unix_ms());
+            tokio::select! {
+                biased;
+                () = stop.cancelled() => break,
+                Some(exchanged) = self.feed.in_flight.next() => self.finish(exchanged),
+                Some((message, reply)) = inbox.recv() => drop(reply.send(self.receive(message))),
+                () = pause(pause_ms) => {}
+            }
+        }
+        drop(inbox);
+        self.stop().await;
+    }
+
+    /// Does what is due, and returns the time until the next turn.
+    fn turn(&mut self, now_ms: u64) -> u64 {
+        let is_round = !(self.round_ms..self.round_ms + self.rules.round_ms()).contains(&now_ms);
+        if is_round {
+            self.round_ms = now_ms;
+            self.follow_members(now_ms);
+        }
+        let read_bytes = self.report(now_ms);
+        let cursors = self.cursors();
+        if is_round || self.node.has_full_report(&self.settings.node) {
+            self.node.loop_back(&cursors, now_ms);
+            self.node.decide(now_ms);
+        }
+        self.give_up(now_ms);
+        self.add_kept(now_ms);
+        self.save_roll(false);
+        if is_round {
+            self.node.loop_back(&cursors, now_ms);
+        }
+        let has_more = self.pass(now_ms);
+        if let Some(peers) = self.store.samplers().peers() {
+            self.feed.send(peers, &mut self.node, &self.kept, false, now_ms);
+        }
+        if now_ms.abs_diff(self.tidy_ms) >= TIDY_EVERY_MS {
+            self.tidy(now_ms);
+        }
+        self.publish(now_ms);
+        let is_busy = read_bytes > 0 || self.streams.iter().any(|it| it.has_unsynced() || !it.late.is_idle());
+        let next_ms = self.feed.next_ms().unwrap_or(u64::MAX).min(self.round_ms + self.rules.round_ms());
+        let pause_ms = next_ms.saturating_sub(now_ms);
+        match (has_more || read_bytes >= BATCH_BYTES, is_busy) {
+            (true, _) => 0,
+            (false, true) => pause_ms.min(BUSY_PAUSE_MS * if read_bytes < BATCH_BYTES / 16 { 4 } else { 1 }),
+            (false, false) => pause_ms,
+        }
+    }
+
+    fn cursors(&self) -> Vec<u64> {
+        self.streams[..self.reporters.len()].iter().map(|stream| stream.position).collect()
+    }
+
+    fn follow_members(&mut self, now_ms: u64) {
+        let peers = self.store.samplers().peers().map(|peers| peers.list()).unwrap_or_default();
+        let member = |peer: &Peer| if let Peer::Member(name) = peer { Some(name.clone()) } else { None };
+        self.node.set_members(&peers.iter().filter_map(member).collect::<Vec<_>>(), now_ms);
+        self.feed.set_nodes(peers);
+        self.feed.forget(|name| self.node.roll().has(name));
+        self.upstream.retain(|_, gateway| now_ms < gateway.heard_ms + self.rules.patience_ms);
+        self.partings_ms.retain(|at_ms| now_ms < at_ms + 2 * self.rules.give_up_ms());
+    }
+
+    fn report(&mut self, now_ms: u64) -> usize {
+        let mut bytes = 0;
+        for (reporter, stream) in self.reporters.iter_mut().zip(&self.streams) {
+            // The stream reads the same frames, and reports the error.
+            bytes += reporter.report(&stream.copier, &self.summariser, &self.kept, &mut self.node, now_ms).unwrap_or(0);
+        }
+        bytes
+    }
+
+    /// Keeps the traces of the frames that have waited too long.
+    fn give_up(&mut self, now_ms: u64) {
+        for (shard, stream) in self.streams[..self.reporters.len()].iter_mut().enumerate() {
+            let node = &self.node;
+            let is_overdue = |frame: &Frame| {
+                node.is_overdue(arrived_ms(frame), now_ms) && !node.is_decided(shard, frame.seq, arrived_ms(frame))
+            };
+            for frame in stream.give_up(is_overdue) {
+                summarise(&self.summariser, &frame, &mut |_, id, _| {
+                    if id != 0 && self.kept.traces.get(key(id)).is_none() {
+                        self.node.keep(id, Doubt::Unreachable);
+                    }
+                });
+            }
+        }
+    }
+
+    fn add_kept(&mut self, now_ms: u64) {
+        let chunks = self.kept.add(self.node.take_kept(now_ms), now_ms);
+        for group in chunks.iter().filter(|chunk| chunk.is_own).flat_map(|chunk| &chunk.groups) {
+            *self.status.kept_traces.entry(group.policy.clone()).or_default() += group.ids().count() as u64;
+        }
+        self.find_late(chunks.iter().flat_map(|chunk: &Chunk| &chunk.groups).flat_map(|group| group.ids()));
+        self.kept.write(chunks, self.streams.iter().all(|stream| stream.late.is_idle()), now_ms);
+    }
+
+    fn find_late(&mut self, ids: impl Iterator<Item = TraceId>) {
+        for id in ids {
+            for stream in &mut self.streams {
+                self.status.incomplete_traces += u64::from(!stream.late.add(id, &stream.passed));
+            }
+        }
+    }
+
+    /// Returns whether a stream has more to do at once.
+    fn pass(&mut self, now_ms: u64) -> bool {
+        let Sampler { node, rules, partings_ms, kept, status, .. } = self;
+        let decided_ms = self.upstream.values().map(|gateway| gateway.decided_ms).fold(node.decided_ms(), u64::min);
+        // A line is written before its span ends and is exported.
+        let lead_ms = rules.wait_ms / 2;
+        let is_line_decided = |frame: &Frame| {
+            arrived_ms(frame) + lead_ms <= decided_ms || arrived_ms(frame) + lead_ms + rules.give_up_ms() < now_ms
+        };
+        let inherited_from_ms = |frame: &Frame| {
+            let earliest_ms = arrived_ms(frame).saturating_sub(rules.patience_ms);
+            let parted_ms = partings_ms.iter().copied().filter(|at_ms| *at_ms >= earliest_ms).min();
+            parted_ms.unwrap_or(earliest_ms).saturating_sub(3 * rules.round_ms() + 1_000)
+        };
+        let mut has_more = false;
+        let mut error = None;
+        for stream in &mut self.streams {
+            let shard = stream.copier.shard().shard;
+            let is_span_decided = |frame: &Frame| node.is_decided(shard, frame.seq, arrived_ms(frame));
+            let is_decided: &dyn Fn(&Frame) -> bool =
+                if stream.signal() == Signal::Traces { &is_span_decided } else { &is_line_decided };
+            let ledger = ledger_of(status, stream);
+            stream.late.search(&stream.copier, self.store.samplers());
+            let passed = stream.pass(&Gate { is_decided, inherited_from_ms: &inherited_from_ms }, kept, ledger, now_ms);
+            let result: Result<bool, StreamError> = passed
+                .and_then(|has_more| stream.copy_late(kept, ledger).map(|()| has_more || stream.late.is_reading()));
+            has_more |= result.map_err(|failure| error = Some(failure.to_string())).unwrap_or(false);
+        }
+        if let Some(error) = error.as_ref().filter(|_| status.error.is_none()) {
+            tracing::warn!(destination = status.destination, error, "tail sampling cannot continue, will retry");
+        }
+        status.error = error;
+        has_more
+    }
+
+    fn receive(&mut self, mut message: Message) -> Ack {
+        let now_ms = unix_ms();
+        let has_followers = !self.settings.followers.is_empty();
+        self.kept.received.append(&mut message.kept);
+        if message.life == 0 {
+            let decided_ms = (now_ms + message.decided_ms).saturating_sub(message.now_ms);
+            let known = self.upstream.get(&message.sender).map_or(0, |gateway| gateway.decided_ms);
+            self.upstream.insert(message.sender, Upstream { heard_ms: now_ms, decided_ms: decided_ms.max(known) });
+            return Ack { life: self.life, has_followers, ..Ack::default() };
+        }
+        self.partings_ms.extend(message.is_last.then_some(now_ms));
+        Ack { has_followers, ..self.node.receive(message, now_ms) }
+    }
+
+    fn finish(&mut self, exchanged: Exchanged) {
+        let cursors = self.cursors();
+        self.feed.finish(exchanged, &mut self.node, &self.kept, &cursors, unix_ms());
+    }
+
+    /// Without the file, a member that restarts during a partition would take itself for the whole cluster.
+    fn save_roll(&mut self, is_due: bool) {
+        let roll = self.node.roll();
+        if *roll == self.saved_roll || !is_due && !roll.differs_from(&self.saved_roll) {
+            return;
+        }
+        self.saved_roll = roll.clone();
+        let bytes = serde_json::to_vec(roll).unwrap_or_default();
+        if let Err(error) = self.files.replace_file(ROLL_FILE, &bytes, Durability::Synced) {
+            tracing::debug!(%error, "cannot save the members of tail sampling");
+        }
+    }
+
+    fn tidy(&mut self, now_ms: u64) {
+        self.tidy_ms = now_ms;
+        self.save_roll(self.node.roll().has_members());
+        let needed_ms = now_ms.saturating_sub(self.rules.late_ms + self.rules.give_up_ms());
+        let useful_ms = now_ms.saturating_sub(self.settings.retain.as_millis() as u64);
+        self.kept.journal.trim(useful_ms, needed_ms, self.settings.journal_bytes_max);
+        let bytes_max = self.rules.memory_bytes / FILTERS_DIVISOR / self.streams.len().max(1);
+        for stream in &mut self.streams {
+            stream.expire(needed_ms, bytes_max);
+        }
+    }
+
+    fn publish(&mut self, now_ms: u64) {
+        for ledger in &mut self.status.ledgers {
+            let of_shards = self.streams.iter().filter(|stream| is_of(ledger, stream)).map(Stream::undecided);
+            let (records, oldest): (Vec<u64>, Vec<Option<u64>>) = of_shards.unzip();
+            ledger.undecided = records.into_iter().sum();
+            ledger.oldest_ms = oldest.into_iter().flatten().min().map_or(0, |at_ms| now_ms.saturating_sub(at_ms));
+        }
+        let filters: usize = self.streams.iter().map(|stream| stream.passed.memory_bytes()).sum();
+        self.status.memory_bytes =
+            (self.node.judge().memory_bytes() + self.kept.traces.memory_bytes() + filters) as u64;
+        self.status.open_traces = self.node.judge().open_traces() as u64;
+        self.status.decided_until_ms = self.node.decided_ms();
+        self.status.missing_members = self.node.missing_members(now_ms);
+        self.status.exchanged_bytes += std::mem::take(&mut self.feed.sent_bytes);
+        self.store.telemetry().sampling().set(self.status.clone());
+    }
+
+    /// Tells the other members that this one stops, and lets the cursors pass what has been copied.
+    async fn stop(mut self) {
+        let now_ms = unix_ms();
+        self.add_kept(now_ms);
+        self.node.stop();
+        self.save_roll(false);
+        if let Some(peers) = self.store.samplers().peers() {
+            self.feed.in_flight.clear();
+            self.feed.send(peers, &mut self.node, &self.kept, true, now_ms);
+        }
+        let finish = async {
+            while self.feed.in_flight.next().await.is_some() {}
+            loop {
+                for stream in &mut self.streams {
+                    stream.close(now_ms);
+                }
+                if !self.streams.iter().any(Stream::has_unsynced) {
+                    break;
+                }
+                pause(BUSY_PAUSE_MS / 5).await;
+            }
+        };
+        let _ = timeout(STOP_TIMEOUT, finish).await;
+        for stream in &mut self.streams {
+            stream.close(now_ms);
+        }
+    }
+}
+
+async fn pause(ms: u64) {
+    if ms == 0 { tokio::task::yield_now().await } else { sleep(Duration::from_millis(ms)).await }
+}
+
+fn is_of(ledger: &SamplingLedger, stream: &Stream) -> bool {
+    ledger.destination == stream.copier.destination().as_str() && ledger.signal == stream.signal().name()
+}
+
+fn ledger_of<'a>(status: &'a mut SamplerStatus, stream: &Stream) -> &'a mut SamplingLedger {
+    let at = status.ledgers.iter().position(|ledger| is_of(ledger, stream)).unwrap_or_else(|| {
+        let destination = stream.copier.destination().to_string();
+        status.ledgers.push(SamplingLedger {
+            destination,
+            signal: stream.signal().name().into(),
+            ..Default::default()
+        });
+        status.ledgers.len() - 1
+    });
+    &mut status.ledgers[at]
+}

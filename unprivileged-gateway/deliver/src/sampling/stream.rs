@@ -1,0 +1,316 @@
+//! Moves a sampler's cursor over one WAL, and copies the records of the kept traces on the way.
+//!
+//! Invariant: the cursor passes a frame only after its copies are synced. A crash in between repeats them.
+
+use super::kept::Kept;
+use super::late::Late;
+use super::report::arrived_ms;
+use api::SamplingLedger;
+use model::signal::Signal;
+use sampling::{Passed, Period, Rules, TraceId, key};
+use std::collections::VecDeque;
+use std::sync::Arc;
+use store::intake::Refusal;
+use store::reader::BATCH_BYTES;
+use store::sampling::{Copier, FrameRole};
+use wal::{Disk, Durability, Frame, Log, Outcome, Reader};
+
+/// The number of batches that are passed before the sampler does its other work.
+const BATCHES_PER_TURN: usize = 8;
+const SUFFIX: &str = ".passed";
+
+/// Why a stream cannot continue now.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum StreamError {
+    #[error(transparent)]
+    Read(#[from] wal::ReadError),
+    #[error("{}", .0.message)]
+    Append(Refusal),
+}
+
+impl From<Refusal> for StreamError {
+    fn from(refusal: Refusal) -> StreamError {
+        StreamError::Append(refusal)
+    }
+}
+
+/// What a stream needs to know to pass a frame.
+pub(super) struct Gate<'a> {
+    pub(super) is_decided: &'a dyn Fn(&Frame) -> bool,
+    /// A member that has left may not have applied the decisions since this time to the frames that it has handed over.
+    pub(super) inherited_from_ms: &'a dyn Fn(&Frame) -> u64,
+}
+
+/// A position to which the cursor moves once some copies are synced.
+struct Step {
+    copies: Vec<u64>,
+    seq: u64,
+    items: u64,
+}
+
+/// Returns the outcome of all of these frames, of which a refusal is the worst.
+pub(super) fn outcome(log: &Log, seqs: &[u64]) -> Outcome {
+    let outcomes: Vec<Outcome> = seqs.iter().map(|seq| log.outcome(*seq)).collect();
+    [Outcome::Refused, Outcome::Pending].into_iter().find(|it| outcomes.contains(it)).unwrap_or(Outcome::Synced)
+}
+
+pub(super) struct Stream {
+    pub(super) copier: Copier,
+    pub(super) late: Late,
+    pub(super) passed: Passed,
+    files: Arc<dyn Disk>,
+    reader: Reader,
+    /// The frames that have been read and not passed, and the position of the first.
+    waiting: VecDeque<(Frame, FrameRole)>,
+    pub(super) position: u64,
+    /// The traces of the frames before this position have been kept for lack of a decision.
+    given_up_to: u64,
+    steps: VecDeque<Step>,
+    /// The records of this process's copies that the cursor has not passed yet.
+    copies_ahead: u64,
+}
+
+impl Stream {
+    pub(super) fn new(copier: Copier, files: Arc<dyn Disk>, rules: &Rules, now_ms: u64) -> Stream {
+        let log = &copier.shard().log;
+        let position = log.cursor(copier.cursor()).map_or_else(|| log.stats().next_seq, |cursor| cursor.seq);
+        let since_ns = now_ms.saturating_sub(rules.late_ms + rules.give_up_ms()) * 1_000_000;
+        let mut recent = log.segments().into_iter().filter(|segment| segment.sealed_at.is_none_or(|at| at >= since_ns));
+        let oldest = recent.next().map_or(position, |segment| segment.seqs.start.min(position));
+        let load = |name: String| Period::decode(&files.read_file(&name).ok()?);
+        let saved = period_files(&*files, &copier).into_iter().filter_map(|(name, _)| load(name)).collect();
+        Stream {
+            late: Late::default(),
+            passed: Passed::new(saved, oldest..position, now_ms),
+            reader: log.reader(position),
+            waiting: VecDeque::new(),
+            position,
+            given_up_to: 0,
+            steps: VecDeque::new(),
+            copies_ahead: 0,
+            files,
+            copier,
+        }
+    }
+
+    pub(super) fn signal(&self) -> Signal {
+        self.copier.shard().signal
+    }
+
+    /// Returns the waiting frames that have become overdue. Their traces must be kept before the next pass.
+    pub(super) fn give_up(&mut self, is_overdue: impl Fn(&Frame) -> bool) -> Vec<Frame> {
+        let undecided =
+            self.waiting.iter().filter(|(frame, role)| *role == FrameRole::Undecided && frame.seq >= self.given_up_to);
+        let overdue: Vec<Frame> =
+            undecided.map(|(frame, _)| frame).take_while(|frame| is_overdue(frame)).cloned().collect();
+        self.given_up_to = overdue.last().map_or(self.given_up_to, |frame| frame.seq + 1);
+        overdue
+    }
+
+    /// Passes the frames that are decided. Returns whether there may be more of them.
+    pub(super) fn pass(
+        &mut self,
+        gate: &Gate<'_>,
+        kept: &mut Kept,
+        ledger: &mut SamplingLedger,
+        now_ms: u64,
+    ) -> Result<bool, StreamError> {
+        self.move_cursor();
+        let mut step = Step { copies: Vec::new(), seq: self.position, items: 0 };
+        let result = self.pass_batches(gate, kept, ledger, &mut step, now_ms);
+        if step.seq > self.position {
+            self.position = step.seq;
+            let shard = self.copier.shard();
+            if !step.copies.is_empty() {
+                shard.committer.wake(shard.log.pending().bytes, true);
+            }
+            self.steps.push_back(step);
+            self.move_cursor();
+        }
+        if let Some(period) = self.passed.advance(self.position, now_ms) {
+            save(&*self.files, &self.copier, period);
+        }
+        result
+    }
+
+    fn pass_batches(
+        &mut self,
+        gate: &Gate<'_>,
+        kept: &mut Kept,
+        ledger: &mut SamplingLedger,
+        step: &mut Step,
+        now_ms: u64,
+    ) -> Result<bool, StreamError> {
+        for _ in 0..BATCHES_PER_TURN {
+            if self.waiting.is_empty() {
+                let batch = self.reader.read(BATCH_BYTES)?;
+                for gap in batch.skipped {
+                    ledger.damaged += gap.items;
+                    step.items += gap.items;
+                    step.seq = gap.to;
+                }
+                for mut frame in batch.frames {
+                    let role = self.copier.role(&mut frame);
+                    self.waiting.push_back((frame, role));
+                }
+            }
+            let is_ready = |(frame, role): &mut (Frame, FrameRole)| {
+                *role != FrameRole::Undecided || frame.seq < self.given_up_to || (gate.is_decided)(frame)
+            };
+            let ready = self.waiting.iter_mut().map(is_ready).take_while(|is_ready| *is_ready).count();
+            for _ in 0..ready {
+                let Some((frame, role)) = self.waiting.pop_front() else { break };
+                match self.copy(&frame, role, gate, kept, ledger, now_ms) {
+                    Ok(copies) => step.copies.extend(copies),
+                    Err(error) => {
+                        self.waiting.push_front((frame, role));
+                        return Err(error);
+                    }
+                }
+                step.seq = frame.seq + 1;
+                step.items += u64::from(frame.items);
+            }
+            if ready == 0 || !self.waiting.is_empty() {
+                return Ok(false);
+            }
+            // Traces can be given up only in the frames that have been read.
+            if step.seq <= self.given_up_to {
+                return Ok(true);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Returns the sequence numbers of a frame's copies.
+    fn copy(
+        &mut self,
+        frame: &Frame,
+        role: FrameRole,
+        gate: &Gate<'_>,
+        kept: &mut Kept,
+        ledger: &mut SamplingLedger,
+        now_ms: u64,
+    ) -> Result<Vec<u64>, StreamError> {
+        if role == FrameRole::Foreign {
+            let copies = if self.copier.is_own_copy(frame) { frame.items.into() } else { 0 };
+            self.copies_ahead = self.copies_ahead.saturating_sub(copies);
+            return Ok(Vec::new());
+        }
+        // The decision about one of the frame's traces may be missing.
+        let is_doubtful = arrived_ms(frame) <= kept.traces.evicted_until_ms().max(kept.unreadable_ms);
+        let takes_all = role == FrameRole::Released || is_doubtful && self.signal() == Signal::Traces;
+        let inherited_from_ms = if role == FrameRole::Inherited { (gate.inherited_from_ms)(frame) } else { 0 };
+        let mut choose = |id: TraceId| {
+            let key = key(id);
+            match kept.traces.used_ms(key) {
+                Some(learnt_ms) if role == FrameRole::Inherited => {
+                    kept.traces.get(key).filter(|_| learnt_ms >= inherited_from_ms)
+                }
+                Some(_) => kept.traces.renew(key, now_ms),
+                None if role != FrameRole::Inherited && (takes_all || id == 0) => Some(0),
+                None => {
+                    self.passed.add(key);
+                    None
+                }
+            }
+        };
+        // The spans of a trace usually follow each other.
+        let mut last = None;
+        let mut seen = 0;
+        let copied = self.copier.copy(frame, &mut |id, _| {
+            seen += 1;
+            last.take_if(|(known, _)| *known != id);
+            last.get_or_insert_with(|| (id, choose(id))).1
+        })?;
+        let Some(copied) = copied else {
+            ledger.damaged += u64::from(frame.items);
+            return Ok(Vec::new());
+        };
+        self.copies_ahead += copied.records;
+        if role == FrameRole::Inherited {
+            ledger.late += copied.records;
+        } else {
+            ledger.chosen += copied.records;
+            ledger.not_chosen += seen - copied.records;
+            ledger.unjudged += if is_doubtful { copied.records } else { 0 };
+        }
+        Ok(copied.seqs)
+    }
+
+    fn move_cursor(&mut self) {
+        let log = &self.copier.shard().log;
+        while let Some(step) = self.steps.front() {
+            match outcome(log, &step.copies) {
+                Outcome::Pending => return,
+                Outcome::Synced => log.advance(self.copier.cursor(), step.seq, step.items, 0),
+                Outcome::Refused => {
+                    self.position = log.cursor(self.copier.cursor()).unwrap_or_default().seq;
+                    self.reader = log.reader(self.position);
+                    self.waiting.clear();
+                    self.copies_ahead = 0;
+                    return self.steps.clear();
+                }
+            }
+            self.steps.pop_front();
+        }
+    }
+
+    /// Whether copies are waiting for their sync.
+    pub(super) fn has_unsynced(&self) -> bool {
+        !self.steps.is_empty()
+    }
+
+    pub(super) fn copy_late(&mut self, kept: &Kept, ledger: &mut SamplingLedger) -> Result<(), StreamError> {
+        let records = self.late.copy(&self.copier, kept)?;
+        self.copies_ahead += records;
+        ledger.late += records;
+        Ok(())
+    }
+
+    /// Returns the number of records that wait for a decision, and the time at which the oldest has arrived.
+    pub(super) fn undecided(&self) -> (u64, Option<u64>) {
+        let passed: u64 = self.steps.iter().map(|step| step.items).sum();
+        let records = self.copier.shard().log.waiting(self.copier.cursor()).items;
+        (records.saturating_sub(passed + self.copies_ahead), self.waiting.front().map(|(frame, _)| arrived_ms(frame)))
+    }
+
+    /// Forgets the periods that have ended before a time, and keeps their filters within a size.
+    pub(super) fn expire(&mut self, before_ms: u64, bytes_max: usize) {
+        self.passed.expire(before_ms, bytes_max);
+        for (name, _) in
+            period_files(&*self.files, &self.copier).iter().filter(|(_, seq)| *seq < self.passed.oldest_seq())
+        {
+            // A file that cannot be removed is found again the next time.
+            let _ = self.files.remove(name);
+        }
+    }
+
+    pub(super) fn close(&mut self, now_ms: u64) {
+        self.move_cursor();
+        if let Some(period) = self.passed.end_period(now_ms) {
+            save(&*self.files, &self.copier, period);
+        }
+    }
+}
+
+/// The files of a stream's periods are named after its registration, so that they follow a rename.
+fn file_prefix(copier: &Copier) -> String {
+    let log = &copier.shard().log;
+    format!("{}-{:016x}-", log.name(), log.registration(copier.cursor()).unwrap_or_default())
+}
+
+/// Returns the name of each file, and the first sequence number of its period.
+fn period_files(files: &dyn Disk, copier: &Copier) -> Vec<(String, u64)> {
+    let prefix = file_prefix(copier);
+    let with_seq = |name: String| {
+        let seq = name.strip_prefix(&prefix)?.strip_suffix(SUFFIX)?.parse().ok()?;
+        Some((name, seq))
+    };
+    files.list().unwrap_or_default().into_iter().filter_map(with_seq).collect()
+}
+
+/// Without its file, a period is searched for every trace after a restart, so a failure loses nothing.
+fn save(files: &dyn Disk, copier: &Copier, period: &Period) {
+    let name = format!("{}{}{SUFFIX}", file_prefix(copier), period.seqs.start);
+    let _ = files.replace_file(&name, &period.encode(), Durability::Cached);
+}

@@ -1,0 +1,386 @@
+//! One member's part in the decisions: as the holder of spans, and as the owner of traces.
+//!
+//! The members that take part, with their lives, form the view, which gives each trace an owner. When it changes, every
+//! owner forgets its open traces and every holder reports its undecided spans again, from its WAL. A member exchanges
+//! the same messages with itself as with the others.
+//!
+//! Invariants: an owner decides a trace only after every member of its view has reported all spans up to that time. A
+//! holder treats a span as decided only after every owner has said so, and has sent all traces that it has kept.
+
+use crate::judge::Judge;
+use crate::message::{Ack, Chunk, Decisions, Message, Report, Verdict};
+use crate::policy::Rules;
+use crate::roll::Roll;
+use crate::summary::{ByKey, Summary, TraceId, key};
+use cluster::Ring;
+use std::collections::BTreeMap;
+use xxhash_rust::xxh3::Xxh3;
+
+/// A report is sent as soon as it has this many traces.
+const REPORT_TRACES: usize = 16_384;
+/// One frame may add traces up to this number.
+const REPORT_TRACES_MAX: usize = 3 * REPORT_TRACES;
+const TOLERANCE_MS_MAX: u64 = 5_000;
+
+/// Why a trace is kept without a policy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Doubt {
+    Unreachable,
+    Memory,
+}
+
+impl Doubt {
+    pub const ALL: [Doubt; 2] = [Doubt::Unreachable, Doubt::Memory];
+
+    /// The text that stands in place of a policy's name. No policy's name begins with `_`.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Doubt::Unreachable => "_unreachable",
+            Doubt::Memory => "_memory",
+        }
+    }
+}
+
+/// The next report to one owner.
+struct Outbox {
+    session: u64,
+    from: Vec<u64>,
+    to: Vec<u64>,
+    /// The time up to which each shard has been read.
+    through_ms: Vec<u64>,
+    traces: ByKey<(TraceId, Summary, u64)>,
+}
+
+/// What an owner has of one holder.
+struct Received {
+    to: Vec<u64>,
+    through_ms: u64,
+    /// The owner's clock less the holder's. It is measured once, so that a time converts back to itself.
+    offset_ms: i64,
+}
+
+/// A member of the view, which may be this one.
+#[derive(Default)]
+struct Link {
+    /// It is `None` until the owner has said where to continue, and after a failed exchange.
+    outbox: Option<Outbox>,
+    received: Option<Received>,
+    /// The last verdict for this member as a holder, and from it as an owner.
+    given: Option<Verdict>,
+    taken: Option<Verdict>,
+}
+
+pub struct Node {
+    name: String,
+    life: u64,
+    rules: Rules,
+    roll: Roll,
+    judge: Judge,
+    kept: Decisions,
+    /// The members of the view by name, and their ring.
+    links: BTreeMap<String, Link>,
+    ring: Ring,
+    has_one_owner: bool,
+    view: u64,
+    view_began_ms: u64,
+    session: u64,
+    /// Whether its decisions may have left out the spans of a member that it does not know yet.
+    has_worked: bool,
+    /// Another member has decided traces without the spans that have arrived here up to this time.
+    missed_ms: u64,
+    /// The time up to which the spans are decided, and that at which it last moved on.
+    decided_ms: u64,
+    progress_ms: u64,
+}
+
+impl Node {
+    /// `life` must be random and not 0.
+    pub fn new(name: String, life: u64, rules: Rules, mut roll: Roll, now_ms: u64) -> Node {
+        roll.resume(now_ms);
+        let mut node = Node {
+            name,
+            life,
+            roll,
+            judge: Judge::new(rules.clone()),
+            kept: Decisions::default(),
+            links: BTreeMap::new(),
+            ring: Ring::default(),
+            has_one_owner: rules.needs_one_owner(),
+            view: 0,
+            view_began_ms: now_ms,
+            session: life,
+            has_worked: false,
+            missed_ms: 0,
+            decided_ms: 0,
+            progress_ms: now_ms,
+            rules,
+        };
+        node.update_view(now_ms);
+        node
+    }
+
+    /// Follows the cluster, which lists these other members now.
+    pub fn set_members(&mut self, listed: &[String], now_ms: u64) {
+        for name in listed {
+            self.roll.meet(name, now_ms, (self.rules.wait_ms / 4).min(TOLERANCE_MS_MAX));
+        }
+        self.roll.expire(listed, self.rules.patience_ms, now_ms);
+        self.update_view(now_ms);
+    }
+
+    fn update_view(&mut self, now_ms: u64) {
+        let members: BTreeMap<&str, u64> = self.roll.present().chain([(&*self.name, self.life)]).collect();
+        let mut hash = Xxh3::with_seed(self.rules.fingerprint);
+        for (name, life) in &members {
+            hash.update(name.as_bytes());
+            hash.update(&life.to_le_bytes());
+        }
+        if std::mem::replace(&mut self.view, hash.digest()) == self.view {
+            return;
+        }
+        self.links = members.keys().map(|name| ((*name).to_owned(), Link::default())).collect();
+        let owners = if self.has_one_owner { 1 } else { members.len() };
+        self.ring = Ring::new(members.into_keys().take(owners).map(Into::into));
+        self.judge.clear();
+        self.session = self.session.wrapping_add(1);
+        self.view_began_ms = now_ms;
+    }
+
+    pub fn view(&self) -> u64 {
+        self.view
+    }
+
+    pub fn roll(&self) -> &Roll {
+        &self.roll
+    }
+
+    pub fn judge(&self) -> &Judge {
+        &self.judge
+    }
+
+    /// Returns the members whose silence delays or has prevented decisions.
+    pub fn missing_members(&self, now_ms: u64) -> Vec<String> {
+        let since_ms = now_ms.saturating_sub(TOLERANCE_MS_MAX + self.rules.round_ms());
+        self.roll.silent_since(since_ms).map(str::to_owned).collect()
+    }
+
+    /// Returns the position in a shard from which spans are to be reported next, or `None` if no report has room.
+    pub fn unreported(&self, shard: usize) -> Option<u64> {
+        let outboxes = || self.links.values().filter_map(|link| link.outbox.as_ref());
+        let is_full = outboxes().any(|outbox| outbox.traces.len() >= REPORT_TRACES);
+        outboxes().map(|outbox| outbox.to[shard]).min().filter(|_| !is_full && self.roll.has_majority(&self.name))
+    }
+
+    /// Whether a trace may have been decided without these spans. They were received here, or by a member that
+    /// has handed them over.
+    pub fn is_missed(&self, received_ms: u64, appended_ms: u64, is_handed_over: bool) -> bool {
+        let margin_ms = 3 * self.rules.round_ms();
+        appended_ms <= self.missed_ms
+            || is_handed_over && self.roll.has_missed_hand_over(received_ms, appended_ms + margin_ms)
+    }
+
+    /// Adds spans of the frame `seq` to the report for their owner.
+    pub fn report(&mut self, shard: usize, seq: u64, id: TraceId, summary: &Summary, arrived_ms: u64) {
+        let key = key(id);
+        let link = self.ring.owner(key).and_then(|owner| self.links.get_mut(owner));
+        let Some(outbox) = link.and_then(|link| link.outbox.as_mut()).filter(|outbox| outbox.to[shard] <= seq) else {
+            return;
+        };
+        if outbox.traces.len() >= REPORT_TRACES_MAX {
+            return self.keep(id, Doubt::Memory);
+        }
+        let (_, known, first_ms) = outbox.traces.entry(key).or_insert((id, Summary::default(), arrived_ms));
+        known.merge(summary);
+        *first_ms = arrived_ms.min(*first_ms);
+    }
+
+    /// Notes that [`Node::report`] has had the frames of a shard before `to`, which are all up to `through_ms`.
+    pub fn reported(&mut self, shard: usize, to: u64, through_ms: u64) {
+        for outbox in self.links.values_mut().filter_map(|link| link.outbox.as_mut()).filter(|it| it.to[shard] <= to) {
+            outbox.to[shard] = to;
+            outbox.through_ms[shard] = through_ms.max(outbox.through_ms[shard]);
+        }
+    }
+
+    pub fn keep(&mut self, id: TraceId, doubt: Doubt) {
+        self.kept.add(id, doubt.name(), 0);
+    }
+
+    /// Returns the traces that this member has kept since the last call. They must be passed on before any verdict.
+    pub fn take_kept(&mut self, now_ms: u64) -> Vec<Chunk> {
+        self.kept.take(now_ms)
+    }
+
+    /// Decides the traces for which all members have reported.
+    pub fn decide(&mut self, now_ms: u64) {
+        let through = |link: &Link| link.received.as_ref().map_or(0, |received| received.through_ms);
+        let until_ms = self.links.values().map(through).min().unwrap_or_default().min(now_ms);
+        // Spans that were handed over lie later in their new WAL than the times at which their traces are due.
+        if until_ms < self.view_began_ms || !self.roll.has_majority(&self.name) {
+            return;
+        }
+        self.has_worked |= self.links.len() > 1 || self.judge.open_traces() > 0;
+        let arrived_ms = self.judge.decide_into(until_ms, self.ring.share(&self.name), &mut self.kept);
+        if self.has_worked {
+            self.roll.note_decisions(until_ms);
+        }
+        for link in self.links.values_mut() {
+            link.given = link.received.as_ref().map(|received| Verdict {
+                view: self.view,
+                to: received.to.clone(),
+                arrived_ms: arrived_ms.saturating_add_signed(-received.offset_ms),
+            });
+        }
+    }
+
+    /// Whether the traces of a frame are decided.
+    pub fn is_decided(&self, shard: usize, seq: u64, arrived_ms: u64) -> bool {
+        let covers = |verdict: &Verdict| arrived_ms <= verdict.arrived_ms && verdict.to.get(shard) > Some(&seq);
+        self.links.values().all(|link| link.taken.as_ref().is_some_and(covers))
+    }
+
+    /// Whether a frame has waited for so long that its traces must be kept.
+    pub fn is_overdue(&self, arrived_ms: u64, now_ms: u64) -> bool {
+        now_ms > arrived_ms + self.rules.give_up_ms() && now_ms > self.progress_ms + self.rules.stall_ms()
+    }
+
+    /// Returns the time up to which all owners have decided the spans that have arrived.
+    pub fn decided_ms(&self) -> u64 {
+        self.decided_ms
+    }
+
+    /// Whether the report for a member should not wait for the next round.
+    pub fn has_full_report(&self, to: &str) -> bool {
+        self.links.get(to).and_then(|link| link.outbox.as_ref()).is_some_and(|it| it.traces.len() >= REPORT_TRACES)
+    }
+
+    /// Returns the next message for a node, without the kept traces. `has_all_kept` says whether it will have them all.
+    pub fn message(&mut self, to: &str, has_all_kept: bool, now_ms: u64) -> Message {
+        let link = self.links.get_mut(to);
+        let verdict = link.as_ref().and_then(|link| link.given.clone()).filter(|_| has_all_kept);
+        let report = link.and_then(|link| link.outbox.as_mut()).map(|outbox| {
+            let mut report = Report {
+                session: outbox.session,
+                from: std::mem::replace(&mut outbox.from, outbox.to.clone()),
+                to: outbox.to.clone(),
+                through_ms: outbox.through_ms.iter().copied().min().unwrap_or(now_ms),
+                base_ms: now_ms,
+                parts: Vec::with_capacity(outbox.traces.len()),
+            };
+            for (id, summary, arrived_ms) in std::mem::take(&mut outbox.traces).into_values() {
+                report.push(id, &summary, arrived_ms);
+            }
+            report
+        });
+        let decided_ms = if has_all_kept { self.decided_ms } else { 0 };
+        Message {
+            sender: self.name.clone(),
+            life: self.life,
+            now_ms,
+            report,
+            verdict,
+            decided_ms,
+            ..Message::default()
+        }
+    }
+
+    /// Says that this member stops, in its own roll. Its last messages must say so too.
+    pub fn stop(&mut self) {
+        self.roll.stop();
+    }
+
+    /// Handles a message whose kept traces the caller has taken.
+    pub fn receive(&mut self, message: Message, now_ms: u64) -> Ack {
+        let offset_ms = now_ms.wrapping_sub(message.now_ms) as i64;
+        if message.is_last {
+            self.roll.part(&message.sender, message.life);
+        }
+        if let Some(report) = message.report.as_ref().filter(|report| report.session == self.session) {
+            self.accept(&message.sender, report, offset_ms);
+        }
+        if let Some(verdict) = message.verdict.filter(|verdict| verdict.view == self.view) {
+            self.take_verdict(&message.sender, verdict, now_ms);
+        }
+        let received = self.links.get(&message.sender).and_then(|link| link.received.as_ref());
+        let missed_ms = if message.sender == self.name { 0 } else { self.roll.missed_ms(&message.sender) };
+        Ack {
+            life: self.life,
+            rules: self.rules.fingerprint,
+            view: self.view,
+            session: self.session,
+            received: received.map(|received| received.to.clone()).unwrap_or_default(),
+            missed_ms: if missed_ms == 0 { 0 } else { missed_ms.saturating_add_signed(offset_ms.saturating_neg()) },
+            has_followers: false,
+        }
+    }
+
+    /// A report that begins before the end of the last one is a repeat. One may begin later if its holder has given up.
+    fn accept(&mut self, sender: &str, report: &Report, offset_ms: i64) {
+        let Some(link) = self.links.get_mut(sender) else { return };
+        let received = link.received.get_or_insert(Received { to: Vec::new(), through_ms: 0, offset_ms });
+        if report.from.iter().zip(&received.to).any(|(from, known)| from < known) {
+            return;
+        }
+        received.to.clone_from(&report.to);
+        if report.through_ms > 0 {
+            received.through_ms = received.through_ms.max(report.through_ms.saturating_add_signed(received.offset_ms));
+        }
+        for (id, summary, arrived_ms) in report.traces() {
+            if !self.judge.add(id, summary, arrived_ms.saturating_add_signed(received.offset_ms)) {
+                self.kept.add(id, Doubt::Memory.name(), 0);
+            }
+        }
+    }
+
+    fn take_verdict(&mut self, sender: &str, verdict: Verdict, now_ms: u64) {
+        if let Some(link) = self.links.get_mut(sender) {
+            link.taken = Some(verdict);
+        }
+        let of_link = |link: &Link| link.taken.as_ref().map_or(0, |verdict| verdict.arrived_ms);
+        let decided_ms = self.links.values().map(of_link).min().unwrap_or_default();
+        if decided_ms > self.decided_ms {
+            self.decided_ms = decided_ms;
+            self.progress_ms = now_ms;
+        }
+    }
+
+    /// Handles the response to the last message. `cursors` are the positions of the first undecided frames.
+    pub fn acknowledged(&mut self, by: &str, ack: &Ack, cursors: &[u64], now_ms: u64) {
+        self.roll.hear(by, ack.life, ack.rules == self.rules.fingerprint, now_ms);
+        self.update_view(now_ms);
+        self.missed_ms = self.missed_ms.max(ack.missed_ms);
+        let Some(link) = self.links.get_mut(by) else { return };
+        let continues = |outbox: &Outbox| outbox.session == ack.session && outbox.from == ack.received;
+        if ack.view != self.view {
+            link.outbox = None;
+        } else if !link.outbox.as_ref().is_some_and(continues) {
+            let received = ack.received.iter().chain(std::iter::repeat(&0));
+            let from: Vec<u64> = cursors.iter().zip(received).map(|(cursor, known)| *cursor.max(known)).collect();
+            let through_ms = vec![0; from.len()];
+            link.outbox =
+                Some(Outbox { session: ack.session, to: from.clone(), from, through_ms, traces: ByKey::default() });
+        }
+    }
+
+    /// Notes that the last message may not have arrived.
+    pub fn failed(&mut self, to: &str) {
+        if let Some(link) = self.links.get_mut(to) {
+            link.outbox = None;
+        }
+    }
+
+    /// Notes that a member has responded that it does not sample for this destination.
+    pub fn refused(&mut self, by: &str, now_ms: u64) {
+        self.failed(by);
+        self.roll.exclude(by);
+        self.update_view(now_ms);
+    }
+
+    /// Exchanges a message with this member itself.
+    pub fn loop_back(&mut self, cursors: &[u64], now_ms: u64) {
+        let name = self.name.clone();
+        let message = self.message(&name, true, now_ms);
+        let ack = self.receive(message, now_ms);
+        self.acknowledged(&name, &ack, cursors, now_ms);
+    }
+}

@@ -1,0 +1,201 @@
+//! Copies the records of chosen traces from the frames of one WAL to its end, addressed to one destination.
+
+use super::cursor_of;
+use crate::intake::Refusal;
+use crate::reader::file_lines::{self, OTLP_LINE_BYTES};
+use crate::reader::router::labels_for_conditions;
+use crate::recipient::{Recipient, is_copy, mark};
+use crate::release::search::{Extract, RecordFinder, append_copy, read_frames};
+use crate::{SCRAPE_SKIPPED_FROM, SignalLog, Store, frame_codec, history};
+use config::Routing;
+use logs::chunk::FileLabels;
+use model::envelope::{FrameKind, IntakeMetadata};
+use model::signal::Signal;
+use process::FrameFields;
+use process::release::{Matcher, Selection};
+use process::route::Route;
+use process::sampling::Chooser;
+use sampling::TraceId;
+use std::collections::HashMap;
+use std::ops::ControlFlow;
+use wal::{Appended, DestinationId, Frame};
+
+/// What a frame is to a sampler.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FrameRole {
+    /// The destination gets it directly, or not at all.
+    Foreign,
+    Undecided,
+    /// An edge has released it, so all of it is sent.
+    Released,
+    /// A member that has left has passed it, and has handed it over.
+    Inherited,
+}
+
+impl FrameRole {
+    pub(super) fn is_undecided(self) -> bool {
+        matches!(self, FrameRole::Undecided | FrameRole::Released)
+    }
+}
+
+/// The copies of one frame.
+#[derive(Default)]
+pub struct Copied {
+    pub seqs: Vec<u64>,
+    pub records: u64,
+}
+
+pub struct Copier {
+    store: Store,
+    signal: Signal,
+    shard: usize,
+    recipient: Recipient,
+    cursor: DestinationId,
+    /// The destination's `where`, and the part of it that `release_ignores` does not override.
+    route: Option<Route>,
+    binding: Option<Route>,
+    files: FileLabels,
+    everything: Matcher,
+}
+
+impl Copier {
+    /// `routing` must be valid, as it is in a checked configuration.
+    pub fn new(
+        store: &Store,
+        shard: &SignalLog,
+        recipient: Recipient,
+        routing: &Routing,
+        files: &FileLabels,
+    ) -> Copier {
+        let compile = |settings| Route::new(&settings, shard.signal).ok();
+        let [namespace, pod, service] = Default::default();
+        Copier {
+            store: store.clone(),
+            signal: shard.signal,
+            shard: shard.shard,
+            cursor: cursor_of(recipient.id()),
+            recipient,
+            route: routing.route().and_then(compile),
+            binding: routing.release_route().and_then(compile),
+            files: labels_for_conditions(files),
+            everything: Matcher::new(&Selection { trace_id: None, namespace, pod, service, time: 0..=u64::MAX }),
+        }
+    }
+
+    pub(super) fn of_all_spans(store: &Store, shard: &SignalLog, destination: &DestinationId) -> Copier {
+        Copier::new(store, shard, Recipient::named(destination), &Routing::default(), &FileLabels::default())
+    }
+
+    pub fn shard(&self) -> &SignalLog {
+        &self.store.shards(self.signal)[self.shard]
+    }
+
+    pub fn destination(&self) -> &DestinationId {
+        self.recipient.id()
+    }
+
+    pub fn cursor(&self) -> &DestinationId {
+        &self.cursor
+    }
+
+    /// It also marks the frame under the destination's current name.
+    pub fn role(&self, frame: &mut Frame) -> FrameRole {
+        self.recipient.follow_rename(frame);
+        let is_released = mark(frame.codec, &frame.payload).is_some();
+        let is_excluded = |id: &DestinationId| frame.is_done(id) && !frame.was_delivered(id);
+        let is_direct = match self.signal {
+            Signal::Traces => !frame.was_delivered(self.destination()),
+            _ => is_released || is_excluded(self.destination()),
+        };
+        if is_direct || is_copy(frame) || is_excluded(&self.cursor) || frame.is_done(&history::destination()) {
+            FrameRole::Foreign
+        } else if frame.is_done(&self.cursor) {
+            if is_released { FrameRole::Foreign } else { FrameRole::Inherited }
+        } else if is_released {
+            FrameRole::Released
+        } else {
+            FrameRole::Undecided
+        }
+    }
+
+    /// Whether a frame is a copy for this destination.
+    pub fn is_own_copy(&self, frame: &Frame) -> bool {
+        is_copy(frame) && !self.recipient.is_foreign(frame)
+    }
+
+    /// Returns the chosen records that the destination wants. For logs, `choose` sees only lines that are held back.
+    fn extract(&self, frame: &Frame, choose: Chooser<'_>) -> Option<Vec<Extract>> {
+        if self.signal == Signal::Logs {
+            let finder = RecordFinder { matcher: &self.everything, files: &self.files };
+            let (route, binding) = self.route.as_ref().zip(self.binding.as_ref())?;
+            let mut assembler = file_lines::assembler(0, OTLP_LINE_BYTES);
+            return finder.extract(frame, &mut assembler, 0..1, &mut |_, line, is_of_chunk| {
+                let id = line.trace_id().filter(|_| !is_of_chunk && !line.is_wanted(route) && line.is_wanted(binding));
+                id.and_then(|id| choose(id, line)).is_some()
+            });
+        }
+        let decoded = frame_codec::open(frame).ok().filter(|decoded| decoded.kind == FrameKind::OtlpTraces)?;
+        let intake_meta = &decoded.intake_meta;
+        let source = intake_meta.source_name(decoded.kind);
+        let route = if intake_meta.released.is_some() {
+            self.binding.as_ref().or(self.route.as_ref())
+        } else {
+            self.route.as_ref()
+        };
+        let part = process::sampling::select(
+            FrameFields::of(&source, intake_meta),
+            &decoded.raw,
+            intake_meta,
+            &mut |id, span| choose(id, span).filter(|_| route.is_none_or(|route| span.is_wanted(route))),
+        );
+        let part = part.ok()?;
+        let extract = |part: process::route::Part| {
+            let intake_meta = IntakeMetadata { resources: part.resources, ..intake_meta.clone() };
+            Extract { target: 0, kind: decoded.kind, intake_meta, body: part.body, items: part.items }
+        };
+        Some(Some(part).filter(|part| part.items > 0).map(extract).into_iter().collect())
+    }
+
+    /// Appends the chosen records of a frame. Returns `None` if the frame cannot be read.
+    pub fn copy(&self, frame: &Frame, choose: Chooser<'_>) -> Result<Option<Copied>, Refusal> {
+        let Some(extracts) = self.extract(frame, choose) else { return Ok(None) };
+        let shard = self.shard();
+        let mut copied = Copied::default();
+        for extract in extracts {
+            // Senders are refused earlier, so that there is room for the copies that free the WAL.
+            self.store.check_capacity_below(shard, SCRAPE_SKIPPED_FROM)?;
+            copied.records += u64::from(extract.items);
+            match append_copy(&shard.log, self.destination(), frame, extract) {
+                Ok(Appended::New { seq }) => copied.seqs.push(seq),
+                Ok(_) => unreachable!("a frame without an origin is always new"),
+                Err(refused) => return Err(self.store.refusal(shard, &refused)),
+            }
+        }
+        Ok(Some(copied))
+    }
+
+    /// Counts the keys of the records of some traces that releases have copied since a position. Returns `None` while a
+    /// release runs, or if the WAL cannot be read.
+    pub fn released(&self, from: u64, is_wanted: &dyn Fn(TraceId) -> bool) -> Option<HashMap<u64, u32>> {
+        let log = &self.shard().log;
+        let releases = &self.store.0.releases;
+        let _turn = releases.turn.try_lock()?;
+        let mut keys = HashMap::new();
+        for range in releases.notes.copies(log).ok()? {
+            let mut count = |frame: Option<&Frame>, _| {
+                let is_own = |frame: &&Frame| self.is_own_copy(frame);
+                if let Some(frame) = frame.filter(is_own) {
+                    self.extract(frame, &mut |id, record| {
+                        if is_wanted(id) {
+                            *keys.entry(record.key()).or_default() += 1;
+                        }
+                        None
+                    });
+                }
+                Ok(ControlFlow::Continue(()))
+            };
+            read_frames(log, range.start.max(from)..range.end, &mut count).ok()?;
+        }
+        Some(keys)
+    }
+}

@@ -1,0 +1,126 @@
+//! The files in which a sampler notes the kept traces, in the order in which it has learnt of them.
+//!
+//! They restore the decisions after a restart, are the source of what is sent to other nodes, and say which policy has
+//! kept a trace. Each file is named by the time at which it was begun, and is never written by a later process.
+//!
+//! Invariant: a chunk can be read only after it is synced. The rest of a file after a damaged chunk is skipped.
+
+use sampling::TraceId;
+use sampling::message::Chunk;
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use wal::{Disk, DiskFile};
+
+const SUFFIX: &str = ".kept";
+const FILE_MS: u64 = 60_000;
+/// The size of a read, which exceeds that of the largest chunk.
+const READ_BYTES: u64 = 512 << 10;
+
+/// The time that names a file, and an offset in it.
+pub type JournalPosition = (u64, u64);
+
+pub struct Journal {
+    disk: Arc<dyn Disk>,
+    /// The synced length of each file.
+    files: BTreeMap<u64, u64>,
+    /// The last file, if this process has begun it and has had no error since.
+    open: Option<Arc<dyn DiskFile>>,
+}
+
+fn file_name(begun_ms: u64) -> String {
+    format!("{begun_ms:016x}{SUFFIX}")
+}
+
+impl Journal {
+    pub fn open(disk: Arc<dyn Disk>) -> Journal {
+        let entry = |name: String| {
+            let begun_ms = u64::from_str_radix(name.strip_suffix(SUFFIX)?, 16).ok()?;
+            Some((begun_ms, disk.open(&name).ok()?.len().ok()?))
+        };
+        let files = disk.list().unwrap_or_default().into_iter().filter_map(entry).collect();
+        Journal { disk, files, open: None }
+    }
+
+    pub fn end(&self) -> JournalPosition {
+        self.files.last_key_value().map_or((0, 0), |(begun_ms, length)| (*begun_ms, *length))
+    }
+
+    /// Returns a position that is not after any chunk that was written since a time.
+    pub fn position_at(&self, at_ms: u64) -> JournalPosition {
+        (at_ms.saturating_sub(FILE_MS).min(self.end().0), 0)
+    }
+
+    /// Returns the time before which traces may have been kept that the journal no longer has.
+    pub fn begun_ms(&self) -> Option<u64> {
+        self.files.keys().next().copied()
+    }
+
+    pub fn append(&mut self, chunks: &[Chunk], now_ms: u64) -> io::Result<()> {
+        let mut bytes = Vec::new();
+        for chunk in chunks {
+            chunk.write(&mut bytes);
+        }
+        let (mut begun_ms, mut length) = self.end();
+        let file = match self.open.take().filter(|_| now_ms < begun_ms + FILE_MS) {
+            Some(file) => file,
+            None => {
+                begun_ms = now_ms.max(begun_ms + 1);
+                length = 0;
+                let file = self.disk.create(&file_name(begun_ms))?;
+                self.files.insert(begun_ms, 0);
+                self.disk.sync_dir()?;
+                file
+            }
+        };
+        file.write_all_at(&bytes, length)?;
+        file.sync_data()?;
+        self.files.insert(begun_ms, length + bytes.len() as u64);
+        self.open = Some(file);
+        Ok(())
+    }
+
+    /// Returns the next chunks, which are all of one file, and moves the position behind them.
+    pub fn read(&self, position: &mut JournalPosition) -> io::Result<Vec<Chunk>> {
+        let unread = |(begun_ms, length): (&u64, &u64)| {
+            let offset = if *begun_ms == position.0 { position.1 } else { 0 };
+            (offset < *length).then_some((*begun_ms, offset, *length))
+        };
+        let Some((begun_ms, offset, length)) = self.files.range(position.0..).find_map(unread) else {
+            *position = self.end();
+            return Ok(Vec::new());
+        };
+        let mut bytes = vec![0; (length - offset).min(READ_BYTES) as usize];
+        self.disk.open(&file_name(begun_ms))?.read_at(&mut bytes, offset)?;
+        let mut rest = &bytes[..];
+        let chunks: Vec<Chunk> = std::iter::from_fn(|| Chunk::read(&mut rest)).collect();
+        *position = (begun_ms, if chunks.is_empty() { length } else { offset + (bytes.len() - rest.len()) as u64 });
+        Ok(chunks)
+    }
+
+    /// Returns the name of the policy that has kept a trace since a time.
+    pub fn policy_of(&self, id: TraceId, since_ms: u64) -> io::Result<Option<String>> {
+        let mut position = self.position_at(since_ms);
+        while position < self.end() {
+            let mut groups = self.read(&mut position)?.into_iter().flat_map(|chunk| chunk.groups);
+            if let Some(group) = groups.find(|group| group.ids().any(|kept| kept == id)) {
+                return Ok(Some(group.policy));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Removes the files that have ended before `useful_ms`, and those before `needed_ms` that exceed a size.
+    pub fn trim(&mut self, useful_ms: u64, needed_ms: u64, bytes_max: u64) {
+        while let Some(begun_ms) = self.begun_ms().filter(|_| self.files.len() > 1) {
+            let is_too_large = || self.files.values().sum::<u64>() > bytes_max;
+            let ended_ms = begun_ms + FILE_MS;
+            if ended_ms >= needed_ms || ended_ms >= useful_ms && !is_too_large() {
+                return;
+            }
+            // A file that cannot be removed is found again at the next start.
+            let _ = self.disk.remove(&file_name(begun_ms));
+            self.files.remove(&begun_ms);
+        }
+    }
+}

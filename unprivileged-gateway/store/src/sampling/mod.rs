@@ -1,0 +1,137 @@
+//! What tail sampling needs of the store (ADR 41).
+//!
+//! A new frame of traces is marked as delivered for each destination that samples. The destination's sampler has a
+//! cursor of its own, and appends copies of the kept spans as a release does. Debug lines that follow their traces are
+//! copied in the same way.
+//!
+//! Invariant: a sampler's cursor is removed only after every span that it has not decided has been copied.
+
+mod copier;
+mod journal;
+mod samplers;
+mod survey;
+
+pub use copier::{Copied, Copier, FrameRole};
+pub use journal::{Journal, JournalPosition};
+pub use samplers::{ExchangeError, Inbound, Peer, Peers, Samplers, TraceIndex};
+pub use survey::Sample;
+
+use crate::reader::BATCH_BYTES;
+use crate::{SignalLog, Store};
+use config::{Config, DestinationRef};
+use model::signal::Signal;
+use std::sync::Arc;
+use telemetry::now_ns;
+use wal::{Destination, DestinationId, Disk};
+
+/// The kind under which a sampler's cursor is registered, and the directory of the samplers' files.
+pub const SAMPLER: &str = "sampling";
+
+/// Returns the ID of the cursor before which the records of a destination are decided.
+pub fn cursor_of(destination: &DestinationId) -> DestinationId {
+    DestinationId::new(SAMPLER, &format!("{}.{}", destination.kind(), destination.name()))
+}
+
+/// Returns the destination of a sampler's cursor, or `None` for any other cursor.
+fn destination_of(cursor: &DestinationId) -> Option<DestinationId> {
+    let (kind, name) = cursor.name().split_once('.').filter(|_| cursor.kind() == SAMPLER)?;
+    Some(DestinationId::new(kind, name))
+}
+
+/// Whether a sampler chooses records of this signal for a destination.
+pub fn is_sampled(to: DestinationRef<'_>, signal: Signal) -> bool {
+    let has_key = match signal {
+        Signal::Traces => to.tail_sampling().is_some(),
+        Signal::Logs => to.common().follow_traces.is_some(),
+        Signal::Metrics | Signal::Profiles => false,
+    };
+    has_key && to.signals().contains(&signal)
+}
+
+/// Returns the cursors of the samplers of a signal.
+pub(crate) fn cursors(config: &Config, signal: Signal) -> impl Iterator<Item = Destination> {
+    config.send.all().filter(move |(_, to)| is_sampled(*to, signal)).map(|(name, to)| {
+        let own_name = |name: &String| cursor_of(&DestinationId::new(to.kind().name(), name)).name().to_owned();
+        let was = to.common().was.as_ref().map(own_name);
+        Destination { kind: SAMPLER.into(), name: own_name(name), was, ..Destination::default() }
+    })
+}
+
+/// Returns what sampling adds to the done set of a new frame.
+pub(crate) fn marks(config: &Config, signal: Signal) -> impl Iterator<Item = DestinationId> {
+    config.send.all().filter(move |(_, to)| is_sampled(*to, signal)).filter_map(move |(name, to)| {
+        let id = DestinationId::new(to.kind().name(), name);
+        match (to.common().intake, signal) {
+            (false, _) => Some(cursor_of(&id)),
+            (true, Signal::Traces) => Some(id.delivered()),
+            (true, _) => None,
+        }
+    })
+}
+
+impl Store {
+    pub fn samplers(&self) -> &Samplers {
+        &self.0.samplers
+    }
+
+    /// Returns the directory of the sampler of the OTLP destination with this name.
+    pub fn sampler_files(&self, name: &str) -> Arc<dyn Disk> {
+        self.directory().volume().disk(&format!("{SAMPLER}/{name}"))
+    }
+
+    /// Removes the cursors of the samplers that are no longer configured, and the files of all but the configured ones.
+    pub(crate) fn retire_samplers(&self, config: &Config) {
+        for shard in self.logs() {
+            for cursor in shard.log.unconfigured().iter().filter(|id| id.kind() == SAMPLER) {
+                if self.keep_undecided(shard, cursor) {
+                    // After a failure, the cursor is found again at the next reload or start.
+                    let _ = shard.log.forget(cursor, now_ns());
+                }
+            }
+        }
+        let volume = self.directory().volume();
+        for name in volume.directories(SAMPLER) {
+            let sampled = || config.send.otlp.iter().filter(|(_, to)| to.tail_sampling.is_some());
+            let path = format!("{SAMPLER}/{name}");
+            // The files only help with late spans, so a failure loses nothing.
+            let _ = match sampled().find(|(_, to)| to.common.was.as_ref() == Some(&name)) {
+                _ if sampled().any(|(own, _)| *own == name) => continue,
+                Some((new, _)) => volume.rename_directory(&path, &format!("{SAMPLER}/{new}")),
+                None => volume.remove_directory(&path),
+            };
+        }
+    }
+
+    /// Copies all spans that a sampler has not decided, and moves its cursor to the end. The sampler must have stopped.
+    /// It blocks on the disk, and returns whether it has succeeded.
+    pub(crate) fn keep_undecided(&self, shard: &SignalLog, cursor: &DestinationId) -> bool {
+        let Some(destination) = destination_of(cursor) else { return false };
+        let copy_all = || -> Result<(), Box<dyn std::error::Error>> {
+            let copier = Copier::of_all_spans(self, shard, &destination);
+            let is_needed = shard.signal == Signal::Traces && shard.log.cursor(&destination).is_some();
+            let mut reader = shard.log.reader(shard.log.cursor(cursor).unwrap_or_default().seq);
+            let _synced = shard.log.commit(now_ns())?;
+            loop {
+                let mut frames = reader.read(BATCH_BYTES)?.frames;
+                if frames.is_empty() {
+                    return Ok(());
+                }
+                let items = frames.iter().map(|frame| u64::from(frame.items)).sum();
+                let is_last = reader.position() >= shard.log.stats().synced_seq;
+                frames.retain_mut(|frame| is_needed && copier.role(frame).is_undecided());
+                for frame in &frames {
+                    copier.copy(frame, &mut |_, _| Some(0)).map_err(|refusal| refusal.message)?;
+                }
+                let _synced = shard.log.commit(now_ns())?;
+                shard.log.advance(cursor, reader.position(), items, 0);
+                if frames.is_empty() && is_last {
+                    return Ok(());
+                }
+            }
+        };
+        let result = copy_all();
+        shard.committer.wake(0, true);
+        let log = |error| tracing::error!(%destination, %error, "cannot send the spans that wait for tail sampling");
+        result.map_err(log).is_ok()
+    }
+}

@@ -1,0 +1,93 @@
+//! Connects the samplers with the parts of the gateway that reach other nodes and that have the search index.
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use model::signal::Signal;
+use parking_lot::Mutex;
+use prost::Message as _;
+use sampling::TraceId;
+use sampling::message::{Ack, Message};
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::{Arc, OnceLock};
+use tokio::sync::{mpsc, oneshot};
+
+/// The number of messages that may wait for one sampler.
+const INBOX_MESSAGES: usize = 16;
+
+/// A member by its name, or a node that has connected to this one by its ID.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Peer {
+    Member(String),
+    /// It is connected to every member.
+    Collector(String),
+    /// It is connected to only one member.
+    Edge(String),
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum ExchangeError {
+    #[error("it does not sample for this destination")]
+    NoSampler,
+    #[error("{0}")]
+    Failed(String),
+}
+
+/// The other nodes. The default is that there are none.
+pub trait Peers: Send + Sync {
+    fn list(&self) -> Vec<Peer>;
+    /// Sends an encoded [`Message`], and returns the encoded [`Ack`].
+    fn exchange(&self, to: &Peer, message: Bytes) -> BoxFuture<'static, Result<Bytes, ExchangeError>>;
+}
+
+/// Narrows the frames of a WAL in which each trace may have records. Without it, all of those frames are read.
+pub type TraceIndex = Box<
+    dyn Fn(Signal, wal::Log, Vec<(TraceId, Range<u64>)>) -> BoxFuture<'static, Option<Vec<Range<u64>>>> + Send + Sync,
+>;
+
+pub type Inbound = (Message, oneshot::Sender<Ack>);
+
+#[derive(Clone, Default)]
+pub struct Samplers(Arc<Shared>);
+
+#[derive(Default)]
+struct Shared {
+    /// The inbox of each sampler by the name of its destination. That of a stopped one is closed.
+    inboxes: Mutex<BTreeMap<String, mpsc::Sender<Inbound>>>,
+    peers: OnceLock<Box<dyn Peers>>,
+    index: OnceLock<TraceIndex>,
+}
+
+impl Samplers {
+    /// It must be called before a sampler starts.
+    pub fn set_peers(&self, peers: Box<dyn Peers>) {
+        self.0.peers.get_or_init(|| peers);
+    }
+
+    pub fn peers(&self) -> Option<&dyn Peers> {
+        self.0.peers.get().map(Box::as_ref)
+    }
+
+    pub fn set_index(&self, index: TraceIndex) {
+        self.0.index.get_or_init(|| index);
+    }
+
+    pub fn index(&self) -> Option<&TraceIndex> {
+        self.0.index.get()
+    }
+
+    pub fn open_inbox(&self, name: &str) -> mpsc::Receiver<Inbound> {
+        let (sender, inbox) = mpsc::channel(INBOX_MESSAGES);
+        self.0.inboxes.lock().insert(name.to_owned(), sender);
+        inbox
+    }
+
+    /// Passes another node's message to its sampler, and returns the response. Returns `None` if there is none.
+    pub async fn receive(&self, message: &[u8]) -> Option<Bytes> {
+        let message = Message::decode(message).ok()?;
+        let inbox = self.0.inboxes.lock().get(&message.destination)?.clone();
+        let (reply, ack) = oneshot::channel();
+        inbox.send((message, reply)).await.ok()?;
+        Some(ack.await.ok()?.encode_to_vec().into())
+    }
+}

@@ -1,0 +1,30 @@
+//! Simulates tail sampling in a cluster whose members crash, restart, join, leave and are cut off from each other.
+//!
+//! The spans of a trace go to random members, and some policies select it only if the summaries of several meet. The
+//! oracle applies the policies to the acknowledged spans by itself. Every trace that it selects must arrive whole, and
+//! so must any other of which a span arrives. Where no fault outlasts the patience, no other trace may arrive.
+
+mod network;
+mod traces;
+mod world;
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use world::{Totals, World};
+
+fn run(seed: u64) -> Result<Totals, String> {
+    if std::env::var_os("BULKHEAD_TRACE").is_some() {
+        let _ = tracing_subscriber::fmt().with_test_writer().without_time().try_init();
+    }
+    fastrand::seed(seed);
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
+    let result = catch_unwind(AssertUnwindSafe(|| runtime.block_on(async { World::new(seed).run().await })));
+    result.unwrap_or_else(|panic| Err(format!("panicked: {:?}", panic.downcast_ref::<String>())))
+}
+
+#[test]
+fn no_selected_trace_is_missing_or_partial() {
+    let mut total = Totals::default();
+    crate::for_each_seed("0..12", |seed| run(seed).map(|totals| total.add(&totals)));
+    println!("{total:?}");
+    assert!(total.selected > 0);
+}
