@@ -16,7 +16,8 @@ local_cluster=helm/tests/local-cluster/cluster.sh
 case " $* " in *" --list "* | *" --help "* | *" -h "*) exec "${runner[@]}" ;; esac
 selected=$("${runner[@]}" --list)
 
-# provide SCENARIO VARIABLE COMMAND...: if the scenario runs, sets an unset variable to the path that the command prints.
+# provide SCENARIO VARIABLE COMMAND...: if the scenario runs, sets an unset variable to the path that the command
+# prints.
 provide() {
     if [[ " $selected " == *" $1 "* ]] && [ -z "${!2+set}" ]; then
         export "$2=$("${@:3}" || true)"

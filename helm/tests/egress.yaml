@@ -19,3 +19,11 @@
     - to: [ { namespaceSelector: { matchLabels: { kubernetes.io/metadata.name: shop } } } ]
     - to: [ { namespaceSelector: {} } ]
     - ports: [ { port: 10250, protocol: TCP } ]
+- scrape:
+    static:
+      a: { targets: [ "dnssrv+_metrics._tcp.db.data.svc.cluster.local", "dns+cache.example.org:9121" ] }
+      b: { targets: [ db.example.org ], scheme: https }
+  rules:
+    - to: [ { namespaceSelector: { matchLabels: { kubernetes.io/metadata.name: data } } } ]
+    - ports: [ { port: 9121, protocol: TCP } ]
+    - ports: [ { port: 443, protocol: TCP } ]

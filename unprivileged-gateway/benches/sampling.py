@@ -29,7 +29,9 @@ SETTINGS = {"decision_wait": f"{WAIT_SECONDS}s", "policies": POLICIES}
 
 
 def otelcol(bin_dir: Path) -> System:
-    return System("otelcol with tail_sampling", installed(bin_dir, "BENCH_OTELCOL_TAILSAMPLING"), "otelcol", "in memory")
+    return System(
+        "otelcol with tail_sampling", installed(bin_dir, "BENCH_OTELCOL_TAILSAMPLING"), "otelcol", "in memory"
+    )
 
 
 def start_gateway(stage: Stage, work: Work) -> None:

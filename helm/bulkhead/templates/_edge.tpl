@@ -28,7 +28,7 @@
 {{- $_ := merge .config (dict "send" (dict "edge" (dict "gateway" $edge))) -}}
 {{- /* A collector cannot see that a destination of the replicas depends on the pod. */ -}}
 {{- $replicas := include "bulkhead.config" (dict "root" .root "component" "gateway") | fromYaml -}}
-{{- $hasRules := regexMatch "\"where\":|\"tenant\":\\{" (toJson $replicas.send) -}}
+{{- $hasRules := or .root.Values.gateway.existingConfigMap (regexMatch "\"where\":|\"tenant\":\\{" (toJson $replicas.send)) -}}
 {{- if and $hasRules (hasKey .config "kubernetes") (not (hasKey .config.kubernetes "always_wait_for_pods")) -}}
 {{- $_ := set .config.kubernetes "always_wait_for_pods" true -}}
 {{- end -}}

@@ -7,12 +7,15 @@ hosts, so they allow their port on any address.
 */}}
 {{- define "bulkhead.egressTo" -}}
 {{- $address := toString .address | replace "${POD_NAMESPACE}" .root.Release.Namespace -}}
+{{- $isSrv := hasPrefix "dnssrv+" $address -}}
+{{- $address = regexReplaceAll "^dns[a-z0-9]*\\+(_[^.]*\\.)*" $address "" -}}
 {{- $authority := regexReplaceAll "^([a-z0-9]+://)?([^/@]*@)?([^/?]*).*$" $address "${3}" -}}
 {{- $host := regexReplaceAll ":[0-9]+$" $authority "" | trimSuffix "." -}}
-{{- $port := regexFind ":[0-9]+$" $authority | trimPrefix ":" | default (ternary "443" "80" (hasPrefix "https:" $address)) -}}
+{{- $port := regexFind ":[0-9]+$" $authority | trimPrefix ":" | default (ternary "443" "80" (or (hasPrefix "https:" $address) (eq (toString .scheme) "https"))) -}}
 {{- $ports := printf "[ { port: %s, protocol: %s } ]" $port (.protocol | default "TCP") -}}
 {{- $parts := splitList "." $host -}}
-{{- if and (contains "${" $authority) (not (regexMatch ":[0-9]+$" $authority)) -}}
+{{- $lacksPort := and (contains "${" $authority) (not (regexMatch ":[0-9]+$" $authority)) -}}
+{{- if or $lacksPort (and $isSrv (not (regexMatch "\\.svc(\\.|$)" $host))) -}}
 {{- if not .root.Values.egress.extraRules -}}
 {{- fail (printf "egress.enabled cannot derive a rule from the address %s: add one to egress.extraRules" .address) -}}
 {{- end -}}
@@ -42,7 +45,7 @@ hosts, so they allow their port on any address.
 {{- $addresses = append $addresses (ternary "169.254.169.254:80" "https://login.microsoftonline.com" (hasKey . "managed_identity")) -}}
 {{- end -}}
 {{- range compact $addresses }}
-{{ include "bulkhead.egressTo" (dict "root" $.root "address" . "protocol" $.protocol) }}
+{{ include "bulkhead.egressTo" (dict "root" $.root "address" . "protocol" $.protocol "scheme" $client.scheme) }}
 {{- end }}
 {{- end -}}
 

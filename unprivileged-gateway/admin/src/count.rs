@@ -216,6 +216,9 @@ pub(super) async fn count(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
 }
 
 pub(super) async fn groups(app: &App, mut query: Query) -> Result<CountResponse, ApiError> {
+    if query.number::<u64>("from_ms")?.zip(query.number("to_ms")?).is_some_and(|(from_ms, to_ms)| from_ms > to_ms) {
+        return Err(ApiError::bad("from_ms is after to_ms"));
+    }
     if !query.text("step_ms").is_empty() || !query.text("columns").is_empty() {
         query = with_range(app, query).await?;
     }

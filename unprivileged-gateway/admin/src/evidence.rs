@@ -82,6 +82,7 @@ fn is_incomplete(searched: &Searched) -> bool {
 
 async fn fetch(app: &App, scope: &str, suspects: Vec<Suspect>, now_ms: u64) -> Result<Evidence, ApiError> {
     let mut evidence = Evidence::default();
+    evidence.lacks_spans = ["node", "edges"].contains(&scope) && app.parts.cluster.has_other_participant();
     let found = try_join_all(suspects.iter().map(|suspect| requests(app, scope, suspect, now_ms))).await?;
     for (suspect, records) in suspects.into_iter().zip(found) {
         evidence.add_requests(suspect, &records);

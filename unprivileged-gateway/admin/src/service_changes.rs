@@ -137,7 +137,7 @@ async fn sides(app: &App, query: &Query) -> Result<[Side; 2], ApiError> {
     Ok([earlier, range].map(Side::of_range))
 }
 
-/// Reads one side, and adds what it lacks to `searched`. The page has no name if the service has no records.
+/// Reads one side, and adds what it lacks to `searched`. The result has no name if the service has no records.
 async fn observe(app: &App, query: &Query, side: &Side, searched: &mut Searched) -> Result<Observed, ApiError> {
     let name = name(query)?.to_owned();
     let others = side.other_versions.iter().map(|version| format!("NOT {}", field_term(VERSION, version)));

@@ -1,4 +1,5 @@
-//! Compiles the settings of `tail_sampling`, and finds their mistakes. The keys of findings are relative to that section.
+//! Compiles the settings of `tail_sampling`, and finds their mistakes. The keys of findings are relative to that
+//! section.
 
 use crate::suggest::nearest;
 use crate::tail_sampling::{

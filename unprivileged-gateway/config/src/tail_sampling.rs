@@ -67,8 +67,8 @@ pub struct SimplePolicy {
     #[serde(skip_serializing_if = "String::is_empty")]
     #[schemars(with = "FreeText")]
     pub name: String,
-    /// The name of the section that the policy has. It is needed only for `always_sample`, which selects all traces, and
-    /// for `trace_flags`, which selects those with the flag `sampled`.
+    /// The name of the section that the policy has. It is needed only for `always_sample`, which selects all traces,
+    /// and for `trace_flags`, which selects those with the flag `sampled`.
     #[serde(rename = "type", skip_serializing_if = "String::is_empty")]
     pub kind: String,
     /// Selects the traces with a span that meets these conditions, which are written as in `process`.

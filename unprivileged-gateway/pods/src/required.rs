@@ -29,6 +29,8 @@ pub struct PodNeeds {
 pub enum Subject {
     Uid(String),
     Address(IpAddr),
+    /// The hash of the attributes by which a resource names its pod.
+    Stated(u64),
 }
 
 /// The time for which records have been waiting.

@@ -78,8 +78,8 @@ impl Judge {
         self.entries = 0;
     }
 
-    /// Decides the traces that are due by `until_ms`, and calls `keep` with each kept one, its policy and its threshold.
-    /// Returns the time of arrival up to which all spans are decided.
+    /// Decides the traces that are due by `until_ms`, and calls `keep` with each kept one, its policy and its
+    /// threshold. Returns the time of arrival up to which all spans are decided.
     pub fn decide(
         &mut self,
         until_ms: u64,

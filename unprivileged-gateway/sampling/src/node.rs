@@ -84,7 +84,7 @@ pub struct Node {
     view: u64,
     view_began_ms: u64,
     session: u64,
-    /// Whether its decisions may have left out the spans of a member that it does not know yet.
+    /// Whether its decisions may have omitted the spans of a member that it does not know yet.
     has_worked: bool,
     /// Another member has decided traces without the spans that have arrived here up to this time.
     missed_ms: u64,

@@ -287,12 +287,13 @@ fn rejection_threshold(fraction: f64) -> u64 {
     values - (fraction.clamp(0.0, 1.0) * values as f64).round() as u64
 }
 
-fn apply(threshold: u64, (_, applied): &mut Pick) {
+fn apply(threshold: u64, applied: &mut Threshold) {
     let shortened = threshold >> (RANDOMNESS_BITS - Threshold::BITS);
     *applied = (*applied).max(Threshold::try_from(shortened).unwrap_or(Threshold::MAX));
 }
 
-/// A trace that an earlier sampler has marked is judged by its randomness, so that the two probabilities are consistent.
+/// A trace that an earlier sampler has marked is judged by its randomness, so that the two probabilities are
+/// consistent.
 fn by_hash(batch: &Batch<'_>, picks: &mut Vec<Pick>, salt: &str, fraction: f64) {
     let fnv = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(FNV_PRIME);
     let salted = salt.bytes().fold(FNV_BASIS, fnv);
@@ -300,7 +301,7 @@ fn by_hash(batch: &Batch<'_>, picks: &mut Vec<Pick>, salt: &str, fraction: f64) 
     let threshold = rejection_threshold(fraction);
     picks.retain_mut(|pick| {
         let (id, summary) = &batch.traces[pick.0];
-        apply(threshold, pick);
+        apply(threshold, &mut pick.1);
         match summary.sampling {
             0 => id.to_be_bytes().into_iter().fold(salted, fnv) <= hash_max,
             _ => summary.randomness(*id) >= threshold,
@@ -341,7 +342,7 @@ fn within_budget(batch: &Batch<'_>, picks: &mut Vec<Pick>, unit: Unit, per_secon
     picks.retain_mut(|pick| {
         let (id, summary) = &batch.traces[pick.0];
         let threshold = rejection_threshold(part / by_route[&summary.route].max(1.0));
-        apply(threshold, pick);
+        apply(threshold, &mut pick.1);
         summary.randomness(*id) >= threshold
     });
 }

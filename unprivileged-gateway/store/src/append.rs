@@ -4,22 +4,19 @@
 //! both. Frames with an [`IncomingFrame::origin`] are deduplicated. Limitation: after many failed writes the oldest
 //! receipts are discarded and then count as synced, so a receipt must be awaited within seconds.
 
-use crate::intake::{IncomingFrame, Intake, Refusal, RefusalClass, RefusalReason};
+use crate::intake::{IncomingFrame, Intake, RETRY_AFTER, Refusal, RefusalClass, RefusalReason, unavailable};
 use crate::process::refusal_by_rules;
 use crate::{SignalLog, Store, frame_codec, is_sharded};
 use bytes::Bytes;
 use model::envelope::IntakeMetadata;
 use model::signal::Signal;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 use telemetry::source::Source;
 use wal::{Appended, Codec, NewFrame, Outcome, Refused, Stream, Watermark};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Senders are refused while more than this many bytes wait for the next sync of a WAL.
 pub(super) const PENDING_BYTES_MAX: usize = 24 << 20;
-/// The retry delay when the disk is full or slow.
-const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// The fill level of a signal's WAL at which pushes are refused, and files, journal and stacks are no longer read.
 pub const PUSH_REFUSED_FROM: f64 = 0.85;
 /// The fill level at which scrapes are skipped. Their series are small, and are needed most when space is short.
@@ -303,10 +300,6 @@ impl Intake for Store {
 
 fn refused_from(source: Source) -> f64 {
     if source.expects_ack() { PUSH_REFUSED_FROM } else { SCRAPE_SKIPPED_FROM }
-}
-
-pub(super) fn unavailable(reason: RefusalReason, message: String) -> Refusal {
-    Refusal { class: RefusalClass::Unavailable, reason, message, retry_after: Some(RETRY_AFTER) }
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ pub const VIEW: (&str, &str) = ("view", "local");
 pub fn destinations_of(config: &Config, signal: Signal) -> Vec<Destination> {
     let mut out: Vec<Destination> =
         configured(config, signal).map(|(kind, name, common)| destination(kind, name, common)).collect();
-    out.extend(crate::sampling::cursors(config, signal));
+    out.extend(crate::sampler_cursor::cursors(config, signal));
     if config.local_view.is_some() {
         // The view rereads its window at startup regardless of its cursor, and needs no backlog once it is disabled.
         out.push(Destination {
@@ -31,7 +31,7 @@ pub(super) fn draining(config: &Config, signal: Signal) -> Vec<DestinationId> {
     configured(config, signal)
         .filter(|(_, _, c)| !c.intake)
         .map(|(kind, name, _)| DestinationId::new(kind, name))
-        .chain(crate::sampling::marks(config, signal))
+        .chain(crate::sampler_cursor::marks(config, signal))
         .collect()
 }
 

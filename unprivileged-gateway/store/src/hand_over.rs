@@ -7,11 +7,10 @@
 //! Invariants: the cursor of a destination passes a frame only if the successor has synced it for that destination, and
 //! the successor sends the frame to no other.
 
-use crate::append::unavailable;
-use crate::intake::{Refusal, RefusalReason};
+use crate::intake::{Refusal, RefusalReason, unavailable};
 use crate::ledger::{CursorStep, Outcome};
 use crate::reader::progress::ProgressFiles;
-use crate::sampling::SAMPLER;
+use crate::sampler_cursor::SAMPLER;
 use crate::{INTAKE_OFF, SignalLog, Store, VIEW};
 use model::signal::Signal;
 use std::collections::{BTreeMap, BTreeSet};
@@ -67,8 +66,8 @@ impl Agreement {
         NodeId(xxhash_rust::xxh3::xxh3_128(&name).to_le_bytes())
     }
 
-    /// Keeps all spans that wait for a sampler which the successor does not have, so that they follow their destination.
-    /// It blocks on the disk.
+    /// Keeps all spans that wait for a sampler which the successor does not have, so that they follow their
+    /// destination. It blocks on the disk.
     pub fn settle_samplers(&self, store: &Store) {
         for (signal, cursor) in self.refused.iter().filter(|(_, id)| id.kind() == SAMPLER) {
             for shard in store.shards(*signal) {

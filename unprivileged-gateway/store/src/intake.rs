@@ -125,3 +125,10 @@ pub trait Intake: Clone + Send + Sync + 'static {
         self.accept(incoming)
     }
 }
+
+pub(crate) fn unavailable(reason: RefusalReason, message: String) -> Refusal {
+    Refusal { class: RefusalClass::Unavailable, reason, message, retry_after: Some(RETRY_AFTER) }
+}
+
+/// The retry delay when the disk is full or slow.
+pub(crate) const RETRY_AFTER: Duration = Duration::from_secs(1);

@@ -31,6 +31,7 @@ mod recipient;
 mod refused_tenants;
 mod relay;
 pub mod release;
+mod sampler_cursor;
 pub mod sampling;
 pub mod spans;
 mod unconfigured;
@@ -49,7 +50,7 @@ pub use watch::watch;
 
 use crate::process::Stages;
 use crate::reader::progress::{self, ProgressFiles};
-use crate::sampling::SAMPLER;
+use crate::sampler_cursor::SAMPLER;
 use arc_swap::ArcSwap;
 use commit::CommitSettings;
 use config::Config;

@@ -3,8 +3,7 @@
 //! Duplicates are recognised by that origin. The payload is not validated again; a reader that cannot decode it
 //! quarantines it. Only the mark of [`crate::spans`] may be added to it.
 
-use crate::append::unavailable;
-use crate::intake::{Refusal, RefusalReason};
+use crate::intake::{Refusal, RefusalReason, unavailable};
 use crate::{Store, history, recipient};
 use model::signal::Signal;
 use std::sync::atomic::Ordering;

@@ -192,7 +192,8 @@ mod tests {
 
     #[test]
     fn a_node_that_falls_silent_with_a_backlog_is_counted_once_until_it_returns() {
-        let (fleet, start) = (Fleet::default(), Instant::now());
+        let fleet = Fleet::default();
+        let start = Instant::now();
         let report =
             |name: &str, lag_ms| NodeReport { name: name.into(), lag_ms, waiting_bytes: 814, ..Default::default() };
         fleet.record("1".into(), report("spot", 100_000), start);

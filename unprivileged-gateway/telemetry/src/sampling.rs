@@ -41,7 +41,7 @@ impl Sampling {
         );
         let mut kept = Family::counter(
             "bulkhead_sampling_kept_traces",
-            "Traces that this member has kept, by policy. `_unreachable` and `_memory` are those that it could not judge.",
+            "Traces kept by this member, by policy. `_unreachable` and `_memory` count those it could not judge.",
         );
         let mut incomplete = Family::counter(
             "bulkhead_sampling_incomplete_traces",

@@ -23,7 +23,9 @@ fn send(to: &Setup, lines: usize) {
     for _ in 0..lines / 50 {
         let text = || (0..125).map(|_| format!("{:016x}", fastrand::u64(..))).collect::<String>();
         let records: Vec<Value> = (0..50).map(|_| json!({ "body": { "stringValue": text() } })).collect();
-        let body = json!({ "resourceLogs": [{ "scopeLogs": [{ "logRecords": records }] }] }).to_string();
+        let resource = json!({ "attributes": [{ "key": "service.name", "value": { "stringValue": "shop" } }] });
+        let body =
+            json!({ "resourceLogs": [{ "resource": resource, "scopeLogs": [{ "logRecords": records }] }] }).to_string();
         let response =
             http::request(to.otlp_http, "POST", "/v1/logs", &[("content-type", "application/json")], body.as_bytes());
         assert_eq!(response.expect("send the HTTP request").status, 200);
@@ -52,7 +54,8 @@ async fn history_follows_the_backlog_and_is_neither_delivered_nor_counted_twice(
     let first = free_address();
     let [a, b] = [("a", first), ("b", free_address())].map(|(name, listen)| retaining(name, listen, first, &sink));
     block_in_place(|| {
-        let (staying, leaving) = (a.start(), b.start());
+        let staying = a.start();
+        let leaving = b.start();
         expect_nodes(&b, &[("a", "")]);
         send(&b, 1_500);
         wait_until_delivered(&leaving);
@@ -83,7 +86,8 @@ async fn the_period_that_does_not_fit_is_named_also_by_a_member_that_joins_later
     let [mut a, b, c] = names.map(|(name, listen)| retaining(name, listen, first, &sink));
     a.storage_max = "24MiB".into();
     block_in_place(|| {
-        let (staying, leaving) = (a.start(), b.start());
+        let staying = a.start();
+        let leaving = b.start();
         expect_nodes(&b, &[("a", "")]);
         // The members note each other shortly after they have met.
         eventually("a has noted b", TIMEOUT, || a.storage.join("nodes.json").exists());
@@ -93,12 +97,37 @@ async fn the_period_that_does_not_fit_is_named_also_by_a_member_that_joins_later
         staying.terminate();
         let _running = (a.start(), c.start());
         for at in [&a, &c] {
-            let is_named =
-                |(_, error): &(u64, String)| error.starts_with("it has left the cluster; this affects the time from");
+            let is_named = |(_, error): &(u64, String)| {
+                error.starts_with("it has left the cluster; this affects what it received")
+            };
             let (lines, _) = eventually("b is named", TIMEOUT, || Some(counted(at, "")).filter(is_named));
             assert!((500..5_000).contains(&lines), "{lines}");
             assert_eq!(counted(at, &format!("from_ms={}", e2e::now_ms())), (0, String::new()));
         }
+    });
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_that_returns_releases_the_records_that_it_has_handed_over() {
+    let _guard = shared().await;
+    let sink = sink().await;
+    let first = free_address();
+    let [a, b] = [("a", first), ("b", free_address())].map(|(name, listen)| {
+        let setup = member(name, listen, first, "k");
+        let setup = setup.loki("logs", sink.loki, "where: { level: error }, release_ignores: [ level ]");
+        Setup { storage_more: "retain: { logs: 1h }".into(), ..setup }
+    });
+    block_in_place(|| {
+        let _staying = a.start();
+        let leaving = b.start();
+        expect_nodes(&b, &[("a", "")]);
+        send(&b, 50);
+        wait_until_delivered(&leaving);
+        leave(&b, leaving);
+        let _returned = b.start();
+        expect_nodes(&b, &[("a", "")]);
+        let output = b.run_ok(&["release", "--service", "shop", "--around", "now"]);
+        assert!(output.contains("released 50 log lines"), "{output}");
     });
 }
 
@@ -108,7 +137,8 @@ async fn a_gateway_that_has_just_restarted_names_the_collectors_that_have_not_re
     let gateway = Setup { extra: "local_view: {}\n".into(), ..Setup::default() };
     let fleet = format!("local_view: {{}}\nfleet: {{ url: 'http://{}', allow_queries: true }}\n", gateway.http);
     let collector = Setup { name: "node-1".into(), extra: fleet, ..Setup::default() };
-    let (running, collecting) = (gateway.start(), collector.start());
+    let running = gateway.start();
+    let collecting = collector.start();
     eventually("the collector is noted", TIMEOUT, || gateway.storage.join("nodes.json").exists());
     collecting.signal(nix::sys::signal::Signal::SIGSTOP);
     running.kill();

@@ -32,8 +32,12 @@ fn pod(at: usize) -> Value {
 }
 
 fn send(setup: &Setup) -> u16 {
-    let body =
-        json!({ "resourceLogs": [{ "scopeLogs": [{ "logRecords": [{ "body": { "stringValue": "no stock" } }] }] }] });
+    send_with(setup, &json!([]))
+}
+
+fn send_with(setup: &Setup, attributes: &Value) -> u16 {
+    let scopes = json!([{ "logRecords": [{ "body": { "stringValue": "no stock" } }] }]);
+    let body = json!({ "resourceLogs": [{ "resource": { "attributes": attributes }, "scopeLogs": scopes }] });
     let headers = [("content-type", "application/json")];
     http::request(setup.otlp_http, "POST", "/v1/logs", &headers, body.to_string().as_bytes()).expect("send").status
 }
@@ -104,6 +108,48 @@ async fn a_sender_is_refused_until_the_api_has_said_whether_it_is_a_pod() {
         api.apply(pod(1)).expect("apply the pod");
         eventually("the line is accepted", TIMEOUT, || send(&setup) == 200);
         assert_eq!(lines(&received(&sink, 1)), ["HIDDEN"]);
+    });
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_absent_pod_of_a_forwarder_says_nothing_about_its_next_one() {
+    let _guard = shared().await;
+    let sink = sink().await;
+    let listen = free_address();
+    let api = Api::start(Options { listen, ..Options::default() }).await.expect("start the test server");
+    let setup = Setup { extra: kubernetes(listen, "") + REDACT, ..Setup::default() }.loki("logs", sink.loki, "");
+    let is_accepted = |at: usize| {
+        let uid = json!([{ "key": "k8s.pod.uid", "value": { "stringValue": pod(at)["metadata"]["uid"] } }]);
+        send_with(&setup, &uid) == 200
+    };
+    block_in_place(|| {
+        let _running = setup.start();
+        eventually("the line of a deleted pod is accepted", TIMEOUT, || is_accepted(1));
+        eventually("the watch is open", TIMEOUT, || api.bookmarks() > 0);
+        api.silence_watches();
+        api.apply(pod(2)).expect("apply the pod");
+        eventually("the line of a new pod is accepted", TIMEOUT, || is_accepted(2));
+        let received = received(&sink, 2);
+        let mut lines = lines(&received);
+        lines.sort_unstable();
+        assert_eq!(lines, ["HIDDEN", "no stock"]);
+    });
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn spans_wait_if_the_tenant_of_their_metrics_depends_on_the_pod() {
+    let _guard = shared().await;
+    let extra = kubernetes(free_address(), "") + "span_metrics: {}\n";
+    let by_namespace = "tenant: { from: [ namespace ], default: platform }";
+    let send = format!("remote_write: {{ mimir: {{ url: 'http://{}/push', {by_namespace} }} }}", free_address());
+    let setup = Setup { extra, send, ..Setup::default() };
+    let span = json!({ "traceId": "ab".repeat(16), "spanId": "cd".repeat(8), "name": "GET /" });
+    let body = json!({ "resourceSpans": [{ "scopeSpans": [{ "spans": [span] }] }] }).to_string();
+    block_in_place(|| {
+        let _running = start_unready(&setup);
+        let headers = [("content-type", "application/json")];
+        let response = http::request(setup.otlp_http, "POST", "/v1/traces", &headers, body.as_bytes()).expect("send");
+        assert_eq!(response.status, 503);
     });
 }
 

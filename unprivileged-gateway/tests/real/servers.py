@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from testkit.checks import wait_for
-from testkit.net import Json, free_port, request
+from testkit.net import Json, free_port
 from testkit.process import Server
 from testkit.programs import write_json
 

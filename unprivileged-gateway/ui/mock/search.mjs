@@ -65,7 +65,7 @@ export class Disks {
     const shift = BigInt(old.start_ms - this.scenario.started) * 1_000_000n;
     const moved = (ns) => String(BigInt(ns) + shift);
     const stored = spans.map((s) => ({ ...s, start_ns: moved(s.start_ns), end_ns: moved(s.end_ns), instance: POD }));
-    // The root spends half a second by itself, so that the page asks where it waited.
+    // The root spends half a second by itself, so that the web UI asks where it waited.
     stored[0].end_ns = String(BigInt(stored[0].end_ns) + 500_000_000n);
     return stored;
   }

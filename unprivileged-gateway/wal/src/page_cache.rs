@@ -9,7 +9,6 @@
 //! change it. This mapping is read-only, is never accessed, and is removed before the function returns.
 #![allow(unsafe_code)]
 
-use crate::disk::BLOCK_BYTES;
 use nix::libc;
 use std::fs::File;
 use std::ops::Range;
@@ -17,6 +16,7 @@ use std::os::fd::AsRawFd;
 
 /// The kernel caches a file in units of up to this size, and has to split a unit that the advice covers in part.
 const BATCH_BYTES: u64 = 2 << 20;
+const USUAL_PAGE_BYTES: u64 = 4096;
 
 /// The adjacent reads of one file whose pages may still be active.
 #[derive(Default)]
@@ -47,7 +47,7 @@ impl ReadPages {
 /// The range must have just been read, because mapping it reads the pages that are not cached. A failure is ignored.
 fn deactivate(file: &File, range: Range<u64>) {
     let page_bytes = nix::unistd::sysconf(nix::unistd::SysconfVar::PAGE_SIZE).ok().flatten();
-    let page_bytes = page_bytes.map_or(BLOCK_BYTES as u64, |bytes| bytes as u64);
+    let page_bytes = page_bytes.map_or(USUAL_PAGE_BYTES, |bytes| bytes as u64);
     let start = range.start / page_bytes * page_bytes;
     let (Ok(offset), Ok(len)) = (libc::off_t::try_from(start), usize::try_from(range.end - start)) else { return };
     let flags = libc::MAP_SHARED | libc::MAP_POPULATE;

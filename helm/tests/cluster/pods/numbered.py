@@ -1,4 +1,4 @@
-"""Calls a function with the next number 20 times a second until `POST /stop`. `GET /state` returns the count."""
+"""Calls a function with the next number 20 times per second until `POST /stop`. `GET /state` returns the count."""
 
 import json
 import threading

@@ -66,7 +66,7 @@ def send_through_faults(trial: Trial, host: str, scale: Callable[[int], None], k
 
 
 def count(trial: Trial, jaeger: Jaeger, traces: int) -> tuple[Row, set[int]]:
-    """Adds a row for the failed traces, of which a partial one is missing. Also returns the others that have arrived."""
+    """Adds a row for the failed traces, of which a partial one is missing. Also returns the others that arrived."""
     failed = set(range(FAILED_ONE_IN, traces + 1, FAILED_ONE_IN))
     arrived: dict[int, list[str]] = {}
 

@@ -111,7 +111,7 @@ impl Kept {
         self.is_caught_up = is_caught_up;
         if let Err(error) = self.journal.append(&chunks, now_ms) {
             if now_ms > self.failed_ms + 60_000 {
-                tracing::error!(%error, "cannot write the journal of tail sampling; other members send all their spans");
+                tracing::error!(%error, "cannot write the journal of tail sampling; other members send all spans");
             }
             self.failed_ms = now_ms;
         }

@@ -99,6 +99,10 @@ fn tokens_of<'a>(words: &[&'a str], with_brackets: bool) -> Vec<Token<'a>> {
                 tokens.push(Token::Minus);
                 word = rest;
             }
+            if let Some(rest) = word.strip_prefix("NOT").filter(|it| with_brackets && it.starts_with('(')) {
+                tokens.push(Token::Word("NOT"));
+                word = rest;
+            }
             let (key, value) = split_key(word).map_or((None, word), |(key, value)| (Some(key), value));
             let Some(rest) = value.strip_prefix('(').filter(|_| with_brackets && opens_group(value)) else { break };
             tokens.push(Token::Open(key));

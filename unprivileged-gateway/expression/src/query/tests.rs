@@ -54,6 +54,7 @@ fn words_are_combined_as_in_other_tools() {
             "globex NOT served",
             "(declined OR upstream) -(served OR refund)",
             "NOT (globex served)",
+            "globex NOT(served)",
             "served refund OR globex failed",
             "Key*",
             "*Error",

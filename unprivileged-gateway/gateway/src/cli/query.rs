@@ -17,6 +17,19 @@ pub enum Query {
     Status,
 }
 
+impl Query {
+    pub fn range(&self) -> Option<&TimeRange> {
+        match self {
+            Query::Logs(LogsQuery { listing, .. }) | Query::Traces(TracesQuery { listing, .. }) => {
+                Some(&listing.selection.range)
+            }
+            Query::Metrics(MetricsQuery { range, .. }) | Query::Services(ServicesQuery { range, .. }) => Some(range),
+            Query::Profile(query) => Some(&query.selection.range),
+            Query::Usage { .. } | Query::Status => None,
+        }
+    }
+}
+
 #[derive(Args)]
 pub(super) struct QueryArgs<T: Args> {
     #[command(flatten)]

@@ -126,9 +126,10 @@ impl Roster {
                 _ => known.last_ms,
             };
             let period_ms = known.first_ms..until_ms;
-            // A record may be older than the first time at which its node was seen.
-            let overlaps =
-                past.range_ms.start <= until_ms && known.first_ms <= past.range_ms.end.saturating_add(CUT_OFF_MS);
+            // A record may be older than its node, and a member may have taken a backlog or a history of any age.
+            let may_be_old_enough =
+                known.life.is_some() || known.first_ms <= past.range_ms.end.saturating_add(CUT_OFF_MS);
+            let overlaps = past.range_ms.start <= until_ms && may_be_old_enough;
             let gap = Gap { is_member: known.life.is_some(), period_ms };
             (until_ms >= known.first_ms && overlaps).then(|| (name.clone(), gap))
         };
@@ -171,6 +172,12 @@ mod tests {
         assert_eq!(missing(&roster(2 * HOUR, false), 2 * HOUR + 1, true, false), None);
         assert_eq!(missing(&roster(2 * HOUR, false), 0, true, true), None, "it has returned with its volume");
         assert_eq!(missing(&roster(2 * HOUR, true), 0, true, true), Some(HOUR..2 * HOUR));
+    }
+
+    #[test]
+    fn a_member_is_named_for_a_time_before_its_start() {
+        let past = Past { range_ms: 0..1, uses_history: true };
+        assert!(roster(2 * HOUR, false).gaps(&past, 5 * HOUR, |_| false).contains_key("b"));
     }
 
     #[test]

@@ -320,7 +320,7 @@ impl Walk {
 fn with_period(why: &str, Gap { period_ms, .. }: &Gap) -> String {
     let time = |ms: u64| jiff::Timestamp::from_second((ms / 1000) as i64).unwrap_or_default();
     format!(
-        "{why}; this affects the time from {} to {}",
+        "{why}; this affects what it received from {} to {}",
         time(period_ms.start),
         time(period_ms.end.saturating_add(999))
     )

@@ -23,6 +23,12 @@ pub(super) struct Identity<'a> {
 }
 
 impl<'a> Identity<'a> {
+    /// Returns the hash of the attributes that name one pod, or `None` if there are none.
+    pub(super) fn stated_pod(&self) -> Option<u64> {
+        let names = [self.uid, self.namespace, self.pod, self.pod_ip, self.container_id, self.ip];
+        names.iter().any(|name| !name.is_empty()).then(|| xxhash_rust::xxh3::xxh3_64(names.join("\0").as_bytes()))
+    }
+
     /// Reads the resource of a `Resource{Logs,Spans,Metrics}`, and passes the name of each attribute to `seen`.
     pub(super) fn of_resource(content: &'a [u8], mut seen: impl FnMut(&[u8])) -> Identity<'a> {
         let mut identity = Identity::default();

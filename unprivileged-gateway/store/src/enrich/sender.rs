@@ -6,7 +6,7 @@
 use super::identity::{Identity, address};
 use pods::hop::Via;
 use pods::object::Pod;
-use pods::{AddressOwner, NameMatch, PodIndex};
+use pods::{AddressOwner, NameMatch, PodIndex, Subject};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 use telemetry::attribution::{Attribution, RequestAttribution};
@@ -49,6 +49,8 @@ pub struct PodFinder<'a> {
     needs_container: bool,
     /// The pods that were found, if a rule depends on them.
     pub(super) found: Option<Vec<Arc<Pod>>>,
+    /// The pods that resources have named in vain, in the same case.
+    pub(super) unknown: Vec<Subject>,
 }
 
 enum Named {
@@ -82,6 +84,7 @@ impl<'a> PodFinder<'a> {
             needs_starting_pod: false,
             needs_container: false,
             found: is_required.then(Vec::new),
+            unknown: Vec::new(),
         };
         let result = work(&mut finder);
         if finder.counts.count(Attribution::ByAddress) > 0 && finder.has_seen_other_origin() {
@@ -134,6 +137,9 @@ impl<'a> PodFinder<'a> {
             Err(why) => {
                 self.counts.add(why);
                 self.has_other_origin = true;
+                if self.found.is_some() {
+                    self.unknown.extend(identity.stated_pod().map(Subject::Stated));
+                }
                 None
             }
         }

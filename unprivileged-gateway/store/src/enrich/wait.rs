@@ -7,8 +7,7 @@
 //! If a rule depends on the pod, a request is refused while the API server cannot say who has sent it.
 
 use super::sender::{PodFinder, Sender};
-use crate::append::unavailable;
-use crate::intake::{Refusal, RefusalReason};
+use crate::intake::{Refusal, RefusalReason, unavailable};
 use model::pod_metadata::MetadataTarget;
 use pods::{PodIndex, Subject};
 use std::time::Duration;
@@ -72,7 +71,9 @@ impl Attributor {
         let mut permit = None;
         loop {
             let (result, mut finder) = PodFinder::run(pods, sender, permit.is_some().then_some(since), true, work);
-            let lacks_pod = finder.may_lack_pod() && pods.must_wait_for(Subject::Address(sender.address));
+            // Each subject is asked for, so that one watch answers for all of them.
+            let subjects = std::mem::take(&mut finder.unknown).into_iter().chain([Subject::Address(sender.address)]);
+            let lacks_pod = finder.may_lack_pod() && subjects.filter(|it| pods.must_wait_for(it.clone())).count() > 0;
             let lacks_object = finder.found.iter().flatten().any(|pod| pods.must_wait_for_objects(target, Some(pod)));
             let lacks_list = !pods.is_watched() && pods.must_wait_for_list();
             if !lacks_pod && !lacks_object && !lacks_list {

@@ -49,13 +49,18 @@ impl Stages {
             MetadataTarget::Profiles => config.probe.is_some() || config.receive.otlp.is_some(),
             _ => config.receive.otlp.is_some(),
         };
-        let is_needed = |target: &MetadataTarget| {
-            let test = |key: &str| is_of_pod(*target, key);
-            let signal = signal_of(*target);
+        let is_read = |target: MetadataTarget, signal: Signal| {
+            let test = |key: &str| is_of_pod(target, key);
             let destinations = config.send.all().filter(|(_, to)| to.signals().contains(&signal));
             let mut routes = destinations.filter_map(|(_, to)| Route::new(&to.routing().route()?, signal).ok());
             StageSignal::of(signal).is_some_and(|signal| self.pipeline.reads_key(signal, &test))
                 || routes.any(|route| route.reads_key(&test))
+        };
+        // The series that are derived from spans get the labels and the tenant of the spans' pod.
+        let derives_series = config.span_metrics.is_some() || config.service_graph.is_some();
+        let is_needed = |target: &MetadataTarget| {
+            is_read(*target, signal_of(*target))
+                || *target == MetadataTarget::OtlpTraces && derives_series && is_read(*target, Signal::Metrics)
         };
         let is_forced = |target: &MetadataTarget| kubernetes.always_wait_for_pods || is_needed(target);
         let targets = MetadataTarget::ALL.into_iter().filter(has_source).filter(is_forced).collect();

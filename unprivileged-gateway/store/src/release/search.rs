@@ -10,7 +10,7 @@ use crate::reader::BATCH_BYTES;
 use crate::reader::file_lines::{self, Chunk, OTLP_LINE_BYTES};
 use crate::reader::router::{labels_for_conditions, labels_of, metadata_of_lines};
 use crate::recipient::{addressee, mark};
-use crate::sampling::{cursor_of, is_sampled};
+use crate::sampler_cursor::{cursor_of, is_sampled};
 use crate::{Receipt, SignalLog, Store, frame_codec};
 use api::{DestinationRelease, ReleaseResponse};
 use config::{Config, DestinationKind, DestinationRef};

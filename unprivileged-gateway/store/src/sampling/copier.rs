@@ -1,11 +1,11 @@
 //! Copies the records of chosen traces from the frames of one WAL to its end, addressed to one destination.
 
-use super::cursor_of;
 use crate::intake::Refusal;
 use crate::reader::file_lines::{self, OTLP_LINE_BYTES};
 use crate::reader::router::labels_for_conditions;
 use crate::recipient::{Recipient, is_copy, mark};
 use crate::release::search::{Extract, RecordFinder, append_copy, read_frames};
+use crate::sampler_cursor::cursor_of;
 use crate::{SCRAPE_SKIPPED_FROM, SignalLog, Store, frame_codec, history};
 use config::Routing;
 use logs::chunk::FileLabels;

@@ -30,8 +30,8 @@ fn spans(to: &Setup, spans: &[(u32, &str)]) {
     let time = (now_ms() * 1_000_000).to_string();
     let span = |(number, marker): &(u32, &str)| {
         json!({
-            "traceId": trace(*number), "spanId": format!("{:016x}", fastrand::u64(1..)), "name": format!("<<{marker}>>"),
-            "status": { "code": if marker.ends_with('!') { 2 } else { 0 } },
+            "traceId": trace(*number), "spanId": format!("{:016x}", fastrand::u64(1..)),
+            "name": format!("<<{marker}>>"), "status": { "code": if marker.ends_with('!') { 2 } else { 0 } },
             "startTimeUnixNano": time, "endTimeUnixNano": time,
         })
     };
@@ -62,7 +62,8 @@ async fn a_cluster_sends_whole_traces_once_through_a_kill_a_late_error_and_a_mem
         sampling(&tempo, member(name, listen, first, "k"), &quickly()).otlp("archive", Some(archive.address), OTLP)
     });
     block_in_place(|| {
-        let (_staying, killed) = (a.start(), b.start());
+        let _staying = a.start();
+        let killed = b.start();
         expect_nodes(&b, &[("a", "")]);
         spans(&a, &[(1, "1a"), (2, "2a"), (2, "2c"), (3, "3a"), (4, "4a")]);
         spans(&b, &[(1, "1b!"), (2, "2b"), (3, "3b"), (4, "4b")]);
@@ -105,11 +106,14 @@ async fn debug_lines_follow_their_traces_also_from_the_files_of_a_collector() {
     let backend = Backend::start();
     let follows = format!("{HOLDS_DEBUG}, follow_traces: otlp/tempo");
     let node = || sampling(&backend, Setup::default(), &quickly()).loki("logs", Some(backend.address), &follows);
-    let (gateway, mut collector, mut probe) = (node(), node(), ProbeSetup::default());
+    let gateway = node();
+    let mut collector = node();
+    let mut probe = ProbeSetup::default();
     probe.arguments.push("--no-cpu".into());
     collector.name = "node-1".into();
     collector.extra = format!(
-        "probe: {{ socket: {} }}\nlogs: {{ pods: {{ parse: auto }} }}\nfleet: {{ url: 'http://{}', allow_queries: true }}\n",
+        "probe: {{ socket: {} }}\nlogs: {{ pods: {{ parse: auto }} }}\n\
+         fleet: {{ url: 'http://{}', allow_queries: true }}\n",
         probe.socket().display(),
         gateway.http
     );

@@ -38,7 +38,9 @@ pub(crate) fn transfer(leaving: &Store, successor: &Store, interruption: &mut In
 /// Gives the successor all retained records.
 pub(crate) fn transfer_history(histories: &[History], successor: &Store) {
     for history in histories {
-        let (signal, node, epoch) = (history.signal, NodeId(fastrand::u128(..).to_le_bytes()), Epoch::default());
+        let signal = history.signal;
+        let node = NodeId(fastrand::u128(..).to_le_bytes());
+        let epoch = Epoch::default();
         let incoming = successor.admit(signal, &[history::destination()]).unwrap();
         successor.begin_relay(signal, node, epoch, 1, 1).unwrap();
         let frames = history.segments().into_iter().flat_map(|it| history.frames(&it, telemetry::now_ns()).unwrap());

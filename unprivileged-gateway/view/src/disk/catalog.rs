@@ -42,6 +42,8 @@ pub struct Storage {
     pub(crate) labels: Arc<FileLabels>,
     /// How the callee of a span is named.
     pub(crate) calls: CallSettings,
+    /// Whether it includes the segments that another member has taken over, which that one cannot release.
+    pub(crate) has_handed_over: bool,
 }
 
 impl Storage {
@@ -52,6 +54,7 @@ impl Storage {
             logs: shards.map(|shard| (shard.signal, shard.log.clone())).collect(),
             labels: store::reader::file_lines::labels(config),
             calls: config.span_settings("").calls,
+            has_handed_over: false,
         }
     }
 
@@ -172,7 +175,7 @@ impl Catalog {
                     },
                 };
                 before.clone_from(&entry);
-                if !log.is_handed_over(segment.seqs.end - 1) {
+                if storage.has_handed_over || !log.is_handed_over(segment.seqs.end - 1) {
                     all.push(Indexed { log: log.clone(), segment, entry });
                 }
             }

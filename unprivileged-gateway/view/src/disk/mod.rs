@@ -83,7 +83,7 @@ impl Searcher {
         self.run(move |turn| catalog.update(&storage, telemetry::now_ns(), turn)).await
     }
 
-    /// Indexes only the newest frames, which is cheap enough to be done many times a second.
+    /// Indexes only the newest frames, which is cheap enough to be done many times per second.
     pub async fn follow(&self, storage: Storage) -> Result<(), Stopped> {
         let catalog = self.catalog.clone();
         self.run(move |turn| catalog.follow(&storage, turn)).await

@@ -24,7 +24,7 @@ impl Searcher {
         let searcher = self.clone();
         let runtime = tokio::runtime::Handle::current();
         Box::new(move |signal, log| {
-            let storage = Storage { logs: vec![(signal, log.clone())], ..storage.clone() };
+            let storage = Storage { logs: vec![(signal, log.clone())], has_handed_over: true, ..storage.clone() };
             let request = request(&selection, signal);
             let catalog = searcher.catalog.clone();
             let found = runtime.block_on(searcher.run(move |turn| frames(&catalog, &storage, &request, turn)));

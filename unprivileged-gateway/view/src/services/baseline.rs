@@ -40,6 +40,7 @@ const DEVIATIONS_MIN: f64 = 3.0;
 const BURST_ABOVE: u64 = 10;
 /// Fewer minutes say little about the usual failures, since the first may be only seconds long.
 const PROVEN_MINUTES: usize = 3;
+const NO_MINUTE: u64 = u64::MAX;
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct LatencyBaseline {
@@ -49,7 +50,7 @@ pub(super) struct LatencyBaseline {
     very_slow: VecDeque<(u64, u64)>,
     /// The same for the current slowdown.
     incident: (u64, u64),
-    /// The first minute and the counts of a period that has too few requests so far.
+    /// The first minute with a slow record, or [`NO_MINUTE`], and the counts of a period that has too few requests so far.
     period: Option<(u64, Counts)>,
     /// The first minute of the current slowdown.
     pub(super) slower_since: Option<u64>,
@@ -59,12 +60,13 @@ impl LatencyBaseline {
     /// `is_incident` keeps the minute out of the usual mean even if its p95 is normal, since a few very slow records
     /// change only the mean.
     pub(super) fn add(&mut self, minute: u64, counts: &Counts, is_incident: bool) {
-        let (first, period) = self.period.take().unwrap_or((minute, Counts::default()));
+        let (first, period) = self.period.take().unwrap_or((NO_MINUTE, Counts::default()));
+        let first = if self.has_slow_record(counts) { first.min(minute) } else { first };
         let period = period.merge(counts);
         match self.is_slow(&period) {
             None => self.period = Some((first, period)),
             Some(true) => {
-                self.slower_since = self.slower_since.or(Some(first));
+                self.slower_since = self.slower_since.or(Some(first.min(minute)));
                 self.incident = (self.incident.0 + self.count_very_slow(&period), self.incident.1 + period.records);
             }
             Some(false) => {
@@ -142,14 +144,14 @@ impl LatencyBaseline {
     /// Returns the first period of the slowdown that the open periods are part of. `all` is their sum.
     pub(super) fn since<'a>(&self, mut open: impl Iterator<Item = (u64, &'a Counts)>, all: &Counts) -> Option<u64> {
         // A period that could not be judged alone belongs to the same slowdown, unless one is known already.
-        let undecided = self.period.as_ref().filter(|_| self.slower_since.is_none());
+        let undecided = self.period.as_ref().filter(|(first, _)| self.slower_since.is_none() && *first != NO_MINUTE);
         let is_slow = self.is_slow(all).or_else(|| self.is_slow(&all.clone().merge(&self.period.as_ref()?.1)));
         match is_slow {
             Some(true) => self.slower_since.or(undecided.map(|(first, _)| *first)).or_else(|| {
                 let mut first = None;
                 let slow = open.find(|(number, counts)| {
                     first.get_or_insert(*number);
-                    self.is_slow(counts) != Some(false)
+                    self.is_slow(counts).unwrap_or_else(|| self.has_slow_record(counts))
                 });
                 slow.map(|(number, _)| number).or(first)
             }),
@@ -162,6 +164,11 @@ impl LatencyBaseline {
     fn is_slow(&self, counts: &Counts) -> Option<bool> {
         (counts.records >= RECORDS_MIN).then_some(())?;
         if self.has_high_p95(counts) { Some(true) } else { self.has_slow_share(counts) }
+    }
+
+    fn has_slow_record(&self, counts: &Counts) -> bool {
+        let limit = |usual: f64| (BEGINS_ABOVE * usual).max(usual + INCREASE_MS_MIN);
+        self.usual_p95_ms().is_some_and(|usual| counts.longer_than(limit(usual)) > 0)
     }
 
     fn has_high_p95(&self, counts: &Counts) -> bool {

@@ -4,8 +4,9 @@
 //! For a slow one it is the service or the callee that has taken more than half of its time. A cause is stated only
 //! if enough traces point to it, and more than the usual failures would explain.
 //!
-//! A response of 4xx is no failure of the callee. A failed call does not explain a failure if the caller has gone on to
-//! call another service with success, or if far more such calls fail than requests. Messages are not followed to their
+//! A response of 4xx is no failure of the callee. A failed call does not explain a failure if far more such calls fail than
+//! requests. If the caller has gone on to call another service, that may be a fallback or a rollback, so the trace
+//! proves nothing. Neither does it prove that a symptom begins within a service while spans may be missing. Messages are not followed to their
 //! consumers, since a producer does not wait for them.
 
 use super::Snapshot;
@@ -62,6 +63,8 @@ struct Trace<'a> {
     children: HashMap<u64, Vec<&'a Outline>>,
     /// Whether every span that will arrive is known.
     is_complete: bool,
+    /// Whether a node that may have spans of the trace was not read.
+    lacks_spans: bool,
 }
 
 impl<'a> Trace<'a> {
@@ -103,6 +106,11 @@ impl<'a> Trace<'a> {
         }
     }
 
+    /// Returns the origin within a service, or `None` if its calls may be among the missing spans.
+    fn within(&self, service: &str) -> Option<Origin> {
+        (!self.lacks_spans).then(|| Origin::within(service))
+    }
+
     fn is_tolerated(&self, caller: &str, callee: &NodeName) -> bool {
         self.snapshot.service(caller).is_some_and(|service| {
             let calls = service.calls.iter().find(|(node, _)| *node == callee);
@@ -127,16 +135,17 @@ impl<'a> Trace<'a> {
                 None => call.has_failed && !call.is_client_error,
             };
             let failed = calls.iter().copied().filter(has_failed).max_by_key(|call| call.end);
-            let has_gone_on = |failed: &&'a Outline| {
+            let has_gone_on = |failed: &Outline| {
                 calls.iter().any(|call| call.start >= failed.end && !call.has_failed && self.server(call).is_some())
             };
-            let Some(call) = failed.filter(|failed| !has_gone_on(failed)) else {
-                return Some(Finding { origin: Origin::within(&current.service), path, span: current, calls: 0 });
-            };
+            let own = |path| Some(Finding { origin: self.within(&current.service)?, path, span: current, calls: 0 });
+            let Some(call) = failed else { return own(path) };
             let server = self.server(call);
             let callee = server.map(|server| Origin::within(&server.service).node).or_else(|| self.callee(call))?;
-            if self.is_tolerated(&current.service, &callee) {
-                return None;
+            match (self.is_tolerated(&current.service, &callee), has_gone_on(call)) {
+                (true, true) => return own(path),
+                (false, false) => {}
+                _ => return None,
             }
             match server.filter(|server| server.has_failed) {
                 Some(server) => path.push(server),
@@ -169,7 +178,7 @@ impl<'a> Trace<'a> {
         own += end - from;
         let server = self.children(span).find(|child| child.service != span.service);
         let origin = match (&span.callee, server) {
-            (None, _) => Some(Origin::within(&span.service)),
+            (None, _) => self.within(&span.service),
             (Some(_), Some(server)) => Some(Origin::calls_to(Origin::within(&server.service).node)),
             (Some(_), None) => self.callee(span).map(Origin::calls_to),
         };
@@ -195,7 +204,7 @@ impl<'a> Trace<'a> {
         });
         let is_repeated = finding.calls >= REPEATS_MIN && 2 * longest.largest < longest.total && !is_call_slower;
         if finding.origin.is_call && is_repeated {
-            let origin = Origin { repeated: Some(finding.origin.node.clone()), ..Origin::within(caller) };
+            let origin = Origin { repeated: Some(finding.origin.node.clone()), ..self.within(caller)? };
             return Some(Finding { origin, ..finding });
         }
         Some(finding)
@@ -249,7 +258,7 @@ fn examine<'a>(
     }
     let now_ms = snapshot.service(&suspect.service)?.clock.now_ms;
     let is_complete = !evidence.lacks_spans && request.end / 1_000_000 + SETTLED_MS / 2 <= now_ms;
-    let trace = Trace { snapshot, children, is_complete };
+    let trace = Trace { snapshot, children, is_complete, lacks_spans: evidence.lacks_spans };
     if suspect.symptom == Symptom::Errors { trace.failure(request) } else { trace.delay(request) }
 }
 

@@ -49,6 +49,7 @@ impl Node {
         };
         let logs = SIGNALS.into_iter().zip(&disks).map(open).collect();
         let storage = Storage {
+            has_handed_over: false,
             directory: directory.path().join("search"),
             logs,
             labels: Arc::default(),

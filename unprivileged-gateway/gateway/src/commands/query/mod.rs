@@ -16,6 +16,7 @@ mod services_page;
 mod traces;
 
 use crate::cli::Exit;
+use crate::cli::query::TimeRange;
 use crate::cli::query::{Query, Selection};
 use crate::commands::client::{Client, ClientError, encode};
 use crate::commands::text::printable;
@@ -43,6 +44,9 @@ pub(super) enum Failure {
 }
 
 pub fn run(config: &Config, query: &Query, out: &mut dyn Write, err: &mut dyn Write) -> io::Result<Exit> {
+    if query.range().is_some_and(TimeRange::is_reversed) {
+        return finish(Err(Failure::Other("no records match; --until is before --since".into())), err);
+    }
     let out = &mut Escaping(io::BufWriter::new(out));
     let result = Client::new(config).map_err(Failure::from).and_then(|client| match query {
         Query::Logs(query) => logs::show(&client, query, out, err),

@@ -163,9 +163,7 @@ fn fetch<T: DeserializeOwned + Default>(
                     writeln!(err, "note: {note}")?;
                 }
                 let unknown = listing.selection.service.as_ref().and_then(|name| unknown_service(client, name));
-                let is_reversed = listing.selection.range.is_reversed();
-                let help = unknown.or(is_reversed.then(|| "--until is before --since".into()));
-                let help = help.unwrap_or_else(|| "use `--since all` to search all stored records".into());
+                let help = unknown.unwrap_or_else(|| "use `--since all` to search all stored records".into());
                 return Err(Failure::Other(format!("no records match; {help}")));
             }
         }

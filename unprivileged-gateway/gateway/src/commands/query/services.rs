@@ -28,7 +28,7 @@ pub(super) fn show(client: &Client, query: &ServicesQuery, out: &mut dyn Write) 
     } else if query.name.is_some() {
         let path = format!("service?name={}&route={}&{selection}", parameter(&query.name), parameter(&query.route));
         print(&client.get(&path, TIMEOUT)?, format, services_page::print, out)?;
-        // An older gateway does not have the route, and the page says if a service has no profile.
+        // An older gateway does not have the route, and the output says if a service has no profile.
         let path = format!("service/replicas?name={}&{selection}", parameter(&query.name));
         if let Some(Ok(replicas)) = (format == Format::Text).then(|| client.get(&path, TIMEOUT)) {
             service_changes::print_replicas(&replicas, out)?;

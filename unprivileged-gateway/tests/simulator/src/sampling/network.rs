@@ -54,7 +54,8 @@ impl Peers for Network {
 
     fn exchange(&self, to: &Peer, message: Bytes) -> BoxFuture<'static, Result<Bytes, ExchangeError>> {
         let Peer::Member(name) = to else { unreachable!("only members are listed") };
-        let (from, to) = (self.member, name[1..].parse().unwrap());
+        let from = self.member;
+        let to = name[1..].parse().unwrap();
         let shared = self.shared.clone();
         Box::pin(async move {
             let travel = async || {

@@ -117,6 +117,7 @@ struct World {
     trace_id: String,
     /// The spans of the current minute.
     spans: Vec<Outline>,
+    lacks_node: bool,
 }
 
 impl World {
@@ -142,7 +143,7 @@ impl World {
     /// Finds the causes as the gateway does, from the newest marked requests and their traces.
     fn causes(&mut self, now_ms: u64) -> Vec<api::Cause> {
         let snapshot = self.services.snapshot(now_ms);
-        let mut evidence = Evidence::default();
+        let mut evidence = Evidence { lacks_spans: self.lacks_node, ..Evidence::default() };
         for suspect in snapshot.suspects() {
             let is_wanted = |span: &&Outline| {
                 let is_slow = (span.end - span.start) as f64 > suspect.slow_above_ms * 1e6;
@@ -163,7 +164,11 @@ impl World {
 /// Checks the causes in each minute before the incident, and in each of its first 20.
 #[track_caller]
 fn check(requests: &[Step], expected: &[&str]) {
-    let mut world = World::default();
+    check_in(World::default(), requests, expected);
+}
+
+#[track_caller]
+fn check_in(mut world: World, requests: &[Step], expected: &[&str]) {
     for minute in 0..ONSET + 20 {
         world.spans.clear();
         for (second, request) in (minute * 60..(minute + 1) * 60).flat_map(|at| requests.iter().map(move |r| (at, r))) {
@@ -207,6 +212,19 @@ fn a_chain_leads_to_the_last_service_that_has_the_symptom() {
     check(&chain(billing.slow(500)), &["front and orders are slower because billing is"]);
     check(&[step("front", [step("orders", [])]).failing(3)], &["front fails, and the errors begin there"]);
     check(&[step("front", [step("orders", [])]).slow(500)], &["front is slower, and the delay begins there"]);
+}
+
+#[test]
+fn a_caller_that_rolls_back_is_not_blamed() {
+    let shop = step("shop", [step("pay", []).failing(3), step("stock", [])]);
+    check(&[shop], &["pay fails, and the errors begin there"]);
+}
+
+#[test]
+fn nothing_begins_within_a_service_while_a_node_is_missing() {
+    for front in [step("front", []).failing(3), step("front", []).slow(500)] {
+        check_in(World { lacks_node: true, ..World::default() }, &[front], &[]);
+    }
 }
 
 #[test]

@@ -130,6 +130,17 @@ fn only_a_sender_without_metrics_is_silent_and_it_stays_listed() {
 }
 
 #[test]
+fn the_slowdown_of_a_quiet_service_begins_in_the_minute_of_its_first_slow_request() {
+    for onset in 12..15 {
+        let mut services = Services::default();
+        for second in (0..1_200).step_by(15) {
+            services.add_request("feed", "GET /", seen(second, if second < onset * 60 { 10 } else { 900 }, false));
+        }
+        assert_eq!(row_at(&mut services, 20).slower_since_ms, Some(onset * MINUTE_MS));
+    }
+}
+
+#[test]
 fn the_errors_of_a_storm_begin_with_the_storm_and_not_with_the_steady_few() {
     let mut services = Services::default();
     serve(&mut services, "billing", 0..20, |second| (10, second % 20 == 0));

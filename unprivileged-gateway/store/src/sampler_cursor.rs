@@ -1,0 +1,50 @@
+//! The cursors of tail sampling, and the marks by which a destination leaves new frames to its sampler (ADR 41).
+
+use config::{Config, DestinationRef};
+use model::signal::Signal;
+use wal::{Destination, DestinationId};
+
+/// The kind under which a sampler's cursor is registered, and the directory of the samplers' files.
+pub(crate) const SAMPLER: &str = "sampling";
+
+/// Returns the ID of the cursor before which the records of a destination are decided.
+pub(crate) fn cursor_of(destination: &DestinationId) -> DestinationId {
+    DestinationId::new(SAMPLER, &format!("{}.{}", destination.kind(), destination.name()))
+}
+
+/// Returns the destination of a sampler's cursor, or `None` for any other cursor.
+pub(crate) fn destination_of(cursor: &DestinationId) -> Option<DestinationId> {
+    let (kind, name) = cursor.name().split_once('.').filter(|_| cursor.kind() == SAMPLER)?;
+    Some(DestinationId::new(kind, name))
+}
+
+/// Whether a sampler chooses records of this signal for a destination.
+pub(crate) fn is_sampled(to: DestinationRef<'_>, signal: Signal) -> bool {
+    let has_key = match signal {
+        Signal::Traces => to.tail_sampling().is_some(),
+        Signal::Logs => to.common().follow_traces.is_some(),
+        Signal::Metrics | Signal::Profiles => false,
+    };
+    has_key && to.signals().contains(&signal)
+}
+
+/// Returns the cursors of the samplers of a signal.
+pub(crate) fn cursors(config: &Config, signal: Signal) -> impl Iterator<Item = Destination> {
+    config.send.all().filter(move |(_, to)| is_sampled(*to, signal)).map(|(name, to)| {
+        let own_name = |name: &String| cursor_of(&DestinationId::new(to.kind().name(), name)).name().to_owned();
+        let was = to.common().was.as_ref().map(own_name);
+        Destination { kind: SAMPLER.into(), name: own_name(name), was, ..Destination::default() }
+    })
+}
+
+/// Returns what sampling adds to the done set of a new frame.
+pub(crate) fn marks(config: &Config, signal: Signal) -> impl Iterator<Item = DestinationId> {
+    config.send.all().filter(move |(_, to)| is_sampled(*to, signal)).filter_map(move |(name, to)| {
+        let id = DestinationId::new(to.kind().name(), name);
+        match (to.common().intake, signal) {
+            (false, _) => Some(cursor_of(&id)),
+            (true, Signal::Traces) => Some(id.delivered()),
+            (true, _) => None,
+        }
+    })
+}
