@@ -3,7 +3,8 @@
 //! A span that arrives after a refusal is judged as a trace of its own, together with the conditions that the refused
 //! part has met. So it turns the decision only with new evidence, and never that of a `drop` policy.
 //!
-//! Limitation: the durations and the counts of the two parts are not added up.
+//! Limitations: the durations and the counts of the two parts are not added up. Refusals are only in memory, so a new
+//! owner judges the late part alone.
 
 use crate::message::Decisions;
 use crate::policy::{Batch, CONDITIONS_MAX, Pick, Rules, remove};
@@ -123,6 +124,8 @@ impl Judge {
         let batch = Batch { traces, due_ms, step_ms: self.step_ms, share };
         let is_open = |at: &usize| traces[*at].1.conditions & DROPPED == 0;
         let mut open: Vec<Pick> = (0..traces.len()).filter(is_open).map(|at| (at, 0)).collect();
+        // Spans that are late because they have taken long are new evidence too.
+        let long_ns = self.rules.wait_ms * 1_000_000 / 2;
         let mut dropped = Vec::new();
         let mut chosen: Vec<Option<(Threshold, usize)>> = vec![None; traces.len()];
         let mut policies: Vec<_> = self.rules.policies.iter_mut().enumerate().collect();
@@ -130,7 +133,11 @@ impl Judge {
         for (number, policy) in policies {
             let is_monotone = policy.test.is_monotone();
             let reads = policy.test.conditions();
-            let applies = |(at, _): &&Pick| is_monotone || news[*at].is_none_or(|new| new & reads != 0);
+            let reads_durations = policy.test.reads_durations();
+            let applies = |(at, _): &&Pick| {
+                let is_long = reads_durations && traces[*at].1.duration_ns() >= long_ns;
+                is_monotone || is_long || news[*at].is_none_or(|new| new & reads != 0)
+            };
             let selected = policy.test.select(&batch, open.iter().filter(applies).copied().collect());
             if policy.drops {
                 remove(&mut open, &selected);
@@ -148,7 +155,7 @@ impl Judge {
             match choice {
                 Some((threshold, number)) => keep(*id, summary, &self.rules.policies[number].name, threshold),
                 None if self.is_monotone && summary.conditions == 0 => {}
-                None => self.refused.insert(key(*id), summary.conditions, due_ms),
+                None => drop(self.refused.insert(key(*id), summary.conditions, due_ms)),
             }
         }
     }
@@ -213,6 +220,26 @@ mod tests {
             judge.add(id, span(conditions), 9_000);
         }
         assert_eq!(kept(&mut judge, 10_000), [(2, 0)]);
+    }
+
+    #[test]
+    fn a_long_root_span_that_ends_late_is_new_evidence() {
+        let mut judge = judge(vec![("slow", Test::Latency { above_ms: 2_000, up_to_ms: Some(60_000) })]);
+        let lasting = |ms: u64| Summary { start_ns: 1, end_ns: 1 + ms * 1_000_000, ..span(0) };
+        judge.add(7, lasting(5), 1_000);
+        assert_eq!(kept(&mut judge, 2_000), []);
+        judge.add(7, lasting(4_100), 5_000);
+        assert_eq!(kept(&mut judge, 6_000), [(7, 0)]);
+    }
+
+    #[test]
+    fn a_rate_holds_while_another_policy_makes_the_batches_long() {
+        let rate = Test::Rate(Limiter::new(Unit::Spans, 20.0, 40.0));
+        let mut judge = judge(vec![("rate", rate), ("slowest", Test::Slowest { count: 1, interval_ms: 10_000 })]);
+        for id in 0..2_000 {
+            judge.add(id, span(0), 9_010 + id as u64 * 10);
+        }
+        assert_eq!(kept(&mut judge, 30_000).len(), 400);
     }
 
     #[test]

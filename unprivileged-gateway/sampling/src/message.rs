@@ -37,6 +37,10 @@ pub struct Message {
     pub decided_ms: u64,
     #[prost(bool, tag = "9")]
     pub is_last: bool,
+    /// In a last message: the keys of recently kept traces whose records the sender has copied, as far as it has
+    /// passed them. The member that takes over its WAL need not copy those again.
+    #[prost(fixed64, repeated, tag = "10")]
+    pub applied: Vec<u64>,
 }
 
 /// The summaries of the receiver's traces in a range of the sender's WALs.

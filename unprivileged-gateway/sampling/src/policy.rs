@@ -180,7 +180,9 @@ impl Limiter {
         let seconds = batch.due_ms.saturating_sub(self.at_ms) as f64 / 1000.0;
         self.at_ms = self.at_ms.max(batch.due_ms);
         self.used = (self.used - seconds * self.per_second * batch.share).max(0.0);
-        take(&mut self.used, self.unit.of(summary), self.burst)
+        // A batch may cover more time than the burst allows for.
+        let of_batch = self.per_second * batch.share * batch.step_ms as f64 / 1000.0;
+        take(&mut self.used, self.unit.of(summary), self.burst.max(of_batch))
     }
 }
 
@@ -233,6 +235,10 @@ impl Test {
                     | Test::Probabilistic { .. }
             )
         })
+    }
+
+    pub(crate) fn reads_durations(&self) -> bool {
+        self.parts().into_iter().any(|test| matches!(test, Test::Latency { .. } | Test::Slowest { .. }))
     }
 
     /// Returns the bits of the conditions that it reads.

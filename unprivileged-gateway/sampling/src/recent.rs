@@ -43,6 +43,10 @@ impl<V: Copy> Recent<V> {
         self.entries.get(&key).map(|(_, at)| u64::from(*at) * 1000)
     }
 
+    pub fn keys_used_since(&self, since_ms: u64) -> impl Iterator<Item = u64> {
+        self.entries.iter().filter(move |(_, (_, at))| *at >= seconds(since_ms)).map(|(key, _)| *key)
+    }
+
     /// Like [`Recent::get`], and begins the entry's lifetime again.
     pub fn renew(&mut self, key: u64, now_ms: u64) -> Option<V> {
         let (value, at) = self.entries.get_mut(&key)?;
@@ -50,14 +54,17 @@ impl<V: Copy> Recent<V> {
         Some(*value)
     }
 
-    pub fn insert(&mut self, key: u64, value: V, now_ms: u64) {
+    /// Returns the keys that it has removed to make room.
+    pub fn insert(&mut self, key: u64, value: V, now_ms: u64) -> Vec<u64> {
+        let mut evicted = Vec::new();
         if self.entries.len() >= self.entries_max {
             let mut times: Vec<u32> = self.entries.values().map(|(_, at)| *at).collect();
             let (_, &mut oldest_quarter, _) = times.select_nth_unstable(self.entries_max / 4);
-            self.entries.retain(|_, (_, at)| *at > oldest_quarter);
+            evicted.extend(self.entries.extract_if(|_, (_, at)| *at <= oldest_quarter).map(|(key, _)| key));
             self.evicted_until_s = self.evicted_until_s.max(oldest_quarter);
         }
         self.entries.insert(key, (value, seconds(now_ms)));
+        evicted
     }
 
     /// Returns the time up to which entries may be missing, although their lifetime has not ended.

@@ -128,6 +128,8 @@ struct Inner {
     spans: Arc<spans::Spans>,
     releases: release::Releases,
     samplers: sampling::Samplers,
+    /// The conditions of each destination, for the spans that a sampler leaves undecided.
+    routings: Mutex<Vec<(recipient::Recipient, config::Routing)>>,
     commits: CommitSettings,
     /// The size of the newest frames that each WAL keeps in memory for its readers.
     tail_bytes: usize,
@@ -190,6 +192,7 @@ impl Store {
             spans: Arc::new(spans::Spans::new(config)),
             releases: release::Releases::open(&directory),
             samplers: sampling::Samplers::default(),
+            routings: Mutex::default(),
             commits,
             tail_bytes,
             reconfiguring: Mutex::default(),

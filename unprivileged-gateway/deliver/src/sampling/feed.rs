@@ -89,8 +89,16 @@ impl Feed {
         self.nodes.retain(|peer, it| it.is_in_flight || !matches!(peer, Peer::Member(name) if !is_known(name)));
     }
 
-    /// Sends the messages that are due. With `is_last`, every node gets one.
-    pub(super) fn send(&mut self, peers: &dyn Peers, node: &mut Node, kept: &Kept, is_last: bool, now_ms: u64) {
+    /// Sends the messages that are due. With `applied`, every node gets a last one.
+    pub(super) fn send(
+        &mut self,
+        peers: &dyn Peers,
+        node: &mut Node,
+        kept: &Kept,
+        applied: Option<&[u64]>,
+        now_ms: u64,
+    ) {
+        let is_last = applied.is_some();
         let since_ms = now_ms.saturating_sub(self.late_ms);
         let has_view_changed = std::mem::replace(&mut self.view, node.view()) != node.view();
         for (peer, progress) in &mut self.nodes {
@@ -118,6 +126,7 @@ impl Feed {
             let has_all_kept = is_at_end && now_ms > kept.failed_ms + self.give_up_ms;
             let mut message = node.message(member.unwrap_or_default(), has_all_kept, now_ms);
             message = Message { destination: self.destination.clone(), kept: chunks, is_last, ..message };
+            message.applied = applied.filter(|_| member.is_some()).unwrap_or_default().to_vec();
             message.life = if member.is_some() { message.life } else { 0 };
             let rounds = if member.is_some() { 1 } else { ROUNDS_OF_FOLLOWERS };
             progress.next_ms = if reached.is_none() || is_at_end { now_ms + rounds * self.round_ms } else { now_ms };

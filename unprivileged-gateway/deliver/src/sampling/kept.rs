@@ -3,14 +3,42 @@
 //! Invariant: a trace is in the journal before a cursor moves on because of it, unless the disk fails.
 
 use sampling::message::Chunk;
-use sampling::{Recent, Rules, Threshold, TraceId, key};
+use sampling::{Passed, Recent, Rules, Threshold, TraceId, key};
 use store::sampling::Journal;
 
 /// The table of kept traces has `max_memory` divided by this.
 const MEMORY_DIVISOR: usize = 4;
+/// The filters of the traces that have not fitted have `max_memory` divided by this.
+const FORGOTTEN_DIVISOR: usize = 16;
+/// A decision outlives the period in which its trace was passed, so that no record is copied late twice.
+const EXTRA_LIFETIME_MS: u64 = 80_000;
+
+/// The kept traces that have been removed from the table for lack of memory.
+struct Forgotten {
+    /// Each removal takes the place of a frame.
+    filters: Passed,
+    removals: u64,
+    lifetime_ms: u64,
+    bytes_max: usize,
+}
+
+impl Forgotten {
+    fn add(&mut self, keys: Vec<u64>, now_ms: u64) {
+        if keys.is_empty() {
+            return;
+        }
+        for key in keys {
+            self.filters.add(key);
+        }
+        self.removals += 1;
+        self.filters.advance(self.removals, now_ms);
+        self.filters.end_period(now_ms);
+    }
+}
 
 pub(super) struct Kept {
     pub(super) traces: Recent<Threshold>,
+    forgotten: Forgotten,
     pub(super) journal: Journal,
     /// The chunks that other nodes have sent since the last call of [`Kept::add`].
     pub(super) received: Vec<Chunk>,
@@ -30,11 +58,18 @@ fn ids(chunk: &Chunk) -> impl Iterator<Item = (TraceId, Threshold)> {
 impl Kept {
     /// Also returns the traces whose earlier records may not have been copied.
     pub(super) fn restore(journal: Journal, rules: &Rules, now_ms: u64) -> (Kept, Vec<TraceId>) {
-        let mut traces = Recent::new(rules.late_ms + rules.give_up_ms(), rules.memory_bytes / MEMORY_DIVISOR);
+        let lifetime_ms = rules.late_ms + rules.give_up_ms() + EXTRA_LIFETIME_MS;
+        let mut traces = Recent::new(lifetime_ms, rules.memory_bytes / MEMORY_DIVISOR);
+        let mut forgotten = Forgotten {
+            filters: Passed::new(Vec::new(), 0..0, now_ms),
+            removals: 0,
+            lifetime_ms: rules.late_ms,
+            bytes_max: rules.memory_bytes / FORGOTTEN_DIVISOR,
+        };
         let mut unfinished = Vec::new();
         // The lifetime of the decisions runs only while there is a sampler to apply them.
         let ended_ms = journal.end().0.min(now_ms);
-        let mut position = journal.position_at(ended_ms.saturating_sub(rules.late_ms));
+        let mut position = journal.position_at(ended_ms.saturating_sub(lifetime_ms));
         let mut unreadable_ms = 0;
         while position < journal.end() {
             let chunks = journal.read(&mut position).unwrap_or_else(|error| {
@@ -48,7 +83,8 @@ impl Kept {
                     unfinished.clear();
                 }
                 for (id, threshold) in ids(&chunk) {
-                    traces.insert(key(id), threshold, now_ms - ended_ms.saturating_sub(position.0));
+                    let learnt_ms = now_ms - ended_ms.saturating_sub(position.0);
+                    forgotten.add(traces.insert(key(id), threshold, learnt_ms), now_ms);
                     unfinished.push(id);
                 }
             }
@@ -57,6 +93,7 @@ impl Kept {
         (
             Kept {
                 traces,
+                forgotten,
                 journal,
                 received: Vec::new(),
                 is_caught_up,
@@ -88,7 +125,7 @@ impl Kept {
                 group.retain(|id| {
                     let is_new = self.traces.get(key(id)).is_none();
                     if is_new {
-                        self.traces.insert(key(id), threshold, learnt_ms);
+                        self.forgotten.add(self.traces.insert(key(id), threshold, learnt_ms), now_ms);
                     }
                     is_new
                 });
@@ -97,7 +134,18 @@ impl Kept {
         }
         chunks.retain(|chunk| !chunk.groups.is_empty());
         self.traces.expire(now_ms);
+        let Forgotten { filters, lifetime_ms, bytes_max, .. } = &mut self.forgotten;
+        filters.expire(now_ms.saturating_sub(*lifetime_ms), *bytes_max);
         chunks
+    }
+
+    /// Whether a trace that is not in the table may have been kept.
+    pub(super) fn may_have_forgotten(&self, key: u64) -> bool {
+        self.forgotten.filters.ranges(key).next().is_some()
+    }
+
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.traces.memory_bytes() + self.forgotten.filters.memory_bytes()
     }
 
     /// `is_caught_up` says whether the earlier records of all kept traces, including these, have been copied.

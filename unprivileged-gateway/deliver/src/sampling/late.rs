@@ -71,6 +71,11 @@ impl Late {
         self.due.is_empty() && self.job.is_none()
     }
 
+    /// Yields the traces whose earlier records may not have been copied.
+    pub(super) fn unfinished(&self) -> impl Iterator<Item = TraceId> {
+        self.due.keys().chain(self.job.iter().flat_map(|job| job.traces.keys())).copied()
+    }
+
     /// Whether the next call of [`Late::copy`] has frames to read.
     pub(super) fn is_reading(&self) -> bool {
         self.job

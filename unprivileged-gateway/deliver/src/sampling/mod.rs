@@ -12,6 +12,7 @@
 mod feed;
 mod kept;
 mod late;
+mod partings;
 mod report;
 mod sampler;
 mod stream;

@@ -59,6 +59,8 @@ impl Reporter {
                 }
                 if *is_missed.get_or_insert_with(|| node.is_missed(received_ms, arrived_ms, is_handed_over)) {
                     node.keep(id, Doubt::Unreachable);
+                } else if kept.may_have_forgotten(key(id)) {
+                    node.keep(id, Doubt::Memory);
                 } else {
                     node.report(shard.shard, frame.seq, id, summary, arrived_ms.min(now_ms));
                 }

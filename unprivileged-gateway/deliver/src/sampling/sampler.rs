@@ -6,6 +6,7 @@
 use super::SamplerSettings;
 use super::feed::{Exchanged, Feed};
 use super::kept::Kept;
+use super::partings::{APPLIED_MAX, Partings};
 use super::report::{Reporter, arrived_ms, summarise};
 use super::stream::{Gate, Stream, StreamError};
 use api::{SamplerStatus, SamplingLedger};
@@ -15,7 +16,7 @@ use model::signal::Signal;
 use process::sampling::Summariser;
 use sampling::message::{Ack, Chunk, Message};
 use sampling::{Doubt, Node, Roll, Rules, TraceId, key};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 use store::Store;
@@ -56,8 +57,7 @@ pub(super) struct Sampler {
     streams: Vec<Stream>,
     reporters: Vec<Reporter>,
     upstream: BTreeMap<String, Upstream>,
-    /// The times at which members have recently sent their last messages.
-    partings_ms: Vec<u64>,
+    partings: Partings,
     saved_roll: Roll,
     round_ms: u64,
     tidy_ms: u64,
@@ -94,7 +94,7 @@ impl Sampler {
             feed: Feed::new(settings.id().name(), &rules),
             reporters: store.shards(Signal::Traces).iter().map(|_| Reporter::default()).collect(),
             upstream: BTreeMap::new(),
-            partings_ms: Vec::new(),
+            partings: Partings::new(&rules),
             saved_roll: roll,
             round_ms: 0,
             tidy_ms: 0,
@@ -150,7 +150,7 @@ impl Sampler {
         }
         let has_more = self.pass(now_ms);
         if let Some(peers) = self.store.samplers().peers() {
-            self.feed.send(peers, &mut self.node, &self.kept, false, now_ms);
+            self.feed.send(peers, &mut self.node, &self.kept, None, now_ms);
         }
         if now_ms.abs_diff(self.tidy_ms) >= TIDY_EVERY_MS {
             self.tidy(now_ms);
@@ -177,7 +177,7 @@ impl Sampler {
         self.feed.set_nodes(peers);
         self.feed.forget(|name| self.node.roll().has(name));
         self.upstream.retain(|_, gateway| now_ms < gateway.heard_ms + self.rules.patience_ms);
-        self.partings_ms.retain(|at_ms| now_ms < at_ms + 2 * self.rules.give_up_ms());
+        self.partings.expire(now_ms);
     }
 
     fn report(&mut self, now_ms: u64) -> usize {
@@ -225,17 +225,12 @@ impl Sampler {
 
     /// Returns whether a stream has more to do at once.
     fn pass(&mut self, now_ms: u64) -> bool {
-        let Sampler { node, rules, partings_ms, kept, status, .. } = self;
+        let Sampler { node, rules, partings, kept, status, .. } = self;
         let decided_ms = self.upstream.values().map(|gateway| gateway.decided_ms).fold(node.decided_ms(), u64::min);
         // A line is written before its span ends and is exported.
         let lead_ms = rules.wait_ms / 2;
         let is_line_decided = |frame: &Frame| {
             arrived_ms(frame) + lead_ms <= decided_ms || arrived_ms(frame) + lead_ms + rules.give_up_ms() < now_ms
-        };
-        let inherited_from_ms = |frame: &Frame| {
-            let earliest_ms = arrived_ms(frame).saturating_sub(rules.patience_ms);
-            let parted_ms = partings_ms.iter().copied().filter(|at_ms| *at_ms >= earliest_ms).min();
-            parted_ms.unwrap_or(earliest_ms).saturating_sub(3 * rules.round_ms() + 1_000)
         };
         let mut has_more = false;
         let mut error = None;
@@ -246,7 +241,7 @@ impl Sampler {
                 if stream.signal() == Signal::Traces { &is_span_decided } else { &is_line_decided };
             let ledger = ledger_of(status, stream);
             stream.late.search(&stream.copier, self.store.samplers());
-            let passed = stream.pass(&Gate { is_decided, inherited_from_ms: &inherited_from_ms }, kept, ledger, now_ms);
+            let passed = stream.pass(&Gate { is_decided, partings }, kept, ledger, now_ms);
             let result: Result<bool, StreamError> = passed
                 .and_then(|has_more| stream.copy_late(kept, ledger).map(|()| has_more || stream.late.is_reading()));
             has_more |= result.map_err(|failure| error = Some(failure.to_string())).unwrap_or(false);
@@ -268,7 +263,9 @@ impl Sampler {
             self.upstream.insert(message.sender, Upstream { heard_ms: now_ms, decided_ms: decided_ms.max(known) });
             return Ack { life: self.life, has_followers, ..Ack::default() };
         }
-        self.partings_ms.extend(message.is_last.then_some(now_ms));
+        if message.is_last {
+            self.partings.add(&message.applied, now_ms);
+        }
         Ack { has_followers, ..self.node.receive(message, now_ms) }
     }
 
@@ -310,13 +307,19 @@ impl Sampler {
             ledger.oldest_ms = oldest.into_iter().flatten().min().map_or(0, |at_ms| now_ms.saturating_sub(at_ms));
         }
         let filters: usize = self.streams.iter().map(|stream| stream.passed.memory_bytes()).sum();
-        self.status.memory_bytes =
-            (self.node.judge().memory_bytes() + self.kept.traces.memory_bytes() + filters) as u64;
+        self.status.memory_bytes = (self.node.judge().memory_bytes() + self.kept.memory_bytes() + filters) as u64;
         self.status.open_traces = self.node.judge().open_traces() as u64;
         self.status.decided_until_ms = self.node.decided_ms();
         self.status.missing_members = self.node.missing_members(now_ms);
         self.status.exchanged_bytes += std::mem::take(&mut self.feed.sent_bytes);
         self.store.telemetry().sampling().set(self.status.clone());
+    }
+
+    /// Returns the keys of the recently kept traces whose passed records have been copied.
+    fn applied(&self, now_ms: u64) -> Vec<u64> {
+        let unfinished: HashSet<u64> = self.streams.iter().flat_map(|it| it.late.unfinished()).map(key).collect();
+        let recent = self.kept.traces.keys_used_since(now_ms.saturating_sub(2 * self.partings.margin_ms));
+        recent.filter(|key| !unfinished.contains(key)).take(APPLIED_MAX).collect()
     }
 
     /// Tells the other members that this one stops, and lets the cursors pass what has been copied.
@@ -327,7 +330,8 @@ impl Sampler {
         self.save_roll(false);
         if let Some(peers) = self.store.samplers().peers() {
             self.feed.in_flight.clear();
-            self.feed.send(peers, &mut self.node, &self.kept, true, now_ms);
+            let applied = self.applied(now_ms);
+            self.feed.send(peers, &mut self.node, &self.kept, Some(&applied), now_ms);
         }
         let finish = async {
             while self.feed.in_flight.next().await.is_some() {}

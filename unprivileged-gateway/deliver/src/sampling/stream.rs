@@ -4,6 +4,7 @@
 
 use super::kept::Kept;
 use super::late::Late;
+use super::partings::Partings;
 use super::report::arrived_ms;
 use api::SamplingLedger;
 use model::signal::Signal;
@@ -37,8 +38,7 @@ impl From<Refusal> for StreamError {
 /// What a stream needs to know to pass a frame.
 pub(super) struct Gate<'a> {
     pub(super) is_decided: &'a dyn Fn(&Frame) -> bool,
-    /// A member that has left may not have applied the decisions since this time to the frames that it has handed over.
-    pub(super) inherited_from_ms: &'a dyn Fn(&Frame) -> u64,
+    pub(super) partings: &'a Partings,
 }
 
 /// A position to which the cursor moves once some copies are synced.
@@ -199,12 +199,11 @@ impl Stream {
         // The decision about one of the frame's traces may be missing.
         let is_doubtful = arrived_ms(frame) <= kept.traces.evicted_until_ms().max(kept.unreadable_ms);
         let takes_all = role == FrameRole::Released || is_doubtful && self.signal() == Signal::Traces;
-        let inherited_from_ms = if role == FrameRole::Inherited { (gate.inherited_from_ms)(frame) } else { 0 };
         let mut choose = |id: TraceId| {
             let key = key(id);
             match kept.traces.used_ms(key) {
                 Some(learnt_ms) if role == FrameRole::Inherited => {
-                    kept.traces.get(key).filter(|_| learnt_ms >= inherited_from_ms)
+                    kept.traces.get(key).filter(|_| !gate.partings.is_applied(key, learnt_ms, arrived_ms(frame)))
                 }
                 Some(_) => kept.traces.renew(key, now_ms),
                 None if role != FrameRole::Inherited && (takes_all || id == 0) => Some(0),

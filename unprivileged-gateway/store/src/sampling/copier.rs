@@ -82,10 +82,6 @@ impl Copier {
         }
     }
 
-    pub(super) fn of_all_spans(store: &Store, shard: &SignalLog, destination: &DestinationId) -> Copier {
-        Copier::new(store, shard, Recipient::named(destination), &Routing::default(), &FileLabels::default())
-    }
-
     pub fn shard(&self) -> &SignalLog {
         &self.store.shards(self.signal)[self.shard]
     }

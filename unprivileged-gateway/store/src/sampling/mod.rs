@@ -17,9 +17,11 @@ pub use samplers::{ExchangeError, Inbound, Peer, Peers, Samplers, TraceIndex};
 pub use survey::Sample;
 
 use crate::reader::BATCH_BYTES;
+use crate::recipient::Recipient;
 use crate::sampler_cursor::{SAMPLER, destination_of};
 use crate::{SignalLog, Store};
-use config::Config;
+use config::{Config, DestinationRef, Routing};
+use logs::chunk::FileLabels;
 use model::signal::Signal;
 use std::sync::Arc;
 use telemetry::now_ns;
@@ -37,6 +39,10 @@ impl Store {
 
     /// Removes the cursors of the samplers that are no longer configured, and the files of all but the configured ones.
     pub(crate) fn retire_samplers(&self, config: &Config) {
+        let route = |(name, to): (&String, DestinationRef<'_>)| {
+            (Recipient::new(config, &DestinationId::new(to.kind().name(), name)), to.routing())
+        };
+        *self.0.routings.lock() = config.send.all().map(route).collect();
         for shard in self.logs() {
             for cursor in shard.log.unconfigured().iter().filter(|id| id.kind() == SAMPLER) {
                 if self.keep_undecided(shard, cursor) {
@@ -62,9 +68,12 @@ impl Store {
     /// It blocks on the disk, and returns whether it has succeeded.
     pub(crate) fn keep_undecided(&self, shard: &SignalLog, cursor: &DestinationId) -> bool {
         let Some(destination) = destination_of(cursor) else { return false };
+        let is_its = |to: &Recipient| to.was.iter().chain([to.id()]).any(|id| *id == destination);
+        let configured = self.0.routings.lock().iter().find(|(to, _)| is_its(to)).cloned();
+        let (recipient, routing) = configured.unwrap_or_else(|| (Recipient::named(&destination), Routing::default()));
         let copy_all = || -> Result<(), Box<dyn std::error::Error>> {
-            let copier = Copier::of_all_spans(self, shard, &destination);
-            let is_needed = shard.signal == Signal::Traces && shard.log.cursor(&destination).is_some();
+            let copier = Copier::new(self, shard, recipient.clone(), &routing, &FileLabels::default());
+            let is_needed = shard.signal == Signal::Traces && shard.log.cursor(recipient.id()).is_some();
             let mut reader = shard.log.reader(shard.log.cursor(cursor).unwrap_or_default().seq);
             let _synced = shard.log.commit(now_ns())?;
             loop {

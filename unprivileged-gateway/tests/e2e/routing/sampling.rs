@@ -70,7 +70,7 @@ async fn a_cluster_sends_whole_traces_once_through_a_kill_a_late_error_and_a_mem
         let sent_ms = now_ms();
         killed.kill();
         let mut leaving = b.start();
-        receives(&tempo, SPANS, &[" 1a", " 1b!", " 2a", " 2b", " 2c"]);
+        receives(&tempo, SPANS, &["- 1a", "- 1b!", "- 2a", "- 2b", "- 2c"]);
         wait_for_outcome(&b, "traces", "not_chosen", 2);
         assert_eq!(decision(&b, 2, sent_ms), json!(["sent", "long"]));
         assert_eq!(decision(&a, 3, sent_ms - 1_000), json!(["not_chosen", null]));
@@ -80,7 +80,7 @@ async fn a_cluster_sends_whole_traces_once_through_a_kill_a_late_error_and_a_mem
         assert_eq!(release(&a, &format!("--trace {}", trace(1))), (0, 0));
         assert_eq!(release(&a, &format!("--trace {}", trace(4))), (0, 2));
         spans(&b, &[(1, "1late"), (4, "4late!")]);
-        let all = [" 1a", " 1b!", " 1late", " 2a", " 2b", " 2c", " 4a", " 4b", " 4late!"];
+        let all = ["- 1a", "- 1b!", "- 1late", "- 2a", "- 2b", "- 2c", "- 4a", "- 4b", "- 4late!"];
         receives(&tempo, SPANS, &all);
 
         spans(&b, &[(5, "5b!")]);
@@ -88,7 +88,7 @@ async fn a_cluster_sends_whole_traces_once_through_a_kill_a_late_error_and_a_mem
         b.run_ok(&["leave"]);
         assert!(leaving.wait_exit(TIMEOUT).success());
         spans(&a, &[(3, "3late!")]);
-        let mut all = [&all[..], &[" 3a", " 3b", " 3late!", " 5a", " 5b!"]].concat();
+        let mut all = [&all[..], &["- 3a", "- 3b", "- 3late!", "- 5a", "- 5b!"]].concat();
         all.sort_unstable();
         receives(&tempo, SPANS, &all);
         let mut everything = archive.received(SPANS);
@@ -128,13 +128,13 @@ async fn debug_lines_follow_their_traces_also_from_the_files_of_a_collector() {
         fs::write(directory.join("0.log"), [1, 2, 3].map(line).concat()).expect("write the file");
         log(&gateway, "shop/web", &[("DEBUG", "otlp 1", 1, 0), ("INFO", "info 1", 1, 0), ("DEBUG", "otlp 2", 2, 0)]);
         spans(&gateway, &[(1, "1!"), (2, "2"), (3, "3")]);
-        receives(&backend, PUSH, &[" file 1", " info 1", " otlp 1"]);
+        receives(&backend, PUSH, &["- file 1", "- info 1", "- otlp 1"]);
         wait_for_outcome(&gateway, "logs", "not_chosen", 1);
         eventually("the collector has passed its lines", TIMEOUT, || {
             collector.metric("bulkhead_sampling_undecided_records", "signal=\"logs\"") == Some(0.0)
         });
         spans(&gateway, &[(2, "2!")]);
-        receives(&backend, PUSH, &[" file 1", " file 2", " info 1", " otlp 1", " otlp 2"]);
+        receives(&backend, PUSH, &["- file 1", "- file 2", "- info 1", "- otlp 1", "- otlp 2"]);
         assert_eq!(release(&gateway, &format!("--trace {}", trace(2))), (0, 0));
     });
 }
@@ -159,12 +159,14 @@ async fn a_preview_reads_the_stored_spans_and_no_span_is_lost_when_a_reload_turn
         spans(&setup, &[(5, "5")]);
         wait_for_outcome(&setup, "traces", "undecided", 1);
         backend.respond("", 200);
-        receives(&backend, SPANS, &[" 1a", " 1b!", " 2", " 3", " 4"]);
+        receives(&backend, SPANS, &["- 1a", "- 1b!", "- 2", "- 3", "- 4"]);
         setup.otlp = plain;
+        setup.otlp[0].0 = "renamed".into();
+        setup.otlp[0].2 += ", was: tempo";
         setup.write();
         setup.run_ok(&["reload"]);
         spans(&setup, &[(6, "6")]);
-        receives(&backend, SPANS, &[" 1a", " 1b!", " 2", " 3", " 4", " 5", " 6"]);
+        receives(&backend, SPANS, &["- 1a", "- 1b!", "- 2", "- 3", "- 4", "- 5", "- 6"]);
         assert_eq!(get(&setup, "status")["sampling"], json!([]));
         assert!(!setup.run_ok(&["wal", "stats"]).contains("sampling"));
     });
@@ -182,5 +184,38 @@ async fn traces_that_do_not_fit_into_the_memory_are_sent_and_counted() {
         let unjudged = eventually("traces are kept", TIMEOUT, || unjudged().filter(|count| *count > 0.0)) as u64;
         wait_for_outcome(&setup, "traces", "not_chosen", 8_000 - unjudged);
         eventually("they arrive", TIMEOUT, || backend.count() as u64 == unjudged);
+    });
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_late_span_follows_a_decision_that_no_longer_fits_into_the_memory() {
+    let _guard = shared().await;
+    let backend = Backend::start();
+    let setup = sampling(&backend, Setup::default(), &format!("decision_wait: 1s, max_memory: 1MiB, {POLICIES}"));
+    block_in_place(|| {
+        let _running = setup.start();
+        for first in [1, 4_001] {
+            spans(&setup, &(first..first + 4_000).map(|number| (number, "a!")).collect::<Vec<_>>());
+            wait_for_outcome(&setup, "traces", "chosen", u64::from(first) + 3_999);
+        }
+        spans(&setup, &[(1, "late")]);
+        wait_for_outcome(&setup, "traces", "chosen", 8_001);
+    });
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_conditions_of_a_destination_hold_for_the_undecided_spans_when_sampling_is_removed() {
+    let _guard = shared().await;
+    let backend = Backend::start();
+    let conditions = format!("{OTLP}, where: {{ status: error }}, release_ignores: [ status ]");
+    let mut setup = retaining().otlp("tempo", Some(backend.address), &conditions);
+    setup.otlp[0].2 += &format!(", tail_sampling: {{ decision_wait: 10m, {POLICIES} }}");
+    block_in_place(|| {
+        let _running = setup.start();
+        spans(&setup, &[(1, "1"), (2, "2!")]);
+        setup.otlp[0].2 = conditions;
+        setup.write();
+        setup.run_ok(&["reload"]);
+        receives(&backend, SPANS, &["- 2!"]);
     });
 }

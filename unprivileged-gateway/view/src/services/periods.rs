@@ -81,9 +81,9 @@ impl Clock {
         Clock { periods: Periods { first: first_covered, ..self.periods }, now_ms, ..self }
     }
 
-    /// Converts an amount of the covered periods to an amount per second. A live rate begins with its service.
+    /// Converts an amount of the covered periods to an amount per second.
     pub(super) fn rate(self, amount: f64) -> f64 {
-        let from_ms = self.covered_from_ms().max(if self.periods.is_live() { self.first_ms } else { 0 });
+        let from_ms = self.first_ms.max(self.covered_from_ms());
         amount * 1e3 / self.now_ms.saturating_sub(from_ms).max(MEASURED_MS_MIN) as f64
     }
 

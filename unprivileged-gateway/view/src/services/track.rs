@@ -201,7 +201,9 @@ impl Track {
         let Marks { failing, slowdown, usual_p95_ms } = find(&self.failures, &self.latency, periods.collect(), clock);
         let errors_since_ms = failing.as_ref().map(|failing| failing.since_ms);
         let slower_since_ms = slowdown.as_ref().map(|slowdown| slowdown.since_ms);
-        let rate = |amount: f64| self.known(clock).rate(amount);
+        // A live rate begins with its service, and that of a range covers all of it.
+        let first_ms = if clock.periods.is_live() { clock.first_ms } else { 0 };
+        let rate = |amount: f64| self.known(Clock { first_ms, ..clock }).rate(amount);
         let figures = Figures {
             change: match (errors_since_ms, slower_since_ms) {
                 (Some(_), _) => ServiceChange::MoreErrors,

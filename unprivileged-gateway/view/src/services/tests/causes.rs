@@ -143,7 +143,8 @@ impl World {
     /// Finds the causes as the gateway does, from the newest marked requests and their traces.
     fn causes(&mut self, now_ms: u64) -> Vec<api::Cause> {
         let snapshot = self.services.snapshot(now_ms);
-        let mut evidence = Evidence { lacks_spans: self.lacks_node, ..Evidence::default() };
+        let mut evidence = Evidence::default();
+        evidence.lacks_spans = self.lacks_node;
         for suspect in snapshot.suspects() {
             let is_wanted = |span: &&Outline| {
                 let is_slow = (span.end - span.start) as f64 > suspect.slow_above_ms * 1e6;

@@ -1,0 +1,53 @@
+//! Says which decisions a member has applied to its records before it handed them over.
+//!
+//! It has applied those that this member knew some rounds before its last message, and the later ones that the message
+//! lists. Limitation: a frame does not name the member that it comes from. If several have stopped at about the same
+//! time, or a last message is lost, some records are sent twice.
+
+use sampling::{ByKey, Rules};
+
+/// The maximum number of traces in a last message. The records of further ones are sent twice.
+pub(super) const APPLIED_MAX: usize = 200_000;
+
+struct Parting {
+    at_ms: u64,
+    applied: ByKey<()>,
+}
+
+pub(super) struct Partings {
+    partings: Vec<Parting>,
+    patience_ms: u64,
+    lifetime_ms: u64,
+    /// Two members learn of a decision within this time of each other.
+    pub(super) margin_ms: u64,
+}
+
+impl Partings {
+    pub(super) fn new(rules: &Rules) -> Partings {
+        Partings {
+            partings: Vec::new(),
+            patience_ms: rules.patience_ms,
+            lifetime_ms: 2 * rules.give_up_ms(),
+            margin_ms: 3 * rules.round_ms() + 1_000,
+        }
+    }
+
+    pub(super) fn add(&mut self, applied: &[u64], now_ms: u64) {
+        let applied = applied.iter().take(APPLIED_MAX).map(|key| (*key, ())).collect();
+        self.partings.push(Parting { at_ms: now_ms, applied });
+    }
+
+    pub(super) fn expire(&mut self, now_ms: u64) {
+        self.partings.retain(|parting| now_ms < parting.at_ms + self.lifetime_ms);
+    }
+
+    /// Whether the decision about a trace was applied to a frame that has arrived here at `arrived_ms`.
+    pub(super) fn is_applied(&self, key: u64, learnt_ms: u64, arrived_ms: u64) -> bool {
+        let earliest_ms = arrived_ms.saturating_sub(self.patience_ms);
+        let mut senders = self.partings.iter().filter(|it| (earliest_ms..=arrived_ms).contains(&it.at_ms)).peekable();
+        if senders.peek().is_none() {
+            return learnt_ms + self.margin_ms < earliest_ms;
+        }
+        senders.all(|sender| learnt_ms + self.margin_ms < sender.at_ms || sender.applied.contains_key(&key))
+    }
+}
