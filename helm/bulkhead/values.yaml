@@ -124,7 +124,8 @@ gateway:
   events: auto
   kubelet:
     # -- Scrape the kubelet and cAdvisor of every node without an operator. `auto` does so with `recommended`, unless
-    # Helm finds a ServiceMonitor that covers them. @schema { type: [ string, boolean ], enum: [ auto, true, false ] }
+    # Helm finds a ServiceMonitor that covers them.
+    # @schema { type: [ string, boolean ], enum: [ auto, true, false ] }
     enabled: auto
     # -- Verify the kubelets' certificates against the cluster's CA. In many clusters they are self-signed.
     verifyCertificate: false

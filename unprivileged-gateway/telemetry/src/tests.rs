@@ -74,6 +74,16 @@ fn populated() -> (Telemetry, StatusSnapshot) {
     telemetry.call(Source::OtlpGrpc, Signal::Logs, "0", 0.003);
     telemetry.call(Source::OtlpHttp, Signal::Traces, "503", 0.003);
     telemetry.config_loaded("ab12");
+    telemetry.sampling().set(api::SamplerStatus {
+        destination: "otlp/tempo".into(),
+        ledgers: vec![api::SamplingLedger {
+            destination: "otlp/tempo".into(),
+            signal: "traces".into(),
+            ..Default::default()
+        }],
+        kept_traces: [("errors".to_owned(), 1)].into(),
+        ..Default::default()
+    });
     let one = |name: &str| vec![ipc::Count { name: name.to_owned(), value: 1 }];
     let status = ipc::Status {
         cpus: vec![ipc::CpuCount { cpu: 0, samples: 97 }],

@@ -121,8 +121,13 @@ def tail_sampling(trial: Trial) -> None:
     release.check_log("collector")
 
 
+class QuietFiles(SimpleHTTPRequestHandler):
+    def log_message(self, format: str, *args: object) -> None:
+        pass
+
+
 def serve_directory(trial: Trial, directory: Path, host: str) -> str:
-    server = ThreadingHTTPServer((host, 0), partial(SimpleHTTPRequestHandler, directory=str(directory)))
+    server = ThreadingHTTPServer((host, 0), partial(QuietFiles, directory=str(directory)))
     threading.Thread(target=server.serve_forever, daemon=True).start()
     trial.cleanup.callback(server.shutdown)
     return f"http://{host}:{server.server_port}"
