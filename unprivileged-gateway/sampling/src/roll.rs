@@ -37,7 +37,7 @@ struct Member {
     /// Whether it has said that it stops or does not sample. It then gets no spans that the others would miss.
     has_stopped: bool,
     is_absent: bool,
-    /// The time at which it last became absent, and that up to which traces were decided without it.
+    /// The time at which it became known or last became absent, and that up to which traces were decided without it.
     absent_from_ms: u64,
     missed_ms: u64,
 }
@@ -58,7 +58,9 @@ impl Roll {
     pub(crate) fn meet(&mut self, name: &str, now_ms: u64, tolerance_ms: u64) {
         if !self.members.contains_key(name) {
             let missed_ms = self.decided_ms.saturating_sub(tolerance_ms);
-            let member = Member { since_ms: now_ms, heard_ms: now_ms, missed_ms, ..Member::default() };
+            // The spans that were handed over before now are not this member's.
+            let member =
+                Member { since_ms: now_ms, heard_ms: now_ms, absent_from_ms: now_ms, missed_ms, ..Member::default() };
             self.members.insert(name.to_owned(), member);
         }
     }

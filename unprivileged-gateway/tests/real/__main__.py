@@ -101,10 +101,10 @@ def run_all(stage: Stage, scenarios: list[Scenario], found: dict[str, list[Progr
 
 def show(results: list[Result]) -> None:
     width = max((len(result.scenario.name) for result in results), default=0)
-    print(f"\n{'server':17}{'version':9}{'scenario':{width + 2}}{'result':9}seconds")
+    print(f"\n{'server':22}{'version':9}{'scenario':{width + 2}}{'result':9}seconds")
     for result in sorted(results, key=lambda result: (result.scenario.server, result.version, result.scenario.name)):
         seconds = "" if result.skipped else f"{result.seconds:7.1f}"
-        name = f"{result.scenario.server:17}{result.version:9}{result.scenario.name:{width + 2}}"
+        name = f"{result.scenario.server:22}{result.version:9}{result.scenario.name:{width + 2}}"
         print(f"{name}{result.outcome:9}{seconds}")
     for result in results:
         if lines := result.figures + ([f"FAILED: {result.error}"] if result.error else []):

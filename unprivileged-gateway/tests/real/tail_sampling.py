@@ -31,12 +31,14 @@ def cases() -> dict[str, list[Json]]:
     tenth = policy("probabilistic", sampling_percentage=10)
     retried = policy("boolean_attribute", key="retried", value=True)
     health = policy("string_attribute", key="url.path", values=["heal", "^/re.*y$"], enabled_regex_matching=True)
+    # With several spans, the Collector's result for an upper threshold depends on the order of their arrival.
+    between = policy("latency", threshold_ms=1000, upper_threshold_ms=2000)
     shares = [errors, policy("and", and_sub_policy=[gold, slow])]
     return {
         "errors": [errors],
         "statuses": [policy("status_code", status_codes=["OK", "ERROR"])],
         "latency": [slow],
-        "latency between": [policy("latency", threshold_ms=1000, upper_threshold_ms=2000)],
+        "latency between": [policy("and", and_sub_policy=[policy("span_count", min_spans=1, max_spans=1), between])],
         "string": [gold],
         "resource": [policy("string_attribute", key="service.name", values=["billing"])],
         "regex": [health],
@@ -150,11 +152,13 @@ def policies_select_the_traces_of_the_collector(trial: Trial) -> None:
                 fetch(f"{url}/v1/traces", body, JSON_TYPE)
 
         def check() -> bool:
+            faults = []
             for number, name in enumerate(sampled):
                 ours, theirs = spans[f"/ours/{number}"], spans[f"/theirs/{number}"]
-                differing = sorted(ours ^ theirs)[:5]
-                expect(theirs and ours == theirs, f"{name}: {len(ours)} spans, not {len(theirs)}, as in {differing}")
+                if not theirs or ours != theirs:
+                    faults.append(f"{name}: {len(ours)} spans, not {len(theirs)}, as in {sorted(ours ^ theirs)[:3]}")
                 expect(len({trace for trace, _ in ours}) < TRACES, f"{name} selects every trace")
+            expect(not faults, "; ".join(faults))
             return True
 
         wait_for("equal spans", check, 40, retry_on=(AssertionError,))

@@ -190,7 +190,7 @@ test('an old trace leads to its lines, to those of its pod, and to its flame gra
     assert.equal((await follow('Logs of this trace', 'search/logs')).trace_id, OLD_TRACE);
     assert.equal((await follow('Pod logs at this time', 'search/logs')).pod, 'cart-0');
     const { pod, service } = await follow('Stacks at this time', 'search/profile');
-    assert.deepEqual([pod, service], ['shop/cart-0', undefined]);
+    assert.deepEqual([pod, service], ['shop/cart-0', 'storefront']);
     const sleeper = page.locator(`${id('waited-in')} a`).first();
     assert.match(await sleeper.getAttribute('href'), /kind=off_cpu.*q=\w/);
   }));
@@ -231,7 +231,7 @@ test('a release is explained before it is sent, and its result afterwards', () =
 
 function sampled(mock) {
   inCluster(mock);
-  const ledger = { undecided: 1_204, oldest_ms: 30_000, chosen: 310, unjudged: 0, not_chosen: 8_012, late: 4 };
+  const ledger = { undecided: 204, oldest_ms: 30_000, chosen: 310, unjudged: 0, not_chosen: 812, late: 4 };
   mock.scenario.sampling = [
     {
       destination: 'otlp/tempo',
@@ -255,7 +255,7 @@ test('a trace says what tail sampling has done with it, and the Overview has its
     await section.getByText('3 because a member could not be reached, 41 by the policy <b>errors.').waitFor();
     await section.getByText('have other policies for otlp/tempo: n3.').waitFor();
     const cells = await section.getByRole('cell').allTextContents();
-    assert.deepEqual(cells, ['otlp/tempo traces', '1,204', '310', '8,012', '4', '0']);
+    assert.deepEqual(cells, ['otlp/tempo traces', '204', '310', '812', '4', '0']);
   }));
 
 test('the lines of a search can be saved, and so can the view with all its pages', () =>

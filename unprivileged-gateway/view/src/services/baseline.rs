@@ -50,7 +50,8 @@ pub(super) struct LatencyBaseline {
     very_slow: VecDeque<(u64, u64)>,
     /// The same for the current slowdown.
     incident: (u64, u64),
-    /// The first minute with a slow record, or [`NO_MINUTE`], and the counts of a period that has too few requests so far.
+    /// The first minute with a slow record, or [`NO_MINUTE`], and the counts of a period that has too few requests so
+    /// far.
     period: Option<(u64, Counts)>,
     /// The first minute of the current slowdown.
     pub(super) slower_since: Option<u64>,

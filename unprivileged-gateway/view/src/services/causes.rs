@@ -4,10 +4,10 @@
 //! For a slow one it is the service or the callee that has taken more than half of its time. A cause is stated only
 //! if enough traces point to it, and more than the usual failures would explain.
 //!
-//! A response of 4xx is no failure of the callee. A failed call does not explain a failure if far more such calls fail than
-//! requests. If the caller has gone on to call another service, that may be a fallback or a rollback, so the trace
-//! proves nothing. Neither does it prove that a symptom begins within a service while spans may be missing. Messages are not followed to their
-//! consumers, since a producer does not wait for them.
+//! A response of 4xx is no failure of the callee. A failed call does not explain a failure if far more such calls fail
+//! than requests. If the caller has gone on to call another service, that may be a fallback or a rollback, so the trace
+//! proves nothing. Neither does it prove that a symptom begins within a service while spans may be missing. Messages
+//! are not followed to their consumers, since a producer does not wait for them.
 
 use super::Snapshot;
 use super::evidence::{Evidence, Outline, SETTLED_MS, Suspect};

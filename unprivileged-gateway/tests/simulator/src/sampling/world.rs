@@ -265,6 +265,12 @@ impl World {
         hand_over::transfer_history(&histories, &successor);
         self.end(number, false);
         self.members[number].start_ms = u64::MAX;
+        // In a roll-out, the next member starts while the others still wait for this one.
+        if self.rng.bool() && self.shared.lock().cut_off.is_empty() {
+            self.join();
+            let start_ms = self.now_ms() + self.rng.u64(3_000..6_000);
+            self.members.last_mut().unwrap().start_ms = start_ms;
+        }
     }
 
     fn check(mut self) -> Result<Totals, String> {
