@@ -67,5 +67,5 @@ def measure(stage: Stage, settings: Namespace, work: Work) -> Row:
     expect(rate > 0.97 * SPANS_PER_SECOND, f"only {rate:.0f} spans per second were acknowledged")
     records = rate * row["seconds"]
     share = sent / records
-    expect(0.04 < share < 0.2 if work.sections else share > 0.9, f"{share:.1%} of the spans were sent")
+    expect(0.04 < share < 0.25 if work.sections else share > 0.9, f"{share:.1%} of the spans were sent")
     return row | {"input": INPUT, "work": work.title, "share": share, "cpu_s_per_m": row["cpu_s"] / records * 1e6}

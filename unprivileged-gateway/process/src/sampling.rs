@@ -150,17 +150,14 @@ impl Summariser {
     fn of_span(&self, view: &RecordView<'_>, known: u64, service: u64, arena: &Arena) -> Summary {
         let head = Head::read(view.content);
         let conditions = self.conditions(known, |test| test.holds(&head, view, arena));
-        let mut summary = Summary { conditions, spans: 1, ..Summary::default() };
-        if self.needs.times {
-            summary.start_ns = head.start_ns;
-            summary.end_ns = head.end_ns;
-        }
+        let Head { start_ns, end_ns, .. } = head;
+        let route = if head.has_parent { 0 } else { Summary::ROOT };
+        let mut summary = Summary { conditions, start_ns, end_ns, spans: 1, route, ..Summary::default() };
         if self.needs.bytes {
             summary.bytes = u32::try_from(view.content.len()).unwrap_or(u32::MAX);
         }
         if self.needs.route {
-            let hash = xxh3_64_with_seed(head.name, service) as u32;
-            summary.route = if head.has_parent { hash & !Summary::ROOT } else { hash | Summary::ROOT };
+            summary.route |= xxh3_64_with_seed(head.name, service) as u32 & !Summary::ROOT;
         }
         if self.needs.trace_state && !head.trace_state.is_empty() {
             let state = String::from_utf8_lossy(head.trace_state);

@@ -16,6 +16,7 @@ use std::collections::BTreeMap;
 const DROPPED: u64 = 1 << CONDITIONS_MAX;
 /// The low bits of an entry of the index hold the position in a batch, and the others the batch's number.
 const POSITION_BITS: u32 = 24;
+const GROWING_BATCHES: usize = 8;
 const TRACE_BYTES: usize = size_of::<(TraceId, Summary)>();
 const INDEX_BYTES: usize = size_of::<(u64, u64)>() + 1;
 
@@ -94,6 +95,12 @@ impl Judge {
             traces.retain(|(_, summary)| summary.spans > 0);
             self.decide_batch(&mut traces, step * self.step_ms, share, keep);
         }
+        // The newest batches are still growing.
+        for batch in self.batches.values_mut().rev().skip(GROWING_BATCHES) {
+            if batch.capacity() > batch.len() + batch.len() / 8 + 8 {
+                batch.shrink_to_fit();
+            }
+        }
         if self.index.len() < self.index.capacity() / 8 {
             self.index.shrink_to_fit();
         }
@@ -103,7 +110,9 @@ impl Judge {
 
     /// Like [`Judge::decide`], and collects the kept traces.
     pub(crate) fn decide_into(&mut self, until_ms: u64, share: f64, kept: &mut Decisions) -> u64 {
-        self.decide(until_ms, share, &mut |id, _, policy, threshold| kept.add(id, policy, threshold))
+        self.decide(until_ms, share, &mut |id, summary, policy, threshold| {
+            kept.add(id, policy, threshold, summary.since_ms(until_ms));
+        })
     }
 
     fn decide_batch(

@@ -149,6 +149,9 @@ pub struct Group {
     pub threshold: Threshold,
     #[prost(bytes = "vec", tag = "3")]
     pub ids: Vec<u8>,
+    /// The root spans show that none of these traces has spans before this time. It is 0 if that is unknown.
+    #[prost(uint64, tag = "4")]
+    pub since_ms: u64,
 }
 
 /// The summaries of a sample of the stored traces, for a preview.
@@ -227,27 +230,30 @@ impl Chunk {
     }
 }
 
-/// Collects the traces that a member keeps, by policy and threshold.
+/// Collects the traces that a member keeps, by policy, by threshold, and by whether their beginning is known.
 #[derive(Default)]
-pub(crate) struct Decisions(BTreeMap<String, BTreeMap<Threshold, Vec<u8>>>);
+pub(crate) struct Decisions(BTreeMap<String, BTreeMap<(Threshold, bool), Group>>);
 
 impl Decisions {
-    pub(crate) fn add(&mut self, id: TraceId, policy: &str, threshold: Threshold) {
+    pub(crate) fn add(&mut self, id: TraceId, policy: &str, threshold: Threshold, since_ms: u64) {
         let by_threshold = match self.0.get_mut(policy) {
             Some(known) => known,
             None => self.0.entry(policy.to_owned()).or_default(),
         };
-        by_threshold.entry(threshold).or_default().extend(id.to_be_bytes());
+        let group = by_threshold.entry((threshold, since_ms > 0)).or_default();
+        group.threshold = threshold;
+        group.since_ms = if group.ids.is_empty() { since_ms } else { since_ms.min(group.since_ms) };
+        group.ids.extend(id.to_be_bytes());
     }
 
     pub(crate) fn take(&mut self, decided_ms: u64) -> Vec<Chunk> {
         let mut chunks: Vec<Chunk> = Vec::new();
         let mut room = 0;
         for (policy, by_threshold) in std::mem::take(&mut self.0) {
-            for (threshold, ids) in by_threshold {
+            for Group { threshold, ids, since_ms, .. } in by_threshold.into_values() {
                 for ids in ids.chunks(CHUNK_TRACES_MAX * ID_BYTES) {
-                    let bytes = ids.len() + policy.len() + ID_BYTES;
-                    let group = Group { policy: policy.clone(), threshold, ids: ids.to_vec() };
+                    let bytes = ids.len() + policy.len() + 2 * ID_BYTES;
+                    let group = Group { policy: policy.clone(), threshold, ids: ids.to_vec(), since_ms };
                     match chunks.last_mut().filter(|_| bytes <= room) {
                         Some(chunk) => chunk.groups.push(group),
                         None => {

@@ -203,7 +203,7 @@ impl Node {
     }
 
     pub fn keep(&mut self, id: TraceId, doubt: Doubt) {
-        self.kept.add(id, doubt.name(), 0);
+        self.kept.add(id, doubt.name(), 0, 0);
     }
 
     /// Returns the traces that this member has kept since the last call. They must be passed on before any verdict.
@@ -327,7 +327,7 @@ impl Node {
         }
         for (id, summary, arrived_ms) in report.traces() {
             if !self.judge.add(id, summary, arrived_ms.saturating_add_signed(received.offset_ms)) {
-                self.kept.add(id, Doubt::Memory.name(), 0);
+                self.kept.add(id, Doubt::Memory.name(), 0, 0);
             }
         }
     }

@@ -1,7 +1,7 @@
-//! Remembers in which parts of a WAL a trace has records that were not chosen, in two bytes for each trace.
+//! Remembers in which parts of a WAL a trace has records that were not chosen, in four bytes for each trace.
 //!
 //! Invariant: a range is never omitted within its lifetime. It may be named for a trace that it does not have, and
-//! without its filter it is named for every trace.
+//! without its filter it is named for every trace that may have begun before its end.
 
 use crate::summary::ByKey;
 use std::collections::VecDeque;
@@ -11,9 +11,9 @@ use xxhash_rust::xxh3::xxh3_64;
 /// A period ends with this many traces, or after this time.
 const PERIOD_TRACES: usize = 1 << 16;
 const PERIOD_MS: u64 = 60_000;
-/// With these, one trace in 2,000 is found in a period that does not have it.
-const BITS_PER_TRACE: usize = 16;
-const HASHES: u64 = 11;
+/// With these, one trace in three million is found in a period that does not have it.
+const BITS_PER_TRACE: usize = 32;
+const HASHES: u64 = 16;
 
 /// Frames that were passed one after another.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,9 +33,9 @@ fn bits(key: u64, filter_bytes: usize) -> impl Iterator<Item = (usize, u8)> {
 }
 
 impl Period {
-    fn may_have(&self, key: u64) -> bool {
+    fn may_have(&self, key: u64, since_ms: u64) -> bool {
         let has = |filter: &[u8]| !filter.is_empty() && bits(key, filter.len()).all(|(at, bit)| filter[at] & bit != 0);
-        self.filter.as_deref().is_none_or(has)
+        self.filter.as_deref().map_or(self.ended_ms >= since_ms, has)
     }
 
     pub fn encode(&self) -> Vec<u8> {
@@ -118,9 +118,9 @@ impl Passed {
         self.periods.iter().map(|period| period.seqs.start).fold(self.seqs.start, u64::min)
     }
 
-    /// Yields the passed frames that may have records of a trace which were not chosen.
-    pub fn ranges(&self, key: u64) -> impl Iterator<Item = Range<u64>> {
-        let ended = self.periods.iter().filter(move |period| period.may_have(key));
+    /// Yields the passed frames that may have records of a trace which were not chosen. It has none before `since_ms`.
+    pub fn ranges(&self, key: u64, since_ms: u64) -> impl Iterator<Item = Range<u64>> {
+        let ended = self.periods.iter().filter(move |period| period.may_have(key, since_ms));
         let before_now = ended.map(|period| period.seqs.start..period.seqs.end.min(self.seqs.end));
         before_now.chain(self.keys.contains_key(&key).then(|| self.seqs.clone())).filter(|seqs| !seqs.is_empty())
     }
@@ -145,9 +145,10 @@ mod tests {
         let saved = passed.advance(20, PERIOD_MS).unwrap().encode();
         assert_eq!(Period::decode(&saved[1..]), None);
         let passed = Passed::new(vec![Period::decode(&saved).unwrap()], 5..30, PERIOD_MS);
-        let ranges = |id| passed.ranges(key(id)).collect::<Vec<_>>();
+        let ranges = |id| passed.ranges(key(id), 0).collect::<Vec<_>>();
         assert!((0..10_000).all(|id| ranges(id) == [5..10, 10..20, 20..30]));
         let wrong = (10_000..110_000).filter(|id| ranges(*id) != [5..10, 20..30]).count();
-        assert!(wrong < 100, "{wrong}");
+        assert_eq!(wrong, 0);
+        assert!(passed.ranges(key(1), PERIOD_MS + 1).map(|seqs| seqs.start).eq([10]));
     }
 }

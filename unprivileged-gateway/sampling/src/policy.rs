@@ -98,7 +98,6 @@ pub struct Share {
 /// The fields of a summary that some policy reads.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Needs {
-    pub times: bool,
     pub route: bool,
     pub bytes: bool,
     pub trace_state: bool,
@@ -155,7 +154,6 @@ impl Rules {
         let mut needs = Needs::default();
         for test in self.tests() {
             needs.route |= matches!(test, Test::Slowest { .. } | Test::Budget { .. });
-            needs.times |= needs.route || matches!(test, Test::Latency { .. });
             needs.bytes |=
                 matches!(test, Test::Budget { unit: Unit::Bytes, .. } | Test::Rate(Limiter { unit: Unit::Bytes, .. }));
             needs.trace_state |= matches!(test, Test::Probabilistic { .. } | Test::Budget { .. });

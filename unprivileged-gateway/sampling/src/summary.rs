@@ -12,6 +12,10 @@ pub type Threshold = u32;
 pub type ByKey<V> = HashMap<u64, V, BuildHasherDefault<PassthroughHasher>>;
 
 pub(crate) const RANDOMNESS_BITS: u32 = 56;
+/// A root span that seems older may come from a wrong clock.
+const RECENT_MS: u64 = 15 * 60_000;
+/// The clock of a span may be ahead of the gateways' by this much.
+const SKEW_MS: u64 = 60_000;
 
 /// Returns the hash by which a trace is found in tables and on the ring.
 pub fn key(id: TraceId) -> u64 {
@@ -30,6 +34,7 @@ pub struct Summary {
     pub spans: u32,
     pub bytes: u32,
     /// The hash of the service and the name of the root span, with [`Summary::ROOT`], or else of the earliest span.
+    /// If no policy reads it, it has only that bit.
     pub route: u32,
 }
 
@@ -51,6 +56,13 @@ impl Summary {
         self.sampling = self.sampling.max(other.sampling);
         self.spans = self.spans.saturating_add(other.spans);
         self.bytes = self.bytes.saturating_add(other.bytes);
+    }
+
+    /// Returns a time before which the trace has no spans, if its root span has begun recently, and otherwise 0.
+    pub(crate) fn since_ms(&self, now_ms: u64) -> u64 {
+        let start_ms = self.start_ns / 1_000_000;
+        let is_recent = (now_ms.saturating_sub(RECENT_MS)..=now_ms).contains(&start_ms);
+        if is_recent && self.route & Summary::ROOT != 0 { start_ms.saturating_sub(SKEW_MS) } else { 0 }
     }
 
     pub(crate) fn duration_ns(&self) -> u64 {

@@ -2,7 +2,7 @@
 //!
 //! Invariant: a trace is in the journal before a cursor moves on because of it, unless the disk fails.
 
-use sampling::message::Chunk;
+use sampling::message::{Chunk, Group};
 use sampling::{Passed, Recent, Rules, Threshold, TraceId, key};
 use store::sampling::Journal;
 
@@ -51,13 +51,14 @@ pub(super) struct Kept {
     started_ms: u64,
 }
 
-fn ids(chunk: &Chunk) -> impl Iterator<Item = (TraceId, Threshold)> {
-    chunk.groups.iter().flat_map(|group| group.ids().map(|id| (id, group.threshold)))
+/// Yields each trace with the time before which it has no records.
+pub(super) fn traces_since(group: &Group) -> impl Iterator<Item = (TraceId, u64)> {
+    group.ids().map(|id| (id, group.since_ms))
 }
 
 impl Kept {
     /// Also returns the traces whose earlier records may not have been copied.
-    pub(super) fn restore(journal: Journal, rules: &Rules, now_ms: u64) -> (Kept, Vec<TraceId>) {
+    pub(super) fn restore(journal: Journal, rules: &Rules, now_ms: u64) -> (Kept, Vec<(TraceId, u64)>) {
         let lifetime_ms = rules.late_ms + rules.give_up_ms() + EXTRA_LIFETIME_MS;
         let mut traces = Recent::new(lifetime_ms, rules.memory_bytes / MEMORY_DIVISOR);
         let mut forgotten = Forgotten {
@@ -82,10 +83,12 @@ impl Kept {
                 if chunk.is_caught_up {
                     unfinished.clear();
                 }
-                for (id, threshold) in ids(&chunk) {
-                    let learnt_ms = now_ms - ended_ms.saturating_sub(position.0);
-                    forgotten.add(traces.insert(key(id), threshold, learnt_ms), now_ms);
-                    unfinished.push(id);
+                let learnt_ms = now_ms - ended_ms.saturating_sub(position.0);
+                for group in &chunk.groups {
+                    for id in group.ids() {
+                        forgotten.add(traces.insert(key(id), group.threshold, learnt_ms), now_ms);
+                    }
+                    unfinished.extend(traces_since(group));
                 }
             }
         }
@@ -141,7 +144,7 @@ impl Kept {
 
     /// Whether a trace that is not in the table may have been kept.
     pub(super) fn may_have_forgotten(&self, key: u64) -> bool {
-        self.forgotten.filters.ranges(key).next().is_some()
+        self.forgotten.filters.ranges(key, 0).next().is_some()
     }
 
     pub(super) fn memory_bytes(&self) -> usize {

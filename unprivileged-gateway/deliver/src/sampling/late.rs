@@ -1,13 +1,13 @@
 //! Copies the records that a stream has passed before their trace was kept.
 //!
-//! [`Passed`] names the periods that may have such records, and the search index narrows them to blocks. One job runs
+//! [`sampling::Passed`] names the periods that may have such records, and the search index narrows them to blocks. One job runs
 //! at a time, for all traces that are due. A record that a release has sent is skipped.
 
 use super::kept::Kept;
 use super::stream::{StreamError, outcome};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use sampling::{Passed, TraceId, key};
+use sampling::{TraceId, key};
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 use store::reader::BATCH_BYTES;
@@ -58,8 +58,7 @@ fn joined(mut ranges: Vec<Range<u64>>) -> Vec<Range<u64>> {
 
 impl Late {
     /// Notes a trace that has just been kept. Returns false if it has passed records, and there is no room for it.
-    pub(super) fn add(&mut self, id: TraceId, passed: &Passed) -> bool {
-        let ranges: Vec<_> = passed.ranges(key(id)).collect();
+    pub(super) fn add(&mut self, id: TraceId, ranges: Vec<Range<u64>>) -> bool {
         let is_lost = !ranges.is_empty() && self.due.len() >= DUE_MAX;
         if !ranges.is_empty() && !is_lost {
             self.due.insert(id, ranges);
@@ -88,7 +87,12 @@ impl Late {
         if self.job.is_some() || self.due.is_empty() {
             return;
         }
-        let traces = std::mem::take(&mut self.due);
+        let mut traces = std::mem::take(&mut self.due);
+        let oldest_seq = copier.shard().log.stats().oldest_seq;
+        traces.retain(|_, ranges| ranges.iter().any(|range| range.end > oldest_seq));
+        if traces.is_empty() {
+            return;
+        }
         let wanted = traces.iter().flat_map(|(id, ranges)| ranges.iter().map(|range| (*id, range.clone())));
         let wanted: Vec<_> = wanted.collect();
         let shard = copier.shard();

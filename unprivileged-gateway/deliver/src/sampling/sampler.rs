@@ -5,7 +5,7 @@
 
 use super::SamplerSettings;
 use super::feed::{Exchanged, Feed};
-use super::kept::Kept;
+use super::kept::{Kept, traces_since};
 use super::partings::{APPLIED_MAX, Partings};
 use super::report::{Reporter, arrived_ms, summarise};
 use super::stream::{Gate, Stream, StreamError};
@@ -211,14 +211,15 @@ impl Sampler {
         for group in chunks.iter().filter(|chunk| chunk.is_own).flat_map(|chunk| &chunk.groups) {
             *self.status.kept_traces.entry(group.policy.clone()).or_default() += group.ids().count() as u64;
         }
-        self.find_late(chunks.iter().flat_map(|chunk: &Chunk| &chunk.groups).flat_map(|group| group.ids()));
+        self.find_late(chunks.iter().flat_map(|chunk: &Chunk| &chunk.groups).flat_map(traces_since));
         self.kept.write(chunks, self.streams.iter().all(|stream| stream.late.is_idle()), now_ms);
     }
 
-    fn find_late(&mut self, ids: impl Iterator<Item = TraceId>) {
-        for id in ids {
+    fn find_late(&mut self, traces: impl Iterator<Item = (TraceId, u64)>) {
+        for (id, since_ms) in traces {
             for stream in &mut self.streams {
-                self.status.incomplete_traces += u64::from(!stream.late.add(id, &stream.passed));
+                let ranges = stream.passed.ranges(key(id), since_ms).collect();
+                self.status.incomplete_traces += u64::from(!stream.late.add(id, ranges));
             }
         }
     }
