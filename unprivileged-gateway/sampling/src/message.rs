@@ -37,10 +37,20 @@ pub struct Message {
     pub decided_ms: u64,
     #[prost(bool, tag = "9")]
     pub is_last: bool,
-    /// In a last message: the keys of recently kept traces whose records the sender has copied, as far as it has
-    /// passed them. The member that takes over its WAL need not copy those again.
-    #[prost(fixed64, repeated, tag = "10")]
-    pub applied: Vec<u64>,
+    /// It is present in a last message to a member.
+    #[prost(message, optional, tag = "10")]
+    pub applied: Option<Applied>,
+}
+
+/// The decisions that a member has applied to the records that it has passed. Its successor need not copy those again.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Applied {
+    /// All decisions that are older than this are applied.
+    #[prost(uint64, tag = "1")]
+    pub age_ms: u64,
+    /// The keys of the later traces that are applied.
+    #[prost(fixed64, repeated, tag = "2")]
+    pub keys: Vec<u64>,
 }
 
 /// The summaries of the receiver's traces in a range of the sender's WALs.
@@ -123,6 +133,18 @@ pub struct Ack {
     /// Whether a destination of its logs follows these traces.
     #[prost(bool, tag = "7")]
     pub has_followers: bool,
+    /// What it has decided without other members, whose spans the asker may take over.
+    #[prost(message, repeated, tag = "8")]
+    pub missed_others: Vec<Missed>,
+}
+
+/// Traces were decided without the spans that a member has received up to one time, and has held at another.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub struct Missed {
+    #[prost(uint64, tag = "1")]
+    pub received_ms: u64,
+    #[prost(uint64, tag = "2")]
+    pub held_ms: u64,
 }
 
 /// Traces that were kept at one time.

@@ -8,7 +8,7 @@
 //! holder treats a span as decided only after every owner has said so, and has sent all traces that it has kept.
 
 use crate::judge::Judge;
-use crate::message::{Ack, Chunk, Decisions, Message, Report, Verdict};
+use crate::message::{Ack, Chunk, Decisions, Message, Missed, Report, Verdict};
 use crate::policy::Rules;
 use crate::roll::Roll;
 use crate::summary::{ByKey, Summary, TraceId, key};
@@ -68,6 +68,8 @@ struct Link {
     /// The last verdict for this member as a holder, and from it as an owner.
     given: Option<Verdict>,
     taken: Option<Verdict>,
+    /// What it has decided without third members.
+    missed_others: Vec<Missed>,
 }
 
 pub struct Node {
@@ -174,9 +176,13 @@ impl Node {
     /// Whether a trace may have been decided without these spans. They were received here, or by a member that
     /// has handed them over.
     pub fn is_missed(&self, received_ms: u64, appended_ms: u64, is_handed_over: bool) -> bool {
-        let margin_ms = 3 * self.rules.round_ms();
+        let handed_over_ms = appended_ms + 3 * self.rules.round_ms();
+        let covers = |missed: Missed| received_ms <= missed.received_ms && missed.held_ms <= handed_over_ms;
+        let elsewhere = self.links.values().flat_map(|link| link.missed_others.iter().copied());
+        // The member that has decided without spans so old may be away, and unable to say so.
+        let is_overdue = appended_ms > received_ms + self.rules.give_up_ms();
         appended_ms <= self.missed_ms
-            || is_handed_over && self.roll.has_missed_hand_over(received_ms, appended_ms + margin_ms)
+            || is_handed_over && (is_overdue || self.roll.missed(&self.name).chain(elsewhere).any(covers))
     }
 
     /// Adds spans of the frame `seq` to the report for their owner.
@@ -292,24 +298,31 @@ impl Node {
     /// Handles a message whose kept traces the caller has taken.
     pub fn receive(&mut self, message: Message, now_ms: u64) -> Ack {
         let offset_ms = now_ms.wrapping_sub(message.now_ms) as i64;
-        if message.is_last {
-            self.roll.part(&message.sender, message.life);
-        }
         if let Some(report) = message.report.as_ref().filter(|report| report.session == self.session) {
             self.accept(&message.sender, report, offset_ms);
+        }
+        if message.is_last {
+            self.roll.part(&message.sender, message.life);
+            // Its successor reports the same spans, so nothing is decided until the view has changed.
+            if let Some(link) = self.links.get_mut(&message.sender) {
+                link.received = None;
+            }
         }
         if let Some(verdict) = message.verdict.filter(|verdict| verdict.view == self.view) {
             self.take_verdict(&message.sender, verdict, now_ms);
         }
         let received = self.links.get(&message.sender).and_then(|link| link.received.as_ref());
         let missed_ms = if message.sender == self.name { 0 } else { self.roll.missed_ms(&message.sender) };
+        let of_sender = |ms: u64| ms.saturating_add_signed(offset_ms.saturating_neg());
+        let convert = |it: Missed| Missed { received_ms: of_sender(it.received_ms), held_ms: of_sender(it.held_ms) };
         Ack {
             life: self.life,
             rules: self.rules.fingerprint,
             view: self.view,
             session: self.session,
             received: received.map(|received| received.to.clone()).unwrap_or_default(),
-            missed_ms: if missed_ms == 0 { 0 } else { missed_ms.saturating_add_signed(offset_ms.saturating_neg()) },
+            missed_ms: if missed_ms == 0 { 0 } else { of_sender(missed_ms) },
+            missed_others: self.roll.missed(&message.sender).map(convert).collect(),
             has_followers: false,
         }
     }
@@ -350,6 +363,7 @@ impl Node {
         self.update_view(now_ms);
         self.missed_ms = self.missed_ms.max(ack.missed_ms);
         let Some(link) = self.links.get_mut(by) else { return };
+        link.missed_others.clone_from(&ack.missed_others);
         let continues = |outbox: &Outbox| outbox.session == ack.session && outbox.from == ack.received;
         if ack.view != self.view {
             link.outbox = None;

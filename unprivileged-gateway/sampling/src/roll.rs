@@ -6,6 +6,7 @@
 //! Limitation: an absent member is forgotten after [`FORGOTTEN_AFTER_MS`]. Both sides of a longer partition then decide
 //! by their own spans.
 
+use crate::message::Missed;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -153,11 +154,12 @@ impl Roll {
         self.members.get(name).map_or(self.decided_ms, |member| member.missed_ms)
     }
 
-    /// Whether traces may have been decided without spans that some member has received and then handed over.
-    pub(crate) fn has_missed_hand_over(&self, received_ms: u64, handed_over_ms: u64) -> bool {
-        self.members.values().any(|member| {
-            let may_be_its = !member.has_stopped || received_ms <= member.heard_ms + LAST_SPANS_MS;
-            may_be_its && received_ms <= member.missed_ms && member.absent_from_ms <= handed_over_ms
+    /// Yields what has been decided without each of the members other than `except`.
+    pub(crate) fn missed(&self, except: &str) -> impl Iterator<Item = Missed> {
+        let others = self.members.iter().filter(move |(name, member)| *name != except && member.missed_ms > 0);
+        others.map(|(_, member)| {
+            let last_spans_ms = if member.has_stopped { member.heard_ms + LAST_SPANS_MS } else { u64::MAX };
+            Missed { received_ms: member.missed_ms.min(last_spans_ms), held_ms: member.absent_from_ms }
         })
     }
 

@@ -9,7 +9,7 @@ use super::kept::Kept;
 use futures_util::future::LocalBoxFuture;
 use futures_util::stream::FuturesUnordered;
 use prost::Message as _;
-use sampling::message::{Ack, Chunk, Message};
+use sampling::message::{Ack, Applied, Chunk, Message};
 use sampling::{Node, Rules};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,6 +25,7 @@ pub(super) struct Exchanged {
     peer: Peer,
     reached: Option<JournalPosition>,
     view: u64,
+    is_last: bool,
     result: Result<Ack, ExchangeError>,
 }
 
@@ -38,6 +39,8 @@ struct Progress {
     next_ms: u64,
     is_in_flight: bool,
     has_failed: bool,
+    /// Whether it needs no further last message.
+    has_last: bool,
 }
 
 pub(super) struct Feed {
@@ -89,35 +92,33 @@ impl Feed {
         self.nodes.retain(|peer, it| it.is_in_flight || !matches!(peer, Peer::Member(name) if !is_known(name)));
     }
 
-    /// Sends the messages that are due. With `applied`, every node gets a last one.
+    /// Sends the messages that are due. With `applied`, the nodes get their last ones.
     pub(super) fn send(
         &mut self,
         peers: &dyn Peers,
         node: &mut Node,
         kept: &Kept,
-        applied: Option<&[u64]>,
+        applied: Option<&Applied>,
         now_ms: u64,
     ) {
         let is_last = applied.is_some();
-        let since_ms = now_ms.saturating_sub(self.late_ms);
         let has_view_changed = std::mem::replace(&mut self.view, node.view()) != node.view();
         for (peer, progress) in &mut self.nodes {
             let member = if let Peer::Member(name) = peer { Some(name.as_str()) } else { None };
-            if has_view_changed && member.is_some() && progress.position.is_some() {
+            let is_collector = matches!(peer, Peer::Collector(_));
+            // A collector hears from every member, so it can only lack the last decisions of one that has gone.
+            let since_ms = now_ms.saturating_sub(if is_collector { self.give_up_ms } else { self.late_ms });
+            if has_view_changed && (member.is_some() || is_collector) && progress.position.is_some() {
                 progress.rewind(kept, since_ms);
             }
             let is_due = now_ms >= progress.next_ms || member.is_some_and(|name| node.has_full_report(name));
-            if !is_last && (progress.is_in_flight || !is_due) {
+            if progress.is_in_flight || if is_last { progress.has_last } else { !is_due } {
                 continue;
             }
-            let mut reached = progress.position.filter(|_| !progress.has_failed);
+            let mut reached = progress.position.filter(|_| is_last || !progress.has_failed);
             let mut chunks = Vec::new();
             if let Some(position) = &mut reached {
-                let relays = match peer {
-                    Peer::Member(_) => *position < progress.relays_before,
-                    Peer::Collector(_) => false,
-                    Peer::Edge(_) => true,
-                };
+                let relays = matches!(peer, Peer::Edge(_)) || *position < progress.relays_before;
                 // After an error the position stays, and the node gets no verdict.
                 chunks = kept.journal.read(position).unwrap_or_default();
                 chunks.retain(|it: &Chunk| !it.groups.is_empty() && (it.is_own || relays && it.decided_ms >= since_ms));
@@ -126,7 +127,7 @@ impl Feed {
             let has_all_kept = is_at_end && now_ms > kept.failed_ms + self.give_up_ms;
             let mut message = node.message(member.unwrap_or_default(), has_all_kept, now_ms);
             message = Message { destination: self.destination.clone(), kept: chunks, is_last, ..message };
-            message.applied = applied.filter(|_| member.is_some()).unwrap_or_default().to_vec();
+            message.applied = applied.filter(|_| member.is_some()).cloned();
             message.life = if member.is_some() { message.life } else { 0 };
             let rounds = if member.is_some() { 1 } else { ROUNDS_OF_FOLLOWERS };
             progress.next_ms = if reached.is_none() || is_at_end { now_ms + rounds * self.round_ms } else { now_ms };
@@ -140,16 +141,18 @@ impl Feed {
                 let failed = |why: &dyn ToString| ExchangeError::Failed(why.to_string());
                 let bytes = response.await.map_err(|elapsed| failed(&elapsed)).flatten();
                 let result = bytes.and_then(|bytes| Ack::decode(bytes).map_err(|error| failed(&error)));
-                Exchanged { peer, reached, view, result }
+                Exchanged { peer, reached, view, is_last, result }
             }));
         }
     }
 
     /// Handles a result. `cursors` are the positions of the first undecided frames.
     pub(super) fn finish(&mut self, exchanged: Exchanged, node: &mut Node, kept: &Kept, cursors: &[u64], now_ms: u64) {
-        let Exchanged { peer, reached, view, result } = exchanged;
+        let Exchanged { peer, reached, view, is_last, result } = exchanged;
         let Some(progress) = self.nodes.get_mut(&peer) else { return };
         progress.is_in_flight = false;
+        let has_all = result.is_ok() && reached == Some(kept.journal.end());
+        progress.has_last = is_last && (has_all || matches!(result, Err(ExchangeError::NoSampler)));
         let was_failing = std::mem::replace(&mut progress.has_failed, result.is_err());
         match (&peer, &result) {
             (Peer::Member(name), Ok(ack)) => node.acknowledged(name, ack, cursors, now_ms),
@@ -161,18 +164,41 @@ impl Feed {
                 node.failed(name);
             }
             (_, Ok(Ack { has_followers: false, .. }) | Err(ExchangeError::NoSampler)) => {
-                *progress = Progress { next_ms: now_ms + ROUNDS_OF_OTHERS * self.round_ms, ..Progress::default() };
+                *progress = Progress {
+                    next_ms: now_ms + ROUNDS_OF_OTHERS * self.round_ms,
+                    has_last: is_last,
+                    ..Progress::default()
+                };
                 return;
             }
             _ => {}
         }
         let Ok(ack) = result else { return progress.next_ms = now_ms + self.round_ms };
-        if std::mem::replace(&mut progress.life, ack.life) != ack.life {
+        if std::mem::replace(&mut progress.life, ack.life) != ack.life && !is_last {
             progress.rewind(kept, now_ms.saturating_sub(self.late_ms));
             progress.next_ms = now_ms;
-        } else if view == self.view || !matches!(peer, Peer::Member(_)) {
+        } else if view == self.view || matches!(peer, Peer::Edge(_)) {
             progress.position = reached.or(progress.position);
         }
+    }
+
+    /// Prepares the last messages, which also carry the recent decisions of members that may be gone.
+    pub(super) fn begin_stop(&mut self, listed: &[Peer], kept: &Kept, now_ms: u64) {
+        self.in_flight.clear();
+        self.set_nodes(listed.to_vec());
+        self.nodes.retain(|peer, it| listed.contains(peer) && (it.life != 0 || matches!(peer, Peer::Member(_))));
+        for (peer, progress) in &mut self.nodes {
+            progress.is_in_flight = false;
+            if matches!(peer, Peer::Member(_)) {
+                let is_known = progress.life != 0 && !progress.has_failed;
+                progress.rewind(kept, now_ms.saturating_sub(if is_known { self.give_up_ms } else { self.late_ms }));
+            }
+        }
+    }
+
+    /// Whether all nodes have had their last message.
+    pub(super) fn has_stopped(&self) -> bool {
+        self.nodes.values().all(|progress| progress.has_last)
     }
 
     /// Returns the time at which the next message is due.

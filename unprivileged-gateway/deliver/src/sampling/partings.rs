@@ -1,9 +1,11 @@
 //! Says which decisions a member has applied to its records before it handed them over.
 //!
-//! It has applied those that this member knew some rounds before its last message, and the later ones that the message
-//! lists. Limitation: a frame does not name the member that it comes from. If several have stopped at about the same
+//! Its last message says so.
+//!
+//! Limitation: a frame does not name the member that it comes from. If several have stopped at about the same
 //! time, or a last message is lost, some records are sent twice.
 
+use sampling::message::Applied;
 use sampling::{ByKey, Rules};
 
 /// The maximum number of traces in a last message. The records of further ones are sent twice.
@@ -11,6 +13,7 @@ pub(super) const APPLIED_MAX: usize = 200_000;
 
 struct Parting {
     at_ms: u64,
+    applied_until_ms: u64,
     applied: ByKey<()>,
 }
 
@@ -32,9 +35,16 @@ impl Partings {
         }
     }
 
-    pub(super) fn add(&mut self, applied: &[u64], now_ms: u64) {
-        let applied = applied.iter().take(APPLIED_MAX).map(|key| (*key, ())).collect();
-        self.partings.push(Parting { at_ms: now_ms, applied });
+    pub(super) fn add(&mut self, applied: &Applied, now_ms: u64) {
+        let applied_until_ms = now_ms.saturating_sub(applied.age_ms);
+        let applied = applied.keys.iter().take(APPLIED_MAX).map(|key| (*key, ())).collect();
+        self.partings.push(Parting { at_ms: now_ms, applied_until_ms, applied });
+    }
+
+    /// Returns the time up to which decisions are applied to the frames that were handed over since `arrived_ms`.
+    pub(super) fn applied_until_ms(&self, arrived_ms: u64) -> Option<u64> {
+        let senders = self.partings.iter().filter(|it| it.at_ms + self.patience_ms >= arrived_ms);
+        senders.map(|sender| sender.applied_until_ms).min()
     }
 
     pub(super) fn expire(&mut self, now_ms: u64) {
@@ -48,6 +58,6 @@ impl Partings {
         if senders.peek().is_none() {
             return learnt_ms + self.margin_ms < earliest_ms;
         }
-        senders.all(|sender| learnt_ms + self.margin_ms < sender.at_ms || sender.applied.contains_key(&key))
+        senders.all(|sender| learnt_ms < sender.applied_until_ms || sender.applied.contains_key(&key))
     }
 }

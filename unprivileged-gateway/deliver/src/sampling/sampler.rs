@@ -14,7 +14,7 @@ use config::CompiledSampling;
 use futures_util::StreamExt;
 use model::signal::Signal;
 use process::sampling::Summariser;
-use sampling::message::{Ack, Chunk, Message};
+use sampling::message::{Ack, Applied, Chunk, Message};
 use sampling::{Doubt, Node, Roll, Rules, TraceId, key};
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -32,8 +32,8 @@ const ROLL_FILE: &str = "members.json";
 const BUSY_PAUSE_MS: u64 = 50;
 /// The interval at which old files are removed and the list of members is saved.
 const TIDY_EVERY_MS: u64 = 10_000;
-/// The time for the last messages and the last sync.
-const STOP_TIMEOUT: Duration = Duration::from_millis(500);
+/// The time for the last messages, and that for the last sync.
+const STOP_TIMEOUT: Duration = Duration::from_millis(750);
 /// The filters of the passed traces have `max_memory` divided by this.
 const FILTERS_DIVISOR: usize = 8;
 
@@ -264,8 +264,8 @@ impl Sampler {
             self.upstream.insert(message.sender, Upstream { heard_ms: now_ms, decided_ms: decided_ms.max(known) });
             return Ack { life: self.life, has_followers, ..Ack::default() };
         }
-        if message.is_last {
-            self.partings.add(&message.applied, now_ms);
+        if let Some(applied) = &message.applied {
+            self.partings.add(applied, now_ms);
         }
         Ack { has_followers, ..self.node.receive(message, now_ms) }
     }
@@ -316,11 +316,30 @@ impl Sampler {
         self.store.telemetry().sampling().set(self.status.clone());
     }
 
-    /// Returns the keys of the recently kept traces whose passed records have been copied.
-    fn applied(&self, now_ms: u64) -> Vec<u64> {
+    fn applied(&self, now_ms: u64) -> Applied {
+        // Frames that another member has passed may still wait here, behind undecided ones.
+        let waiting_ms = self.streams.iter().filter_map(|stream| stream.undecided().1).min();
+        if let Some(until_ms) = waiting_ms.and_then(|at_ms| self.partings.applied_until_ms(at_ms)) {
+            return Applied { age_ms: now_ms.saturating_sub(until_ms), keys: Vec::new() };
+        }
         let unfinished: HashSet<u64> = self.streams.iter().flat_map(|it| it.late.unfinished()).map(key).collect();
         let recent = self.kept.traces.keys_used_since(now_ms.saturating_sub(2 * self.partings.margin_ms));
-        recent.filter(|key| !unfinished.contains(key)).take(APPLIED_MAX).collect()
+        let keys = recent.filter(|key| !unfinished.contains(key)).take(APPLIED_MAX).collect();
+        Applied { age_ms: self.partings.margin_ms, keys }
+    }
+
+    /// Repeats the last messages until all nodes have every decision, which this member may never send again.
+    async fn send_last(&mut self, now_ms: u64) {
+        let samplers = self.store.samplers().clone();
+        let Some(peers) = samplers.peers() else { return };
+        let applied = self.applied(now_ms);
+        self.feed.begin_stop(&peers.list(), &self.kept, now_ms);
+        while !self.feed.has_stopped() {
+            self.feed.send(peers, &mut self.node, &self.kept, Some(&applied), now_ms);
+            let Some(exchanged) = self.feed.in_flight.next().await else { return };
+            self.finish(exchanged);
+            pause(BUSY_PAUSE_MS / 10).await;
+        }
     }
 
     /// Tells the other members that this one stops, and lets the cursors pass what has been copied.
@@ -329,13 +348,8 @@ impl Sampler {
         self.add_kept(now_ms);
         self.node.stop();
         self.save_roll(false);
-        if let Some(peers) = self.store.samplers().peers() {
-            self.feed.in_flight.clear();
-            let applied = self.applied(now_ms);
-            self.feed.send(peers, &mut self.node, &self.kept, Some(&applied), now_ms);
-        }
+        let _ = timeout(STOP_TIMEOUT, self.send_last(now_ms)).await;
         let finish = async {
-            while self.feed.in_flight.next().await.is_some() {}
             loop {
                 for stream in &mut self.streams {
                     stream.close(now_ms);

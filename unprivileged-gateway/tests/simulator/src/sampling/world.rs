@@ -219,7 +219,8 @@ impl World {
             }
             // A new member that cannot reach the cluster is never ready.
             3 if self.members.len() < MEMBERS_MAX && is_whole => self.join(),
-            4 => self.leave(number, &running).await,
+            // A hand-over needs a network that mostly works.
+            4 if self.shared.lock().loss <= 20 => self.leave(number, &running).await,
             kind => {
                 self.healed_ms = self.now_ms() + lasts_ms;
                 let mut shared = self.shared.lock();
