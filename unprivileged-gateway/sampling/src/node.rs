@@ -361,6 +361,9 @@ impl Node {
     pub fn acknowledged(&mut self, by: &str, ack: &Ack, cursors: &[u64], now_ms: u64) {
         self.roll.hear(by, ack.life, ack.rules == self.rules.fingerprint, now_ms);
         self.update_view(now_ms);
+        if ack.view == self.view {
+            self.roll.agree(by);
+        }
         self.missed_ms = self.missed_ms.max(ack.missed_ms);
         let Some(link) = self.links.get_mut(by) else { return };
         link.missed_others.clone_from(&ack.missed_others);

@@ -18,7 +18,7 @@ const LAST_SPANS_MS: u64 = 10_000;
 #[serde(default)]
 pub struct Roll {
     members: BTreeMap<String, Member>,
-    /// Whether this member has said that it stops, and has not met all others since. They do not count it meanwhile.
+    /// Whether this member has said that it stops, and not all others have heard of it since. They do not count it meanwhile.
     has_stopped: bool,
     /// The time up to which this member has decided.
     #[serde(skip)]
@@ -31,6 +31,9 @@ struct Member {
     /// It is 0 until the member has responded to this process.
     #[serde(skip)]
     life: u64,
+    /// Whether it has had the same view as this process, and so counts this member.
+    #[serde(skip)]
+    has_agreed: bool,
     /// The times at which it became known, and at which it last responded with the same rules.
     since_ms: u64,
     heard_ms: u64,
@@ -82,6 +85,12 @@ impl Roll {
         }
     }
 
+    pub(crate) fn agree(&mut self, name: &str) {
+        if let Some(member) = self.members.get_mut(name) {
+            member.has_agreed = true;
+        }
+    }
+
     /// Notes the last message of a member's life.
     pub(crate) fn part(&mut self, name: &str, life: u64) {
         if let Some(member) = self.members.get_mut(name).filter(|member| member.life == life) {
@@ -109,7 +118,7 @@ impl Roll {
         }
         let is_remembered = |member: &Member| !member.is_absent || now_ms < member.heard_ms + FORGOTTEN_AFTER_MS;
         self.members.retain(|name, member| is_remembered(member) || listed.contains(name));
-        self.has_stopped &= !self.members.values().all(|member| member.has_stopped || member.life != 0);
+        self.has_stopped &= !self.members.values().all(|member| member.has_stopped || member.has_agreed);
     }
 
     pub fn has(&self, name: &str) -> bool {

@@ -41,7 +41,7 @@ pub(super) struct Kept {
     forgotten: Forgotten,
     pub(super) journal: Journal,
     /// The chunks that other nodes have sent since the last call of [`Kept::add`].
-    pub(super) received: Vec<Chunk>,
+    received: Vec<Chunk>,
     /// Whether the journal says that no late copies are due.
     is_caught_up: bool,
     /// The time at which the journal could last not be written.
@@ -113,6 +113,14 @@ impl Kept {
         if self.journal.begun_ms().is_none() {
             self.write(vec![Chunk::default()], true, now_ms);
         }
+    }
+
+    /// Takes the chunks of another node. With `may_be_news`, a member that has handed over its frames may have lacked
+    /// them, however old they are.
+    pub(super) fn receive(&mut self, chunks: Vec<Chunk>, may_be_news: bool) {
+        let earliest_ms = if may_be_news { self.started_ms } else { 0 };
+        let dated = |chunk: Chunk| Chunk { decided_ms: chunk.decided_ms.max(earliest_ms), ..chunk };
+        self.received.extend(chunks.into_iter().map(dated));
     }
 
     /// Adds this member's decisions and the received ones. Returns the chunks, reduced to the traces that are new.

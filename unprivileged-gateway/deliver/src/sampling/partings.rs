@@ -47,6 +47,10 @@ impl Partings {
         senders.map(|sender| sender.applied_until_ms).min()
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.partings.is_empty()
+    }
+
     pub(super) fn expire(&mut self, now_ms: u64) {
         self.partings.retain(|parting| now_ms < parting.at_ms + self.lifetime_ms);
     }

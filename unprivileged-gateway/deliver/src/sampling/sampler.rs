@@ -257,7 +257,8 @@ impl Sampler {
     fn receive(&mut self, mut message: Message) -> Ack {
         let now_ms = unix_ms();
         let has_followers = !self.settings.followers.is_empty();
-        self.kept.received.append(&mut message.kept);
+        let may_have_inherited = !self.partings.is_empty() || self.streams.iter().any(Stream::has_earlier_frames);
+        self.kept.receive(std::mem::take(&mut message.kept), may_have_inherited && !message.is_last);
         if message.life == 0 {
             let decided_ms = (now_ms + message.decided_ms).saturating_sub(message.now_ms);
             let known = self.upstream.get(&message.sender).map_or(0, |gateway| gateway.decided_ms);

@@ -63,6 +63,8 @@ pub(super) struct Stream {
     /// The frames that have been read and not passed, and the position of the first.
     waiting: VecDeque<(Frame, FrameRole)>,
     pub(super) position: u64,
+    /// The end of the WAL when the stream began.
+    began_at: u64,
     /// The traces of the frames before this position have been kept for lack of a decision.
     given_up_to: u64,
     steps: VecDeque<Step>,
@@ -85,6 +87,7 @@ impl Stream {
             reader: log.reader(position),
             waiting: VecDeque::new(),
             position,
+            began_at: log.stats().next_seq,
             given_up_to: 0,
             steps: VecDeque::new(),
             copies_ahead: 0,
@@ -95,6 +98,11 @@ impl Stream {
 
     pub(super) fn signal(&self) -> Signal {
         self.copier.shard().signal
+    }
+
+    /// Whether it has not passed all frames that were stored before it began.
+    pub(super) fn has_earlier_frames(&self) -> bool {
+        self.position < self.began_at
     }
 
     /// Returns the waiting frames that have become overdue. Their traces must be kept before the next pass.

@@ -106,7 +106,11 @@ impl World {
                 return Err("stuck: spans stay undecided or unsent".into());
             }
             for number in 0..self.members.len() {
-                if self.members[number].process.is_none() && self.members[number].start_ms <= now_ms {
+                let Member { process, start_ms, starts, .. } = &self.members[number];
+                // A new member that cannot reach the cluster is never ready.
+                let is_apart = self.stores().next().is_none() || !self.shared.lock().cut_off.is_empty();
+                let must_wait = *starts == 0 && now_ms > READY_MS && is_apart;
+                if process.is_none() && *start_ms <= now_ms && !must_wait {
                     self.start(number).await;
                 }
             }
@@ -217,7 +221,6 @@ impl World {
                 self.end(number, kind == 2);
                 self.members[number].start_ms = self.now_ms() + lasts_ms;
             }
-            // A new member that cannot reach the cluster is never ready.
             3 if self.members.len() < MEMBERS_MAX && is_whole => self.join(),
             // A hand-over needs a network that mostly works.
             4 if self.shared.lock().loss <= 20 => self.leave(number, &running).await,
