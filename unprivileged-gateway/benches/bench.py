@@ -4,10 +4,10 @@
 The systems take turns in each round, so that other load on the machine affects all of them alike. CPU time is counted
 until the backlog is drained, and divided by the unique records at the sink, so a system cannot hide work by accepting
 faster than it delivers. BENCH_ALLOY, BENCH_OTELCOL, BENCH_OTELCOL_FILELOG, BENCH_OTELCOL_SYSLOG,
-BENCH_OTELCOL_SPANMETRICS, BENCH_OTELCOL_TAILSAMPLING,
-BENCH_OTELCOL_TRANSFORM, BENCH_ROTEL, BENCH_PROMETHEUS, BENCH_VMAGENT, BENCH_VLAGENT,
-BENCH_VICTORIALOGS and BENCH_RSYSLOG name the other programs, and BENCH_EARLIER another build of the gateway. On
-loopback, some of the receiver's work runs on the sender's core, which is the same for all systems.
+BENCH_OTELCOL_SPANMETRICS, BENCH_OTELCOL_TAILSAMPLING, BENCH_OTELCOL_TRANSFORM, BENCH_ROTEL, BENCH_PROMETHEUS,
+BENCH_VMAGENT, BENCH_VLAGENT, BENCH_VICTORIALOGS and BENCH_RSYSLOG name the other programs, and BENCH_EARLIER another
+build of the gateway. On loopback, some of the receiver's work runs on the sender's core, which is the same for all
+systems.
 """
 
 import json
@@ -26,6 +26,7 @@ from tempfile import TemporaryDirectory
 import cores
 import lanes
 import listeners
+import log_metrics
 import pod_files
 import prepared
 import records
@@ -47,8 +48,7 @@ from testkit.process import output
 DRIFT_MAX = 0.05
 FOREIGN_LOAD_MAX = 0.3
 LANES = [*lanes.LOADS, "kill", "backlog", "pod-logs", "records", "syslog", "push", "where", "spans", "ottl"]
-LANES += ["sampling"]
-LANES += ["cores", "stall", "small-disk", "parse", "scrape", "hop", "far", "search"]
+LANES += ["sampling", "log-metrics", "cores", "stall", "small-disk", "parse", "scrape", "hop", "far", "search"]
 
 
 class Bench:
@@ -155,6 +155,11 @@ class Bench:
                     for round, system in product(rounds, [*builds, self.ottl_collector]):
                         if system.binary:
                             self.once(lane, system, statements.measure, requests, round=round)
+            case "log-metrics":
+                requests = prepared.otlp(settings.records, log_metrics.request_fields)
+                with on_load_core():
+                    for round, stages in product(rounds, log_metrics.WORKS):
+                        self.once(stages.name, gateway, log_metrics.measure, stages, requests, round=round)
             case "cores":
                 requests = prepared.otlp(settings.records)
                 with on_load_core():

@@ -13,6 +13,7 @@ from pathlib import Path
 from shutil import which
 from statistics import median
 
+import log_metrics
 import sampling
 import spans
 from lanes import LOADS
@@ -65,6 +66,7 @@ ARRIVAL = {
 }
 LISTENERS = {"system": "{system}", "queue": "{durability}", **ARRIVAL, "bulkhead / system": "{ratio}"}
 WHERE = {"input": "{input}", "destination": "{work}", **ARRIVAL, "CPU relative to no `where`": "{ratio}"}
+LOG_METRICS = {"work": "{work}", **ARRIVAL, "CPU relative to forwarding only": "{ratio}"}
 SPANS = {
     "system": "{system}",
     "work": "{work}",
@@ -258,6 +260,8 @@ def markdown(info: Row, settings: Namespace, rows: list[Row], invalid: list[Row]
     lines += table(f"Span metrics, {spans.INPUT}", SPANS, work_rows(counted, [spans.PLAIN.name]))
     sampled = [row for work in sampling.WORKS for row in rows_of(work.name)]
     lines += table(f"Tail sampling, {spans.INPUT}", SAMPLING, work_rows(sampled, [sampling.PLAIN.name]))
+    measured = [row for work in log_metrics.WORKS for row in rows_of(work.name)]
+    lines += table("Metrics from logs", LOG_METRICS, work_rows(measured, [log_metrics.PLAIN.name]))
     by_cores = (row for row, _ in medians(rows_of("cores"), "system", "work", "cores"))
     lines += table("One core and two, with one sender", CORES, by_cores)
     for key, (title, columns) in SEARCH_TABLES.items():

@@ -7,6 +7,8 @@
 
 use crate::api_error::{ApiError, json};
 use crate::changes::changes;
+use crate::query_string::Query;
+use crate::usage::causes::effect;
 use crate::{AdminContext, App, blocking};
 use api::{DiffRequest, DiffResponse, DroppedShare, KeyChange, SampleRequest};
 use axum::extract::State;
@@ -21,6 +23,7 @@ use store::intake::IncomingFrame;
 use store::process::sample::{self, Sample};
 use store::{Store, frame_codec};
 use telemetry::source::Source;
+use view::usage::Change;
 
 /// How many of the newest bytes of each WAL the `process` stages are tried on.
 const SAMPLE_BYTES: usize = 4 << 20;
@@ -62,8 +65,14 @@ pub(super) async fn diff(State(app): State<Arc<App>>, body: axum::body::Bytes) -
     let candidate = serde_json::from_slice(&body)
         .map(Candidate)
         .map_err(|e| ApiError::bad(format!(r#"the request body must be {{"files": [[NAME, TEXT]]}}: {e}"#)))?;
-    let _permit = app.wal_searches.clone().acquire_owned().await;
-    blocking(move || Ok(json(StatusCode::OK, &preview(&app.parts, &candidate)?))).await?
+    let permit = app.wal_searches.clone().acquire_owned().await;
+    let own = app.clone();
+    let (mut response, change) = blocking(move || preview(&own.parts, &candidate)).await??;
+    drop(permit);
+    if let Some(change) = change {
+        response.effect = Some(effect(&app, &Query::default(), change).await?.0);
+    }
+    Ok(json(StatusCode::OK, &response))
 }
 
 pub(super) async fn sample(State(app): State<Arc<App>>, body: axum::body::Bytes) -> Result<Response, ApiError> {
@@ -88,7 +97,7 @@ fn invalid_config(why: impl ToString) -> ApiError {
     ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, why.to_string())
 }
 
-fn preview(parts: &AdminContext, candidate: &Candidate) -> Result<DiffResponse, ApiError> {
+fn preview(parts: &AdminContext, candidate: &Candidate) -> Result<(DiffResponse, Option<Change>), ApiError> {
     let (store, old) = parts.wal.store()?;
     let status = parts.reloads.status();
     let request = Request { overrides: status.overrides.clone(), ..Request::default() };
@@ -117,20 +126,31 @@ fn preview(parts: &AdminContext, candidate: &Candidate) -> Result<DiffResponse, 
     if old.process != new.process {
         drops.extend(dropped_records(&store, new)?);
     }
-    Ok(DiffResponse {
-        notes: changes
-            .iter()
-            .any(is_discovery)
-            .then(|| "targets of monitors, and of files and pods that are not discovered yet, are not predicted".into())
-            .into_iter()
-            .collect(),
+    let is_removed = |stage: &config::Stage| !new.process.contains(stage);
+    let sampling =
+        |config: &Config| config.send.otlp.values().filter_map(|to| to.tail_sampling.clone()).collect::<Vec<_>>();
+    let notes = [
+        (
+            changes.iter().any(is_discovery),
+            "targets of monitors, and of files and pods that are not discovered yet, are not predicted",
+        ),
+        (
+            old.process.iter().any(is_removed),
+            "what a removed or changed stage has dropped is not stored, so its return is not predicted",
+        ),
+        (sampling(&old) != sampling(new), "tail sampling is not predicted here; use `gateway sampling`"),
+    ];
+    let response = DiffResponse {
+        notes: notes.into_iter().filter(|(applies, _)| *applies).map(|(_, note)| note.to_owned()).collect(),
+        effect: None,
         changes,
         is_same: *old == *new,
         needs_restart: needs_restart.into_iter().map(Into::into).collect(),
         targets_won: only_in(&urls(&after), &before),
         targets_lost: only_in(&before, &urls(&after)),
         drops,
-    })
+    };
+    Ok((response, Change::between(&old, new)))
 }
 
 /// Estimates the memory of a preview. It lists every default of a job or destination, compiles every rule, and gives

@@ -105,8 +105,8 @@ async fn complete(app: &App, query: &Query, deadline: Instant) -> Result<Release
     }
     if response.destinations.is_empty() && !response.is_running && failure(&response).is_none() {
         let what = match query.text("destination") {
-            "" => "no destination has `release_ignores` or `tail_sampling`".to_owned(),
-            name => format!("no destination named {name} has `release_ignores`"),
+            "" => "no destination has `hold_back`, `release_ignores` or `tail_sampling`".to_owned(),
+            name => format!("no destination named {name} has `hold_back` or `release_ignores`"),
         };
         let help = "list the fields of its `where` that a release overrides, as in `release_ignores: [ level ]`";
         return Err(ApiError::new(StatusCode::CONFLICT, format!("{what}, so nothing can be released; {help}")));

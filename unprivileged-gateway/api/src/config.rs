@@ -119,6 +119,8 @@ deserializable!(
         /// The URL and job of each target that would be removed.
         pub targets_lost: Vec<String>,
         pub drops: Vec<DroppedShare>,
+        /// What the changed stages and destinations would have done to the stored records of the last hour.
+        pub effect: Option<crate::RuleEffect>,
         pub notes: Vec<String>,
     }
 

@@ -42,11 +42,12 @@ mod services;
 mod status;
 mod targets;
 mod traces;
+mod usage;
 mod wal;
 
 pub use {
     changes::*, cluster::*, config::*, logs::*, metrics::*, probe::*, profiles::*, quarantine::*, release::*,
-    sampling::*, search::*, services::*, status::*, targets::*, traces::*, wal::*,
+    sampling::*, search::*, services::*, status::*, targets::*, traces::*, usage::*, wal::*,
 };
 
 deserializable!(

@@ -174,7 +174,7 @@ impl JsonSchema for Bound {
 }
 
 impl Bound {
-    fn into_text(self) -> String {
+    pub(crate) fn into_text(self) -> String {
         match self {
             Bound::Number(number) => number.to_string(),
             Bound::Text(text) => text,

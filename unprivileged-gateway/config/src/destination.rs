@@ -6,7 +6,7 @@
 use crate::credential::{Credential, CredentialKeys};
 use crate::secret::{SecretSource, SourceForm};
 use crate::unit::{self, DurationText, SizeText};
-use crate::{ClientTls, Conditions, Route, Tenant};
+use crate::{ClientTls, Conditions, HoldBack, Repeats, Route, Tenant};
 use model::signal::Signal;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -232,9 +232,15 @@ pub struct Common {
     #[serde(default, rename = "where", skip_serializing_if = "Conditions::is_empty")]
     pub selector: Conditions,
     /// The fields of `where` whose conditions `gateway release` overrides, such as `level` or `trace_percent`. The
-    /// other conditions always apply. If not set, a release sends nothing to this destination.
+    /// other conditions always apply. If not set, a release sends only what `hold_back` selects.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub release_ignores: Vec<String>,
+    /// Rules for the records that the destination gets only from `gateway release`, by name (docs/debug-data.md).
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub hold_back: BTreeMap<String, HoldBack>,
+    /// Send the first of equal log records, and then only their number (docs/cost.md#repeats).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub repeats: Option<Repeats>,
     /// A destination with `tail_sampling`, as `otlp/NAME`. The log lines of the traces that it keeps are released to
     /// this destination, as far as `release_ignores` allows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -307,6 +313,8 @@ impl Default for Common {
         Common {
             selector: Conditions::default(),
             release_ignores: Vec::new(),
+            hold_back: BTreeMap::new(),
+            repeats: None,
             follow_traces: None,
             tls: None,
             route: Route::default(),

@@ -160,9 +160,14 @@ impl<'a> DestinationRef<'a> {
     }
 
     pub fn routing(self) -> Routing {
-        let Common { selector, release_ignores, .. } = self.common();
-        let mut routing =
-            Routing { selector: selector.clone(), release_ignores: release_ignores.clone(), ..Routing::default() };
+        let common = self.common();
+        let mut routing = Routing {
+            selector: common.selector.clone(),
+            release_ignores: common.release_ignores.clone(),
+            hold_back: common.hold_back.clone(),
+            repeats: common.repeats.clone(),
+            ..Routing::default()
+        };
         if let Some(TenantChoice { rules, from, default, patience: _ }) = self.tenant_choice().cloned() {
             routing = Routing { rules, from, default, ..routing };
         }

@@ -2,6 +2,7 @@
 //!
 //! Limitation: QUIC uses UDP, so a network that allows only TCP needs `send.otlp` instead.
 
+use crate::HoldBack;
 use crate::destination::{Common, DestinationTls, OnQuarantineFull, OnRemove, StartAt};
 use crate::server::ServerTls;
 use crate::unit::{self, AddressText, DurationText};
@@ -9,6 +10,7 @@ use crate::{ClientTls, Conditions};
 use model::signal::Signal;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
@@ -86,9 +88,12 @@ struct EdgeForm {
     #[serde(default, rename = "where", skip_serializing_if = "Conditions::is_empty")]
     selector: Conditions,
     /// The fields of `where` whose conditions `gateway release` overrides, such as `level` or `trace_percent`. The
-    /// other conditions always apply. If not set, a release sends nothing to this destination.
+    /// other conditions always apply. If not set, a release sends only what `hold_back` selects.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     release_ignores: Vec<String>,
+    /// Rules for the records that the destination gets only from `gateway release`, by name (docs/debug-data.md).
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    hold_back: BTreeMap<String, HoldBack>,
     /// The congestion control algorithm. `cubic` slows down when packets are lost. `bbr` measures the available
     /// bandwidth, and is faster on long, lossy links but can starve other traffic.
     #[serde(default)]
@@ -139,10 +144,11 @@ fn yes() -> bool {
 impl std::convert::From<EdgeForm> for EdgeDestination {
     fn from(form: EdgeForm) -> EdgeDestination {
         let EdgeForm { endpoint, signals, selector, congestion, tls, from, was, intake, on_remove, .. } = form;
-        let EdgeForm { release_ignores, max_age, on_quarantine_full, allow_queries, .. } = form;
+        let EdgeForm { release_ignores, hold_back, max_age, on_quarantine_full, allow_queries, .. } = form;
         let common = Common {
             selector,
             release_ignores,
+            hold_back,
             tls: Some(DestinationTls::On(tls.clone())),
             from,
             was,
@@ -159,13 +165,24 @@ impl std::convert::From<EdgeForm> for EdgeDestination {
 impl std::convert::From<EdgeDestination> for EdgeForm {
     fn from(edge: EdgeDestination) -> EdgeForm {
         let EdgeDestination { endpoint, signals, congestion, tls, allow_queries, common } = edge;
-        let Common { selector, release_ignores, from, was, intake, on_remove, max_age, on_quarantine_full, .. } =
-            common;
+        let Common {
+            selector,
+            release_ignores,
+            hold_back,
+            from,
+            was,
+            intake,
+            on_remove,
+            max_age,
+            on_quarantine_full,
+            ..
+        } = common;
         EdgeForm {
             endpoint,
             signals,
             selector,
             release_ignores,
+            hold_back,
             congestion,
             tls,
             allow_queries,

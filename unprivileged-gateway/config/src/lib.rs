@@ -12,6 +12,7 @@ mod cluster;
 mod conditions;
 mod connection;
 mod credential;
+mod derived_stages;
 pub mod destination;
 mod destination_kind;
 mod edge;
@@ -62,6 +63,7 @@ pub mod text_file;
 mod translation;
 pub mod unit;
 mod url_mask;
+mod usage;
 mod validate;
 mod yaml_tree;
 
@@ -70,6 +72,7 @@ pub use cluster::{Advertise, CLUSTER_PORT, Cluster, HAND_OVER_PORT, Seed, SeedKi
 pub use conditions::{Condition, Conditions};
 pub use connection::{ClientTls, IpFamily, ProxyChoice, Route, TlsVersion, split_dns_target};
 pub use credential::{Credential, CredentialSecret};
+pub use derived_stages::{StageMetric, StageSum};
 pub use destination::{
     Common, Compression, DestinationTls, LineFormat, Loki, LokiLimits, OnQuarantineFull, OnRemove, OtlpDestination,
     OtlpLimits, Protocol, Pyroscope, PyroscopeLimits, StartAt, served_signals,
@@ -104,7 +107,7 @@ pub use known_secrets::PARAMETER_LABEL_PREFIX;
 pub use oauth2::OAuth2;
 pub use relabel::{Relabel, RelabelAction, read_rules};
 pub use remote_write::{RemoteWrite, RemoteWriteLimits};
-pub use routing::{Routing, Tenant, TenantChoice, route_of};
+pub use routing::{HoldBack, Repeats, Routing, Tenant, TenantChoice};
 pub use schema::published as schema;
 pub use scrape::{
     FileSdJob, HTTP_SD_REFRESH, HttpSdJob, HttpSdRequest, PageFormat, SCRAPE_INTERVAL, SCRAPE_TIMEOUT, Scheme,
@@ -120,6 +123,7 @@ pub use span_metrics::{DerivedSeries, ServiceGraph, SpanMetrics};
 pub use syslog::{SyslogAuth, SyslogReceiver};
 pub use translation::OtlpTranslation;
 pub use url_mask::mask_url;
+pub use usage::{Prices, Usage};
 
 use model::signal::Signal;
 pub use parse::local_zone;
@@ -167,7 +171,7 @@ pub struct Config {
     /// The profiles that this node collects.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub profiles: Option<Profiles>,
-    /// Settings of the usage table, which lists the largest senders.
+    /// The prices with which the Usage page estimates costs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub usage: Option<Usage>,
     /// The stages that are applied to records, in order, before they are stored. If not set, records are stored
@@ -475,14 +479,4 @@ impl Default for LocalView {
     fn default() -> LocalView {
         LocalView { max: 64 << 20, window: Duration::from_secs(900) }
     }
-}
-
-/// Settings of the usage table, which lists the largest senders.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct Usage {
-    /// The price of 10^9 bytes, in any currency. The usage table then shows what each sender costs over 30 days at its
-    /// current rate.
-    #[schemars(range(min = 0))]
-    pub price_per_gb: f64,
 }

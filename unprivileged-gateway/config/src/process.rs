@@ -1,7 +1,7 @@
 //! The settings of the stages of `process`; `process` applies them.
 
 use crate::unit::{self, FreeText, SizeText};
-use crate::{Conditions, Parse, Relabel};
+use crate::{Conditions, Parse, Relabel, StageMetric, StageSum};
 use process::{Action, Hasher, Level, Pairs, QuotaSettings, Replacement, Secret, StageSignal};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -17,7 +17,7 @@ pub(crate) const WITH: &str = "with";
 pub(crate) const KEY_FILE: &str = "key_file";
 
 /// A stage that is applied to records before they are stored. It has exactly one action: `parse`, `drop`, `redact`,
-/// `transform`, `set`, `delete`, `rename`, `relabel`, `sample` or `quota`.
+/// `transform`, `set`, `delete`, `rename`, `relabel`, `sample`, `quota`, `metric` or `sum`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Stage {
@@ -70,6 +70,12 @@ pub struct Stage {
     /// Limit the bytes per second of each namespace, service or tenant.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quota: Option<Quota>,
+    /// Count the log records or spans in a metric, or measure one of their fields (docs/metrics-from-logs.md).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub metric: Option<StageMetric>,
+    /// Replace series with their sums (docs/summing-series.md). Such a stage runs after those of other kinds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sum: Option<StageSum>,
 }
 
 /// A limit for the bytes per second that each sender may store on this gateway.
@@ -194,6 +200,10 @@ pub enum Records {
 }
 
 impl Records {
+    pub fn signal(self) -> model::signal::Signal {
+        self.stage_signal().signal()
+    }
+
     fn stage_signal(self) -> StageSignal {
         match self {
             Records::Logs => StageSignal::Logs,
@@ -221,6 +231,8 @@ impl Stage {
             ("relabel", self.relabel.is_some()),
             ("sample", self.sample.is_some()),
             ("quota", self.quota.is_some()),
+            ("metric", self.metric.is_some()),
+            ("sum", self.sum.is_some()),
         ];
         given.into_iter().filter(|(_, given)| *given).map(|(key, _)| key).collect()
     }
@@ -315,6 +327,10 @@ impl Stage {
             let burst_bytes = burst.unwrap_or(rate.saturating_mul(10));
             let refuses = above == AboveQuota::Refuse;
             Action::Quota(QuotaSettings { per, bytes_per_s: rate, burst_bytes, refuses })
+        } else if let Some(metric) = &self.metric {
+            Action::Metric(metric.of_stage())
+        } else if let Some(sum) = &self.sum {
+            Action::Sum(sum.of_stage())
         } else {
             Action::Sample(share(self.sample.as_ref()?).unwrap_or(f64::NAN))
         };
@@ -328,7 +344,7 @@ impl Stage {
 }
 
 /// Parses a percentage such as `10%` into a fraction.
-fn share(text: &str) -> Option<f64> {
+pub(crate) fn share(text: &str) -> Option<f64> {
     let number = text.strip_suffix('%')?;
     let plain =
         number.starts_with(|c: char| c.is_ascii_digit()) && number.chars().all(|c| c.is_ascii_digit() || c == '.');

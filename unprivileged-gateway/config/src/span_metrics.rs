@@ -165,7 +165,9 @@ impl DerivedSeries {
         spans::SeriesSettings {
             instance: instance.to_owned(),
             histogram: match self.histogram {
-                HistogramKind::Explicit => spans::Histogram::Explicit(self.buckets.iter().map(nanoseconds).collect()),
+                HistogramKind::Explicit => {
+                    spans::Histogram::Explicit(self.buckets.iter().map(|bound| nanoseconds(bound) as f64).collect())
+                }
                 HistogramKind::Exponential => spans::Histogram::Exponential(self.max_buckets as usize),
                 HistogramKind::None => spans::Histogram::Off,
             },
@@ -179,7 +181,7 @@ impl DerivedSeries {
 
 impl Config {
     /// Returns the attributes by which destinations choose the tenants of metrics, except those that every series has.
-    fn tenant_attributes(&self) -> Vec<String> {
+    pub(crate) fn tenant_attributes(&self) -> Vec<String> {
         let of_metrics = self.send.all().filter(|(_, to)| to.signals().contains(&Signal::Metrics));
         let routes = of_metrics.filter_map(|(_, to)| Route::new(&to.routing().route()?, Signal::Metrics).ok());
         let mut keys: BTreeSet<String> = routes.flat_map(|route| route.tenant_keys()).collect();

@@ -10,8 +10,9 @@ use crate::sender::Sender;
 use crate::settings::DeliverySettings;
 use crate::transport::Transport;
 use component::{Component, PrepareError, Prepared, Role, Task};
-use config::{Config, DestinationRef};
+use config::{Config, DestinationRef, Routing};
 use metrics::remote_write;
+use model::signal::Signal;
 use net::client_tls::quic_config;
 use net::http::SetupError;
 use std::path::PathBuf;
@@ -19,6 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use store::budget::Budget;
 use store::reader::progress::{Generation, Progress, ProgressFiles, read_old};
+use store::reader::repeats::Repeats;
 use store::reader::router::Router;
 use store::reader::stall::StallWatch;
 use store::{SignalLog, Store};
@@ -97,6 +99,20 @@ impl DeliverySettings {
         }))
     }
 
+    /// Notes the rules of this run in the progress, so that the next one can finish its open window.
+    fn repeats(&self, shard: &SignalLog, files: &ProgressFiles, progress: &mut Progress) -> Option<Repeats> {
+        let cursor = shard.log.cursor(self.id()).filter(|_| shard.signal == Signal::Logs)?;
+        let read_upto = progress.generations.iter().map(|it| it.upto).fold(cursor.sent_upto, u64::max);
+        let rules = progress.repeats.clone().followed_by(&self.to().routing(), cursor.seq, read_upto);
+        if std::mem::replace(&mut progress.repeats, rules) != progress.repeats
+            && let Err(error) = files.write(progress)
+        {
+            tracing::debug!(destination = %self.id(), %error, "failed to save the progress");
+        }
+        // The configuration's check has compiled the same conditions.
+        Repeats::new(self.id(), &progress.repeats, &self.files).ok()?
+    }
+
     /// Returns `None` if the destination is not registered in the WAL.
     fn new_loop(
         &self,
@@ -114,6 +130,10 @@ impl DeliverySettings {
         if progress == Progress::default() && to.tenant_choice().is_some() {
             progress.generations.extend(read_old(store, &shard.log, id, &rules));
         }
+        let repeats = self.repeats(shard, &files, &mut progress);
+        // Only a router takes the frames that merging makes.
+        let merging = Routing { repeats: repeats.as_ref().map(|_| Default::default()), ..Routing::default() };
+        let router = checked.router.or_else(|| Router::new(id, &merging, &self.files, shard.signal).ok()?);
         let requests = if let DestinationRef::RemoteWrite(to) = to { Some(to.limits.requests) } else { None };
         let roster = Roster {
             encodings: Encodings::new(self, checked.series, store, shard, files.handed_over_upto())?,
@@ -131,7 +151,8 @@ impl DeliverySettings {
             rounds: shard.committer.rounds(),
             sender: Arc::new(checked.sender),
             recipient: self.recipient.clone(),
-            router: checked.router.map(Arc::new),
+            router: router.map(Arc::new),
+            repeats: repeats.map(Arc::new),
             ledger: shard.ledger(id)?,
             on_quarantine_full: to.common().on_quarantine_full,
             stop,

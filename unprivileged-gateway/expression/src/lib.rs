@@ -28,7 +28,7 @@ pub use fault::Fault;
 pub use field::{Field, Level};
 pub use record::name::{ATTRIBUTE_PREFIX, Layer, Name, SHORT_NAMES, ShortName};
 pub use record::{Draft, Record, TextVisitor, any_text};
-pub use text_test::{Comparison, FieldTest};
+pub use text_test::{Comparison, FieldTest, Quantity};
 pub use tree::reads::Reads;
 pub use tree::{Condition, Statement, functions};
 pub use types::Type;

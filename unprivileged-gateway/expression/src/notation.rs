@@ -408,7 +408,7 @@ fn why_never_within(name: &Name, bounds: &[(Comparison, Quantity)]) -> Option<(&
 fn has_signal(source: &str, signal: Signal) -> bool {
     match source {
         "otlp" => true,
-        "remote_write" | "scrape" | "span_metrics" => signal == Signal::Metrics,
+        "remote_write" | "scrape" | "span_metrics" | "process" => signal == Signal::Metrics,
         "probe" | "pull" => signal == Signal::Profiles,
         _ => signal == Signal::Logs,
     }

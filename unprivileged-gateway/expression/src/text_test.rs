@@ -38,9 +38,9 @@ pub(crate) enum TextTest {
 
 /// A number, or a duration in seconds. The two are never compared with each other.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Quantity {
-    pub(crate) value: f64,
-    pub(crate) is_duration: bool,
+pub struct Quantity {
+    pub value: f64,
+    pub is_duration: bool,
 }
 
 /// Durations as Go writes them, with their lengths in nanoseconds. A unit comes before those that it begins with.
@@ -72,11 +72,23 @@ pub(crate) fn duration_ns(mut rest: &str) -> Option<i64> {
 
 impl Quantity {
     /// Reads `500`, `-0.5`, `1e3` or a duration.
-    pub(crate) fn read(text: &str) -> Option<Quantity> {
+    pub fn read(text: &str) -> Option<Quantity> {
         match text.trim().parse::<f64>() {
             Ok(value) => value.is_finite().then_some(Quantity { value, is_duration: false }),
             Err(_) => Some(Quantity { value: duration_ns(text.trim())? as f64 / 1e9, is_duration: true }),
         }
+    }
+
+    /// Returns `None` if a value is neither a number nor a duration, nor the text of one.
+    #[inline]
+    pub fn of<'a>(value: Value<'a>, arena: &'a Arena) -> Result<Option<Quantity>, Fault> {
+        let number = |value, is_duration| Some(Quantity { value, is_duration });
+        Ok(match value {
+            Value::Int(value) => number(value as f64, false),
+            Value::Double(value) if value.is_finite() => number(value, false),
+            Value::Duration(ns) => number(ns as f64 / 1e9, true),
+            _ => str::from_utf8(value.to_text(arena)?).ok().and_then(Quantity::read),
+        })
     }
 }
 
@@ -96,7 +108,6 @@ impl Comparison {
 impl TextTest {
     #[inline]
     pub(crate) fn holds<'a>(&self, value: Value<'a>, arena: &'a Arena) -> Result<bool, Fault> {
-        let number = |value, is_duration| Some(Quantity { value, is_duration });
         Ok(match self {
             TextTest::Within(search) => search.is_match(value.to_text(arena)?),
             TextTest::Whole(pattern) => pattern.is_match(&String::from_utf8_lossy(value.to_text(arena)?)),
@@ -105,13 +116,7 @@ impl TextTest {
                 words.iter().any(|word| word.as_bytes() == text)
             }
             TextTest::Compare(comparison, bound) => {
-                let found = match value {
-                    Value::Int(value) => number(value as f64, false),
-                    Value::Double(value) if value.is_finite() => number(value, false),
-                    Value::Duration(ns) => number(ns as f64 / 1e9, true),
-                    _ => str::from_utf8(value.to_text(arena)?).ok().and_then(Quantity::read),
-                };
-                found.is_some_and(|found| comparison.holds(found, *bound))
+                Quantity::of(value, arena)?.is_some_and(|found| comparison.holds(found, *bound))
             }
         })
     }

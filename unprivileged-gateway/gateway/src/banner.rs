@@ -29,7 +29,8 @@ pub(crate) fn banner(loaded: &Loaded, store: &Store, url: &str, listeners: &[End
     }
     let expected =
         [Signal::Logs, Signal::Traces].into_iter().chain(listener_of(Source::RemoteWrite).map(|_| Signal::Metrics));
-    let unserved: Vec<&str> = expected.filter(|s| store.log(*s).is_none()).map(Signal::name).collect();
+    let unserved: Vec<&str> =
+        expected.filter(|it| store.log(*it).is_none() && !store.is_measured(*it)).map(Signal::name).collect();
     if !unserved.is_empty() {
         println!("  disabled    {}: no destination is configured and local_view is off", unserved.join(", "));
     }

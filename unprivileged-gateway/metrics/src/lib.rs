@@ -2,13 +2,15 @@
 //! The codecs of metrics, without sockets, clocks, disks or tasks.
 //!
 //! [`series`] is the stored form of samples. [`scrape`] writes it from an [`exposition`] and applies [`relabel`], and
-//! [`remote_write`] reads and writes the protocol. [`translate`] converts between OTLP metrics and series, and
-//! [`spans`] derives metrics from traces.
+//! [`remote_write`] reads and writes the protocol. [`translate`] converts between OTLP metrics and series.
+//! [`spans`] derives metrics from traces on the engine of [`derived`], and [`sum`] adds up series.
 
+pub mod derived;
 pub mod exposition;
 pub mod relabel;
 pub mod remote_write;
 pub mod scrape;
 pub mod series;
 pub mod spans;
+pub mod sum;
 pub mod translate;

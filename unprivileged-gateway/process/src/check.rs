@@ -27,6 +27,7 @@ pub(crate) fn matched_fields(stages: &[Stage]) -> Vec<String> {
             Action::Drop(selector) => names.extend(selector.fields().map(|(_, name)| name)),
             Action::Parse(settings) => names.extend(settings.source.as_deref()),
             Action::Quota(settings) => names.extend(settings.per.as_deref()),
+            Action::Metric(settings) => names.extend(settings.dimensions.iter().chain(&settings.value).map(|it| &**it)),
             Action::Redact(..) => names.push(ORIGINAL_LINE),
             _ => {}
         }

@@ -10,7 +10,10 @@ pub(crate) fn compile(stages: &[Stage], options: CompileOptions<'_>) -> (Vec<Rul
     let mut budget = Budget::default();
     let mut rules: Vec<Rule> = Vec::new();
     let mut parsers = Vec::new();
-    for (at, stage) in stages.iter().enumerate() {
+    // A sum passes no stage, so its inputs have to pass all others first.
+    let (sums, others): (Vec<_>, Vec<_>) =
+        stages.iter().enumerate().partition(|(_, stage)| matches!(stage.action, Action::Sum(_)));
+    for (at, stage) in others.into_iter().chain(sums) {
         let mut findings = Vec::new();
         let mut check = StageValidator::new(stages, at, &parsers, options.sources, &mut findings, &mut budget);
         let compiled = kinds::compile(&stage.action, options, &mut check);

@@ -32,15 +32,18 @@ pub mod sampling;
 mod secrets;
 pub mod series;
 pub mod source_labels;
+pub mod stored;
 pub mod stream;
 mod tally;
 
 pub use check::StageFinding;
 pub use expression::notation::{Finding, Selector, Severity};
-pub use expression::{Comparison, FieldTest, Level};
+pub use expression::{Comparison, FieldTest, Level, Quantity};
 pub use forms::{FrameFields, service_labels};
+pub use kinds::metric::MetricSettings;
 pub use kinds::quota::QuotaSettings;
 pub use kinds::redact::{Hasher, Replacement, Secret};
+pub use kinds::sum::{Overflow, SumSettings};
 pub use kinds::transform::StatementGroup;
 pub use label_values::LABEL_VALUES_MAX;
 pub use secrets::detectors::DETECTORS;
@@ -134,7 +137,7 @@ impl Stage {
     pub fn without_drops(&self) -> Option<Stage> {
         use metrics::relabel::Action::{Drop, DropEqual, Keep, KeepEqual};
         let action = match &self.action {
-            Action::Drop(_) | Action::Sample(_) | Action::Quota(_) => return None,
+            Action::Drop(_) | Action::Sample(_) | Action::Quota(_) | Action::Metric(_) | Action::Sum(_) => return None,
             Action::Relabel(rules) => {
                 let edits = rules.iter().filter(|rule| !matches!(rule.action, Keep | Drop | KeepEqual | DropEqual));
                 Action::Relabel(Some(edits.cloned().collect::<Vec<_>>()).filter(|edits| !edits.is_empty())?)
@@ -167,6 +170,10 @@ pub enum Action {
     Sample(f64),
     /// Limits the bytes per second of each sender.
     Quota(QuotaSettings),
+    /// Counts or measures the records.
+    Metric(MetricSettings),
+    /// Replaces series with their sums.
+    Sum(SumSettings),
 }
 
 impl Action {
@@ -183,6 +190,8 @@ impl Action {
             Action::Relabel(_) => "relabel",
             Action::Sample(_) => "sample",
             Action::Quota(_) => "quota",
+            Action::Metric(_) => "metric",
+            Action::Sum(_) => "sum",
         }
     }
 }
@@ -283,6 +292,11 @@ impl StagePipeline {
     /// Whether any stage applies to this signal.
     pub fn is_for(&self, signal: StageSignal) -> bool {
         self.rules_of(signal).next().is_some()
+    }
+
+    /// Returns the metrics that have exceeded the `max_series` of a stage `sum`.
+    pub fn overflows(&self) -> Vec<Overflow> {
+        self.rules.iter().flat_map(|rule| rule.kind.overflows(&rule.name)).collect()
     }
 
     pub fn rules(&self) -> &[Rule] {

@@ -33,12 +33,23 @@ const INVALID_BYTES_MAX: usize = 200;
 pub struct RouteSettings {
     /// The conditions that a wanted record meets.
     pub selector: Selector,
+    /// The rules for the records that are not wanted although they meet them.
+    pub held_back: Vec<HeldBack>,
     /// Conditions with the tenant that they choose. They are tried first.
     pub tenant_rules: Vec<(Selector, String)>,
     /// The fields whose first value that is not empty is the tenant.
     pub tenant_fields: Vec<String>,
     /// The tenant of all other records. It is empty if the destination does not choose tenants.
     pub default_tenant: String,
+}
+
+/// One rule of `hold_back`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HeldBack {
+    pub signal: Signal,
+    pub selector: Selector,
+    /// The millionths of the selected records that are sent all the same.
+    pub sent_millionths: u32,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -118,6 +129,15 @@ pub fn applies_to(signal: Signal, selector: &Selector) -> bool {
     !route.selector.selects_all() || !findings.is_empty()
 }
 
+impl HeldBack {
+    fn compile(&self, compiler: &mut Compiler<'_>) -> Option<Condition> {
+        let selected = compiler.condition(&self.selector)?;
+        let percent = f64::from(self.sent_millionths) / 10_000.0;
+        let outside = (self.sent_millionths > 0).then(|| Condition::is_outside_sample(self.signal, percent));
+        Some(Condition::all([selected].into_iter().chain(outside).collect()))
+    }
+}
+
 impl Route {
     /// Compiles the settings, or returns all their errors.
     pub fn new(settings: &RouteSettings, signal: Signal) -> Result<Route, Vec<Finding>> {
@@ -136,7 +156,13 @@ impl Route {
         let budget = &mut Budget::default();
         let mut compiler =
             Compiler { signal, place: Place::Destination, context: None, sources, budget, findings: &mut findings };
-        let selector = compiler.condition(&settings.selector).unwrap_or_default();
+        let mut selector = compiler.condition(&settings.selector).unwrap_or_default();
+        compiler.place = Place::Stage;
+        let rules = settings.held_back.iter().filter(|rule| rule.signal == signal);
+        let held_back: Vec<Condition> = rules.filter_map(|rule| rule.compile(&mut compiler)).collect();
+        if !held_back.is_empty() {
+            selector = Condition::all(vec![selector, Condition::any(held_back).negated()]);
+        }
         compiler.place = Place::TenantRule;
         let rules = settings.tenant_rules.iter();
         let tenant_rules: Vec<_> =
@@ -184,7 +210,7 @@ impl Route {
 
     /// A record of a request that was sent before keeps its tenant where the request does not show enough.
     pub(crate) fn target(&self, frame: FrameFields<'_>, record: &dyn Record) -> Target {
-        if self.selector.holds(record) == Ok(false) {
+        if !self.wants(record) {
             return Target::Unwanted;
         }
         let earlier = frame.sent_as.filter(|name| !name.is_empty() && !self.default_tenant.is_empty());
@@ -218,6 +244,19 @@ impl Route {
             }
         }
         Some(Target::Tenant(self.default_tenant.clone()))
+    }
+
+    /// Returns the tenant of a record that the destination wants.
+    pub fn wanted_by(&self, record: &dyn Record) -> Option<String> {
+        match self.wants(record).then(|| self.tenant(record, false))?? {
+            Target::Tenant(name) | Target::InvalidTenant(name) | Target::ExcessTenant(name) => Some(name),
+            Target::Unwanted => None,
+        }
+    }
+
+    /// Whether the destination wants a record, for any tenant.
+    pub fn wants(&self, record: &dyn Record) -> bool {
+        self.selector.holds(record) != Ok(false)
     }
 
     /// Returns the target of all records of a frame, if it does not depend on them.

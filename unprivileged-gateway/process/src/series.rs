@@ -35,6 +35,9 @@ impl StagePipeline {
         let mut arena = Arena::default();
         let source = intake_meta.source_name(FrameKind::Series);
         let frame = FrameFields::of(&source, intake_meta);
+        for rule in self.rules_of(StageSignal::Metrics) {
+            rule.kind.describe(request);
+        }
         let mut kept = false;
         let mut written = 0;
         let body = edit(request, |number, series| {
@@ -120,7 +123,7 @@ pub(crate) struct SeriesDraft<'s> {
     /// The `TimeSeries` as it was received, and with the changes to anything but its labels.
     pub(crate) received: &'s [u8],
     edited: &'s mut Option<Vec<u8>>,
-    frame: FrameFields<'s>,
+    pub(crate) frame: FrameFields<'s>,
 }
 
 impl SeriesDraft<'_> {

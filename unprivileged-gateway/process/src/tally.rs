@@ -4,6 +4,8 @@ use crate::effect::Effect;
 use crate::{ErrorMode, Rule};
 use expression::{Condition, Record};
 use logs::parse::Failure;
+use metrics::derived::Measurements;
+use metrics::sum::Part;
 use model::envelope::IntakeMetadata;
 use std::fmt::Display;
 use std::sync::Arc;
@@ -15,7 +17,7 @@ const VALUE_BYTES_MAX: usize = 128;
 /// The maximum number of steps that one tally keeps.
 const STEPS_MAX: usize = 1_000;
 
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Tally {
     /// The number of records that each stage dropped.
     pub dropped: Vec<(Arc<str>, u32)>,
@@ -26,6 +28,11 @@ pub struct Tally {
     /// The first failure of a rule whose mode is [`ErrorMode::Propagate`].
     pub propagated: Option<String>,
     pub steps: Vec<Step>,
+    /// The values of each stage `metric`.
+    pub measured: Vec<(Arc<str>, Measurements)>,
+    /// The samples that the stages `sum` have taken, and their size.
+    pub summed: Vec<Part>,
+    pub(crate) summed_bytes: usize,
     /// The quotas that refuse senders, and that some record was within.
     admitted: Vec<Arc<str>>,
     /// The receive time of the records in Unix nanoseconds.
@@ -199,6 +206,16 @@ impl RuleTally<'_> {
     pub(crate) fn fail_to_parse(&mut self, failure: Failure) {
         self.all.fail(&self.rule.name, failure);
         self.fail("parse", &failure.text());
+    }
+
+    #[inline]
+    pub(crate) fn measure(&mut self, key: &[u8], value: f64) {
+        let Tally { measured, now, .. } = &mut *self.all;
+        let at = measured.iter().position(|(name, _)| Arc::ptr_eq(name, &self.rule.name)).unwrap_or_else(|| {
+            measured.push((self.rule.name.clone(), Measurements::default()));
+            measured.len() - 1
+        });
+        measured[at].1.add(key, value, *now);
     }
 
     pub(crate) fn add_step(&mut self, step: Step) {

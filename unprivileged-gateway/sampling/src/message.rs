@@ -40,6 +40,9 @@ pub struct Message {
     /// It is present in a last message to a member.
     #[prost(message, optional, tag = "10")]
     pub applied: Option<Applied>,
+    /// In a last message: the sender's time up to which it has decided without each member, which it cannot tell them.
+    #[prost(btree_map = "string, uint64", tag = "11")]
+    pub missed_ms: BTreeMap<String, u64>,
 }
 
 /// The decisions that a member has applied to the records that it has passed. Its successor need not copy those again.

@@ -303,6 +303,14 @@ impl Node {
         }
         if message.is_last {
             self.roll.part(&message.sender, message.life);
+            for (name, missed_ms) in &message.missed_ms {
+                let missed_ms = missed_ms.saturating_add_signed(offset_ms);
+                if *name == self.name {
+                    self.missed_ms = self.missed_ms.max(missed_ms);
+                } else {
+                    self.roll.inherit(name, missed_ms, now_ms);
+                }
+            }
             // Its successor reports the same spans, so nothing is decided until the view has changed.
             if let Some(link) = self.links.get_mut(&message.sender) {
                 link.received = None;

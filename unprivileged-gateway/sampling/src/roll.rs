@@ -18,7 +18,8 @@ const LAST_SPANS_MS: u64 = 10_000;
 #[serde(default)]
 pub struct Roll {
     members: BTreeMap<String, Member>,
-    /// Whether this member has said that it stops, and not all others have heard of it since. They do not count it meanwhile.
+    /// Whether this member has said that it stops, and not all others have heard of it since. They do not count it
+    /// meanwhile.
     has_stopped: bool,
     /// The time up to which this member has decided.
     #[serde(skip)]
@@ -157,6 +158,27 @@ impl Roll {
         for member in self.members.values_mut().filter(|member| member.is_absent) {
             member.missed_ms = until_ms;
         }
+    }
+
+    /// Returns the time up to which traces were decided without each member that has been absent.
+    pub fn missed_by_name(&self) -> BTreeMap<String, u64> {
+        let missed = self.members.iter().filter(|(_, member)| member.missed_ms > 0);
+        missed.map(|(name, member)| (name.clone(), member.missed_ms)).collect()
+    }
+
+    /// Takes over the note of a member that stops. An unknown member does not take part until it responds.
+    pub(crate) fn inherit(&mut self, name: &str, missed_ms: u64, now_ms: u64) {
+        let unknown = Member {
+            since_ms: now_ms,
+            heard_ms: missed_ms,
+            absent_from_ms: missed_ms,
+            has_stopped: true,
+            is_absent: true,
+            missed_ms: self.decided_ms,
+            ..Member::default()
+        };
+        let member = self.members.entry(name.to_owned()).or_insert(unknown);
+        member.missed_ms = member.missed_ms.max(missed_ms);
     }
 
     pub(crate) fn missed_ms(&self, name: &str) -> u64 {

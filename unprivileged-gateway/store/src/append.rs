@@ -4,6 +4,7 @@
 //! both. Frames with an [`IncomingFrame::origin`] are deduplicated. Limitation: after many failed writes the oldest
 //! receipts are discarded and then count as synced, so a receipt must be awaited within seconds.
 
+use crate::derived::ONLY_MEASURED;
 use crate::intake::{IncomingFrame, Intake, RETRY_AFTER, Refusal, RefusalClass, RefusalReason, unavailable};
 use crate::process::refusal_by_rules;
 use crate::{SignalLog, Store, frame_codec, is_sharded};
@@ -82,21 +83,25 @@ impl Store {
     ) -> Result<AppendResult, Refusal> {
         let signal_log = match self.shard_for(incoming.signal, self.choose_shard(incoming)) {
             Err(_) if self.counts_spans(incoming.signal) => None,
+            // A source with an origin resumes from the WAL, so without one its records would be measured again.
+            Err(_) if incoming.origin.is_none() && self.0.derived.measures(incoming.signal) => None,
             signal_log => Some(signal_log?),
         };
         signal_log.map_or(Ok(()), |signal_log| self.check_capacity(signal_log, incoming.source))?;
         let stages = self.0.stages.load();
-        let processed = stages.apply(incoming)?;
+        let processed = if crate::derived::is_sum(incoming) { Default::default() } else { stages.apply(incoming)? };
         if let Some(refusal) = refusal_by_rules(&processed.tally, incoming.source, incoming.items, &self.0.telemetry) {
             return Err(refusal);
         }
-        let count = || crate::process::count(&processed.tally, incoming.signal, &self.0.telemetry);
+        let count = || self.count_processed(&processed.tally, incoming.signal);
         let spans = self.0.spans.of_received(incoming, &processed, &stages);
         let incoming = processed.modified.as_ref().unwrap_or(incoming);
         let Some(signal_log) = signal_log.filter(|_| !processed.is_all_dropped || incoming.origin.is_some()) else {
             count();
             if let Some(spans) = spans {
                 self.count_without_storing(spans, incoming.items);
+            } else if !processed.is_all_dropped && incoming.items > 0 {
+                self.telemetry().processed(incoming.signal, ONLY_MEASURED, incoming.items.into());
             }
             return Ok(AppendResult::Dropped);
         };
@@ -189,7 +194,11 @@ impl Store {
         synced.map(|()| result)
     }
 
-    /// Whether the signal is accepted for span metrics, even without a destination.
+    /// Whether the signal is accepted for the metrics that are made of it, even without a destination.
+    pub fn is_measured(&self, signal: Signal) -> bool {
+        self.counts_spans(signal) || self.0.derived.measures(signal)
+    }
+
     fn counts_spans(&self, signal: Signal) -> bool {
         signal == Signal::Traces && !self.0.spans.counts().is_empty()
     }
@@ -272,7 +281,7 @@ impl Store {
 
 impl Intake for Store {
     fn serves(&self, signal: Signal) -> bool {
-        self.is_served(signal) || self.counts_spans(signal)
+        self.is_served(signal) || self.is_measured(signal)
     }
 
     fn serves_ingest(&self) -> bool {

@@ -3,7 +3,7 @@
 //! Invariant: [`Store::append_and_sync`] succeeds only after the [`commit`] thread has synced the frame. Before that,
 //! the frame passes [`enrich`] and [`process`], and [`budget`] bounds its memory. A [`Ledger`] counts its outcome for
 //! each destination, [`QuarantineLog`] keeps rejected records, and [`reader`] supports the delivery loops.
-//! [`spans`] derives metrics from the accepted traces, and [`release`] sends records that a `where` has held back.
+//! [`spans`] and [`derived`] make metrics of the accepted records, and [`release`] sends records that a `where` has held back.
 //!
 //! Logs and traces have `storage.shards` WALs, the other signals one. Non-OTLP data goes to the first shard (ADR 23).
 //!
@@ -13,6 +13,7 @@ mod append;
 pub mod budget;
 mod commit;
 mod commit_window;
+pub mod derived;
 pub mod destination_config;
 pub mod enrich;
 pub mod hand_over;
@@ -126,6 +127,7 @@ struct Inner {
     /// The stages that frames pass before they are appended.
     stages: ArcSwap<Stages>,
     spans: Arc<spans::Spans>,
+    derived: derived::Derived,
     releases: release::Releases,
     samplers: sampling::Samplers,
     /// The conditions of each destination, for the spans that a sampler leaves undecided.
@@ -190,6 +192,7 @@ impl Store {
             telemetry,
             stages: ArcSwap::default(),
             spans: Arc::new(spans::Spans::new(config)),
+            derived: derived::Derived::open(&directory, config),
             releases: release::Releases::open(&directory),
             samplers: sampling::Samplers::default(),
             routings: Mutex::default(),
@@ -250,6 +253,7 @@ impl Store {
         self.retire_samplers(config);
         self.0.releases.notes.follow(self, config);
         self.configure_spans(config);
+        self.configure_derived(config);
         watch::limit_backlogs(self, config);
         self.quarantine().follow_renames(config);
     }

@@ -6,7 +6,7 @@
 //! Limitation: if the WAL fills up between two frames of a request, the sender repeats the earlier ones too.
 
 use crate::intake::{IncomingFrame, Refusal};
-use crate::process::{Stages, count, refusal_by_rules};
+use crate::process::{Stages, refusal_by_rules};
 use crate::{AppendResult, Receipt, Store};
 use bytes::Bytes;
 use logs::multiline::Multiline;
@@ -132,7 +132,7 @@ impl ReceivedLogs {
             }
             self.frames.pop_front();
         }
-        count(&self.tally.take(), Signal::Logs, store.telemetry());
+        store.count_processed(&self.tally.take(), Signal::Logs);
         Ok(self.last)
     }
 

@@ -7,12 +7,13 @@
 //! Limitations: the series are in memory, so a crash loses the counts since the last export. A request beyond
 //! [`UNSYNCED_BYTES_MAX`] is counted before its sync, and so twice if that sync fails.
 
-use crate::intake::{IncomingFrame, Intake};
+use crate::derived::{Schedule, frame_of};
+use crate::intake::IncomingFrame;
 use crate::process::{ProcessedFrame, Stages};
 use crate::{Relayed, Store, frame_codec};
 use bytes::Bytes;
 use config::Config;
-use metrics::spans::{Analyzer, Batch, CallSettings, Export, Facts, Input, SOURCE, Settings};
+use metrics::spans::{Analyzer, Batch, CallSettings, Export, Facts, Input, Settings};
 use model::counted::Counted;
 use model::envelope::{self, FrameKind, IntakeMetadata};
 use model::signal::Signal;
@@ -51,13 +52,6 @@ impl SpanRequest {
     fn bytes(&self) -> usize {
         size_of::<Unsynced>() + self.request.len() + self.stored.as_ref().map_or(0, Bytes::len)
     }
-}
-
-/// The time of the next export of one section, and its interval.
-#[derive(Clone, Copy)]
-struct Schedule {
-    due: Instant,
-    interval: Duration,
 }
 
 struct SpanAnalysis {
@@ -194,10 +188,7 @@ impl Store {
         let sections =
             [config.span_metrics.as_ref().map(|it| &it.series), config.service_graph.as_ref().map(|it| &it.series)];
         for (schedule, section) in state.schedules.iter_mut().zip(sections) {
-            *schedule = section.map(|config::DerivedSeries { interval, .. }| {
-                let due = Instant::now() + *interval;
-                Schedule { due: schedule.map_or(due, |old| old.due.min(due)), interval: *interval }
-            });
+            *schedule = section.map(|section| Schedule::after(*schedule, section.interval));
         }
     }
 
@@ -257,8 +248,7 @@ impl Store {
             }
             for (schedule, export) in schedules.iter_mut().zip([Analyzer::export_span_metrics, Analyzer::export_graph])
             {
-                if let Some(schedule) = schedule.as_mut().filter(|it| is_forced || it.due <= Instant::now()) {
-                    schedule.due = (schedule.due + schedule.interval).max(Instant::now());
+                if schedule.as_mut().is_some_and(|schedule| schedule.take_turn(is_forced)) {
                     export(analyzer, now, &mut exports);
                 }
             }
@@ -266,26 +256,8 @@ impl Store {
             exports
         };
         self.0.spans.new_facts.notify_one();
-        for export in exports {
-            self.append_export(export).await;
-        }
-    }
-
-    async fn append_export(&self, Export { tenant, request, points }: Export) {
-        let signal = Signal::Metrics;
-        let source = Source::SpanMetrics;
-        let bytes = request.len() as u64;
-        let intake_meta = IntakeMetadata { received_at: now_ns(), source: SOURCE.into(), tenant, ..Default::default() };
-        let kind = FrameKind::OtlpMetrics;
-        let body = vec![request.into()];
-        match self.accept(IncomingFrame { signal, kind, items: points, intake_meta, body, source, origin: None }).await
-        {
-            Ok(()) => self.telemetry().accepted(source, signal, points.into(), bytes),
-            Err(refusal) => {
-                self.telemetry().dropped(signal, &format!("{SOURCE}_{}", refusal.reason.name()), points.into());
-                tracing::warn!("dropping {points} points of span metrics: {refusal}");
-            }
-        }
+        let frames = exports.into_iter().map(|export| frame_of(export, Source::SpanMetrics));
+        self.append_derived(frames.collect()).await;
     }
 
     /// Returns the source of the requests and calls that the local view counts. There may be only one.

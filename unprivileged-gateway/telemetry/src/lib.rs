@@ -256,7 +256,7 @@ impl Telemetry {
             key.1 = "(others)".into();
         }
         *counts.entry(key).or_insert_with_key(|(rule, value)| {
-            tracing::warn!(rule, value, "a sender exceeds its quota");
+            tracing::warn!(rule, value, "a sender exceeds its quota, or a metric its `max_series`");
             0
         }) += records;
     }

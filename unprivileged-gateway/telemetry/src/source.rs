@@ -70,6 +70,7 @@ sources! {
     SelfMetrics: "own", "This gateway", [Metrics, Traces], Once, Other;
     Scrape: "scrape", "Targets", [Metrics, Profiles], Once, Other;
     SpanMetrics: "span_metrics", "Span metrics", [Metrics], Once, Other;
+    Process: "process", "Stages", [Metrics], Once, Other;
     Edge: "edge", "Other gateways", Signal::ALL, Acknowledged, Other;
     HandOver: "leaver", "Leaving members", Signal::ALL, Acknowledged, Other;
 }

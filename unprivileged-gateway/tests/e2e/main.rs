@@ -14,6 +14,7 @@ mod compare;
 mod crash;
 mod delivery;
 mod delta_metrics;
+mod derived_metrics;
 mod destination;
 mod disk_full;
 mod edge;

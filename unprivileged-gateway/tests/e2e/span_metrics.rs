@@ -20,7 +20,7 @@ const SPAN_METRICS: &str = "span_metrics: { interval: 1s }\n";
 const SERVICE_GRAPH: &str = "service_graph: { interval: 1s, wait: 1m }\n";
 
 /// Starts a Prometheus, and returns it with a gateway's settings that send to it.
-fn prometheus(scenario: &str) -> Option<(Prometheus, Setup)> {
+pub(crate) fn prometheus(scenario: &str) -> Option<(Prometheus, Setup)> {
     let binary = binary(scenario)?;
     let at = free_address();
     let send = format!("remote_write: {{ prometheus: {{ url: \"http://{at}/api/v1/write\" }} }}");
@@ -47,13 +47,13 @@ fn send(to: &Setup, service: &str, traces: Range<u64>) -> u16 {
     response.expect("send the spans").status
 }
 
-fn value(prometheus: &Prometheus, expression: &str) -> f64 {
+pub(crate) fn value(prometheus: &Prometheus, expression: &str) -> f64 {
     let rows = prometheus.query(expression).expect("query Prometheus");
     rows.iter().filter_map(|row| row["value"][1].as_str()?.parse::<f64>().ok()).sum()
 }
 
 /// Waits until the sum of these series has reached `expected`, and checks that it is not above.
-fn reaches(prometheus: &Prometheus, expression: &str, expected: u64) {
+pub(crate) fn reaches(prometheus: &Prometheus, expression: &str, expected: u64) {
     let what = format!("{expression} is {expected}");
     let found =
         eventually(&what, TIMEOUT, || Some(value(prometheus, expression)).filter(|sum| *sum >= expected as f64));

@@ -14,7 +14,9 @@ import traceback
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-import journey  # noqa: F401 - registers its scenarios
+import cost  # noqa: F401 - registers its scenarios
+import derived_metrics  # noqa: F401
+import journey  # noqa: F401
 import log_events  # noqa: F401
 import loki  # noqa: F401
 import migration  # noqa: F401

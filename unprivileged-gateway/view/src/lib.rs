@@ -26,6 +26,7 @@ mod span;
 mod tail;
 mod text_search;
 mod traces;
+pub mod usage;
 mod value;
 
 pub use expression::query::field_term;

@@ -30,6 +30,8 @@ const WORDS_MAX: usize = 48;
 const LINE_BYTES_MAX: usize = 1024;
 pub const TREND_POINTS: usize = 24;
 const VARIABLE: &str = "<*>";
+const CUT: &str = "…";
+const DELIMITERS: [char; 5] = [' ', '\t', '=', '"', ','];
 
 /// Each word with the delimiter that follows it.
 type Words<'a> = Vec<(&'a str, &'a str)>;
@@ -39,11 +41,50 @@ fn first_line(text: &str) -> &str {
 }
 
 fn words(line: &str) -> impl Iterator<Item = (&str, &str)> {
-    const DELIMITERS: [char; 5] = [' ', '\t', '=', '"', ','];
     let split = line.split_inclusive(DELIMITERS).map(|part| part.split_at(part.trim_end_matches(DELIMITERS).len()));
     split
         .map(|(word, end)| (if word.bytes().any(|byte| byte.is_ascii_digit()) { VARIABLE } else { word }, end))
         .take(WORDS_MAX)
+}
+
+/// Writes the words by which a text is counted. They end in [`CUT`] unless they are its whole first line.
+pub(crate) fn start_of(text: &str, out: &mut String) {
+    let line = first_line(text);
+    let count = words(line).count();
+    let is_cut = count == WORDS_MAX || text.len() > LINE_BYTES_MAX && line.len() + 4 > LINE_BYTES_MAX;
+    out.clear();
+    out.extend(words(line).take(count - usize::from(is_cut)).flat_map(<[&str; 2]>::from));
+    out.extend(is_cut.then_some(CUT));
+}
+
+/// A cut follows a delimiter, which tells it from an ellipsis at the end of a word.
+fn is_whole_words(start: &str) -> bool {
+    start.ends_with(DELIMITERS)
+}
+
+/// Returns a regular expression for the texts whose words [`start_of`] writes as a pattern.
+pub fn regex_of(pattern: &str) -> String {
+    let (pattern, end) = pattern
+        .strip_suffix(CUT)
+        .filter(|start| is_whole_words(start))
+        .map_or((pattern, "(?m:\\r?$)"), |start| (start, ""));
+    let parts: Vec<String> = pattern.split(VARIABLE).map(literal).collect();
+    format!("^{}{end}", parts.join(r#"[^\s=",]*"#))
+}
+
+/// Returns a regular expression for a text. Its characters are printable, and it has no reference to a variable.
+pub fn literal(text: &str) -> String {
+    let mut regex = String::new();
+    for c in text.chars() {
+        match c {
+            // It stands for bytes that are not UTF-8.
+            char::REPLACEMENT_CHARACTER => regex.push_str(".*"),
+            _ if model::visible::is_hidden(c) => regex.push_str(&format!("\\x{{{:x}}}", u32::from(c))),
+            _ if r"\.+*?()|[]{}^$".contains(c) => regex.extend(['\\', c]),
+            _ => regex.push(c),
+        }
+    }
+    regex
 }
 
 /// What the lines of a pattern have in common apart from its constant words: the service, the level, the number of
@@ -178,6 +219,27 @@ impl Patterns {
         self.key = key;
     }
 
+    /// Adds numbers to the columns of a text that [`start_of`] has returned. `count` decides about its rank.
+    pub(crate) fn add_columns(&mut self, [owner, level, text]: [&str; 3], count: u64, columns: &[u64]) {
+        let mut key = std::mem::take(&mut self.key);
+        key.clear();
+        key.extend([level, "\n", text, "\n", head(owner, NAME_BYTES_MAX)]);
+        self.update(&key, |row| {
+            row.count += count;
+            row.trend.resize(columns.len(), 0);
+            for (sum, number) in row.trend.iter_mut().zip(columns) {
+                *sum += number;
+            }
+        });
+        self.key = key;
+    }
+
+    pub(crate) fn scale(&mut self, scale: impl Fn(&mut u64)) {
+        for number in self.rows.values_mut().flat_map(|row| row.trend.iter_mut().chain([&mut row.count])) {
+            scale(number);
+        }
+    }
+
     fn update(&mut self, key: &str, change: impl FnOnce(&mut Row)) {
         if let Some(row) = self.rows.get_mut(key) {
             return change(row);
@@ -195,7 +257,7 @@ impl Patterns {
         }
     }
 
-    pub(super) fn merge(&mut self, other: Patterns) {
+    pub(crate) fn merge(&mut self, other: Patterns) {
         self.other = self.other.saturating_add(other.other);
         self.is_estimate |= other.is_estimate;
         for (key, theirs) in other.rows {
@@ -204,7 +266,7 @@ impl Patterns {
     }
 
     /// Returns the patterns, and the number of lines that have none.
-    fn find(&self) -> (Vec<LogPattern>, u64) {
+    pub(crate) fn find(&self) -> (Vec<LogPattern>, u64) {
         let mut texts: Vec<Counted<'_>> = self.rows.iter().filter_map(|(key, row)| counted(key, row)).collect();
         // The order decides which texts get a pattern when the limit is reached, so it must not depend on chance.
         texts.compact_sort_by(|a, b| {

@@ -6,7 +6,7 @@ use crate::state::{DELIVERED_PREFIX, DestinationId};
 use bytes::Bytes;
 
 /// A frame as it was appended.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Frame {
     pub seq: u64,
     /// The epoch that assigned the sequence number.

@@ -34,6 +34,11 @@ const WIDER_SCOPE: Parameter =
     ("scope", "string", "`node` (the default), `edges` for this node and its edges, or `cluster`.");
 const SCOPE: Parameter =
     ("scope", "string", "`cluster` (the default), `edges` for this node and its edges, or `node`.");
+const LAST_HOUR: &[Parameter] = &[
+    ("from_ms", "integer", "The start of the range of receive times. The default is an hour before its end."),
+    ("to_ms", "integer", "The end of that range. The default is now."),
+    SCOPE,
+];
 const NAMESPACE: Parameter = ("namespace", "string", "A Kubernetes namespace.");
 const POD: Parameter = ("pod", "string", "The name of a pod.");
 const STATUS: Parameter = ("status", "string", "`error` selects failed spans.");
@@ -138,6 +143,26 @@ fn gateway(api: &mut Document) {
         .parameters(&[("by", "string", "`service` (the default), `namespace` or `app`.")])
         .parameters(&[WIDER_SCOPE])
         .json::<UsageResponse>();
+    api.route("GET /api/v1/usage/causes", "Returns what each destination gets, by sender and by cause.")
+        .parameters(LAST_HOUR)
+        .parameters(&[("earlier_to_ms", "integer", "The end of the range to compare with. The default is `from_ms`.")])
+        .json::<UsageCauses>();
+    api.route("GET /api/v1/usage/rule", "Writes a rule for one cause, and tries it on the stored records.")
+        .parameters(&[
+            ("action!", "string", "`hold`, `sample`, `count`, `merge`, `drop` or `sum`."),
+            ("destination!", "string", "The destination as `KIND/NAME`."),
+            ("signal!", "string", "`logs`, `traces` or `metrics`."),
+            ("name!", "string", "The name of the cause."),
+            ("namespace", "string", "The namespace of the cause."),
+            ("service", "string", "Its service."),
+            ("level", "string", "Its level."),
+            ("percent", "number", "For `sample`, the percentage that is sent. The default is 10."),
+            ("labels", "string", "For `sum`, the labels to remove, separated by commas."),
+        ])
+        .parameters(LAST_HOUR)
+        .json::<RuleOffer>();
+    api.route("GET /api/v1/search/usage", "Internal: returns a node's part of the causes or of the effect of a rule.")
+        .status(200, "The sums, in MessagePack.");
     api.route("GET /api/v1/targets", "Lists the scrape jobs and targets.")
         .parameters(&[WIDER_SCOPE])
         .parameters(&[
@@ -417,7 +442,7 @@ fn releases(api: &mut Document) {
         ("dry_run", "boolean", "With `true`, the records are only counted."),
         SCOPE,
     ];
-    let not_configured = (409, "No destination of any node has `release_ignores`.");
+    let not_configured = (409, "No destination of any node holds records back.");
     api.route("POST /api/v1/release", "Sends held-back records of a trace, or of a pod or service in a time range.")
         .parameters(&[TRACE_ID, ("service", "string", "The name of a service.")])
         .parameters(TIME_RANGE)

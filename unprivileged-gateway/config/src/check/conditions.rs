@@ -7,8 +7,20 @@ use model::file_roots::source_name;
 use process::{Finding, Selector, Severity};
 
 /// The sources whose names are fixed. Gateways with different sources may share their rules, so each counts as known.
-const FIXED_SOURCES: [&str; 11] =
-    ["otlp", "remote_write", "loki", "pods", "docker", "journal", "events", "scrape", "span_metrics", "probe", "pull"];
+const FIXED_SOURCES: [&str; 12] = [
+    "otlp",
+    "remote_write",
+    "loki",
+    "pods",
+    "docker",
+    "journal",
+    "events",
+    "scrape",
+    "span_metrics",
+    "process",
+    "probe",
+    "pull",
+];
 
 /// Returns the names of the sources that conditions may refer to.
 pub(super) fn sources(config: &Config) -> Vec<String> {

@@ -9,6 +9,7 @@ mod checker;
 mod cluster;
 mod conditions;
 mod connection;
+mod derived_stages;
 mod edge;
 mod kubernetes;
 mod local_sources;

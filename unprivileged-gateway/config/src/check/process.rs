@@ -17,8 +17,8 @@ const NAME_CHARS_MAX: usize = 64;
 /// Names that other tools have for the properties of a span, with ours.
 const SPAN_PROPERTIES: [(&str, &str); 4] =
     [("status.code", "status"), ("status_code", "status"), ("duration_ms", "duration"), ("span.kind", "kind")];
-const ACTIONS: [&str; 10] =
-    ["parse", "drop", "redact", "transform", "set", "delete", "rename", "relabel", "sample", "quota"];
+const ACTIONS: [&str; 12] =
+    ["parse", "drop", "redact", "transform", "set", "delete", "rename", "relabel", "sample", "quota", "metric", "sum"];
 /// Other common names for the text and the level of a line.
 const OTHER_NAMES: [(&str, &str); 6] = [
     ("body", "line"),
@@ -72,6 +72,7 @@ pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
                 }
                 check_hash_key(&path, stage, checker);
                 check_quota(config, &path, stage, checker);
+                super::derived_stages::check(config, at, stage, checker);
                 stages.extend(stage.compiled(Hasher(Arc::new(|_| 0))));
                 places.push(path);
             }

@@ -1,4 +1,4 @@
-//! Validates the keys `where`, `release_ignores` and `tenant` of destinations.
+//! Validates the keys `where`, `release_ignores`, `hold_back`, `repeats` and `tenant` of destinations.
 
 use super::checker::Checker;
 use super::conditions;
@@ -19,10 +19,18 @@ pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
         .into_iter()
         .find(|receiver| receiver.tenant_header.is_some() || matches!(receiver.access.auth, Auth::TenantTokens(_)));
     is_sender_tenant_used |= config.process.iter().any(|stage| stage.chosen.has_key(SENDER_TENANT));
+    for id in config.usage.iter().flat_map(|usage| usage.destinations.keys()) {
+        if config.send.find(id).is_none() {
+            let message = format!("`usage.destinations` has a price for `{id}`, which is not a destination here");
+            checker.warning(&format!("usage.destinations.{id}"), message, "write it as `KIND/NAME`, such as loki/main");
+        }
+    }
     for (name, to) in config.send.all() {
         let path = format!("send.{}.{name}", to.kind());
         check_tenant(checker, &path, to);
         check_release(config, checker, &path, to);
+        check_hold_back(config, checker, &path, to);
+        check_repeats(config, checker, &path, to);
         is_sender_tenant_used |= to.kind() == DestinationKind::Edge;
         let Some(settings) = to.routing().route() else { continue };
         check_conditions(config, checker, &path, to, &settings);
@@ -112,6 +120,45 @@ fn check_release(config: &Config, checker: &mut Checker<'_>, path: &str, to: Des
             let message = format!("the {signal} that `{path}` holds back are deleted before they can be released");
             checker.warning(&at, message, format!("set `storage.retain.{signal}` to a duration such as 6h"));
         }
+    }
+}
+
+fn check_hold_back(config: &Config, checker: &mut Checker<'_>, path: &str, to: DestinationRef<'_>) {
+    for (name, rule) in &to.common().hold_back {
+        let at = format!("{path}.hold_back.{name}");
+        let signal = rule.signal.signal();
+        conditions::check_operators(checker, path, &rule.selector.selector(&format!("hold_back.{name}.where")));
+        if !to.signals().contains(&signal) {
+            let message = format!("`{at}` has no effect, because the destination gets no {signal}");
+            checker.error(&format!("{at}.signal"), message, "name one of its signals");
+        } else if signal != Signal::Metrics && config.storage.retain.get(&signal).is_none_or(Duration::is_zero) {
+            let message = format!("the {signal} that `{at}` holds back are deleted before they can be released");
+            checker.warning(&at, message, format!("set `storage.retain.{signal}` to a duration such as 6h"));
+        }
+        let Some(except) = &rule.except else { continue };
+        let at = format!("{at}.except");
+        if signal == Signal::Metrics {
+            checker.error(&at, format!("`{at}` applies only to logs and traces"), "use a stage `sum` for fewer series");
+        } else if crate::process::share(except).is_none_or(|share| share > 1.0) {
+            checker.error(&at, format!("`{at}` is not a percentage"), "write one from 0% to 100%");
+        }
+    }
+}
+
+fn check_repeats(config: &Config, checker: &mut Checker<'_>, path: &str, to: DestinationRef<'_>) {
+    let Some(repeats) = &to.common().repeats else { return };
+    let at = format!("{path}.repeats");
+    if !to.signals().contains(&Signal::Logs) {
+        return checker.error(&at, format!("`{at}` has no effect, because the destination gets no logs"), "remove it");
+    }
+    checker.within(&format!("{at}.interval"), repeats.interval, Duration::from_secs(1), Duration::from_secs(60));
+    let settings = repeats.route();
+    for finding in Route::findings(&settings, Signal::Logs, None) {
+        conditions::report(config, checker, path, &format!("`{path}.{}`", finding.key), finding);
+    }
+    for (key, field) in settings.selector.fields().filter(|(_, field)| !route::has_field(Signal::Logs, field)) {
+        let help = "use `line`, `level`, or the name of a label or attribute";
+        checker.error(&format!("{path}.{key}"), format!("logs have no field `{field}`"), help);
     }
 }
 

@@ -10,11 +10,11 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-const BUCKETS_MAX: u32 = 320;
-const SERIES_MAX: u32 = 200_000;
+pub(super) const BUCKETS_MAX: u32 = 320;
+pub(super) const SERIES_MAX: u32 = 200_000;
 const WAITING_MAX: u32 = 5_000_000;
 /// Prometheus no longer shows a series whose last sample is five minutes old.
-const INTERVAL_MAX: Duration = Duration::from_secs(300);
+pub(super) const INTERVAL_MAX: Duration = Duration::from_secs(300);
 
 pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
     if let Some(own) = &config.span_metrics {
@@ -84,14 +84,14 @@ impl SpanMetrics {
     }
 }
 
-fn require_destination(config: &Config, checker: &mut Checker<'_>, section: &str) {
+pub(super) fn require_destination(config: &Config, checker: &mut Checker<'_>, section: &str) {
     // Unlike scraped series, these metrics are OTLP, which every destination of metrics accepts.
     if !config.send.all().any(|(_, to)| to.signals().contains(&Signal::Metrics)) {
         super::local_sources::require_destination(config, checker, section, Signal::Metrics);
     }
 }
 
-fn in_range(checker: &mut Checker<'_>, path: &str, value: u32, range: RangeInclusive<u32>) {
+pub(super) fn in_range(checker: &mut Checker<'_>, path: &str, value: u32, range: RangeInclusive<u32>) {
     if !range.contains(&value) {
         let message = format!("`{path}` is {value}; it must be between {} and {}", range.start(), range.end());
         checker.error(path, message, "use a number in this range");
@@ -99,7 +99,7 @@ fn in_range(checker: &mut Checker<'_>, path: &str, value: u32, range: RangeInclu
 }
 
 /// Checks a list of attributes. `taken` holds the labels that are in use.
-fn names(checker: &mut Checker<'_>, path: &str, names: &[String], taken: &mut BTreeSet<String>) {
+pub(super) fn names(checker: &mut Checker<'_>, path: &str, names: &[String], taken: &mut BTreeSet<String>) {
     if names.len() > NAMES_MAX {
         let message = format!("`{path}` has {} attributes; the maximum is {NAMES_MAX}", names.len());
         checker.error(path, message, "remove those that no query uses");

@@ -4,7 +4,6 @@ use super::checker::Checker;
 use super::conditions;
 use crate::{Config, DestinationRef};
 use model::signal::Signal;
-use process::route::has_field;
 
 pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
     for (name, to) in config.send.all() {
@@ -47,8 +46,7 @@ fn check_following(config: &Config, checker: &mut Checker<'_>, path: &str, to: D
         let message = format!("`{at}` names no destination that has `tail_sampling`");
         return checker.error(&at, message, "write it as `otlp/NAME`");
     }
-    let holds_lines_back = to.common().release_ignores.iter().any(|field| has_field(Signal::Logs, field));
-    if !to.signals().contains(&Signal::Logs) || !holds_lines_back {
+    if !to.signals().contains(&Signal::Logs) || !to.routing().can_release(Signal::Logs) {
         let message = format!("`{at}` has no effect, because the destination holds no log lines back");
         let help = "add `where: { level: { not: debug } }` and `release_ignores: [ level ]` to a destination of logs";
         return checker.error(&at, message, help);

@@ -14,6 +14,7 @@
 //!
 //! A line of a file may begin in one frame and end in another. The cursor then stays where the line began and
 //! `sent_upto` records how far delivery got. After a restart, the frames in between are read only for unfinished lines.
+//! The same holds for the window in which repeats are counted.
 
 mod batch_size;
 mod disk_share;
@@ -51,6 +52,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use store::budget::DeliveryMemory;
 use store::reader::file_lines::IdleLineTimer;
+use store::reader::repeats::{Repeats, WindowTimer};
 use store::reader::router::Router;
 use store::release::Recipient;
 use store::{Ledger, QuarantineItem, Reading, SignalLog, Store};
@@ -82,6 +84,7 @@ pub(crate) struct Setup {
     pub(crate) sender: Arc<Sender>,
     pub(crate) recipient: Recipient,
     pub(crate) router: Option<Arc<Router>>,
+    pub(crate) repeats: Option<Arc<Repeats>>,
     pub(crate) ledger: Arc<Ledger>,
     pub(crate) on_quarantine_full: OnQuarantineFull,
     pub(crate) stop: CancellationToken,
@@ -127,6 +130,7 @@ pub(crate) struct DestinationLoop {
     disk_shares: disk_share::DiskShares,
     reports: report::Reports,
     idle_lines: IdleLineTimer,
+    window_timer: WindowTimer,
     batch_size: BatchSize,
     portions_made: u64,
     review_at: Instant,
@@ -146,6 +150,7 @@ impl DestinationLoop {
         let slicer = Slicer {
             recipient: setup.recipient.clone(),
             router: setup.router.clone(),
+            repeats: setup.repeats.clone(),
             history,
             cursor: cursor.seq,
             sent_upto: if setup.signal == Signal::Logs { cursor.sent_upto } else { 0 },
@@ -161,7 +166,7 @@ impl DestinationLoop {
         // A checkpoint that cannot be read is replaced by an older one, which needs more of the WAL.
         let restored = tenants.iter().filter_map(|(_, it)| Some(it.encoding.borrow_mut().checkpoints()?.resumes_at()));
         let seq = restored.fold(roster.encodings.resume_at(), u64::min);
-        let start = Position { seq, lines: setup.assembler.clone().into() };
+        let start = Position { seq, lines: setup.assembler.clone().into(), window: Default::default() };
         DestinationLoop {
             tracker: CursorTracker::new(start.seq),
             main: read::MainReader::new(&setup.log, start),
@@ -173,6 +178,7 @@ impl DestinationLoop {
             disk_shares: Default::default(),
             reports: Default::default(),
             idle_lines: IdleLineTimer::default(),
+            window_timer: WindowTimer::default(),
             portions_made: 0,
             review_at: telemetry::now() + REVIEW_EVERY,
             setup,
@@ -284,6 +290,7 @@ impl DestinationLoop {
             [self.next_read_at(now), self.next_reread_at(now), self.tenants.wake_at(), has_work.then_some(now)];
         let due = timers.into_iter().flatten().fold(self.review_at, Instant::min);
         let idle_lines = self.idle_lines.due(&self.main.position.lines).filter(|_| self.main.is_caught_up);
+        let window_ends = self.window_timer.due(&self.main.position.window).filter(|_| self.main.is_caught_up);
         let timer = async |at: Option<Instant>| match at {
             Some(at) if at <= now => tokio::task::yield_now().await,
             Some(at) => tokio::time::sleep_until(at.into()).await,
@@ -299,6 +306,7 @@ impl DestinationLoop {
                 setup.ledger.acts_in(Duration::ZERO);
                 self.idle_lines.append(&setup.log, now_ns());
             }
+            () = timer(window_ends) => self.window_timer.append(setup.shard()),
             Some(done) = work.next(), if !work.is_empty() => self.done(done),
             () = timer(Some(due)) => {}
         }

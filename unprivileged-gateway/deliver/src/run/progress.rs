@@ -42,7 +42,7 @@ impl DestinationLoop {
         let cursor = self.setup.log.cursor_synced(&self.setup.id).unwrap_or_default();
         generations.retain(|generation| generation.upto > cursor.seq);
         generations.drain(..generations.len().saturating_sub(GENERATIONS_MAX));
-        let progress = Progress { counted: self.reading.counted(), generations };
+        let progress = Progress { counted: self.reading.counted(), generations, ..self.saved.progress.clone() };
         if progress == self.saved.progress {
             return;
         }

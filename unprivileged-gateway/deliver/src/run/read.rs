@@ -7,10 +7,8 @@ use super::slice::{Position, Slice};
 use super::tenant::{Amount, TenantName};
 use super::tenants::Tenants;
 use super::{DestinationLoop, READ_RETRY_DELAY};
-use logs::chunk::join::LineAssembler;
 use process::route::{Recipients, Target};
 use std::collections::BTreeMap;
-use std::rc::Rc;
 use std::time::{Duration, Instant};
 use store::{Outcome, QuarantineItem, frame_codec};
 use wal::{Frame, ReadBatch, Skipped};
@@ -205,7 +203,7 @@ impl DestinationLoop {
 
     /// Keeps the cursor before the lines that are unfinished after the batch of `frame`.
     pub(super) fn hold_open_lines(&mut self, frame: u64) {
-        if let Some(needed) = self.main.position.lines.first_needed_frame() {
+        if let Some(needed) = self.main.position.first_needed_frame() {
             self.tracker.hold_cursor_at(frame, needed);
         }
     }
@@ -239,7 +237,6 @@ impl DestinationLoop {
         let counted = frames.iter().filter(|frame| frame.seq >= self.slicer.cursor);
         self.tracker.add(last + 1, counted.map(|frame| u64::from(frame.items)).sum(), stored_bytes(&frames), now);
         let start = self.main.position.clone();
-        let mut lines = LineAssembler::clone(&start.lines);
         let mut admission = Admission {
             is_late: self.main.is_late(now),
             copies: CopyLimit::new(&frames, self.tenants.window_bytes()),
@@ -250,9 +247,9 @@ impl DestinationLoop {
             first_excess: None,
             is_full: false,
         };
-        let Slice { mut parts, finished, surplus } = self.slicer.slice(frames, &mut lines, &mut admission);
+        let (Slice { mut parts, finished, surplus }, end) = self.slicer.slice(frames, &start, last + 1, &mut admission);
         let admitted = admission.admitted;
-        self.main.position = Position { seq: last + 1, lines: Rc::new(lines) };
+        self.main.position = end;
         self.tracker.expect(last, surplus);
         for (outcome, records) in finished {
             self.tracker.finish(last, outcome, records);

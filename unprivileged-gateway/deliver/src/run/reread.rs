@@ -8,11 +8,9 @@ use super::read::CopyLimit;
 use super::slice::Position;
 use super::tenant::{Streams, TenantName};
 use super::tracker::Unaccounted;
-use logs::chunk::join::LineAssembler;
 use process::route::{Recipients, Target};
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::rc::Rc;
 use std::time::{Duration, Instant};
 use store::Outcome;
 use store::reader::router::Parts;
@@ -146,10 +144,9 @@ impl DestinationLoop {
     ) -> Reread {
         let copies = CopyLimit::new(&frames, self.tenants.window_bytes());
         let mut sharing = Sharing { chosen: chosen.clone(), positions, copies };
-        let mut lines = LineAssembler::clone(&start.lines);
         // The first read has counted the records that no tenant gets.
-        let parts = self.slicer.slice(frames, &mut lines, &mut sharing).parts;
-        Reread { parts, positions: sharing.positions, end: Position { seq: end, lines: Rc::new(lines) } }
+        let (slice, end) = self.slicer.slice(frames, start, end, &mut sharing);
+        Reread { parts: slice.parts, positions: sharing.positions, end }
     }
 
     /// Returns about `bytes` of the frames in `range`, and the position after them.

@@ -1,6 +1,6 @@
 //! Divides the frames of a read among the tenants, and finds the records that need not be sent.
 //!
-//! Invariant: the result depends only on the frames and on the lines that are open before them, so a second read finds
+//! Invariant: the result depends only on the frames and on the [`Position`] before them, so a second read finds
 //! the same records as the first. A destination without a route has one tenant with an empty name, which gets the
 //! frames as they are stored.
 
@@ -10,6 +10,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use store::reader::file_lines::Chunk;
 use store::reader::progress::Generation;
+use store::reader::repeats::{Merged, Repeats, Window};
 use store::reader::router::{Parts, Router, Split};
 use store::release::Recipient;
 use store::{INTAKE_OFF, Outcome};
@@ -21,6 +22,15 @@ pub(super) struct Position {
     pub(super) seq: u64,
     /// The lines of files that are unfinished before it.
     pub(super) lines: Rc<LineAssembler>,
+    /// The records whose repeats are being counted.
+    pub(super) window: Rc<Window>,
+}
+
+impl Position {
+    /// Returns the frame from which its lines and its window can be read again, if it has any.
+    pub(super) fn first_needed_frame(&self) -> Option<u64> {
+        self.lines.first_needed_frame().into_iter().chain(self.window.first_needed_frame()).min()
+    }
 }
 
 /// The frames of one read, by their targets.
@@ -36,9 +46,13 @@ pub(super) struct Slice {
 
 impl Slice {
     fn finish(&mut self, outcome: Outcome, frame: &Frame) {
+        self.count(outcome, frame.items.into());
+    }
+
+    fn count(&mut self, outcome: Outcome, items: u64) {
         match self.finished.iter_mut().find(|(known, _)| *known == outcome) {
-            Some((_, records)) => *records += u64::from(frame.items),
-            None => self.finished.push((outcome, frame.items.into())),
+            Some((_, records)) => *records += items,
+            None => self.finished.push((outcome, items)),
         }
     }
 }
@@ -46,6 +60,8 @@ impl Slice {
 pub(super) struct Slicer {
     pub(super) recipient: Recipient,
     pub(super) router: Option<Arc<Router>>,
+    /// A destination that has this also has a router.
+    pub(super) repeats: Option<Arc<Repeats>>,
     /// The progress of earlier runs, each with the router of its time.
     pub(super) history: Vec<(Generation, Router)>,
     /// The cursor when this run began. The frames before it are read only for the state of the encodings.
@@ -63,19 +79,23 @@ impl Slicer {
         self.router.as_deref().map_or("", Router::default_tenant)
     }
 
-    /// Without a router, `lines` is not advanced over the parts, because their encoder assembles the lines.
+    /// Also returns the position `end`, which follows the frames. Without a router its lines are those of `start`,
+    /// because the encoder of the parts assembles the lines.
     pub(super) fn slice(
         &self,
         frames: Vec<Frame>,
-        lines: &mut LineAssembler,
+        start: &Position,
+        end: u64,
         recipients: &mut dyn Recipients,
-    ) -> Slice {
+    ) -> (Slice, Position) {
+        let mut lines = LineAssembler::clone(&start.lines);
+        let mut window = Window::clone(&start.window);
         let mut slice = Slice::default();
         let mut split = Split::default();
         for frame in frames {
-            for part in self.needed_parts(frame, lines, &mut slice) {
+            for part in self.needed_parts(frame, &mut lines, &mut window, &mut slice) {
                 match &self.router {
-                    Some(router) => router.route(&part, lines, recipients, &mut split),
+                    Some(router) => router.route(&part, &mut lines, recipients, &mut split),
                     None => {
                         split.parts.entry(recipients.redirect(Target::Tenant(String::new()))).or_default().push(part)
                     }
@@ -87,7 +107,7 @@ impl Slicer {
         }
         slice.parts = split.parts;
         slice.surplus += split.surplus;
-        slice
+        (slice, Position { seq: end, lines: Rc::new(lines), window: Rc::new(window) })
     }
 
     pub(super) fn is_done(&self, frame: &Frame) -> bool {
@@ -110,7 +130,13 @@ impl Slicer {
     }
 
     /// Returns what is left of a frame for its tenants, and notes the outcomes of the rest.
-    fn needed_parts(&self, mut frame: Frame, lines: &mut LineAssembler, slice: &mut Slice) -> Vec<Frame> {
+    fn needed_parts(
+        &self,
+        mut frame: Frame,
+        lines: &mut LineAssembler,
+        window: &mut Window,
+        slice: &mut Slice,
+    ) -> Vec<Frame> {
         self.recipient.follow_rename(&mut frame);
         let is_foreign = self.recipient.is_foreign(&frame);
         if frame.seq < self.cursor {
@@ -123,13 +149,20 @@ impl Slicer {
             return self.for_state(frame).into_iter().filter(|_| !is_foreign).collect();
         }
         if frame.seq < self.sent_upto {
-            if let Some(chunk) = Chunk::open(&frame) {
+            slice.finish(Outcome::Earlier, &frame);
+            if let Some(repeats) = &self.repeats {
+                repeats.merge(frame, lines, window);
+            } else if let Some(chunk) = Chunk::open(&frame) {
                 chunk.read_open_lines(lines);
             }
-            slice.finish(Outcome::Earlier, &frame);
             return Vec::new();
         }
-        self.apply_history(frame, lines, slice)
+        let Some(repeats) = &self.repeats else { return self.apply_history(frame, lines, slice) };
+        let outcome = self.unless_counted(Outcome::Unwanted, &frame);
+        let Merged { frames, repeats, surplus } = repeats.merge(frame, lines, window);
+        slice.count(outcome, repeats);
+        slice.surplus += surplus;
+        frames.into_iter().flat_map(|frame| self.apply_history(frame, lines, slice)).collect()
     }
 
     /// Removes the records that were finished under the rules of their time, whichever tenant they have now.

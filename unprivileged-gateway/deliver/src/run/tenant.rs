@@ -273,7 +273,7 @@ mod tests {
         };
         let encoding = Rc::new(Encoding::Otlp(None, config::Compression::None).into());
         let mut tenant = Tenant::new(Engine::new(options, 1), encoding, None, Instant::now());
-        let at = |seq| Some(Position { seq, lines: LineAssembler::new(0, 0).into() });
+        let at = |seq| Some(Position { seq, lines: LineAssembler::new(0, 0).into(), window: Default::default() });
         tenant.behind = at(9);
         tenant.limited.push(LimitedStreams { streams: Streams::default(), behind: at(4) });
         assert_eq!(tenant.first_unfinished(), Some(4));

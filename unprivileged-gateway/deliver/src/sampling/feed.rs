@@ -128,6 +128,9 @@ impl Feed {
             let mut message = node.message(member.unwrap_or_default(), has_all_kept, now_ms);
             message = Message { destination: self.destination.clone(), kept: chunks, is_last, ..message };
             message.applied = applied.filter(|_| member.is_some()).cloned();
+            if message.applied.is_some() {
+                message.missed_ms = node.roll().missed_by_name();
+            }
             message.life = if member.is_some() { message.life } else { 0 };
             let rounds = if member.is_some() { 1 } else { ROUNDS_OF_FOLLOWERS };
             progress.next_ms = if reached.is_none() || is_at_end { now_ms + rounds * self.round_ms } else { now_ms };

@@ -1,7 +1,7 @@
 //! Copies the records that a stream has passed before their trace was kept.
 //!
-//! [`sampling::Passed`] names the periods that may have such records, and the search index narrows them to blocks. One job runs
-//! at a time, for all traces that are due. A record that a release has sent is skipped.
+//! [`sampling::Passed`] names the periods that may have such records, and the search index narrows them to blocks. One
+//! job runs at a time, for all traces that are due. A record that a release has sent is skipped.
 
 use super::kept::Kept;
 use super::stream::{StreamError, outcome};

@@ -11,10 +11,17 @@ use sampling::{ByKey, Rules};
 /// The maximum number of traces in a last message. The records of further ones are sent twice.
 pub(super) const APPLIED_MAX: usize = 200_000;
 
-struct Parting {
+pub(super) struct Parting {
+    life: u64,
     at_ms: u64,
-    applied_until_ms: u64,
+    pub(super) applied_until_ms: u64,
     applied: ByKey<()>,
+}
+
+impl Parting {
+    pub(super) fn has_applied(&self, key: u64, learnt_ms: u64) -> bool {
+        learnt_ms < self.applied_until_ms || self.applied.contains_key(&key)
+    }
 }
 
 pub(super) struct Partings {
@@ -35,16 +42,17 @@ impl Partings {
         }
     }
 
-    pub(super) fn add(&mut self, applied: &Applied, now_ms: u64) {
+    pub(super) fn add(&mut self, life: u64, applied: &Applied, now_ms: u64) {
         let applied_until_ms = now_ms.saturating_sub(applied.age_ms);
+        // A last message is repeated until it has arrived, and only its time differs.
+        self.partings.retain(|known| known.life != life);
         let applied = applied.keys.iter().take(APPLIED_MAX).map(|key| (*key, ())).collect();
-        self.partings.push(Parting { at_ms: now_ms, applied_until_ms, applied });
+        self.partings.push(Parting { life, at_ms: now_ms, applied_until_ms, applied });
     }
 
-    /// Returns the time up to which decisions are applied to the frames that were handed over since `arrived_ms`.
-    pub(super) fn applied_until_ms(&self, arrived_ms: u64) -> Option<u64> {
-        let senders = self.partings.iter().filter(|it| it.at_ms + self.patience_ms >= arrived_ms);
-        senders.map(|sender| sender.applied_until_ms).min()
+    /// Yields the members that may have handed over frames since `arrived_ms`.
+    pub(super) fn since(&self, arrived_ms: u64) -> impl Iterator<Item = &Parting> {
+        self.partings.iter().filter(move |it| it.at_ms + self.patience_ms >= arrived_ms)
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -62,6 +70,6 @@ impl Partings {
         if senders.peek().is_none() {
             return learnt_ms + self.margin_ms < earliest_ms;
         }
-        senders.all(|sender| learnt_ms < sender.applied_until_ms || sender.applied.contains_key(&key))
+        senders.all(|sender| sender.has_applied(key, learnt_ms))
     }
 }

@@ -266,7 +266,7 @@ impl Sampler {
             return Ack { life: self.life, has_followers, ..Ack::default() };
         }
         if let Some(applied) = &message.applied {
-            self.partings.add(applied, now_ms);
+            self.partings.add(message.life, applied, now_ms);
         }
         Ack { has_followers, ..self.node.receive(message, now_ms) }
     }
@@ -317,16 +317,24 @@ impl Sampler {
         self.store.telemetry().sampling().set(self.status.clone());
     }
 
+    /// Lists the applied decisions as far back as they fit, because this member may never have got an older one.
     fn applied(&self, now_ms: u64) -> Applied {
-        // Frames that another member has passed may still wait here, behind undecided ones.
-        let waiting_ms = self.streams.iter().filter_map(|stream| stream.undecided().1).min();
-        if let Some(until_ms) = waiting_ms.and_then(|at_ms| self.partings.applied_until_ms(at_ms)) {
-            return Applied { age_ms: now_ms.saturating_sub(until_ms), keys: Vec::new() };
+        let Sampler { kept, partings, .. } = self;
+        let recent = |age_ms: u64| kept.traces.keys_used_since(now_ms.saturating_sub(age_ms + partings.margin_ms));
+        let mut age_ms = self.rules.late_ms.max(partings.margin_ms);
+        while age_ms / 2 >= partings.margin_ms && recent(age_ms).count() > APPLIED_MAX {
+            age_ms /= 2;
         }
         let unfinished: HashSet<u64> = self.streams.iter().flat_map(|it| it.late.unfinished()).map(key).collect();
-        let recent = self.kept.traces.keys_used_since(now_ms.saturating_sub(2 * self.partings.margin_ms));
-        let keys = recent.filter(|key| !unfinished.contains(key)).take(APPLIED_MAX).collect();
-        Applied { age_ms: self.partings.margin_ms, keys }
+        // Frames that another member has passed may still wait here, behind undecided ones.
+        let waiting_ms = self.streams.iter().filter_map(|stream| stream.undecided().1).min().unwrap_or(u64::MAX);
+        let is_applied = |key: &u64| {
+            let learnt_ms = kept.traces.used_ms(*key).unwrap_or(now_ms);
+            !unfinished.contains(key) && partings.since(waiting_ms).all(|it| it.has_applied(*key, learnt_ms))
+        };
+        let keys = recent(age_ms).filter(is_applied).take(APPLIED_MAX).collect();
+        let inherited_ages = partings.since(waiting_ms).map(|it| now_ms.saturating_sub(it.applied_until_ms));
+        Applied { age_ms: inherited_ages.fold(age_ms, u64::max), keys }
     }
 
     /// Repeats the last messages until all nodes have every decision, which this member may never send again.

@@ -41,6 +41,8 @@ pub(crate) enum Meaning {
     Status,
     Kind,
     TracePercent,
+    /// The same for a log record, which has one even without a trace ID. It has no short name.
+    LinePercent,
 }
 
 #[derive(Debug)]
@@ -158,6 +160,12 @@ impl Name {
         Name { meaning: Some(Meaning::Service), reads_attribute: false, ..Name::attribute("service", signal) }
     }
 
+    /// Returns the name of the number from 0 to below 100 by which records are sampled.
+    pub(crate) fn percent(signal: Signal) -> Name {
+        let meaning = Some(if signal == Logs { Meaning::LinePercent } else { Meaning::TracePercent });
+        Name { meaning, reads_attribute: false, ..Name::attribute("", signal) }
+    }
+
     pub(crate) fn without_attribute(self) -> Name {
         Name { reads_attribute: false, ..self }
     }
@@ -211,7 +219,7 @@ impl Name {
     pub(crate) fn kind(&self) -> Type {
         match self.meaning {
             _ if self.reads_attribute => Type::Any,
-            Some(Meaning::TracePercent | Meaning::Line) => Type::Any,
+            Some(Meaning::TracePercent | Meaning::LinePercent | Meaning::Line) => Type::Any,
             _ => Type::Text,
         }
     }
@@ -283,10 +291,18 @@ impl Name {
             Some(Meaning::Kind) => named(&SPAN_KINDS, Field::SpanKind),
             Some(Meaning::TracePercent) => {
                 let Value::Id(id) = field(Field::TraceId)? else { return Ok(Value::Nil) };
-                // The hash is that of the stage `sample`, so that both select the same traces.
-                let millionths = ((u128::from(xxh3_64(id)) * 1_000_000) >> 64) as u32;
-                Ok(Value::Double(f64::from(millionths) / 10_000.0))
+                Ok(percent(xxh3_64(id)))
             }
+            Some(Meaning::LinePercent) => match field(Field::LogTraceId)? {
+                Value::Id(id) if id.iter().any(|byte| *byte != 0) => Ok(percent(xxh3_64(id))),
+                _ => Ok(percent(int(Field::Identity)? as u64)),
+            },
         }
     }
+}
+
+/// The hash of a trace ID is that of the stage `sample`, so that both select the same traces.
+fn percent(hash: u64) -> Value<'static> {
+    let millionths = ((u128::from(hash) * 1_000_000) >> 64) as u32;
+    Value::Double(f64::from(millionths) / 10_000.0)
 }

@@ -5,11 +5,12 @@ pub(crate) mod path;
 pub(crate) mod reads;
 pub(crate) mod term;
 
-use crate::text_test::TextTest;
+use crate::text_test::{Comparison, Quantity, TextTest};
 use crate::tree::functions::{Call, Prepared};
 use crate::tree::path::{Path, index};
 use crate::value::MapBuilder;
 use crate::{Arena, Draft, Fault, Level, List, Name, Reads, Record, Time, Type, Value};
+use model::signal::Signal;
 use std::cmp::Ordering::{Equal, Greater, Less};
 
 #[derive(Clone, Debug)]
@@ -256,6 +257,16 @@ impl Condition {
     /// Returns the condition that a name has one of these texts as its value.
     pub fn is_one_of(name: Name, values: impl IntoIterator<Item = String>) -> Condition {
         Condition(Expr::Test(Box::new(Expr::Name(name)), Box::new(TextTest::OneOf(values.into_iter().collect()))))
+    }
+
+    /// Returns the condition that a log record or a span is not in a sample of this size. Records of one trace agree.
+    pub fn is_outside_sample(signal: Signal, percent: f64) -> Condition {
+        let test = TextTest::Compare(Comparison::AtLeast, Quantity { value: percent, is_duration: false });
+        Condition(Expr::Test(Box::new(Expr::Name(Name::percent(signal))), Box::new(test)))
+    }
+
+    pub fn negated(self) -> Condition {
+        Condition(Expr::Not(Box::new(self.0)))
     }
 
     #[inline]

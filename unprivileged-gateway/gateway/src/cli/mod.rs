@@ -13,6 +13,7 @@ pub mod query;
 pub mod release;
 pub mod sampling;
 mod times;
+pub mod usage;
 mod verbs;
 mod wal;
 
@@ -186,6 +187,9 @@ pub fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Invocation, cla
         }
         CliCommand::Profile(args) => {
             Invocation::Query { request: request(args.config), query: Query::Profile(args.query) }
+        }
+        CliCommand::Usage(args) => {
+            Invocation::Query { request: request(args.config), query: Query::Causes(args.query) }
         }
         CliCommand::Sampling(args) => Invocation::Sampling { request: request(args.config), args: args.query },
         CliCommand::Release(args) => Invocation::Release { request: request(args.config), args: args.query },

@@ -14,6 +14,7 @@ pub enum Query {
     Profile(ProfileQuery),
     Services(ServicesQuery),
     Usage { by: String, format: Format },
+    Causes(super::usage::UsageQuery),
     Status,
 }
 
@@ -25,6 +26,7 @@ impl Query {
             }
             Query::Metrics(MetricsQuery { range, .. }) | Query::Services(ServicesQuery { range, .. }) => Some(range),
             Query::Profile(query) => Some(&query.selection.range),
+            Query::Causes(query) => Some(&query.range),
             Query::Usage { .. } | Query::Status => None,
         }
     }

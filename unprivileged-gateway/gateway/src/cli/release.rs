@@ -57,7 +57,7 @@ pub struct ReleaseArgs {
         requires = "around"
     )]
     pub window: Duration,
-    /// Release only to this destination [default: all that have release_ignores].
+    /// Release only to this destination [default: all that hold records back].
     #[arg(long, value_name = "KIND/NAME", env = "BULKHEAD_DESTINATION", hide_env_values = true)]
     pub destination: Option<String>,
     /// Nodes that release their records: the whole cluster, this node and its edges, or only this node.

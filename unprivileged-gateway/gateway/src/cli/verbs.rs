@@ -5,7 +5,7 @@ use super::arguments::{
     SupportArgs, TargetsArgs, TestArgs, TopArgs, WalArgs,
 };
 use super::query::{self, FormatArgs, QueryArgs};
-use super::{convert, release, sampling};
+use super::{convert, release, sampling, usage};
 use clap::{Parser, Subcommand};
 use std::path::PathBuf;
 
@@ -53,14 +53,20 @@ pub(super) enum CliCommand {
     Profile(QueryArgs<query::ProfileQuery>),
     /// Send the held-back debug lines and spans of a trace, a pod or a service.
     ///
-    /// Every node sends the stored records that the `where` of a destination has held back, if the destination has
+    /// Every node sends the stored records that a destination has held back with `hold_back`, or with `where` and
     /// `release_ignores`. No record is sent twice, so the command can be repeated. Exits with 69 if a node fails.
     Release(QueryArgs<release::ReleaseArgs>),
-    /// Show which share of the stored traces the tail sampling of the configuration given with -c would keep.
+    /// Show what each destination gets and why, and try a rule that sends less.
+    ///
+    /// The figures come from the stored records of all nodes. Nothing is applied.
+    Usage(QueryArgs<usage::UsageQuery>),
+    /// Show which share of the stored traces the tail sampling given with -c would keep.
     ///
     /// The running gateway applies the policies to the spans of all nodes, and changes nothing.
     Sampling(QueryArgs<sampling::SamplingArgs>),
     /// Show how the configuration given with -c differs from the running one.
+    ///
+    /// The new stages and destinations are tried on the stored records of the last hour.
     Diff(QueryArgs<FormatArgs>),
     /// Make the running gateway read its configuration again.
     ///

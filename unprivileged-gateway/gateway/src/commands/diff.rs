@@ -3,6 +3,7 @@
 use crate::cli::{Exit, Format};
 use crate::commands::client::Client;
 use crate::commands::locate;
+use crate::commands::query::effect::print_effect;
 use crate::commands::query::{Failure, TIMEOUT, finish};
 use crate::commands::text::{print, printable};
 use api::{DiffRequest, DiffResponse};
@@ -70,6 +71,8 @@ fn text(response: &DiffResponse, out: &mut dyn Write) -> io::Result<()> {
     ] {
         values.iter().try_for_each(|value| writeln!(out, "{label}: {}", shown(value)))?;
     }
-    let mut drops = response.drops.iter();
-    drops.try_for_each(|drop| writeln!(out, "{}: would drop {} of {}", shown(&drop.by), drop.dropped, drop.of))
+    for drop in &response.drops {
+        writeln!(out, "{}: would drop {} of {}", shown(&drop.by), drop.dropped, drop.of)?;
+    }
+    response.effect.iter().try_for_each(|effect| print_effect(effect, out))
 }

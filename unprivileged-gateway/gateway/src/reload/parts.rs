@@ -116,6 +116,8 @@ pub struct Parts {
     span_metrics: Option<SpanMetrics>,
     service_graph: Option<ServiceGraph>,
     span_metrics_task: SpanMetricsTask,
+    /// Whether a destination has had `repeats`. Its last window stays open after a reload has removed them.
+    has_repeats: bool,
 }
 
 impl Parts {
@@ -125,6 +127,7 @@ impl Parts {
             process: Vec::new(),
             span_metrics: None,
             service_graph: None,
+            has_repeats: false,
             span_metrics_task: SpanMetricsTask::start(&services.store, &services.cluster),
             services,
         }
@@ -158,6 +161,7 @@ impl Parts {
             targets.start_timestamps.store(needs_start_times, Ordering::Relaxed);
         };
         let mut changed = self.supervisor.apply(plan.components, switch).await;
+        self.has_repeats |= config.send.all().any(|(_, to)| to.common().repeats.is_some());
         let sections = [
             ("process", update(&mut self.process, &config.process)),
             ("span_metrics", update(&mut self.span_metrics, &config.span_metrics)),
@@ -171,6 +175,9 @@ impl Parts {
     pub(super) async fn end(mut self) {
         let until = Instant::now() + STOP_TIMEOUT;
         self.supervisor.stop_sources(until).await;
+        if self.has_repeats {
+            self.services.store.end_repeats();
+        }
         let _ = timeout_at(until, self.span_metrics_task.flush()).await;
         let _ = timeout_at(until.min(Instant::now() + FINAL_DRAIN), drain_destinations(&self.services.store)).await;
         // A destination that is left behind cannot save how far it has got, so it gets its time in any case.
@@ -180,6 +187,7 @@ impl Parts {
         }
         // The metrics of the last requests wait in the WAL for the next start or the hand-over.
         let _ = timeout_at(until + FINAL_DRAIN, self.span_metrics_task.flush()).await;
+        self.services.store.save_sums();
     }
 }
 

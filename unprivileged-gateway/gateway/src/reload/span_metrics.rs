@@ -1,4 +1,5 @@
-//! The task that pairs calls across the cluster and writes span metrics. It runs through all reloads, because the store
+//! The task that pairs calls and adds up series across the cluster, and writes all derived metrics.
+//! It runs through all reloads, because the store
 //! holds the series and their settings.
 
 use peers::cluster::{CallForwarder, Cluster};
@@ -32,6 +33,7 @@ impl SpanMetricsTask {
                 };
                 forwarder.forward().await;
                 store.export_span_metrics(flush.is_some()).await;
+                store.export_stage_metrics(flush.is_some()).await;
                 // Dropping `flush` tells its sender that the export is synced.
             }
         }));

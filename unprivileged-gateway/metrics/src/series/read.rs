@@ -98,7 +98,7 @@ fn text(bytes: &[u8]) -> Result<&str, &'static str> {
     std::str::from_utf8(bytes).map_err(|_| wire::WireError::Text.text())
 }
 
-fn read_series(raw: &[u8]) -> Result<Series<'_>, &'static str> {
+pub(crate) fn read_series(raw: &[u8]) -> Result<Series<'_>, &'static str> {
     let mut series = Series::default();
     for field in Fields(raw) {
         match field.map_err(wire::WireError::text)? {

@@ -1,7 +1,8 @@
 //! A finished call between two nodes. A side without a span is a virtual node.
 
 use super::half::{Half, Party};
-use super::read::{Kind, SpanId};
+use super::read::Kind;
+use crate::derived::SpanId;
 use std::sync::Arc;
 
 /// The caller of a root span.

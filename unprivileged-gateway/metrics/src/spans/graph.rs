@@ -1,22 +1,22 @@
 //! Counts calls, with the names and attributes of the OpenTelemetry Collector's `servicegraph` connector.
 
 use super::call::{Call, Connection};
-use super::distribution::Observation;
 use super::half::Half;
-use super::table::{Labels, Metric, SeriesKey, Table, put_attribute};
 use super::{GraphSettings, mix};
+use crate::derived::distribution::Observation;
+use crate::derived::table::{Content, Labels, Metric, SeriesKey, Table, put_attribute};
 use model::any_value::Any;
 use model::attributes::put;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 const SCOPE: &str = "traces_service_graph";
-const METRICS: [(&str, Option<usize>); 6] = [
-    ("request_total", None),
-    ("request_client", Some(0)),
-    ("request_server", Some(1)),
-    ("request_failed_total", None),
-    ("unpaired_spans_total", None),
-    ("dropped_spans_total", None),
+const METRICS: [(&str, Content); 6] = [
+    ("request_total", Content::Count),
+    ("request_client", Content::Distribution(0)),
+    ("request_server", Content::Distribution(1)),
+    ("request_failed_total", Content::Count),
+    ("unpaired_spans_total", Content::Count),
+    ("dropped_spans_total", Content::Count),
 ];
 /// The sets of [`METRICS`] that a call's series has.
 const OF_SUCCESS: u8 = 0b0111;
@@ -36,7 +36,7 @@ pub(super) struct Graph {
 
 impl Graph {
     pub(super) fn new(settings: &GraphSettings, now: u64) -> Graph {
-        let metrics = METRICS.map(|(name, distribution)| Metric { name: format!("{SCOPE}_{name}"), distribution });
+        let metrics = METRICS.map(|(name, content)| Metric { name: format!("{SCOPE}_{name}"), content });
         let table = Table::new(&settings.series, SCOPE, metrics.into(), now);
         Graph { table, has_virtual_node_label: settings.has_virtual_node_label }
     }
@@ -81,7 +81,7 @@ impl Graph {
             Labels { tenant: client.tenant.clone(), resource: Vec::new(), attributes }
         };
         let observations =
-            sides.map(|side| Observation { duration_ns: side.duration_ns, weight: 1, id: side.id.as_ref() });
+            sides.map(|side| Observation { value: side.duration_ns as f64, weight: 1, id: side.id.as_ref() });
         self.table.add(SeriesKey { id, group: client.tenant_hash, class, metrics }, describe, observations, now)
     }
 

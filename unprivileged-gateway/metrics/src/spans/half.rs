@@ -2,9 +2,10 @@
 //!
 //! The names of a half are a [`Party`], which many halves share. `docs/wire.md` has the format of a [`Batch`].
 
-use super::read::{self, Attributes, Kind, Names, Resource, Slot, Span, SpanId, Status, VALUE_BYTES_MAX};
-use super::table::put_attribute;
+use super::read::{Attributes, Kind, Names, Resource, Slot, Span, Status};
 use super::{ByHash, CallSettings, NAMES_MAX};
+use crate::derived::table::put_attribute;
+use crate::derived::{SpanId, VALUE_BYTES_MAX, cut, text_of};
 use model::any_value::Any;
 use model::wire::{self, put_varint};
 use std::sync::Arc;
@@ -107,7 +108,7 @@ impl Parties {
 
     pub(super) fn has_status_4xx(&mut self, own: &Attributes<'_>) -> bool {
         let status = self.slots.status.iter().find_map(|slot| own.get(*slot));
-        status.is_some_and(|status| read::text_of(status, &mut self.buffer).starts_with(b"4"))
+        status.is_some_and(|status| text_of(status, &mut self.buffer).starts_with(b"4"))
     }
 
     /// Returns the party of a span, and whether the span is a request to a database.
@@ -131,14 +132,14 @@ impl Parties {
         });
         let mut key = xxh3_64_with_seed(system, xxh3_64_with_seed(peer, resource.service_hash ^ side as u64));
         for (_, value) in values.clone() {
-            key = xxh3_64_with_seed(read::text_of(value, buffer), key);
+            key = xxh3_64_with_seed(text_of(value, buffer), key);
         }
         if let Some(party) = self.known.get(&key) {
             return (party.clone(), is_database);
         }
         let mut dimensions = Vec::new();
         for (label, value) in values.filter(|(_, value)| *value != Any::Text(&[])) {
-            put_attribute(&mut dimensions, label, Any::Text(read::text_of(value, buffer)));
+            put_attribute(&mut dimensions, label, Any::Text(text_of(value, buffer)));
         }
         let party =
             new_party(self.seed, [resource.tenant.as_bytes(), resource.service.as_bytes(), peer, system, &dimensions]);
@@ -166,7 +167,7 @@ impl Parties {
 }
 
 fn new_party(seed: u64, [tenant, service, peer, system, encoded]: [&[u8]; 5]) -> Party {
-    let text = |bytes| String::from_utf8_lossy(read::cut(bytes)).into_owned();
+    let text = |bytes| String::from_utf8_lossy(cut(bytes)).into_owned();
     let tenant = text(tenant);
     let service = text(service);
     let system = text(system);
@@ -193,7 +194,7 @@ fn callee<'a>(slots: &Slots, own: &Attributes<'a>, address: &'a mut Vec<u8>, buf
     if host.is_empty() {
         return host_of_url(own.first_text(&slots.url));
     }
-    match slots.port.iter().find_map(|slot| own.get(*slot)).map(|port| read::text_of(port, buffer)) {
+    match slots.port.iter().find_map(|slot| own.get(*slot)).map(|port| text_of(port, buffer)) {
         None | Some(b"80" | b"443") => host,
         Some(port) => {
             address.clear();

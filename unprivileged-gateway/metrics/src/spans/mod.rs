@@ -1,17 +1,15 @@
 //! Derives span metrics, the service graph and the figures of the local view from OTLP trace requests (ADR 29).
 //!
 //! An [`Analyzer`] walks a request once and in place ([`read`]). It counts each span ([`span_metrics`]), pairs the two
-//! halves of each call ([`half`], [`pairing`]) and counts the calls ([`call`], [`graph`]). Series live in a bounded
-//! [`table`], which [`export`] writes as OTLP metrics. The local view gets the same requests and calls as [`Facts`].
+//! halves of each call ([`half`], [`pairing`]) and counts the calls ([`call`], [`graph`]). Series live in the
+//! tables of [`crate::derived`]. The local view gets the same requests and calls as [`Facts`].
 //!
 //! Invariants: every span is counted in exactly one series, and every call at most once. The caller supplies the time,
 //! and must pass each request once.
 //!
-//! Limitation: series and halves are identified by a seeded 64-bit hash, so a collision would merge two of them.
+//! Limitation: halves are identified by a seeded 64-bit hash, so a collision would merge two of them.
 
 mod call;
-mod distribution;
-mod export;
 mod facts;
 mod graph;
 mod half;
@@ -19,15 +17,15 @@ mod pairing;
 mod read;
 mod settings;
 mod span_metrics;
-mod table;
 
+pub use crate::derived::{Export, Histogram, INSTANCE, SeriesSettings};
 pub use call::{Call, Connection};
-pub use export::Export;
 pub use facts::{Facts, Request};
 pub use half::Batch;
 pub use read::Kind;
 pub use settings::*;
 
+use crate::derived::{ByHash, mix};
 use graph::Graph;
 use half::{Half, Parties};
 use model::counted::Counted;
@@ -37,15 +35,12 @@ use model::proto::otlp::span;
 use pairing::Pairing;
 use read::{Attributes, Names, Resource, Span};
 use span_metrics::SpanMetrics;
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 use std::hash::BuildHasherDefault;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// The value of the field `source` for the exported metrics.
 pub const SOURCE: &str = "span_metrics";
-
-/// A map whose keys are seeded hashes.
-type ByHash<T> = HashMap<u64, T, BuildHasherDefault<PassthroughHasher>>;
 
 /// One trace request.
 pub struct Input<'a> {
@@ -268,9 +263,4 @@ impl Analyzer {
         let series = tables.map(|table| table.map_or(0, |table| table.series.len() as u64));
         Statistics { series, waiting: self.pairing.waiting() as u64, ..self.outputs.statistics }
     }
-}
-
-/// Combines a hash with a number.
-fn mix(hash: u64, number: u64) -> u64 {
-    xxh3_64_with_seed(&number.to_le_bytes(), hash)
 }

@@ -1,9 +1,11 @@
 //! Reads the few fields of spans and resources that are counted, in place.
 //!
 //! The attributes of interest are numbered in [`Names`], and [`Attributes`] finds all of them in one pass. Values are
-//! compared as text, an empty one counts as missing, and a long one is truncated to [`VALUE_BYTES_MAX`].
+//! compared as text, an empty one counts as missing, and a long one is truncated.
 
-use model::any_value::{Any, key_value, text};
+use crate::derived::{SpanId, cut};
+use model::any_value::{Any, key_value};
+use model::edit::all;
 use model::envelope::IntakeMetadata;
 use model::otlp::EARLIEST_NS;
 use model::proto::otlp::{resource, resource_spans, scope_spans, span, status, traces_data};
@@ -11,8 +13,6 @@ use model::wire::{Fields, Value};
 use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// Mimir rejects label values above twice this length.
-pub(super) const VALUE_BYTES_MAX: usize = 1024;
 /// This covers the five lists of the settings and the built-in names.
 const SLOTS: usize = 128;
 
@@ -61,12 +61,6 @@ pub(super) enum Status {
     Unset,
     Ok,
     Error,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct SpanId {
-    pub(super) trace: [u8; 16],
-    pub(super) span: [u8; 8],
 }
 
 #[derive(Default)]
@@ -131,7 +125,7 @@ impl<'a> Span<'a> {
     }
 
     pub(super) fn events(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
-        children(self.events, span::EVENTS)
+        all(self.events, span::EVENTS)
     }
 
     /// Returns the number of spans that this one stands for, if the sender has sampled and recorded its threshold in
@@ -153,32 +147,15 @@ impl<'a> Span<'a> {
     }
 }
 
-#[inline]
-pub(super) fn children(message: &[u8], number: u32) -> impl Iterator<Item = &[u8]> {
-    Fields(message).map_while(Result::ok).filter_map(move |field| match field {
-        (found, Value::Bytes(content)) if found == number => Some(content),
-        _ => None,
-    })
-}
-
 /// Returns each `ResourceSpans` of a request.
 pub(super) fn resources(request: &[u8]) -> impl Iterator<Item = &[u8]> {
-    children(request, traces_data::RESOURCE_SPANS)
+    all(request, traces_data::RESOURCE_SPANS)
 }
 
 /// Returns each `Span` of a `ResourceSpans`.
 #[inline]
 pub(super) fn spans(resource: &[u8]) -> impl Iterator<Item = &[u8]> {
-    children(resource, resource_spans::SCOPE_SPANS).flat_map(|scope| children(scope, scope_spans::SPANS))
-}
-
-/// Truncates a value at a character boundary.
-#[inline]
-pub(super) fn cut(value: &[u8]) -> &[u8] {
-    if value.len() <= VALUE_BYTES_MAX {
-        return value;
-    }
-    &value[..(0..=VALUE_BYTES_MAX).rfind(|at| value[*at] & 0xc0 != 0x80).unwrap_or(0)]
+    all(resource, resource_spans::SCOPE_SPANS).flat_map(|scope| all(scope, scope_spans::SPANS))
 }
 
 /// The attributes to look for.
@@ -245,7 +222,7 @@ impl<'a> Attributes<'a> {
     }
 
     fn add(&mut self, message: &'a [u8], number: u32, names: &Names) {
-        for (name, value) in children(message, number).filter_map(|pair| key_value(pair).ok()) {
+        for (name, value) in all(message, number).filter_map(|pair| key_value(pair).ok()) {
             if let Some(slot) = names.find(name) {
                 self.set(slot, Any::parse(value).unwrap_or(Any::Empty));
             }
@@ -281,18 +258,6 @@ impl<'a> Attributes<'a> {
     }
 }
 
-/// Returns the truncated text of a value. `buffer` is used unless it is a string.
-#[inline]
-pub(super) fn text_of<'a>(value: Any<'a>, buffer: &'a mut Vec<u8>) -> &'a [u8] {
-    if let Any::Text(text) = value {
-        return cut(text);
-    }
-    buffer.clear();
-    // A malformed list or map yields its readable beginning.
-    let _ = text(buffer, value, VALUE_BYTES_MAX);
-    cut(buffer)
-}
-
 /// What the spans of one resource share.
 #[derive(Default)]
 pub(super) struct Resource<'a> {
@@ -316,7 +281,7 @@ impl<'a> Resource<'a> {
         seed: u64,
     ) {
         self.attributes.found = 0;
-        for resource in children(content, resource_spans::RESOURCE) {
+        for resource in all(content, resource_spans::RESOURCE) {
             self.attributes.add(resource, resource::ATTRIBUTES, names);
         }
         self.attributes.add(intake_meta.resources.of(index), resource::ATTRIBUTES, names);

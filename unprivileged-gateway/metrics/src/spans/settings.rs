@@ -1,11 +1,10 @@
 //! The settings of an [`super::Analyzer`], and the mark by which gateways avoid counting a span twice.
 
+use crate::derived::{INSTANCE, SeriesSettings};
 use model::counted::Counted;
 
 /// The maximum length of each list of attribute names in the settings.
 pub const NAMES_MAX: usize = 20;
-/// The attribute that distinguishes the series of several gateways.
-pub const INSTANCE: &str = "collector.instance.id";
 /// The attributes that span metrics have unless they are excluded.
 pub const DEFAULT_DIMENSIONS: [&str; 6] =
     ["service.name", "span.name", "span.kind", "status.code", "service.instance.id", INSTANCE];
@@ -15,28 +14,6 @@ pub struct Settings {
     pub span_metrics: Option<SpanMetricsSettings>,
     pub graph: Option<GraphSettings>,
     pub calls: CallSettings,
-}
-
-/// The settings that span metrics and the service graph both have.
-#[derive(Clone, Debug, PartialEq)]
-pub struct SeriesSettings {
-    /// The value of [`INSTANCE`], or an empty string to omit it.
-    pub instance: String,
-    pub histogram: Histogram,
-    pub has_exemplars: bool,
-    pub is_delta: bool,
-    /// A series that has not changed for this long is removed.
-    pub expire_ns: u64,
-    pub series_max: usize,
-}
-
-#[derive(Clone, Debug, PartialEq)]
-pub enum Histogram {
-    Off,
-    /// The ascending upper bounds of the buckets, in nanoseconds.
-    Explicit(Vec<u64>),
-    /// The maximum number of buckets, which is at least 2.
-    Exponential(usize),
 }
 
 #[derive(Clone, Debug, PartialEq)]

@@ -4,10 +4,11 @@
 //! The resource of a series has only the three attributes from which Prometheus derives `job` and `instance`, and
 //! those that choose its tenant.
 
-use super::distribution::Observation;
-use super::read::{self, Attributes, Names, Resource, SERVICE_INSTANCE, SERVICE_NAMESPACE, Slot, Span};
-use super::table::{Labels, Metric, SeriesKey, Table, put_attribute};
+use super::read::{Attributes, Names, Resource, SERVICE_INSTANCE, SERVICE_NAMESPACE, Slot, Span};
 use super::{DEFAULT_DIMENSIONS, SpanMetricsSettings, mix};
+use crate::derived::distribution::Observation;
+use crate::derived::table::{Content, Labels, Metric, SeriesKey, Table, put_attribute};
+use crate::derived::text_of;
 use model::any_value::Any;
 use model::attributes::put;
 use model::proto::otlp::span_event;
@@ -51,12 +52,12 @@ pub(super) struct SpanMetrics {
 impl SpanMetrics {
     pub(super) fn new(settings: &SpanMetricsSettings, now: u64) -> SpanMetrics {
         let prefix = if settings.namespace.is_empty() { String::new() } else { format!("{}.", settings.namespace) };
-        let metrics = [("calls", None), ("duration", Some(0)), ("events", None)];
-        let metrics = metrics.map(|(name, distribution)| Metric { name: format!("{prefix}{name}"), distribution });
+        let metrics = [("calls", Content::Count), ("duration", Content::Distribution(0)), ("events", Content::Count)];
+        let metrics = metrics.map(|(name, content)| Metric { name: format!("{prefix}{name}"), content });
         let mut table = Table::new(&settings.series, "spanmetricsconnector", metrics.into(), now);
         table.per_group_max = settings.series_per_resource_max;
         if !settings.is_in_seconds {
-            table.unit = ("ms", 1e6);
+            table.unit = ("ms".into(), 1e6);
         }
         let [service, name, kind, status, service_instance, has_instance] =
             DEFAULT_DIMENSIONS.map(|name| !settings.excluded.iter().any(|excluded| excluded == name));
@@ -103,7 +104,7 @@ impl SpanMetrics {
     ) -> u64 {
         let span = source.span;
         let observation =
-            Observation { duration_ns: span.duration_ns, weight: span.weight(), id: is_example.then_some(&span.id) };
+            Observation { value: span.duration_ns as f64, weight: span.weight(), id: is_example.then_some(&span.id) };
         let mut overflowed = u64::from(self.add(source, None, group, observation, now));
         if self.dimensions.len() > self.span_dimensions {
             for event in span.events() {
@@ -144,7 +145,7 @@ impl SpanMetrics {
         let name = if included.name { span.name } else { &[] };
         let mut id = xxh3_64_with_seed(name, mix(!group, class << 8 | u64::from(metrics)));
         for (_, value) in values.clone() {
-            id = xxh3_64_with_seed(read::text_of(value, buffer), id);
+            id = xxh3_64_with_seed(text_of(value, buffer), id);
         }
         let describe = |is_overflow: bool| {
             let mut labels = Labels { tenant: resource.tenant.to_owned(), ..Labels::default() };

@@ -26,7 +26,7 @@ const REQUESTS: &str = "traces_service_graph_request_total";
 fn settings() -> Settings {
     let series = SeriesSettings {
         instance: String::new(),
-        histogram: Histogram::Explicit(vec![10 * MS, 100 * MS]),
+        histogram: Histogram::Explicit(vec![10e6, 100e6]),
         has_exemplars: true,
         is_delta: false,
         expire_ns: 60_000 * MS,

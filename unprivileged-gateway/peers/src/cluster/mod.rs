@@ -11,6 +11,7 @@ mod backlog;
 mod calls;
 mod engine;
 mod events;
+mod owners;
 mod seeds;
 mod status;
 #[cfg(test)]

@@ -412,7 +412,7 @@ mod tests {
                 // name.
                 let is_older = matches!(
                     (&message, bytes.len() - cut),
-                    (Message::Welcome(_), 2 | 3 | 7) | (Message::Hello(_), 1 | 2)
+                    (Message::Welcome(_), 1 | 3 | 4 | 8) | (Message::Hello(_), 1 | 2)
                 );
                 assert_eq!(read(&short).is_ok(), is_older, "{message:?} cut at {cut}");
             }

@@ -5,6 +5,7 @@
 
 mod delete;
 mod drop;
+pub(crate) mod metric;
 mod parse;
 pub(crate) mod quota;
 pub(crate) mod redact;
@@ -12,6 +13,7 @@ mod relabel;
 mod rename;
 mod sample;
 mod set;
+pub(crate) mod sum;
 pub(crate) mod transform;
 
 use crate::check::StageValidator;
@@ -61,6 +63,13 @@ pub(crate) trait StageKind: std::fmt::Debug + Send + Sync {
         None
     }
 
+    /// Reads the metadata of a `WriteRequest` before its series are processed.
+    fn describe(&self, _request: &[u8]) {}
+
+    fn overflows(&self, _stage: &str) -> Vec<sum::Overflow> {
+        Vec::new()
+    }
+
     /// Processes one resource of an OTLP request. Returns whether it changed.
     fn otlp(&self, pass: GroupPass<'_, '_>) -> Result<bool, EditError>;
 
@@ -107,6 +116,8 @@ pub(crate) fn compile(action: &Action, options: CompileOptions<'_>, check: &mut 
         Action::Relabel(rules) => Some(Arc::new(relabel::Relabel::new(rules, check))),
         Action::Sample(share) => Some(Arc::new(sample::Sample::new(*share, check))),
         Action::Quota(settings) => Some(Arc::new(quota::Quota::new(settings, check))),
+        Action::Metric(settings) => Some(Arc::new(metric::Metric::new(settings, check))),
+        Action::Sum(settings) => Some(Arc::new(sum::Sum::new(settings, check))),
         Action::Transform(_) => None,
     };
     kind.map(|kind| Compiled { selector, kind, error_mode: check.stage().error_mode }).into_iter().collect()

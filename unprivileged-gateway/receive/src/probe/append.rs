@@ -153,7 +153,7 @@ impl AppendAttempt<'_> {
         match self.store.append(frame, *self.last).map_err(blocked)? {
             AppendResult::New(receipt) => {
                 self.count(receipt, frame.source, u64::from(frame.items) + u64::from(tally.dropped_total()), *len);
-                store::process::count(tally, Signal::Logs, self.telemetry);
+                self.store.count_processed(tally, Signal::Logs);
             }
             AppendResult::Duplicate(receipt) => self.note(receipt),
             // The next connection begins at the stored position, with new records.

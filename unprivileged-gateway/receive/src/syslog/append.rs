@@ -111,7 +111,7 @@ impl Appender {
 
     async fn append(&self, batch: Batch, give_up: &(impl Future<Output = ()> + Clone)) -> Vec<Appended> {
         self.telemetry.accepted(SOURCE, Signal::Logs, batch.tally.dropped_total().into(), 0);
-        store::process::count(&batch.tally, Signal::Logs, &self.telemetry);
+        self.store.count_processed(&batch.tally, Signal::Logs);
         let received_at = now_ns();
         let mut appended = Vec::with_capacity(batch.groups.len());
         let mut lost = None;

@@ -71,7 +71,7 @@ impl Attributor {
         let mut permit = None;
         loop {
             let (result, mut finder) = PodFinder::run(pods, sender, permit.is_some().then_some(since), true, work);
-            // Each subject is asked for, so that one watch answers for all of them.
+            // Each subject is asked for, so that one watch covers all of them.
             let subjects = std::mem::take(&mut finder.unknown).into_iter().chain([Subject::Address(sender.address)]);
             let lacks_pod = finder.may_lack_pod() && subjects.filter(|it| pods.must_wait_for(it.clone())).count() > 0;
             let lacks_object = finder.found.iter().flatten().any(|pod| pods.must_wait_for_objects(target, Some(pod)));

@@ -9,6 +9,7 @@
 mod error;
 pub mod files;
 mod pod_needs;
+mod reapply;
 pub mod sample;
 
 pub use error::{ParserError, StagesError};
@@ -23,6 +24,7 @@ use model::envelope::FrameKind;
 use model::signal::Signal;
 use pods::PodIndex;
 use process::{Action, CompileOptions, Exceeded, Hasher, LABEL_VALUES_MAX, Stage, StagePipeline, StageSignal, Tally};
+use process::{MetricSettings, Overflow, SumSettings};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -79,6 +81,13 @@ impl Stages {
                 .map_err(|error| StagesError::KeyFile { stage: stage.name.clone(), error })?;
             stages.extend(stage.compiled(hasher));
         }
+        for stage in &mut stages {
+            if let Action::Metric(MetricSettings { tenant_attributes, .. })
+            | Action::Sum(SumSettings { tenant_attributes, .. }) = &mut stage.action
+            {
+                *tenant_attributes = config.derived_tenant_attributes();
+            }
+        }
         let logs = config.logs.clone().unwrap_or_default();
         // Validation of the configuration has already reported these errors, with line numbers and fixes.
         let compile = |stages: &[Stage], options| match StagePipeline::with_options(stages, options) {
@@ -109,6 +118,10 @@ impl Stages {
         }
         let files = FileParsers::new(config, &pipeline, pods)?;
         Ok(Arc::new(Stages { journals, pipeline, files, span_edits }))
+    }
+
+    pub fn overflows(&self) -> Vec<Overflow> {
+        self.pipeline.overflows()
     }
 
     /// Initialises the counters of the rules to zero.
@@ -167,8 +180,8 @@ impl Stages {
     }
 }
 
-/// Counts what the rules did to the records of a frame. Call it after the append.
-pub fn count(tally: &Tally, signal: Signal, telemetry: &Telemetry) {
+/// Counts what the rules did to the records of a frame.
+pub(crate) fn count(tally: &Tally, signal: Signal, telemetry: &Telemetry) {
     for (stage, records) in &tally.dropped {
         telemetry.processed(signal, stage, (*records).into());
     }

@@ -58,9 +58,11 @@ impl Stages {
         };
         // The series that are derived from spans get the labels and the tenant of the spans' pod.
         let derives_series = config.span_metrics.is_some() || config.service_graph.is_some();
+        let measures = |signal| config.process.iter().any(|it| it.metric.is_some() && it.signal.signal() == signal);
         let is_needed = |target: &MetadataTarget| {
-            is_read(*target, signal_of(*target))
-                || *target == MetadataTarget::OtlpTraces && derives_series && is_read(*target, Signal::Metrics)
+            let derives_series =
+                derives_series && *target == MetadataTarget::OtlpTraces || measures(signal_of(*target));
+            is_read(*target, signal_of(*target)) || derives_series && is_read(*target, Signal::Metrics)
         };
         let is_forced = |target: &MetadataTarget| kubernetes.always_wait_for_pods || is_needed(target);
         let targets = MetadataTarget::ALL.into_iter().filter(has_source).filter(is_forced).collect();

@@ -123,10 +123,10 @@ impl<'a> Chunk<'a> {
 
     /// Passes only the lines of earlier frames that this frame's time closes. Returns `true` if some may remain.
     pub(crate) fn close_overdue(&self, assembler: &mut LineAssembler, take: &mut dyn FnMut(Line<'_>) -> bool) -> bool {
-        let DecodedFrame { kind, intake_meta, .. } = &self.decoded;
+        let intake_meta = &self.decoded.intake_meta;
         let clock = clock_id(self.frame);
         // The idle marker applies to all open lines.
-        let is_idle_marker = *kind == FrameKind::LogChunk && intake_meta.file.is_none() && clock == 0;
+        let is_idle_marker = is_idle_marker(&self.decoded) && clock == 0;
         assembler.advance_time(self.frame.seq, intake_meta.received_at, (!is_idle_marker).then_some(clock));
         std::iter::from_fn(|| assembler.closed()).any(|line| !take(line))
     }
@@ -179,22 +179,27 @@ impl IdleLineTimer {
     /// Appends an empty chunk with the current time, which every reader of the WAL sees.
     pub fn append(&mut self, log: &Log, now: u64) {
         let Some((oldest, _)) = self.since else { return };
-        let received_at = now.max(oldest.saturating_add(OPEN_NS));
-        let payload = Bytes::from(envelope::header(
-            FrameKind::LogChunk,
-            &IntakeMetadata { received_at, ..IntakeMetadata::default() },
-        ));
-        let frame = NewFrame {
-            parts: &[&payload],
-            codec: Codec::Raw,
-            raw_len: u32::try_from(payload.len()).unwrap_or(u32::MAX),
-            appended_at: received_at,
-            ..NewFrame::default()
-        };
-        // If the append fails, it is retried after another timeout.
-        if let Err(e) = log.append(frame) {
-            tracing::debug!(error = %e, "failed to append the idle marker for an unfinished line");
-        }
+        append_idle_marker(log, "", now.max(oldest.saturating_add(OPEN_NS)));
         self.since = Some((oldest, telemetry::now()));
+    }
+}
+
+pub(super) fn is_idle_marker(decoded: &DecodedFrame) -> bool {
+    decoded.kind == FrameKind::LogChunk && decoded.intake_meta.file.is_none()
+}
+
+/// Appends an empty chunk with a time. If that fails, the caller's timer retries it.
+pub fn append_idle_marker(log: &Log, peer: &str, received_at: u64) {
+    let intake_meta = IntakeMetadata { received_at, peer: peer.to_owned(), ..IntakeMetadata::default() };
+    let payload = Bytes::from(envelope::header(FrameKind::LogChunk, &intake_meta));
+    let frame = NewFrame {
+        parts: &[&payload],
+        codec: Codec::Raw,
+        raw_len: u32::try_from(payload.len()).unwrap_or(u32::MAX),
+        appended_at: received_at,
+        ..NewFrame::default()
+    };
+    if let Err(e) = log.append(frame) {
+        tracing::debug!(error = %e, "failed to append the idle marker");
     }
 }

@@ -2,9 +2,11 @@
 
 pub mod file_lines;
 pub mod progress;
+pub mod repeats;
 pub mod reroute;
 pub mod router;
 pub mod stall;
+pub mod whole;
 
 use crate::intake::RefusalReason;
 use crate::{Ledger, QuarantineItem, QuarantineLog};

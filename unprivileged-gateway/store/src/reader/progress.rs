@@ -5,6 +5,7 @@
 //! so an outdated file only causes repeats. For that reason the progress is not synced, and is ignored if it is
 //! damaged.
 
+use super::repeats::RepeatRules;
 use crate::ledger::Counted;
 use crate::{SignalLog, Store};
 use config::Routing;
@@ -29,6 +30,8 @@ pub struct Progress {
     pub counted: Counted,
     /// The positions of the tenants under each version of the rules, oldest first.
     pub generations: Vec<Generation>,
+    #[serde(skip_serializing_if = "RepeatRules::is_empty")]
+    pub repeats: RepeatRules,
 }
 
 /// How far the tenants have got that one version of the rules chooses.
@@ -117,7 +120,8 @@ pub fn read_old(store: &Store, log: &Log, id: &DestinationId, current: &Generati
 
 /// Returns the text by which those versions identified their rules, or `None` for rules that they could not express.
 fn old_description(routing: &Routing) -> Option<String> {
-    let RouteSettings { selector, tenant_rules, tenant_fields, default_tenant } = routing.route()?;
+    let route = routing.route().filter(|route| route.held_back.is_empty())?;
+    let RouteSettings { selector, tenant_rules, tenant_fields, default_tenant, .. } = route;
     let rule = |(selector, name): &(Selector, String)| Some(format!("({}, {name:?})", old_conditions(selector)?));
     let rules = tenant_rules.iter().map(rule).collect::<Option<Vec<_>>>()?.join(", ");
     Some(format!(

@@ -60,7 +60,7 @@ pub struct Router {
     /// The route of released records, if it differs.
     release_route: Option<Route>,
     default_tenant: String,
-    files: FileLabels,
+    pub(super) files: FileLabels,
 }
 
 impl Router {
@@ -79,6 +79,13 @@ impl Router {
         let default_tenant = settings.default_tenant;
         let files = labels_for_conditions(files);
         Ok(Some(Router { id: id.clone(), signal, route, release_route, default_tenant, files }))
+    }
+
+    /// Returns a router that wants every record, and so only assembles the lines of files.
+    pub(super) fn assembling(id: &DestinationId, files: &FileLabels, signal: Signal) -> Router {
+        let route = Route::new(&Default::default(), signal).expect("a route without conditions has no errors");
+        let files = labels_for_conditions(files);
+        Router { id: id.clone(), signal, route, release_route: None, default_tenant: String::new(), files }
     }
 
     fn route_of(&self, intake_meta: &IntakeMetadata) -> &Route {
@@ -143,7 +150,7 @@ impl Router {
     }
 
     /// Returns the name of the source and the labels of a frame's file.
-    fn file_of(&self, intake_meta: &IntakeMetadata) -> Option<(String, Pairs)> {
+    pub(super) fn file_of(&self, intake_meta: &IntakeMetadata) -> Option<(String, Pairs)> {
         let info = LogFileInfo::new(intake_meta.file.as_ref()?, &intake_meta.enrichment);
         Some((intake_meta.source_name(FrameKind::LogChunk).into_owned(), labels_of(&self.files, &info)))
     }
@@ -268,7 +275,7 @@ pub(crate) fn metadata_of_lines(closing: &IntakeMetadata, source: &LogFileInfo) 
     }
 }
 
-fn part_of(frame: &Frame, payload: Vec<u8>, items: u32) -> Frame {
+pub(super) fn part_of(frame: &Frame, payload: Vec<u8>, items: u32) -> Frame {
     let raw_len = u32::try_from(payload.len()).unwrap_or(u32::MAX);
     Frame { items, codec: Codec::Raw, raw_len, payload: Bytes::from(payload), original: None, ..frame.clone() }
 }

@@ -10,7 +10,7 @@
 use super::{Recipient, is_copy};
 use crate::Store;
 use crate::reader::BATCH_BYTES;
-use config::{Conditions, Config};
+use config::{Conditions, Config, HoldBack, Routing};
 use model::signal::Signal;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -40,28 +40,42 @@ struct WalNotes {
     last_copy: u64,
 }
 
+/// The first sequence number that a `where` and a `hold_back` apply to, and those two.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Selection(
+    pub(super) u64,
+    Conditions,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")] BTreeMap<String, HoldBack>,
+);
+
+impl Selection {
+    pub(super) fn routing(&self) -> Routing {
+        Routing { selector: self.1.clone(), hold_back: self.2.clone(), ..Routing::default() }
+    }
+}
+
 /// The past of one destination in one WAL.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct History {
-    /// Each `where` with the first sequence number that it applies to, oldest first. No record before the first one is
-    /// known to be held back.
-    pub(super) selectors: Vec<(u64, Conditions)>,
+    /// They are listed oldest first. No record before the first one is known to be held back.
+    pub(super) selectors: Vec<Selection>,
     /// The names under which earlier copies may be addressed.
     pub(super) former_names: Vec<String>,
 }
 
 impl History {
-    /// Records that `selector` applies to all frames that the destination has not sent yet.
-    fn apply(&mut self, selector: &Conditions, destination: &DestinationStats, stored: &Range<u64>) {
+    /// Records that these rules apply to all frames that the destination has not sent yet.
+    fn apply(&mut self, routing: Routing, destination: &DestinationStats, stored: &Range<u64>) {
         // A position beyond the end belongs to a WAL that has been removed.
-        self.selectors.retain(|(from, _)| *from <= stored.end);
-        if self.selectors.last().map_or(!selector.is_empty(), |(_, last)| last != selector) {
-            let position = destination.cursor.seq.max(destination.cursor.sent_upto);
-            self.selectors.retain(|(from, _)| *from < position);
-            self.selectors.push((position, selector.clone()));
+        self.selectors.retain(|Selection(from, ..)| *from <= stored.end);
+        let position = destination.cursor.seq.max(destination.cursor.sent_upto);
+        let new = Selection(position, routing.selector, routing.hold_back);
+        if self.selectors.last().map(Selection::routing).unwrap_or_default() != new.routing() {
+            self.selectors.retain(|Selection(from, ..)| *from < position);
+            self.selectors.push(new);
         }
-        let current_at_start = self.selectors.iter().rposition(|(from, _)| *from <= stored.start);
+        let current_at_start = self.selectors.iter().rposition(|Selection(from, ..)| *from <= stored.start);
         self.selectors.drain(..current_at_start.unwrap_or_default());
     }
 }
@@ -140,7 +154,7 @@ impl Notes {
                 });
                 let mut history = known.remove(destination.id.as_str()).or(renamed).unwrap_or_default();
                 if let Some(to) = config.send.find(destination.id.as_str()) {
-                    history.apply(&to.common().selector, destination, &stored);
+                    history.apply(to.routing(), destination, &stored);
                 }
                 if !history.selectors.is_empty() {
                     notes.destinations.insert(destination.id.to_string(), history);

@@ -4,6 +4,7 @@
 //! `release_ignores` does not name, and if no earlier copy has it. A release keeps one batch of frames and the keys of
 //! the earlier copies in memory.
 
+use super::notes::Selection;
 use super::{FrameRange, FrameSearch, ReleaseRequest};
 use crate::append::PUSH_REFUSED_FROM;
 use crate::reader::BATCH_BYTES;
@@ -21,7 +22,7 @@ use logs::record::{Line, stored};
 use model::envelope::{self, FrameKind, IntakeMetadata};
 use model::signal::Signal;
 use process::release::{Candidate, Matcher};
-use process::route::{self, Route, RouteSettings};
+use process::route::{Route, RouteSettings};
 use process::{FrameFields, StageSignal};
 use std::collections::HashMap;
 use std::ops::{ControlFlow, Range};
@@ -79,7 +80,7 @@ pub(super) fn run(
     let all = config.send.all().map(|(name, to)| (DestinationId::new(to.kind().name(), name), to));
     let is_named = |id: &DestinationId| request.destination.is_empty() || request.destination == id.as_str();
     let destinations: Vec<(DestinationId, DestinationRef<'_>)> = all
-        .filter(|(id, to)| is_named(id) && (!to.common().release_ignores.is_empty() || to.tail_sampling().is_some()))
+        .filter(|(id, to)| is_named(id) && (to.routing().release_route().is_some() || to.tail_sampling().is_some()))
         .collect();
     let row = |(id, _): &(DestinationId, _)| DestinationRelease { destination: id.to_string(), ..Default::default() };
     progress.send_modify(|response| response.destinations = destinations.iter().map(row).collect());
@@ -149,19 +150,18 @@ impl Target {
         to: &DestinationRef<'_>,
     ) -> Option<Target> {
         let signal = shard.signal;
-        let has_ignored_field = to.common().release_ignores.iter().any(|field| route::has_field(signal, field));
         let sampling = is_sampled(*to, signal).then(|| {
             let cursor = cursor_of(id);
             let decided_seq = shard.log.cursor(&cursor).unwrap_or_default().seq;
             Sampling { cursor, decided_seq, holds_spans: signal == Signal::Traces }
         });
         let routing = to.routing();
-        let binding = routing.release_route().filter(|_| has_ignored_field && to.signals().contains(&signal));
+        let binding = routing.release_route().filter(|_| routing.can_release(signal) && to.signals().contains(&signal));
         let binding = binding.or_else(|| sampling.as_ref().map(|_| routing.route().unwrap_or_default()))?;
         let history = store.0.releases.notes.history(&shard.log, id.as_str());
         // A `where` of another version that cannot be compiled counts as one that has held nothing back.
         let compile = |settings| Route::new(&settings, signal).or(Route::new(&RouteSettings::default(), signal)).ok();
-        let route = |(from, selector): &(u64, _)| Some((*from, compile(config::route_of(selector))?));
+        let route = |it: &Selection| Some((it.0, compile(it.routing().route().unwrap_or_default())?));
         Some(Target {
             id: id.clone(),
             row,

@@ -2,6 +2,7 @@
 //! other.
 
 mod backend;
+mod cost;
 mod isolation;
 mod release;
 mod sampling;

@@ -240,7 +240,7 @@ async fn pushed_lines_and_the_lines_of_pods_are_released() {
 }
 
 /// Returns two members of a cluster that hold back debug lines and all spans.
-fn members(backend: &Backend) -> [Setup; 2] {
+pub(super) fn members(backend: &Backend) -> [Setup; 2] {
     let ports = [free_port(), free_port()];
     let keys = format!("{OTLP}, {HOLDS_SPANS}");
     [0, 1].map(|at| {

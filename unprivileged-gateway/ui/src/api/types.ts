@@ -225,6 +225,12 @@ export interface Change {
   traces_search: string;
   unit: ChangeUnit;
 }
+export interface ChangedRecord {
+  /** It is null for a record that would not be sent. */
+  after: string | null;
+  /** It is null for a record that is not sent now. */
+  before: string | null;
+}
 export interface ChangesResponse {
   after: ComparedSide;
   before: ComparedSide;
@@ -628,6 +634,8 @@ export interface Waiting {
 export interface DiffResponse {
   changes: KeyChange[];
   drops: DroppedShare[];
+  /** What the changed stages and destinations would have done to the stored records of the last hour. */
+  effect: RuleEffect | null;
   /** Whether the configurations are identical, including their secrets. */
   is_same: boolean;
   /** The keys whose new value would take effect only after a restart. */
@@ -644,6 +652,45 @@ export interface DroppedShare {
   by: string;
   dropped: number;
   of: number;
+}
+/** What a change of the rules would have done to the records of a time range. */
+export interface RuleEffect {
+  /** The destinations and signals that it changes. */
+  flows: FlowEffect[];
+  from_ms: number;
+  is_estimate: boolean;
+  nodes: NodeAnswer[];
+  /** What the figures do not include. */
+  notes: string[];
+  to_ms: number;
+  /** The effects that are probably not intended. */
+  warnings: string[];
+}
+export interface FlowEffect {
+  after: UsageFigures;
+  before: UsageFigures;
+  destination: string;
+  error_examples: string[];
+  examples: ChangedRecord[];
+  /** The error lines or failed spans that would no longer be sent, and some of them. */
+  lost_errors: number;
+  signal: string;
+}
+export interface UsageFigures {
+  /** The text and the attributes of log records, and the encoded size of other records. */
+  bytes: number;
+  /** The cost of 30 days at this rate, or null without a price in `usage`. */
+  cost_per_month: number | null;
+  /**
+   * The change of the series, or else of the bytes per second, since the earlier range: 0.5 is half as much
+   * again. It is null if that range is not stored, or if it had none.
+   */
+  growth: number | null;
+  /** Whether the earlier range is stored and had none. */
+  is_new: boolean;
+  records: number;
+  /** For metrics, the series that are active at the end of the range. */
+  series: number | null;
 }
 /** The backlog that was dropped from one WAL together with its destination. */
 export interface DroppedBacklog {
@@ -1517,6 +1564,16 @@ export interface Route {
   /** The `q` that finds the traces. */
   search: string;
 }
+/** A rule for one cause, with its effect. */
+export interface RuleOffer {
+  effect: RuleEffect;
+  helm: string;
+  nix: string;
+  /** A file for `gateway test`, or null if no stored record is affected. */
+  test: string | null;
+  /** The rule for `gateway.yaml`, for Helm values and for NixOS. */
+  yaml: string;
+}
 /** A record of a sample as destinations would get it. */
 export interface SampleRecord {
   /** The stage that drops the record. */
@@ -1637,6 +1694,12 @@ export interface SeriesName {
   series: number;
   /** The type, such as `counter`, `gauge` or `histogram` (for buckets). It is empty if it is unknown. */
   type: string;
+}
+export interface SeriesOverflow {
+  /** The label that has the most values among the series beyond the limit. */
+  label: string;
+  metric: string;
+  stage: string;
 }
 export interface SeriesResponse {
   covers: CoveredRange;
@@ -1988,6 +2051,57 @@ export interface TracesResponse {
   /** The number of traces in the view, before filtering. */
   total: number;
   traces: TraceSummary[];
+}
+/** A log pattern, a span name or a metric of one service. */
+export interface UsageCause {
+  /** The values of `action` that `/api/v1/usage/rule` accepts for it. */
+  actions: string[];
+  figures: UsageFigures;
+  /** A hash of its destination, its sender, its level and its name. */
+  id: string;
+  /** The labels that have more than one value, the one with the most first. */
+  labels: UsageLabel[];
+  level: string;
+  /** In a pattern, `<*>` stands for a variable word. A name that ends in `_bucket` covers the whole histogram. */
+  name: string;
+  namespace: string;
+  service: string;
+}
+export interface UsageLabel {
+  /** The number of its values in the earlier range, or null if that is not stored. */
+  earlier_values: number | null;
+  name: string;
+  values: number;
+}
+/** What the active rules send of the records that have arrived in a time range. */
+export interface UsageCauses {
+  /** One entry for each destination and signal, the largest first. */
+  flows: UsageFlow[];
+  from_ms: number;
+  /** Whether the figures were scaled up from a part of the records. */
+  is_estimate: boolean;
+  nodes: NodeAnswer[];
+  /** The metrics that have exceeded the `max_series` of a stage `sum`. */
+  overflows: SeriesOverflow[];
+  to_ms: number;
+}
+/** The records of one signal that one destination gets. */
+export interface UsageFlow {
+  /** The largest log patterns, span names or metrics. */
+  causes: UsageCause[];
+  /** The destination as `KIND/NAME`. */
+  destination: string;
+  figures: UsageFigures;
+  /** The start of the part of the range that is stored. */
+  from_ms: number;
+  /** The largest come first, here and in `causes`. */
+  senders: UsageSender[];
+  signal: string;
+}
+export interface UsageSender {
+  figures: UsageFigures;
+  namespace: string;
+  service: string;
 }
 export interface UsageResponse {
   /** The nodes that were asked. It is omitted if no other node was. */

@@ -5,6 +5,7 @@ import { fill, h, type Child } from '../dom/element';
 import * as format from '../dom/format';
 import { button } from '../dom/parts';
 import { table } from '../dom/table';
+import { showEffect } from '../usage/effect';
 
 const TARGETS_SHOWN = 100;
 
@@ -52,6 +53,7 @@ function effects(response: DiffResponse): Child {
     response.drops.map((drop) =>
       h('p.gap', `${drop.by}: would drop ${format.int(drop.dropped)} of ${format.int(drop.of)}`),
     ),
+    response.effect && showEffect(response.effect),
     response.notes.map((note) => h('p.dim.gap', note)),
   ];
 }

@@ -1,89 +1,77 @@
-// The Usage page shows the data volume and cost of each sender.
+// The Usage page shows what each destination gets in the chosen time, and opens that into senders and causes.
+// One response has all three levels, so only a change of the time makes the nodes read their records again.
 import type { PageContext } from '../app';
 import { getJson } from '../api/client';
-import type { UsageResponse } from '../api/types';
-import { fill, h, type Child } from '../dom/element';
+import type { UsageCauses } from '../api/types';
+import { fill, h } from '../dom/element';
 import * as format from '../dom/format';
-import { segments } from '../dom/parts';
-import { table, type Column } from '../dom/table';
-import { errorNotice } from '../placeholders';
-import { nodesNotice } from '../shell/nodes';
+import { button, segments } from '../dom/parts';
+import { dimmed, errorNotice, skeleton } from '../placeholders';
+import { showCause } from './cause';
+import { crumbs, notices, placeOf, showFlow, showFlows } from './lists';
+import { received } from './received';
 
-const REFRESH_MS = 5_000;
-const ROWS_MAX = 200;
-const DIMENSIONS = [
-  ['service', 'Service'],
-  ['namespace', 'Namespace'],
-  ['app', 'Application'],
+/** The distance of the range that growth is measured against, in seconds. With 0 it ends where the window starts. */
+const COMPARISONS = [
+  [0, 'Previous range'],
+  [86_400, '1 day earlier'],
+  [604_800, '1 week earlier'],
 ] as const;
+const REUSED_FOR_MS = 120_000;
+
+let latest: { key: string; at_ms: number; usage: UsageCauses } | undefined;
 
 export function mount(context: PageContext): void {
-  let by: string = DIMENSIONS.find(([key]) => key === context.args.get('by'))?.[0] ?? 'service';
-  const body = h('div.tw.gap', { tabindex: '0', role: 'region', 'aria-label': 'Usage' });
-  let isGroupOpen = false;
-  const draw = (response: UsageResponse): void => {
-    const hadFocus = body.querySelector('button:focus') !== null;
-    const toggle = () => {
-      isGroupOpen = !isGroupOpen;
-      draw(response);
-    };
-    fill(body, nodesNotice(response.nodes ?? []), senders(response, isGroupOpen, toggle));
-    if (hadFocus) body.querySelector('button')?.focus({ preventScroll: true });
-  };
-  const load = (): void =>
-    void getJson<UsageResponse>('usage', { by, grouped: 1, scope: 'cluster' }, context.scope.signal).then(
-      (response) => draw(response),
-      (cause) => fill(body, errorNotice(cause, load)),
-    );
-  const choice = segments<string>('Group by', DIMENSIONS, by, (value) => {
-    context.keep({ by: (by = value) });
-    load();
-  });
-  context.summary('bytes before compression; rates of the last one to two minutes; totals since startup');
-  context.main.append(h('div.row', null, choice.el), body);
-  context.scope.every(REFRESH_MS, load);
-}
+  const { time } = context.app;
+  const place = placeOf(context.args);
+  let by = context.args.get('by') ?? '';
+  const keep = () => context.keep({ ...place, by });
+  const body = h('div', skeleton([120, 300]));
+  const nextSignal = context.scope.successiveSignals();
 
-/** The programs that the probe profiles are one row, which `toggle` opens and closes. */
-function senders({ rows }: UsageResponse, isGroupOpen: boolean, toggle: () => void): Child {
-  if (!rows.length) return h('div.empty', null, h('p', null, 'No data has been received yet.'));
-  const all = rows.reduce((sum, row) => sum + row.bytes_per_s, 0) || 1;
-  const group = (programs: number) =>
-    h(
-      'button.linklike',
-      { type: 'button', 'aria-expanded': String(isGroupOpen), onclick: toggle },
-      `${format.counted(programs, 'program')} profiled by the probe`,
-    );
-  const shown = rows.slice(0, ROWS_MAX).flatMap((row) => [row, ...(isGroupOpen ? (row.parts ?? []) : [])]);
-  const columns: Column<UsageResponse['rows'][number]>[] = [
-    [
-      'Sender',
-      (r) =>
-        r.parts
-          ? group(r.parts.length)
-          : r.name
-            ? h('b', null, h('bdi', null, format.shown(r.name)))
-            : h('span.dim', null, '(none)'),
-      'lead',
-    ],
-    ['Signal', (r) => [h('span.sw', { class: r.signal }), r.signal]],
-    ['Share', (r) => format.percent(r.bytes_per_s / all), 'r'],
-    ['Rate', (r) => `${format.bytes(r.bytes_per_s)}/s`, 'r'],
-    ['Records/s', (r) => format.num(r.records_per_s), 'r'],
-    ['Bytes', (r) => format.bytes(r.bytes), 'r'],
-    ['Records', (r) => format.int(r.records), 'r'],
-    ['First seen', (r) => new Date(r.first_ms).toLocaleString('sv').slice(5, 16), 'r'],
-    ['Cost per month', (r) => r.cost_per_month?.toFixed(2) ?? '–', 'r'],
-  ];
-  return [
-    table('Senders', columns, shown),
-    rows.length > ROWS_MAX &&
-      h(
-        'p.dim.gap',
-        null,
-        `${format.counted(rows.length - ROWS_MAX, 'smaller sender')} not shown. Run "gateway top --by" to list all.`,
-      ),
-    rows[0]?.cost_per_month === null &&
-      h('p.dim.gap', null, 'To estimate costs, set ', h('code', null, 'usage.price_per_gb'), '.'),
-  ];
+  const draw = (usage: UsageCauses, signal: AbortSignal): void => {
+    const flow = usage.flows.find((it) => it.destination === place.destination && it.signal === place.signal);
+    const cause = flow?.causes.find((it) => it.id === place.cause);
+    context.summary(`records received from ${format.interval([usage.from_ms, usage.to_ms])}`);
+    const content = !flow
+      ? showFlows(usage, place)
+      : cause
+        ? showCause(usage, flow, cause, signal)
+        : showFlow(flow, place);
+    fill(body, notices(usage, place, flow), content);
+  };
+
+  const load = async (mayReuse = false): Promise<void> => {
+    const signal = nextSignal();
+    const key = JSON.stringify([time.toArgs(), place.compare]);
+    if (mayReuse && latest?.key === key && Date.now() - latest.at_ms < REUSED_FOR_MS) return draw(latest.usage, signal);
+    const distance_ms = 1000 * Number(place.compare);
+    const earlier_to_ms = distance_ms > 0 ? Math.round(time.bounds()[1]) - distance_ms : undefined;
+    const query = { scope: 'cluster', ...time.toQuery(null), earlier_to_ms };
+    try {
+      const usage = await dimmed(body, getJson<UsageCauses>('usage/causes', query, signal));
+      latest = { key, at_ms: Date.now(), usage };
+      draw(usage, signal);
+    } catch (cause) {
+      if (!signal.aborted) fill(body, errorNotice(cause, reload));
+    }
+  };
+  const reload = (): void => void load();
+
+  const comparison = segments<number>('Compare with', COMPARISONS, Number(place.compare), (seconds) => {
+    place.compare = seconds ? String(seconds) : '';
+    keep();
+    reload();
+  });
+  const keepGrouping = (value: string): void => {
+    by = value;
+    keep();
+  };
+  context.main.append(
+    h('div.row', crumbs(place), h('span.push.dim', 'Growth since'), comparison.el, button('Refresh', reload)),
+    body,
+    h('div.sec', !place.destination && received(context, keepGrouping)),
+  );
+  context.scope.add(time.changed.on(reload));
+  void load(true);
 }

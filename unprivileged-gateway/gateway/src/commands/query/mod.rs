@@ -1,10 +1,11 @@
-//! `gateway services`, `logs`, `traces`, `metrics`, `profile` and `top --by`: queries of the running gateway.
+//! `gateway services`, `logs`, `traces`, `metrics`, `profile`, `usage` and `top --by`: queries of the running gateway.
 //!
 //! Lists are fetched and printed one page at a time. Times are in UTC. Control characters in stored text never reach
 //! the terminal.
 
 mod context;
 mod counts;
+pub(super) mod effect;
 mod figures;
 mod logs;
 mod metrics;
@@ -14,6 +15,7 @@ mod service_changes;
 mod services;
 mod services_page;
 mod traces;
+mod usage;
 
 use crate::cli::Exit;
 use crate::cli::query::TimeRange;
@@ -56,6 +58,7 @@ pub fn run(config: &Config, query: &Query, out: &mut dyn Write, err: &mut dyn Wr
         Query::Metrics(query) => metrics::show(&client, query, out),
         Query::Services(query) => services::show(&client, query, out),
         Query::Usage { by, format } => services::usage(&client, by, *format, out),
+        Query::Causes(query) => usage::show(&client, query, out, err),
         Query::Status => Ok(writeln!(out, "{:#}", client.get::<Value>("status", TIMEOUT)?)?),
     });
     out.flush()?;

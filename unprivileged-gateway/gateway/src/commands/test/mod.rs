@@ -3,6 +3,7 @@
 //! Test cases are read from a file ([`test_file`]) and run through the gateway's own code ([`runner`]). Metadata that
 //! senders or Kubernetes would add must be given in the file.
 
+mod destination;
 mod runner;
 mod test_file;
 

@@ -4,6 +4,7 @@
 //! rule changed what. Each record is run alone, so effects that depend on other records do not appear, such as scrape
 //! limits or two series that collide.
 
+use super::destination::withheld_by;
 use super::test_file::{Case, Log, METRIC_RELABEL, Output, RELABEL, Sample, Span, WRITE_RELABEL, trace_id};
 use api::SampleStep;
 use config::{Config, ScrapeSettings, Stage};
@@ -94,9 +95,9 @@ impl<'a> TestRunner<'a> {
     pub(super) fn run(&self, case: &Case) -> Outcome {
         self.steps.take();
         let result = match case {
-            Case { log: Some(log), .. } if log.pod.is_some() || log.file.is_some() => self.lines(log),
-            Case { log: Some(log), .. } => self.log(log),
-            Case { span: Some(span), .. } => self.span(span),
+            Case { log: Some(log), .. } if log.pod.is_some() || log.file.is_some() => self.lines(case, log),
+            Case { log: Some(log), .. } => self.log(case, log),
+            Case { span: Some(span), .. } => self.span(case, span),
             Case { series: Some(series), .. } => self.series(case, series),
             Case { target: Some(target), .. } => self.target(case, target).map(|job| target_output(&job)),
             _ => Err(Outcome::Unusable("the test has no input".to_owned())),
@@ -110,18 +111,24 @@ impl<'a> TestRunner<'a> {
         }
     }
 
-    /// Applies `process`, as the store does before it appends.
-    fn process(&self, frame: IncomingFrame) -> Result<IncomingFrame, Outcome> {
+    /// Applies `process`, as the store does before it appends, and then the rules of the destination.
+    fn process(&self, case: &Case, frame: IncomingFrame) -> Result<IncomingFrame, Outcome> {
         let processed = self.stages.apply(&frame).map_err(|refusal| Outcome::Unusable(refusal.message))?;
         self.steps.replace(processed.tally.steps.iter().map(sample::step).collect());
         if processed.is_all_dropped {
             let stage = processed.tally.dropped.first().map(|(stage, _)| stage.to_string());
             return Err(Outcome::Dropped(stage.unwrap_or_default()));
         }
-        Ok(processed.modified.unwrap_or(frame))
+        let frame = processed.modified.unwrap_or(frame);
+        self.route(case, &frame)?;
+        Ok(frame)
     }
 
-    fn log(&self, log: &Log) -> Result<RecordOutput, Outcome> {
+    fn route(&self, case: &Case, frame: &IncomingFrame) -> Result<(), Outcome> {
+        withheld_by(self.config, case, frame).map_or(Ok(()), |key| Err(Outcome::Dropped(key.to_owned())))
+    }
+
+    fn log(&self, case: &Case, log: &Log) -> Result<RecordOutput, Outcome> {
         let record = LogRecord {
             time_unix_nano: AT_MS as u64 * 1_000_000,
             severity_text: log.level.clone().unwrap_or_default(),
@@ -133,7 +140,7 @@ impl<'a> TestRunner<'a> {
         let resource = Resource { attributes: attributes(&log.resource), ..Resource::default() };
         let all = ResourceLogs { resource: Some(resource), scope_logs: vec![scope], ..ResourceLogs::default() };
         let request = LogsData { resource_logs: vec![all] };
-        let frame = self.process(incoming_frame(Signal::Logs, FrameKind::OtlpLogs, request.encode_to_vec()))?;
+        let frame = self.process(case, incoming_frame(Signal::Logs, FrameKind::OtlpLogs, request.encode_to_vec()))?;
         let request: LogsData = decoded(&frame)?;
         let mut output = RecordOutput::default();
         for all in request.resource_logs {
@@ -149,7 +156,7 @@ impl<'a> TestRunner<'a> {
         Ok(output)
     }
 
-    fn span(&self, span: &Span) -> Result<RecordOutput, Outcome> {
+    fn span(&self, case: &Case, span: &Span) -> Result<RecordOutput, Outcome> {
         let one = trace::Span {
             trace_id: span.trace_id.as_deref().and_then(trace_id).unwrap_or_else(|| vec![1; 16]),
             span_id: vec![1; 8],
@@ -161,7 +168,8 @@ impl<'a> TestRunner<'a> {
         let resource = Resource { attributes: attributes(&span.resource), ..Resource::default() };
         let all = ResourceSpans { resource: Some(resource), scope_spans: vec![scope], ..ResourceSpans::default() };
         let request = TracesData { resource_spans: vec![all] };
-        let frame = self.process(incoming_frame(Signal::Traces, FrameKind::OtlpTraces, request.encode_to_vec()))?;
+        let frame =
+            self.process(case, incoming_frame(Signal::Traces, FrameKind::OtlpTraces, request.encode_to_vec()))?;
         let request: TracesData = decoded(&frame)?;
         let mut output = RecordOutput::default();
         for all in request.resource_spans {
@@ -175,7 +183,7 @@ impl<'a> TestRunner<'a> {
     }
 
     /// Runs the lines of a container or a file, in the form in which the probe sends them. Returns the first record.
-    fn lines(&self, log: &Log) -> Result<RecordOutput, Outcome> {
+    fn lines(&self, case: &Case, log: &Log) -> Result<RecordOutput, Outcome> {
         let stream = if log.stream == Output::Stderr { Stream::Stderr } else { Stream::Stdout };
         let file =
             log.pod.as_ref().or(log.file.as_ref()).and_then(|source| sample::file_of(source)).unwrap_or_default();
@@ -192,6 +200,12 @@ impl<'a> TestRunner<'a> {
         let Some(record) = kept.into_iter().next() else {
             return Err(Outcome::Dropped(dropped_by.unwrap_or_default()));
         };
+        let mut body = Vec::new();
+        logs::record::stored::write(&mut body, &record);
+        let mut frame = incoming_frame(Signal::Logs, FrameKind::LogRecords, body);
+        let (file, enrichment) = source.to_reference();
+        frame.intake_meta = IntakeMetadata { file: Some(file), enrichment, ..frame.intake_meta };
+        self.route(case, &frame)?;
         let line = Line { source: Arc::new(source), record };
         let (labels, metadata) = file_lines::labels(self.config).of_line(&line);
         let own = line.metadata.iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
@@ -233,9 +247,9 @@ impl<'a> TestRunner<'a> {
         }
         let mut request = SeriesWriter::new(&[]);
         request.series(&series.iter().collect::<Vec<_>>(), 1.0, AT_MS);
-        let frame = self.process(incoming_frame(Signal::Metrics, FrameKind::Series, request.finish()))?;
+        let frame = self.process(case, incoming_frame(Signal::Metrics, FrameKind::Series, request.finish()))?;
         let record = frame.body.concat();
-        let Some(name) = &case.send else { return first_series(&record).map(label_output) };
+        let Some(name) = case.remote_write() else { return first_series(&record).map(label_output) };
         let Some(to) = self.config.send.remote_write.get(name) else {
             return Err(Outcome::Unusable(format!("unknown destination `{name}`")));
         };
@@ -403,7 +417,7 @@ pub(super) fn trace_rules(config: &Config, case: &Case) -> Result<Vec<RuleResult
         metric_relabel = std::mem::take(&mut job.metric_relabel);
     }
     let process = std::mem::take(&mut partial.process);
-    let to = case.send.as_ref().and_then(|name| partial.send.remote_write.get_mut(name));
+    let to = case.remote_write().and_then(|name| partial.send.remote_write.get_mut(name));
     let (external, write_relabel) = to
         .map(|to| (std::mem::take(&mut to.external_labels), std::mem::take(&mut to.write_relabel)))
         .unwrap_or_default();
@@ -444,7 +458,7 @@ pub(super) fn trace_rules(config: &Config, case: &Case) -> Result<Vec<RuleResult
         partial.process.push(stage);
         record_step(name, &partial)?;
     }
-    let Some(name) = &case.send else { return Ok(steps) };
+    let Some(name) = case.remote_write() else { return Ok(steps) };
     if let Some(to) = partial.send.remote_write.get_mut(name) {
         to.external_labels = external;
         record_step(format!("send.remote_write.{name}.external_labels"), &partial)?;

@@ -6,6 +6,7 @@
 use config::unit::FreeText;
 use config::{Config, SemanticError, Stage, nearest};
 use model::pattern::{Budget, Pattern};
+use model::signal::Signal;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use std::collections::BTreeMap;
@@ -15,6 +16,9 @@ use store::process::sample;
 pub(super) const RELABEL: &str = "relabel";
 pub(super) const METRIC_RELABEL: &str = "metric_relabel";
 pub(super) const WRITE_RELABEL: &str = "write_relabel";
+/// The names that are reported when a destination does not get a record.
+pub(super) const WHERE: &str = "where";
+pub(super) const HOLD_BACK: &str = "hold_back";
 /// `dropped: true` matches any stage.
 pub(super) const BY_ANY: &str = "true";
 
@@ -48,7 +52,8 @@ pub(super) struct Case {
     /// The scrape job whose rules apply: `static/NAME` or `files/NAME`.
     #[serde(default)]
     pub(super) scrape: Option<String>,
-    /// The destination in `send.remote_write` that receives the series.
+    /// The destination that receives the record, as `KIND/NAME`. For a series, a name alone is one of
+    /// `send.remote_write`, and its `where` and `hold_back` are not applied.
     #[serde(default)]
     pub(super) send: Option<String>,
     /// How sampling stages treat the record.
@@ -251,9 +256,14 @@ impl CaseValidator<'_> {
             None => {}
         }
         if let Some(name) = &case.send {
-            match case.series {
-                None => self.emit("send", "`send` applies only to series", "remove the line"),
-                Some(_) => {
+            match (case.signal(), &case.series) {
+                (None, _) => self.emit("send", "`send` does not apply to targets", "remove the line"),
+                (Some(signal), series) if series.is_none() || name.contains('/') => {
+                    let of_signal = self.config.send.all().filter(|(_, to)| to.signals().contains(&signal));
+                    let names: Vec<String> = of_signal.map(|(name, to)| format!("{}/{name}", to.kind())).collect();
+                    self.known("send", name, &names, &format!("destinations of {signal}"));
+                }
+                _ => {
                     let names: Vec<String> = self.config.send.remote_write.keys().cloned().collect();
                     self.known("send", name, &names, "destinations in `send.remote_write`");
                 }
@@ -347,7 +357,9 @@ impl CaseValidator<'_> {
         let rules = [
             (RELABEL, case.target.is_some()),
             (METRIC_RELABEL, case.series.is_some() && case.scrape.is_some()),
-            (WRITE_RELABEL, case.send.is_some()),
+            (WRITE_RELABEL, case.remote_write().is_some()),
+            (WHERE, case.destination().is_some()),
+            (HOLD_BACK, case.destination().is_some()),
         ];
         let rules = rules.into_iter().filter(|(_, given)| *given).map(|(name, _)| name.to_owned());
         let stages = self.config.process.iter().filter(|stage| case.passes(stage)).map(|stage| stage.name.clone());
@@ -357,14 +369,30 @@ impl CaseValidator<'_> {
 }
 
 impl Case {
+    /// Returns `None` for a target.
+    pub(super) fn signal(&self) -> Option<Signal> {
+        let inputs = [
+            (self.log.is_some(), Signal::Logs),
+            (self.span.is_some(), Signal::Traces),
+            (self.series.is_some(), Signal::Metrics),
+        ];
+        inputs.into_iter().find(|(is_given, _)| *is_given).map(|(_, signal)| signal)
+    }
+
+    /// Returns the destination whose `where` and `hold_back` apply.
+    pub(super) fn destination(&self) -> Option<&str> {
+        self.send.as_deref().filter(|name| name.contains('/'))
+    }
+
+    /// Returns the name of the destination whose `write_relabel` applies.
+    pub(super) fn remote_write(&self) -> Option<&str> {
+        let name = self.send.as_deref()?;
+        if name.contains('/') { name.strip_prefix("remote_write/") } else { Some(name) }
+    }
+
     /// Whether the record goes through this stage of `process`.
     pub(super) fn passes(&self, stage: &Stage) -> bool {
-        use config::Records;
-        match stage.signal {
-            Records::Logs => self.log.is_some(),
-            Records::Traces => self.span.is_some(),
-            Records::Metrics => self.series.is_some(),
-        }
+        self.signal() == Some(stage.signal.signal())
     }
 }
 

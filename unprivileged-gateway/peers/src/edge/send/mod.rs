@@ -88,7 +88,8 @@ pub struct EdgeSettings {
 impl EdgeSettings {
     pub fn all(config: &Config) -> impl Iterator<Item = EdgeSettings> {
         config.send.edge.iter().map(|(name, to)| {
-            let needs_labels = to.signals.contains(&Signal::Logs) && !to.common.selector.is_empty();
+            let needs_labels = to.signals.contains(&Signal::Logs)
+                && (!to.common.selector.is_empty() || !to.common.hold_back.is_empty());
             EdgeSettings {
                 recipient: Recipient::new(config, &DestinationId::new(KIND, name)),
                 to: to.clone(),

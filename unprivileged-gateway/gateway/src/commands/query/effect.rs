@@ -1,0 +1,57 @@
+//! Prints what a change of the rules would have done, for `gateway usage --try` and `gateway diff`.
+
+use super::short_time;
+use crate::commands::missing_nodes::print_missing;
+use crate::commands::text::{counted, printable, size};
+use api::{FlowEffect, RuleEffect, UsageFigures};
+use std::io::{self, Write};
+
+const TEXT_CHARS_MAX: usize = 300;
+
+/// Formats a share as a signed percentage.
+pub(super) fn signed(share: f64) -> String {
+    if share.abs() < 0.0005 { "0 %".to_owned() } else { format!("{:+.1} %", 100.0 * share) }
+}
+
+pub(crate) fn print_effect(effect: &RuleEffect, out: &mut dyn Write) -> io::Result<()> {
+    let [from, to] = [effect.from_ms, effect.to_ms].map(|ms| short_time(ms, true));
+    let estimate = if effect.is_estimate { ", estimated from a part of them" } else { "" };
+    writeln!(out, "effect on the stored records from {from} to {to}{estimate}:")?;
+    if effect.flows.is_empty() {
+        writeln!(out, "  every destination would get the same")?;
+    }
+    for flow in &effect.flows {
+        print_flow(flow, out)?;
+    }
+    for (texts, label) in [(&effect.warnings, "warning"), (&effect.notes, "note")] {
+        texts.iter().try_for_each(|text| writeln!(out, "{label}: {}", printable(text, TEXT_CHARS_MAX)))?;
+    }
+    print_missing(&effect.nodes, out)
+}
+
+fn print_flow(flow: &FlowEffect, out: &mut dyn Write) -> io::Result<()> {
+    let shown = |text: &str| printable(text, TEXT_CHARS_MAX);
+    writeln!(out, "  {}, {}", shown(&flow.destination), shown(&flow.signal))?;
+    type Figure = (&'static str, fn(&UsageFigures) -> Option<f64>, fn(f64) -> String);
+    let figures: [Figure; 4] = [
+        ("records", |it| Some(it.records as f64), |number| format!("{number:.0}")),
+        ("bytes", |it| Some(it.bytes as f64), |number| size(number as u64)),
+        ("series", |it| it.series.map(|series| series as f64), |number| format!("{number:.0}")),
+        ("per month", |it| it.cost_per_month, |number| format!("{number:.2}")),
+    ];
+    for (name, figure, format) in figures {
+        let Some((before, after)) = figure(&flow.before).zip(figure(&flow.after)) else { continue };
+        let change = if before > 0.0 { format!(" ({})", signed(after / before - 1.0)) } else { String::new() };
+        writeln!(out, "    {name:<9}  {} -> {}{change}", format(before), format(after))?;
+    }
+    for example in &flow.examples {
+        for (sign, text) in [('-', &example.before), ('+', &example.after)] {
+            text.iter().try_for_each(|text| writeln!(out, "    {sign} {}", shown(text)))?;
+        }
+    }
+    if flow.lost_errors > 0 {
+        writeln!(out, "    {} would no longer be sent", counted(flow.lost_errors, "error"))?;
+        flow.error_examples.iter().try_for_each(|text| writeln!(out, "    ! {}", shown(text)))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,254 @@
+//! Visits the stored records of a frame in any form, for the readers that count them or that merge equal ones.
+
+use crate::forms::{FrameFields, GroupContext, LineRecord, RecordView, SeriesLabels, SeriesRecord};
+use crate::items::{EditResult, walk};
+use crate::route::Part;
+use crate::{StageSignal, otlp, series};
+use expression::{Arena, Field, Map, Record, Value};
+use logs::record::{self, stored};
+use model::attributes;
+use model::edit::{EditError, FieldEdit, all, last};
+use model::envelope::{FrameKind, IntakeMetadata};
+use model::labels::NAME;
+use model::proto::otlp::{histogram_data_point, log_record, metric, request};
+use model::proto::remote_write::{label, time_series, write_request};
+use model::wire::put_bytes;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+/// The field of a `SummaryDataPoint` that holds its quantiles.
+const QUANTILE_VALUES: u32 = 6;
+
+/// A frame whose records are whole, which those of a chunk of a file are not.
+#[derive(Clone, Copy)]
+pub struct StoredFrame<'a> {
+    pub kind: FrameKind,
+    pub raw: &'a [u8],
+    pub intake_meta: &'a IntakeMetadata,
+    pub source: &'a str,
+    /// The labels and the metadata that its lines share.
+    pub labels: &'a [(String, String)],
+}
+
+/// What becomes of a record in [`StoredFrame::select`].
+pub enum Choice<'a> {
+    Keep,
+    Drop,
+    /// Keeps a log record, and gives it this attribute.
+    Add(&'a str, &'a str),
+}
+
+enum Form<'a> {
+    Otlp(&'a RecordView<'a>),
+    Line(LineRecord<'a>, &'a record::Record<'a>),
+    Series(SeriesRecord<'a>),
+}
+
+/// A log record, a span, a data point or a series.
+pub struct Stored<'a> {
+    form: Form<'a>,
+    /// A hash of its source, and of its resource and scope or its stream.
+    sender: u64,
+}
+
+impl StoredFrame<'_> {
+    pub fn visit(&self, visit: &mut dyn FnMut(&Stored<'_>)) {
+        // A stored request has been validated, and the rest of a damaged one is skipped.
+        let _ = self.walk(false, &mut |record| {
+            visit(record);
+            Choice::Keep
+        });
+    }
+
+    /// Returns the chosen records, without the metadata of series.
+    pub fn select<'c>(&self, choose: &mut dyn FnMut(&Stored<'_>) -> Choice<'c>) -> Result<Part, EditError> {
+        self.walk(true, choose)
+    }
+
+    fn walk<'c>(&self, copies: bool, choose: &mut dyn FnMut(&Stored<'_>) -> Choice<'c>) -> Result<Part, EditError> {
+        let frame = FrameFields::of(self.source, self.intake_meta);
+        let sender = chain(0, [frame.source.as_bytes(), frame.sender_tenant.as_bytes()]);
+        let mut part = Part::default();
+        match self.kind {
+            FrameKind::OtlpLogs => return self.walk_otlp(StageSignal::Logs, sender, copies, choose),
+            FrameKind::OtlpTraces => return self.walk_otlp(StageSignal::Traces, sender, copies, choose),
+            FrameKind::OtlpMetrics => return self.walk_otlp(StageSignal::Metrics, sender, copies, choose),
+            FrameKind::LogRecords => {
+                let sender =
+                    chain(sender, self.labels.iter().flat_map(|(name, value)| [name, value]).map(String::as_bytes));
+                for mut line in stored::records(self.raw) {
+                    match choose(&Stored { form: Form::Line(LineRecord::of(frame, self.labels, &line), &line), sender })
+                    {
+                        Choice::Drop => continue,
+                        Choice::Keep => {}
+                        Choice::Add(name, value) => line.metadata.set(name.as_bytes(), value.as_bytes()),
+                    }
+                    part.items += 1;
+                    if copies {
+                        stored::write(&mut part.body, &line);
+                    }
+                }
+            }
+            FrameKind::Series => {
+                for encoded in all(self.raw, write_request::TIMESERIES) {
+                    let form = Form::Series(SeriesRecord { frame, encoded, labels: SeriesLabels::AsReceived });
+                    if !matches!(choose(&Stored { form, sender }), Choice::Drop) && copies {
+                        part.items += series::samples(encoded);
+                        put_bytes(&mut part.body, write_request::TIMESERIES, encoded);
+                    }
+                }
+            }
+            FrameKind::LogChunk | FrameKind::Pprof | FrameKind::PyroscopeIngest | FrameKind::Quarantined => {}
+        }
+        Ok(part)
+    }
+
+    fn walk_otlp<'c>(
+        &self,
+        signal: StageSignal,
+        sender: u64,
+        copies: bool,
+        choose: &mut dyn FnMut(&Stored<'_>) -> Choice<'c>,
+    ) -> Result<Part, EditError> {
+        let frame = FrameFields::of(self.source, self.intake_meta);
+        let mut part = Part::default();
+        let mut sets = Vec::new();
+        for (at, content) in all(self.raw, request::RESOURCE_GROUPS).enumerate() {
+            let shared = GroupContext::of(signal, frame, content, self.intake_meta.resources.of(at));
+            let sender = chain(sender, [shared.resource, shared.enrichment]);
+            let items_before = part.items;
+            let edited = walk(shared, &mut |record| {
+                let stored = Stored { form: Form::Otlp(record), sender: chain(sender, [record.shared.scope]) };
+                let edit = match if record.is_effective { choose(&stored) } else { Choice::Keep } {
+                    Choice::Drop => return Ok(FieldEdit::Drop),
+                    Choice::Keep => FieldEdit::Keep,
+                    Choice::Add(name, value) => {
+                        let mut content = record.content.to_vec();
+                        attributes::append(&mut content, record.attributes(), name, value);
+                        FieldEdit::Put(content)
+                    }
+                };
+                part.items += u32::from(record.is_effective);
+                Ok(edit)
+            })?;
+            if copies && part.items > items_before {
+                let content = if let EditResult::New(new) = &edited { new } else { content };
+                put_bytes(&mut part.body, request::RESOURCE_GROUPS, content);
+                sets.push(shared.enrichment.into());
+            }
+        }
+        if copies && !self.intake_meta.resources.is_empty() {
+            part.resources = otlp::table(&sets);
+        }
+        Ok(part)
+    }
+}
+
+fn chain<'a>(seed: u64, parts: impl IntoIterator<Item = &'a [u8]>) -> u64 {
+    parts.into_iter().fold(seed, |hash, part| xxh3_64_with_seed(part, hash))
+}
+
+impl Stored<'_> {
+    pub fn record(&self) -> &dyn Record {
+        match &self.form {
+            Form::Otlp(record) => *record,
+            Form::Line(record, _) => record,
+            Form::Series(record) => record,
+        }
+    }
+
+    /// Returns the number of records that it counts as, which is that of the samples for a series.
+    pub fn items(&self) -> u32 {
+        if let Form::Series(record) = &self.form { series::samples(record.encoded) } else { 1 }
+    }
+
+    /// Returns the size of a log record's text and attributes, or the encoded size of any other record.
+    pub fn bytes(&self) -> usize {
+        match &self.form {
+            Form::Otlp(record) if record.shared.signal == StageSignal::Logs => {
+                let body = last(record.content, log_record::BODY);
+                let text = model::wire::only_bytes(body, model::proto::otlp::any_value::STRING_VALUE).unwrap_or(body);
+                text.len() + all(record.content, log_record::ATTRIBUTES).map(<[u8]>::len).sum::<usize>()
+            }
+            Form::Otlp(record) => record.content.len(),
+            Form::Line(_, line) => {
+                line.text.len() + line.metadata.pairs().map(|(name, value)| name.len() + value.len()).sum::<usize>()
+            }
+            Form::Series(record) => record.encoded.len(),
+        }
+    }
+
+    /// Returns the number of series that a data point or a series is in Prometheus.
+    pub fn series(&self) -> usize {
+        match &self.form {
+            // Each bound has eight bytes. There is a bucket for each, a last one, a count and a sum.
+            Form::Otlp(point) if point.data == metric::HISTOGRAM => {
+                last(point.content, histogram_data_point::EXPLICIT_BOUNDS).len() / 8 + 3
+            }
+            Form::Otlp(point) if point.data == metric::SUMMARY => all(point.content, QUANTILE_VALUES).count() + 2,
+            _ => 1,
+        }
+    }
+
+    /// Returns a hash that equal log records share whatever their times and trace IDs are, and so do the samples of one
+    /// series.
+    pub fn identity(&self, ignores_digits: bool) -> u64 {
+        let of_text = |text: &[u8], seed: u64| {
+            if ignores_digits {
+                chain(seed, text.split(u8::is_ascii_digit).filter(|it| !it.is_empty()))
+            } else {
+                chain(seed, [text])
+            }
+        };
+        match &self.form {
+            Form::Line(_, line) => {
+                let stream = line.stream.map_or("", |stream| stream.name());
+                let own = [stream, line.parsed_level.unwrap_or_default()].map(str::as_bytes);
+                let fields = [line.labels.as_bytes(), line.metadata.as_bytes()];
+                of_text(&line.text, chain(self.sender, own.into_iter().chain(fields)))
+            }
+            Form::Otlp(record) => {
+                let seed = chain(self.sender, all(record.content, record.attributes()));
+                match record.shared.signal {
+                    StageSignal::Logs => {
+                        let arena = Arena::default();
+                        let text = |field| record.field(field, &arena).and_then(|it| it.to_text(&arena));
+                        let [level, body] = [Field::LogLevel, Field::Body].map(|it| text(it).unwrap_or(record.content));
+                        of_text(body, chain(seed, [level]))
+                    }
+                    StageSignal::Traces => chain(seed, [record.content]),
+                    StageSignal::Metrics => chain(seed, [last(record.metric, metric::NAME)]),
+                }
+            }
+            Form::Series(record) => all(record.encoded, time_series::LABELS).map(xxh3_64).fold(0, u64::wrapping_add),
+        }
+    }
+
+    /// Calls `visit` with the attributes or the metadata of the record itself, or with the labels of a series.
+    pub fn attributes(&self, visit: &mut dyn FnMut(&[u8], &[u8])) {
+        let arena = Arena::default();
+        match &self.form {
+            Form::Line(_, line) => {
+                for (name, value) in line.labels.pairs().chain(line.metadata.pairs()) {
+                    visit(name, value);
+                }
+            }
+            Form::Series(record) => {
+                let labels = all(record.encoded, time_series::LABELS);
+                let pairs = labels.map(|pair| (last(pair, label::NAME), last(pair, label::VALUE)));
+                for (name, value) in pairs.filter(|(name, _)| *name != NAME.as_bytes()) {
+                    visit(name, value);
+                }
+            }
+            Form::Otlp(record) => {
+                let own = Map::Encoded(record.content, record.attributes()).pairs(&arena).unwrap_or_default();
+                for (name, value) in own {
+                    visit(name, value.to_text(&arena).unwrap_or_default());
+                }
+                let instance = record.entry(Field::ResourceAttributes, b"service.instance.id", &arena);
+                if let (StageSignal::Metrics, Ok(Some(Value::Text(instance)))) = (record.shared.signal, instance) {
+                    visit(b"instance", instance);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,281 @@
+//! Replaces the repeats of a log record with one record that has their number, for one destination (ADR 42).
+//!
+//! The WAL is divided into windows by the times of its frames. The first of equal records in a window passes, and the
+//! first frame of the next window brings the counts.
+//!
+//! Invariant: the result depends only on the frames since the start of the window. The cursor stays there, as it does
+//! for an unfinished line, so a restart or a second read arrives at the same counts.
+//!
+//! Limitation: a record passes as it is if its window has no room for another count, or if thousands of different ones
+//! lie between it and its repeat.
+
+use super::file_lines::{append_idle_marker, is_idle_marker};
+use super::router::InvalidRoute;
+use super::whole::{WholeFrame, WholeRecords};
+use crate::recipient::mark;
+use crate::{SignalLog, Store, frame_codec};
+use config::Routing;
+use logs::chunk::FileLabels;
+use logs::chunk::join::LineAssembler;
+use model::signal::Signal;
+use process::route::Route;
+use process::stored::{Choice, Stored};
+use serde::{Deserialize, Serialize};
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use wal::{DestinationId, Frame};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+/// The attribute that holds the number of the repeats for which a record stands.
+pub const REPEAT_COUNT: &str = "repeat_count";
+/// The peer of the idle marker that ends all windows, because the gateway stops.
+const STOP: &str = "stop";
+/// The maximum numbers of records that a window remembers and that it counts, and the size of the latter.
+const SEEN_MAX: usize = 4_096;
+const COUNTED_MAX: usize = 1_024;
+const COUNTED_BYTES_MAX: usize = 1 << 20;
+/// A frame usually ends a window within this time, so that no idle marker is needed.
+const MARKER_DELAY: Duration = Duration::from_millis(500);
+const INTERVAL_MAX: Duration = Duration::from_secs(60);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Occurrence {
+    First,
+    /// The record that will carry the count.
+    Second,
+    Later,
+}
+
+/// The records of one window.
+#[derive(Clone, Default)]
+pub struct Window {
+    /// The time at which it ends in Unix nanoseconds, or 0 if it has no record.
+    ends_at: u64,
+    /// The frame from which it can be read again.
+    first_seq: u64,
+    seen: HashSet<u64>,
+    counts: HashMap<u64, u64>,
+    /// The second occurrence of each counted record, alone in a frame.
+    carriers: Vec<(u64, Arc<Frame>)>,
+    bytes: usize,
+}
+
+impl Window {
+    pub fn first_needed_frame(&self) -> Option<u64> {
+        self.ends_at().map(|_| self.first_seq)
+    }
+
+    pub fn ends_at(&self) -> Option<u64> {
+        Some(self.ends_at).filter(|at| *at > 0)
+    }
+}
+
+/// The frames that replace one frame.
+#[derive(Default)]
+pub struct Merged {
+    pub frames: Vec<Frame>,
+    /// The number of records that were removed.
+    pub repeats: u64,
+    /// See [`super::router::Split::surplus`]. It includes the records that carry a count.
+    pub surplus: i64,
+}
+
+/// The rules by which a destination has merged repeats. They are saved with its progress.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RepeatRules {
+    current: Option<Routing>,
+    /// The rules of the frames before a position. An open window can be read again only by the rules that made it.
+    earlier: Option<(u64, Routing)>,
+}
+
+impl RepeatRules {
+    pub fn of(routing: &Routing) -> RepeatRules {
+        RepeatRules { current: routing.repeats.as_ref().map(|_| routing.clone()), earlier: None }
+    }
+
+    /// Returns the rules of a run that begins at `cursor`, after one that has read up to `read_upto`.
+    pub fn followed_by(self, routing: &Routing, cursor: u64, read_upto: u64) -> RepeatRules {
+        let new = RepeatRules::of(routing);
+        let is_needed = |(upto, _): &(u64, Routing)| cursor < *upto;
+        let replaced = self.current.filter(|old| Some(old) != new.current.as_ref()).map(|old| (read_upto, old));
+        RepeatRules { earlier: self.earlier.filter(is_needed).or(replaced.filter(is_needed)), ..new }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.current.is_none() && self.earlier.is_none()
+    }
+}
+
+struct Compiled {
+    selected: Route,
+    destination: Route,
+    interval_ns: u64,
+    ignores_digits: bool,
+}
+
+impl Compiled {
+    fn new(routing: &Routing) -> Result<Compiled, InvalidRoute> {
+        let settings = routing.repeats.clone().unwrap_or_default();
+        let compile = |route| Route::new(&route, Signal::Logs).map_err(|errors| InvalidRoute { errors });
+        let mut destination = routing.route().unwrap_or_default();
+        for rule in &mut destination.held_back {
+            // A share is chosen by the content of a record, which its count would change. So it is not merged.
+            rule.sent_millionths = 0;
+        }
+        Ok(Compiled {
+            selected: compile(settings.route())?,
+            destination: compile(destination)?,
+            interval_ns: (settings.interval.as_nanos() as u64).max(1),
+            ignores_digits: settings.ignore_digits,
+        })
+    }
+
+    /// Returns the hash that equal records share, if a record is merged. Only those that are sent together are equal.
+    fn identity(&self, record: &Stored<'_>) -> Option<u64> {
+        let tenant = self.selected.wants(record.record()).then(|| self.destination.wanted_by(record.record()))??;
+        Some(xxh3_64_with_seed(tenant.as_bytes(), record.identity(self.ignores_digits)))
+    }
+}
+
+pub struct Repeats {
+    whole: WholeRecords,
+    current: Option<Compiled>,
+    earlier: Option<(u64, Compiled)>,
+}
+
+impl Repeats {
+    /// Returns `None` if nothing is merged.
+    pub fn new(id: &DestinationId, rules: &RepeatRules, files: &FileLabels) -> Result<Option<Repeats>, InvalidRoute> {
+        let earlier = rules.earlier.as_ref().map(|(upto, routing)| Compiled::new(routing).map(|it| (*upto, it)));
+        let repeats = Repeats {
+            whole: WholeRecords::new(id, files, Signal::Logs),
+            current: rules.current.as_ref().map(Compiled::new).transpose()?,
+            earlier: earlier.transpose()?,
+        };
+        Ok((!rules.is_empty()).then_some(repeats))
+    }
+
+    /// Removes the window and returns it, if a frame ends it. Frames may be slightly out of order.
+    pub fn take_ended(&self, window: &mut Window, frame: &Frame) -> Option<Window> {
+        let ends_at = window.ends_at()?;
+        let is_stop = || frame_codec::open(frame).is_ok_and(|it| is_idle_marker(&it) && it.intake_meta.peer == STOP);
+        let is_within =
+            (ends_at.saturating_sub(2 * INTERVAL_MAX.as_nanos() as u64)..ends_at).contains(&frame.appended_at);
+        (!is_within || frame.items == 0 && is_stop()).then(|| std::mem::take(window))
+    }
+
+    /// Returns whether a record of a frame is a repeat, and the hash that equal records share.
+    pub fn note(&self, window: &mut Window, record: &Stored<'_>, frame: &Frame) -> (Occurrence, u64) {
+        let earlier = self.earlier.as_ref().filter(|(upto, _)| frame.seq < *upto).map(|(_, rules)| rules);
+        let Some((rules, hash)) = earlier.or(self.current.as_ref()).and_then(|it| Some((it, it.identity(record)?)))
+        else {
+            return (Occurrence::First, 0);
+        };
+        if window.ends_at == 0 {
+            window.ends_at = (frame.appended_at + 1).next_multiple_of(rules.interval_ns);
+        }
+        if let Some(count) = window.counts.get_mut(&hash) {
+            *count += 1;
+            return (Occurrence::Later, hash);
+        }
+        if window.seen.len() >= SEEN_MAX {
+            window.seen.clear();
+        }
+        let has_room = window.counts.len() < COUNTED_MAX && window.bytes + record.bytes() <= COUNTED_BYTES_MAX;
+        if window.seen.insert(hash) || !has_room {
+            return (Occurrence::First, hash);
+        }
+        window.counts.insert(hash, 1);
+        window.bytes += record.bytes();
+        (Occurrence::Second, hash)
+    }
+
+    /// Returns the records of a frame that are no repeats, after the counts of a window that it ends.
+    pub fn merge(&self, frame: Frame, lines: &mut LineAssembler, window: &mut Window) -> Merged {
+        let mut merged = Merged::default();
+        if let Some(ended) = self.take_ended(window, &frame) {
+            let counted = |(hash, carrier): &(u64, Arc<Frame>)| self.counted(carrier, ended.counts[hash], &frame);
+            merged.frames.extend(ended.carriers.iter().filter_map(counted));
+            merged.surplus += merged.frames.len() as i64;
+        }
+        if mark(frame.codec, &frame.payload).is_some() {
+            // Released records are sent as they are.
+            merged.frames.push(frame);
+            return merged;
+        }
+        if window.ends_at == 0 {
+            window.first_seq = lines.first_needed_frame().unwrap_or(frame.seq);
+        }
+        let (frames, surplus) = self.whole.assemble(&frame, lines);
+        merged.surplus += surplus;
+        for frame in frames {
+            let rest = self.whole.open(&frame).and_then(|whole| self.without_repeats(&whole, window));
+            let rest = rest.unwrap_or_else(|| frame.clone());
+            merged.repeats += u64::from(frame.items.saturating_sub(rest.items));
+            merged.frames.extend((rest.items > 0).then_some(rest));
+        }
+        merged
+    }
+
+    /// Returns `None` if the frame has no repeats.
+    fn without_repeats(&self, whole: &WholeFrame<'_>, window: &mut Window) -> Option<Frame> {
+        let mut occurrences = Vec::new();
+        whole.stored().visit(&mut |record| occurrences.push(self.note(window, record, whole.frame)));
+        let select = |is_chosen: &dyn Fn(usize) -> bool| {
+            let mut numbers = 0..;
+            let mut choose =
+                |_: &Stored<'_>| if numbers.next().is_some_and(is_chosen) { Choice::Keep } else { Choice::Drop };
+            whole.stored().select(&mut choose).ok().map(|part| whole.with_part(part))
+        };
+        for (second, (_, hash)) in occurrences.iter().enumerate().filter(|(_, it)| it.0 == Occurrence::Second) {
+            let carrier = select(&|number| number == second)?;
+            window.bytes += carrier.payload.len();
+            window.carriers.push((*hash, Arc::new(carrier)));
+        }
+        let is_first = |number: usize| occurrences.get(number).is_none_or(|it| it.0 == Occurrence::First);
+        if (0..occurrences.len()).all(is_first) { None } else { select(&is_first) }
+    }
+
+    /// Returns a carrier with its count, in the place of the frame that has ended its window.
+    fn counted(&self, carrier: &Frame, count: u64, ending: &Frame) -> Option<Frame> {
+        let whole = self.whole.open(carrier)?;
+        let count = count.to_string();
+        let part = whole.stored().select(&mut |_| Choice::Add(REPEAT_COUNT, &count)).ok()?;
+        Some(Frame { seq: ending.seq, appended_at: ending.appended_at, ..whole.with_part(part) })
+    }
+}
+
+/// Ends a window while no frames arrive.
+#[derive(Default)]
+pub struct WindowTimer {
+    /// The end of the window in Unix nanoseconds, and when an idle marker is due for it.
+    planned: Option<(u64, Instant)>,
+}
+
+impl WindowTimer {
+    pub fn due(&mut self, window: &Window) -> Option<Instant> {
+        if self.planned.map(|(at, _)| at) != window.ends_at() {
+            let left = |at: u64| Duration::from_nanos(at.saturating_sub(telemetry::now_ns())).min(INTERVAL_MAX);
+            self.planned = window.ends_at().map(|at| (at, telemetry::now() + left(at) + MARKER_DELAY));
+        }
+        self.planned.map(|(_, due)| due)
+    }
+
+    pub fn append(&mut self, shard: &SignalLog) {
+        let Some((ends_at, due)) = &mut self.planned else { return };
+        append_idle_marker(&shard.log, "", telemetry::now_ns().max(*ends_at));
+        shard.committer.wake(shard.log.pending().bytes, true);
+        *due = telemetry::now() + 5 * MARKER_DELAY;
+    }
+}
+
+impl Store {
+    /// Makes the destinations send their counts now. A successor would otherwise send the open windows again.
+    pub fn end_repeats(&self) {
+        for shard in self.shards(Signal::Logs) {
+            append_idle_marker(&shard.log, STOP, telemetry::now_ns());
+        }
+    }
+}

@@ -1,0 +1,129 @@
+//! Describes a change of the rules so that every node can apply it to its own, and compiles the destinations.
+
+use config::{Config, DestinationRef, HoldBack, Relabel, Repeats, Routing, Stage};
+use logs::chunk::FileLabels;
+use metrics::relabel::Rules;
+use model::signal::Signal;
+use process::route::Route;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use store::reader::repeats;
+use wal::DestinationId;
+use xxhash_rust::xxh3::xxh3_64;
+
+/// The settings of a destination that decide which records it gets.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct Delivery {
+    signals: Vec<Signal>,
+    routing: Routing,
+    write_relabel: Vec<Relabel>,
+    takes_series: bool,
+    samples_traces: bool,
+}
+
+/// The destinations by `KIND/NAME`.
+pub(super) type Deliveries = BTreeMap<String, Delivery>;
+
+pub(super) fn deliveries(config: &Config) -> Deliveries {
+    let delivery = |to: DestinationRef<'_>| Delivery {
+        signals: to.signals().to_vec(),
+        routing: to.routing(),
+        write_relabel: if let DestinationRef::RemoteWrite(to) = to { to.write_relabel.clone() } else { Vec::new() },
+        takes_series: !matches!(to, DestinationRef::Otlp(to) if !to.series),
+        samples_traces: to.tail_sampling().is_some(),
+    };
+    let open = config.send.all().filter(|(_, to)| to.common().intake);
+    open.map(|(name, to)| (format!("{}/{name}", to.kind()), delivery(to))).collect()
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Change {
+    /// The stages that the stored records have not passed.
+    pub process: Vec<Stage>,
+    /// Further rules of `hold_back`, by destination and name, and the new `repeats` of destinations.
+    pub hold_back: BTreeMap<String, BTreeMap<String, HoldBack>>,
+    pub repeats: BTreeMap<String, Repeats>,
+    /// For a change of a whole file, a hash of the rules that it replaces, and all its destinations.
+    replaces: Option<(u64, Deliveries)>,
+}
+
+fn fingerprint(config: &Config) -> u64 {
+    xxh3_64(&serde_json::to_vec(&(&config.process, deliveries(config))).unwrap_or_default())
+}
+
+impl Change {
+    /// Returns `None` if the two have the same destinations and `new` has no further stage.
+    pub fn between(old: &Config, new: &Config) -> Option<Change> {
+        let process: Vec<Stage> = new.process.iter().filter(|stage| !old.process.contains(stage)).cloned().collect();
+        let has_changed = !process.is_empty() || deliveries(old) != deliveries(new);
+        has_changed.then(|| Change {
+            process,
+            replaces: Some((fingerprint(old), deliveries(new))),
+            ..Change::default()
+        })
+    }
+
+    /// A file is that of the nodes which have the same rules as the node that got it.
+    pub(super) fn applies_to(&self, config: &Config) -> bool {
+        self.replaces.as_ref().is_none_or(|(old, _)| *old == fingerprint(config))
+    }
+
+    /// Whether the stages also get the frames of other gateways, because those get the same change.
+    pub(super) fn is_everywhere(&self) -> bool {
+        self.replaces.is_none()
+    }
+
+    pub(super) fn apply(&self, old: &Deliveries) -> Deliveries {
+        let mut new = self.replaces.as_ref().map_or(old, |(_, new)| new).clone();
+        for (id, delivery) in &mut new {
+            delivery.routing.hold_back.extend(self.hold_back.get(id).cloned().unwrap_or_default());
+            delivery.routing.repeats = self.repeats.get(id).cloned().or(delivery.routing.repeats.take());
+            // Only the active policies have made copies of spans.
+            delivery.samples_traces = old.get(id).is_some_and(|old| old.samples_traces);
+        }
+        new
+    }
+
+    /// Returns the signals whose figures it may change.
+    pub(super) fn signals(&self, old: &Deliveries) -> BTreeSet<Signal> {
+        let new = self.apply(old);
+        let changed = old.iter().chain(&new).filter(|(id, _)| old.get(*id) != new.get(*id));
+        let mut signals: BTreeSet<Signal> = changed.flat_map(|(_, delivery)| delivery.signals.clone()).collect();
+        signals.extend(self.process.iter().map(|stage| stage.signal.signal()));
+        signals.extend(self.process.iter().any(|stage| stage.metric.is_some()).then_some(Signal::Metrics));
+        signals
+    }
+}
+
+/// One destination, compiled for one signal.
+pub(super) struct Outlet {
+    pub(super) id: DestinationId,
+    pub(super) route: Route,
+    pub(super) repeats: Option<repeats::Repeats>,
+    pub(super) relabel: Rules,
+    pub(super) takes_series: bool,
+    /// Whether it gets only the copies that tail sampling has made.
+    pub(super) is_sampled: bool,
+}
+
+pub(super) fn outlets(deliveries: &Deliveries, signal: Signal, files: &FileLabels) -> Result<Vec<Outlet>, String> {
+    let outlet = |(id, delivery): (&String, &Delivery)| {
+        let invalid = |why: &dyn std::fmt::Display| format!("the rules of {id} are invalid: {why}");
+        let (kind, name) = id.split_once('/').unwrap_or_default();
+        let id = DestinationId::new(kind, name);
+        let route = Route::new(&delivery.routing.route().unwrap_or_default(), signal);
+        let route = route.map_err(|errors| invalid(&store::reader::router::InvalidRoute { errors }))?;
+        let repeats = repeats::Repeats::new(&id, &repeats::RepeatRules::of(&delivery.routing), files);
+        let rules: Vec<_> = delivery.write_relabel.iter().map(Relabel::rule).collect();
+        Ok(Outlet {
+            route,
+            repeats: repeats.map_err(|error| invalid(&error))?.filter(|_| signal == Signal::Logs),
+            relabel: Rules::with_utf8(&rules, true).map_err(|error| invalid(&error))?,
+            takes_series: delivery.takes_series,
+            is_sampled: delivery.samples_traces && signal == Signal::Traces,
+            id,
+        })
+    };
+    deliveries.iter().filter(|(_, delivery)| delivery.signals.contains(&signal)).map(outlet).collect()
+}

@@ -1,0 +1,285 @@
+//! Turns the sums of all nodes into the causes of usage, or into the effect of a change.
+
+use super::sums::{Amount, Flow, Row, SEPARATOR, Sums, add_sides};
+use super::{Example, OtherSide, Survey};
+use api::{
+    ChangedRecord, FlowEffect, RuleEffect, UsageCause, UsageCauses, UsageFigures, UsageFlow, UsageLabel, UsageSender,
+};
+use config::{Config, Prices};
+use model::signal::Signal;
+use model::sort::CompactSort;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, HashMap};
+use std::ops::Range;
+use xxhash_rust::xxh3::xxh3_64;
+
+const MONTH_MS: f64 = 30.0 * 86_400_000.0;
+const CAUSES_MAX: usize = 1_000;
+/// An earlier range is compared if at least this share of it is stored.
+const COMPARED_SHARE_MIN: f64 = 0.1;
+/// A warning names at most this many services.
+const NAMED_MAX: usize = 5;
+const BUCKET_SUFFIX: &str = "_bucket";
+
+/// The amounts and the series of both sides.
+#[derive(Clone, Copy, Default)]
+struct Counts {
+    amounts: [Amount; 2],
+    series: [u64; 2],
+}
+
+impl Counts {
+    fn of(row: &Row) -> Counts {
+        Counts { amounts: row.amounts, series: [row.series[0].count(), row.series[1].count()] }
+    }
+
+    fn add(&mut self, other: Counts) {
+        add_sides(&mut self.amounts, other.amounts);
+        self.series = [self.series[0] + other.series[0], self.series[1] + other.series[1]];
+    }
+}
+
+/// What turns the counts of one flow into figures.
+struct Scale {
+    signal: Signal,
+    prices: Prices,
+    from_ms: u64,
+    /// The stored lengths of the range, and of the earlier one if it can be compared.
+    length_ms: u64,
+    earlier_ms: Option<u64>,
+}
+
+impl Scale {
+    fn figures(&self, Counts { amounts, series }: Counts, side: usize) -> UsageFigures {
+        let has_series = self.signal == Signal::Metrics;
+        let rate = |side: usize, length_ms: u64| amounts[side].bytes as f64 / length_ms.max(1) as f64;
+        let size = |side: usize, length_ms| if has_series { series[side] as f64 } else { rate(side, length_ms) };
+        let earlier = self.earlier_ms.map(|length_ms| size(1, length_ms));
+        let by_series =
+            self.prices.price_per_1000_series.filter(|_| has_series).map(|it| it * series[side] as f64 / 1e3);
+        let by_bytes = self.prices.price_per_gb.map(|price| price * rate(side, self.length_ms) * MONTH_MS / 1e9);
+        UsageFigures {
+            records: amounts[side].records,
+            bytes: amounts[side].bytes,
+            series: has_series.then_some(series[side]),
+            growth: earlier.filter(|earlier| *earlier > 0.0).map(|earlier| size(0, self.length_ms) / earlier - 1.0),
+            is_new: earlier == Some(0.0) && size(0, self.length_ms) > 0.0,
+            cost_per_month: by_series.or(by_bytes),
+        }
+    }
+}
+
+fn rank(figures: &UsageFigures) -> Reverse<(Option<u64>, u64)> {
+    Reverse((figures.series, figures.bytes))
+}
+
+fn is_empty(figures: &UsageFigures) -> bool {
+    figures.records == 0 && figures.series.unwrap_or(0) == 0
+}
+
+fn split<const N: usize>(key: &str) -> [String; N] {
+    let mut parts = key.splitn(N, SEPARATOR);
+    std::array::from_fn(|_| parts.next().unwrap_or_default().to_owned())
+}
+
+impl Flow {
+    fn by_sender(&self) -> HashMap<&str, Counts> {
+        let amounts =
+            self.senders.iter().map(|(key, amounts)| (key.as_str(), Counts { amounts: *amounts, series: [0; 2] }));
+        let mut senders: HashMap<&str, Counts> = amounts.collect();
+        for (key, row) in &self.rows {
+            let sender = key.rsplit_once(SEPARATOR).map_or("", |(sender, _)| sender);
+            senders.entry(sender).or_default().add(Counts { amounts: Default::default(), ..Counts::of(row) });
+        }
+        senders
+    }
+
+    fn total(&self) -> Counts {
+        let mut total = Counts::default();
+        for counts in self.by_sender().into_values() {
+            total.add(counts);
+        }
+        total
+    }
+
+    /// Adds the count and the sum of each classic histogram to its buckets, and the sum of a summary to its count,
+    /// because a rule has to cover them all.
+    fn join_histograms(&mut self) {
+        let stems: Vec<String> =
+            self.rows.keys().filter_map(|key| key.strip_suffix(BUCKET_SUFFIX).map(String::from)).collect();
+        for (stem, suffix) in stems.iter().flat_map(|stem| [(stem, "_count"), (stem, "_sum")]) {
+            let kept = self.kept();
+            let part = self.rows.remove(&format!("{stem}{suffix}")).unwrap_or_default();
+            self.rows.entry(format!("{stem}{BUCKET_SUFFIX}")).or_default().merge(&part, kept);
+        }
+        let stems: Vec<String> =
+            self.rows.keys().filter_map(|key| key.strip_suffix("_count").map(String::from)).collect();
+        for stem in stems {
+            let kept = self.kept();
+            let part = self.rows.remove(&format!("{stem}_sum")).unwrap_or_default();
+            self.rows.entry(format!("{stem}_count")).or_default().merge(&part, kept);
+        }
+    }
+
+    fn causes(&self, destination: &str, scale: &Scale) -> Vec<UsageCause> {
+        let cause = |[namespace, service, name]: [String; 3], level: String, counts: Counts| {
+            let key = [destination, scale.signal.name(), &namespace, &service, &level, &name].join("\n");
+            let id = format!("{:08x}", xxh3_64(key.as_bytes()) as u32);
+            UsageCause {
+                id,
+                namespace,
+                service,
+                level,
+                name,
+                figures: scale.figures(counts, 0),
+                ..UsageCause::default()
+            }
+        };
+        let mut causes = Vec::new();
+        for pattern in self.patterns.find().0 {
+            let column = |at: usize| pattern.trend.get(at).copied().unwrap_or(0);
+            let amounts = [0, 2].map(|at| Amount { records: column(at), bytes: column(at + 1), errors: 0 });
+            let [namespace, service] = split(&pattern.service);
+            causes.push(cause(
+                [namespace, service, pattern.pattern],
+                pattern.level,
+                Counts { amounts, series: [0; 2] },
+            ));
+        }
+        for (key, row) in &self.rows {
+            let labels = row.labels.iter().map(|(name, [now, earlier])| UsageLabel {
+                name: name.clone(),
+                values: now.count(),
+                earlier_values: scale.earlier_ms.map(|_| earlier.count()),
+            });
+            let mut labels: Vec<UsageLabel> = labels.filter(|label| label.values > 1).collect();
+            labels.compact_sort_by_key(|label| Reverse(label.values));
+            causes.push(UsageCause { labels, ..cause(split(key), String::new(), Counts::of(row)) });
+        }
+        causes.retain(|cause| !cause.name.is_empty() && !is_empty(&cause.figures));
+        causes.compact_sort_by(|a, b| (rank(&a.figures), &a.id).cmp(&(rank(&b.figures), &b.id)));
+        causes.truncate(CAUSES_MAX);
+        causes
+    }
+
+    fn warnings(&self, destination: &str, signal: Signal) -> Vec<String> {
+        let Counts { amounts: [before, after], .. } = self.total();
+        if before.records > 0 && after.records == 0 {
+            return vec![format!("{destination} would get no {signal} at all.")];
+        }
+        let mut by_service: BTreeMap<String, [Amount; 2]> = BTreeMap::new();
+        for (key, amounts) in &self.senders {
+            let [namespace, service] = split(key);
+            let service = if service.is_empty() { "(no service)".to_owned() } else { service };
+            let name = if namespace.is_empty() { service } else { format!("{namespace}/{service}") };
+            add_sides(by_service.entry(name).or_default(), *amounts);
+        }
+        let warning = |what: &str, number: fn(&Amount) -> u64| {
+            let is_silenced = |(_, [before, after]): &(&String, &[Amount; 2])| number(before) > 0 && number(after) == 0;
+            let names: Vec<&str> = by_service.iter().filter(is_silenced).map(|(name, _)| name.as_str()).collect();
+            let named = names[..names.len().min(NAMED_MAX)].join(", ");
+            let more =
+                if names.len() > NAMED_MAX { format!(" and {} more", names.len() - NAMED_MAX) } else { String::new() };
+            (!names.is_empty()).then(|| format!("{destination} would get none of the {what} of {named}{more}."))
+        };
+        let errors = if signal == Signal::Logs { "error lines" } else { "failed spans" };
+        [warning(errors, |it| it.errors), warning(signal.name(), |it| it.records)].into_iter().flatten().collect()
+    }
+}
+
+impl Sums {
+    fn scale(&self, config: &Config, survey: &Survey, destination: &str, signal: Signal) -> Scale {
+        let held_from_ms = self.held_from_ms.get(&signal).copied().unwrap_or(0);
+        let stored = |range: &Range<u64>| range.end.saturating_sub(range.start.max(held_from_ms));
+        let is_enough =
+            |range: &&Range<u64>| stored(range) as f64 > COMPARED_SHARE_MIN * (range.end - range.start) as f64;
+        let earlier = if let OtherSide::Earlier(range) = &survey.other_side { Some(range) } else { None };
+        Scale {
+            signal,
+            prices: config.usage.as_ref().map(|usage| usage.prices_of(destination)).unwrap_or_default(),
+            from_ms: survey.range.start.max(held_from_ms),
+            length_ms: stored(&survey.range),
+            earlier_ms: earlier.filter(is_enough).map(stored),
+        }
+    }
+
+    /// The prices are those of `config`.
+    pub fn causes(mut self, config: &Config, survey: &Survey) -> UsageCauses {
+        let mut flows = Vec::new();
+        for ((destination, signal), mut flow) in std::mem::take(&mut self.flows) {
+            let scale = self.scale(config, survey, &destination, signal);
+            if signal == Signal::Metrics {
+                flow.join_histograms();
+            }
+            let sender = |(key, counts): (&str, Counts)| {
+                let [namespace, service] = split(key);
+                UsageSender { namespace, service, figures: scale.figures(counts, 0) }
+            };
+            let mut senders: Vec<UsageSender> = flow.by_sender().into_iter().map(sender).collect();
+            senders.retain(|sender| !is_empty(&sender.figures));
+            senders.compact_sort_by_key(|it| (rank(&it.figures), it.namespace.clone(), it.service.clone()));
+            let (figures, causes) = (scale.figures(flow.total(), 0), flow.causes(&destination, &scale));
+            let signal = signal.name().to_owned();
+            flows.push(UsageFlow { destination, signal, from_ms: scale.from_ms, figures, senders, causes });
+        }
+        flows.retain(|flow| !is_empty(&flow.figures));
+        let cost = |flow: &UsageFlow| flow.figures.cost_per_month.unwrap_or(0.0);
+        flows.compact_sort_by(|a, b| cost(b).total_cmp(&cost(a)).then(b.figures.bytes.cmp(&a.figures.bytes)));
+        UsageCauses {
+            from_ms: survey.range.start,
+            to_ms: survey.range.end,
+            flows,
+            overflows: self.overflows.into_iter().collect(),
+            is_estimate: self.is_estimate,
+            nodes: Vec::new(),
+        }
+    }
+
+    /// Returns a record that a destination gets now, and that the change affects.
+    pub fn example(&self, destination: &str, signal: Signal) -> Option<&Example> {
+        let flow = self.flows.get(&(destination.to_owned(), signal))?;
+        flow.examples.changed.iter().find_map(|[before, _]| before.as_ref())
+    }
+
+    pub fn effect(&self, config: &Config, survey: &Survey) -> RuleEffect {
+        let Range { start: from_ms, end: to_ms } = survey.range;
+        let mut effect = RuleEffect { from_ms: to_ms, to_ms, is_estimate: self.is_estimate, ..RuleEffect::default() };
+        for ((destination, signal), flow) in &self.flows {
+            let scale = self.scale(config, survey, destination, *signal);
+            let total = flow.total();
+            effect.from_ms = effect.from_ms.min(scale.from_ms).max(from_ms);
+            if total.amounts[0] == total.amounts[1]
+                && total.series[0] == total.series[1]
+                && flow.examples.changed.is_empty()
+            {
+                continue;
+            }
+            let changed = |pair: &[Option<Example>; 2]| {
+                let [before, after] = pair.each_ref().map(|example| example.as_ref().map(Example::shown));
+                ChangedRecord { before, after }
+            };
+            effect.warnings.extend(flow.warnings(destination, *signal));
+            effect.flows.push(FlowEffect {
+                destination: destination.clone(),
+                signal: signal.name().to_owned(),
+                before: scale.figures(total, 0),
+                after: scale.figures(total, 1),
+                examples: flow.examples.changed.iter().map(changed).collect(),
+                lost_errors: flow
+                    .senders
+                    .values()
+                    .map(|[before, after]| before.errors.saturating_sub(after.errors))
+                    .sum(),
+                error_examples: flow.examples.errors.iter().map(Example::shown).collect(),
+            });
+        }
+        if self.flows.is_empty() {
+            effect.notes.push("No records of that time are stored; `storage.retain` keeps them.".to_owned());
+        }
+        if let [first, others @ ..] = &self.unchanged_nodes[..] {
+            let more = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
+            effect.notes.push(format!("The nodes with other rules are left out: {first}{more}."));
+        }
+        effect
+    }
+}

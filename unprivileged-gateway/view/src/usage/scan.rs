@@ -1,0 +1,339 @@
+//! Reads the frames of a survey on one node, within a fixed time.
+//!
+//! Each segment gets an equal share of the time. If that does not suffice, the counts of its first frames are
+//! scaled up to all of them, so every part of a long range is represented. Series cannot be scaled, and are counted
+//! separately in the last minutes of a range.
+
+use super::pass::{Detail, Flows, Pass};
+use super::plan::{Change, Deliveries, deliveries, outlets};
+use super::{OtherSide, Sums, Survey};
+use crate::disk::{Stopped, Turn};
+use api::SeriesOverflow;
+use config::Config;
+use logs::chunk::FileLabels;
+use logs::chunk::join::LineAssembler;
+use metrics::derived::Instruments;
+use metrics::sum::{Identity, Summer};
+use model::envelope::{self, FrameKind};
+use model::signal::Signal;
+use model::sort::CompactSort;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use store::Store;
+use store::derived::{frame_of, frame_of_sums};
+use store::intake::IncomingFrame;
+use store::process::Stages;
+use store::reader::file_lines::{self, OTLP_LINE_BYTES};
+use store::reader::whole::WholeRecords;
+use telemetry::source::Source;
+use wal::{Codec, DestinationId, Frame, Log, SegmentInfo};
+
+/// The times for the series and for the amounts. Together they leave time for the response to another node.
+const SERIES_TIME: Duration = Duration::from_millis(2_500);
+const AMOUNTS_TIME: Duration = Duration::from_millis(3_500);
+/// A series is active for this long after its last sample, as in Prometheus.
+const ACTIVE_MS: u64 = 300_000;
+const OPEN_LINES_BYTES_MAX: usize = 8 << 20;
+/// The maximum number of frames that are searched for examples.
+const EXAMPLE_FRAMES_MAX: u32 = 200;
+const MS_NS: u64 = 1_000_000;
+
+/// The frames of one segment that belong to one range.
+struct Piece {
+    signal: Signal,
+    log: Log,
+    segment: SegmentInfo,
+    range: Range<u64>,
+    side: usize,
+}
+
+impl Piece {
+    fn bytes(&self) -> u64 {
+        self.segment.offsets.end.saturating_sub(self.segment.offsets.start).max(1)
+    }
+
+    /// A segment that has been deleted meanwhile has none.
+    fn frames(&self) -> impl Iterator<Item = Frame> {
+        let all = self.log.read_segment(&self.segment, self.segment.offsets.clone()).into_iter().flatten();
+        let is_wanted =
+            |frame: &Frame| self.range.contains(&(frame.appended_at / MS_NS)) && !self.log.is_handed_over(frame.seq);
+        all.map(|(_, frame)| frame).filter(is_wanted)
+    }
+
+    /// Returns the number of its records, if that is known without reading them.
+    fn records(&self) -> Option<u64> {
+        let SegmentInfo { begun_at, sealed_at, items, seqs, .. } = &self.segment;
+        let is_within = self.range.contains(&(begun_at / MS_NS)) && self.range.contains(&((*sealed_at)? / MS_NS));
+        (is_within && !self.log.is_handed_over(seqs.start)).then(|| items.end.saturating_sub(items.start))
+    }
+}
+
+/// Returns the pieces of a range, the newest first.
+fn pieces(store: &Store, signal: Signal, range: &Range<u64>, side: usize) -> Vec<Piece> {
+    let mut pieces = Vec::new();
+    for log in store.shards(signal).iter().map(|shard| &shard.log) {
+        let overlaps = |it: &SegmentInfo| {
+            it.begun_at / MS_NS < range.end && it.sealed_at.is_none_or(|at| at / MS_NS >= range.start)
+        };
+        let piece = |segment| Piece { signal, log: log.clone(), segment, range: range.clone(), side };
+        pieces.extend(log.segments().into_iter().filter(overlaps).map(piece));
+    }
+    pieces.compact_sort_by_key(|piece| std::cmp::Reverse(piece.segment.begun_at));
+    pieces
+}
+
+/// The stages of a change, and the series that they make.
+struct Trial {
+    stages: Arc<Stages>,
+    is_everywhere: bool,
+    instruments: Instruments,
+    summer: Summer,
+    /// The name and the interval of each stage that makes series.
+    intervals: Vec<(String, Duration)>,
+    example_frames: u32,
+}
+
+impl Trial {
+    fn new(config: &Config, change: &Change, now_ms: u64) -> Result<Trial, String> {
+        let mut changed = Config { process: change.process.clone(), ..config.clone() };
+        for stage in &mut changed.process {
+            // Another node must not make this one read a file.
+            stage.forget_key_file();
+        }
+        let mut instruments = Instruments::new(fastrand::u64(..));
+        instruments.configure(changed.instruments(&config.node.name), now_ms * MS_NS);
+        let interval =
+            |it: &config::Stage| it.metric.as_ref().map(|it| it.interval).or(it.sum.as_ref().map(|it| it.interval));
+        Ok(Trial {
+            stages: Stages::new(&changed, &Default::default()).map_err(|error| error.to_string())?,
+            is_everywhere: change.is_everywhere(),
+            instruments,
+            summer: Summer::new(Identity { own: "gateway".into(), shared: "gateway".into() }, now_ms),
+            intervals: changed
+                .process
+                .iter()
+                .filter_map(|stage| Some((stage.name.clone(), interval(stage)?)))
+                .collect(),
+            example_frames: 0,
+        })
+    }
+}
+
+struct Scan<'a> {
+    files: &'a FileLabels,
+    /// The two sides of each signal.
+    passes: BTreeMap<Signal, [Pass; 2]>,
+    trial: Option<Trial>,
+    now_ms: u64,
+    sums: Sums,
+}
+
+/// Returns this node's sums, or why the change is invalid. It blocks.
+pub fn survey(
+    store: &Store,
+    config: &Config,
+    survey: &Survey,
+    turn: &mut Turn<'_>,
+) -> Result<Result<Sums, String>, Stopped> {
+    let files = file_lines::labels(config);
+    let mut scan = match Scan::new(config, survey, &files) {
+        Ok(scan) => scan,
+        Err(why) => return Ok(Err(why)),
+    };
+    let earlier = if let OtherSide::Earlier(range) = &survey.other_side { Some(range) } else { None };
+    let ranges: Vec<&Range<u64>> = [&survey.range].into_iter().chain(earlier).collect();
+    let signals: Vec<Signal> = scan.passes.keys().copied().collect();
+    let started = Instant::now();
+    for (side, range) in ranges.iter().enumerate().filter(|_| signals.contains(&Signal::Metrics)) {
+        let last_minutes = range.start.max(range.end.saturating_sub(ACTIVE_MS))..range.end;
+        let deadline = started + SERIES_TIME * (side as u32 + 1) / ranges.len() as u32;
+        scan.count_series(pieces(store, Signal::Metrics, &last_minutes, side), deadline, turn)?;
+    }
+    let mut all = Vec::new();
+    for signal in signals {
+        all.extend(ranges.iter().enumerate().flat_map(|(side, range)| pieces(store, signal, range, side)));
+        scan.sums.held_from_ms.extend(held_from_ms(store, signal).map(|from_ms| (signal, from_ms)));
+    }
+    // The small segments leave the rest of their time to the large ones.
+    all.compact_sort_by_key(Piece::bytes);
+    scan.count_amounts(&all, started + SERIES_TIME + AMOUNTS_TIME, turn)?;
+    let from_ms = scan.sums.held_from_ms.values().copied().min().unwrap_or(0).max(survey.range.start);
+    scan.count_made_series(survey.range.end.saturating_sub(from_ms));
+    let overflow = |it: process::Overflow| SeriesOverflow { stage: it.stage, metric: it.metric, label: it.label };
+    scan.sums.overflows.extend(store.stages().overflows().into_iter().map(overflow));
+    Ok(Ok(scan.sums))
+}
+
+fn held_from_ms(store: &Store, signal: Signal) -> Option<u64> {
+    let oldest = |log: &Log| Some(log.search_reader(0).read(1).ok()?.frames.first()?.appended_at / MS_NS);
+    store.shards(signal).iter().filter_map(|shard| oldest(&shard.log)).min()
+}
+
+impl<'a> Scan<'a> {
+    fn new(config: &Config, survey: &Survey, files: &'a FileLabels) -> Result<Scan<'a>, String> {
+        let now_ms = telemetry::unix_ms();
+        let old = deliveries(config);
+        let mut sums = Sums::default();
+        let (new, signals, trial): (Deliveries, BTreeSet<Signal>, _) = match &survey.other_side {
+            OtherSide::Earlier(_) => (old.clone(), Signal::ALL.into(), None),
+            OtherSide::Changed(change) if change.applies_to(config) => {
+                (change.apply(&old), change.signals(&old), Some(Trial::new(config, change, now_ms)?))
+            }
+            OtherSide::Changed(_) => {
+                sums.unchanged_nodes.push(config.node.name.clone());
+                Default::default()
+            }
+        };
+        let mut passes = BTreeMap::new();
+        for signal in signals {
+            let [old, new] = [outlets(&old, signal, files)?, outlets(&new, signal, files)?];
+            if !old.is_empty() || !new.is_empty() {
+                passes.insert(signal, [Pass::new(signal, 0, old), Pass::new(signal, 1, new)]);
+            }
+        }
+        Ok(Scan { files, passes, trial, now_ms, sums })
+    }
+
+    fn whole_records(&self, signal: Signal) -> WholeRecords {
+        WholeRecords::new(&DestinationId::new("usage", "survey"), self.files, signal)
+    }
+
+    fn add(&mut self, signal: Signal, flows: Flows) {
+        for (destination, flow) in flows {
+            self.sums.flows.entry((destination, signal)).or_default().merge(flow);
+        }
+    }
+
+    /// Counts the newest scrape of each target, and everything that was pushed.
+    fn count_series(&mut self, pieces: Vec<Piece>, deadline: Instant, turn: &mut Turn<'_>) -> Result<(), Stopped> {
+        let whole = self.whole_records(Signal::Metrics);
+        let mut flows = Flows::new();
+        let mut scraped_at = HashMap::new();
+        'pieces: for piece in pieces {
+            for frame in piece.frames().collect::<Vec<_>>().iter().rev() {
+                turn.pass()?;
+                if Instant::now() >= deadline {
+                    self.sums.is_estimate = true;
+                    break 'pieces;
+                }
+                let Some(opened) = whole.open(frame) else { continue };
+                let meta = &opened.decoded.intake_meta;
+                let is_scrape = opened.decoded.kind == FrameKind::Series && meta.source.is_empty() && !meta.is_pushed();
+                if !is_scrape || *scraped_at.entry(meta.peer.clone()).or_insert(meta.received_at) == meta.received_at {
+                    self.count(&whole, frame, &piece, Detail::Series, &mut flows);
+                }
+            }
+        }
+        self.add(Signal::Metrics, flows);
+        Ok(())
+    }
+
+    fn count_amounts(&mut self, pieces: &[Piece], deadline: Instant, turn: &mut Turn<'_>) -> Result<(), Stopped> {
+        let detail = if self.trial.is_some() { Detail::Senders } else { Detail::Causes };
+        for (done, piece) in pieces.iter().enumerate() {
+            let time_left = deadline.saturating_duration_since(Instant::now());
+            let until = Instant::now() + time_left / (pieces.len() - done) as u32;
+            let whole = self.whole_records(piece.signal);
+            let mut lines = LineAssembler::new(OTLP_LINE_BYTES, OPEN_LINES_BYTES_MAX);
+            let mut flows = Flows::new();
+            let mut counted = 0;
+            let mut frames = piece.frames().peekable();
+            while let Some(frame) = frames.next_if(|_| counted == 0 || Instant::now() < until) {
+                turn.pass()?;
+                counted += u64::from(frame.items);
+                for frame in whole.assemble(&frame, &mut lines).0 {
+                    self.count(&whole, &frame, piece, detail, &mut flows);
+                }
+            }
+            if frames.peek().is_some() {
+                let all =
+                    piece.records().unwrap_or_else(|| counted + frames.map(|it| u64::from(it.items)).sum::<u64>());
+                self.sums.is_estimate = true;
+                for flow in flows.values_mut() {
+                    flow.scale(all as f64 / counted as f64);
+                }
+            }
+            self.add(piece.signal, flows);
+        }
+        Ok(())
+    }
+
+    /// Counts a frame of whole records for its side, or for both sides of a change.
+    fn count(&mut self, whole: &WholeRecords, frame: &Frame, piece: &Piece, detail: Detail, flows: &mut Flows) {
+        let Some((passes, opened)) = self.passes.get_mut(&piece.signal).zip(whole.open(frame)) else { return };
+        let before = passes[piece.side].count(&opened, detail, flows);
+        let Some(trial) = &mut self.trial else { return };
+        let is_processed = trial.is_everywhere || frame.hops == 0;
+        let (changed, tally) =
+            if is_processed { trial.stages.reapply(piece.signal, &opened) } else { Default::default() };
+        for (stage, measurements) in &tally.measured {
+            trial.instruments.add(stage, measurements, self.now_ms * MS_NS);
+        }
+        for part in tally.summed.into_iter().filter(|_| detail == Detail::Series) {
+            trial.summer.add(part, self.now_ms);
+        }
+        let reopened = changed.as_ref().and_then(|frame| whole.open(frame));
+        let new = reopened.as_ref().unwrap_or(&opened);
+        let after = passes[1].count(new, detail, flows);
+        for destination in before.keys().chain(after.keys()).collect::<BTreeSet<_>>() {
+            let [old_amount, new_amount] = [&before, &after].map(|it| it.get(destination).copied().unwrap_or_default());
+            let examples = &mut flows.entry(destination.clone()).or_default().examples;
+            let loses_errors = old_amount.errors > new_amount.errors;
+            let may_differ =
+                (old_amount != new_amount || changed.is_some()) && trial.example_frames < EXAMPLE_FRAMES_MAX;
+            if (may_differ || loses_errors && examples.errors.is_empty()) && examples.wants_more(loses_errors) {
+                trial.example_frames += 1;
+                examples.add(&passes[0].sent(&opened, destination), &passes[1].sent(new, destination));
+            }
+        }
+    }
+
+    /// Counts what the stages of a change would have written in a range of this length.
+    fn count_made_series(&mut self, length_ms: u64) {
+        let whole = self.whole_records(Signal::Metrics);
+        let Some((trial, [_, pass])) = self.trial.as_mut().zip(self.passes.get_mut(&Signal::Metrics)) else { return };
+        let mut made: Vec<(IncomingFrame, Duration)> = Vec::new();
+        // The first export has a zero for each series, so the second one is counted.
+        let later_ms = [1, 2].map(|round| self.now_ms + round * ACTIVE_MS * 2 / 5);
+        for (stage, interval) in &trial.intervals {
+            let mut exports = Vec::new();
+            trial.instruments.export(stage, self.now_ms * MS_NS, &mut Vec::new());
+            trial.instruments.export(stage, self.now_ms * MS_NS, &mut exports);
+            made.extend(exports.into_iter().map(|export| (frame_of(export, Source::Process), *interval)));
+        }
+        let [first, second] = later_ms.map(|now_ms| trial.summer.export(|_| true, now_ms));
+        let interval = trial.intervals.last().map(|(_, interval)| *interval).unwrap_or_default();
+        made.extend(
+            (if second.is_empty() { first } else { second }).into_iter().map(|it| (frame_of_sums(it), interval)),
+        );
+        let mut all = Flows::new();
+        for (incoming, interval) in made {
+            let payload = [envelope::header(incoming.kind, &incoming.intake_meta), incoming.body.concat()].concat();
+            let raw_len = payload.len() as u32;
+            let frame = Frame {
+                items: incoming.items,
+                codec: Codec::Raw,
+                raw_len,
+                payload: payload.into(),
+                ..Frame::default()
+            };
+            let Some(opened) = whole.open(&frame) else { continue };
+            let mut flows = Flows::new();
+            pass.count(&opened, Detail::Senders, &mut flows);
+            for (destination, mut flow) in flows {
+                flow.scale(length_ms as f64 / interval.as_millis().max(1) as f64);
+                all.entry(destination).or_default().merge(flow);
+            }
+            pass.count(&opened, Detail::Series, &mut all);
+            for destination in pass.destinations() {
+                let flow = self.sums.flows.entry((destination.to_owned(), Signal::Metrics)).or_default();
+                if let Some(sent) = pass.sent(&opened, destination).into_iter().next() {
+                    flow.examples.add_made(sent.example);
+                }
+            }
+        }
+        self.add(Signal::Metrics, all);
+    }
+}
