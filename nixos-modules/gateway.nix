@@ -37,6 +37,9 @@ let
     lib.optional (lib.length parts > 1 && !isLoopback) (lib.toInt (lib.last parts));
   edge = cfg.settings.receive.edge or null;
   remoteWritePorts = port (lib.defaultTo "127.0.0.1:9201" (cfg.settings.receive.remote_write.listen or null));
+  offerPorts = lib.concatMap (offer: port (lib.defaultTo "127.0.0.1:8889" (offer.listen or null))) (
+    lib.attrValues (lib.defaultTo { } (cfg.settings.send.prometheus or null))
+  );
   pushAddress = lib.defaultTo "127.0.0.1:3500" (cfg.settings.receive.loki.listen or null);
   syslogAddresses =
     protocol:
@@ -252,7 +255,7 @@ in
           cfg.settings.receive.otlp.http
           cfg.settings.http.listen
           pushAddress
-        ] ++ remoteWritePorts ++ lib.concatMap port (syslogAddresses "tcp");
+        ] ++ remoteWritePorts ++ offerPorts ++ lib.concatMap port (syslogAddresses "tcp");
         allowedUDPPorts =
           lib.optionals (edge != null) (port (edge.listen or "0.0.0.0:4319"))
           ++ lib.concatMap port (syslogAddresses "udp");
@@ -299,7 +302,8 @@ in
         ProtectHome = true;
         # "pid" would hide /proc/stat, /proc/meminfo and the other sources of host metrics.
         ProcSubset = "all";
-        ProtectProc = "invisible";
+        # The traffic of a container is read through one of its processes.
+        ProtectProc = if (cfg.settings.scrape.containers or null) == null then "invisible" else "default";
         RestrictAddressFamilies = [
           "AF_INET"
           "AF_INET6"

@@ -42,6 +42,7 @@ provide BULKHEAD_VICTORIALOGS_BIN go_program victoria-logs \
     -ldflags='-s -X github.com/VictoriaMetrics/VictoriaMetrics/lib/buildinfo.Version=victoria-logs-v1.52.2'
 provide BULKHEAD_JAEGER_BIN jaeger
 provide BULKHEAD_OTELCOL_BIN otelcol otelcol-spanmetrics
+provide BULKHEAD_OTELCOL_CONVERTED_BIN otelcol otelcol-converted
 provide BULKHEAD_OTELCOL_TAILSAMPLING_BIN otelcol otelcol-tailsampling
 provide BULKHEAD_OTELCOL_TRANSFORM_BIN otelcol otelcol-transform
 [ -n "${BULKHEAD_PROMETHEUS_BIN:-}" ] || echo "SKIP real backends, Prometheus 3: BULKHEAD_PROMETHEUS_BIN is not set"

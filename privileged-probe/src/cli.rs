@@ -105,6 +105,9 @@ pub struct Flags {
     /// Also profile off-CPU time, counting sleeps of at least N milliseconds.
     #[arg(long, value_name = "N", env = "BULKHEAD_OFF_CPU_MS")]
     pub off_cpu_ms: Option<u32>,
+    /// Name or ID of a group whose files a probe that starts as root may read, such as adm. Can be repeated.
+    #[arg(long, value_name = "NAME", env = "BULKHEAD_GROUP", value_delimiter = ',')]
+    pub group: Vec<String>,
     /// ID of the user that may connect to the socket.
     #[arg(long, value_name = "N", env = "BULKHEAD_PEER_UID")]
     pub peer_uid: Option<u32>,

@@ -29,6 +29,8 @@ pub struct Options {
     pub socket: PathBuf,
     /// The directory that stores the read positions of log files.
     pub state: PathBuf,
+    /// The groups that the probe has in addition to group 0 if it starts as root.
+    pub groups: Vec<u32>,
     /// The user and group that may connect to the socket.
     pub peer: PeerPolicy,
     /// The profiler's settings, or `None` if profiling is disabled.
@@ -81,6 +83,7 @@ pub enum ConfigError {
 struct File {
     socket: Option<PathBuf>,
     state: Option<PathBuf>,
+    groups: Vec<String>,
     peer: PeerFile,
     cpu: CpuFile,
     logs: LogsFile,
@@ -257,11 +260,14 @@ fn merge(file: File, flags: &Flags) -> Result<Options, ConfigError> {
     let file_window = file.cpu.window.as_deref().map(cli::window).transpose();
     let file_window = file_window.map_err(|why| ConfigError::Value(format!("cpu.window: {why}")))?;
     let window = flags.window.or(file_window).unwrap_or(WINDOW);
+    let groups = if flags.group.is_empty() { &file.groups } else { &flags.group };
+    let groups = groups.iter().map(|name| group_id(name)).collect::<Result<_, _>>()?;
     let is_reading = file.logs.enabled && !flags.no_logs;
     let logs = merge_logs(file.logs, flags)?;
     Ok(Options {
         socket: flags.socket.clone().or(file.socket).unwrap_or_else(|| SOCKET.into()),
         state: flags.state.clone().or(file.state).unwrap_or_else(default_state),
+        groups,
         peer: PeerPolicy { uid: uid.or(own_uid), group },
         cpu: (file.cpu.enabled && !flags.no_cpu).then_some(Cpu {
             hz,

@@ -50,7 +50,7 @@ pub fn examine(options: &Options) -> Vec<CheckResult> {
         if service_user.is_some() { (&[][..], options.containers()) } else { (options.containers(), &[][..]) };
     let (containers, _mounts) = container_mounts::open(own);
     let prepared: Vec<CheckResult> = prepared.iter().map(|dir| prepared_check(dir, service_user)).collect();
-    rows.push(user(service_user));
+    rows.push(user(service_user, &options.groups));
     rows.extend(access_rights(options));
     rows.extend(containers.iter().map(containers_check).chain(prepared));
     rows
@@ -64,13 +64,13 @@ fn service_user(options: &Options) -> Option<u32> {
 }
 
 /// Switches from root to the probe's user, so that the directory checks see the probe's permissions.
-fn user(service_user: Option<u32>) -> CheckResult {
+fn user(service_user: Option<u32>, groups: &[u32]) -> CheckResult {
     const NEEDED: &str = "a non-root user, or root with SETUID and SETGID";
     if !geteuid().is_root() {
         return CheckResult::new("user", true, geteuid().to_string(), NEEDED, "");
     }
     let uid = service_user.unwrap_or(privilege::PROBE_UID);
-    let has_changed = privilege::leave_root(uid).is_ok();
+    let has_changed = privilege::leave_root(uid, groups).is_ok();
     let found = if has_changed { format!("0, switched to {uid}") } else { "0".to_owned() };
     let fix = "run the probe as a non-root user, or add the capabilities SETUID, SETGID and SETPCAP";
     CheckResult::new("user", has_changed, found, NEEDED, fix)

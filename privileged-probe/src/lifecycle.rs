@@ -92,7 +92,11 @@ fn log(format: LogFormat) {
 
 fn start(options: &Options) -> Result<(), ExitReason> {
     let (containers, _mounts) = container_mounts::open(options.containers());
-    privilege::become_probe_user()?;
+    privilege::create_own_directory(&options.state, 0o700);
+    if let Some(directory) = options.socket.parent() {
+        privilege::create_own_directory(directory, 0o755);
+    }
+    privilege::become_probe_user(&options.groups)?;
     // Start the sandbox first, so that it inherits no thread, socket or BPF program.
     let sandbox = Arc::new(ParserSandbox::start().map_err(failed("failed to start the parser sandbox"))?);
     let signals = signals().map_err(failed("failed to set up signal handling"))?;

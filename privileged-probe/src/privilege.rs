@@ -9,8 +9,10 @@ use crate::sys;
 use caps::{CapSet, Capability, CapsHashSet};
 use nix::errno::Errno;
 use nix::sys::prctl;
-use nix::unistd::{Gid, Uid, geteuid, getresuid, setgroups, setresgid, setresuid};
-use std::fs::File;
+use nix::unistd::{Gid, Uid, getegid, geteuid, getgroups, getresuid, setgroups, setresgid, setresuid};
+use std::fs::{DirBuilder, File};
+use std::os::unix::fs::{DirBuilderExt, lchown};
+use std::path::Path;
 use thiserror::Error;
 
 /// The uid that the probe switches to when it starts as root. It lies above the range of ordinary users.
@@ -82,7 +84,7 @@ pub fn holds(capability: Capability) -> bool {
 /// Switches from root to an unprivileged user, and drops all capabilities that the probe does not need.
 ///
 /// Call it before any other thread exists: capabilities are per thread, and new threads inherit them.
-pub fn become_probe_user() -> Result<(), PrivilegeError> {
+pub fn become_probe_user(groups: &[u32]) -> Result<(), PrivilegeError> {
     let permitted = caps::read(None, CapSet::Permitted).map_err(step("failed to read capabilities"))?;
     let wanted: CapsHashSet =
         STARTUP_CAPABILITIES.into_iter().chain(RUNTIME_CAPABILITIES).filter(|c| permitted.contains(c)).collect();
@@ -97,7 +99,9 @@ pub fn become_probe_user() -> Result<(), PrivilegeError> {
         }
     }
     if geteuid().is_root() {
-        leave_root(PROBE_UID)?;
+        leave_root(PROBE_UID, groups)?;
+    } else if let Some(missing) = groups.iter().find(|group| !is_member(Gid::from_raw(**group))) {
+        tracing::warn!(group = missing, "only root can join a group, so `--group` has no effect; add the user to it");
     }
     caps::clear(None, CapSet::Ambient).map_err(step("failed to clear ambient capabilities"))?;
     set_capabilities(&wanted)?;
@@ -106,8 +110,20 @@ pub fn become_probe_user() -> Result<(), PrivilegeError> {
     prctl::set_dumpable(false).map_err(step("failed to make the process non-dumpable"))
 }
 
-/// Switches from root to `uid`, with group 0 as the only group. Capabilities stay permitted but not effective.
-pub(crate) fn leave_root(uid: u32) -> Result<(), PrivilegeError> {
+fn is_member(group: Gid) -> bool {
+    getegid() == group || getgroups().is_ok_and(|all| all.contains(&group))
+}
+
+/// Creates a missing directory for the user that the probe becomes, if it is still root. A failure is reported later,
+/// by the step that needs the directory.
+pub fn create_own_directory(path: &Path, mode: u32) {
+    if geteuid().is_root() && holds(Capability::CAP_CHOWN) && DirBuilder::new().mode(mode).create(path).is_ok() {
+        _ = lchown(path, Some(PROBE_UID), None);
+    }
+}
+
+/// Switches from root to `uid`, with only group 0 and `groups`. Capabilities stay permitted but not effective.
+pub(crate) fn leave_root(uid: u32, groups: &[u32]) -> Result<(), PrivilegeError> {
     let permitted = caps::read(None, CapSet::Permitted).map_err(step("failed to read capabilities"))?;
     let missing: Vec<String> =
         SWITCH_USER_CAPABILITIES.iter().filter(|c| !permitted.contains(c)).map(Capability::to_string).collect();
@@ -121,7 +137,8 @@ pub(crate) fn leave_root(uid: u32) -> Result<(), PrivilegeError> {
     let group = Gid::from_raw(0);
     let user = Uid::from_raw(uid);
     // Group 0 can read log files that are owned by root and have mode 0640.
-    setgroups(&[group]).map_err(step("failed to drop supplementary groups"))?;
+    let all: Vec<Gid> = std::iter::once(group).chain(groups.iter().copied().map(Gid::from_raw)).collect();
+    setgroups(&all).map_err(step("failed to drop supplementary groups"))?;
     setresgid(group, group, group).map_err(step("failed to switch to group 0"))?;
     setresuid(user, user, user).map_err(step("failed to switch to the probe's user"))?;
     prctl::set_keepcaps(false).map_err(step("failed to disable PR_SET_KEEPCAPS"))

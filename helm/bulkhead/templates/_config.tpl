@@ -211,6 +211,11 @@ the Service, the NetworkPolicy and the pod always match it.
 {{- $for := ternary "collectors" "producers" (and (eq $.component "gateway") (ne (include "bulkhead.edgeSecret" $.root) "")) }}
 - { name: edge, port: {{ include "bulkhead.port" (get . "listen" | default "0.0.0.0:4319") }}, protocol: UDP, for: {{ $for }} }
 {{- end }}
+{{- range dig "send" "prometheus" dict $config }}
+{{- with include "bulkhead.port" .listen }}
+- { name: offer-{{ . }}, port: {{ . }}, protocol: TCP, for: viewers, app: http }
+{{- end }}
+{{- end }}
 {{- range (index .root.Values .component).extraPorts }}
 - { name: {{ .name }}, port: {{ .port }}, protocol: {{ .protocol | default "TCP" }}, for: producers }
 {{- end }}

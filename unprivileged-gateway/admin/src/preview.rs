@@ -119,7 +119,7 @@ fn preview(parts: &AdminContext, candidate: &Candidate) -> Result<(DiffResponse,
     let after = after?;
     let changes = changes(&status.active.explain, &loaded.explain(), &needs_restart);
     let is_discovery = |change: &KeyChange| {
-        let predicted = ["scrape.static", "scrape.self", "scrape.host"];
+        let predicted = ["scrape.static", "scrape.self", "scrape.host", "scrape.containers"];
         change.path.starts_with("scrape.") && !predicted.iter().any(|key| change.path.starts_with(key))
     };
     let mut drops = dropped_series(parts, &after);

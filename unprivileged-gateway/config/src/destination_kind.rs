@@ -5,7 +5,7 @@
 
 use crate::destination::{push_url, url_of};
 use crate::routing::{Routing, TenantChoice};
-use crate::{Common, EdgeDestination, Loki, OtlpDestination, Pyroscope, RemoteWrite, Tenant};
+use crate::{Common, EdgeDestination, Loki, Offer, OtlpDestination, Pyroscope, RemoteWrite, Tenant};
 use model::signal::Signal;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -19,11 +19,13 @@ pub enum DestinationKind {
     Otlp,
     Pyroscope,
     RemoteWrite,
+    Prometheus,
     Edge,
 }
 
 impl DestinationKind {
-    const ALL: [DestinationKind; 5] = [Self::Loki, Self::Otlp, Self::Pyroscope, Self::RemoteWrite, Self::Edge];
+    const ALL: [DestinationKind; 6] =
+        [Self::Loki, Self::Otlp, Self::Pyroscope, Self::RemoteWrite, Self::Prometheus, Self::Edge];
 
     /// The key below `send`, which is also the first part of a destination's id in the WAL.
     pub const fn name(self) -> &'static str {
@@ -32,6 +34,7 @@ impl DestinationKind {
             Self::Otlp => "otlp",
             Self::Pyroscope => "pyroscope",
             Self::RemoteWrite => "remote_write",
+            Self::Prometheus => "prometheus",
             Self::Edge => "edge",
         }
     }
@@ -55,6 +58,7 @@ pub enum DestinationRef<'a> {
     Otlp(&'a OtlpDestination),
     Pyroscope(&'a Pyroscope),
     RemoteWrite(&'a RemoteWrite),
+    Prometheus(&'a Offer),
     Edge(&'a EdgeDestination),
 }
 
@@ -65,6 +69,7 @@ pub enum DestinationSettings {
     Otlp(OtlpDestination),
     Pyroscope(Pyroscope),
     RemoteWrite(RemoteWrite),
+    Prometheus(Offer),
     Edge(EdgeDestination),
 }
 
@@ -75,6 +80,7 @@ impl DestinationSettings {
             Self::Otlp(to) => DestinationRef::Otlp(to),
             Self::Pyroscope(to) => DestinationRef::Pyroscope(to),
             Self::RemoteWrite(to) => DestinationRef::RemoteWrite(to),
+            Self::Prometheus(to) => DestinationRef::Prometheus(to),
             Self::Edge(to) => DestinationRef::Edge(to),
         }
     }
@@ -87,6 +93,7 @@ impl<'a> DestinationRef<'a> {
             Self::Otlp(to) => DestinationSettings::Otlp(to.clone()),
             Self::Pyroscope(to) => DestinationSettings::Pyroscope(to.clone()),
             Self::RemoteWrite(to) => DestinationSettings::RemoteWrite(to.clone()),
+            Self::Prometheus(to) => DestinationSettings::Prometheus(to.clone()),
             Self::Edge(to) => DestinationSettings::Edge(to.clone()),
         }
     }
@@ -97,6 +104,7 @@ impl<'a> DestinationRef<'a> {
             Self::Otlp(_) => DestinationKind::Otlp,
             Self::Pyroscope(_) => DestinationKind::Pyroscope,
             Self::RemoteWrite(_) => DestinationKind::RemoteWrite,
+            Self::Prometheus(_) => DestinationKind::Prometheus,
             Self::Edge(_) => DestinationKind::Edge,
         }
     }
@@ -107,6 +115,7 @@ impl<'a> DestinationRef<'a> {
             Self::Otlp(to) => &to.common,
             Self::Pyroscope(to) => &to.common,
             Self::RemoteWrite(to) => &to.common,
+            Self::Prometheus(to) => &to.writer.common,
             Self::Edge(to) => &to.common,
         }
     }
@@ -117,7 +126,7 @@ impl<'a> DestinationRef<'a> {
             Self::Loki(_) => &[Signal::Logs],
             Self::Otlp(to) => &to.signals,
             Self::Pyroscope(_) => &[Signal::Profiles],
-            Self::RemoteWrite(_) => &[Signal::Metrics],
+            Self::RemoteWrite(_) | Self::Prometheus(_) => &[Signal::Metrics],
             Self::Edge(to) => &to.signals,
         }
     }
@@ -129,6 +138,7 @@ impl<'a> DestinationRef<'a> {
             Self::Otlp(to) => url_of(to),
             Self::Pyroscope(to) => push_url(to),
             Self::RemoteWrite(to) => to.url.clone(),
+            Self::Prometheus(to) => to.writer.url.clone(),
             Self::Edge(to) => format!("quic://{}", to.endpoint),
         }
     }
@@ -139,7 +149,7 @@ impl<'a> DestinationRef<'a> {
             Self::Otlp(to) => to.tenant.as_ref(),
             Self::Pyroscope(to) => to.tenant.as_ref(),
             Self::RemoteWrite(to) => to.tenant.as_ref(),
-            Self::Edge(_) => None,
+            Self::Prometheus(_) | Self::Edge(_) => None,
         }
     }
 
@@ -149,6 +159,15 @@ impl<'a> DestinationRef<'a> {
             Tenant::Fixed(name) => name.as_str(),
             Tenant::Chosen(choice) => &choice.default,
         })
+    }
+
+    /// The settings with which series are encoded for it, if it takes remote write.
+    pub fn series_writer(self) -> Option<&'a RemoteWrite> {
+        match self {
+            Self::RemoteWrite(to) => Some(to),
+            Self::Prometheus(to) => Some(&to.writer),
+            Self::Loki(_) | Self::Otlp(_) | Self::Pyroscope(_) | Self::Edge(_) => None,
+        }
     }
 
     pub fn tail_sampling(self) -> Option<&'a crate::TailSampling> {
@@ -191,6 +210,9 @@ pub struct Destinations {
     /// Destinations that receive metrics through Prometheus remote write, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub remote_write: BTreeMap<String, RemoteWrite>,
+    /// Listeners from which Prometheus scrapes the metrics, by name (docs/offering-metrics.md).
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub prometheus: BTreeMap<String, Offer>,
     /// Other gateways that receive records of any signal over QUIC, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub edge: BTreeMap<String, EdgeDestination>,
@@ -199,11 +221,12 @@ pub struct Destinations {
 impl Destinations {
     /// Returns every destination with its name.
     pub fn all(&self) -> impl Iterator<Item = (&String, DestinationRef<'_>)> {
-        let Destinations { loki, otlp, pyroscope, remote_write, edge } = self;
+        let Destinations { loki, otlp, pyroscope, remote_write, prometheus, edge } = self;
         (loki.iter().map(|(name, to)| (name, DestinationRef::Loki(to))))
             .chain(otlp.iter().map(|(name, to)| (name, DestinationRef::Otlp(to))))
             .chain(pyroscope.iter().map(|(name, to)| (name, DestinationRef::Pyroscope(to))))
             .chain(remote_write.iter().map(|(name, to)| (name, DestinationRef::RemoteWrite(to))))
+            .chain(prometheus.iter().map(|(name, to)| (name, DestinationRef::Prometheus(to))))
             .chain(edge.iter().map(|(name, to)| (name, DestinationRef::Edge(to))))
     }
 

@@ -167,10 +167,12 @@ pub struct Scrape {
     /// Collect the gateway's own metrics, as served at `/metrics`, with the label `job="bulkhead"`.
     #[serde(rename = "self", skip_serializing_if = "Option::is_none")]
     pub own: Option<ReadInterval>,
-    /// Collect this host's CPU, memory, disk, network and pressure metrics, with node-exporter's names and the label
-    /// `job="host"`.
+    /// Collect this host's CPU, memory, disk, network and pressure metrics, with node-exporter's names.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub host: Option<ReadInterval>,
+    pub host: Option<crate::HostMetrics>,
+    /// Collect the metrics of this host's containers and services from cgroup v2, with cAdvisor's names.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub containers: Option<crate::ContainerMetrics>,
     /// Jobs with a fixed list of targets, by name.
     #[serde(rename = "static", skip_serializing_if = "BTreeMap::is_empty")]
     pub listed: BTreeMap<String, StaticJob>,

@@ -339,3 +339,18 @@ pub(crate) fn put_server_tls(conversion: &mut Conversion, part: SourceSection<'_
     conversion.finish(part, &irrelevant);
     out.put("tls", inner);
 }
+
+/// Writes `url` from an address on the command line, which gets the usual `path` if it has none.
+pub(crate) fn put_given_url(
+    conversion: &mut Conversion,
+    part: SourceSection<'_>,
+    url: &str,
+    path: &str,
+    out: &mut Map,
+) {
+    let url = url.trim_end_matches('/');
+    let has_path = url.split_once("://").map_or(url, |(_, rest)| rest).contains('/');
+    let url = Text::from(if has_path { url.to_owned() } else { format!("{url}{path}") });
+    let body = Body(vec![Setting::new("url".to_owned(), String::new(), part.at, Value::Text(url))]);
+    put_address(conversion, SourceSection { body: &body, ..part }, "url", out, "url");
+}

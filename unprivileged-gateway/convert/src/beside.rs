@@ -21,8 +21,6 @@ pub(crate) const PUSH_URL: &str = "http://127.0.0.1:3500/loki/api/v1/push";
 /// Reports a part that keeps running in `program`, with all its settings.
 pub(crate) fn report(conversion: &mut Conversion, part: SourceSection<'_>, kind: &str, program: &str) {
     let instead = match kind.rsplit('.').next() {
-        Some("prometheus") => ", or replace it with a `send.remote_write` to the Prometheus that scraped it",
-        Some("tail_sampling") => ", or write its policies in `tail_sampling` of the OTLP destination",
         Some("jaeger" | "zipkin") => ", or let its senders use OTLP",
         _ => "",
     };

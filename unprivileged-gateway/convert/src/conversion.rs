@@ -107,6 +107,16 @@ pub(crate) struct Conversion {
     pub(crate) exporter_ports: BTreeSet<usize>,
     /// The hosts of the web pages that may send OTLP.
     pub(crate) web_hosts: Vec<Text>,
+    /// The port of the old program's own metrics, if the gateway can take it over.
+    pub(crate) own_port: Option<Text>,
+    /// The ID and the position of the first stage that makes metrics of lines.
+    pub(crate) line_metrics: Option<(String, Position)>,
+    /// The destination that the command line names.
+    pub(crate) send_to: Option<String>,
+    /// Whether the configuration came in a Kubernetes object or in values.
+    pub(crate) is_from_kubernetes: bool,
+    /// The variable that has the value of the old program's HOSTNAME, if the result is for our chart.
+    pub(crate) host_variable: Option<&'static str>,
     /// The Secret that holds the secret files, if the output is for our Helm chart.
     chart: Option<&'static str>,
 }
@@ -118,6 +128,10 @@ impl Conversion {
 
     pub(crate) fn is_in_chart(&self) -> bool {
         self.chart.is_some()
+    }
+
+    pub(crate) fn host_variable(&self) -> &'static str {
+        self.host_variable.unwrap_or("HOSTNAME")
     }
 
     pub(crate) fn has_secrets(&self) -> bool {

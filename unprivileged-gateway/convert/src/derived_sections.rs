@@ -1,6 +1,7 @@
 //! Sections and commands that are derived from the others, and settings that the WAL makes unnecessary.
 
 use crate::conversion::Conversion;
+use crate::report::ItemStatus;
 use crate::value::{Piece, Text};
 use crate::yaml_output::{Map, Yaml};
 use std::collections::BTreeSet;
@@ -34,10 +35,14 @@ pub(crate) const SENDING: [(&str, &str); 23] = [
 
 /// Adds the sections that the converted ones depend on, and puts all in the standard order.
 pub(crate) fn sections(conversion: &mut Conversion) {
+    crate::probe_command::name_containers(conversion);
+    crate::process::line_metrics::route(conversion);
     crate::otlp::split_by_address(conversion);
     crate::routes::write(conversion);
     crate::log_sources::marks::write(conversion);
     crate::external_labels::resolve(conversion);
+    crate::listener_limits::complete(conversion);
+    report_missing_destination(conversion);
     let has = |conversion: &Conversion, section: &str, keys: &[&str]| {
         conversion.out.map(&[section]).is_some_and(|map| keys.iter().any(|key| map.has(key)))
     };
@@ -59,14 +64,7 @@ pub(crate) fn sections(conversion: &mut Conversion) {
             kubernetes.put("node", Yaml::Text(node));
         }
     }
-    let lacks_hostname = |(_, set): (&str, &Yaml)| {
-        !set.map().is_some_and(|set| set.map(&["labels"]).is_some_and(|all| all.has("hostname")))
-    };
-    if conversion.out.map(&["logs", "files"]).is_some_and(|sets| sets.entries().any(lacks_hostname)) {
-        let what = "lines of files also get the label `hostname`";
-        let fix = "check queries that compare whole streams";
-        conversion.report.add(crate::report::ItemStatus::Changed, Default::default(), "logs.files", what, fix);
-    }
+    crate::log_files::report_added_labels(conversion);
     conversion.pod_metadata.write(&mut conversion.out);
     if !conversion.out.has("http") && !conversion.out.is_empty() && !conversion.is_in_chart() {
         conversion.out.at(&["http"]).put("auth", Yaml::word("none"));
@@ -101,6 +99,15 @@ pub(crate) fn sections(conversion: &mut Conversion) {
     commands(conversion);
 }
 
+fn report_missing_destination(conversion: &mut Conversion) {
+    let has = |sections: &[&str]| sections.iter().any(|section| conversion.out.has(section));
+    let is_reported = conversion.report.of(ItemStatus::Lost).any(|item| item.fix.contains("--send-to"));
+    if has(&["receive", "logs", "scrape", "profiles"]) && !has(&["send", "local_view"]) && !is_reported {
+        let what = "the result has no destination, so it sends nothing";
+        conversion.report.add(ItemStatus::Lost, Default::default(), "send", what, "add a destination below `send`");
+    }
+}
+
 /// Adds the commands that start the converted configuration to the report.
 fn commands(conversion: &mut Conversion) {
     let mut variables = BTreeSet::new();
@@ -108,28 +115,24 @@ fn commands(conversion: &mut Conversion) {
         required_variables(value, &mut variables);
     }
     // The gateway knows the host name without the variable.
-    variables.remove("HOSTNAME");
+    let has_host_name = variables.remove("HOSTNAME");
     let is_in_chart = conversion.is_in_chart();
-    let flags = conversion.probe_flags.join(" ");
-    let report = &mut conversion.report;
+    if is_in_chart {
+        variables.remove("K8S_NODE_NAME");
+    } else if has_host_name && conversion.is_from_kubernetes {
+        let what = "in a pod of Bulkhead's chart, the variable HOSTNAME is the name of the pod";
+        let fix = "write K8S_NODE_NAME instead if the old pod had the name of its node there";
+        conversion.report.add(ItemStatus::Changed, Default::default(), "HOSTNAME", what, fix);
+    }
     if !variables.is_empty() {
         let about = "Give the gateway these variables, with the values that the old program had:";
-        report.command(about, variables.iter().map(|name| format!("{name}=...")));
+        conversion.report.command(about, variables.iter().map(|name| format!("{name}=...")));
     }
+    crate::probe_command::write(conversion);
+    let report = &mut conversion.report;
     if is_in_chart {
-        if !flags.is_empty() {
-            report.command(
-                "Set the equivalents of these flags in `collector.probe.files` and `collector.probe.pods`:",
-                [flags],
-            );
-        }
         let install = "helm install bulkhead helm/bulkhead -f values.yaml";
         return report.command("Save the result as `values.yaml`, and install the chart:", [install]);
-    }
-    if conversion.out.has("probe") {
-        let no_cpu = if conversion.out.map(&["profiles", "cpu"]).is_some() { "" } else { " --no-cpu" };
-        let about = "Start the probe as root. GATEWAY_UID is the ID of the gateway's user.";
-        report.command(about, [format!("probe --peer-uid GATEWAY_UID{no_cpu} {flags}")]);
     }
     report.command("Save the result as `gateway.yaml`, and check it:", ["gateway check -c gateway.yaml"]);
     report.command(

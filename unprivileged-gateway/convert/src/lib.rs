@@ -2,7 +2,8 @@
 //!
 //! [`convert_with`] turns [`Input`]s into a [`Converted`]. It does no I/O, and reads imported modules through its
 //! caller. Supported settings become `gateway.yaml`. Every other setting becomes a line of the report, with its
-//! position and a fix. Secrets are never copied, and the flags of the old command line are not considered.
+//! position and a fix. The result is loaded as the gateway would load it. Secrets are never copied, and
+//! the flags of the old command line are not considered.
 #![forbid(unsafe_code)]
 
 mod access;
@@ -13,6 +14,7 @@ mod beside;
 mod chart;
 mod connectors;
 mod conversion;
+mod count;
 mod derived_sections;
 mod exporters;
 mod external_labels;
@@ -20,10 +22,13 @@ mod filelog;
 mod input;
 mod kubernetes;
 mod listener;
+mod listener_limits;
 mod log_files;
 mod log_sources;
 mod otelcol;
 mod otlp;
+mod ports;
+mod probe_command;
 mod process;
 mod prometheus;
 mod promtail;
@@ -33,15 +38,17 @@ mod report;
 mod routes;
 mod scrape_job;
 mod source;
+mod tail_sampling;
 mod tenants;
 mod unit;
 mod value;
+mod verify;
 mod wrapped;
 mod yaml_input;
 mod yaml_output;
 
 use conversion::Conversion;
-use source::{Files, SyntaxError};
+use source::{Files, Position, SyntaxError};
 pub use source::{Input, ReadFiles, Unreadable};
 use std::path::Path;
 use wrapped::Program;
@@ -68,6 +75,20 @@ pub struct Converted {
     pub losses: Vec<String>,
 }
 
+/// What the caller adds to the input.
+#[derive(Clone, Copy)]
+pub struct Surroundings<'a> {
+    /// The directory at which relative paths start.
+    pub dir: &'a Path,
+    /// Reads the files that Alloy's configuration imports.
+    pub read: ReadFiles<'a>,
+    /// The URL of the Prometheus that keeps storing the samples, or of the Loki that Promtail had as a flag.
+    pub send_to: Option<&'a str>,
+}
+
+/// The name of the result in the report.
+const RESULT: &str = "gateway.yaml";
+
 /// The maximum size of all input files together.
 pub const INPUT_BYTES_MAX: usize = 4 << 20;
 
@@ -78,15 +99,14 @@ pub fn convert(from: SourceFormat, inputs: Vec<Input>) -> Result<Converted, Unre
 
 /// Works like [`convert`], with paths relative to `dir`.
 pub fn convert_in(dir: &Path, from: SourceFormat, inputs: Vec<Input>) -> Result<Converted, Unreadable> {
-    convert_with(dir, from, inputs, &|_| None)
+    convert_with(Surroundings { dir, read: &|_| None, send_to: None }, from, inputs)
 }
 
-/// Works like [`convert_in`], and gets the files that Alloy's configuration imports from `read`.
+/// Works like [`convert`], in the given surroundings.
 pub fn convert_with(
-    dir: &Path,
+    surroundings: Surroundings<'_>,
     from: SourceFormat,
     inputs: Vec<Input>,
-    read: ReadFiles<'_>,
 ) -> Result<Converted, Unreadable> {
     if inputs.iter().map(|input| input.text.len()).sum::<usize>() > INPUT_BYTES_MAX {
         let mib = INPUT_BYTES_MAX >> 20;
@@ -96,7 +116,7 @@ pub fn convert_with(
     }
     let names = inputs.iter().map(|input| input.name.as_str()).collect::<Vec<_>>().join(", ");
     let mut files = Files::default();
-    let result = convert_files(&mut files, from, inputs, dir, read);
+    let result = convert_files(&mut files, from, inputs, surroundings);
     let conversion = result.map_err(|errors| Unreadable(errors.iter().map(|error| files.show(error)).collect()))?;
     let mut yaml = format!("# Converted from {}\n", names.replace(char::is_control, " "));
     conversion.out.write(0, &mut yaml);
@@ -108,14 +128,19 @@ fn convert_files(
     files: &mut Files,
     from: SourceFormat,
     inputs: Vec<Input>,
-    dir: &Path,
-    read: ReadFiles<'_>,
+    Surroundings { dir, read, send_to }: Surroundings<'_>,
 ) -> Result<Conversion, Vec<SyntaxError>> {
     let chosen = input::choose(files, from, inputs).map_err(|error| vec![error])?;
     let mut conversion = if chosen.values.is_some() { chart::start() } else { Conversion::default() };
     for note in chosen.notes {
         conversion.report.add(note.status, note.at, &note.part, note.what, note.fix);
     }
+    if send_to.is_some() && !matches!(chosen.program, Program::Prometheus | Program::Promtail) {
+        let what = format!("`--send-to` does not apply to a configuration of {}", chosen.program.name());
+        return Err(vec![SyntaxError::new(Position::default(), what, "omit it; this file names its destinations")]);
+    }
+    conversion.send_to = send_to.map(str::to_owned);
+    conversion.is_from_kubernetes = chosen.parts.iter().any(|part| part.wrapper.is_some());
     let convert = match chosen.program {
         Program::Agent => agent::convert,
         Program::Prometheus => prometheus::convert,
@@ -124,11 +149,14 @@ fn convert_files(
         Program::Alloy => {
             let given: Vec<_> = chosen.parts.into_iter().map(|part| (part.name, part.at.file)).collect();
             let flat = alloy::expand(files, &given, dir, read, &mut conversion.report);
-            let flat =
+            let mut flat =
                 flat.map_err(|all| all.into_iter().map(|it| wrapped::with_hint(files, it)).collect::<Vec<_>>())?;
+            conversion.host_variable = chosen.values.as_ref().map(|(_, values)| chart::host_variable(values));
+            flat.name_host(conversion.host_variable());
             let mut conversion = alloy::convert(flat, conversion);
-            if let Some((at, values)) = chosen.values {
-                chart::convert(&mut conversion, at, values);
+            match chosen.values {
+                Some((at, values)) => chart::convert(&mut conversion, at, values),
+                None => verify::verify(&conversion.out, RESULT, &mut conversion.report),
             }
             return Ok(conversion);
         }
@@ -136,5 +164,6 @@ fn convert_files(
     let documents = input::documents(&mut conversion, chosen.parts, dir);
     convert(&mut conversion, &documents);
     derived_sections::sections(&mut conversion);
+    verify::verify(&conversion.out, RESULT, &mut conversion.report);
     Ok(conversion)
 }

@@ -1,11 +1,12 @@
 //! Converts the patterns that select log files, to sets below `logs.files` and to flags of the probe.
 //!
-//! A pattern below a directory of container logs enables `logs.pods` instead.
+//! A pattern below a directory of container logs enables `logs.pods` or `logs.docker` instead.
 
 use crate::conversion::{Conversion, SourceSection, slug};
 use crate::kubernetes::pod_selection::{self, POD_LOGS};
 use crate::kubernetes::pods::{Reader, report_labels};
 use crate::log_sources::{self, Kind, Source, Sources};
+use crate::report::ItemStatus;
 use crate::source::Position;
 use crate::value::Text;
 use crate::yaml_output::{Map, Yaml};
@@ -13,6 +14,8 @@ use crate::yaml_output::{Map, Yaml};
 /// The advice for a file of read positions.
 pub(crate) const POSITIONS: &str = "is not imported, so log files are read again from the beginning unless the probe \
     has `--start-at NAME=end`";
+
+const DOCKER_LOGS: &str = "/var/lib/docker/containers/";
 
 /// Which files are read, and from where.
 #[derive(Clone, Default)]
@@ -108,6 +111,12 @@ pub(crate) fn add(
         report_labels(conversion, part, reader, |name| labels.has(name));
         sources.pods = conversion.pod_selection.latest();
     }
+    let is_of_docker = |pattern: &String| pattern.starts_with(DOCKER_LOGS) && !conversion.is_in_chart();
+    let (of_docker, include): (Vec<String>, Vec<String>) = include.into_iter().partition(is_of_docker);
+    if !of_docker.is_empty() {
+        let selection = Selection { include: of_docker, ..selection.clone() };
+        sources.add(&containers(conversion, part, selection, labels.clone()));
+    }
     if include.is_empty() {
         return sources;
     }
@@ -115,9 +124,10 @@ pub(crate) fn add(
         Some(Yaml::Text(job)) => job.plain().map(slug),
         _ => None,
     };
-    // In the probe's flags, `pods` means the logs of pods.
     let name = job.unwrap_or_else(|| stem.to_owned());
-    let set = conversion.out.at(&["logs", "files"]).free(if name == "pods" { "pods-files" } else { &name });
+    // In the probe's flags, these names mean the logs of containers.
+    let is_reserved = ["pods", "docker"].contains(&name.as_str());
+    let set = conversion.out.at(&["logs", "files"]).free(&if is_reserved { format!("{name}-files") } else { name });
     let exclude = if sources.has_pods() { exclude } else { selection.exclude };
     Selection { include, exclude, ..selection }.add_flags(conversion, &set);
     let encoding =
@@ -129,6 +139,46 @@ pub(crate) fn add(
     }
     sources.add(&Source::new(Kind::Files, Some(set)).write(conversion, part, out));
     sources
+}
+
+/// Writes the source for Docker's files. Only root may list their directory, so the probe needs `--containers`.
+fn containers(conversion: &mut Conversion, part: SourceSection<'_>, mut selection: Selection, labels: Map) -> Sources {
+    for pattern in std::mem::take(&mut selection.include) {
+        if !pattern[DOCKER_LOGS.len()..].starts_with('*') {
+            let what = format!("`{pattern}` selects some containers, but the logs of all are read");
+            conversion.lost(part, part.at, what, "drop the others in `logs.docker.relabel`");
+        }
+    }
+    let what =
+        "the lines of containers have `filename` as structured metadata, and get the labels `job` and `hostname`";
+    conversion.changed(part, what, "remove `field_labels` to get the name and the image of each container as labels");
+    let mut out = Map::default();
+    out.put_if_set("labels", (!labels.is_empty()).then(|| labels.into()));
+    out.put("field_labels", Map::default());
+    // The old program sent Docker's JSON, unless its pipeline decoded it.
+    out.at(&["parse"]).put("format", Yaml::word("none"));
+    out.at(&["parse"]).put("multiline", Yaml::word("off"));
+    out.at(&["parse"]).put("unwrap", Yaml::word(false));
+    let sources = Source::wrapped_containers().write(conversion, part, out);
+    if !sources.labelled.is_empty() {
+        conversion.probe_flags.push("--containers".to_owned());
+        selection.add_flags(conversion, "docker");
+    }
+    sources
+}
+
+/// Reports the built-in labels that the lines of files did not have before. Call it after all stages.
+pub(crate) fn report_added_labels(conversion: &mut Conversion) {
+    for (name, set) in conversion.out.map(&["logs", "files"]).into_iter().flat_map(Map::entries) {
+        let has = |label| set.map().and_then(|set| set.map(&["labels"])).is_some_and(|all| all.has(label));
+        let job = (!has("job")).then(|| format!("`job=\"{name}\"`"));
+        let added: Vec<String> = job.into_iter().chain((!has("hostname")).then(|| "`hostname`".to_owned())).collect();
+        if !added.is_empty() {
+            let what = format!("its lines get further labels: {}", added.join(" and "));
+            let fix = "check queries that compare whole streams";
+            conversion.report.add(ItemStatus::Changed, Position::default(), &format!("logs.files.{name}"), what, fix);
+        }
+    }
 }
 
 fn pods(conversion: &mut Conversion, part: SourceSection<'_>, at: Position, mut selection: Selection, labels: &Map) {

@@ -6,11 +6,8 @@ use crate::routes::{Destination, OTLP_SIGNALS};
 use crate::value::{Text, Value};
 use crate::yaml_output::{Map, Yaml};
 
-const IRRELEVANT: [(&str, &str); 14] = [
+const IRRELEVANT: [(&str, &str); 11] = [
     ("keepalive", "is handled automatically, and connections are closed after `max_connection_age`"),
-    ("max_recv_msg_size", "is replaced by `max_request`, which defaults to 16 MiB for both listeners"),
-    ("max_recv_msg_size_mib", "is replaced by `max_request`, which defaults to 16 MiB for both listeners"),
-    ("max_request_body_size", "is replaced by `max_request`, which defaults to 16 MiB for both listeners"),
     ("include_metadata", "is not needed"),
     ("read_buffer_size", "is not needed"),
     ("write_buffer_size", "is not needed"),
@@ -36,6 +33,7 @@ pub(crate) fn receiver(
 ) {
     let mut security_settings = Vec::new();
     let mut out = Map::default();
+    let mut request_bytes = 0;
     for (name, port) in [("grpc", 4317), ("http", 4318)] {
         // A key without a value opens the listener too.
         let Some(entry) = listeners.body.take(name) else { continue };
@@ -69,6 +67,7 @@ pub(crate) fn receiver(
         if let Some(settings) = listener.below("cors") {
             cors(conversion, settings);
         }
+        request_bytes = request_bytes.max(request_limit(conversion, listener));
         conversion.finish(listener, &IRRELEVANT);
     }
     if out.is_empty() {
@@ -91,11 +90,29 @@ pub(crate) fn receiver(
         out.put_if_set("auth", security.remove("auth"));
         out.add(security);
     }
+    if request_bytes > config::REQUEST_BYTES_DEFAULT {
+        out.put("max_request", Yaml::word(model::quantity::print_size(request_bytes)));
+    } else if request_bytes > 0 {
+        conversion.changed(part, "requests of up to 16 MiB are accepted", "set `max_request` to keep the lower limit");
+    }
     crate::listener::put_default_auth(&mut out);
     let receive = conversion.out.at(&["receive"]);
     receive.put("otlp", out);
     receive.note("otlp", part.id);
     conversion.kept(part, "receive.otlp");
+}
+
+/// Returns the size in bytes above which a listener refused requests, or 0 if it has the default.
+fn request_limit(conversion: &mut Conversion, listener: SourceSection<'_>) -> u64 {
+    let mut limit = 0;
+    for (key, unit) in [("max_recv_msg_size", ""), ("max_recv_msg_size_mib", "MiB"), ("max_request_body_size", "")] {
+        let Some(size) = conversion.plain(listener, key) else { continue };
+        match crate::unit::bytes(&format!("{size}{unit}")) {
+            Some(bytes) => limit = limit.max(bytes),
+            None => conversion.lost(listener, listener.at, format!("`{key}` could not be parsed"), "set `max_request`"),
+        }
+    }
+    limit
 }
 
 /// Converts the origins from which web pages may send, to entries of `http.hosts`.

@@ -6,13 +6,14 @@
 use crate::conversion::{Conversion, SourceSection, slug};
 use crate::input::Document;
 use crate::kubernetes::discovery::role_job;
-use crate::value::{Body, Text, Value};
+use crate::value::{Body, Setting, Text, Value};
 use crate::yaml_output::{Map, Yaml};
 use crate::{access, scrape_job, yaml_input};
 use std::path::Path;
 
 /// Prometheus' default interval.
 const INTERVAL: &str = "1m";
+const PORT: &str = "9090";
 
 pub(crate) fn convert(conversion: &mut Conversion, documents: &[Document]) {
     for (at, body) in documents {
@@ -60,15 +61,18 @@ fn whole(conversion: &mut Conversion, part: SourceSection<'_>) {
     if conversion.plain(global, "metric_name_validation_scheme").as_deref() != Some("legacy") {
         external.put("names", Yaml::word("utf8"));
     }
-    conversion.put_labels(global, "external_labels", &mut external, "external_labels");
     jobs(conversion, part, &common);
+    if let Some(url) = conversion.send_to.take() {
+        return keep_storing(conversion, part, global, &url);
+    }
+    conversion.put_labels(global, "external_labels", &mut external, "external_labels");
     for (at, remote) in part.each("remote_write").enumerate() {
         remote_write(conversion, remote, at, &external);
     }
     crate::otlp::prometheus_receiver(conversion, part);
+    crate::ports::replace_targets(conversion, part, PORT);
     if part.body.peek("remote_write").is_none() {
-        let fix =
-            "add a Prometheus that stores them as `send.remote_write`; it needs `--web.enable-remote-write-receiver`";
+        let fix = "name the Prometheus that keeps storing them, as in `--send-to http://localhost:9090`";
         conversion.lost(part, part.at, "Prometheus stored the samples itself, but the gateway only forwards them", fix);
     }
     for (name, what, fix) in [
@@ -84,10 +88,10 @@ fn whole(conversion: &mut Conversion, part: SourceSection<'_>) {
         ),
         ("remote_read", "remote read is not supported", "query that backend directly"),
     ] {
-        if let Some(entry) = part.body.take(name).filter(|entry| !crate::wrapped::is_unset(&entry.value)) {
-            for inner in part.each(name) {
-                inner.body.mark_all_read();
-            }
+        for inner in part.each(name) {
+            inner.body.mark_all_read();
+        }
+        if let Some(entry) = part.body.take(name).filter(|entry| has_values(&entry.value)) {
             conversion.lost(part, entry.at, what, fix);
         }
     }
@@ -106,6 +110,44 @@ fn whole(conversion: &mut Conversion, part: SourceSection<'_>) {
             ("tracing", "is not needed, because the gateway's own spans are shown in the web UI"),
         ],
     );
+}
+
+/// Returns whether a section has anything but empty lists, and the defaults of an Alertmanager without targets.
+fn has_values(value: &Value) -> bool {
+    let counts = |entry: &&Setting| !["scheme", "timeout", "api_version"].contains(&entry.name.as_str());
+    match value {
+        Value::List(items) => items.iter().any(|item| has_values(&item.value)),
+        Value::Map(body) => body.0.iter().filter(counts).any(|entry| has_values(&entry.value)),
+        value => !crate::wrapped::is_unset(value),
+    }
+}
+
+/// Sends the samples to the Prometheus at `url`, which keeps all sections other than its jobs.
+fn keep_storing(conversion: &mut Conversion, part: SourceSection<'_>, global: SourceSection<'_>, url: &str) {
+    let mut out = Map::default();
+    access::put_given_url(conversion, part, url, "/api/v1/write", &mut out);
+    out.put("names", Yaml::word("utf8"));
+    conversion.out.at(&["send", "remote_write"]).put("prometheus", out);
+    conversion.routes.add_destination(part.at, "remote_write", "prometheus");
+    conversion.kept(part, "send.remote_write.prometheus");
+    // Its limits for all jobs, such as `sample_limit`, would no longer have an effect there.
+    let stays = ["external_labels", "evaluation_interval", "rule_query_offset", "query_log_file"];
+    conversion.finish(global, &stays.map(|key| (key, "stays in Prometheus")));
+    let mut remaining = Vec::new();
+    for entry in part.body.0.iter().filter(|entry| !entry.name.starts_with("scrape_config")) {
+        entry.mark_used();
+        for inner in part.each(&entry.name) {
+            inner.body.mark_all_read();
+        }
+        remaining.extend(has_values(&entry.value).then_some(entry.name.as_str()));
+    }
+    let remaining = if remaining.is_empty() { "nothing".to_owned() } else { format!("`{}`", remaining.join("`, `")) };
+    let about = format!(
+        "When the gateway runs, remove `scrape_configs` from the file of Prometheus, which keeps {remaining}. Restart \
+         Prometheus now with this further flag:"
+    );
+    conversion.report.command(about, ["--web.enable-remote-write-receiver"]);
+    conversion.finish(part, &[]);
 }
 
 /// Returns the job defaults that `global` sets.

@@ -4,7 +4,7 @@
 //! destination. A job's first parser becomes the `parse` of its sources, and its other stages become stages of
 //! `process`, which all logs pass. If there are several jobs, these get a condition that matches only the job's lines.
 
-use crate::conversion::{Conversion, SourceSection, slug};
+use crate::conversion::{Conversion, SourceSection, as_text, slug};
 use crate::input::Document;
 use crate::kubernetes::pods::Reader;
 use crate::log_files::{self, Selection};
@@ -14,13 +14,43 @@ use crate::process::Tests;
 use crate::process::lines::{StageContext, stage};
 use crate::process::pipeline::Pipeline;
 use crate::source::Position;
+use crate::value::{Setting, Text};
 use crate::yaml_output::Map;
-use crate::{access, beside, external_labels};
+use crate::{access, beside, external_labels, ports};
 use std::collections::BTreeSet;
 
 pub(crate) fn convert(conversion: &mut Conversion, documents: &[Document]) {
     let parts: Vec<_> = documents.iter().map(|(at, body)| SourceSection { id: "promtail", at: *at, body }).collect();
+    let Some(first) = parts.first().copied() else { return };
+    let server = first.body.peek("server").and_then(Setting::body);
+    let port = server.and_then(|server| as_text(&server.peek("http_listen_port")?.value));
+    conversion.own_port = port.filter(|port| port.plain() != Some("0"));
+    if let Some(port) = conversion.own_port.as_ref().and_then(Text::plain).map(str::to_owned) {
+        let server = SourceSection { id: "server", ..first };
+        ports::report_health(conversion, server, &port);
+        ports::report_metrics(conversion, server, &port);
+    }
     instances(conversion, &parts, None);
+    if let Some(url) = conversion.send_to.take() {
+        send_to(conversion, first, &url);
+    } else if parts.iter().all(|part| clients(*part).next().is_none()) {
+        let fix = "pass the value of Promtail's `-client.url` as `--send-to URL`";
+        conversion.lost(first, Position::default(), "it has no client, so the result has no destination", fix);
+    }
+}
+
+/// Adds the client that Promtail had as a flag, which gets the lines of all jobs.
+fn send_to(conversion: &mut Conversion, part: SourceSection<'_>, url: &str) {
+    let mut out = Map::default();
+    access::put_given_url(conversion, part, url, "/loki/api/v1/push", &mut out);
+    let all = conversion.out.at(&["send", "loki"]);
+    let name = all.free("default");
+    all.put(&name, out);
+    conversion.routes.add_destination(part.at, "loki", &name);
+    for flow in &mut conversion.routes.flows {
+        flow.to.insert(part.at);
+    }
+    conversion.kept(part, &format!("send.loki.{name}"));
 }
 
 /// Returns the clients of a configuration.

@@ -176,7 +176,7 @@ pub(crate) fn job_mark<'p>(conversion: &Conversion, paths: impl IntoIterator<Ite
         let is_sure = !is_changed && job.get("honor_labels") != Some(&Yaml::word(true));
         match path[1].as_str() {
             section if conversion.renamed_jobs.contains_key(section) => conversion.renamed_jobs[section].clone(),
-            "host" => Some("host".to_owned()),
+            "host" | "containers" => job.get("job").and_then(Yaml::plain).or(Some("host")).map(exactly),
             "self" => Some("bulkhead".to_owned()),
             _ => job.map(&["labels"]).filter(|_| is_sure)?.get("job")?.plain().map(exactly),
         }

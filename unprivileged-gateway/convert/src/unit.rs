@@ -76,6 +76,11 @@ pub(crate) fn size(text: &str) -> Option<String> {
     Some(format!("{number}{unit}"))
 }
 
+/// Returns the number of bytes in a size.
+pub(crate) fn bytes(text: &str) -> Option<u64> {
+    model::quantity::parse_size(&size(text)?).ok()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

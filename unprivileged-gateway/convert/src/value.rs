@@ -33,6 +33,29 @@ impl Value {
             _ => None,
         }
     }
+
+    pub(crate) fn rename_variables(&mut self, rename: &dyn Fn(&mut String)) {
+        match self {
+            Value::Text(text) => {
+                for piece in &mut text.0 {
+                    if let Piece::Variable { name, .. } = piece {
+                        rename(name);
+                    }
+                }
+            }
+            Value::List(items) => {
+                for item in items {
+                    item.value.rename_variables(rename);
+                }
+            }
+            Value::Map(body) => {
+                for entry in &mut body.0 {
+                    entry.value.rename_variables(rename);
+                }
+            }
+            _ => {}
+        }
+    }
 }
 
 /// A string that may contain variables.

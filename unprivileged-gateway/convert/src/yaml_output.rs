@@ -252,6 +252,8 @@ impl Yaml {
 
     fn inline(&self) -> String {
         match self {
+            // Helm reads this word as a boolean.
+            Yaml::Word(word) if word == "off" => format!("\"{word}\""),
             Yaml::Word(word) => word.clone(),
             Yaml::Text(text) => scalar(text),
             Yaml::List(_) | Yaml::Map(_) => String::new(),

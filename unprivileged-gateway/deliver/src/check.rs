@@ -37,6 +37,7 @@ pub async fn try_destination(id: &str, to: DestinationRef<'_>) -> Result<String,
             // This is the snappy encoding of an empty message.
             DestinationRef::Loki(_) | DestinationRef::RemoteWrite(_) => &[0],
             DestinationRef::Otlp(_) | DestinationRef::Pyroscope(_) | DestinationRef::Edge(_) => &[],
+            DestinationRef::Prometheus(_) => return Ok(format!("the metrics will be offered at {}", to.url())),
         };
         let (response, _) = sender.send(Bytes::from_static(body).into(), "", Attempt::default()).await;
         let is_reached = EMPTY_PHRASES.iter().any(|phrase| response.message.contains(phrase));
@@ -59,7 +60,9 @@ fn hint(response: &Response, to: DestinationRef<'_>, signal: Signal) -> String {
                 "the endpoint and `protocol`, and remove {signal} from `signals` if the backend does not support them"
             )
         }
-        DestinationRef::Pyroscope(_) | DestinationRef::Edge(_) => "the scheme and the path".to_owned(),
+        DestinationRef::Pyroscope(_) | DestinationRef::Prometheus(_) | DestinationRef::Edge(_) => {
+            "the scheme and the path".to_owned()
+        }
     };
     match response.status {
         // These errors already include advice.

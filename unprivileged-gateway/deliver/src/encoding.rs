@@ -42,7 +42,7 @@ impl Encoding {
                 Some(Encoding::Otlp((to.series && signal == Signal::Metrics).then(Box::default), to.compression))
             }
             DestinationRef::Pyroscope(to) => Some(Encoding::Pyroscope(Packer::new(to, store.directory().node()))),
-            DestinationRef::RemoteWrite(_) | DestinationRef::Edge(_) => None,
+            DestinationRef::RemoteWrite(_) | DestinationRef::Prometheus(_) | DestinationRef::Edge(_) => None,
         }
     }
 
@@ -129,7 +129,7 @@ pub(crate) fn retry_options(settings: &DeliverySettings, signal: Signal) -> Opti
             ..defaults
         },
         // The window is smaller because these requests are kept compressed.
-        DestinationRef::RemoteWrite(to) => Options {
+        DestinationRef::RemoteWrite(to) | DestinationRef::Prometheus(config::Offer { writer: to, .. }) => Options {
             order: Order::Strict,
             is_idempotent: true,
             window_bytes: 4 << 20,

@@ -6,7 +6,7 @@ use crate::encoding::Encoding;
 use crate::remote_write::series::SeriesEncoder;
 use crate::series_as_otlp::SeriesAsOtlp;
 use crate::settings::DeliverySettings;
-use config::{Compression, DestinationRef};
+use config::{Compression, DestinationKind, DestinationRef, Offer};
 use metrics::remote_write::Options;
 use metrics::translate::TranslateOptions;
 use model::signal::Signal;
@@ -43,10 +43,11 @@ impl Encodings {
     ) -> Option<Encodings> {
         let id = settings.id();
         let (kind, parent) = match settings.to() {
-            DestinationRef::RemoteWrite(to) => {
+            DestinationRef::RemoteWrite(to) | DestinationRef::Prometheus(Offer { writer: to, .. }) => {
                 let ledger = shard.ledger(id)?;
                 ledger.account().remote.limits(to.limits.samples, to.limits.requests);
-                (Kind::Series(Box::new(series?), settings.translation.clone(), ledger), "sums")
+                let parent = if settings.to().kind() == DestinationKind::Prometheus { "offered-sums" } else { "sums" };
+                (Kind::Series(Box::new(series?), settings.translation.clone(), ledger), parent)
             }
             DestinationRef::Otlp(to) if to.series && shard.signal == Signal::Metrics => {
                 (Kind::SeriesAsOtlp(to.compression), "starts")

@@ -87,6 +87,7 @@ impl ReplaySender {
                 series = Some(remote_write::Encoder::new(options));
                 Sender::new(id.as_str(), DestinationRef::RemoteWrite(&to), signal)?
             }
+            DestinationRef::Prometheus(_) => return Err(failed("it shows only the newest samples; purge them".into())),
             _ => Sender::new(id.as_str(), to, signal)?,
         };
         let encoding = Encoding::stateless(&settings, store, signal);

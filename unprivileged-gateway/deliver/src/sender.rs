@@ -6,7 +6,7 @@ use crate::grpc::GrpcMethod;
 use crate::response::Response;
 use crate::transport::Transport;
 use crate::{otlp, pyroscope_ingest, remote_write};
-use config::{Compression, DestinationRef, SecretMask};
+use config::{Compression, DestinationRef, Offer, SecretMask};
 use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use metrics::remote_write::Protocol;
@@ -80,7 +80,7 @@ impl Sender {
                 set(HeaderName::from_static("connect-protocol-version"), "1");
                 Backend::Pyroscope(pyroscope.url.clone(), pyroscope.external_labels.clone())
             }
-            DestinationRef::RemoteWrite(receiver) => {
+            DestinationRef::RemoteWrite(receiver) | DestinationRef::Prometheus(Offer { writer: receiver, .. }) => {
                 let protocol = remote_write::protocol(receiver);
                 let version = "x-prometheus-remote-write-version";
                 set(CONTENT_ENCODING, "snappy");

@@ -45,13 +45,12 @@ impl DeliverySettings {
     }
 
     pub(crate) fn new(config: &Config, id: &DestinationId, to: DestinationRef<'_>) -> DeliverySettings {
-        let receiver = if let DestinationRef::RemoteWrite(to) = to { Some(to) } else { None };
         DeliverySettings {
             recipient: Recipient::new(config, id),
             destination: to.to_settings(),
             node: config.node.name.clone(),
             gateways: if config.cluster.as_ref().is_some_and(|cluster| cluster.enabled) { MEMBERS_ASSUMED } else { 1 },
-            translation: config.translate_options(receiver),
+            translation: config.translate_options(to.series_writer()),
             files: if to.signals().contains(&Signal::Logs) { file_lines::labels(config) } else { Arc::default() },
             open_line_bytes: file_lines::open_line_bytes(config),
             lead_bytes: LEAD_BYTES_MAX.min(config.storage.max / 16),

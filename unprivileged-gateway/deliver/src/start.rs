@@ -4,6 +4,7 @@
 use crate::encoding::{line_assembler, retry_options};
 use crate::encodings::Encodings;
 use crate::remote_write::concurrency_limit::ConcurrencyLimit;
+use crate::remote_write::offer::TableWriter;
 use crate::remote_write::series;
 use crate::run::{DestinationLoop, Roster, SavedProgress, Setup};
 use crate::sender::Sender;
@@ -82,9 +83,10 @@ impl DeliverySettings {
         let failed = |why: String| SetupError::Other { destination: self.id().to_string(), why };
         let signal = shard.signal;
         let number = shard.shard;
-        let series = if let DestinationRef::RemoteWrite(to) = self.to() { Some(series::options(to)) } else { None };
+        let series = self.to().series_writer().map(series::options);
+        let transport = self.table_writer(&services.store).or_else(|| services.transport.clone());
         let checked = Checked {
-            sender: Sender::new(self.id().as_str(), self.to(), signal)?.through(services.transport.clone()),
+            sender: Sender::new(self.id().as_str(), self.to(), signal)?.through(transport),
             router: self.router(signal).map_err(|error| failed(error.to_string()))?,
             series: series.transpose().map_err(|error| failed(format!("write_relabel: {error}")))?,
         };
@@ -113,6 +115,12 @@ impl DeliverySettings {
         Repeats::new(self.id(), &progress.repeats, &self.files).ok()?
     }
 
+    fn table_writer(&self, store: &Store) -> Option<Arc<dyn Transport>> {
+        let DestinationRef::Prometheus(to) = self.to() else { return None };
+        let table = store.offered(self.id().name());
+        Some(Arc::new(TableWriter::new(self.id().to_string(), table, to.settings.limits(), store.telemetry().clone())))
+    }
+
     /// Returns `None` if the destination is not registered in the WAL.
     fn new_loop(
         &self,
@@ -134,7 +142,7 @@ impl DeliverySettings {
         // Only a router takes the frames that merging makes.
         let merging = Routing { repeats: repeats.as_ref().map(|_| Default::default()), ..Routing::default() };
         let router = checked.router.or_else(|| Router::new(id, &merging, &self.files, shard.signal).ok()?);
-        let requests = if let DestinationRef::RemoteWrite(to) = to { Some(to.limits.requests) } else { None };
+        let requests = to.series_writer().map(|to| to.limits.requests);
         let roster = Roster {
             encodings: Encodings::new(self, checked.series, store, shard, files.handed_over_upto())?,
             options: retry_options(self, shard.signal),

@@ -7,6 +7,7 @@
 
 pub mod derived;
 pub mod exposition;
+pub mod offer;
 pub mod relabel;
 pub mod remote_write;
 pub mod scrape;

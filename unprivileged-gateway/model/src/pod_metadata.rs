@@ -76,14 +76,41 @@ pub enum MetadataSource {
     Label(SourceObject, String),
     Annotation(SourceObject, String),
     NodeName,
+    /// The name of the pod's workload, if that is of this kind.
+    Workload(Workload),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Workload {
+    StatefulSet,
+    DaemonSet,
+    Job,
+    CronJob,
+}
+
+/// The number of digits of the minute for which a CronJob has made a Job.
+const SCHEDULE_DIGITS: usize = 8;
+
+impl Workload {
+    /// Returns its name, given the kind and the name of a pod's controller. The Job of a CronJob is named `NAME-MINUTE`.
+    pub fn name_of<'a>(self, kind: &str, name: &'a str) -> Option<&'a str> {
+        let is_minute = |text: &str| text.len() == SCHEDULE_DIGITS && text.bytes().all(|byte| byte.is_ascii_digit());
+        match (self, kind) {
+            (Workload::StatefulSet, "StatefulSet") | (Workload::DaemonSet, "DaemonSet") | (Workload::Job, "Job") => {
+                Some(name)
+            }
+            (Workload::CronJob, "Job") => name.rsplit_once('-').filter(|(_, end)| is_minute(end)).map(|(name, _)| name),
+            _ => None,
+        }
+    }
 }
 
 impl MetadataSource {
-    /// The object whose labels or annotations are read. The node's name is a field of the pod.
+    /// The object whose labels or annotations are read. The names of node and workload are fields of the pod.
     pub fn object(&self) -> SourceObject {
         match self {
             MetadataSource::Label(object, _) | MetadataSource::Annotation(object, _) => *object,
-            MetadataSource::NodeName => SourceObject::Pod,
+            MetadataSource::NodeName | MetadataSource::Workload(_) => SourceObject::Pod,
         }
     }
 }
@@ -99,7 +126,8 @@ impl fmt::Display for SourceError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             SourceError::UnknownForm => {
-                "write `pod`, `namespace` or `node` followed by `.label.KEY` or `.annotation.KEY`, or write `node.name`"
+                "write `pod`, `namespace` or `node` followed by `.label.KEY` or `.annotation.KEY`, or write \
+                 `node`, `statefulset`, `daemonset`, `job` or `cronjob` followed by `.name`"
             }
             SourceError::InvalidKey => "write one key of letters, digits and `_ . - /`; patterns are not supported",
         })
@@ -112,6 +140,10 @@ impl FromStr for MetadataSource {
     fn from_str(text: &str) -> Result<MetadataSource, SourceError> {
         let (object, rest) = match text.split_once('.') {
             Some(("node", "name")) => return Ok(MetadataSource::NodeName),
+            Some(("statefulset", "name")) => return Ok(MetadataSource::Workload(Workload::StatefulSet)),
+            Some(("daemonset", "name")) => return Ok(MetadataSource::Workload(Workload::DaemonSet)),
+            Some(("job", "name")) => return Ok(MetadataSource::Workload(Workload::Job)),
+            Some(("cronjob", "name")) => return Ok(MetadataSource::Workload(Workload::CronJob)),
             Some(("pod", rest)) => (SourceObject::Pod, rest),
             Some(("namespace", rest)) => (SourceObject::Namespace, rest),
             Some(("node", rest)) => (SourceObject::Node, rest),

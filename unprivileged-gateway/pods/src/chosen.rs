@@ -161,6 +161,10 @@ impl RulesAndObjects {
             MetadataSource::Label(_, key) => lookup(&meta.labels, key),
             MetadataSource::Annotation(_, key) => lookup(&meta.annotations, key),
             MetadataSource::NodeName => Some(&pod.node),
+            MetadataSource::Workload(workload) => {
+                let (kind, name) = pod.controller.as_ref()?;
+                workload.name_of(kind, name)
+            }
         }
     }
 }
@@ -199,7 +203,7 @@ pub fn reduce(rules: &[MetadataRule], object: SourceObject, meta: Meta) -> Meta 
         let (from, to, key) = match source {
             MetadataSource::Label(_, key) => (&meta.labels, &mut kept.labels, key),
             MetadataSource::Annotation(_, key) => (&meta.annotations, &mut kept.annotations, key),
-            MetadataSource::NodeName => continue,
+            MetadataSource::NodeName | MetadataSource::Workload(_) => continue,
         };
         let value = lookup(from, key).unwrap_or_default();
         to.insert(key.clone(), value[..value.floor_char_boundary(VALUE_BYTES_MAX)].to_owned());

@@ -1,10 +1,12 @@
 //! Sources that send to the gateway: the listeners, the [`probe`] and the [`journal`].
 //!
 //! Each appends to the store and acknowledges only what is synced. [`listener`] holds what the listeners share.
+//! One listener receives nothing: [`offer`] shows metrics to scrapers.
 
 pub mod journal;
 pub mod listener;
 pub mod loki;
+mod offer;
 pub mod otlp;
 pub mod probe;
 pub mod remote_write;
@@ -26,6 +28,7 @@ pub fn add_components(
     all.add(remote_write::RemoteWriteSettings::of(config), &(services.clone(), remote_write.clone()));
     all.add(loki::LokiSettings::of(config), services);
     all.add(syslog::SyslogSettings::of(config), services);
+    all.add(offer::OfferListener::all(config), services);
     all.add(journal::JournalSettings::of(config), &services.store);
     if let Some(state) = probe {
         all.add(probe::ProbeSettings::of(config), &(services.clone(), state.clone()));

@@ -1,7 +1,8 @@
 //! The components of scraping. Providers publish targets in a registry, and one loop scrapes them into the WAL.
 
 use crate::client::Client;
-use crate::host::{self, Host};
+use crate::containers::Containers;
+use crate::host::Host;
 use crate::local_scrape::{LocalScrape, LocalTarget};
 use crate::metrics::MetricsScraper;
 use crate::profiles;
@@ -53,9 +54,13 @@ pub fn add_components(all: &mut Components, config: &Config, services: &ScrapeSe
     let scrape = config.scrape.as_ref().filter(|_| has_destination(Signal::Metrics));
     let pull = config.profiles.as_ref().and_then(|it| it.pull.as_ref()).filter(|_| has_destination(Signal::Profiles));
     if let Some(scrape) = scrape {
-        let host = scrape.host.as_ref().map(|host| host.interval);
-        let own = scrape.own.as_ref().map(|own| own.interval);
-        all.add(host.or(own).map(|_| LocalMetrics { instance: config.node.name.clone(), host, own }), services);
+        let local = LocalMetrics {
+            instance: config.node.name.clone(),
+            host: scrape.host.clone(),
+            containers: scrape.containers.clone(),
+            own: scrape.own.map(|own| own.interval),
+        };
+        all.add((local.host.is_some() || local.containers.is_some() || local.own.is_some()).then_some(local), services);
         all.add((!scrape.listed.is_empty()).then(|| StaticTargets(scrape.listed.clone())), services);
         all.add((!scrape.files.is_empty()).then(|| FileTargets(scrape.files.clone())), services);
         all.add((!scrape.http.is_empty()).then(|| HttpTargets(scrape.http.clone())), services);
@@ -80,11 +85,12 @@ fn clock() -> Arc<dyn Fn() -> i64 + Send + Sync> {
     Arc::new(|| i64::try_from(now_ns() / 1_000_000).unwrap_or(i64::MAX))
 }
 
-/// The metrics of the host and of the gateway itself, with their intervals.
+/// The metrics of the host, of its containers and of the gateway itself.
 #[derive(PartialEq)]
 struct LocalMetrics {
     instance: String,
-    host: Option<Duration>,
+    host: Option<config::HostMetrics>,
+    containers: Option<config::ContainerMetrics>,
     own: Option<Duration>,
 }
 
@@ -98,11 +104,19 @@ impl Component for LocalMetrics {
 
     fn prepare(&self, services: &ScrapeServices, stop: &CancellationToken) -> Result<Prepared, PrepareError> {
         let telemetry = services.store.telemetry();
-        let host: Arc<dyn LocalTarget> = Arc::new(Host::new(host::Root::default(), telemetry.clone()));
-        let own: Arc<dyn LocalTarget> = Arc::new(SelfMetrics::new(telemetry.clone(), services.status.clone()));
+        let mut targets: Vec<(Duration, Arc<dyn LocalTarget>)> = Vec::new();
+        if let Some(settings) = self.host.clone() {
+            targets.push((settings.interval, Arc::new(Host::new(settings, telemetry.clone()))));
+        }
+        if let Some(settings) = self.containers.clone() {
+            let known = services.store.containers().clone();
+            targets.push((settings.interval, Arc::new(Containers { settings, known })));
+        }
+        if let Some(interval) = self.own {
+            targets.push((interval, Arc::new(SelfMetrics::new(telemetry.clone(), services.status.clone()))));
+        }
         let mut tasks = Vec::new();
-        for (interval, target) in [(self.host, host), (self.own, own)] {
-            let Some(interval) = interval else { continue };
+        for (interval, target) in targets {
             let instance = self.instance.clone();
             let scrape = LocalScrape { target, instance, intake: services.store.clone(), telemetry: telemetry.clone() };
             tasks.push(Task::shared(scrape.run(interval, stop.clone())));

@@ -6,6 +6,7 @@
 
 pub mod client;
 mod components;
+mod containers;
 mod denied;
 pub mod host;
 mod local_scrape;

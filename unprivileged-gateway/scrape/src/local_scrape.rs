@@ -24,7 +24,7 @@ pub const STALE: u64 = 0x7ff0_0000_0000_0002;
 /// A source of metrics within the process.
 pub trait LocalTarget: Send + Sync + 'static {
     /// Returns the value of the `job` label.
-    fn job(&self) -> &'static str;
+    fn job(&self) -> &str;
     fn source(&self) -> Source;
     /// Writes all samples with the timestamp `at_ms` (Unix milliseconds). It may block. If it fails, `up` is 0.
     fn read(&self, writer: &mut SeriesWriter, at_ms: i64) -> Result<(), LocalReadError>;
@@ -92,7 +92,7 @@ impl<I: Intake> LocalScrape<I> {
         };
         let intake = self.intake.clone();
         let telemetry = self.telemetry.clone();
-        let job = self.target.job();
+        let job = self.target.job().to_owned();
         let append = async move {
             intake.accept(frame).await.inspect_err(|refusal| {
                 telemetry.dropped(Signal::Metrics, &format!("scrape_{}", refusal.reason.name()), u64::from(items));
@@ -185,6 +185,8 @@ fn hash_of(series: &series::Series<'_>) -> u64 {
 pub enum LocalReadError {
     #[error("cannot read any file in /proc")]
     NoProcFiles,
+    #[error("{} is not a mount of cgroup v2, which the metrics of containers need", path.display())]
+    NoCgroups { path: std::path::PathBuf },
     #[error("cannot encode the gateway's metrics: {0}")]
     Encode(#[from] std::fmt::Error),
     #[error("cannot parse the gateway's metrics: {why}")]
@@ -203,7 +205,7 @@ mod tests {
     struct Script(AtomicUsize, Vec<Vec<(&'static str, f64)>>);
 
     impl LocalTarget for Script {
-        fn job(&self) -> &'static str {
+        fn job(&self) -> &str {
             "script"
         }
         fn source(&self) -> Source {

@@ -24,7 +24,7 @@ impl SelfMetrics {
 }
 
 impl LocalTarget for SelfMetrics {
-    fn job(&self) -> &'static str {
+    fn job(&self) -> &str {
         "bulkhead"
     }
 

@@ -69,7 +69,7 @@ pub(super) fn info_of(config: &Config, id: &DestinationId, signal: Signal) -> De
         DestinationRef::Otlp(otlp) if otlp.protocol == Protocol::Grpc => ExportProtocol::OtlpGrpc,
         DestinationRef::Otlp(_) => ExportProtocol::OtlpHttp,
         DestinationRef::Pyroscope(_) => ExportProtocol::PyroscopePush,
-        DestinationRef::RemoteWrite(_) => ExportProtocol::RemoteWrite,
+        DestinationRef::RemoteWrite(_) | DestinationRef::Prometheus(_) => ExportProtocol::RemoteWrite,
         DestinationRef::Edge(_) => ExportProtocol::Edge,
     };
     let url = mask_url(&to.url());

@@ -13,6 +13,7 @@ mod append;
 pub mod budget;
 mod commit;
 mod commit_window;
+pub mod containers;
 pub mod derived;
 pub mod destination_config;
 pub mod enrich;
@@ -21,6 +22,7 @@ pub mod history;
 mod indexer;
 pub mod intake;
 mod ledger;
+pub mod offers;
 pub mod operations;
 pub mod process;
 pub mod profiles;
@@ -128,6 +130,8 @@ struct Inner {
     stages: ArcSwap<Stages>,
     spans: Arc<spans::Spans>,
     derived: derived::Derived,
+    offers: offers::Offers,
+    containers: containers::KnownContainers,
     releases: release::Releases,
     samplers: sampling::Samplers,
     /// The conditions of each destination, for the spans that a sampler leaves undecided.
@@ -193,6 +197,8 @@ impl Store {
             stages: ArcSwap::default(),
             spans: Arc::new(spans::Spans::new(config)),
             derived: derived::Derived::open(&directory, config),
+            offers: offers::Offers::default(),
+            containers: containers::KnownContainers::default(),
             releases: release::Releases::open(&directory),
             samplers: sampling::Samplers::default(),
             routings: Mutex::default(),
@@ -254,6 +260,7 @@ impl Store {
         self.0.releases.notes.follow(self, config);
         self.configure_spans(config);
         self.configure_derived(config);
+        self.configure_offers(config);
         watch::limit_backlogs(self, config);
         self.quarantine().follow_renames(config);
     }

@@ -21,7 +21,7 @@ pub enum ExportProtocol {
 /// A destination's identity, which does not change after registration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DestinationInfo {
-    /// One of `loki`, `otlp`, `pyroscope`, `remote_write`, `edge` and `view`.
+    /// One of `loki`, `otlp`, `pyroscope`, `remote_write`, `prometheus`, `edge` and `view`.
     pub kind: String,
     pub name: String,
     pub wire: ExportProtocol,
@@ -59,6 +59,7 @@ impl DestinationInfo {
             ExportProtocol::OtlpGrpc => Some(format!("otelcol.exporter.otlp.{}", self.name)),
             ExportProtocol::OtlpHttp => Some(format!("otelcol.exporter.otlphttp.{}", self.name)),
             ExportProtocol::PyroscopePush => Some(format!("pyroscope.write.{}", self.name)),
+            ExportProtocol::RemoteWrite if self.kind == "prometheus" => Some(self.label()),
             ExportProtocol::RemoteWrite => Some(format!("prometheus.remote_write.{}", self.name)),
             ExportProtocol::Edge | ExportProtocol::None => None,
         }

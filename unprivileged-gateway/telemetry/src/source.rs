@@ -72,6 +72,7 @@ sources! {
     SpanMetrics: "span_metrics", "Span metrics", [Metrics], Once, Other;
     Process: "process", "Stages", [Metrics], Once, Other;
     Edge: "edge", "Other gateways", Signal::ALL, Acknowledged, Other;
+    Scrapers: "scrapers", "Scrapers", [], Acknowledged, Other;
     HandOver: "leaver", "Leaving members", Signal::ALL, Acknowledged, Other;
 }
 

@@ -21,6 +21,7 @@ import log_events  # noqa: F401
 import loki  # noqa: F401
 import migration  # noqa: F401
 import misconfiguration  # noqa: F401
+import offered_metrics  # noqa: F401
 import ottl  # noqa: F401
 import prometheus  # noqa: F401
 import push_senders  # noqa: F401
@@ -43,6 +44,7 @@ VARIABLES = {
     "victorialogs": ["BULKHEAD_VICTORIALOGS_BIN"],
     "jaeger": ["BULKHEAD_JAEGER_BIN"],
     "otelcol": ["BULKHEAD_OTELCOL_BIN"],
+    "otelcol-converted": ["BULKHEAD_OTELCOL_CONVERTED_BIN"],
     "otelcol-tailsampling": ["BULKHEAD_OTELCOL_TAILSAMPLING_BIN"],
     "otelcol-transform": ["BULKHEAD_OTELCOL_TRANSFORM_BIN"],
     "nginx": ["BULKHEAD_NGINX_BIN"],

@@ -3,7 +3,9 @@
 For Prometheus and the Collector, the real program runs the old file on the same input, and the outputs are compared.
 """
 
+import grp
 import json
+import os
 import re
 import shlex
 import socket
@@ -14,10 +16,10 @@ from tempfile import TemporaryDirectory
 
 from received_records import Backend, pairs
 from records import PROTOBUF_TYPE, SECOND, Line, Span, attributes, gauges, logs, now, resource, traces
-from stage import Trial, scenario
+from stage import Trial, Unavailable, scenario
 from testkit.checks import expect, expect_equal, wait_equal, wait_for
 from testkit.net import JSON_TYPE, Json, fetch, free_port, request
-from testkit.process import Server, run
+from testkit.process import Process, Server, run
 from testkit.programs import Gateway, Probe, write_json
 from testkit.wire import blob, fields, read_text, text, uint
 
@@ -45,11 +47,11 @@ class Move:
         (self.logs / name).parent.mkdir(parents=True, exist_ok=True)
         (self.logs / name).write_text("".join(f"{line}\n" for line in lines))
 
-    def convert(self, code: int = 0) -> Gateway:
+    def convert(self, *flags: str, code: int = 0) -> Gateway:
         """Returns a gateway for the result. Only its storage, its admin port and the probe's socket are added."""
         gateway = Gateway(self.trial.stage.gateway, self.directory / "gateway", receive=None)
         outputs = "--output=converted.yaml", "--report=report.md"
-        result = run(gateway.program, "convert", self.file, *outputs, cwd=gateway.directory)
+        result = run(gateway.program, "convert", self.file, *flags, *outputs, cwd=gateway.directory)
         expect_equal(f"the exit code of convert ({result.stderr})", result.returncode, code)
         gateway.flags, self.report = ("-c", "converted.yaml"), (gateway.directory / "report.md").read_text()
         return gateway
@@ -203,6 +205,64 @@ def converted_collector_pipelines_keep_their_own_rules(trial: Trial) -> None:
     expect_equal("the labels of a scraped series", labels_of(backend, "/write", "doors_shut"), scraped)
 
 
+@scenario("otelcol-converted")
+def converted_processors_give_the_records_of_the_collector(trial: Trial) -> None:
+    backend = Backend(trial)
+    ours, theirs = (Move(trial, "otelcol-edits.yml", backend, side) for side in ("ours", "theirs"))
+    ours.start()
+    theirs.start_old("otelcol-converted", theirs.ports["otlp"], "--config", theirs.file)
+    spans = b"".join(span_with({"who": str(n % 10), "service.name": "own"}, os.urandom(16)) for n in range(200))
+    bodies = ['{"status":503}', '{"status":"200"}', "{no JSON", "x" * 18_000_000]
+    requests = {
+        "logs": logs("shop", [Line(body, attributes={"audited": "no"}) for body in bodies]),
+        "traces": spans + traces("lab", [Span("dropped") for _ in range(20)]),
+        "metrics": gauges("shop", [(name, 2, now()) for name in ("tills_open", "tills_created")]),
+    }
+
+    def decoded(side: str, signal: str) -> list[str]:
+        return sorted(str(record.decoded())[:2_000] for record in backend.records(f"/{side}/v1/{signal}"))
+
+    for signal, body in requests.items():
+        ours.export(signal, body)
+        theirs.export(signal, body)
+        wait_for(f"the Collector's {signal}", lambda: decoded("theirs", signal))
+        wait_equal(f"the {signal} that differ", lambda: {*decoded("ours", signal)} ^ {*decoded("theirs", signal)}, set())
+        trial.figures.append(f"{len(decoded('ours', signal))} records of {signal} are equal in every field")
+
+
+@scenario("python", short=True)
+def printed_command_of_the_probe_reads_files_with_their_real_owners(trial: Trial) -> None:
+    if os.geteuid() != 0:
+        raise Unavailable("only root can start the probe as the report says")
+    backend = Backend(trial)
+    move = Move(trial, "promtail-system.yml", backend)
+    container = f"containers/{'ab' * 32}"
+    log = f"{container}/{'ab' * 32}-json.log"
+    move.write("auth.log", "accepted after 1", "refused after 3")
+    move.write(log, r'{"log":"started\n","stream":"stderr","time":"2026-03-01T00:30:00Z"}')
+    os.chown(move.logs / "auth.log", 0, grp.getgrnam("adm").gr_gid)
+    for name, mode in {"auth.log": 0o640, log: 0o640, container: 0o710, "containers": 0o710}.items():
+        (move.logs / name).chmod(mode)
+    gateway = move.convert(f"--send-to=http://{backend.address}")
+    replaced = {"GATEWAY_UID": "0", "--containers": f"--containers={move.logs}/containers"}
+    flags = [replaced.get(flag, flag) for flag in move.command("probe")]
+    # Neither directory exists, as on a new machine.
+    state, socket_path = move.logs / "state", move.logs / "run/probe.sock"
+    program = trial.stage.gateway.with_name("probe")
+    trial.keep(Process(program, move.directory, *flags, "--state", state, "--socket", socket_path)).start()
+    gateway.config["probe"] = {"socket": socket_path}
+    trial.keep(gateway).start().wait_ready()
+    expected = [["accepted after 1", None, "system"], ["refused after 3", None, "system"], ["started", None, "containers"]]
+    wait_equal("the lines", lambda: lines(backend, "/loki/api/v1/push", "job"), expected)
+    wait_for("the saved positions", lambda: any(state.iterdir()))
+
+    def counted() -> dict[str, str]:
+        page = fetch(move.url("push", "/metrics")).body.decode()
+        return dict(re.findall(r"^promtail_custom_(\w+_(?:total|sum))\{.*\} (\d+)", page, re.MULTILINE))
+
+    wait_equal("the metrics of the lines", counted, {"refusals_total": "1", "tries_sum": "4"})
+
+
 @scenario("prometheus", since=(3, 0), short=True)
 def converted_prometheus_file_writes_the_same_series(trial: Trial) -> None:
     backend = Backend(trial)
@@ -264,8 +324,8 @@ def converted_collector_file_connects_a_collector_beside_the_gateway(trial: Tria
     gateway = move.convert(code=4)
     pipelines = textwrap.dedent(re.findall(r"`beside.yaml`:\n\n((?:(?:    .*)?\n)+)", move.report)[0])
     # The Collector of the tests lacks both components too, so others stand in. The fixed ports may be in use.
-    listen, sampler = free_port(), free_port()
-    stand_ins = {"zipkin": "otlp/zipkin", "tail_sampling": "batch", ":4318": f":{listen}", ":14318": f":{sampler}"}
+    listen, exporter = free_port(), free_port()
+    stand_ins = {"zipkin": "otlp/zipkin", "kafka": "otlphttp/kafka", ":4318": f":{listen}", ":14318": f":{exporter}"}
     (move.directory / "beside.yaml").write_text(pipelines)
     for path in move.file, move.directory / "beside.yaml", gateway.directory / "converted.yaml":
         path.write_text(re.sub(rf"(?:{'|'.join(stand_ins)})\b", lambda found: stand_ins[found[0]], path.read_text()))

@@ -28,12 +28,8 @@ pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
     node_logs::check(config, checker);
     parse::check(config, checker);
     let scrape = config.scrape.as_ref();
-    for (path, every) in [("scrape.self", scrape.and_then(|s| s.own)), ("scrape.host", scrape.and_then(|s| s.host))] {
-        if let Some(every) = every {
-            checker.within(&join(path, "interval"), every.interval, INTERVAL_MIN, INTERVAL_MAX);
-        }
-    }
     if let Some(scrape) = scrape {
+        built_in_metrics(scrape, checker);
         scrape::jobs(scrape, checker);
     }
     if let Some(cpu) = config.profiles.as_ref().and_then(|profiles| profiles.cpu) {
@@ -61,6 +57,27 @@ pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
     }
 }
 
+fn built_in_metrics(scrape: &Scrape, checker: &mut Checker<'_>) {
+    let sections = [
+        ("scrape.self", scrape.own.map(|own| (own.interval, "bulkhead"))),
+        ("scrape.host", scrape.host.as_ref().map(|host| (host.interval, &host.job[..]))),
+        ("scrape.containers", scrape.containers.as_ref().map(|it| (it.interval, &it.job[..]))),
+    ];
+    let mut jobs = Vec::new();
+    for (path, (interval, job)) in sections.into_iter().filter_map(|(path, section)| Some((path, section?))) {
+        checker.within(&join(path, "interval"), interval, INTERVAL_MIN, INTERVAL_MAX);
+        if job.is_empty() || jobs.contains(&job) {
+            let message = format!("`{path}.job` is empty or is that of another section, so their `up` would collide");
+            checker.error(&join(path, "job"), message, "give each section its own job");
+        }
+        jobs.push(job);
+    }
+    if scrape.host.as_ref().is_some_and(|host| !host.hwmon && host.sys != crate::HostMetrics::default().sys) {
+        let message = "`scrape.host.sys` has no effect, because only `hwmon` reads it".to_owned();
+        checker.warning("scrape.host.sys", message, "set `hwmon: true`, or remove the key");
+    }
+}
+
 /// Returns the path and signal of every configured source other than `receive`.
 pub(super) fn sources(config: &Config) -> Vec<(&'static str, Signal)> {
     let logs = config.logs.as_ref();
@@ -74,6 +91,7 @@ pub(super) fn sources(config: &Config) -> Vec<(&'static str, Signal)> {
         ("logs.events", Signal::Logs, logs.is_some_and(|logs| logs.events.is_some())),
         ("scrape.self", Signal::Metrics, scrape.is_some_and(|scrape| scrape.own.is_some())),
         ("scrape.host", Signal::Metrics, scrape.is_some_and(|scrape| scrape.host.is_some())),
+        ("scrape.containers", Signal::Metrics, scrape.is_some_and(|scrape| scrape.containers.is_some())),
         ("scrape.static", Signal::Metrics, scrape.is_some_and(|scrape| !scrape.listed.is_empty())),
         ("scrape.files", Signal::Metrics, scrape.is_some_and(|scrape| !scrape.files.is_empty())),
         ("scrape.http", Signal::Metrics, scrape.is_some_and(|scrape| !scrape.http.is_empty())),
@@ -155,7 +173,7 @@ pub(super) fn require_destination(config: &Config, checker: &mut Checker<'_>, pa
         _ if config.send.edge.values().any(|to| to.signals.contains(&signal)) => true,
         Signal::Logs => !config.send.loki.is_empty(),
         Signal::Profiles => !config.send.pyroscope.is_empty(),
-        Signal::Metrics => !config.send.remote_write.is_empty(),
+        Signal::Metrics => !config.send.remote_write.is_empty() || !config.send.prometheus.is_empty(),
         Signal::Traces => false,
     };
     if otlp

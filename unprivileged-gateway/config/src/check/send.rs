@@ -7,8 +7,8 @@ use super::{azure, edge};
 use crate::mask::{safe_key, secret_like};
 use crate::validate::join;
 use crate::{
-    Common, Config, Credential, DestinationTls, Destinations, Loki, OtlpDestination, Protocol, ProxyChoice, Pyroscope,
-    RemoteWrite, SecretSource,
+    Common, Config, Credential, DestinationTls, Destinations, Loki, Offer, OtlpDestination, Protocol, ProxyChoice,
+    Pyroscope, RemoteWrite, SecretSource,
 };
 use http::{HeaderName, HeaderValue};
 use metrics::relabel::{Rule, Rules};
@@ -23,6 +23,9 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(600);
 const MAX_AGE_MIN: Duration = Duration::from_secs(2);
 /// The minimum `at_most`. A lower value would drop records that are about to be sent.
 const AT_MOST_MIN: u64 = 4 << 20;
+/// The range of the `expire_after` of offered series.
+const EXPIRE_MIN: Duration = Duration::from_secs(1);
+const EXPIRE_MAX: Duration = Duration::from_secs(366 * 86_400);
 /// Headers that the gateway sets itself.
 const OWN_HEADERS: [&str; 8] =
     ["connection", "content-encoding", "content-length", "content-type", "host", "te", "transfer-encoding", "upgrade"];
@@ -51,6 +54,11 @@ pub(super) fn send(send: &Destinations, checker: &mut Checker<'_>) {
         check_name(checker, &path, name, &to.common, &send.remote_write);
         common(checker, &path, &to.common);
         remote_write_rules(checker, &path, to);
+    }
+    for (name, to) in &send.prometheus {
+        let path = format!("send.prometheus.{name}");
+        check_name(checker, &path, name, &to.writer.common, &send.prometheus);
+        offer_rules(checker, &path, to);
     }
     for (name, to) in &send.edge {
         let path = format!("send.edge.{name}");
@@ -233,6 +241,16 @@ fn remote_write_rules(checker: &mut Checker<'_>, path: &str, to: &RemoteWrite) {
         let message = format!("`{path}.protocol` is {}, which is not a version of remote write", to.protocol);
         checker.error(&join(path, "protocol"), message, "use 1, or 2 if the receiver supports it");
     }
+    series_rules(checker, path, to);
+    for (key, value) in [("samples", to.limits.samples), ("requests", to.limits.requests)] {
+        if value == 0 {
+            let at = format!("{path}.limits.{key}");
+            checker.error(&at, format!("`{at}` is 0, so nothing could be sent"), "set it to 1 or more");
+        }
+    }
+}
+
+fn series_rules(checker: &mut Checker<'_>, path: &str, to: &RemoteWrite) {
     let allows_utf8 = to.names.is_some();
     label_names(checker, &join(path, "external_labels"), to.external_labels.keys(), allows_utf8);
     let rules: Vec<Rule> = to.write_relabel.iter().map(crate::Relabel::rule).collect();
@@ -244,11 +262,19 @@ fn remote_write_rules(checker: &mut Checker<'_>, path: &str, to: &RemoteWrite) {
             "rules have the same syntax as Prometheus' write_relabel_configs",
         );
     }
-    for (key, value) in [("samples", to.limits.samples), ("requests", to.limits.requests)] {
-        if value == 0 {
-            let at = format!("{path}.limits.{key}");
-            checker.error(&at, format!("`{at}` is 0, so nothing could be sent"), "set it to 1 or more");
-        }
+}
+
+fn offer_rules(checker: &mut Checker<'_>, path: &str, Offer { settings, writer }: &Offer) {
+    series_rules(checker, path, writer);
+    checker.within(&join(path, "expire_after"), settings.expire_after, EXPIRE_MIN, EXPIRE_MAX);
+    if settings.max_series == 0 {
+        let at = join(path, "max_series");
+        checker.error(&at, format!("`{at}` is 0, so nothing could be shown"), "set it to 1 or more");
+    }
+    if settings.prefix.as_ref().is_some_and(|prefix| !is_label(prefix)) {
+        let at = join(path, "prefix");
+        let help = "use letters, digits and `_`, and do not start with a digit";
+        checker.error(&at, format!("`{at}` cannot be a part of a metric's name"), help);
     }
 }
 

@@ -1,10 +1,10 @@
 //! Converts the integrations of Grafana Agent that produce metrics.
 //!
-//! Those for the host and for the Agent itself are built in. Another one becomes its standalone exporter if that has a
+//! Those for the host, its containers and the Agent itself are built in. Another one becomes its standalone exporter if that has a
 //! flag for each of its settings. Otherwise it stays in the Agent, which sends its series to the gateway.
 
 use crate::conversion::{Conversion, SourceSection, as_text, slug};
-use crate::exporters::built_in::{self, HOST, OWN, Section};
+use crate::exporters::built_in::{self, CONTAINERS, HOST, OWN, Section};
 use crate::exporters::{self, Identity};
 use crate::routes::{self, Flow};
 use crate::source::Position;
@@ -86,7 +86,10 @@ impl IntegrationDefaults<'_> {
     fn scrape(&self, conversion: &mut Conversion, part: SourceSection<'_>, name: &str) -> bool {
         let exporter = match name {
             "agent" => return self.built_in(conversion, part, OWN),
-            "node_exporter" if !built_in::needs_node_exporter(part) => return self.built_in(conversion, part, HOST),
+            "node_exporter" if !built_in::needs_node_exporter(part) => {
+                return self.built_in(conversion, part, Section { job: "integrations/node_exporter", ..HOST });
+            }
+            "cadvisor" => return self.built_in(conversion, part, CONTAINERS),
             "node_exporter" => "unix",
             "mysqld_exporter" => "mysql",
             _ => name.trim_end_matches("_exporter"),
@@ -136,10 +139,7 @@ impl IntegrationDefaults<'_> {
             ),
         };
         let mut labels = vec![relabel::replace(Some("instance"), "agent_hostname", None), instance];
-        // The gateway's own metrics keep their `job`, because they are not those of the Agent.
-        let job = (section == HOST).then(|| ("job", Yaml::text("integrations/node_exporter")));
-        let constants = job.into_iter().chain(self.labels.entries().map(|(name, value)| (name, value.clone())));
-        labels.extend(constants.map(|(name, value)| relabel::replace(None, name, Some(value))));
+        labels.extend(self.labels.entries().map(|(name, value)| relabel::replace(None, name, Some(value.clone()))));
         let mut rules: Vec<Yaml> = labels.into_iter().map(Yaml::Map).collect();
         rules.extend(built_in::target_rules(conversion, &Vec::from_iter(part.each("relabel_configs")), section));
         rules.extend(part.each("metric_relabel_configs").filter_map(|rule| relabel::rule(conversion, rule)));

@@ -1,7 +1,7 @@
 //! Connects an Alloy that keeps running beside the gateway with the components that are not built in.
 //!
-//! Its sources send to the gateway, which then processes their records like all others. Tail sampling and unknown
-//! exporters get their records from a destination, and everything after them stays in Alloy too.
+//! Its sources send to the gateway, which then processes their records like all others. Unknown exporters get
+//! their records from a destination.
 
 use super::AlloyConversion;
 use super::graph::{Component, Graph, Signal};
@@ -29,8 +29,7 @@ pub(super) struct Beside {
 /// Returns whether a component gets its records from the gateway.
 pub(super) fn is_output(kind: &str) -> bool {
     let known = ["otlp", "otlphttp", "loki", "prometheus", "debug", "logging"];
-    kind == "otelcol.processor.tail_sampling"
-        || kind.strip_prefix("otelcol.exporter.").is_some_and(|name| !known.contains(&name))
+    kind.strip_prefix("otelcol.exporter.").is_some_and(|name| !known.contains(&name))
 }
 
 /// Returns the label of a component in the new file, which has no modules. That of a module's component includes the
@@ -78,7 +77,7 @@ impl Beside {
     }
 }
 
-/// Connects the sources that are not built in, and marks what follows an output. Call it after all other sources.
+/// Connects the sources that are not built in. Call it after all other sources.
 pub(super) fn inputs(alloy: &mut AlloyConversion<'_>) {
     let graph = alloy.graph;
     for at in (0..graph.components.len()).filter(|at| is_output(&graph.components[*at].kind) && graph.has_source(*at)) {

@@ -183,6 +183,7 @@ fn exporter(alloy: &mut AlloyConversion<'_>, at: usize, out: &mut Map) {
     let signals = alloy.graph.arriving(at).map(|signal| Yaml::word(signal.word())).collect();
     out.put("signals", Yaml::List(signals));
     out.put_if_set("series", alloy.graph.gets_series(at).then(|| Yaml::word(true)));
+    super::processors::put_sampling(alloy, at, out);
     if beside::is_output(&alloy.graph.components[at].kind) {
         return beside::output(alloy, at, out);
     }

@@ -83,7 +83,7 @@ pub(super) fn field(value: Value, name: String) -> Value {
     let computed = || Value::Opaque("a field of a computed value".to_owned());
     match value {
         Value::Reference(path) if path == ["constants"] && name == "hostname" => {
-            Value::Text(Text::variable("HOSTNAME".to_owned()))
+            Value::Text(Text::variable(super::modules::KERNEL_HOSTNAME.to_owned()))
         }
         // One of several targets must not be mistaken for all of them.
         Value::Reference(ref path) if is_targets(&value) && path[1] != "exporter" => computed(),

@@ -37,7 +37,7 @@ pub(super) fn is_step(kind: &str) -> bool {
             | "prometheus.relabel"
             | "otelcol.exporter.loki"
             | "otelcol.exporter.prometheus"
-    ) || kind.starts_with("otelcol.processor.") && !super::beside::is_output(kind)
+    ) || kind.starts_with("otelcol.processor.")
         || matches!(kind, "otelcol.receiver.loki" | "otelcol.receiver.prometheus")
 }
 

@@ -38,6 +38,24 @@ pub(crate) struct Flat {
     pub(super) unexpanded: Vec<Value>,
 }
 
+/// The variable that stands for `constants.hostname` until [`Flat::name_host`] has run.
+pub(super) const KERNEL_HOSTNAME: &str = "constants.hostname";
+
+impl Flat {
+    /// Replaces the variable HOSTNAME with `variable`. In the gateway, HOSTNAME is what `constants.hostname` was.
+    pub(crate) fn name_host(&mut self, variable: &str) {
+        let rename = |name: &mut String| match name.as_str() {
+            "HOSTNAME" => *name = variable.to_owned(),
+            KERNEL_HOSTNAME => *name = "HOSTNAME".to_owned(),
+            _ => {}
+        };
+        let settings = self.components.iter_mut().flat_map(|component| &mut component.body.0);
+        for setting in settings.chain(&mut self.globals) {
+            setting.value.rename_variables(&rename);
+        }
+    }
+}
+
 /// The main files, an imported file, one use of a module, or one turn of a loop.
 #[derive(Default)]
 struct Scope {

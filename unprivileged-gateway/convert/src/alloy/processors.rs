@@ -11,12 +11,14 @@ use crate::conversion::SourceSection;
 use crate::kubernetes::{attributes, metadata};
 use crate::process::scope::APPLIES_TO_SUBSET;
 use crate::process::{Action, otel, put};
-use crate::relabel;
 use crate::value::Text;
 use crate::yaml_output::{Map, Yaml};
+use crate::{relabel, tail_sampling};
 
 /// The maximum number of rules that are copied to destinations and jobs in total.
 const COPIES_MAX: usize = 10_000;
+
+const SAMPLER: &str = "otelcol.processor.tail_sampling";
 
 /// Where a step can be moved without changing its effect.
 enum Placement {
@@ -35,7 +37,6 @@ pub(crate) fn advice(kind: &str) -> &'static str {
         _ if kind.starts_with("mimir.") || kind.starts_with("loki.rules.") => {
             "sync the rules from a CI pipeline, with mimirtool or lokitool"
         }
-        _ if kind.ends_with("tail_sampling") => "write its policies in `tail_sampling` of the OTLP destination",
         _ if kind.starts_with("otelcol.processor.") => "do this in the application that produces the data",
         _ if kind.starts_with("loki.source.") || kind.starts_with("otelcol.receiver.") => {
             "keep it in Alloy, with the components that follow it"
@@ -72,9 +73,27 @@ pub(super) fn convert(alloy: &mut AlloyConversion<'_>) {
             "otelcol.processor.deltatocumulative" if ends_in_remote_write(alloy, at) => {
                 crate::process::otel::deltas(&mut alloy.conversion, part)
             }
+            // Its destinations convert it.
+            SAMPLER => {}
             _ => processor(alloy, at),
         }
     }
+}
+
+/// Gives the destination of an exporter the policies of the sampler before it.
+pub(super) fn put_sampling(alloy: &mut AlloyConversion<'_>, end: usize, out: &mut Map) {
+    let graph = alloy.graph;
+    let leads_to_end = |at: usize| graph.reached(&[at], Some(Signal::Traces)).contains(&end);
+    let is_sampler = |at: &usize| graph.components[*at].kind == SAMPLER && graph.has_source(*at) && leads_to_end(*at);
+    let samplers: Vec<usize> = (0..graph.components.len()).filter(is_sampler).collect();
+    let sources: Vec<usize> = graph.sources().collect();
+    let is_stage = |at: usize| graph.components[at].kind.strip_prefix("otelcol.processor.").is_some_and(otel::is_known);
+    let way = tail_sampling::Way {
+        samplers: samplers.iter().map(|at| graph.part(*at)).collect(),
+        has_bypass: samplers.iter().any(|at| graph.reached_without(*at, Signal::Traces, &sources).contains(&end)),
+        has_later_steps: graph.reached(&samplers, Some(Signal::Traces)).into_iter().any(is_stage),
+    };
+    tail_sampling::put(&mut alloy.conversion, &way, &alloy.places[end][0].join("."), out);
 }
 
 fn ends_in_remote_write(alloy: &AlloyConversion<'_>, step: usize) -> bool {

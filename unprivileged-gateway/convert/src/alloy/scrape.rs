@@ -50,6 +50,7 @@ pub(super) fn scrape(alloy: &mut AlloyConversion<'_>, at: usize) {
             "prometheus.exporter.unix" if !built_in::needs_node_exporter(feed.part) => {
                 own(alloy, at, feed, &common, built_in::HOST);
             }
+            "prometheus.exporter.cadvisor" => own(alloy, at, feed, &common, built_in::CONTAINERS),
             "discovery.file" => discovered(alloy, at, feed, "files", in_files, &common, &job),
             "discovery.dns" => by_name(&mut alloy.conversion, feed, &mut groups),
             _ if replaced(alloy, feed, &mut groups) => {}
@@ -139,7 +140,7 @@ fn replaced<'a>(
     let Some(name) = alloy.graph.components[at].kind.strip_prefix("prometheus.exporter.") else { return false };
     let (address, targets) = alloy.exporters.entry(at).or_insert_with(|| {
         let job = Text::from(format!("integrations/{name}"));
-        let host = Text::variable("HOSTNAME".to_owned());
+        let host = Text::variable(alloy.conversion.host_variable().to_owned());
         let identity = Identity { job: job.clone(), host, instance: None };
         exporters::convert(&mut alloy.conversion, feed.part, name, identity)
             .unwrap_or_else(|| alloy.beside.exporter(&mut alloy.conversion, alloy.graph, at, job))
@@ -190,7 +191,7 @@ fn discovered(
     listed(alloy, at, kind, &stem, out);
 }
 
-/// Converts the exporter of Alloy's own metrics or of host metrics, which becomes a section instead of a target.
+/// Converts the exporter of the metrics of Alloy, the host or its containers, which becomes a section instead of a target.
 fn own(alloy: &mut AlloyConversion<'_>, at: usize, feed: &Feed<'_>, common: &Map, section: built_in::Section) {
     alloy.built_in_jobs.push((at, ["scrape", section.name].map(str::to_owned).to_vec()));
     let rules = built_in::target_rules(&mut alloy.conversion, &feed.rules, section);

@@ -1,4 +1,4 @@
-//! Converts the exporters of host metrics and of the program's own metrics to `scrape.host` and `scrape.self`.
+//! Converts the exporters of the metrics of the host, its containers and the program itself to sections of `scrape`.
 //!
 //! These sections have no rules and no choice of collectors, so stages of `process` do that work.
 
@@ -17,16 +17,19 @@ pub(crate) struct Section {
     pub(crate) job: &'static str,
 }
 
-pub(crate) const HOST: Section = Section { name: "host", job: "host" };
+pub(crate) const HOST: Section = Section { name: "host", job: "integrations/unix" };
+pub(crate) const CONTAINERS: Section = Section { name: "containers", job: "integrations/cadvisor" };
 pub(crate) const OWN: Section = Section { name: "self", job: "bulkhead" };
 
-/// The collectors of `scrape.host`, each with an expression for the names of its metrics.
-const COLLECTORS: [(&str, &str); 15] = [
+/// The collectors of `scrape.host`, each with an expression for the names of its metrics. It is empty for
+/// those that have a key of their own.
+const COLLECTORS: [(&str, &str); 17] = [
     ("cpu", "node_cpu_.*"),
     ("diskstats", "node_disk_.*"),
     ("entropy", "node_entropy_.*"),
     ("filefd", "node_filefd_.*"),
     ("filesystem", "node_filesystem_.*"),
+    ("hwmon", ""),
     ("loadavg", "node_load.*"),
     ("meminfo", "node_memory_.*"),
     ("netdev", "node_network_.*"),
@@ -34,6 +37,7 @@ const COLLECTORS: [(&str, &str); 15] = [
     ("pressure", "node_pressure_.*"),
     ("sockstat", "node_sockstat_.*"),
     ("stat", "node_(?:boot_time_seconds|context_switches_total|forks_total|intr_total|procs_.*)"),
+    ("textfile", ""),
     ("time", "node_time_.*"),
     ("uname", "node_uname_info"),
     ("vmstat", "node_vmstat_.*"),
@@ -47,9 +51,23 @@ const EXCLUSIONS: [(&str, &str, &str); 4] = [
     ("disk.device_exclude", "node_disk_.*", "device"),
 ];
 
-/// The settings that `scrape.host` cannot change, each with its only value.
-const FIXED: [(&str, &str); 4] =
-    [("rootfs_path", "/"), ("procfs_path", "/proc"), ("sysfs_path", "/sys"), ("textfile.directory", "")];
+/// The settings that name a directory, each with its key in `scrape.host` and its default.
+const PATHS: [(&str, &str, &str); 4] = [
+    ("rootfs_path", "root", "/"),
+    ("procfs_path", "proc", "/proc"),
+    ("sysfs_path", "sys", "/sys"),
+    ("textfile.directory", "textfile", ""),
+];
+
+/// The settings of cAdvisor that say how it gets its figures.
+const OF_CADVISOR: [&str; 6] = [
+    "docker_host",
+    "containerd_host",
+    "containerd_namespace",
+    "use_docker_tls",
+    "storage_duration",
+    "resctrl_interval",
+];
 
 const WITHOUT_EFFECT: [&str; 4] =
     ["filesystem.mount_timeout", "netclass.ignored_devices", "udev_data_path", "include_exporter_metrics"];
@@ -65,7 +83,6 @@ pub(crate) fn needs_node_exporter(part: SourceSection<'_>) -> bool {
     };
     let value = |path: &str| find(part, path).map(|(_, entry)| &entry.value);
     !["set_collectors", "enable_collectors"].into_iter().filter_map(value).all(is_built_in)
-        || FIXED.iter().any(|(path, only)| value(path).is_some_and(|value| !is_among(value, &[only])))
 }
 
 /// Converts the rules for the exporter's target that a stage can apply to its series instead.
@@ -94,16 +111,20 @@ pub(crate) fn write(
 ) {
     let mut out = Map::default();
     out.put_if_set("interval", interval);
-    scrape_job::section(conversion, part, section.name, out);
-    if section == HOST {
-        select_series(conversion, part);
-    } else {
-        conversion.changed(part, "it is replaced by the gateway's own metrics", "check the queries for its metrics");
+    out.put_if_set("job", (section != OWN).then(|| Yaml::text(section.job)));
+    match section.name {
+        "host" => select_series(conversion, part, section, &mut out),
+        "containers" => select_containers(conversion, part, &mut out),
+        _ => {
+            conversion.changed(part, "it is replaced by the gateway's own metrics", "check the queries for its metrics")
+        }
     }
+    scrape_job::section(conversion, part, section.name, out);
     let writes = |rule: &&Yaml, label| relabel::may_write(Some(&Yaml::List(vec![(*rule).clone()])), label);
     let last_writer = |label| rules.iter().rfind(|rule| writes(rule, label));
     match last_writer("job") {
         Some(rule) => _ = conversion.renamed_jobs.insert(section.name.to_owned(), constant(rule).map(exactly)),
+        None if section != OWN => {}
         None => {
             let what = format!("its series have `job=\"{}\"`", section.job);
             conversion.changed(part, what, "check whether queries and dashboards use another `job`");
@@ -119,7 +140,7 @@ pub(crate) fn write(
     }
     let fix = "if it matters, run node_exporter with this setting in place of `scrape.host`, and list it below \
         `scrape.static`";
-    conversion.finish_with(part, &[], if section == HOST { fix } else { "" });
+    conversion.finish_with(part, &[], if section.name == HOST.name { fix } else { "" });
 }
 
 /// Returns the value that a converted rule always writes.
@@ -128,20 +149,42 @@ fn constant(rule: &Yaml) -> Option<&str> {
     rule.get("replacement")?.plain().filter(|value| !value.contains('$'))
 }
 
-/// Writes the stages that drop the series which the host exporter did not collect.
-fn select_series(conversion: &mut Conversion, part: SourceSection<'_>) {
+fn select_containers(conversion: &mut Conversion, part: SourceSection<'_>, out: &mut Map) {
+    out.put("services", Yaml::word(conversion.flag(part, "docker_only") != Some(true)));
+    let allowed = conversion.texts(part, "allowlisted_container_labels");
+    let has_all = conversion.flag(part, "store_container_labels") != Some(false);
+    let labels = if has_all { vec![Text::from("*")] } else { allowed };
+    out.put("container_labels", Yaml::List(labels.into_iter().map(Yaml::Text).collect()));
+    for key in ["enabled_metrics", "disabled_metrics", "disable_root_cgroup_stats"] {
+        part.body.take(key);
+    }
+    let what = "it needs cgroup v2, and has cAdvisor's series for CPU, memory, I/O, network and processes, whichever \
+        were enabled; there are none for the usage of file systems, and none for slices";
+    conversion.changed(part, what, "compare your queries with docs/host-and-containers.md");
+    conversion.skip(part, &OF_CADVISOR.map(|key| (key, "is not needed")));
+}
+
+/// Writes the keys of `scrape.host`, and the stages that drop the series which the host exporter did not collect.
+fn select_series(conversion: &mut Conversion, part: SourceSection<'_>, section: Section, out: &mut Map) {
     let [only, enabled, disabled] =
         ["set_collectors", "enable_collectors", "disable_collectors"].map(|key| conversion.texts(part, key));
     if only.is_empty() {
         let names = COLLECTORS.map(|(name, _)| name).join(", ");
         let what = format!("the built-in host metrics have the same names, but only the collectors {names}");
-        conversion.changed(part, what, "run node_exporter for others, such as hwmon, netclass and timex");
+        conversion.changed(part, what, "run node_exporter for others, such as netclass and timex");
     }
     let is_off = |name: &str| {
         let is_in = |names: &[Text]| names.iter().any(|other| other.plain() == Some(name));
         is_in(&disabled) || !only.is_empty() && !is_in(&only) && !is_in(&enabled)
     };
-    let off: Vec<&str> = COLLECTORS.iter().filter(|(name, _)| is_off(name)).map(|(_, metrics)| *metrics).collect();
+    for (path, key, default) in PATHS {
+        let given = find(part, path).and_then(|(block, entry)| conversion.text(block, &entry.name));
+        let is_unused = key == "textfile" && is_off(key) || key == "sys" && is_off("hwmon");
+        out.put_if_set(key, given.filter(|given| given.plain() != Some(default) && !is_unused).map(Yaml::Text));
+    }
+    out.put_if_set("hwmon", (!is_off("hwmon")).then(|| Yaml::word(true)));
+    let dropped = COLLECTORS.iter().filter(|(name, metrics)| is_off(name) && !metrics.is_empty());
+    let off: Vec<&str> = dropped.map(|(_, metrics)| *metrics).collect();
     let mut dropped = Vec::from_iter((!off.is_empty()).then(|| vec![Test::new("name", off.join("|"))]));
     for (path, metrics, label) in EXCLUSIONS {
         let regex = find(part, path).and_then(|(block, entry)| conversion.plain(block, &entry.name));
@@ -150,9 +193,9 @@ fn select_series(conversion: &mut Conversion, part: SourceSection<'_>) {
         conversion.changed(part, "node_exporter's default exclusions apply in addition to the configured ones", "");
     }
     for tests in dropped {
-        put(conversion, part, "host-exclusions", "metrics", &vec![Test::new("job", HOST.job)], &Action::Drop(tests));
+        put(conversion, part, "host-exclusions", "metrics", &vec![Test::new("job", section.job)], &Action::Drop(tests));
     }
-    for path in WITHOUT_EFFECT.into_iter().chain(FIXED.map(|(path, _)| path)) {
+    for path in WITHOUT_EFFECT {
         let Some((block, entry)) = find(part, path) else { continue };
         conversion.skip(block, &[(&entry.name, "is not needed")]);
     }

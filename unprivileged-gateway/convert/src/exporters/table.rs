@@ -20,29 +20,13 @@ pub(super) struct Exporter {
     pub(super) options: &'static [(&'static str, &'static str)],
 }
 
-pub(super) const EXPORTERS: [Exporter; 12] = [
+pub(super) const EXPORTERS: [Exporter; 11] = [
     Exporter {
         name: "blackbox",
         command: "blackbox_exporter --web.listen-address=127.0.0.1:",
         port: 9115,
         instance: Instance::Host,
         options: &[("config_file", "--config.file="), ("config", "--config.file=@")],
-    },
-    Exporter {
-        name: "cadvisor",
-        command: "cadvisor --listen_ip=127.0.0.1 --port=",
-        port: 9338,
-        instance: Instance::Host,
-        options: &[
-            ("docker_host", "--docker="),
-            ("docker_only", "--docker_only="),
-            ("containerd_host", "--containerd="),
-            ("storage_duration", "--storage_duration="),
-            ("store_container_labels", "--store_container_labels="),
-            ("allowlisted_container_labels", "--whitelisted_container_labels="),
-            ("enabled_metrics", "--enable_metrics="),
-            ("disabled_metrics", "--disable_metrics="),
-        ],
     },
     Exporter {
         name: "elasticsearch",

@@ -6,6 +6,8 @@ use crate::conversion::{Conversion, SourceSection};
 /// The processor adds the values of these objects in this order, and never overwrites one.
 const OBJECTS: [&str; 3] = ["pod", "namespace", "node"];
 
+const WORKLOADS: [&str; 4] = ["k8s.statefulset.name", "k8s.daemonset.name", "k8s.job.name", "k8s.cronjob.name"];
+
 /// `to` holds the kinds of records that passed the processor.
 pub(crate) fn convert(conversion: &mut Conversion, part: SourceSection<'_>, to: &Targets) {
     conversion.out.at(&["kubernetes"]);
@@ -19,7 +21,12 @@ pub(crate) fn convert(conversion: &mut Conversion, part: SourceSection<'_>, to: 
     }
     if let Some(extract) = part.below("extract") {
         for name in conversion.texts(extract, "metadata") {
-            if let Some(name) = name.plain().filter(|name| !BUILT_IN.contains(name)) {
+            let Some(name) = name.plain().filter(|name| !BUILT_IN.contains(name)) else { continue };
+            if WORKLOADS.contains(&name) {
+                if !to.is_empty() {
+                    metadata::add(conversion, part, name, vec![name["k8s.".len()..].to_owned()], to);
+                }
+            } else {
                 let fix = "set it in the application, with the downward API and OTEL_RESOURCE_ATTRIBUTES";
                 conversion.lost(part, extract.at, format!("the attribute `{name}` is not added"), fix);
             }

@@ -54,11 +54,18 @@ pub(crate) struct Source {
     pub(crate) kind: Kind,
     /// Its name among the sources of its kind, if it has one.
     key: Option<String>,
+    /// Whether the old program read its files as they are, with the format of a container runtime if they have one.
+    pub(crate) is_wrapped: bool,
 }
 
 impl Source {
     pub(crate) fn new(kind: Kind, key: Option<String>) -> Source {
-        Source { kind, key }
+        Source { kind, key, is_wrapped: kind == Kind::Files }
+    }
+
+    /// Returns the source for Docker's files that a pattern has selected.
+    pub(crate) fn wrapped_containers() -> Source {
+        Source { kind: Kind::Docker, key: None, is_wrapped: true }
     }
 
     /// Returns the path of its section.
@@ -126,6 +133,10 @@ impl Sources {
 
     pub(crate) fn has(&self, kind: Kind) -> bool {
         self.labelled.iter().any(|source| source.kind == kind)
+    }
+
+    pub(crate) fn has_wrapped(&self) -> bool {
+        self.labelled.iter().any(|source| source.is_wrapped)
     }
 
     /// Returns whether there are some, and all of them read the journal.

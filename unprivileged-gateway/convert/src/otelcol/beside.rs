@@ -18,25 +18,29 @@ pub(super) struct Collector {
 }
 
 impl Collector {
+    pub(super) fn is_empty(&self) -> bool {
+        self.inputs.is_empty() && self.outputs == 0
+    }
+
     pub(super) fn add_input(&mut self, signal: &'static str, receiver: &str) {
         self.inputs.push((signal, receiver.to_owned()));
     }
 
-    /// Completes a destination, so that its signals pass these processors and leave by these exporters.
-    pub(super) fn add_output(&mut self, signals: &[&str], processors: &[String], exporters: &[String], out: &mut Map) {
+    /// Completes a destination, so that its signals leave by this exporter.
+    pub(super) fn add_output(&mut self, signals: &[&str], exporter: &String, out: &mut Map) {
         let address = beside::destination(self.outputs, out);
         self.outputs += 1;
         let name = format!("from-bulkhead-{}", self.outputs);
         let receiver = format!("otlp/{name}");
         self.out.at(&["receivers", &receiver, "protocols", "http"]).put("endpoint", Yaml::text(address));
         for signal in signals {
-            self.pipeline(&format!("{signal}/{name}"), [std::slice::from_ref(&receiver), processors, exporters]);
+            self.pipeline(&format!("{signal}/{name}"), [&receiver, exporter].map(std::slice::from_ref));
         }
     }
 
-    fn pipeline(&mut self, name: &str, lists: [&[String]; 3]) {
+    fn pipeline(&mut self, name: &str, lists: [&[String]; 2]) {
         let pipeline = self.out.at(&["service", "pipelines", name]);
-        for (key, names) in ["receivers", "processors", "exporters"].into_iter().zip(lists) {
+        for (key, names) in ["receivers", "exporters"].into_iter().zip(lists) {
             pipeline.put_list(key, names.iter().map(Into::into));
         }
     }
@@ -58,7 +62,7 @@ impl Collector {
                 let own = self.inputs.iter().filter(|input| input.0 == signal);
                 let receivers: Vec<String> = own.map(|input| input.1.clone()).collect();
                 if !receivers.is_empty() {
-                    self.pipeline(&format!("{signal}/to-bulkhead"), [&receivers, &[], &exporter]);
+                    self.pipeline(&format!("{signal}/to-bulkhead"), [&receivers, &exporter]);
                 }
             }
         }

@@ -3,8 +3,9 @@
 use super::{LOCAL, kind, stem};
 use crate::conversion::{Conversion, SourceSection};
 use crate::derived_sections::SENDING;
+use crate::value::{Text, Value};
 use crate::yaml_output::{Map, Yaml};
-use crate::{access, external_labels, otlp};
+use crate::{access, external_labels, listener, otlp};
 
 /// Returns the first keys of a destination below `send.otlp`.
 pub(super) fn otlp_destination(signals: &[&str], has_series: bool) -> Map {
@@ -59,6 +60,11 @@ pub(super) fn exporter(
             }
             if kind(name) == "loki" { "loki" } else { "remote_write" }
         }
+        "prometheus" => {
+            let out = offer(conversion, part, root);
+            destination(conversion, part, "prometheus", &stem(name), out);
+            return true;
+        }
         local if LOCAL.contains(&local) => {
             part.body.mark_all_read();
             conversion.out.at(&["local_view"]);
@@ -74,6 +80,38 @@ pub(super) fn exporter(
     conversion.finish(part, &SENDING.iter().chain(&more).copied().collect::<Vec<_>>());
     destination(conversion, part, to, &stem(name), out);
     true
+}
+
+/// Converts the exporter from which Prometheus scrapes.
+fn offer(conversion: &mut Conversion, part: SourceSection<'_>, root: SourceSection<'_>) -> Map {
+    let find = |auth: &Value| super::receivers::authenticator(root, auth);
+    let section = "send.prometheus.NAME";
+    let mut out = listener::collector(conversion, part, "127.0.0.1:8889", section, &find);
+    out.remove("max_request");
+    listener::put_default_auth(&mut out);
+    conversion.put_text(part, "namespace", &mut out, "prefix");
+    conversion.put_duration(part, "metric_expiration", &mut out, "expire_after");
+    conversion.put_flag(part, "send_timestamps", &mut out, "timestamps");
+    conversion.put_labels(part, "const_labels", &mut out, "external_labels");
+    let promotion = part.below("resource_to_telemetry_conversion");
+    if promotion.and_then(|promotion| conversion.flag(promotion, "enabled")) == Some(true) {
+        out.put_list("resource_attributes", [Text::from("*")]);
+    }
+    if conversion.flag(part, "without_scope_info") == Some(true) {
+        let mut rule = Map::default();
+        rule.put("regex", Yaml::text("otel_scope_.*"));
+        rule.put("action", Yaml::word("labeldrop"));
+        out.put("write_relabel", Yaml::List(vec![rule.into()]));
+    }
+    let strategy = conversion.plain(part, "translation_strategy");
+    let has_suffixes = conversion.flag(part, "add_metric_suffixes") != Some(false);
+    if strategy.map_or(!has_suffixes, |name| name != "UnderscoreEscapingWithSuffixes") {
+        let what = "names of metrics always get underscores, and suffixes for their unit and type";
+        conversion.lost(part, part.at, what, "rename them in `write_relabel`, or change the queries");
+    }
+    let irrelevant = [("enable_open_metrics", "is always enabled"), ("sending_queue", "is not needed")];
+    conversion.finish(part, &irrelevant);
+    out
 }
 
 /// Reports the default labels that the exporter `loki` omitted.

@@ -1,7 +1,7 @@
 //! Converts the configuration of the OpenTelemetry Collector.
 //!
 //! A component that no pipeline uses is skipped. Each exporter gets only the receivers of its pipelines. Receivers and
-//! exporters that are not built in, and tail sampling, stay in a Collector [`beside`] the gateway.
+//! exporters that are not built in stay in a Collector [`beside`] the gateway.
 
 mod beside;
 mod exporters;
@@ -9,7 +9,7 @@ mod pipelines;
 mod receivers;
 mod routing;
 
-use crate::conversion::{Conversion, SourceSection, slug};
+use crate::conversion::{Conversion, SourceSection, as_text, slug};
 use crate::input::Document;
 use crate::kubernetes::{attributes, metadata};
 use crate::log_sources::Sources;
@@ -18,11 +18,12 @@ use crate::process::scope::RecordSource;
 use crate::process::{Tests, otel};
 use crate::routes::{Flow, OTLP_SIGNALS};
 use crate::source::Position;
-use crate::value::{Body, Setting};
-use crate::{connectors, filelog};
+use crate::value::{Body, Piece, Setting, Text, Value};
+use crate::yaml_output::Map;
+use crate::{connectors, count, filelog, ports, tail_sampling};
 use beside::Collector;
 use exporters::{destination, exporter, otlp_destination};
-use pipelines::{Path, Pipeline, SAMPLER, Sampled};
+use pipelines::{Path, Pipeline};
 use receivers::receiver;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,8 +37,7 @@ const LOCAL: [&str; 3] = ["debug", "logging", "nop"];
 const COMPONENTS_MAX: usize = 1_000;
 
 /// The extensions whose work the gateway does itself.
-const EXTENSIONS: [(&str, &str); 5] = [
-    ("health_check", "is replaced by `/-/healthy` and `/-/ready` on the port 12345"),
+const EXTENSIONS: [(&str, &str); 4] = [
     ("file_storage", "is replaced by `storage`, and by the state directory of the probe"),
     ("memory_ballast", "is not needed"),
     ("pprof", "is not needed"),
@@ -84,7 +84,7 @@ fn whole(conversion: &mut Conversion, root: SourceSection<'_>) {
     let pipelines = &pipelines::read(conversion, root);
     let paths = &pipelines::paths(conversion, root, pipelines);
     let (origins, file_logs, collector) = Default::default();
-    let mut service = Service { root, pipelines, paths, origins, file_logs, collector };
+    let mut service = Service { root, processors, pipelines, paths, origins, file_logs, collector };
     for one in receivers {
         service.receiver(conversion, one);
     }
@@ -95,15 +95,18 @@ fn whole(conversion: &mut Conversion, root: SourceSection<'_>) {
     for one in exporters {
         service.exporter(conversion, one);
     }
-    for pipeline in pipelines {
-        service.sampler(conversion, pipeline);
-    }
     for one in connectors {
         service.connector(conversion, one);
     }
     crate::kubernetes::pod_selection::write(conversion);
     operators(conversion, &service.file_logs, is_only_receiver);
     pipelines::processors(conversion, processors, paths, &service.origins);
+    for one in connectors.iter().filter(|one| kind(&one.entry.name) == count::KIND) {
+        pipelines::counter(conversion, one, paths, &service.origins);
+    }
+    if service.collector.is_empty() {
+        own_metrics(conversion, root);
+    }
     service.collector.write(conversion, root);
     for one in extensions {
         extension(conversion, one);
@@ -123,12 +126,13 @@ fn whole(conversion: &mut Conversion, root: SourceSection<'_>) {
 fn is_summed(path: &Path, processor: &String) -> bool {
     !path.processors.contains(processor)
         || path.is_local()
-        || matches!(kind(&path.end), "prometheusremotewrite" | "prometheus_remote_write")
+        || matches!(kind(&path.end), "prometheusremotewrite" | "prometheus_remote_write" | "prometheus")
 }
 
 /// The pipelines of one file, and what their components have become so far.
 struct Service<'a> {
     root: SourceSection<'a>,
+    processors: &'a [Component<'a>],
     pipelines: &'a [Pipeline],
     paths: &'a [Path],
     origins: BTreeMap<&'a str, RecordSource>,
@@ -144,24 +148,16 @@ impl<'a> Service<'a> {
         conversion: &mut Conversion,
         one: &Component<'_>,
         list: fn(&Pipeline) -> &Vec<String>,
-        is_moved: fn(&Sampled, &String) -> bool,
     ) -> Option<Vec<&'static str>> {
         let part = one.part();
         let name = &one.entry.name;
         let has = |signal: &&str| self.pipelines.iter().any(|one| one.signal == *signal && list(one).contains(name));
         let signals: Vec<_> = OTLP_SIGNALS.into_iter().filter(has).collect();
-        if !signals.is_empty() {
-            return Some(signals);
-        }
-        let is_sampled = self.pipelines.iter().filter_map(|one| one.sampled.as_ref()).any(|rest| is_moved(rest, name));
-        if !is_sampled {
+        if signals.is_empty() {
             conversion.unconnected(part, "no pipeline uses it");
-        } else if kind(name) == SAMPLER {
-            crate::beside::report(conversion, part, SAMPLER, beside::PROGRAM);
-        } else {
-            crate::beside::follows(conversion, part);
+            return None;
         }
-        None
+        Some(signals)
     }
 
     /// Returns the positions of the exporters that a signal reaches from a receiver.
@@ -181,7 +177,7 @@ impl<'a> Service<'a> {
     }
 
     fn receiver(&mut self, conversion: &mut Conversion, one: &Component<'a>) {
-        let Some(signals) = self.signals(conversion, one, |all| &all.receivers, |_, _| false) else { return };
+        let Some(signals) = self.signals(conversion, one, |all| &all.receivers) else { return };
         let part = one.part();
         let name = &one.entry.name;
         let origin = if filelog::KINDS.contains(&kind(name)) {
@@ -215,7 +211,7 @@ impl<'a> Service<'a> {
     fn processor(&self, conversion: &mut Conversion, one: &Component<'_>) {
         let part = one.part();
         let name = &one.entry.name;
-        if self.signals(conversion, one, |all| &all.processors, |rest, name| rest.processors.contains(name)).is_none() {
+        if self.signals(conversion, one, |all| &all.processors).is_none() {
             return;
         }
         if matches!(kind(name), "k8sattributes" | "k8s_attributes") {
@@ -228,6 +224,12 @@ impl<'a> Service<'a> {
             attributes::convert(conversion, part, &passing.filter_map(target).collect());
         } else if kind(name) == otel::DELTAS && self.paths.iter().all(|path| is_summed(path, name)) {
             otel::deltas(conversion, part);
+        } else if kind(name) == tail_sampling::KIND {
+            let is_sent =
+                |path: &&Path| !path.is_local() && pipelines::position(self.root, "exporters", &path.end).is_some();
+            if !self.paths.iter().filter(is_sent).any(|path| path.processors.contains(name)) {
+                conversion.unconnected(part, "no exporter that sends gets its traces");
+            }
         } else if !otel::is_known(kind(name)) && !otel::built_in(conversion, part, kind(name)) {
             let fix = crate::alloy::advice(&format!("otelcol.processor.{}", kind(name)));
             conversion.lose(part, format!("the processor `{}` is not supported", kind(name)), fix);
@@ -237,41 +239,50 @@ impl<'a> Service<'a> {
     fn exporter(&mut self, conversion: &mut Conversion, one: &Component<'_>) {
         let part = one.part();
         let name = &one.entry.name;
-        let signals = self.signals(conversion, one, |all| &all.exporters, |rest, name| rest.exporters.contains(name));
+        let signals = self.signals(conversion, one, |all| &all.exporters);
         let Some(signals) = signals else { return };
         let is_series = |path: &Path| path.end_at == part.at && SERIES_RECEIVERS.contains(&kind(&path.receiver));
         let mut out = otlp_destination(&signals, self.paths.iter().any(is_series));
+        if !LOCAL.contains(&kind(name)) {
+            self.put_sampling(conversion, name, &mut out);
+        }
         if !exporter(conversion, part, name, out.clone(), self.root) {
-            self.collector.add_output(&signals, &[], std::slice::from_ref(name), &mut out);
+            self.collector.add_output(&signals, name, &mut out);
             destination(conversion, part, "otlp", &stem(name), out);
             crate::beside::report(conversion, part, kind(name), beside::PROGRAM);
         }
     }
 
-    /// Writes the destination that sends the traces of a pipeline to its tail sampler, if it has one.
-    fn sampler(&mut self, conversion: &mut Conversion, pipeline: &Pipeline) {
-        let Some(Sampled { processors, exporters }) = &pipeline.sampled else { return };
-        let id = format!("processors.{}", processors[0]);
-        let mut out = otlp_destination(&[pipeline.signal], false);
-        self.collector.add_output(&[pipeline.signal], processors, exporters, &mut out);
-        let part = SourceSection { id: &id, at: pipeline.at, body: &Body::default() };
-        destination(conversion, part, "otlp", "sampler", out);
+    /// Gives the destination of an exporter the policies of the sampler before it.
+    fn put_sampling(&self, conversion: &mut Conversion, exporter: &str, out: &mut Map) {
+        let paths: Vec<&Path> = self.paths.iter().filter(|it| it.end == exporter && it.signal == "traces").collect();
+        let is_passed =
+            |one: &&Component<'_>| paths.iter().flat_map(|it| it.samplers()).any(|it| *it == one.entry.name);
+        let way = tail_sampling::Way {
+            samplers: self.processors.iter().filter(is_passed).map(Component::part).collect(),
+            has_bypass: paths.iter().any(|path| path.samplers().next().is_none()),
+            has_later_steps: paths.iter().any(|path| path.has_steps_after_sampler()),
+        };
+        tail_sampling::put(conversion, &way, &format!("send.otlp.{}", stem(exporter)), out);
     }
 
     fn connector(&mut self, conversion: &mut Conversion, one: &Component<'a>) {
         let part = one.part();
         let name = &one.entry.name;
-        if self.signals(conversion, one, |all| &all.exporters, |_, _| false).is_none() {
+        if self.signals(conversion, one, |all| &all.exporters).is_none() {
             return;
         }
         match (connectors::section_of(kind(name)), kind(name)) {
             (Some(section), _) => {
                 let drops = |path: &Path| path.processors.iter().any(|name| connectors::drops_spans(kind(name)));
-                let is_sampled = self.pipelines.iter().any(|one| one.sampled.is_some() && one.exporters.contains(name));
-                let follows_drops = is_sampled || self.paths.iter().any(|path| path.end == *name && drops(path));
+                let follows_drops = self.paths.iter().any(|path| path.end == *name && drops(path));
                 connectors::convert(conversion, part, section, follows_drops);
                 let flow = Flow::new(part, "metrics", connectors::SOURCE, self.ends(name, "metrics"));
                 conversion.routes.flows.push(flow);
+                self.origins.insert(name, RecordSource::Otlp);
+            }
+            (_, count::KIND) => {
+                conversion.routes.flows.push(Flow::new(part, "metrics", count::SOURCE, self.ends(name, "metrics")));
                 self.origins.insert(name, RecordSource::Otlp);
             }
             (_, "forward") => conversion.not_needed(part, "is not needed, because its data is routed automatically"),
@@ -289,11 +300,43 @@ impl<'a> Service<'a> {
     }
 }
 
+/// Reports the port of the Collector's own metrics, unless they were turned off.
+fn own_metrics(conversion: &mut Conversion, root: SourceSection<'_>) {
+    let below = |body: &'_ Body, path: &str| {
+        let (first, rest) = path.split_once('/')?;
+        let mut value = &body.peek(first)?.value;
+        for key in rest.split('/') {
+            let body = if let Value::List(items) = value { items.first()?.value.body() } else { value.body() };
+            value = &body?.peek(key)?.value;
+        }
+        as_text(value)
+    };
+    let setting = |path: &str| below(root.body, &format!("service/telemetry/metrics/{path}"));
+    if setting("level").is_some_and(|level| level.opening().eq_ignore_ascii_case("none")) {
+        return;
+    }
+    let of_reader = setting("readers/pull/exporter/prometheus/port").map(|port| port.opening().to_owned());
+    let port = of_reader.or_else(|| port(&setting("address")?)).unwrap_or_else(|| "8888".to_owned());
+    let part = SourceSection { id: "service.telemetry", ..root };
+    ports::report_metrics(conversion, part, &port);
+    ports::replace_targets(conversion, part, &port);
+}
+
+/// Returns the port at the end of an address.
+fn port(address: &Text) -> Option<String> {
+    let Piece::Words(end) = address.0.last()? else { return None };
+    Some(end.rsplit_once(':')?.1.to_owned())
+}
+
 /// Reports an extension. One for authentication has been read if a converted component refers to it.
 fn extension(conversion: &mut Conversion, one: &Component<'_>) {
     let part = one.part();
     let kind = kind(&one.entry.name);
-    if let Some((_, why)) = EXTENSIONS.iter().find(|(name, _)| *name == kind) {
+    if kind.starts_with("health_check") || kind == "healthcheckv2" {
+        let endpoint = part.body.peek("endpoint").and_then(|entry| as_text(&entry.value));
+        ports::report_health(conversion, part, &endpoint.as_ref().and_then(port).unwrap_or_else(|| "13133".into()));
+        part.body.mark_all_read();
+    } else if let Some((_, why)) = EXTENSIONS.iter().find(|(name, _)| *name == kind) {
         part.body.mark_all_read();
         conversion.not_needed(part, why);
     } else if one.entry.is_used() {

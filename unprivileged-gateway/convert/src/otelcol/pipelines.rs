@@ -4,13 +4,13 @@
 //! becomes the `where` of that destination, if it is a filter. Any other is reported as lost.
 
 use super::{Component, LOCAL, kind, stem};
-use crate::connectors;
 use crate::conversion::{Conversion, SourceSection};
 use crate::process::otel;
 use crate::process::scope::{self, RecordSource, Scope};
 use crate::routes::{Branch, OTLP_SIGNALS};
 use crate::source::Position;
 use crate::value::Text;
+use crate::{connectors, count, tail_sampling};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The maximum number of components on all paths together. Connectors can multiply the paths, or form a cycle.
@@ -23,24 +23,15 @@ pub(super) struct Pipeline {
     pub(super) receivers: Vec<String>,
     pub(super) processors: Vec<String>,
     pub(super) exporters: Vec<String>,
-    pub(super) sampled: Option<Sampled>,
-}
-
-pub(super) const SAMPLER: &str = "tail_sampling";
-
-/// The rest of a pipeline from its [`SAMPLER`] on, which runs beside the gateway.
-pub(super) struct Sampled {
-    pub(super) processors: Vec<String>,
-    pub(super) exporters: Vec<String>,
 }
 
 /// One way of a signal through the pipelines.
 pub(super) struct Path {
     pub(super) signal: &'static str,
-    /// A receiver, or a connector that makes metrics of spans.
+    /// A receiver, or a connector that makes metrics.
     pub(super) receiver: String,
     pub(super) processors: Vec<String>,
-    /// An exporter, a connector that makes metrics of spans, or a pipeline whose rest runs beside the gateway.
+    /// An exporter, or a connector that makes metrics.
     pub(super) end: String,
     pub(super) end_at: Position,
 }
@@ -51,7 +42,7 @@ pub(super) fn read(conversion: &mut Conversion, root: SourceSection<'_>) -> Vec<
     for entry in &all.body.0 {
         let Some(signal) = OTLP_SIGNALS.into_iter().find(|signal| *signal == kind(&entry.name)) else { continue };
         let Some(part) = all.below(&entry.name) else { continue };
-        let [receivers, mut processors, mut exporters] = ["receivers", "processors", "exporters"].map(|list| {
+        let [receivers, processors, exporters] = ["receivers", "processors", "exporters"].map(|list| {
             let name = |name: &Text| {
                 let is_defined =
                     |name: &&str| position(root, list, name).or(position(root, "connectors", name)).is_some();
@@ -64,20 +55,9 @@ pub(super) fn read(conversion: &mut Conversion, root: SourceSection<'_>) -> Vec<
             }
             names.iter().filter_map(name).collect::<Vec<_>>()
         });
-        let stays = |name: &String| connectors::section_of(kind(name)).is_some() || LOCAL.contains(&kind(name));
-        let can_move = exporters.iter().all(|name| stays(name) || position(root, "connectors", name).is_none())
-            && !exporters.iter().all(stays);
-        // Span metrics stay in the gateway, and would miss the edits of a processor that has moved.
-        let is_counted = exporters.iter().any(|name| connectors::section_of(kind(name)).is_some());
-        let is_missed = |at: usize| is_counted && processors[at..].iter().any(|name| otel::is_known(kind(name)));
-        let sampler = processors.iter().position(|name| kind(name) == SAMPLER).filter(|at| can_move && !is_missed(*at));
-        let sampled = sampler.map(|at| Sampled {
-            processors: processors.split_off(at),
-            exporters: exporters.extract_if(.., |name| !stays(name)).collect(),
-        });
         let name = entry.name.clone();
         let at = entry.at;
-        pipelines.push(Pipeline { name, at, signal, receivers, processors, exporters, sampled });
+        pipelines.push(Pipeline { name, at, signal, receivers, processors, exporters });
     }
     pipelines
 }
@@ -88,8 +68,8 @@ pub(super) fn position(root: SourceSection<'_>, list: &str, name: &str) -> Optio
 
 /// Returns all paths. A connector that makes no metrics is taken to pass everything on.
 pub(super) fn paths(conversion: &mut Conversion, root: SourceSection<'_>, pipelines: &[Pipeline]) -> Vec<Path> {
-    let passes_on =
-        |name: &String| position(root, "connectors", name).is_some() && connectors::section_of(kind(name)).is_none();
+    let makes_metrics = |name: &String| connectors::section_of(kind(name)).is_some() || kind(name) == count::KIND;
+    let passes_on = |name: &String| position(root, "connectors", name).is_some() && !makes_metrics(name);
     let mut open: Vec<(&Pipeline, &String, Vec<String>)> = Vec::new();
     for pipeline in pipelines.iter().rev() {
         open.extend(pipeline.receivers.iter().filter(|name| !passes_on(name)).map(|name| (pipeline, name, Vec::new())));
@@ -111,7 +91,7 @@ pub(super) fn paths(conversion: &mut Conversion, root: SourceSection<'_>, pipeli
         open.extend(next.into_iter().map(|next| (next, receiver, processors.clone())));
         let place = |name: &String| position(root, "exporters", name).or(position(root, "connectors", name));
         let ends = ends.into_iter().filter_map(|name| Some((name, place(name)?)));
-        for (end, end_at) in ends.chain(pipeline.sampled.as_ref().map(|_| (&pipeline.name, pipeline.at))) {
+        for (end, end_at) in ends {
             let signal = pipeline.signal;
             let receiver = receiver.clone();
             let processors = processors.clone();
@@ -128,6 +108,20 @@ impl Path {
 
     fn is_counted(&self) -> bool {
         connectors::section_of(kind(&self.end)).is_some()
+    }
+
+    fn is_measured(&self) -> bool {
+        self.is_counted() || kind(&self.end) == count::KIND
+    }
+
+    /// Returns the tail samplers on it.
+    pub(super) fn samplers(&self) -> impl Iterator<Item = &String> {
+        self.processors.iter().filter(|name| kind(name) == tail_sampling::KIND)
+    }
+
+    pub(super) fn has_steps_after_sampler(&self) -> bool {
+        let mut later = self.processors.iter().skip_while(|name| kind(name) != tail_sampling::KIND);
+        later.any(|name| otel::is_known(kind(name)))
     }
 
     /// Returns the processors that become stages.
@@ -187,6 +181,29 @@ pub(super) fn processors(
     }
 }
 
+/// Converts a connector `count`. Call it after the processors, because it counts what they have left.
+pub(super) fn counter(
+    conversion: &mut Conversion,
+    one: &Component<'_>,
+    paths: &[Path],
+    origins: &BTreeMap<&str, RecordSource>,
+) {
+    for signal in OTLP_SIGNALS {
+        let all = deciding(paths, signal, origins);
+        let own: BTreeSet<&str> = all.iter().filter(|it| it.end == one.entry.name).map(|it| &*it.receiver).collect();
+        if own.is_empty() {
+            continue;
+        }
+        let others: BTreeSet<&str> = all.iter().map(|it| &*it.receiver).filter(|it| !own.contains(it)).collect();
+        let sources = |names: &BTreeSet<&str>| Vec::from_iter(names.iter().filter_map(|it| origins.get(it).cloned()));
+        let tests = scope::select(conversion, signal, &sources(&own), &sources(&others));
+        count::convert(conversion, one.part(), signal, tests.ok_or_else(|| scope::APPLIES_TO_SUBSET.to_owned()));
+        if all.iter().any(|path| path.end == one.entry.name && path.samplers().next().is_some()) {
+            conversion.changed(one.part(), "it also counts the spans that are not sampled", "");
+        }
+    }
+}
+
 /// Calls `place` for the steps on the paths of one signal in their order, each with its scope if it has one.
 fn place_all(
     conversion: &mut Conversion,
@@ -224,7 +241,8 @@ fn place_all(
     for step in rest.collect::<BTreeSet<_>>() {
         let (own, others): (Vec<&Path>, Vec<&Path>) = paths.iter().partition(|path| branches(path, step));
         let to: BTreeSet<Position> = own.iter().map(|path| path.end_at).collect();
-        let is_gate = !others.iter().any(|path| to.contains(&path.end_at)) && !own.iter().any(|path| path.is_counted());
+        let is_gate =
+            !others.iter().any(|path| to.contains(&path.end_at)) && !own.iter().any(|path| path.is_measured());
         let after = own.iter().flat_map(|path| path.steps().skip_while(|name| *name != step));
         let stage = after.filter_map(|name| first_stages.get(name).copied()).min();
         let branch = Branch { to, stage: stage.unwrap_or(conversion.stage_count()) };

@@ -6,7 +6,7 @@ use crate::process::scope::RecordSource;
 use crate::routes::{self, Flow};
 use crate::source::Position;
 use crate::value::{Body, Value};
-use crate::yaml_output::Map;
+use crate::yaml_output::{Map, Yaml};
 use crate::{log_sources, otlp, prometheus};
 use std::collections::BTreeSet;
 
@@ -18,11 +18,7 @@ pub(super) fn receiver(
     root: SourceSection<'_>,
     to: BTreeSet<Position>,
 ) -> Option<RecordSource> {
-    let find = |auth: &Value| {
-        let Value::Text(name) = &auth.body()?.peek("authenticator")?.value else { return None };
-        let entry = root.body.below("extensions")?.take(name.plain()?)?;
-        Some((kind(&entry.name), SourceSection { id: &entry.name, at: entry.at, body: entry.body()? }))
-    };
+    let find = |auth: &Value| authenticator(root, auth);
     if let Some(sources) = log_sources::receiver(conversion, part, kind(name), &stem(name), &find) {
         return Some(RecordSource::Lines(sources));
     }
@@ -56,6 +52,11 @@ pub(super) fn receiver(
         "hostmetrics" => {
             let mut out = Map::default();
             conversion.put_duration(part, "collection_interval", &mut out, "interval");
+            if let Some(root) = conversion.text(part, "root_path") {
+                let root = root.strip_suffix("/").unwrap_or(root);
+                out.put("proc", Yaml::Text(root.clone().join("/proc".into())));
+                out.put_if_set("root", (!root.is_empty()).then_some(Yaml::Text(root)));
+            }
             if let Some(scrapers) = part.below("scrapers") {
                 scrapers.body.mark_all_read();
                 conversion.changed(part, "all host metrics are collected, whatever `scrapers` selects", "");
@@ -81,4 +82,11 @@ pub(super) fn receiver(
     }
     let mark = routes::add_scrapes(conversion, part, &jobs, to);
     Some(RecordSource::Scrapes(mark.map(|test| test.regex)))
+}
+
+/// Returns the kind and the settings of the extension that the `auth` of a listener names.
+pub(super) fn authenticator<'a>(root: SourceSection<'a>, auth: &Value) -> Option<(&'a str, SourceSection<'a>)> {
+    let Value::Text(name) = &auth.body()?.peek("authenticator")?.value else { return None };
+    let entry = root.body.below("extensions")?.take(name.plain()?)?;
+    Some((kind(&entry.name), SourceSection { id: &entry.name, at: entry.at, body: entry.body()? }))
 }

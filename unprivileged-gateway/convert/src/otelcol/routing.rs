@@ -68,7 +68,7 @@ fn branch(root: SourceSection<'_>, pipeline: &Pipeline, all: &[Pipeline]) -> Opt
     let own = || pipeline.exporters.iter().filter(|name| !super::LOCAL.contains(&super::kind(name)));
     let mut others = all.iter().filter(|other| other.signal == pipeline.signal && other.name != pipeline.name);
     let is_shared = others.any(|other| own().any(|name| other.exporters.contains(name)));
-    (pipeline.receivers.len() == 1 && pipeline.sampled.is_none() && !is_shared).then_some(())?;
+    (pipeline.receivers.len() == 1 && !is_shared).then_some(())?;
     // No stage may change the field, because a destination sees it after all of them.
     Some(Branch { to: own().map(|name| position(root, "exporters", name)).collect::<Option<_>>()?, stage: 0 })
 }

@@ -109,6 +109,10 @@ pub(crate) fn stage(
             context.pipeline.act(Action::Keep(names));
         }),
         "sampling" => sample(conversion, inner, context),
+        "metrics" => {
+            super::line_metrics::convert(conversion, inner, context);
+            Ok(())
+        }
         _ => Err("it has no equivalent in the gateway".to_owned()),
     };
     if done.is_ok() {
@@ -134,7 +138,6 @@ fn instead_of(stage: &str) -> &'static str {
         "drop" | "match" | "sampling" | "limit" => "filter these lines in the application that writes them",
         "pattern" => "write the pattern as the `regex` of a `parse` stage in `process`",
         "template" => "compute the value at query time with `| label_format` or `| line_format`",
-        "metrics" => "count the lines with a Loki recording rule",
         "replace" | "luhn" => super::UNHIDDEN,
         "tenant" => crate::tenants::FIX,
         _ if fields::KINDS.contains(&stage) => "write a `parse` section manually, or do this at query time",

@@ -6,6 +6,7 @@
 mod choice;
 mod fields;
 pub(crate) mod layouts;
+pub(crate) mod line_metrics;
 pub(crate) mod lines;
 pub(crate) mod otel;
 pub(crate) mod ottl;
@@ -89,6 +90,11 @@ pub(crate) enum Action {
     Recase(String, &'static str),
     Relabel(Vec<Yaml>),
     Parse(Map),
+    /// The keys of a metric, and conditions in OTTL of which one must hold if there are any.
+    Metric {
+        metric: Map,
+        conditions: Vec<Text>,
+    },
 }
 
 /// Appends a stage. Returns false if it has too many conditions on one field.
@@ -156,6 +162,10 @@ pub(crate) fn put(
         }
         Action::Relabel(rules) => ("relabel", Yaml::List(rules.clone())),
         Action::Parse(section) => ("parse", section.clone().into()),
+        Action::Metric { metric, conditions } => {
+            here.put_list("any", conditions.iter().cloned());
+            ("metric", metric.clone().into())
+        }
     };
     if matches!(action, Action::Sample(_)) && !conversion.sampled.insert(signal.to_owned()) {
         let what = format!(

@@ -209,6 +209,31 @@ impl Pipeline {
         }
     }
 
+    /// Adds a metric of the lines that meet a further condition.
+    pub(crate) fn measure(&mut self, test: Option<Test>, metric: Action) {
+        let chosen = self.chosen.iter().cloned().chain(test).collect();
+        self.steps.push(Step { old: self.old.clone(), chosen, work: Work::Act(metric) });
+    }
+
+    /// Returns the labels that the old program's lines have after the steps so far, other than `job`.
+    pub(crate) fn stream_labels(&self) -> BTreeSet<String> {
+        let mut labels = self.labels.clone();
+        labels.retain(|name| !["hostname", "container_runtime"].contains(&name.as_str()));
+        for step in &self.steps {
+            match &step.work {
+                Work::Parse(parser) => labels.extend(parser.roles.iter().filter_map(|(role, _)| match role {
+                    Role::Label(name) => Some(name.clone()),
+                    _ => None,
+                })),
+                Work::Act(Action::Set(name, _)) => _ = labels.insert(name.clone()),
+                Work::Act(Action::Delete(_) | Action::Keep(_)) => labels.retain(|name| !step.changes(name)),
+                _ => {}
+            }
+        }
+        labels.remove("job");
+        labels
+    }
+
     /// Chooses the tenant of the lines.
     pub(crate) fn tenant(&mut self, value: tenants::Value) {
         self.push(Work::Tenant(value));
@@ -238,7 +263,7 @@ impl Pipeline {
 
     /// Decodes the format of a container runtime, as the gateway always does for pods.
     pub(crate) fn unwrap(&mut self) -> Result<(), String> {
-        if !self.sources.has(Kind::Files) {
+        if !self.sources.has_wrapped() {
             // Beside pods or containers, the stage is meant for their lines.
             let is_done = self.sources.has_pods() || self.sources.has(Kind::Docker) || self.sources.labelled.is_empty();
             return is_done.then_some(()).ok_or("a container runtime's format is decoded only in files".into());
@@ -547,17 +572,18 @@ impl Pipeline {
             _ => section.put("multiline", Yaml::word("off")),
         }
         for path in self.sources.paths() {
-            let unwrap = self.unwrap.as_ref().filter(|_| path[1] == "files");
+            let is_wrapped = self.sources.labelled.iter().any(|source| source.is_wrapped && source.path() == path);
+            let unwrap = self.unwrap.as_ref().filter(|_| is_wrapped);
             let moved: Vec<&OldStage> = first.iter().chain(&join).map(|step| &step.old).chain(unwrap).collect();
             if moved.is_empty() {
                 continue;
             }
             let source = conversion.out.at(&path);
             // An earlier pipeline may have written the section, if this one only adds `unwrap`.
-            if !source.has("parse") {
+            if !source.has("parse") || is_wrapped && path[1] == "docker" && (first.is_some() || join.is_some()) {
                 source.put("parse", section.clone());
             }
-            if !["pods", "docker"].contains(&path[1]) {
+            if is_wrapped || !["pods", "docker"].contains(&path[1]) {
                 source.at(&["parse"]).put("unwrap", Yaml::word(unwrap.is_some()));
             }
             for old in moved {

@@ -97,26 +97,6 @@ fn another_exporter_gets_its_records_from_a_destination() {
 }
 
 #[test]
-fn traces_reach_their_backend_only_through_the_tail_sampler() {
-    let processors = "tail_sampling: {}, attributes: { actions: [ { key: a, action: delete } ] }";
-    let text = collector(OTLP, processors, OUT, "").replace("logs:", "traces:").replace("ling]", "ling, attributes]");
-    let result = check(&text, &["signals: [ traces ] protocol: http endpoint: http://127.0.0.1:14318"], &["built in"]);
-    assert!(!result.contains("http://out") && !result.contains("process:"), "{result}");
-    assert_in(&report(&text), &["processors: [ tail_sampling, attributes ] exporters: [ otlp_http ]"]);
-    let alloy = "otelcol.receiver.jaeger \"j\" {\noutput { traces = [otelcol.processor.tail_sampling.t.input] }\n}\n\
-        otelcol.processor.tail_sampling \"t\" {\noutput { traces = [otelcol.exporter.otlp.o.input] }\n}\n\
-        otelcol.exporter.otlp \"o\" {\nclient { endpoint = \"out:4317\" }\n}\n";
-    let result = check(alloy, &["receive: otlp: {}", "http://127.0.0.1:14318"], &["jaeger", "tail_sampling"]);
-    assert!(!result.contains("out:4317"), "{result}");
-    let file = [
-        "Copy `otelcol.receiver.jaeger.j`, `otelcol.processor.tail_sampling.t`, `otelcol.exporter.otlp.o` from",
-        "http { endpoint = \"127.0.0.1:14318\" } output { traces = [otelcol.processor.tail_sampling.t.input] }",
-        "otelcol.exporter.otlphttp \"bulkhead\" { client { endpoint = \"http://127.0.0.1:4318\"",
-    ];
-    assert_in(&report(alloy), &file);
-}
-
-#[test]
 fn other_sources_of_lines_push_to_the_gateway_if_they_took_the_same_way() {
     let source = |kind: &str, to: &str| format!("loki.source.{kind} \"s\" {{\nforward_to = [loki.{to}.receiver]\n}}\n");
     let step = "loki.process \"p\" {\nstage.drop { expression = \"x\" }\nforward_to = [loki.write.l.receiver]\n}\n";

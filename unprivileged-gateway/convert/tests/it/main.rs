@@ -24,6 +24,7 @@ mod pod_logs;
 mod routes;
 mod scraping;
 mod sources;
+mod switching;
 
 use convert::{Converted, Input, SourceFormat, convert};
 use std::path::{Path, PathBuf};

@@ -35,7 +35,8 @@ fn with_files(main: &str, files: &[(&str, &str)]) -> Result<Converted, String> {
         (!found.is_empty()).then_some(Ok(found))
     };
     let input = Input { name: "conf/main.alloy".into(), text: main.into() };
-    convert_with("/work".as_ref(), SourceFormat::Alloy, vec![input], &read).map_err(|error| error.to_string())
+    let surroundings = convert::Surroundings { dir: "/work".as_ref(), read: &read, send_to: None };
+    convert_with(surroundings, SourceFormat::Alloy, vec![input]).map_err(|error| error.to_string())
 }
 
 fn used(module: &str) -> String {

@@ -5,6 +5,7 @@
 //! requests in flight.
 
 pub(crate) mod concurrency_limit;
+pub(crate) mod offer;
 mod otlp_metrics;
 pub(crate) mod pushed;
 pub(crate) mod series;

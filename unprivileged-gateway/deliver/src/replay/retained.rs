@@ -52,6 +52,7 @@ impl TimeRange {
 pub fn signals(config: &Config, id: &DestinationId) -> Result<Vec<Signal>, ReplayError> {
     let why = match DestinationKind::from_name(id.kind()) {
         Some(DestinationKind::RemoteWrite) => Some("remote-write receivers reject samples that are out of order"),
+        Some(DestinationKind::Prometheus) => Some("it shows only the newest sample of each series"),
         Some(DestinationKind::Edge) => Some("the receiving gateway would discard them as duplicates"),
         _ if id.kind() == VIEW.0 => Some("the local view reads the WAL directly"),
         _ => None,

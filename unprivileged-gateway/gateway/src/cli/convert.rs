@@ -21,6 +21,9 @@ pub(super) struct ConvertArgs {
     /// would be lost or changed.
     #[arg(long, value_name = "FILE", env = "BULKHEAD_TARGETS", hide_env_values = true)]
     targets: Vec<PathBuf>,
+    /// URL of the Prometheus that keeps storing the samples, or of the Loki that Promtail got as a flag.
+    #[arg(long, value_name = "URL", env = "BULKHEAD_SEND_TO", hide_env_values = true)]
+    send_to: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -47,6 +50,7 @@ pub struct ConvertRequest {
     pub report: Option<PathBuf>,
     /// Target lists that were saved from Prometheus or Alloy.
     pub targets: Vec<PathBuf>,
+    pub send_to: Option<String>,
 }
 
 impl From<ConvertArgs> for ConvertRequest {
@@ -58,6 +62,7 @@ impl From<ConvertArgs> for ConvertRequest {
             SourceFormat::Promtail => ::convert::SourceFormat::Promtail,
             SourceFormat::Otelcol => ::convert::SourceFormat::Otelcol,
         };
-        ConvertRequest { from, files: args.files, output: args.output, report: args.report, targets: args.targets }
+        let ConvertArgs { files, output, report, targets, send_to, .. } = args;
+        ConvertRequest { from, files, output, report, targets, send_to }
     }
 }

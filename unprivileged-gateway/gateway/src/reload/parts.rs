@@ -188,6 +188,7 @@ impl Parts {
         // The metrics of the last requests wait in the WAL for the next start or the hand-over.
         let _ = timeout_at(until + FINAL_DRAIN, self.span_metrics_task.flush()).await;
         self.services.store.save_sums();
+        self.services.store.save_offers();
     }
 }
 

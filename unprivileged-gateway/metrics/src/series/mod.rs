@@ -10,7 +10,7 @@ mod read;
 pub use histogram::{Buckets, CUSTOM_BUCKETS, Count, Histogram, Reset, SCHEMA_MAX, SCHEMA_MIN, Span};
 pub(crate) use histogram::{PARTS_MAX, deltas, double, doubles, span, unzigzag, varint};
 pub(crate) use read::{EXEMPLARS_MAX, read_family, read_series};
-pub use read::{Exemplar, Family, NativeHistogram, Part, Series, parts};
+pub use read::{Exemplar, Family, NativeHistogram, Part, Series, families, parts};
 
 use model::labels::{LabelsBuilder, NAME};
 use model::proto::remote_write::{exemplar, label, metric_metadata, sample, time_series, write_request};

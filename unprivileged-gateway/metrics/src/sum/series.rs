@@ -5,15 +5,13 @@ use super::reading::{Bucket, FIXED, NEGATIVE, POSITIVE, Reading};
 use super::{BUCKETS_MAX, Point};
 use crate::derived::INSTANCE;
 use crate::series::{self, Buckets, CUSTOM_BUCKETS, Count, Histogram, Reset, SCHEMA_MAX, STALE, Span, Type};
-use model::edit::all;
 use model::labels::LabelsBuilder;
 use model::proto::remote_write::{time_series, write_request};
 use model::{attributes, metric_names, wire};
 
 /// Yields the name and the type of each family that a `WriteRequest` describes.
 pub fn families(request: &[u8]) -> impl Iterator<Item = (&str, Type)> {
-    let families = all(request, write_request::METADATA).filter_map(|family| series::read_family(family).ok());
-    families.map(|family| (family.name, family.kind))
+    series::families(request).map(|family| (family.name, family.kind))
 }
 
 /// Returns the samples of a `TimeSeries` for the sum with this shape, or `None` if they cannot be added up.

@@ -279,6 +279,9 @@ impl<S: AsyncRead + AsyncWrite> Session<'_, S> {
 
     fn opened(&mut self, opened: &Opened) -> Result<(), String> {
         let file = self.files.open(opened)?;
+        if let Some(container) = &opened.container {
+            self.context.store.containers().add(&container.id, &container.details);
+        }
         if !self.context.sources.contains_key(&file.root) {
             let fix = match &opened.root {
                 _ if file.container.is_some() => "`logs.docker`".to_owned(),

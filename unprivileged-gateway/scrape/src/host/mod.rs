@@ -2,22 +2,23 @@
 //!
 //! A collector is a function that reads its files completely before it writes samples, so an unreadable file affects
 //! only that collector. Names, labels and exclusions are those of Debian's node-exporter 1.5, and a test compares the
-//! two on the same machine. Hardware metrics (temperatures, RAID, link speed) are left to node-exporter.
+//! two on the same machine. Other hardware metrics (RAID, link speed) are left to node-exporter.
 
 mod devices;
-mod files;
+pub(crate) mod files;
+mod hwmon;
 mod kernel;
 mod mounts;
 mod network;
+mod textfile;
 
 #[cfg(test)]
 mod tests;
 
-pub use files::{Reason, Root};
-
 use crate::LocalTarget;
 use crate::local_scrape::LocalReadError;
-use files::HostReadError;
+use config::HostMetrics;
+use files::{HostReadError, Reason, Root};
 use metrics::series::{SeriesWriter, Type};
 use mounts::Mounts;
 use parking_lot::Mutex;
@@ -69,6 +70,7 @@ const COLLECTORS: [(&str, Collector); 14] = [
 
 /// The host as a target of the scraper.
 pub struct Host {
+    settings: HostMetrics,
     root: Root,
     mounts: Mounts,
     telemetry: Telemetry,
@@ -77,15 +79,23 @@ pub struct Host {
 }
 
 impl Host {
-    pub fn new(root: Root, telemetry: Telemetry) -> Host {
-        Host { root, mounts: Mounts::default(), telemetry, reported_errors: Mutex::default() }
+    pub fn new(settings: HostMetrics, telemetry: Telemetry) -> Host {
+        Host {
+            root: Root::of(&settings),
+            settings,
+            mounts: Mounts::default(),
+            telemetry,
+            reported_errors: Mutex::default(),
+        }
     }
 
     fn collect(&self, name: &'static str, out: &mut SampleWriter<'_>, outcomes: &mut Vec<(&'static str, bool, f64)>) {
         let begun = Instant::now();
-        let read = match COLLECTORS.iter().find(|(known, _)| *known == name) {
-            Some((_, collector)) => collector(&self.root, out),
-            None => self.mounts.collect(&self.root, out),
+        let read = match (COLLECTORS.iter().find(|(known, _)| *known == name), name, &self.settings.textfile) {
+            (Some((_, collector)), ..) => collector(&self.root, out),
+            (None, "hwmon", _) => hwmon::collect(&self.root, out),
+            (None, "textfile", Some(directory)) => textfile::collect(directory, out),
+            (None, ..) => self.mounts.collect(&self.root, out),
         };
         outcomes.push((name, read.is_ok(), begun.elapsed().as_secs_f64()));
         let mut reported = self.reported_errors.lock();
@@ -104,8 +114,8 @@ impl Host {
 }
 
 impl LocalTarget for Host {
-    fn job(&self) -> &'static str {
-        "host"
+    fn job(&self) -> &str {
+        &self.settings.job
     }
 
     fn source(&self) -> Source {
@@ -115,7 +125,9 @@ impl LocalTarget for Host {
     fn read(&self, writer: &mut SeriesWriter, at_ms: i64) -> Result<(), LocalReadError> {
         let mut out = SampleWriter { writer, at_ms };
         let mut outcomes = Vec::new();
-        for name in COLLECTORS.iter().map(|(name, _)| *name).chain(["filesystem"]) {
+        let optional = [self.settings.hwmon.then_some("hwmon"), self.settings.textfile.as_ref().map(|_| "textfile")];
+        for name in COLLECTORS.iter().map(|(name, _)| *name).chain(["filesystem"]).chain(optional.into_iter().flatten())
+        {
             self.collect(name, &mut out, &mut outcomes);
         }
         let duration = "node_scrape_collector_duration_seconds";

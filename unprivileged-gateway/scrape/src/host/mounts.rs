@@ -8,6 +8,7 @@ use super::files::{HostReadError, Reason, Root, malformed};
 use metrics::series::Type::Gauge;
 use nix::sys::statfs::{Statfs, statfs};
 use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
@@ -66,7 +67,7 @@ impl Mounts {
     pub(super) fn collect(&self, root: &Root, out: &mut SampleWriter<'_>) -> Result<(), HostReadError> {
         // Process 1 sees the host's mounts. If it is not accessible, this process's own mounts are used.
         let text = root.read("1/mounts").or_else(|_| root.read("self/mounts"))?;
-        let mounts = listed(&text)?;
+        let mounts = listed(&text, &root.root)?;
         let stuck = |detail: &str| HostReadError {
             what: "a file system".to_owned(),
             reason: Reason::Stuck,
@@ -76,10 +77,10 @@ impl Mounts {
             return Err(stuck("the query of an earlier scrape has not returned yet"));
         }
         let is_querying = self.is_querying.clone();
-        let requested = mounts.clone();
+        let paths: Vec<PathBuf> = mounts.iter().map(|it| root.root.join(it.point.trim_start_matches('/'))).collect();
         let (sender, receiver) = mpsc::sync_channel(1);
         let spawned = std::thread::Builder::new().name("host-mounts".into()).spawn(move || {
-            let stats: Vec<Option<Statfs>> = requested.iter().map(|mount| statfs(mount.point.as_str()).ok()).collect();
+            let stats: Vec<Option<Statfs>> = paths.iter().map(|path| statfs(path).ok()).collect();
             is_querying.store(false, Ordering::SeqCst);
             // After the timeout the result is discarded.
             let _ = sender.send(stats);
@@ -98,15 +99,18 @@ impl Mounts {
     }
 }
 
-/// Returns the mounts that are not excluded, without duplicates.
-fn listed(text: &str) -> Result<Vec<Mount>, HostReadError> {
+/// Returns the mounts that are not excluded, without duplicates. Those below `root` get their names on the host.
+fn listed(text: &str, root: &Path) -> Result<Vec<Mount>, HostReadError> {
     let mut seen = BTreeSet::new();
     for line in text.lines() {
         let words: Vec<&str> = line.split(' ').collect();
         let [device, point, kind, options, ..] = words[..] else {
             return Err(malformed("mounts", "four fields on each line"));
         };
-        let point = unescaped(point);
+        let mut point = unescaped(point);
+        if let Some(on_host) = Path::new(&point).strip_prefix(root).ok().filter(|_| root != Path::new("/")) {
+            point = format!("/{}", on_host.display());
+        }
         if is_excluded(&point) || EXCLUDED_TYPES.contains(&kind) || seen.len() == MOUNTS_MAX {
             continue;
         }
@@ -174,10 +178,12 @@ mod tests {
             proc /proc proc rw 0 0\n\
                     tmpfs /run/user/0 tmpfs rw 0 0\ntmpfs /runner tmpfs rw 0 0\n/dev/vda / ext4 rw,relatime 0 0\n\
                     overlay /var/lib/docker/overlay2/x/merged overlay rw 0 0\n/dev/vdc /var/lib/docker/ ext4 rw 0 0\n";
-        let points: Vec<(String, bool)> = listed(text).unwrap().into_iter().map(|m| (m.point, m.read_only)).collect();
+        let points: Vec<(String, bool)> =
+            listed(text, Path::new("/")).unwrap().into_iter().map(|m| (m.point, m.read_only)).collect();
         let expected = [("/", false), ("/srv/my disk", true), ("/var/lib/docker/", false), ("/runner", false)];
         assert_eq!(points, expected.map(|(point, ro)| (point.to_owned(), ro)));
-        assert!(listed("/dev/vda /\n").is_err());
+        assert!(listed("/dev/vda /\n", Path::new("/")).is_err());
+        assert_eq!(listed("/dev/vdb /host/srv xfs rw 0 0\n", Path::new("/host")).unwrap()[0].point, "/srv");
     }
 
     #[test]
@@ -185,7 +191,9 @@ mod tests {
         let mounts = Mounts::default();
         mounts.is_querying.store(true, Ordering::SeqCst);
         let mut writer = metrics::series::SeriesWriter::new(&[]);
-        let unread = mounts.collect(&Root::default(), &mut SampleWriter { writer: &mut writer, at_ms: 0 }).unwrap_err();
+        let unread = mounts
+            .collect(&Root::of(&Default::default()), &mut SampleWriter { writer: &mut writer, at_ms: 0 })
+            .unwrap_err();
         assert_eq!((unread.reason, writer.samples()), (Reason::Stuck, 0));
     }
 }

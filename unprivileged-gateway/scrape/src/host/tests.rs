@@ -64,7 +64,8 @@ fn unreadable_file_is_skipped_and_counted_with_its_reason() {
     let big = std::fs::File::create(directory.path().join("diskstats")).unwrap();
     big.set_len(5 << 20).unwrap();
     let telemetry = Telemetry::new();
-    let host = Host::new(Root::at(directory.path()), telemetry.clone());
+    let host =
+        Host::new(config::HostMetrics { proc: directory.path().into(), ..Default::default() }, telemetry.clone());
     let (values, types) = read(&host);
     let of = |series: &str| *values.get(series).unwrap_or_else(|| panic!("no {series} in {values:?}"));
     assert_eq!((of("node_load1{}"), of("node_load15{}")), (0.5, 2.0));
@@ -114,7 +115,9 @@ fn no_byte_in_any_file_causes_a_panic() {
             std::fs::write(path, bytes).unwrap();
         }
         let mut writer = SeriesWriter::new(&[]);
-        let _ = Host::new(Root::at(directory.path()), Telemetry::new()).read(&mut writer, 0);
+        let _ =
+            Host::new(config::HostMetrics { proc: directory.path().into(), ..Default::default() }, Telemetry::new())
+                .read(&mut writer, 0);
         assert!(parts(&writer.finish()).all(|part| part.is_ok()));
     }
 }
@@ -216,7 +219,7 @@ fn compared(exporter: &Exporter, host: &Host) -> Vec<String> {
 #[test]
 fn names_labels_types_and_values_are_those_of_debians_node_exporter() {
     let Some(exporter) = Exporter::start() else { return };
-    let host = Host::new(Root::default(), Telemetry::new());
+    let host = Host::new(Default::default(), Telemetry::new());
     let mut wrong = Vec::new();
     for _ in 0..ROUNDS_MAX {
         wrong = compared(&exporter, &host);

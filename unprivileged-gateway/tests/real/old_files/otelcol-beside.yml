@@ -1,11 +1,9 @@
-# The gateway has neither the receiver nor the sampler.
+# The gateway has neither the receiver nor the exporter.
 receivers:
   zipkin: { protocols: { http: { endpoint: "127.0.0.1:@otlp@" } } }
-processors:
-  tail_sampling: {}
 exporters:
-  otlphttp/out: { endpoint: "http://@backend@/out" }
+  kafka: { endpoint: "http://@backend@/out" }
 service:
   telemetry: { metrics: { level: none } }
   pipelines:
-    traces: { receivers: [ zipkin ], processors: [ tail_sampling ], exporters: [ otlphttp/out ] }
+    traces: { receivers: [ zipkin ], exporters: [ kafka ] }

@@ -28,7 +28,7 @@ pub(super) fn deliveries(config: &Config) -> Deliveries {
     let delivery = |to: DestinationRef<'_>| Delivery {
         signals: to.signals().to_vec(),
         routing: to.routing(),
-        write_relabel: if let DestinationRef::RemoteWrite(to) = to { to.write_relabel.clone() } else { Vec::new() },
+        write_relabel: to.series_writer().map(|to| to.write_relabel.clone()).unwrap_or_default(),
         takes_series: !matches!(to, DestinationRef::Otlp(to) if !to.series),
         samples_traces: to.tail_sampling().is_some(),
     };

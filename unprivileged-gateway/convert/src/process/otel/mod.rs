@@ -40,11 +40,11 @@ pub(crate) fn built_in(conversion: &mut Conversion, part: SourceSection<'_>, kin
 /// The processor that the gateway replaces for remote write, but not for OTLP destinations.
 pub(crate) const DELTAS: &str = "deltatocumulative";
 
-/// Reports a [`DELTAS`] processor whose metrics all go to remote write.
+/// Reports a [`DELTAS`] processor whose metrics all become series.
 pub(crate) fn deltas(conversion: &mut Conversion, part: SourceSection<'_>) {
     part.body.mark_all_read();
-    let what = "`send.remote_write` adds up deltas itself, so `max_stale` and `max_streams` do not apply, and each sum \
-        starts with a sample of 0";
+    let what = "the destination adds up deltas itself, so `max_stale` and `max_streams` do not apply; in remote write, \
+        each sum starts with a sample of 0";
     conversion.changed(part, what, "set `start_zeros` to `off` to omit that sample");
 }
 

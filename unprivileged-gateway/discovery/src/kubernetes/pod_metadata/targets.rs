@@ -115,6 +115,7 @@ impl Labeller<'_> {
         }
         let mut pod = Box::new(Pod { node: meta_label("pod_node_name").into(), ..Pod::default() });
         pod.meta.key.namespace = meta_label("namespace").into();
+        pod.controller = Some((meta_label("pod_controller_kind").into(), meta_label("pod_controller_name").into()));
         for source in self.selection.rules().flat_map(|rule| &rule.from) {
             let (map, field, key) = match source {
                 MetadataSource::Label(SourceObject::Pod, key) => (&mut pod.meta.labels, "label", key),

@@ -115,10 +115,11 @@ pub(super) fn compare(scrape: &Scrape, saved: &SavedTargets) -> Result<Compariso
 }
 
 /// Returns the gateway's job that replaces the target, if the target is one of Alloy's built-in exporters.
-fn builtin_exporter_job(old_target: &ScrapedTarget, scrape: &Scrape) -> Option<&'static str> {
+fn builtin_exporter_job<'a>(old_target: &ScrapedTarget, scrape: &'a Scrape) -> Option<&'a str> {
     let exporter = |name: &str| old_target.url.contains(&format!("/api/v0/component/prometheus.exporter.{name}."));
     match () {
-        () if exporter("unix") && scrape.host.is_some() => Some("host"),
+        () if exporter("unix") => scrape.host.as_ref().map(|host| host.job.as_str()),
+        () if exporter("cadvisor") => scrape.containers.as_ref().map(|containers| containers.job.as_str()),
         () if exporter("self") && scrape.own.is_some() => Some("bulkhead"),
         () => None,
     }

@@ -12,7 +12,7 @@ mod target_lists;
 use crate::cli::{ConvertRequest, Exit};
 use compare::{Comparison, compare};
 use config::{Scrape, read_section, text_file};
-use convert::{INPUT_BYTES_MAX, Input};
+use convert::{INPUT_BYTES_MAX, Input, Surroundings};
 use model::sort::CompactSort;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -36,7 +36,8 @@ pub fn run(task: &ConvertRequest, out: &mut dyn Write, err: &mut dyn Write) -> i
     // A path in a configuration may name a pipe or a device, and reading that would never end.
     let import = |path: &Path| (path.is_file() || path.is_dir()).then(|| read(path));
     let dir = std::env::current_dir().unwrap_or_default();
-    let mut converted = match convert::convert_with(&dir, task.from, inputs, &import) {
+    let surroundings = Surroundings { dir: &dir, read: &import, send_to: task.send_to.as_deref() };
+    let mut converted = match convert::convert_with(surroundings, task.from, inputs) {
         Ok(converted) => converted,
         Err(unreadable) => {
             write!(err, "{unreadable}")?;

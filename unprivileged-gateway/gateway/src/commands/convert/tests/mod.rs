@@ -15,6 +15,7 @@ fn converted(files: &[(&str, &str)], input: &str) -> (Exit, String, String, Stri
         from: SourceFormat::Alloy,
         files: vec![dir.path().join(input)],
         output: None,
+        send_to: None,
         report: Some(report.clone()),
         targets: files
             .iter()

@@ -3,13 +3,17 @@
 //! Alloy's configuration is a single string in the values, and becomes a structure in ours. Most pod settings keep
 //! their names. Storage, cluster, probe and node are left to our chart. Templates in the string must be rendered first.
 
+mod workloads;
+
 use crate::conversion::{Conversion, SourceSection, as_text};
 use crate::report::ItemStatus;
 use crate::source::Position;
 use crate::value::{Body, Node, Value};
+use crate::verify::verify;
 use crate::wrapped::{is_unset, list};
 use crate::yaml_output::{Map, Yaml};
 use std::collections::BTreeSet;
+use workloads::Workloads;
 
 /// The Secret whose keys are the files that the report requests.
 const SECRET: &str = "from-alloy";
@@ -77,50 +81,75 @@ pub(crate) fn convert(conversion: &mut Conversion, start: Position, values: Body
     let alloy = whole.below("alloy").unwrap_or_else(|| section("agent"));
     let controller = section("controller");
     let kind = conversion.plain(controller, "type").unwrap_or_else(|| "daemonset".to_owned()).to_ascii_lowercase();
-    let is_collector = kind == "daemonset" && !only_reads_events(&conversion.out);
-    if kind == "daemonset" && !is_collector {
-        let what = "the DaemonSet only read events, so it becomes the gateway, in which one replica reads them";
-        conversion.changed(whole, what, "check `gateway.replicas` and `gateway.storage`");
-    }
-    let (ours, other) = if is_collector { ("collector", "gateway") } else { ("gateway", "collector") };
-    let mut out = Map::default();
     let config = std::mem::take(&mut conversion.out);
-    let unsupported = [
-        ("docker", true, "use `logs.pods`, with `collector.probe.linkRoots` on nodes with Docker"),
-        ("events", is_collector, "move it to `gateway.config.logs`, where one replica reads the events"),
-    ];
-    for (key, _, fix) in unsupported.into_iter().filter(|(_, applies, _)| *applies) {
-        if config.map(&["logs", key]).is_some() {
-            conversion.lost(whole, start, format!("the chart does not accept `logs.{key}` for the {ours}"), fix);
+    let was_daemon_set = kind == "daemonset";
+    let Workloads { gateway, collector } = workloads::divide(conversion, whole, config, was_daemon_set);
+    let old = OldValues { whole, alloy, controller };
+    // The old pod's settings go to the workload of its kind, or else to the only one.
+    let gateway_inherits = gateway.is_some() && (!was_daemon_set || collector.is_none());
+    if let Some(config) = gateway {
+        verify(&config, "gateway.config", &mut conversion.report);
+        let mut out = Map::default();
+        if gateway_inherits {
+            size(conversion, controller, &kind, &mut out);
+            service(conversion, whole, alloy, &config, &mut out);
+        } else {
+            out.put("replicas", Yaml::word(1));
+            out.at(&["autoscaling"]).put("enabled", Yaml::word(false));
         }
-    }
-    if is_collector {
-        out.put("config", own_config(config, "logs", "pods", &["profiles", "cpu"]));
-    } else {
-        size(conversion, controller, &kind, &mut out);
-        service(conversion, whole, alloy, &config, &mut out);
         out.put("config", own_config(config, "receive", "otlp", &[]));
+        old.complete(conversion, "gateway", gateway_inherits, out);
     }
-    pods(conversion, whole, alloy, controller, is_collector, &mut out);
-    if conversion.has_secrets() {
-        out.put("secrets", Yaml::List(vec![Yaml::text(SECRET)]));
-        let fix = format!(
-            "create it from the files below with `kubectl create secret generic {SECRET} --from-file=NAME=PATH ...`"
-        );
-        conversion.changed(whole, format!("secrets are read from the keys of the Secret `{SECRET}`"), fix);
+    if let Some(config) = collector {
+        verify(&config, "collector.config", &mut conversion.report);
+        let mut out = Map::default();
+        out.put("config", own_config(config, "logs", "pods", &["profiles", "cpu"]));
+        old.complete(conversion, "collector", was_daemon_set, out);
     }
-    conversion.out.put(ours, out);
-    conversion.out.at(&[other]).put("enabled", Yaml::word(false));
-    conversion
-        .out
-        .note(other, "the chart's other workload; convert the values of your other Alloy release to configure it");
+    if let Some(unused) = ["gateway", "collector"].into_iter().find(|name| !conversion.out.has(name)) {
+        conversion.out.at(&[unused]).put("enabled", Yaml::word(false));
+        let note = "the chart's other workload; convert the values of your other Alloy release to configure it";
+        conversion.out.note(unused, note);
+    }
     rest(conversion, whole, alloy, controller);
 }
 
-/// Returns whether the events of Kubernetes are the only source, which needs no pod on each node.
-fn only_reads_events(config: &Map) -> bool {
-    config.map(&["logs"]).is_some_and(|logs| logs.entries().map(|(key, _)| key).eq(["events"]))
-        && ["probe", "receive", "scrape", "profiles"].iter().all(|section| !config.has(section))
+/// Returns the variable of our chart that has the value of HOSTNAME in Alloy's, which is the name of the node.
+pub(crate) fn host_variable(values: &Body) -> &'static str {
+    let is_host = |item: &Node| {
+        let name = item.value.body().and_then(|variable| as_text(&variable.peek("name")?.value));
+        name.is_some_and(|name| name.plain() == Some("HOSTNAME"))
+    };
+    if list(values, "alloy/extraEnv").iter().any(is_host) { "HOSTNAME" } else { "K8S_NODE_NAME" }
+}
+
+/// The sections of Alloy's values.
+#[derive(Clone, Copy)]
+struct OldValues<'a> {
+    whole: SourceSection<'a>,
+    alloy: SourceSection<'a>,
+    controller: SourceSection<'a>,
+}
+
+impl OldValues<'_> {
+    /// Writes the values of a workload. One that does not inherit the old pod's settings gets only its variables.
+    fn complete(self, conversion: &mut Conversion, name: &str, inherits: bool, mut out: Map) {
+        let OldValues { whole, alloy, controller } = self;
+        if inherits {
+            pods(conversion, whole, alloy, controller, &mut out);
+        }
+        for key in ["extraEnv", "envFrom"] {
+            copy(alloy, key, &mut out, key);
+        }
+        if conversion.has_secrets() {
+            out.put("secrets", Yaml::List(vec![Yaml::text(SECRET)]));
+            let fix = format!(
+                "create it from the files below with `kubectl create secret generic {SECRET} --from-file=NAME=PATH ...`"
+            );
+            conversion.changed(whole, format!("secrets are read from the keys of the Secret `{SECRET}`"), fix);
+        }
+        conversion.out.put(name, out);
+    }
 }
 
 /// The chart's defaults apply to unset keys, so features that the old file did not use are explicitly set to `null`.
@@ -247,11 +276,9 @@ fn pods(
     whole: SourceSection<'_>,
     alloy: SourceSection<'_>,
     controller: SourceSection<'_>,
-    is_collector: bool,
     out: &mut Map,
 ) {
     copy(alloy, "resources", out, "resources");
-    copy(alloy, "extraEnv", out, "extraEnv");
     for key in ["nodeSelector", "tolerations", "affinity", "priorityClassName", "podAnnotations", "podLabels"] {
         copy(controller, key, out, key);
     }
@@ -278,14 +305,7 @@ fn pods(
         let is_other =
             |item: &Node| item.value.body().and_then(|body| text_of(body, "name")) != storage || storage.is_none();
         let wanted = list(part.body, key).iter().any(is_other);
-        if is_collector && wanted {
-            conversion.lost(
-                part,
-                part.at,
-                "the collector does not support extra volumes",
-                "check whether these volumes are still needed",
-            );
-        } else if wanted {
+        if wanted {
             copy(part, key, out, ours);
         }
         part.body.mark_all_read();
@@ -299,14 +319,6 @@ fn pods(
             "command-line flags are not converted",
             "add the equivalent settings to `config`",
         );
-    }
-    if let Some(from) =
-        alloy.body.take("envFrom").filter(|entry| matches!(&entry.value, Value::List(items) if !items.is_empty()))
-    {
-        for inner in alloy.each("envFrom") {
-            inner.body.mark_all_read();
-        }
-        conversion.lost(alloy, from.at, "`envFrom` is not supported", "list each variable below `extraEnv`");
     }
 }
 

@@ -1,0 +1,41 @@
+//! Reports the ports on which the old program answered health checks and showed its own metrics.
+//!
+//! The gateway has both on `http.listen`. A job that scraped the old program on loopback scrapes the gateway instead.
+
+use crate::conversion::{Conversion, SourceSection};
+use crate::yaml_output::{Map, Yaml};
+
+const GATEWAY: &str = "127.0.0.1:12345";
+const LOOPBACK: [&str; 5] = ["localhost", "127.0.0.1", "0.0.0.0", "[::1]", ""];
+const FROM_OUTSIDE: &str = "from another host, that needs `http: { listen: \"0.0.0.0:12345\" }`";
+
+pub(crate) fn report_health(conversion: &mut Conversion, part: SourceSection<'_>, port: &str) {
+    let what = format!("health checks move from the port {port} to `/-/healthy` and `/-/ready` on the port 12345");
+    conversion.changed(part, what, format!("point load balancers and probes there; {FROM_OUTSIDE}"));
+}
+
+pub(crate) fn report_metrics(conversion: &mut Conversion, part: SourceSection<'_>, port: &str) {
+    let what =
+        format!("its own metrics move from the port {port} to `/metrics` on the port 12345, and some are renamed");
+    conversion.changed(part, what, format!("point Prometheus there; {FROM_OUTSIDE}"));
+}
+
+/// Replaces the targets that were the old program itself. Call it after all jobs.
+pub(crate) fn replace_targets(conversion: &mut Conversion, part: SourceSection<'_>, port: &str) {
+    let is_gone = |target: &Yaml| {
+        let address = target.plain().and_then(|address| address.rsplit_once(':'));
+        address.is_some_and(|(host, own)| own == port && LOOPBACK.contains(&host))
+    };
+    let jobs = conversion.out.map(&["scrape", "static"]).into_iter().flat_map(Map::entries);
+    for name in jobs.map(|(name, _)| name.to_owned()).collect::<Vec<_>>() {
+        let job = conversion.out.at(&["scrape", "static", &name]);
+        let Some(Yaml::List(targets)) = job.get_mut("targets") else { continue };
+        let Some(target) = targets.iter_mut().find(|target| is_gone(target)) else { continue };
+        let old = std::mem::replace(target, Yaml::text(GATEWAY));
+        let what = format!(
+            "the target `{}` of `scrape.static.{name}` is gone, so the job scrapes the gateway at {GATEWAY}",
+            old.plain().unwrap_or_default()
+        );
+        conversion.changed(part, what, "check the queries for its metrics and its `instance`");
+    }
+}

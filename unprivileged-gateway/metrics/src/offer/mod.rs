@@ -1,0 +1,406 @@
+//! The last value of each series, for a Prometheus that scrapes the gateway.
+//!
+//! Invariants: a series never goes back to an older sample, and the table never exceeds its [`Limits`]. The caller
+//! supplies the time.
+//!
+//! Limitation: the series of a classic histogram are updated one by one, so a page can show parts of two samples if
+//! they arrive in separate requests.
+
+mod protobuf;
+#[cfg(test)]
+mod tests;
+mod text;
+
+use crate::exposition::number;
+use crate::series::{self, CUSTOM_BUCKETS, Histogram, STALE, Series, Type};
+use model::attributes;
+use model::labels::NAME;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, HashMap};
+
+/// The table may take this much memory for each series that it is allowed.
+const BYTES_PER_SERIES_MAX: usize = 2 << 10;
+/// The approximate sizes of the entries, without their texts.
+const MEMBER_BYTES: usize = 128;
+const FAMILY_BYTES: usize = 256;
+const HELP_BYTES_MAX: usize = 1 << 10;
+/// OpenMetrics allows this many characters in the labels of an exemplar.
+const EXEMPLAR_CHARS_MAX: usize = 128;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Limits {
+    pub series_max: usize,
+    /// A series is removed when it has had no sample for this long.
+    pub expire_ms: u64,
+}
+
+/// The samples that the table has not taken.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Skipped {
+    pub beyond_limit: u64,
+    /// Their name belongs to a metric of another type, or their `le` or `quantile` is no number.
+    pub conflicting: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Format {
+    Text,
+    OpenMetrics,
+    Protobuf,
+}
+
+/// What a page adds to the series.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PageOptions {
+    /// It precedes each metric name, and includes its separator.
+    pub prefix: String,
+    pub has_timestamps: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+enum Kind {
+    Unknown,
+    Counter,
+    Gauge,
+    Histogram,
+    Summary,
+}
+
+/// What a series is within its metric. The order is that of a page.
+#[derive(Clone, Copy, Debug, PartialEq, PartialOrd, Serialize, Deserialize)]
+enum Role {
+    Value,
+    Bucket(f64),
+    Quantile(f64),
+    Sum,
+    Count,
+    Native,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Exemplar {
+    labels: Vec<u8>,
+    value: f64,
+    at_ms: i64,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Point {
+    role: Role,
+    value: f64,
+    /// The encoded histogram of [`Role::Native`].
+    native: Box<[u8]>,
+    exemplar: Option<Box<Exemplar>>,
+    at_ms: i64,
+    seen_ms: u64,
+}
+
+impl Point {
+    fn bytes(&self) -> usize {
+        let exemplar = self.exemplar.as_ref().map_or(0, |it| size_of::<Exemplar>() + it.labels.len());
+        size_of::<Point>() + self.native.len() + exemplar
+    }
+
+    fn histogram(&self) -> Option<Histogram> {
+        (self.role == Role::Native).then(|| Histogram::read(&self.native).ok())?
+    }
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct Family {
+    kind: Kind,
+    help: String,
+    /// The points of each label set, ordered by their roles.
+    members: BTreeMap<Vec<u8>, Vec<Point>>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Table {
+    families: BTreeMap<String, Family>,
+    series: usize,
+    bytes: usize,
+}
+
+/// The metric that a series belongs to.
+#[derive(Clone, Copy)]
+struct Place<'a> {
+    name: &'a str,
+    kind: Kind,
+    help: &'a str,
+}
+
+impl Format {
+    /// Returns the format that an `Accept` header prefers.
+    pub fn negotiate(accept: &str) -> Format {
+        let mut best = (Format::Text, 0.0);
+        for range in accept.split(',') {
+            let parts: Vec<&str> = range.split(';').map(str::trim).collect();
+            let format = match parts[0] {
+                "application/vnd.google.protobuf" if parts.contains(&"encoding=delimited") => Format::Protobuf,
+                "application/openmetrics-text" => Format::OpenMetrics,
+                "text/plain" => Format::Text,
+                _ => continue,
+            };
+            let quality = parts.iter().find_map(|part| part.strip_prefix("q=")?.parse().ok()).unwrap_or(1.0);
+            if quality > best.1 {
+                best = (format, quality);
+            }
+        }
+        best.0
+    }
+
+    pub fn content_type(self) -> &'static str {
+        match self {
+            Format::Text => "text/plain; version=0.0.4; charset=utf-8",
+            Format::OpenMetrics => "application/openmetrics-text; version=1.0.0; charset=utf-8",
+            Format::Protobuf => {
+                "application/vnd.google.protobuf; proto=io.prometheus.client.MetricFamily; encoding=delimited"
+            }
+        }
+    }
+}
+
+/// Returns `None` if the bound of a bucket or a quantile is no number.
+fn locate<'a>(series: &Series<'a>, families: &HashMap<&str, series::Family<'a>>) -> Option<(Place<'a>, Role)> {
+    let name = series.name();
+    let label = |wanted: &str| series.labels.iter().find(|(name, _)| *name == wanted).map(|(_, value)| *value);
+    let bound = |wanted: &str| number::whole(label(wanted)?.as_bytes()).filter(|bound| !bound.is_nan());
+    let family_of = |suffix: &str| families.get(name.strip_suffix(suffix)?);
+    let help = family_of("").map_or("", |family| family.help);
+    if !series.histograms.is_empty() {
+        return Some((Place { name, kind: Kind::Histogram, help }, Role::Native));
+    }
+    let kind = match family_of("").map(|family| family.kind) {
+        Some(Type::Counter) => Kind::Counter,
+        Some(Type::Gauge | Type::Info | Type::StateSet) => Kind::Gauge,
+        Some(Type::Summary) => {
+            return Some((Place { name, kind: Kind::Summary, help }, Role::Quantile(bound("quantile")?)));
+        }
+        _ => Kind::Unknown,
+    };
+    for suffix in ["_bucket", "_sum", "_count"].into_iter().filter(|_| kind == Kind::Unknown) {
+        let Some(family) = family_of(suffix) else { continue };
+        let (kind, role) = match (family.kind, suffix) {
+            (Type::Histogram, "_bucket") => (Kind::Histogram, Role::Bucket(bound("le")?)),
+            (Type::Histogram, "_sum") => (Kind::Histogram, Role::Sum),
+            (Type::Histogram, _) => (Kind::Histogram, Role::Count),
+            (Type::Summary, "_sum") => (Kind::Summary, Role::Sum),
+            (Type::Summary, "_count") => (Kind::Summary, Role::Count),
+            _ => continue,
+        };
+        return Some((Place { name: family.name, kind, help: family.help }, role));
+    }
+    Some((Place { name, kind, help }, Role::Value))
+}
+
+fn packed<'a>(labels: impl Iterator<Item = &'a (&'a str, &'a str)>) -> Vec<u8> {
+    let mut packed = Vec::new();
+    for (name, value) in labels {
+        attributes::put(&mut packed, name, value);
+    }
+    packed
+}
+
+fn last_exemplar(series: &Series<'_>) -> Option<Box<Exemplar>> {
+    let last = series.exemplars.last()?;
+    let chars: usize = last.labels.iter().map(|(name, value)| name.chars().count() + value.chars().count()).sum();
+    let exemplar = Exemplar { labels: packed(last.labels.iter()), value: last.value, at_ms: last.at_ms };
+    (chars <= EXEMPLAR_CHARS_MAX).then(|| Box::new(exemplar))
+}
+
+/// Returns the classic series of a native histogram with custom buckets, which no format of a page has.
+fn classic_parts(histogram: &Histogram) -> Vec<(Role, f64)> {
+    let mut counts = vec![0.0; histogram.custom_values.len() + 1];
+    let mut indexes = Vec::new();
+    let mut next = 0;
+    for span in &histogram.positive.spans {
+        let first = next + i64::from(span.offset);
+        next = first + i64::from(span.length);
+        indexes.extend((first..next).take(counts.len()));
+    }
+    let whole = histogram.positive.deltas.iter().scan(0.0, |count, delta| {
+        *count += *delta as f64;
+        Some(*count)
+    });
+    for (index, count) in indexes.into_iter().zip(whole.chain(histogram.positive.counts.iter().copied())) {
+        if let Some(slot) = usize::try_from(index).ok().and_then(|index| counts.get_mut(index)) {
+            *slot = count;
+        }
+    }
+    let mut parts = vec![(Role::Sum, histogram.sum), (Role::Count, histogram.count.value())];
+    let mut total = 0.0;
+    for (bound, count) in histogram.custom_values.iter().chain([&f64::INFINITY]).zip(counts) {
+        total += count;
+        parts.push((Role::Bucket(*bound), total));
+    }
+    parts
+}
+
+impl Table {
+    pub fn series(&self) -> usize {
+        self.series
+    }
+
+    /// Returns the approximate size in memory, which is also about that of a page.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Takes the newest sample of each series in an uncompressed `WriteRequest`.
+    pub fn add(&mut self, request: &[u8], limits: Limits, now_ms: u64) -> Skipped {
+        let families = series::families(request).map(|family| (family.name, family)).collect();
+        let mut skipped = Skipped::default();
+        for part in series::parts(request).flatten() {
+            let series::Part::Series(series) = part else { continue };
+            match locate(&series, &families) {
+                Some((place, role)) => self.add_series(&series, place, role, limits, now_ms, &mut skipped),
+                None => skipped.conflicting += series.samples.len() as u64,
+            }
+        }
+        skipped
+    }
+
+    fn add_series(
+        &mut self,
+        series: &Series<'_>,
+        place: Place<'_>,
+        role: Role,
+        limits: Limits,
+        now_ms: u64,
+        skipped: &mut Skipped,
+    ) {
+        let own_label = match role {
+            Role::Bucket(_) => "le",
+            Role::Quantile(_) => "quantile",
+            _ => NAME,
+        };
+        let labels = packed(series.labels.iter().filter(|(name, _)| *name != NAME && *name != own_label));
+        let point =
+            |role, value, at_ms| Point { role, value, native: Box::default(), exemplar: None, at_ms, seen_ms: now_ms };
+        let mut points = Vec::new();
+        if let Some(native) = series.histograms.iter().max_by_key(|it| it.at_ms) {
+            match native.open().ok().filter(|_| native.schema == CUSTOM_BUCKETS) {
+                Some(custom) => {
+                    points.extend(classic_parts(&custom).into_iter().map(|it| point(it.0, it.1, native.at_ms)))
+                }
+                None => points.push(Point { native: native.raw.into(), ..point(role, native.sum, native.at_ms) }),
+            }
+        } else if let Some((at_ms, value)) = series.samples.iter().max_by_key(|(at_ms, _)| *at_ms) {
+            points.push(Point { exemplar: last_exemplar(series), ..point(role, *value, *at_ms) });
+        } else if let Some(exemplar) = last_exemplar(series) {
+            self.set_exemplar(place.name, &labels, role, exemplar);
+        }
+        for point in points {
+            self.set(place, &labels, point, limits, skipped);
+        }
+    }
+
+    /// Some senders write an exemplar apart from its sample.
+    fn set_exemplar(&mut self, name: &str, labels: &[u8], role: Role, exemplar: Box<Exemplar>) {
+        let points = self.families.get_mut(name).and_then(|family| family.members.get_mut(labels));
+        if let Some(point) = points.into_iter().flatten().find(|point| point.role == role) {
+            self.bytes -= point.bytes();
+            point.exemplar = Some(exemplar);
+            self.bytes += point.bytes();
+        }
+    }
+
+    fn set(&mut self, place: Place<'_>, labels: &[u8], mut point: Point, limits: Limits, skipped: &mut Skipped) {
+        let is_stale = point.value.to_bits() == STALE;
+        let has_bytes = self.bytes + point.bytes() + labels.len() <= limits.series_max * BYTES_PER_SERIES_MAX;
+        let has_room = has_bytes && self.series < limits.series_max;
+        if !self.families.contains_key(place.name) && has_room && !is_stale {
+            self.bytes += FAMILY_BYTES + place.name.len();
+            let family = Family { kind: place.kind, help: String::new(), members: BTreeMap::new() };
+            self.families.insert(place.name.to_owned(), family);
+        }
+        let Some(family) = self.families.get_mut(place.name) else {
+            return skipped.beyond_limit += u64::from(!is_stale);
+        };
+        if !family.admits(place.kind) {
+            return skipped.conflicting += u64::from(!is_stale);
+        }
+        if !place.help.is_empty() && family.help.is_empty() {
+            family.help = place.help[..place.help.floor_char_boundary(HELP_BYTES_MAX)].to_owned();
+            self.bytes += family.help.len();
+        }
+        let points = family.members.get_mut(labels);
+        match points.into_iter().flatten().find(|known| known.role == point.role) {
+            Some(known) if known.at_ms > point.at_ms => {}
+            Some(known) if point.bytes() > known.bytes() && !has_bytes => skipped.beyond_limit += 1,
+            Some(known) => {
+                self.bytes -= known.bytes();
+                point.exemplar = point.exemplar.or(known.exemplar.take());
+                // The next sweep removes a series that has ended.
+                point.seen_ms = if is_stale { 0 } else { point.seen_ms };
+                self.bytes += point.bytes();
+                *known = point;
+            }
+            None if is_stale => {}
+            None if !has_room => skipped.beyond_limit += 1,
+            None => {
+                let points = family.members.entry(labels.to_vec()).or_default();
+                self.bytes += point.bytes() + if points.is_empty() { MEMBER_BYTES + labels.len() } else { 0 };
+                self.series += 1;
+                points.reserve_exact(1);
+                points.insert(points.partition_point(|known| known.role < point.role), point);
+            }
+        }
+    }
+
+    /// Removes the series that have ended or expired.
+    pub fn sweep(&mut self, limits: Limits, now_ms: u64) {
+        let Table { families, series, bytes } = self;
+        *series = 0;
+        *bytes = 0;
+        families.retain(|name, family| {
+            family.members.retain(|labels, points| {
+                points.retain(|point| point.seen_ms > 0 && now_ms < point.seen_ms.saturating_add(limits.expire_ms));
+                *series += points.len();
+                *bytes += points.iter().map(Point::bytes).sum::<usize>();
+                *bytes += if points.is_empty() { 0 } else { MEMBER_BYTES + labels.len() };
+                !points.is_empty()
+            });
+            *bytes += if family.members.is_empty() { 0 } else { FAMILY_BYTES + name.len() + family.help.len() };
+            !family.members.is_empty()
+        });
+    }
+
+    /// Writes a page in parts, each of which ends with a label set. Call [`Table::sweep`] first.
+    pub fn write<E>(
+        &self,
+        format: Format,
+        options: &PageOptions,
+        mut take: impl FnMut(&[u8]) -> Result<(), E>,
+    ) -> Result<(), E> {
+        for (name, family) in &self.families {
+            let name = [options.prefix.as_str(), name].concat();
+            if format == Format::Protobuf {
+                take(&protobuf::family(&name, family, options))?;
+            } else {
+                text::write_family(&name, family, format, options, &mut take)?;
+            }
+        }
+        if format == Format::OpenMetrics { take(b"# EOF\n") } else { Ok(()) }
+    }
+
+    pub fn encode(&self) -> Vec<u8> {
+        rmp_serde::to_vec(self).unwrap_or_default()
+    }
+
+    pub fn decode(bytes: &[u8]) -> Option<Table> {
+        rmp_serde::from_slice(bytes).ok()
+    }
+}
+
+impl Family {
+    /// A series without metadata fits a counter or a gauge, and gets its type when the metadata arrives.
+    fn admits(&mut self, kind: Kind) -> bool {
+        match (self.kind, kind) {
+            (Kind::Unknown, Kind::Counter | Kind::Gauge) => self.kind = kind,
+            (Kind::Counter | Kind::Gauge, Kind::Unknown) => {}
+            (own, other) => return own == other,
+        }
+        true
+    }
+}

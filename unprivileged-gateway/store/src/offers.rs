@@ -1,0 +1,49 @@
+//! The tables of the destinations `send.prometheus`, which delivery fills and a listener shows.
+//!
+//! Invariant: a table is read from its file only once, after an orderly stop. After a crash it is empty, because a
+//! counter that went back to a saved value would look like a reset.
+
+use crate::Store;
+use config::Config;
+use metrics::offer::Table;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use wal::Durability;
+
+pub type SharedTable = Arc<Mutex<Table>>;
+
+#[derive(Default)]
+pub(crate) struct Offers(Mutex<BTreeMap<String, SharedTable>>);
+
+fn file_name(destination: &str) -> String {
+    format!("offered-{destination}.bin")
+}
+
+impl Store {
+    /// Returns the table of the destination `prometheus/NAME`. The first call may block on the disk.
+    pub fn offered(&self, name: &str) -> SharedTable {
+        let load = || {
+            let disk = self.directory().volume().disk("");
+            let saved = disk.read_file(&file_name(name)).ok()?;
+            disk.remove(&file_name(name)).ok()?;
+            Table::decode(&saved)
+        };
+        let mut tables = self.0.offers.0.lock();
+        tables.entry(name.to_owned()).or_insert_with(|| Arc::new(load().unwrap_or_default().into())).clone()
+    }
+
+    pub(crate) fn configure_offers(&self, config: &Config) {
+        self.0.offers.0.lock().retain(|name, _| config.send.prometheus.contains_key(name));
+    }
+
+    /// Writes the tables to the disk for the next start. Call it after the destinations have stopped. It blocks.
+    pub fn save_offers(&self) {
+        let disk = self.directory().volume().disk("");
+        for (name, table) in self.0.offers.0.lock().iter() {
+            if let Err(error) = disk.replace_file(&file_name(name), &table.lock().encode(), Durability::Synced) {
+                tracing::warn!(%error, name, "failed to save the offered series; each returns with its next sample");
+            }
+        }
+    }
+}
