@@ -19,7 +19,7 @@ simulate:
 	@BULKHEAD_SEEDS=$(SEEDS) cargo test --locked --profile simulator -p simulator -- --include-ignored --skip sampling
 	@BULKHEAD_SEEDS=$(SAMPLING_SEEDS) cargo test --locked --profile simulator -p simulator sampling
 
-# Tests against real servers, most of which it installs (docs/backends.md). SCENARIO=nginx selects scenarios.
+# Tests against real servers, most of which it installs (docs/reference/backends.md). SCENARIO=nginx selects scenarios.
 real:
 	@scripts/real.sh $(SCENARIO) $(SCENE)
 
@@ -64,7 +64,7 @@ dist-check:
 images:
 	@packaging/images.sh
 
-# Generates docs/nixos.md, vm-tests/runner/nodes and the units of the .deb from the NixOS modules. NIXPKGS_LIB must be
+# Generates docs/reference/nixos.md, vm-tests/runner/nodes and the units of the .deb from the NixOS modules. NIXPKGS_LIB must be
 # a copy of nixpkgs or of its lib.
 nodes:
 	@cargo build --locked --profile ci --bin gateway

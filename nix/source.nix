@@ -54,19 +54,17 @@ lib.fileset.toSource {
     # The web UI's build is committed, so Nix does not need Node.
     ../unprivileged-gateway/ui/dist
     # Unit tests compare these with the program.
-    ../docs/conditions.md
     ../docs/config.schema.json
-    ../docs/configuration-cluster.md
-    ../docs/configuration-destinations.md
-    ../docs/configuration-process.md
-    ../docs/configuration-sources.md
-    ../docs/configuration.md
     ../docs/examples
-    ../docs/log-formats.md
-    ../docs/metrics.md
-    ../docs/moving-from-alloy.md
+    ../docs/guides/converting.md
+    ../docs/guides/redaction.md
     ../docs/openapi.json
-    ../docs/ottl.md
-    ../docs/redaction.md
+    ../docs/reference/conditions.md
+    ../docs/reference/configuration-destinations.md
+    ../docs/reference/configuration-process.md
+    ../docs/reference/configuration-sources.md
+    ../docs/reference/configuration.md
+    ../docs/reference/log-records.md
+    ../docs/reference/metrics.md
   ];
 }

@@ -56,7 +56,7 @@ let
   handOverPort = lib.defaultTo 7947 (cluster.hand_over_port or null);
   storagePath = lib.defaultTo "/var/lib/bulkhead" (cfg.settings.storage.path or null);
 
-  # Changes to these keys need a restart (docs/reloading.md). The gateway applies all others on a reload.
+  # Changes to these keys need a restart (docs/guides/operating.md). The gateway applies all others on a reload.
   restartOnly = map (key: lib.attrByPath (lib.splitString "." key) null cfg.settings) [
     "node"
     "storage"
@@ -76,7 +76,7 @@ in
 
     settings = mkOption {
       description = ''
-        The gateway's configuration, as described in docs/configuration.md. Keys that are not listed here are allowed,
+        The gateway's configuration, as described in docs/reference/configuration.md. Keys that are not listed here are allowed,
         and the gateway checks them when the system is built. `null` removes a key. If `receive.syslog` or
         `receive.loki` has a port below 1024, the service gets CAP_NET_BIND_SERVICE and runs without `PrivateUsers`.
       '';
@@ -281,7 +281,7 @@ in
       restartTriggers = [ (builtins.toJSON restartOnly) ];
       serviceConfig = import ./hardening.nix // {
         # The gateway notifies systemd when it is ready, and pings the watchdog while its store responds
-        # (docs/systemd.md).
+        # (docs/guides/operating.md).
         Type = "notify";
         WatchdogSec = 30;
         ExecStart = "${lib.getExe cfg.package} run -c /etc/bulkhead/gateway.yaml";

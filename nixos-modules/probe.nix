@@ -66,7 +66,7 @@ in
 
     settings = mkOption {
       example = { cpu.hz = 49; };
-      description = "The probe's configuration, as described in docs/probe.md.";
+      description = "The probe's configuration, as described in docs/reference/probe.md.";
       default = { };
       type = types.submodule {
         freeformType = format.type;
@@ -88,7 +88,7 @@ in
             default = true;
             example = false;
             description = ''
-              Whether to unwind stacks with .eh_frame tables (see docs/probe.md about a patent). If false, only frame
+              Whether to unwind stacks with .eh_frame tables (see docs/reference/probe.md about a patent). If false, only frame
               pointers are used.
             '';
           };
@@ -107,7 +107,7 @@ in
             default = [ ];
             example = [ "/var/lib/docker/containers" ];
             description = ''
-              The directories of Docker's or Podman's containers, whose logs are read (docs/containers.md). Podman's is
+              The directories of Docker's or Podman's containers, whose logs are read (docs/reference/log-sources.md). Podman's is
               /var/lib/containers/storage/overlay-containers. NixOS lets both write to the journal by default, so set
               `virtualisation.docker.logDriver = "json-file"`, or Podman's `log_driver` to `k8s-file`.
             '';

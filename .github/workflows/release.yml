@@ -1,4 +1,4 @@
-# docs/releasing.md describes what a tag publishes.
+# docs/internals/publishing.md describes what a tag publishes.
 name: release
 on: { push: { tags: [ "v*" ] } }
 permissions: { contents: read }

@@ -49,7 +49,7 @@ images:
 send: {}
 
 # -- Labels and annotations of pods, namespaces and nodes that both workloads add to their records, in the form of
-# `kubernetes.metadata` (docs/pod-metadata.md). A list in a workload's own `config` replaces this one.
+# `kubernetes.metadata` (docs/reference/kubernetes.md). A list in a workload's own `config` replaces this one.
 # @schema { items: { $ref: "#/definitions/PodMetadata" } }
 metadata: []
 
@@ -101,7 +101,7 @@ gateway:
       # -- The URL of a Prometheus that scrapes the replicas, for `keda`. If empty, KEDA (2.20 or later) reads their
       # `/metrics` directly.
       prometheusUrl: ""
-  # -- The gateway's configuration (docs/configuration.md). The chart adds `node.name`, `storage`, `cluster`,
+  # -- The gateway's configuration (docs/reference/configuration.md). The chart adds `node.name`, `storage`, `cluster`,
   # `http.hosts` and `http.auth`, and opens the ports of the listeners in `receive`.
   # @schema { $ref: "#/definitions/Config" }
   config:
@@ -282,7 +282,7 @@ collector:
   enabled: true
   # -- The configuration of the collector's gateway. The chart adds `node`, `storage`, `probe`, `kubernetes.node` and
   # `http.auth`. Set `logs.pods.parse: auto` to join stack traces and read each line's time and level
-  # (docs/log-records.md).
+  # (docs/reference/log-records.md).
   # @schema { $ref: "#/definitions/Config" }
   config:
     http: { listen: "0.0.0.0:12345" }
@@ -332,10 +332,10 @@ collector:
     # -- Stack samples per second per CPU. 0 disables profiling.
     # @schema { minimum: 0, maximum: 1000 }
     hz: 97
-    # -- Unwind stacks with `.eh_frame` tables (see docs/probe.md about a patent). If false, only frame pointers are
+    # -- Unwind stacks with `.eh_frame` tables (see docs/reference/probe.md about a patent). If false, only frame pointers are
     # used.
     tables: true
-    # -- Resolve function names for Python, Java, JavaScript, PHP and Ruby (docs/profiles.md).
+    # -- Resolve function names for Python, Java, JavaScript, PHP and Ruby (docs/reference/probe.md).
     languages: true
     # -- The size of the unwind table in MiB. It counts towards the probe's memory limit.
     # @schema { minimum: 1, maximum: 1024 }
@@ -348,7 +348,7 @@ collector:
     # @schema { additionalProperties: { $ref: "#/definitions/FileSet" } }
     files: {}
     # -- What to skip of pod logs: `exclude` (a list of patterns), `start_at` (`beginning` or `end`) and `max_age`
-    # (such as `7d`). See docs/log-files.md.
+    # (such as `7d`). See docs/reference/log-sources.md.
     # @schema { $ref: "#/definitions/PodFiles" }
     pods: {}
     # -- Directories of the node into which the links in `/var/log/pods` may point. They are mounted read-only. Nodes

@@ -1,6 +1,6 @@
 """Checks the alerts, the dashboards and the PromQL in docs/ against the list of metrics, the runbook and promtool.
 
-`docs/metrics.md` is the list of metrics. A test of the gateway compares it with a live registry, so every name in it
+`docs/reference/metrics.md` is the list of metrics. A test of the gateway compares it with a live registry, so every name in it
 exists.
 
 Usage: check.py [PROMTOOL]
@@ -24,13 +24,13 @@ NOT_METRICS = {"cluster_name"}
 
 
 def main() -> list[str]:
-    listed = set(re.findall(r"^\| `([a-z0-9_]+)`", (ROOT / "docs/metrics.md").read_text(), re.M))
+    listed = set(re.findall(r"^\| `([a-z0-9_]+)`", (ROOT / "docs/reference/metrics.md").read_text(), re.M))
     problems = []
 
     def verify(where: str, text: str) -> None:
         for name in set(METRIC.findall(text)) - NOT_METRICS:
             if name not in listed and re.sub(r"_(bucket|sum|count)$", "", name) not in listed:
-                problems.append(f"{where}: docs/metrics.md has no metric {name}")
+                problems.append(f"{where}: docs/reference/metrics.md has no metric {name}")
 
     rules = RULES.read_text()
     verify(
@@ -47,8 +47,8 @@ def main() -> list[str]:
     ]
     problems += [f"docs/runbook/{name}.md is missing" for name in alerts if name not in pages]
     problems += [f"docs/runbook/{name}.md has no matching alert" for name in pages - alerts]
-    index = (ROOT / "docs/alerts.md").read_text()
-    problems += [f"docs/alerts.md lacks {name}" for name in alerts if f"(runbook/{name}.md)" not in index]
+    index = (ROOT / "docs/runbook/README.md").read_text()
+    problems += [f"docs/runbook/README.md lacks {name}" for name in alerts if f"(runbook/{name}.md)" not in index]
     for page in (ROOT / "docs/runbook").glob("*.md"):
         problems += [
             f"{page.name} links to the missing page {link}"

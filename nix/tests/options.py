@@ -1,4 +1,4 @@
-"""Generates docs/nixos.md from the descriptions of the modules' options.
+"""Generates docs/reference/nixos.md from the descriptions of the modules' options.
 
 `nix build .#options` generates the same list with NixOS's own tool.
 """
@@ -8,7 +8,7 @@ import textwrap
 
 from evaluator import ROOT
 
-PAGE = ROOT / "docs" / "nixos.md"
+PAGE = ROOT / "docs/reference/nixos.md"
 HEAD = """# NixOS options
 
 `make nodes` generates this page from the modules, and a test checks that it is current. To collect a machine's

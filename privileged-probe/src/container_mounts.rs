@@ -23,7 +23,7 @@ use thiserror::Error;
 pub const MOUNTS: &str = "/run/bulkhead-containers";
 /// Tells the operator how to give the probe access to a directory of containers.
 pub(crate) const REMEDY: &str = "as root, run `probe prepare --user USER --containers DIR` with the probe's user, and \
-    restart the probe; see docs/containers.md";
+    restart the probe; see docs/reference/log-sources.md";
 
 /// A directory of Docker's or Podman's containers.
 #[derive(Clone, Debug)]

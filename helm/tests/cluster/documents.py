@@ -45,4 +45,4 @@ def section(page: str, heading: str) -> str:
 
 
 def storage_procedure() -> str:
-    return section("docs/upgrading.md", "Storage class and size")
+    return section("docs/guides/installing.md", "Storage class and size")

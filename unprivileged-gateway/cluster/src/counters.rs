@@ -1,4 +1,4 @@
-//! The counters of a node. The metrics derived from them are listed in `docs/metrics.md`.
+//! The counters of a node. The metrics derived from them are listed in `docs/reference/metrics.md`.
 
 use std::fmt;
 

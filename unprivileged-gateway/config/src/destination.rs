@@ -173,7 +173,7 @@ pub struct OtlpDestination {
     /// The limits of this backend.
     #[serde(default)]
     pub limits: OtlpLimits,
-    /// Send only the traces that policies select, once all their spans have arrived (docs/tail-sampling.md).
+    /// Send only the traces that policies select, once all their spans have arrived (docs/guides/tail-sampling.md).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tail_sampling: Option<crate::TailSampling>,
     #[serde(flatten)]
@@ -235,10 +235,10 @@ pub struct Common {
     /// other conditions always apply. If not set, a release sends only what `hold_back` selects.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub release_ignores: Vec<String>,
-    /// Rules for the records that the destination gets only from `gateway release`, by name (docs/debug-data.md).
+    /// Rules for the records that the destination gets only from `gateway release`, by name (docs/guides/cost.md).
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub hold_back: BTreeMap<String, HoldBack>,
-    /// Send the first of equal log records, and then only their number (docs/cost.md#repeats).
+    /// Send the first of equal log records, and then only their number (docs/guides/cost.md#repeats).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub repeats: Option<Repeats>,
     /// A destination with `tail_sampling`, as `otlp/NAME`. The log lines of the traces that it keeps are released to

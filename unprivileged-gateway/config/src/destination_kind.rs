@@ -210,7 +210,7 @@ pub struct Destinations {
     /// Destinations that receive metrics through Prometheus remote write, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub remote_write: BTreeMap<String, RemoteWrite>,
-    /// Listeners from which Prometheus scrapes the metrics, by name (docs/offering-metrics.md).
+    /// Listeners from which Prometheus scrapes the metrics, by name (docs/reference/otlp-and-prometheus.md).
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub prometheus: BTreeMap<String, Offer>,
     /// Other gateways that receive records of any signal over QUIC, by name.

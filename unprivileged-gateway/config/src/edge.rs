@@ -91,7 +91,7 @@ struct EdgeForm {
     /// other conditions always apply. If not set, a release sends only what `hold_back` selects.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     release_ignores: Vec<String>,
-    /// Rules for the records that the destination gets only from `gateway release`, by name (docs/debug-data.md).
+    /// Rules for the records that the destination gets only from `gateway release`, by name (docs/guides/cost.md).
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     hold_back: BTreeMap<String, HoldBack>,
     /// The congestion control algorithm. `cubic` slows down when packets are lost. `bbr` measures the available

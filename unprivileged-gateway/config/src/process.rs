@@ -70,10 +70,10 @@ pub struct Stage {
     /// Limit the bytes per second of each namespace, service or tenant.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quota: Option<Quota>,
-    /// Count the log records or spans in a metric, or measure one of their fields (docs/metrics-from-logs.md).
+    /// Count the log records or spans in a metric, or measure one of their fields (docs/guides/derived-metrics.md).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub metric: Option<StageMetric>,
-    /// Replace series with their sums (docs/summing-series.md). Such a stage runs after those of other kinds.
+    /// Replace series with their sums (docs/guides/derived-metrics.md). Such a stage runs after those of other kinds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sum: Option<StageSum>,
 }

@@ -26,7 +26,7 @@ pub(crate) fn put_azuread(conversion: &mut Conversion, destination: SourceSectio
     conversion.put_text(part, "scope", &mut azure, "scope");
     if !azure.has("scope") {
         let what = "Azure Monitor drops samples that are older than 20 minutes, and a backlog can be older than that";
-        conversion.changed(part, what, "set `max_age: 19m`, so that old samples do not delay new ones (docs/aks.md)");
+        conversion.changed(part, what, "set `max_age: 19m`, so that old samples do not delay new ones (docs/guides/azure.md)");
     }
     out.put("azuread", azure);
 }
@@ -114,7 +114,7 @@ fn from_variables(conversion: &mut Conversion, part: SourceSection<'_>) {
     conversion.changed(
         part,
         what,
-        "give the gateway the same variables, or configure the identity explicitly (docs/azure.md)",
+        "give the gateway the same variables, or configure the identity explicitly (docs/guides/azure.md)",
     );
 }
 
@@ -125,12 +125,12 @@ fn certificate(conversion: &mut Conversion, part: SourceSection<'_>) {
         part,
         part.at,
         what,
-        "configure `azuread` with a workload identity or a client secret (docs/azure.md)",
+        "configure `azuread` with a workload identity or a client secret (docs/guides/azure.md)",
     );
 }
 
 fn without_identity(conversion: &mut Conversion, part: SourceSection<'_>) {
     part.body.mark_all_read();
     let what = "it has no supported Azure identity, so requests have no token";
-    conversion.lost(part, part.at, what, "configure `azuread` manually (docs/azure.md)");
+    conversion.lost(part, part.at, what, "configure `azuread` manually (docs/guides/azure.md)");
 }

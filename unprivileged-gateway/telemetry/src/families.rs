@@ -1,6 +1,6 @@
 //! The `bulkhead_` metric families, built from the counters and one snapshot of the WALs.
 //!
-//! A test compares the names with `docs/metrics.md`.
+//! A test compares the names with `docs/reference/metrics.md`.
 
 use crate::exposition::{Family, Labels};
 use crate::{Histogram, QUARANTINE, StatusSnapshot, Telemetry, buckets};

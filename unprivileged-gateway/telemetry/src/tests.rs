@@ -427,7 +427,7 @@ fn a_refusal_a_full_quarantine_and_intended_drops_have_series_of_their_own() {
     assert_eq!(value(&text, "bulkhead_log_parse_failures_total", &labels), 3.0);
 }
 
-/// `docs/metrics.md` has one row per family, with its name, type, labels and help text.
+/// `docs/reference/metrics.md` has one row per family, with its name, type, labels and help text.
 #[test]
 fn docs_metrics_md_lists_exactly_what_is_exported() {
     let (telemetry, snapshot) = populated();
@@ -435,14 +435,14 @@ fn docs_metrics_md_lists_exactly_what_is_exported() {
     let mut families = families::own(&telemetry, &snapshot);
     families.extend(alloy::parity(&telemetry, &snapshot));
     let live: String = families.iter().filter(|family| !family.rows.is_empty()).map(doc_row).collect();
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/metrics.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/metrics.md");
     let manual = std::fs::read_to_string(path).unwrap();
     let written: String =
         manual.lines().filter(|line| line.starts_with("| `")).map(|line| format!("{line}\n")).collect();
     if std::env::var_os("BULKHEAD_REGENERATE").is_some() {
         return std::fs::write(path, manual.replace(&written, &live)).unwrap();
     }
-    assert!(written == live, "docs/metrics.md differs from the registry (BULKHEAD_REGENERATE=1 writes it):\n{live}");
+    assert!(written == live, "docs/reference/metrics.md differs from the registry (BULKHEAD_REGENERATE=1 writes it):\n{live}");
 }
 
 fn doc_row(family: &exposition::Family) -> String {

@@ -3,7 +3,7 @@
 Usage: PYTHONPATH=scripts python3 -B unprivileged-gateway/tests/manual BIN_DIR
 
 BIN_DIR holds gateway, probe and loadgen. BULKHEAD_PROMETHEUS is the path of Debian's Prometheus, which the tutorial
-needs. BULKHEAD_REGENERATE=1 rewrites docs/commands.md. BULKHEAD_MANUAL_SECONDS is how long to wait for a command's
+needs. BULKHEAD_REGENERATE=1 rewrites docs/reference/commands.md. BULKHEAD_MANUAL_SECONDS is how long to wait for a command's
 documented output. page.py describes how a page marks its files and commands, and output.py how output is
 compared.
 """
@@ -46,13 +46,11 @@ def check_commands(bin_dir: Path) -> None:
     if os.environ.get("BULKHEAD_REGENERATE") == "1":
         commands.write(bin_dir)
     elif diff := commands.difference(bin_dir):
-        raise Failed(f"docs/commands.md is out of date; BULKHEAD_REGENERATE=1 rewrites it\n{diff}")
+        raise Failed(f"docs/reference/commands.md is out of date; BULKHEAD_REGENERATE=1 rewrites it\n{diff}")
 
 
 def check_index() -> None:
     def index_of(page: Path) -> Path:
-        if page.parent.name == "runbook":
-            return DOCS / "alerts.md"
         own = page.with_name("README.md")
         return own if own.exists() and own != page else DOCS / "README.md"
 
@@ -75,10 +73,10 @@ def page_tests(bin_dir: Path) -> dict[str, Test]:
     tests: dict[str, Test] = {}
     if prometheus := os.environ.get("BULKHEAD_PROMETHEUS"):
         programs = [bin_dir, Path(prometheus).absolute().parent]
-        tests["tutorial"] = partial(follow, (DOCS / "tutorial.md").read_text(), programs)
+        tests["tutorial"] = partial(follow, (DOCS / "guides/tutorial.md").read_text(), programs)
     else:
         print("SKIP tutorial: BULKHEAD_PROMETHEUS does not name a Prometheus")
-    recipes = sections((DOCS / "recipes.md").read_text())
+    recipes = sections((DOCS / "guides/recipes.md").read_text())
     # A renamed recipe leaves its delivery check without text, which then fails.
     for title in dict.fromkeys([*recipes, *DELIVERY_CHECKS]):
         tests[f"recipe: {title}"] = partial(follow, recipes.get(title, ""), [bin_dir], DELIVERY_CHECKS.get(title))

@@ -101,7 +101,7 @@ def two_tenants(shell: Shell) -> None:
     shell.wait_for("curl -sSf 127.0.0.1:12345/metrics", lambda text: metric_sum(text, *sent) == 2, "two sent records")
 
 
-# The keys are headings of docs/recipes.md.
+# The keys are headings of docs/guides/recipes.md.
 DELIVERY_CHECKS: dict[str, Callable[[Shell], None]] = {
     "One whole machine": one_machine,
     "Pod logs to Loki": pod_logs,

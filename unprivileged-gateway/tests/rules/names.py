@@ -1,6 +1,6 @@
 """Sends one record from each source, and checks the value of each short name in each place that takes a condition.
 
-The table in docs/conditions.md is made from `SOURCES`.
+The table in docs/reference/conditions.md is made from `SOURCES`.
 """
 
 import json
@@ -15,7 +15,7 @@ from testkit.checks import expect, expect_equal, wait_for
 from testkit.net import Json
 from testkit.programs import Gateway
 
-MANUAL = Path(__file__).parents[3] / "docs/conditions.md"
+MANUAL = Path(__file__).parents[3] / "docs/reference/conditions.md"
 TRACE_ID = "4bf92f3577b34da6a3ce929d0e0e4736"
 SPAN_ID = "00f067aa0ba902b7"
 IDS = {"traceId": TRACE_ID, "spanId": SPAN_ID}

@@ -226,7 +226,7 @@ pub(super) fn ebpf(alloy: &mut AlloyConversion<'_>, at: usize) {
             part,
             part.at,
             what,
-            "see docs/profiles.md for the supported languages; other programs can push from their SDK to /ingest on \
+            "see docs/reference/probe.md for the supported languages; other programs can push from their SDK to /ingest on \
              the OTLP port",
         );
     }
@@ -235,7 +235,7 @@ pub(super) fn ebpf(alloy: &mut AlloyConversion<'_>, at: usize) {
             part,
             part.at,
             "off-CPU sampling is not enabled by the conversion",
-            "see docs/profiles.md for how to enable it, or pull mutex and block profiles from programs that serve them",
+            "see docs/reference/probe.md for how to enable it, or pull mutex and block profiles from programs that serve them",
         );
     }
     let irrelevant = [

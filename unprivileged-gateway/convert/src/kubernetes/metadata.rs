@@ -96,7 +96,7 @@ pub(super) fn add(conversion: &mut Conversion, part: SourceSection<'_>, name: &s
     match conversion.pod_metadata.insert(name, from, to) {
         Ok(()) => conversion.kept(part, &format!("kubernetes.metadata ({name})")),
         Err(why) => {
-            let fix = "add it to `kubernetes.metadata` under another name, if possible (docs/pod-metadata.md)";
+            let fix = "add it to `kubernetes.metadata` under another name, if possible (docs/reference/kubernetes.md)";
             conversion.lost(part, part.at, format!("`{name}` is not added: {why}"), fix);
         }
     }

@@ -76,7 +76,7 @@ fn whole_deployments_match_their_golden_files() {
     }
 }
 
-/// Returns the code block of `docs/moving-from-alloy.md` that begins with this fence, and its range.
+/// Returns the code block of `docs/guides/converting.md` that begins with this fence, and its range.
 fn block<'a>(page: &'a str, fence: &str) -> (&'a str, std::ops::Range<usize>) {
     let from = page.find(fence).expect("the guide should have a code block of this kind") + fence.len();
     let to = from + page[from..].find("```").expect("the code block should be closed");
@@ -85,7 +85,7 @@ fn block<'a>(page: &'a str, fence: &str) -> (&'a str, std::ops::Range<usize>) {
 
 #[test]
 fn example_of_the_guide_matches_the_actual_output() {
-    let path = tests_dir().join("../../../docs/moving-from-alloy.md");
+    let path = tests_dir().join("../../../docs/guides/converting.md");
     let page = std::fs::read_to_string(&path).expect("failed to read the guide");
     let done = alloy(block(&page, "```alloy\n").0);
     assert_eq!(done.losses, [""; 0]);

@@ -32,7 +32,7 @@ fn the_manual_lists_every_format_of_text() {
         vec![format!("`{}`", entry.name), entry.writers.to_owned(), format!("`{sample}`"), fields.join(", ")]
     };
     let rows = logs::formats::FormatId::all().map(row);
-    assert_current("log-formats.md", "formats", table(&["`format`", "written by", "example", "fields"], rows));
+    assert_current("reference/log-records.md", "formats", table(&["`format`", "written by", "example", "fields"], rows));
 }
 
 fn table(head: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> Vec<String> {
@@ -49,10 +49,10 @@ fn the_manual_lists_the_short_names_and_the_detectors() {
         let signals = if signals.len() == 4 { "all".to_owned() } else { signals.join(", ") };
         vec![format!("`{}`", short.name), signals, short.description.to_owned()]
     });
-    assert_current("conditions.md", "short names", table(&["name", "signals", "value"], names));
+    assert_current("reference/conditions.md", "short names", table(&["name", "signals", "value"], names));
     let detectors =
         DETECTORS.iter().map(|detector| vec![format!("`{}`", detector.name), detector.description.to_owned()]);
-    assert_current("redaction.md", "detectors", table(&["detector", "what it finds"], detectors));
+    assert_current("guides/redaction.md", "detectors", table(&["detector", "what it finds"], detectors));
 }
 
 #[test]
@@ -61,8 +61,8 @@ fn the_manual_lists_the_functions_of_ottl() {
         let functions = functions::all().filter(|function| function.is_editor() == is_editor);
         let mut signatures: Vec<String> = functions.map(|function| format!("    {}", function.signature())).collect();
         signatures.sort();
-        assert_current("ottl.md", name, [vec![String::new()], signatures, vec![String::new()]].concat());
+        assert_current("reference/conditions.md", name, [vec![String::new()], signatures, vec![String::new()]].concat());
     }
     let rows = UNSUPPORTED.map(|(names, instead)| vec![format!("`{}`", names.join("`, `")), instead.to_owned()]);
-    assert_current("ottl.md", "unsupported", table(&["functions", "instead"], rows));
+    assert_current("reference/conditions.md", "unsupported", table(&["functions", "instead"], rows));
 }

@@ -10,12 +10,11 @@ use serde_json::Value as Json;
 use std::error::Error;
 use std::path::{Path, PathBuf};
 
-const PAGES: [&str; 5] = [
-    "configuration.md",
-    "configuration-sources.md",
-    "configuration-process.md",
-    "configuration-destinations.md",
-    "configuration-cluster.md",
+const PAGES: [&str; 4] = [
+    "reference/configuration.md",
+    "reference/configuration-sources.md",
+    "reference/configuration-process.md",
+    "reference/configuration-destinations.md",
 ];
 
 fn docs() -> PathBuf {
@@ -53,7 +52,7 @@ fn the_tables_of_the_reference_match_the_types() -> Test {
     let mut missing = Vec::new();
     leaves(&schema, &schema, "", &mut missing);
     missing.retain(|path| !listed.contains(path));
-    assert!(missing.is_empty(), "no table of docs/configuration*.md lists {missing:?}");
+    assert!(missing.is_empty(), "no table of docs/reference/configuration*.md lists {missing:?}");
     PAGES.iter().zip(&pages).try_for_each(|(name, text)| assert_current(&docs().join(name), text))
 }
 
@@ -162,7 +161,7 @@ fn rows(schema: &Json, section: &str) -> Result<Vec<(String, String)>, Box<dyn E
     Ok(rows)
 }
 
-/// Describes the type of a value in the terms of "Value types" in `docs/configuration.md`.
+/// Describes the type of a value in the terms of "Value types" in `docs/reference/configuration.md`.
 fn value_type(schema: &Json, node: &Json, plural: bool) -> String {
     let inner = |node: &Json, plural: bool| value_type(schema, resolve(schema, node), plural);
     if node["format"] == "conditions" {
