@@ -76,8 +76,8 @@ in
 
     settings = mkOption {
       description = ''
-        The gateway's configuration, as described in docs/reference/configuration.md. Keys that are not listed here are allowed,
-        and the gateway checks them when the system is built. `null` removes a key. If `receive.syslog` or
+        The gateway's configuration, as described in docs/reference/configuration.md. Keys that are not listed here
+        are allowed, and the gateway checks them when the system is built. `null` removes a key. If `receive.syslog` or
         `receive.loki` has a port below 1024, the service gets CAP_NET_BIND_SERVICE and runs without `PrivateUsers`.
       '';
       default = { };

@@ -88,8 +88,8 @@ in
             default = true;
             example = false;
             description = ''
-              Whether to unwind stacks with .eh_frame tables (see docs/reference/probe.md about a patent). If false, only frame
-              pointers are used.
+              Whether to unwind stacks with .eh_frame tables (see docs/reference/probe.md about a patent). If false,
+              only frame pointers are used.
             '';
           };
           logs.files = mkOption {
@@ -107,9 +107,10 @@ in
             default = [ ];
             example = [ "/var/lib/docker/containers" ];
             description = ''
-              The directories of Docker's or Podman's containers, whose logs are read (docs/reference/log-sources.md). Podman's is
-              /var/lib/containers/storage/overlay-containers. NixOS lets both write to the journal by default, so set
-              `virtualisation.docker.logDriver = "json-file"`, or Podman's `log_driver` to `k8s-file`.
+              The directories of Docker's or Podman's containers, whose logs are read (docs/reference/log-sources.md).
+              Podman's is /var/lib/containers/storage/overlay-containers. NixOS lets both write to the journal
+              by default, so set `virtualisation.docker.logDriver = "json-file"`, or Podman's `log_driver` to
+              `k8s-file`.
             '';
           };
           logs.docker = skipping;

@@ -5,7 +5,8 @@ ROOT=$(cd "$(dirname "$0")/.." && pwd)
 . "$ROOT/scripts/lib.sh"
 cd "$ROOT"
 version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
-[ "${1:-v$version}" = "v$version" ] || fail "the tag is $1, but Cargo.toml has $version: see docs/internals/publishing.md"
+[ "${1:-v$version}" = "v$version" ] ||
+    fail "the tag is $1, but Cargo.toml has $version: see docs/internals/publishing.md"
 for line in "version: $version" "appVersion: \"$version\""; do
     grep -qxF "$line" helm/bulkhead/Chart.yaml || fail "helm/bulkhead/Chart.yaml differs from Cargo.toml: set $line"
 done

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# `make real` runs the scenarios with real servers that docs/reference/backends.md describes. It installs nginx, Prometheus,
-# VictoriaMetrics, VictoriaLogs, Jaeger, rsyslog and the OpenTelemetry Collector under target/tools, and uses Loki,
-# Tempo and Pyroscope if the environment names them. Arguments go to unprivileged-gateway/tests/real: parts of scenario
-# names, `--short`, or a measurement (`work`, `standstill`).
+# `make real` runs the scenarios with real servers that docs/reference/backends.md describes. It installs nginx,
+# Prometheus, VictoriaMetrics, VictoriaLogs, Jaeger, rsyslog and the OpenTelemetry Collector under target/tools, and
+# uses Loki, Tempo and Pyroscope if the environment names them. Arguments go to unprivileged-gateway/tests/real: parts
+# of scenario names, `--short`, or a measurement (`work`, `standstill`).
 set -euo pipefail
 ROOT=$(cd "$(dirname "$0")/.." && pwd)
 . "$ROOT/scripts/lib.sh"

@@ -332,8 +332,8 @@ collector:
     # -- Stack samples per second per CPU. 0 disables profiling.
     # @schema { minimum: 0, maximum: 1000 }
     hz: 97
-    # -- Unwind stacks with `.eh_frame` tables (see docs/reference/probe.md about a patent). If false, only frame pointers are
-    # used.
+    # -- Unwind stacks with `.eh_frame` tables (see docs/reference/probe.md about a patent). If false, only frame
+    # pointers are used.
     tables: true
     # -- Resolve function names for Python, Java, JavaScript, PHP and Ruby (docs/reference/probe.md).
     languages: true

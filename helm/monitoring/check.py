@@ -1,7 +1,7 @@
 """Checks the alerts, the dashboards and the PromQL in docs/ against the list of metrics, the runbook and promtool.
 
-`docs/reference/metrics.md` is the list of metrics. A test of the gateway compares it with a live registry, so every name in it
-exists.
+`docs/reference/metrics.md` is the list of metrics. A test of the gateway compares it with a live registry, so every
+name in it exists.
 
 Usage: check.py [PROMTOOL]
 """

@@ -47,7 +47,7 @@ _probe() {
 
     case "${cmd}" in
         probe)
-            opts="-c -h -V --config --socket --state --log-root --link-root --containers --files --exclude --start-at --max-age --hz --window --no-cpu --no-logs --no-tables --no-languages --rows-mib --off-cpu-ms --peer-uid --peer-group --log-format --help --version run doctor prepare help"
+            opts="-c -h -V --config --socket --state --log-root --link-root --containers --files --exclude --start-at --max-age --hz --window --no-cpu --no-logs --no-tables --no-languages --rows-mib --off-cpu-ms --group --peer-uid --peer-group --log-format --help --version run doctor prepare help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 1 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -113,6 +113,10 @@ _probe() {
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
+                --group)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
                 --peer-uid)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
@@ -133,7 +137,7 @@ _probe() {
             return 0
             ;;
         probe__subcmd__doctor)
-            opts="-c -h --json --config --socket --state --log-root --link-root --containers --files --exclude --start-at --max-age --hz --window --no-cpu --no-logs --no-tables --no-languages --rows-mib --off-cpu-ms --peer-uid --peer-group --log-format --help"
+            opts="-c -h --json --config --socket --state --log-root --link-root --containers --files --exclude --start-at --max-age --hz --window --no-cpu --no-logs --no-tables --no-languages --rows-mib --off-cpu-ms --group --peer-uid --peer-group --log-format --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -196,6 +200,10 @@ _probe() {
                     return 0
                     ;;
                 --off-cpu-ms)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --group)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -327,7 +335,7 @@ _probe() {
             return 0
             ;;
         probe__subcmd__run)
-            opts="-c -h --config --socket --state --log-root --link-root --containers --files --exclude --start-at --max-age --hz --window --no-cpu --no-logs --no-tables --no-languages --rows-mib --off-cpu-ms --peer-uid --peer-group --log-format --help"
+            opts="-c -h --config --socket --state --log-root --link-root --containers --files --exclude --start-at --max-age --hz --window --no-cpu --no-logs --no-tables --no-languages --rows-mib --off-cpu-ms --group --peer-uid --peer-group --log-format --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -390,6 +398,10 @@ _probe() {
                     return 0
                     ;;
                 --off-cpu-ms)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --group)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;

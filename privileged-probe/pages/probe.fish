@@ -1,6 +1,6 @@
 # Print an optspec for argparse to handle cmd's options that are independent of any subcommand.
 function __fish_probe_global_optspecs
-    string join \n c/config= socket= state= log-root= link-root= containers= files= exclude= start-at= max-age= hz= window= no-cpu no-logs no-tables no-languages rows-mib= off-cpu-ms= peer-uid= peer-group= log-format= h/help V/version
+    string join \n c/config= socket= state= log-root= link-root= containers= files= exclude= start-at= max-age= hz= window= no-cpu no-logs no-tables no-languages rows-mib= off-cpu-ms= group= peer-uid= peer-group= log-format= h/help V/version
 end
 
 function __fish_probe_needs_command
@@ -38,6 +38,7 @@ complete -c probe -n "__fish_probe_needs_command" -l hz -d 'Samples per second o
 complete -c probe -n "__fish_probe_needs_command" -l window -d 'Length of one profile, from 1s to 60s [default: 15s]' -r
 complete -c probe -n "__fish_probe_needs_command" -l rows-mib -d 'Size of the unwind table in MiB [default: 32]' -r
 complete -c probe -n "__fish_probe_needs_command" -l off-cpu-ms -d 'Also profile off-CPU time, counting sleeps of at least N milliseconds' -r
+complete -c probe -n "__fish_probe_needs_command" -l group -d 'Name or ID of a group whose files a probe that starts as root may read, such as adm. Can be repeated' -r
 complete -c probe -n "__fish_probe_needs_command" -l peer-uid -d 'ID of the user that may connect to the socket' -r
 complete -c probe -n "__fish_probe_needs_command" -l peer-group -d 'Name or ID of the group whose members may connect to the socket' -r
 complete -c probe -n "__fish_probe_needs_command" -l log-format -d 'Format of the process log on standard error' -r -f -a "auto\t'Text if standard error is a terminal, otherwise JSON'
@@ -67,6 +68,7 @@ complete -c probe -n "__fish_probe_using_subcommand run" -l hz -d 'Samples per s
 complete -c probe -n "__fish_probe_using_subcommand run" -l window -d 'Length of one profile, from 1s to 60s [default: 15s]' -r
 complete -c probe -n "__fish_probe_using_subcommand run" -l rows-mib -d 'Size of the unwind table in MiB [default: 32]' -r
 complete -c probe -n "__fish_probe_using_subcommand run" -l off-cpu-ms -d 'Also profile off-CPU time, counting sleeps of at least N milliseconds' -r
+complete -c probe -n "__fish_probe_using_subcommand run" -l group -d 'Name or ID of a group whose files a probe that starts as root may read, such as adm. Can be repeated' -r
 complete -c probe -n "__fish_probe_using_subcommand run" -l peer-uid -d 'ID of the user that may connect to the socket' -r
 complete -c probe -n "__fish_probe_using_subcommand run" -l peer-group -d 'Name or ID of the group whose members may connect to the socket' -r
 complete -c probe -n "__fish_probe_using_subcommand run" -l log-format -d 'Format of the process log on standard error' -r -f -a "auto\t'Text if standard error is a terminal, otherwise JSON'
@@ -91,6 +93,7 @@ complete -c probe -n "__fish_probe_using_subcommand doctor" -l hz -d 'Samples pe
 complete -c probe -n "__fish_probe_using_subcommand doctor" -l window -d 'Length of one profile, from 1s to 60s [default: 15s]' -r
 complete -c probe -n "__fish_probe_using_subcommand doctor" -l rows-mib -d 'Size of the unwind table in MiB [default: 32]' -r
 complete -c probe -n "__fish_probe_using_subcommand doctor" -l off-cpu-ms -d 'Also profile off-CPU time, counting sleeps of at least N milliseconds' -r
+complete -c probe -n "__fish_probe_using_subcommand doctor" -l group -d 'Name or ID of a group whose files a probe that starts as root may read, such as adm. Can be repeated' -r
 complete -c probe -n "__fish_probe_using_subcommand doctor" -l peer-uid -d 'ID of the user that may connect to the socket' -r
 complete -c probe -n "__fish_probe_using_subcommand doctor" -l peer-group -d 'Name or ID of the group whose members may connect to the socket' -r
 complete -c probe -n "__fish_probe_using_subcommand doctor" -l log-format -d 'Format of the process log on standard error' -r -f -a "auto\t'Text if standard error is a terminal, otherwise JSON'

@@ -50,8 +50,9 @@ pub fn examine(options: &Options) -> Vec<CheckResult> {
         if service_user.is_some() { (&[][..], options.containers()) } else { (options.containers(), &[][..]) };
     let (containers, _mounts) = container_mounts::open(own);
     let prepared: Vec<CheckResult> = prepared.iter().map(|dir| prepared_check(dir, service_user)).collect();
+    let creates_directories = geteuid().is_root() && privilege::holds(Capability::CAP_CHOWN);
     rows.push(user(service_user, &options.groups));
-    rows.extend(access_rights(options));
+    rows.extend(access_rights(options, creates_directories));
     rows.extend(containers.iter().map(containers_check).chain(prepared));
     rows
 }
@@ -81,8 +82,14 @@ fn is_socket(path: &Path) -> bool {
 }
 
 /// Returns the rows that depend on the user and the groups.
-fn access_rights(options: &Options) -> Vec<CheckResult> {
+fn access_rights(options: &Options, creates_directories: bool) -> Vec<CheckResult> {
     const SOCKET: &str = "socket activation by systemd, or a writable directory";
+    let writable_dir = |check, path: &Path, needed| {
+        if creates_directories && !path.exists() {
+            return CheckResult::new(check, true, format!("{} (will be created)", path.display()), needed, "");
+        }
+        writable_dir(check, path, needed)
+    };
     let mut rows = vec![groups()];
     if let Some(logs) = &options.logs {
         rows.extend(log_roots(logs));
@@ -295,7 +302,7 @@ mod tests {
             ..Default::default()
         })
         .expect("load the configuration");
-        let rows = [machine(), capabilities(), access_rights(&options)].concat();
+        let rows = [machine(), capabilities(), access_rights(&options, false)].concat();
         let names: Vec<_> = rows.iter().map(|c| c.check).collect();
         for want in
             ["kernel", "perf_event_paranoid", "capability SYS_PTRACE", "groups", "log folder", "state folder", "socket"]

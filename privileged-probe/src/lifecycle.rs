@@ -92,7 +92,8 @@ fn log(format: LogFormat) {
 
 fn start(options: &Options) -> Result<(), ExitReason> {
     let (containers, _mounts) = container_mounts::open(options.containers());
-    privilege::create_own_directory(&options.state, 0o700);
+    let holds_socket = options.socket.starts_with(&options.state);
+    privilege::create_own_directory(&options.state, if holds_socket { 0o755 } else { 0o700 });
     if let Some(directory) = options.socket.parent() {
         privilege::create_own_directory(directory, 0o755);
     }

@@ -10,8 +10,8 @@ use caps::{CapSet, Capability, CapsHashSet};
 use nix::errno::Errno;
 use nix::sys::prctl;
 use nix::unistd::{Gid, Uid, getegid, geteuid, getgroups, getresuid, setgroups, setresgid, setresuid};
-use std::fs::{DirBuilder, File};
-use std::os::unix::fs::{DirBuilderExt, lchown};
+use std::fs::{DirBuilder, File, Permissions};
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt, lchown};
 use std::path::Path;
 use thiserror::Error;
 
@@ -117,9 +117,18 @@ fn is_member(group: Gid) -> bool {
 /// Creates a missing directory for the user that the probe becomes, if it is still root. A failure is reported later,
 /// by the step that needs the directory.
 pub fn create_own_directory(path: &Path, mode: u32) {
-    if geteuid().is_root() && holds(Capability::CAP_CHOWN) && DirBuilder::new().mode(mode).create(path).is_ok() {
+    if geteuid().is_root() && holds(Capability::CAP_CHOWN) && create_directory(path, mode).is_ok() {
         _ = lchown(path, Some(PROBE_UID), None);
     }
+}
+
+/// Creates a directory and its missing parents, whatever the umask is. Fails if it exists.
+fn create_directory(path: &Path, mode: u32) -> std::io::Result<()> {
+    if let Some(parent) = path.parent().filter(|parent| !parent.exists()) {
+        _ = create_directory(parent, 0o755);
+    }
+    DirBuilder::new().mode(mode).create(path)?;
+    std::fs::set_permissions(path, Permissions::from_mode(mode))
 }
 
 /// Switches from root to `uid`, with only group 0 and `groups`. Capabilities stay permitted but not effective.

@@ -90,7 +90,7 @@ async fn gather(app: &App, query: &Query) -> Result<(Part, Order), ApiError> {
     let others = nodes::ask(app, Scope::of(query, Scope::Cluster)?, Method::GET, PART_PATH, &passed_on);
     let has_operators = view::has_operators(query.text("q"));
     let others = others.map(|Answer { name, body }| {
-        let unreadable = |error| format!("its response cannot be read ({error}); it may run another release");
+        let unreadable = |error| format!("its response cannot be read ({error}); it may run another version");
         let part = body.and_then(|body| serde_json::from_slice(&body).map_err(unreadable));
         let part = part.and_then(|part: Part| {
             let is_understood = !has_operators || part.knows_operators;

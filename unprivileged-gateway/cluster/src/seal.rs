@@ -8,8 +8,8 @@
 //! the nonce. Without a cluster key (on loopback only) a checksum replaces the authentication tag, and the format is
 //! the same.
 //!
-//! Limitation: the holder of the key can act as any member (`docs/internals/threat-model.md`). Two processes restored from one
-//! memory image share a session, and so reuse nonces.
+//! Limitation: the holder of the key can act as any member (`docs/internals/threat-model.md`). Two processes restored
+//! from one memory image share a session, and so reuse nonces.
 
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
 use ring::hmac;

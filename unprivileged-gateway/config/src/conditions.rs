@@ -28,10 +28,20 @@ pub enum Conditions {
 #[schemars(inline)]
 pub enum Condition {
     Regex(#[schemars(with = "FreeText")] String),
-    Comparisons(Comparisons),
+    Comparisons(
+        #[serde(deserialize_with = "from_map")]
+        #[schemars(with = "Comparisons")]
+        Comparisons,
+    ),
     /// The value of one of the [`OPERATORS`].
     #[schemars(skip)]
     Nested(Conditions),
+}
+
+/// Serde also reads a struct from a list, which would turn a list of conditions into bounds.
+fn from_map<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Comparisons, D::Error> {
+    let map = serde_json::Map::deserialize(deserializer)?;
+    serde_json::from_value(map.into()).map_err(serde::de::Error::custom)
 }
 
 impl Default for Conditions {
@@ -179,5 +189,18 @@ impl Bound {
             Bound::Number(number) => number.to_string(),
             Bound::Text(text) => text,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_of_texts_below_an_operator_holds_conditions_and_no_bounds() {
+        let conditions: Conditions = serde_json::from_str(r#"{ "any": [ "a == 1", "b" ], "c": { "gt": 1 } }"#).unwrap();
+        let Conditions::Fields(fields) = conditions else { panic!("{conditions:?}") };
+        assert!(matches!(&fields["any"], Condition::Nested(Conditions::List(items)) if items.len() == 2));
+        assert!(matches!(&fields["c"], Condition::Comparisons(_)));
     }
 }

@@ -69,7 +69,7 @@ pub enum DestinationSettings {
     Otlp(OtlpDestination),
     Pyroscope(Pyroscope),
     RemoteWrite(RemoteWrite),
-    Prometheus(Offer),
+    Prometheus(Box<Offer>),
     Edge(EdgeDestination),
 }
 
@@ -93,7 +93,7 @@ impl<'a> DestinationRef<'a> {
             Self::Otlp(to) => DestinationSettings::Otlp(to.clone()),
             Self::Pyroscope(to) => DestinationSettings::Pyroscope(to.clone()),
             Self::RemoteWrite(to) => DestinationSettings::RemoteWrite(to.clone()),
-            Self::Prometheus(to) => DestinationSettings::Prometheus(to.clone()),
+            Self::Prometheus(to) => DestinationSettings::Prometheus(Box::new(to.clone())),
             Self::Edge(to) => DestinationSettings::Edge(to.clone()),
         }
     }

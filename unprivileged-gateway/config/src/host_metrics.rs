@@ -1,11 +1,26 @@
-//! Settings of `scrape.host` and `scrape.containers`, which read the kernel's files.
+//! Settings of the built-in metrics: `scrape.self`, `scrape.host` and `scrape.containers`.
 
-use crate::ReadInterval;
 use crate::unit::{self, DurationText, PathText};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 use std::time::Duration;
+
+/// The collection interval of built-in metrics.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct ReadInterval {
+    /// How often the metrics are collected, from 100ms to 1d. The first collection happens at startup.
+    #[serde(with = "unit::duration")]
+    #[schemars(with = "DurationText")]
+    pub interval: Duration,
+}
+
+impl Default for ReadInterval {
+    fn default() -> ReadInterval {
+        ReadInterval { interval: Duration::from_secs(15) }
+    }
+}
 
 /// The metrics of the host.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -87,9 +87,7 @@ pub use kubernetes::{AnnotatedPods, Api, Kubernetes, Monitors, is_namespace};
 pub use kubernetes_job::{AttachMetadata, KubernetesJob, Role, RoleSelector};
 pub use label_selector::LabelSelector;
 pub use load::{Loaded, Override, OverrideValue, Request, load, load_with_texts};
-pub use local_sources::{
-    Cpu, LogFiles, Logs, PROBE_SOCKET, Pods, Probe, ProfiledPrograms, Profiles, Pull, ReadInterval, Scrape,
-};
+pub use local_sources::{Cpu, LogFiles, Logs, PROBE_SOCKET, Pods, Probe, ProfiledPrograms, Profiles, Pull, Scrape};
 pub use loki_receiver::{LOKI_PORT, LokiReceiver};
 pub use mask::secret_like;
 pub use model::pod_metadata::MetadataTarget;
@@ -105,7 +103,7 @@ pub use suggest::nearest;
 pub use tail_sampling::TailSampling;
 
 pub use environment::{Environment, FakeEnvironment, SystemEnvironment};
-pub use host_metrics::{ContainerMetrics, HostMetrics};
+pub use host_metrics::{ContainerMetrics, HostMetrics, ReadInterval};
 pub use known_secrets::PARAMETER_LABEL_PREFIX;
 pub use oauth2::OAuth2;
 pub use offer::{OFFER_PATH, Offer, OfferSettings};

@@ -1,5 +1,6 @@
 //! Settings of local sources: the probe, log files, and the host's metrics.
 
+use crate::host_metrics::{ContainerMetrics, HostMetrics, ReadInterval};
 use crate::kubernetes::{AnnotatedPods, Monitors};
 use crate::node_logs::{Docker, Events, Journal, JournalSource};
 use crate::parse::Parse;
@@ -169,10 +170,10 @@ pub struct Scrape {
     pub own: Option<ReadInterval>,
     /// Collect this host's CPU, memory, disk, network and pressure metrics, with node-exporter's names.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub host: Option<crate::HostMetrics>,
+    pub host: Option<HostMetrics>,
     /// Collect the metrics of this host's containers and services from cgroup v2, with cAdvisor's names.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub containers: Option<crate::ContainerMetrics>,
+    pub containers: Option<ContainerMetrics>,
     /// Jobs with a fixed list of targets, by name.
     #[serde(rename = "static", skip_serializing_if = "BTreeMap::is_empty")]
     pub listed: BTreeMap<String, StaticJob>,
@@ -242,22 +243,6 @@ impl Scrape {
         let roles = (!self.kubernetes.is_empty()).then_some("scrape.kubernetes");
         let annotated = self.annotated_pods.as_ref().map(|_| "scrape.annotated_pods");
         roles.into_iter().chain(self.operator_sections().map(|(path, _)| path)).chain(annotated)
-    }
-}
-
-/// The collection interval of built-in metrics.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(default, deny_unknown_fields)]
-pub struct ReadInterval {
-    /// How often the metrics are collected, from 100ms to 1d. The first collection happens at startup.
-    #[serde(with = "unit::duration")]
-    #[schemars(with = "DurationText")]
-    pub interval: Duration,
-}
-
-impl Default for ReadInterval {
-    fn default() -> ReadInterval {
-        ReadInterval { interval: Duration::from_secs(15) }
     }
 }
 

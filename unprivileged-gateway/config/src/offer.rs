@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-/// The path of the page.
+/// The path at which the series are shown.
 pub const OFFER_PATH: &str = "/metrics";
 /// The port that the Collector's exporter usually has.
 const PORT: u16 = 8889;
@@ -27,7 +27,7 @@ const REQUEST_SAMPLES_MAX: u32 = 50_000;
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct OfferSettings {
-    /// The address to listen on. The page has the path `/metrics`.
+    /// The address to listen on. The series are at `/metrics`.
     #[serde(with = "unit::address")]
     #[schemars(with = "AddressText")]
     pub listen: SocketAddr,

@@ -26,7 +26,11 @@ pub(crate) fn put_azuread(conversion: &mut Conversion, destination: SourceSectio
     conversion.put_text(part, "scope", &mut azure, "scope");
     if !azure.has("scope") {
         let what = "Azure Monitor drops samples that are older than 20 minutes, and a backlog can be older than that";
-        conversion.changed(part, what, "set `max_age: 19m`, so that old samples do not delay new ones (docs/guides/azure.md)");
+        conversion.changed(
+            part,
+            what,
+            "set `max_age: 19m`, so that old samples do not delay new ones (docs/guides/azure.md)",
+        );
     }
     out.put("azuread", azure);
 }

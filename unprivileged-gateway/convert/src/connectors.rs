@@ -69,6 +69,8 @@ pub(crate) fn convert(conversion: &mut Conversion, part: SourceSection<'_>, sect
         let fix = "drop unwanted series with a stage of `process` for metrics, and do not scale queries for sampling";
         conversion.changed(part, "it also counts the spans that are filtered out or not sampled", fix);
     }
+    let what = "its series get the label `collector_instance_id`, and end after `expire_after` without a span";
+    conversion.changed(part, what, "add up the gateways in queries");
     conversion.finish(part, &IRRELEVANT);
     conversion.out.put(section, out);
     conversion.out.note(section, part.id);

@@ -326,7 +326,7 @@ impl Conversion {
     }
 
     pub(crate) fn texts(&mut self, part: SourceSection<'_>, name: &str) -> Vec<Text> {
-        let Some(entry) = part.body.take(name) else { return Vec::new() };
+        let Some(entry) = part.body.take(name).filter(|entry| entry.value != Value::Null) else { return Vec::new() };
         let items = match &entry.value {
             Value::List(items) => items.iter().map(|item| as_text(&item.value)).collect::<Option<Vec<_>>>(),
             value => as_text(value).map(|text| vec![text]),

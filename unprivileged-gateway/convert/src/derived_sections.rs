@@ -38,6 +38,7 @@ pub(crate) fn sections(conversion: &mut Conversion) {
     crate::probe_command::name_containers(conversion);
     crate::process::line_metrics::route(conversion);
     crate::otlp::split_by_address(conversion);
+    report_instances(conversion);
     crate::routes::write(conversion);
     crate::log_sources::marks::write(conversion);
     crate::external_labels::resolve(conversion);
@@ -70,7 +71,7 @@ pub(crate) fn sections(conversion: &mut Conversion) {
         conversion.out.at(&["http"]).put("auth", Yaml::word("none"));
         conversion.out.note(
             "http",
-            "as before, any client that reaches the port can use the web UI; set `auth: { bearer_file: PATH }` to \
+            "any client that reaches the port can use the web UI; set `auth: { bearer_file: PATH }` to \
              require a token",
         );
     }
@@ -99,10 +100,25 @@ pub(crate) fn sections(conversion: &mut Conversion) {
     commands(conversion);
 }
 
+/// Reports the label that OTLP metrics get when they become series. Call it before the routes are written.
+fn report_instances(conversion: &mut Conversion) {
+    let routes = &conversion.routes;
+    let of_otlp = routes.flows.iter().filter(|flow| flow.signal == "metrics" && flow.names == ["otlp"]);
+    let reached: BTreeSet<_> = of_otlp.flat_map(|flow| &flow.to).collect();
+    for to in routes.destinations.iter().filter(|to| to.path[0] != "otlp" && reached.contains(&to.at)) {
+        let what = "OTLP senders without `service.instance.id` get the label `instance` from their pod or their host";
+        let fix = "check queries and alerts that compare whole series of such senders";
+        conversion.report.add(ItemStatus::Changed, to.at, &format!("send.{}", to.path.join(".")), what, fix);
+    }
+}
+
 fn report_missing_destination(conversion: &mut Conversion) {
     let has = |sections: &[&str]| sections.iter().any(|section| conversion.out.has(section));
     let is_reported = conversion.report.of(ItemStatus::Lost).any(|item| item.fix.contains("--send-to"));
-    if has(&["receive", "logs", "scrape", "profiles"]) && !has(&["send", "local_view"]) && !is_reported {
+    if !has(&["receive", "logs", "scrape", "profiles"]) {
+        let what = "the result has no source, so a gateway would collect nothing";
+        conversion.report.add(ItemStatus::Changed, Default::default(), "sources", what, "check that this is intended");
+    } else if !has(&["send", "local_view"]) && !is_reported {
         let what = "the result has no destination, so it sends nothing";
         conversion.report.add(ItemStatus::Lost, Default::default(), "send", what, "add a destination below `send`");
     }

@@ -101,5 +101,5 @@ pub(crate) fn put_default_auth(out: &mut Map) {
     }
     out.put("auth", Yaml::word("none"));
     let ports = if out.has("grpc") || out.has("http") { "these ports" } else { "this port" };
-    out.note("auth", format!("as before, any client that reaches {ports} may send"));
+    out.note("auth", format!("as before, any client that reaches {ports} is admitted"));
 }

@@ -42,7 +42,7 @@ pub(crate) fn receiver(
             None => None,
         };
         if listen.is_none() && host != "0.0.0.0" {
-            let what = "it listens on loopback only, which is the default of recent Collectors";
+            let what = format!("`{name}` listens on loopback only, as in Collectors from 0.104 on; older ones did not");
             conversion.changed(part, what, "set `0.0.0.0` as the host if senders are in other containers or machines");
         }
         out.put(name, Yaml::Text(address(listen.unwrap_or_else(|| Text::from(format!("{host}:{port}"))))));

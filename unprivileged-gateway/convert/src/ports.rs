@@ -1,4 +1,4 @@
-//! Reports the ports on which the old program answered health checks and showed its own metrics.
+//! Reports the ports on which the old program served health checks and its own metrics.
 //!
 //! The gateway has both on `http.listen`. A job that scraped the old program on loopback scrapes the gateway instead.
 

@@ -29,7 +29,15 @@ pub(crate) fn name_containers(conversion: &mut Conversion) {
 }
 
 pub(crate) fn write(conversion: &mut Conversion) {
+    let mut seen = BTreeSet::new();
+    conversion.probe_flags.retain(|flag| seen.insert(flag.clone()));
     let flags = conversion.probe_flags.join(" ");
+    let reads_files = ["pods", "files", "docker"].iter().any(|key| conversion.out.map(&["logs", key]).is_some());
+    if reads_files && !flags.contains("--start-at") {
+        let what = "the old read positions are not imported, so the first start sends the existing lines again";
+        let fix = "see \"Avoid sending old lines again\" in docs/guides/converting.md";
+        conversion.report.add(ItemStatus::Changed, Default::default(), "logs", what, fix);
+    }
     if conversion.is_in_chart() {
         if !flags.is_empty() {
             let about = "Set the equivalents of these flags in `collector.probe.files` and `collector.probe.pods`:";
@@ -47,7 +55,8 @@ pub(crate) fn write(conversion: &mut Conversion) {
     if conversion.out.map(&["logs", "files"]).is_some() {
         command += " --group adm";
         let what = "the probe gives up root, so it reads only files that the groups `root` and `adm` may read";
-        let fix = "add a `--group` for each further group; the probe's log names each file that it skips";
+        let fix = "add a `--group` for each further group, and make private directories readable by one; the probe's \
+            log names each file that it skips";
         conversion.report.add(ItemStatus::Changed, Default::default(), "logs.files", what, fix);
     }
     let about = "Start the probe as root. GATEWAY_UID is the ID of the gateway's user.";

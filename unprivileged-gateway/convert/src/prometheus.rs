@@ -55,8 +55,8 @@ fn whole(conversion: &mut Conversion, part: SourceSection<'_>) {
     let is_set = |key| global.body.peek(key).is_some();
     if !is_set("metric_name_validation_scheme") && !is_set("metric_name_escaping_scheme") {
         common.put("names", Yaml::word("utf8"));
-        let why = "names may be UTF-8, as in Prometheus 3; remove `names: utf8` if this was Prometheus 2";
-        conversion.not_needed(global, why);
+        let fix = "remove `names: utf8` if this was Prometheus 2";
+        conversion.changed(global, "names may be UTF-8, as in Prometheus 3", fix);
     }
     if conversion.plain(global, "metric_name_validation_scheme").as_deref() != Some("legacy") {
         external.put("names", Yaml::word("utf8"));
@@ -127,6 +127,8 @@ fn keep_storing(conversion: &mut Conversion, part: SourceSection<'_>, global: So
     let mut out = Map::default();
     access::put_given_url(conversion, part, url, "/api/v1/write", &mut out);
     out.put("names", Yaml::word("utf8"));
+    let native = conversion.flag(global, "scrape_native_histograms").unwrap_or(false);
+    out.put("native_histograms", Yaml::word(native));
     conversion.out.at(&["send", "remote_write"]).put("prometheus", out);
     conversion.routes.add_destination(part.at, "remote_write", "prometheus");
     conversion.kept(part, "send.remote_write.prometheus");
@@ -141,10 +143,11 @@ fn keep_storing(conversion: &mut Conversion, part: SourceSection<'_>, global: So
         }
         remaining.extend(has_values(&entry.value).then_some(entry.name.as_str()));
     }
-    let remaining = if remaining.is_empty() { "nothing".to_owned() } else { format!("`{}`", remaining.join("`, `")) };
+    let remaining =
+        if remaining.is_empty() { "no section".to_owned() } else { format!("`{}`", remaining.join("`, `")) };
     let about = format!(
-        "When the gateway runs, remove `scrape_configs` from the file of Prometheus, which keeps {remaining}. Restart \
-         Prometheus now with this further flag:"
+        "When the gateway runs, remove `scrape_configs` from the file of Prometheus, which then has {remaining}. \
+         Restart Prometheus now with this further flag:"
     );
     conversion.report.command(about, ["--web.enable-remote-write-receiver"]);
     conversion.finish(part, &[]);

@@ -14,6 +14,9 @@ const LISTS: [&str; 4] = ["and_sub_policy", "drop_sub_policy", "composite_sub_po
 /// Policies are nested at most three levels deep, each with a section and a list.
 const DEPTH_MAX: usize = 8;
 
+/// The default of `late_window`.
+const LATE_WINDOW: &str = "15m";
+
 const IN_THE_WAL: &str = "is not needed, because spans wait in the WAL";
 const IRRELEVANT: [(&str, &str); 7] = [
     ("num_traces", IN_THE_WAL),
@@ -43,12 +46,21 @@ pub(crate) fn put(conversion: &mut Conversion, way: &Way<'_>, path: &str, out: &
         let what = format!("only some traces of `{path}` were sampled, so it gets all traces");
         return report_lost(conversion, way, &what);
     }
+    if part.each("policies").chain(part.each("policy")).any(|policy| policy.body.peek("probabilistic").is_some()) {
+        let what = "traces that are kept by chance get the sampling threshold in their trace state, as `ot=th:...`";
+        conversion.changed(part, what, "check whether the backend scales its counts by it");
+    }
     let mut section = Map::default();
     conversion.put_duration(part, "decision_wait", &mut section, "decision_wait");
     let policies = part.each("policies").chain(part.each("policy"));
     let policies: Vec<Yaml> = policies.map(|policy| copy(conversion, policy, 0).into()).collect();
     section.put("policies", Yaml::List(policies));
     out.put(KIND, section);
+    // The chart retains traces for longer.
+    if !conversion.is_in_chart() {
+        conversion.out.at(&["storage", "retain"]).put("traces", Yaml::word(LATE_WINDOW));
+        conversion.out.note("storage", "spans that were not chosen stay on disk, so that a late error can send them");
+    }
     conversion.finish(part, &IRRELEVANT);
     conversion.kept(part, &format!("{path}.{KIND}"));
     if way.has_later_steps {

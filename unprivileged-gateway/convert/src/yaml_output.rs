@@ -49,6 +49,15 @@ impl Yaml {
         if let Yaml::Map(map) = self { Some(map) } else { None }
     }
 
+    pub(crate) fn has_variable(&self) -> bool {
+        match self {
+            Yaml::Word(_) => false,
+            Yaml::Text(text) => text.plain().is_none(),
+            Yaml::List(items) => items.iter().any(Yaml::has_variable),
+            Yaml::Map(map) => map.entries().any(|(_, value)| value.has_variable()),
+        }
+    }
+
     /// Returns a word, or a text without variables.
     pub(crate) fn plain(&self) -> Option<&str> {
         match self {

@@ -356,7 +356,7 @@ pub fn decode(payload: &[u8]) -> Result<(FrameKind, IntakeMetadata, &[u8]), Malf
     let Some((&[kind, version, low, high], rest)) = payload.split_first_chunk() else {
         return Err(malformed("the frame is shorter than four bytes", payload.len()));
     };
-    let kind = FrameKind::from_byte(kind).ok_or(malformed("unknown kind, possibly written by a newer release", 0))?;
+    let kind = FrameKind::from_byte(kind).ok_or(malformed("unknown kind, possibly written by a newer version", 0))?;
     let (fixed, len, rest) = match version {
         VERSION => (FIXED_BYTES, usize::from(u16::from_le_bytes([low, high])), rest),
         VERSION_WIDE => {
@@ -365,7 +365,7 @@ pub fn decode(payload: &[u8]) -> Result<(FrameKind, IntakeMetadata, &[u8]), Malf
                 .ok_or(malformed("the frame ends inside the length of the intake metadata", payload.len()))?;
             (FIXED_BYTES + LENGTH_BYTES, u32::from_le_bytes(*len) as usize, rest)
         }
-        _ => return Err(malformed("unknown version, possibly written by a newer release", 1)),
+        _ => return Err(malformed("unknown version, possibly written by a newer version", 1)),
     };
     let (intake_meta, raw) =
         rest.split_at_checked(len).ok_or(malformed("the intake metadata is longer than the frame", 2))?;

@@ -92,7 +92,8 @@ pub enum Workload {
 const SCHEDULE_DIGITS: usize = 8;
 
 impl Workload {
-    /// Returns its name, given the kind and the name of a pod's controller. The Job of a CronJob is named `NAME-MINUTE`.
+    /// Returns its name, given the kind and the name of a pod's controller. The Job of a CronJob is named
+    /// `NAME-MINUTE`.
     pub fn name_of<'a>(self, kind: &str, name: &'a str) -> Option<&'a str> {
         let is_minute = |text: &str| text.len() == SCHEDULE_DIGITS && text.bytes().all(|byte| byte.is_ascii_digit());
         match (self, kind) {

@@ -176,7 +176,7 @@ impl Reporter {
         let response = sender.send_request(request).await.map_err(failed)?;
         match response.status() {
             StatusCode::SWITCHING_PROTOCOLS => hyper::upgrade::on(response).await.map_err(failed),
-            StatusCode::NO_CONTENT => Err("the gateway runs an older release, or a proxy is in between".to_owned()),
+            StatusCode::NO_CONTENT => Err("the gateway runs an older version, or a proxy is in between".to_owned()),
             status => Err(format!("HTTP {}", status.as_u16())),
         }
     }

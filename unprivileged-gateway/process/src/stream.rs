@@ -68,7 +68,7 @@ pub struct Batch {
 
 impl Batch {
     /// Returns the kind and the body of the frame. Records that no parser has seen are written as lines if they can be,
-    /// so that older releases can read what a configuration of theirs produces.
+    /// so that older versions can read what a configuration of theirs produces.
     pub fn into_frame(self) -> (FrameKind, Vec<u8>) {
         let lines = (!self.is_parsed || self.records == 0).then(|| stored::as_lines(&self.stored)).flatten();
         lines.map_or((FrameKind::LogRecords, self.stored), |lines| (FrameKind::LogChunk, lines))

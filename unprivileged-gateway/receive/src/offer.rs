@@ -15,13 +15,16 @@ use config::{Config, DestinationKind, OFFER_PATH, OfferSettings};
 use flate2::write::GzEncoder;
 use http::header::{ACCEPT, ACCEPT_ENCODING, ALLOW, CONTENT_ENCODING, CONTENT_TYPE};
 use http::{HeaderValue, Method, Request, Response, StatusCode};
-use http_body_util::Full;
-use hyper::body::Incoming;
+use http_body_util::{Either, Full};
+use hyper::body::{Body, Frame, Incoming, SizeHint};
 use metrics::offer::{Format, Limits, PageOptions};
 use model::signal::Signal;
+use parking_lot::Mutex;
 use std::io::{self, Write};
 use std::net::IpAddr;
-use std::sync::{Arc, OnceLock};
+use std::pin::Pin;
+use std::sync::{Arc, OnceLock, Weak};
+use std::task::{Context, Poll};
 use std::time::Duration;
 use store::Store;
 use store::budget::{Budget, BudgetShare, Permit};
@@ -34,6 +37,8 @@ use wal::DestinationId;
 /// A scrape waits this long for delivery to catch up.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
 const CATCH_UP_POLL: Duration = Duration::from_millis(50);
+/// A response is given up if its scraper reads nothing for this long.
+const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// A page is compressed, and its memory is reserved, in parts of this size.
 const PART_BYTES: usize = 64 << 10;
 
@@ -47,7 +52,7 @@ impl Write for Page {
     fn write(&mut self, part: &[u8]) -> io::Result<usize> {
         if !self.memory.try_grow(part.len() as u64) {
             return Err(io::Error::other(
-                "the page does not fit; raise `memory.budget`, or let the scraper accept gzip",
+                "the response does not fit; raise `memory.budget`, or let the scraper accept gzip",
             ));
         }
         self.bytes.write(part)
@@ -58,11 +63,54 @@ impl Write for Page {
     }
 }
 
-impl AsRef<[u8]> for Page {
-    fn as_ref(&self) -> &[u8] {
-        &self.bytes
+/// The rest of a page that is being sent. It is `None` once the scraper has stalled.
+struct Unsent {
+    page: Option<Page>,
+    at: usize,
+}
+
+/// Sends a page, and frees its memory if the scraper stops reading.
+struct PageBody(Arc<Mutex<Unsent>>);
+
+impl PageBody {
+    fn new(page: Page) -> PageBody {
+        let unsent = Arc::new(Mutex::new(Unsent { page: Some(page), at: 0 }));
+        tokio::spawn(free_if_stalled(Arc::downgrade(&unsent)));
+        PageBody(unsent)
     }
 }
+
+async fn free_if_stalled(unsent: Weak<Mutex<Unsent>>) {
+    let mut last = 0;
+    loop {
+        tokio::time::sleep(STALL_TIMEOUT).await;
+        let Some(unsent) = unsent.upgrade() else { return };
+        let mut unsent = unsent.lock();
+        if std::mem::replace(&mut last, unsent.at) == unsent.at {
+            return unsent.page = None;
+        }
+    }
+}
+
+impl Body for PageBody {
+    type Data = Bytes;
+    type Error = io::Error;
+
+    fn poll_frame(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
+        let Unsent { page, at } = &mut *self.0.lock();
+        let Some(page) = page else { return Poll::Ready(Some(Err(io::ErrorKind::TimedOut.into()))) };
+        let part = page.bytes[*at..].chunks(PART_BYTES).next().map(Bytes::copy_from_slice);
+        *at += part.as_ref().map_or(0, Bytes::len);
+        Poll::Ready(part.map(|part| Ok(Frame::data(part))))
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        let Unsent { page, at } = &*self.0.lock();
+        page.as_ref().map(|page| SizeHint::with_exact((page.bytes.len() - at) as u64)).unwrap_or_default()
+    }
+}
+
+type ResponseBody = Either<Full<Bytes>, PageBody>;
 
 #[derive(Clone)]
 struct PageWriter {
@@ -104,8 +152,8 @@ struct Offering {
     has_caught_up: OnceLock<()>,
 }
 
-fn plain(status: StatusCode, text: &str) -> Response<Full<Bytes>> {
-    let mut response = Response::new(Full::from(format!("{text}\n")));
+fn plain(status: StatusCode, text: &str) -> Response<ResponseBody> {
+    let mut response = Response::new(Either::Left(Full::from(format!("{text}\n"))));
     *response.status_mut() = status;
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
     response
@@ -120,7 +168,7 @@ impl Offering {
         self.has_caught_up.get_or_init(|| ());
     }
 
-    async fn show(&self, request: &Request<()>) -> Result<Response<Full<Bytes>>, RequestError> {
+    async fn show(&self, request: &Request<()>) -> Result<Response<ResponseBody>, RequestError> {
         self.authorizer.admit(request.headers())?;
         if request.uri().path() != OFFER_PATH {
             return Ok(plain(StatusCode::NOT_FOUND, "the metrics are at /metrics"));
@@ -130,7 +178,7 @@ impl Offering {
             response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
             return Ok(response);
         }
-        let unready = |why: &dyn ToString| RequestError::Unready(why.to_string().into());
+        let unready = |why: &dyn ToString| RequestError::Unready(why.to_string());
         let caught_up = tokio::time::timeout(CATCH_UP_TIMEOUT, self.catch_up()).await;
         caught_up.map_err(|_| unready(&"the stored metrics are still being read"))?;
         let header = |name| request.headers().get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
@@ -143,7 +191,7 @@ impl Offering {
             writer.page(format, is_compressed)
         };
         let page = tokio::task::spawn_blocking(write).await.map_err(|error| unready(&error))?;
-        let mut response = Response::new(Full::new(Bytes::from_owner(page.map_err(|error| unready(&error))?)));
+        let mut response = Response::new(Either::Right(PageBody::new(page.map_err(|error| unready(&error))?)));
         response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(format.content_type()));
         response.headers_mut().extend(is_compressed.then(|| (CONTENT_ENCODING, HeaderValue::from_static("gzip"))));
         Ok(response)
@@ -151,15 +199,17 @@ impl Offering {
 }
 
 impl Handler for Offering {
-    type Body = Full<Bytes>;
+    type Body = ResponseBody;
 
     fn source(_: &str) -> Source {
         Source::Scrapers
     }
 
-    async fn respond(&self, _: Source, _: IpAddr, request: Request<Incoming>) -> Response<Full<Bytes>> {
+    async fn respond(&self, _: Source, _: IpAddr, request: Request<Incoming>) -> Response<ResponseBody> {
         let request = request.map(drop);
-        self.show(&request).await.unwrap_or_else(|error| error.text_response(self.authorizer.scheme()))
+        self.show(&request)
+            .await
+            .unwrap_or_else(|error| error.text_response(self.authorizer.scheme()).map(Either::Left))
     }
 }
 

@@ -47,6 +47,13 @@ struct Member {
     missed_ms: u64,
 }
 
+impl Member {
+    /// Returns the time up to which it may have received spans that were not considered.
+    fn missed_spans_ms(&self) -> u64 {
+        if self.has_stopped { self.missed_ms.min(self.heard_ms + LAST_SPANS_MS) } else { self.missed_ms }
+    }
+}
+
 impl Roll {
     /// Continues after a restart, through which the others have probably kept running.
     pub(crate) fn resume(&mut self, now_ms: u64) {
@@ -163,14 +170,14 @@ impl Roll {
     /// Returns the time up to which traces were decided without each member that has been absent.
     pub fn missed_by_name(&self) -> BTreeMap<String, u64> {
         let missed = self.members.iter().filter(|(_, member)| member.missed_ms > 0);
-        missed.map(|(name, member)| (name.clone(), member.missed_ms)).collect()
+        missed.map(|(name, member)| (name.clone(), member.missed_spans_ms())).collect()
     }
 
     /// Takes over the note of a member that stops. An unknown member does not take part until it responds.
     pub(crate) fn inherit(&mut self, name: &str, missed_ms: u64, now_ms: u64) {
         let unknown = Member {
             since_ms: now_ms,
-            heard_ms: missed_ms,
+            heard_ms: missed_ms.saturating_sub(LAST_SPANS_MS),
             absent_from_ms: missed_ms,
             has_stopped: true,
             is_absent: true,
@@ -188,10 +195,7 @@ impl Roll {
     /// Yields what has been decided without each of the members other than `except`.
     pub(crate) fn missed(&self, except: &str) -> impl Iterator<Item = Missed> {
         let others = self.members.iter().filter(move |(name, member)| *name != except && member.missed_ms > 0);
-        others.map(|(_, member)| {
-            let last_spans_ms = if member.has_stopped { member.heard_ms + LAST_SPANS_MS } else { u64::MAX };
-            Missed { received_ms: member.missed_ms.min(last_spans_ms), held_ms: member.absent_from_ms }
-        })
+        others.map(|(_, member)| Missed { received_ms: member.missed_spans_ms(), held_ms: member.absent_from_ms })
     }
 
     /// Whether they differ in more than the times that move on in every round.

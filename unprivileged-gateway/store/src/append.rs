@@ -4,7 +4,6 @@
 //! both. Frames with an [`IncomingFrame::origin`] are deduplicated. Limitation: after many failed writes the oldest
 //! receipts are discarded and then count as synced, so a receipt must be awaited within seconds.
 
-use crate::derived::ONLY_MEASURED;
 use crate::intake::{IncomingFrame, Intake, RETRY_AFTER, Refusal, RefusalClass, RefusalReason, unavailable};
 use crate::process::refusal_by_rules;
 use crate::{SignalLog, Store, frame_codec, is_sharded};
@@ -22,6 +21,10 @@ pub(super) const PENDING_BYTES_MAX: usize = 24 << 20;
 pub const PUSH_REFUSED_FROM: f64 = 0.85;
 /// The fill level at which scrapes are skipped. Their series are small, and are needed most when space is short.
 pub const SCRAPE_SKIPPED_FROM: f64 = 0.95;
+/// The start of the peer of a frame of sums. The rest names their target, which has its own queue at a destination.
+pub(crate) const SUM_PEER: &str = "sum/";
+/// The rule under which records are counted as dropped if a stage `metric` is their only use.
+const ONLY_MEASURED: &str = "only_measured";
 
 /// An appended frame whose sync can be awaited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,6 +69,11 @@ pub enum SubmitResult {
     Rewind { to: u64 },
 }
 
+/// Whether a frame holds sums. Their inputs have passed the stages, so they do not.
+fn is_sum(incoming: &IncomingFrame) -> bool {
+    incoming.source == Source::Process && incoming.intake_meta.peer.starts_with(SUM_PEER)
+}
+
 impl Store {
     /// Copies a frame into the next group commit without waiting. `after` is the source's previous frame. If that one
     /// was refused, this one is refused too (reason `order`), which preserves order.
@@ -89,7 +97,7 @@ impl Store {
         };
         signal_log.map_or(Ok(()), |signal_log| self.check_capacity(signal_log, incoming.source))?;
         let stages = self.0.stages.load();
-        let processed = if crate::derived::is_sum(incoming) { Default::default() } else { stages.apply(incoming)? };
+        let processed = if is_sum(incoming) { Default::default() } else { stages.apply(incoming)? };
         if let Some(refusal) = refusal_by_rules(&processed.tally, incoming.source, incoming.items, &self.0.telemetry) {
             return Err(refusal);
         }

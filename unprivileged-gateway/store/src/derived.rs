@@ -6,6 +6,7 @@
 //! Limitations: a request whose sync fails is counted again when its sender repeats it. A crash loses what has not been
 //! written yet. After an orderly stop the sums continue from a file, and the other metrics begin at zero.
 
+use crate::append::SUM_PEER;
 use crate::intake::IncomingFrame;
 use crate::{AppendResult, Store};
 use config::Config;
@@ -24,10 +25,6 @@ use wal::{Directory, Disk, Durability};
 
 /// The file in `storage.path` with the sums of a gateway that has stopped.
 const SUMS_FILE: &str = "summed.bin";
-/// The start of the peer of a frame of sums. The rest names their target, which has its own queue at a destination.
-const SUM_PEER: &str = "sum/";
-/// The rule under which records are counted as dropped if a stage `metric` is their only use.
-pub(crate) const ONLY_MEASURED: &str = "only_measured";
 /// The rules under which samples are counted that no sum has got.
 const SUM_MEMORY: &str = "sum_memory";
 const SUM_TIMEOUT: &str = "sum_peer_timeout";
@@ -102,11 +99,6 @@ impl Derived {
     pub(crate) fn measures(&self, signal: Signal) -> bool {
         self.measured.lock().signals.contains(&signal)
     }
-}
-
-/// Whether a frame holds sums. Their inputs have passed the stages, so they do not.
-pub(crate) fn is_sum(incoming: &IncomingFrame) -> bool {
-    incoming.source == Source::Process && incoming.intake_meta.peer.starts_with(SUM_PEER)
 }
 
 pub fn frame_of(Export { tenant, request, points }: Export, source: Source) -> IncomingFrame {

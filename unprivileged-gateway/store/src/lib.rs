@@ -3,7 +3,8 @@
 //! Invariant: [`Store::append_and_sync`] succeeds only after the [`commit`] thread has synced the frame. Before that,
 //! the frame passes [`enrich`] and [`process`], and [`budget`] bounds its memory. A [`Ledger`] counts its outcome for
 //! each destination, [`QuarantineLog`] keeps rejected records, and [`reader`] supports the delivery loops.
-//! [`spans`] and [`derived`] make metrics of the accepted records, and [`release`] sends records that a `where` has held back.
+//! [`spans`] and [`derived`] make metrics of the accepted records, and [`release`] sends records that a `where` has
+//! held back.
 //!
 //! Logs and traces have `storage.shards` WALs, the other signals one. Non-OTLP data goes to the first shard (ADR 23).
 //!

@@ -4,7 +4,7 @@
 //! counter that went back to a saved value would look like a reset.
 
 use crate::Store;
-use config::Config;
+use config::{Config, RemoteWrite};
 use metrics::offer::Table;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -14,7 +14,13 @@ use wal::Durability;
 pub type SharedTable = Arc<Mutex<Table>>;
 
 #[derive(Default)]
-pub(crate) struct Offers(Mutex<BTreeMap<String, SharedTable>>);
+pub(crate) struct Offers(Mutex<BTreeMap<String, Offered>>);
+
+struct Offered {
+    table: SharedTable,
+    /// The settings with which the table is being filled. There are none until they have taken effect.
+    writer: Option<RemoteWrite>,
+}
 
 fn file_name(destination: &str) -> String {
     format!("offered-{destination}.bin")
@@ -26,21 +32,34 @@ impl Store {
         let load = || {
             let disk = self.directory().volume().disk("");
             let saved = disk.read_file(&file_name(name)).ok()?;
-            disk.remove(&file_name(name)).ok()?;
             Table::decode(&saved)
         };
         let mut tables = self.0.offers.0.lock();
-        tables.entry(name.to_owned()).or_insert_with(|| Arc::new(load().unwrap_or_default().into())).clone()
+        let new = || Offered { table: Arc::new(load().unwrap_or_default().into()), writer: None };
+        tables.entry(name.to_owned()).or_insert_with(new).table.clone()
     }
 
+    /// A start that fails never gets here, and so keeps the files.
     pub(crate) fn configure_offers(&self, config: &Config) {
-        self.0.offers.0.lock().retain(|name, _| config.send.prometheus.contains_key(name));
+        self.0.offers.0.lock().retain(|name, offered| {
+            let Some(offer) = config.send.prometheus.get(name) else { return false };
+            // The address does not affect the series.
+            let writer = RemoteWrite { url: String::new(), ..offer.writer.clone() };
+            match offered.writer.replace(writer) {
+                // There is usually no file.
+                None => _ = self.directory().volume().disk("").remove(&file_name(name)),
+                // The old series would stay beside those with the new labels.
+                old if old != offered.writer => *offered.table.lock() = Table::default(),
+                Some(_) => {}
+            }
+            true
+        });
     }
 
     /// Writes the tables to the disk for the next start. Call it after the destinations have stopped. It blocks.
     pub fn save_offers(&self) {
         let disk = self.directory().volume().disk("");
-        for (name, table) in self.0.offers.0.lock().iter() {
+        for (name, Offered { table, .. }) in self.0.offers.0.lock().iter() {
             if let Err(error) = disk.replace_file(&file_name(name), &table.lock().encode(), Durability::Synced) {
                 tracing::warn!(%error, name, "failed to save the offered series; each returns with its next sample");
             }

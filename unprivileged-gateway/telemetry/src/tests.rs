@@ -442,7 +442,10 @@ fn docs_metrics_md_lists_exactly_what_is_exported() {
     if std::env::var_os("BULKHEAD_REGENERATE").is_some() {
         return std::fs::write(path, manual.replace(&written, &live)).unwrap();
     }
-    assert!(written == live, "docs/reference/metrics.md differs from the registry (BULKHEAD_REGENERATE=1 writes it):\n{live}");
+    assert!(
+        written == live,
+        "docs/reference/metrics.md differs from the registry (BULKHEAD_REGENERATE=1 writes it):\n{live}"
+    );
 }
 
 fn doc_row(family: &exposition::Family) -> String {

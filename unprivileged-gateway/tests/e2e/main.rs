@@ -30,6 +30,7 @@ mod loki_input;
 mod membership_churn;
 mod metric_curves;
 mod node_logs;
+mod offered_metrics;
 mod one_view;
 mod operations;
 mod orphans;

@@ -95,7 +95,7 @@ async fn the_cause_is_found_in_the_traces_of_both_members_now_and_for_an_earlier
     let _guard = shared().await;
     let cluster = Cluster::start();
     cluster.send_traces();
-    let expected = ["front fails because orders does"];
+    let expected = ["front fails because orders fails"];
     for at in &cluster.setups {
         let causes = eventually("a cause is stated", TIMEOUT, || {
             let services = get(at, "services?scope=cluster");

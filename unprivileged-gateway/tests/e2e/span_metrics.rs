@@ -73,7 +73,7 @@ async fn the_halves_of_calls_are_paired_across_members() {
         Setup { name: format!("n{n}"), send: first.send.clone(), extra, ..Setup::default() }
     };
     let both = [SPAN_METRICS, SERVICE_GRAPH].concat();
-    // The last member pairs nothing, like one of an earlier release, so it must own no traces.
+    // The last member pairs nothing, like one of an earlier version, so it must own no traces.
     let setups = [
         member(0, seed, &both),
         member(1, free_address(), &both),

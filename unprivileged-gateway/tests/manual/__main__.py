@@ -3,9 +3,9 @@
 Usage: PYTHONPATH=scripts python3 -B unprivileged-gateway/tests/manual BIN_DIR
 
 BIN_DIR holds gateway, probe and loadgen. BULKHEAD_PROMETHEUS is the path of Debian's Prometheus, which the tutorial
-needs. BULKHEAD_REGENERATE=1 rewrites docs/reference/commands.md. BULKHEAD_MANUAL_SECONDS is how long to wait for a command's
-documented output. page.py describes how a page marks its files and commands, and output.py how output is
-compared.
+needs. BULKHEAD_REGENERATE=1 rewrites docs/reference/commands.md. BULKHEAD_MANUAL_SECONDS is how long to wait for a
+command's documented output. page.py describes how a page marks its files and commands, and output.py how
+output is compared.
 """
 
 import os

@@ -220,13 +220,17 @@ def converted_processors_give_the_records_of_the_collector(trial: Trial) -> None
     }
 
     def decoded(side: str, signal: str) -> list[str]:
-        return sorted(str(record.decoded())[:2_000] for record in backend.records(f"/{side}/v1/{signal}"))
+        records = (str(record.decoded())[:2_000] for record in backend.records(f"/{side}/v1/{signal}"))
+        # The report says that the gateway adds the threshold.
+        return sorted(record.replace("3: [b'ot=th:c'], ", "") for record in records)
 
     for signal, body in requests.items():
         ours.export(signal, body)
         theirs.export(signal, body)
         wait_for(f"the Collector's {signal}", lambda: decoded("theirs", signal))
-        wait_equal(f"the {signal} that differ", lambda: {*decoded("ours", signal)} ^ {*decoded("theirs", signal)}, set())
+        wait_equal(
+            f"the {signal} that differ", lambda: {*decoded("ours", signal)} ^ {*decoded("theirs", signal)}, set()
+        )
         trial.figures.append(f"{len(decoded('ours', signal))} records of {signal} are equal in every field")
 
 
@@ -252,7 +256,11 @@ def printed_command_of_the_probe_reads_files_with_their_real_owners(trial: Trial
     trial.keep(Process(program, move.directory, *flags, "--state", state, "--socket", socket_path)).start()
     gateway.config["probe"] = {"socket": socket_path}
     trial.keep(gateway).start().wait_ready()
-    expected = [["accepted after 1", None, "system"], ["refused after 3", None, "system"], ["started", None, "containers"]]
+    expected = [
+        ["accepted after 1", None, "system"],
+        ["refused after 3", None, "system"],
+        ["started", None, "containers"],
+    ]
     wait_equal("the lines", lambda: lines(backend, "/loki/api/v1/push", "job"), expected)
     wait_for("the saved positions", lambda: any(state.iterdir()))
 

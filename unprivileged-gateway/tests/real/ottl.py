@@ -1,7 +1,7 @@
 """Compares the stages `transform` and `drop` with the Collector's processors `transform` and `filter`.
 
-Both programs get the same statements and the same records, and must send equal records. docs/reference/conditions.md lists the
-deliberate differences.
+Both programs get the same statements and the same records, and must send equal records. docs/reference/conditions.md
+lists the deliberate differences.
 """
 
 import json
@@ -23,7 +23,8 @@ SIGNALS = {"logs": "log", "traces": "trace", "metrics": "metric"}
 CASES_PER_RUN = 400
 # No rule selects this resource. It is sent last, so all others have arrived when it has.
 LAST = -1
-# The deliberate differences. Each has an expression for what `difference` reports, and is listed in docs/reference/conditions.md.
+# The deliberate differences. Each has an expression for what `difference` reports, and is listed in
+# docs/reference/conditions.md.
 DELIBERATE = [
     r"^append\(.*: \w+ is \[.*(\{|, \[)",
     r"""^set\(log.attributes\["out"\], \{"a": log.attributes\["rows"\].*, not 'nothing'$""",

@@ -62,7 +62,7 @@ export class Services {
     };
     this.causes = [
       cause('errors', node('billing'), 'billing', 'front and orders fail because billing does'),
-      cause('delay', DATABASE, 'orders', 'front and orders are slower because calls to the database shop are'),
+      cause('delay', DATABASE, 'orders', 'front and orders are slower because calls to the database shop are slower'),
     ].filter(() => !isEmpty);
   }
 

@@ -29,7 +29,7 @@ test('the grammars detect invalid queries', () => {
 
 test('every query in the docs parses', async () => {
   const seen = { logql: 0, traceql: 0 };
-  for (const name of (await readdir(docs)).filter((name) => name.endsWith('.md'))) {
+  for (const name of (await readdir(docs, { recursive: true })).filter((name) => name.endsWith('.md'))) {
     const text = await readFile(path.join(docs, name), 'utf8');
     for (const [, language, block] of text.matchAll(/^```(logql|traceql)\n(.*?)^```$/gms)) {
       for (const query of block.split('\n').filter((line) => line.trim())) {

@@ -43,7 +43,7 @@ test('the list names the causes, and says since when and by how much a service i
     assert.equal(await row.locator('[data-title="p95 over time"] i.wait').count(), 4);
     assert.match(
       await page.locator(id('cause')).first().innerText(),
-      /^front and orders fail because billing does, since/,
+      /^front and orders fail because billing fails, since/,
     );
     await page.getByText('Why are some cores missing?').click();
     await page.getByText('OTEL_EXPERIMENTAL_RESOURCE_DETECTORS=process').waitFor();

@@ -64,7 +64,7 @@ class Searcher:
         found = self.get("services?scope=cluster")
         self.check_nodes(found["nodes"])
         causes = [cause["text"] for cause in found["causes"]]
-        expect("checkout and orders fail because billing does" in causes, f"the causes are {causes}")
+        expect("checkout and orders fail because billing fails" in causes, f"the causes are {causes}")
 
 
 def can_sample(release: Release) -> bool:

@@ -253,7 +253,8 @@ impl Rule {
             }
             (_, Signal::Metrics) => "Metrics that are held back stay in the web UI, but cannot be released.",
             (Action::Merge, _) => {
-                "With `ignore_digits`, lines that differ in numbers, such as a status, count as equal. Searches find all lines."
+                "With `ignore_digits`, lines that differ in numbers, such as a status, count as equal. \
+                 Searches find all lines."
             }
             _ => "The records stay on the disk for `storage.retain`, and `gateway release` sends them.",
         }

@@ -163,7 +163,8 @@ mod tests {
             ("with", Node::List(vec!["a\n\u{1b}".into(), "10%".into()])),
         ]);
         let yaml = Node::List(vec![rule.clone()]).below(&["process"]).yaml();
-        let expected = "process:\n  - name: 'no'\n    line: 'it''s \"a\" \\d ${HOME} # x: y'\n    with: [ \"a\\n\\U0000001b\", '10%' ]\n";
+        let expected = "process:\n  - name: 'no'\n    line: 'it''s \"a\" \\d ${HOME} # x: y'\n    \
+            with: [ \"a\\n\\U0000001b\", '10%' ]\n";
         assert_eq!(yaml, expected);
         assert!(rule.nix(0).contains(r#"  line = "it's \"a\" \\d \${HOME} # x: y";"#), "{}", rule.nix(0));
         assert!(rule.nix(0).contains("\"with\" = ["));

@@ -33,6 +33,11 @@ impl<'a> Checker<'a> {
         self.tainted.iter().any(below)
     }
 
+    /// Returns whether a value below this path is a placeholder for an invalid one.
+    pub(super) fn has_tainted_part(&self, path: &str) -> bool {
+        self.tainted.iter().any(|part| part.strip_prefix(path).is_some_and(|rest| rest.starts_with('.')))
+    }
+
     fn push(&mut self, finding: Finding) {
         if !self.findings.is_full(finding.severity) && !self.is_tainted(&finding.path) {
             let place = self.tree.nearest(&finding.path).map(|(place, _)| place);

@@ -245,8 +245,7 @@ fn credentials(checker: &mut Checker<'_>, path: &str, auth: &Auth) {
             checker.error(&format!("{path}.tenant_tokens"), message.to_owned(), "use `bearer_file` or `basic`");
         }
         Auth::TenantTokens(_) if path.starts_with("send.") => {
-            let message =
-                format!("`{path}` cannot have `tenant_tokens`, because the page has the series of all tenants");
+            let message = format!("`{path}` cannot have `tenant_tokens`, because it shows the series of all tenants");
             checker.error(&format!("{path}.tenant_tokens"), message, "use one destination with a `where` for each");
         }
         Auth::Unset | Auth::Open | Auth::Mtls | Auth::TenantTokens(_) => {}

@@ -98,7 +98,10 @@ fn has_valid_host_and_port(authority: &http::uri::Authority) -> bool {
 fn kubernetes_job(checker: &mut Checker<'_>, path: &str, job: &KubernetesJob) {
     namespaces(checker, path, &job.namespaces);
     for (at, message, help) in job.role.selector_errors(&job.selectors) {
-        checker.error(&format!("{path}.selectors.{at}"), format!("`{path}.selectors.{at}`: {message}"), &help);
+        let selector = format!("{path}.selectors.{at}");
+        if !checker.has_tainted_part(&selector) {
+            checker.error(&selector, format!("`{selector}`: {message}"), &help);
+        }
     }
     let role = job.role;
     let attach = job.attach_metadata;

@@ -1,7 +1,7 @@
 //! Converts the integrations of Grafana Agent that produce metrics.
 //!
-//! Those for the host, its containers and the Agent itself are built in. Another one becomes its standalone exporter if that has a
-//! flag for each of its settings. Otherwise it stays in the Agent, which sends its series to the gateway.
+//! Those for the host, its containers and the Agent itself are built in. Another one becomes its standalone exporter if
+//! that has a flag for each of its settings. Otherwise it stays in the Agent, which sends its series to the gateway.
 
 use crate::conversion::{Conversion, SourceSection, as_text, slug};
 use crate::exporters::built_in::{self, CONTAINERS, HOST, OWN, Section};

@@ -226,8 +226,8 @@ pub(super) fn ebpf(alloy: &mut AlloyConversion<'_>, at: usize) {
             part,
             part.at,
             what,
-            "see docs/reference/probe.md for the supported languages; other programs can push from their SDK to /ingest on \
-             the OTLP port",
+            "see docs/reference/probe.md for the supported languages; other programs can push from their SDK to \
+             /ingest on the OTLP port",
         );
     }
     if conversion.text(part, "off_cpu_threshold").is_some_and(|share| !matches!(share.plain(), Some("0"))) {
@@ -235,7 +235,8 @@ pub(super) fn ebpf(alloy: &mut AlloyConversion<'_>, at: usize) {
             part,
             part.at,
             "off-CPU sampling is not enabled by the conversion",
-            "see docs/reference/probe.md for how to enable it, or pull mutex and block profiles from programs that serve them",
+            "see docs/reference/probe.md for how to enable it, or pull mutex and block profiles from programs \
+             that serve them",
         );
     }
     let irrelevant = [

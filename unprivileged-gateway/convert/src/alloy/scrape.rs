@@ -191,7 +191,8 @@ fn discovered(
     listed(alloy, at, kind, &stem, out);
 }
 
-/// Converts the exporter of the metrics of Alloy, the host or its containers, which becomes a section instead of a target.
+/// Converts the exporter of the metrics of Alloy, the host or its containers, which becomes a section instead of a
+/// target.
 fn own(alloy: &mut AlloyConversion<'_>, at: usize, feed: &Feed<'_>, common: &Map, section: built_in::Section) {
     alloy.built_in_jobs.push((at, ["scrape", section.name].map(str::to_owned).to_vec()));
     let rules = built_in::target_rules(&mut alloy.conversion, &feed.rules, section);

@@ -66,7 +66,8 @@ const OF_THE_POD: [&str; 8] = [
 ];
 
 /// The pod settings that many charts have at the top level, but Alloy's chart does not.
-const MISPLACED: [&str; 5] = ["nodeSelector", "tolerations", "affinity", "resources", "podAnnotations"];
+const MISPLACED: [&str; 7] =
+    ["nodeSelector", "tolerations", "affinity", "resources", "podAnnotations", "volumes", "volumeMounts"];
 
 /// Returns a conversion whose result is for our chart.
 pub(crate) fn start() -> Conversion {
@@ -104,6 +105,10 @@ pub(crate) fn convert(conversion: &mut Conversion, start: Position, values: Body
         verify(&config, "collector.config", &mut conversion.report);
         let mut out = Map::default();
         out.put("config", own_config(config, "logs", "pods", &["profiles", "cpu"]));
+        if was_daemon_set {
+            // Our collector tolerates every taint by default, and Alloy's DaemonSet none.
+            out.put("tolerations", Yaml::List(Vec::new()));
+        }
         old.complete(conversion, "collector", was_daemon_set, out);
     }
     if let Some(unused) = ["gateway", "collector"].into_iter().find(|name| !conversion.out.has(name)) {
@@ -161,6 +166,9 @@ fn own_config(mut config: Map, section: &str, key: &str, more: &[&str]) -> Map {
         if !has {
             config.at(&[section]).put(key, Yaml::word("null"));
         }
+    }
+    if config.map(&["scrape", "self"]).is_none() {
+        config.at(&["scrape"]).put("self", Yaml::word("null"));
     }
     if !config.has("local_view") {
         config.put("local_view", Yaml::word("null"));

@@ -77,9 +77,10 @@ pub(super) fn divide(
     }
     let other = (!moved.is_empty()).then_some(other);
     let own = (has_sources || other.is_none()).then_some(own);
-    let workloads = match was_daemon_set {
-        true => Workloads { collector: own, gateway: other },
-        false => Workloads { gateway: own, collector: other },
+    let workloads = if was_daemon_set {
+        Workloads { collector: own, gateway: other }
+    } else {
+        Workloads { gateway: own, collector: other }
     };
     workloads.report_unsupported(conversion, whole);
     workloads

@@ -84,7 +84,11 @@ impl PodRules {
         out.put_list("source_labels", sources);
         if is_filter && !inputs.is_empty() {
             let what = "its rule sees empty values for a pod that the gateway has not received from the API server";
-            conversion.changed(part, what, "give the gateway the permissions of docs/reference/kubernetes.md before it starts");
+            conversion.changed(
+                part,
+                what,
+                "give the gateway the permissions of docs/reference/kubernetes.md before it starts",
+            );
         }
         self.inputs.append(&mut inputs);
         self.targets.extend((!is_filter).then(|| rule.target.clone()));

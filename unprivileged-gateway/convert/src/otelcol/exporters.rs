@@ -69,6 +69,10 @@ pub(super) fn exporter(
             part.body.mark_all_read();
             conversion.out.at(&["local_view"]);
             conversion.kept(part, "local_view");
+            if local != "nop" {
+                let what = "recent records of all sources are shown in the web UI, and are not printed";
+                conversion.changed(part, what, "print them with `gateway logs --follow` and `gateway traces`");
+            }
             return true;
         }
         _ => return false,
@@ -93,6 +97,9 @@ fn offer(conversion: &mut Conversion, part: SourceSection<'_>, root: SourceSecti
     conversion.put_duration(part, "metric_expiration", &mut out, "expire_after");
     conversion.put_flag(part, "send_timestamps", &mut out, "timestamps");
     conversion.put_labels(part, "const_labels", &mut out, "external_labels");
+    let constants: Vec<Yaml> =
+        out.map(&["external_labels"]).into_iter().flat_map(Map::entries).map(|(label, _)| omit(label)).collect();
+    out.put_if_set("write_relabel", (!constants.is_empty()).then_some(Yaml::List(constants)));
     let promotion = part.below("resource_to_telemetry_conversion");
     if promotion.and_then(|promotion| conversion.flag(promotion, "enabled")) == Some(true) {
         out.put_list("resource_attributes", [Text::from("*")]);
@@ -101,7 +108,7 @@ fn offer(conversion: &mut Conversion, part: SourceSection<'_>, root: SourceSecti
         let mut rule = Map::default();
         rule.put("regex", Yaml::text("otel_scope_.*"));
         rule.put("action", Yaml::word("labeldrop"));
-        out.put("write_relabel", Yaml::List(vec![rule.into()]));
+        out.extend("write_relabel", vec![rule.into()]);
     }
     let strategy = conversion.plain(part, "translation_strategy");
     let has_suffixes = conversion.flag(part, "add_metric_suffixes") != Some(false);
@@ -112,6 +119,13 @@ fn offer(conversion: &mut Conversion, part: SourceSection<'_>, root: SourceSecti
     let irrelevant = [("enable_open_metrics", "is always enabled"), ("sending_queue", "is not needed")];
     conversion.finish(part, &irrelevant);
     out
+}
+
+/// Returns the rule that removes a constant label from `target_info`, which the Collector did not give it.
+fn omit(label: &str) -> Yaml {
+    let mut rule = crate::relabel::replace(Some("__name__"), label, Some(Yaml::text("")));
+    rule.put("regex", Yaml::text("target_info"));
+    rule.into()
 }
 
 /// Reports the default labels that the exporter `loki` omitted.

@@ -242,7 +242,7 @@ impl<'a> Service<'a> {
         let signals = self.signals(conversion, one, |all| &all.exporters);
         let Some(signals) = signals else { return };
         let is_series = |path: &Path| path.end_at == part.at && SERIES_RECEIVERS.contains(&kind(&path.receiver));
-        let mut out = otlp_destination(&signals, self.paths.iter().any(is_series));
+        let mut out = otlp_destination(&signals, signals.contains(&"metrics") && self.paths.iter().any(is_series));
         if !LOCAL.contains(&kind(name)) {
             self.put_sampling(conversion, name, &mut out);
         }

@@ -520,7 +520,11 @@ impl Pipeline {
             };
             let here = SourceSection { at: old.at, ..part };
             if !put(conversion, here, &self.stem, "logs", &narrowed(scope, chosen), &action) {
-                old.lost(conversion, part, "it has too many conditions on one label");
+                old.lost(
+                    conversion,
+                    part,
+                    "its lines cannot be selected, because that needs two conditions on one label",
+                );
             }
         }
     }

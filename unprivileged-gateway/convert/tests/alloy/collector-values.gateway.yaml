@@ -22,7 +22,10 @@ collector:
         # pyroscope.write.default
         default:
           url: "http://pyroscope.monitoring.svc:4040"
+    scrape:
+      self: null
     local_view: null
+  tolerations: []
 
 # the chart's other workload; convert the values of your other Alloy release to configure it
 gateway:

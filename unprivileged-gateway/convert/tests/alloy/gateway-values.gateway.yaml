@@ -18,7 +18,7 @@ gateway:
       otlp:
         grpc: "0.0.0.0:4317"
         http: "0.0.0.0:4318"
-        # as before, any client that reaches these ports may send
+        # as before, any client that reaches these ports is admitted
         auth: none
     scrape:
       # prometheus.operator.servicemonitors.default
@@ -64,6 +64,7 @@ gateway:
           labels:
             job: prometheus.scrape.native_histograms
             app: histograms
+      self: null
     profiles:
       # pyroscope.scrape.default
       pull:

@@ -1,6 +1,6 @@
 # Converted from gateway.alloy
 
-# as before, any client that reaches the port can use the web UI; set `auth: { bearer_file: PATH }` to require a token
+# any client that reaches the port can use the web UI; set `auth: { bearer_file: PATH }` to require a token
 http:
   auth: none
 
@@ -12,7 +12,7 @@ receive:
   otlp:
     grpc: "0.0.0.0:4317"
     http: "0.0.0.0:4318"
-    # as before, any client that reaches these ports may send
+    # as before, any client that reaches these ports is admitted
     auth: none
 
 scrape:

@@ -1,6 +1,6 @@
 # Converted from kubernetes.alloy
 
-# as before, any client that reaches the port can use the web UI; set `auth: { bearer_file: PATH }` to require a token
+# any client that reaches the port can use the web UI; set `auth: { bearer_file: PATH }` to require a token
 http:
   auth: none
 
@@ -27,7 +27,7 @@ receive:
   # otelcol.receiver.otlp.default
   otlp:
     grpc: "0.0.0.0:4317"
-    # as before, any client that reaches these ports may send
+    # as before, any client that reaches these ports is admitted
     auth: none
 
 logs:

@@ -1,6 +1,6 @@
 # Converted from site.alloy
 
-# as before, any client that reaches the port can use the web UI; set `auth: { bearer_file: PATH }` to require a token
+# any client that reaches the port can use the web UI; set `auth: { bearer_file: PATH }` to require a token
 http:
   auth: none
 
@@ -14,7 +14,7 @@ receive:
     # loki.source.syslog.network
     network:
       udp: "0.0.0.0:1514"
-      # as before, any client that reaches this port may send
+      # as before, any client that reaches this port is admitted
       auth: none
       labels:
         job: switches
@@ -45,7 +45,7 @@ receive:
   # loki.source.api.machines
   loki:
     listen: "0.0.0.0:3500"
-    # as before, any client that reaches this port may send
+    # as before, any client that reaches this port is admitted
     auth: none
     tenant_header: X-Scope-OrgID
 
@@ -99,10 +99,10 @@ process:
     parse:
       source: stream
       regex: "(?s)(?P<copied>.+)"
-      time: off
-      level: off
-      trace_id: off
-      span_id: off
+      time: "off"
+      level: "off"
+      trace_id: "off"
+      span_id: "off"
       labels:
         logstream: copied
   # loki.process.network
@@ -112,10 +112,10 @@ process:
       bulkhead_source: "syslog/network|syslog/network-2"
     parse:
       format: logfmt
-      time: off
-      level: off
-      trace_id: off
-      span_id: off
+      time: "off"
+      level: "off"
+      trace_id: "off"
+      span_id: "off"
       labels:
         action: action
   # loki.process.logins

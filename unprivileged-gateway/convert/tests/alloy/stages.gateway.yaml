@@ -1,6 +1,6 @@
 # Converted from stages.alloy
 
-# as before, any client that reaches the port can use the web UI; set `auth: { bearer_file: PATH }` to require a token
+# any client that reaches the port can use the web UI; set `auth: { bearer_file: PATH }` to require a token
 http:
   auth: none
 
@@ -14,7 +14,7 @@ receive:
   # otelcol.receiver.otlp.default
   otlp:
     grpc: "0.0.0.0:4317"
-    # as before, any client that reaches these ports may send
+    # as before, any client that reaches these ports is admitted
     auth: none
 
 logs:
@@ -141,10 +141,10 @@ process:
     signal: logs
     parse:
       format: json
-      time: off
-      level: off
-      trace_id: off
-      span_id: off
+      time: "off"
+      level: "off"
+      trace_id: "off"
+      span_id: "off"
   # loki.process.pods
   - name: pods-8
     signal: logs

@@ -2,25 +2,35 @@
 
 use super::meaning::{OTLP, check, collector};
 
+/// Replaces `ID` with a client ID, which must be a GUID.
+fn with_id(text: &str) -> String {
+    text.replace("ID", "00000000-0000-0000-0000-00000000000c")
+}
+
 #[test]
 fn azuread_of_prometheus_is_carried_over() {
     let prometheus = |keys: &str| format!("remote_write: [ {{ url: 'https://w/write', azuread: {{ {keys} }} }} ]");
     check(&prometheus("managed_identity: { client_id: '' }"), &["azuread: managed_identity: {}"], &[]);
     check(
-        &prometheus(
-            "scope: 'api://a/.default', workload_identity: { client_id: c, tenant_id: t, token_file_path: /f }",
-        ),
-        &["azuread: workload_identity: client_id: c tenant_id: t token_file_path: /f scope: api://a/.default"],
+        &prometheus(&with_id(
+            "scope: 'api://a/.default', workload_identity: { client_id: ID, tenant_id: t, token_file_path: /f }",
+        )),
+        &[&with_id(
+            "azuread: workload_identity: client_id: ID tenant_id: t token_file_path: /f scope: api://a/.default",
+        )],
         &[],
     );
     let result = check(
-        &prometheus("cloud: AzureChina, oauth: { client_id: c, tenant_id: t, client_secret: hunter2 }"),
-        &["oauth: client_id: c tenant_id: t client_secret_file: /etc/bulkhead/secrets/", "cloud: AzureChina"],
+        &prometheus(&with_id("cloud: AzureChina, oauth: { client_id: ID, tenant_id: t, client_secret: hunter2 }")),
+        &[
+            &with_id("oauth: client_id: ID tenant_id: t client_secret_file: /etc/bulkhead/secrets/"),
+            "cloud: AzureChina",
+        ],
         &[],
     );
     assert!(!result.contains("hunter2"), "{result}");
     check(&prometheus("sdk: { tenant_id: t }"), &["azuread: {}"], &[]);
-    check(&prometheus("managed_identity: { client_id: c, new: 1 }"), &[], &["`azuread.managed_identity.new`"]);
+    check(&prometheus("managed_identity: { client_id: '', new: 1 }"), &[], &["`azuread.managed_identity.new`"]);
     for (keys, loss) in
         [("certificate: { client_id: c }", "certificate"), ("cloud: AzurePublic", "no supported Azure identity")]
     {
@@ -46,16 +56,21 @@ fn the_extension_of_the_collector_keeps_its_scope() {
     let url = "https://otlp.example.org/base";
     check(&with(url, "managed_identity: "), &["managed_identity: {} scope: https://otlp.example.org/.default"], &[]);
     check(
-        &with(url, "scopes: [ s ], workload_identity: { client_id: c, tenant_id: t, federated_token_file: /f }"),
-        &["workload_identity: client_id: c tenant_id: t token_file_path: /f scope: s"],
+        &with(
+            url,
+            &with_id(
+                "scopes: [ s/.default ], workload_identity: { client_id: ID, tenant_id: t, federated_token_file: /f }",
+            ),
+        ),
+        &[&with_id("workload_identity: client_id: ID tenant_id: t token_file_path: /f scope: s/.default")],
         &[],
     );
     check(
-        &with(url, "service_principal: { client_id: c, tenant_id: t, client_secret: '${env:S}' }"),
-        &["oauth: client_id: c tenant_id: t client_secret: ${S}"],
+        &with(url, &with_id("service_principal: { client_id: ID, tenant_id: t, client_secret: '${env:S}' }")),
+        &[&with_id("oauth: client_id: ID tenant_id: t client_secret: ${S}")],
         &[],
     );
-    check(&with(url, "use_default: true, scopes: [ a, b ]"), &["azuread: scope: a"], &["only the first"]);
+    check(&with(url, "use_default: true, scopes: [ a/.default, b ]"), &["azuread: scope: a"], &["only the first"]);
     check(&with("${env:URL}", "use_default: true"), &["azuread: {}"], &["set `azuread.scope`"]);
     check(&with(url, "service_principal: { client_certificate_path: /c }"), &[], &["certificate"]);
 }

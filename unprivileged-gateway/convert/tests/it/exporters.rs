@@ -20,8 +20,8 @@ fn exclusions_of_the_host_exporter_become_stages() {
         netclass { ignored_devices = \"veth\" }";
     let rules = [
         "host: interval: 1m",
-        "where: job: host drop: name: node_load.*",
-        "where: job: host drop: name: node_filesystem_.* fstype: (tmpfs|nfs)",
+        "where: job: integrations/unix drop: name: node_load.*",
+        "where: job: integrations/unix drop: name: node_filesystem_.* fstype: (tmpfs|nfs)",
     ];
     check(&scraped("unix", settings), &rules, &[]);
     let result = check(&scraped("unix", "set_collectors = [\"cpu\"]"), &["node_memory_.*"], &[]);
@@ -32,9 +32,7 @@ fn exclusions_of_the_host_exporter_become_stages() {
 fn node_exporter_runs_beside_for_what_the_host_metrics_lack() {
     for (settings, flags) in [
         ("enable_collectors = [\"systemd\"]\ndisable_collectors = [\"cpu\"]", "--collector.systemd --no-collector.cpu"),
-        ("set_collectors = [\"hwmon\"]", "--collector.disable-defaults --collector.hwmon"),
-        ("textfile { directory = \"/t\" }", "--collector.textfile.directory=/t"),
-        ("procfs_path = \"/host/proc\"", "--path.procfs=/host/proc"),
+        ("set_collectors = [\"zfs\"]", "--collector.disable-defaults --collector.zfs"),
     ] {
         let text = scraped("unix", settings);
         let job = ["targets: [ 127.0.0.1:9100 ]", "job: integrations/unix instance: ${HOSTNAME}"];
@@ -69,9 +67,9 @@ fn the_agents_host_metrics_keep_their_labels_and_rules() {
         metric_relabel_configs: [ { regex: cpu, action: labeldrop } ]";
     let text = agent(&format!("labels: {{ site: a }}, node_exporter: {{ enabled: true, {rules} }}"));
     let wanted = [
-        "where: job: host relabel: - source_labels: [ instance ] target_label: agent_hostname",
+        "where: job: integrations/node_exporter relabel: - source_labels: [ instance ] target_label: agent_hostname",
         "- source_labels: [ instance ] target_label: instance replacement: $1:12345",
-        "- target_label: job replacement: integrations/node_exporter - target_label: site replacement: a \
+        "- target_label: site replacement: a \
          - source_labels: [ agent_hostname ] target_label: node - regex: cpu",
     ];
     check(&text, &wanted, &[]);
@@ -85,16 +83,19 @@ fn the_agents_integrations_run_beside_as_exporters() {
     let job = ["targets: [ 127.0.0.1:9102 ] interval: 9s", "job: integrations/statsd_exporter instance: a"];
     check(&text, &job, &["scrapes `statsd_exporter`"]);
     assert_in(&report(&text), &["--statsd.listen-udp=:8125"]);
-    let host = agent("node_exporter: { enabled: true, textfile_directory: /t }");
+    let host = agent("node_exporter: { enabled: true, enable_collectors: [ zfs ] }");
     check(&host, &["job: integrations/node_exporter instance: ${HOSTNAME}:12345"], &["scrapes `node_exporter`"]);
 }
 
 #[test]
 fn other_integrations_stay_in_the_agent_and_write_to_the_gateway() {
-    let text = agent("vsphere_configs: [ { password: hunter2 } ], cadvisor: { enabled: true, perf_events_config: /p }");
-    let losses = ["`vsphere_configs` is not built in", "`cadvisor` is not built in"];
+    let text = agent("vsphere_configs: [ { password: hunter2 } ], redis_exporter: { enabled: true, unheard_of: 1 }");
+    let losses = ["`vsphere_configs` is not built in", "`redis_exporter` is not built in"];
     check(&text, &["receive: remote_write: {}", "http://m"], &losses);
     let report = report(&text);
-    assert_in(&report, &["only the integrations `vsphere_configs`, `cadvisor`", "http://127.0.0.1:9201/api/v1/write"]);
+    assert_in(
+        &report,
+        &["only the integrations `vsphere_configs`, `redis_exporter`", "http://127.0.0.1:9201/api/v1/write"],
+    );
     assert!(!report.contains("hunter2"), "{report}");
 }

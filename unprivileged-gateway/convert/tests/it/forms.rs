@@ -212,7 +212,7 @@ fn the_collectors_own_defaults_are_kept_or_reported() {
     let text = "receivers: { otlp: { protocols: { grpc: } } }\nexporters: { loki: { endpoint: 'http://l/push' } }\n\
         service: { pipelines: { logs: { receivers: [otlp], exporters: [loki] } } }\n";
     check(text, &["grpc: 127.0.0.1:4317", "line: alloy_json"], &[]);
-    assert_in(&detected(text).report, &["it listens on loopback only"]);
+    assert_in(&detected(text).report, &["`grpc` listens on loopback only"]);
 }
 
 #[test]
@@ -266,6 +266,5 @@ fn a_daemon_set_that_only_reads_events_becomes_the_gateway() {
     let values = |text: &str| below("alloy/configMap/content: |", text);
     let only = values(&format!("{events}{}", super::meaning::LOKI));
     check(&only, &["gateway: ", "events:", "collector: enabled: false"], &[]);
-    assert_in(&detected(&only).report, &["the DaemonSet only read events"]);
-    check(&values(&format!("{events}{ALLOY}")), &["gateway: enabled: false"], &["does not accept `logs.events`"]);
+    assert_in(&detected(&only).report, &["the events are read by the gateway"]);
 }

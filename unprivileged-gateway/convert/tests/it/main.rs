@@ -59,7 +59,7 @@ fn whole_deployments_match_their_golden_files() {
         (SourceFormat::Promtail, "others/promtail.yml", 0),
         (SourceFormat::Promtail, "others/parsing.yml", 0),
         (SourceFormat::Otelcol, "others/filelog.yml", 0),
-        (SourceFormat::Otelcol, "others/otelcol.yml", 1),
+        (SourceFormat::Otelcol, "others/otelcol.yml", 0),
         (SourceFormat::Alloy, "alloy/kubernetes.alloy", 0),
         (SourceFormat::Alloy, "others/agent.yml", 0),
         (SourceFormat::Alloy, "alloy/site.alloy", 0),

@@ -99,7 +99,7 @@ fn renames_priorities_and_dollars_of_the_collector_mean_the_same() {
         &["`grep`"],
     );
     let scrape = "prometheus: { config: { scrape_configs: [ { static_configs: [ { targets: [a] } ], relabel_configs: \
-        [ { replacement: '$$1$${2}' } ] } ] } }";
+        [ { target_label: b, replacement: '$$1$${2}' } ] } ] } }";
     check(&collector(scrape, "", OUT, ""), &["replacement: $1${2}"], &[]);
 }
 
@@ -164,7 +164,7 @@ fn rules_and_labels_of_alloy_apply_to_the_same_series() {
         discovery.relabel \"h\" {\ntargets = prometheus.exporter.unix.h.targets\nrule { target_label = \"job\" }\n}\n";
     check(
         &scrape("discovery.relabel.h.output", host),
-        &["where: job: host relabel: - target_label: job"],
+        &["where: job: integrations/unix relabel: - target_label: job"],
         &["`netstat` is not supported"],
     );
 }

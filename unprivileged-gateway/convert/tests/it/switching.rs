@@ -12,7 +12,8 @@ const EVENTS: &str = "loki.source.kubernetes_events \"e\" { forward_to = [loki.w
 
 fn job(labels: &str, stages: &str) -> String {
     format!(
-        "scrape_configs: [ {{ job_name: a, static_configs: [ labels: {{ {labels} }} ], pipeline_stages: [{stages}] }} ]\n"
+        "scrape_configs: [ {{ job_name: a, static_configs: [ labels: {{ {labels} }} ], \
+         pipeline_stages: [{stages}] }} ]\n"
     )
 }
 
@@ -80,7 +81,7 @@ fn a_missing_destination_is_the_first_loss_and_one_flag_adds_it() {
     let done = sent_to("http://u:hunter2@p:9090", prometheus);
     assert_eq!(done.losses, [""; 0]);
     assert_in(&done.yaml, &["http://p:9090/api/v1/write", "localhost:9090"]);
-    assert_in(&done.report, &["which keeps `global`, `rule_files`.", "--web.enable-remote-write-receiver"]);
+    assert_in(&done.report, &["which then has `global`, `rule_files`.", "--web.enable-remote-write-receiver"]);
     assert!(!done.yaml.contains("external_labels") && !format!("{done:?}").contains("hunter2"), "{done:?}");
 }
 
@@ -97,8 +98,8 @@ fn added_labels_and_moved_ports_are_reported() {
 
 #[test]
 fn the_exporter_for_scraping_becomes_a_destination() {
-    let exporter = "prometheus: { endpoint: ':8889', namespace: shop, metric_expiration: 10m, add_metric_suffixes: true, \
-        resource_to_telemetry_conversion: { enabled: true } }";
+    let exporter = "prometheus: { endpoint: ':8889', namespace: shop, metric_expiration: 10m, \
+        add_metric_suffixes: true, resource_to_telemetry_conversion: { enabled: true } }";
     let text = collector(OTLP, "deltatocumulative: {}", exporter, "").replace("logs:", "metrics:");
     check(&text, &["listen: 0.0.0.0:8889 auth: none prefix: shop expire_after: 10m resource_attributes: [ * ]"], &[]);
     check(&text.replace("suffixes: true", "suffixes: false"), &[], &["always get underscores"]);
@@ -129,7 +130,8 @@ fn tail_sampling_moves_to_the_destinations_behind_it() {
     let bypass = "pipelines: { traces/all: { receivers: [otlp], exporters: [otlp_http] },";
     assert!(!check(&text.replace("pipelines: {", bypass), &[], &["it gets all traces"]).contains("policies"));
     check(&text.replace("threshold_ms", "soon"), &[], &["the gateway refuses the result"]);
-    let alloy = "otelcol.receiver.otlp \"j\" {\nhttp { }\noutput { traces = [otelcol.processor.tail_sampling.t.input] }\n}\n\
+    let alloy = "otelcol.receiver.otlp \"j\" {\nhttp { }\n\
+        output { traces = [otelcol.processor.tail_sampling.t.input] }\n}\n\
         otelcol.processor.tail_sampling \"t\" {\npolicy {\nname = \"a\"\ntype = \"and\"\nand {\n\
         and_sub_policy {\nname = \"b\"\ntype = \"always_sample\"\n}\n}\n}\n\
         output { traces = [otelcol.exporter.otlp.o.input] }\n}\n\
@@ -141,14 +143,25 @@ fn tail_sampling_moves_to_the_destinations_behind_it() {
 fn counts_of_records_become_stages() {
     let text = format!(
         "receivers: {{ {OTLP} }}\nexporters: {{ {OUT} }}\n\
-         connectors: {{ count: {{ logs: {{ errors: {{ conditions: [ 'severity_number > 16' ], attributes: [ key: a ] }} }} }} }}\n\
+         connectors: {{ count: {{ logs: {{ errors: {{ conditions: [ 'severity_number > 16' ], \
+         attributes: [ key: a ] }} }} }} }}\n\
          service: {{ pipelines: {{ logs: {{ receivers: [otlp], exporters: [count] }},\n\
          \x20 metrics: {{ receivers: [count], exporters: [otlp_http] }} }} }}\n"
     );
     let stage = "where: any: [ severity_number > 16 ] metric: name: errors dimensions: [ a ] temporality: delta";
     check(&text, &[stage, "where: source: process"], &[]);
-    let metrics = "json: { expressions: { n: n } }, metrics: { a: { type: Counter, source: n, config: { action: add } }, \
+    let metrics = "json: { expressions: { n: n } }, \
+        metrics: { a: { type: Counter, source: n, config: { action: add } }, \
         b: { type: Gauge, source: n, config: { action: set } } }";
     let wanted = ["where: n: .+ metric: name: promtail_custom_a type: sum value: n dimensions: [ app, filename ]"];
     check(&format!("{CLIENT}{}", job("app: shop, __path__: /a", metrics)), &wanted, &["`b` was not converted"]);
+}
+
+#[test]
+fn an_error_in_the_result_is_reported_also_beside_a_variable() {
+    let text = "receivers: { prometheus: { config: { scrape_configs: [ { static_configs: [ targets: [a] ], \
+        relabel_configs: [ replacement: b ] } ] } } }\n\
+        exporters: { otlp: { endpoint: '${env:BACKEND}:4317' } }\n\
+        service: { pipelines: { metrics: { receivers: [prometheus], exporters: [otlp] } } }\n";
+    check(text, &["${BACKEND}"], &["`replace` needs `target_label`"]);
 }

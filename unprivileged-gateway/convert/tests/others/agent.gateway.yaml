@@ -1,6 +1,6 @@
 # Converted from agent.yml
 
-# as before, any client that reaches the port can use the web UI; set `auth: { bearer_file: PATH }` to require a token
+# any client that reaches the port can use the web UI; set `auth: { bearer_file: PATH }` to require a token
 http:
   auth: none
 

@@ -1,6 +1,6 @@
 # Converted from filelog.yml
 
-# as before, any client that reaches the port can use the web UI; set `auth: { bearer_file: PATH }` to require a token
+# any client that reaches the port can use the web UI; set `auth: { bearer_file: PATH }` to require a token
 http:
   auth: none
 
@@ -25,7 +25,7 @@ logs:
         span_id: ctx.span
         line: message
         metadata: all
-        multiline: off
+        multiline: "off"
         unwrap: false
     # receivers.file_log/ledger
     file_log-ledger:
@@ -39,8 +39,8 @@ logs:
           layout: "02/01/2006 15:04:05"
           zone: America/New_York
         level: sev
-        trace_id: off
-        span_id: off
+        trace_id: "off"
+        span_id: "off"
         metadata: all
         multiline:
           first_line: "^\\d{2}/"
@@ -102,10 +102,10 @@ process:
     parse:
       source: pairs
       format: logfmt
-      time: off
-      level: off
-      trace_id: off
-      span_id: off
+      time: "off"
+      level: "off"
+      trace_id: "off"
+      span_id: "off"
       metadata: all
   # receivers.file_log/ledger
   - name: file_log-ledger-2

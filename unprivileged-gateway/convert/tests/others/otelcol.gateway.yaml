@@ -1,6 +1,11 @@
 # Converted from otelcol.yml
 
-# as before, any client that reaches the port can use the web UI; set `auth: { bearer_file: PATH }` to require a token
+# spans that were not chosen stay on disk, so that a late error can send them
+storage:
+  retain:
+    traces: 15m
+
+# any client that reaches the port can use the web UI; set `auth: { bearer_file: PATH }` to require a token
 http:
   auth: none
 
@@ -9,7 +14,7 @@ receive:
   otlp:
     grpc: "0.0.0.0:4317"
     http: "127.0.0.1:4318"
-    # as before, any client that reaches these ports may send
+    # as before, any client that reaches these ports is admitted
     auth: none
 
 scrape:
@@ -30,6 +35,17 @@ process:
 
 send:
   otlp:
+    # exporters.otlp/tempo
+    tempo:
+      signals: [ traces ]
+      tail_sampling:
+        policies:
+          - name: slow
+            type: latency
+            latency:
+              threshold_ms: 500
+      endpoint: ${TEMPO:-tempo:4317}
+      tls: "off"
     # exporters.otlphttp/loki
     loki:
       signals: [ logs ]
@@ -38,11 +54,6 @@ send:
       basic:
         user: demo
         password: ${LOKI_PASSWORD}
-    # processors.tail_sampling
-    sampler:
-      signals: [ traces ]
-      protocol: http
-      endpoint: "http://127.0.0.1:14318"
   remote_write:
     # exporters.prometheusremotewrite
     prometheusremotewrite:

@@ -1,6 +1,6 @@
 # Converted from parsing.yml
 
-# as before, any client that reaches the port can use the web UI; set `auth: { bearer_file: PATH }` to require a token
+# any client that reaches the port can use the web UI; set `auth: { bearer_file: PATH }` to require a token
 http:
   auth: none
 
@@ -23,8 +23,8 @@ logs:
           layouts: [ "2006-01-02 15:04:05,000", "02.01.2006 15:04:05" ]
           zone: Europe/Vienna
         level: level
-        trace_id: off
-        span_id: off
+        trace_id: "off"
+        span_id: "off"
         labels:
           level: level
         metadata:
@@ -34,33 +34,36 @@ logs:
           wait: 2s
           max_lines: 128
         unwrap: false
-    # job containers
-    containers:
-      labels:
-        job: containers
-      parse:
-        format: json
-        time:
-          field: ts
-          layout: unix_ms
-        level: off
-        trace_id: off
-        span_id: off
-        multiline: off
-        unwrap: true
+  # job containers
+  docker:
+    labels:
+      job: containers
+      # selects these records in `process`, whose last stage deletes it
+      bulkhead_source: docker
+    field_labels: {}
+    parse:
+      format: json
+      time:
+        field: ts
+        layout: unix_ms
+      level: "off"
+      trace_id: "off"
+      span_id: "off"
+      multiline: "off"
+      unwrap: true
   # job journal
   journal:
     labels:
       job: systemd-journal
     parse:
       format: logfmt
-      time: off
-      level: off
-      trace_id: off
-      span_id: off
+      time: "off"
+      level: "off"
+      trace_id: "off"
+      span_id: "off"
       labels:
         component: component
-      multiline: off
+      multiline: "off"
       unwrap: false
   # job pods
   pods: {}
@@ -79,38 +82,38 @@ process:
   - name: containers
     signal: logs
     where:
-      job: containers
+      bulkhead_source: docker
     drop:
       request.route: /healthz
   # job containers
   - name: containers-2
     signal: logs
     where:
-      job: containers
+      bulkhead_source: docker
     parse:
       source: audit
       format: logfmt
-      time: off
-      level: off
-      trace_id: off
-      span_id: off
+      time: "off"
+      level: "off"
+      trace_id: "off"
+      span_id: "off"
       metadata:
         actor: user
   # job containers
   - name: containers-3
     signal: logs
     where:
-      job: containers
+      bulkhead_source: docker
       stream: stdout
       line:
         not: keep-json
     parse:
       source: msg
       regex: "(?s)(?P<msg>.+)"
-      time: off
-      level: off
-      trace_id: off
-      span_id: off
+      time: "off"
+      level: "off"
+      trace_id: "off"
+      span_id: "off"
       line: msg
   # job pods
   - name: pods
@@ -140,9 +143,13 @@ process:
         field: when
         layout: "Mon, 02 Jan 2006 15:04:05 -0700"
         zone: UTC
-      level: off
-      trace_id: off
-      span_id: off
+      level: "off"
+      trace_id: "off"
+      span_id: "off"
+  # process
+  - name: source-label
+    signal: logs
+    delete: [ bulkhead_source ]
 
 send:
   loki:

@@ -1,6 +1,6 @@
 # Converted from site.yml
 
-# as before, any client that reaches the port can use the web UI; set `auth: { bearer_file: PATH }` to require a token
+# any client that reaches the port can use the web UI; set `auth: { bearer_file: PATH }` to require a token
 http:
   auth: none
 
@@ -10,14 +10,14 @@ receive:
   # receivers.otlp
   otlp:
     http: "0.0.0.0:4318"
-    # as before, any client that reaches these ports may send
+    # as before, any client that reaches these ports is admitted
     auth: none
     tenant_header: X-Scope-OrgID
   syslog:
     # receivers.syslog
     syslog:
       tcp: "0.0.0.0:1514"
-      # as before, any client that reaches this port may send
+      # as before, any client that reaches this port is admitted
       auth: none
       max_message: 1MiB
       time_zone: Europe/Vienna
@@ -28,7 +28,7 @@ receive:
   # receivers.loki
   loki:
     listen: "127.0.0.1:3500"
-    # as before, any client that reaches this port may send
+    # as before, any client that reaches this port is admitted
     auth: none
     tenant_header: X-Scope-OrgID
 

@@ -94,7 +94,7 @@ impl Sampler {
             feed: Feed::new(settings.id().name(), &rules),
             reporters: store.shards(Signal::Traces).iter().map(|_| Reporter::default()).collect(),
             upstream: BTreeMap::new(),
-            partings: Partings::new(&rules),
+            partings: Partings::restore(files.clone(), &rules),
             saved_roll: roll,
             round_ms: 0,
             tidy_ms: 0,
@@ -177,7 +177,13 @@ impl Sampler {
         self.feed.set_nodes(peers);
         self.feed.forget(|name| self.node.roll().has(name));
         self.upstream.retain(|_, gateway| now_ms < gateway.heard_ms + self.rules.patience_ms);
-        self.partings.expire(now_ms);
+        self.partings.expire(self.waiting_ms(), now_ms);
+    }
+
+    /// Returns the time at which the oldest frame that has not been passed may have arrived.
+    fn waiting_ms(&self) -> u64 {
+        let of_stream = |stream: &Stream| stream.undecided().1.or(stream.has_earlier_frames().then_some(0));
+        self.streams.iter().filter_map(of_stream).min().unwrap_or(u64::MAX)
     }
 
     fn report(&mut self, now_ms: u64) -> usize {
@@ -327,7 +333,7 @@ impl Sampler {
         }
         let unfinished: HashSet<u64> = self.streams.iter().flat_map(|it| it.late.unfinished()).map(key).collect();
         // Frames that another member has passed may still wait here, behind undecided ones.
-        let waiting_ms = self.streams.iter().filter_map(|stream| stream.undecided().1).min().unwrap_or(u64::MAX);
+        let waiting_ms = self.waiting_ms();
         let is_applied = |key: &u64| {
             let learnt_ms = kept.traces.used_ms(*key).unwrap_or(now_ms);
             !unfinished.contains(key) && partings.since(waiting_ms).all(|it| it.has_applied(*key, learnt_ms))

@@ -215,7 +215,9 @@ impl WatchStatus {
                 );
             }
             ListWatchError::Forbidden(why) => {
-                tracing::warn!("{plural} cannot be watched: {why}; docs/reference/kubernetes.md lists the required permissions");
+                tracing::warn!(
+                    "{plural} cannot be watched: {why}; docs/reference/kubernetes.md lists the required permissions"
+                );
             }
             ListWatchError::Invalid(why) | ListWatchError::Failed(why) => {
                 tracing::warn!("{plural} cannot be watched: {why}; retrying")

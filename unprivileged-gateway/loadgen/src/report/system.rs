@@ -45,7 +45,7 @@ impl System {
             "receive": { "otlp": { "grpc": address, "http": "off" } },
             "send": { "loki": { "sink": { "url": format!("http://{loki}/loki/api/v1/push") } } },
         });
-        // The key is omitted by default, because earlier releases do not know it.
+        // The key is omitted by default, because earlier versions do not know it.
         if options.shards > 1 {
             settings["storage"]["shards"] = options.shards.into();
         }

@@ -43,7 +43,7 @@ impl<'a> LabelTable<'a> {
             let rows = named.iter().map(|(attribute, label)| (attribute.as_str(), label.as_str())).collect();
             return LabelTable { rows, is_otlp: false };
         }
-        // Frames of earlier releases list no labels, nor do journal entries that another gateway forwards as OTLP.
+        // Frames of earlier versions list no labels, nor do journal entries that another gateway forwards as OTLP.
         if has_attribute(JOURNAL) {
             LabelTable { rows: JOURNAL_LABELS.to_vec(), is_otlp: false }
         } else {

@@ -10,7 +10,7 @@ use model::{Malformed, wire};
 use std::borrow::Cow;
 use std::io::Write;
 
-/// The byte for [`level::NO_LEVEL`]. Earlier releases read it as 0.
+/// The byte for [`level::NO_LEVEL`]. Earlier versions read it as 0.
 const NO_LEVEL: u8 = 255;
 
 const STDOUT: u8 = 1;
@@ -96,7 +96,7 @@ pub fn check(bytes: &[u8]) -> Result<(), Malformed> {
     let mut rest = bytes;
     while !rest.is_empty() {
         let at = bytes.len() - rest.len();
-        let what = "a record is truncated, or was written by a newer release";
+        let what = "a record is truncated, or was written by a newer version";
         read(&mut rest).ok_or(Malformed { part: "log records", what, at })?;
     }
     Ok(())

@@ -68,7 +68,8 @@ impl Measurements {
         let mut hash = xxh3_64_with_seed(key, seed);
         let mut key = key;
         if self.keys_bytes >= KEYS_BYTES_MAX && !self.numbers.contains_key(&hash) {
-            (hash, key) = (0, &[]);
+            hash = 0;
+            key = &[];
         }
         let number = *self.numbers.entry(hash).or_insert_with(|| {
             self.keys_bytes += key.len() + size_of::<Box<[u8]>>();

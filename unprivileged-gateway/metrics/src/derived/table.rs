@@ -121,8 +121,8 @@ impl Table {
         }
     }
 
-    /// Counts one record or call, and returns whether it went to an overflow series. `describe` is called only for a new
-    /// series, and is told whether that is an overflow series.
+    /// Counts one record or call, and returns whether it went to an overflow series. `describe` is called only for a
+    /// new series, and is told whether that is an overflow series.
     #[inline]
     pub(crate) fn add<const N: usize>(
         &mut self,

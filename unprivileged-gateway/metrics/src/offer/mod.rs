@@ -1,7 +1,7 @@
 //! The last value of each series, for a Prometheus that scrapes the gateway.
 //!
-//! Invariants: a series never goes back to an older sample, and the table never exceeds its [`Limits`]. The caller
-//! supplies the time.
+//! Invariants: a series never goes back to an older sample, and the table exceeds its [`Limits`] only by the
+//! further series of the histograms that it has begun. The caller supplies the time.
 //!
 //! Limitation: the series of a classic histogram are updated one by one, so a page can show parts of two samples if
 //! they arrive in separate requests.
@@ -23,6 +23,8 @@ const BYTES_PER_SERIES_MAX: usize = 2 << 10;
 /// The approximate sizes of the entries, without their texts.
 const MEMBER_BYTES: usize = 128;
 const FAMILY_BYTES: usize = 256;
+/// The ends of the names of the series of a histogram or a summary.
+const SUFFIXES: [&str; 3] = ["_bucket", "_sum", "_count"];
 const HELP_BYTES_MAX: usize = 1 << 10;
 /// OpenMetrics allows this many characters in the labels of an exemplar.
 const EXEMPLAR_CHARS_MAX: usize = 128;
@@ -64,6 +66,22 @@ enum Kind {
     Gauge,
     Histogram,
     Summary,
+}
+
+impl Kind {
+    fn of(kind: Type) -> Kind {
+        match kind {
+            Type::Counter => Kind::Counter,
+            Type::Gauge | Type::Info | Type::StateSet => Kind::Gauge,
+            Type::Histogram => Kind::Histogram,
+            Type::Summary => Kind::Summary,
+            _ => Kind::Unknown,
+        }
+    }
+
+    fn has_parts(self) -> bool {
+        matches!(self, Kind::Histogram | Kind::Summary)
+    }
 }
 
 /// What a series is within its metric. The order is that of a page.
@@ -161,36 +179,42 @@ impl Format {
 }
 
 /// Returns `None` if the bound of a bucket or a quantile is no number.
-fn locate<'a>(series: &Series<'a>, families: &HashMap<&str, series::Family<'a>>) -> Option<(Place<'a>, Role)> {
+fn locate<'a>(
+    series: &Series<'a>,
+    described: &HashMap<&str, series::Family<'a>>,
+    known: &BTreeMap<String, Family>,
+) -> Option<(Place<'a>, Role)> {
     let name = series.name();
     let label = |wanted: &str| series.labels.iter().find(|(name, _)| *name == wanted).map(|(_, value)| *value);
     let bound = |wanted: &str| number::whole(label(wanted)?.as_bytes()).filter(|bound| !bound.is_nan());
-    let family_of = |suffix: &str| families.get(name.strip_suffix(suffix)?);
-    let help = family_of("").map_or("", |family| family.help);
-    if !series.histograms.is_empty() {
-        return Some((Place { name, kind: Kind::Histogram, help }, Role::Native));
-    }
-    let kind = match family_of("").map(|family| family.kind) {
-        Some(Type::Counter) => Kind::Counter,
-        Some(Type::Gauge | Type::Info | Type::StateSet) => Kind::Gauge,
-        Some(Type::Summary) => {
-            return Some((Place { name, kind: Kind::Summary, help }, Role::Quantile(bound("quantile")?)));
-        }
-        _ => Kind::Unknown,
+    let place = |name: &'a str| match described.get(name) {
+        Some(family) => Place { name, kind: Kind::of(family.kind), help: family.help },
+        // A staleness marker has no metadata.
+        None => Place { name, kind: known.get(name).map_or(Kind::Unknown, |family| family.kind), help: "" },
     };
-    for suffix in ["_bucket", "_sum", "_count"].into_iter().filter(|_| kind == Kind::Unknown) {
-        let Some(family) = family_of(suffix) else { continue };
-        let (kind, role) = match (family.kind, suffix) {
-            (Type::Histogram, "_bucket") => (Kind::Histogram, Role::Bucket(bound("le")?)),
-            (Type::Histogram, "_sum") => (Kind::Histogram, Role::Sum),
-            (Type::Histogram, _) => (Kind::Histogram, Role::Count),
-            (Type::Summary, "_sum") => (Kind::Summary, Role::Sum),
-            (Type::Summary, "_count") => (Kind::Summary, Role::Count),
-            _ => continue,
-        };
-        return Some((Place { name: family.name, kind, help: family.help }, role));
+    let own = place(name);
+    if !series.histograms.is_empty() {
+        return Some((Place { kind: Kind::Histogram, ..own }, Role::Native));
     }
-    Some((Place { name, kind, help }, Role::Value))
+    for suffix in SUFFIXES {
+        let is_part = |stem: &&str| described.contains_key(stem) || own.kind == Kind::Unknown;
+        let Some(whole) = name.strip_suffix(suffix).filter(is_part).map(place) else { continue };
+        match (whole.kind, suffix) {
+            (Kind::Histogram, "_bucket") => return Some((whole, Role::Bucket(bound("le")?))),
+            (Kind::Histogram | Kind::Summary, "_sum") => return Some((whole, Role::Sum)),
+            (Kind::Histogram | Kind::Summary, "_count") => return Some((whole, Role::Count)),
+            _ => {}
+        }
+    }
+    match own.kind {
+        Kind::Summary => Some((own, Role::Quantile(bound("quantile")?))),
+        // That is the marker of a native histogram.
+        Kind::Histogram if series.samples.iter().all(|(_, value)| value.to_bits() == STALE) => {
+            Some((own, Role::Native))
+        }
+        Kind::Histogram => Some((Place { kind: Kind::Unknown, ..own }, Role::Value)),
+        _ => Some((own, Role::Value)),
+    }
 }
 
 fn packed<'a>(labels: impl Iterator<Item = &'a (&'a str, &'a str)>) -> Vec<u8> {
@@ -236,6 +260,12 @@ fn classic_parts(histogram: &Histogram) -> Vec<(Role, f64)> {
     parts
 }
 
+/// Removes the buckets that a histogram had before its bounds changed. The last bucket arrives last.
+fn remove_old_buckets(points: &mut Vec<Point>) {
+    let last_ms = points.iter().find(|point| point.role == Role::Bucket(f64::INFINITY)).map_or(0, |last| last.at_ms);
+    points.retain(|point| !matches!(point.role, Role::Bucket(_)) || point.at_ms >= last_ms);
+}
+
 impl Table {
     pub fn series(&self) -> usize {
         self.series
@@ -252,7 +282,7 @@ impl Table {
         let mut skipped = Skipped::default();
         for part in series::parts(request).flatten() {
             let series::Part::Series(series) = part else { continue };
-            match locate(&series, &families) {
+            match locate(&series, &families, &self.families) {
                 Some((place, role)) => self.add_series(&series, place, role, limits, now_ms, &mut skipped),
                 None => skipped.conflicting += series.samples.len() as u64,
             }
@@ -269,9 +299,10 @@ impl Table {
         now_ms: u64,
         skipped: &mut Skipped,
     ) {
-        let own_label = match role {
-            Role::Bucket(_) => "le",
-            Role::Quantile(_) => "quantile",
+        // No format allows this label on the other series of the metric.
+        let own_label = match place.kind {
+            Kind::Histogram => "le",
+            Kind::Summary => "quantile",
             _ => NAME,
         };
         let labels = packed(series.labels.iter().filter(|(name, _)| *name != NAME && *name != own_label));
@@ -308,8 +339,14 @@ impl Table {
     fn set(&mut self, place: Place<'_>, labels: &[u8], mut point: Point, limits: Limits, skipped: &mut Skipped) {
         let is_stale = point.value.to_bits() == STALE;
         let has_bytes = self.bytes + point.bytes() + labels.len() <= limits.series_max * BYTES_PER_SERIES_MAX;
-        let has_room = has_bytes && self.series < limits.series_max;
-        if !self.families.contains_key(place.name) && has_room && !is_stale {
+        let family = self.families.get(place.name);
+        // The series of one histogram are admitted together.
+        let is_begun = place.kind.has_parts() && family.is_some_and(|family| family.members.contains_key(labels));
+        let has_room = has_bytes && (is_begun || self.series < limits.series_max);
+        if family.is_none() && has_room && !is_stale {
+            if self.overlaps(place) {
+                return skipped.conflicting += 1;
+            }
             self.bytes += FAMILY_BYTES + place.name.len();
             let family = Family { kind: place.kind, help: String::new(), members: BTreeMap::new() };
             self.families.insert(place.name.to_owned(), family);
@@ -348,6 +385,15 @@ impl Table {
         }
     }
 
+    /// Whether a new metric would have a series with the name of one of another metric.
+    fn overlaps(&self, Place { name, kind, .. }: Place<'_>) -> bool {
+        SUFFIXES.iter().any(|suffix| {
+            let whole = name.strip_suffix(suffix).and_then(|stem| self.families.get(stem));
+            whole.is_some_and(|family| family.kind.has_parts())
+                || kind.has_parts() && self.families.contains_key(&format!("{name}{suffix}"))
+        })
+    }
+
     /// Removes the series that have ended or expired.
     pub fn sweep(&mut self, limits: Limits, now_ms: u64) {
         let Table { families, series, bytes } = self;
@@ -356,6 +402,7 @@ impl Table {
         families.retain(|name, family| {
             family.members.retain(|labels, points| {
                 points.retain(|point| point.seen_ms > 0 && now_ms < point.seen_ms.saturating_add(limits.expire_ms));
+                remove_old_buckets(points);
                 *series += points.len();
                 *bytes += points.iter().map(Point::bytes).sum::<usize>();
                 *bytes += if points.is_empty() { 0 } else { MEMBER_BYTES + labels.len() };
@@ -374,11 +421,12 @@ impl Table {
         mut take: impl FnMut(&[u8]) -> Result<(), E>,
     ) -> Result<(), E> {
         for (name, family) in &self.families {
+            let is_stem_free = name.strip_suffix("_total").is_some_and(|stem| !self.families.contains_key(stem));
             let name = [options.prefix.as_str(), name].concat();
             if format == Format::Protobuf {
                 take(&protobuf::family(&name, family, options))?;
             } else {
-                text::write_family(&name, family, format, options, &mut take)?;
+                text::write_family(&name, is_stem_free, family, format, options, &mut take)?;
             }
         }
         if format == Format::OpenMetrics { take(b"# EOF\n") } else { Ok(()) }

@@ -69,7 +69,11 @@ fn a_series_keeps_its_newest_sample_until_it_ends_or_expires() {
 #[test]
 fn series_beyond_the_limits_or_of_another_type_are_counted() {
     let mut table = Table::default();
-    let many = request(|out| (0..150).for_each(|n| out.sample("wait", &[("n", &n.to_string())], 1.0, 1)));
+    let many = request(|out| {
+        for n in 0..150 {
+            out.sample("wait", &[("n", &n.to_string())], 1.0, 1);
+        }
+    });
     assert_eq!(table.add(&many, LIMITS, 1), Skipped { beyond_limit: 50, conflicting: 0 });
     assert_eq!(table.add(&many, LIMITS, 2).beyond_limit, 50, "known series are still updated");
     let histogram = request(|out| {
@@ -79,9 +83,42 @@ fn series_beyond_the_limits_or_of_another_type_are_counted() {
     assert_eq!(table.add(&histogram, LIMITS, 2).conflicting, 1);
 
     let mut table = Table::default();
-    let long = request(|out| (0..100).for_each(|n| out.sample("a", &[("n", &format!("{n:10000}"))], 1.0, 1)));
+    let long = request(|out| {
+        for n in 0..100 {
+            out.sample("a", &[("n", &format!("{n:10000}"))], 1.0, 1);
+        }
+    });
     assert!(table.add(&long, LIMITS, 1).beyond_limit > 70);
     assert!(table.bytes() <= 100 * BYTES_PER_SERIES_MAX + MEMBER_BYTES);
+}
+
+fn histogram(bounds: &[&str], labels: &[(&str, &str)], value: f64, at_ms: i64) -> Vec<u8> {
+    request(|out| {
+        if value.to_bits() != STALE {
+            out.family("h", Type::Histogram, "");
+        }
+        for bound in bounds {
+            out.sample("h_bucket", &[("le", bound)], value, at_ms);
+        }
+        out.sample("h_count", labels, value, at_ms);
+    })
+}
+
+#[test]
+fn a_histogram_is_admitted_replaced_and_ended_as_a_whole() {
+    let mut table = Table::default();
+    let one_series = Limits { series_max: 1, ..LIMITS };
+    assert_eq!(table.add(&histogram(&["1", "+Inf"], &[], 5.0, 1), one_series, 1), Skipped::default());
+    table.add(&histogram(&["2", "+Inf"], &[("le", "x")], 1.0, 2), LIMITS, 2);
+    let expected = "# TYPE p_h histogram\np_h_bucket{le=\"2\"} 1\np_h_bucket{le=\"+Inf\"} 1\np_h_count 1\n";
+    assert_eq!(page(&mut table, Format::Text, 2), expected);
+    let gauge = request(|out| {
+        out.family("h_sum", Type::Gauge, "");
+        out.sample("h_sum", &[], 1.0, 2);
+    });
+    assert_eq!(table.add(&gauge, LIMITS, 2).conflicting, 1);
+    table.add(&histogram(&["2", "+Inf"], &[], f64::from_bits(STALE), 3), LIMITS, 3);
+    assert_eq!(page(&mut table, Format::Text, 3), "");
 }
 
 #[test]

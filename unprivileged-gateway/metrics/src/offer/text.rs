@@ -44,7 +44,7 @@ struct Lines<'a> {
     out: String,
     name: &'a str,
     is_open_metrics: bool,
-    /// Whether the type that the page states may have exemplars.
+    /// Whether the stated type may have exemplars.
     has_exemplars: bool,
     has_timestamps: bool,
 }
@@ -92,8 +92,10 @@ fn plain(value: f64) -> String {
     text
 }
 
+/// `is_stem_free` says that no other metric has the name without `_total`, by which OpenMetrics knows a counter.
 pub(super) fn write_family<E>(
     name: &str,
+    is_stem_free: bool,
     family: &Family,
     format: Format,
     options: &PageOptions,
@@ -101,7 +103,7 @@ pub(super) fn write_family<E>(
 ) -> Result<(), E> {
     let is_open_metrics = format == Format::OpenMetrics;
     let (stated_name, kind) = match (family.kind, name.strip_suffix("_total")) {
-        (Kind::Counter, Some(stem)) if is_open_metrics => (stem, "counter"),
+        (Kind::Counter, Some(stem)) if is_open_metrics && is_stem_free => (stem, "counter"),
         (Kind::Counter | Kind::Unknown, _) if is_open_metrics => (name, "unknown"),
         (Kind::Counter, _) => (name, "counter"),
         (Kind::Unknown, _) => (name, "untyped"),

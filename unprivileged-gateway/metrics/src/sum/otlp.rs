@@ -44,7 +44,8 @@ pub fn shape_of_metric(encoded: &[u8], data: u32) -> Option<Shape> {
         _ => Kind::Counter,
     };
     let text = |field| String::from_utf8_lossy(last(encoded, field)).into_owned();
-    let (name, unit) = (text(metric::NAME), text(metric::UNIT));
+    let name = text(metric::NAME);
+    let unit = text(metric::UNIT);
     Some(Shape { kind: kind.into(), form: form.into(), name, unit, ..Shape::default() })
 }
 
@@ -97,11 +98,13 @@ pub(super) fn write(point: &Point<'_>, out: &mut Vec<u8>) {
     let Point { shape, total, at_ms, has_ended, .. } = *point;
     let reading = &total.reading;
     let attributes = key_values(attributes::pairs(&shape.labels).chain([(INSTANCE, total.instance.as_str())]));
-    let (start_time_unix_nano, time_unix_nano) = (total.started_ms * MS_NS, at_ms * MS_NS);
+    let start_time_unix_nano = total.started_ms * MS_NS;
+    let time_unix_nano = at_ms * MS_NS;
     let flags = if has_ended { NO_RECORDED_VALUE } else { 0 };
     let aggregation_temporality = AggregationTemporality::Cumulative.into();
     let whole = |counts: Vec<f64>| counts.into_iter().map(|count| count.round() as u64).collect::<Vec<_>>();
-    let (count, sum) = (reading.value.round() as u64, Some(reading.sum));
+    let count = reading.value.round() as u64;
+    let sum = Some(reading.sum);
     let data = match shape.form() {
         Form::ExplicitHistogram => {
             let mut bucket_counts = whole(reading.dense(FIXED).1);

@@ -26,7 +26,7 @@ pub(crate) enum MemberConnectError {
     NoKey,
     #[error("it has another cluster key; give all members the same `cluster.key_file`")]
     OtherKey,
-    #[error("it runs an older release, which accepts no queries; upgrade it")]
+    #[error("it runs an older version, which accepts no queries; upgrade it")]
     OlderRelease,
     #[error(transparent)]
     Tls(#[from] ClientTlsError),

@@ -55,7 +55,7 @@ pub struct Hello {
     pub epoch: Epoch,
     /// The node name, which is shown to users.
     pub name: String,
-    /// This is `None` in a hand-over, and from an edge of an earlier release.
+    /// This is `None` in a hand-over, and from an edge of an earlier version.
     pub queries: Option<QueryOffer>,
 }
 

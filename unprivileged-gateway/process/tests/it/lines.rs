@@ -453,7 +453,7 @@ proptest! {
         found.sort();
         prop_assert_eq!(found, expected);
         prop_assert_eq!(taken.end, log.len() as u64);
-        prop_assert!(is_parsed || !taken.kinds.contains(&FrameKind::LogRecords), "older releases must read these");
+        prop_assert!(is_parsed || !taken.kinds.contains(&FrameKind::LogRecords), "older versions must read these");
     }
 
     #[test]

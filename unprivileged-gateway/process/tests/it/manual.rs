@@ -32,7 +32,11 @@ fn the_manual_lists_every_format_of_text() {
         vec![format!("`{}`", entry.name), entry.writers.to_owned(), format!("`{sample}`"), fields.join(", ")]
     };
     let rows = logs::formats::FormatId::all().map(row);
-    assert_current("reference/log-records.md", "formats", table(&["`format`", "written by", "example", "fields"], rows));
+    assert_current(
+        "reference/log-records.md",
+        "formats",
+        table(&["`format`", "written by", "example", "fields"], rows),
+    );
 }
 
 fn table(head: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> Vec<String> {
@@ -61,7 +65,11 @@ fn the_manual_lists_the_functions_of_ottl() {
         let functions = functions::all().filter(|function| function.is_editor() == is_editor);
         let mut signatures: Vec<String> = functions.map(|function| format!("    {}", function.signature())).collect();
         signatures.sort();
-        assert_current("reference/conditions.md", name, [vec![String::new()], signatures, vec![String::new()]].concat());
+        assert_current(
+            "reference/conditions.md",
+            name,
+            [vec![String::new()], signatures, vec![String::new()]].concat(),
+        );
     }
     let rows = UNSUPPORTED.map(|(names, instead)| vec![format!("`{}`", names.join("`, `")), instead.to_owned()]);
     assert_current("reference/conditions.md", "unsupported", table(&["functions", "instead"], rows));

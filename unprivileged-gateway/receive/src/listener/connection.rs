@@ -125,9 +125,11 @@ pub(super) async fn serve(
     let mut connections = JoinSet::new();
     loop {
         let accepted = tokio::select! {
+            // A sender that reconnects because of the stop must reach the listener that replaces this one.
+            biased;
             _ = stop.wait_for(Option::is_some) => break,
-            accepted = accept(&port.socket, &limits) => accepted,
             Some(_) = connections.join_next(), if !connections.is_empty() => continue,
+            accepted = accept(&port.socket, &limits) => accepted,
         };
         let Some((socket, admitted)) = accepted else {
             counters.rejected_connection(source, "too_many");

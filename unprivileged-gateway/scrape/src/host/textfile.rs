@@ -22,6 +22,9 @@ struct Content {
 }
 
 fn parse(text: &str) -> Result<Content, String> {
+    if !text.is_empty() && !text.ends_with('\n') {
+        return Err("the last line has no line feed, so it may be incomplete".to_owned());
+    }
     let mut content = Content::default();
     let mut lines = Lines::new(text.as_bytes(), false);
     while let Some(line) = lines.line().map_err(|error| error.in_text(text.as_bytes()))? {

@@ -200,7 +200,7 @@ async fn repeats_become_a_count_that_survives_a_stop_and_a_kill() {
         assert!(body_has(b"<<kill>> 0") && body_has(b"<<kill>> 1"));
         assert_eq!(["idle", "stop", "kill"].map(|marker| count(&merged, marker)), [2; 3]);
         eventually("the other destination gets every line", TIMEOUT, || whole.count() >= 1_502);
-        assert_eq!(setup.run_ok(&["logs", "--since", "all", "--limit", "2000"]).matches("<<").count(), 1_502);
+        assert_eq!(setup.run_ok(&["logs", "--since", "all", "--tail", "2000"]).matches("<<").count(), 1_502);
     });
 }
 

@@ -128,7 +128,7 @@ async fn a_release_survives_an_outage_and_a_kill_and_reaches_only_its_own_team_o
 
         let refused = setup.run(&["release", "--trace", &trace(1), "--destination", "loki/errors"]);
         let message = String::from_utf8_lossy(&refused.stderr);
-        assert!(message.contains("no destination named loki/errors has `release_ignores`"), "{message}");
+        assert!(message.contains("no destination named loki/errors has `hold_back` or"), "{message}");
         assert_eq!(refused.status.code(), Some(1));
     });
 }

@@ -3,9 +3,9 @@ receivers:
 processors:
   attributes:
     actions:
+      - { key: service.name, action: delete }
       - { key: shard, value: 3, action: upsert }
       - { key: audited, value: true, action: insert }
-      - { key: service.name, action: delete }
       - { key: customer, from_attribute: who, action: insert }
   resource:
     attributes:

@@ -125,7 +125,7 @@ pub struct Part {
     /// The time before which a node has deleted records, in Unix milliseconds.
     pub(super) deleted_before_ms: Option<u64>,
     pub nodes: Vec<NodeAnswer>,
-    /// Whether the responding node knows the operators of a search. One of an earlier release takes them for words.
+    /// Whether the responding node knows the operators of a search. One of an earlier version takes them for words.
     pub knows_operators: bool,
     #[serde(skip)]
     bytes: usize,

@@ -33,7 +33,7 @@ pub fn explain(text: &str, signal: Signal) -> api::SearchTerms {
     api::SearchTerms { description, highlights, literal: (!is_literal).then_some(literal) }
 }
 
-/// Whether a search may have more than earlier releases understand: words, phrases, expressions and exclusions.
+/// Whether a search may have more than earlier versions understand: words, phrases, expressions and exclusions.
 pub fn has_operators(text: &str) -> bool {
     text.contains(['=', ':', '<', '>', '(', '*', '\''])
         || text.split_whitespace().any(|word| ["OR", "AND", "NOT"].contains(&word))

@@ -364,18 +364,18 @@ fn sentence(symptom: Symptom, origin: &Origin, calls: usize, route: &str, affect
         [first @ .., last] if affected.len() <= NAMED_MAX => (format!("{} and {last}", first.join(", ")), true),
         _ => (format!("{} and {} other services", affected[..2].join(", "), affected.len() - 2), true),
     };
-    let (singular, plural, noun, [does, both_do]) = match symptom {
-        Symptom::Errors => ("fails", "fail", "errors begin", ["does", "do"]),
-        Symptom::Delay => ("is slower", "are slower", "delay begins", ["is", "are"]),
+    let (singular, plural, noun) = match symptom {
+        Symptom::Errors => ("fails", "fail", "errors begin"),
+        Symptom::Delay => ("is slower", "are slower", "delay begins"),
     };
     let reason = match &origin.repeated {
         Some(callee) => {
             let who = if affected.is_empty() { "it" } else { name };
             format!(" because {who} calls {} {calls} times in a request", described(callee))
         }
-        None if origin.is_call => format!(" because calls to {} {both_do}", described(&origin.node)),
+        None if origin.is_call => format!(" because calls to {} {plural}", described(&origin.node)),
         None if affected.is_empty() => format!(", and the {noun} there"),
-        None => format!(" because {name} {does}"),
+        None => format!(" because {name} {singular}"),
     };
     format!("{subject} {}{reason}", if is_plural { plural } else { singular })
 }

@@ -1,6 +1,6 @@
 //! Counts distinct hashes by keeping the smallest ones. The counts of several nodes merge without counting twice.
 //!
-//! The count is exact until hashes are left out. From then on its relative error is about one over the root of the
+//! The count is exact until hashes are omitted. From then on its relative error is about one over the root of the
 //! number that is kept.
 
 use serde::{Deserialize, Serialize};

@@ -218,7 +218,8 @@ impl Sums {
             let mut senders: Vec<UsageSender> = flow.by_sender().into_iter().map(sender).collect();
             senders.retain(|sender| !is_empty(&sender.figures));
             senders.compact_sort_by_key(|it| (rank(&it.figures), it.namespace.clone(), it.service.clone()));
-            let (figures, causes) = (scale.figures(flow.total(), 0), flow.causes(&destination, &scale));
+            let figures = scale.figures(flow.total(), 0);
+            let causes = flow.causes(&destination, &scale);
             let signal = signal.name().to_owned();
             flows.push(UsageFlow { destination, signal, from_ms: scale.from_ms, figures, senders, causes });
         }
@@ -278,7 +279,7 @@ impl Sums {
         }
         if let [first, others @ ..] = &self.unchanged_nodes[..] {
             let more = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
-            effect.notes.push(format!("The nodes with other rules are left out: {first}{more}."));
+            effect.notes.push(format!("The nodes with other rules are omitted: {first}{more}."));
         }
         effect
     }

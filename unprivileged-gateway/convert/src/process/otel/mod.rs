@@ -45,7 +45,7 @@ pub(crate) fn deltas(conversion: &mut Conversion, part: SourceSection<'_>) {
     part.body.mark_all_read();
     let what = "the destination adds up deltas itself, so `max_stale` and `max_streams` do not apply; in remote write, \
         each sum starts with a sample of 0";
-    conversion.changed(part, what, "set `start_zeros` to `off` to omit that sample");
+    conversion.changed(part, what, "in `send.remote_write`, set `otlp.start_zeros` to `off` to omit that sample");
 }
 
 /// Reports the settings for signals that did not pass a processor. Call it after [`processor`] for all that did.

@@ -47,7 +47,9 @@ pub(super) fn show(
                 "no cause of that time has the ID {id}; `gateway usage` lists the current ones"
             )))
         }
-        (_, Some((flow, cause)), Some(action)) => offer(client, query, &usage, (flow, cause, action), out, err),
+        (_, Some((flow, cause)), Some(action)) => {
+            offer(client, query, &usage, &Choice { flow, cause, action }, out, err)
+        }
         _ if query.format == Format::Json => {
             Ok(writeln!(out, "{:#}", serde_json::to_value(&usage).map_err(io::Error::from)?)?)
         }
@@ -66,14 +68,22 @@ fn check_flags(query: &UsageQuery) -> Result<(), Failure> {
     mistakes.into_iter().find(|(is_made, _)| *is_made).map_or(Ok(()), |(_, text)| Err(Failure::Other(text.to_owned())))
 }
 
+/// The cause that the user has chosen, and what is to be done with it.
+struct Choice<'a> {
+    flow: &'a UsageFlow,
+    cause: &'a UsageCause,
+    action: &'a str,
+}
+
 fn offer(
     client: &Client,
     query: &UsageQuery,
     usage: &UsageCauses,
-    (flow, cause, action): (&UsageFlow, &UsageCause, &str),
+    choice: &Choice<'_>,
     out: &mut dyn Write,
     err: &mut dyn Write,
 ) -> Result<(), Failure> {
+    let &Choice { flow, cause, action } = choice;
     let largest = cause.labels.iter().map(|label| label.name.as_str()).find(|name| !["le", "quantile"].contains(name));
     let texts = [
         ("action", action),

@@ -106,7 +106,7 @@ fn list_for_queries(context: &SessionContext, connection: &Connection, hello: &H
         (_, Some(Permission::Refused)) => {
             Err("it does not allow queries; set `send.edge.NAME.allow_queries: true` on it")
         }
-        (_, None) => Err("it runs an older release, which accepts no queries; upgrade it"),
+        (_, None) => Err("it runs an older version, which accepts no queries; upgrade it"),
     };
     let forwards = hello.queries.map_or(Signals::of(&Signal::ALL), |offer| offer.forwards);
     let links = context.queries.links();

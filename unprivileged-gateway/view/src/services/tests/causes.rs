@@ -189,7 +189,7 @@ fn check_in(mut world: World, requests: &[Step], expected: &[&str]) {
 fn everyday_refusals_do_not_hide_the_cause() {
     let orders = Step { refuses_every: Some(25), ..step("orders", []) };
     check(&[step("front", [orders.clone()])], &[]);
-    check(&[step("front", [orders.failing(8)])], &["front fails because orders does"]);
+    check(&[step("front", [orders.failing(8)])], &["front fails because orders fails"]);
 }
 
 #[test]
@@ -209,8 +209,8 @@ fn a_delay_that_is_spread_evenly_has_no_cause_of_its_own() {
 fn a_chain_leads_to_the_last_service_that_has_the_symptom() {
     let chain = |billing: Step| [step("front", [step("orders", [billing])])];
     let billing = step("billing", [step("db:ledger", [])]);
-    check(&chain(billing.clone().failing(3)), &["front and orders fail because billing does"]);
-    check(&chain(billing.slow(500)), &["front and orders are slower because billing is"]);
+    check(&chain(billing.clone().failing(3)), &["front and orders fail because billing fails"]);
+    check(&chain(billing.slow(500)), &["front and orders are slower because billing is slower"]);
     check(&[step("front", [step("orders", [])]).failing(3)], &["front fails, and the errors begin there"]);
     check(&[step("front", [step("orders", [])]).slow(500)], &["front is slower, and the delay begins there"]);
 }
@@ -231,17 +231,17 @@ fn nothing_begins_within_a_service_while_a_node_is_missing() {
 #[test]
 fn a_fan_has_one_cause() {
     let out = step("front", [step("a", []), step("b", []).slow(400), step("c", [])]);
-    check(&[out], &["front is slower because b is"]);
+    check(&[out], &["front is slower because b is slower"]);
     let into = ["a", "b", "c", "d"].map(|name| step(name, [step("auth", []).failing(4)]));
-    check(&[step("front", into)], &["front, a and 3 other services fail because auth does"]);
+    check(&[step("front", into)], &["front, a and 3 other services fail because auth fails"]);
 }
 
 #[test]
 fn a_cycle_has_one_cause() {
     let callback = |inner: Step| [step("front", [step("a", [step("b", [inner])])])];
-    check(&callback(step("a", []).failing(3)), &["front and b fail because a does"]);
-    check(&callback(step("a", [step("b", []).failing(3)])), &["front and a fail because b does"]);
-    check(&callback(step("a", [step("c", []).failing(3)])), &["front, a and b fail because c does"]);
+    check(&callback(step("a", []).failing(3)), &["front and b fail because a fails"]);
+    check(&callback(step("a", [step("b", []).failing(3)])), &["front and a fail because b fails"]);
+    check(&callback(step("a", [step("c", []).failing(3)])), &["front, a and b fail because c fails"]);
 }
 
 #[test]
@@ -251,17 +251,17 @@ fn a_failing_consumer_does_not_explain_its_producer_but_a_failing_queue_does() {
     check(&[step("orders", [step("queue:mail", [mailer.clone()])])], &both[..1]);
     check(&[step("orders", [step("queue:mail", [mailer])]).failing(3)], &both);
     let broken = step("queue:mail", []).failing(2);
-    check(&[step("orders", [broken])], &["orders fails because calls to the queue mail do"]);
+    check(&[step("orders", [broken])], &["orders fails because calls to the queue mail fail"]);
 }
 
 #[test]
 fn a_slow_database_is_the_cause_even_if_one_statement_in_thirty_is_slow() {
     let database = || step("db:shop", []);
     let shared = step("front", [step("orders", [database().slow(900)]), step("stock", [database().slow(900)])]);
-    check(&[shared], &["front, orders and stock are slower because calls to the database shop are"]);
+    check(&[shared], &["front, orders and stock are slower because calls to the database shop are slower"]);
     let mut orders = step("orders", [database().slow(2000)]);
     orders.children.extend(std::iter::repeat_n(database(), 29));
-    check(&[step("front", [orders])], &["front and orders are slower because calls to the database shop are"]);
+    check(&[step("front", [orders])], &["front and orders are slower because calls to the database shop are slower"]);
 }
 
 #[test]
@@ -269,9 +269,9 @@ fn two_simultaneous_causes_are_both_named() {
     let orders = step("orders", [step("billing", []).failing(3)]);
     let catalog = step("catalog", [step("db:redis", []).slow(700)]);
     let expected = [
-        "front and orders fail because billing does",
-        "front fails because search does",
-        "front and catalog are slower because calls to the database redis are",
+        "front and orders fail because billing fails",
+        "front fails because search fails",
+        "front and catalog are slower because calls to the database redis are slower",
     ];
     check(
         &[step("front", [orders]), step("front", [catalog]), step("front", [step("search", []).failing(2)])],
@@ -283,7 +283,7 @@ fn two_simultaneous_causes_are_both_named() {
 fn a_service_with_more_errors_than_its_callee_explains_is_a_cause_too() {
     let billing = step("orders", [step("billing", []).failing(2)]);
     let own = step("orders", []).failing(1);
-    check(&[billing, own], &["orders fails because billing does", "orders fails, and the errors begin there"]);
+    check(&[billing, own], &["orders fails because billing fails", "orders fails, and the errors begin there"]);
 }
 
 #[test]
@@ -295,5 +295,5 @@ fn a_tolerated_failure_affects_nobody() {
 #[test]
 fn a_callee_that_is_down_is_the_cause() {
     let system = step("front", [step("orders", [step("down:billing", []).failing(1)])]);
-    check(&[system], &["front and orders fail because calls to billing do"]);
+    check(&[system], &["front and orders fail because calls to billing fail"]);
 }
