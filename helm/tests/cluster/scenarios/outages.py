@@ -34,7 +34,8 @@ def api_outage(trial: Trial) -> None:
         wait_for("the collectors to wait", lambda: [*map(waits, release.pods("collector"))] == [True, True])
         wait_for("the fleet to show the wait", lambda: any("pods" in error for error in errors()))
     sender = Sender(trial, backend, teams.labels("sender"))
-    sender.finish()
+    # A replica responds with 503 until its watch has recovered and it knows the sender's pod.
+    sender.finish(may_fail=True)
     backend.count({"pod logs": {writer.key: writer.stop() for writer in writers}})
     teams.check_delivery(trial, backend, [*(writer.source for writer in writers), "connecting", "keep-alive"])
 

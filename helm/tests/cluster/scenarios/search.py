@@ -16,6 +16,8 @@ SERVICES = ["checkout", "orders", "billing"]
 REPLICAS = ["bulkhead-0", "bulkhead-1", "bulkhead-2"]
 # Everything arrives within seconds, so a search that stays wrong need not wait for a slow cloud disk.
 SECONDS = 120
+# A single failed request is too little evidence for a cause.
+TRACES_FOR_CAUSE = 10
 
 
 @dataclass
@@ -136,6 +138,8 @@ def search(trial: Trial) -> None:
         )
         first = fail_request(REPLICAS)
         find(first, SERVICES)
+        for _ in range(TRACES_FOR_CAUSE):
+            fail_request(REPLICAS)
         wait_until_passes("the cause", searcher.find_cause, SECONDS)
         pause(trial, searcher)
 
