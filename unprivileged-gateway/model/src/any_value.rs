@@ -9,7 +9,7 @@
 //! merges first.
 
 use crate::proto::otlp::{any_value, array_value, key_value, key_value_list};
-use crate::wire::{Fields, NESTING_MAX, Value, WireError};
+use crate::wire::{self, Fields, NESTING_MAX, Value, WireError};
 use std::io::Write;
 
 /// The reason why the fast path cannot encode a record.
@@ -75,9 +75,26 @@ impl<'a> Any<'a> {
     }
 }
 
+/// Returns the key and value of a `KeyValue` that holds only these, in this order, with a key shorter than 128 bytes.
+#[inline(always)]
+pub fn plain_attribute(attribute: &[u8]) -> Option<(&[u8], &[u8])> {
+    const KEY: u8 = wire::len_key(key_value::KEY);
+    let [KEY, length @ ..0x80, rest @ ..] = attribute else { return None };
+    let (key, rest) = rest.split_at_checked(usize::from(*length))?;
+    Some((key, wire::only_bytes(rest, key_value::VALUE)?))
+}
+
 /// Returns the key and the encoded value of a `KeyValue`.
-#[inline]
+#[inline(always)]
 pub fn key_value(kv: &[u8]) -> Result<(&[u8], &[u8]), EncodeError> {
+    match plain_attribute(kv) {
+        Some(usual) => Ok(usual),
+        None => unusual_key_value(kv),
+    }
+}
+
+#[inline(never)]
+fn unusual_key_value(kv: &[u8]) -> Result<(&[u8], &[u8]), EncodeError> {
     let mut key: &[u8] = &[];
     let mut value: Option<&[u8]> = None;
     for field in Fields(kv) {

@@ -43,7 +43,7 @@ const POINTS: [&[u32]; 5] = [
 
 /// Returns the nested messages that have one of these field numbers.
 fn messages<'a>(message: &'a [u8], numbers: &'a [u32]) -> impl Iterator<Item = (u32, &'a [u8])> {
-    Fields(message).map_while(Result::ok).filter_map(|field| match field {
+    Fields(message).readable().filter_map(|field| match field {
         (number, Value::Bytes(content)) if numbers.contains(&number) => Some((number, content)),
         _ => None,
     })

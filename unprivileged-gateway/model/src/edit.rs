@@ -92,11 +92,30 @@ pub fn edit_each<'a>(
 }
 
 /// Returns the length-delimited fields with this number.
+#[inline]
 pub fn all(message: &[u8], number: u32) -> impl Iterator<Item = &[u8]> {
-    Fields(message).map_while(Result::ok).filter_map(move |field| match field {
-        (found, Value::Bytes(content)) if found == number => Some(content),
-        _ => None,
-    })
+    Numbered { fields: Fields(message), number }
+}
+
+/// The iterator of [`all`]. Rules call it several times for each record, so it must be inlined.
+struct Numbered<'a> {
+    fields: Fields<'a>,
+    number: u32,
+}
+
+impl<'a> Iterator for Numbered<'a> {
+    type Item = &'a [u8];
+
+    #[inline(always)]
+    fn next(&mut self) -> Option<&'a [u8]> {
+        loop {
+            if let (found, Value::Bytes(content)) = self.fields.next()?.ok()?
+                && found == self.number
+            {
+                return Some(content);
+            }
+        }
+    }
 }
 
 /// Returns the last length-delimited field with this number, or an empty slice if there is none.

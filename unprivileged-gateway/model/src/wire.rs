@@ -228,6 +228,25 @@ impl<'a> Fields<'a> {
         };
         Ok((number, value))
     }
+
+    /// Returns the fields before the first error. It is faster than `map_while`, whose `next` is not inlined.
+    #[inline(always)]
+    pub fn readable(self) -> ReadableFields<'a> {
+        ReadableFields(self)
+    }
+}
+
+/// See [`Fields::readable`].
+#[derive(Clone)]
+pub struct ReadableFields<'a>(Fields<'a>);
+
+impl<'a> Iterator for ReadableFields<'a> {
+    type Item = (u32, Value<'a>);
+
+    #[inline(always)]
+    fn next(&mut self) -> Option<Self::Item> {
+        self.0.next()?.ok()
+    }
 }
 
 impl<'a> Iterator for Fields<'a> {

@@ -144,7 +144,7 @@ impl Matcher {
 }
 
 fn fixed64(message: &[u8], number: u32) -> Option<u64> {
-    let values = Fields(message).map_while(Result::ok).filter_map(|field| match field {
+    let values = Fields(message).readable().filter_map(|field| match field {
         (found, Value::Fixed64(value)) if found == number => Some(value),
         _ => None,
     });

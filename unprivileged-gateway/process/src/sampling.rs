@@ -225,7 +225,7 @@ impl Head<'_> {
     #[inline]
     fn read(span: &[u8]) -> Head<'_> {
         let mut head = Head::default();
-        for field in Fields(span).map_while(Result::ok) {
+        for field in Fields(span).readable() {
             match field {
                 (span::ATTRIBUTES, _) => {}
                 (span::PARENT_SPAN_ID, Value::Bytes(id)) => head.has_parent = id.iter().any(|byte| *byte != 0),
@@ -235,7 +235,7 @@ impl Head<'_> {
                 (span::END_TIME_UNIX_NANO, Value::Fixed64(at)) => head.end_ns = at,
                 (span::FLAGS, Value::Fixed32(flags)) => head.flags = flags,
                 (span::STATUS, Value::Bytes(status)) => {
-                    for field in Fields(status).map_while(Result::ok) {
+                    for field in Fields(status).readable() {
                         if let (status::CODE, Value::Varint(code)) = field {
                             head.status = code;
                         }

@@ -106,7 +106,7 @@ fn records(kind: FrameKind, resource: &[u8]) -> u64 {
 }
 
 fn children(message: &[u8], field: u32) -> impl Iterator<Item = &[u8]> {
-    Fields(message).map_while(Result::ok).filter_map(move |found| match found {
+    Fields(message).readable().filter_map(move |found| match found {
         (number, Value::Bytes(bytes)) if number == field => Some(bytes),
         _ => None,
     })

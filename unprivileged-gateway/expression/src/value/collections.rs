@@ -62,7 +62,7 @@ impl<'a> List<'a> {
 }
 
 /// Returns the key and the encoded value of a `KeyValue`.
-#[inline]
+#[inline(always)]
 fn split<'a>(pair: &'a [u8], arena: &'a Arena) -> Result<(&'a [u8], &'a [u8]), Fault> {
     match key_value(pair) {
         Err(EncodeError::DuplicateField) => Ok(key_value(arena.copy(&merged_attribute(pair)?)?)?),

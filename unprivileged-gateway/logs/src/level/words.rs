@@ -7,6 +7,7 @@ use super::{Sign, keys};
 use crate::formats::HEAD_BYTES;
 use crate::level_names::{named, of_value};
 use aho_corasick::packed::Searcher;
+use memchr::memrchr3;
 use std::sync::LazyLock;
 
 /// A bare word is a level only within these bytes or words of the line. Later words belong to the message. Words in
@@ -18,7 +19,10 @@ const WITHOUT_LEVEL: [&[u8]; 5] = [b"STATEMENT", b"DETAIL", b"HINT", b"CONTEXT",
 
 #[inline]
 pub(super) fn guess(line: &[u8]) -> Option<(&'static str, Sign)> {
-    may_name_level(line).then(|| scan(line))?
+    let marks_end = memrchr3(b':', b'=', b'"', line).map_or(0, |at| at + 1);
+    // A scan that can end early costs less than the search for the letters.
+    let is_worth_scanning = marks_end <= WORD_WITHIN_BYTES || may_name_level(line);
+    is_worth_scanning.then(|| scan(line, marks_end))?
 }
 
 /// Whether three letters of any level occur. This lets most lines without a level skip the scan.
@@ -42,13 +46,17 @@ fn may_name_level(line: &[u8]) -> bool {
     first.find(&lower).or_else(|| second.find(&lower)).or_else(|| capitals.find(line)).is_some()
 }
 
-fn scan(line: &[u8]) -> Option<(&'static str, Sign)> {
+/// From `marks_end` on, the line has no key and no quoted column, so only a bare word can be its level.
+fn scan(line: &[u8], marks_end: usize) -> Option<(&'static str, Sign)> {
     let mut prose = Prose::default();
     let mut at = 0;
     let mut depth = 0_u32;
     let mut brackets = 0_u32;
     let mut words = 0;
     while let Some(&byte) = line.get(at) {
+        if at >= marks_end && (prose.is_certain() || at > WORD_WITHIN_BYTES && words > WORD_WITHIN_WORDS) {
+            return None;
+        }
         let before = at.checked_sub(1).map(|at| line[at]);
         let mut end = at + 1;
         let mut found = None;
@@ -137,6 +145,11 @@ impl Prose {
         }
     }
 
+    /// Whether [`Prose::has_begun`] holds for every further word.
+    fn is_certain(self) -> bool {
+        self.words > 2
+    }
+
     /// Whether a level's name would be a part of the message here. Before a level stand at most the name of a program,
     /// and before one in brackets also that of a host.
     fn has_begun(self, before: Option<u8>, rest: &[u8]) -> bool {
@@ -171,4 +184,20 @@ fn word(before: Option<u8>, token: &[u8], rest: &[u8]) -> Option<&'static str> {
 
 fn is_capital(word: &[u8]) -> bool {
     word.iter().all(u8::is_ascii_uppercase)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    const PARTS: &str =
+        r#"((ERROR|warn|level|FINE|LOG|Shop|order|of|17|a{40})( |  |: |:  |=|,|"|'|\[|\] |\{|\})){0,14}"#;
+
+    proptest! {
+        #[test]
+        fn the_shortcuts_change_no_result(line in PARTS) {
+            prop_assert_eq!(guess(line.as_bytes()), scan(line.as_bytes(), usize::MAX));
+        }
+    }
 }

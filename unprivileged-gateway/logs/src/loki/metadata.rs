@@ -5,9 +5,8 @@
 //! record takes the slow path, which compares the actual names. Limitation: if an application sets the same name on the
 //! resource and on its records, every record takes the slow path.
 
-use model::any_value::{Any, EncodeError, key_value, text};
+use model::any_value::{Any, EncodeError, key_value, plain_attribute, text};
 use model::metadata_names::{clean, metadata_name};
-use model::otlp::plain_attribute;
 use model::proto::loki::{entry_adapter, label_pair_adapter};
 use model::proto::otlp::any_value;
 use model::wire::{Fields, Value, close, len_key, only_bytes, only_varint, open, put_bytes, put_varint, varint_len};

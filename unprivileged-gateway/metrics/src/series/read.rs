@@ -96,7 +96,7 @@ pub fn parts(raw: &[u8]) -> impl Iterator<Item = Result<Part<'_>, Malformed>> {
 
 /// Yields the valid metadata of a request, without reading its series.
 pub fn families(raw: &[u8]) -> impl Iterator<Item = Family<'_>> {
-    Fields(raw).map_while(Result::ok).filter_map(|field| match field {
+    Fields(raw).readable().filter_map(|field| match field {
         (write_request::METADATA, Value::Bytes(family)) => read_family(family).ok(),
         _ => None,
     })

@@ -26,7 +26,7 @@ const MS_NS: u64 = 1_000_000;
 /// Returns what the sums of a `Metric` share, or `None` for a summary. Its points are in the field `data`.
 pub fn shape_of_metric(encoded: &[u8], data: u32) -> Option<Shape> {
     let number = |wanted: u32| {
-        let fields = Fields(last(encoded, data)).map_while(Result::ok).filter(|(found, _)| *found == wanted);
+        let fields = Fields(last(encoded, data)).readable().filter(|(found, _)| *found == wanted);
         if let Some((_, wire::Value::Varint(value))) = fields.last() { value } else { 0 }
     };
     let form = match data {

@@ -348,7 +348,7 @@ pub(super) fn point_times(metrics: &[u8], received_ms: i64) -> PointTimes {
         let Some(point) = data.find_map(|data| messages(data, metric_data::DATA_POINTS).next()) else { continue };
         let mut start_ms = None;
         let mut at_ms = received_ms;
-        for field in Fields(point).map_while(Result::ok) {
+        for field in Fields(point).readable() {
             match field {
                 (data_point::START_TIME_UNIX_NANO, Value::Fixed64(ns)) => start_ms = milliseconds(ns),
                 (data_point::TIME_UNIX_NANO, Value::Fixed64(ns)) => at_ms = milliseconds(ns).unwrap_or(received_ms),
@@ -364,7 +364,7 @@ pub(super) fn point_times(metrics: &[u8], received_ms: i64) -> PointTimes {
 
 /// Returns the length-delimited fields with this number, up to the first malformed field.
 pub(super) fn messages(message: &[u8], number: u32) -> impl Iterator<Item = &[u8]> {
-    Fields(message).map_while(Result::ok).filter_map(move |field| match field {
+    Fields(message).readable().filter_map(move |field| match field {
         (found, Value::Bytes(content)) if found == number => Some(content),
         _ => None,
     })

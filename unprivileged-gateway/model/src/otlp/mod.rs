@@ -20,6 +20,7 @@ pub use times::{
 };
 
 use crate::Malformed;
+use crate::any_value::plain_attribute;
 use crate::proto::otlp::{
     any_value, array_value, buckets, entity_ref, exemplar, exponential_histogram, exponential_histogram_data_point,
     gauge, histogram, histogram_data_point, instrumentation_scope, key_value, key_value_list, log_record, logs_data,
@@ -193,7 +194,7 @@ impl Walk {
     }
 }
 
-/// Whether this is a valid string or integer attribute or value in the usual encoding, which needs no table lookup.
+/// Whether this is a valid scalar attribute or value in the usual encoding, which needs no table lookup.
 #[inline(always)]
 fn is_plain(message: &[u8], shape: &MessageSchema) -> bool {
     if std::ptr::eq(shape, &KEY_VALUE) {
@@ -207,17 +208,13 @@ fn is_plain_value(any: &[u8]) -> bool {
     // `map_or_else` is not inlined here.
     match wire::only_bytes(any, any_value::STRING_VALUE) {
         Some(text) => is_text(text),
-        None => wire::only_varint(any, any_value::INT_VALUE).is_some(),
+        None => {
+            const DOUBLE: u8 = (any_value::DOUBLE_VALUE as u8) << 3 | FIXED64;
+            wire::only_varint(any, any_value::INT_VALUE).is_some()
+                || matches!(any, [DOUBLE, bits @ ..] if bits.len() == size_of::<f64>())
+                || wire::only_varint(any, any_value::BOOL_VALUE).is_some()
+        }
     }
-}
-
-/// Returns the key and value of a `KeyValue` that holds only these, in this order, with a key shorter than 128 bytes.
-#[inline(always)]
-pub fn plain_attribute(attribute: &[u8]) -> Option<(&[u8], &[u8])> {
-    const KEY: u8 = wire::len_key(key_value::KEY);
-    let [KEY, length @ ..0x80, rest @ ..] = attribute else { return None };
-    let (key, rest) = rest.split_at_checked(usize::from(*length))?;
-    Some((key, wire::only_bytes(rest, key_value::VALUE)?))
 }
 
 /// The type of a field, in as much detail as validation needs.

@@ -108,7 +108,7 @@ fn data_point(point: &[u8], now: u64) -> Option<Vec<u8>> {
 }
 
 fn time_of(message: &[u8], number: u32) -> u64 {
-    let times = Fields(message).map_while(Result::ok).filter_map(|field| match field {
+    let times = Fields(message).readable().filter_map(|field| match field {
         (found, Value::Fixed64(time)) if found == number => Some(time),
         _ => None,
     });

@@ -10,7 +10,7 @@ use model::proto::otlp::{
     exponential_histogram_data_point, histogram_data_point, instrumentation_scope, log_record, metric,
     number_data_point, resource, resource_group, scope_group, span,
 };
-use model::wire::Fields;
+use model::wire::{self, Fields};
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
 /// What a group of records shares.
@@ -71,7 +71,7 @@ pub(crate) fn point_attributes(number: u32) -> Option<u32> {
 
 /// Returns the numbers of the fields in which a metric has points. A usual one has exactly one.
 pub(crate) fn data_number(metric: &[u8]) -> impl Iterator<Item = u32> {
-    Fields(metric).map_while(Result::ok).map(|(number, _)| number).filter(|number| point_attributes(*number).is_some())
+    Fields(metric).readable().map(|(number, _)| number).filter(|number| point_attributes(*number).is_some())
 }
 
 impl<'a> RecordView<'a> {
@@ -142,13 +142,19 @@ impl<'a> RecordView<'a> {
     }
 
     fn level(&'a self, arena: &'a Arena) -> Result<&'static str, Fault> {
-        Ok(match (self.field(Field::SeverityNumber, arena)?, self.field(Field::SeverityText, arena)?) {
-            (Value::Int(0), Value::Text([])) => {
-                logs::level::detect(self.field(Field::Body, arena)?.to_text(arena)?).unwrap_or_default()
+        let mut number = 0;
+        let mut text: &[u8] = &[];
+        for field in Fields(self.content).readable() {
+            match field {
+                (log_record::SEVERITY_NUMBER, wire::Value::Varint(bits)) => number = bits as i32,
+                (log_record::SEVERITY_TEXT, wire::Value::Bytes(bytes)) => text = bytes,
+                _ => {}
             }
-            (Value::Int(number), Value::Text(text)) => severity_level(number as i32, text),
-            _ => "",
-        })
+        }
+        if number != 0 || !text.is_empty() {
+            return Ok(severity_level(number, text));
+        }
+        Ok(logs::level::detect(self.field(Field::Body, arena)?.to_text(arena)?).unwrap_or_default())
     }
 }
 

@@ -140,8 +140,7 @@ impl Place {
     pub(super) fn read<'a>(self, field: Field, message: &'a [u8], arena: &'a Arena) -> Result<Value<'a>, Fault> {
         let Place { parent, number, encoding } = self;
         let message = if parent == 0 { message } else { merged(message, parent, arena)? };
-        let found =
-            || Fields(message).map_while(Result::ok).filter(move |(found, _)| *found == number).map(|(_, value)| value);
+        let found = || Fields(message).readable().filter(move |(found, _)| *found == number).map(|(_, value)| value);
         Ok(match encoding {
             Encoding::Any => Value::decode(merged(message, number, arena)?, arena)?,
             Encoding::Pairs => Value::Map(Map::Encoded(message, number)),

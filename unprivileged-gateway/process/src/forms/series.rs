@@ -72,7 +72,7 @@ impl<'r> SeriesRecord<'r> {
         let (Some(only), None) = (samples.next(), samples.next()) else {
             return Err(Fault::Invalid("the series does not have exactly one sample"));
         };
-        Ok(match Fields(only).map_while(Result::ok).filter(|(found, _)| *found == number).last() {
+        Ok(match Fields(only).readable().filter(|(found, _)| *found == number).last() {
             Some((_, wire::Value::Fixed64(bits) | wire::Value::Varint(bits))) => bits,
             _ => 0,
         })

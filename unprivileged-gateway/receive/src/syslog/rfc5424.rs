@@ -14,8 +14,11 @@ const NAME_BYTES_MAX: usize = 64;
 pub(super) fn parse(header: &str) -> Option<Message<'_>> {
     let mut rest = header;
     let mut field = || {
-        let (word, after) = rest.trim_start_matches(' ').split_once(' ')?;
-        rest = after;
+        // The fields are short, so a plain loop is faster than the search of `split_once`.
+        let start = rest.bytes().position(|byte| byte != b' ')?;
+        let end = start + rest.as_bytes()[start..].iter().position(|byte| *byte == b' ')?;
+        let word = &rest[start..end];
+        rest = &rest[end + 1..];
         Some(if word == "-" { "" } else { word })
     };
     let time_text = field()?;

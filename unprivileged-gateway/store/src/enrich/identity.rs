@@ -33,7 +33,7 @@ impl<'a> Identity<'a> {
     pub(super) fn of_resource(content: &'a [u8], mut seen: impl FnMut(&[u8])) -> Identity<'a> {
         let mut identity = Identity::default();
         let messages = |bytes, number: u32| {
-            Fields(bytes).map_while(Result::ok).filter_map(move |field| match field {
+            Fields(bytes).readable().filter_map(move |field| match field {
                 (found, Value::Bytes(message)) if found == number => Some(message),
                 _ => None,
             })
@@ -42,7 +42,7 @@ impl<'a> Identity<'a> {
         {
             let mut name: &[u8] = &[];
             let mut any: &[u8] = &[];
-            for field in Fields(pair).map_while(Result::ok) {
+            for field in Fields(pair).readable() {
                 match field {
                     (key_value::KEY, Value::Bytes(bytes)) => name = bytes,
                     (key_value::VALUE, Value::Bytes(bytes)) => any = bytes,

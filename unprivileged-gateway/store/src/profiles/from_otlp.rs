@@ -32,7 +32,7 @@ pub(super) fn memory_to_decode(message: &[u8]) -> usize {
             wire::Value::Bytes(bytes) if levels > 0 => 1 + entries(bytes, levels - 1),
             _ => 0,
         };
-        Fields(bytes).map_while(Result::ok).map(nested).sum()
+        Fields(bytes).readable().map(nested).sum()
     }
     8 * message.len() + ENTRY_BYTES * entries(message, NESTING_MAX)
 }
