@@ -94,6 +94,14 @@ need_conda() {
     command -v micromamba >/dev/null 2>&1 && micromamba create -y -q -p "$directory" -c conda-forge "$2" >/dev/null
 }
 
+# helm_3: prints the path of Helm 3, which it installs under target/tools. Needs micromamba.
+helm_3() {
+    local directory
+    directory=$(target_dir)/tools/helm-3
+    [ -x "$directory/bin/helm" ] || micromamba create -y -q -p "$directory" -c conda-forge kubernetes-helm=3 >&2 &&
+        echo "$directory/bin/helm"
+}
+
 # go_program NAME PACKAGE@VERSION [FLAG...]: prints the path of a Go program that neither Debian nor conda-forge has, or
 # nothing on failure. It is compiled once under target/tools, with FLAGs for `go build`. With COMPILE=no, only an
 # existing binary is used. CGO=1 lets it link C code.

@@ -155,6 +155,7 @@ exporter=$(unpacked prometheus-node-exporter usr/bin/prometheus-node-exporter) &
 need_journal_remote || true
 # Compiling Prometheus 3 takes minutes, so `make test` uses it only if an earlier run has compiled it.
 prometheus3=$(COMPILE=${all:-no} prometheus_3 prometheus) && export BULKHEAD_PROMETHEUS_3=$prometheus3
+[ -z "$all" ] || { helm3=$(helm_3) && export BULKHEAD_HELM_3=$helm3; }
 
 # A test binary that hangs is killed and counted as failed. The slowest one takes 9 minutes on 2 cores.
 host=$(rustc -vV | sed -n 's/^host: //p' | tr 'a-z-' 'A-Z_')

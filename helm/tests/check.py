@@ -9,10 +9,12 @@ The defaults and each file in ci/ must pass strict lint, the schemas of the olde
 rules.py and `gateway check --offline`, and must match their golden file. Values that were converted from Alloy and the
 output of `helm install` have no golden file. refused.yaml lists values that must be rejected, rights.yaml lists the
 expected permissions, egress.yaml the expected egress rules, and lookup.py checks the generated key.
+The Helm 3 in BULKHEAD_HELM_3 must render the converted values to the same objects.
 """
 
 import copy
 import difflib
+import os
 import pathlib
 import shutil
 import subprocess
@@ -87,6 +89,19 @@ def render(chart, values):
         o for path, text in sorted(files.items()) if not path.endswith(".txt") for o in yaml.load_all(text, Strict) if o
     ]
     return files, objects
+
+
+def differences_in_helm_3(program, values, objects):
+    """Yields the objects that Helm 3 renders differently from a file of values. Each rendering has a new key."""
+    command = [program, "template", RELEASE, CHART, "-n", NAMESPACE, "-f", values, "--kube-version", KUBERNETES[-1]]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    if done.returncode:
+        yield done.stderr
+        return
+    theirs = [o for o in yaml.load_all(done.stdout, Strict) if o]
+    for one in [*objects, *theirs]:
+        if one["kind"] != "Secret" and (one not in objects or one not in theirs):
+            yield f"{one['kind']} {one['metadata']['name']} differs"
 
 
 def schema_errors(objects):
@@ -235,6 +250,10 @@ def main():
                 continue
             if case not in converted:
                 score.report(f"{case}: golden file (`make chart` updates it)", against_golden(case, files, update))
+            elif helm_3 := os.environ.get("BULKHEAD_HELM_3"):
+                score.report(f"{case}: Helm 3", differences_in_helm_3(helm_3, converted[case], objects))
+            else:
+                print("SKIP helm: converted values are not rendered with Helm 3, which `make test-all` installs")
             verify(case, objects, before)
         verify("helm install", lookup.install(chart, RELEASE, NAMESPACE), score.total())
         refusals = yaml.safe_load((HERE / "refused.yaml").read_text())

@@ -1,9 +1,37 @@
 //! Converts addresses, credentials and certificates, which have the same keys in Alloy, Prometheus and Promtail.
 
 use crate::conversion::{Conversion, SecretLocation, SourceSection};
+use crate::graph::ExternalLabels;
 use crate::source::Position;
 use crate::value::{Body, Piece, Setting, Text, Value, looks_secret};
 use crate::yaml_output::{Map, Yaml};
+
+/// Settings of destinations that sending from the WAL makes unnecessary.
+pub(crate) const SENDING: [(&str, &str); 23] = [
+    ("batch_wait", "is not needed, because records are batched automatically"),
+    ("batch_size", "is not needed, because records are batched automatically"),
+    ("min_backoff_period", "is not needed, because the gateway retries indefinitely with its own backoff"),
+    ("max_backoff_period", "is not needed, because the gateway retries indefinitely with its own backoff"),
+    ("max_backoff_retries", "is not needed, because the backlog is on disk and is retried indefinitely"),
+    ("retry_on_http_429", "is always enabled"),
+    ("retry_on_failure", "is not needed, because the backlog is on disk and is retried indefinitely"),
+    ("queue_config", "is not needed, because the backlog is on disk (`storage.max`)"),
+    ("sending_queue", "is not needed, because the backlog is on disk (`storage.max`)"),
+    ("wal", "is replaced by `storage`, which stores every record before it is acknowledged"),
+    ("metadata_config", "is not needed"),
+    ("send_exemplars", "is always enabled"),
+    ("max_streams", "is not needed"),
+    ("debug_metrics", "is not needed"),
+    ("encoding", "is always protobuf"),
+    ("write_buffer_size", "is not needed"),
+    ("read_buffer_size", "is not needed"),
+    ("balancer_name", "is not needed"),
+    ("keepalive", "is not needed"),
+    ("wait_for_ready", "is not needed"),
+    ("http2_ping_timeout", "is not needed"),
+    ("http2_read_idle_timeout", "is not needed"),
+    ("disable_keep_alives", "is not needed"),
+];
 
 /// Writes the address of a destination. `user:password@` becomes the sibling key `basic`; see [`put_url`].
 pub(crate) fn put_address(conversion: &mut Conversion, part: SourceSection<'_>, name: &str, out: &mut Map, ours: &str) {
@@ -101,7 +129,7 @@ pub(crate) fn credentials(conversion: &mut Conversion, part: SourceSection<'_>) 
         if kind.eq_ignore_ascii_case("bearer") {
             conversion.put_secret(authorization, "credentials", &mut out, "bearer");
         } else {
-            authorization.body.mark_all_read();
+            authorization.body.pass_over();
             let fix = "store the full `Authorization` value in a file, and refer to it below `headers`";
             conversion.lost(part, authorization.at, "only the `authorization` type Bearer is converted", fix);
         }
@@ -186,10 +214,18 @@ pub(crate) fn tls(conversion: &mut Conversion, part: SourceSection<'_>) -> Map {
     out
 }
 
+/// Writes the `external_labels` of a Loki destination, and records them in the graph.
+pub(crate) fn put_external_labels(conversion: &mut Conversion, part: SourceSection<'_>, out: &mut Map) {
+    conversion.put_labels(part, "external_labels", out, "external_labels");
+    let labels = out.map(&["external_labels"]).cloned().unwrap_or_default();
+    let at = part.body.peek("external_labels").map_or(part.at, |entry| entry.at);
+    conversion.graph.external_labels.push(ExternalLabels { id: part.id.to_owned(), at, labels });
+}
+
 /// Writes the `tls` of a destination whose `url` is already in `out`. A plain URL must not have one.
 pub(crate) fn put_tls(conversion: &mut Conversion, part: SourceSection<'_>, out: &mut Map) {
     if matches!(out.get("url"), Some(Yaml::Text(url)) if url.opening().starts_with("http://")) {
-        return part.body.mark_all_read();
+        return part.body.pass_over();
     }
     let inner = tls(conversion, part);
     if !inner.is_empty() {

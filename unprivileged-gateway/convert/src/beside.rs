@@ -4,9 +4,9 @@
 //! use loopback.
 
 use crate::conversion::{Conversion, SourceSection};
-use crate::log_sources::{Kind, Source, Sources};
+use crate::graph::{Flow, Signal, SourceKind, SourceName};
+use crate::log_sources::Sources;
 use crate::report::ItemStatus;
-use crate::routes::{Flow, OTLP_SIGNALS};
 use crate::value::Body;
 use crate::yaml_output::{Map, Yaml};
 use std::collections::BTreeSet;
@@ -15,6 +15,8 @@ use std::collections::BTreeSet;
 const FIRST_PORT: usize = 14318;
 /// The ID of an OTLP listener that exists only for the program.
 pub(crate) const LISTENER: &str = "receive.otlp";
+/// The comment on a listener that exists only for the program.
+pub(crate) const NOTE: &str = "for the program that runs beside the gateway";
 /// The URL of a `receive.loki` with its defaults.
 pub(crate) const PUSH_URL: &str = "http://127.0.0.1:3500/loki/api/v1/push";
 
@@ -31,7 +33,7 @@ pub(crate) fn report(conversion: &mut Conversion, part: SourceSection<'_>, kind:
 
 /// Reports a part that stays in the program because another one there needs it.
 pub(crate) fn follows(conversion: &mut Conversion, part: SourceSection<'_>) {
-    part.body.mark_all_read();
+    part.body.pass_over();
     conversion.changed(part, "it runs beside the gateway, together with a part that is not built in", "");
     conversion.report.add(ItemStatus::Beside, part.at, part.id, "", "");
 }
@@ -66,18 +68,19 @@ pub(crate) struct Listener {
 
 /// Returns the gateway's OTLP listener, and opens one if there is none. Call it after all sources.
 pub(crate) fn otlp_listener(conversion: &mut Conversion) -> Listener {
-    if conversion.out.map(&["receive", "otlp"]).is_none() {
-        conversion.out.at(&["receive"]).note("otlp", "for the program that runs beside the gateway");
+    let graph = &mut conversion.graph;
+    if !graph.sources.has(SourceKind::Otlp) {
+        graph.sources.entry(SourceKind::Otlp).section.note(NOTE);
         // Without these flows, whatever else arrives at the new listener would go to every destination.
         let part = SourceSection { id: LISTENER, at: Default::default(), body: &Body::default() };
-        let flows = &mut conversion.routes.flows;
-        for signal in OTLP_SIGNALS {
-            if !flows.iter().any(|flow| flow.signal == signal && flow.names == ["otlp"]) {
-                flows.push(Flow::new(part, signal, "otlp", BTreeSet::new()));
+        let flows = &mut graph.flows;
+        for signal in Signal::OF_OTLP {
+            if !flows.iter().any(|flow| flow.signal == signal && flow.is_from(&SourceName::Otlp)) {
+                flows.push(Flow::new(part, signal, SourceName::Otlp, BTreeSet::new()));
             }
         }
     }
-    let section = conversion.out.at(&["receive", "otlp"]);
+    let section = graph.sources.entry(SourceKind::Otlp).keys();
     let is_http = section.has("http") || !section.has("grpc");
     let (key, default) = if is_http { ("http", "127.0.0.1:4318") } else { ("grpc", "127.0.0.1:4317") };
     let address = section.get(key).map_or(Some(default), Yaml::plain);
@@ -94,9 +97,9 @@ pub(crate) fn otlp_listener(conversion: &mut Conversion) -> Listener {
 /// Opens `receive.loki` for the lines of a part. Returns `None` if another source has that listener, because stages and
 /// destinations could not tell the lines of the two apart.
 pub(crate) fn push_listener(conversion: &mut Conversion, part: SourceSection<'_>) -> Option<Sources> {
-    if crate::log_sources::exists(conversion, Kind::Push) {
+    if conversion.graph.sources.has(SourceKind::Push) {
         return None;
     }
     conversion.has_unknown_labels = true;
-    Some(Source::new(Kind::Push, None).write(conversion, part, Map::default()))
+    Some(crate::log_sources::add(conversion, part, SourceKind::Push, Map::default()))
 }

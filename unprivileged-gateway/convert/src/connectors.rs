@@ -2,13 +2,11 @@
 //! OpenTelemetry Collector.
 
 use crate::conversion::{Conversion, SourceSection};
+use crate::graph::SourceKind;
 use crate::unit;
 use crate::value::Text;
 use crate::yaml_output::{Map, Yaml};
 use std::ops::RangeInclusive;
-
-/// The value of the field `source` for the metrics of both connectors.
-pub(crate) const SOURCE: &str = "span_metrics";
 
 const SECOND: u128 = 1_000_000_000;
 /// The range of `interval`, and the connectors' default.
@@ -34,10 +32,10 @@ const IRRELEVANT: [(&str, &str); 10] = [
 ];
 
 /// Returns the section that a connector of this type becomes.
-pub(crate) fn section_of(kind: &str) -> Option<&'static str> {
+pub(crate) fn section_of(kind: &str) -> Option<SourceKind> {
     match kind {
-        "spanmetrics" | "span_metrics" => Some("span_metrics"),
-        "servicegraph" | "service_graph" => Some("service_graph"),
+        "spanmetrics" | "span_metrics" => Some(SourceKind::SpanMetrics),
+        "servicegraph" | "service_graph" => Some(SourceKind::ServiceGraph),
         _ => None,
     }
 }
@@ -48,9 +46,9 @@ pub(crate) fn drops_spans(kind: &str) -> bool {
 }
 
 /// Writes `section`. `follows_drops` says that a processor removed spans before they reached the connector.
-pub(crate) fn convert(conversion: &mut Conversion, part: SourceSection<'_>, section: &str, follows_drops: bool) {
-    if conversion.out.has(section) {
-        part.body.mark_all_read();
+pub(crate) fn convert(conversion: &mut Conversion, part: SourceSection<'_>, section: SourceKind, follows_drops: bool) {
+    if conversion.graph.sources.has(section) {
+        part.body.pass_over();
         let what = format!("there is only one `{section}`, and an earlier connector uses it");
         return conversion.lost(part, part.at, what, format!("add its dimensions to `{section}.dimensions`"));
     }
@@ -62,7 +60,7 @@ pub(crate) fn convert(conversion: &mut Conversion, part: SourceSection<'_>, sect
     }
     out.put("interval", Yaml::Word(unit::print(ours)));
     match section {
-        "span_metrics" => span_metrics(conversion, part, ours, &mut out),
+        SourceKind::SpanMetrics => span_metrics(conversion, part, ours, &mut out),
         _ => service_graph(conversion, part, &mut out),
     }
     if follows_drops {
@@ -72,9 +70,7 @@ pub(crate) fn convert(conversion: &mut Conversion, part: SourceSection<'_>, sect
     let what = "its series get the label `collector_instance_id`, and end after `expire_after` without a span";
     conversion.changed(part, what, "add up the gateways in queries");
     conversion.finish(part, &IRRELEVANT);
-    conversion.out.put(section, out);
-    conversion.out.note(section, part.id);
-    conversion.kept(part, section);
+    conversion.add_source(part, section, out);
 }
 
 fn span_metrics(conversion: &mut Conversion, part: SourceSection<'_>, interval: u128, out: &mut Map) {
@@ -102,7 +98,7 @@ fn span_metrics(conversion: &mut Conversion, part: SourceSection<'_>, interval: 
                 let lists = [(events, "dimensions"), (events, "dimension")];
                 put_dimensions(conversion, &lists, &mut taken, out, "event_dimensions");
             }
-            _ => events.body.mark_all_read(),
+            _ => events.body.pass_over(),
         }
     }
     out.put_list("exclude_dimensions", BUILT_IN.into_iter().filter(is_excluded).map(Text::from));
@@ -127,7 +123,7 @@ fn span_metrics(conversion: &mut Conversion, part: SourceSection<'_>, interval: 
 fn put_histogram(conversion: &mut Conversion, histogram: SourceSection<'_>, out: &mut Map) {
     conversion.put_text(histogram, "unit", out, "unit");
     if conversion.flag(histogram, "disable") == Some(true) {
-        histogram.body.mark_all_read();
+        histogram.body.pass_over();
         return out.put("histogram", Yaml::word("none"));
     }
     if let Some(explicit) = histogram.below("explicit") {

@@ -1,16 +1,12 @@
-//! The state of one conversion: reads settings, and collects the output and the report.
+//! The state of one conversion: reads settings, and collects the graph and the report.
 //!
 //! Settings that were never read are reported as lost. A secret is never copied. It is replaced by a file that the
 //! report names, or by the variable that it came from.
 
-use crate::external_labels::ExternalLabels;
-use crate::kubernetes::metadata::PodMetadata;
+use crate::graph::{Destination, DestinationId, Graph, SourceId, free_name};
 use crate::kubernetes::pod_selection::PodSelection;
-use crate::log_sources::Source;
 use crate::report::{ItemStatus, Report};
-use crate::routes::Routes;
 use crate::source::Position;
-use crate::tenants::Tenants;
 use crate::unit;
 use crate::value::{Body, Piece, Setting, Text, Value};
 use crate::yaml_output::{Map, Yaml, can_be_unquoted};
@@ -73,40 +69,24 @@ pub(crate) enum ExportedSecret {
     Elsewhere(String),
 }
 
-/// The output and the report so far.
+/// The graph and the report so far, and what the readers need to remember.
 #[derive(Default)]
 pub(crate) struct Conversion {
     pub(crate) report: Report,
-    pub(crate) out: Map,
+    pub(crate) graph: Graph,
     /// The exported secrets, by the ID of their component.
     pub(crate) kept: BTreeMap<String, ExportedSecret>,
     /// The secret files that have been assigned, each with its position in the old file.
     files: BTreeMap<String, Position>,
-    /// The stage names that are in use.
-    stages: BTreeSet<String>,
-    /// The signals that already have a `sample` stage.
-    pub(crate) sampled: BTreeSet<String>,
     /// The labels that stages give to lines.
     pub(crate) line_labels: BTreeSet<String>,
     /// Whether lines may have labels whose names the configuration does not show.
     pub(crate) has_unknown_labels: bool,
-    pub(crate) external_labels: Vec<ExternalLabels>,
-    pub(crate) pod_metadata: PodMetadata,
     pub(crate) pod_selection: PodSelection,
     /// The sources of each temporary label that the rules for pod logs read.
     pub(crate) pod_inputs: Vec<Vec<String>>,
-    /// The sources of logs other than the pods.
-    pub(crate) log_sources: Vec<Source>,
-    pub(crate) routes: Routes,
-    pub(crate) tenants: Tenants,
-    /// The flags with which the probe has to be started.
-    pub(crate) probe_flags: Vec<String>,
-    /// The `job` that rules give to the series of `scrape.host` or `scrape.self`, or `None` if it is unknown.
-    pub(crate) renamed_jobs: BTreeMap<String, Option<String>>,
     /// The ports of the exporters that run beside the gateway.
     pub(crate) exporter_ports: BTreeSet<usize>,
-    /// The hosts of the web pages that may send OTLP.
-    pub(crate) web_hosts: Vec<Text>,
     /// The port of the old program's own metrics, if the gateway can take it over.
     pub(crate) own_port: Option<Text>,
     /// The ID and the position of the first stage that makes metrics of lines.
@@ -138,24 +118,20 @@ impl Conversion {
         !self.files.is_empty()
     }
 
-    pub(crate) fn stage_count(&self) -> usize {
-        self.stages.len()
+    /// Adds a destination for a part and reports it. Returns its ID.
+    pub(crate) fn add_destination(&mut self, part: SourceSection<'_>, destination: Destination) -> DestinationId {
+        let id = self.graph.destinations.add(destination);
+        self.kept(part, &id.to_string());
+        id
     }
 
-    /// Returns the stages that have been written, in order.
-    pub(crate) fn stages(&self) -> impl Iterator<Item = &Map> + Clone {
-        let stages = if let Some(Yaml::List(stages)) = self.out.get("process") { &stages[..] } else { &[] };
-        stages.iter().filter_map(Yaml::map)
-    }
-
-    /// Reserves and returns a unique stage name.
-    pub(crate) fn stage_name(&mut self, stem: &str) -> String {
-        let short: String = stem.chars().take(56).collect();
-        let others = (2..10).chain(self.stages.len() + 1..).map(|n| format!("{short}-{n}"));
-        let mut names = std::iter::once(stem.to_owned()).chain(others);
-        let name = names.find(|name| !self.stages.contains(name)).unwrap_or(short);
-        self.stages.insert(name.clone());
-        name
+    /// Gives a source these keys, and reports that a part has become it.
+    pub(crate) fn add_source(&mut self, part: SourceSection<'_>, id: impl Into<SourceId>, keys: Map) {
+        let source = self.graph.sources.entry(id);
+        source.section.keys = keys;
+        source.section.note(part.id);
+        let path = source.id.to_string();
+        self.kept(part, &path);
     }
 
     pub(crate) fn lost(
@@ -170,13 +146,13 @@ impl Conversion {
 
     /// Reports a whole section as lost, with all its settings.
     pub(crate) fn lose(&mut self, part: SourceSection<'_>, what: impl Into<String>, fix: impl Into<String>) {
-        part.body.mark_all_read();
+        part.body.mark_all_used();
         self.lost(part, part.at, what, fix);
     }
 
     /// Reports a whole section that had no effect in the old program.
     pub(crate) fn unconnected(&mut self, part: SourceSection<'_>, why: &str) {
-        part.body.mark_all_read();
+        part.body.mark_all_used();
         self.report.add(ItemStatus::Unconnected, part.at, part.id, why, "");
     }
 
@@ -184,7 +160,7 @@ impl Conversion {
     /// component that nothing has reported. Call it last.
     pub(crate) fn account_for<'a>(&mut self, parts: impl IntoIterator<Item = SourceSection<'a>>) {
         let mut reported = self.report.parts();
-        reported.extend(self.routes.filter_ids());
+        reported.extend(self.graph.filters.iter().map(|filter| filter.id.clone()));
         for part in parts {
             if reported.contains(part.id) {
                 self.finish(part, &WITHOUT_EFFECT);
@@ -409,9 +385,8 @@ impl Conversion {
             _ => {}
         }
         let stem = format!("{}-{}", slug(part.id), slug(&entry.name));
-        let numbers = (2..10).chain(self.files.len() + 1..);
-        let mut names = std::iter::once(stem.clone()).chain(numbers.map(|n| format!("{stem}-{n}")));
-        let name = names.find(|name| *self.files.entry(name.clone()).or_insert(entry.at) == entry.at).unwrap_or(stem);
+        let name = free_name(&stem, self.files.len(), |name| self.files.get(name).is_some_and(|at| *at != entry.at));
+        self.files.insert(name.clone(), entry.at);
         let path = self.secret_path(&name);
         self.report.add(ItemStatus::Secret, entry.at, part.id, format!("`{path}`"), source);
         SecretLocation::File(Text::from(path))
@@ -432,7 +407,7 @@ impl Conversion {
     }
 
     /// Reports every unread setting as lost, except those that `irrelevant` lists with the reason why they are not
-    /// needed.
+    /// needed. It also names the settings that were passed over.
     pub(crate) fn finish(&mut self, part: SourceSection<'_>, irrelevant: &[(&str, &str)]) {
         self.finish_with(part, irrelevant, "");
     }
@@ -449,7 +424,12 @@ impl Conversion {
                 None => self.lost(part, at, format!("`{path}` is not supported"), fix),
             }
         }
-        part.body.mark_all_read();
+        let passed_over = Vec::from_iter(part.body.passed_over());
+        if !passed_over.is_empty() {
+            let what = format!("these settings are not carried over: `{}`", passed_over.join("`, `"));
+            self.report.add(ItemStatus::NotNeeded, part.at, part.id, what, "");
+        }
+        part.body.mark_all_used();
     }
 }
 

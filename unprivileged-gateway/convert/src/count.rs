@@ -3,23 +3,22 @@
 //! Limitation: stages count log records and spans, but not span events, metrics or their points.
 
 use crate::conversion::{Conversion, SourceSection, slug};
-use crate::process::{Action, Tests, put};
+use crate::graph::{Action, Signal, Tests};
+use crate::process::put;
 use crate::value::Text;
 use crate::yaml_output::{Map, Yaml};
 
 pub(crate) const KIND: &str = "count";
-/// The value of the field `source` for the metrics of stages.
-pub(crate) const SOURCE: &str = "process";
 
 /// For each signal, the key of its metrics and the name of its default metric.
-const SIGNALS: [(&str, &str, &str); 2] =
-    [("logs", "logs", "log.record.count"), ("traces", "spans", "trace.span.count")];
+const SIGNALS: [(Signal, &str, &str); 2] =
+    [(Signal::Logs, "logs", "log.record.count"), (Signal::Traces, "spans", "trace.span.count")];
 
 /// Writes the stages that count the records of a signal. `scope` selects those that reached the connector.
 pub(crate) fn convert<'a>(
     conversion: &mut Conversion,
     part: SourceSection<'a>,
-    signal: &str,
+    signal: Signal,
     scope: Result<Tests, String>,
 ) {
     let Some((_, key, default)) = SIGNALS.into_iter().find(|(own, ..)| *own == signal) else {
@@ -49,7 +48,7 @@ pub(crate) fn convert<'a>(
             conversion.lost(part, metric.at, format!("`{name}` has too many conditions"), "add its stage manually");
         }
     }
-    if signal == "traces" && part.body.peek("spanevents").is_none() {
+    if signal == Signal::Traces && part.body.peek("spanevents").is_none() {
         conversion.changed(part, "the default metric `trace.span.event.count` is not made", "");
     }
     let what = "its series have the service of their records and `collector_instance_id`, and no other resource";

@@ -1,9 +1,9 @@
 //! Converts configuration files of other collectors to ours, with a report.
 //!
 //! [`convert_with`] turns [`Input`]s into a [`Converted`]. It does no I/O, and reads imported modules through its
-//! caller. Supported settings become `gateway.yaml`. Every other setting becomes a line of the report, with its
-//! position and a fix. The result is loaded as the gateway would load it. Secrets are never copied, and
-//! the flags of the old command line are not considered.
+//! caller. A reader for each program builds one `graph`, which `lower` writes as `gateway.yaml` and loads as the
+//! gateway would. Every setting that no reader has used is named in the report, with its position. Secrets are never
+//! copied, and the flags of the old command line are not considered.
 #![forbid(unsafe_code)]
 
 mod access;
@@ -15,43 +15,42 @@ mod chart;
 mod connectors;
 mod conversion;
 mod count;
-mod derived_sections;
 mod exporters;
-mod external_labels;
 mod filelog;
+mod graph;
 mod input;
 mod kubernetes;
 mod listener;
-mod listener_limits;
 mod log_files;
 mod log_sources;
+mod lower;
 mod otelcol;
 mod otlp;
 mod ports;
-mod probe_command;
 mod process;
 mod prometheus;
 mod promtail;
 mod relabel;
 mod remote_write_receiver;
 mod report;
-mod routes;
 mod scrape_job;
 mod source;
 mod tail_sampling;
 mod tenants;
 mod unit;
 mod value;
-mod verify;
 mod wrapped;
 mod yaml_input;
 mod yaml_output;
 
-use conversion::Conversion;
+use conversion::{Conversion, SourceSection};
+use input::Document;
+use report::Report;
 use source::{Files, Position, SyntaxError};
 pub use source::{Input, ReadFiles, Unreadable};
 use std::path::Path;
 use wrapped::Program;
+use yaml_output::Map;
 
 /// The program that the files are for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -117,11 +116,12 @@ pub fn convert_with(
     let names = inputs.iter().map(|input| input.name.as_str()).collect::<Vec<_>>().join(", ");
     let mut files = Files::default();
     let result = convert_files(&mut files, from, inputs, surroundings);
-    let conversion = result.map_err(|errors| Unreadable(errors.iter().map(|error| files.show(error)).collect()))?;
+    let (document, report) =
+        result.map_err(|errors| Unreadable(errors.iter().map(|error| files.show(error)).collect()))?;
     let mut yaml = format!("# Converted from {}\n", names.replace(char::is_control, " "));
-    conversion.out.write(0, &mut yaml);
+    document.write(0, &mut yaml);
     let title = format!("Conversion report for {names}");
-    Ok(Converted { yaml, report: conversion.report.markdown(&files, &title), losses: conversion.report.losses(&files) })
+    Ok(Converted { yaml, report: report.markdown(&files, &title), losses: report.losses(&files) })
 }
 
 fn convert_files(
@@ -129,7 +129,7 @@ fn convert_files(
     from: SourceFormat,
     inputs: Vec<Input>,
     Surroundings { dir, read, send_to }: Surroundings<'_>,
-) -> Result<Conversion, Vec<SyntaxError>> {
+) -> Result<(Map, Report), Vec<SyntaxError>> {
     let chosen = input::choose(files, from, inputs).map_err(|error| vec![error])?;
     let mut conversion = if chosen.values.is_some() { chart::start() } else { Conversion::default() };
     for note in chosen.notes {
@@ -141,7 +141,7 @@ fn convert_files(
     }
     conversion.send_to = send_to.map(str::to_owned);
     conversion.is_from_kubernetes = chosen.parts.iter().any(|part| part.wrapper.is_some());
-    let convert = match chosen.program {
+    let read_documents: fn(&mut Conversion, &[Document]) = match chosen.program {
         Program::Agent => agent::convert,
         Program::Prometheus => prometheus::convert,
         Program::Promtail => promtail::convert,
@@ -153,17 +153,23 @@ fn convert_files(
                 flat.map_err(|all| all.into_iter().map(|it| wrapped::with_hint(files, it)).collect::<Vec<_>>())?;
             conversion.host_variable = chosen.values.as_ref().map(|(_, values)| chart::host_variable(values));
             flat.name_host(conversion.host_variable());
-            let mut conversion = alloy::convert(flat, conversion);
-            match chosen.values {
-                Some((at, values)) => chart::convert(&mut conversion, at, values),
-                None => verify::verify(&conversion.out, RESULT, &mut conversion.report),
-            }
-            return Ok(conversion);
+            return Ok(lowered(alloy::convert(flat, conversion), chosen.values));
         }
     };
     let documents = input::documents(&mut conversion, chosen.parts, dir);
-    convert(&mut conversion, &documents);
-    derived_sections::sections(&mut conversion);
-    verify::verify(&conversion.out, RESULT, &mut conversion.report);
-    Ok(conversion)
+    read_documents(&mut conversion, &documents);
+    for (at, body) in &documents {
+        conversion.finish(SourceSection { id: chosen.program.name(), at: *at, body }, &[]);
+    }
+    Ok(lowered(conversion, None))
+}
+
+/// Returns the result for the graph of a conversion. With the `values` of Alloy's chart, it is the values of ours.
+fn lowered(mut conversion: Conversion, values: Option<Document>) -> (Map, Report) {
+    lower::complete(&mut conversion);
+    let document = match values {
+        Some((at, values)) => chart::convert(&mut conversion, at, values),
+        None => lower::verified(&conversion.graph, RESULT, &mut conversion.report),
+    };
+    (document, conversion.report)
 }

@@ -74,9 +74,7 @@ pub(crate) fn collector(
         access::put_server_tls(conversion, tls, &mut out);
     }
     if let Some(auth) = part.body.take("auth") {
-        if let Some(body) = &auth.body() {
-            body.mark_all_read();
-        }
+        auth.body().and_then(|body| body.take("authenticator"));
         let at = SourceSection { at: auth.at, ..part };
         out.put("auth", otlp::server_auth(conversion, at, section, find(&auth.value)));
     }

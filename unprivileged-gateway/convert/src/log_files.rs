@@ -3,10 +3,10 @@
 //! A pattern below a directory of container logs enables `logs.pods` or `logs.docker` instead.
 
 use crate::conversion::{Conversion, SourceSection, slug};
+use crate::graph::SourceKind;
 use crate::kubernetes::pod_selection::{self, POD_LOGS};
 use crate::kubernetes::pods::{Reader, report_labels};
-use crate::log_sources::{self, Kind, Source, Sources};
-use crate::report::ItemStatus;
+use crate::log_sources::{self, Sources};
 use crate::source::Position;
 use crate::value::Text;
 use crate::yaml_output::{Map, Yaml};
@@ -34,7 +34,7 @@ impl Selection {
         flags.extend(self.exclude.iter().map(|pattern| quoted("exclude", pattern)));
         flags.extend(self.from_end.then(|| format!("--start-at {set}=end")));
         flags.extend(self.max_age.iter().map(|age| format!("--max-age {set}={age}")));
-        conversion.probe_flags.extend(flags);
+        conversion.graph.probe_flags.extend(flags);
     }
 }
 
@@ -70,13 +70,13 @@ pub(crate) fn target(
             crate::tenants::FIX,
         );
     }
-    target.body.mark_all_read();
+    target.body.pass_over();
     if selection.include.is_empty() {
         conversion.lost(part, target.at, "a target has no `__path__`", "list its files below `logs.files`");
         return Sources::default();
     }
     for rule in rules {
-        rule.body.mark_all_read();
+        rule.body.pass_over();
         let what = "relabelling rules are not applied to log files";
         conversion.lost(*rule, rule.at, what, "set the labels below `logs.files`");
     }
@@ -127,9 +127,10 @@ pub(crate) fn add(
     let name = job.unwrap_or_else(|| stem.to_owned());
     // In the probe's flags, these names mean the logs of containers.
     let is_reserved = ["pods", "docker"].contains(&name.as_str());
-    let set = conversion.out.at(&["logs", "files"]).free(&if is_reserved { format!("{name}-files") } else { name });
+    let name = if is_reserved { format!("{name}-files") } else { name };
+    let set = conversion.graph.sources.free_id(SourceKind::Files, &name);
     let exclude = if sources.has_pods() { exclude } else { selection.exclude };
-    Selection { include, exclude, ..selection }.add_flags(conversion, &set);
+    Selection { include, exclude, ..selection }.add_flags(conversion, set.name.as_deref().unwrap_or_default());
     let encoding =
         conversion.text(part, "encoding").filter(|name| !matches!(name.plain(), Some("" | "nop" | "utf-8-raw")));
     let mut out = Map::default();
@@ -137,7 +138,7 @@ pub(crate) fn add(
     if !labels.is_empty() {
         out.put("labels", labels);
     }
-    sources.add(&Source::new(Kind::Files, Some(set)).write(conversion, part, out));
+    sources.add(&log_sources::add(conversion, part, set, out));
     sources
 }
 
@@ -159,26 +160,13 @@ fn containers(conversion: &mut Conversion, part: SourceSection<'_>, mut selectio
     out.at(&["parse"]).put("format", Yaml::word("none"));
     out.at(&["parse"]).put("multiline", Yaml::word("off"));
     out.at(&["parse"]).put("unwrap", Yaml::word(false));
-    let sources = Source::wrapped_containers().write(conversion, part, out);
+    let mut sources = log_sources::add(conversion, part, SourceKind::Docker, out);
     if !sources.labelled.is_empty() {
-        conversion.probe_flags.push("--containers".to_owned());
+        sources.has_docker_files = true;
+        conversion.graph.probe_flags.push("--containers".to_owned());
         selection.add_flags(conversion, "docker");
     }
     sources
-}
-
-/// Reports the built-in labels that the lines of files did not have before. Call it after all stages.
-pub(crate) fn report_added_labels(conversion: &mut Conversion) {
-    for (name, set) in conversion.out.map(&["logs", "files"]).into_iter().flat_map(Map::entries) {
-        let has = |label| set.map().and_then(|set| set.map(&["labels"])).is_some_and(|all| all.has(label));
-        let job = (!has("job")).then(|| format!("`job=\"{name}\"`"));
-        let added: Vec<String> = job.into_iter().chain((!has("hostname")).then(|| "`hostname`".to_owned())).collect();
-        if !added.is_empty() {
-            let what = format!("its lines get further labels: {}", added.join(" and "));
-            let fix = "check queries that compare whole streams";
-            conversion.report.add(ItemStatus::Changed, Position::default(), &format!("logs.files.{name}"), what, fix);
-        }
-    }
 }
 
 fn pods(conversion: &mut Conversion, part: SourceSection<'_>, at: Position, mut selection: Selection, labels: &Map) {

@@ -1,8 +1,8 @@
 //! Converts OTLP listeners and clients, which have the same keys in Alloy and the OpenTelemetry Collector.
 
 use crate::access;
-use crate::conversion::{Conversion, SourceSection, slug};
-use crate::routes::{Destination, OTLP_SIGNALS};
+use crate::conversion::{Conversion, SourceSection};
+use crate::graph::{Destination, DestinationKind, Signal, SourceKind};
 use crate::value::{Text, Value};
 use crate::yaml_output::{Map, Yaml};
 
@@ -51,9 +51,7 @@ pub(crate) fn receiver(
             access::put_server_tls(conversion, tls, &mut security);
         }
         if let Some(auth) = entry.body().and_then(|listener| listener.take("auth")) {
-            if let Some(body) = &auth.body() {
-                body.mark_all_read();
-            }
+            auth.body().and_then(|body| body.take("authenticator"));
             security.put(
                 "auth",
                 server_auth(conversion, SourceSection { at: auth.at, ..part }, "receive.otlp", find(&auth.value)),
@@ -73,7 +71,7 @@ pub(crate) fn receiver(
     if out.is_empty() {
         return conversion.lost(part, part.at, "it has no listener", "add `grpc` or `http` below `receive.otlp`");
     }
-    if matches!(conversion.out.get("receive"), Some(Yaml::Map(before)) if before.has("otlp")) {
+    if conversion.graph.sources.has(SourceKind::Otlp) {
         let fix = "point its senders at the ports of the first receiver";
         return conversion.lost(
             part,
@@ -96,10 +94,7 @@ pub(crate) fn receiver(
         conversion.changed(part, "requests of up to 16 MiB are accepted", "set `max_request` to keep the lower limit");
     }
     crate::listener::put_default_auth(&mut out);
-    let receive = conversion.out.at(&["receive"]);
-    receive.put("otlp", out);
-    receive.note("otlp", part.id);
-    conversion.kept(part, "receive.otlp");
+    conversion.add_source(part, SourceKind::Otlp, out);
 }
 
 /// Returns the size in bytes above which a listener refused requests, or 0 if it has the default.
@@ -124,7 +119,7 @@ fn cors(conversion: &mut Conversion, part: SourceSection<'_>) {
             conversion.lost(part, part.at, what, "list the hosts of those pages in `http.hosts`");
             continue;
         };
-        conversion.web_hosts.push(host.into());
+        conversion.graph.web_hosts.push(host.into());
         let what = "its origins are in `http.hosts`, which ignores the scheme and also names the hosts of the web UI";
         conversion.changed(part, what, "");
     }
@@ -151,7 +146,7 @@ pub(crate) fn server_auth(
         }
         if part.body.take("htpasswd").is_some() {
             for users in part.each("htpasswd") {
-                users.body.mark_all_read();
+                users.body.pass_over();
             }
             let fix = format!("set one user and password in `{section}.auth.basic`; until then no client may send");
             conversion.lost(listener, listener.at, "the users of `htpasswd` are not read", fix);
@@ -161,7 +156,7 @@ pub(crate) fn server_auth(
     }
     if out.is_empty() {
         if let Some((_, part)) = &found {
-            part.body.mark_all_read();
+            part.body.pass_over();
         }
         out.put("bearer_file", conversion.new_secret(part, "token"));
         let fix = format!(
@@ -172,18 +167,15 @@ pub(crate) fn server_auth(
     out
 }
 
-/// The key under which a destination holds the addresses of single signals until [`split_by_address`] has run.
-const ADDRESSES: &str = "addresses of signals";
-
 /// Writes `endpoint`, also from per-signal URLs if each has the form `ENDPOINT/v1/SIGNAL`.
-fn put_endpoint(conversion: &mut Conversion, part: SourceSection<'_>, client: SourceSection<'_>, out: &mut Map) {
+fn put_endpoint(conversion: &mut Conversion, part: SourceSection<'_>, client: SourceSection<'_>, to: &mut Destination) {
     let mut common = Map::default();
     access::put_address(conversion, client, "endpoint", &mut common, "endpoint");
-    let mut addresses = Map::default();
-    for signal in OTLP_SIGNALS {
+    let mut addresses = Vec::new();
+    for signal in Signal::OF_OTLP {
         let name = format!("{signal}_endpoint");
         let mut own = Map::default();
-        if !matches!(out.get("signals"), Some(Yaml::List(signals)) if signals.contains(&Yaml::word(signal))) {
+        if !to.signals.contains(&signal) {
             conversion.skip(part, &[(&name, "is not needed, because no such records reach it")]);
             continue;
         }
@@ -198,42 +190,13 @@ fn put_endpoint(conversion: &mut Conversion, part: SourceSection<'_>, client: So
             });
             own.put("endpoint", Yaml::Text(base));
         }
-        addresses.put(signal, if own.is_empty() { common.clone() } else { own });
+        addresses.push((signal, if own.is_empty() { common.clone() } else { own }));
     }
-    let first = addresses.entries().find_map(|(_, address)| address.map()).unwrap_or(&common);
-    out.add(first);
-    if addresses.entries().any(|(_, address)| address.map() != Some(first)) {
-        out.put(ADDRESSES, addresses);
+    let first = addresses.first().map_or(&common, |(_, address)| address);
+    to.keys().add(first);
+    if addresses.iter().any(|(_, address)| address != first) {
+        to.addresses = addresses;
     }
-}
-
-/// Gives each signal of a destination its own destination, if their addresses differ. Call it before the routes.
-pub(crate) fn split_by_address(conversion: &mut Conversion) {
-    let mut added = Vec::new();
-    for Destination { at, path: [kind, name], is_open } in &conversion.routes.destinations {
-        let section = conversion.out.at(&["send", kind, name]);
-        let Some(Yaml::Map(addresses)) = section.remove(ADDRESSES) else { continue };
-        let section = section.clone();
-        for (index, (signal, address)) in addresses.entries().enumerate() {
-            let all = conversion.out.at(&["send", kind]);
-            let mut out = section.clone();
-            // Credentials in the first URL must not be sent to the other addresses.
-            if addresses.entries().next().is_some_and(|(_, first)| first.map().is_some_and(|it| it.has("basic"))) {
-                out.remove("basic");
-            }
-            if let Some(address) = address.map() {
-                out.add(address);
-            }
-            out.put("signals", Yaml::List(vec![Yaml::word(signal)]));
-            if signal != "metrics" {
-                out.remove("series");
-            }
-            let key = if index == 0 { name.clone() } else { all.free(&slug(&format!("{name}-{signal}"))) };
-            all.put(&key, out);
-            added.extend((index > 0).then(|| Destination { at: *at, path: [kind.clone(), key], is_open: *is_open }));
-        }
-    }
-    conversion.routes.destinations.extend(added);
 }
 
 /// Sets `otlp.resource_attributes` of a remote-write destination to all attributes.
@@ -261,19 +224,20 @@ pub(crate) fn prometheus_receiver(conversion: &mut Conversion, root: SourceSecti
         let what = "names of OTLP metrics always get underscores and suffixes";
         conversion.lost(part, part.at, what, "send OTLP to Prometheus with a destination below `send.otlp`");
     }
-    let destinations: Vec<String> = match conversion.out.find(&["send".into(), "remote_write".into()]) {
-        Some(Yaml::Map(all)) => all.entries().map(|(name, _)| name.to_owned()).collect(),
-        _ => Vec::new(),
-    };
-    if destinations.is_empty() && !settings.is_empty() {
+    let all = conversion.graph.destinations.all_mut().iter_mut();
+    let mut paths = Vec::new();
+    for destination in all.filter(|to| to.id.kind == DestinationKind::RemoteWrite && !settings.is_empty()) {
+        destination.keys().add(&settings);
+        paths.push(format!("{}.otlp", destination.id));
+    }
+    if paths.is_empty() && !settings.is_empty() {
         let fix = "list the attributes as `otlp.resource_attributes` of the destination that you add";
         conversion.lost(part, part.at, "there is no destination for its resource attributes", fix);
     }
-    for name in destinations.iter().filter(|_| !settings.is_empty()) {
-        conversion.out.at(&["send", "remote_write", name]).add(&settings);
-        conversion.kept(part, &format!("send.remote_write.{name}.otlp"));
+    for path in paths {
+        conversion.kept(part, &path);
     }
-    conversion.out.at(&["receive", "otlp"]);
+    conversion.graph.sources.entry(SourceKind::Otlp);
     let fix =
         "point the senders at that port; set `receive.otlp.http` and `receive.otlp.auth` to open it to other hosts";
     conversion.changed(part, "OTLP is received on 127.0.0.1:4318, without the path `/api/v1/otlp`", fix);
@@ -288,18 +252,20 @@ pub(crate) fn address(text: Text) -> Text {
     }
 }
 
-/// Writes a `send.otlp` destination without its signals and credentials. `client` holds the connection settings.
+/// Writes a `send.otlp` destination that has its signals, without its credentials. `client` holds the connection
+/// settings.
 pub(crate) fn client(
     conversion: &mut Conversion,
     part: SourceSection<'_>,
     client: SourceSection<'_>,
     http: bool,
-    out: &mut Map,
+    to: &mut Destination,
 ) {
+    put_endpoint(conversion, part, client, to);
+    let out = to.keys();
     if http {
         out.put("protocol", Yaml::word("http"));
     }
-    put_endpoint(conversion, part, client, out);
     let is_http = matches!(out.get("endpoint"), Some(Yaml::Text(text)) if text.opening().starts_with("http://"));
     // With HTTP the address is always a URL, even if it is a variable.
     let is_url = http && matches!(out.get("endpoint"), Some(Yaml::Text(text)) if text.plain().is_none());

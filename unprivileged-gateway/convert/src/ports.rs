@@ -3,7 +3,9 @@
 //! The gateway has both on `http.listen`. A job that scraped the old program on loopback scrapes the gateway instead.
 
 use crate::conversion::{Conversion, SourceSection};
-use crate::yaml_output::{Map, Yaml};
+use crate::graph::SourceKind;
+use crate::report::ItemStatus;
+use crate::yaml_output::Yaml;
 
 const GATEWAY: &str = "127.0.0.1:12345";
 const LOOPBACK: [&str; 5] = ["localhost", "127.0.0.1", "0.0.0.0", "[::1]", ""];
@@ -26,16 +28,16 @@ pub(crate) fn replace_targets(conversion: &mut Conversion, part: SourceSection<'
         let address = target.plain().and_then(|address| address.rsplit_once(':'));
         address.is_some_and(|(host, own)| own == port && LOOPBACK.contains(&host))
     };
-    let jobs = conversion.out.map(&["scrape", "static"]).into_iter().flat_map(Map::entries);
-    for name in jobs.map(|(name, _)| name.to_owned()).collect::<Vec<_>>() {
-        let job = conversion.out.at(&["scrape", "static", &name]);
-        let Some(Yaml::List(targets)) = job.get_mut("targets") else { continue };
+    let Conversion { graph, report, .. } = conversion;
+    for job in graph.sources.iter_mut().filter(|source| source.id.kind == SourceKind::StaticJob) {
+        let Some(Yaml::List(targets)) = job.section.keys.get_mut("targets") else { continue };
         let Some(target) = targets.iter_mut().find(|target| is_gone(target)) else { continue };
         let old = std::mem::replace(target, Yaml::text(GATEWAY));
         let what = format!(
-            "the target `{}` of `scrape.static.{name}` is gone, so the job scrapes the gateway at {GATEWAY}",
-            old.plain().unwrap_or_default()
+            "the target `{}` of `{}` is gone, so the job scrapes the gateway at {GATEWAY}",
+            old.plain().unwrap_or_default(),
+            job.id
         );
-        conversion.changed(part, what, "check the queries for its metrics and its `instance`");
+        report.add(ItemStatus::Changed, part.at, part.id, what, "check the queries for its metrics and its `instance`");
     }
 }

@@ -4,6 +4,7 @@
 //! be evaluated by a program that stores them.
 
 use crate::conversion::{Conversion, SourceSection, slug};
+use crate::graph::{Destination, DestinationKind, SourceKind};
 use crate::input::Document;
 use crate::kubernetes::discovery::role_job;
 use crate::value::{Body, Setting, Text, Value};
@@ -89,7 +90,7 @@ fn whole(conversion: &mut Conversion, part: SourceSection<'_>) {
         ("remote_read", "remote read is not supported", "query that backend directly"),
     ] {
         for inner in part.each(name) {
-            inner.body.mark_all_read();
+            inner.body.pass_over();
         }
         if let Some(entry) = part.body.take(name).filter(|entry| has_values(&entry.value)) {
             conversion.lost(part, entry.at, what, fix);
@@ -129,9 +130,7 @@ fn keep_storing(conversion: &mut Conversion, part: SourceSection<'_>, global: So
     out.put("names", Yaml::word("utf8"));
     let native = conversion.flag(global, "scrape_native_histograms").unwrap_or(false);
     out.put("native_histograms", Yaml::word(native));
-    conversion.out.at(&["send", "remote_write"]).put("prometheus", out);
-    conversion.routes.add_destination(part.at, "remote_write", "prometheus");
-    conversion.kept(part, "send.remote_write.prometheus");
+    conversion.add_destination(part, Destination::new(DestinationKind::RemoteWrite, "prometheus", part.at, out));
     // Its limits for all jobs, such as `sample_limit`, would no longer have an effect there.
     let stays = ["external_labels", "evaluation_interval", "rule_query_offset", "query_log_file"];
     conversion.finish(global, &stays.map(|key| (key, "stays in Prometheus")));
@@ -139,7 +138,7 @@ fn keep_storing(conversion: &mut Conversion, part: SourceSection<'_>, global: So
     for entry in part.body.0.iter().filter(|entry| !entry.name.starts_with("scrape_config")) {
         entry.mark_used();
         for inner in part.each(&entry.name) {
-            inner.body.mark_all_read();
+            inner.body.pass_over();
         }
         remaining.extend(has_values(&entry.value).then_some(entry.name.as_str()));
     }
@@ -184,14 +183,14 @@ fn one_job(conversion: &mut Conversion, part: SourceSection<'_>, name: &str, com
     let relabel: Vec<SourceSection<'_>> = part.each("relabel_configs").collect();
     let metric: Vec<SourceSection<'_>> = part.each("metric_relabel_configs").collect();
     // `found` holds the keys that define the source of the targets.
-    let write = |conversion: &mut Conversion, kind: &str, found: Option<Map>, settings: &Map, labels: &Map| {
+    let write = |conversion: &mut Conversion, kind: SourceKind, found: Option<Map>, settings: &Map, labels: &Map| {
         let Some(mut out) = found else { return };
         out.add(settings);
         out.at(&["labels"]).put("job", Yaml::text(name));
         out.at(&["labels"]).add(labels);
         scrape_job::rules(conversion, &relabel, &mut out, "relabel");
         scrape_job::rules(conversion, &metric, &mut out, "metric_relabel");
-        scrape_job::put(conversion, part, kind, &slug(name), out);
+        scrape_job::add(conversion, part, kind, &slug(name), out);
     };
     let no_labels = Map::default();
     for group in part.each("static_configs") {
@@ -212,24 +211,24 @@ fn one_job(conversion: &mut Conversion, part: SourceSection<'_>, name: &str, com
             );
         }
         scrape_job::fit_times(conversion, group, &mut settings);
-        write(conversion, "static", listed("targets", targets), &settings, &labels);
+        write(conversion, SourceKind::StaticJob, listed("targets", targets), &settings, &labels);
     }
     for found in part.each("file_sd_configs") {
         let paths = conversion.texts(found, "files");
         conversion.finish(found, &[("refresh_interval", "is always 5s")]);
-        write(conversion, "files", listed("paths", paths), &settings, &no_labels);
+        write(conversion, SourceKind::FileJob, listed("paths", paths), &settings, &no_labels);
     }
     for found in part.each("dns_sd_configs") {
         let targets = by_name(conversion, found);
-        write(conversion, "static", listed("targets", targets), &settings, &no_labels);
+        write(conversion, SourceKind::StaticJob, listed("targets", targets), &settings, &no_labels);
     }
     for found in part.each("http_sd_configs") {
         let server = scrape_job::http_discovery(conversion, found);
-        write(conversion, "http", server, &settings, &no_labels);
+        write(conversion, SourceKind::HttpJob, server, &settings, &no_labels);
     }
     for found in part.each("kubernetes_sd_configs") {
         let objects = role_job(conversion, found);
-        write(conversion, "kubernetes", objects, &settings, &no_labels);
+        write(conversion, SourceKind::KubernetesJob, objects, &settings, &no_labels);
     }
     let others: Vec<_> = part
         .body
@@ -240,7 +239,7 @@ fn one_job(conversion: &mut Conversion, part: SourceSection<'_>, name: &str, com
     for entry in others {
         entry.mark_used();
         for it in part.each(&entry.name).chain(relabel.iter().chain(&metric).copied()) {
-            it.body.mark_all_read();
+            it.body.pass_over();
         }
         let fix = "write the targets to a file with another program, and list that file below `scrape.files`";
         conversion.lost(part, entry.at, format!("discovery with `{}` is not supported", entry.name), fix);
@@ -298,10 +297,6 @@ pub(crate) fn remote_write(conversion: &mut Conversion, part: SourceSection<'_>,
     access::put_destination(conversion, part, &mut out);
     let rules: Vec<SourceSection<'_>> = part.each("write_relabel_configs").collect();
     scrape_job::rules(conversion, &rules, &mut out, "write_relabel");
-    conversion.finish(part, &crate::derived_sections::SENDING);
-    let all = conversion.out.at(&["send", "remote_write"]);
-    let name = all.free(&slug(&name));
-    all.put(&name, out);
-    conversion.routes.add_destination(part.at, "remote_write", &name);
-    conversion.kept(part, &format!("send.remote_write.{name}"));
+    conversion.finish(part, &access::SENDING);
+    conversion.add_destination(part, Destination::new(DestinationKind::RemoteWrite, &slug(&name), part.at, out));
 }

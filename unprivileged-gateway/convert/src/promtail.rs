@@ -5,18 +5,18 @@
 //! `process`, which all logs pass. If there are several jobs, these get a condition that matches only the job's lines.
 
 use crate::conversion::{Conversion, SourceSection, as_text, slug};
+use crate::graph::{Destination, DestinationKind, Tests};
 use crate::input::Document;
 use crate::kubernetes::pods::Reader;
 use crate::log_files::{self, Selection};
 use crate::log_sources::marks::INDISTINCT;
 use crate::log_sources::{self, Sources, docker, journal, push, syslog};
-use crate::process::Tests;
 use crate::process::lines::{StageContext, stage};
 use crate::process::pipeline::Pipeline;
 use crate::source::Position;
 use crate::value::{Setting, Text};
 use crate::yaml_output::Map;
-use crate::{access, beside, external_labels, ports};
+use crate::{access, beside, ports};
 use std::collections::BTreeSet;
 
 pub(crate) fn convert(conversion: &mut Conversion, documents: &[Document]) {
@@ -43,14 +43,10 @@ pub(crate) fn convert(conversion: &mut Conversion, documents: &[Document]) {
 fn send_to(conversion: &mut Conversion, part: SourceSection<'_>, url: &str) {
     let mut out = Map::default();
     access::put_given_url(conversion, part, url, "/loki/api/v1/push", &mut out);
-    let all = conversion.out.at(&["send", "loki"]);
-    let name = all.free("default");
-    all.put(&name, out);
-    conversion.routes.add_destination(part.at, "loki", &name);
-    for flow in &mut conversion.routes.flows {
+    conversion.add_destination(part, Destination::new(DestinationKind::Loki, "default", part.at, out));
+    for flow in &mut conversion.graph.flows {
         flow.to.insert(part.at);
     }
-    conversion.kept(part, &format!("send.loki.{name}"));
 }
 
 /// Returns the clients of a configuration.
@@ -64,7 +60,7 @@ pub(crate) fn instances(conversion: &mut Conversion, all: &[SourceSection<'_>], 
     for client in global.iter().chain(all).flat_map(|part| clients(*part)) {
         send(conversion, client);
     }
-    let has_other_sources = !conversion.log_sources.is_empty();
+    let has_other_sources = conversion.graph.sources.labelled().next().is_some();
     let mut jobs = Vec::new();
     let mut others = Vec::new();
     for part in all {
@@ -84,7 +80,7 @@ pub(crate) fn instances(conversion: &mut Conversion, all: &[SourceSection<'_>], 
         let is_all = jobs.len() == 1 && !has_other_sources && others.is_empty();
         let scope = if is_all { Some(Tests::new()) } else { job.sources.mark(conversion) };
         pipeline.write(conversion, job.part(), &scope.ok_or_else(|| INDISTINCT.to_owned()));
-        conversion.tenants.bind(&job.to.iter().map(|to| (job.config.at, *to)).collect());
+        conversion.graph.tenants.bind(&job.to.iter().map(|to| (job.config.at, *to)).collect());
     }
     let irrelevant = [
         ("server", "is replaced by `http`, on port 12345"),
@@ -117,7 +113,7 @@ fn beside(conversion: &mut Conversion, jobs: &[(SourceSection<'_>, &str, BTreeSe
         let name = conversion.plain(*config, "job_name").unwrap_or_else(|| "default".to_owned());
         let part = SourceSection { id: &format!("job {name}"), ..*config };
         if let Some(sources) = connected.is_empty().then(|| beside::push_listener(conversion, part)).flatten() {
-            conversion.routes.add_logs(part, &sources, to);
+            sources.connect(&mut conversion.graph, part, to);
         } else if connected.is_empty() || *to != jobs[0].2 {
             conversion.lose(part, format!("`{key}` is not built in"), "keep this job in Promtail, with its clients");
             continue;
@@ -149,7 +145,7 @@ fn send(conversion: &mut Conversion, part: SourceSection<'_>) {
     let mut out = Map::default();
     access::put_address(conversion, part, "url", &mut out, "url");
     conversion.put_text(part, "tenant_id", &mut out, "tenant");
-    external_labels::put(conversion, part, &mut out);
+    access::put_external_labels(conversion, part, &mut out);
     conversion.put_duration(part, "timeout", &mut out, "timeout");
     access::put_destination(conversion, part, &mut out);
     let irrelevant = [
@@ -159,11 +155,7 @@ fn send(conversion: &mut Conversion, part: SourceSection<'_>) {
         ("drop_rate_limited_batches", "is not needed, because rate-limited batches stay on disk and are retried"),
     ];
     conversion.finish(part, &irrelevant);
-    let all = conversion.out.at(&["send", "loki"]);
-    let name = all.free(&slug(&name));
-    all.put(&name, out);
-    conversion.routes.add_destination(part.at, "loki", &name);
-    conversion.kept(part, &format!("send.loki.{name}"));
+    conversion.add_destination(part, Destination::new(DestinationKind::Loki, &slug(&name), part.at, out));
 }
 
 /// A job and the sources that it reads.
@@ -215,7 +207,7 @@ fn job<'a>(conversion: &mut Conversion, config: SourceSection<'a>, to: BTreeSet<
     for inner in part.each("loki_push_api") {
         sources.add(&push::promtail(conversion, inner, &rules));
     }
-    conversion.routes.add_logs(part, &sources, &to);
+    sources.connect(&mut conversion.graph, part, &to);
     let _pods = part.body.take("pod_path");
     Job { name, id, config, sources, to }
 }

@@ -1,6 +1,7 @@
 //! Converts relabelling rules, whose keys are the same in all programs.
 
 use crate::conversion::{Conversion, SourceSection, as_text};
+use crate::graph::words;
 use crate::kubernetes::discovery::with_node_name;
 use crate::value::{Body, Text, Value};
 use crate::yaml_output::{Map, Yaml};
@@ -46,10 +47,9 @@ pub(crate) fn mark_read(rule: SourceSection<'_>) {
 }
 
 /// Returns whether one of these converted rules may change or remove a label.
-pub(crate) fn may_write(rules: Option<&Yaml>, label: &str) -> bool {
-    let Some(Yaml::List(rules)) = rules else { return false };
+pub(crate) fn may_write(rules: &[Yaml], label: &str) -> bool {
     rules.iter().filter_map(Yaml::map).any(|rule| {
-        let is_listed = rule.get("regex").and_then(Yaml::plain).and_then(crate::process::words);
+        let is_listed = rule.get("regex").and_then(Yaml::plain).and_then(words);
         let is_listed = is_listed.map(|names| names.iter().any(|name| name == label));
         match rule.get("action").and_then(Yaml::plain) {
             Some("labelkeep") => is_listed != Some(true),

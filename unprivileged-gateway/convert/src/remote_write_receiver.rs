@@ -4,6 +4,7 @@
 //! The address stays, and the listener serves the paths of both programs, so the senders need no change.
 
 use crate::conversion::{Conversion, SourceSection};
+use crate::graph::SourceKind;
 use crate::listener;
 use crate::otlp::FindAuth;
 use crate::yaml_output::Map;
@@ -20,15 +21,12 @@ pub(crate) fn collector(conversion: &mut Conversion, part: SourceSection<'_>, fi
 
 fn put(conversion: &mut Conversion, part: SourceSection<'_>, mut out: Map) {
     conversion.finish(part, &listener::IRRELEVANT);
-    if conversion.out.map(&["receive", "remote_write"]).is_some() {
+    if conversion.graph.sources.has(SourceKind::RemoteWrite) {
         let what = "there is only one `receive.remote_write`, and an earlier component uses it";
         return conversion.lost(part, part.at, what, "point its senders at the port of the first receiver");
     }
     listener::put_default_auth(&mut out);
-    let receive = conversion.out.at(&["receive"]);
-    receive.put("remote_write", out);
-    receive.note("remote_write", part.id);
-    conversion.kept(part, "receive.remote_write");
+    conversion.add_source(part, SourceKind::RemoteWrite, out);
 }
 
 #[cfg(test)]

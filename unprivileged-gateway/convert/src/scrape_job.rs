@@ -1,6 +1,7 @@
 //! Converts the settings that all scrape jobs share, whatever their discovery.
 
 use crate::conversion::{Conversion, SourceSection};
+use crate::graph::{SourceId, SourceKind};
 use crate::value::looks_secret;
 use crate::yaml_output::{Map, Yaml};
 use crate::{access, relabel, unit};
@@ -133,32 +134,29 @@ pub(crate) fn rules(conversion: &mut Conversion, rules: &[SourceSection<'_>], ou
     }
 }
 
-/// Writes a job below `scrape.KIND`, and returns its name.
-pub(crate) fn put(conversion: &mut Conversion, part: SourceSection<'_>, kind: &str, stem: &str, out: Map) -> String {
-    let jobs = conversion.out.at(&["scrape", kind]);
-    let name = jobs.free(stem);
-    jobs.put(&name, out);
-    conversion.kept(part, &format!("scrape.{kind}.{name}"));
-    name
+/// Adds a job, and returns its ID.
+pub(crate) fn add(
+    conversion: &mut Conversion,
+    part: SourceSection<'_>,
+    kind: SourceKind,
+    stem: &str,
+    out: Map,
+) -> SourceId {
+    let id = conversion.graph.sources.free_id(kind, stem);
+    conversion.graph.sources.entry(id.clone()).section.keys = out;
+    conversion.kept(part, &id.to_string());
+    id
 }
 
-/// Writes a section that exists only once. A second component with different settings is reported.
-pub(crate) fn section(conversion: &mut Conversion, part: SourceSection<'_>, name: &str, mut out: Map) {
+/// Adds a source that exists only once. A second component with different settings is reported.
+pub(crate) fn section(conversion: &mut Conversion, part: SourceSection<'_>, kind: SourceKind, mut out: Map) {
     fit_times(conversion, part, &mut out);
-    let scrape = conversion.out.at(&["scrape"]);
-    let other = scrape.get(name).is_some_and(|before| *before != Yaml::Map(out.clone()));
-    if !scrape.has(name) {
-        scrape.put(name, out);
+    if let Some(earlier) = conversion.graph.sources.get(&kind.into()).filter(|earlier| earlier.section.keys != out) {
+        out = earlier.section.keys.clone();
+        let what = format!("there is only one `{kind}`, and it uses the settings of the first component");
+        conversion.changed(part, what, "check that its interval is suitable");
     }
-    scrape.note(name, part.id);
-    conversion.kept(part, &format!("scrape.{name}"));
-    if other {
-        conversion.changed(
-            part,
-            format!("there is only one `scrape.{name}`, and it uses the settings of the first component"),
-            "check that its interval is suitable",
-        );
-    }
+    conversion.add_source(part, kind, out);
 }
 
 /// Returns the keys of a job below `scrape.http` that define the source of its targets.
@@ -167,7 +165,7 @@ pub(crate) fn http_discovery(conversion: &mut Conversion, part: SourceSection<'_
     let mut request = Map::default();
     access::put_address(conversion, part, "url", &mut out, "url");
     if !out.has("url") {
-        part.body.mark_all_read();
+        part.body.pass_over();
         conversion.lost(part, part.at, "it has no `url` that lists targets", "add a job below `scrape.http`");
         return None;
     }

@@ -4,6 +4,7 @@
 //! result is loaded.
 
 use crate::conversion::{Conversion, SourceSection};
+use crate::graph::Destination;
 use crate::value::{Setting, Value};
 use crate::yaml_output::{Map, Yaml};
 
@@ -37,8 +38,9 @@ pub(crate) struct Way<'a> {
     pub(crate) has_later_steps: bool,
 }
 
-/// Writes `tail_sampling` to the destination `out`, whose path in the report is `path`.
-pub(crate) fn put(conversion: &mut Conversion, way: &Way<'_>, path: &str, out: &mut Map) {
+/// Gives a destination its `tail_sampling`.
+pub(crate) fn put(conversion: &mut Conversion, way: &Way<'_>, to: &mut Destination) {
+    let path = to.id.to_string();
     let [part] = way.samplers[..] else {
         return report_lost(conversion, way, &format!("`{path}` has several samplers, so it gets all traces"));
     };
@@ -55,11 +57,12 @@ pub(crate) fn put(conversion: &mut Conversion, way: &Way<'_>, path: &str, out: &
     let policies = part.each("policies").chain(part.each("policy"));
     let policies: Vec<Yaml> = policies.map(|policy| copy(conversion, policy, 0).into()).collect();
     section.put("policies", Yaml::List(policies));
-    out.put(KIND, section);
+    to.keys().put(KIND, section);
     // The chart retains traces for longer.
     if !conversion.is_in_chart() {
-        conversion.out.at(&["storage", "retain"]).put("traces", Yaml::word(LATE_WINDOW));
-        conversion.out.note("storage", "spans that were not chosen stay on disk, so that a late error can send them");
+        let storage = conversion.graph.storage.get_or_insert_default();
+        storage.keys.at(&["retain"]).put("traces", Yaml::word(LATE_WINDOW));
+        storage.note("spans that were not chosen stay on disk, so that a late error can send them");
     }
     conversion.finish(part, &IRRELEVANT);
     conversion.kept(part, &format!("{path}.{KIND}"));

@@ -1,10 +1,11 @@
 //! The representation of settings that all input languages share.
 //!
-//! Each entry records whether it was read, so unread ones can be reported. A value that only the running program could
-//! compute is [`Value::Opaque`], with the reason.
+//! Each entry records whether it was read, so that the others can be reported. A value that only the running program
+//! could compute is [`Value::Opaque`], with the reason.
 
 use crate::source::Position;
 use std::cell::Cell;
+use std::collections::BTreeSet;
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Node {
@@ -150,20 +151,46 @@ pub(crate) struct Setting {
     pub(crate) label: String,
     pub(crate) at: Position,
     pub(crate) value: Value,
-    used: Cell<bool>,
+    state: Cell<State>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum State {
+    /// Nothing has read it, so it is reported as lost.
+    Unread,
+    /// A reader has decided that it needs no conversion. The report still names it.
+    PassedOver,
+    /// It was converted or reported.
+    Used,
 }
 
 impl Setting {
     pub(crate) fn new(name: String, label: String, at: Position, value: Value) -> Setting {
-        Setting { name, label, at, value, used: Cell::new(false) }
+        Setting { name, label, at, value, state: Cell::new(State::Unread) }
     }
 
     pub(crate) fn mark_used(&self) {
-        self.used.set(true);
+        self.state.set(State::Used);
+    }
+
+    /// Marks it as read with all settings below it.
+    pub(crate) fn mark_all_used(&self) {
+        self.mark_used();
+        for body in self.bodies() {
+            body.mark_all_used();
+        }
     }
 
     pub(crate) fn is_used(&self) -> bool {
-        self.used.get()
+        self.state.get() != State::Unread
+    }
+
+    /// Returns its map, or the maps in its list.
+    fn bodies(&self) -> Vec<&Body> {
+        match &self.value {
+            Value::List(items) => items.iter().filter_map(|item| item.value.body()).collect(),
+            value => value.body().into_iter().collect(),
+        }
     }
 }
 
@@ -193,38 +220,49 @@ impl Body {
     /// Returns the unread settings with their full paths, such as `client.tls.min_version`.
     pub(crate) fn unused_settings(&self) -> Vec<(String, Position)> {
         let mut found = Vec::new();
-        self.collect("", &mut found);
+        self.collect(State::Unread, "", &mut found);
         found
     }
 
-    fn collect(&self, parent: &str, found: &mut Vec<(String, Position)>) {
+    /// Returns the full paths of the settings that were [passed over](Body::pass_over).
+    pub(crate) fn passed_over(&self) -> BTreeSet<String> {
+        let mut found = Vec::new();
+        self.collect(State::PassedOver, "", &mut found);
+        found.into_iter().map(|(path, _)| path).collect()
+    }
+
+    fn collect(&self, wanted: State, parent: &str, found: &mut Vec<(String, Position)>) {
         for entry in &self.0 {
             let path = if parent.is_empty() { entry.name.clone() } else { format!("{parent}.{}", entry.name) };
-            match &entry.value {
-                _ if !entry.used.get() => found.push((path, entry.at)),
-                Value::Map(body) => body.collect(&path, found),
-                Value::List(items) => {
-                    for body in items.iter().filter_map(|item| item.value.body()) {
-                        body.collect(&path, found);
-                    }
+            if entry.state.get() == wanted {
+                found.push((path, entry.at));
+            } else if entry.is_used() {
+                for body in entry.bodies() {
+                    body.collect(wanted, &path, found);
                 }
-                _ => {}
             }
         }
     }
 
-    /// Marks all settings below as read, so that none is reported. The caller must report them as a whole.
-    pub(crate) fn mark_all_read(&self) {
+    /// Marks the unread settings below as needing no conversion. The report names them, but not as losses.
+    pub(crate) fn pass_over(&self) {
+        self.visit(&|entry| {
+            if !entry.is_used() {
+                entry.state.set(State::PassedOver);
+            }
+        });
+    }
+
+    /// Marks all settings below as read. The caller has converted or reported them as a whole.
+    pub(crate) fn mark_all_used(&self) {
+        self.visit(&Setting::mark_used);
+    }
+
+    fn visit(&self, each: &dyn Fn(&Setting)) {
         for entry in &self.0 {
-            entry.mark_used();
-            match &entry.value {
-                Value::Map(body) => body.mark_all_read(),
-                Value::List(items) => {
-                    for item in items.iter().filter_map(|item| item.value.body()) {
-                        item.mark_all_read();
-                    }
-                }
-                _ => {}
+            each(entry);
+            for body in entry.bodies() {
+                body.visit(each);
             }
         }
     }

@@ -90,27 +90,13 @@ impl Map {
         path.iter().try_fold(self, |map, key| map.get(key)?.map())
     }
 
-    pub(crate) fn find(&self, path: &[String]) -> Option<&Yaml> {
-        let (last, above) = path.split_last()?;
-        let mut map = self;
-        for key in above {
-            let Yaml::Map(inner) = map.get(key)? else { return None };
-            map = inner;
-        }
-        map.get(last)
-    }
-
     pub(crate) fn entries(&self) -> impl Iterator<Item = (&str, &Yaml)> {
         self.lines.iter().map(|line| (line.key.as_str(), &line.value))
     }
 
     /// Returns an unused key: `stem`, or else `stem-2` and so on.
     pub(crate) fn free(&self, stem: &str) -> String {
-        let short: String = stem.chars().take(56).collect();
-        // After a handful of tries, starting at the number of keys finds a free number immediately.
-        let numbers = (2..10).chain(self.lines.len() + 1..);
-        let mut names = std::iter::once(stem.to_owned()).chain(numbers.map(|n| format!("{short}-{n}")));
-        names.find(|name| !self.has(name)).unwrap_or(short)
+        crate::graph::free_name(stem, self.lines.len(), |name| self.has(name))
     }
 
     /// Sets a value, replacing an existing one.

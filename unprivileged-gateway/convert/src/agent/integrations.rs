@@ -4,9 +4,9 @@
 //! that has a flag for each of its settings. Otherwise it stays in the Agent, which sends its series to the gateway.
 
 use crate::conversion::{Conversion, SourceSection, as_text, slug};
-use crate::exporters::built_in::{self, CONTAINERS, HOST, OWN, Section};
+use crate::exporters::built_in::{self, BuiltIn, CONTAINERS, HOST, OWN};
 use crate::exporters::{self, Identity};
-use crate::routes::{self, Flow};
+use crate::graph::{Flow, Signal, SourceKind, SourceName};
 use crate::source::Position;
 use crate::value::{Setting, Text, Value};
 use crate::yaml_output::{Map, Yaml};
@@ -47,7 +47,7 @@ pub(super) fn convert(
         Value::Map(_) => !OTHER_MAPS.contains(&entry.name.as_str()),
         _ => entry.name.ends_with("_configs") && entry.name != "relabel_configs",
     };
-    let before = routes::scrape_jobs(conversion);
+    let before = conversion.graph.sources.all().len();
     let mut staying = Vec::new();
     for entry in all.body.0.iter().filter(is_integration) {
         let name = entry.name.as_str();
@@ -64,13 +64,13 @@ pub(super) fn convert(
             }
         }
     }
-    let has_jobs = routes::scrape_jobs(conversion) != before;
+    let has_jobs = conversion.graph.sources.all().len() != before;
     if has_jobs {
-        routes::add_scrapes(conversion, all, &before, to.clone());
+        conversion.graph.add_scrapes(all, before, to.clone());
     }
     if !staying.is_empty() {
-        conversion.out.at(&["receive"]).note("remote_write", "for the program that runs beside the gateway");
-        conversion.routes.flows.push(Flow::new(all, "metrics", "remote_write", to));
+        conversion.graph.sources.entry(SourceKind::RemoteWrite).section.note(beside::NOTE);
+        conversion.graph.flows.push(Flow::new(all, Signal::Metrics, SourceName::RemoteWrite, to));
         let about = format!(
             "Restart Grafana Agent with `-server.http.address=127.0.0.1:12346`, with only the integrations `{}`, and \
              with this in place of `prometheus_remote_write` and `metrics.global.remote_write`:",
@@ -87,7 +87,7 @@ impl IntegrationDefaults<'_> {
         let exporter = match name {
             "agent" => return self.built_in(conversion, part, OWN),
             "node_exporter" if !built_in::needs_node_exporter(part) => {
-                return self.built_in(conversion, part, Section { job: "integrations/node_exporter", ..HOST });
+                return self.built_in(conversion, part, BuiltIn { job: "integrations/node_exporter", ..HOST });
             }
             "cadvisor" => return self.built_in(conversion, part, CONTAINERS),
             "node_exporter" => "unix",
@@ -120,13 +120,13 @@ impl IntegrationDefaults<'_> {
             labels.add(&self.labels);
             out.put("labels", labels);
             out.add(&rules);
-            scrape_job::put(conversion, part, "static", &slug(name), out);
+            scrape_job::add(conversion, part, SourceKind::StaticJob, &slug(name), out);
         }
         true
     }
 
     /// Converts an integration that is built in, which always succeeds.
-    fn built_in(&self, conversion: &mut Conversion, part: SourceSection<'_>, section: Section) -> bool {
+    fn built_in(&self, conversion: &mut Conversion, part: SourceSection<'_>, section: BuiltIn) -> bool {
         let mut times = self.defaults.clone();
         conversion.put_duration(part, "scrape_interval", &mut times, "interval");
         conversion.skip(part, &[("scrape_timeout", "is not needed")]);

@@ -8,7 +8,7 @@ use crate::conversion::{Conversion, SourceSection};
 use crate::input::Document;
 use crate::value::Body;
 use crate::yaml_output::Map;
-use crate::{prometheus, promtail, routes};
+use crate::{prometheus, promtail};
 
 const THROUGH_ALLOY: &str =
     "convert the file with `alloy convert --source-format=static` first, and then convert the result";
@@ -26,7 +26,7 @@ pub(crate) fn convert(conversion: &mut Conversion, documents: &[Document]) {
             logs(conversion, section, events);
         }
         if let Some(traces) = section(["traces", "tempo"]) {
-            traces.body.mark_all_read();
+            traces.body.pass_over();
             conversion.lost(part, traces.at, "`traces` is not converted", THROUGH_ALLOY);
         }
         conversion.finish(part, &[("server", "is replaced by `http`, on port 12345")]);
@@ -53,18 +53,18 @@ fn metrics(conversion: &mut Conversion, part: SourceSection<'_>, root: SourceSec
     }
     if !uses_global {
         for unused in global.each("remote_write") {
-            unused.body.mark_all_read();
+            unused.body.pass_over();
         }
     } else {
         destinations.extend(global.each("remote_write"));
     }
     for instance in instances {
         instance.body.take("name");
-        let before = routes::scrape_jobs(conversion);
+        let before = conversion.graph.sources.all().len();
         prometheus::jobs(conversion, instance, &common);
         let to = if has_own(&instance) { instance } else { global }.each("remote_write").map(|to| to.at).collect();
         if instance.each("scrape_configs").next().is_some() {
-            routes::add_scrapes(conversion, instance, &before, to);
+            conversion.graph.add_scrapes(instance, before, to);
         }
         if conversion.flag(instance, "host_filter") == Some(true) {
             let fix = "run one clustered gateway, or select pods by `spec.nodeName=${K8S_NODE_NAME}`";
@@ -91,14 +91,14 @@ fn logs(conversion: &mut Conversion, part: SourceSection<'_>, events: Option<Sou
     if instances.iter().all(|instance| promtail::clients(*instance).next().is_some())
         && let Some(unused) = &global.take()
     {
-        unused.body.mark_all_read();
+        unused.body.pass_over();
     }
     let names: Vec<_> = instances.iter().map(|instance| conversion.plain(*instance, "name")).collect();
     if let Some(events) = events.map(|events| SourceSection { id: "eventhandler", ..events }) {
         let name = conversion.plain(events, "logs_instance").or(Some("default".to_owned()));
         let instance = names.iter().position(|other| *other == name).map_or(part, |at| instances[at]);
         let sources = crate::log_sources::events::agent(conversion, events);
-        conversion.routes.add_logs(events, &sources, &promtail::destinations(instance, &instances, global));
+        sources.connect(&mut conversion.graph, events, &promtail::destinations(instance, &instances, global));
     }
     promtail::instances(conversion, &instances, global);
     conversion.finish(part, &[("positions_directory", crate::log_files::POSITIONS)]);

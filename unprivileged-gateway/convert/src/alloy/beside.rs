@@ -4,10 +4,11 @@
 //! their records from a destination.
 
 use super::AlloyConversion;
-use super::graph::{Component, Graph, Signal};
+use super::graph::{Component, ComponentGraph};
 use crate::beside;
 use crate::conversion::Conversion;
 use crate::exporters;
+use crate::graph::Signal;
 use crate::log_sources::Sources;
 use crate::value::Text;
 use crate::yaml_output::{Map, Yaml};
@@ -49,7 +50,7 @@ impl Beside {
     pub(super) fn exporter(
         &mut self,
         conversion: &mut Conversion,
-        graph: &Graph,
+        graph: &ComponentGraph,
         at: usize,
         job: Text,
     ) -> exporters::Targets {
@@ -65,7 +66,7 @@ impl Beside {
     }
 
     /// Adds a component and all that it refers to. `is_input` says that the gateway takes over its output.
-    fn keep(&mut self, graph: &Graph, at: usize, is_input: bool) {
+    fn keep(&mut self, graph: &ComponentGraph, at: usize, is_input: bool) {
         let mut open = vec![at];
         while let Some(next) = open.pop() {
             if self.components.insert(next) {

@@ -1,22 +1,23 @@
 //! Converts the components that become destinations.
 
-use super::graph::{Component, Graph};
+use super::graph::{Component, ComponentGraph};
 use super::{AlloyConversion, beside, settings};
+use crate::access::SENDING;
 use crate::conversion::{Conversion, SourceSection, slug};
-use crate::derived_sections::SENDING;
+use crate::graph::{Destination, DestinationId, DestinationKind, free_name};
 use crate::value::{Setting, Value};
 use crate::yaml_output::{Map, Yaml};
-use crate::{access, external_labels, otlp, relabel};
+use crate::{access, otlp, relabel};
 use std::collections::BTreeSet;
 
 /// Returns the kind of destination that a component becomes.
-fn kind_of(kind: &str) -> Option<&'static str> {
+fn kind_of(kind: &str) -> Option<DestinationKind> {
     Some(match kind {
-        "loki.write" => "loki",
-        "prometheus.remote_write" => "remote_write",
-        "pyroscope.write" => "pyroscope",
-        "otelcol.exporter.otlp" | "otelcol.exporter.otlphttp" => "otlp",
-        _ if beside::is_output(kind) => "otlp",
+        "loki.write" => DestinationKind::Loki,
+        "prometheus.remote_write" => DestinationKind::RemoteWrite,
+        "pyroscope.write" => DestinationKind::Pyroscope,
+        "otelcol.exporter.otlp" | "otelcol.exporter.otlphttp" => DestinationKind::Otlp,
+        _ if beside::is_output(kind) => DestinationKind::Otlp,
         _ => return None,
     })
 }
@@ -25,23 +26,20 @@ pub(super) fn is_destination(kind: &str) -> bool {
     kind_of(kind).is_some()
 }
 
-/// The path of a destination: `send`, its kind and its name.
-pub(super) type DestinationPath = [String; 3];
-
 /// Returns the destinations that the endpoints of each component become. An OTLP exporter is its own only endpoint.
-pub(super) fn places(graph: &Graph) -> Vec<Vec<DestinationPath>> {
+pub(super) fn places(graph: &ComponentGraph) -> Vec<Vec<DestinationId>> {
     let mut taken = BTreeSet::new();
-    let mut free = |kind: &str, requests: &[String]| {
-        let stem = requests.last().cloned().unwrap_or_default().chars().take(56).collect::<String>();
-        let more = (2..10).chain(taken.len() + 1..).map(|n| format!("{stem}-{n}"));
-        let name = requests.iter().cloned().chain(more).find(|name| taken.insert((kind.to_owned(), name.clone())));
-        ["send".to_owned(), kind.to_owned(), name.unwrap_or(stem)]
+    let mut free = |kind: DestinationKind, given: Option<String>, label: &str| {
+        let is_taken = |name: &str| taken.contains(&DestinationId { kind, name: name.to_owned() });
+        let name = given.filter(|name| !is_taken(name)).unwrap_or_else(|| free_name(label, taken.len(), is_taken));
+        taken.insert(DestinationId { kind, name: name.clone() });
+        DestinationId { kind, name }
     };
     let one = |part: &Component| {
         let Some(kind) = kind_of(&part.kind) else { return Vec::new() };
         let label = slug(&part.label);
-        if kind == "otlp" {
-            return vec![free(kind, &[label])];
+        if kind == DestinationKind::Otlp {
+            return vec![free(kind, None, &label)];
         }
         let endpoints: Vec<&Setting> =
             part.body.0.iter().filter(|entry| entry.name == "endpoint").take(ENDPOINTS_MAX).collect();
@@ -49,10 +47,7 @@ pub(super) fn places(graph: &Graph) -> Vec<Vec<DestinationPath>> {
             Value::Text(text) => text.plain().filter(|name| !name.is_empty()).map(slug),
             _ => None,
         };
-        endpoints
-            .into_iter()
-            .map(|endpoint| free(kind, &given(endpoint).into_iter().chain([label.clone()]).collect::<Vec<_>>()))
-            .collect()
+        endpoints.into_iter().map(|endpoint| free(kind, given(endpoint), &label)).collect()
     };
     graph.components.iter().map(one).collect()
 }
@@ -60,19 +55,18 @@ pub(super) fn places(graph: &Graph) -> Vec<Vec<DestinationPath>> {
 /// The maximum number of endpoints of one component.
 const ENDPOINTS_MAX: usize = 100;
 
-const KEYS: [&str; 9] =
-    ["url", "endpoint", "protocol", "signals", "series", "tenant", "line", "native_histograms", "external_labels"];
+const KEYS: [&str; 4] = ["tenant", "line", "native_histograms", "external_labels"];
 
 pub(super) fn convert(alloy: &mut AlloyConversion<'_>, at: usize) {
     let part = alloy.part(at);
     let places = alloy.places[at].clone();
-    let Some([_, kind, _]) = places.first() else { return };
+    let Some(kind) = places.first().map(|place| place.kind) else { return };
     if !alloy.graph.has_source(at) || alloy.beside.components.contains(&at) && alloy.graph.arriving(at).next().is_none()
     {
         return;
     }
     alloy.done.insert(at);
-    if kind == "otlp" && alloy.graph.arriving(at).next().is_none() {
+    if kind == DestinationKind::Otlp && alloy.graph.arriving(at).next().is_none() {
         let fix = "add it below `send.otlp` if another source should send to it";
         return alloy.conversion.lose(
             part,
@@ -81,44 +75,38 @@ pub(super) fn convert(alloy: &mut AlloyConversion<'_>, at: usize) {
         );
     }
     let mut common = Map::default();
-    match kind.as_str() {
-        "otlp" => {}
-        "loki" => external_labels::put(&mut alloy.conversion, part, &mut common),
+    match kind {
+        DestinationKind::Otlp => {}
+        DestinationKind::Loki => access::put_external_labels(&mut alloy.conversion, part, &mut common),
         _ => alloy.conversion.put_labels(part, "external_labels", &mut common, "external_labels"),
     }
-    let endpoints: Vec<SourceSection<'_>> = if kind == "otlp" { vec![part] } else { part.each("endpoint").collect() };
+    let endpoints: Vec<SourceSection<'_>> =
+        if kind == DestinationKind::Otlp { vec![part] } else { part.each("endpoint").collect() };
     for (place, endpoint) in places.iter().zip(endpoints) {
-        let path = [place[0].as_str(), &place[1], &place[2]];
-        let mut out = match alloy.conversion.out.at(&path[..2]).get(path[2]) {
-            Some(Yaml::Map(existing)) => existing.clone(),
-            _ => Map::default(),
-        };
+        let mut out = alloy.moved.remove(place).unwrap_or_default();
         if let Some(Yaml::Map(labels)) = common.get("external_labels") {
             // Labels that a processing step has set took precedence in Alloy too.
             let mut all = labels.clone();
             all.add(out.at(&["external_labels"]));
             out.put("external_labels", all);
         }
-        match kind.as_str() {
-            "otlp" => exporter(alloy, at, &mut out),
-            "remote_write" => remote_write(&mut alloy.conversion, endpoint, &mut out),
+        let is_open = alloy.fed_by_modules.contains(&at);
+        let mut to = Destination { is_open, ..Destination::new(kind, &place.name, part.at, out) };
+        match kind {
+            DestinationKind::Otlp => exporter(alloy, at, &mut to),
+            DestinationKind::RemoteWrite => remote_write(&mut alloy.conversion, endpoint, to.keys()),
             _ => {
-                access::put_address(&mut alloy.conversion, endpoint, "url", &mut out, "url");
-                alloy.conversion.put_text(endpoint, "tenant_id", &mut out, "tenant");
-                access::put_destination(&mut alloy.conversion, endpoint, &mut out);
+                access::put_address(&mut alloy.conversion, endpoint, "url", to.keys(), "url");
+                alloy.conversion.put_text(endpoint, "tenant_id", to.keys(), "tenant");
+                access::put_destination(&mut alloy.conversion, endpoint, to.keys());
             }
         }
         // `name` has already become the destination's name.
         endpoint.body.take("name");
         alloy.conversion.finish(endpoint, &SENDING);
-        out.order(&KEYS);
-        let all = alloy.conversion.out.at(&path[..2]);
-        all.put(path[2], out);
-        all.note(path[2], part.id);
-        alloy.conversion.kept(part, &place.join("."));
-        let path = [kind.clone(), place[2].clone()];
-        let is_open = alloy.fed_by_modules.contains(&at);
-        alloy.conversion.routes.destinations.push(crate::routes::Destination { at: part.at, path, is_open });
+        to.keys().order(&KEYS);
+        to.section.note(part.id);
+        alloy.conversion.add_destination(part, to);
     }
     alloy.conversion.finish(part, &SENDING);
 }
@@ -167,7 +155,7 @@ fn remote_write(conversion: &mut Conversion, part: SourceSection<'_>, out: &mut 
     }
     for name in ["sigv4", "google_iam"] {
         if let Some(block) = part.below(name) {
-            block.body.mark_all_read();
+            block.body.pass_over();
             conversion.lost(
                 part,
                 block.at,
@@ -178,23 +166,22 @@ fn remote_write(conversion: &mut Conversion, part: SourceSection<'_>, out: &mut 
     }
 }
 
-fn exporter(alloy: &mut AlloyConversion<'_>, at: usize, out: &mut Map) {
+fn exporter(alloy: &mut AlloyConversion<'_>, at: usize, to: &mut Destination) {
     let part = alloy.part(at);
-    let signals = alloy.graph.arriving(at).map(|signal| Yaml::word(signal.word())).collect();
-    out.put("signals", Yaml::List(signals));
-    out.put_if_set("series", alloy.graph.gets_series(at).then(|| Yaml::word(true)));
-    super::processors::put_sampling(alloy, at, out);
+    to.signals = alloy.graph.arriving(at).collect();
+    to.has_series = alloy.graph.gets_series(at);
+    super::processors::put_sampling(alloy, at, to);
     if beside::is_output(&alloy.graph.components[at].kind) {
-        return beside::output(alloy, at, out);
+        return beside::output(alloy, at, to.keys());
     }
     let conversion = &mut alloy.conversion;
     let Some(client) = part.below("client") else {
         return conversion.lost(part, part.at, "it has no `client`", "set `endpoint` to the address of the backend");
     };
-    otlp::client(conversion, part, client, alloy.graph.components[at].kind.ends_with("otlphttp"), out);
+    otlp::client(conversion, part, client, alloy.graph.components[at].kind.ends_with("otlphttp"), to);
     if let Some(auth) = client.body.take("auth") {
         match alloy.graph.named_in(&auth.value)[..] {
-            [found] => settings::handler(conversion, alloy.graph, found, out),
+            [found] => settings::handler(conversion, alloy.graph, found, to.keys()),
             _ => conversion.lost(
                 part,
                 auth.at,

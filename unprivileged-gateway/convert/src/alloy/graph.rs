@@ -3,30 +3,10 @@
 //! It finds sources and destinations that are not connected. A computed edge is reported as lost.
 
 use crate::conversion::SourceSection;
+use crate::graph::{Signal, SourceKind};
 use crate::source::Position;
 use crate::value::{Body, Value};
 use std::collections::{BTreeMap, BTreeSet};
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Signal {
-    Logs,
-    Metrics,
-    Traces,
-    Profiles,
-}
-
-impl Signal {
-    pub(super) const ALL: [Signal; 4] = [Signal::Logs, Signal::Metrics, Signal::Traces, Signal::Profiles];
-
-    pub(super) const fn word(self) -> &'static str {
-        match self {
-            Signal::Logs => "logs",
-            Signal::Metrics => "metrics",
-            Signal::Traces => "traces",
-            Signal::Profiles => "profiles",
-        }
-    }
-}
 
 /// Whether components of this kind lie between sources and destinations.
 pub(super) fn is_step(kind: &str) -> bool {
@@ -42,7 +22,7 @@ pub(super) fn is_step(kind: &str) -> bool {
 }
 
 /// Returns the section that a connector of this kind becomes, if it is supported.
-pub(super) fn connector_section(kind: &str) -> Option<&'static str> {
+pub(super) fn connector_section(kind: &str) -> Option<SourceKind> {
     kind.strip_prefix("otelcol.connector.").and_then(crate::connectors::section_of)
 }
 
@@ -57,7 +37,7 @@ pub(super) struct Component {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Graph {
+pub(super) struct ComponentGraph {
     pub(super) components: Vec<Component>,
     by_id: BTreeMap<String, usize>,
     next: Vec<BTreeSet<(Signal, usize)>>,
@@ -68,10 +48,15 @@ pub(super) struct Graph {
     pub(super) unclear: Vec<(usize, Position, String)>,
 }
 
-impl Graph {
-    pub(super) fn new(components: Vec<Component>) -> Graph {
+impl ComponentGraph {
+    pub(super) fn new(components: Vec<Component>) -> ComponentGraph {
         let by_id = components.iter().enumerate().map(|(at, part)| (part.id.clone(), at)).collect();
-        let mut graph = Graph { next: vec![BTreeSet::new(); components.len()], by_id, components, ..Graph::default() };
+        let mut graph = ComponentGraph {
+            next: vec![BTreeSet::new(); components.len()],
+            by_id,
+            components,
+            ..ComponentGraph::default()
+        };
         for from in 0..graph.components.len() {
             graph.connect(from);
         }

@@ -53,7 +53,7 @@ pub(super) fn files(alloy: &mut AlloyConversion<'_>, at: usize) {
                 selection.add_flags(conversion, "pods");
             }
             TargetOrigin::Part(_) => {
-                feed.part.body.mark_all_read();
+                feed.part.body.pass_over();
                 conversion.lost(
                     part,
                     feed.part.at,
@@ -64,8 +64,7 @@ pub(super) fn files(alloy: &mut AlloyConversion<'_>, at: usize) {
         }
     }
     if !sources.labelled.is_empty() && !sources.has_pods() {
-        let paths = sources.paths().into_iter().map(|path| path.into_iter().map(str::to_owned).collect());
-        alloy.jobs.insert(at, paths.collect());
+        alloy.jobs.insert(at, sources.ids());
     }
     alloy.log_sources.insert(at, sources);
     let irrelevant = [
@@ -122,7 +121,7 @@ pub(super) fn api_logs(alloy: &mut AlloyConversion<'_>, at: usize) {
     alloy.log_sources.insert(at, sources);
     for name in ["clustering", "client"] {
         if let Some(inner) = &part.below(name) {
-            inner.body.mark_all_read();
+            inner.body.pass_over();
         }
     }
     conversion.finish(part, &[]);
@@ -143,7 +142,7 @@ fn rules<'a>(alloy: &mut AlloyConversion<'a>, part: SourceSection<'a>) -> Vec<So
     // The exported rules do not depend on the targets.
     owner.body.take("targets");
     for target in owner.each("targets") {
-        target.body.mark_all_read();
+        target.body.pass_over();
     }
     owner.each("rule").collect()
 }
@@ -171,7 +170,7 @@ pub(super) fn docker(alloy: &mut AlloyConversion<'_>, at: usize) {
                 sources.add(&log_sources::docker::convert(conversion, part, feed.part, &feed.rules, &later));
             }
             _ => {
-                feed.part.body.mark_all_read();
+                feed.part.body.pass_over();
                 conversion.lost(part, feed.part.at, "only the containers of `discovery.docker` are read", fix);
             }
         }

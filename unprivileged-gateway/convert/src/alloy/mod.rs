@@ -1,7 +1,7 @@
 //! Converts Grafana Alloy's configuration.
 //!
-//! It builds the [`graph`], then converts sources, processors and destinations. The paths through the graph
-//! become the `where` of the destinations.
+//! It builds the [`graph`] of the components, then converts sources, processors and destinations. The paths through
+//! that graph become flows.
 
 mod beside;
 mod destinations;
@@ -22,11 +22,11 @@ mod targets;
 
 use crate::connectors;
 use crate::conversion::{Conversion, SourceSection, slug};
+use crate::graph::{DestinationId, Flow, Signal, SourceId, SourceKind, SourceName, Test};
 use crate::log_sources::Sources;
-use crate::routes::{self, Flow};
 use crate::source::Position;
-use crate::yaml_output::Yaml;
-use graph::{Component, Graph, Signal};
+use crate::yaml_output::{Map, Yaml};
+use graph::{Component, ComponentGraph};
 use modules::Flat;
 pub(crate) use modules::expand;
 pub(crate) use processors::advice;
@@ -41,16 +41,18 @@ const DEBUG_OUTPUTS: [&str; 3] = ["otelcol.exporter.debug", "otelcol.exporter.lo
 
 struct AlloyConversion<'a> {
     conversion: Conversion,
-    graph: &'a Graph,
+    graph: &'a ComponentGraph,
     tracker: Tracker<'a>,
-    /// The paths of each source's jobs, by the source's index in the graph.
-    jobs: BTreeMap<usize, Vec<Vec<String>>>,
-    /// The paths of `scrape.host` and `scrape.self`, for the sources that became them. They have no rules.
-    built_in_jobs: Vec<(usize, Vec<String>)>,
+    /// The jobs or sets of files of each source, by the source's index in the graph.
+    jobs: BTreeMap<usize, Vec<SourceId>>,
+    /// The sources that have become built-in ones, such as `scrape.host`. They have no rules.
+    built_in_jobs: Vec<(usize, SourceId)>,
     /// What each source of logs other than OTLP became, by its index in the graph.
     log_sources: BTreeMap<usize, Sources>,
     /// The destinations that each component becomes.
-    places: Vec<Vec<destinations::DestinationPath>>,
+    places: Vec<Vec<DestinationId>>,
+    /// The keys that steps have moved to each destination.
+    moved: BTreeMap<DestinationId, Map>,
     /// The components that also get data from modules and loops that were not expanded, which the graph does not show.
     fed_by_modules: BTreeSet<usize>,
     /// The labels of logs that are set at the destination.
@@ -70,7 +72,7 @@ pub(crate) fn convert(Flat { components, globals, unexpanded }: Flat, mut conver
     for entry in &globals {
         settings::top(&mut conversion, entry);
     }
-    let graph = Graph::new(components);
+    let graph = ComponentGraph::new(components);
     let mut alloy = AlloyConversion {
         conversion,
         graph: &graph,
@@ -79,6 +81,7 @@ pub(crate) fn convert(Flat { components, globals, unexpanded }: Flat, mut conver
         built_in_jobs: Vec::new(),
         log_sources: BTreeMap::new(),
         places: destinations::places(&graph),
+        moved: BTreeMap::new(),
         fed_by_modules: graph.reached(&unexpanded.iter().flat_map(|it| graph.named_in(it)).collect::<Vec<_>>(), None),
         fixed: BTreeSet::new(),
         late: Vec::new(),
@@ -117,7 +120,6 @@ impl<'a> AlloyConversion<'a> {
         if let Some(part) = self.clustered.filter(|_| !self.conversion.is_in_chart()) {
             settings::cluster(&mut self.conversion, part);
         }
-        crate::derived_sections::sections(&mut self.conversion);
     }
 
     fn part(&self, at: usize) -> SourceSection<'a> {
@@ -185,9 +187,9 @@ impl<'a> AlloyConversion<'a> {
         let incomplete = graph.reached(&omitted, None);
         for (at, component) in graph.components.iter().enumerate() {
             if DEBUG_OUTPUTS.contains(&component.kind.as_str()) && graph.has_source(at) && !incomplete.contains(&at) {
-                component.body.mark_all_read();
+                component.body.pass_over();
                 self.done.insert(at);
-                self.conversion.out.at(&["local_view"]);
+                self.conversion.graph.local_view.get_or_insert_default();
                 self.conversion.kept(graph.part(at), "local_view");
                 let what = "recent records of all sources are shown in the web UI, and are not printed";
                 self.conversion.changed(graph.part(at), what, "");
@@ -200,41 +202,43 @@ impl<'a> AlloyConversion<'a> {
         for at in self.graph.sources().filter(|at| self.done.contains(at)) {
             let part = self.part(at);
             let kind = self.graph.components[at].kind.as_str();
-            let (name, signals): (&str, &[Signal]) = match kind {
-                "prometheus.receive_http" => ("remote_write", &[Signal::Metrics]),
-                "pyroscope.receive_http" => ("otlp", &[Signal::Profiles]),
-                "pyroscope.scrape" => ("pull", &[Signal::Profiles]),
-                "pyroscope.ebpf" => ("probe", &[Signal::Profiles]),
+            let (name, signals): (SourceName, &[Signal]) = match kind {
+                "prometheus.receive_http" => (SourceName::RemoteWrite, &[Signal::Metrics]),
+                "pyroscope.receive_http" => (SourceName::Otlp, &[Signal::Profiles]),
+                "pyroscope.scrape" => (SourceName::Pull, &[Signal::Profiles]),
+                "pyroscope.ebpf" => (SourceName::Probe, &[Signal::Profiles]),
                 _ if kind.starts_with("otelcol.receiver.") && !self.log_sources.contains_key(&at) => {
-                    ("otlp", &[Signal::Logs, Signal::Metrics, Signal::Traces])
+                    (SourceName::Otlp, &[Signal::Logs, Signal::Metrics, Signal::Traces])
                 }
-                _ if graph::connector_section(kind).is_some() => (connectors::SOURCE, &[Signal::Metrics]),
-                _ if kind.starts_with("prometheus.") => ("scrape", &[Signal::Metrics]),
-                _ => ("", &[]),
+                _ if graph::connector_section(kind).is_some() => (SourceName::SpanMetrics, &[Signal::Metrics]),
+                _ if kind.starts_with("prometheus.") => (SourceName::Scrape, &[Signal::Metrics]),
+                // The flows of lines are recorded below.
+                _ => (SourceName::Pods, &[]),
             };
             for signal in signals {
-                let flow = Flow::new(part, signal.word(), name, self.end_positions(at, *signal));
+                let flow = Flow::new(part, *signal, name.clone(), self.end_positions(at, *signal));
                 // A source that stays in Alloy still sends only the signals that were connected.
                 if flow.to.is_empty() && self.beside.components.contains(&at) {
                     continue;
                 }
                 let mark = self.job_mark(at).map(|test| vec![test]);
-                self.conversion.routes.flows.push(Flow { mark, ..flow });
+                self.conversion.graph.flows.push(Flow { mark, ..flow });
             }
             let Some(sources) = self.log_sources.get(&at) else { continue };
             let to = self.end_positions(at, Signal::Logs);
-            self.conversion.routes.add_logs(part, sources, &to);
-            if kind == "loki.source.api" && sources.has(crate::log_sources::Kind::Push) {
-                self.conversion.tenants.of_senders.extend(to.into_iter().map(|to| (part.at, to)));
+            sources.connect(&mut self.conversion.graph, part, &to);
+            if kind == "loki.source.api" && sources.has(SourceKind::Push) {
+                self.conversion.graph.tenants.of_senders.extend(to.into_iter().map(|to| (part.at, to)));
             }
         }
     }
 
     /// Returns the condition on `job` that the series of a source meet, if it is known.
-    fn job_mark(&self, source: usize) -> Option<crate::process::Test> {
+    fn job_mark(&self, source: usize) -> Option<Test> {
         let jobs = self.jobs.get(&source).filter(|_| self.graph.components[source].kind == "prometheus.scrape");
-        let built_in = self.built_in_jobs.iter().filter(|(at, _)| *at == source).map(|(_, path)| path);
-        routes::job_mark(&self.conversion, jobs.into_iter().flatten().chain(built_in))
+        let built_in = self.built_in_jobs.iter().filter(|(at, _)| *at == source).map(|(_, id)| id);
+        let ids = jobs.into_iter().flatten().chain(built_in);
+        Flow::job_test(ids.filter_map(|id| self.conversion.graph.sources.get(id)))
     }
 
     /// Reports the components that were not converted, and the settings that nothing has read.

@@ -3,6 +3,7 @@
 use super::AlloyConversion;
 use super::scrape::INTERVAL;
 use crate::conversion::{Conversion, SourceSection};
+use crate::graph::SourceKind;
 use crate::kubernetes::discovery::api_server;
 use crate::scrape_job::{self, section};
 use crate::value::Text;
@@ -11,8 +12,12 @@ use crate::yaml_output::{Map, Yaml, can_be_unquoted};
 pub(super) fn convert(alloy: &mut AlloyConversion<'_>, at: usize) {
     let part = alloy.part(at);
     let graph = alloy.graph;
-    // The sections of `scrape` are named after the components.
-    let name = graph.components[at].kind.trim_start_matches("prometheus.operator.");
+    let kind = match graph.components[at].kind.trim_start_matches("prometheus.operator.") {
+        "servicemonitors" => SourceKind::ServiceMonitors,
+        "podmonitors" => SourceKind::PodMonitors,
+        "probes" => SourceKind::Probes,
+        _ => SourceKind::ScrapeConfigs,
+    };
     let clustered = alloy.note_clustering(part);
     let has_podmonitors = (0..graph.components.len())
         .any(|at| graph.components[at].kind == "prometheus.operator.podmonitors" && !alloy.ends(at, None).is_empty());
@@ -27,24 +32,26 @@ pub(super) fn convert(alloy: &mut AlloyConversion<'_>, at: usize) {
     defaults(conversion, part, &mut out);
     out.put("clustered", Yaml::word(clustered));
     for rule in part.each("rule") {
-        rule.body.mark_all_read();
+        rule.body.pass_over();
         let what = "relabelling rules that apply to the targets of all objects are not supported";
         conversion.lost(part, rule.at, what, "add the rule to `relabelings` of each object");
     }
     if let Some(client) = part.below("client") {
         api_server(conversion, client);
     }
-    if conversion.plain(part, "kubernetes_role").as_deref() == Some("endpointslice") && name == "servicemonitors" {
+    if conversion.plain(part, "kubernetes_role").as_deref() == Some("endpointslice")
+        && kind == SourceKind::ServiceMonitors
+    {
         let fix = "set `serviceDiscoveryRole: EndpointSlice` in the monitors that need it";
         conversion.changed(part, "monitors use the role `endpoints`, which skips terminating pods", fix);
     }
     conversion.finish(part, &[("informer_sync_timeout", "is not needed")]);
-    if name == "servicemonitors" && !has_podmonitors {
+    if kind == SourceKind::ServiceMonitors && !has_podmonitors {
         let fix = "restrict them with `scrape.podmonitors.selector` if some of them must not be scraped";
         conversion.changed(part, "PodMonitors are now scraped too", fix);
     }
-    merge_with_earlier(conversion, part, name, &mut out);
-    section(conversion, part, name, out);
+    merge_with_earlier(conversion, part, kind, &mut out);
+    section(conversion, part, kind, out);
 }
 
 fn defaults(conversion: &mut Conversion, part: SourceSection<'_>, out: &mut Map) {
@@ -63,16 +70,14 @@ fn defaults(conversion: &mut Conversion, part: SourceSection<'_>, out: &mut Map)
 
 /// Each section exists once. Components with the same selector are merged by joining their namespaces. Otherwise the
 /// first component is used.
-fn merge_with_earlier(conversion: &mut Conversion, part: SourceSection<'_>, name: &str, out: &mut Map) {
-    let scrape = conversion.out.at(&["scrape"]);
-    if !scrape.has(name) {
+fn merge_with_earlier(conversion: &mut Conversion, part: SourceSection<'_>, kind: SourceKind, out: &mut Map) {
+    if !conversion.graph.sources.has(kind) {
         return;
     }
-    let earlier = scrape.at(&[name]);
+    let earlier = conversion.graph.sources.entry(kind).keys();
     if earlier.get("selector") != out.get("selector") {
-        let what = format!(
-            "there is only one `scrape.{name}`, and it uses the selector and namespaces of an earlier component"
-        );
+        let what =
+            format!("there is only one `{kind}`, and it uses the selector and namespaces of an earlier component");
         return conversion.lost(part, part.at, what, "write a selector that matches the objects of both");
     }
     if let (Some(Yaml::List(mut all)), Some(Yaml::List(more))) =

@@ -5,12 +5,13 @@
 //! no condition distinguishes those, the step is reported as lost.
 
 use super::AlloyConversion;
-use super::graph::{Signal, is_step};
+use super::graph::is_step;
 use super::stages::{in_process, processed, scope, stamped};
 use crate::conversion::SourceSection;
+use crate::graph::{Action, Destination, DestinationId, DestinationKind, Signal, SourceId, SourceKind};
 use crate::kubernetes::{attributes, metadata};
 use crate::process::scope::APPLIES_TO_SUBSET;
-use crate::process::{Action, otel, put};
+use crate::process::{otel, put};
 use crate::value::Text;
 use crate::yaml_output::{Map, Yaml};
 use crate::{relabel, tail_sampling};
@@ -23,9 +24,9 @@ const SAMPLER: &str = "otelcol.processor.tail_sampling";
 /// Where a step can be moved without changing its effect.
 enum Placement {
     /// All data of these destinations passes the step.
-    Destinations(Vec<Vec<String>>),
+    Destinations(Vec<DestinationId>),
     /// Only these jobs pass it.
-    Jobs(Vec<Vec<String>>),
+    Jobs(Vec<SourceId>),
     Nowhere,
 }
 
@@ -81,7 +82,7 @@ pub(super) fn convert(alloy: &mut AlloyConversion<'_>) {
 }
 
 /// Gives the destination of an exporter the policies of the sampler before it.
-pub(super) fn put_sampling(alloy: &mut AlloyConversion<'_>, end: usize, out: &mut Map) {
+pub(super) fn put_sampling(alloy: &mut AlloyConversion<'_>, end: usize, to: &mut Destination) {
     let graph = alloy.graph;
     let leads_to_end = |at: usize| graph.reached(&[at], Some(Signal::Traces)).contains(&end);
     let is_sampler = |at: &usize| graph.components[*at].kind == SAMPLER && graph.has_source(*at) && leads_to_end(*at);
@@ -93,7 +94,7 @@ pub(super) fn put_sampling(alloy: &mut AlloyConversion<'_>, end: usize, out: &mu
         has_bypass: samplers.iter().any(|at| graph.reached_without(*at, Signal::Traces, &sources).contains(&end)),
         has_later_steps: graph.reached(&samplers, Some(Signal::Traces)).into_iter().any(is_stage),
     };
-    tail_sampling::put(&mut alloy.conversion, &way, &alloy.places[end][0].join("."), out);
+    tail_sampling::put(&mut alloy.conversion, &way, to);
 }
 
 fn ends_in_remote_write(alloy: &AlloyConversion<'_>, step: usize) -> bool {
@@ -111,7 +112,7 @@ fn place(alloy: &AlloyConversion<'_>, at: usize) -> Placement {
     let ends = alloy.ends(at, None);
     if ends.iter().all(|end| is_gate(alloy, at, *end) && !alloy.fed_by_modules.contains(end)) {
         let places = ends.iter().flat_map(|end| &alloy.places[*end]);
-        return Placement::Destinations(places.map(|place| place.to_vec()).collect());
+        return Placement::Destinations(places.cloned().collect());
     }
     let source = alloy.graph.only_before(at).filter(|source| alloy.graph.only_after(*source, at));
     // The built-in jobs have no rules.
@@ -122,52 +123,94 @@ fn place(alloy: &AlloyConversion<'_>, at: usize) -> Placement {
     }
 }
 
-fn at<'m>(alloy: &'m mut AlloyConversion<'_>, path: &[String]) -> &'m mut Map {
-    alloy.conversion.out.at(&path.iter().map(String::as_str).collect::<Vec<_>>())
+impl Placement {
+    fn is_before(&self, kind: DestinationKind) -> bool {
+        matches!(self, Placement::Destinations(ends) if ends.iter().all(|end| end.kind == kind))
+    }
+
+    fn is_after(&self, is_wanted: fn(SourceKind) -> bool) -> bool {
+        matches!(self, Placement::Jobs(jobs) if jobs.iter().all(|job| is_wanted(job.kind)))
+    }
+
+    /// Returns the paths of its destinations or jobs.
+    fn paths(&self) -> Vec<String> {
+        match self {
+            Placement::Destinations(ends) => ends.iter().map(DestinationId::to_string).collect(),
+            Placement::Jobs(jobs) => jobs.iter().map(SourceId::to_string).collect(),
+            Placement::Nowhere => Vec::new(),
+        }
+    }
+
+    /// Changes the keys of each of its destinations or jobs.
+    fn edit(self, alloy: &mut AlloyConversion<'_>, change: impl Fn(&mut Map)) {
+        match self {
+            Placement::Destinations(ends) => {
+                for end in ends {
+                    change(alloy.moved.entry(end).or_default());
+                }
+            }
+            Placement::Jobs(jobs) => {
+                for job in jobs {
+                    change(alloy.conversion.graph.sources.entry(job).keys());
+                }
+            }
+            Placement::Nowhere => {}
+        }
+    }
+}
+
+/// Returns the destinations of one kind that a step leads to.
+fn destinations_after(alloy: &AlloyConversion<'_>, step: usize, kind: DestinationKind) -> Placement {
+    let places = alloy.ends(step, None).into_iter().flat_map(|end| &alloy.places[end]);
+    Placement::Destinations(places.filter(|place| place.kind == kind).cloned().collect())
 }
 
 fn relabelled(alloy: &mut AlloyConversion<'_>, step: usize, copies: &mut usize) {
     let part = alloy.part(step);
     let rules: Vec<Yaml> = part.each("rule").filter_map(|rule| relabel::rule(&mut alloy.conversion, rule)).collect();
     alloy.conversion.finish(part, &[("max_cache_size", "is not needed")]);
-    let (key, ends) = match place(alloy, step) {
-        Placement::Destinations(ends) if ends.iter().all(|end| end[1] == "remote_write") => ("write_relabel", ends),
-        Placement::Jobs(jobs) if jobs.iter().all(|job| job[0] == "scrape") => ("metric_relabel", jobs),
-        _ => {
-            // OTLP metrics get their series names only at the destination.
-            let of_series = |at: &usize| alloy.graph.components[*at].kind.starts_with("otelcol.");
-            let comes_here = |at: usize| alloy.graph.reached(&[at], Some(Signal::Metrics)).contains(&step);
-            let mixed = alloy.graph.sources().filter(of_series).any(comes_here);
-            let why = match scope(alloy, step, Signal::Metrics) {
-                _ if mixed => APPLIES_TO_SUBSET.to_owned(),
-                Ok(chosen) => {
-                    let stem = alloy.name(step);
-                    put(&mut alloy.conversion, part, &stem, "metrics", &chosen, &Action::Relabel(rules));
-                    return;
-                }
-                Err(why) => why,
-            };
-            let fix = "add its rules to `metricRelabelings` of the monitors, or to `metric_relabel` of the jobs that \
-                they apply to";
-            return alloy.conversion.lost(part, part.at, why, fix);
-        }
-    };
-    if key == "write_relabel" {
+    let placement = place(alloy, step);
+    let key = if placement.is_before(DestinationKind::RemoteWrite) {
         alloy.late.push(step);
-    }
-    *copies += rules.len() * ends.len();
+        "write_relabel"
+    } else if placement.is_after(SourceKind::is_scraped) {
+        "metric_relabel"
+    } else {
+        return relabelled_in_process(alloy, step, rules);
+    };
+    let paths = placement.paths();
+    *copies += rules.len() * paths.len();
     if *copies > COPIES_MAX {
         return alloy.conversion.lost(part, part.at, "there are too many rules", "add them manually");
     }
-    for end in &ends {
-        at(alloy, end).extend(key, rules.clone());
-        alloy.conversion.kept(part, &format!("{}.{key}", end.join(".")));
+    placement.edit(alloy, |keys| keys.extend(key, rules.clone()));
+    for path in paths {
+        alloy.conversion.kept(part, &format!("{path}.{key}"));
+    }
+}
+
+fn relabelled_in_process(alloy: &mut AlloyConversion<'_>, step: usize, rules: Vec<Yaml>) {
+    let part = alloy.part(step);
+    // OTLP metrics get their series names only at the destination.
+    let is_otlp = |at: &usize| alloy.graph.components[*at].kind.starts_with("otelcol.");
+    let comes_here = |at: usize| alloy.graph.reached(&[at], Some(Signal::Metrics)).contains(&step);
+    let has_otlp = alloy.graph.sources().filter(is_otlp).any(comes_here);
+    match if has_otlp { Err(APPLIES_TO_SUBSET.to_owned()) } else { scope(alloy, step, Signal::Metrics) } {
+        Ok(chosen) => {
+            let stem = alloy.name(step);
+            put(&mut alloy.conversion, part, &stem, Signal::Metrics, &chosen, &Action::Relabel(rules));
+        }
+        Err(why) => {
+            let fix = "add its rules to `metricRelabelings` of the monitors, or to `metric_relabel` of the jobs that \
+                they apply to";
+            alloy.conversion.lost(part, part.at, why, fix);
+        }
     }
 }
 
 /// Returns whether the step is followed only by Loki destinations that get no other logs.
 pub(super) fn is_before_destinations(alloy: &AlloyConversion<'_>, step: usize) -> bool {
-    matches!(place(alloy, step), Placement::Destinations(ends) if ends.iter().all(|end| end[1] == "loki"))
+    place(alloy, step).is_before(DestinationKind::Loki)
 }
 
 /// Writes static labels to the Loki destinations or file sets that the step applies to.
@@ -180,45 +223,32 @@ pub(super) fn fixed_labels(
     if labels.is_empty() {
         return;
     }
-    let (key, ends) = match place(alloy, step) {
-        Placement::Destinations(ends) if ends.iter().all(|end| end[1] == "loki") => ("external_labels", ends),
-        Placement::Jobs(jobs) if jobs.iter().all(|job| job[0] == "logs") => ("labels", jobs),
-        _ => {
-            return alloy.conversion.lost(
-                part,
-                part.at,
-                "its static labels apply to only some of the logs",
-                "add them to `external_labels` if all logs may have them",
-            );
-        }
-    };
-    if key == "external_labels" {
+    let placement = place(alloy, step);
+    let key = if placement.is_before(DestinationKind::Loki) {
         alloy.fixed.extend(labels.iter().map(|(name, _)| name.clone()));
-    }
-    for end in &ends {
-        let out = at(alloy, end).at(&[key]);
+        "external_labels"
+    } else if placement.is_after(SourceKind::is_labelled) {
+        "labels"
+    } else {
+        let what = "its static labels apply to only some of the logs";
+        return alloy.conversion.lost(part, part.at, what, "add them to `external_labels` if all logs may have them");
+    };
+    placement.edit(alloy, |keys| {
         for (name, value) in &labels {
-            out.put(name, Yaml::Text(value.clone()));
+            keys.at(&[key]).put(name, Yaml::Text(value.clone()));
         }
-    }
+    });
 }
 
 fn as_loki(alloy: &mut AlloyConversion<'_>, step: usize) {
     let part = alloy.part(step);
     alloy.conversion.finish(part, &[]);
-    for end in alloy.ends(step, None) {
-        for place in alloy.places[end].clone().into_iter().filter(|place| place[1] == "loki") {
-            let out = at(alloy, &place);
-            out.put("line", Yaml::word("alloy_json"));
-            out.note(
-                "line",
-                format!(
-                    "{}: keeps its JSON format for OTLP logs; without this key, the line is the record's body",
-                    part.id
-                ),
-            );
-        }
-    }
+    let note =
+        format!("{}: keeps its JSON format for OTLP logs; without this key, the line is the record's body", part.id);
+    destinations_after(alloy, step, DestinationKind::Loki).edit(alloy, |keys| {
+        keys.put("line", Yaml::word("alloy_json"));
+        keys.note("line", &note);
+    });
     alloy.conversion.kept(part, "line: alloy_json");
     let fix = "remove `line: alloy_json` when no query needs the JSON format; the line is then the body, and other \
         fields become structured metadata";
@@ -245,10 +275,7 @@ fn as_series(alloy: &mut AlloyConversion<'_>, step: usize) {
         }
     }
     if alloy.conversion.flag(part, "resource_to_telemetry_conversion") == Some(true) {
-        let places: Vec<_> = alloy.ends(step, None).into_iter().flat_map(|end| alloy.places[end].clone()).collect();
-        for place in places.iter().filter(|place| place[1] == "remote_write") {
-            crate::otlp::promote_all(at(alloy, place));
-        }
+        destinations_after(alloy, step, DestinationKind::RemoteWrite).edit(alloy, crate::otlp::promote_all);
     }
     alloy.conversion.finish(part, &[("gc_frequency", "is not needed"), ("honor_metadata", "is not needed")]);
     alloy.conversion.not_needed(part, "is not needed, because its data is routed automatically");
@@ -277,7 +304,7 @@ fn metadata_targets(alloy: &AlloyConversion<'_>, step: usize) -> metadata::Targe
             to.extend(match graph.components[source].kind.as_str() {
                 "loki.source.file" | "loki.source.kubernetes" | "otelcol.receiver.filelog" => Some(metadata::POD_LOGS),
                 kind if kind.starts_with("otelcol.receiver.") && !alloy.log_sources.contains_key(&source) => {
-                    Some(metadata::otlp_target(signal.word()))
+                    Some(metadata::otlp_target(signal))
                 }
                 kind => kind.starts_with("prometheus.").then_some(metadata::SCRAPES),
             });

@@ -3,6 +3,7 @@
 use super::AlloyConversion;
 use super::targets::{Feed, TargetOrigin};
 use crate::conversion::{Conversion, SourceSection};
+use crate::graph::SourceKind;
 use crate::kubernetes::pods::for_profiles;
 use crate::value::Value;
 use crate::yaml_output::{Map, Yaml};
@@ -33,7 +34,7 @@ pub(super) fn pull(alloy: &mut AlloyConversion<'_>, at: usize) {
     let types = types(&mut alloy.conversion, part);
     let clustered = alloy.note_clustering(part);
     out.put("clustered", Yaml::word(clustered));
-    let pull = alloy.conversion.out.at(&["profiles", "pull"]);
+    let pull = alloy.conversion.graph.sources.entry(SourceKind::PulledProfiles).keys();
     let before: Vec<Yaml> = match pull.get("types") {
         Some(Yaml::List(types)) => types.clone(),
         _ => Vec::new(),
@@ -65,7 +66,7 @@ pub(super) fn pull(alloy: &mut AlloyConversion<'_>, at: usize) {
                 }
             }
             TargetOrigin::Part(_) => {
-                feed.part.body.mark_all_read();
+                feed.part.body.pass_over();
                 let what = format!("discovery with `{}` is not supported", feed.part.id);
                 alloy.conversion.lost(part, feed.part.at, what, "list them below `profiles.pull.static`");
             }
@@ -80,7 +81,7 @@ pub(super) fn pull(alloy: &mut AlloyConversion<'_>, at: usize) {
         ("job_name", "is determined by the profile type"),
     ];
     alloy.conversion.finish(part, &irrelevant);
-    alloy.conversion.out.at(&["profiles"]).note("pull", part.id);
+    alloy.conversion.graph.sources.entry(SourceKind::PulledProfiles).section.note(part.id);
     alloy.conversion.kept(part, "profiles.pull");
 }
 
@@ -119,7 +120,7 @@ fn types(conversion: &mut Conversion, part: SourceSection<'_>) -> Vec<&'static s
                     format!("`{name}` becomes `{instead}`, and the gateway computes the deltas"),
                     "",
                 );
-                block.body.mark_all_read();
+                block.body.pass_over();
                 if !types.contains(&instead) {
                     types.push(instead);
                 }
@@ -135,7 +136,7 @@ fn program(alloy: &mut AlloyConversion<'_>, at: usize, feed: &Feed<'_>) {
     let target = feed.part;
     let conversion = &mut alloy.conversion;
     for rule in &feed.rules {
-        rule.body.mark_all_read();
+        rule.body.pass_over();
         conversion.lost(
             *rule,
             rule.at,
@@ -144,7 +145,7 @@ fn program(alloy: &mut AlloyConversion<'_>, at: usize, feed: &Feed<'_>) {
         );
     }
     let Some(address) = conversion.text(target, "__address__") else {
-        target.body.mark_all_read();
+        target.body.pass_over();
         return conversion.lost(
             part,
             target.at,
@@ -164,7 +165,7 @@ fn program(alloy: &mut AlloyConversion<'_>, at: usize, feed: &Feed<'_>) {
         Some(Yaml::Text(name)) => crate::conversion::slug(name.plain().unwrap_or("programs")),
         _ => crate::conversion::slug(&alloy.graph.components[at].label),
     };
-    let programs = conversion.out.at(&["profiles", "pull", "static"]);
+    let programs = conversion.graph.sources.entry(SourceKind::PulledProfiles).keys().at(&["static"]);
     let name = programs.free(&stem);
     let out = programs.at(&[&name]);
     out.put("targets", super::list([Yaml::Text(address)]));
@@ -180,9 +181,9 @@ pub(super) fn ebpf(alloy: &mut AlloyConversion<'_>, at: usize) {
     let part = alloy.part(at);
     let (feeds, unclear) = alloy.tracker.feeds(part, "targets");
     for feed in &feeds {
-        feed.part.body.mark_all_read();
+        feed.part.body.pass_over();
         for rule in &feed.rules {
-            rule.body.mark_all_read();
+            rule.body.pass_over();
         }
     }
     let conversion = &mut alloy.conversion;
@@ -257,19 +258,16 @@ pub(super) fn ebpf(alloy: &mut AlloyConversion<'_>, at: usize) {
         ("debug_info", "is not needed, because symbols are resolved on the node"),
     ];
     conversion.finish(part, &irrelevant);
-    let profiles = conversion.out.at(&["profiles"]);
-    profiles.put("cpu", out);
-    profiles.note("cpu", part.id);
-    conversion.kept(part, "profiles.cpu");
+    conversion.add_source(part, SourceKind::CpuProfiles, out);
 }
 
 pub(super) fn pushed(alloy: &mut AlloyConversion<'_>, at: usize) {
     let part = alloy.part(at);
-    part.body.mark_all_read();
+    part.body.pass_over();
     let fix = "point SDKs at the OTLP/HTTP port (4318), and make sure that `receive.otlp.http` is set";
     alloy.conversion.changed(part, "`/ingest` is served on the OTLP/HTTP port", fix);
     if !alloy.graph.components.iter().any(|part| part.kind == "otelcol.receiver.otlp") {
-        let receive = alloy.conversion.out.at(&["receive", "otlp"]);
+        let receive = alloy.conversion.graph.sources.entry(SourceKind::Otlp).keys();
         receive.put("http", Yaml::text("0.0.0.0:4318"));
         receive.put("auth", Yaml::word("none"));
     }

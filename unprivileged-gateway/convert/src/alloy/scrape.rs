@@ -4,6 +4,7 @@ use super::AlloyConversion;
 use super::targets::{Feed, TargetOrigin};
 use crate::conversion::{Conversion, SourceSection};
 use crate::exporters::{self, Identity, built_in};
+use crate::graph::SourceKind;
 use crate::kubernetes::discovery::role_job;
 use crate::scrape_job;
 use crate::value::Text;
@@ -44,19 +45,21 @@ pub(super) fn scrape(alloy: &mut AlloyConversion<'_>, at: usize) {
             TargetOrigin::Part(found) => alloy.graph.components[found].kind.as_str(),
         };
         match kind {
-            "discovery.kubernetes" => discovered(alloy, at, feed, "kubernetes", role_job, &common, &job),
-            "discovery.http" => discovered(alloy, at, feed, "http", scrape_job::http_discovery, &common, &job),
+            "discovery.kubernetes" => discovered(alloy, at, feed, SourceKind::KubernetesJob, role_job, &common, &job),
+            "discovery.http" => {
+                discovered(alloy, at, feed, SourceKind::HttpJob, scrape_job::http_discovery, &common, &job)
+            }
             "prometheus.exporter.self" => own(alloy, at, feed, &common, built_in::OWN),
             "prometheus.exporter.unix" if !built_in::needs_node_exporter(feed.part) => {
                 own(alloy, at, feed, &common, built_in::HOST);
             }
             "prometheus.exporter.cadvisor" => own(alloy, at, feed, &common, built_in::CONTAINERS),
-            "discovery.file" => discovered(alloy, at, feed, "files", in_files, &common, &job),
+            "discovery.file" => discovered(alloy, at, feed, SourceKind::FileJob, in_files, &common, &job),
             "discovery.dns" => by_name(&mut alloy.conversion, feed, &mut groups),
             _ if replaced(alloy, feed, &mut groups) => {}
             _ => {
                 for unused in feed.rules.iter().chain([&feed.part]) {
-                    unused.body.mark_all_read();
+                    unused.body.pass_over();
                 }
                 let fix = "list its targets below `scrape.static`, write them to a file for `scrape.files`, or create \
                     a ServiceMonitor";
@@ -82,16 +85,16 @@ pub(super) fn scrape(alloy: &mut AlloyConversion<'_>, at: usize) {
         labels.add(&group.labels);
         out.put("labels", labels);
         scrape_job::rules(&mut alloy.conversion, &group.rules, &mut out, "relabel");
-        listed(alloy, at, "static", &stem, out);
+        listed(alloy, at, SourceKind::StaticJob, &stem, out);
     }
 }
 
-/// Writes a job and records its path.
-fn listed(alloy: &mut AlloyConversion<'_>, at: usize, kind: &str, stem: &str, out: Map) {
+/// Adds a job, and records it as one of its component.
+fn listed(alloy: &mut AlloyConversion<'_>, at: usize, kind: SourceKind, stem: &str, out: Map) {
     let part = alloy.part(at);
-    let name = scrape_job::put(&mut alloy.conversion, part, kind, stem, out);
-    alloy.conversion.out.at(&["scrape", kind]).note(&name, part.id);
-    alloy.jobs.entry(at).or_default().push(["scrape", kind, &name].map(str::to_owned).to_vec());
+    let id = scrape_job::add(&mut alloy.conversion, part, kind, stem, out);
+    alloy.conversion.graph.sources.entry(id.clone()).section.note(part.id);
+    alloy.jobs.entry(at).or_default().push(id);
 }
 
 /// Targets that differ only in their address.
@@ -106,7 +109,7 @@ struct TargetGroup<'a> {
 fn fixed<'a>(conversion: &mut Conversion, feed: &Feed<'a>, groups: &mut BTreeMap<String, TargetGroup<'a>>) {
     let target = feed.part;
     let Some(address) = conversion.text(target, "__address__") else {
-        target.body.mark_all_read();
+        target.body.pass_over();
         return conversion.lost(target, target.at, "a target has no `__address__`", "list it below `scrape.static`");
     };
     let mut group = TargetGroup { rules: feed.rules.clone(), ..TargetGroup::default() };
@@ -178,7 +181,7 @@ fn discovered(
     alloy: &mut AlloyConversion<'_>,
     at: usize,
     feed: &Feed<'_>,
-    kind: &str,
+    kind: SourceKind,
     read: ReadDiscovery,
     common: &Map,
     job: &Text,
@@ -193,9 +196,9 @@ fn discovered(
 
 /// Converts the exporter of the metrics of Alloy, the host or its containers, which becomes a section instead of a
 /// target.
-fn own(alloy: &mut AlloyConversion<'_>, at: usize, feed: &Feed<'_>, common: &Map, section: built_in::Section) {
-    alloy.built_in_jobs.push((at, ["scrape", section.name].map(str::to_owned).to_vec()));
+fn own(alloy: &mut AlloyConversion<'_>, at: usize, feed: &Feed<'_>, common: &Map, section: built_in::BuiltIn) {
+    alloy.built_in_jobs.push((at, section.kind.into()));
     let rules = built_in::target_rules(&mut alloy.conversion, &feed.rules, section);
     built_in::write(&mut alloy.conversion, feed.part, section, common.get("interval").cloned(), rules);
-    alloy.conversion.kept(alloy.graph.part(at), &format!("scrape.{}", section.name));
+    alloy.conversion.kept(alloy.graph.part(at), &section.kind.to_string());
 }

@@ -1,8 +1,9 @@
 //! Converts global settings, the secrets that components export, and derived sections.
 
-use super::graph::Graph;
+use super::graph::ComponentGraph;
 use crate::access;
 use crate::conversion::{Conversion, ExportedSecret, SourceSection};
+use crate::graph::Section;
 use crate::report::ItemStatus;
 use crate::value::{Body, Setting, Value};
 use crate::yaml_output::{Map, Yaml};
@@ -15,7 +16,7 @@ pub(super) fn top(conversion: &mut Conversion, entry: &Setting) {
     match entry.name.as_str() {
         "logging" => {
             own_telemetry(conversion, part, "log", "collect its standard error with `logs.journal` or `logs.pods`");
-            part.body.mark_all_read();
+            part.body.pass_over();
             conversion.changed(
                 part,
                 "the gateway logs to standard error, as text on a terminal and as JSON lines otherwise",
@@ -24,8 +25,11 @@ pub(super) fn top(conversion: &mut Conversion, entry: &Setting) {
         }
         "livedebugging" => {
             if conversion.flag(part, "enabled") == Some(true) {
-                conversion.out.put("local_view", Map::default());
-                conversion.out.note("local_view", "livedebugging: shows recent data in the web UI");
+                conversion
+                    .graph
+                    .local_view
+                    .get_or_insert_default()
+                    .note("livedebugging: shows recent data in the web UI");
                 conversion.kept(part, "local_view");
             }
             conversion.finish(part, &[]);
@@ -33,7 +37,7 @@ pub(super) fn top(conversion: &mut Conversion, entry: &Setting) {
         "http" => http(conversion, part),
         "tracing" => {
             own_telemetry(conversion, part, "spans", "check whether anything depends on them");
-            part.body.mark_all_read();
+            part.body.pass_over();
             conversion.changed(part, "the gateway's own spans are shown in the web UI and are not exported", "");
         }
         "remotecfg" => conversion.lose(
@@ -43,6 +47,7 @@ pub(super) fn top(conversion: &mut Conversion, entry: &Setting) {
         ),
         _ => conversion.lose(part, "this block is not supported", "check whether it is still needed"),
     }
+    conversion.finish(part, &[]);
 }
 
 /// Reports the connection by which Alloy sent its own log or spans to other components.
@@ -74,19 +79,19 @@ fn http(conversion: &mut Conversion, part: SourceSection<'_>) {
                 "",
             );
             if let Some(filter) = &auth.below("filter") {
-                filter.body.mark_all_read();
+                filter.body.pass_over();
             }
         }
     }
     conversion.finish(part, &[]);
     if !out.is_empty() {
-        conversion.out.put("http", out);
+        conversion.graph.http = Some(Section::new(out));
         conversion.kept(part, "http");
     }
 }
 
 /// Records the components whose export may contain a secret. Their content is not read.
-pub(super) fn secrets(conversion: &mut Conversion, graph: &Graph, at: usize) {
+pub(super) fn secrets(conversion: &mut Conversion, graph: &ComponentGraph, at: usize) {
     let part = graph.part(at);
     let kept = match graph.components[at].kind.as_str() {
         "local.file" => ExportedSecret::File(conversion.text(part, "filename").unwrap_or_default()),
@@ -103,7 +108,7 @@ pub(super) fn secrets(conversion: &mut Conversion, graph: &Graph, at: usize) {
         kind if kind.starts_with("otelcol.auth.") => return auth(conversion, part, kind),
         _ => return,
     };
-    part.body.mark_all_read();
+    part.body.pass_over();
     conversion.report.add(ItemStatus::Kept, part.at, part.id, "became a file path in the settings that used it", "");
     conversion.kept.insert(part.id.to_owned(), kept);
 }
@@ -118,7 +123,7 @@ fn auth(conversion: &mut Conversion, part: SourceSection<'_>, kind: &str) {
 }
 
 /// Converts the credentials of `auth = otelcol.auth.basic.x.handler`.
-pub(super) fn handler(conversion: &mut Conversion, graph: &Graph, at: usize, out: &mut Map) {
+pub(super) fn handler(conversion: &mut Conversion, graph: &ComponentGraph, at: usize, out: &mut Map) {
     let part = graph.part(at);
     match graph.components[at].kind.as_str() {
         "otelcol.auth.basic" => {
@@ -163,12 +168,9 @@ pub(super) fn cluster(conversion: &mut Conversion, part: SourceSection<'_>) {
         every gateway scrapes every target",
         fix,
     );
-    let cluster = conversion.out.at(&["cluster"]);
-    cluster.put("enabled", Yaml::word(false));
-    cluster.put("join", Yaml::List(Vec::new()));
-    cluster.put("key_file", Yaml::text(key));
-    conversion.out.note(
-        "cluster",
-        "until this is enabled and `join` lists the other members, every gateway scrapes every target",
-    );
+    let cluster = conversion.graph.cluster.get_or_insert_default();
+    cluster.keys.put("enabled", Yaml::word(false));
+    cluster.keys.put("join", Yaml::List(Vec::new()));
+    cluster.keys.put("key_file", Yaml::text(key));
+    cluster.note("until this is enabled and `join` lists the other members, every gateway scrapes every target");
 }

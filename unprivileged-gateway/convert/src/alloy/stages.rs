@@ -4,16 +4,15 @@
 //! or series. Without one, a filter can become the `where` of its destinations, and any other step is reported as lost.
 
 use super::AlloyConversion;
-use super::graph::Signal;
 use super::processors::{fixed_labels, is_before_destinations};
 use crate::conversion::SourceSection;
-use crate::log_sources::{FILE_LABELS, JOURNAL_LABELS, Kind, POD_LABELS, Sources};
+use crate::graph::{Action, Branch, FILE_LABELS, JOURNAL_LABELS, POD_LABELS, Signal, SourceKind, Tests};
+use crate::log_sources::Sources;
 use crate::process::lines::{StageContext, is_label, stage, stages};
 use crate::process::pipeline::Pipeline;
 use crate::process::scope::{self, APPLIES_TO_SUBSET, RecordSource, Scope};
-use crate::process::{Action, Tests, otel, put};
+use crate::process::{otel, put};
 use crate::relabel::{self, Rule};
-use crate::routes::Branch;
 use crate::tenants;
 use crate::value::{Setting, Value};
 use crate::yaml_output::Yaml;
@@ -36,7 +35,7 @@ pub(super) fn scope(alloy: &AlloyConversion<'_>, step: usize, signal: Signal) ->
         sources.iter().partition(|at| graph.reached(&[**at], Some(signal)).contains(&step));
     let origins = |all: &[usize]| all.iter().map(|at| alloy.origin(*at)).collect::<Vec<_>>();
     let is_passed = graph.pass_all(step, signal, &mine, is_end);
-    let tests = scope::select(&alloy.conversion, signal.word(), &origins(&mine), &origins(&others));
+    let tests = scope::select(&alloy.conversion, signal, &origins(&mine), &origins(&others));
     tests.filter(|_| is_passed).ok_or_else(|| APPLIES_TO_SUBSET.to_owned())
 }
 
@@ -51,7 +50,7 @@ fn branch(alloy: &AlloyConversion<'_>, step: usize, signal: Signal) -> Option<Br
     let has_branch = !is_late
         && !alloy.ends(step, Some(signal)).iter().any(is_fed)
         && !graph.reached(&[step], Some(signal)).iter().any(is_counted);
-    has_branch.then(|| Branch { to: alloy.end_positions(step, signal), stage: alloy.conversion.stage_count() })
+    has_branch.then(|| Branch { to: alloy.end_positions(step, signal), stage: alloy.conversion.graph.steps.count() })
 }
 
 impl AlloyConversion<'_> {
@@ -127,7 +126,7 @@ pub(super) fn processed(alloy: &mut AlloyConversion<'_>, step: usize) {
     }
     alloy.conversion.finish(part, &[]);
     if context.pipeline.is_empty() {
-        return finish(alloy, part, alloy.conversion.stage_count());
+        return finish(alloy, part, alloy.conversion.graph.steps.count());
     }
     let scope = scope(alloy, step, Signal::Logs);
     // The gateway does not store the JSON that `otelcol.exporter.loki` made of a record.
@@ -138,7 +137,7 @@ pub(super) fn processed(alloy: &mut AlloyConversion<'_>, step: usize) {
 
 /// Tells the tenants that a step has chosen between which sources and destinations it lies.
 fn bind_tenants(alloy: &mut AlloyConversion<'_>, step: usize) {
-    if alloy.conversion.tenants.choices.last().is_none_or(|choice| choice.routes.is_some()) {
+    if alloy.conversion.graph.tenants.choices.last().is_none_or(|choice| choice.routes.is_some()) {
         return;
     }
     let graph = alloy.graph;
@@ -157,12 +156,12 @@ fn bind_tenants(alloy: &mut AlloyConversion<'_>, step: usize) {
             routes.insert((from.at, to.at));
         }
     }
-    alloy.conversion.tenants.bind(&routes);
+    alloy.conversion.graph.tenants.bind(&routes);
 }
 
 /// Reports a step that produced no stage as not needed.
 fn finish(alloy: &mut AlloyConversion<'_>, part: SourceSection<'_>, before: usize) {
-    if alloy.conversion.stage_count() == before {
+    if alloy.conversion.graph.steps.count() == before {
         alloy.conversion.not_needed(part, "is not needed, because its data is routed automatically");
     }
 }
@@ -172,10 +171,10 @@ pub(super) fn stamped(alloy: &mut AlloyConversion<'_>, step: usize) {
     let mut labels = Vec::new();
     let mut rules = Vec::new();
     let mut written = BTreeSet::new();
-    let before = alloy.conversion.stage_count();
+    let before = alloy.conversion.graph.steps.count();
     let scope = scope(alloy, step, Signal::Logs);
     // A label at the destination would yield to one that another kind of source has.
-    let are_plain = alloy.conversion.log_sources.iter().all(|source| source.kind == Kind::Files);
+    let are_plain = alloy.conversion.graph.sources.labelled().all(|source| source.id.kind == SourceKind::Files);
     for rule in part.each("rule") {
         let value = rule.body.peek("replacement").map(|entry| &entry.value);
         let read = Rule::read(rule.body);
@@ -215,7 +214,7 @@ pub(super) fn stamped(alloy: &mut AlloyConversion<'_>, step: usize) {
                 }
             },
         };
-        rule.body.mark_all_read();
+        rule.body.pass_over();
         alloy.conversion.lost(part, rule.at, why, "set the labels at the source of the logs");
     }
     put_rules(alloy, step, &scope, rules);
@@ -232,7 +231,7 @@ fn put_rules(alloy: &mut AlloyConversion<'_>, step: usize, scope: &Result<Tests,
     {
         let part = alloy.part(step);
         let stem = alloy.name(step);
-        put(&mut alloy.conversion, part, &stem, "logs", chosen, &Action::Relabel(rules));
+        put(&mut alloy.conversion, part, &stem, Signal::Logs, chosen, &Action::Relabel(rules));
     }
 }
 
@@ -251,7 +250,7 @@ pub(super) fn in_process(alloy: &mut AlloyConversion<'_>, step: usize) {
         for signal in signals {
             let scope = scope(alloy, step, signal).map(Scope::Records);
             let scope = scope.or_else(|why| branch(alloy, step, signal).map(Scope::Branch).ok_or(why));
-            otel::processor(&mut alloy.conversion, part, kind, &stem, signal.word(), scope);
+            otel::processor(&mut alloy.conversion, part, kind, &stem, signal, scope);
         }
     }
     otel::finish(&mut alloy.conversion, part);

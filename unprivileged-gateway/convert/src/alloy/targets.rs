@@ -1,6 +1,6 @@
 //! Resolves `targets` back to where the targets come from.
 
-use super::graph::Graph;
+use super::graph::ComponentGraph;
 use crate::conversion::SourceSection;
 use crate::source::Position;
 use crate::value::{Node, Value};
@@ -31,7 +31,7 @@ pub(super) struct Feed<'a> {
 
 /// Follows references, and marks the components on the way as used.
 pub(super) struct Tracker<'a> {
-    graph: &'a Graph,
+    graph: &'a ComponentGraph,
     pub(super) used: BTreeSet<usize>,
     steps: usize,
 }
@@ -40,7 +40,7 @@ pub(super) struct Tracker<'a> {
 pub(super) type Unclear = (Position, String);
 
 impl<'a> Tracker<'a> {
-    pub(super) fn new(graph: &'a Graph) -> Tracker<'a> {
+    pub(super) fn new(graph: &'a ComponentGraph) -> Tracker<'a> {
         Tracker { graph, used: BTreeSet::new(), steps: 0 }
     }
 

@@ -6,10 +6,11 @@
 mod workloads;
 
 use crate::conversion::{Conversion, SourceSection, as_text};
+use crate::graph::{Graph, Source};
+use crate::lower::verified;
 use crate::report::ItemStatus;
 use crate::source::Position;
 use crate::value::{Body, Node, Value};
-use crate::verify::verify;
 use crate::wrapped::{is_unset, list};
 use crate::yaml_output::{Map, Yaml};
 use std::collections::BTreeSet;
@@ -74,49 +75,52 @@ pub(crate) fn start() -> Conversion {
     Conversion::in_chart(SECRET)
 }
 
-/// Turns the converted configuration into values, and adds the other `values` of Alloy's chart.
-pub(crate) fn convert(conversion: &mut Conversion, start: Position, values: Body) {
+/// Returns the values for a completed graph, with the other `values` of Alloy's chart.
+pub(crate) fn convert(conversion: &mut Conversion, start: Position, values: Body) -> Map {
     let whole = SourceSection { id: "values", at: start, body: &values };
     let empty = Body::default();
     let section = |name: &str| whole.below(name).unwrap_or(SourceSection { body: &empty, ..whole });
     let alloy = whole.below("alloy").unwrap_or_else(|| section("agent"));
     let controller = section("controller");
     let kind = conversion.plain(controller, "type").unwrap_or_else(|| "daemonset".to_owned()).to_ascii_lowercase();
-    let config = std::mem::take(&mut conversion.out);
+    let mut result = Map::default();
     let was_daemon_set = kind == "daemonset";
-    let Workloads { gateway, collector } = workloads::divide(conversion, whole, config, was_daemon_set);
+    let Workloads { gateway, collector } = workloads::divide(conversion, whole, was_daemon_set);
     let old = OldValues { whole, alloy, controller };
     // The old pod's settings go to the workload of its kind, or else to the only one.
     let gateway_inherits = gateway.is_some() && (!was_daemon_set || collector.is_none());
-    if let Some(config) = gateway {
-        verify(&config, "gateway.config", &mut conversion.report);
+    if let Some(graph) = gateway {
+        let config = verified(&graph, "gateway.config", &mut conversion.report);
         let mut out = Map::default();
         if gateway_inherits {
             size(conversion, controller, &kind, &mut out);
-            service(conversion, whole, alloy, &config, &mut out);
+            service(conversion, whole, alloy, &graph, &mut out);
+            clustering(conversion, alloy, &mut out, &mut result);
         } else {
             out.put("replicas", Yaml::word(1));
             out.at(&["autoscaling"]).put("enabled", Yaml::word(false));
         }
         out.put("config", own_config(config, "receive", "otlp", &[]));
-        old.complete(conversion, "gateway", gateway_inherits, out);
+        result.put("gateway", old.complete(conversion, gateway_inherits, out));
     }
-    if let Some(config) = collector {
-        verify(&config, "collector.config", &mut conversion.report);
+    if let Some(graph) = collector {
+        let config = verified(&graph, "collector.config", &mut conversion.report);
         let mut out = Map::default();
         out.put("config", own_config(config, "logs", "pods", &["profiles", "cpu"]));
         if was_daemon_set {
             // Our collector tolerates every taint by default, and Alloy's DaemonSet none.
             out.put("tolerations", Yaml::List(Vec::new()));
         }
-        old.complete(conversion, "collector", was_daemon_set, out);
+        result.put("collector", old.complete(conversion, was_daemon_set, out));
     }
-    if let Some(unused) = ["gateway", "collector"].into_iter().find(|name| !conversion.out.has(name)) {
-        conversion.out.at(&[unused]).put("enabled", Yaml::word(false));
+    if let Some(unused) = ["gateway", "collector"].into_iter().find(|name| !result.has(name)) {
+        result.at(&[unused]).put("enabled", Yaml::word(false));
         let note = "the chart's other workload; convert the values of your other Alloy release to configure it";
-        conversion.out.note(unused, note);
+        result.note(unused, note);
     }
-    rest(conversion, whole, alloy, controller);
+    rest(conversion, old, &mut result);
+    conversion.finish(whole, &[]);
+    result
 }
 
 /// Returns the variable of our chart that has the value of HOSTNAME in Alloy's, which is the name of the node.
@@ -137,8 +141,8 @@ struct OldValues<'a> {
 }
 
 impl OldValues<'_> {
-    /// Writes the values of a workload. One that does not inherit the old pod's settings gets only its variables.
-    fn complete(self, conversion: &mut Conversion, name: &str, inherits: bool, mut out: Map) {
+    /// Completes the values of a workload. One that does not inherit the old pod's settings gets only its variables.
+    fn complete(self, conversion: &mut Conversion, inherits: bool, mut out: Map) -> Map {
         let OldValues { whole, alloy, controller } = self;
         if inherits {
             pods(conversion, whole, alloy, controller, &mut out);
@@ -153,7 +157,7 @@ impl OldValues<'_> {
             );
             conversion.changed(whole, format!("secrets are read from the keys of the Secret `{SECRET}`"), fix);
         }
-        conversion.out.put(name, out);
+        out
     }
 }
 
@@ -214,7 +218,7 @@ fn service(
     conversion: &mut Conversion,
     whole: SourceSection<'_>,
     alloy: SourceSection<'_>,
-    config: &Map,
+    graph: &Graph,
     out: &mut Map,
 ) {
     let name = conversion.plain(whole, "fullnameOverride").filter(|name| !name.is_empty());
@@ -230,34 +234,13 @@ fn service(
     if let Some(service) = whole.below("service") {
         conversion.put_text(service, "type", out.at(&["service"]), "type");
         copy(service, "annotations", out.at(&["service"]), "annotations");
-        service.body.mark_all_read();
-    }
-    if let Some(clustering) = alloy.below("clustering") {
-        match conversion.flag(clustering, "enabled") {
-            Some(true) => {
-                conversion.out.put("existingSecret", Yaml::text(KEYS));
-                let fix = format!(
-                    "kubectl create secret generic {KEYS} --from-literal=cluster-key=$(openssl rand -hex 32) \
-                     --from-literal=page-token=$(openssl rand -hex 32)"
-                );
-                conversion.report.add(
-                    ItemStatus::Secret,
-                    clustering.at,
-                    alloy.id,
-                    format!("the Secret `{KEYS}`, with which the replicas authenticate each other"),
-                    fix,
-                );
-            }
-            Some(false) => out.at(&["cluster"]).put("enabled", Yaml::word(false)),
-            None => {}
-        }
-        clustering.body.mark_all_read();
+        service.body.pass_over();
     }
     for port in alloy.each("extraPorts") {
         let number = port.body.peek("port").and_then(|port| as_text(&port.value));
-        port.body.mark_all_read();
+        port.body.mark_all_used();
         let is_served = |number: &str| {
-            ["4317", "4318"].contains(&number) || config.get("receive").is_some_and(|all| has_port(all, number))
+            ["4317", "4318"].contains(&number) || graph.sources.all().iter().any(|source| listens_on(source, number))
         };
         if !number.is_some_and(|number| number.plain().is_some_and(is_served)) {
             conversion.lost(
@@ -270,12 +253,33 @@ fn service(
     }
 }
 
-/// Returns whether an address below a section has this port.
-fn has_port(section: &Yaml, number: &str) -> bool {
-    match section {
-        Yaml::Map(map) => map.entries().any(|(_, value)| has_port(value, number)),
-        value => value.plain().and_then(|address| address.rsplit_once(':')).is_some_and(|(_, port)| port == number),
+/// Writes the values of the gateway to `out`, and those of the whole chart to `result`.
+fn clustering(conversion: &mut Conversion, alloy: SourceSection<'_>, out: &mut Map, result: &mut Map) {
+    let Some(clustering) = alloy.below("clustering") else { return };
+    match conversion.flag(clustering, "enabled") {
+        Some(true) => {
+            result.put("existingSecret", Yaml::text(KEYS));
+            let fix = format!(
+                "kubectl create secret generic {KEYS} --from-literal=cluster-key=$(openssl rand -hex 32) \
+                     --from-literal=page-token=$(openssl rand -hex 32)"
+            );
+            conversion.report.add(
+                ItemStatus::Secret,
+                clustering.at,
+                alloy.id,
+                format!("the Secret `{KEYS}`, with which the replicas authenticate each other"),
+                fix,
+            );
+        }
+        Some(false) => out.at(&["cluster"]).put("enabled", Yaml::word(false)),
+        None => {}
     }
+    clustering.body.pass_over();
+}
+
+fn listens_on(source: &Source, number: &str) -> bool {
+    let mut addresses = source.section.keys.entries().filter_map(|(_, value)| value.plain()?.rsplit_once(':'));
+    source.id.kind.is_listener() && addresses.any(|(_, port)| port == number)
 }
 
 /// Copies the pod settings, whose keys are the same in both charts.
@@ -316,7 +320,7 @@ fn pods(
         if wanted {
             copy(part, key, out, ours);
         }
-        part.body.mark_all_read();
+        part.body.pass_over();
     }
     if let Some(flags) =
         alloy.body.take("extraArgs").filter(|entry| matches!(&entry.value, Value::List(items) if !items.is_empty()))
@@ -331,21 +335,16 @@ fn pods(
 }
 
 /// Converts or reports the remaining values.
-fn rest(
-    conversion: &mut Conversion,
-    whole: SourceSection<'_>,
-    alloy: SourceSection<'_>,
-    controller: SourceSection<'_>,
-) {
+fn rest(conversion: &mut Conversion, OldValues { whole, alloy, controller }: OldValues<'_>, result: &mut Map) {
     if let Some(monitor) = whole.below("serviceMonitor") {
         if conversion.flag(monitor, "enabled") == Some(true) {
-            conversion.out.at(&["monitoring"]).put("enabled", Yaml::word(true));
-            copy(monitor, "additionalLabels", conversion.out.at(&["monitoring"]), "labels");
+            result.at(&["monitoring"]).put("enabled", Yaml::word(true));
+            copy(monitor, "additionalLabels", result.at(&["monitoring"]), "labels");
             report_unread(conversion, monitor);
         }
-        monitor.body.mark_all_read();
+        monitor.body.pass_over();
     }
-    copy(whole, "extraObjects", &mut conversion.out, "extraObjects");
+    copy(whole, "extraObjects", result, "extraObjects");
     for (name, what, fix) in [
         (
             "ingress",
@@ -362,7 +361,7 @@ fn rest(
         if conversion.flag(part, "enabled") == Some(true) {
             conversion.lost(whole, part.at, what, fix);
         }
-        part.body.mark_all_read();
+        part.body.pass_over();
     }
     for part in [alloy, controller, whole] {
         let unread: BTreeSet<_> = part.body.unused_settings().into_iter().map(|(path, _)| path).collect();
@@ -379,7 +378,10 @@ fn rest(
             };
             conversion.report.add(status, entry.at, part.id, format!("`{name}` {what}"), fix);
         }
-        part.body.mark_all_read();
+        for entry in part.body.0.iter().filter(|entry| unread.contains(&entry.name)) {
+            entry.mark_all_used();
+        }
+        part.body.pass_over();
     }
 }
 
@@ -390,15 +392,16 @@ fn report_unread(conversion: &mut Conversion, part: SourceSection<'_>) {
         let what = format!("`{}` is not converted", entry.name);
         let fix = "set what is still needed in the new values";
         conversion.report.add(ItemStatus::Changed, entry.at, part.id, what, fix);
+        entry.mark_all_used();
     }
-    part.body.mark_all_read();
+    part.body.pass_over();
 }
 
 /// Copies a setting, keeping its types.
 fn copy(part: SourceSection<'_>, name: &str, out: &mut Map, ours: &str) {
     let Some(value) = part.body.take(name).map(|entry| entry.value.clone()) else { return };
     for inner in part.each(name) {
-        inner.body.mark_all_read();
+        inner.body.mark_all_used();
     }
     let is_empty = match &value {
         Value::Null => true,

@@ -4,22 +4,23 @@
 
 use super::find;
 use crate::conversion::{Conversion, SourceSection, as_text};
-use crate::process::{Action, Test, exactly, put, within};
+use crate::graph::{Action, Job, Signal, SourceKind, Test, within};
+use crate::process::put;
 use crate::relabel::{self, Rule};
 use crate::scrape_job;
 use crate::value::{Text, Value};
 use crate::yaml_output::{Map, Yaml};
 
-/// A section below `scrape`, and the `job` of its series.
+/// A source that is built in, and the `job` of its series.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Section {
-    pub(crate) name: &'static str,
+pub(crate) struct BuiltIn {
+    pub(crate) kind: SourceKind,
     pub(crate) job: &'static str,
 }
 
-pub(crate) const HOST: Section = Section { name: "host", job: "integrations/unix" };
-pub(crate) const CONTAINERS: Section = Section { name: "containers", job: "integrations/cadvisor" };
-pub(crate) const OWN: Section = Section { name: "self", job: "bulkhead" };
+pub(crate) const HOST: BuiltIn = BuiltIn { kind: SourceKind::Host, job: "integrations/unix" };
+pub(crate) const CONTAINERS: BuiltIn = BuiltIn { kind: SourceKind::Containers, job: "integrations/cadvisor" };
+pub(crate) const OWN: BuiltIn = BuiltIn { kind: SourceKind::Own, job: "bulkhead" };
 
 /// The collectors of `scrape.host`, each with an expression for the names of its metrics. It is empty for
 /// those that have a key of their own.
@@ -86,7 +87,7 @@ pub(crate) fn needs_node_exporter(part: SourceSection<'_>) -> bool {
 }
 
 /// Converts the rules for the exporter's target that a stage can apply to its series instead.
-pub(crate) fn target_rules(conversion: &mut Conversion, rules: &[SourceSection<'_>], section: Section) -> Vec<Yaml> {
+pub(crate) fn target_rules(conversion: &mut Conversion, rules: &[SourceSection<'_>], section: BuiltIn) -> Vec<Yaml> {
     let needs_target = |rule: Rule| {
         rule.action != "replace" || rule.sources.iter().chain([&rule.target]).any(|name| name.starts_with("__"))
     };
@@ -94,7 +95,7 @@ pub(crate) fn target_rules(conversion: &mut Conversion, rules: &[SourceSection<'
         if !Rule::outline(rule.body).is_some_and(needs_target) {
             return relabel::rule(conversion, *rule);
         }
-        let what = format!("a rule for the target of `scrape.{}` is not applied", section.name);
+        let what = format!("a rule for the target of `{}` is not applied", section.kind);
         conversion.lose(*rule, what, "add a stage to `process`");
         None
     };
@@ -105,25 +106,28 @@ pub(crate) fn target_rules(conversion: &mut Conversion, rules: &[SourceSection<'
 pub(crate) fn write(
     conversion: &mut Conversion,
     part: SourceSection<'_>,
-    section: Section,
+    section: BuiltIn,
     interval: Option<Yaml>,
     rules: Vec<Yaml>,
 ) {
     let mut out = Map::default();
     out.put_if_set("interval", interval);
     out.put_if_set("job", (section != OWN).then(|| Yaml::text(section.job)));
-    match section.name {
-        "host" => select_series(conversion, part, section, &mut out),
-        "containers" => select_containers(conversion, part, &mut out),
+    match section.kind {
+        SourceKind::Host => select_series(conversion, part, section, &mut out),
+        SourceKind::Containers => select_containers(conversion, part, &mut out),
         _ => {
             conversion.changed(part, "it is replaced by the gateway's own metrics", "check the queries for its metrics")
         }
     }
-    scrape_job::section(conversion, part, section.name, out);
-    let writes = |rule: &&Yaml, label| relabel::may_write(Some(&Yaml::List(vec![(*rule).clone()])), label);
+    scrape_job::section(conversion, part, section.kind, out);
+    let writes = |rule: &&Yaml, label| relabel::may_write(std::slice::from_ref(*rule), label);
     let last_writer = |label| rules.iter().rfind(|rule| writes(rule, label));
     match last_writer("job") {
-        Some(rule) => _ = conversion.renamed_jobs.insert(section.name.to_owned(), constant(rule).map(exactly)),
+        Some(rule) => {
+            let job = constant(rule).map_or(Job::Unknown, |job| Job::Renamed(job.to_owned()));
+            conversion.graph.sources.entry(section.kind).job = job;
+        }
         None if section != OWN => {}
         None => {
             let what = format!("its series have `job=\"{}\"`", section.job);
@@ -136,11 +140,18 @@ pub(crate) fn write(
         conversion.changed(part, what, "set `node.name` if the series have another name now");
     }
     if !rules.is_empty() {
-        put(conversion, part, section.name, "metrics", &vec![Test::new("job", section.job)], &Action::Relabel(rules));
+        put(
+            conversion,
+            part,
+            section.kind.key(),
+            Signal::Metrics,
+            &vec![Test::new("job", section.job)],
+            &Action::Relabel(rules),
+        );
     }
     let fix = "if it matters, run node_exporter with this setting in place of `scrape.host`, and list it below \
         `scrape.static`";
-    conversion.finish_with(part, &[], if section.name == HOST.name { fix } else { "" });
+    conversion.finish_with(part, &[], if section.kind == SourceKind::Host { fix } else { "" });
 }
 
 /// Returns the value that a converted rule always writes.
@@ -165,7 +176,7 @@ fn select_containers(conversion: &mut Conversion, part: SourceSection<'_>, out: 
 }
 
 /// Writes the keys of `scrape.host`, and the stages that drop the series which the host exporter did not collect.
-fn select_series(conversion: &mut Conversion, part: SourceSection<'_>, section: Section, out: &mut Map) {
+fn select_series(conversion: &mut Conversion, part: SourceSection<'_>, section: BuiltIn, out: &mut Map) {
     let [only, enabled, disabled] =
         ["set_collectors", "enable_collectors", "disable_collectors"].map(|key| conversion.texts(part, key));
     if only.is_empty() {
@@ -193,7 +204,14 @@ fn select_series(conversion: &mut Conversion, part: SourceSection<'_>, section: 
         conversion.changed(part, "node_exporter's default exclusions apply in addition to the configured ones", "");
     }
     for tests in dropped {
-        put(conversion, part, "host-exclusions", "metrics", &vec![Test::new("job", section.job)], &Action::Drop(tests));
+        put(
+            conversion,
+            part,
+            "host-exclusions",
+            Signal::Metrics,
+            &vec![Test::new("job", section.job)],
+            &Action::Drop(tests),
+        );
     }
     for path in WITHOUT_EFFECT {
         let Some((block, entry)) = find(part, path) else { continue };

@@ -3,8 +3,8 @@
 //! A condition compares fields with strings or `nil`, and joins the comparisons with `and` and `or`. Parentheses,
 //! functions and ranges of numbers are not supported.
 
+use crate::graph::{Test, Tests, exactly, within};
 use crate::process::ottl::{Token, tokens};
-use crate::process::{Test, Tests, exactly, within};
 
 /// Returns a reference such as `attributes["a"].b` in the form `attributes.a.b`.
 pub(super) fn reference(text: &str) -> Option<String> {

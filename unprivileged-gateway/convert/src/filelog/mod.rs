@@ -7,9 +7,10 @@ mod expression;
 mod operators;
 
 use crate::conversion::{Conversion, SourceSection};
+use crate::graph::SourceKind;
 use crate::kubernetes::pods::Reader;
 use crate::log_files::{self, Selection};
-use crate::log_sources::{Kind, Sources};
+use crate::log_sources::Sources;
 use crate::process::pipeline::{OldStage, Pipeline};
 use crate::value::Text;
 use crate::yaml_output::{Map, Yaml};
@@ -67,7 +68,7 @@ pub(crate) fn pipeline(
     if let Some(multiline) = part.below("multiline") {
         pipeline.old = old(multiline.at, "multiline");
         if let Err(why) = join(conversion, part, multiline, &mut pipeline) {
-            multiline.body.mark_all_read();
+            multiline.body.pass_over();
             pipeline.old.lost(conversion, part, &why);
         }
     }
@@ -87,7 +88,7 @@ pub(crate) fn pipeline(
         value.is_some_and(|value| value.plain().and_then(crate::yaml_input::flag) == Some(true))
     };
     let is_trimmed = !["preserve_leading_whitespaces", "preserve_trailing_whitespaces"].into_iter().all(is_preserved);
-    if is_trimmed && pipeline.sources.has(Kind::Files) {
+    if is_trimmed && pipeline.sources.has(SourceKind::Files) {
         conversion.changed(part, "spaces at the start and the end of a line are kept", "");
     }
     conversion.finish(part, &IRRELEVANT);

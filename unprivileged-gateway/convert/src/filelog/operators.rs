@@ -5,9 +5,10 @@
 
 use super::expression::{conditions, reference};
 use crate::conversion::{Conversion, SourceSection, as_text};
-use crate::process::parser::{Format, Role, groups, level};
+use crate::graph::{Action, Format, Role, Test, Tests};
+use crate::process::layouts;
+use crate::process::parser::{groups, level};
 use crate::process::pipeline::{Field, OldStage, Pipeline, ValueOrigin, stored};
-use crate::process::{Action, Test, Tests, layouts};
 use crate::value::Text;
 use crate::yaml_output::{Map, Yaml};
 use std::collections::BTreeMap;
@@ -42,7 +43,7 @@ pub(super) fn convert(conversion: &mut Conversion, receiver: SourceSection<'_>, 
     let mut operators: Vec<SourceSection<'_>> = receiver.each("operators").collect();
     if pipeline.sources.labelled.is_empty() {
         for decoding in operators.drain(..decoding_count(&operators)) {
-            decoding.body.mark_all_read();
+            decoding.body.pass_over();
             let what = "the gateway itself decodes the container runtime's format and labels the lines of pods";
             conversion.changed(receiver, what, "");
         }
@@ -71,7 +72,7 @@ pub(super) fn convert(conversion: &mut Conversion, receiver: SourceSection<'_>, 
             Ok(()) => chain.conversion.finish(part, &IRRELEVANT),
             Err(why) => chain.pipeline.old.lost(chain.conversion, part, &why),
         }
-        part.body.mark_all_read();
+        part.body.pass_over();
     }
 }
 
@@ -235,7 +236,7 @@ impl Chain<'_> {
             };
             if let Err(why) = done {
                 if let Some(body) = &entry.body() {
-                    body.mark_all_read();
+                    body.pass_over();
                 }
                 let old = OldStage { at: entry.at, name: format!("`{name}`"), ..self.pipeline.old.clone() };
                 old.lost(self.conversion, parser, &why);
@@ -275,7 +276,7 @@ impl Chain<'_> {
                 self.conversion.lost(part, entry.at, what, "select these records by the field in queries");
             }
         }
-        mapping.body.mark_all_read();
+        mapping.body.mark_all_used();
         Ok(())
     }
 

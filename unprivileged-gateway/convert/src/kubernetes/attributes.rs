@@ -10,11 +10,10 @@ const WORKLOADS: [&str; 4] = ["k8s.statefulset.name", "k8s.daemonset.name", "k8s
 
 /// `to` holds the kinds of records that passed the processor.
 pub(crate) fn convert(conversion: &mut Conversion, part: SourceSection<'_>, to: &Targets) {
-    conversion.out.at(&["kubernetes"]);
-    conversion.out.note("kubernetes", part.id);
+    conversion.graph.kubernetes.get_or_insert_default().note(part.id);
     conversion.kept(part, "kubernetes");
     if conversion.flag(part, "passthrough") == Some(true) {
-        part.body.mark_all_read();
+        part.body.pass_over();
         let what =
             "it only added `k8s.pod.ip` for a later collector, but the gateway now adds the pod's metadata itself";
         return conversion.changed(part, what, "");
@@ -41,10 +40,10 @@ pub(crate) fn convert(conversion: &mut Conversion, part: SourceSection<'_>, to: 
         if filter.body.0.iter().any(|entry| !entry.name.starts_with("node")) {
             conversion.changed(filter, "pods outside of its `filter` also get metadata", "");
         }
-        filter.body.mark_all_read();
+        filter.body.pass_over();
     }
     if let Some(exclude) = part.below("exclude") {
-        exclude.body.mark_all_read();
+        exclude.body.pass_over();
         conversion.changed(exclude, "the pods in its `exclude` also get metadata", "");
     }
     let unneeded = "is not needed";

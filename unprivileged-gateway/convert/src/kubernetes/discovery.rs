@@ -32,7 +32,7 @@ const CLIENT_KEYS: [&str; 13] = [
 pub(crate) fn role_job(conversion: &mut Conversion, part: SourceSection<'_>) -> Option<Map> {
     let role = conversion.plain(part, "role").unwrap_or_default();
     if !ROLES.contains(&role.as_str()) {
-        part.body.mark_all_read();
+        part.body.pass_over();
         let fix = format!("add a job below `scrape.kubernetes` with one of the roles {}", ROLES.join(", "));
         conversion.lost(part, part.at, format!("`{role}` is not a role of Kubernetes discovery"), fix);
         return None;
@@ -94,7 +94,7 @@ pub(crate) fn with_node_name(conversion: &mut Conversion, part: SourceSection<'_
 /// Converts the keys that configure access to the API server.
 pub(crate) fn api_server(conversion: &mut Conversion, part: SourceSection<'_>) {
     if let Some(file) = conversion.text(part, "kubeconfig_file").filter(|file| !file.is_empty()).map(Yaml::Text) {
-        let kubernetes = conversion.out.at(&["kubernetes"]);
+        let kubernetes = &mut conversion.graph.kubernetes.get_or_insert_default().keys;
         if kubernetes.get("kubeconfig").is_some_and(|earlier| *earlier != file) {
             let what = "a gateway watches one cluster, and an earlier component uses another kubeconfig";
             conversion.lost(part, part.at, what, "run one gateway for each cluster");
@@ -127,7 +127,7 @@ pub(crate) fn api_server(conversion: &mut Conversion, part: SourceSection<'_>) {
     // Without `api_server` the old programs allow only the defaults of these keys.
     for entry in CLIENT_KEYS.into_iter().flat_map(|key| part.body.all(key)) {
         if let Some(body) = &entry.body() {
-            body.mark_all_read();
+            body.pass_over();
         }
     }
 }

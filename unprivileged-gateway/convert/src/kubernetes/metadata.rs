@@ -4,7 +4,7 @@
 //! configuration.
 
 use crate::conversion::{Conversion, SourceSection};
-use crate::yaml_output::{Map, Yaml};
+use crate::graph::{Graph, PodMetadata, Signal, as_label};
 use std::collections::BTreeSet;
 
 pub(super) const ENTRIES_MAX: usize = 32;
@@ -32,68 +32,45 @@ pub(crate) const SCRAPES: &str = "scrapes";
 pub(super) const PROFILES: &str = "profiles";
 
 /// Returns the value of `to` for OTLP records of a signal.
-pub(crate) fn otlp_target(signal: &str) -> &'static str {
+pub(crate) fn otlp_target(signal: Signal) -> &'static str {
     match signal {
-        "logs" => "otlp_logs",
-        "traces" => "otlp_traces",
-        "metrics" => "otlp_metrics",
-        _ => PROFILES,
+        Signal::Logs => "otlp_logs",
+        Signal::Traces => "otlp_traces",
+        Signal::Metrics => "otlp_metrics",
+        Signal::Profiles => PROFILES,
     }
 }
 
-#[derive(Default)]
-pub(crate) struct PodMetadata(Vec<MetadataEntry>);
-
-struct MetadataEntry {
-    name: String,
-    from: Vec<String>,
-    to: Targets,
+/// Returns whether the logs of pods get a label of this name.
+pub(crate) fn is_log_label(graph: &Graph, name: &str) -> bool {
+    graph.pod_metadata.iter().any(|entry| entry.name == name && entry.to.contains(POD_LOGS))
 }
 
-impl PodMetadata {
-    /// Returns whether the logs of pods get a label of this name.
-    pub(crate) fn is_log_label(&self, name: &str) -> bool {
-        self.0.iter().any(|entry| entry.name == name && entry.to.contains(POD_LOGS))
+fn insert(all: &mut Vec<PodMetadata>, name: &str, from: Vec<String>, to: &Targets) -> Result<(), &'static str> {
+    let is_key = |text: &str| text.chars().all(|c| c.is_ascii_alphanumeric() || "_.-/".contains(c));
+    let is_same = |entry: &PodMetadata| entry.name == name && entry.from == from;
+    let collides =
+        |entry: &PodMetadata| !is_same(entry) && as_label(&entry.name) == as_label(name) && !entry.to.is_disjoint(to);
+    if !is_key(name) || !name.starts_with(|c: char| c.is_ascii_alphabetic()) || name.len() > NAME_BYTES_MAX {
+        return Err("the name is invalid");
+    } else if !from.iter().all(|source| is_key(source)) {
+        return Err("its key is not a valid label or annotation key");
+    } else if RESERVED.iter().chain(&BUILT_IN).any(|reserved| as_label(reserved) == as_label(name)) {
+        return Err("that name is reserved, because it identifies a pod or a series");
+    } else if all.iter().any(collides) {
+        return Err("another component reads it from a different source, and that one applies to all pods");
     }
-
-    pub(crate) fn write(&self, out: &mut Map) {
-        for MetadataEntry { name, from, to } in &self.0 {
-            let mut entry = Map::default();
-            entry.put("name", Yaml::text(name));
-            entry.put("from", Yaml::List(from.iter().map(Yaml::text).collect()));
-            entry.put("to", Yaml::List(to.iter().map(Yaml::word).collect()));
-            out.at(&["kubernetes"]).extend("metadata", vec![entry.into()]);
-        }
+    match all.iter().position(is_same) {
+        Some(at) => all[at].to.extend(to),
+        None if all.len() == ENTRIES_MAX => return Err("`kubernetes.metadata` is full"),
+        None => all.push(PodMetadata { name: name.to_owned(), from, to: to.clone() }),
     }
-
-    fn insert(&mut self, name: &str, from: Vec<String>, to: &Targets) -> Result<(), &'static str> {
-        let as_label = |name: &str| name.replace(|c: char| !c.is_ascii_alphanumeric(), "_");
-        let is_key = |text: &str| text.chars().all(|c| c.is_ascii_alphanumeric() || "_.-/".contains(c));
-        let is_same = |entry: &MetadataEntry| entry.name == name && entry.from == from;
-        let collides = |entry: &MetadataEntry| {
-            !is_same(entry) && as_label(&entry.name) == as_label(name) && !entry.to.is_disjoint(to)
-        };
-        if !is_key(name) || !name.starts_with(|c: char| c.is_ascii_alphabetic()) || name.len() > NAME_BYTES_MAX {
-            return Err("the name is invalid");
-        } else if !from.iter().all(|source| is_key(source)) {
-            return Err("its key is not a valid label or annotation key");
-        } else if RESERVED.iter().chain(&BUILT_IN).any(|reserved| as_label(reserved) == as_label(name)) {
-            return Err("that name is reserved, because it identifies a pod or a series");
-        } else if self.0.iter().any(collides) {
-            return Err("another component reads it from a different source, and that one applies to all pods");
-        }
-        match self.0.iter().position(is_same) {
-            Some(at) => self.0[at].to.extend(to),
-            None if self.0.len() == ENTRIES_MAX => return Err("`kubernetes.metadata` is full"),
-            None => self.0.push(MetadataEntry { name: name.to_owned(), from, to: to.clone() }),
-        }
-        Ok(())
-    }
+    Ok(())
 }
 
 /// Adds the value `name` to the records in `to`. It comes from the first source in `from` that has one.
 pub(super) fn add(conversion: &mut Conversion, part: SourceSection<'_>, name: &str, from: Vec<String>, to: &Targets) {
-    match conversion.pod_metadata.insert(name, from, to) {
+    match insert(&mut conversion.graph.pod_metadata, name, from, to) {
         Ok(()) => conversion.kept(part, &format!("kubernetes.metadata ({name})")),
         Err(why) => {
             let fix = "add it to `kubernetes.metadata` under another name, if possible (docs/reference/kubernetes.md)";

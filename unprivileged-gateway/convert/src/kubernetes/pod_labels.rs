@@ -5,6 +5,7 @@
 
 use super::metadata;
 use crate::conversion::{Conversion, SourceSection};
+use crate::graph::words;
 use crate::relabel::Rule;
 use std::collections::BTreeMap;
 
@@ -38,7 +39,7 @@ impl<'a> PodLabels<'a> {
         if let Some(attach) = discovery.below("attach_metadata") {
             objects.extend(["namespace", "node"].into_iter().filter(|key| conversion.flag(attach, key) == Some(true)));
             // Other kinds of metadata are not reported here, because each rule that uses one is reported.
-            attach.body.mark_all_read();
+            attach.body.pass_over();
         }
         PodLabels { objects, labels: BTreeMap::new() }
     }
@@ -109,7 +110,7 @@ impl<'a> PodLabels<'a> {
     /// Follows a `labelmap` that lists its keys, such as `__meta_kubernetes_pod_label_(team|tier)`.
     fn map(&mut self, part: SourceSection<'a>, rule: &Rule) -> bool {
         let Some((prefix, choice)) = rule.regex.split_once('(') else { return false };
-        let keys = choice.strip_suffix(')').filter(|keys| !keys.starts_with('?')).and_then(crate::process::words);
+        let keys = choice.strip_suffix(')').filter(|keys| !keys.starts_with('?')).and_then(words);
         let Some(keys) = keys.filter(|_| matches!(rule.replacement.as_str(), "$1" | "${1}")) else { return false };
         let copy = |key: String| Rule {
             sources: vec![format!("{prefix}{key}")],

@@ -6,8 +6,9 @@
 use super::metadata::{self, ENTRIES_MAX, POD_LOGS};
 use super::pod_labels::{META, PodLabels};
 use crate::conversion::{Conversion, SourceSection};
+use crate::graph::{Action, Signal, Test, Tests};
 use crate::log_sources::marks::not_pushed;
-use crate::process::{Action, Test, Tests, is_identifier, put};
+use crate::process::{is_identifier, put};
 use crate::relabel::{self, Rule};
 use crate::report::ItemStatus;
 use crate::source::Position;
@@ -125,7 +126,7 @@ impl PodRules {
         }
         let scope = selected.map(|selected| [of_pod_files(conversion), selected].concat());
         let action = Action::Relabel(self.rules.clone());
-        if !scope.is_some_and(|scope| put(conversion, part, "pod-rules", "logs", &scope, &action)) {
+        if !scope.is_some_and(|scope| put(conversion, part, "pod-rules", Signal::Logs, &scope, &action)) {
             for Omission { status, id, at, what } in &self.omissions {
                 let what = format!("{what}, because another source reads the same pods");
                 conversion.report.add(*status, *at, id, what, "merge the sources, and convert again");
@@ -155,7 +156,14 @@ pub(super) fn delete(conversion: &mut Conversion, temporary: BTreeSet<String>) {
     if !temporary.is_empty() {
         let part = SourceSection { id: "process", at: Position::default(), body: &Body::default() };
         let scope = of_pod_files(conversion);
-        put(conversion, part, "temporary-labels", "logs", &scope, &Action::DeleteOfSource(Vec::from_iter(temporary)));
+        put(
+            conversion,
+            part,
+            "temporary-labels",
+            Signal::Logs,
+            &scope,
+            &Action::DeleteOfSource(Vec::from_iter(temporary)),
+        );
     }
 }
 

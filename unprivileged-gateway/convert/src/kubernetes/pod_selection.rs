@@ -4,8 +4,9 @@
 
 use super::pod_rules::{self, PodRules};
 use crate::conversion::{Conversion, SourceSection};
+use crate::graph::{Action, Signal, Test, Tests, any_of, are_disjoint, exactly};
 use crate::log_sources::marks::of_pods;
-use crate::process::{Action, Test, Tests, any_of, are_disjoint, exactly, put};
+use crate::process::put;
 use crate::source::Position;
 use crate::value::{Body, Text};
 use std::collections::BTreeSet;
@@ -65,7 +66,7 @@ pub(crate) fn write(conversion: &mut Conversion) {
                 let by_namespace = included.iter().flatten().all(|test| test.field == "namespace");
                 let stem = if by_namespace { "other-namespaces" } else { "other-containers" };
                 for tests in others {
-                    put(conversion, part, stem, "logs", &pods, &Action::Drop(tests));
+                    put(conversion, part, stem, Signal::Logs, &pods, &Action::Drop(tests));
                 }
             }
         }
@@ -79,7 +80,9 @@ pub(crate) fn write(conversion: &mut Conversion) {
         temporary.extend(rules.write(conversion, part, any_of(included).filter(is_alone)));
         for tests in excluded {
             match all.len() {
-                1 => _ = put(conversion, part, "excluded-containers", "logs", &pods, &Action::Drop(tests.clone())),
+                1 => {
+                    _ = put(conversion, part, "excluded-containers", Signal::Logs, &pods, &Action::Drop(tests.clone()))
+                }
                 _ => conversion.lost(part, *at, "its excluded containers are read, like those of others", DROP_OTHERS),
             }
         }
@@ -87,7 +90,7 @@ pub(crate) fn write(conversion: &mut Conversion) {
             let kept = pods.iter().filter(|mark| tests.iter().all(|test| test.field != mark.field));
             let scope: Tests = kept.chain(&tests).cloned().collect();
             for (name, value) in labels {
-                put(conversion, part, name, "logs", &scope, &Action::Set(name.clone(), value.clone()));
+                put(conversion, part, name, Signal::Logs, &scope, &Action::Set(name.clone(), value.clone()));
                 conversion.line_labels.insert(name.clone());
             }
         }

@@ -9,7 +9,7 @@ use super::pod_labels::{META, PodLabels};
 use super::pod_rules::{IDENTITY, PodRules};
 use super::pod_selection;
 use crate::conversion::{Conversion, SourceSection};
-use crate::log_sources::POD_LABELS;
+use crate::graph::{POD_LABELS, words};
 use crate::relabel::{COMPUTED, Rule};
 use crate::value::{Text, Value};
 use std::collections::{BTreeMap, BTreeSet};
@@ -212,7 +212,7 @@ fn opts_in(name: &str, purpose: Purpose) -> bool {
 /// end.
 fn is_phase(rule: &Rule, keeps: bool) -> bool {
     let ended = ["Succeeded", "Failed", "Completed", "Pending", "Unknown"];
-    crate::process::words(rule.regex.trim_start_matches('^').trim_end_matches('$')).is_some_and(|phases| {
+    words(rule.regex.trim_start_matches('^').trim_end_matches('$')).is_some_and(|phases| {
         phases.iter().all(|phase| if keeps { phase == "Running" } else { ended.contains(&phase.as_str()) })
     })
 }

@@ -3,10 +3,10 @@
 //! Docker's filters become rules that keep containers. Limitation: there is one such section, so a second source is
 //! reported as lost.
 
-use super::{Kind, Source, Sources, labels, marks};
+use super::{Sources, labels, marks};
 use crate::conversion::{Conversion, SourceSection};
-use crate::process::parser::{Role, copy};
-use crate::process::{exactly, put, within};
+use crate::graph::{Action, Role, Signal, SourceKind, exactly, within};
+use crate::process::put;
 use crate::relabel::Rule;
 use crate::value::Text;
 use crate::yaml_output::{Map, Yaml};
@@ -39,7 +39,7 @@ pub(crate) fn convert(
     let what =
         "the probe reads the containers' log files instead of the socket, which needs a log driver that writes files";
     conversion.changed(part, what, "check which log driver the containers use");
-    conversion.probe_flags.push(format!("--containers{flag}"));
+    conversion.graph.probe_flags.push(format!("--containers{flag}"));
     for filter in found.each("filter").chain(found.each("filters")) {
         put_filter(conversion, filter, &mut out);
     }
@@ -49,7 +49,7 @@ pub(crate) fn convert(
         Rule::read(rule.body).filter(|rule| rule.copies(&[&format!("{META}log_stream")])).map(|rule| rule.target)
     };
     let (copies, all): (Vec<_>, Vec<_>) = rules.iter().chain(later).partition(|rule| stream_copy(rule).is_some());
-    labels::put_all(conversion, part, Kind::Docker, &all, &mut out);
+    labels::put_all(conversion, part, SourceKind::Docker, &all, &mut out);
     for rule in rules.iter().filter_map(|rule| Rule::read(rule.body)) {
         if out.map(&["labels"]).is_some_and(|labels| labels.has(&rule.target)) {
             let what = format!("a rule now overrides `labels.{}`, which took precedence before", rule.target);
@@ -57,12 +57,12 @@ pub(crate) fn convert(
         }
     }
     out.order(&["labels"]);
-    let sources = Source::new(Kind::Docker, None).write(conversion, part, out);
+    let sources = super::add(conversion, part, SourceKind::Docker, out);
     for rule in copies {
         crate::relabel::mark_read(rule);
         if let Some(label) = stream_copy(&rule).filter(|label| label != "stream" && !sources.labelled.is_empty()) {
             let scope = vec![marks::marker(&sources.labelled)];
-            put(conversion, rule, &label, "logs", &scope, &copy("stream", &Role::Label(label.clone())));
+            put(conversion, rule, &label, Signal::Logs, &scope, &Action::copy("stream", &Role::Label(label.clone())));
             conversion.line_labels.insert(label);
         }
     }

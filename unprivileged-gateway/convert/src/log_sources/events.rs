@@ -1,7 +1,8 @@
 //! Converts the sources of Kubernetes events to `logs.events`.
 
-use super::{Kind, Source, Sources};
+use super::Sources;
 use crate::conversion::{Conversion, SourceSection};
+use crate::graph::SourceKind;
 use crate::kubernetes::discovery::api_server;
 use crate::value::Text;
 use crate::yaml_output::{Map, Yaml};
@@ -38,7 +39,7 @@ pub(crate) fn agent(conversion: &mut Conversion, part: SourceSection<'_>) -> Sou
     conversion.put_labels(part, "extra_labels", &mut out, "labels");
     conversion.put_text(part, "kubeconfig_path", &mut out, "kubeconfig");
     let kubeconfig = out.remove("kubeconfig");
-    conversion.out.at(&["kubernetes"]).put_if_set("kubeconfig", kubeconfig);
+    conversion.graph.kubernetes.get_or_insert_default().keys.put_if_set("kubeconfig", kubeconfig);
     conversion.changed(part, "events get the label `instance` only if it is configured, and no `agent_hostname`", "");
     conversion.finish(part, &IRRELEVANT);
     write(conversion, part, out)
@@ -55,7 +56,7 @@ pub(super) fn objects(conversion: &mut Conversion, part: SourceSection<'_>) -> S
     for object in part.each("objects") {
         let name = conversion.plain(object, "name").unwrap_or_default();
         if name != "events" || conversion.plain(object, "mode").as_deref() != Some("watch") {
-            object.body.mark_all_read();
+            object.body.pass_over();
             let what = format!("`{name}` are not read, because the only objects that become logs are watched events");
             conversion.lost(part, object.at, what, "keep a collector for them, and let it send OTLP");
             continue;
@@ -80,5 +81,5 @@ fn as_json(conversion: &mut Conversion, part: SourceSection<'_>, namespaces: Vec
 fn write(conversion: &mut Conversion, part: SourceSection<'_>, out: Map) -> Sources {
     let what = "of all gateways with this file, the one that holds a Lease reads the events";
     conversion.changed(part, what, "allow it to list and watch `events`, and to create, get and update its Lease");
-    Source::new(Kind::Events, None).write(conversion, part, out)
+    super::add(conversion, part, SourceKind::Events, out)
 }

@@ -1,7 +1,8 @@
 //! Converts the sources that read the journal. The first becomes `logs.journal`, and the others `logs.journals`.
 
-use super::{Kind, Source, Sources, exists, labels};
+use super::{Sources, labels};
 use crate::conversion::{Conversion, SourceSection};
+use crate::graph::SourceKind;
 use crate::value::Text;
 use crate::yaml_output::{Map, Yaml};
 
@@ -25,7 +26,7 @@ pub(crate) fn loki(
     if let Some(job) = job {
         out.at(&["labels"]).put("job", Yaml::text(job));
     }
-    labels::put_all(conversion, part, Kind::Journal, rules, &mut out);
+    labels::put_all(conversion, part, SourceKind::Journal, rules, &mut out);
     for name in ["format_as_json", "json"] {
         if conversion.flag(part, name) == Some(true) {
             let what = format!("`{name}` is not supported, so the line contains only the message");
@@ -74,6 +75,11 @@ fn matches(conversion: &mut Conversion, part: SourceSection<'_>) -> Vec<Text> {
 }
 
 fn write(conversion: &mut Conversion, part: SourceSection<'_>, stem: &str, out: Map) -> Sources {
-    let key = exists(conversion, Kind::Journal).then(|| conversion.out.at(&["logs", "journals"]).free(stem));
-    Source::new(Kind::Journal, key).write(conversion, part, out)
+    let sources = &conversion.graph.sources;
+    let id = if sources.has(SourceKind::Journal) {
+        sources.free_id(SourceKind::Journal, stem)
+    } else {
+        SourceKind::Journal.into()
+    };
+    super::add(conversion, part, id, out)
 }

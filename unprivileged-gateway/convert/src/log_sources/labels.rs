@@ -1,8 +1,9 @@
 //! Converts the labels and the relabelling rules that all labelled sources of Alloy and Promtail have.
 
-use super::{Kind, Sources, marks};
+use super::{Sources, marks};
 use crate::conversion::{Conversion, SourceSection};
-use crate::process::{Action, is_identifier, put};
+use crate::graph::{Action, Signal, SourceKind};
+use crate::process::{is_identifier, put};
 use crate::relabel;
 use crate::value::{Text, looks_secret};
 use crate::yaml_output::{Map, Yaml};
@@ -50,7 +51,7 @@ pub(super) fn put_rules(conversion: &mut Conversion, rules: &[SourceSection<'_>]
 pub(super) fn put_all(
     conversion: &mut Conversion,
     part: SourceSection<'_>,
-    kind: Kind,
+    kind: SourceKind,
     rules: &[SourceSection<'_>],
     out: &mut Map,
 ) {
@@ -61,7 +62,8 @@ pub(super) fn put_all(
     let own: Vec<&str> =
         fixed.chain(rules.iter().filter_map(|rule| rule.map()?.get("target_label")?.plain())).collect();
     let built_in = kind.built_in_labels();
-    let is_further = |name: &&&str| !name.starts_with("__") && (kind != Kind::Journal || !built_in.contains(name));
+    let is_further =
+        |name: &&&str| !name.starts_with("__") && (kind != SourceKind::Journal || !built_in.contains(name));
     conversion.line_labels.extend(own.iter().filter(is_further).map(|name| (*name).to_owned()));
     let new: Vec<&str> = built_in.iter().copied().filter(|name| !own.contains(name)).collect();
     if !new.is_empty() {
@@ -83,10 +85,10 @@ pub(super) fn constant(
         conversion.lost(part, part.at, what, "add it with a `set` stage in `process`");
     } else if is_identifier(name) {
         for source in &sources.labelled {
-            conversion.out.at(&source.path()).at(&["labels"]).put(name, Yaml::Text(value.clone()));
+            conversion.graph.sources.entry(source.clone()).set_label(name, Yaml::Text(value.clone()));
         }
     } else if !sources.labelled.is_empty() {
         let scope = vec![marks::marker(&sources.labelled)];
-        put(conversion, part, name, "logs", &scope, &Action::Set(name.to_owned(), value));
+        put(conversion, part, name, Signal::Logs, &scope, &Action::Set(name.to_owned(), value));
     }
 }

@@ -3,11 +3,10 @@
 //! Stages do not have the field `source`. If no label of the old configuration tells the sources apart, they get the
 //! label [`MARKER`], which the last stage deletes.
 
-use super::{JOURNAL_LABELS, Kind, POD_LABELS, Source, Sources, exists};
-use crate::conversion::{Conversion, SourceSection};
-use crate::process::{Action, Test, Tests, any_of, exactly, put, words};
-use crate::value::Body;
-use crate::yaml_output::{Map, Yaml};
+use super::Sources;
+use crate::conversion::Conversion;
+use crate::graph::{JOURNAL_LABELS, POD_LABELS, Source, SourceId, SourceKind, Test, Tests, any_of, exactly};
+use crate::yaml_output::Yaml;
 use std::collections::BTreeSet;
 
 /// The reason why a stage is lost if its sources have no [mark](Sources::mark).
@@ -21,14 +20,15 @@ pub(crate) const JOURNAL_JOB: &str = "bulkhead.journal";
 impl Sources {
     /// Returns conditions that their lines meet and no other logs do, if there are any. Call it after all sources.
     pub(crate) fn mark(&self, conversion: &Conversion) -> Option<Tests> {
-        let count = |kind| conversion.log_sources.iter().filter(|source| source.kind == kind).count();
+        let all = &conversion.graph.sources;
         match (&self.labelled[..], self.has_pods()) {
             ([], true) => Some([of_pods(conversion), any_of(&self.pods)?].concat()),
-            (own, false) if self.are_journals() && own.len() == count(Kind::Journal) => {
+            (own, false) if self.are_journals() && own.len() == all.count(SourceKind::Journal) => {
                 Some(vec![Test::new(JOURNAL_JOB, ".+")])
             }
             ([first, ..], false) => {
-                let mut names = std::iter::once("job").chain(first.label_names(conversion));
+                let own = all.get(first).into_iter().flat_map(Source::labels).map(|(name, _)| name);
+                let mut names = std::iter::once("job").chain(own);
                 let natural = names.find_map(|name| self.mark_by(conversion, name));
                 Some(vec![natural.unwrap_or_else(|| marker(&self.labelled))])
             }
@@ -38,17 +38,17 @@ impl Sources {
 
     /// Returns a condition on one label, if these are sets of files and its values on them occur on no other source.
     fn mark_by(&self, conversion: &Conversion, name: &str) -> Option<Test> {
-        let value = |source: &Source| match source.label(conversion, name) {
+        let all = &conversion.graph.sources;
+        let value = |source: &Source| match source.label(name) {
             Some(Yaml::Text(text)) => text.plain().map(exactly),
-            _ => Some(source.key.as_deref().filter(|_| name == "job").map(exactly).unwrap_or_default()),
+            _ => Some(source.id.name.as_deref().filter(|_| name == "job").map(exactly).unwrap_or_default()),
         };
-        let mine: BTreeSet<String> = self.labelled.iter().map(value).collect::<Option<_>>()?;
-        let own: BTreeSet<String> = self.labelled.iter().map(Source::name).collect();
-        let is_shared = conversion.log_sources.iter().any(|source| {
-            let rules = source.section(conversion).and_then(|section| section.get("relabel"));
-            if own.contains(&source.name()) {
-                source.kind != Kind::Files
-            } else if source.kind == Kind::Push || crate::relabel::may_write(rules, name) {
+        let mine: BTreeSet<String> = self.labelled.iter().map(|id| value(all.get(id)?)).collect::<Option<_>>()?;
+        let own: BTreeSet<&SourceId> = self.labelled.iter().collect();
+        let is_shared = all.labelled().any(|source| {
+            if own.contains(&source.id) {
+                source.id.kind != SourceKind::Files
+            } else if source.id.kind == SourceKind::Push || source.may_write(name) {
                 true
             } else {
                 value(source).is_some_and(|value| mine.contains(&value))
@@ -60,52 +60,22 @@ impl Sources {
 }
 
 /// Returns the condition that a record is of one of these sources.
-pub(crate) fn marker(sources: &[Source]) -> Test {
-    Test::new(MARKER, Vec::from_iter(sources.iter().map(Source::name)).join("|"))
+pub(crate) fn marker(sources: &[SourceId]) -> Test {
+    Test::new(MARKER, Vec::from_iter(sources.iter().map(|source| source.source_name().to_string())).join("|"))
 }
 
 /// Returns the conditions that select the lines of pods.
 pub(crate) fn of_pods(conversion: &Conversion) -> Tests {
     // Only lines of containers have a `stream`, but other sources may have such lines too.
     let mut tests = vec![Test::new("stream", "stdout|stderr")];
-    tests.extend((exists(conversion, Kind::Files) || exists(conversion, Kind::Docker)).then(|| Test::new("pod", ".+")));
+    tests.extend(
+        conversion.graph.sources.has_any(&[SourceKind::Files, SourceKind::Docker]).then(|| Test::new("pod", ".+")),
+    );
     tests.extend(not_pushed(conversion));
     tests
 }
 
 /// Returns the condition that excludes pushed streams, which may have any label, if there are such.
 pub(crate) fn not_pushed(conversion: &Conversion) -> Option<Test> {
-    exists(conversion, Kind::Push).then(|| marker(&[Source::new(Kind::Push, None)]).negated(true))
-}
-
-/// Gives the marker to the sources that stages select by it. Call it after all stages.
-pub(crate) fn write(conversion: &mut Conversion) {
-    let Some(Yaml::List(stages)) = conversion.out.get("process") else { return };
-    let mut names = BTreeSet::new();
-    for stage in stages.iter().filter_map(Yaml::map) {
-        for condition in ["where", "drop"].iter().filter_map(|key| stage.map(&[key])?.get(MARKER)) {
-            let regex = condition.map().map_or(Some(condition), |negated| negated.get("not"));
-            names.extend(regex.and_then(Yaml::plain).and_then(words).into_iter().flatten());
-        }
-    }
-    if names.is_empty() {
-        return;
-    }
-    for source in conversion.log_sources.iter().filter(|source| names.contains(&source.name())) {
-        let section = conversion.out.at(&source.path());
-        let name = Yaml::text(source.name());
-        let note = "selects these records in `process`, whose last stage deletes it";
-        if crate::relabel::may_write(section.get("relabel"), MARKER) {
-            let mut rule = Map::default();
-            rule.put("target_label", Yaml::word(MARKER));
-            rule.note("target_label", note);
-            rule.put("replacement", name);
-            section.extend("relabel", vec![rule.into()]);
-        } else {
-            section.at(&["labels"]).put(MARKER, name);
-            section.at(&["labels"]).note(MARKER, note);
-        }
-    }
-    let part = SourceSection { id: "process", at: Default::default(), body: &Body::default() };
-    put(conversion, part, "source-label", "logs", &Tests::new(), &Action::DeleteOfSource(vec![MARKER.to_owned()]));
+    conversion.graph.sources.has(SourceKind::Push).then(|| marker(&[SourceKind::Push.into()]).negated(true))
 }

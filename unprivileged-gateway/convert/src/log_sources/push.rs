@@ -2,8 +2,9 @@
 //!
 //! All the old programs replace the times of the entries unless they are told otherwise.
 
-use super::{Kind, Source, Sources, labels};
+use super::{Sources, labels};
 use crate::conversion::{Conversion, SourceSection};
+use crate::graph::SourceKind;
 use crate::listener::{self, IRRELEVANT};
 use crate::otlp::FindAuth;
 use crate::yaml_output::{Map, Yaml};
@@ -34,7 +35,7 @@ pub(crate) fn promtail(conversion: &mut Conversion, part: SourceSection<'_>, rul
 }
 
 fn loki(conversion: &mut Conversion, part: SourceSection<'_>, rules: &[SourceSection<'_>], mut out: Map) -> Sources {
-    labels::put_all(conversion, part, Kind::Push, rules, &mut out);
+    labels::put_all(conversion, part, SourceKind::Push, rules, &mut out);
     let sources = write(conversion, part, out);
     conversion.finish(part, &IRRELEVANT);
     sources
@@ -44,7 +45,7 @@ pub(super) fn collector(conversion: &mut Conversion, part: SourceSection<'_>, fi
     let protocols = part.below("protocols");
     if let Some(grpc) = protocols.and_then(|protocols| protocols.body.take("grpc")) {
         if let Some(body) = &grpc.body() {
-            body.mark_all_read();
+            body.pass_over();
         }
         conversion.lost(part, grpc.at, "pushes over gRPC are not accepted", "let its senders push over HTTP");
     }
@@ -64,5 +65,5 @@ fn write(conversion: &mut Conversion, part: SourceSection<'_>, mut out: Map) -> 
     listener::put_default_auth(&mut out);
     out.order(&["listen", "tls", "auth"]);
     conversion.has_unknown_labels = true;
-    Source::new(Kind::Push, None).write(conversion, part, out)
+    super::add(conversion, part, SourceKind::Push, out)
 }

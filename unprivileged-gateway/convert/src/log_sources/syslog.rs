@@ -2,8 +2,9 @@
 //!
 //! Alloy and Promtail make no labels from a message and use the time of receipt, unless they are told otherwise.
 
-use super::{Kind, Source, Sources, labels};
+use super::{Sources, labels};
 use crate::conversion::{Conversion, SourceSection};
+use crate::graph::SourceKind;
 use crate::value::Text;
 use crate::yaml_output::{Map, Yaml};
 use crate::{access, listener, unit};
@@ -51,12 +52,12 @@ pub(crate) fn loki(
         Some(tls) if protocol == "tcp" => put_tls(conversion, tls, &mut out),
         unused => {
             if let Some(tls) = &unused {
-                tls.body.mark_all_read();
+                tls.body.pass_over();
             }
         }
     }
     out.put("field_labels", Map::default());
-    labels::put_all(conversion, part, Kind::Syslog, rules, &mut out);
+    labels::put_all(conversion, part, SourceKind::Syslog, rules, &mut out);
     match conversion.flag(part, "use_incoming_timestamp") {
         Some(true) => out.put("time_zone", Yaml::word("UTC")),
         _ => out.put("time", Yaml::word("receipt")),
@@ -111,6 +112,6 @@ fn write(conversion: &mut Conversion, part: SourceSection<'_>, stem: &str, mut o
     }
     listener::put_default_auth(&mut out);
     out.order(&["udp", "tcp", "tls", "auth", "labels"]);
-    let key = conversion.out.at(&["receive", "syslog"]).free(stem);
-    Source::new(Kind::Syslog, Some(key)).write(conversion, part, out)
+    let id = conversion.graph.sources.free_id(SourceKind::Syslog, stem);
+    super::add(conversion, part, id, out)
 }

@@ -5,6 +5,7 @@
 
 use crate::beside;
 use crate::conversion::{Conversion, SourceSection};
+use crate::graph::{Destination, Signal};
 use crate::yaml_output::{Map, Yaml};
 
 pub(super) const PROGRAM: &str = "an OpenTelemetry Collector";
@@ -13,7 +14,7 @@ pub(super) const PROGRAM: &str = "an OpenTelemetry Collector";
 pub(super) struct Collector {
     out: Map,
     /// The receivers that send to the gateway, each with a signal.
-    inputs: Vec<(&'static str, String)>,
+    inputs: Vec<(Signal, String)>,
     outputs: usize,
 }
 
@@ -22,18 +23,18 @@ impl Collector {
         self.inputs.is_empty() && self.outputs == 0
     }
 
-    pub(super) fn add_input(&mut self, signal: &'static str, receiver: &str) {
+    pub(super) fn add_input(&mut self, signal: Signal, receiver: &str) {
         self.inputs.push((signal, receiver.to_owned()));
     }
 
     /// Completes a destination, so that its signals leave by this exporter.
-    pub(super) fn add_output(&mut self, signals: &[&str], exporter: &String, out: &mut Map) {
-        let address = beside::destination(self.outputs, out);
+    pub(super) fn add_output(&mut self, exporter: &String, to: &mut Destination) {
+        let address = beside::destination(self.outputs, to.keys());
         self.outputs += 1;
         let name = format!("from-bulkhead-{}", self.outputs);
         let receiver = format!("otlp/{name}");
         self.out.at(&["receivers", &receiver, "protocols", "http"]).put("endpoint", Yaml::text(address));
-        for signal in signals {
+        for signal in &to.signals {
             self.pipeline(&format!("{signal}/{name}"), [&receiver, exporter].map(std::slice::from_ref));
         }
     }
@@ -58,7 +59,7 @@ impl Collector {
             if !listener.is_http && listener.url.starts_with("http:") {
                 out.at(&["tls"]).put("insecure", Yaml::word(true));
             }
-            for signal in crate::routes::OTLP_SIGNALS {
+            for signal in Signal::OF_OTLP {
                 let own = self.inputs.iter().filter(|input| input.0 == signal);
                 let receivers: Vec<String> = own.map(|input| input.1.clone()).collect();
                 if !receivers.is_empty() {

@@ -1,18 +1,21 @@
 //! Converts the Collector's exporters that are built in, with the extensions that authenticate them.
 
 use super::{LOCAL, kind, stem};
+use crate::access::SENDING;
 use crate::conversion::{Conversion, SourceSection};
-use crate::derived_sections::SENDING;
+use crate::graph::{Destination, DestinationKind, Signal};
 use crate::value::{Text, Value};
 use crate::yaml_output::{Map, Yaml};
-use crate::{access, external_labels, listener, otlp};
+use crate::{access, listener, otlp};
 
-/// Returns the first keys of a destination below `send.otlp`.
-pub(super) fn otlp_destination(signals: &[&str], has_series: bool) -> Map {
-    let mut out = Map::default();
-    out.put("signals", Yaml::List(signals.iter().map(Yaml::word).collect()));
-    out.put_if_set("series", has_series.then(|| Yaml::word(true)));
-    out
+/// Returns the destination of an exporter that sends OTLP, without its keys.
+pub(super) fn otlp_destination(
+    part: SourceSection<'_>,
+    name: &str,
+    signals: Vec<Signal>,
+    has_series: bool,
+) -> Destination {
+    Destination { signals, has_series, ..Destination::new(DestinationKind::Otlp, &stem(name), part.at, Map::default()) }
 }
 
 /// Converts an exporter. `of_otlp` is its destination so far if it sends OTLP. Returns false if it is not built in.
@@ -20,17 +23,16 @@ pub(super) fn exporter(
     conversion: &mut Conversion,
     part: SourceSection<'_>,
     name: &str,
-    of_otlp: Map,
+    mut of_otlp: Destination,
     root: SourceSection<'_>,
 ) -> bool {
-    let mut out = Map::default();
-    let to = match kind(name) {
+    let mut to = match kind(name) {
         "otlp" | "otlp_grpc" | "otlphttp" | "otlp_http" => {
-            out = of_otlp;
-            otlp::client(conversion, part, part, kind(name).ends_with("http"), &mut out);
-            "otlp"
+            otlp::client(conversion, part, part, kind(name).ends_with("http"), &mut of_otlp);
+            of_otlp
         }
         "prometheusremotewrite" | "prometheus_remote_write" | "loki" => {
+            let mut out = Map::default();
             access::put_address(conversion, part, "endpoint", &mut out, "url");
             match kind(name) {
                 "loki" => {
@@ -38,7 +40,7 @@ pub(super) fn exporter(
                     if let Some(all) = part.below("default_labels_enabled") {
                         default_labels(conversion, all);
                     }
-                    external_labels::put(conversion, part, &mut out)
+                    access::put_external_labels(conversion, part, &mut out)
                 }
                 _ => conversion.put_labels(part, "external_labels", &mut out, "external_labels"),
             }
@@ -58,16 +60,17 @@ pub(super) fn exporter(
                     out.at(&["otlp"]).put("ignored_attributes", Yaml::List(service.into()));
                 }
             }
-            if kind(name) == "loki" { "loki" } else { "remote_write" }
+            let backend = if kind(name) == "loki" { DestinationKind::Loki } else { DestinationKind::RemoteWrite };
+            Destination::new(backend, &stem(name), part.at, out)
         }
         "prometheus" => {
             let out = offer(conversion, part, root);
-            destination(conversion, part, "prometheus", &stem(name), out);
+            add_destination(conversion, part, Destination::new(DestinationKind::Prometheus, &stem(name), part.at, out));
             return true;
         }
         local if LOCAL.contains(&local) => {
-            part.body.mark_all_read();
-            conversion.out.at(&["local_view"]);
+            part.body.pass_over();
+            conversion.graph.local_view.get_or_insert_default();
             conversion.kept(part, "local_view");
             if local != "nop" {
                 let what = "recent records of all sources are shown in the web UI, and are not printed";
@@ -78,11 +81,11 @@ pub(super) fn exporter(
         _ => return false,
     };
     if let Some(auth) = part.below("auth") {
-        credentials(conversion, auth, root, &mut out);
+        credentials(conversion, auth, root, to.keys());
     }
     let more = [("remote_write_queue", "is not needed"), ("target_info", "is always sent")];
     conversion.finish(part, &SENDING.iter().chain(&more).copied().collect::<Vec<_>>());
-    destination(conversion, part, to, &stem(name), out);
+    add_destination(conversion, part, to);
     true
 }
 
@@ -138,13 +141,9 @@ fn default_labels(conversion: &mut Conversion, part: SourceSection<'_>) {
     }
 }
 
-pub(super) fn destination(conversion: &mut Conversion, part: SourceSection<'_>, to: &str, stem: &str, out: Map) {
-    let all = conversion.out.at(&["send", to]);
-    let name = all.free(stem);
-    all.put(&name, out);
-    all.note(&name, part.id);
-    conversion.routes.add_destination(part.at, to, &name);
-    conversion.kept(part, &format!("send.{to}.{name}"));
+pub(super) fn add_destination(conversion: &mut Conversion, part: SourceSection<'_>, mut to: Destination) {
+    to.section.note(part.id);
+    conversion.add_destination(part, to);
 }
 
 /// Converts the extension that `auth.authenticator` refers to.

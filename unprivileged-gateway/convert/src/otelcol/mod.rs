@@ -10,19 +10,18 @@ mod receivers;
 mod routing;
 
 use crate::conversion::{Conversion, SourceSection, as_text, slug};
+use crate::graph::{Destination, Flow, Signal, SourceName, Tests};
 use crate::input::Document;
 use crate::kubernetes::{attributes, metadata};
 use crate::log_sources::Sources;
 use crate::log_sources::marks::INDISTINCT;
+use crate::process::otel;
 use crate::process::scope::RecordSource;
-use crate::process::{Tests, otel};
-use crate::routes::{Flow, OTLP_SIGNALS};
 use crate::source::Position;
 use crate::value::{Body, Piece, Setting, Text, Value};
-use crate::yaml_output::Map;
 use crate::{connectors, count, filelog, ports, tail_sampling};
 use beside::Collector;
-use exporters::{destination, exporter, otlp_destination};
+use exporters::{add_destination, exporter, otlp_destination};
 use pipelines::{Path, Pipeline};
 use receivers::receiver;
 use std::collections::{BTreeMap, BTreeSet};
@@ -148,11 +147,11 @@ impl<'a> Service<'a> {
         conversion: &mut Conversion,
         one: &Component<'_>,
         list: fn(&Pipeline) -> &Vec<String>,
-    ) -> Option<Vec<&'static str>> {
+    ) -> Option<Vec<Signal>> {
         let part = one.part();
         let name = &one.entry.name;
-        let has = |signal: &&str| self.pipelines.iter().any(|one| one.signal == *signal && list(one).contains(name));
-        let signals: Vec<_> = OTLP_SIGNALS.into_iter().filter(has).collect();
+        let has = |signal: &Signal| self.pipelines.iter().any(|one| one.signal == *signal && list(one).contains(name));
+        let signals: Vec<_> = Signal::OF_OTLP.into_iter().filter(has).collect();
         if signals.is_empty() {
             conversion.unconnected(part, "no pipeline uses it");
             return None;
@@ -161,7 +160,7 @@ impl<'a> Service<'a> {
     }
 
     /// Returns the positions of the exporters that a signal reaches from a receiver.
-    fn ends(&self, receiver: &str, signal: &str) -> BTreeSet<Position> {
+    fn ends(&self, receiver: &str, signal: Signal) -> BTreeSet<Position> {
         let own = self.paths.iter().filter(|path| path.receiver == receiver && path.signal == signal);
         own.filter(|path| !path.is_local()).map(|path| path.end_at).collect()
     }
@@ -170,9 +169,9 @@ impl<'a> Service<'a> {
     fn can_share(&self, receiver: &str) -> bool {
         let is_otlp = |name: &&str| kind(name) == "otlp" || matches!(self.origins.get(name), Some(RecordSource::Otlp));
         let others: BTreeSet<&str> = self.paths.iter().map(|path| &*path.receiver).filter(is_otlp).collect();
-        OTLP_SIGNALS.iter().all(|signal| {
-            let own = self.ends(receiver, signal);
-            others.iter().all(|other| crate::beside::can_share(&own, &self.ends(other, signal)))
+        Signal::OF_OTLP.iter().all(|signal| {
+            let own = self.ends(receiver, *signal);
+            others.iter().all(|other| crate::beside::can_share(&own, &self.ends(other, *signal)))
         })
     }
 
@@ -185,19 +184,21 @@ impl<'a> Service<'a> {
             self.file_logs.push((one.entry, sources.clone()));
             Some(RecordSource::Lines(sources))
         } else {
-            receiver(conversion, part, name, self.root, self.ends(name, "metrics"))
+            receiver(conversion, part, name, self.root, self.ends(name, Signal::Metrics))
         };
-        let flow = |signal| Flow::new(part, signal, "otlp", self.ends(name, signal));
+        let flow = |signal| Flow::new(part, signal, SourceName::Otlp, self.ends(name, signal));
         match &origin {
-            Some(RecordSource::Otlp) => conversion.routes.flows.extend(OTLP_SIGNALS.map(flow)),
-            Some(RecordSource::Lines(sources)) => conversion.routes.add_logs(part, sources, &self.ends(name, "logs")),
+            Some(RecordSource::Otlp) => conversion.graph.flows.extend(Signal::OF_OTLP.map(flow)),
+            Some(RecordSource::Lines(sources)) => {
+                sources.connect(&mut conversion.graph, part, &self.ends(name, Signal::Logs))
+            }
             Some(_) => {}
             None if !self.can_share(name) => {
                 let what = format!("`{}` is not built in, and has other exporters than the OTLP sources", kind(name));
                 return conversion.lose(part, what, "keep its pipelines in a Collector");
             }
             None => {
-                conversion.routes.flows.extend(signals.iter().copied().map(flow));
+                conversion.graph.flows.extend(signals.iter().copied().map(flow));
                 for signal in signals {
                     self.collector.add_input(signal, name);
                 }
@@ -242,20 +243,22 @@ impl<'a> Service<'a> {
         let signals = self.signals(conversion, one, |all| &all.exporters);
         let Some(signals) = signals else { return };
         let is_series = |path: &Path| path.end_at == part.at && SERIES_RECEIVERS.contains(&kind(&path.receiver));
-        let mut out = otlp_destination(&signals, signals.contains(&"metrics") && self.paths.iter().any(is_series));
+        let has_series = signals.contains(&Signal::Metrics) && self.paths.iter().any(is_series);
+        let mut to = otlp_destination(part, name, signals, has_series);
         if !LOCAL.contains(&kind(name)) {
-            self.put_sampling(conversion, name, &mut out);
+            self.put_sampling(conversion, name, &mut to);
         }
-        if !exporter(conversion, part, name, out.clone(), self.root) {
-            self.collector.add_output(&signals, name, &mut out);
-            destination(conversion, part, "otlp", &stem(name), out);
+        if !exporter(conversion, part, name, to.clone(), self.root) {
+            self.collector.add_output(name, &mut to);
+            add_destination(conversion, part, to);
             crate::beside::report(conversion, part, kind(name), beside::PROGRAM);
         }
     }
 
     /// Gives the destination of an exporter the policies of the sampler before it.
-    fn put_sampling(&self, conversion: &mut Conversion, exporter: &str, out: &mut Map) {
-        let paths: Vec<&Path> = self.paths.iter().filter(|it| it.end == exporter && it.signal == "traces").collect();
+    fn put_sampling(&self, conversion: &mut Conversion, exporter: &str, to: &mut Destination) {
+        let paths: Vec<&Path> =
+            self.paths.iter().filter(|it| it.end == exporter && it.signal == Signal::Traces).collect();
         let is_passed =
             |one: &&Component<'_>| paths.iter().flat_map(|it| it.samplers()).any(|it| *it == one.entry.name);
         let way = tail_sampling::Way {
@@ -263,7 +266,7 @@ impl<'a> Service<'a> {
             has_bypass: paths.iter().any(|path| path.samplers().next().is_none()),
             has_later_steps: paths.iter().any(|path| path.has_steps_after_sampler()),
         };
-        tail_sampling::put(conversion, &way, &format!("send.otlp.{}", stem(exporter)), out);
+        tail_sampling::put(conversion, &way, to);
     }
 
     fn connector(&mut self, conversion: &mut Conversion, one: &Component<'a>) {
@@ -277,12 +280,17 @@ impl<'a> Service<'a> {
                 let drops = |path: &Path| path.processors.iter().any(|name| connectors::drops_spans(kind(name)));
                 let follows_drops = self.paths.iter().any(|path| path.end == *name && drops(path));
                 connectors::convert(conversion, part, section, follows_drops);
-                let flow = Flow::new(part, "metrics", connectors::SOURCE, self.ends(name, "metrics"));
-                conversion.routes.flows.push(flow);
+                let flow = Flow::new(part, Signal::Metrics, SourceName::SpanMetrics, self.ends(name, Signal::Metrics));
+                conversion.graph.flows.push(flow);
                 self.origins.insert(name, RecordSource::Otlp);
             }
             (_, count::KIND) => {
-                conversion.routes.flows.push(Flow::new(part, "metrics", count::SOURCE, self.ends(name, "metrics")));
+                conversion.graph.flows.push(Flow::new(
+                    part,
+                    Signal::Metrics,
+                    SourceName::Process,
+                    self.ends(name, Signal::Metrics),
+                ));
                 self.origins.insert(name, RecordSource::Otlp);
             }
             (_, "forward") => conversion.not_needed(part, "is not needed, because its data is routed automatically"),
@@ -335,9 +343,9 @@ fn extension(conversion: &mut Conversion, one: &Component<'_>) {
     if kind.starts_with("health_check") || kind == "healthcheckv2" {
         let endpoint = part.body.peek("endpoint").and_then(|entry| as_text(&entry.value));
         ports::report_health(conversion, part, &endpoint.as_ref().and_then(port).unwrap_or_else(|| "13133".into()));
-        part.body.mark_all_read();
+        part.body.pass_over();
     } else if let Some((_, why)) = EXTENSIONS.iter().find(|(name, _)| *name == kind) {
-        part.body.mark_all_read();
+        part.body.pass_over();
         conversion.not_needed(part, why);
     } else if one.entry.is_used() {
         conversion.not_needed(part, "was merged into the components that use it");

@@ -5,9 +5,9 @@
 
 use super::{Component, LOCAL, kind, stem};
 use crate::conversion::{Conversion, SourceSection};
+use crate::graph::{Branch, Signal};
 use crate::process::otel;
 use crate::process::scope::{self, RecordSource, Scope};
-use crate::routes::{Branch, OTLP_SIGNALS};
 use crate::source::Position;
 use crate::value::Text;
 use crate::{connectors, count, tail_sampling};
@@ -19,7 +19,7 @@ const STEPS_MAX: usize = 10_000;
 pub(super) struct Pipeline {
     pub(super) name: String,
     pub(super) at: Position,
-    pub(super) signal: &'static str,
+    pub(super) signal: Signal,
     pub(super) receivers: Vec<String>,
     pub(super) processors: Vec<String>,
     pub(super) exporters: Vec<String>,
@@ -27,7 +27,7 @@ pub(super) struct Pipeline {
 
 /// One way of a signal through the pipelines.
 pub(super) struct Path {
-    pub(super) signal: &'static str,
+    pub(super) signal: Signal,
     /// A receiver, or a connector that makes metrics.
     pub(super) receiver: String,
     pub(super) processors: Vec<String>,
@@ -40,7 +40,9 @@ pub(super) fn read(conversion: &mut Conversion, root: SourceSection<'_>) -> Vec<
     let Some(all) = root.below("service").and_then(|service| service.below("pipelines")) else { return Vec::new() };
     let mut pipelines = Vec::new();
     for entry in &all.body.0 {
-        let Some(signal) = OTLP_SIGNALS.into_iter().find(|signal| *signal == kind(&entry.name)) else { continue };
+        let Some(signal) = Signal::OF_OTLP.into_iter().find(|signal| signal.word() == kind(&entry.name)) else {
+            continue;
+        };
         let Some(part) = all.below(&entry.name) else { continue };
         let [receivers, processors, exporters] = ["receivers", "processors", "exporters"].map(|list| {
             let name = |name: &Text| {
@@ -131,7 +133,7 @@ impl Path {
 }
 
 /// Returns the paths of a signal that decide where its processors go.
-fn deciding<'p>(paths: &'p [Path], signal: &str, origins: &BTreeMap<&str, RecordSource>) -> Vec<&'p Path> {
+fn deciding<'p>(paths: &'p [Path], signal: Signal, origins: &BTreeMap<&str, RecordSource>) -> Vec<&'p Path> {
     let mut own: Vec<&Path> = paths.iter().filter(|path| path.signal == signal).collect();
     own.retain(|path| origins.contains_key(&*path.receiver));
     if !own.iter().all(|path| path.is_local()) {
@@ -164,7 +166,7 @@ pub(super) fn processors(
     origins: &BTreeMap<&str, RecordSource>,
 ) {
     let mut placed = BTreeSet::new();
-    for signal in ["logs", "metrics", "traces"] {
+    for signal in [Signal::Logs, Signal::Metrics, Signal::Traces] {
         place_all(conversion, signal, &deciding(paths, signal, origins), origins, |conversion, name, scope| {
             let Some(one) = all.iter().find(|one| one.entry.name == name) else { return };
             placed.insert(&one.id);
@@ -188,7 +190,7 @@ pub(super) fn counter(
     paths: &[Path],
     origins: &BTreeMap<&str, RecordSource>,
 ) {
-    for signal in OTLP_SIGNALS {
+    for signal in Signal::OF_OTLP {
         let all = deciding(paths, signal, origins);
         let own: BTreeSet<&str> = all.iter().filter(|it| it.end == one.entry.name).map(|it| &*it.receiver).collect();
         if own.is_empty() {
@@ -207,7 +209,7 @@ pub(super) fn counter(
 /// Calls `place` for the steps on the paths of one signal in their order, each with its scope if it has one.
 fn place_all(
     conversion: &mut Conversion,
-    signal: &str,
+    signal: Signal,
     paths: &[&Path],
     origins: &BTreeMap<&str, RecordSource>,
     mut place: impl FnMut(&mut Conversion, &str, Option<Scope>),
@@ -230,7 +232,7 @@ fn place_all(
             if rest.is_some() { &mut mine } else { &mut others }.extend(origins.get(receiver).cloned());
             *queue = rest.unwrap_or(queue);
         }
-        first_stages.entry(step).or_insert(conversion.stage_count());
+        first_stages.entry(step).or_insert(conversion.graph.steps.count());
         let tests = scope::select(conversion, signal, &mine, &others);
         place(conversion, step, tests.map(Scope::Records));
     }
@@ -245,7 +247,7 @@ fn place_all(
             !others.iter().any(|path| to.contains(&path.end_at)) && !own.iter().any(|path| path.is_measured());
         let after = own.iter().flat_map(|path| path.steps().skip_while(|name| *name != step));
         let stage = after.filter_map(|name| first_stages.get(name).copied()).min();
-        let branch = Branch { to, stage: stage.unwrap_or(conversion.stage_count()) };
+        let branch = Branch { to, stage: stage.unwrap_or(conversion.graph.steps.count()) };
         place(conversion, step, is_gate.then_some(Scope::Branch(branch)));
     }
 }

@@ -2,8 +2,8 @@
 
 use super::{kind, stem};
 use crate::conversion::{Conversion, SourceSection};
+use crate::graph::{Flow, Signal, SourceKind, SourceName};
 use crate::process::scope::RecordSource;
-use crate::routes::{self, Flow};
 use crate::source::Position;
 use crate::value::{Body, Value};
 use crate::yaml_output::{Map, Yaml};
@@ -22,7 +22,7 @@ pub(super) fn receiver(
     if let Some(sources) = log_sources::receiver(conversion, part, kind(name), &stem(name), &find) {
         return Some(RecordSource::Lines(sources));
     }
-    let jobs = routes::scrape_jobs(conversion);
+    let before = conversion.graph.sources.all().len();
     match kind(name) {
         "otlp" => {
             match part.below("protocols") {
@@ -40,7 +40,7 @@ pub(super) fn receiver(
                 prometheus::jobs(conversion, config, &common);
             }
             if let Some(allocator) = part.below("target_allocator") {
-                allocator.body.mark_all_read();
+                allocator.body.pass_over();
                 let fix = "add its jobs below `scrape.kubernetes`, and add `scrape.servicemonitors`";
                 conversion.lost(part, allocator.at, "the jobs of the target allocator are not scraped", fix);
             }
@@ -58,7 +58,7 @@ pub(super) fn receiver(
                 out.put_if_set("root", (!root.is_empty()).then_some(Yaml::Text(root)));
             }
             if let Some(scrapers) = part.below("scrapers") {
-                scrapers.body.mark_all_read();
+                scrapers.body.pass_over();
                 conversion.changed(part, "all host metrics are collected, whatever `scrapers` selects", "");
                 if let Some(entry) = scrapers.body.peek("process") {
                     let fix = "run process-exporter beside the gateway, and list it below `scrape.static`";
@@ -66,7 +66,7 @@ pub(super) fn receiver(
                 }
             }
             conversion.finish(part, &[("initial_delay", "is not needed")]);
-            crate::scrape_job::section(conversion, part, "host", out);
+            crate::scrape_job::section(conversion, part, SourceKind::Host, out);
             conversion.changed(
                 part,
                 "host metrics use node-exporter's names",
@@ -75,12 +75,12 @@ pub(super) fn receiver(
         }
         "prometheusremotewrite" | "prometheus_remote_write" => {
             crate::remote_write_receiver::collector(conversion, part, &find);
-            conversion.routes.flows.push(Flow::new(part, "metrics", "remote_write", to));
+            conversion.graph.flows.push(Flow::new(part, Signal::Metrics, SourceName::RemoteWrite, to));
             return Some(RecordSource::RemoteWrite);
         }
         _ => return None,
     }
-    let mark = routes::add_scrapes(conversion, part, &jobs, to);
+    let mark = conversion.graph.add_scrapes(part, before, to);
     Some(RecordSource::Scrapes(mark.map(|test| test.regex)))
 }
 

@@ -5,8 +5,8 @@
 
 use super::pipelines::{Pipeline, position};
 use crate::conversion::{Conversion, SourceSection};
-use crate::process::{Action, Test, are_disjoint, ottl};
-use crate::routes::Branch;
+use crate::graph::{Action, Branch, Test, are_disjoint};
+use crate::process::ottl;
 use crate::value::Text;
 
 /// The maximum number of routes. Each has a condition for every route before it.
@@ -31,7 +31,7 @@ pub(super) fn convert(
     }
     conversion.not_needed(part, "became the `where` of the destinations behind it");
     filters.into_iter().all(|(signal, branch, test)| {
-        conversion.routes.add_filter(part, signal, &branch, &[], &Action::Drop(vec![test]))
+        conversion.graph.add_filter(part, signal, &branch, &[], &Action::Drop(vec![test]))
     })
 }
 

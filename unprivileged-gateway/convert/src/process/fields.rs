@@ -5,11 +5,11 @@
 
 use super::choice::{self, Branch};
 use super::lines::{StageContext, label, report_changed_line};
-use super::parser::{Format, Role, groups};
+use super::parser::groups;
 use super::pipeline::{Field, ValueOrigin, stored};
-use super::{Action, Test, exactly, is_identifier, layouts};
+use super::{is_identifier, layouts};
 use crate::conversion::{Conversion, SourceSection};
-use crate::log_sources::Kind;
+use crate::graph::{Action, Format, Role, SourceKind, TenantValue, Test, exactly};
 use crate::tenants;
 use crate::value::{Text, Value};
 use crate::yaml_output::{Map, Yaml};
@@ -289,7 +289,8 @@ fn choose_label(
 fn make_metadata(conversion: &Conversion, context: &mut StageContext, name: &str, from: &str) -> Done {
     let field = field(conversion, context, from)?.ok_or_else(|| format!("`{from}` is not a field in the gateway"))?;
     if field.iter().any(|origin| origin.parser.is_none()) {
-        let is_metadata_already = name == "filename" && from == name && !context.pipeline.sources.has(Kind::Files);
+        let is_metadata_already =
+            name == "filename" && from == name && !context.pipeline.sources.has(SourceKind::Files);
         return if is_metadata_already { Ok(()) } else { Err(format!("`{from}` is a label, and remains one")) };
     }
     if LEVEL_LABELS.contains(&name) {
@@ -303,8 +304,8 @@ fn tenant(conversion: &mut Conversion, part: SourceSection<'_>, context: &mut St
         return choose_tenant(conversion, part, context, &name);
     }
     let value = match conversion.plain(part, "label").filter(|name| !name.is_empty()) {
-        Some(name) => tenants::Value::Label(label(conversion, context, &name)?),
-        None => tenants::Value::Name(conversion.text(part, "value").ok_or("it names no tenant")?),
+        Some(name) => TenantValue::Label(label(conversion, context, &name)?),
+        None => TenantValue::Name(conversion.text(part, "value").ok_or("it names no tenant")?),
     };
     context.pipeline.tenant(value);
     Ok(())
@@ -313,13 +314,13 @@ fn tenant(conversion: &mut Conversion, part: SourceSection<'_>, context: &mut St
 /// Makes an extracted value the tenant. A field has to be stored, because the destination decides after all stages.
 fn choose_tenant(conversion: &mut Conversion, part: SourceSection<'_>, context: &mut StageContext, from: &str) -> Done {
     let value = match extracted(conversion, context, from)? {
-        Extracted::Constant(text) => tenants::Value::Name(Text::from(text)),
+        Extracted::Constant(text) => TenantValue::Name(Text::from(text)),
         Extracted::Field(field) if field.iter().all(|origin| origin.parser.is_some()) => {
             let name = tenants::stored_name(conversion, part);
             context.pipeline.assign(&field, &Role::Metadata(name.clone()))?;
-            tenants::Value::Stored(name)
+            TenantValue::Stored(name)
         }
-        Extracted::Field(field) => tenants::Value::Label(field[0].path.clone()),
+        Extracted::Field(field) => TenantValue::Label(field[0].path.clone()),
         _ => return Err(format!("`{from}` is not a field in the gateway")),
     };
     context.pipeline.tenant(value);
@@ -329,7 +330,7 @@ fn choose_tenant(conversion: &mut Conversion, part: SourceSection<'_>, context: 
 fn timestamp(conversion: &mut Conversion, part: SourceSection<'_>, context: &mut StageContext) -> Done {
     let name = source(conversion, part).ok_or("it has no source")?;
     if matches!(context.extracted.get(&name), Some(Extracted::RuntimeTime)) {
-        part.body.mark_all_read();
+        part.body.pass_over();
         return Ok(());
     }
     // After a loss, the field may come from the part that was lost.
@@ -338,7 +339,7 @@ fn timestamp(conversion: &mut Conversion, part: SourceSection<'_>, context: &mut
         || context.fixed.contains(&name)
         || context.extracted.contains_key(&name);
     if !may_exist && label(conversion, context, &name).is_err() {
-        part.body.mark_all_read();
+        part.body.pass_over();
         let what = format!("the stage `timestamp` had no effect and was omitted, because no stage extracts `{name}`");
         conversion.changed(part, what, "to take the time from the lines, set `time` in `parse`");
         return Ok(());

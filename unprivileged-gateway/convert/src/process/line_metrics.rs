@@ -3,10 +3,10 @@
 //! The old programs showed these metrics among their own. They therefore go where those went, or else to a listener
 //! for Prometheus. Limitation: gauges and the bytes of lines have no equivalent.
 
+use super::fields;
 use super::lines::StageContext;
-use super::{Action, Test, exactly, fields};
 use crate::conversion::{Conversion, SourceSection};
-use crate::routes::Flow;
+use crate::graph::{Action, Destination, DestinationKind, Flow, Signal, SourceName, Test, exactly};
 use crate::source::Position;
 use crate::value::{Body, Text};
 use crate::yaml_output::{Map, Yaml};
@@ -89,17 +89,17 @@ fn one(conversion: &mut Conversion, metric: &Metric<'_>, context: &mut StageCont
     Ok(())
 }
 
-/// Records where the metrics go, if there are any. Call it before the routes are written.
+/// Records where the metrics go, if there are any.
 pub(crate) fn route(conversion: &mut Conversion) {
     let Some((id, at)) = conversion.line_metrics.take() else { return };
     let part = SourceSection { id: &id, at, body: &Body::default() };
     let is_own = |test: &Test| test.regex.split('|').any(|job| job == crate::exporters::built_in::OWN.job);
-    let own_scrape = conversion.routes.flows.iter().find(|flow| flow.mark.iter().flatten().any(is_own));
+    let own_scrape = conversion.graph.flows.iter().find(|flow| flow.mark.iter().flatten().any(is_own));
     let to = match own_scrape {
         Some(flow) => flow.to.clone(),
         None => offer(conversion, part),
     };
-    conversion.routes.flows.push(Flow::new(part, "metrics", crate::count::SOURCE, to));
+    conversion.graph.flows.push(Flow::new(part, Signal::Metrics, SourceName::Process, to));
 }
 
 fn offer(conversion: &mut Conversion, part: SourceSection<'_>) -> BTreeSet<Position> {
@@ -107,11 +107,8 @@ fn offer(conversion: &mut Conversion, part: SourceSection<'_>) -> BTreeSet<Posit
     let mut out = Map::default();
     out.put("listen", Yaml::Text(Text::from("0.0.0.0:").join(port)));
     crate::listener::put_default_auth(&mut out);
-    let all = conversion.out.at(&["send", "prometheus"]);
-    let name = all.free("lines");
-    all.put(&name, out);
-    conversion.routes.add_destination(part.at, "prometheus", &name);
-    let what = format!("the metrics of lines are offered for scraping by `send.prometheus.{name}`");
+    let id = conversion.graph.destinations.add(Destination::new(DestinationKind::Prometheus, "lines", part.at, out));
+    let what = format!("the metrics of lines are offered for scraping by `{id}`");
     conversion.changed(part, what, "check that Prometheus scrapes its port");
     BTreeSet::from([part.at])
 }

@@ -4,9 +4,9 @@
 
 use super::fields::{self, Extracted};
 use super::pipeline::{OldStage, Pipeline, stored};
-use super::{Action, Test, Tests, exactly, percent, selector, within};
+use super::{percent, selector};
 use crate::conversion::{Conversion, SourceSection};
-use crate::log_sources::Kind;
+use crate::graph::{Action, META, SourceKind, Test, Tests, exactly, within};
 use crate::log_sources::marks::JOURNAL_JOB;
 use crate::value::{Setting, Text, Value};
 use std::collections::{BTreeMap, BTreeSet};
@@ -120,7 +120,7 @@ pub(crate) fn stage(
         conversion.finish(inner, &[("drop_counter_reason", counted), ("pipeline_name", "is not needed")]);
     }
     if let Err(why) = done {
-        inner.body.mark_all_read();
+        inner.body.pass_over();
         if ["output", "pack", "multiline", "luhn", "decolorize", "truncate"].contains(&kind) {
             context.altered = Some(kind.to_owned());
         }
@@ -157,7 +157,7 @@ pub(super) fn label(conversion: &Conversion, context: &StageContext, name: &str)
     if name == "level" || is_label(conversion, name) {
         return Ok(name.to_owned());
     }
-    match RENAMED.iter().find(|(theirs, _)| *theirs == name).filter(|_| !sources.has(Kind::Push)) {
+    match RENAMED.iter().find(|(theirs, _)| *theirs == name).filter(|_| !sources.has(SourceKind::Push)) {
         Some((_, ours)) => Ok((*ours).to_owned()),
         None if conversion.has_unknown_labels => Ok(name.to_owned()),
         None => Err(format!("lines do not have the label `{name}` in the gateway")),
@@ -168,8 +168,8 @@ pub(super) fn label(conversion: &Conversion, context: &StageContext, name: &str)
 pub(crate) fn is_label(conversion: &Conversion, name: &str) -> bool {
     KNOWN.contains(&name)
         || conversion.line_labels.contains(name)
-        || conversion.pod_metadata.is_log_label(name)
-        || conversion.log_sources.iter().any(|source| source.label(conversion, name).is_some())
+        || crate::kubernetes::metadata::is_log_label(&conversion.graph, name)
+        || conversion.graph.sources.labelled().any(|source| source.label(name).is_some())
 }
 
 /// Reports if an expression now sees a different line than the old stage did.
@@ -233,7 +233,7 @@ fn chosen(conversion: &mut Conversion, part: SourceSection<'_>, context: &mut St
             tests.push(test);
         } else {
             let label = stored(&label(conversion, context, &test.field)?);
-            if label[0].path == "job" && context.pipeline.sources.has(Kind::Journal) {
+            if label[0].path == "job" && context.pipeline.sources.has(SourceKind::Journal) {
                 let what = "its condition on `job` takes that label to be empty on journal entries";
                 conversion.changed(part, what, format!("if it is meant for them, test `{JOURNAL_JOB}` instead"));
             }
@@ -319,7 +319,7 @@ fn around(regex: &str) -> Option<(String, String)> {
             _ if depth > 0 => {}
             '^' if at == 0 => {}
             '$' if chars.peek().is_none() => {}
-            c if super::META.contains(c) => return None,
+            c if META.contains(c) => return None,
             c => sides[side].push(c),
         }
     }

@@ -2,7 +2,7 @@
 //!
 //! It covers `attributes["a"] == "b"`, `IsMatch(name, "c")`, `and` and `or`.
 
-use super::{Test, Tests, exactly, within};
+use crate::graph::{Test, Tests, exactly, within};
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Token {

@@ -4,14 +4,17 @@
 //! joins the parser of its field if no step in between could notice. Otherwise it becomes a `parse` of its own, at its
 //! old position, whose source is the field. The errors are sentences for the report.
 
-use super::parser::{self, Format, Parser, Role};
-use super::{Action, Test, Tests, is_identifier, narrowed, put, words};
+use super::parser;
+use super::{is_identifier, put};
 use crate::conversion::{Conversion, SourceSection};
+use crate::graph::{
+    Action, Branch, Choice, Format, Parser, Role, Signal, SourceKind, TenantValue, Test, Tests, narrowed,
+    parse_section, words,
+};
+use crate::log_sources::Sources;
 use crate::log_sources::marks::{JOURNAL_JOB, MARKER};
-use crate::log_sources::{Kind, Sources};
-use crate::routes::Branch;
 use crate::source::Position;
-use crate::tenants::{self, Choice};
+use crate::tenants;
 use crate::unit;
 use crate::value::Text;
 use crate::yaml_output::{Map, Yaml};
@@ -64,16 +67,17 @@ enum Work {
     /// The settings of `multiline`.
     Join(Map),
     Act(Action),
-    Tenant(tenants::Value),
+    Tenant(TenantValue),
 }
 
-struct Step {
+/// A step that may still be joined with others, or moved to the sources.
+struct PendingStep {
     old: OldStage,
     chosen: Tests,
     work: Work,
 }
 
-impl Step {
+impl PendingStep {
     fn parser(&self) -> Option<&Parser> {
         if let Work::Parse(parser) = &self.work { Some(parser) } else { None }
     }
@@ -81,17 +85,14 @@ impl Step {
     /// Returns whether it has a condition on the line, the label or the field of this name.
     fn tests(&self, name: &str) -> bool {
         let own: &[Test] = if let Work::Act(Action::Drop(tests)) = &self.work { tests } else { &[] };
-        let is_tenant = matches!(&self.work, Work::Tenant(tenants::Value::Label(label)) if label == name);
+        let is_tenant = matches!(&self.work, Work::Tenant(TenantValue::Label(label)) if label == name);
         is_tenant || self.chosen.iter().chain(own).any(|test| test.field == name)
     }
 
     /// Returns whether it may change the line, or the label or metadata of this name.
     fn changes(&self, name: &str) -> bool {
         match &self.work {
-            Work::Parse(parser) => parser.roles.iter().any(|(role, _)| match role {
-                Role::Line => name == "line",
-                role => role.slot().1 == Some(name),
-            }),
+            Work::Parse(parser) => parser.changes(name),
             Work::Act(Action::Redact { field, .. } | Action::Set(field, _) | Action::Recase(field, _)) => field == name,
             Work::Act(Action::Delete(names)) => names.iter().any(|deleted| deleted == name),
             Work::Act(Action::Rename(old, new)) => old == name || new == name,
@@ -143,15 +144,16 @@ pub(crate) struct Pipeline {
     pub(crate) branch: Option<Branch>,
     /// The stage that decodes the format of a container runtime.
     unwrap: Option<OldStage>,
-    steps: Vec<Step>,
+    steps: Vec<PendingStep>,
     /// The metadata that exists only so that stages can refer to a field.
     aliases: BTreeSet<String>,
 }
 
 impl Pipeline {
     pub(crate) fn new(conversion: &Conversion, stem: String, sources: Sources, is_own: bool) -> Pipeline {
-        let has_parse = ![Kind::Events, Kind::Push, Kind::Syslog].into_iter().any(|kind| sources.has(kind));
-        let is_own = is_own && has_parse && !sources.paths().is_empty();
+        let has_parse =
+            ![SourceKind::Events, SourceKind::Push, SourceKind::Syslog].into_iter().any(|kind| sources.has(kind));
+        let is_own = is_own && has_parse && !sources.ids().is_empty();
         let labels = sources.labels(conversion);
         let old = OldStage::default();
         Pipeline {
@@ -178,12 +180,14 @@ impl Pipeline {
 
     /// Returns whether the pipeline belongs to sets of files alone.
     pub(crate) fn owns_files(&self) -> bool {
-        self.is_own && !self.sources.has_pods() && self.sources.labelled.iter().all(|source| source.kind == Kind::Files)
+        self.is_own
+            && !self.sources.has_pods()
+            && self.sources.labelled.iter().all(|source| source.kind == SourceKind::Files)
     }
 
     /// Returns the names of the structured metadata that the steps so far set.
     pub(crate) fn metadata_names(&self) -> impl Iterator<Item = &str> {
-        let roles = self.steps.iter().filter_map(Step::parser).flat_map(|parser| &parser.roles);
+        let roles = self.steps.iter().filter_map(PendingStep::parser).flat_map(|parser| &parser.roles);
         roles.filter_map(|(role, _)| if let Role::Metadata(name) = role { Some(name.as_str()) } else { None })
     }
 
@@ -194,7 +198,7 @@ impl Pipeline {
     }
 
     fn push(&mut self, work: Work) {
-        self.steps.push(Step { old: self.old.clone(), chosen: self.chosen.clone(), work });
+        self.steps.push(PendingStep { old: self.old.clone(), chosen: self.chosen.clone(), work });
     }
 
     fn parser_mut(&mut self, at: Option<usize>) -> Option<&mut Parser> {
@@ -212,7 +216,7 @@ impl Pipeline {
     /// Adds a metric of the lines that meet a further condition.
     pub(crate) fn measure(&mut self, test: Option<Test>, metric: Action) {
         let chosen = self.chosen.iter().cloned().chain(test).collect();
-        self.steps.push(Step { old: self.old.clone(), chosen, work: Work::Act(metric) });
+        self.steps.push(PendingStep { old: self.old.clone(), chosen, work: Work::Act(metric) });
     }
 
     /// Returns the labels that the old program's lines have after the steps so far, other than `job`.
@@ -235,14 +239,14 @@ impl Pipeline {
     }
 
     /// Chooses the tenant of the lines.
-    pub(crate) fn tenant(&mut self, value: tenants::Value) {
+    pub(crate) fn tenant(&mut self, value: TenantValue) {
         self.push(Work::Tenant(value));
     }
 
     /// Gives the lines a constant label, on their sets of files if that has the same effect.
     pub(crate) fn set(&mut self, conversion: &mut Conversion, name: &str, value: Text) -> Result<(), String> {
         if name == tenants::LABEL {
-            self.tenant(tenants::Value::Name(value));
+            self.tenant(TenantValue::Name(value));
             return Ok(());
         }
         if crate::value::looks_secret(name) {
@@ -251,7 +255,7 @@ impl Pipeline {
         let is_unnoticed = !self.steps.iter().any(|step| step.tests(name) || step.changes(name));
         if self.owns_files() && self.chosen.is_empty() && is_identifier(name) && is_unnoticed {
             for source in &self.sources.labelled {
-                conversion.out.at(&source.path()).at(&["labels"]).put(name, Yaml::Text(value.clone()));
+                conversion.graph.sources.entry(source.clone()).set_label(name, Yaml::Text(value.clone()));
             }
             self.labels.insert(name.to_owned());
         } else {
@@ -265,7 +269,8 @@ impl Pipeline {
     pub(crate) fn unwrap(&mut self) -> Result<(), String> {
         if !self.sources.has_wrapped() {
             // Beside pods or containers, the stage is meant for their lines.
-            let is_done = self.sources.has_pods() || self.sources.has(Kind::Docker) || self.sources.labelled.is_empty();
+            let is_done =
+                self.sources.has_pods() || self.sources.has(SourceKind::Docker) || self.sources.labelled.is_empty();
             return is_done.then_some(()).ok_or("a container runtime's format is decoded only in files".into());
         }
         if !self.chosen.is_empty() || self.steps.iter().any(|step| step.changes("line")) {
@@ -290,12 +295,12 @@ impl Pipeline {
         if let Some(test) = self.chosen.iter().find(is_per_line) {
             return Err(format!("the lines to join can be selected only by their file, not by `{}`", test.field));
         }
-        if !self.sources.has_pods() && !self.sources.has(Kind::Files) && !self.sources.has(Kind::Docker) {
+        if !self.sources.has_pods() && !self.sources.has(SourceKind::Files) && !self.sources.has(SourceKind::Docker) {
             return Err("only lines of files and pods can be joined".to_owned());
         }
         let mut before =
             self.steps.iter().filter(|step| step.chosen.iter().zip(&self.chosen).all(|(theirs, ours)| theirs == ours));
-        let conflicts = |step: &&Step| match &step.work {
+        let conflicts = |step: &&PendingStep| match &step.work {
             Work::Parse(parser) => parser.rival(&Role::Line).is_some(),
             work => matches!(work, Work::Join(_)),
         };
@@ -315,7 +320,7 @@ impl Pipeline {
 
     /// Adds a parser of the line or of `source`, and returns its position.
     pub(crate) fn parse(&mut self, format: Format, source: Option<&Field>) -> Result<usize, String> {
-        if self.steps.iter().filter_map(Step::parser).count() == PARSERS_MAX {
+        if self.steps.iter().filter_map(PendingStep::parser).count() == PARSERS_MAX {
             return Err(format!("the pipeline has more than {PARSERS_MAX} parsers"));
         }
         let source = source.map(|field| self.name_of(field)).transpose()?;
@@ -373,7 +378,7 @@ impl Pipeline {
         let may_be_hidden = parsers.any(|parser| !parser.roles.contains(&own_label));
         let is_label = may_be_hidden && self.labels.contains(&name);
         // The labels of a push are the sender's choice.
-        let may_be_label = is_label || may_be_hidden && self.sources.has(Kind::Push) && is_identifier(&name);
+        let may_be_label = is_label || may_be_hidden && self.sources.has(SourceKind::Push) && is_identifier(&name);
         if let Some(alias) = (is_hidden || may_be_label).then(|| self.alias(field)).flatten() {
             // The old programs begin their extracted values with the labels.
             if may_be_label {
@@ -396,7 +401,7 @@ impl Pipeline {
     fn alias(&mut self, field: &Field) -> Option<String> {
         let name = format!("bulkhead_{}", field.first()?.path.replace(|c: char| !c.is_ascii_alphanumeric(), "_"));
         let role = Role::Metadata(name.clone());
-        let is_removed = |step: &Step| step.parser().is_none() && step.changes(&name);
+        let is_removed = |step: &PendingStep| step.parser().is_none() && step.changes(&name);
         let fits = |ValueOrigin { parser, path }: &ValueOrigin| {
             let steps = &self.steps[(*parser)?..];
             Some(steps[0].parser()?.accepts(&role, path) && !steps.iter().any(is_removed))
@@ -411,7 +416,7 @@ impl Pipeline {
 
     /// Returns the fields that the steps so far have made the label of this name.
     fn origins_of_label(&self, name: &str) -> Field {
-        let origin = |(at, step): (usize, &Step)| {
+        let origin = |(at, step): (usize, &PendingStep)| {
             let parser = step.parser()?;
             let (_, path) = &parser.roles[parser.rival(&Role::Label(name.to_owned()))?];
             Some(ValueOrigin { parser: Some(at), path: path.clone() })
@@ -473,13 +478,21 @@ impl Pipeline {
         }
         for step in self.steps {
             let after = scope.clone().and_then(|scope| step.remaining(scope));
-            let Step { old, chosen, work } = step;
+            let PendingStep { old, chosen, work } = step;
             if let Work::Tenant(value) = work {
                 let id = part.id.to_owned();
                 let scope = scope.clone();
-                let stage = conversion.stage_count();
+                let stage = conversion.graph.steps.count();
                 conversion.kept(SourceSection { at: old.at, ..part }, "tenant");
-                conversion.tenants.choices.push(Choice { id, at: old.at, value, chosen, scope, stage, routes: None });
+                conversion.graph.tenants.choices.push(Choice {
+                    id,
+                    at: old.at,
+                    value,
+                    chosen,
+                    scope,
+                    stage,
+                    routes: None,
+                });
                 continue;
             }
             let mut scope = match std::mem::replace(&mut scope, after) {
@@ -489,7 +502,7 @@ impl Pipeline {
                     // A later filter may depend on what a lost step did.
                     self.branch.take_if(|branch| {
                         !matches!(&work, Work::Act(action)
-                            if conversion.routes.add_filter(here, "logs", branch, &chosen, action))
+                            if conversion.graph.add_filter(here, Signal::Logs, branch, &chosen, action))
                     });
                     if self.branch.is_none() {
                         old.lost(conversion, part, &why);
@@ -498,7 +511,7 @@ impl Pipeline {
                 }
             };
             let action = match work {
-                Work::Parse(parser) => Action::Parse(parser::section(Some(&parser))),
+                Work::Parse(parser) => Action::Parse { parser: Some(parser), multiline: None },
                 Work::Join(settings) => {
                     // Joining applies only to files, and cannot depend on `stream`, which belongs to each line.
                     if scope.iter().any(|test| test.field == "stream") {
@@ -507,9 +520,7 @@ impl Pipeline {
                             scope.push(Test::new("pod", ".+"));
                         }
                     }
-                    let mut section = parser::section(None);
-                    section.put("multiline", settings);
-                    Action::Parse(section)
+                    Action::Parse { parser: None, multiline: Some(settings) }
                 }
                 Work::Act(Action::Keep(mut names)) => {
                     names.extend(scope.iter().any(|test| test.field == MARKER).then(|| MARKER.to_owned()));
@@ -519,7 +530,7 @@ impl Pipeline {
                 Work::Tenant(_) => continue,
             };
             let here = SourceSection { at: old.at, ..part };
-            if !put(conversion, here, &self.stem, "logs", &narrowed(scope, chosen), &action) {
+            if !put(conversion, here, &self.stem, Signal::Logs, &narrowed(scope, chosen), &action) {
                 old.lost(
                     conversion,
                     part,
@@ -529,8 +540,14 @@ impl Pipeline {
         }
     }
 
-    fn report_differences(&self, conversion: &mut Conversion, part: SourceSection<'_>, index: usize, step: &Step) {
-        let is_first = index == 0 && (self.is_own || conversion.stage_count() == 0);
+    fn report_differences(
+        &self,
+        conversion: &mut Conversion,
+        part: SourceSection<'_>,
+        index: usize,
+        step: &PendingStep,
+    ) {
+        let is_first = index == 0 && (self.is_own || conversion.graph.steps.count() == 0);
         if matches!(step.work, Work::Join(_)) && !is_first {
             let what = "lines are joined before all other stages, which therefore see whole records";
             conversion.changed(part, what, "check that the expressions of earlier stages still match");
@@ -550,48 +567,51 @@ impl Pipeline {
 
     /// Moves the steps that apply to all lines, before any other step, to the `parse` of the sources. Returns the
     /// parser among them.
-    fn write_sources(&mut self, conversion: &mut Conversion, part: SourceSection<'_>) -> Option<Step> {
+    fn write_sources(&mut self, conversion: &mut Conversion, part: SourceSection<'_>) -> Option<PendingStep> {
         let is_own = self.is_own;
-        let has_journal = self.sources.has(Kind::Journal);
-        let is_join = |step: &Step| matches!(step.work, Work::Join(_));
+        let has_journal = self.sources.has(SourceKind::Journal);
+        let is_join = |step: &PendingStep| matches!(step.work, Work::Join(_));
         let join = self.steps.iter().position(is_join);
         let join = join.filter(|at| is_own && !has_journal && self.steps[*at].chosen.is_empty());
         let join = join.map(|at| self.steps.remove(at));
-        let is_constant = |step: &Step| {
-            use tenants::Value::{Name, Stored};
+        let is_constant = |step: &PendingStep| {
+            use TenantValue::{Name, Stored};
             step.chosen.is_empty()
                 && matches!(step.work, Work::Act(Action::Set(..)) | Work::Tenant(Name(_) | Stored(_)))
         };
         let first = self.steps.iter().position(|step| !is_join(step) && !is_constant(step)).filter(|at| {
             let before = &self.steps[..*at];
             let step = &self.steps[*at];
-            let overrides = |other: &Step| matches!(&other.work, Work::Act(Action::Set(name, _)) if step.changes(name));
+            let overrides =
+                |other: &PendingStep| matches!(&other.work, Work::Act(Action::Set(name, _)) if step.changes(name));
             let reads_line = step.parser().is_some_and(|parser| parser.source.is_none());
             is_own && step.chosen.is_empty() && reads_line && !before.iter().any(overrides)
         });
         let first = first.map(|at| self.steps.remove(at));
-        let mut section = parser::section(first.as_ref().and_then(Step::parser));
+        let mut section = parse_section(first.as_ref().and_then(PendingStep::parser));
         match &join {
-            Some(Step { work: Work::Join(settings), .. }) => section.put("multiline", settings.clone()),
+            Some(PendingStep { work: Work::Join(settings), .. }) => section.put("multiline", settings.clone()),
             _ => section.put("multiline", Yaml::word("off")),
         }
-        for path in self.sources.paths() {
-            let is_wrapped = self.sources.labelled.iter().any(|source| source.is_wrapped && source.path() == path);
+        for id in self.sources.ids() {
+            let is_wrapped = self.sources.is_wrapped(&id);
             let unwrap = self.unwrap.as_ref().filter(|_| is_wrapped);
             let moved: Vec<&OldStage> = first.iter().chain(&join).map(|step| &step.old).chain(unwrap).collect();
             if moved.is_empty() {
                 continue;
             }
-            let source = conversion.out.at(&path);
+            let source = conversion.graph.sources.entry(id.clone()).keys();
             // An earlier pipeline may have written the section, if this one only adds `unwrap`.
-            if !source.has("parse") || is_wrapped && path[1] == "docker" && (first.is_some() || join.is_some()) {
+            if !source.has("parse")
+                || is_wrapped && id.kind == SourceKind::Docker && (first.is_some() || join.is_some())
+            {
                 source.put("parse", section.clone());
             }
-            if is_wrapped || !["pods", "docker"].contains(&path[1]) {
+            if is_wrapped || ![SourceKind::Pods, SourceKind::Docker].contains(&id.kind) {
                 source.at(&["parse"]).put("unwrap", Yaml::word(unwrap.is_some()));
             }
             for old in moved {
-                conversion.kept(SourceSection { at: old.at, ..part }, &format!("{}.parse", path.join(".")));
+                conversion.kept(SourceSection { at: old.at, ..part }, &format!("{id}.parse"));
             }
         }
         first

@@ -3,11 +3,9 @@
 //! All records pass `process`. A step that all records of some sources passed becomes stages with a condition that
 //! selects those sources. A filter that lay before only some destinations becomes their `where`.
 
-use super::{Test, Tests, may_change};
 use crate::conversion::Conversion;
-use crate::log_sources::{Kind, Sources, marks};
-use crate::routes::Branch;
-use crate::yaml_output::{Map, Yaml};
+use crate::graph::{Branch, Signal, SourceKind, Step, Test, Tests, are_disjoint};
+use crate::log_sources::{Sources, marks};
 use std::collections::BTreeSet;
 
 /// The reason why a step is lost if it has no scope.
@@ -33,25 +31,22 @@ pub(crate) enum RecordSource {
 /// Returns conditions that hold for the records of `mine` and not for those of `others`, if there are such.
 pub(crate) fn select(
     conversion: &Conversion,
-    signal: &str,
+    signal: Signal,
     mine: &[RecordSource],
     others: &[RecordSource],
 ) -> Option<Tests> {
     if others.is_empty() {
         return Some(Tests::new());
     }
-    let tests = if signal == "logs" { of_logs(conversion, mine, others) } else { of_metrics(mine, others) }?;
-    let has_pod = |conditions: &Map| conditions.get("pod").and_then(Yaml::plain) == Some(".+");
-    // A stage that has changed the field on these records would hide them from the condition.
-    let is_hidden = |stage: &Map, test: &Test| {
-        let own = stage.map(&["where"]).and_then(|conditions| conditions.get(&test.field));
-        let is_for_others = own.is_some_and(|own| own.plain().is_some_and(|regex| regex != test.regex));
-        // `job` selects the lines of files, which a stage for pods does not change.
-        let is_for_pods = signal == "logs" && test.field == "job" && stage.map(&["where"]).is_some_and(has_pod);
-        let is_for_others = is_for_others || is_for_pods;
-        stage.get("signal") == Some(&Yaml::word(signal)) && !is_for_others && may_change(stage, &test.field)
+    let tests = if signal == Signal::Logs { of_logs(conversion, mine, others) } else { of_metrics(mine, others) }?;
+    // A step that has changed the field on these records would hide them from the condition.
+    let is_hidden = |step: &Step, test: &Test| {
+        let is_other = |own: &Test| own.field == test.field && !own.is_negated && own.regex != test.regex;
+        // `job` selects the lines of files, which a step for pods does not change.
+        let is_for_pods = signal == Signal::Logs && test.field == "job" && step.tests.contains(&Test::new("pod", ".+"));
+        !step.tests.iter().any(is_other) && !is_for_pods && step.action.may_change(&test.field)
     };
-    let is_intact = !conversion.stages().any(|stage| tests.iter().any(|test| is_hidden(stage, test)));
+    let is_intact = !conversion.graph.steps.of(signal, 0).any(|step| tests.iter().any(|test| is_hidden(step, test)));
     is_intact.then_some(tests)
 }
 
@@ -73,13 +68,13 @@ fn of_logs(conversion: &Conversion, mine: &[RecordSource], others: &[RecordSourc
     if mine.iter().all(is_otlp) {
         // OTLP records lack the label that every line of a file has.
         let mut labelled = lines(others)?.labelled;
-        labelled.retain(|source| source.kind != Kind::Files);
+        labelled.retain(|source| source.kind != SourceKind::Files);
         let unmarked = (!labelled.is_empty()).then(|| marks::marker(&labelled).negated(true));
         return Some([Test::new("filename", "")].into_iter().chain(unmarked).collect());
     }
     let own = lines(mine)?;
     let shares_pods = |other: &RecordSource| match other {
-        RecordSource::Lines(other) => other.pods.iter().any(|a| own.pods.iter().any(|b| !super::are_disjoint(a, b))),
+        RecordSource::Lines(other) => other.pods.iter().any(|a| own.pods.iter().any(|b| !are_disjoint(a, b))),
         _ => false,
     };
     own.mark(conversion).filter(|_| !others.iter().any(shares_pods))

@@ -1,6 +1,6 @@
 //! Parses the selector of a `match` stage, such as `{app="shop", pod!~"web-.*"} |= "healthz"`.
 
-use super::{Test, Tests, exactly};
+use crate::graph::{Test, Tests, exactly};
 
 /// Returns the conditions as fields and expressions. The error continues a sentence whose subject is the selector.
 pub(super) fn read(selector: &str) -> Result<Tests, String> {

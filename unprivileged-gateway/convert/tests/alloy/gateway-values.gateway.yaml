@@ -77,15 +77,6 @@ gateway:
         transform:
           - "set(log.attributes[\"loki.resource.labels\"], \"service.name, k8s.namespace.name, k8s.pod.name, k8s.container.name\") where log.attributes[\"loki.resource.labels\"] == nil"
     send:
-      loki:
-        # loki.write.default
-        default:
-          url: "http://loki-gateway.monitoring.svc/loki/api/v1/push"
-          tenant: demo
-          # otelcol.exporter.loki.default: keeps its JSON format for OTLP logs; without this key, the line is the record's body
-          line: alloy_json
-          external_labels:
-            cluster: demo
       otlp:
         # otelcol.exporter.otlp.tempo
         tempo:
@@ -109,6 +100,15 @@ gateway:
           basic:
             user: gateway
             password_file: /etc/bulkhead/secrets/from-alloy/prometheus-remote_write-default-password
+      loki:
+        # loki.write.default
+        default:
+          url: "http://loki-gateway.monitoring.svc/loki/api/v1/push"
+          tenant: demo
+          # otelcol.exporter.loki.default: keeps its JSON format for OTLP logs; without this key, the line is the record's body
+          line: alloy_json
+          external_labels:
+            cluster: demo
       pyroscope:
         # pyroscope.write.default
         default:

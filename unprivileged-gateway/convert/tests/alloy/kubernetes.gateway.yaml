@@ -107,12 +107,6 @@ process:
         replacement: "$1/$2:$3"
 
 send:
-  loki:
-    # loki.write.main
-    main:
-      url: "http://loki.example.org/loki/api/v1/push"
-      # otelcol.exporter.loki.default: keeps its JSON format for OTLP logs; without this key, the line is the record's body
-      line: alloy_json
   remote_write:
     # prometheus.remote_write.azure
     azure:
@@ -123,6 +117,12 @@ send:
           client_id: "00000000-0000-0000-0000-000000000000"
           tenant_id: example.org
         cloud: AzureGovernment
+  loki:
+    # loki.write.main
+    main:
+      url: "http://loki.example.org/loki/api/v1/push"
+      # otelcol.exporter.loki.default: keeps its JSON format for OTLP logs; without this key, the line is the record's body
+      line: alloy_json
   otlp:
     # otelcol.exporter.otlp.tempo
     tempo:

@@ -9,10 +9,8 @@ const UNKNOWN: &str = "unheard_of";
 
 /// The blocks that the report names as a whole, because they are not needed or stay in another program, and the maps
 /// in which an entry that nothing refers to has no effect. `FILE:BLOCK` limits an entry to one file.
-const WHOLE: &str = "logging otelcol.processor.batch otelcol.processor.memory_limiter batch memory_limiter \
-    health_check pod_association source sending_queue retry_on_failure queue_config server positions scrapers cpu \
-    memory zipkin tail_sampling policies latency attach_metadata mapping expressions consul_sd_configs \
-    alloy/gateway.alloy:output alloy/gateway.alloy:action others/otelcol.yml:otlp/tempo others/otelcol.yml:tls";
+const WHOLE: &str = "pod_association source sending_queue retry_on_failure queue_config server positions mapping \
+    expressions cpu memory zipkin";
 
 /// Returns each block of a file with a copy of the file in which that block has a further setting.
 fn with_unknown_setting(text: &str, is_alloy: bool) -> Vec<(&str, String)> {
@@ -57,6 +55,14 @@ fn an_unknown_setting_in_any_block_is_copied_or_reported() {
     }
     assert!(tried > 300, "only {tried} of the changed files were valid");
     assert_eq!(silent, [""; 0]);
+}
+
+#[test]
+fn settings_that_need_no_conversion_are_named_and_are_no_losses() {
+    let text = collector(OTLP, "batch: { timeout: 1s, send_batch_size: 9 }", OUT, "health_check: { path: /up }");
+    let done = convert(SourceFormat::Otelcol, vec![Input { name: "a.yml".into(), text }]).expect("the file is valid");
+    assert_eq!(done.losses, [""; 0]);
+    assert_in(&done.report, &["not carried over: `send_batch_size`, `timeout` |", "not carried over: `path` |"]);
 }
 
 #[test]

@@ -73,14 +73,18 @@ fn another_receiver_sends_to_the_gateway_and_passes_its_processors() {
 fn a_listener_for_another_receiver_forwards_no_further_signals() {
     let text = collector("filelog: { include: [ /a ] }, zipkin: {}", "", OUT, "")
         .replace("pipelines: {", "pipelines: { traces: { receivers: [zipkin], exporters: [otlp_http] },");
-    check(&text, &["[ logs ] protocol: http endpoint: http://out where: source: files/filelog"], &["`zipkin`"]);
+    check(&text, &["http://out protocol: http signals: [ logs ] where: source: files/filelog"], &["`zipkin`"]);
 }
 
 #[test]
 fn a_receiver_is_not_connected_if_its_records_would_return_to_their_queue() {
     let text = collector(&format!("{OTLP}, kafka: {{}}"), "", &format!("kafka: {{}}, {OUT}"), "")
         .replace("pipelines: {", "pipelines: { logs/out: { receivers: [kafka], exporters: [otlp_http] },");
-    check(&text, &["http://out where: source: not: otlp"], &["keep its pipelines in a Collector", "exporters.kafka"]);
+    check(
+        &text,
+        &["http://out protocol: http signals: [ logs ] where: source: not: otlp"],
+        &["keep its pipelines in a Collector", "exporters.kafka"],
+    );
     assert!(!report(&text).contains("to-bulkhead"));
     let alloy = "otelcol.receiver.otlp \"in\" {\nhttp { }\noutput { logs = [otelcol.exporter.kafka.k.input] }\n}\n\
         otelcol.exporter.kafka \"k\" { }\n\
@@ -92,7 +96,7 @@ fn a_receiver_is_not_connected_if_its_records_would_return_to_their_queue() {
 #[test]
 fn another_exporter_gets_its_records_from_a_destination() {
     let text = collector(OTLP, "", "kafka: { topic: a }", "");
-    check(&text, &["kafka: signals: [ logs ] protocol: http endpoint: http://127.0.0.1:14318"], &["`kafka`"]);
+    check(&text, &["kafka: endpoint: http://127.0.0.1:14318 protocol: http signals: [ logs ]"], &["`kafka`"]);
     assert_in(&report(&text), &["endpoint: \"127.0.0.1:14318\"", "[ otlp/from-bulkhead-1 ] exporters: [ kafka ]"]);
 }
 

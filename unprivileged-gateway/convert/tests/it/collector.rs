@@ -22,8 +22,8 @@ fn each_address_of_a_signal_gets_a_destination() {
     let text = collector(OTLP, "", exporter, "")
         .replace("pipelines: {", "pipelines: { traces: { receivers: [otlp], exporters: [otlphttp] },");
     let wanted = [
-        "otlphttp: signals: [ logs ] protocol: http endpoint: http://a timeout: 3s",
-        "otlphttp-traces: signals: [ traces ] protocol: http endpoint: http://b/x timeout: 3s",
+        "otlphttp: endpoint: http://a protocol: http signals: [ logs ] timeout: 3s",
+        "otlphttp-traces: endpoint: http://b/x protocol: http signals: [ traces ] timeout: 3s",
     ];
     check(&text, &wanted, &[]);
     check(&text.replace("/v1/traces", "/spans"), &[], &["does not end in `/v1/traces`"]);
@@ -95,9 +95,17 @@ fn the_table_of_a_routing_connector_selects_the_records_of_destinations() {
              logs/c: {{ receivers: [routing], exporters: [otlphttp/c] }} }} }}\n"
         )
     };
-    let wanted = ["http://a where: env: a b:", "http://b where: env: b c:", "http://c where: env: not: (?:a)|(?:b)"];
+    let wanted = [
+        "http://a protocol: http signals: [ logs ] where: env: a b:",
+        "http://b protocol: http signals: [ logs ] where: env: b c:",
+        "http://c protocol: http signals: [ logs ] where: env: not: (?:a)|(?:b)",
+    ];
     check(&with("statement: 'route() where attributes[\"env\"] == \"b\"'"), &wanted, &[]);
-    check(&with("condition: 'attributes[\"team\"] == \"b\"'"), &["http://b where: team: b env: not: a"], &[]);
+    check(
+        &with("condition: 'attributes[\"team\"] == \"b\"'"),
+        &["http://b protocol: http signals: [ logs ] where: team: b env: not: a"],
+        &[],
+    );
     let by_header = with("context: request, condition: 'request[\"X\"] == \"b\"'");
     assert!(!check(&by_header, &[], &["all its pipelines get all records"]).contains("where"));
 }

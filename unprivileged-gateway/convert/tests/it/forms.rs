@@ -143,7 +143,12 @@ fn the_collectors_chart_adds_its_defaults_and_presets() {
         config:\n  receivers: { otlp: { protocols: { http: null } } }\n  \
         exporters: { otlphttp: { endpoint: 'http://l/otlp' } }\n  \
         service: { pipelines: { traces: null, logs: { exporters: [otlphttp] } } }\n";
-    let yaml = ["kubernetes:", "grpc: 0.0.0.0:4317 auth", "logs: pods:", "otlphttp: signals: [ logs ]"];
+    let yaml = [
+        "kubernetes:",
+        "grpc: 0.0.0.0:4317 auth",
+        "logs: pods:",
+        "otlphttp: endpoint: http://l/otlp protocol: http signals: [ logs ]",
+    ];
     let result = check(
         values,
         &yaml,

@@ -67,10 +67,10 @@ fn a_filter_before_one_exporter_becomes_its_where() {
         "traces/b otlp probabilistic_sampler otlphttp/y",
     ];
     let destinations = [
-        "[ logs ] protocol: http endpoint: http://x where: env: prod",
-        "[ traces ] protocol: http endpoint: http://x y-traces",
-        "[ logs ] protocol: http endpoint: http://y x-traces",
-        "[ traces ] protocol: http endpoint: http://y where: trace_percent: lt: 10",
+        "http://x protocol: http signals: [ logs ] where: env: prod",
+        "http://x protocol: http signals: [ traces ] y-traces",
+        "http://y protocol: http signals: [ logs ] x-traces",
+        "http://y protocol: http signals: [ traces ] where: trace_percent: lt: 10",
     ];
     assert!(!check(&collector(&pipelines), &destinations, &[]).contains("process:"));
 }

@@ -75,7 +75,14 @@ fn a_connector_passes_its_receivers_on() {
         service: { pipelines: { logs/a: { receivers: [ journald ], exporters: [ forward ] }, \
         logs/b: { receivers: [ forward ], exporters: [ otlphttp/x ] }, \
         logs/c: { receivers: [ filelog ], exporters: [ otlphttp/y ] } } }\n";
-    check(text, &["http://x where: source: journal y:", "http://y where: source: files/filelog"], &[]);
+    check(
+        text,
+        &[
+            "http://x protocol: http signals: [ logs ] where: source: journal y:",
+            "http://y protocol: http signals: [ logs ] where: source: files/filelog",
+        ],
+        &[],
+    );
 }
 
 /// Returns a job of Promtail that reads a file and has these stages.

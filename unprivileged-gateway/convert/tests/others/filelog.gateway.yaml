@@ -129,6 +129,6 @@ send:
   otlp:
     # exporters.otlphttp
     otlphttp:
-      signals: [ logs ]
-      protocol: http
       endpoint: "http://loki.example.org:3100/otlp"
+      protocol: http
+      signals: [ logs ]

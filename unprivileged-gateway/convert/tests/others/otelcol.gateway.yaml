@@ -37,6 +37,7 @@ send:
   otlp:
     # exporters.otlp/tempo
     tempo:
+      endpoint: ${TEMPO:-tempo:4317}
       signals: [ traces ]
       tail_sampling:
         policies:
@@ -44,13 +45,12 @@ send:
             type: latency
             latency:
               threshold_ms: 500
-      endpoint: ${TEMPO:-tempo:4317}
       tls: "off"
     # exporters.otlphttp/loki
     loki:
-      signals: [ logs ]
-      protocol: http
       endpoint: "https://loki.example.org/otlp"
+      protocol: http
+      signals: [ logs ]
       basic:
         user: demo
         password: ${LOKI_PASSWORD}

@@ -59,9 +59,9 @@ send:
   otlp:
     # exporters.otlphttp/teams
     teams:
-      signals: [ logs ]
-      protocol: http
       endpoint: "https://otlp.example.org"
+      protocol: http
+      signals: [ logs ]
       tenant:
         from: [ sender_tenant ]
         default: platform
@@ -69,17 +69,17 @@ send:
         source: "events|loki"
     # exporters.otlphttp/audit
     audit:
-      signals: [ logs ]
-      protocol: http
       endpoint: "https://audit.example.org"
+      protocol: http
+      signals: [ logs ]
       tenant: audit
       where:
         source: "journal|otlp|syslog/syslog"
     # the same backend as `teams`, for signals that need another `where`
     teams-traces:
-      signals: [ traces ]
-      protocol: http
       endpoint: "https://otlp.example.org"
+      protocol: http
+      signals: [ traces ]
       tenant:
         from: [ sender_tenant ]
         default: platform

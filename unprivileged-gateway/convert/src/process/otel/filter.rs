@@ -4,16 +4,17 @@ use super::matchers::selected;
 use super::statements::{Group, error_mode, groups, is_valid, written};
 use super::{ProcessorContext, singular};
 use crate::conversion::{Conversion, SourceSection};
+use crate::graph::{Action, Signal, Tests};
+use crate::process::ottl;
 use crate::process::scope::Scope;
-use crate::process::{Action, Tests, ottl};
 use crate::yaml_output::{Map, Yaml};
 
 const FIX: &str = "add them as stages to `process`, or filter these records in the application";
 
 impl ProcessorContext<'_> {
     pub(super) fn filter(self, conversion: &mut Conversion, part: SourceSection<'_>) {
-        let of_spans = part.below("spans").filter(|_| self.signal == "traces");
-        for own in part.below(self.signal).into_iter().chain(of_spans) {
+        let of_spans = part.below("spans").filter(|_| self.signal == Signal::Traces);
+        for own in part.below(self.signal.word()).into_iter().chain(of_spans) {
             match selected(conversion, own, self.signal) {
                 Ok(None) => {}
                 Ok(Some(kept)) => {

@@ -1,13 +1,14 @@
 //! Writes the Collector's `include` and `exclude` as conditions of OTTL, and its values as literals.
 
 use crate::conversion::{Conversion, SourceSection, as_text};
+use crate::graph::Signal;
 use crate::value::{Piece, Text, Value};
 
 /// Returns the path of the attributes of a signal's records.
-pub(super) fn own_attributes(signal: &str) -> &'static str {
+pub(super) fn own_attributes(signal: Signal) -> &'static str {
     match signal {
-        "logs" => "log.attributes",
-        "traces" => "span.attributes",
+        Signal::Logs => "log.attributes",
+        Signal::Traces => "span.attributes",
         _ => "datapoint.attributes",
     }
 }
@@ -35,13 +36,17 @@ pub(super) fn literal(value: &Value) -> Option<Text> {
 pub(super) fn selected(
     conversion: &mut Conversion,
     part: SourceSection<'_>,
-    signal: &str,
+    signal: Signal,
 ) -> Result<Option<String>, String> {
     let mut conditions = Vec::new();
     for (name, prefix) in [("include", ""), ("exclude", "not ")] {
         let Some(block) = part.below(name) else { continue };
         let condition = matcher(conversion, block, signal);
-        block.body.mark_all_read();
+        if condition.is_ok() {
+            block.body.mark_all_used()
+        } else {
+            block.body.pass_over()
+        };
         conditions
             .push(condition.map(|condition| format!("{prefix}({condition})")).map_err(|why| format!("`{name}` {why}")));
     }
@@ -49,7 +54,7 @@ pub(super) fn selected(
     Ok((!conditions.is_empty()).then(|| conditions.join(" and ")))
 }
 
-fn matcher(conversion: &mut Conversion, block: SourceSection<'_>, signal: &str) -> Result<String, String> {
+fn matcher(conversion: &mut Conversion, block: SourceSection<'_>, signal: Signal) -> Result<String, String> {
     let is_strict = match conversion.plain(block, "match_type").as_deref() {
         None | Some("strict") => true,
         Some("regexp") => false,
@@ -69,10 +74,10 @@ fn matcher(conversion: &mut Conversion, block: SourceSection<'_>, signal: &str) 
         };
         let path = match (entry.name.as_str(), signal) {
             ("services", _) => r#"resource.attributes["service.name"]"#,
-            ("span_names", "traces") => "span.name",
-            ("metric_names", "metrics") => "metric.name",
-            ("log_bodies" | "bodies", "logs") => "log.body",
-            ("log_severity_texts" | "severity_texts", "logs") => "log.severity_text",
+            ("span_names", Signal::Traces) => "span.name",
+            ("metric_names", Signal::Metrics) => "metric.name",
+            ("log_bodies" | "bodies", Signal::Logs) => "log.body",
+            ("log_severity_texts" | "severity_texts", Signal::Logs) => "log.severity_text",
             ("attribute" | "attributes" | "record_attributes", _) => own_attributes(signal),
             ("resource" | "resources" | "resource_attributes", _) => "resource.attributes",
             (other, _) => return Err(format!("selects by `{other}`, which is not supported for {signal}")),

@@ -8,8 +8,9 @@ mod matchers;
 mod statements;
 
 use super::scope::{APPLIES_TO_SUBSET, Scope};
-use super::{Action, Test, Tests, UNHIDDEN, percent, put};
+use super::{UNHIDDEN, percent, put};
 use crate::conversion::{Conversion, SourceSection};
+use crate::graph::{Action, Signal, Test, Tests};
 use crate::source::Position;
 use crate::value::Text;
 
@@ -33,7 +34,7 @@ pub(crate) fn built_in(conversion: &mut Conversion, part: SourceSection<'_>, kin
         ),
         _ => return false,
     }
-    part.body.mark_all_read();
+    part.body.pass_over();
     true
 }
 
@@ -42,7 +43,7 @@ pub(crate) const DELTAS: &str = "deltatocumulative";
 
 /// Reports a [`DELTAS`] processor whose metrics all become series.
 pub(crate) fn deltas(conversion: &mut Conversion, part: SourceSection<'_>) {
-    part.body.mark_all_read();
+    part.body.pass_over();
     let what = "the destination adds up deltas itself, so `max_stale` and `max_streams` do not apply; in remote write, \
         each sum starts with a sample of 0";
     conversion.changed(part, what, "in `send.remote_write`, set `otlp.start_zeros` to `off` to omit that sample");
@@ -65,21 +66,23 @@ pub(crate) fn finish(conversion: &mut Conversion, part: SourceSection<'_>) {
 }
 
 /// Whether a processor does anything to records of this signal.
-fn is_for(part: SourceSection<'_>, kind: &str, signal: &str) -> bool {
+fn is_for(part: SourceSection<'_>, kind: &str, signal: Signal) -> bool {
     let has = |name: &str| part.body.peek(name).is_some();
     match kind {
         "filter" => {
-            has(signal) || has(&format!("{}_conditions", singular(signal))) || signal == "traces" && has("spans")
+            has(signal.word())
+                || has(&format!("{}_conditions", singular(signal)))
+                || signal == Signal::Traces && has("spans")
         }
         "transform" => has(&format!("{}_statements", singular(signal))) || has("statements"),
-        "probabilistic_sampler" => signal != "metrics",
+        "probabilistic_sampler" => signal != Signal::Metrics,
         _ => true,
     }
 }
 
 /// Returns the singular of a signal, such as `trace` for `traces`.
-fn singular(signal: &str) -> &str {
-    signal.strip_suffix('s').unwrap_or(signal)
+fn singular(signal: Signal) -> &'static str {
+    signal.word().trim_end_matches('s')
 }
 
 /// Converts one processor for one signal, or reports why it has no scope.
@@ -88,7 +91,7 @@ pub(crate) fn processor(
     part: SourceSection<'_>,
     kind: &str,
     stem: &str,
-    signal: &str,
+    signal: Signal,
     scope: Result<Scope, String>,
 ) {
     if !is_for(part, kind, signal) {
@@ -133,7 +136,7 @@ const WHERE: &str = "add a stage to `process` with a `where` that selects these 
 #[derive(Clone, Copy)]
 struct ProcessorContext<'a> {
     stem: &'a str,
-    signal: &'a str,
+    signal: Signal,
     /// The position of the processor.
     at: Position,
     scope: &'a Scope,
@@ -146,7 +149,7 @@ impl ProcessorContext<'_> {
         let writes = matches!(action, Action::Set(..));
         let chosen = match self.scope {
             Scope::Records(scope) => [scope.clone(), chosen.clone()].concat(),
-            Scope::Branch(branch) if conversion.routes.add_filter(part, self.signal, branch, chosen, action) => return,
+            Scope::Branch(branch) if conversion.graph.add_filter(part, self.signal, branch, chosen, action) => return,
             Scope::Branch(_) => {
                 let statements = if let Action::Ottl(keys) = action { keys.get("transform") } else { None };
                 let fix = if statements.is_some_and(statements::any_hides) { UNHIDDEN } else { WHERE };
@@ -181,7 +184,7 @@ impl ProcessorContext<'_> {
                 continue;
             } else if detector != "system" {
                 if let Some(settings) = &part.below(detector) {
-                    settings.body.mark_all_read();
+                    settings.body.pass_over();
                 }
                 conversion.lost(
                     part,

@@ -2,9 +2,10 @@
 
 use super::{ProcessorContext, singular};
 use crate::conversion::{Conversion, SourceSection, as_text};
+use crate::graph::{Action, DestinationKind, Signal, Tests};
+use crate::process::UNHIDDEN;
 use crate::process::ottl::{Token, tokens};
 use crate::process::scope::Scope;
-use crate::process::{Action, Tests, UNHIDDEN};
 use crate::source::Position;
 use crate::value::{Body, Piece, Setting, Text, Value, looks_secret};
 use crate::yaml_output::{Map, Yaml};
@@ -26,9 +27,10 @@ impl ProcessorContext<'_> {
         let later = part.each("statements").flat_map(|block| block.body.all(one));
         let mut all: Vec<Group> =
             part.body.all(&name).chain(later).flat_map(|entry| groups(entry, "statements")).collect();
-        let has_labels = self.signal == "logs"
-            && conversion.out.map(&["send", "loki"]).is_some()
-            && conversion.out.map(&["send", "otlp"]).is_none_or(|all| !sends_logs(all));
+        let destinations = &conversion.graph.destinations;
+        let has_labels = self.signal == Signal::Logs
+            && destinations.of(DestinationKind::Loki).next().is_some()
+            && destinations.of(DestinationKind::Otlp).all(|to| !to.signals.contains(&Signal::Logs));
         let mut copies = 0;
         for group in all.iter_mut().filter(|_| has_labels) {
             copies += group.statements.extract_if(.., |(_, text)| text.plain().is_some_and(copies_a_name)).count();
@@ -75,11 +77,6 @@ impl ProcessorContext<'_> {
             self.write(conversion, part, &Tests::new(), &Action::Ottl(keys));
         }
     }
-}
-
-fn sends_logs(destinations: &Map) -> bool {
-    let signals = destinations.entries().map(|(_, one)| one.map().and_then(|keys| keys.get("signals")));
-    signals.into_iter().any(|signals| !matches!(signals, Some(Yaml::List(all)) if !all.contains(&Yaml::word("logs"))))
 }
 
 impl Group {
@@ -157,12 +154,12 @@ fn example(text: &Text) -> String {
 }
 
 /// Whether the gateway accepts a statement under these conditions, or without one the conditions of a `drop`.
-pub(super) fn is_valid(signal: &str, context: Option<&str>, conditions: &[Text], statement: Option<&Text>) -> bool {
+pub(super) fn is_valid(signal: Signal, context: Option<&str>, conditions: &[Text], statement: Option<&Text>) -> bool {
     let levels = [Level::Resource, Level::Scope, Level::Log, Level::Span, Level::Event, Level::Metric, Level::Point];
     let level = levels.into_iter().find(|level| Some(level.name()) == context);
     let signals = [StageSignal::Logs, StageSignal::Traces, StageSignal::Metrics];
     let Some(signal) =
-        signals.into_iter().find(|own| own.name() == signal).filter(|_| level.is_some() == context.is_some())
+        signals.into_iter().find(|own| own.name() == signal.word()).filter(|_| level.is_some() == context.is_some())
     else {
         return false;
     };

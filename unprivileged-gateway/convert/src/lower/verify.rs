@@ -2,6 +2,7 @@
 //!
 //! Limitation: the values of variables are unknown here, so a section that has one is not checked.
 
+use crate::graph::Graph;
 use crate::report::{ItemStatus, Report};
 use crate::yaml_output::{Map, Yaml};
 use config::{FakeEnvironment, Finding, Request, Severity};
@@ -9,8 +10,15 @@ use config::{FakeEnvironment, Finding, Request, Severity};
 /// More errors than this usually have one cause.
 const ERRORS_MAX: usize = 20;
 
-/// Reports each error in a configuration as a loss. `name` is its place in the result.
-pub(crate) fn verify(configuration: &Map, name: &str, report: &mut Report) {
+/// Returns the configuration for a completed graph, and reports each error in it as a loss. `name` is its place in the
+/// result.
+pub(crate) fn verified(graph: &Graph, name: &str, report: &mut Report) -> Map {
+    let configuration = super::document(graph);
+    verify(&configuration, name, report);
+    configuration
+}
+
+fn verify(configuration: &Map, name: &str, report: &mut Report) {
     if configuration.is_empty() {
         return;
     }

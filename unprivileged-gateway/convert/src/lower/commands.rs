@@ -1,0 +1,96 @@
+//! Adds the commands that start the result to the report, and what the operator must know about the probe's access.
+
+use crate::conversion::Conversion;
+use crate::graph::SourceKind;
+use crate::report::ItemStatus;
+use crate::value::Piece;
+use crate::yaml_output::Yaml;
+use std::collections::BTreeSet;
+
+pub(super) fn write(conversion: &mut Conversion) {
+    let document = Yaml::Map(super::document(&conversion.graph));
+    let mut variables = BTreeSet::new();
+    required_variables(&document, &mut variables);
+    // The gateway knows the host name without the variable.
+    let has_host_name = variables.remove("HOSTNAME");
+    let is_in_chart = conversion.is_in_chart();
+    if is_in_chart {
+        variables.remove("K8S_NODE_NAME");
+    } else if has_host_name && conversion.is_from_kubernetes {
+        let what = "in a pod of Bulkhead's chart, the variable HOSTNAME is the name of the pod";
+        let fix = "write K8S_NODE_NAME instead if the old pod had the name of its node there";
+        conversion.report.add(ItemStatus::Changed, Default::default(), "HOSTNAME", what, fix);
+    }
+    if !variables.is_empty() {
+        let about = "Give the gateway these variables, with the values that the old program had:";
+        conversion.report.command(about, variables.iter().map(|name| format!("{name}=...")));
+    }
+    probe(conversion);
+    let report = &mut conversion.report;
+    if is_in_chart {
+        let install = "helm install bulkhead helm/bulkhead -f values.yaml";
+        return report.command("Save the result as `values.yaml`, and install the chart:", [install]);
+    }
+    report.command("Save the result as `gateway.yaml`, and check it:", ["gateway check -c gateway.yaml"]);
+    report.command(
+        "Start the gateway, after the old program has released any ports that both use:",
+        ["gateway run -c gateway.yaml"],
+    );
+}
+
+/// Collects the variables that have no default.
+fn required_variables<'y>(value: &'y Yaml, found: &mut BTreeSet<&'y str>) {
+    match value {
+        Yaml::Word(_) => {}
+        Yaml::Text(text) => found.extend(text.0.iter().filter_map(|piece| match piece {
+            Piece::Variable { name, default: None } => Some(name.as_str()),
+            _ => None,
+        })),
+        Yaml::List(items) => {
+            for item in items {
+                required_variables(item, found);
+            }
+        }
+        Yaml::Map(map) => {
+            for (_, value) in map.entries() {
+                required_variables(value, found);
+            }
+        }
+    }
+}
+
+fn probe(conversion: &mut Conversion) {
+    let mut seen = BTreeSet::new();
+    let graph = &conversion.graph;
+    let flags: Vec<&str> = graph.probe_flags.iter().map(String::as_str).filter(|flag| seen.insert(*flag)).collect();
+    let flags = flags.join(" ");
+    let reads_files = graph.sources.has_any(&[SourceKind::Pods, SourceKind::Files, SourceKind::Docker]);
+    if reads_files && !flags.contains("--start-at") {
+        let what = "the old read positions are not imported, so the first start sends the existing lines again";
+        let fix = "see \"Avoid sending old lines again\" in docs/guides/converting.md";
+        conversion.report.add(ItemStatus::Changed, Default::default(), "logs", what, fix);
+    }
+    if conversion.is_in_chart() {
+        if !flags.is_empty() {
+            let about = "Set the equivalents of these flags in `collector.probe.files` and `collector.probe.pods`:";
+            conversion.report.command(about, [flags]);
+        }
+        return;
+    }
+    if graph.probe.is_none() {
+        return;
+    }
+    let mut command = "probe --peer-uid GATEWAY_UID".to_owned();
+    if !graph.sources.has(SourceKind::CpuProfiles) {
+        command += " --no-cpu";
+    }
+    if graph.sources.has(SourceKind::Files) {
+        command += " --group adm";
+        let what = "the probe gives up root, so it reads only files that the groups `root` and `adm` may read";
+        let fix = "add a `--group` for each further group, and make private directories readable by one; the probe's \
+            log names each file that it skips";
+        conversion.report.add(ItemStatus::Changed, Default::default(), "logs.files", what, fix);
+    }
+    let about = "Start the probe as root. GATEWAY_UID is the ID of the gateway's user.";
+    conversion.report.command(about, [format!("{command} {flags}")]);
+}
