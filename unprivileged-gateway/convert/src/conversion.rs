@@ -3,7 +3,7 @@
 //! Settings that were never read are reported as lost. A secret is never copied. It is replaced by a file that the
 //! report names, or by the variable that it came from.
 
-use crate::graph::{Destination, DestinationId, Graph, SourceId, free_name};
+use crate::graph::{Destination, DestinationId, Graph, SourceId};
 use crate::kubernetes::pod_selection::PodSelection;
 use crate::report::{ItemStatus, Report};
 use crate::source::Position;
@@ -385,8 +385,9 @@ impl Conversion {
             _ => {}
         }
         let stem = format!("{}-{}", slug(part.id), slug(&entry.name));
-        let name = free_name(&stem, self.files.len(), |name| self.files.get(name).is_some_and(|at| *at != entry.at));
-        self.files.insert(name.clone(), entry.at);
+        let numbers = (2..10).chain(self.files.len() + 1..);
+        let mut names = std::iter::once(stem.clone()).chain(numbers.map(|n| format!("{stem}-{n}")));
+        let name = names.find(|name| *self.files.entry(name.clone()).or_insert(entry.at) == entry.at).unwrap_or(stem);
         let path = self.secret_path(&name);
         self.report.add(ItemStatus::Secret, entry.at, part.id, format!("`{path}`"), source);
         SecretLocation::File(Text::from(path))
@@ -427,7 +428,7 @@ impl Conversion {
         let passed_over = Vec::from_iter(part.body.passed_over());
         if !passed_over.is_empty() {
             let what = format!("these settings are not carried over: `{}`", passed_over.join("`, `"));
-            self.report.add(ItemStatus::NotNeeded, part.at, part.id, what, "");
+            self.report.add(ItemStatus::PassedOver, part.at, part.id, what, "");
         }
         part.body.mark_all_used();
     }

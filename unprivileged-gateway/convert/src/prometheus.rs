@@ -136,10 +136,7 @@ fn keep_storing(conversion: &mut Conversion, part: SourceSection<'_>, global: So
     conversion.finish(global, &stays.map(|key| (key, "stays in Prometheus")));
     let mut remaining = Vec::new();
     for entry in part.body.0.iter().filter(|entry| !entry.name.starts_with("scrape_config")) {
-        entry.mark_used();
-        for inner in part.each(&entry.name) {
-            inner.body.pass_over();
-        }
+        entry.mark_all_used();
         remaining.extend(has_values(&entry.value).then_some(entry.name.as_str()));
     }
     let remaining =

@@ -17,6 +17,8 @@ pub(crate) enum ItemStatus {
     Changed,
     /// A setting that the gateway does not need.
     NotNeeded,
+    /// The settings of a part that have no item of their own. They appear only in the table.
+    PassedOver,
     Unconnected,
     Kept,
 }
@@ -132,12 +134,13 @@ impl Report {
                 () => "kept",
             };
             let mut seen = BTreeSet::new();
-            let details: Vec<&str> = [ItemStatus::Kept, ItemStatus::Unconnected, ItemStatus::NotNeeded]
-                .iter()
-                .flat_map(|status| items.iter().filter(move |item| item.status == *status))
-                .map(|item| item.what.as_str())
-                .filter(|what| seen.insert(*what))
-                .collect();
+            let details: Vec<&str> =
+                [ItemStatus::Kept, ItemStatus::Unconnected, ItemStatus::NotNeeded, ItemStatus::PassedOver]
+                    .iter()
+                    .flat_map(|status| items.iter().filter(move |item| item.status == *status))
+                    .map(|item| item.what.as_str())
+                    .filter(|what| seen.insert(*what))
+                    .collect();
             let at = items.iter().map(|item| item.at).min().unwrap_or_default();
             let cells = [&format!("`{part}`"), &files.place(at), result, &details.join("; ")];
             rows.insert((at, format!("| {} |\n", cells.map(|cell| clean(cell).replace('|', "\\|")).join(" | "))));

@@ -158,7 +158,7 @@ pub(crate) struct Setting {
 enum State {
     /// Nothing has read it, so it is reported as lost.
     Unread,
-    /// A reader has decided that it needs no conversion. The report still names it.
+    /// A reader has decided that it needs no conversion, or has reported the block around it. The report still names it.
     PassedOver,
     /// It was converted or reported.
     Used,
@@ -173,6 +173,13 @@ impl Setting {
         self.state.set(State::Used);
     }
 
+    /// Marks it as not converted, unless it was read. See [`Body::pass_over`].
+    pub(crate) fn pass_over(&self) {
+        if !self.is_handled() {
+            self.state.set(State::PassedOver);
+        }
+    }
+
     /// Marks it as read with all settings below it.
     pub(crate) fn mark_all_used(&self) {
         self.mark_used();
@@ -181,7 +188,7 @@ impl Setting {
         }
     }
 
-    pub(crate) fn is_used(&self) -> bool {
+    pub(crate) fn is_handled(&self) -> bool {
         self.state.get() != State::Unread
     }
 
@@ -236,7 +243,7 @@ impl Body {
             let path = if parent.is_empty() { entry.name.clone() } else { format!("{parent}.{}", entry.name) };
             if entry.state.get() == wanted {
                 found.push((path, entry.at));
-            } else if entry.is_used() {
+            } else if entry.is_handled() {
                 for body in entry.bodies() {
                     body.collect(wanted, &path, found);
                 }
@@ -244,13 +251,9 @@ impl Body {
         }
     }
 
-    /// Marks the unread settings below as needing no conversion. The report names them, but not as losses.
+    /// Marks the unread settings below as not converted. The report names them, but not as losses of their own.
     pub(crate) fn pass_over(&self) {
-        self.visit(&|entry| {
-            if !entry.is_used() {
-                entry.state.set(State::PassedOver);
-            }
-        });
+        self.visit(&Setting::pass_over);
     }
 
     /// Marks all settings below as read. The caller has converted or reported them as a whole.

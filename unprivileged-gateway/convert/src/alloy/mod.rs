@@ -199,7 +199,8 @@ impl<'a> AlloyConversion<'a> {
 
     /// Records where the data of each converted source led.
     fn routes(&mut self) {
-        for at in self.graph.sources().filter(|at| self.done.contains(at)) {
+        let converted: Vec<usize> = self.graph.sources().filter(|at| self.done.contains(at)).collect();
+        for at in converted {
             let part = self.part(at);
             let kind = self.graph.components[at].kind.as_str();
             let (name, signals): (SourceName, &[Signal]) = match kind {
@@ -212,8 +213,10 @@ impl<'a> AlloyConversion<'a> {
                 }
                 _ if graph::connector_section(kind).is_some() => (SourceName::SpanMetrics, &[Signal::Metrics]),
                 _ if kind.starts_with("prometheus.") => (SourceName::Scrape, &[Signal::Metrics]),
-                // The flows of lines are recorded below.
-                _ => (SourceName::Pods, &[]),
+                _ => {
+                    self.connect_lines(at);
+                    continue;
+                }
             };
             for signal in signals {
                 let flow = Flow::new(part, *signal, name.clone(), self.end_positions(at, *signal));
@@ -224,12 +227,17 @@ impl<'a> AlloyConversion<'a> {
                 let mark = self.job_mark(at).map(|test| vec![test]);
                 self.conversion.graph.flows.push(Flow { mark, ..flow });
             }
-            let Some(sources) = self.log_sources.get(&at) else { continue };
-            let to = self.end_positions(at, Signal::Logs);
-            sources.connect(&mut self.conversion.graph, part, &to);
-            if kind == "loki.source.api" && sources.has(SourceKind::Push) {
-                self.conversion.graph.tenants.of_senders.extend(to.into_iter().map(|to| (part.at, to)));
-            }
+        }
+    }
+
+    /// Records where the lines of a source led, if it reads any.
+    fn connect_lines(&mut self, at: usize) {
+        let Some(sources) = self.log_sources.get(&at) else { return };
+        let part = self.part(at);
+        let to = self.end_positions(at, Signal::Logs);
+        sources.connect(&mut self.conversion.graph, part, &to);
+        if self.graph.components[at].kind == "loki.source.api" && sources.has(SourceKind::Push) {
+            self.conversion.graph.tenants.of_senders.extend(to.into_iter().map(|to| (part.at, to)));
         }
     }
 
@@ -251,7 +259,7 @@ impl<'a> AlloyConversion<'a> {
             let kind = graph.components[at].kind.as_str();
             let is = |prefixes: &[&str]| prefixes.iter().any(|prefix| kind.starts_with(prefix));
             let is_secret = conversion.kept.contains_key(part.id);
-            let is_read = is_secret && part.body.0.iter().any(|entry| entry.is_used());
+            let is_read = is_secret && part.body.0.iter().any(|entry| entry.is_handled());
             let is_unconnected = match () {
                 () if destinations::is_destination(kind) || graph::is_step(kind) => !graph.has_source(at),
                 () if is(&SOURCES) => !graph

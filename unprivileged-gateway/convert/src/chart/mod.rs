@@ -234,11 +234,12 @@ fn service(
     if let Some(service) = whole.below("service") {
         conversion.put_text(service, "type", out.at(&["service"]), "type");
         copy(service, "annotations", out.at(&["service"]), "annotations");
-        service.body.pass_over();
+        report_unread(conversion, service);
     }
     for port in alloy.each("extraPorts") {
         let number = port.body.peek("port").and_then(|port| as_text(&port.value));
-        port.body.mark_all_used();
+        port.body.take("port");
+        port.body.pass_over();
         let is_served = |number: &str| {
             ["4317", "4318"].contains(&number) || graph.sources.all().iter().any(|source| listens_on(source, number))
         };

@@ -85,8 +85,10 @@ impl Workloads {
             conversion.lost(whole, whole.at, "the chart does not accept `logs.docker`", fix);
         }
         let Some(gateway) = &self.gateway else { return };
-        for kind in [SourceKind::Files, SourceKind::Journal].into_iter().filter(|kind| gateway.sources.has(*kind)) {
-            let what = format!("the gateway has no access to the files of a node, so `{kind}` reads nothing");
+        let ids = gateway.sources.all().iter().map(|source| &source.id);
+        for id in ids.filter(|id| matches!(id.kind, SourceKind::Files | SourceKind::Journal)) {
+            let section = id.path()[..2].join(".");
+            let what = format!("the gateway has no access to the files of a node, so `{section}` reads nothing");
             conversion.lost(whole, whole.at, what, "move it to `collector.config`, and enable the collector");
         }
     }

@@ -90,7 +90,11 @@ impl Destination {
     /// Returns a copy for some of its signals.
     pub(crate) fn limited_to(&self, signals: Vec<Signal>) -> Destination {
         let has_series = self.has_series && signals.contains(&Signal::Metrics);
-        Destination { signals, has_series, ..self.clone() }
+        let mut copy = Destination { signals, has_series, ..self.clone() };
+        if !copy.signals.contains(&Signal::Traces) {
+            copy.keys().remove("tail_sampling");
+        }
+        copy
     }
 
     /// Returns whether records of this signal and source may meet its conditions.

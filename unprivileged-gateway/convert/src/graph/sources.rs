@@ -208,7 +208,9 @@ impl Source {
         match (&self.job, self.id.kind) {
             (Job::Renamed(job), _) => Some(job),
             (Job::Unknown, _) => None,
-            (_, SourceKind::Host | SourceKind::Containers) => keys.get("job").and_then(Yaml::plain).or(Some("host")),
+            (_, kind @ (SourceKind::Host | SourceKind::Containers)) => {
+                keys.get("job").map_or(Some(kind.key()), Yaml::plain)
+            }
             (_, SourceKind::Own) => Some("bulkhead"),
             // The labels of a target's series may override those of the job.
             _ if self.may_write("job") || keys.get("honor_labels") == Some(&Yaml::word(true)) => None,

@@ -28,7 +28,7 @@ pub(crate) fn promtail(conversion: &mut Conversion, part: SourceSection<'_>, rul
         // The other settings of the server concern gRPC, timeouts and the process log, and no push depends on them.
         let is_about_pushes = |name: &str| name == "http_path_prefix";
         for entry in server.body.0.iter().filter(|entry| !is_about_pushes(&entry.name)) {
-            entry.mark_used();
+            entry.pass_over();
         }
     }
     loki(conversion, part, rules, out)

@@ -11,7 +11,7 @@ use std::net::SocketAddr;
 /// The largest request that the WAL can store.
 const REQUEST_BYTES_MAX: u64 = 64 << 20;
 /// The keys that hold the address of a listener.
-const ADDRESS_KEYS: [&str; 3] = ["listen", "grpc", "http"];
+const ADDRESS_KEYS: [&str; 5] = ["listen", "grpc", "http", "tcp", "udp"];
 
 pub(super) fn complete(conversion: &mut Conversion) {
     let Conversion { graph, report, .. } = conversion;

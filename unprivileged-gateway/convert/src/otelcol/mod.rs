@@ -347,7 +347,7 @@ fn extension(conversion: &mut Conversion, one: &Component<'_>) {
     } else if let Some((_, why)) = EXTENSIONS.iter().find(|(name, _)| *name == kind) {
         part.body.pass_over();
         conversion.not_needed(part, why);
-    } else if one.entry.is_used() {
+    } else if one.entry.is_handled() {
         conversion.not_needed(part, "was merged into the components that use it");
     } else if kind.contains("auth") || ["headers_setter", "oidc"].contains(&kind) {
         conversion.unconnected(part, "no converted component uses it");

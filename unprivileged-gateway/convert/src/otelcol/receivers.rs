@@ -58,6 +58,9 @@ pub(super) fn receiver(
                 out.put_if_set("root", (!root.is_empty()).then_some(Yaml::Text(root)));
             }
             if let Some(scrapers) = part.below("scrapers") {
+                for scraper in &scrapers.body.0 {
+                    scraper.mark_used();
+                }
                 scrapers.body.pass_over();
                 conversion.changed(part, "all host metrics are collected, whatever `scrapers` selects", "");
                 if let Some(entry) = scrapers.body.peek("process") {

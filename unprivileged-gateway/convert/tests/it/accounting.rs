@@ -10,7 +10,7 @@ const UNKNOWN: &str = "unheard_of";
 /// The blocks that the report names as a whole, because they are not needed or stay in another program, and the maps
 /// in which an entry that nothing refers to has no effect. `FILE:BLOCK` limits an entry to one file.
 const WHOLE: &str = "pod_association source sending_queue retry_on_failure queue_config server positions mapping \
-    expressions cpu memory zipkin";
+    expressions scrapers zipkin";
 
 /// Returns each block of a file with a copy of the file in which that block has a further setting.
 fn with_unknown_setting(text: &str, is_alloy: bool) -> Vec<(&str, String)> {

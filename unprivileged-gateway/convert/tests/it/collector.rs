@@ -30,6 +30,22 @@ fn each_address_of_a_signal_gets_a_destination() {
 }
 
 #[test]
+fn only_the_destination_for_traces_keeps_the_sampler() {
+    let exporter = "otlphttp: { endpoint: 'http://a', traces_endpoint: 'http://b/v1/traces' }";
+    let sampler = "tail_sampling: { policies: [ { name: all, type: always_sample } ] }";
+    let traces = "traces: { receivers: [otlp], processors: [tail_sampling], exporters: [otlphttp] }";
+    let text = collector(OTLP, sampler, exporter, "").replace("processors: [tail_sampling], ", "");
+    let text = text.replace("pipelines: {", &format!("pipelines: {{ {traces},"));
+    check(&text, &["signals: [ logs ] otlphttp-traces:", "signals: [ traces ] tail_sampling:"], &[]);
+}
+
+#[test]
+fn a_syslog_listener_with_a_host_name_listens_on_all_addresses() {
+    let text = collector("syslog: { tcp: { listen_address: 'collector:1514' } }", "", OUT, "");
+    check(&text, &["tcp: 0.0.0.0:1514"], &[]);
+}
+
+#[test]
 fn an_action_changes_the_level_of_its_processor_and_keeps_the_type_of_its_value() {
     let with = |action: &str| collector(OTLP, &format!("attributes: {{ actions: [ {{ {action} }} ] }}"), OUT, "");
     let table = [

@@ -42,11 +42,12 @@ pub(super) fn selected(
     for (name, prefix) in [("include", ""), ("exclude", "not ")] {
         let Some(block) = part.below(name) else { continue };
         let condition = matcher(conversion, block, signal);
-        if condition.is_ok() {
-            block.body.mark_all_used()
-        } else {
-            block.body.pass_over()
-        };
+        for entry in &block.body.0 {
+            if condition.is_ok() && entry.name != "regexp" {
+                entry.mark_all_used();
+            }
+        }
+        block.body.pass_over();
         conditions
             .push(condition.map(|condition| format!("{prefix}({condition})")).map_err(|why| format!("`{name}` {why}")));
     }
