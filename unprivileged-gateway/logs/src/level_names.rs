@@ -31,6 +31,26 @@ pub fn named(name: &[u8]) -> Option<&'static str> {
     look_up(&NAMES, name)
 }
 
+/// Returns whether a text begins with the first two letters of a name. This is much faster than a lookup.
+#[inline]
+pub(crate) fn may_begin_with_name(text: &[u8]) -> bool {
+    const SECOND_LETTERS: [u32; 32] = with_second_letters(with_second_letters([0; 32], &NAMES), &AMBIGUOUS_NAMES);
+    matches!(text, [first, second, ..] if SECOND_LETTERS[usize::from(first % 32)] >> (second % 32) & 1 == 1)
+}
+
+/// For the first letter of each name, sets the bit of its second letter. Modulo 32, both cases of a letter are equal.
+const fn with_second_letters(mut bits: [u32; 32], mut table: &[(&str, &[&str])]) -> [u32; 32] {
+    while let [(_, names), levels @ ..] = table {
+        let mut names = *names;
+        while let [name, rest @ ..] = names {
+            bits[name.as_bytes()[0] as usize % 32] |= 1 << (name.as_bytes()[1] % 32);
+            names = rest;
+        }
+        table = levels;
+    }
+    bits
+}
+
 #[inline]
 fn look_up(table: &[(&'static str, &[&str])], name: &[u8]) -> Option<&'static str> {
     let is = |known: &&str| name.eq_ignore_ascii_case(known.as_bytes());

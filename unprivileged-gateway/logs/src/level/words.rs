@@ -4,11 +4,7 @@
 //! the message has begun. Limitation: in `shop DEBUG mode is on`, the second word is taken for a level.
 
 use super::{Sign, keys};
-use crate::formats::HEAD_BYTES;
-use crate::level_names::{named, of_value};
-use aho_corasick::packed::Searcher;
-use memchr::memrchr3;
-use std::sync::LazyLock;
+use crate::level_names::{may_begin_with_name, named, of_value};
 
 /// A bare word is a level only within these bytes or words of the line. Later words belong to the message. Words in
 /// brackets are not counted.
@@ -19,44 +15,49 @@ const WITHOUT_LEVEL: [&[u8]; 5] = [b"STATEMENT", b"DETAIL", b"HINT", b"CONTEXT",
 
 #[inline]
 pub(super) fn guess(line: &[u8]) -> Option<(&'static str, Sign)> {
-    let marks_end = memrchr3(b':', b'=', b'"', line).map_or(0, |at| at + 1);
-    // A scan that can end early costs less than the search for the letters.
-    let is_worth_scanning = marks_end <= WORD_WITHIN_BYTES || may_name_level(line);
-    is_worth_scanning.then(|| scan(line, marks_end))?
+    may_name_level(line).then(|| scan(line))?
 }
 
-/// Whether three letters of any level occur. This lets most lines without a level skip the scan.
+/// Whether a level's name stands where [`scan`] could accept it: at the start, in capitals, or after a bracket or a
+/// key. This lets most lines without a level skip the scan.
 fn may_name_level(line: &[u8]) -> bool {
-    const IN_CAPITALS: &[&str] = &["LOG", "FIN"];
-    // A searcher tells eight patterns apart. With many more, it stops at so many other letters that two are faster.
-    const IN_ANY_CASE: [&[&str]; 2] = [
-        &["err", "inf", "not", "war", "wrn", "deb", "dbg", "fat", "erb"],
-        &["tra", "pan", "cri", "eme", "ale", "sev", "ftl", "vrb", "trc"],
-    ];
-    // There is no searcher on a CPU without vector instructions.
-    static SEARCHERS: LazyLock<[Option<Searcher>; 3]> =
-        LazyLock::new(|| [IN_ANY_CASE[0], IN_ANY_CASE[1], IN_CAPITALS].map(Searcher::new));
-    let mut buffer = [0; HEAD_BYTES];
-    let ([Some(first), Some(second), Some(capitals)], Some(lower)) = (&*SEARCHERS, buffer.get_mut(..line.len())) else {
-        return true;
+    let follows = |at: usize| match line[at] {
+        b'[' | b'<' | b'(' => starts_with_level(&line[at + 1..]),
+        b':' | b'=' => starts_with_level(value(&line[at + 1..])),
+        b'A'..=b'Z' => at > 0 && !line[at - 1].is_ascii_uppercase() && starts_with_level(&line[at..]),
+        _ => false,
     };
-    for (lower, byte) in lower.iter_mut().zip(line) {
-        *lower = byte | 0x20;
-    }
-    first.find(&lower).or_else(|| second.find(&lower)).or_else(|| capitals.find(line)).is_some()
+    // One range holds the capitals and all marks but one, so the compiler tests a whole block at once.
+    let may_follow = |block: &[u8; 16]| block.iter().fold(false, |any, byte| any | matches!(byte, b':'..=b'[' | b'('));
+    let (blocks, rest) = line.as_chunks();
+    let mut marked = blocks.iter().enumerate().filter(|(_, block)| may_follow(block));
+    starts_with_level(line)
+        || marked.any(|(index, block)| (index * block.len()..(index + 1) * block.len()).any(follows))
+        || (line.len() - rest.len()..line.len()).any(follows)
 }
 
-/// From `marks_end` on, the line has no key and no quoted column, so only a bare word can be its level.
-fn scan(line: &[u8], marks_end: usize) -> Option<(&'static str, Sign)> {
+#[inline]
+fn starts_with_level(text: &[u8]) -> bool {
+    may_begin_with_name(text) && of_value(letters(text)).is_some()
+}
+
+/// Returns the letters at the start of a text.
+fn letters(text: &[u8]) -> &[u8] {
+    &text[..text.iter().take_while(|byte| byte.is_ascii_alphabetic()).count()]
+}
+
+/// Skips the spaces and quotes before the value of a key.
+fn value(text: &[u8]) -> &[u8] {
+    &text[text.iter().take_while(|byte| matches!(byte, b' ' | b'"' | b'\'')).count()..]
+}
+
+fn scan(line: &[u8]) -> Option<(&'static str, Sign)> {
     let mut prose = Prose::default();
     let mut at = 0;
     let mut depth = 0_u32;
     let mut brackets = 0_u32;
     let mut words = 0;
     while let Some(&byte) = line.get(at) {
-        if at >= marks_end && (prose.is_certain() || at > WORD_WITHIN_BYTES && words > WORD_WITHIN_WORDS) {
-            return None;
-        }
         let before = at.checked_sub(1).map(|at| line[at]);
         let mut end = at + 1;
         let mut found = None;
@@ -116,9 +117,9 @@ fn quoted_len(text: &[u8], quote: u8) -> usize {
 
 /// Returns the level at the start of `rest`, if `key` is a level key.
 fn keyed(key: &[u8], rest: &[u8]) -> Option<(&'static str, Sign)> {
-    let [b':' | b'=', value @ ..] = rest.trim_ascii_start() else { return None };
-    let value = &value[value.iter().take_while(|b| matches!(b, b' ' | b'"' | b'\'')).count()..];
-    let name = &value[..value.iter().take_while(|b| b.is_ascii_alphabetic()).count()];
+    let [b':' | b'=', after @ ..] = rest.trim_ascii_start() else { return None };
+    let value = value(after);
+    let name = letters(value);
     keys::position(key).filter(|_| name.len() > 1 && !value[name.len()..].starts_with(b": "))?;
     Some((of_value(name)?, Sign::Key))
 }
@@ -145,11 +146,6 @@ impl Prose {
         }
     }
 
-    /// Whether [`Prose::has_begun`] holds for every further word.
-    fn is_certain(self) -> bool {
-        self.words > 2
-    }
-
     /// Whether a level's name would be a part of the message here. Before a level stand at most the name of a program,
     /// and before one in brackets also that of a host.
     fn has_begun(self, before: Option<u8>, rest: &[u8]) -> bool {
@@ -168,7 +164,7 @@ fn word(before: Option<u8>, token: &[u8], rest: &[u8]) -> Option<&'static str> {
     }
     // Monolog writes `channel.ERROR:`.
     let last = token.rsplit(|b| *b == b'.').find(|part| !part.is_empty())?;
-    let is_postgresql = rest.starts_with(b":  ") && token[0].is_ascii_uppercase() && token.len() > 2;
+    let is_postgresql = rest.starts_with(b":  ") && token[0].is_ascii_uppercase() && letters(token).len() > 2;
     let is_java = matches!(token, b"FINE" | b"FINER" | b"FINEST") && (after == Some(b':') || rest.starts_with(b" ["));
     match (before, after) {
         _ if is_java || is_postgresql && !token.iter().any(u8::is_ascii_lowercase) => of_value(token),
@@ -191,13 +187,16 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    const PARTS: &str =
-        r#"((ERROR|warn|level|FINE|LOG|Shop|order|of|17|a{40})( |  |: |:  |=|,|"|'|\[|\] |\{|\})){0,14}"#;
+    const PARTS: &str = concat!(
+        "((ERROR|warn|trace3|level|FINE|LOG|DEBUG1|E12|Shop|order|of|17|a{40})",
+        r#"(| |  |: |:|:  |=|,|\.|"|'|\[|\] |<|>|\(|\)|\{|\})){0,14}"#
+    );
 
     proptest! {
+        #![proptest_config(ProptestConfig::with_cases(4000))]
         #[test]
-        fn the_shortcuts_change_no_result(line in PARTS) {
-            prop_assert_eq!(guess(line.as_bytes()), scan(line.as_bytes(), usize::MAX));
+        fn a_line_that_skips_the_scan_has_no_level(line in PARTS) {
+            prop_assert_eq!(guess(line.as_bytes()), scan(line.as_bytes()));
         }
     }
 }
