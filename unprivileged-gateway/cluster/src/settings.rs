@@ -12,7 +12,7 @@ pub const EXCHANGE_BYTES_MAX: usize = 256 * 1024;
 /// The upper limit of [`Settings::members_max`]. The records of this many members fit into one exchange.
 pub const MEMBERS_MAX: usize = 1_000;
 
-/// The defaults were chosen by simulation; `docs/performance.md` has the figures.
+/// The defaults were chosen by simulation; ADR 7 has the figures.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// The cluster's name. Clusters with different names reject each other, even with the same key.

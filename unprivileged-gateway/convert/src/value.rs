@@ -158,7 +158,8 @@ pub(crate) struct Setting {
 enum State {
     /// Nothing has read it, so it is reported as lost.
     Unread,
-    /// A reader has decided that it needs no conversion, or has reported the block around it. The report still names it.
+    /// A reader has decided that it needs no conversion, or has reported the block around it. The report still names
+    /// it.
     PassedOver,
     /// It was converted or reported.
     Used,

@@ -72,7 +72,7 @@ def manual(trial: Trial) -> None:
     expect(notes, "the chart's notes have no commands")
     release.wait_for_replicas(2)
     trial.kubectl("rollout", "status", "daemonset/bulkhead-collector", TIMEOUT)
-    release.check_log()
+    release.check_log(expected_warning=".tls.insecure` accepts any certificate")
     release.check_log("collector")
     # These are the situations that some commands are for: an enforced level, a failed check, and other objects.
     trial.kubectl("label", "namespace", "telemetry", "pod-security.kubernetes.io/enforce=restricted")
@@ -80,7 +80,7 @@ def manual(trial: Trial) -> None:
     selector = {"app.kubernetes.io/name": "alloy", "app.kubernetes.io/instance": "alloy"}
     trial.create("Service", "alloy", spec={"selector": selector, "ports": [{"port": 4317}]})
     trial.create("ConfigMap", "k8s-monitoring-alloy-metrics", data={"config.alloy": ""})
-    trial.create("Lease", "bulkhead-events")
+    wait_for("the lease for events", lambda: "bulkhead-events" in trial.kubectl("get", "leases"))
 
     remaining = [command for command in dict.fromkeys(notes + commands) if command not in installs]
     # Commands that change the release come last, because they remove the failed check and end a forward.
