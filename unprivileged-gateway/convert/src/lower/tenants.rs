@@ -53,7 +53,8 @@ fn plans(conversion: &mut Conversion, flows: &[Flow], positions: &[Position]) ->
 }
 
 /// Sets the `tenant` of the destination at `index`.
-fn apply(conversion: &mut Conversion, index: usize, (mut rules, mut from): Plan) {
+fn apply(conversion: &mut Conversion, index: usize, plan: Plan) {
+    let (mut rules, mut from) = plan;
     let destination = &conversion.graph.destinations.all()[index];
     let mut reads_sender = conversion.graph.tenants.of_senders.iter().any(|route| route.1 == destination.at);
     if rules.is_empty() && from.is_empty() && !reads_sender {
