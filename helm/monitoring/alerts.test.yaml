@@ -41,6 +41,7 @@ tests:
       - { series: 'bulkhead_wal_damage_total{instance="a", job="gw", signal="logs", kind="damaged_records"}', values: "0x29 3x30" }
       - { series: 'bulkhead_dropped_records_total{instance="a", job="gw", signal="metrics", rule="scrape_full"}', values: "0x29 3x30" }
       - { series: 'bulkhead_fleet_lost_backlog_bytes{instance="a", job="gw", node="spot-1"}', values: "814014x60" }
+      - { series: 'bulkhead_destination_unaccounted_records_total{instance="a", job="gw", destination="otlp/t", signal="logs"}', values: "3x60" }
       - { series: 'bulkhead_sampling_kept_traces_total{instance="a", job="gw", destination="otlp/t", policy="_memory"}', values: "0+5x60" }
       - { series: 'bulkhead_sampling_oldest_undecided_seconds{instance="a", job="gw", destination="otlp/t", signal="traces"}', values: "0+60x60" }
       - { series: 'bulkhead_kubernetes_pod_wait_seconds{instance="a", job="gw"}', values: "0+60x60" }
@@ -67,7 +68,7 @@ tests:
       - { series: 'bulkhead_probe_log_bytes_total{instance="a", job="gw", state="durable"}', values: "0x60" }
     promql_expr_test:
       # check.py compares this number with the rules.
-      - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing"}))', eval_time: 32m, exp_samples: [ { labels: "{}", value: 42 } ] }
+      - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing"}))', eval_time: 32m, exp_samples: [ { labels: "{}", value: 43 } ] }
 
   - name: no alert fires on a healthy cluster
     interval: 1m

@@ -24,7 +24,7 @@ NOT_METRICS = {"cluster_name"}
 
 
 def main() -> list[str]:
-    listed = set(re.findall(r"^\| `([a-z0-9_]+)`", (ROOT / "docs/reference/metrics.md").read_text(), re.M))
+    listed = set(re.findall(r"^(?:\| `|- `(?=bulkhead_fleet_))([a-z0-9_]+)`", (ROOT / "docs/reference/metrics.md").read_text(), re.M))
     problems = []
 
     def verify(where: str, text: str) -> None:
@@ -39,7 +39,7 @@ def main() -> list[str]:
     )
     # An alert may occur twice, with different severities.
     alerts = set(re.findall(r"- alert: (\w+)", rules))
-    pages = {page.stem for page in (ROOT / "docs/runbook").glob("*.md")}
+    pages = {page.stem for page in (ROOT / "docs/runbook").glob("*.md")} - {"README"}
     problems += [
         f"{name} does not link to its runbook page"
         for name in alerts
@@ -48,12 +48,12 @@ def main() -> list[str]:
     problems += [f"docs/runbook/{name}.md is missing" for name in alerts if name not in pages]
     problems += [f"docs/runbook/{name}.md has no matching alert" for name in pages - alerts]
     index = (ROOT / "docs/runbook/README.md").read_text()
-    problems += [f"docs/runbook/README.md lacks {name}" for name in alerts if f"(runbook/{name}.md)" not in index]
+    problems += [f"docs/runbook/README.md lacks {name}" for name in alerts if f"({name}.md)" not in index]
     for page in (ROOT / "docs/runbook").glob("*.md"):
         problems += [
             f"{page.name} links to the missing page {link}"
             for link in re.findall(r"\]\((\w+)\.md\)", page.read_text())
-            if link not in pages
+            if link not in pages | {"README"}
         ]
     fired = re.search(r"value: (\d+)", TESTS.read_text())
     if not fired or int(fired[1]) != len(alerts):

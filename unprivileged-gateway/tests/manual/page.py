@@ -43,7 +43,7 @@ def steps(text: str) -> Iterator[Step]:
             yield File(name[2], body, bool(name[1]))
         elif language == "console" and not COMMAND.sub("", body):
             yield from (Command(command, output) for command, output in COMMAND.findall(body))
-        elif language != "sh":
+        elif language not in ("sh", "nix"):
             raise Failed(f"this block is neither a named YAML file nor a console session:\n{body}")
 
 

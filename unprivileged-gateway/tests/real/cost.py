@@ -95,7 +95,11 @@ def generated_rules_save_what_their_previews_said(trial: Trial) -> None:
 
     # Prometheus creates its series for a handler at the first request.
     series_in(1)
+    prometheus.query("up")
     _, bytes_before = work()
+    for handler in ("/api/v1/label/:name/values", "/api/v1/query", "/api/v1/write", "/metrics"):
+        query = f'prometheus_http_response_size_bytes_count{{handler="{handler}"}}'
+        wait_for(f"the series of {handler}", lambda: prometheus.query(query))
     wait_for("the same series twice", lambda: series_in(3) == series_in(3600))
     series_before = series_in(3600)
     causes = {flow["destination"]: flow["causes"] for flow in ask(gateway, "usage")["flows"]}

@@ -335,7 +335,9 @@ def converted_collector_file_connects_a_collector_beside_the_gateway(trial: Tria
     listen, exporter = free_port(), free_port()
     stand_ins = {"zipkin": "otlp/zipkin", "kafka": "otlphttp/kafka", ":4318": f":{listen}", ":14318": f":{exporter}"}
     (move.directory / "beside.yaml").write_text(pipelines)
-    for path in move.file, move.directory / "beside.yaml", gateway.directory / "converted.yaml":
+    converted = gateway.directory / "converted.yaml"
+    converted.write_text(converted.read_text().replace(":14318", f":{exporter}"))
+    for path in move.file, move.directory / "beside.yaml":
         path.write_text(re.sub(rf"(?:{'|'.join(stand_ins)})\b", lambda found: stand_ins[found[0]], path.read_text()))
     gateway.config["receive"] = {"otlp": {"http": f"127.0.0.1:{listen}"}}
     gateway.config["process"] = [{"name": "mark", "signal": "traces", "set": {"via": "gateway"}}]

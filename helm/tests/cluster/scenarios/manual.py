@@ -91,6 +91,10 @@ def manual(trial: Trial) -> None:
         try:
             if " port-forward " in command:
                 trial.cleanup.enter_context(trial.cluster.background("bash", "-c", f"exec {command}"))
+            elif " wal forget " in command:
+                # No destination has been removed here, so the command only reports that it has asked the nodes.
+                output = shell(trial, f"{command} 2>&1 || true")
+                expect("no node has removed" in output and "bulkhead-1: done" in output, output)
             else:
                 check_effect(trial, command, shell(trial, command))
         except (Failed, OSError) as error:

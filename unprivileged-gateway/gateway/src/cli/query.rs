@@ -345,7 +345,7 @@ pub struct ServicesQuery {
         conflicts_with = "baseline"
     )]
     pub versions: Option<[String; 2]>,
-    /// List who calls whom, including databases and queues.
+    /// List calls to services, databases and queues.
     #[arg(long, env = "BULKHEAD_CALLS", hide_env_values = true, value_parser = FalseyValueParser::new())]
     pub calls: bool,
     #[command(flatten)]
