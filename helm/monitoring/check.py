@@ -24,7 +24,9 @@ NOT_METRICS = {"cluster_name"}
 
 
 def main() -> list[str]:
-    listed = set(re.findall(r"^(?:\| `|- `(?=bulkhead_fleet_))([a-z0-9_]+)`", (ROOT / "docs/reference/metrics.md").read_text(), re.M))
+    # The metrics of nodes that report are in a list, and all others in the table.
+    entry = r"^(?:\| `|- `(?=bulkhead_fleet_))([a-z0-9_]+)`"
+    listed = set(re.findall(entry, (ROOT / "docs/reference/metrics.md").read_text(), re.M))
     problems = []
 
     def verify(where: str, text: str) -> None:
