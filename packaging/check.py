@@ -65,12 +65,7 @@ def output(*command):
 
 def dockerfile():
     text = re.sub(r"\\\n", " ", (ROOT / "Dockerfile").read_text())
-    listed = re.findall(r"^\s+\.\./(\S+)$", (ROOT / "nix/source.nix").read_text(), re.M)
     admitted = [line[1:] for line in (ROOT / ".dockerignore").read_text().splitlines() if line.startswith("!")]
-    check(
-        listed and sorted(admitted) == sorted(listed),
-        f".dockerignore and nix/source.nix differ in {sorted(set(admitted) ^ set(listed))}",
-    )
     for path in admitted:
         check((ROOT / path).exists(), f".dockerignore admits {path}, which does not exist")
     rust = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["rust-version"]
@@ -197,8 +192,8 @@ def settings(root, work):
 
 def sbom() -> None:
     """Compares the SBOM with the libraries whose licences the build has put into the web UI's bundle."""
-    (bundle,) = (ROOT / "unprivileged-gateway/ui/dist/assets").glob("*.js")
-    bundled = {name for names in re.findall(r"^/\*! (.+)$", bundle.read_text(), re.M) for name in names.split(", ")}
+    bundle = "\n".join(path.read_text() for path in (ROOT / "unprivileged-gateway/ui/dist/assets").glob("*.js"))
+    bundled = {name for names in re.findall(r"^/\*! (.+)$", bundle, re.M) for name in names.split(", ")}
     bill = json.loads(subprocess.check_output([sys.executable, ROOT / "scripts/sbom.py", "gateway"]))
     components = {entry["bom-ref"]: entry for entry in bill["components"]}
     listed = {ref: entry for ref, entry in components.items() if ref.startswith("pkg:npm/") and "hashes" in entry}

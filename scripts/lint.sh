@@ -9,6 +9,8 @@ cd "$ROOT"
 python3 -B scripts/prose.py
 python3 -B scripts/module_cycles.py
 python3 -B scripts/plain_statements.py
+diff <(sed -n 's|^ *\.\./||p' nix/source.nix | sort) <(sed -n 's/^!//p' .dockerignore | sort) ||
+    fail ".dockerignore must admit the same files as nix/source.nix"
 
 if need shellcheck shellcheck "linting shell scripts"; then
     find . \( -name target -o -name node_modules \) -prune -o -name '*.sh' -print0 | xargs -0 shellcheck -x .ci/run
