@@ -125,7 +125,7 @@ impl From<OfferSettings> for Offer {
             native_histograms: true,
             otlp,
             limits: RemoteWriteLimits { samples: REQUEST_SAMPLES_MAX, requests: 1, ..RemoteWriteLimits::default() },
-            // Nobody could scrape the backlog of a listener that is gone.
+            // The backlog of a removed listener cannot be scraped.
             common: Common { selector, hold_back, on_remove: OnRemove::Discard, ..Common::default() },
         };
         Offer { settings, writer }

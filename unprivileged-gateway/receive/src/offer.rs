@@ -36,6 +36,7 @@ use wal::DestinationId;
 
 /// A scrape waits this long for delivery to catch up.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
+/// The position of the cursor is polled, because a scrape waits for it only right after a start.
 const CATCH_UP_POLL: Duration = Duration::from_millis(50);
 /// A response is given up if its scraper reads nothing for this long.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);

@@ -19,7 +19,7 @@ const CONFLICTING: &str = "type_conflict";
 const INVALID: &str = "invalid_series";
 /// The maximum size of a request once its symbols are expanded.
 const DECODED_BYTES_MAX: usize = 64 << 20;
-/// A table that nobody scrapes is swept at this interval.
+/// Expired series are removed at this interval, even if the table is not scraped.
 const SWEEP_EVERY_MS: u64 = 10_000;
 
 pub(crate) struct TableWriter {
