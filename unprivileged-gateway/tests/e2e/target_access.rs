@@ -263,7 +263,7 @@ async fn a_gateway_that_starts_without_dns_scrapes_and_delivers_once_dns_is_avai
     let line = br#"{"resourceLogs":[{"scopeLogs":[{"logRecords":[{"body":{"stringValue":"a"}}]}]}]}"#;
     e2e::http::request(setup.otlp_http, "POST", "/v1/logs", &[("Content-Type", "application/json")], line).unwrap();
     let health =
-        || e2e::http::get(setup.http, "/api/v1/targets").unwrap().json()["data"]["activeTargets"][0]["health"].take();
+        || e2e::http::get(setup.http, "/api/v1/targets").unwrap().json()["data"]["activeTargets"][0]["health"].clone();
     eventually("the scrape and the delivery fail", limit, || {
         health() == "down" && !gateway.destination("otlp", "late").last_error.is_empty()
     });

@@ -42,15 +42,17 @@ fn spans(to: &Setup, spans: &[(u32, &str)]) {
 #[track_caller]
 fn wait_for_outcome(at: &Setup, signal: &str, outcome: &str, records: u64) {
     let count = || {
-        let ledgers = get(at, "status")["sampling"][0]["ledgers"].take();
-        ledgers.as_array()?.iter().find(|ledger| ledger["signal"] == signal)?[outcome].as_u64()
+        // A sampler that has just started is not in the status yet.
+        let status = get(at, "status");
+        let ledgers = status["sampling"][0]["ledgers"].as_array()?;
+        ledgers.iter().find(|ledger| ledger["signal"] == signal)?[outcome].as_u64()
     };
     eventually(&format!("{records} {signal} are {outcome}"), TIMEOUT, || count() == Some(records));
 }
 
 fn decision(at: &Setup, number: u32, ended_ms: u64) -> Value {
-    let mut found = get(at, &format!("sampling/trace?trace_id={}&ended_ms={ended_ms}", trace(number)));
-    json!([found["destinations"][0]["state"].take(), found["destinations"][0]["policy"].take()])
+    let found = get(at, &format!("sampling/trace?trace_id={}&ended_ms={ended_ms}", trace(number)));
+    json!([found["destinations"][0]["state"], found["destinations"][0]["policy"]])
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -147,7 +149,7 @@ async fn a_preview_reads_the_stored_spans_and_no_span_is_lost_when_a_reload_turn
     let plain = setup.otlp.clone();
     block_in_place(|| {
         let _running = setup.start();
-        backend.respond("", 503);
+        backend.respond("-", 503);
         spans(&setup, &[(1, "1a"), (1, "1b!"), (2, "2"), (3, "3"), (4, "4")]);
         setup.otlp[0].2 += &format!(", tail_sampling: {{ decision_wait: 10m, {POLICIES} }}");
         setup.write();
@@ -158,7 +160,7 @@ async fn a_preview_reads_the_stored_spans_and_no_span_is_lost_when_a_reload_turn
         setup.run_ok(&["reload"]);
         spans(&setup, &[(5, "5")]);
         wait_for_outcome(&setup, "traces", "undecided", 1);
-        backend.respond("", 200);
+        backend.respond("-", 200);
         receives(&backend, SPANS, &["- 1a", "- 1b!", "- 2", "- 3", "- 4"]);
         setup.otlp = plain;
         setup.otlp[0].0 = "renamed".into();
