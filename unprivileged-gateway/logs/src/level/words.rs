@@ -13,6 +13,9 @@ const WORD_WITHIN_WORDS: usize = 6;
 /// The kinds of PostgreSQL's lines that have no level. They may hold any SQL.
 const WITHOUT_LEVEL: [&[u8]; 5] = [b"STATEMENT", b"DETAIL", b"HINT", b"CONTEXT", b"QUERY"];
 
+/// The bytes that are compared at once.
+type Block = [u8; 8];
+
 #[inline]
 pub(super) fn guess(line: &[u8]) -> Option<(&'static str, Sign)> {
     may_name_level(line).then(|| scan(line))?
@@ -27,13 +30,32 @@ fn may_name_level(line: &[u8]) -> bool {
         b'A'..=b'Z' => at > 0 && !line[at - 1].is_ascii_uppercase() && starts_with_level(&line[at..]),
         _ => false,
     };
-    // One range holds the capitals and all marks but one, so the compiler tests a whole block at once.
-    let may_follow = |block: &[u8; 16]| block.iter().fold(false, |any, byte| any | matches!(byte, b':'..=b'[' | b'('));
-    let (blocks, rest) = line.as_chunks();
-    let mut marked = blocks.iter().enumerate().filter(|(_, block)| may_follow(block));
+    let Some(last) = line.last_chunk() else { return starts_with_level(line) || (0..line.len()).any(follows) };
+    let in_block = |start: usize, block: &Block| {
+        let mut marks = marks(block);
+        while marks != 0 {
+            if follows(start + marks.trailing_zeros() as usize / 8) {
+                return true;
+            }
+            marks &= marks - 1;
+        }
+        false
+    };
+    let mut blocks = line.as_chunks().0.iter().enumerate();
     starts_with_level(line)
-        || marked.any(|(index, block)| (index * block.len()..(index + 1) * block.len()).any(follows))
-        || (line.len() - rest.len()..line.len()).any(follows)
+        || blocks.any(|(index, block)| in_block(index * block.len(), block))
+        || in_block(line.len() - last.len(), last)
+}
+
+/// Returns the top bit of each byte that is a capital or a mark which a name may follow, and of a few others.
+#[inline]
+fn marks(block: &Block) -> u64 {
+    let each = |byte: u8| u64::from_le_bytes([byte; 8]);
+    let bytes = u64::from_le_bytes(*block) & each(0x7f);
+    // Adding to a number of seven bits sets the top bit if the sum reaches 128, and never carries into the next byte.
+    let from = |first: u8| bytes + each(0x80 - first);
+    let within = |first: u8, last: u8| from(first) & !from(last + 1);
+    (within(b':', b'[') | within(b'(', b'(')) & each(0x80)
 }
 
 #[inline]

@@ -4,7 +4,7 @@
 //! layout has none. Text after the last item is ignored, so a layout can also read the start of a line. A
 //! layout may lack the year, or the whole date.
 
-use super::cursor::Cursor;
+use super::cursor::{Cursor, MONTHS, WEEKDAYS};
 use super::{Civil, Written, in_field, unix, zones};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -124,8 +124,10 @@ impl Layout {
 
     /// Whether a text in this layout can begin with this byte.
     pub(crate) fn can_begin(&self, byte: u8) -> bool {
+        let is_initial = |name: &&str| name.as_bytes()[0] == byte.to_ascii_uppercase();
         match &self.0 {
-            Kind::Items(items) if matches!(items.first(), Some(MonthName | Weekday)) => byte.is_ascii_alphabetic(),
+            Kind::Items(items) if items.starts_with(&[MonthName]) => MONTHS.iter().any(is_initial),
+            Kind::Items(items) if items.starts_with(&[Weekday]) => WEEKDAYS.iter().any(is_initial),
             _ => byte.is_ascii_digit(),
         }
     }

@@ -64,15 +64,29 @@ impl Framer {
     /// Passes each message that `bytes` completes to `take`, together with whether it was truncated.
     pub(super) fn push(&mut self, bytes: &[u8], mut take: impl FnMut(&[u8], bool)) {
         let mut joined = std::mem::take(&mut self.unfinished);
-        let mut rest = bytes;
-        if !joined.is_empty() {
-            joined.extend_from_slice(bytes);
-            rest = &joined;
+        let mut at = 0;
+        // The unfinished message is doubled until it is complete, so that the messages after it are not copied.
+        while !joined.is_empty() && at < bytes.len() {
+            let added = joined.len().min(bytes.len() - at);
+            joined.extend_from_slice(&bytes[at..at + added]);
+            at += added;
+            let left = self.split(&joined, &mut take).len();
+            if left <= at {
+                at -= left;
+                joined.clear();
+            } else {
+                joined.drain(..joined.len() - left);
+            }
         }
-        while let Some(used) = self.step(rest, &mut take) {
+        self.unfinished = if joined.is_empty() { self.split(&bytes[at..], &mut take) } else { &joined }.to_vec();
+    }
+
+    /// Passes on the complete messages, and returns the bytes after them.
+    fn split<'a>(&mut self, mut rest: &'a [u8], take: &mut impl FnMut(&[u8], bool)) -> &'a [u8] {
+        while let Some(used) = self.step(rest, take) {
             rest = &rest[used..];
         }
-        self.unfinished = rest.to_vec();
+        rest
     }
 
     /// Passes on the start of a message whose end has not arrived. If the end still comes, it is a message of its own.
@@ -252,7 +266,7 @@ mod tests {
         for _ in 0..5_000 {
             let bytes: Vec<u8> = (0..random.usize(1..60)).map(|_| b"0129  <<>a\n\r\0"[random.usize(..13)]).collect();
             let whole = messages(std::iter::once(&bytes[..]));
-            assert_eq!(messages(bytes.chunks(random.usize(1..5))), whole, "{}", bytes.escape_ascii());
+            assert_eq!(messages(bytes.chunks(random.usize(1..20))), whole, "{}", bytes.escape_ascii());
         }
     }
 
