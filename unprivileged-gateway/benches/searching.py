@@ -6,7 +6,6 @@ warnings of every service, which is the worst case for the index.
 """
 
 import json
-import math
 import os
 import random
 import statistics
@@ -173,8 +172,11 @@ def cpu_of_searches(gateway: Server) -> tuple[float, float]:
     return total - others, others
 
 
-def index_cost(stage: Stage, load: Callable[[], object]) -> float:
-    """Returns the CPU of indexing the records of a load, as a share of that of receiving and delivering them."""
+def index_cost(stage: Stage, load: Callable[[], object]) -> float | None:
+    """Returns the CPU of indexing the records of a load, as a share of that of receiving and delivering them.
+
+    It is `None` if the load was too short to fill a segment.
+    """
 
     def wait_for_index() -> None:
         def is_done() -> bool:
@@ -196,7 +198,7 @@ def index_cost(stage: Stage, load: Callable[[], object]) -> float:
     load()
     index, others, indexed_bytes, stored_bytes = (after - earlier for after, earlier in zip(counters(), before))
     # The newest segment is not indexed yet, so the costs are compared for each byte.
-    return index / indexed_bytes / (others / stored_bytes) if indexed_bytes else math.nan
+    return index / indexed_bytes / (others / stored_bytes) if indexed_bytes else None
 
 
 def under_load(stage: Stage, settings: Namespace, query: Query, searches: int) -> Row:
@@ -230,7 +232,7 @@ def measure_gateway(stage: Stage, settings: Namespace, lines: Lines) -> Row:
         lines.send(port, "/v1/logs")
         wait_for("the lines at the sink", lambda: stage.arrived() >= lines.batches * BATCH, 600)
 
-    costs = [{"load": "the lines above, at saturation", "cpu": index_cost(stage, fill)}]
+    costs: list[Row] = [{"load": "the lines above, at saturation", "cpu": index_cost(stage, fill)}]
     wal_bytes = size(files(stage.data, "*.seg"))
     disk = size(files(stage.data, "*.index")) / wal_bytes
     reset_peak(stage.sut)
@@ -251,7 +253,7 @@ def measure_gateway(stage: Stage, settings: Namespace, lines: Lines) -> Row:
     quiet = index_cost(stage, lambda: latencies.append(under_load(stage, settings, scan, 0)))
     costs.append({"load": LOADS["50k"][0], "cpu": quiet})
     latencies.append(under_load(stage, settings, scan, SEARCHES))
-    costs = [cost | {"disk": disk} for cost in costs]
+    costs = [cost | {"disk": disk} for cost in costs if cost["cpu"] is not None]
     return {"timings": timings, "costs": costs, "latencies": latencies, "bytes": wal_bytes, "peak_mib": peak_mib}
 
 
