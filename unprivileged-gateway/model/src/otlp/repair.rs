@@ -3,7 +3,8 @@
 //! Invalid UTF-8 becomes U+FFFD, and IDs are converted to OTLP's lengths ([`crate::ids`]). Records that cannot be
 //! decoded and spans without a usable ID are dropped and counted. Damage outside a record cannot be repaired.
 
-use super::{FieldType, MessageSchema, RequestKind, check_message};
+use super::schema::{FieldType, MessageSchema};
+use super::{RequestKind, check_message};
 use crate::wire::{self, LEN, NESTING_MAX, Value, WireError};
 
 /// Counts the records that a repair dropped.

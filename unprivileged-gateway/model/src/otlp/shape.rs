@@ -3,7 +3,8 @@
 //! Two encoded bytes can become a struct of several hundred bytes, so the encoded length is a poor estimate of the
 //! decoded size. A [`Shape`] estimates that size in advance, and can shorten a message to a given size.
 
-use super::{FieldType, MessageSchema, RequestKind};
+use super::RequestKind;
+use super::schema::{FieldType, MessageSchema, NUMBER_MAX};
 use crate::wire::{self, Fields, NESTING_MAX, Value, WireError};
 
 /// The estimated size of one decoded field, without the bytes of its text.
@@ -66,7 +67,7 @@ impl Shape {
         limit: FieldLimit,
     ) -> Result<(Vec<u8>, bool), WireError> {
         let mut pruner = Pruner { out: Vec::new(), limit, is_pruned: false };
-        let mut used = [0; super::NUMBER_MAX + 1];
+        let mut used = [0; NUMBER_MAX + 1];
         for field in parts.flat_map(Fields) {
             let (number, value) = field?;
             match used.get_mut(number as usize) {

@@ -2,8 +2,8 @@
 //!
 //! A log record's time is impossible before the year 2000 and from ten minutes after its receipt. It is converted if it
 //! is recent in another unit. Otherwise the observed time or the time of receipt replaces it. The original becomes an
-//! attribute. A data point is only repaired if its time is
-//! recent in another unit, because a new attribute would be a new series and equal times would be duplicates.
+//! attribute. A data point is only repaired if its time is recent in another unit, because a new attribute would be a
+//! new series and equal times would be duplicates.
 
 use super::{Counts, RequestKind};
 use crate::attributes;
@@ -130,7 +130,7 @@ mod tests {
     use opentelemetry_proto::tonic::common::v1::any_value::Value::StringValue;
     use opentelemetry_proto::tonic::logs::v1::{LogRecord, ResourceLogs, ScopeLogs};
     use opentelemetry_proto::tonic::metrics::v1::{
-        Metric, NumberDataPoint, ResourceMetrics, ScopeMetrics, Sum, metric,
+        Exemplar, Metric, NumberDataPoint, ResourceMetrics, ScopeMetrics, Sum, exemplar, metric,
     };
     use prost::Message;
 
@@ -170,14 +170,24 @@ mod tests {
         assert_eq!(log(NOW, 0, 60 * SECOND), None, "the gateway's own clock is not set");
     }
 
+    fn request_of(point: NumberDataPoint) -> Metrics {
+        let data = Some(metric::Data::Sum(Sum { data_points: vec![point], ..Sum::default() }));
+        let scope_metrics =
+            vec![ScopeMetrics { metrics: vec![Metric { data, ..Metric::default() }], ..Default::default() }];
+        Metrics { resource_metrics: vec![ResourceMetrics { scope_metrics, ..Default::default() }] }
+    }
+
+    #[test]
+    fn the_value_of_an_exemplar_is_not_taken_for_a_time() {
+        let exemplars = vec![Exemplar { value: Some(exemplar::Value::AsDouble(1.5)), ..Exemplar::default() }];
+        let request = request_of(NumberDataPoint { time_unix_nano: NOW, exemplars, ..Default::default() });
+        assert_eq!(crate::otlp::check(RequestKind::Metrics, &request.encode_to_vec()).unwrap().times, (NOW, NOW));
+    }
+
     #[test]
     fn a_recent_time_of_a_data_point_is_converted_from_its_unit() {
         let request = |start_time_unix_nano, time_unix_nano| {
-            let data_points = vec![NumberDataPoint { start_time_unix_nano, time_unix_nano, ..Default::default() }];
-            let data = Some(metric::Data::Sum(Sum { data_points, ..Sum::default() }));
-            let scope_metrics =
-                vec![ScopeMetrics { metrics: vec![Metric { data, ..Metric::default() }], ..Default::default() }];
-            Metrics { resource_metrics: vec![ResourceMetrics { scope_metrics, ..Default::default() }] }
+            request_of(NumberDataPoint { start_time_unix_nano, time_unix_nano, ..Default::default() })
         };
         let repair = |request: Metrics| repaired(RequestKind::Metrics, &request.encode_to_vec(), NOW);
         let start = NOW - 60 * SECOND;
