@@ -49,6 +49,7 @@ fn levels_are_found_where_programs_write_them() {
         (r#"{"s":"E"}"#, None),
         ("ERRO[0001] no connection", Some("error")),
         ("2026-03-01 10:00:00.123 UTC [77] LOG:  statement: DELETE FROM a WHERE severity='debug'", Some("info")),
+        ("E12:  the code of an error is not a level", None),
         ("2026-03-01 10:00:00.123 UTC [77] STATEMENT:  DELETE FROM a WHERE severity='debug'", None),
         ("2026-03-01 10:00:00.123 UTC [77] DEBUG2:  checkpoint", Some("debug")),
         ("Traceback (most recent call last):\n  File \"a.py\", line 1\nKeyError: 1", Some("error")),

@@ -10,6 +10,8 @@ use crate::level_names::{may_begin_with_name, named, of_value};
 /// brackets are not counted.
 const WORD_WITHIN_BYTES: usize = 96;
 const WORD_WITHIN_WORDS: usize = 6;
+/// The length of the longest name of a level.
+const NAME_BYTES_MAX: usize = "informational".len();
 /// The kinds of PostgreSQL's lines that have no level. They may hold any SQL.
 const WITHOUT_LEVEL: [&[u8]; 5] = [b"STATEMENT", b"DETAIL", b"HINT", b"CONTEXT", b"QUERY"];
 
@@ -30,6 +32,7 @@ fn may_name_level(line: &[u8]) -> bool {
         b'A'..=b'Z' => at > 0 && !line[at - 1].is_ascii_uppercase() && starts_with_level(&line[at..]),
         _ => false,
     };
+    // The last block overlaps the one before it, and covers the bytes that fill no block.
     let Some(last) = line.last_chunk() else { return starts_with_level(line) || (0..line.len()).any(follows) };
     let in_block = |start: usize, block: &Block| {
         let mut marks = marks(block);
@@ -47,7 +50,8 @@ fn may_name_level(line: &[u8]) -> bool {
         || in_block(line.len() - last.len(), last)
 }
 
-/// Returns the top bit of each byte that is a capital or a mark which a name may follow, and of a few others.
+/// Returns the top bit of each byte that is a capital or a mark which a name may follow. It is also set for
+/// `;`, `>`, `?`, `@` and some bytes outside of ASCII.
 #[inline]
 fn marks(block: &Block) -> u64 {
     let each = |byte: u8| u64::from_le_bytes([byte; 8]);
@@ -60,7 +64,7 @@ fn marks(block: &Block) -> u64 {
 
 #[inline]
 fn starts_with_level(text: &[u8]) -> bool {
-    may_begin_with_name(text) && of_value(letters(text)).is_some()
+    may_begin_with_name(text) && of_value(letters(&text[..text.len().min(NAME_BYTES_MAX + 1)])).is_some()
 }
 
 /// Returns the letters at the start of a text.
@@ -210,7 +214,7 @@ mod tests {
     use proptest::prelude::*;
 
     const PARTS: &str = concat!(
-        "((ERROR|warn|trace3|level|FINE|LOG|DEBUG1|E12|Shop|order|of|17|a{40})",
+        "((ERROR|warn|INFORMATIONAL|trace3|level|FINE|LOG|DEBUG1|E12|Shop|order|of|17|a{40})",
         r#"(| |  |: |:|:  |=|,|\.|"|'|\[|\] |<|>|\(|\)|\{|\})){0,14}"#
     );
 

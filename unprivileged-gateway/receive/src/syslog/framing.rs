@@ -65,20 +65,22 @@ impl Framer {
     pub(super) fn push(&mut self, bytes: &[u8], mut take: impl FnMut(&[u8], bool)) {
         let mut joined = std::mem::take(&mut self.unfinished);
         let mut at = 0;
-        // The unfinished message is doubled until it is complete, so that the messages after it are not copied.
+        // Each round appends at most as many bytes as are held, so that little of the later messages is copied.
         while !joined.is_empty() && at < bytes.len() {
             let added = joined.len().min(bytes.len() - at);
             joined.extend_from_slice(&bytes[at..at + added]);
             at += added;
             let left = self.split(&joined, &mut take).len();
             if left <= at {
+                // All that is left lies within `bytes`.
                 at -= left;
                 joined.clear();
             } else {
                 joined.drain(..joined.len() - left);
             }
         }
-        self.unfinished = if joined.is_empty() { self.split(&bytes[at..], &mut take) } else { &joined }.to_vec();
+        let rest = if joined.is_empty() { self.split(&bytes[at..], &mut take) } else { &joined };
+        self.unfinished = rest.to_vec();
     }
 
     /// Passes on the complete messages, and returns the bytes after them.
