@@ -93,8 +93,7 @@ struct OpenRecord {
     began: Option<LineStart>,
     /// The position after the last line, and the clock at its arrival.
     last: LineStart,
-    /// The origin of the last line, if the record has several.
-    last_began: LineStart,
+    traceback: Option<Traceback>,
     /// The times of the first and of the last line.
     at: u64,
     last_at: u64,
@@ -102,6 +101,15 @@ struct OpenRecord {
     text: Vec<u8>,
     cut: bool,
     joiner: Joiner,
+}
+
+/// The first line of a Python traceback within a record, in case that is taken back.
+#[derive(Clone, Copy, Debug)]
+struct Traceback {
+    began: LineStart,
+    at: u64,
+    /// The length of the record's text before it.
+    offset: usize,
 }
 
 impl RecordAssembler {
@@ -235,8 +243,8 @@ impl RecordAssembler {
     fn add(&mut self, line: SplitLine<'_>, rules: AssemblyRules<'_>, clock: u64, sink: &mut impl RecordSink) {
         let index = stream_index(line.stream);
         let last = LineStart { position: self.position, time: clock };
-        if self.streams[index].joiner.takes_back_last_line(&line.text) {
-            self.split_before_last_line(index, rules, sink);
+        if self.streams[index].joiner.takes_back_traceback(&line.text) {
+            self.split_before_traceback(index, rules, sink);
         }
         let open = &mut self.streams[index];
         let mut is_part = false;
@@ -251,11 +259,13 @@ impl RecordAssembler {
             let is_young = clock.saturating_sub(began.time) < rules.wait_ns().saturating_mul(WAITS_MAX);
             if continues && is_young && self.position - began.position <= HELD_BYTES_MAX {
                 open.text.push(b'\n');
+                if open.joiner.has_new_traceback() {
+                    open.traceback = Some(Traceback { began: line.began, at: line.at, offset: open.text.len() });
+                }
                 open.text.extend_from_slice(&line.text);
                 open.cut = open.cut || line.cut;
                 open.last = last;
                 open.last_at = line.at;
-                open.last_began = line.began;
                 if open.joiner.has_ended() {
                     self.pass_on(index, false, rules, sink);
                 }
@@ -284,17 +294,17 @@ impl RecordAssembler {
     }
 
     #[cold]
-    fn split_before_last_line(&mut self, index: usize, rules: AssemblyRules<'_>, sink: &mut impl RecordSink) {
+    fn split_before_traceback(&mut self, index: usize, rules: AssemblyRules<'_>, sink: &mut impl RecordSink) {
         let open = &mut self.streams[index];
-        let Some(end) = memchr::memrchr(b'\n', &open.text) else { return };
-        let line = open.text.split_off(end + 1);
-        let last = std::mem::replace(&mut open.last, open.last_began);
+        let Some(Traceback { began, at, offset }) = open.traceback else { return };
+        let traceback = open.text.split_off(offset);
+        let last = std::mem::replace(&mut open.last, began);
         self.pass_on(index, false, rules, sink);
         let open = &mut self.streams[index];
-        open.text = line;
-        open.began = Some(open.last_began);
+        open.text = traceback;
+        open.began = Some(began);
         open.last = last;
-        open.at = open.last_at;
+        open.at = at;
     }
 
     #[inline]
@@ -312,6 +322,7 @@ impl RecordAssembler {
         let record = Record { at, stream, text: Cow::Borrowed(text), cut, ..Record::default() };
         sink.record(Assembled { record, start: began.position, is_continued });
         self.passed = self.passed.max(open.last.position);
+        open.traceback = None;
         open.text.clear();
         open.text.shrink_to(KEPT_BYTES);
     }

@@ -82,10 +82,15 @@ impl Joiner {
         }
     }
 
-    /// Whether `line` shows that the line before it has begun a record. Call this before [`Joiner::continues`].
+    /// Whether the last line has begun a Python traceback that may be taken back from its record.
+    pub fn has_new_traceback(&self) -> bool {
+        self.auto.has_new_traceback
+    }
+
+    /// Whether `line` shows that such a traceback is a record of its own. Call this before [`Joiner::continues`].
     #[inline]
-    pub fn takes_back_last_line(&mut self, line: &[u8]) -> bool {
-        self.auto.takes_back_last_line(line)
+    pub fn takes_back_traceback(&mut self, line: &[u8]) -> bool {
+        self.auto.takes_back_traceback(line)
     }
 
     /// Whether the last line was the certain end of its record.

@@ -3,8 +3,8 @@
 //! It knows the traces of Java, .NET, Python, Go, Node, Ruby, Rust and PHP, the messages of PostgreSQL, MySQL's slow
 //! log and JSON in several lines. Any other line is *free text*. That continues a record only if it follows at once,
 //! and if the record begins with a time or an exception. A line that begins as loggers begin theirs is never joined.
-//! The decision depends on the record so far and on the line, never on later lines. Only the start of a Python
-//! traceback can be taken back by the line after it.
+//! The decision depends on the record so far and on the line, never on later lines. Only a Python traceback can be
+//! taken back, by the frame which shows that its exception was not caught.
 //!
 //! Limitation: the trace of an uncaught exception is joined to a warning or an error directly before it in the same
 //! stream, if the language prints a logged exception in the same way.
@@ -90,7 +90,9 @@ pub(super) struct Recogniser {
     /// The number of records in a row, including the open one, whose first line begins with a digit or a bracket.
     timed_records: u8,
     /// Whether the last line is the start of a traceback that was joined as free text.
-    has_new_traceback: bool,
+    pub(super) has_new_traceback: bool,
+    /// Whether the last line is the start of any traceback, such as a later one of a chain.
+    awaits_first_frame: bool,
 }
 
 impl Recogniser {
@@ -104,6 +106,7 @@ impl Recogniser {
     /// `is_prompt` says whether the line has followed the previous one at once.
     #[inline]
     pub(super) fn continues(&mut self, record: &[u8], whole_line: &[u8], is_prompt: bool) -> bool {
+        self.has_new_traceback = false;
         // Most lines begin with a date, and need no further look.
         if let [b'1' | b'2', b'0'..=b'9', b'0'..=b'9', b'0'..=b'9', b'-' | b'/', b'0' | b'1', ..] = whole_line {
             return is_postgresql_addition(record, whole_line);
@@ -123,15 +126,17 @@ impl Recogniser {
             }
             Next::FreeText(_) => return false,
         };
+        self.awaits_first_frame = line.starts_with(PYTHON_START.as_bytes());
         true
     }
 
-    /// The first frame of an uncaught exception is the program itself, while that of a logged one is its handler.
+    /// The first frame of an uncaught exception is the program itself, while that of a logged one is its handler. In
+    /// a chain of exceptions, this holds only for the last traceback.
     #[inline]
-    pub(super) fn takes_back_last_line(&mut self, line: &[u8]) -> bool {
+    pub(super) fn takes_back_traceback(&mut self, line: &[u8]) -> bool {
         let is_outermost =
             || [&b"in <module>"[..], b"in _run_module_as_main"].iter().any(|end| line.trim_ascii_end().ends_with(end));
-        std::mem::take(&mut self.has_new_traceback) && is_outermost()
+        std::mem::take(&mut self.awaits_first_frame) && is_outermost()
     }
 
     fn takes_free_text(&self, first: &[u8], line: &[u8]) -> bool {

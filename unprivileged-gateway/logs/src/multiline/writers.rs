@@ -53,8 +53,8 @@ struct Writer<T> {
     joiner: Joiner,
     record: Option<Open>,
     pieces: Option<Open>,
-    /// The last line that was appended to the record, in case it is taken back.
-    appended: Option<Appended<T>>,
+    /// The first line of the traceback in the record, in case that is taken back.
+    traceback: Option<Appended<T>>,
     /// The number of lines in the open record, and the number of parts before it.
     lines: usize,
     parts: usize,
@@ -69,6 +69,9 @@ struct Appended<T> {
     place: Open,
     /// The last line of the record before this one.
     previous: u64,
+    /// The size of the record before this line.
+    bytes_before: usize,
+    lines_before: usize,
 }
 
 /// `K` identifies a writer, and `P` is the position in the source after a line.
@@ -211,7 +214,7 @@ impl<T: Joinable> Writer<T> {
             joiner,
             record: None,
             pieces: None,
-            appended: None,
+            traceback: None,
             lines: 0,
             parts: 0,
             written_at: 0,
@@ -220,19 +223,17 @@ impl<T: Joinable> Writer<T> {
         }
     }
 
-    fn split_before_last_line<P>(&mut self, lines: &mut Lines<T, P>) {
-        let (Some(open), Some(Appended { mut line, place, previous })) = (self.record, self.appended.take()) else {
-            return;
-        };
-        let record = lines.text(open.first);
-        *line.text() = record.split_off(memchr::memrchr(b'\n', record).map_or(0, |end| end + 1));
+    fn split_before_traceback<P>(&mut self, lines: &mut Lines<T, P>) {
+        let (Some(open), Some(traceback)) = (self.record, self.traceback.take()) else { return };
+        let Appended { mut line, place, previous, bytes_before, lines_before } = traceback;
+        *line.text() = lines.text(open.first).split_off(bytes_before);
         self.record = Some(Open { last: previous, ..open });
         self.close(lines, false);
         let slot = lines.slot(place.first);
         slot.record = Some(line);
         slot.last = u64::MAX;
-        self.record = Some(place);
-        self.lines = 1;
+        self.record = Some(Open { first: place.first, last: open.last });
+        self.lines -= lines_before;
     }
 
     fn add_line<P>(&mut self, lines: &mut Lines<T, P>, line: Open, multiline: Option<&Multiline>, gap_ns: u64) {
@@ -241,8 +242,8 @@ impl<T: Joinable> Writer<T> {
         let text = std::mem::take(lines.text(line.first));
         // Podman leaves the line feed in each message.
         let plain = text.strip_suffix(b"\n").unwrap_or(&text);
-        if self.joiner.takes_back_last_line(plain) {
-            self.split_before_last_line(lines);
+        if self.joiner.takes_back_traceback(plain) {
+            self.split_before_traceback(lines);
         }
         let open = self.record.filter(|open| self.joiner.continues(rule, lines.text(open.first), plain, gap_ns));
         let fits =
@@ -251,9 +252,13 @@ impl<T: Joinable> Writer<T> {
             let record = lines.text(open.first);
             record.truncate(record.len() - usize::from(self.lines == 1 && record.ends_with(b"\n")));
             record.push(b'\n');
+            let bytes_before = record.len();
             record.extend_from_slice(plain);
-            let appended = lines.slot(line.first).record.take();
-            self.appended = appended.map(|appended| Appended { line: appended, place: line, previous: open.last });
+            if let Some(appended) = lines.slot(line.first).record.take().filter(|_| self.joiner.has_new_traceback()) {
+                let lines_before = self.lines;
+                self.traceback =
+                    Some(Appended { line: appended, place: line, previous: open.last, bytes_before, lines_before });
+            }
             self.record = Some(Open { last: line.last, ..open });
             self.lines += 1;
             if self.joiner.has_ended() {
@@ -276,7 +281,7 @@ impl<T: Joinable> Writer<T> {
 
     fn close<P>(&mut self, lines: &mut Lines<T, P>, is_continued: bool) {
         let Some(open) = self.record.take() else { return };
-        self.appended = None;
+        self.traceback = None;
         let slot = lines.slot(open.first);
         slot.last = open.last;
         let Some(record) = &mut slot.record else { return };
@@ -385,6 +390,22 @@ mod tests {
         let lines = ["a10:00:00 INFO x", "aTraceback (most recent call last):", "by", "a  File a, in <module>"];
         let trace = "aTraceback (most recent call last):\n  File a, in <module>";
         assert_eq!(joined(&lines, Some(&auto(9))), [lines[0], trace, "by"]);
+    }
+
+    #[test]
+    fn a_chain_of_exceptions_is_taken_back_whole_if_its_last_one_was_not_caught() {
+        let chain = |outermost| {
+            let start = "Traceback (most recent call last):";
+            let cause = "The above exception was the direct cause of the following exception:";
+            [start, "  File a, in f", "ValueError: x", "", cause, "", start, outermost, "KeyError: y"]
+        };
+        let records = |chain: [&str; 9]| {
+            let lines: Vec<String> = ["10:00:00 INFO x"].iter().chain(&chain).map(|line| format!("a{line}")).collect();
+            joined(&lines, Some(&auto(99)))
+        };
+        let [uncaught, logged] = ["  File a, in <module>", "  File a, in g"].map(chain);
+        assert_eq!(records(uncaught), ["a10:00:00 INFO x".to_owned(), format!("a{}", uncaught.join("\n"))]);
+        assert_eq!(records(logged), [format!("a10:00:00 INFO x\n{}", logged.join("\n"))]);
     }
 
     #[test]
