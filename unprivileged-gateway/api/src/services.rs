@@ -212,7 +212,7 @@ deserializable!(
         pub traces: u64,
         pub examined: u64,
         pub example: SpanReference,
-        /// A sentence such as `front and orders fail because billing does`.
+        /// A sentence such as `front and orders fail because billing fails`.
         pub text: String,
     }
 

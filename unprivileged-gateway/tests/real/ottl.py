@@ -30,7 +30,7 @@ DELIBERATE = [
     r"""^set\(log.attributes\["out"\], \{"a": log.attributes\["rows"\].*, not 'nothing'$""",
     r"datapoint.bucket_counts.*: buckets is \[1, 2, 3\], not None$",
     r"spanevent.event_index.*: index is 0, not 'nothing'",
-    r"URL\(.*, not \{'url.original': '[^']*%",
+    r"URL\(.*, not \{.*'url.original': '[^']*%",
 ]
 
 

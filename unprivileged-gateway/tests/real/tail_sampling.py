@@ -154,7 +154,8 @@ def policies_select_the_traces_of_the_collector(trial: Trial) -> None:
         def check() -> bool:
             faults = []
             for number, name in enumerate(sampled):
-                ours, theirs = spans[f"/ours/{number}"], spans[f"/theirs/{number}"]
+                # The server's threads may still add to the sets.
+                ours, theirs = spans[f"/ours/{number}"].copy(), spans[f"/theirs/{number}"].copy()
                 if not theirs or ours != theirs:
                     faults.append(f"{name}: {len(ours)} spans, not {len(theirs)}, as in {sorted(ours ^ theirs)[:3]}")
                 expect(len({trace for trace, _ in ours}) < TRACES, f"{name} selects every trace")

@@ -61,7 +61,7 @@ export class Services {
       return { symptom, origin, service, affected: ['front', 'orders'], since_ms: this.since, text, ...evidence };
     };
     this.causes = [
-      cause('errors', node('billing'), 'billing', 'front and orders fail because billing does'),
+      cause('errors', node('billing'), 'billing', 'front and orders fail because billing fails'),
       cause('delay', DATABASE, 'orders', 'front and orders are slower because calls to the database shop are slower'),
     ].filter(() => !isEmpty);
   }

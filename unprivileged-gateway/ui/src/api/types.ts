@@ -195,7 +195,7 @@ export interface Cause {
   service: string;
   since_ms: number | null;
   symptom: Symptom;
-  /** A sentence such as `front and orders fail because billing does`. */
+  /** A sentence such as `front and orders fail because billing fails`. */
   text: string;
   /** The number of traces that show it, out of those that were examined, and the deepest span of one. */
   traces: number;
