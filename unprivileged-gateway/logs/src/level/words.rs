@@ -218,6 +218,16 @@ mod tests {
         r#"(| |  |: |:|:  |=|,|\.|"|'|\[|\] |<|>|\(|\)|\{|\})){0,14}"#
     );
 
+    #[test]
+    fn a_level_is_found_after_each_mark_at_every_offset() {
+        for form in ["[warn] x", "<warn> x", "(warn) x", "level=warn", "level:warn", "WARN"] {
+            for offset in 1..=3 * size_of::<Block>() {
+                let line = format!("{} {form}", "7".repeat(offset));
+                assert_eq!(guess(line.as_bytes()).map(|(level, _)| level), Some("warn"), "{line}");
+            }
+        }
+    }
+
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(4000))]
         #[test]
