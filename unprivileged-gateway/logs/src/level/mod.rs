@@ -14,13 +14,14 @@ use keys::Best;
 use memchr::{memchr, memmem};
 
 /// A record with one of these texts holds a stack trace.
-const TRACE_SIGNS: [&str; 10] = [
+const TRACE_SIGNS: [&str; 11] = [
     "\n\tat ",
     "\n#011at ",
     "\n    at ",
     "\n   at ",
     "\n  at ",
     "\n  File \"",
+    "\n  |   File \"",
     "\n\tfrom ",
     "\ngoroutine ",
     "\nStack trace:\n#0 ",

@@ -53,6 +53,8 @@ fn levels_are_found_where_programs_write_them() {
         ("2026-03-01 10:00:00.123 UTC [77] STATEMENT:  DELETE FROM a WHERE severity='debug'", None),
         ("2026-03-01 10:00:00.123 UTC [77] DEBUG2:  checkpoint", Some("debug")),
         ("Traceback (most recent call last):\n  File \"a.py\", line 1\nKeyError: 1", Some("error")),
+        ("  + Exception Group Traceback (most recent call last):\n  |   File \"a.py\", line 1", Some("error")),
+        ("Process Process-1:\nTraceback (most recent call last):\n  File \"a.py\", line 1", Some("error")),
         ("a list:\n  ERROR codes", None),
         ("an error in prose", None),
         ("2026-03-01 10:00:00 the level is now DEBUG", None),

@@ -134,6 +134,16 @@ pub(super) fn is_go_function(text: &[u8]) -> bool {
     name.first().is_some_and(u8::is_ascii_alphabetic) && (is_call || is_name)
 }
 
+/// Whether Python prints this line before the uncaught exception of a thread, a child process or a finaliser.
+pub(super) fn announces_python_exception(line: &[u8]) -> bool {
+    let is_process = || {
+        // `multiprocessing` names its processes like `Process-1` and `ForkPoolWorker-2`.
+        let name = line.strip_prefix(b"Process ").map(<[u8]>::trim_ascii_end).unwrap_or_default();
+        matches!(name, [.., b'0'..=b'9', b':']) && name.contains(&b'-') && !name.contains(&b' ')
+    };
+    starts_with_any(line, &["Exception in thread ", "Exception ignored "]) || is_process()
+}
+
 pub(super) fn is_rust_panic(line: &[u8]) -> bool {
     line.starts_with(b"thread '") && contains(line, " panicked at ")
 }

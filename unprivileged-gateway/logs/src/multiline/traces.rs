@@ -10,9 +10,10 @@
 //! stream, if the language prints a logged exception in the same way.
 
 use super::signs::{
-    begins_record, begins_with_level, has_ruby_message, head, indent, is_class_name, is_error_line, is_go_function,
-    is_goroutine, is_java_header, is_node_place, is_php_error, is_php_frame, is_postgresql_addition, is_ruby_frame,
-    is_rust_panic, is_whole, may_be_record, open_brackets, reports_failure, starts_with_any,
+    announces_python_exception, begins_record, begins_with_level, has_ruby_message, head, indent, is_class_name,
+    is_error_line, is_go_function, is_goroutine, is_java_header, is_node_place, is_php_error, is_php_frame,
+    is_postgresql_addition, is_ruby_frame, is_rust_panic, is_whole, may_be_record, open_brackets, reports_failure,
+    starts_with_any,
 };
 use crate::{ansi, formats, level, time};
 use memchr::memmem;
@@ -79,7 +80,9 @@ const CONTINUATIONS: [&str; 16] = [
     "Did you mean?",
 ];
 const PYTHON_CHAINS: [&str; 2] = ["During handling of the above exception", "The above exception was the direct cause"];
-const PYTHON_START: &str = "Traceback (most recent call last):";
+/// The first lines of the traceback of an exception, and of that of a group of exceptions.
+const PYTHON_STARTS: [&str; 2] =
+    ["Traceback (most recent call last):", "  + Exception Group Traceback (most recent call last):"];
 
 /// The state of one stream.
 #[derive(Clone, Copy, Debug, Default)]
@@ -89,7 +92,7 @@ pub(super) struct Recogniser {
     free_lines: u8,
     /// The number of records in a row, including the open one, whose first line begins with a digit or a bracket.
     timed_records: u8,
-    /// Whether the last line is the start of a traceback that was joined as free text.
+    /// Whether the last line was joined as free text, and may be the first that Python has printed of an exception.
     pub(super) has_new_traceback: bool,
     /// Whether the last line is the start of any traceback, such as a later one of a chain.
     awaits_first_frame: bool,
@@ -121,12 +124,14 @@ impl Recogniser {
             Next::Trace(next) => next,
             Next::FreeText(next) if is_prompt && self.takes_free_text(&first, &line) => {
                 self.free_lines = self.free_lines.saturating_add(1);
-                self.has_new_traceback = next == Trace::PythonFrames;
+                // A chain begins without frames if its first exception was never raised.
+                let may_be_cause = self.trace == Trace::Text && is_error_line(&line);
+                self.has_new_traceback = next == Trace::PythonFrames || may_be_cause;
                 next
             }
             Next::FreeText(_) => return false,
         };
-        self.awaits_first_frame = line.starts_with(PYTHON_START.as_bytes());
+        self.awaits_first_frame = self.trace == Trace::PythonFrames && starts_with_any(&line, &PYTHON_STARTS);
         true
     }
 
@@ -148,7 +153,7 @@ impl Recogniser {
         let level = header.and_then(|header| header.level).or_else(|| level::detect(first));
         let announces_more = first.trim_ascii_end().ends_with(b":");
         // A rule against debug lines would take an uncaught exception with it.
-        let is_detail = matches!(level, Some("trace" | "debug")) && line.starts_with(PYTHON_START.as_bytes());
+        let is_detail = matches!(level, Some("trace" | "debug")) && starts_with_any(line, &PYTHON_STARTS);
         let is_loggers = has_time && (announces_more || !is_detail && (level.is_some() || self.timed_records > 2));
         let is_expected = is_loggers || matches!(self.trace, Trace::Message(1..));
         is_expected && self.free_lines < FREE_LINES_MAX && !may_be_record(first, line)
@@ -173,7 +178,7 @@ impl Trace {
         match line.trim_ascii_end() {
             [b'{' | b'['] | [b'[', b'{'] | [.., b' ', b'{'] if !is_error_line(line) => Trace::Json,
             _ if starts_with_any(line, &GO_STARTS) || is_goroutine(line) => Trace::Go,
-            _ if line.starts_with(PYTHON_START.as_bytes()) => Trace::PythonFrames,
+            _ if starts_with_any(line, &PYTHON_STARTS) => Trace::PythonFrames,
             _ if starts_with_any(line, &UNCAUGHT) => Trace::Message(MESSAGE_LINES_MAX),
             _ if is_rust_panic(line) => Trace::Announced,
             // Without its frames, nothing would show where the message of such an exception ends.
@@ -209,13 +214,14 @@ impl Trace {
             Trace::Json if matches!(line.trim_ascii_end(), b"}" | b"]" | b"}]") => return Next::Trace(Trace::Ended),
             _ => {}
         }
-        if indent(line) > 0 {
+        if indent(line) > 0 && !starts_with_any(line, &PYTHON_STARTS) {
             return certain(self.after_indented(first, line, text));
         }
         if is_postgresql_addition(record, line) {
             return Next::Trace(self);
         }
-        let is_new = starts_with_any(line, &UNCAUGHT) || is_rust_panic(line) || begins_record(whole_line, line);
+        let is_uncaught = starts_with_any(line, &UNCAUGHT) || is_rust_panic(line) || announces_python_exception(line);
+        let is_new = is_uncaught || begins_record(whole_line, line);
         let is_failure = || self == Trace::Text && reports_failure(first);
         let first_frame_is_ruby = || record.split(|byte| *byte == b'\n').take(3).any(is_ruby_frame);
         let is_logged = || begins_record(first, first);
@@ -228,7 +234,7 @@ impl Trace {
             }
             _ if is_new => return Next::Record,
             _ if starts_with_any(line, &PYTHON_CHAINS) => Trace::PythonChain,
-            _ if line.starts_with(PYTHON_START.as_bytes()) => match self {
+            _ if starts_with_any(line, &PYTHON_STARTS) => match self {
                 _ if self == Trace::PythonChain || is_failure() => Trace::PythonFrames,
                 Trace::Text => return Next::FreeText(Trace::PythonFrames),
                 _ => return Next::Record,
@@ -273,6 +279,8 @@ impl Trace {
                 Some(Trace::Frames)
             }
             Trace::Message(_) if text.starts_with(b"0: ") => Some(Trace::Frames),
+            // The members of a group of exceptions follow its message, so no further message is expected.
+            Trace::PythonFrames if text.starts_with(b"+-+-") => Some(Trace::Frames),
             _ => Some(self),
         }
     }

@@ -393,6 +393,13 @@ mod tests {
     }
 
     #[test]
+    fn a_message_that_looks_like_the_start_of_a_traceback_takes_nothing_back() {
+        let start = "aTraceback (most recent call last):";
+        let lines = ["a10:00:00 INFO x", start, "a  File a, in f", start, "a  File a, in <module>"];
+        assert_eq!(joined(&lines, Some(&auto(9))).len(), 1);
+    }
+
+    #[test]
     fn a_chain_of_exceptions_is_taken_back_whole_if_its_last_one_was_not_caught() {
         let chain = |outermost| {
             let start = "Traceback (most recent call last):";

@@ -192,7 +192,8 @@ fn a_rule_does_not_delete_the_lines_that_auto_has_joined_to_the_one_that_it_matc
     assert_eq!(kept(auto(), health, &format!("{failed}\nprobe of healthz\n")), [failed.as_str()]);
     assert_eq!(kept(auto(), health, "2026-01-01 00:00:00 INFO healthz\n\tok\na note\n"), ["a note"]);
     assert_eq!(kept(auto(), info, &format!("2026-01-01 00:00:00 INFO a\n{trace}\n")), [trace]);
-    for other in ["Segmentation fault", "java.lang.OutOfMemoryError: heap\n\tat a.B.c(B.java:1)"] {
+    let group = "  + Exception Group Traceback (most recent call last):\n  |   File \"a.py\", line 1, in handle";
+    for other in [group, "Segmentation fault", "java.lang.OutOfMemoryError: heap\n\tat a.B.c(B.java:1)"] {
         assert_eq!(kept(auto(), info, &format!("2026-01-01 00:00:00 INFO a\n{other}\n")), [other]);
     }
     for whole in ["2026-01-01 00:00:00 INFO a:\nSELECT 1\n", "{\n  \"level\": \"info\"\n}\n"] {
