@@ -73,7 +73,7 @@ jobs:
       - name: Release
         working-directory: target/dist
         run: |
-          sha256sum bulkhead* >SHA256SUMS
+          sha256sum -- bulkhead* *.profdata >SHA256SUMS
           cosign sign-blob --yes --bundle SHA256SUMS.bundle SHA256SUMS
           awk '/^## / { releases++; next } releases == 1' ../../CHANGELOG.md >../notes.md
           gh release create "$GITHUB_REF_NAME" --verify-tag --notes-file ../notes.md ./*
