@@ -6,6 +6,7 @@ the base image has the libraries that the programs in BIN_DIR need. `installed.p
 systemd, and `images.sh` runs the Dockerfile.
 """
 
+import gzip
 import json
 import re
 import shutil
@@ -36,6 +37,7 @@ usr/lib/systemd/system/bulkhead-gateway.service usr/lib/systemd/system/bulkhead-
 usr/lib/systemd/system/bulkhead-probe.socket usr/lib/systemd/system/bulkhead-probe-containers.service
 usr/lib/sysctl.d/60-bulkhead.conf usr/lib/sysusers.d/bulkhead.conf
 usr/share/doc/bulkhead/README.md usr/share/doc/bulkhead/changelog.gz usr/share/doc/bulkhead/copyright
+usr/share/doc/bulkhead/NOTICES.gz
 usr/share/bash-completion/completions/gateway usr/share/fish/vendor_completions.d/gateway.fish
 usr/share/zsh/vendor-completions/_gateway
 usr/share/bash-completion/completions/probe usr/share/fish/vendor_completions.d/probe.fish
@@ -201,6 +203,16 @@ def sbom() -> None:
     check(bundled and names == bundled, f"the SBOM lists the npm packages {names}, but the web UI has {bundled}")
     used = {ref for node in bill["dependencies"] for ref in node["dependsOn"]}
     check(used == set(components), f"the SBOM's components and dependencies differ in {used ^ set(components)}")
+    unpublished = [ref for ref, entry in components.items() if "hashes" not in entry]
+    misnamed = [ref for ref in unpublished if not ref.startswith("pkg:generic/")]
+    check(unpublished and not misnamed, f"the SBOM names Bulkhead's own packages as published ones: {misnamed}")
+
+
+def notices(root: Path) -> None:
+    """Looks for a crate under the MPL, and for the copyright of a crate and of a C library within one."""
+    text = gzip.decompress((root / "usr/share/doc/bulkhead/NOTICES.gz").read_bytes()).decode()
+    for pattern in [r"^foca \S+: MPL-2.0, https://", "Copyright .* Tokio Contributors", "Copyright .* Meta Platforms"]:
+        check(re.search(pattern, text, re.M), f"the package's notices have no line like {pattern}")
 
 
 def main():
@@ -212,6 +224,7 @@ def main():
     sbom()
     with tempfile.TemporaryDirectory() as work:
         root = package(Path(work))
+        notices(root)
         units(root)
         settings(root, Path(work))
     for message in errors:

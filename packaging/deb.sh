@@ -43,6 +43,7 @@ done
 install -D -m 644 "$pages/probe.bash" "$stage/usr/share/bash-completion/completions/probe"
 put 644 usr/share/fish/vendor_completions.d "$pages/probe.fish"
 put 644 usr/share/zsh/vendor-completions "$pages/_probe"
+python3 -B "$ROOT/scripts/notices.py" gateway probe | gzip -9n >"$stage/usr/share/doc/bulkhead/NOTICES.gz"
 gzip -9n <"$ROOT/CHANGELOG.md" >"$stage/usr/share/doc/bulkhead/changelog.gz"
 
 # dpkg-shlibdeps must run in a source package.

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # `make dist` builds the release files in target/dist: the binaries, the .deb, an SBOM and checksums.
 # `make deb` builds only the .deb, for Debian 12 or later.
-# `make static` builds an archive with a statically linked gateway and probe.
+# `make static` builds an archive with a statically linked gateway and probe, and their licences.
 # `make dist-check` builds the release files in two directories and compares their checksums.
 #
 # Except with `make deb`, the gateway is built by pgo.sh, and its profile is kept as gateway.profdata.
@@ -72,7 +72,7 @@ make_all() {
         printf 'skipping the .deb: it needs gateway and probe, but PROGRAMS is %s\n' "$PROGRAMS"
     fi
     # shellcheck disable=SC2086 # each program is a separate argument
-    python3 scripts/sbom.py $PROGRAMS >"$dist/bulkhead.cdx.json"
+    python3 -B scripts/sbom.py $PROGRAMS >"$dist/bulkhead.cdx.json"
     (cd "$dist" && sha256sum -- * >SHA256SUMS)
     cat "$dist/SHA256SUMS"
 }
@@ -114,9 +114,12 @@ static)
     PROGRAMS=${PROGRAMS% loadgen}
     link_statically=yes build "$CARGO_TARGET_DIR/static" -Ctarget-feature=+crt-static
     mkdir -p "$dist"
+    cp LICENSE "$CARGO_TARGET_DIR/static"
+    # shellcheck disable=SC2086 # each program is a separate argument
+    python3 -B scripts/notices.py $PROGRAMS >"$CARGO_TARGET_DIR/static/NOTICES"
     # shellcheck disable=SC2086 # each program is a separate argument
     tar -C "$CARGO_TARGET_DIR/static" --mtime="@$SOURCE_DATE_EPOCH" --owner=0 --group=0 \
-        -czf "$dist/bulkhead-static-$(uname -m).tar.gz" $PROGRAMS
+        -czf "$dist/bulkhead-static-$(uname -m).tar.gz" $PROGRAMS LICENSE NOTICES
     ;;
 check) check ;;
 *) fail "unknown command $1; use deb, static or check" ;;
