@@ -39,13 +39,13 @@ class Crates:
 
     def _reach(self, with_build: bool) -> set[str]:
         found = set(self.roots)
-        todo = list(found)
-        while todo:
-            for dependency in self.dependencies[todo.pop()]:
+        unvisited = list(found)
+        while unvisited:
+            for dependency in self.dependencies[unvisited.pop()]:
                 id = dependency["pkg"]
                 kinds = {kind["kind"] for kind in dependency["dep_kinds"]} - {"dev"}
                 is_linked = None in kinds and not self._targets(id, "proc-macro")
                 if id not in found and (is_linked or with_build and kinds):
                     found.add(id)
-                    todo.append(id)
+                    unvisited.append(id)
         return found
