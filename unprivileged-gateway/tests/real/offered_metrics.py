@@ -1,16 +1,21 @@
-"""Compares `send.prometheus` with the Collector's exporter `prometheus`. A real Prometheus scrapes both."""
+"""Compares `send.prometheus` with the Collector's exporter `prometheus`, and reads it with a strict parser."""
 
 import json
+import math
+import os
+import random
 import struct
 
 from migration import Move
 from received_records import Backend
 from records import SECOND, attributes, now
-from stage import Trial, scenario
-from testkit.checks import wait_equal, wait_for
-from testkit.net import Json
+from stage import Trial, Unavailable, scenario
+from testkit import net
+from testkit.checks import expect, expect_equal, wait_equal, wait_for
+from testkit.net import Json, fetch, free_address
+from testkit.process import output
 from testkit.programs import Prometheus
-from testkit.wire import blob, double, fixed64, packed, sint, text, uint
+from testkit.wire import blob, double, fixed64, packed, sint, text, uint, varint
 
 DELTA, CUMULATIVE = 1, 2
 PROTOCOLS = {"text": "PrometheusText0.0.4", "open": "OpenMetricsText1.0.0", "protobuf": "PrometheusProto"}
@@ -104,3 +109,57 @@ def offered_metrics_equal_the_collectors(trial: Trial) -> None:
     gateway.start().wait_ready()
     compare(3)
     trial.figures.append(f"{len(series(prometheus, 'ours'))} series in three formats are equal, also after a restart")
+
+
+def unusual_metrics(seed: int) -> bytes:
+    """Returns a remote-write request with names, labels and values that Prometheus allows and OpenMetrics may not."""
+    choose = random.Random(seed).choice
+    unknown, counter, gauge, histogram, summary = 0, 1, 2, 3, 5
+    totals: list[tuple[str, dict[str, str]]] = [("_sum", {}), ("_count", {})]
+
+    message = b""
+    for suffix in ("", "_total", "_created", "_created_total", "_count_total", "_total_created"):
+        name = f"m{seed}{suffix}"
+        kind = choose([None, None, None, unknown, unknown, counter, counter, gauge, histogram, summary])
+        if kind is None:
+            continue
+
+        parts = {
+            histogram: [("_bucket", {"le": choose(["-1", "1", "2"])}), ("_bucket", {"le": "+Inf"}), *totals],
+            summary: [("", {"quantile": choose(["0.5", "0.9", "90"])}), *totals],
+        }
+        common: dict[str, str] = choose([{}, {}, {"__replica": "a"}])
+        message += blob(3, uint(1, kind) + text(2, name))
+        for part, own in parts.get(kind, [("", {})])[: choose([1, 3, 4, 4, 4])]:
+            labels = sorted(({"__name__": name + part} | common | own).items())
+            sample = double(1, choose([2] * 12 + [1, 2.5, -1, math.nan, math.inf])) + uint(2, now() // 10**6)
+            message += blob(1, b"".join(blob(1, text(1, k) + text(2, v)) for k, v in labels) + blob(2, sample))
+    return message
+
+
+@scenario("python", short=True)
+def offered_metrics_are_valid_open_metrics(trial: Trial) -> None:
+    if not (python := os.environ.get("BULKHEAD_SDK_PYTHON")):
+        raise Unavailable("Prometheus' Python client is not installed")
+    receiver, listener = free_address(), free_address()
+    gateway = trial.gateway(
+        {"prometheus": {"all": {"listen": listener}}}, receive={"remote_write": {"listen": receiver}}
+    )
+
+    message = b"".join(map(unusual_metrics, range(500)))
+    one_literal = varint(len(message)) + struct.pack("<BI", 63 << 2, len(message) - 1) + message
+    headers = {"Content-Type": "application/x-protobuf", "Content-Encoding": "snappy"}
+    expect_equal("the status", net.request(f"http://{receiver}/api/v1/write", one_literal, headers).status, 204)
+    wait_for("the samples", lambda: (counts := gateway.counts("prometheus/all"))[0] > 0 and counts[2] == 0)
+
+    page = trial.directory / "page"
+    page.write_text(fetch(f"http://{listener}/metrics", None, {"Accept": "application/openmetrics-text"}).text())
+    count = (
+        "import sys; from prometheus_client.openmetrics.parser import text_fd_to_metric_families as parse;"
+        "print(sum(len(family.samples) for family in parse(open(sys.argv[1]))))"
+    )
+    plain = [line for line in fetch(f"http://{listener}/metrics").text().splitlines() if not line.startswith("#")]
+    expect_equal("the number of samples", int(output(python, "-c", count, page)), len(plain))
+    for kind in ("counter", "histogram", "summary"):
+        expect(f" {kind}\n" in page.read_text(), f"no {kind} has kept its type")
+    trial.figures.append(f"{len(plain)} samples")

@@ -6,6 +6,7 @@
 //! Limitation: the series of a classic histogram are updated one by one, so a page can show parts of two samples if
 //! they arrive in separate requests.
 
+mod open_metrics;
 mod protobuf;
 #[cfg(test)]
 mod tests;
@@ -15,6 +16,7 @@ use crate::exposition::number;
 use crate::series::{self, CUSTOM_BUCKETS, Histogram, STALE, Series, Type};
 use model::attributes;
 use model::labels::NAME;
+use open_metrics::Form;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, HashMap};
 
@@ -421,14 +423,18 @@ impl Table {
         mut take: impl FnMut(&[u8]) -> Result<(), E>,
     ) -> Result<(), E> {
         for (name, family) in &self.families {
-            let is_stem_free = name.strip_suffix("_total").is_some_and(|stem| !self.families.contains_key(stem));
-            let name = [options.prefix.as_str(), name].concat();
-            if format == Format::Protobuf {
-                take(&protobuf::family(&name, family, options))?;
-            } else {
-                text::write_family(&name, is_stem_free, family, format, options, &mut take)?;
-            }
+            let full_name = [options.prefix.as_str(), name].concat();
+            let form = match format {
+                Format::Protobuf => {
+                    take(&protobuf::family(&full_name, family, options))?;
+                    continue;
+                }
+                Format::OpenMetrics => open_metrics::form(name, family, &self.families),
+                Format::Text => Form::Typed { created: None },
+            };
+            text::Writer::new(format, options, &mut take).write(&full_name, family, form)?;
         }
+
         if format == Format::OpenMetrics { take(b"# EOF\n") } else { Ok(()) }
     }
 

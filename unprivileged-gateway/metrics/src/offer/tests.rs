@@ -30,6 +30,7 @@ fn a_page_groups_the_series_of_a_histogram_and_escapes_texts() {
         for (bound, count) in [("+Inf", 3.0), ("10", 2.0), ("2", 1.0)] {
             out.sample("wait_bucket", &[("le", bound), ("z", "a\"\\\n")], count, 1);
         }
+        out.sample("wait_sum", &[("z", "a\"\\\n")], 20.0, 1);
         out.sample("wait_count", &[("z", "a\"\\\n")], 3.0, 1);
         out.sample("calls_total", &[], 1e30, 1);
     });
@@ -41,6 +42,7 @@ p_calls_total 1e30
 p_wait_bucket{z="a\"\\\n",le="2.0"} 1
 p_wait_bucket{z="a\"\\\n",le="10.0"} 2
 p_wait_bucket{z="a\"\\\n",le="+Inf"} 3
+p_wait_sum{z="a\"\\\n"} 20
 p_wait_count{z="a\"\\\n"} 3
 # EOF
 "#;
@@ -133,4 +135,69 @@ fn the_preferred_format_is_chosen() {
     ] {
         assert_eq!(Format::negotiate(accept), format, "{accept}");
     }
+}
+
+/// Returns the lines of the OpenMetrics page of these samples, without the last one. Buckets have the bound +Inf.
+fn open_metrics_lines(types: &[(&str, Type)], samples: &[(&str, f64)]) -> Vec<String> {
+    let series = request(|out| {
+        for (name, kind) in types {
+            out.family(name, *kind, "");
+        }
+        for (name, value) in samples {
+            out.sample(name, if name.ends_with("_bucket") { &[("le", "+Inf")] } else { &[] }, *value, 1);
+        }
+    });
+    let mut table = Table::default();
+    assert_eq!(table.add(&series, LIMITS, 1), Skipped::default());
+
+    let text = page(&mut table, Format::OpenMetrics, 2).replace("p_", "").replace("# TYPE ", "");
+    text.strip_suffix("# EOF\n").unwrap().lines().map(String::from).collect()
+}
+
+#[test]
+fn a_counter_has_no_type_in_open_metrics_if_a_name_that_it_reserves_is_in_use() {
+    for (other, kind, expected) in [
+        ("c", Type::Gauge, ["c gauge", "c 2", "c_total unknown", "c_total 1"]),
+        ("c_created", Type::Gauge, ["c_created gauge", "c_created 2", "c_total unknown", "c_total 1"]),
+        ("c_created_total", Type::Counter, ["c_created_total unknown", "c_created_total 2", "c counter", "c_total 1"]),
+    ] {
+        let lines = open_metrics_lines(&[("c_total", Type::Counter), (other, kind)], &[("c_total", 1.0), (other, 2.0)]);
+        assert_eq!(lines, expected);
+    }
+
+    let types = [("s", Type::Summary), ("s_count_total", Type::Counter)];
+    let lines = open_metrics_lines(&types, &[("s_count", 1.0), ("s_count_total", 2.0)]);
+    assert_eq!(lines, ["s summary", "s_count 1", "s_count_total unknown", "s_count_total 2"]);
+}
+
+#[test]
+fn start_times_without_metadata_are_written_within_their_metric() {
+    let types = [("c_total", Type::Counter), ("s", Type::Summary)];
+    let lines =
+        open_metrics_lines(&types, &[("c_total", 1.0), ("c_created", 7.0), ("s_count", 2.0), ("s_created", 8.0)]);
+    assert_eq!(lines, ["c counter", "c_total 1", "c_created 7", "s summary", "s_count 2", "s_created 8"]);
+
+    let lines = open_metrics_lines(&types, &[("c_total", -1.0), ("c_created", 7.0)]);
+    assert_eq!(lines, ["c_created unknown", "c_created 7", "c_total unknown", "c_total -1"]);
+}
+
+#[test]
+fn a_histogram_with_values_that_open_metrics_forbids_keeps_its_samples() {
+    for (bucket, sum, count) in [(2.0, -1.0, 2.0), (2.0, f64::NAN, 2.0), (2.5, 1.0, 2.5), (2.0, 1.0, 3.0)] {
+        let samples = [("h_bucket", bucket), ("h_sum", sum), ("h_count", count)];
+        let expected = format!(
+            "h_bucket unknown, h_bucket{{le=\"+Inf\"}} {bucket}, h_sum unknown, h_sum {sum}, h_count unknown, \
+             h_count {count}"
+        );
+        assert_eq!(open_metrics_lines(&[("h", Type::Histogram)], &samples).join(", "), expected);
+    }
+}
+
+#[test]
+fn a_reserved_label_is_renamed_only_in_open_metrics() {
+    let mut table = Table::default();
+    table.add(&request(|out| out.sample("a", &[("__x", "1"), ("__y", "2"), ("key__y", "3")], 1.0, 1)), LIMITS, 1);
+
+    assert!(page(&mut table, Format::OpenMetrics, 2).contains(r#"p_a{key__x="1",keykey__y="2",key__y="3"} 1"#));
+    assert!(page(&mut table, Format::Text, 2).contains(r#"p_a{__x="1",__y="2",key__y="3"} 1"#));
 }
