@@ -110,7 +110,7 @@ impl Component for LocalMetrics {
         }
         if let Some(settings) = self.containers.clone() {
             let known = services.store.containers().clone();
-            targets.push((settings.interval, Arc::new(Containers { settings, known })));
+            targets.push((settings.interval, Arc::new(Containers::new(settings, known))));
         }
         if let Some(interval) = self.own {
             targets.push((interval, Arc::new(SelfMetrics::new(telemetry.clone(), services.status.clone()))));

@@ -4,7 +4,6 @@ use super::find::{Cgroup, children};
 use crate::host::files::{number, read_file};
 use metrics::series::Type;
 use std::collections::HashMap;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 #[derive(Clone, Copy)]
@@ -206,12 +205,10 @@ impl Reader<'_> {
     }
 }
 
-pub(super) fn cgroup(cgroup: &Cgroup, machine: &Machine, at_ms: i64, out: Sink<'_>) {
-    // The time of the directory changes with its children, and that of a file does not.
-    let Ok(metadata) = cgroup.path.join("cgroup.controllers").metadata() else { return };
+pub(super) fn cgroup(cgroup: &Cgroup, machine: &Machine, started_s: i64, at_ms: i64, out: Sink<'_>) {
     let mut reader = Reader { path: &cgroup.path, out };
     let started = gauge("container_start_time_seconds", "The Unix time at which the cgroup was made.");
-    reader.put(started, &[], Some(metadata.mtime() as f64));
+    reader.put(started, &[], Some(started_s as f64));
     reader.put(gauge("container_last_seen", "The Unix time of this scrape."), &[], Some((at_ms / 1000) as f64));
     reader.cpu();
     reader.memory();

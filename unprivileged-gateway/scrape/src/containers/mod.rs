@@ -8,6 +8,7 @@
 
 mod find;
 mod measure;
+mod start_times;
 #[cfg(test)]
 mod tests;
 
@@ -18,6 +19,8 @@ use config::ContainerMetrics;
 use find::Cgroup;
 use measure::{Machine, Sample};
 use metrics::series::SeriesWriter;
+use parking_lot::Mutex;
+use start_times::StartTimes;
 use std::collections::HashSet;
 use store::containers::KnownContainers;
 use telemetry::source::Source;
@@ -28,11 +31,16 @@ const ALL_LABELS: &str = "*";
 const CONTAINER_LABELS_MAX: usize = 100;
 
 pub(crate) struct Containers {
-    pub(crate) settings: ContainerMetrics,
-    pub(crate) known: KnownContainers,
+    settings: ContainerMetrics,
+    known: KnownContainers,
+    start_times: Mutex<StartTimes>,
 }
 
 impl Containers {
+    pub(crate) fn new(settings: ContainerMetrics, known: KnownContainers) -> Containers {
+        Containers { settings, known, start_times: Mutex::default() }
+    }
+
     fn labels(&self, cgroup: &Cgroup) -> Vec<(String, String)> {
         let mut labels = vec![("id".to_owned(), cgroup.name.clone())];
         let Some(id) = &cgroup.container else { return labels };
@@ -67,6 +75,7 @@ impl LocalTarget for Containers {
         if read_file(&root.join("cgroup.controllers")).is_err() {
             return Err(LocalReadError::NoCgroups { path: root });
         }
+
         let machine = Machine::read(&self.settings.proc);
         let mut described = HashSet::new();
         let mut write = |labels: &[(&str, &str)], Sample { metric, labels: own, value }: Sample<'_>| {
@@ -76,10 +85,14 @@ impl LocalTarget for Containers {
             writer.sample(metric.name, &[labels, own].concat(), value, at_ms);
         };
         machine.write(&mut |sample| write(&[], sample));
+
+        let mut start_times = self.start_times.lock();
+        start_times.begin_scrape();
         for cgroup in find::all(&root, self.settings.services) {
+            let Some(started_s) = start_times.of(&cgroup.path) else { continue };
             let labels = self.labels(&cgroup);
             let labels: Vec<(&str, &str)> = labels.iter().map(|(name, value)| (&name[..], &value[..])).collect();
-            measure::cgroup(&cgroup, &machine, at_ms, &mut |sample| write(&labels, sample));
+            measure::cgroup(&cgroup, &machine, started_s, at_ms, &mut |sample| write(&labels, sample));
         }
         Ok(())
     }

@@ -32,7 +32,7 @@ fn containers_of_docker_and_podman_and_services_have_the_series_of_cadvisor() {
     let directory = tempfile::tempdir().unwrap();
     let proc = directory.path().join("proc");
     let settings = ContainerMetrics { proc: proc.clone(), sys: directory.path().into(), ..ContainerMetrics::default() };
-    let mut containers = Containers { settings, known: KnownContainers::default() };
+    let mut containers = Containers::new(settings, KnownContainers::default());
     assert!(matches!(scraped(&containers), Err(LocalReadError::NoCgroups { .. })));
 
     let root = directory.path().join("fs/cgroup");
