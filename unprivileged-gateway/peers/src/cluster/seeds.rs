@@ -42,6 +42,21 @@ pub(super) struct Lookup {
     pub(super) api_error: Option<String>,
 }
 
+impl Lookup {
+    /// Adds the addresses of one name. A host with IPv4 and IPv6 is one member, which is expected at the address of the
+    /// same family as `advertised`.
+    fn add_name(&mut self, addresses: &[SocketAddr], advertised: SocketAddr) {
+        self.addresses.extend(addresses);
+
+        let is_same_family = |address: &SocketAddr| address.is_ipv4() == advertised.is_ipv4();
+        if addresses.iter().any(is_same_family) {
+            self.expected.extend(addresses.iter().copied().filter(is_same_family));
+        } else {
+            self.expected.extend(addresses);
+        }
+    }
+}
+
 impl Seeds {
     /// Skips invalid entries, which validation of the configuration has already rejected.
     pub(super) fn new(config: &Config) -> Seeds {
@@ -65,7 +80,7 @@ impl Seeds {
     /// Looks up all entries. This member listens on `bound` and is known as `advertised`. Its port is the default for
     /// entries without one.
     pub(super) async fn find(self, bound: SocketAddr, advertised: SocketAddr) -> Lookup {
-        let (pods, names) = tokio::join!(self.find_pods(bound.port()), self.find_names(bound.port()));
+        let (pods, names) = tokio::join!(self.find_pods(bound.port()), self.find_names(bound.port(), advertised));
         let mut lookup = match pods {
             Ok(Some(mut pods)) => {
                 pods.is_only_pod &= names.addresses.iter().all(|at| address::is_own(*at, bound, advertised));
@@ -113,7 +128,7 @@ impl Seeds {
     }
 
     /// Resolves the DNS entries. A name that does not exist yields no addresses.
-    async fn find_names(&self, port: u16) -> Lookup {
+    async fn find_names(&self, port: u16, advertised: SocketAddr) -> Lookup {
         let mut queries = Vec::new();
         for seed in self.entries.iter().filter(|seed| seed.kind != SeedKind::Pods) {
             queries.push(timeout(LOOKUP_MAX, self.resolve(seed, port)));
@@ -121,7 +136,7 @@ impl Seeds {
         let mut lookup = Lookup::default();
         for result in join_all(queries).await {
             match result {
-                Ok(Ok(addresses)) => lookup.addresses.extend(addresses.into_iter().take(FOUND_MAX)),
+                Ok(Ok(addresses)) => lookup.add_name(&addresses[..addresses.len().min(FOUND_MAX)], advertised),
                 Ok(Err(why)) => tracing::debug!("cluster.join: {why}"),
                 Err(_) => {
                     tracing::debug!("cluster.join: DNS did not respond within {} s", LOOKUP_MAX.as_secs());
@@ -129,7 +144,7 @@ impl Seeds {
                 }
             }
         }
-        Lookup { expected: lookup.addresses.clone(), ..lookup }
+        lookup
     }
 
     async fn resolve(&self, seed: &Seed, port: u16) -> Result<Vec<SocketAddr>, ResolveError> {
@@ -145,5 +160,23 @@ impl Seeds {
             found.extend(self.names.addresses(&host, None).await?.into_iter().map(with(seed.port.unwrap_or(named))));
         }
         Ok(found)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_host_with_both_address_families_is_expected_once() {
+        let [own, both_v4, both_v6, only_v6] =
+            ["192.0.2.1:1", "192.0.2.2:1", "[2001:db8::2]:1", "[2001:db8::3]:1"].map(|text| text.parse().unwrap());
+        let mut lookup = Lookup::default();
+
+        lookup.add_name(&[both_v6, both_v4], own);
+        lookup.add_name(&[only_v6], own);
+
+        assert_eq!(lookup.addresses, [both_v4, both_v6, only_v6].into());
+        assert_eq!(lookup.expected, [both_v4, only_v6].into());
     }
 }
