@@ -4,7 +4,7 @@ mod allocator;
 
 use config::{Loaded, Request, SystemEnvironment};
 use gateway::cli::{self, Exit, Invocation};
-use gateway::commands::configuration;
+use gateway::commands::{configuration, locate};
 use model::visible::Escaping;
 use std::io::{self, Write};
 use std::process::ExitCode;
@@ -153,7 +153,10 @@ fn exit_code(result: io::Result<Exit>) -> ExitCode {
 
 /// Returns the configuration of the gateway that a command should query.
 fn locate(request: &Request) -> Result<Loaded, ExitCode> {
-    gateway::commands::locate::system_gateway(request).map_or_else(|| load(request), Ok)
+    match locate::system_gateway(request).or_else(|| locate::system_storage(request)) {
+        Some(installed) => Ok(installed),
+        None => load(request),
+    }
 }
 
 /// Loads the configuration and prints its warnings and errors. Returns the exit code if there are errors.

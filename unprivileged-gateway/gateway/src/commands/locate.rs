@@ -1,11 +1,11 @@
-//! Finds the running gateway when a command does not specify one.
+//! Finds the installed gateway, or its storage directory, when a command does not specify another one.
 //!
 //! Besides the user's own storage directory, only locations that root controls are tried. Searching the process list
 //! could send the command to another user's port.
 
 use crate::commands::client::Client;
 use api::ProcessLogResponse;
-use config::{Layer, Loaded, Override, OverrideValue, Request, SystemEnvironment};
+use config::{Environment, Loaded, Request, SystemEnvironment};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -22,20 +22,55 @@ pub fn is_running(loaded: &Loaded) -> bool {
 
 /// Returns the configuration of the system-wide gateway, if it is running and `request` specifies no other.
 pub fn system_gateway(request: &Request) -> Option<Loaded> {
-    if !request.files.is_empty() || !request.overrides.is_empty() {
+    candidates(request).find(is_running)
+}
+
+/// Returns the configuration of the system-wide gateway even if it is stopped, unless the user has a storage directory.
+pub fn system_storage(request: &Request) -> Option<Loaded> {
+    let has_storage = |loaded: &Loaded| loaded.config.storage.path.exists();
+    if config::load(request, &SystemEnvironment).is_ok_and(|own| has_storage(&own)) {
         return None;
     }
-    let storage = Override {
-        layer: Layer::Flag,
-        name: "--storage".into(),
-        value: OverrideValue::At("storage.path", STORAGE.into()),
-    };
-    let files: Vec<PathBuf> = CONFIGURATIONS.iter().map(PathBuf::from).filter(|path| path.exists()).take(1).collect();
-    let storage_flags: Vec<Override> = Path::new(STORAGE).exists().then_some(storage).into_iter().collect();
-    [(files.clone(), Vec::new()), (files, storage_flags.clone()), (Vec::new(), storage_flags)]
+    candidates(request).find(has_storage)
+}
+
+/// Returns the configurations that the system-wide gateway may have, or none if `request` is about another gateway.
+fn candidates(request: &Request) -> impl Iterator<Item = Loaded> {
+    let installed: Vec<PathBuf> =
+        CONFIGURATIONS.iter().map(PathBuf::from).filter(|path| path.exists()).take(1).collect();
+    let is_other = !request.overrides.is_empty() || !request.files.is_empty() && request.files != installed;
+
+    let mut attempts: Vec<(Vec<PathBuf>, &dyn Environment)> = Vec::new();
+    if !is_other && !installed.is_empty() {
+        attempts.push((installed.clone(), &SystemEnvironment));
+        attempts.push((installed, &ServiceEnvironment));
+    }
+    if !is_other && request.files.is_empty() && Path::new(STORAGE).exists() {
+        attempts.push((Vec::new(), &ServiceEnvironment));
+    }
+
+    attempts
         .into_iter()
-        .filter(|(files, overrides)| files.len() + overrides.len() > 0)
-        .map(|(files, overrides)| Request { files, overrides, ..Request::default() })
-        .filter_map(|request| config::load(&request, &SystemEnvironment).ok())
-        .find(is_running)
+        .filter_map(|(files, environment)| config::load(&Request { files, ..Request::default() }, environment).ok())
+}
+
+/// The environment of this process, with the variable by which systemd tells the service its storage directory.
+struct ServiceEnvironment;
+
+impl Environment for ServiceEnvironment {
+    fn variable(&self, name: &str) -> Option<String> {
+        if name == "STATE_DIRECTORY" { Some(STORAGE.to_owned()) } else { SystemEnvironment.variable(name) }
+    }
+
+    fn host_name(&self) -> Option<String> {
+        SystemEnvironment.host_name()
+    }
+
+    fn memory_limit(&self) -> Option<u64> {
+        SystemEnvironment.memory_limit()
+    }
+
+    fn exists(&self, path: &Path) -> bool {
+        SystemEnvironment.exists(path)
+    }
 }

@@ -3,12 +3,14 @@
 //! A running gateway does this itself. Otherwise the storage directory is locked, each WAL gets a tombstone, and the
 //! next start frees the space. That requires a configuration, which shows whether the destination is still in use.
 
+use super::owner::AsOwner;
 use super::{Failure, SHORT_TIMEOUT, Source, destination_path, unavailable, views};
 use crate::cli::Exit;
 use crate::commands::client::ClientError;
 use api::{DroppedBacklog, ForgetResponse};
 use config::{Config, Loaded};
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::sync::Arc;
 use store::operations::{ForgetError, is_configured, listed};
 use telemetry::now_ns;
@@ -82,17 +84,22 @@ fn unconfigured(
 pub(super) struct StoppedStorage {
     directory: Directory,
     space: Arc<Space>,
+    _owner: Option<AsOwner>,
 }
 
 impl StoppedStorage {
     /// `logs` are the names of all WALs in the directory.
     pub(super) fn lock(config: &Config, logs: &[String]) -> Result<StoppedStorage, Failure> {
+        let path = config.storage.path.as_path();
+        let owner = AsOwner::enter(path)
+            .map_err(|e| Failure::storage(format!("cannot act as the owner of {}: {e}", path.display())))?;
+        let path = if owner.is_some() { Path::new(".") } else { path };
+
         // If the directory already exists on tmpfs, it was put there on purpose.
         let options = DirectoryOptions { allow_volatile: true };
-        let directory =
-            Directory::open_with(&config.storage.path, options, &mut || fastrand::u64(..)).map_err(Failure::storage)?;
+        let directory = Directory::open_with(path, options, &mut || fastrand::u64(..)).map_err(Failure::storage)?;
         let names: Vec<&str> = logs.iter().map(String::as_str).collect();
-        Ok(StoppedStorage { directory, space: Space::new(config.storage.max, &names) })
+        Ok(StoppedStorage { directory, space: Space::new(config.storage.max, &names), _owner: owner })
     }
 
     pub(super) fn open(&self, name: &str) -> Result<Log, Failure> {

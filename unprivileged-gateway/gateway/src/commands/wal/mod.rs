@@ -7,6 +7,7 @@
 mod export;
 mod forget;
 mod output;
+mod owner;
 mod purge;
 #[cfg(test)]
 mod tests;
