@@ -225,8 +225,9 @@ fn store(path: &Path, name: &str, magic: [u8; 4], value: [u8; 16]) -> io::Result
     File::open(path)?.sync_all()
 }
 
+/// These tests depend on the machine's file systems, so the flake does not run them.
 #[cfg(test)]
-mod tests {
+mod this_machine {
     use super::*;
 
     fn open(path: &Path) -> Result<Directory, DirectoryError> {

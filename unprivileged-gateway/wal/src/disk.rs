@@ -211,8 +211,9 @@ impl DiskFile for RealFile {
     }
 }
 
+/// These tests depend on the machine's file systems, so the flake does not run them.
 #[cfg(test)]
-mod tests {
+mod this_machine {
     use super::*;
 
     #[test]
