@@ -297,7 +297,7 @@ _probe() {
             return 0
             ;;
         probe__subcmd__prepare)
-            opts="-c -h --folder --at-most --user --containers --config --help"
+            opts="-c -h --folder --at-most --user --containers --config --wait --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0

@@ -110,6 +110,7 @@ complete -c probe -n "__fish_probe_using_subcommand prepare" -l at-most -d 'Lowe
 complete -c probe -n "__fish_probe_using_subcommand prepare" -l user -d 'Name or ID of the probe\'s user. The directories of --containers or --config are mounted read-only for this user below /run/bulkhead-containers, and earlier mounts there are removed' -r
 complete -c probe -n "__fish_probe_using_subcommand prepare" -l containers -d 'Directory of Docker\'s or Podman\'s containers [default without DIR: /var/lib/docker/containers]. Can be repeated' -r -F
 complete -c probe -n "__fish_probe_using_subcommand prepare" -s c -l config -d 'The probe\'s configuration file, whose `logs.containers` applies without --containers' -r -F
+complete -c probe -n "__fish_probe_using_subcommand prepare" -l wait -d 'Keep running until each directory of containers exists and is mounted. The probe can start in the meantime'
 complete -c probe -n "__fish_probe_using_subcommand prepare" -s h -l help -d 'Print help'
 complete -c probe -n "__fish_probe_using_subcommand help; and not __fish_seen_subcommand_from run doctor prepare help" -f -a "run" -d 'Run the probe in the foreground (the default command)'
 complete -c probe -n "__fish_probe_using_subcommand help; and not __fish_seen_subcommand_from run doctor prepare help" -f -a "doctor" -d 'Check that this machine and user meet the probe\'s requirements, and print a fix for each failed check. Exits with 1 if a check fails'

@@ -139,6 +139,9 @@ pub struct Prepare {
     /// The probe's configuration file, whose `logs.containers` applies without --containers.
     #[arg(short = 'c', long, value_name = "FILE", requires = "user")]
     pub config: Option<PathBuf>,
+    /// Keep running until each directory of containers exists and is mounted. The probe can start in the meantime.
+    #[arg(long, requires = "user")]
+    pub wait: bool,
 }
 
 /// The format of the process log.

@@ -48,7 +48,7 @@ pub fn examine(options: &Options) -> Vec<CheckResult> {
     // The installed service uses prepared mounts, which only root and that user's own group can reach.
     let (own, prepared) =
         if service_user.is_some() { (&[][..], options.containers()) } else { (options.containers(), &[][..]) };
-    let (containers, _mounts) = container_mounts::open(own);
+    let containers = container_mounts::open(own);
     let prepared: Vec<CheckResult> = prepared.iter().map(|dir| prepared_check(dir, service_user)).collect();
     let creates_directories = geteuid().is_root() && privilege::holds(Capability::CAP_CHOWN);
     rows.push(user(service_user, &options.groups));
@@ -232,7 +232,7 @@ fn prepared_check(dir: &Path, user: Option<u32>) -> CheckResult {
 }
 
 fn containers_check(root: &ContainerRoot) -> CheckResult {
-    let listed = access(root.mount.as_ref().unwrap_or(&root.path), AccessFlags::R_OK | AccessFlags::X_OK);
+    let listed = access(&root.readable_path(), AccessFlags::R_OK | AccessFlags::X_OK);
     let shown = root.path.display();
     let found = listed.map_or_else(|e| format!("{shown}: {}", e.desc()), |()| shown.to_string());
     CheckResult::new("containers", listed.is_ok(), found, "a readable directory", container_mounts::REMEDY)

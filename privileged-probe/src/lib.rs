@@ -25,3 +25,4 @@ pub mod profiler;
 pub mod seccomp;
 pub mod serve;
 mod sys;
+mod systemd;

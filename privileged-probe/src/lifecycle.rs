@@ -12,6 +12,7 @@ use crate::parser_sandbox::ParserSandbox;
 use crate::privilege::{self, DropCheck, PrivilegeError};
 use crate::profiler::Profiler;
 use crate::serve::{Limits, ListenError, ListeningSocket, SocketServer};
+use crate::systemd::Notifier;
 use crate::{container_mounts, doctor, pod_log, process_status, seccomp};
 use ipc::{Feature, Hello};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
@@ -19,9 +20,6 @@ use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 use std::io::{IsTerminal, Read};
 use std::os::fd::AsFd;
-use std::os::linux::net::SocketAddrExt;
-use std::os::unix::net::{SocketAddr, UnixDatagram};
-use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
@@ -91,7 +89,7 @@ fn log(format: LogFormat) {
 }
 
 fn start(options: &Options) -> Result<(), ExitReason> {
-    let (containers, _mounts) = container_mounts::open(options.containers());
+    let containers = container_mounts::open(options.containers());
     let holds_socket = options.socket.starts_with(&options.state);
     privilege::create_own_directory(&options.state, if holds_socket { 0o755 } else { 0o700 });
     if let Some(directory) = options.socket.parent() {
@@ -134,14 +132,13 @@ fn start(options: &Options) -> Result<(), ExitReason> {
         })?;
     }
 
-    let systemd = systemd();
+    let systemd = Notifier::connect();
     seccomp::apply()
         .map_err(|e| PrivilegeError::Step { step: "failed to install the seccomp filter", why: e.to_string() })?;
     proofs.extend(privilege::prove_filter());
     privilege::require_refused(&proofs)?;
     publish(&outbox, &proofs);
-    // If the notification is lost, systemd reports a startup timeout.
-    let _ = systemd.map(|s| s.send(b"READY=1"));
+    systemd.ready();
     tracing::info!(socket = %options.socket.display(), proofs = proofs.len(), "ready: privileges dropped and verified");
 
     let outcome = supervise(&signals, cpus.as_deref(), &supervisor, &sandbox);
@@ -191,8 +188,7 @@ fn load_profiler(options: &Options, sandbox: Arc<ParserSandbox>, features: &mut 
     }
 }
 
-/// Opens the log directories, and starts the threads that read shares. If there is nothing to read, `features` records
-/// the reason.
+/// Opens the log directories, and starts the threads that read shares. A failure is recorded in `features`.
 fn open_logs(
     options: &Options,
     containers: Vec<pod_log::ContainerRoot>,
@@ -202,11 +198,8 @@ fn open_logs(
     let opened = match &options.logs {
         None => Err("turned off in the configuration".into()),
         Some(logs) => {
-            // A missing default root only means that the machine has no pods, which needs no warning.
-            let requested = |root: &&PathBuf| root.as_os_str() != pod_log::PODS_ROOT || root.is_dir();
-            let roots = logs.roots.iter().filter(requested).cloned().collect();
             let wanted = pod_log::Options {
-                roots,
+                roots: logs.roots.clone(),
                 files: logs.files.clone(),
                 sets: logs.sets.clone(),
                 link_roots: logs.link_roots.clone(),
@@ -327,20 +320,4 @@ fn supervise(
             return Err(ExitReason::Restart("the parser sandbox has exited".into()));
         }
     }
-}
-
-/// Connects to systemd's notification socket (`Type=notify`). Call it before the seccomp filter, which forbids new
-/// sockets.
-fn systemd() -> Option<UnixDatagram> {
-    let path = std::env::var("NOTIFY_SOCKET").ok()?;
-    let address = match path.strip_prefix('@') {
-        Some(name) => SocketAddr::from_abstract_name(name),
-        None => SocketAddr::from_pathname(&path),
-    };
-    let connected = address.and_then(|a| {
-        let socket = UnixDatagram::unbound()?;
-        socket.connect_addr(&a)?;
-        Ok(socket)
-    });
-    connected.inspect_err(|e| tracing::warn!("cannot connect to systemd's notification socket: {e}")).ok()
 }

@@ -9,11 +9,8 @@ const EXIT_CONFIG: u8 = 78;
 const EXIT_PRIVILEGE: u8 = 77;
 
 fn prepare(args: &Prepare) -> ExitCode {
-    match prepare::run(args) {
-        Ok(output) => {
-            print!("{output}");
-            ExitCode::SUCCESS
-        }
+    match prepare::run(args, &mut |line| println!("{line}")) {
+        Ok(()) => ExitCode::SUCCESS,
         Err(e) => {
             eprintln!("probe: {e}");
             ExitCode::from(EXIT_PRIVILEGE)

@@ -6,12 +6,13 @@
 
 use crate::cli::{Flags, Prepare};
 use crate::config::{self, ConfigError};
-use crate::container_mounts::{self, MountError};
-use std::fmt::Write;
+use crate::container_mounts::{self, MountError, RETRY_INTERVAL_MS};
+use crate::systemd::Notifier;
 use std::fs::{self, DirBuilder};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, lchown};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 use thiserror::Error;
 
 /// The reason why `probe prepare` stopped.
@@ -28,27 +29,66 @@ pub enum PrepareError {
     Mount(#[from] MountError),
 }
 
-/// Prepares the directories and settings, and returns a report. Fails at the first directory whose owner cannot be
-/// changed.
-pub fn run(flags: &Prepare) -> Result<String, PrepareError> {
-    let mut report = String::new();
+/// Prepares the directories and settings, and reports each step as a line. Fails at the first directory whose owner
+/// cannot be changed.
+pub fn run(flags: &Prepare, report: &mut dyn FnMut(String)) -> Result<(), PrepareError> {
     for (dir, owner) in &flags.folders {
         chown_dir(dir, *owner).map_err(|why| PrepareError::Owner { dir: dir.clone(), owner: *owner, why })?;
-        let _ = writeln!(report, "{} is owned by user {owner}", dir.display());
+        report(format!("{} is owned by user {owner}", dir.display()));
     }
+
     for (file, max) in &flags.settings {
         let file_name = file.display();
-        let _ = match lower_sysctl(file, *max) {
-            Ok(Some(old)) => writeln!(report, "lowered {file_name} from {old} to {max}"),
-            Ok(None) => writeln!(report, "{file_name} is already {max} or lower"),
-            Err(e) => writeln!(report, "cannot lower {file_name}: {e}; features that require it will be disabled"),
-        };
+        report(match lower_sysctl(file, *max) {
+            Ok(Some(old)) => format!("lowered {file_name} from {old} to {max}"),
+            Ok(None) => format!("{file_name} is already {max} or lower"),
+            Err(e) => format!("cannot lower {file_name}: {e}; features that require it will be disabled"),
+        });
     }
-    if let Some((uid, gid)) = flags.user {
-        let wanted = Flags { config: flags.config.clone(), containers: flags.containers.clone(), ..Flags::default() };
-        report += &container_mounts::prepare(config::load(&wanted)?.containers(), uid, gid)?;
+
+    match flags.user {
+        Some((uid, gid)) => mount_containers(flags, uid, gid, report),
+        None => Ok(()),
     }
-    Ok(report)
+}
+
+fn mount_containers(flags: &Prepare, uid: u32, gid: u32, report: &mut dyn FnMut(String)) -> Result<(), PrepareError> {
+    let wanted = Flags { config: flags.config.clone(), containers: flags.containers.clone(), ..Flags::default() };
+    let options = config::load(&wanted)?;
+
+    container_mounts::detach_all()?;
+    let mut missing = mount_existing(options.containers(), uid, gid, report)?;
+    for dir in &missing {
+        let next = if flags.wait { "waiting for it" } else { "run this command again when it does, or add --wait" };
+        report(format!("{} does not exist; {next}", dir.display()));
+    }
+
+    if flags.wait {
+        Notifier::connect().ready();
+        while !missing.is_empty() {
+            // Polling also notices a file system that is mounted later, which inotify would miss.
+            std::thread::sleep(Duration::from_millis(RETRY_INTERVAL_MS.into()));
+            missing = mount_existing(&missing, uid, gid, report)?;
+        }
+    }
+    Ok(())
+}
+
+/// Mounts the directories that exist, and returns the others.
+fn mount_existing(
+    dirs: &[PathBuf],
+    uid: u32,
+    gid: u32,
+    report: &mut dyn FnMut(String),
+) -> Result<Vec<PathBuf>, MountError> {
+    let mut missing = Vec::new();
+    for dir in dirs {
+        match container_mounts::attach(dir, uid, gid)? {
+            Some(point) => report(format!("{} is readable for user {uid} at {}", dir.display(), point.display())),
+            None => missing.push(dir.clone()),
+        }
+    }
+    Ok(missing)
 }
 
 fn chown_dir(dir: &Path, owner: u32) -> io::Result<()> {
@@ -81,6 +121,12 @@ fn lower_sysctl(file: &Path, max: i32) -> io::Result<Option<i32>> {
 mod tests {
     use super::*;
     use std::os::unix::fs::PermissionsExt;
+
+    fn run(flags: &Prepare) -> Result<String, PrepareError> {
+        let mut report = String::new();
+        super::run(flags, &mut |line| report += &line)?;
+        Ok(report)
+    }
 
     #[test]
     fn a_directory_is_created_private_and_a_second_run_changes_nothing() {

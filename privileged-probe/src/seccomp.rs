@@ -65,7 +65,7 @@ pub const CALLS: &[AllowedCall] = calls! {
     SYS_sendto Any, "the socket; requests to the parser sandbox";
     SYS_sendmsg Any, "the socket; a read-only descriptor to the parser sandbox";
     SYS_recvfrom Any, "replies from the parser sandbox";
-    SYS_recvmsg Any, "acknowledgements, without a buffer for descriptors";
+    SYS_recvmsg Any, "acknowledgements, without a buffer for descriptors; a late mount of containers";
     SYS_accept4 Any, "connections from the gateway";
     SYS_getsockopt Any, "the gateway's credentials";
     SYS_getsockname Any, "the gateway's credentials";
@@ -124,7 +124,7 @@ pub const CALLS: &[AllowedCall] = calls! {
     SYS_uname Any, "Hello";
     SYS_sysinfo Any, "memory";
     SYS_getrusage Any, "own resource use, for Status";
-    SYS_wait4 Any, "the exit of the parser sandbox";
+    SYS_wait4 Any, "the exit of the parser sandbox, and of the child that has made a late mount";
     SYS_waitid Any, "the exit of the parser sandbox";
     SYS_pidfd_open Any, "detecting reuse of a process ID";
     SYS_rt_sigaction Any, "signals";

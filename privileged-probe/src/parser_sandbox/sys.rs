@@ -25,7 +25,7 @@ pub(crate) fn fork() -> nix::Result<Option<Pid>> {
 
 /// Receives one message with its descriptors. Returns `None` if the peer has closed the socket or the message was
 /// truncated.
-pub(super) fn receive(socket: BorrowedFd<'_>, buffer: &mut [u8]) -> Option<(usize, Vec<OwnedFd>)> {
+pub(crate) fn receive(socket: BorrowedFd<'_>, buffer: &mut [u8]) -> Option<(usize, Vec<OwnedFd>)> {
     let mut space = cmsg_space!([RawFd; 2]);
     let mut parts = [IoSliceMut::new(buffer)];
     let message = recvmsg::<()>(socket.as_raw_fd(), &mut parts, Some(&mut space), MsgFlags::MSG_CMSG_CLOEXEC).ok()?;

@@ -9,7 +9,7 @@ use super::names::{container_log, file_name, has_other_compression};
 use super::open_files::Name;
 use super::safe_open::{EntryType, Refusal, Root, reject_reason};
 use super::shares::{Access, Shares, is_hang};
-use super::{DOCKER, PODS, SetOptions, containers, links};
+use super::{ContainerRoot, DOCKER, PODS, SetOptions, containers, links};
 use std::ffi::OsStr;
 use std::io::{self, ErrorKind};
 use std::os::unix::ffi::OsStrExt;
@@ -30,13 +30,11 @@ const DEPTH_MAX: usize = 32;
 const POD_DEPTH: usize = 2;
 
 /// What a root holds.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub(super) enum Kind {
     Pods,
-    /// The containers of Docker or Podman ([`containers`]). The root is opened at `mount` if there is one.
-    Docker {
-        mount: Option<PathBuf>,
-    },
+    /// The containers of Docker or Podman ([`containers`]).
+    Docker(ContainerRoot),
     /// The files of the set `name` that match one of the patterns.
     Files {
         name: String,
@@ -155,11 +153,11 @@ impl LogRoot {
     }
 
     pub(super) fn is_pods(&self) -> bool {
-        self.kind == Kind::Pods
+        matches!(self.kind, Kind::Pods)
     }
 
     pub(super) fn is_docker(&self) -> bool {
-        matches!(self.kind, Kind::Docker { .. })
+        matches!(self.kind, Kind::Docker(_))
     }
 
     /// Returns whether a container runtime writes and rotates the root's files.
@@ -168,7 +166,7 @@ impl LogRoot {
     }
 
     pub(super) fn is_link_root(&self) -> bool {
-        self.kind == Kind::Links
+        matches!(self.kind, Kind::Links)
     }
 
     /// Returns whether the root holds plain files, as opposed to containers' logs.
@@ -180,7 +178,7 @@ impl LogRoot {
     pub(super) fn set(&self) -> Option<&str> {
         match &self.kind {
             Kind::Pods => Some(PODS),
-            Kind::Docker { .. } => Some(DOCKER),
+            Kind::Docker(_) => Some(DOCKER),
             Kind::Files { name, .. } => Some(name),
             Kind::Links => None,
         }
@@ -192,8 +190,7 @@ impl LogRoot {
 
     /// Reopens the root by its path. Returns whether it is a different directory than before.
     pub(super) fn open(&mut self) -> io::Result<bool> {
-        let path = if let Kind::Docker { mount: Some(mount) } = &self.kind { mount } else { &self.path };
-        let path = path.clone();
+        let path = if let Kind::Docker(root) = &self.kind { root.readable_path() } else { self.path.clone() };
         let shares = self.shares.clone();
         let known = self.root.as_ref().and_then(|root| shares.of(&root.real_path(b"")));
         let access = shares.of(&path).or(known).unwrap_or_else(|| self.opening.clone());

@@ -69,7 +69,7 @@ const OTHER_FILES: u64 = 512;
 
 #[derive(Clone, Debug, Default)]
 pub struct Options {
-    /// The values of `--log-root`. If there are none, [`PODS_ROOT`] is used if it exists.
+    /// The values of `--log-root`. If there are none, [`PODS_ROOT`] is used.
     pub roots: Vec<PathBuf>,
     /// The values of `--files NAME=GLOB`.
     pub files: Vec<(String, String)>,
@@ -107,12 +107,6 @@ pub enum LogsError {
     /// A `--files` value has an invalid name or pattern.
     #[error("--files {name}: {why}")]
     Files { name: String, why: String },
-    /// No files are configured, and the default root does not exist.
-    #[error(
-        "no log files to read: {PODS_ROOT} does not exist; specify files with --log-root DIR, --containers or \
-         --files NAME=GLOB"
-    )]
-    Nothing,
     #[error("failed to start the threads that read network file systems: {0}")]
     Threads(std::io::Error),
 }
@@ -340,11 +334,12 @@ fn open_places(options: &Options, shares: &Arc<Shares>) -> Result<Vec<LogRoot>, 
         LogRoot::new(kind, path, options.sets.get(set).cloned().unwrap_or_default(), shares)
     };
     let mut places: Vec<LogRoot> = options.roots.iter().map(|root| place(Kind::Pods, root, PODS)).collect();
-    if places.is_empty() && Path::new(PODS_ROOT).is_dir() {
+    if places.is_empty() {
         places.push(place(Kind::Pods, PODS_ROOT.as_ref(), PODS));
     }
-    let of_containers = |root: &ContainerRoot| place(Kind::Docker { mount: root.mount.clone() }, &root.path, DOCKER);
+    let of_containers = |root: &ContainerRoot| place(Kind::Docker(root.clone()), &root.path, DOCKER);
     places.extend(options.containers.iter().map(of_containers));
+
     let mut unexpected = Vec::new();
     for (name, pattern) in &options.files {
         let bad = |why: String| LogsError::Files { name: name.clone(), why };
@@ -361,14 +356,13 @@ fn open_places(options: &Options, shares: &Arc<Shares>) -> Result<Vec<LogRoot>, 
             }
         }
     }
-    if places.is_empty() {
-        return Err(LogsError::Nothing);
-    }
     places.extend(options.link_roots.iter().map(|root| place(Kind::Links, root, "")));
+
     for (index, place) in places.iter_mut().enumerate() {
-        if let Err(e) = place.open()
-            && !unexpected.contains(&index)
-        {
+        let Err(e) = place.open() else { continue };
+        // A missing default root only means that the machine has no pods yet.
+        let has_no_pods = place.path() == Path::new(PODS_ROOT) && e.kind() == std::io::ErrorKind::NotFound;
+        if !has_no_pods && !unexpected.contains(&index) {
             let remedy = place.is_docker().then_some(crate::container_mounts::REMEDY);
             let root = place.path().display();
             tracing::warn!(%root, error = %e, remedy, "cannot open a log root; retrying periodically");

@@ -50,10 +50,60 @@ fn append(root: &Path, name: &str, text: &str) {
     file.write_all(text.as_bytes()).expect("write the file");
 }
 
+/// Returns the reason why a probe cannot run with mounts of its own on this machine, if there is one.
+fn missing_for_mounts() -> Option<String> {
+    let can_mount = Command::new("unshare").args(["--mount", "true"]).status().is_ok_and(|status| status.success());
+    if can_mount { missing() } else { Some("CAP_SYS_ADMIN is required for mounts".to_owned()) }
+}
+
+/// The scenario `late-containers` of vm-tests covers the systemd units, in which the probe is never root.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_probe_that_starts_as_root_reads_every_kind_of_root_when_it_appears() {
+    if let Some(why) = missing_for_mounts() {
+        return skip("roots of logs that appear late", &why);
+    }
+    let _guard = shared().await;
+    let sink = sink().await;
+    let (setup, probe) = setups(&sink, "{ pods: {}, docker: {}, files: { app: {} } }");
+    let var_log = probe.dir.join("log");
+    fs::create_dir(&var_log).expect("create the directory");
+    // The probe creates the directory of its socket for the user that it becomes.
+    fs::remove_dir(probe.dir.join("run")).expect("remove the directory");
+
+    block_in_place(|| {
+        let mut command = Command::new("unshare");
+        command.args(["--mount", "sh", "-c", r#"mount --bind "$0" /var/log && exec "$@""#]).arg(&var_log);
+        command.arg(probe.program()).args(["--no-cpu", "--peer-uid", "0", "--state", "/var/log/state"]);
+        command.args(["--containers", "/var/log/containers", "--files", "app=/var/log/app/*.log"]);
+        command.arg("--socket").arg(probe.socket());
+        let running = e2e::Process::spawn_logged(&mut command, &probe.log());
+        let _gateway = setup.start();
+        let log = || fs::read_to_string(probe.log()).unwrap_or_default();
+        eventually("the probe is ready", TIMEOUT, || log().contains("ready: privileges dropped"));
+
+        let time = now_text();
+        let line_of_pod = format!("{time} stdout F pod\n");
+        for (dir, text) in [("pods/shop_web-1_1234/app", line_of_pod.as_str()), ("app", "file\n")] {
+            fs::create_dir_all(var_log.join(dir)).expect("create the directory");
+            fs::write(var_log.join(dir).join("0.log"), text).expect("write the file");
+        }
+        let line = json!({ "log": "container\n", "stream": "stdout", "time": time });
+        append(&var_log.join("containers"), &format!("{0}/{0}-json.log", "a".repeat(64)), &format!("{line}\n"));
+
+        let records = received(&sink, 3);
+        let mut lines: Vec<&str> = records.iter().filter_map(|record| record.rsplit(' ').next()).collect();
+        lines.sort_unstable();
+        assert_eq!(lines, ["container", "file", "pod"]);
+
+        let children = fs::read_to_string(format!("/proc/{0}/task/{0}/children", running.child.id()));
+        let children = children.expect("list the probe's children");
+        assert_eq!(children.split_whitespace().count(), 1, "only the parser sandbox should remain");
+    });
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn containers_that_only_root_can_read_arrive_with_their_labels_and_without_their_environment() {
-    let can_mount = Command::new("unshare").args(["--mount", "true"]).status().is_ok_and(|status| status.success());
-    if let Some(why) = missing().or((!can_mount).then(|| "CAP_SYS_ADMIN is required for mounts".to_owned())) {
+    if let Some(why) = missing_for_mounts() {
         return skip("containers of Docker and Podman", &why);
     }
     let _guard = shared().await;

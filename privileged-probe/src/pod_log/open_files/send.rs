@@ -72,7 +72,7 @@ impl OpenFiles {
             |name: &str| (Root::Files { name: name.into() }, place.absolute(&file.path).into_os_string().into_vec());
         let (root, path) = match &place.kind {
             Kind::Files { name, .. } => of_set(name),
-            Kind::Docker { .. } => of_set(DOCKER),
+            Kind::Docker(_) => of_set(DOCKER),
             Kind::Pods | Kind::Links => (Root::Pods, file.path.clone()),
         };
         sink.opened(Opened {

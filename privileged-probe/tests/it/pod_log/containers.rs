@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 fn options(node: &Node) -> Options {
     fs::create_dir_all(node.path("containers")).expect("create the directory");
-    Options { containers: vec![ContainerRoot { path: node.path("containers"), mount: None }], ..node.options() }
+    Options { containers: vec![ContainerRoot::new(node.path("containers"))], ..node.options() }
 }
 
 /// Creates the directory of a container whose ID repeats `digit`, and returns the path of its live file.

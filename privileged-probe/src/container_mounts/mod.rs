@@ -2,35 +2,57 @@
 //!
 //! Only their owner may list them and read the containers' configurations. Root therefore makes a read-only mount of
 //! each one in which that owner appears as the probe's user. `probe prepare` attaches it below [`MOUNTS`]. A probe that
-//! starts as root keeps it as a descriptor, which no other process sees.
+//! starts as root keeps it as a descriptor ([`private`]). Both can wait for a directory that does not exist yet.
 //!
-//! Limitation: this needs a file system with ID-mapped mounts, and a directory that exists when the mount is made.
+//! Limitations: this needs a file system with ID-mapped mounts, and a mount does not follow a replaced directory.
 
-use crate::privilege::{self, PROBE_UID};
+mod private;
+
+use crate::privilege;
 use crate::{parser_sandbox, sys};
 use caps::Capability;
+use nix::fcntl::OFlag;
 use nix::sys::signal::{Signal, kill, raise};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
+use private::PrivateMount;
 use std::fs::{self, File, Permissions};
 use std::io::{self, ErrorKind};
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use thiserror::Error;
 
 /// The directory below which `probe prepare` attaches the mounts.
 pub const MOUNTS: &str = "/run/bulkhead-containers";
 /// Tells the operator how to give the probe access to a directory of containers.
-pub(crate) const REMEDY: &str = "as root, run `probe prepare --user USER --containers DIR` with the probe's user, and \
-    restart the probe; see docs/reference/log-sources.md";
+pub(crate) const REMEDY: &str = "as root, run `probe prepare --user USER --containers DIR` with the probe's user; see \
+    docs/reference/log-sources.md";
+/// The interval at which a missing directory is looked for.
+pub(crate) const RETRY_INTERVAL_MS: u16 = 1_000;
 
 /// A directory of Docker's or Podman's containers.
 #[derive(Clone, Debug)]
 pub struct ContainerRoot {
     pub path: PathBuf,
-    /// The path of a mount of it that the probe's user may read.
-    pub mount: Option<PathBuf>,
+    private: Option<Arc<PrivateMount>>,
+}
+
+impl ContainerRoot {
+    pub fn new(path: PathBuf) -> ContainerRoot {
+        ContainerRoot { path, private: None }
+    }
+
+    /// Returns the path of a mount that the probe's user may read, or that of the directory while there is no mount.
+    pub(crate) fn readable_path(&self) -> PathBuf {
+        if let Some(path) = self.private.as_ref().and_then(|mount| mount.path()) {
+            return path;
+        }
+
+        let prepared = mount_point(&self.path);
+        if prepared.exists() { prepared } else { self.path.clone() }
+    }
 }
 
 /// The reason why `probe prepare` cannot mount a directory of containers.
@@ -46,65 +68,49 @@ pub enum MountError {
     Failed { path: PathBuf, why: io::Error },
 }
 
-/// Returns each directory with the path under which the probe opens it. The descriptors must stay open.
+/// Mounts each directory for this process if it has the privileges for that.
 ///
 /// Call it before privileges are dropped, and while the process has only one thread.
-pub(crate) fn open(dirs: &[PathBuf]) -> (Vec<ContainerRoot>, Vec<OwnedFd>) {
-    let can_mount = nix::unistd::geteuid().is_root() && privilege::holds(Capability::CAP_SYS_ADMIN);
-    let mut descriptors = Vec::new();
-    let root = |dir: &PathBuf| {
-        let mount = match can_mount.then(|| create(dir, PROBE_UID)) {
-            Some(Ok(mount)) => {
-                let path = format!("/proc/self/fd/{}", mount.as_raw_fd());
-                descriptors.push(mount);
-                Some(path.into())
-            }
-            Some(Err(error)) => {
-                tracing::warn!(?dir, %error, "cannot mount a directory of containers; reading it as the probe's user");
-                None
-            }
-            None => Some(mount_point(dir)).filter(|point| point.exists()),
-        };
-        ContainerRoot { path: dir.clone(), mount }
-    };
-    (dirs.iter().map(root).collect(), descriptors)
+pub(crate) fn open(dirs: &[PathBuf]) -> Vec<ContainerRoot> {
+    let mut roots: Vec<ContainerRoot> = dirs.iter().cloned().map(ContainerRoot::new).collect();
+    if nix::unistd::geteuid().is_root() && privilege::holds(Capability::CAP_SYS_ADMIN) {
+        for root in &mut roots {
+            root.private = PrivateMount::open(&root.path).map(Arc::new);
+        }
+    }
+    roots
 }
 
-/// Removes all mounts below [`MOUNTS`], and makes those of `dirs` for this user and group. Returns a report.
-pub(crate) fn prepare(dirs: &[PathBuf], uid: u32, gid: u32) -> Result<String, MountError> {
-    let failed = |path: &Path, why: io::Error| MountError::Failed { path: path.to_owned(), why };
-    let parent = Path::new(MOUNTS);
-    for point in fs::read_dir(parent).into_iter().flatten().flatten().map(|entry| entry.path()) {
+/// Removes all mounts below [`MOUNTS`].
+pub(crate) fn detach_all() -> Result<(), MountError> {
+    for path in fs::read_dir(MOUNTS).into_iter().flatten().flatten().map(|entry| entry.path()) {
         // This fails if nothing is mounted there, and the directory cannot be removed if something still is.
-        let _ = sys::unmount(&point);
-        fs::remove_dir(&point).map_err(|e| failed(&point, e))?;
+        let _ = sys::unmount(&path);
+        fs::remove_dir(&path).map_err(|why| MountError::Failed { path, why })?;
     }
-    let mut report = String::new();
-    for dir in dirs {
-        let point = mount_point(dir);
-        let shown = dir.display();
-        let attach = |mount: OwnedFd| {
-            fs::create_dir_all(parent)?;
-            // The directory's own parents no longer protect it.
-            fs::set_permissions(parent, Permissions::from_mode(0o750))?;
-            chown(parent, Some(0), Some(gid))?;
-            fs::create_dir(&point)?;
-            sys::attach_mount(mount.as_fd(), &point).inspect_err(|_| _ = fs::remove_dir(&point))
-        };
-        report += &match create(dir, uid).and_then(attach) {
-            Ok(()) => format!("{shown} is readable for user {uid} at {}\n", point.display()),
-            Err(e) if e.kind() == ErrorKind::NotFound => {
-                format!("{shown} does not exist; run this command again when it does\n")
-            }
-            Err(e) if e.kind() == ErrorKind::InvalidFilename => {
-                return Err(MountError::NotContainers { dir: dir.clone(), why: e });
-            }
-            // The directory is listed twice.
-            Err(e) if e.kind() == ErrorKind::AlreadyExists => continue,
-            Err(e) => return Err(failed(dir, e)),
-        };
+    Ok(())
+}
+
+/// Mounts `dir` below [`MOUNTS`] for this user and group. Returns the mount point, or `None` if `dir` does not exist.
+pub(crate) fn attach(dir: &Path, uid: u32, gid: u32) -> Result<Option<PathBuf>, MountError> {
+    let point = mount_point(dir);
+    let attached = create(dir, uid).and_then(|mount| {
+        fs::create_dir_all(MOUNTS)?;
+        // The directory's own parents no longer protect it.
+        fs::set_permissions(MOUNTS, Permissions::from_mode(0o750))?;
+        chown(MOUNTS, Some(0), Some(gid))?;
+        fs::create_dir(&point)?;
+        sys::attach_mount(mount.as_fd(), &point).inspect_err(|_| _ = fs::remove_dir(&point))
+    });
+
+    let Err(why) = attached else { return Ok(Some(point)) };
+    match why.kind() {
+        ErrorKind::NotFound => Ok(None),
+        // The directory is listed twice.
+        ErrorKind::AlreadyExists => Ok(Some(point)),
+        ErrorKind::InvalidFilename => Err(MountError::NotContainers { dir: dir.to_owned(), why }),
+        _ => Err(MountError::Failed { path: dir.to_owned(), why }),
     }
-    Ok(report)
 }
 
 /// Returns the path at which `probe prepare` attaches the mount of `dir`.
@@ -116,7 +122,7 @@ pub(crate) fn mount_point(dir: &Path) -> PathBuf {
 
 /// Returns a detached read-only mount of `dir` in which its owner appears as `uid`.
 fn create(dir: &Path, uid: u32) -> io::Result<OwnedFd> {
-    let opened = File::open(dir)?;
+    let opened = File::options().read(true).custom_flags(OFlag::O_DIRECTORY.bits()).open(dir)?;
     // A mistake in the path, or a link in a user's directory, must not open up a directory such as /etc.
     let real = fs::read_link(format!("/proc/self/fd/{}", opened.as_raw_fd()))?;
     if !real.as_os_str().as_bytes().ends_with(b"containers") || real.join("storage").exists() {
