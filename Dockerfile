@@ -3,8 +3,8 @@
 #     docker build --target gateway -t bulkhead-gateway .
 #     docker build --target probe -t bulkhead-probe .
 # `.dockerignore` admits only the files that the build reads. The final stages have no shell, so they cannot use RUN.
-FROM rust:1.95-bookworm AS sources
-RUN apt-get update && apt-get install --yes --no-install-recommends clang llvm libbpf-dev libssl-dev pkg-config
+FROM rust:1.95-trixie AS sources
+RUN apt-get update && apt-get install --yes --no-install-recommends clang llvm libbpf-dev libssl-dev pkg-config python3
 WORKDIR /bulkhead
 COPY . .
 
@@ -18,20 +18,32 @@ RUN if [ "$PGO" = on ]; then scripts/pgo.sh; \
 FROM sources AS build-probe
 RUN cargo build --locked --profile optimised -p privileged-probe --bin probe
 
-# `logs.journal` runs journalctl. Its libraries are copied too, except those of the base image.
-FROM sources AS journalctl
-RUN apt-get install --yes --no-install-recommends systemd && mkdir /out && cp --parents /usr/bin/journalctl /out && \
-    ldd /usr/bin/journalctl | sed -n 's#.*=> \(/usr\)\?\(/[^ ]*\) .*#/usr\2#p' | \
-    grep -v '/lib[cm]\.so' | xargs cp -L --parents -t /out
+FROM sources AS notices
+RUN for program in gateway probe; do \
+        install -D -m 644 -t "/out/$program" LICENSE && \
+        python3 -B scripts/notices.py "$program" >"/out/$program/NOTICES" || exit; \
+    done
 
-# The base image has Debian 12's libc, libgcc and CA certificates, and no shell.
-FROM gcr.io/distroless/cc-debian12 AS probe
+# `logs.journal` runs journalctl. It is copied with the libraries that the base image lacks, and with their licences.
+# ldd does not list the two that it loads only for a compressed entry.
+FROM sources AS journalctl
+RUN apt-get install --yes --no-install-recommends systemd liblz4-1 liblzma5 && mkdir /out && \
+    { ls /usr/bin/journalctl /usr/lib/*/liblz4.so.1 /usr/lib/*/liblzma.so.5 && \
+      ldd /usr/bin/journalctl | sed -n 's#.*=> \(/usr\)\?\(/[^ ]*\) .*#/usr\2#p'; } | \
+    grep -vE '/lib(c|m|crypto|z|zstd)\.so' >/files && \
+    xargs -a /files dpkg --search >/owners && \
+    sed 's#:.*#/copyright#; s#^#/usr/share/doc/#' /owners | sort -u - /files | xargs cp -L --parents -t /out
+
+# The base image has Debian 13's libc, libgcc, OpenSSL, zlib, zstd and CA certificates, and no shell.
+FROM gcr.io/distroless/cc-debian13 AS probe
+COPY --from=notices /out/probe /usr/share/doc/bulkhead
 COPY --from=build-probe /bulkhead/target/optimised/probe /usr/bin/probe
 # Containers have no ambient capabilities, so the probe starts as root and immediately switches to an unprivileged user.
 USER 0:0
 ENTRYPOINT [ "/usr/bin/probe" ]
 
-FROM gcr.io/distroless/cc-debian12 AS gateway
+FROM gcr.io/distroless/cc-debian13 AS gateway
+COPY --from=notices /out/gateway /usr/share/doc/bulkhead
 COPY --from=journalctl /out/usr /usr
 COPY --from=build-gateway /gateway /usr/bin/gateway
 COPY --from=build-gateway --chown=473:473 /state /var/lib/bulkhead

@@ -1,6 +1,6 @@
 # `make run` shows this machine's telemetry, and `make test` runs the tests. Both install missing tools.
 .PHONY: run test test-all simulate real cluster kube sandbox arm64 static chart-archive deb dist dist-check images vm
-.PHONY: nodes kernels bench load-test bench-probe ui chart fmt lint
+.PHONY: nix nodes kernels bench load-test bench-probe ui chart fmt lint
 
 run:
 	@scripts/run.sh
@@ -33,9 +33,11 @@ cluster:
 
 kube: cluster
 
-# Runs the commands of `nix flake check` with the restrictions of Nix's build sandbox. CHECK=docs selects one.
-sandbox:
-	@nix/tests/sandbox.sh $(CHECK)
+# Lets Nix build the packages and the checks that need no virtual machine (nix/README.md). CHECK=tests selects one.
+nix:
+	@scripts/nix.sh $(CHECK)
+
+sandbox: nix
 
 # Builds both programs for arm64.
 arm64:
@@ -64,11 +66,10 @@ dist-check:
 images:
 	@packaging/images.sh
 
-# Generates docs/reference/nixos.md, vm-tests/runner/nodes and the units of the .deb from the NixOS modules. NIXPKGS_LIB must be
-# a copy of nixpkgs or of its lib.
+# Generates docs/reference/nixos.md, vm-tests/runner/nodes and the units of the .deb from the NixOS modules.
 nodes:
-	@cargo build --locked --profile ci --bin gateway
-	@BULKHEAD_BIN_DIR="$${CARGO_TARGET_DIR:-$(CURDIR)/target}/ci" python3 nix/tests/run.py --write
+	@cargo test --locked --workspace --profile ci --no-run --tests
+	@PYTHONPATH=scripts python3 -B nix/tests/run.py --write
 	@python3 packaging/units.py --write
 
 # Runs the benchmarks. Compare results only within one run. `make bench ROUNDS=1 SECONDS_A_LANE=5` is a smoke test.

@@ -1,6 +1,6 @@
 {
   description = "Bulkhead: a telemetry appliance";
-  inputs.nixpkgs.url = "github:NixOS/nixpkgs/nixos-26.05";
+  inputs.nixpkgs.url = "github:NixOS/nixpkgs/nixos-26.11";
 
   # Packages and checks are defined in ./nix, services in ./nixos-modules, and VM tests in ./vm-tests.
   outputs =
@@ -8,20 +8,14 @@
     let
       inherit (nixpkgs) lib;
       overlay = import ./nix/overlay.nix;
-      forEachSystem =
-        make:
-        lib.genAttrs [ "x86_64-linux" "aarch64-linux" ] (
-          system:
-          make (import nixpkgs {
-            inherit system;
-            overlays = [ overlay ];
-          })
-        );
-      # Each module adds the overlay, so users only need to import it.
-      withPackages = module: {
-        imports = [ module ];
-        nixpkgs.overlays = [ overlay ];
-      };
+      forEachSystem = make: lib.genAttrs [ "x86_64-linux" "aarch64-linux" ] (system: make (packagesOf system));
+      # The overlay changes no package of nixpkgs, so nixpkgs need not be evaluated again with it.
+      packagesOf =
+        system:
+        let
+          pkgs = nixpkgs.legacyPackages.${system};
+        in
+        lib.fix (final: pkgs // overlay final pkgs);
     in
     {
       overlays.default = overlay;
@@ -34,23 +28,25 @@
           gateway-pgo = pkgs.bulkhead-gateway-pgo;
           probe = pkgs.bulkhead-probe;
           loadgen = pkgs.bulkhead-loadgen;
-          options = pkgs.callPackage ./nix/options.nix { };
+          options = import ./nix/options.nix { inherit lib pkgs; };
         }
-        // import ./nix/images.nix { inherit (pkgs) lib dockerTools systemd bulkhead-gateway bulkhead-probe; }
+        // import ./nix/images.nix { inherit lib pkgs; }
       );
 
-      nixosModules = {
-        default = withPackages ./nixos-modules;
-        gateway = withPackages ./nixos-modules/gateway.nix;
-        probe = withPackages ./nixos-modules/probe.nix;
+      nixosModules = import ./nix/modules.nix { inherit (self) packages; };
+
+      templates.default = {
+        path = ./nix/template;
+        description = "A NixOS machine that runs the Bulkhead probe and gateway";
+        welcomeText = builtins.readFile ./nix/template/README.md;
       };
 
-      checks = forEachSystem (pkgs: import ./nix/checks.nix { inherit lib pkgs; });
+      checks = forEachSystem (pkgs: import ./nix/checks.nix { inherit self nixpkgs pkgs; });
 
       devShells = forEachSystem (pkgs: {
         default = pkgs.mkShell {
           inputsFrom = [ pkgs.bulkhead-probe ];
-          inherit (pkgs.bulkhead-probe) CLANG LLVM_STRIP C_INCLUDE_PATH;
+          env = pkgs.bulkhead-probe.bpfVariables // { NIX_SET_BUILD_ID = "1"; };
           packages = [
             pkgs.bpftools
             pkgs.clippy

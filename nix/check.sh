@@ -1,12 +1,28 @@
 #!/usr/bin/env bash
-# The commands of `nix flake check`. checks.nix runs them in Nix, and tests/sandbox.sh runs them without it.
+# The commands of `nix flake check`. `make test` runs the lints among them without Nix.
 set -euo pipefail
+
+# These crates have no runtime, network or clock, so their unit tests give the same result on every machine. The few
+# tests that examine the machine are in modules named `this_machine`.
+PURE_CRATES=(api bloom cluster ebpf-abi expression ipc logs metrics model otlp-types pprof process retry sampling wal)
+
+unit_tests() { cargo test --offline --lib --profile ci --no-fail-fast "$@" -- --skip this_machine; }
+
+# contents PROGRAM PACKAGE NOTICES
+contents() {
+    [[ $(readelf --notes "$2/bin/$1") == *"Build ID"* ]] || { echo "error: $1 has no build ID" >&2 && exit 1; }
+    ls "$2"/share/man/man?/"$1".* "$2"/share/bash-completion/completions/"$1"*
+    grep -m 1 '^serde .*: MIT OR Apache-2.0' "$3/usr/share/doc/bulkhead/NOTICES"
+}
 
 case $1 in
 format) cargo fmt --all --check ;;
 lint) cargo clippy --offline --workspace --all-targets --profile ci -- -D warnings ;;
-# Only unit tests run here. The other tests need a network and other projects' programs, so `make test` runs them.
-tests) cargo test --offline --workspace --lib --profile ci --no-fail-fast ;;
+tests)
+    unit_tests --package privileged-probe parser::
+    unit_tests "${PURE_CRATES[@]/#/--package=}"
+    ;;
+contents) contents "${@:2}" ;;
 # With the examples, the dependencies have the same features as in the other checks, and need not be checked again.
 docs)
     RUSTDOCFLAGS='-D warnings' cargo doc --offline --workspace --lib --examples --no-deps --document-private-items \
@@ -19,7 +35,7 @@ chart)
     done
     ;;
 *)
-    echo "error: there is no check named $1; use format, lint, tests, docs or chart" >&2
+    echo "error: there is no check named $1; use format, lint, tests, contents, docs or chart" >&2
     exit 64
     ;;
 esac

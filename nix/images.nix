@@ -1,18 +1,15 @@
 # One image per program, so that the privileged one contains as little as possible. The images are streamed, which keeps
 # their archives out of the store.
-{
-  lib,
-  dockerTools,
-  systemd,
-  bulkhead-gateway,
-  bulkhead-probe,
-}:
+{ lib, pkgs }:
 let
+  inherit (pkgs) dockerTools systemd bulkhead-gateway bulkhead-probe;
+  notices = import ./notices.nix { inherit lib pkgs; };
   image =
     package: config: layers:
     dockerTools.streamLayeredImage (layers // {
       name = package.pname;
       tag = package.version;
+      contents = layers.contents or [ ] ++ [ (notices package) ];
       config = config // {
         Entrypoint = [ (lib.getExe package) ];
         Labels = {

@@ -1,10 +1,10 @@
-# The overlay that defines all packages.
+# The overlay that defines all packages, and builds them with the nixpkgs to which it is applied.
 final: _: {
   bulkhead-gateway = final.callPackage ./program.nix {
     package = "gateway";
     description = "Telemetry gateway that syncs data to disk before acknowledging it";
   };
-  bulkhead-gateway-pgo = final.callPackage ./pgo.nix { };
+  bulkhead-gateway-pgo = final.callPackage ./pgo.nix { inherit (final) bulkhead-gateway; };
   bulkhead-probe = final.callPackage ./program.nix {
     package = "privileged-probe";
     program = "probe";

@@ -11,10 +11,12 @@
   profile ? null,
 }:
 bulkhead-gateway.overrideAttrs (old: {
+  src = import ./source.nix { inherit lib; purpose = "training"; };
   cargoBuildType = "optimised";
   nativeBuildInputs = old.nativeBuildInputs ++ [ python3 rustc.llvmPackages.llvm util-linux ];
   env =
     old.env
+    // old.passthru.bpfVariables
     // { BULKHEAD_LIBSNAPPY = "${lib.getLib snappy}/lib/libsnappy.so"; }
     // lib.optionalAttrs (profile != null) { PGO_PROFILE = "${profile}"; };
   buildPhase = ''

@@ -9,6 +9,7 @@
   libbpf,
   openssl,
   pkg-config,
+  zstd,
   # The cargo package, and the name of its binary.
   package,
   program ? package,
@@ -18,10 +19,17 @@
 }:
 let
   workspace = (lib.importTOML ../Cargo.toml).workspace.package;
+  # The wrapped clang adds flags that the bpf target rejects. The unwrapped one finds only its own headers, so libbpf's
+  # are added.
+  bpfVariables = {
+    CLANG = lib.getExe' llvmPackages.clang-unwrapped "clang";
+    LLVM_STRIP = lib.getExe' llvmPackages.llvm "llvm-strip";
+    C_INCLUDE_PATH = "${lib.getDev libbpf}/include";
+  };
 in
 assert lib.assertMsg (lib.versionAtLeast (rustc.version or workspace.rust-version) workspace.rust-version)
   ("Bulkhead needs Rust ${workspace.rust-version}, but this nixpkgs has ${rustc.version}: "
-    + "use a newer nixpkgs (nix flake update, or inputs.nixpkgs.follows)");
+    + "use the flake's own packages, without its overlay and without inputs.bulkhead.inputs.nixpkgs.follows");
 rustPlatform.buildRustPackage {
   pname = "bulkhead-${program}";
   inherit (workspace) version;
@@ -30,7 +38,8 @@ rustPlatform.buildRustPackage {
   cargoLock.lockFile = ../Cargo.lock;
   cargoBuildFlags = [ "-p" package "--bin" program ];
   nativeBuildInputs = [ installShellFiles pkg-config ];
-  buildInputs = [ openssl ];
+  # Since 26.11, nixpkgs makes crates link its libraries instead of their bundled copies.
+  buildInputs = [ openssl zstd ];
   # A cross-compiled gateway cannot be run to generate its man pages.
   postInstall =
     if pages != null then
@@ -45,15 +54,11 @@ rustPlatform.buildRustPackage {
         installShellCompletion --cmd gateway --bash <($out/bin/gateway completions bash) \
           --fish <($out/bin/gateway completions fish) --zsh <($out/bin/gateway completions zsh)
       '';
-  # `checks.tests` runs the tests of the whole workspace at once.
+  # `checks.tests` runs the unit tests.
   doCheck = false;
-  env = {
-    # The wrapped clang adds flags that the bpf target rejects. The unwrapped one finds only its own headers, so
-    # libbpf's are added.
-    CLANG = lib.getExe' llvmPackages.clang-unwrapped "clang";
-    LLVM_STRIP = lib.getExe' llvmPackages.llvm "llvm-strip";
-    C_INCLUDE_PATH = "${lib.getDev libbpf}/include";
-  };
+  # A profile identifies a program by its build ID, which the linker of nixpkgs writes only on request.
+  env = { NIX_SET_BUILD_ID = "1"; } // lib.optionalAttrs (program == "probe") bpfVariables;
+  passthru = { inherit bpfVariables; };
   meta = {
     inherit description;
     license = lib.licenses.asl20;

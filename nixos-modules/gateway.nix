@@ -54,7 +54,7 @@ let
   gossipOverHttp = (cluster.transport or null) == "http";
   gossipPorts = port (if gossipOverHttp then cfg.settings.http.listen else cluster.listen);
   handOverPort = lib.defaultTo 7947 (cluster.hand_over_port or null);
-  storagePath = lib.defaultTo "/var/lib/bulkhead" (cfg.settings.storage.path or null);
+  storagePath = lib.defaultTo "/var/lib/bulkhead" cfg.settings.storage.path;
 
   # Changes to these keys need a restart (docs/guides/operating.md). The gateway applies all others on a reload.
   restartOnly = map (key: lib.attrByPath (lib.splitString "." key) null cfg.settings) [
@@ -72,7 +72,9 @@ in
 {
   options.services.bulkhead.gateway = {
     enable = lib.mkEnableOption "the unprivileged Bulkhead gateway";
-    package = lib.mkPackageOption pkgs "bulkhead-gateway" { };
+    package = lib.mkPackageOption pkgs "bulkhead-gateway" {
+      extraDescription = "The flake's modules use the flake's own package, unless an overlay of yours defines it.";
+    };
 
     settings = mkOption {
       description = ''
@@ -81,10 +83,16 @@ in
         `receive.loki` has a port below 1024, the service gets CAP_NET_BIND_SERVICE and runs without `PrivateUsers`.
       '';
       default = { };
-      example = lib.literalExpression ''{ send.loki.logs.url = "http://loki.example:3100/loki/api/v1/push"; }'';
+      example = { send.loki.logs.url = "http://loki.example:3100/loki/api/v1/push"; };
       type = types.submodule {
         freeformType = format.type;
         options = {
+          storage.path = mkOption {
+            type = types.nullOr types.str;
+            default = "/var/lib/bulkhead";
+            example = "/var/lib/bulkhead/data";
+            description = "The storage directory. The service can write only below /var/lib/bulkhead.";
+          };
           storage.max = mkOption {
             type = types.str;
             default = "8GiB";
@@ -92,12 +100,16 @@ in
             description = "The maximum disk space for all signals together.";
           };
           storage.retain = mkOption {
-            type = types.nullOr (types.attrsOf (types.nullOr types.str));
-            default = {
-              logs = "6h";
-              traces = "6h";
-              profiles = "6h";
-            };
+            type = types.nullOr (types.submodule {
+              freeformType = types.attrsOf (types.nullOr types.str);
+              options = lib.genAttrs [ "logs" "traces" "profiles" ] (signal: mkOption {
+                type = types.nullOr types.str;
+                default = "6h";
+                example = "24h";
+                description = "How long to keep ${signal} after their delivery, or null to delete them.";
+              });
+            });
+            default = { };
             example = null;
             description = ''
               How long to keep each signal's records after their delivery, for searches. They use only space that is
@@ -107,14 +119,20 @@ in
           http.listen = mkOption {
             type = types.str;
             default = "127.0.0.1:12345";
-            example = "0.0.0.0:12345";
-            description = "The listen address for the web UI, the API, health checks and metrics.";
+            example = "127.0.0.1:8080";
+            description = ''
+              The listen address for the web UI, the API, health checks and metrics. An address that is not loopback
+              needs `http.auth`.
+            '';
           };
           receive.otlp.grpc = mkOption {
             type = types.str;
             default = "127.0.0.1:4317";
-            example = "0.0.0.0:4317";
-            description = "The listen address for OTLP over gRPC, or `off`.";
+            example = "127.0.0.1:14317";
+            description = ''
+              The listen address for OTLP over gRPC, or `off`. An address that is not loopback needs
+              `receive.otlp.auth`.
+            '';
           };
           receive.otlp.http = mkOption {
             type = types.str;
@@ -128,18 +146,19 @@ in
               options.listen = mkOption {
                 type = types.str;
                 default = "0.0.0.0:7946";
-                example = "10.0.0.5:7946";
-                description = "The listen address for gossip with other members, over UDP and TCP.";
+                example = "127.0.0.1:7946";
+                description = ''
+                  The listen address for gossip with other members, over UDP and TCP. An address that is not loopback
+                  needs `key_file`.
+                '';
               };
             });
             default = null;
-            example = lib.literalExpression ''
-              {
-                enabled = true;
-                join = [ "node2:7946" ];
-                key_file = "/run/credentials/bulkhead-gateway.service/cluster";
-              }
-            '';
+            example = {
+              enabled = true;
+              join = [ "node2:7946" ];
+              key_file = "/run/credentials/bulkhead-gateway.service/cluster";
+            };
             description = "Settings for a cluster of gateways that share their scrape targets.";
           };
           send = mkOption {
@@ -208,7 +227,6 @@ in
     openClusterFirewall = mkOption {
       type = types.bool;
       default = false;
-      example = true;
       description = ''
         Whether to open the gossip and hand-over ports of `settings.cluster`. With `transport = "http"`, gossip uses the
         port of `http.listen`.
@@ -267,6 +285,7 @@ in
     ];
 
     users.groups.bulkhead = { };
+    environment.systemPackages = [ cfg.package ];
 
     # The path is stable, so that a changed configuration reloads the gateway instead of restarting it.
     environment.etc."bulkhead/gateway.yaml".source = cfg.configFile;

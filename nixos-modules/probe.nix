@@ -62,7 +62,9 @@ in
 {
   options.services.bulkhead.probe = {
     enable = lib.mkEnableOption "the privileged Bulkhead probe";
-    package = lib.mkPackageOption pkgs "bulkhead-probe" { };
+    package = lib.mkPackageOption pkgs "bulkhead-probe" {
+      extraDescription = "The flake's modules use the flake's own package, unless an overlay of yours defines it.";
+    };
 
     settings = mkOption {
       example = { cpu.hz = 49; };
@@ -126,6 +128,10 @@ in
   };
 
   config = lib.mkIf cfg.enable {
+    environment.systemPackages = [ cfg.package ];
+    # This path is for `probe doctor -c`. The units name the file in the store, so that a change restarts them.
+    environment.etc."bulkhead/probe.yaml".source = configFile;
+
     users.groups.bulkhead = { };
     users.groups.bulkhead-probe = { };
     users.users.bulkhead-probe = {
@@ -148,16 +154,18 @@ in
     };
 
     # Only root can read the containers' directories. This unit mounts a read-only view of each for the probe's user, so
-    # that the probe needs no capability for them. Without `logs.containers`, it only removes earlier mounts.
+    # that the probe needs no capability for them. It runs until every directory exists, and lets the probe start in the
+    # meantime. Without `logs.containers`, it only removes earlier mounts.
     systemd.services.bulkhead-probe-containers = {
       description = "Mounts of container logs for the Bulkhead probe";
       after = [ "docker.service" ];
+      partOf = [ "bulkhead-probe.service" ];
       # The probe may be restarted without a limit, and starts this unit each time.
       unitConfig.StartLimitIntervalSec = 0;
       # The mounts must be visible outside the unit, so no setting here may create a mount namespace.
       serviceConfig = {
-        Type = "oneshot";
-        ExecStart = "${lib.getExe cfg.package} prepare --user bulkhead-probe -c ${configFile}";
+        Type = "notify";
+        ExecStart = "${lib.getExe cfg.package} prepare --wait --user bulkhead-probe -c ${configFile}";
         CapabilityBoundingSet = [
           "CAP_CHOWN"
           "CAP_DAC_READ_SEARCH"

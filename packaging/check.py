@@ -18,7 +18,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
 BIN = Path(sys.argv[1]).resolve()
-# Libraries of gcr.io/distroless/cc-debian12, and the newest glibc symbols that Debian 12 has.
+# Libraries of gcr.io/distroless/cc-debian13, and the newest glibc symbols that Debian 13 has.
 BASE = {
     "libc.so.6",
     "libm.so.6",
@@ -28,7 +28,7 @@ BASE = {
     "ld-linux-x86-64.so.2",
     "ld-linux-aarch64.so.1",
 }
-GLIBC = (2, 36)
+GLIBC = (2, 41)
 # The maximum scores of `systemd-analyze security`, in tenths.
 EXPOSURE = {"bulkhead-gateway.service": 13, "bulkhead-probe.service": 16}
 PACKAGED = """
@@ -71,7 +71,7 @@ def dockerfile():
     for path in admitted:
         check((ROOT / path).exists(), f".dockerignore admits {path}, which does not exist")
     rust = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["rust-version"]
-    check(f"FROM rust:{rust}-bookworm AS" in text, f"the Dockerfile does not build with Rust {rust} on Debian 12")
+    check(f"FROM rust:{rust}-trixie AS" in text, f"the Dockerfile does not build with Rust {rust} on Debian 13")
 
     stages = {name: body for name, body in re.findall(r"^FROM \S+ AS (\S+)\n(.*?)(?=^FROM |\Z)", text, re.M | re.S)}
     for name in ["gateway", "probe"]:
@@ -91,7 +91,7 @@ def dockerfile():
             tuple(map(int, v.split(".")))
             for v in re.findall(r"GLIBC_([\d.]+)", output("readelf", "--version-info", "--wide", BIN / name))
         }
-        check(versions and max(versions) <= GLIBC, f"{name} needs glibc {max(versions)}, but Debian 12 has {GLIBC}")
+        check(versions and max(versions) <= GLIBC, f"{name} needs glibc {max(versions)}, but Debian 13 has {GLIBC}")
 
 
 def package(work):
@@ -183,7 +183,7 @@ def settings(root, work):
 
     # Apart from destinations, the package must have the same configuration as `services.bulkhead.enable`.
     (node,) = json.loads((ROOT / "vm-tests/runner/nodes/smoke.json").read_text()).values()
-    module = json.loads("".join(node["files"]["/nix/store/gateway-checked.yaml"]))
+    module = json.loads(node["files"]["/nix/store/gateway-checked.yaml"][-1])
     module.pop("send")
     # An upgrade keeps the package's file but applies the module's new defaults, so only the package can choose this.
     module["logs"]["parse"] = "auto"

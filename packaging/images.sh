@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # `make images` runs the Dockerfile's steps without Docker or a registry, and starts both images. It needs root.
 #
-# The two base images are replaced by stand-ins with the same names, built from Debian 12 and this machine's Rust. The
+# The two base images are replaced by stand-ins with the same names, built from Debian 13 and this machine's Rust. The
 # programs are not optimised, so the images are only for testing. The real base images are not tested; `check.py` checks
 # what the programs need from them.
 set -euo pipefail
@@ -11,12 +11,16 @@ cd "$ROOT"
 [ "$(id -u)" -eq 0 ] || fail "building images without Docker needs root"
 need buildah buildah "building images" || fail "buildah is missing: apt-get install buildah"
 need debootstrap debootstrap "the images' Debian" || fail "debootstrap is missing: apt-get install debootstrap"
-need python3 python3 "creating the base system" || fail "python3 is missing: apt-get install python3"
+need python3 python3 "finding a free port" || fail "python3 is missing: apt-get install python3"
 need curl curl "querying the gateway" || fail "curl is missing: apt-get install curl"
 CARGO_TARGET_DIR=$(target_dir)
-base=$CARGO_TARGET_DIR/vm/base
-[ -d "$base" ] ||
-    PYTHONPATH=vm-tests/runner python3 -Bc "import image, pathlib; image.base(pathlib.Path('$CARGO_TARGET_DIR/vm'))"
+base=$CARGO_TARGET_DIR/tools/debian-13
+if [ ! -d "$base" ]; then
+    mirror=$(debian_mirror) || fail "this machine has no Debian mirror; add one to /etc/apt/sources.list"
+    rm -rf "$base.new" && mkdir -p "$base.new"
+    debootstrap --variant=minbase trixie "$base.new" "$mirror" >/dev/null
+    mv "$base.new" "$base"
+fi
 export BUILDAH_ISOLATION=chroot STORAGE_DRIVER=${STORAGE_DRIVER:-overlay}
 store=$CARGO_TARGET_DIR/images
 work=$(mktemp -d)
@@ -45,7 +49,8 @@ stand_in "docker.io/library/$rust" "$work/rust" \
     "apt-get update -q && apt-get install --yes -q --no-install-recommends build-essential ca-certificates"
 # The runtime image gets only the files of Debian's C library and OpenSSL packages, and no shell.
 mkdir "$work/bare"
-chroot "$base" dpkg -L libc6 libgcc-s1 libssl3 | sed -e 's#^/lib#/usr/lib#' -e 's#^/##' | grep '^usr/lib' |
+chroot "$base" dpkg -L libc6 libgcc-s1 libssl3t64 libzstd1 zlib1g |
+    sed -e 's#^/lib#/usr/lib#' -e 's#^/##' | grep '^usr/lib' |
     while read -r file; do [ ! -f "$base/$file" ] || printf '%s\n' "$file"; done |
     tar -C "$base" -cf - lib lib64 -T - | tar -C "$work/bare" -xf -
 stand_in "$bare" "$work/bare"
@@ -57,9 +62,12 @@ for program in gateway probe; do
         --tag "bulkhead-$program" .
     images from --quiet --pull=never --name "$program" "localhost/bulkhead-$program" >/dev/null
     images run "$program" -- "/usr/bin/$program" --version
+    grep -q '^serde .*: MIT OR Apache-2.0' "$(images mount "$program")/usr/share/doc/bulkhead/NOTICES" ||
+        fail "the image $program has no licence notices"
 done
 
 images run gateway -- /usr/bin/journalctl --version
+[ -s "$(images mount gateway)/usr/share/doc/systemd/copyright" ] || fail "the gateway's image lacks systemd's licence"
 
 say "starting the gateway image"
 port=$(python3 -c 'import socket; s = socket.socket(); s.bind(("127.0.0.1", 0)); print(s.getsockname()[1])')

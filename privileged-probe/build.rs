@@ -1,7 +1,8 @@
 //! Compiles the BPF programs in `ebpf/programs` with clang. The probe embeds the objects.
 //!
 //! The build requires clang and libbpf's headers. If `llvm-strip` is installed, it removes the debug information and
-//! keeps the BTF, which the loader needs.
+//! keeps the BTF, which the loader needs. Only `make lint` checks for warnings, so that those of a newer clang cannot
+//! fail the build.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -33,7 +34,7 @@ fn compile(source: &Path, object: &Path) {
     // BTF records the source path as it was passed to clang. A bare file name keeps the build reproducible.
     let run = Command::new(&clang)
         .current_dir(dir)
-        .args(["-target", "bpf", "-mcpu=v3", "-g", "-fdebug-compilation-dir=.", "-O2", "-Wall", "-Werror", "-c"])
+        .args(["-target", "bpf", "-mcpu=v3", "-g", "-fdebug-compilation-dir=.", "-O2", "-c"])
         .arg(file)
         .arg("-o")
         .arg(object)

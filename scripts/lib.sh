@@ -38,6 +38,8 @@ need_build_tools() {
 
 # Ensures that clang and libbpf's headers are installed, which compile the probe's BPF program.
 need_bpf_tools() {
+    # Nix provides both through variables.
+    [ -x "${CLANG:-}" ] && [ -e "${C_INCLUDE_PATH:-}/bpf/bpf_helpers.h" ] && return 0
     need clang clang "compiling the probe's BPF program" || return 1
     need llvm-strip llvm "stripping the BPF program" || true
     [ -e /usr/include/bpf/bpf_helpers.h ] && return 0
@@ -69,6 +71,14 @@ unpacked() {
         ) >/dev/null 2>&1 || true
     fi
     [ -e "$directory/$2" ] && printf '%s' "$directory/$2"
+}
+
+# Prints the address from which this machine gets Debian's packages. Fails on other distributions.
+debian_mirror() {
+    # shellcheck disable=SC2016 # apt expands this
+    local list=(apt-get indextargets --format '$(REPO_URI)' 'Label: Debian')
+    [ -n "$("${list[@]}")" ] || flock /var/lib/apt apt-get update -qq >&2
+    "${list[@]}" | sed -n 1p | grep .
 }
 
 # Ensures that Python can create virtual environments.

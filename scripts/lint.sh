@@ -9,8 +9,9 @@ cd "$ROOT"
 python3 -B scripts/prose.py
 python3 -B scripts/module_cycles.py
 python3 -B scripts/plain_statements.py
-diff <(sed -n 's|^ *\.\./||p' nix/source.nix | sort) <(sed -n 's/^!//p' .dockerignore | sort) ||
-    fail ".dockerignore must admit the same files as nix/source.nix"
+
+need_bpf_tools || fail "the probe's BPF program cannot be compiled: apt-get install clang libbpf-dev"
+"${CLANG:-clang}" -target bpf -mcpu=v3 -g -O2 -Wall -Werror -c -o /dev/null ebpf/programs/cpu.bpf.c
 
 if need shellcheck shellcheck "linting shell scripts"; then
     find . \( -name target -o -name node_modules \) -prune -o -name '*.sh' -print0 | xargs -0 shellcheck -x .ci/run
@@ -25,7 +26,7 @@ if python_tools "$tools" scripts/lint-requirements.txt; then
     # OpenTelemetry's SDK is installed in another environment.
     for sources in scripts/{testkit,prose.py,module_cycles.py,plain_statements.py,sbom.py,notices.py} \
         unprivileged-gateway/{tests/{real,contract,manual,rules},benches,metrics/tests/it} \
-        helm/tests/cluster privileged-probe/tests/languages/bench.py; do
+        nix/tests/{build,sources}.py helm/tests/cluster privileged-probe/tests/languages/bench.py; do
         MYPYPATH=scripts "$tools/bin/mypy" --strict --ignore-missing-imports --cache-dir "$tools/cache" "$sources"
     done
 else

@@ -61,7 +61,10 @@ print(*{"--" + t["kind"][0] + "=" + t["name"] for p in json.load(sys.stdin)["pac
     cargo_test --lib $targets
 }
 
-flake_check() { nix/tests/sandbox.sh "$1"; }
+chart_lint() {
+    need_conda helm kubernetes-helm || { echo "SKIP lint of the chart: helm is missing" && return 0; }
+    nix/check.sh chart helm/bulkhead
+}
 
 ui_tests() {
     if ! need node nodejs "building and testing the web UI" || ! need npm npm "the web UI's packages"; then
@@ -78,12 +81,10 @@ ui_tests() {
         npm test -- "$@")
 }
 
-# Checks the flake, the modules and the units. Some checks are skipped unless NIXPKGS_LIB is a copy of nixpkgs or of its
-# lib.
+# Checks the flake, the modules and the units.
 nix_files() {
-    need nix nix-bin "evaluating the flake" || true
     need systemd-analyze systemd "checking the units" || true
-    python3 nix/tests/run.py
+    python3 -B nix/tests/run.py
 }
 
 # Checks the .deb of the binaries that were built above, the SBOM, and the Dockerfile without building it.
@@ -95,7 +96,8 @@ packages() {
 # Tests the modules' units and the package on Debian in a container. `make vm` runs all scenarios in virtual machines.
 smoke() {
     local code=0
-    scripts/vm.sh --light smoke && python3 -B packaging/installed.py "$CARGO_TARGET_DIR/vm" || code=$?
+    scripts/vm.sh --light smoke first-boot late-containers &&
+        python3 -B packaging/installed.py "$CARGO_TARGET_DIR/vm" || code=$?
     [ "$code" -ne 69 ] || echo "SKIP whole machine: this machine cannot run the container (see the reason above)"
     [ "$code" -eq 0 ] || [ "$code" -eq 69 ]
 }
@@ -164,12 +166,12 @@ export "CARGO_TARGET_${host}_RUNNER=timeout --kill-after=10 1800"
 # These steps have no deadlines, so they run at low priority next to the others.
 static_checks() {
     renice -n 19 "$BASHPID" >/dev/null
-    step "format" flake_check format
+    step "format" nix/check.sh format
     step "lint of scripts" scripts/lint.sh
-    step "lint" flake_check lint
-    step "documentation of the crates" flake_check docs
+    step "lint" nix/check.sh lint
+    step "documentation of the crates" nix/check.sh docs
     step "chart" helm/tests/run.sh
-    step "chart in the flake" flake_check chart
+    step "lint of the chart" chart_lint
     step "nix" nix_files
 }
 
@@ -185,7 +187,6 @@ beside_rust_tests() {
     step "compatibility" contract
     step "rules" python3 -B unprivileged-gateway/tests/rules "$BULKHEAD_BIN_DIR"
     [ -n "$all" ] || step "web UI" ui_tests --short
-    step "unit tests in the flake" flake_check tests
 }
 
 whole_web_ui() { step "web UI" ui_tests; }
@@ -221,6 +222,7 @@ if [ -n "$all" ]; then
     in_background slow_static_checks
     installations
     join_background
+    step "builds in Nix" scripts/nix.sh
     # This step runs alone, because a control plane and two nodes would make other tests miss their deadlines.
     step "cluster" cluster
 fi

@@ -2,7 +2,7 @@
 let
   credential = name: "/run/credentials/bulkhead-gateway.service/${name}";
   gateway = name: {
-    imports = [ ../nixos-modules/gateway.nix ];
+    imports = [ ./nodes/gateway.nix ];
     services.bulkhead.gateway = {
       enable = true;
       openFirewall = true;
@@ -32,11 +32,11 @@ in
     };
   };
   nodes.edge =
-    { pkgs, ... }:
+    { bulkhead, pkgs, ... }:
     {
       imports = [ (gateway "edge") ];
       environment.systemPackages = [
-        pkgs.bulkhead-loadgen
+        bulkhead.packages.${pkgs.stdenv.hostPlatform.system}.loadgen
         pkgs.curl
       ];
       services.bulkhead.gateway.settings.send.edge.core = {

@@ -3,7 +3,7 @@
   name = "otlp-to-backends";
   nodes.gateway = {
     imports = [
-      ../nixos-modules/gateway.nix
+      ./nodes/gateway.nix
       ./nodes/backends.nix
     ];
     services.bulkhead.gateway = {

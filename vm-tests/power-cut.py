@@ -2,6 +2,8 @@ import base64
 
 start_all()
 machine.wait_until_succeeds("curl -sf http://127.0.0.1:12345/-/ready", timeout=120)
+# The files that the system has created at its first boot must survive.
+machine.succeed("sync")
 
 with subtest("records are acknowledged while the backends are down"):
     machine.succeed("systemctl stop backends")

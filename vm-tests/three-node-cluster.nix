@@ -8,10 +8,13 @@ let
   ];
   member =
     number: name:
-    { lib, pkgs, ... }:
+    { bulkhead, lib, pkgs, ... }:
+    let
+      inherit (bulkhead.packages.${pkgs.stdenv.hostPlatform.system}) loadgen;
+    in
     {
       imports = [
-        ../nixos-modules/gateway.nix
+        ./nodes/gateway.nix
         ./nodes/backends.nix
       ];
       environment.etc."cluster-key".text = "thirty targets, three members";
@@ -19,7 +22,7 @@ let
       systemd.services.targets = {
         description = "Thirty scrape targets";
         wantedBy = [ "multi-user.target" ];
-        serviceConfig.ExecStart = "${lib.getExe pkgs.bulkhead-loadgen} targets --port 9100 --count 30 --series 5";
+        serviceConfig.ExecStart = "${lib.getExe loadgen} targets --port 9100 --count 30 --series 5";
       };
       services.bulkhead.gateway = {
         enable = true;

@@ -12,12 +12,18 @@ jobs:
     runs-on: ubuntu-24.04
     steps:
       - uses: actions/checkout@v4
+        # The chart's upgrade test reads the chart of an earlier release from the history.
+        with: { fetch-depth: 0 }
       - run: make chart-archive TAG="$GITHUB_REF_NAME"
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --component clippy,rustfmt
+      - uses: cachix/install-nix-action@v31
       - run: sudo --preserve-env env PATH="$PATH" make test-all
 
+  flake:
+    uses: ./.github/workflows/nix.yml
+
   build:
-    needs: test
+    needs: [ test, flake ]
     strategy:
       matrix: { include: [ { arch: amd64, runner: ubuntu-24.04 }, { arch: arm64, runner: ubuntu-24.04-arm } ] }
     runs-on: ${{ matrix.runner }}
@@ -39,7 +45,7 @@ jobs:
           done
 
   nix:
-    needs: test
+    needs: [ test, flake ]
     if: vars.CACHIX_CACHE != ''
     strategy:
       matrix: { runner: [ ubuntu-24.04, ubuntu-24.04-arm ] }

@@ -15,4 +15,5 @@ jobs:
         # The chart's upgrade test reads the chart of an earlier release from the history.
         with: { fetch-depth: 0, persist-credentials: false }
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --component clippy,rustfmt
+      - uses: cachix/install-nix-action@v31
       - run: sudo --preserve-env env PATH="$PATH" .ci/run

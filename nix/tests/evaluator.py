@@ -1,110 +1,135 @@
-"""Evaluates the flake and its modules offline, against the real `lib` of nixpkgs and a stub of everything else.
+"""Runs Nix on the flake, with the real `lib` of nixpkgs and a stub of everything else.
 
 The store and the state are in a separate directory, so neither root nor a daemon is needed and /nix is not changed.
-Because the packages are stubs, this does not show that they build with the real nixpkgs.
+Because the compiler and the libraries are those of this machine, this does not show a build with the real nixpkgs.
 """
 
 import json
 import os
-import pathlib
 import re
 import shutil
 import subprocess
+from pathlib import Path
 
-HERE = pathlib.Path(__file__).resolve().parent
-ROOT = HERE.parent.parent
-# Debian's Nix 2.8 lacks `readFileType`, which the current lib uses. This replacement reads the parent directory.
-READ_FILE_TYPE = (
-    '(path: if toString (dirOf path) == builtins.storeDir then "directory" '
-    "else (builtins.readDir (dirOf path)).${baseNameOf path})"
-)
+from host import ROOT, Host
+from testkit.net import Json
+
+TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
+SETTINGS = [
+    "experimental-features = nix-command flakes",
+    "allow-import-from-derivation = false",
+    "build-users-group =",
+    "substituters =",
+    "flake-registry =",
+    "warn-dirty = false",
+    "connect-timeout = 10",
+    "download-attempts = 1",
+]
+DIRECTORIES = {
+    "NIX_STORE_DIR": "store",
+    "NIX_STATE_DIR": "state",
+    "NIX_LOG_DIR": "log",
+    "NIX_CONF_DIR": "config",
+    "XDG_CACHE_HOME": "cache",
+    "XDG_CONFIG_HOME": "config",
+}
 
 
-class NixError(Exception):
+class NixError(AssertionError):
     """A Nix command failed. The message is its standard error."""
 
 
+class Unavailable(Exception):
+    """This machine cannot get Nix or the library of nixpkgs."""
+
+
 class Evaluator:
-    def __init__(self, work, lib=None, binaries=None):
-        self.work = pathlib.Path(work).resolve()
-        self.work.mkdir(parents=True, exist_ok=True)
+    def __init__(self, name: str) -> None:
+        installed = subprocess.run([ROOT / "nix/tests/install.sh"], text=True, capture_output=True)
+        if installed.returncode:
+            raise Unavailable(f"Nix cannot be installed: {' '.join(installed.stderr.split())[-200:]}")
+
+        self.program = installed.stdout.strip()
+        self.work = TARGET / "nix" / name
         self.store = self.work / "store"
-        config = [
-            "experimental-features = nix-command flakes",
-            "build-users-group =",
-            "sandbox = false",
-            "substituters =",
-            "warn-dirty = false",
-            "allow-import-from-derivation = false",
-        ]
-        directories = {
-            "NIX_STORE_DIR": "store",
-            "NIX_STATE_DIR": "state",
-            "NIX_LOG_DIR": "log",
-            "NIX_CONF_DIR": "config",
-            "HOME": "home",
-        }
-        self.env = os.environ | {key: str(self.work / name) for key, name in directories.items()}
-        self.env |= {"NIX_CONFIG": "\n".join(config) + "\n", "NIX_REMOTE": "", "BULKHEAD_BIN_DIR": str(binaries or "")}
-        # The binary's modification time is an input, so that a new binary checks the configurations again.
-        self.env["BULKHEAD_BIN_AGE"] = str(
-            max((p.stat().st_mtime_ns for p in pathlib.Path(binaries or "/none").glob("gateway")), default=0)
-        )
-        (self.work / "home").mkdir(exist_ok=True)
-        self.nixpkgs = self._nixpkgs(pathlib.Path(lib)) if lib else None
+        self.nixpkgs = self.work / "nixpkgs"
+        self.work.mkdir(parents=True, exist_ok=True)
+        self.variables = {key: str(self.work / directory) for key, directory in DIRECTORIES.items()}
+        # By default Nix looks for remote builders by starting itself, which fails for a Nix that is only unpacked.
+        self.variables["NIX_CONFIG"] = "\n".join([*SETTINGS, f"build-hook = {self.program} __build-remote"])
+        self.variables["NIX_REMOTE"] = "local"
 
-    def _nixpkgs(self, source):
-        """Copies the real lib into the stub. `source` is nixpkgs, its lib, or a directory that contains lib."""
-        source = source / "lib" if (source / "lib" / "default.nix").exists() else source
-        if not (source / "trivial.nix").exists():
-            raise SystemExit(
-                f"error: NIXPKGS_LIB={source} does not contain lib/trivial.nix; "
-                "set it to a copy of nixpkgs or of its lib"
-            )
-        stub = self.work / "nixpkgs"
-        shutil.rmtree(stub, ignore_errors=True)
-        shutil.copytree(HERE / "stub", stub)
-        shutil.copytree(source, stub / "lib", symlinks=True)
-        subprocess.run(["chmod", "-R", "u+w", stub], check=True)
-        types = stub / "lib" / "filesystem.nix"
-        types.write_text(
-            types.read_text().replace("= builtins.readFileType;", f"= builtins.readFileType or {READ_FILE_TYPE};")
-        )
-        return stub
+    def create_nixpkgs(self, binaries: Path | None) -> None:
+        """Combines the stub, the real library and the description of this machine (see `Host` for `binaries`)."""
+        library = self._library()
+        shutil.rmtree(self.nixpkgs, ignore_errors=True)
+        shutil.copytree(ROOT / "nix/tests/stub", self.nixpkgs)
+        shutil.copytree(library, self.nixpkgs / "lib", ignore=shutil.ignore_patterns("tests"))
+        subprocess.run(["chmod", "-R", "u+w", self.nixpkgs], check=True)
 
-    def run(self, *command):
-        result = subprocess.run(command, env=self.env, text=True, capture_output=True)
+        host = Host(self.work, binaries)
+        (self.nixpkgs / "host.json").write_text(json.dumps(host.description()))
+        self.variables["NIX_CONFIG"] += "\n" + "\n".join(host.sandbox_settings())
+
+    def _library(self) -> Path:
+        source = Path(os.environ.get("NIXPKGS_LIB") or self.fetch_locked(ROOT / "flake.lock"))
+        for library in (source / "lib", source):
+            if (library / "trivial.nix").exists():
+                return library
+        raise SystemExit(f"error: {source} has no lib/trivial.nix; set NIXPKGS_LIB to a copy of nixpkgs or of its lib")
+
+    def fetch_locked(self, lock: Path) -> str:
+        """Returns the directory of the locked nixpkgs. A wrong hash is an error, and a missing network is not."""
+        locked = f"(builtins.fromJSON (builtins.readFile {lock})).nodes.nixpkgs.locked"
+        try:
+            path = self.run("eval", "--impure", "--raw", "--expr", f"(builtins.fetchTree {locked}).outPath")
+        except NixError as error:
+            if "unable to download" not in str(error):
+                raise
+            raise Unavailable("nixpkgs cannot be downloaded, and NIXPKGS_LIB names no copy of it or its lib") from error
+
+        self.run("build", "--out-link", self.work / f"{lock.stem}-input", path)
+        return path
+
+    def command(self, *words: object) -> list[str]:
+        return ["env", *(f"{key}={value}" for key, value in self.variables.items()), self.program, *map(str, words)]
+
+    def run(self, *words: object, cwd: Path = ROOT) -> str:
+        result = subprocess.run(self.command(*words), cwd=cwd, text=True, capture_output=True)
         if result.returncode:
             raise NixError(result.stderr.strip())
         return result.stdout
 
-    def value(self, expression):
-        """Returns the JSON value of an expression, in which `pkgs` and `lib` are in scope."""
-        packages = (
-            f'import {self.nixpkgs} {{ system = "x86_64-linux"; overlays = [ (import {ROOT}/nix/overlay.nix) ]; }}'
-        )
-        scoped = f"let pkgs = {packages}; inherit (pkgs) lib; in {expression}"
-        return json.loads(self.run("nix", "eval", "--impure", "--json", "--expr", scoped))
+    def with_stub(self, name: str = "nixpkgs") -> list[str]:
+        """Returns the arguments that replace an input of a flake with the stub."""
+        return ["--override-input", name, f"path:{self.nixpkgs}", "--no-write-lock-file"]
 
-    def flake(self, *verb):
-        """Runs `nix flake VERB` on this repository, with the stub in place of nixpkgs."""
-        overrides = ["--override-input", "nixpkgs", f"path:{self.nixpkgs}", "--no-write-lock-file", "--offline"]
-        return self.run("nix", "flake", *verb, f"git+file://{ROOT}", *overrides)
+    def value(self, expression: str) -> Json:
+        """Evaluates an expression that may use `lib`, the flakes `nixpkgs` and `bulkhead`, and `bulkheadWith`."""
+        scope = f"""
+            nixpkgs = (import {self.nixpkgs}/flake.nix).outputs {{ self = nixpkgs; }};
+            inherit (nixpkgs) lib;
+            bulkheadWith = nixpkgs: lib.fix (self: (import {ROOT}/flake.nix).outputs {{ inherit self nixpkgs; }});
+            bulkhead = bulkheadWith nixpkgs;
+        """
+        return json.loads(self.run("eval", "--impure", "--json", "--expr", f"let {scope} in {expression}"))
 
-    def module(self, settings):
-        """Returns the description of a system with the modules and these settings (see stub/nixos/export.nix)."""
-        return self.value(
-            f"(import {self.nixpkgs}/nixos/export.nix {{ inherit lib; }} (import {self.nixpkgs}/nixos/eval-config.nix "
-            f"{{ inherit lib pkgs; modules = [ {ROOT}/nixos-modules ({settings}) ]; }})).description"
-        )
+    def option(self, settings: str, name: str) -> Json:
+        """Returns an option below `services.bulkhead` of a system with the default module and these settings."""
+        return self.value(f"{system(settings)}.config.services.bulkhead.{name}")
 
-    def build(self, derivations):
-        """Builds the derivations with this machine's tools, and returns their closure."""
-        if not derivations:
-            return []
-        outputs = self.run("nix-store", "--realise", *derivations).split()
-        return self.run("nix-store", "--query", "--requisites", *outputs).split()
+    def module(self, settings: str) -> Json:
+        """Returns the description of such a system (see stub/nixos/export.nix)."""
+        return self.value(f"(import {self.nixpkgs}/nixos/export.nix {{ inherit lib; }} {system(settings)}).description")
 
-    def plain(self, text):
+    def build(self, paths: list[str]) -> None:
+        self.run("build", "--no-link", *(f"{path}^*" if path.endswith(".drv") else path for path in paths))
+
+    def plain(self, text: str) -> str:
         """Removes the hashes from store paths, so that the text is the same on every machine."""
         return re.sub(re.escape(str(self.store)) + r"/[0-9a-z]{32}-", "/nix/store/", text)
+
+
+def system(settings: str) -> str:
+    platform = "{ nixpkgs.hostPlatform = lib.mkDefault builtins.currentSystem; }"
+    return f"(lib.nixosSystem {{ modules = [ bulkhead.nixosModules.default {platform} ({settings}) ]; }})"

@@ -6,7 +6,7 @@
 import re
 import textwrap
 
-from evaluator import ROOT
+from host import ROOT
 
 PAGE = ROOT / "docs/reference/nixos.md"
 HEAD = """# NixOS options
@@ -26,7 +26,7 @@ The web UI is at `http://127.0.0.1:12345/?token=TOKEN`; `sudo cat /var/lib/bulkh
 TEXT = """
 let
   evaluated = lib.evalModules {
-    modules = [ %s/nixos-modules { _module = { check = false; args = { inherit pkgs; }; }; } ];
+    modules = [ %s/nixos-modules { _module = { check = false; args.pkgs = nixpkgs.legacyPackages.x86_64-linux; }; } ];
   };
   shown = value: if value ? text then value.text else lib.generators.toPretty { } value;
 in

@@ -1,12 +1,14 @@
 #!/usr/bin/env python3
-"""Tests the Nix files as far as possible without a Nix cache. With `--write` (`make nodes`), updates generated files.
+"""Evaluates the flake and the modules, without compiling. With `--write` (`make nodes`), updates the generated files.
 
-If NIXPKGS_LIB is a copy of nixpkgs or of its lib, the flake, the modules and the scenarios are evaluated. Otherwise the
-files are parsed, the committed units are checked, and the other tests are reported as skipped.
+Most tests need the library of nixpkgs, which Nix downloads unless NIXPKGS_LIB names a copy. Without it, the files are
+parsed, the source and the committed units are checked, and the other tests are reported as skipped.
 """
 
+import json
 import os
 import pathlib
+import platform
 import re
 import shutil
 import subprocess
@@ -16,36 +18,70 @@ import unittest
 
 import options
 import scenarios
-from evaluator import ROOT, Evaluator, NixError
+import sources
+from evaluator import TARGET, Evaluator, NixError, Unavailable
+from host import ROOT
+from testkit.net import free_address
 
-LIB = os.environ.get("NIXPKGS_LIB", "")
-BINARIES = os.environ.get("BULKHEAD_BIN_DIR", "")
-TARGET = pathlib.Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target"))
+BINARIES = pathlib.Path(os.environ.get("BULKHEAD_BIN_DIR", TARGET / "ci")).resolve()
 # The maximum scores of `systemd-analyze security`. The remaining exposure is what each service needs to work.
 EXPOSURE_MAX = {"bulkhead-gateway.service": 1.3, "bulkhead-probe.service": 1.6}
-NIX = Evaluator(TARGET / "nix", LIB, BINARIES) if shutil.which("nix") else None
 
-with_nix = unittest.skipUnless(NIX, "nix is missing (Debian package nix-bin)")
-with_lib = unittest.skipUnless(
-    NIX and LIB and BINARIES,
-    "flake, modules and scenarios are not evaluated: "
-    + ("BULKHEAD_BIN_DIR is not set" if LIB else "NIXPKGS_LIB is not set to a copy of nixpkgs or of its lib"),
-)
+NIX = None
+MISSING = ""
+try:
+    NIX = Evaluator("evaluate")
+    NIX.create_nixpkgs(BINARIES)
+except Unavailable as reason:
+    MISSING = str(reason)
+
+with_nix = unittest.skipUnless(NIX, MISSING)
+with_lib = unittest.skipIf(MISSING, MISSING)
+
+
+class Source(unittest.TestCase):
+    def test_the_source_has_every_file_that_is_read(self):
+        read = sources.read_by_builds()
+        self.assertLessEqual({"ebpf/programs/cpu.bpf.c", "ipc/src/text.rs"}, read["programs"])
+        self.assertIn("docs/openapi.json", read["checks"])
+        for purpose, files in read.items():
+            self.assertEqual(files - sources.listed(purpose), set(), f"add these to `{purpose}` in nix/source.toml")
+
+    def test_docker_gets_the_same_files(self):
+        admitted = [f"!{path}" for name in ("programs", "notices", "training") for path in sources.LISTS[name]]
+        lines = (ROOT / ".dockerignore").read_text().splitlines()[1:]
+        self.assertEqual(lines, ["*", *admitted, *sources.LISTS["excluded"]])
+
+    def test_a_scenario_has_the_lines_of_the_readme(self):
+        (lines,) = re.findall(r"`(imports = .*?)`", (ROOT / "README.md").read_text())
+        self.assertIn(f"{{ {lines} }}", " ".join((ROOT / "vm-tests/first-boot.nix").read_text().split()))
 
 
 @with_nix
 class Files(unittest.TestCase):
     def test_every_nix_file_parses(self):
-        files = subprocess.run(
-            ["git", "ls-files", "*.nix"], cwd=ROOT, text=True, capture_output=True, check=True
-        ).stdout.split()
+        files = sources.tracked("*.nix")
         self.assertIn("flake.nix", files)
-        for file in files:
-            NIX.run("nix-instantiate", "--parse", str(ROOT / file))
+        imports = " ".join(f"(import ./{file})" for file in files)
+        NIX.run("eval", "--impure", "--json", "--expr", f"map builtins.typeOf [ {imports} ]")
 
-    def test_the_lock_file_matches_the_flake(self):
-        """Fails if the input in flake.nix differs from the locked one."""
-        NIX.run("nix", "flake", "metadata", f"git+file://{ROOT}", "--offline", "--no-update-lock-file", "--json")
+    def test_the_lock_file_matches_the_flake_and_the_template(self):
+        NIX.run("flake", "metadata", "--offline", "--no-update-lock-file", "--json")
+        (line,) = re.findall(r"inputs.nixpkgs.url.*", (ROOT / "flake.nix").read_text())
+        self.assertIn(line, (ROOT / "nix/template/flake.nix").read_text())
+
+    def test_a_locked_input_is_fetched_and_a_wrong_hash_is_not_skipped(self):
+        directory = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))
+        archive = shutil.make_archive(directory / "input", "gztar", ROOT / "nix", "template")
+
+        def fetch(url, content):
+            locked = {"type": "tarball", "url": url, "narHash": NIX.run("hash", "path", content).strip()}
+            (directory / "test.lock").write_text(json.dumps({"nodes": {"nixpkgs": {"locked": locked}}}))
+            return NIX.fetch_locked(directory / "test.lock")
+
+        self.assertIn("bulkhead.nix", os.listdir(fetch(f"file://{archive}", "nix/template")))
+        self.assertRaisesRegex(NixError, "mismatch", fetch, f"file://{archive}", "nixos-modules")
+        self.assertRaises(Unavailable, fetch, f"http://{free_address()}/input.tar.gz", "nixos-modules")
 
 
 class Units(unittest.TestCase):
@@ -95,30 +131,80 @@ class Units(unittest.TestCase):
 @with_lib
 class Flake(unittest.TestCase):
     def test_every_output_evaluates_for_both_architectures(self):
-        NIX.flake("check", "--no-build", "--impure")
-        shown = NIX.flake("show", "--json")
-        for system in ("x86_64-linux", "aarch64-linux"):
-            for name in (
-                "gateway",
-                "probe",
-                "loadgen",
-                "gateway-image",
-                "gateway-pgo",
-                "probe-image",
-                "options",
-                "vm-smoke",
-                "lint",
-                "tests",
-            ):
-                self.assertIn(f'"{name}"', shown.split(f'"{system}"', 2)[1] + shown, system)
+        NIX.run("flake", "check", "--no-build", "--all-systems", *NIX.with_stub())
+        promised = {
+            "packages": "default gateway gateway-image gateway-pgo loadgen options probe probe-image",
+            "checks": "bulkhead-gateway bulkhead-loadgen bulkhead-probe chart docs format lint tests vm-smoke",
+        }
+        for output, names in promised.items():
+            found = NIX.value(f"lib.mapAttrs (_: lib.attrNames) bulkhead.{output}")
+            for system in ("x86_64-linux", "aarch64-linux"):
+                self.assertLessEqual(set(names.split()), set(found[system]))
 
-    def test_the_sandbox_has_the_files_from_which_nix_builds(self):
-        """sandbox.sh reads source.nix line by line, which must give the same files as its evaluation."""
-        source = pathlib.Path(NIX.value(f"toString (import {ROOT}/nix/source.nix {{ inherit lib; }})"))
-        evaluated = {path.relative_to(source) for path in source.rglob("*") if path.is_file()}
-        listed = [ROOT / line for line in re.findall(r"^ *\.\./(.*)", (ROOT / "nix/source.nix").read_text(), re.M)]
-        mounted = {file.relative_to(ROOT) for path in listed for file in [path, *path.rglob("*")] if file.is_file()}
-        self.assertEqual(evaluated, mounted)
+    def test_nix_builds_from_the_listed_files(self):
+        for attribute, purpose in {"bulkhead-gateway": "programs", "tests": "checks"}.items():
+            source = pathlib.Path(NIX.run("eval", "--raw", *NIX.with_stub(), f".#checks.x86_64-linux.{attribute}.src"))
+            found = {str(path.relative_to(source)) for path in source.rglob("*") if path.is_file()}
+            self.assertEqual(found, sources.listed(purpose))
+
+    def test_a_linter_runs_only_in_the_version_of_the_project(self):
+        def skipped(version):
+            names = NIX.value(f"""let
+                pkgs = nixpkgs.legacyPackages.x86_64-linux;
+                tools = lib.genAttrs [ "rustc" "clippy" "rustfmt" "kubernetes-helm" ] (
+                  name: pkgs.${{name}} // {{ version = {version}; }});
+                flake = bulkheadWith {{ inherit lib; legacyPackages.x86_64-linux = pkgs // tools; }};
+              in map (name: flake.checks.x86_64-linux.${{name}}.name) [ "format" "lint" "docs" "chart" "tests" ]""")
+            return [name.split("-")[1] for name in names if name.endswith("-skipped")]
+
+        self.assertEqual(skipped('"99.0.0"'), ["format", "lint", "docs", "chart"])
+        self.assertEqual(skipped('(lib.importTOML ./Cargo.toml).workspace.package.rust-version + ".1"'), ["chart"])
+
+    def test_every_example_gives_valid_configurations(self):
+        NIX.run("build", "--no-link", *NIX.with_stub(), f".#checks.{platform.machine()}-linux.modules")
+
+    def test_the_template_gives_a_virtual_machine_and_extends_an_existing_configuration(self):
+        directory = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))
+        NIX.run("flake", "init", "-t", ROOT, cwd=directory)
+        flake = directory / "flake.nix"
+        flake.write_text(flake.read_text().replace('url = "bulkhead"', f'url = "git+file://{ROOT}"'))
+        settings = directory / "bulkhead.nix"
+        settings.write_text(settings.read_text().replace("# send.", "send."))
+        inputs = NIX.with_stub() + NIX.with_stub("bulkhead/nixpkgs")
+
+        machine = pathlib.Path(NIX.run("build", "--no-link", "--print-out-paths", *inputs, cwd=directory).strip())
+        self.assertEqual(json.loads(machine.read_text())["firewall"]["allowedTCPPorts"], [4317, 4318, 12345])
+
+        (directory / "configuration.nix").write_text("{ systemd.services.mine = { }; }")
+        services = [".#nixosConfigurations.node.config.systemd.services", "--apply", "builtins.attrNames"]
+        found = json.loads(NIX.run("eval", "--json", *inputs, *services, cwd=directory))
+        self.assertEqual(found, ["bulkhead-gateway", "bulkhead-probe", "bulkhead-probe-containers", "mine"])
+
+
+@with_lib
+class Packages(unittest.TestCase):
+    """The user's nixpkgs has a compiler that is too old, so that only the flake's own packages can be evaluated."""
+
+    def package(self, settings):
+        old = '{ nixpkgs.overlays = [ (_: pkgs: { rustc = pkgs.rustc // { version = "1.0"; }; }) ]; }'
+        module = f"{{ pkgs, ... }}: {{ imports = [ {old} {{ {settings} }} ]; }}"
+        return NIX.plain(NIX.option(module, "gateway.package.outPath")).removeprefix("/nix/store/")
+
+    def test_the_default_is_the_package_of_the_flake(self):
+        self.assertEqual(self.package(""), "bulkhead-gateway")
+        self.assertEqual(self.package("imports = lib.attrValues bulkhead.nixosModules;"), "bulkhead-gateway")
+
+    def test_a_configuration_can_name_the_packages_in_pkgs(self):
+        for name in ("bulkhead-gateway", "bulkhead-probe", "bulkhead-loadgen"):
+            self.assertEqual(self.package(f"services.bulkhead.gateway.package = lib.mkDefault pkgs.{name};"), name)
+
+    def test_an_overlay_of_the_user_changes_the_service(self):
+        overlay = '_: pkgs: { bulkhead-gateway = pkgs.bulkhead-gateway.overrideAttrs { pname = "patched"; }; }'
+        self.assertEqual(self.package(f"nixpkgs.overlays = [ ({overlay}) ];"), "patched")
+
+    def test_the_overlay_and_other_systems_use_the_nixpkgs_of_the_user(self):
+        for line in ("nixpkgs.overlays = [ bulkhead.overlays.default ];", 'nixpkgs.hostPlatform = "riscv64-linux";'):
+            self.assertRaisesRegex(NixError, "this nixpkgs has 1.0", self.package, line)
 
 
 @with_lib
@@ -177,21 +263,14 @@ class Modules(unittest.TestCase):
         self.refused("{ services.bulkhead.probe = { enable = true; settings.cpu.hz = 5000; }; }", "is not of type")
 
     def test_invalid_settings_fail_the_build(self):
-        unit = self.unit(
-            '{ services.bulkhead.gateway = { enable = true; settings.send.loki.x.ulr = "http://a"; }; }',
-            "bulkhead-gateway.service",
-        )
-        path = re.search(r"-c (\S+)", "\n".join(unit))[1]
-        derivation = NIX.value(
-            f"(import {NIX.nixpkgs}/nixos/eval-config.nix {{ inherit lib pkgs; "
-            f"modules = [ {ROOT}/nixos-modules {{ services.bulkhead.gateway = "
-            '{ enable = true; settings.send.loki.x.ulr = "http://a"; }; } ]; })'
-            ".config.services.bulkhead.gateway.configFile.drvPath"
-        )
-        with self.assertRaises(NixError) as refusal:
-            NIX.build([derivation])
-        self.assertIn("did you mean `url`", str(refusal.exception))
-        self.assertFalse(pathlib.Path(path).exists())
+        settings = '{ services.bulkhead.gateway = { enable = true; settings.send.loki.x.ulr = "http://a"; }; }'
+        derivation = NIX.option(settings, "gateway.configFile.drvPath")
+        self.assertRaisesRegex(NixError, "did you mean `url`", NIX.build, [derivation])
+
+    def test_each_signal_has_its_own_default_retention(self):
+        name = "gateway.settings.storage.retain"
+        found = NIX.option(f'{{ services.bulkhead.{name} = {{ logs = "24h"; profiles = null; }}; }}', name)
+        self.assertEqual(found, {"logs": "24h", "traces": "6h", "profiles": None})
 
     def test_the_firewall_opens_only_non_loopback_ports(self):
         output = NIX.module(
@@ -233,11 +312,7 @@ class Modules(unittest.TestCase):
         mounts = "\n".join(self.unit(settings, "bulkhead-probe-containers.service"))
         self.assertIn(re.search(r"-c \S+", "\n".join(probe))[0], mounts)
         self.assertNotRegex(mounts, "Private|Protect")
-        logs = NIX.value(
-            f"(import {NIX.nixpkgs}/nixos/eval-config.nix {{ inherit lib pkgs; "
-            f"modules = [ {ROOT}/nixos-modules {settings} ]; }}).config.services.bulkhead.gateway.settings.logs"
-        )
-        self.assertIn("docker", logs)
+        self.assertIn("docker", NIX.option(settings, "gateway.settings.logs"))
 
     def test_secrets_are_loaded_as_systemd_credentials(self):
         unit = self.unit(
@@ -261,14 +336,14 @@ def write():
 
 if __name__ == "__main__":
     if sys.argv[1:] == ["--write"]:
-        if not (NIX and LIB and BINARIES):
-            raise SystemExit(
-                "error: --write needs nix, NIXPKGS_LIB (nixpkgs, or its lib) and BULKHEAD_BIN_DIR (built programs)"
-            )
+        if MISSING:
+            raise SystemExit(f"error: {MISSING}")
         sys.exit(write())
     result = unittest.TextTestRunner(stream=sys.stdout, verbosity=2).run(
         unittest.defaultTestLoader.loadTestsFromModule(sys.modules["__main__"])
     )
+    if NIX:
+        NIX.run("store", "gc")
     for reason in sorted({reason for _, reason in result.skipped}):
         print(f"SKIP nix: {reason}")
     failed = len(result.failures) + len(result.errors)

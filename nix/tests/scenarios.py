@@ -9,14 +9,14 @@ import os
 import pathlib
 import re
 
-from evaluator import ROOT
+from host import ROOT
 
 NODES = ROOT / "vm-tests" / "runner" / "nodes"
 
 
 def evaluated(nix):
     """Returns the description of each node, by scenario and node name."""
-    checks = f"import {ROOT}/nix/checks.nix {{ inherit lib pkgs; }}"
+    checks = "bulkhead.checks.${builtins.currentSystem}"
     scenarios = nix.value(
         f'lib.mapAttrs (_: c: c.nodes) (lib.filterAttrs (name: _: lib.hasPrefix "vm-" name) ({checks}))'
     )

@@ -4,7 +4,9 @@
 # `gateway config schema` prints a JSON schema of all keys, which editors can use.
 
 storage:
-  # The maximum disk space in /var/lib/bulkhead, for all signals together.
+  # The service can write only below this directory.
+  path: /var/lib/bulkhead
+  # The maximum disk space for all signals together.
   max: 8GiB
   # Keeps delivered records for searches, in space that is otherwise free. Without this they are deleted.
   retain: { logs: 6h, traces: 6h, profiles: 6h }

@@ -1,7 +1,8 @@
 # A probe and a gateway that send to mock backends on the same machine.
+{ bulkhead, ... }:
 {
   imports = [
-    ../../nixos-modules
+    bulkhead.nixosModules.default
     ./backends.nix
   ];
   services.bulkhead.enable = true;

@@ -1,9 +1,12 @@
 # Mock backends on loopback, and the gateway's destinations for them. They count records, and inject faults on request
 # at 127.0.0.1:9999.
-{ lib, pkgs, ... }:
+{ bulkhead, lib, pkgs, ... }:
+let
+  inherit (bulkhead.packages.${pkgs.stdenv.hostPlatform.system}) loadgen;
+in
 {
   environment.systemPackages = [
-    pkgs.bulkhead-loadgen
+    loadgen
     pkgs.curl
     pkgs.jq
   ];
@@ -12,7 +15,7 @@
     description = "Backends that count";
     wantedBy = [ "multi-user.target" ];
     serviceConfig.ExecStart = lib.concatStringsSep " " [
-      "${lib.getExe pkgs.bulkhead-loadgen} sink"
+      "${lib.getExe loadgen} sink"
       "--loki 127.0.0.1:3100"
       "--otlp-grpc 127.0.0.1:14317"
       "--remote-write 127.0.0.1:9090"

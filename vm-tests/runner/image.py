@@ -142,5 +142,5 @@ def disk(root, image):
 def nodes(scenario):
     path = HERE / "nodes" / f"{scenario}.json"
     if not path.exists():
-        raise SystemExit(f"error: {path} is missing; `make nodes` writes it from the modules (NIXPKGS_LIB must be set)")
+        raise SystemExit(f"error: {path} is missing; `make nodes` writes it from the modules")
     return json.loads(path.read_text())

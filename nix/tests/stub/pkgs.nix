@@ -1,105 +1,67 @@
-# Stubs of the packages that the flake uses. All can be instantiated, and those that a unit or a file refers to are
-# built with this machine's tools.
+# Stubs of the packages that the flake uses. They are built with this machine's tools, which ../host.py lists.
 #
-# `stubKind` is the kind of stub: a text, a command, a program from BULKHEAD_BIN_DIR, a tool of this machine, or
-# nothing. Nothing checks that a name in this file exists in nixpkgs, so look it up before you add it.
-{ lib, system, overlays }:
+# Nothing checks that a name in this file exists in nixpkgs, so look it up before you add it.
+{ lib, system }:
 self:
 let
-  binaries = builtins.getEnv "BULKHEAD_BIN_DIR";
+  host = lib.importJSON ./host.json;
 
-  make =
-    {
-      name,
-      kind ? "nothing",
-      script ? "mkdir -p $out",
-      env ? { },
-      more ? { },
-    }:
-    let
-      made = derivation (
-        {
-          inherit name system;
-          builder = "/bin/bash";
-          args = [
-            "-c"
-            ''
-              set -euo pipefail
-              export PATH=/usr/local/bin:/usr/bin:/bin HOME=$TMPDIR
-              ${script}
-              # Keep bash running: Nix 2.8 treats a builder that closes its output before it exits as killed.
-              exit 0
-            ''
-          ];
-          stubKind = kind;
-        }
-        // env
-      );
-    in
-    made // { inherit name system; pname = name; version = "0"; type = "derivation"; meta = { }; } // more;
-
-  # Keeps the values that are allowed in a derivation's environment.
-  plain = lib.filterAttrs (
-    _: value: lib.any (is: is value) [ lib.isString lib.isInt lib.isBool lib.isPath lib.isDerivation ]
-  );
-  inputs = arguments: map toString (
-    lib.concatMap (key: arguments.${key} or [ ]) [ "nativeBuildInputs" "buildInputs" "packages" "inputsFrom" ]
-  );
-
-  # A stub for a tool of this machine. Its output is a link to /usr.
-  tool =
-    name:
-    make {
-      inherit name;
-      kind = "host";
-      script = "ln -s /usr $out";
-      more = { meta.mainProgram = name; };
+  # builder.sh runs `buildCommand` or, without one, the phases of a Rust package.
+  mkDerivation =
+    arguments:
+    derivation (
+      removeAttrs arguments [ "env" "meta" "passthru" "cargoLock" ]
+      // arguments.env or { }
+      // {
+        inherit system;
+        name = arguments.name or arguments.pname;
+        builder = host.bash;
+        args = [ ./builder.sh ];
+        inherit (host) basePrograms;
+      }
+    )
+    // arguments.passthru or { }
+    // {
+      meta = arguments.meta or { };
+      overrideAttrs = change: mkDerivation (arguments // lib.toFunction change arguments);
     };
 
-  text = name: content: make {
-    inherit name;
-    kind = "text";
-    env = { inherit content; passAsFile = [ "content" ]; };
-    script = ''cat "$contentPath" >$out'';
-  };
+  runCommand = name: arguments: buildCommand: mkDerivation (arguments // { inherit name buildCommand; });
 
-  runCommand = name: arguments: command: make {
-    inherit name;
-    kind = "command";
-    env = plain (removeAttrs arguments [ "meta" ]);
-    script = "PATH=${lib.makeBinPath (arguments.nativeBuildInputs or [ ])}:$PATH\n${command}";
-  };
+  writeText = name: content: runCommand name { inherit content; passAsFile = [ "content" ]; } "cp $contentPath $out";
+
+  # A build sees only the programs and the libraries of the packages that it declares.
+  hostPackages = lib.mapAttrs (
+    name: package:
+    runCommand name { inherit (package) version; } (
+      "mkdir -p $out/bin $out/lib/pkgconfig\n"
+      + lib.concatLines (lib.mapAttrsToList (path: target: "ln -s ${target} $out/${path}") package.links)
+    )
+  ) host.packages;
+
+  # A package that only the guests of `make vm` use, or that is never built. Its output is a link to /usr.
+  otherPackage = name: runCommand name { meta.mainProgram = name; } "ln -s /usr $out";
 
   buildRustPackage =
     arguments:
     let
       locked = (lib.importTOML arguments.cargoLock.lockFile).package;
       foreign = lib.filter (package: lib.hasPrefix "git+" (package.source or "")) locked;
-      program = arguments.meta.mainProgram;
-      build = arguments: make {
-        name = arguments.pname;
-        kind = "program";
-        env = plain (arguments.env or { }) // {
-          src = "${arguments.src}";
-          inputs = inputs arguments;
-          age = builtins.getEnv "BULKHEAD_BIN_AGE";
-        };
-        script = ''
-          mkdir -p $out/bin
-          ln -s ${binaries}/${program} $out/bin/${program}
-        '';
-        more = {
-          inherit (arguments) version meta src;
-          # As in nixpkgs, the argument is a function of the old attributes, or a set of replacements.
-          overrideAttrs = change: build (arguments // (if lib.isFunction change then change arguments else change));
-        };
+      compiled = {
+        nativeBuildInputs = arguments.nativeBuildInputs ++ [ self.rustc self.binutils ];
+        inherit (host) crates gcc;
+      };
+      linked = {
+        buildCommand = "mkdir -p $out/bin && ln -s ${host.binaries}/${arguments.meta.mainProgram} $out/bin";
+        # With new binaries, the configurations are checked again.
+        inherit (host) binariesModified;
       };
     in
     assert lib.assertMsg (foreign == [ ])
       "a git dependency needs a hash that cannot be computed offline: ${toString (map (p: p.name) foreign)}";
-    build ({ nativeBuildInputs = [ ]; } // arguments);
+    mkDerivation (arguments // (if host ? binaries then linked else compiled));
 
-  yaml = rec {
+  yaml = {
     # As in nixpkgs, the type allows any YAML value.
     type =
       let
@@ -108,42 +70,35 @@ let
         ) // { description = "YAML value"; };
       in
       value;
-    # JSON is valid YAML, so it can replace the YAML that nixpkgs would generate.
-    generate = name: value: text name (builtins.toJSON value);
-  };
-
-  image = { name, tag, config, ... }@arguments: make {
-    name = "${name}-image";
-    env = { config = builtins.toJSON config; contents = map toString (arguments.contents or [ ]); };
+    # nixpkgs begins the file with this directive. JSON is valid YAML, so it can replace the rest.
+    generate = name: value: writeText name "%YAML 1.1\n---\n${builtins.toJSON value}\n";
   };
 in
 lib.genAttrs [
-  "bpftools" "cargo" "clippy" "curl" "installShellFiles" "iproute2" "jq" "kubeconform" "kubernetes-helm" "libbpf"
-  "nixfmt-tree" "nodejs" "openssl" "pkg-config" "python3" "rust-analyzer" "rustfmt" "snappy" "systemd" "util-linux"
-] tool
+  "bpftools" "curl" "installShellFiles" "iproute2" "jq" "libbpf" "nixfmt-tree" "nodejs" "rust-analyzer" "snappy"
+  "systemd" "util-linux"
+] otherPackage
+// hostPackages
 // {
-  inherit lib system runCommand;
+  inherit lib runCommand writeText;
   pkgs = self;
   callPackage = lib.callPackageWith self;
-  extend = overlay: import ./. { inherit system; overlays = overlays ++ [ overlay ]; };
   stdenv = rec {
     hostPlatform = lib.systems.elaborate system;
     buildPlatform = hostPlatform;
   };
-  # The packages assert a minimum Rust version.
-  rustc = tool "rustc" // { version = "99"; inherit (self) llvmPackages; };
+  rustc = hostPackages.rustc // { inherit (self) llvmPackages; };
   rustPlatform = { inherit buildRustPackage; };
-  llvmPackages = { clang-unwrapped = tool "clang"; llvm = tool "llvm"; };
+  llvmPackages = { clang-unwrapped = hostPackages.clang; inherit (hostPackages) llvm; };
   dockerTools = {
-    streamLayeredImage = image;
-    caCertificates = tool "ca-certificates";
-    fakeNss = tool "fake-nss";
+    streamLayeredImage = image: writeText "${image.name}-image.json" (builtins.toJSON image);
+    caCertificates = otherPackage "ca-certificates";
+    fakeNss = otherPackage "fake-nss";
   };
   formats.yaml = { }: yaml;
-  mkShell = arguments: make { name = "shell"; env = plain arguments // { inputs = inputs arguments; }; };
-  writeText = text;
+  mkShell = arguments: runCommand "shell" arguments "touch $out";
   nixosOptionsDoc = { options, ... }: {
-    optionsCommonMark = text "options.md" (
+    optionsCommonMark = writeText "options.md" (
       lib.concatMapStrings (option: "${option.name}\n") (lib.optionAttrSetToDocList options)
     );
   };

@@ -2,10 +2,10 @@
 {
   lib,
   modules,
-  pkgs ? null,
-  ...
+  specialArgs ? { },
 }:
 lib.evalModules {
   class = "nixos";
-  modules = [ ./options.nix ] ++ lib.optional (pkgs != null) { nixpkgs.pkgs = pkgs; } ++ modules;
+  specialArgs = { modulesPath = toString ./.; } // specialArgs;
+  modules = [ ./options.nix ./packages.nix ] ++ modules;
 }

@@ -13,6 +13,7 @@ let
       Description = unit.description;
       After = toString unit.after;
       Before = toString unit.before;
+      PartOf = toString unit.partOf;
       Requires = toString unit.requires;
       Wants = toString unit.wants;
     }
@@ -40,7 +41,7 @@ let
     inherit (config.boot.kernel) sysctl;
     firewall = { inherit (config.networking.firewall) allowedTCPPorts allowedUDPPorts; };
     packages = map toString config.environment.systemPackages;
-    memory = config.virtualisation.memorySize;
+    memory = config.virtualisation.memorySize or null;
     refused = map (a: a.message) (lib.filter (a: !a.assertion) config.assertions);
     inherit (config) warnings;
   };

@@ -1,7 +1,7 @@
 # The NixOS options that the modules and scenarios set, with their types and merge rules. Setting any other is an error.
 {
   lib,
-  config,
+  pkgs,
   ...
 }:
 let
@@ -31,6 +31,7 @@ let
     description = option types.singleLineStr "";
     after = units;
     before = units;
+    partOf = units;
     requires = units;
     wants = units;
     wantedBy = units;
@@ -43,9 +44,7 @@ in
   options = {
     assertions = option (types.listOf types.unspecified) [ ];
     warnings = option (types.listOf types.str) [ ];
-    nixpkgs.pkgs = option types.raw null;
-    nixpkgs.overlays = option (types.listOf types.raw) [ ];
-    systemd.package = option types.package config.nixpkgs.pkgs.systemd;
+    systemd.package = option types.package pkgs.systemd;
     systemd.services = option (types.attrsOf (types.submodule {
       options = unit // {
         environment = option (types.attrsOf types.str) { };
@@ -85,9 +84,6 @@ in
     ))) { };
     boot.kernel.sysctl = option (types.attrsOf types.anything) { };
     system.stateVersion = option types.str "";
-    # The memory of a virtual machine in MiB, which the runner reads.
-    virtualisation.memorySize = option types.ints.positive 1024;
+    services.getty.autologinUser = option (types.nullOr types.str) null;
   };
-  config._module.args.pkgs =
-    lib.foldl' (pkgs: overlay: pkgs.extend overlay) config.nixpkgs.pkgs config.nixpkgs.overlays;
 }

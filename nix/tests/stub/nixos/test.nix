@@ -1,32 +1,25 @@
-# A stub of testers.runNixOSTest that evaluates every node but does not boot it.
+# A stub of testers.runNixOSTest that evaluates every node. Building it fails, because it cannot boot them.
 { lib, pkgs }:
-test:
+{ imports, node, defaults, skipTypeCheck }:
 let
-  node =
+  test = lib.mergeAttrsList (map import imports);
+  evaluate =
     name: module:
     import ./eval-config.nix {
-      inherit lib pkgs;
+      inherit lib;
+      inherit (node) specialArgs;
       modules = [
         module
-        (
-          { config, ... }:
-          {
-            networking.hostName = lib.mkDefault name;
-            # The nodes of a NixOS test share its packages, so NixOS rejects a module that adds an overlay.
-            assertions = [
-              {
-                assertion = config.nixpkgs.overlays == [ ];
-                message = "nixpkgs.overlays is set to read-only in tests: import the module without its overlay";
-              }
-            ];
-          }
-        )
+        defaults
+        (import ./read-only-packages.nix pkgs)
+        ./virtualisation/qemu-vm.nix
+        { networking.hostName = lib.mkDefault name; }
       ];
     };
-  nodes = lib.mapAttrs (_: import ./export.nix { inherit lib; }) (lib.mapAttrs node test.nodes);
+  nodes = lib.mapAttrs (_: import ./export.nix { inherit lib; }) (lib.mapAttrs evaluate test.nodes);
 in
 pkgs.runCommand "vm-test-run-${test.name}" {
   inherit (test) testScript;
   nodes = builtins.toJSON (lib.mapAttrs (_: n: n.description) nodes);
-} "echo this stub does not boot the nodes >$out"
-// { inherit nodes; inherit (test) testScript; }
+} "echo this stub cannot boot the nodes: use make vm >&2; exit 1"
+// { inherit nodes; }

@@ -1,0 +1,60 @@
+# The modules that the flake exports: those of ../nixos-modules, together with the flake's own packages.
+#
+# These packages are built with the locked nixpkgs, so the version of the user's NixOS cannot break their build. A
+# package that the user's own overlay defines under the same name takes precedence.
+{ packages }:
+let
+  packageFor =
+    pkgs: name:
+    let
+      inherit (pkgs.stdenv) buildPlatform hostPlatform;
+    in
+    if packages ? ${hostPlatform.system} && buildPlatform.system == hostPlatform.system then
+      packages.${hostPlatform.system}.${name}
+    else
+      # The flake has no packages for other systems, and none that are cross-compiled.
+      (import ./overlay.nix pkgs pkgs)."bulkhead-${name}";
+
+  overlay =
+    final: previous:
+    builtins.listToAttrs (
+      map (name: {
+        name = "bulkhead-${name}";
+        value = previous."bulkhead-${name}" or (packageFor final name);
+      }) [ "gateway" "gateway-pgo" "probe" "loadgen" ]
+    );
+
+  # Lets a configuration name `pkgs.bulkhead-gateway`. Where `pkgs` is read-only, as in a NixOS test, this option is not
+  # a list and rejects every definition.
+  withOverlay =
+    { lib, options, ... }:
+    {
+      key = "bulkhead#overlay";
+      config.nixpkgs.overlays = lib.mkIf (options.nixpkgs.overlays.type.name == "listOf") (lib.mkBefore [ overlay ]);
+    };
+
+  service =
+    name:
+    { lib, pkgs, ... }:
+    {
+      # With a key, a module that is imported twice is applied once.
+      key = "bulkhead#${name}";
+      imports = [
+        (../nixos-modules + "/${name}.nix")
+        withOverlay
+      ];
+      # This priority replaces the option's default, and yields to `mkDefault`.
+      config.services.bulkhead.${name}.package = lib.mkOverride 1400 (
+        pkgs."bulkhead-${name}" or (packageFor pkgs name)
+      );
+    };
+in
+rec {
+  gateway = service "gateway";
+  probe = service "probe";
+  default.imports = [
+    gateway
+    probe
+    ../nixos-modules/appliance.nix
+  ];
+}

@@ -1,0 +1,16 @@
+# Collects this machine's CPU profiles, journal, pod logs and metrics, and receives OTLP on loopback.
+{
+  services.bulkhead.enable = true;
+
+  services.bulkhead.gateway.settings = {
+    # Joins stack traces, and reads the time, level and trace ID of each record.
+    logs.parse = "auto";
+    # Keeps the last minutes in memory for the web UI.
+    local_view = { };
+
+    # No data leaves the machine until you add a destination.
+    # send.loki.logs.url = "http://loki.example:3100/loki/api/v1/push";
+    # send.remote_write.metrics.url = "http://prometheus.example:9090/api/v1/write";
+    # send.pyroscope.profiles.url = "http://pyroscope.example:4040";
+  };
+}

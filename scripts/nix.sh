@@ -1,0 +1,20 @@
+#!/usr/bin/env bash
+# `make nix [CHECK=NAME]` installs what nix/tests/build.py needs, and runs it.
+set -euo pipefail
+ROOT=$(cd "$(dirname "$0")/.." && pwd)
+. "$ROOT/scripts/lib.sh"
+cd "$ROOT"
+CARGO_TARGET_DIR=$(target_dir)
+export CARGO_TARGET_DIR
+
+need_build_tools
+need_bpf_tools || fail "the probe's BPF program cannot be compiled: apt-get install clang libbpf-dev"
+need /usr/bin/python3 python3 "the licence notices" || fail "python3 is missing: apt-get install python3"
+pkg-config libzstd || need zstd.h libzstd-dev "linking zstd as nixpkgs does" || true
+pkg-config libzstd || fail "the headers of zstd are missing: apt-get install libzstd-dev"
+need_conda helm kubernetes-helm || true
+
+venv=$ROOT/target/tools/venv
+python_tools "$venv" unprivileged-gateway/tests/senders/python/requirements.txt ||
+    fail "OpenTelemetry's SDK cannot be installed; the output of pip is above"
+exec python3 -B nix/tests/build.py "$venv/bin/python" "$@"

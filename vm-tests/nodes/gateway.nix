@@ -1,0 +1,5 @@
+# A gateway without a probe.
+{ bulkhead, ... }:
+{
+  imports = [ bulkhead.nixosModules.gateway ];
+}
