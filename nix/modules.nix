@@ -15,14 +15,14 @@ let
       # The flake has no packages for other systems, and none that are cross-compiled.
       (import ./overlay.nix pkgs pkgs)."bulkhead-${name}";
 
-  overlay =
-    final: previous:
-    builtins.listToAttrs (
-      map (name: {
-        name = "bulkhead-${name}";
-        value = previous."bulkhead-${name}" or (packageFor final name);
-      }) [ "gateway" "gateway-pgo" "probe" "loadgen" ]
-    );
+  overlay = final: previous: {
+    bulkhead-gateway = previous.bulkhead-gateway or (packageFor final "gateway");
+    bulkhead-probe = previous.bulkhead-probe or (packageFor final "probe");
+    bulkhead-loadgen = previous.bulkhead-loadgen or (packageFor final "loadgen");
+    bulkhead-gateway-pgo =
+      previous.bulkhead-gateway-pgo
+        or ((packageFor final "gateway-pgo").override { inherit (final) bulkhead-gateway; });
+  };
 
   # Lets a configuration name `pkgs.bulkhead-gateway`. Where `pkgs` is read-only, as in a NixOS test, this option is not
   # a list and rejects every definition.

@@ -29,7 +29,7 @@ let
 in
 assert lib.assertMsg (lib.versionAtLeast (rustc.version or workspace.rust-version) workspace.rust-version)
   ("Bulkhead needs Rust ${workspace.rust-version}, but this nixpkgs has ${rustc.version}: "
-    + "use the flake's own packages, without its overlay and without inputs.bulkhead.inputs.nixpkgs.follows");
+    + "update it, or build with the flake's own nixpkgs (docs/guides/nix.md)");
 rustPlatform.buildRustPackage {
   pname = "bulkhead-${program}";
   inherit (workspace) version;

@@ -97,7 +97,10 @@ in
           logs.files = mkOption {
             type = types.attrsOf (types.either (types.listOf types.str) fileSet);
             default = { };
-            example = { syslog = [ "/var/log/syslog*" ]; };
+            example = {
+              syslog = [ "/var/log/syslog*" ];
+              apps = { paths = [ "/srv/**/*.log" ]; exclude = [ "*.gz" ]; start_at = "end"; max_age = "7d"; };
+            };
             description = ''
               Plain log files by name: a list of absolute path patterns, or a set with that list as `paths` and the
               options of `logs.pods`. To parse them, set `services.bulkhead.gateway.settings.logs.files.NAME.parse`.

@@ -1,6 +1,7 @@
 start_all()
 machine.wait_for_unit("bulkhead-probe.service")
 machine.wait_for_unit("bulkhead-gateway.service")
+machine.fail("systemctl is-failed bulkhead-probe-containers")
 configuration = "/etc/bulkhead/gateway.yaml"
 
 with subtest("the logs of pods are read when their directory appears"):
@@ -26,11 +27,18 @@ with subtest("they also find it if the configuration does not name it"):
     destination = 'send: { loki: { old: { url: "http://127.0.0.1:9/loki/api/v1/push" } } }'
     machine.succeed(
         f"mv {configuration} {configuration}.original",
-        f"printf '%s\\n' 'logs: {{ journal: {{}} }}' '{destination}' >{configuration} && chmod 644 {configuration}",
+        f"printf '%s\\n' 'http: {{ auth: none }}' 'logs: {{ journal: {{}} }}' '{destination}' >{configuration}",
+        f"chmod 644 {configuration}",
         "systemctl start bulkhead-gateway",
         f"gateway wal stats -c {configuration} | grep loki/old",
         "systemctl stop bulkhead-gateway",
-        f"gateway wal stats -c {configuration} | grep loki/old",
+        "cd /etc/bulkhead && gateway wal stats -c gateway.yaml | grep loki/old",
+    )
+
+with subtest("they report an installed configuration that cannot be loaded"):
+    machine.succeed(
+        f"echo 'node: {{ name: \"${{UNSET}}\" }}' >>{configuration}",
+        "gateway wal verify 2>&1 | grep UNSET",
         f"mv {configuration}.original {configuration}",
     )
 

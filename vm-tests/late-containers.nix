@@ -3,7 +3,8 @@
   name = "late-containers";
   nodes.machine = {
     imports = [ ./nodes/appliance.nix ];
-    services.bulkhead.probe.settings.logs.containers = [ "/var/lib/docker/containers" ];
+    # The first directory is refused, which must not affect the second one.
+    services.bulkhead.probe.settings.logs.containers = [ "/var/log" "/var/lib/docker/containers" ];
   };
   testScript = builtins.readFile ./late-containers.py;
 }

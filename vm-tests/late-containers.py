@@ -32,4 +32,6 @@ with subtest("the directory is read when it appears, and the privileged unit the
 with subtest("a restart mounts the directory again"):
     machine.succeed("systemctl restart bulkhead-probe")
     expect_delivery(1)
-    machine.fail("systemctl is-failed bulkhead-probe-containers")
+
+with subtest("the unit reports the refused directory"):
+    machine.wait_until_succeeds("systemctl is-failed bulkhead-probe-containers", timeout=60)

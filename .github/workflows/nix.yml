@@ -16,6 +16,8 @@ jobs:
       fail-fast: false
       matrix: { runner: [ ubuntu-24.04, ubuntu-24.04-arm ], nixpkgs: [ locked, stable ] }
     runs-on: ${{ matrix.runner }}
+    # A change of that branch must not hold up a release.
+    continue-on-error: ${{ matrix.nixpkgs == 'stable' && github.ref_type == 'tag' }}
     timeout-minutes: 240
     steps:
       - uses: actions/checkout@v4

@@ -201,6 +201,8 @@ class Packages(unittest.TestCase):
     def test_an_overlay_of_the_user_changes_the_service(self):
         overlay = '_: pkgs: { bulkhead-gateway = pkgs.bulkhead-gateway.overrideAttrs { pname = "patched"; }; }'
         self.assertEqual(self.package(f"nixpkgs.overlays = [ ({overlay}) ];"), "patched")
+        optimised = "services.bulkhead.gateway.package = pkgs.bulkhead-gateway-pgo;"
+        self.assertEqual(self.package(f"nixpkgs.overlays = [ ({overlay}) ]; {optimised}"), "patched")
 
     def test_the_overlay_and_other_systems_use_the_nixpkgs_of_the_user(self):
         for line in ("nixpkgs.overlays = [ bulkhead.overlays.default ];", 'nixpkgs.hostPlatform = "riscv64-linux";'):

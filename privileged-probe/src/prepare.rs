@@ -57,38 +57,48 @@ fn mount_containers(flags: &Prepare, uid: u32, gid: u32, report: &mut dyn FnMut(
     let options = config::load(&wanted)?;
 
     container_mounts::detach_all()?;
-    let mut missing = mount_existing(options.containers(), uid, gid, report)?;
-    for dir in &missing {
+    let mut mounts = Mounts { uid, gid, missing: options.containers().to_vec(), failure: None };
+    mounts.attach_existing(report);
+    for dir in &mounts.missing {
         let next = if flags.wait { "waiting for it" } else { "run this command again when it does, or add --wait" };
         report(format!("{} does not exist; {next}", dir.display()));
     }
 
     if flags.wait {
         Notifier::connect().ready();
-        while !missing.is_empty() {
+        while !mounts.missing.is_empty() {
             // Polling also notices a file system that is mounted later, which inotify would miss.
             std::thread::sleep(Duration::from_millis(RETRY_INTERVAL_MS.into()));
-            missing = mount_existing(&missing, uid, gid, report)?;
+            mounts.attach_existing(report);
         }
     }
-    Ok(())
+    mounts.failure.map_or(Ok(()), |error| Err(error.into()))
 }
 
-/// Mounts the directories that exist, and returns the others.
-fn mount_existing(
-    dirs: &[PathBuf],
+/// The progress of mounting the directories of containers. One that fails does not stop the others.
+struct Mounts {
     uid: u32,
     gid: u32,
-    report: &mut dyn FnMut(String),
-) -> Result<Vec<PathBuf>, MountError> {
-    let mut missing = Vec::new();
-    for dir in dirs {
-        match container_mounts::attach(dir, uid, gid)? {
-            Some(point) => report(format!("{} is readable for user {uid} at {}", dir.display(), point.display())),
-            None => missing.push(dir.clone()),
+    missing: Vec<PathBuf>,
+    failure: Option<MountError>,
+}
+
+impl Mounts {
+    fn attach_existing(&mut self, report: &mut dyn FnMut(String)) {
+        let uid = self.uid;
+        for dir in std::mem::take(&mut self.missing) {
+            match container_mounts::attach(&dir, uid, self.gid) {
+                Ok(Some(point)) => {
+                    report(format!("{} is readable for user {uid} at {}", dir.display(), point.display()))
+                }
+                Ok(None) => self.missing.push(dir),
+                Err(error) => {
+                    report(error.to_string());
+                    self.failure = Some(error);
+                }
+            }
         }
     }
-    Ok(missing)
 }
 
 fn chown_dir(dir: &Path, owner: u32) -> io::Result<()> {

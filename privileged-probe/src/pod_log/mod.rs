@@ -360,10 +360,11 @@ fn open_places(options: &Options, shares: &Arc<Shares>) -> Result<Vec<LogRoot>, 
 
     for (index, place) in places.iter_mut().enumerate() {
         let Err(e) = place.open() else { continue };
+        let is_missing = e.kind() == std::io::ErrorKind::NotFound;
         // A missing default root only means that the machine has no pods yet.
-        let has_no_pods = place.path() == Path::new(PODS_ROOT) && e.kind() == std::io::ErrorKind::NotFound;
+        let has_no_pods = is_missing && place.path() == Path::new(PODS_ROOT);
         if !has_no_pods && !unexpected.contains(&index) {
-            let remedy = place.is_docker().then_some(crate::container_mounts::REMEDY);
+            let remedy = if place.is_docker() && !is_missing { Some(crate::container_mounts::REMEDY) } else { None };
             let root = place.path().display();
             tracing::warn!(%root, error = %e, remedy, "cannot open a log root; retrying periodically");
         }

@@ -58,7 +58,7 @@ fn main() -> ExitCode {
         Invocation::Convert(task) => {
             exit_code(gateway::commands::convert::run(&task, &mut io::stdout(), &mut stderr()))
         }
-        Invocation::Wal { request, verb } => match locate(&request) {
+        Invocation::Wal { request, verb } => match locate_storage(&request) {
             Ok(loaded) => gateway::commands::wal::run(&loaded, &verb),
             Err(code) => code,
         },
@@ -153,10 +153,12 @@ fn exit_code(result: io::Result<Exit>) -> ExitCode {
 
 /// Returns the configuration of the gateway that a command should query.
 fn locate(request: &Request) -> Result<Loaded, ExitCode> {
-    match locate::system_gateway(request).or_else(|| locate::system_storage(request)) {
-        Some(installed) => Ok(installed),
-        None => load(request),
-    }
+    locate::system_gateway(request).map_or_else(|| load(request), Ok)
+}
+
+/// Returns the configuration of the gateway whose storage directory a command should open.
+fn locate_storage(request: &Request) -> Result<Loaded, ExitCode> {
+    locate::system_storage(request, &mut stderr()).map_or_else(|| load(request), Ok)
 }
 
 /// Loads the configuration and prints its warnings and errors. Returns the exit code if there are errors.

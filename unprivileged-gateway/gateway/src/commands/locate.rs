@@ -5,7 +5,8 @@
 
 use crate::commands::client::Client;
 use api::ProcessLogResponse;
-use config::{Environment, Loaded, Request, SystemEnvironment};
+use config::{Environment, Findings, Loaded, Request, SystemEnvironment};
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -22,36 +23,56 @@ pub fn is_running(loaded: &Loaded) -> bool {
 
 /// Returns the configuration of the system-wide gateway, if it is running and `request` specifies no other.
 pub fn system_gateway(request: &Request) -> Option<Loaded> {
-    candidates(request).find(is_running)
+    let mut loaded: Vec<Loaded> = candidates(request).into_iter().flatten().collect();
+    // Without a token in the storage directory, the gateway accepts a configuration that names another directory too.
+    loaded.sort_by_key(|candidate| !has_storage(candidate));
+    loaded.into_iter().find(is_running)
 }
 
-/// Returns the configuration of the system-wide gateway even if it is stopped, unless the user has a storage directory.
-pub fn system_storage(request: &Request) -> Option<Loaded> {
-    let has_storage = |loaded: &Loaded| loaded.config.storage.path.exists();
-    if config::load(request, &SystemEnvironment).is_ok_and(|own| has_storage(&own)) {
-        return None;
+/// Returns the configuration of the system-wide gateway if its storage directory exists. If that gateway is stopped and
+/// `request` names no file, a storage directory of the user takes precedence.
+pub fn system_storage(request: &Request, warnings: &mut dyn Write) -> Option<Loaded> {
+    let candidates = candidates(request);
+    let mut with_storage = candidates.iter().flatten().filter(|candidate| has_storage(candidate));
+    if let Some(running) = with_storage.clone().find(|candidate| is_running(candidate)) {
+        return Some(running.clone());
     }
-    candidates(request).find(has_storage)
+
+    if request.files.is_empty() {
+        if config::load(request, &SystemEnvironment).is_ok_and(|own| has_storage(&own)) {
+            return None;
+        }
+        if let Some(Err(findings)) = candidates.first() {
+            let advice = "set the variables of the service, or pass --storage DIR";
+            let _ = write!(warnings, "warning: ignoring the installed configuration; {advice}\n{}", findings.render());
+        }
+    }
+    with_storage.next().cloned()
 }
 
-/// Returns the configurations that the system-wide gateway may have, or none if `request` is about another gateway.
-fn candidates(request: &Request) -> impl Iterator<Item = Loaded> {
-    let installed: Vec<PathBuf> =
-        CONFIGURATIONS.iter().map(PathBuf::from).filter(|path| path.exists()).take(1).collect();
-    let is_other = !request.overrides.is_empty() || !request.files.is_empty() && request.files != installed;
+/// A directory that this user cannot enter counts too, so that the command reports the missing permission.
+fn has_storage(loaded: &Loaded) -> bool {
+    loaded.config.storage.path.join("identity").try_exists().unwrap_or(true)
+}
 
-    let mut attempts: Vec<(Vec<PathBuf>, &dyn Environment)> = Vec::new();
-    if !is_other && !installed.is_empty() {
-        attempts.push((installed.clone(), &SystemEnvironment));
-        attempts.push((installed, &ServiceEnvironment));
-    }
-    if !is_other && request.files.is_empty() && Path::new(STORAGE).exists() {
-        attempts.push((Vec::new(), &ServiceEnvironment));
+/// Loads the configurations that the system-wide gateway may have, or none if `request` is about another gateway.
+fn candidates(request: &Request) -> Vec<Result<Loaded, Findings>> {
+    let installed = CONFIGURATIONS.iter().map(Path::new).find(|path| path.exists());
+    let is_installed = |file: &PathBuf| installed.is_some_and(|it| it.canonicalize().ok() == file.canonicalize().ok());
+    if !request.overrides.is_empty() || !request.files.iter().all(is_installed) {
+        return Vec::new();
     }
 
-    attempts
-        .into_iter()
-        .filter_map(|(files, environment)| config::load(&Request { files, ..Request::default() }, environment).ok())
+    let mut candidates = Vec::new();
+    if let Some(file) = installed {
+        let with_file = Request { files: vec![file.to_owned()], ..Request::default() };
+        candidates.push(config::load(&with_file, &ServiceEnvironment));
+        candidates.push(config::load(&with_file, &SystemEnvironment));
+    }
+    if request.files.is_empty() && Path::new(STORAGE).exists() {
+        candidates.push(config::load(&Request::default(), &ServiceEnvironment));
+    }
+    candidates
 }
 
 /// The environment of this process, with the variable by which systemd tells the service its storage directory.

@@ -49,7 +49,7 @@ pub enum InspectError {
     #[error("storage directory {} does not exist; check storage.path or --storage", path.display())]
     Missing { path: PathBuf },
     /// The directory or a file in it cannot be read.
-    #[error("cannot read {}: {source}; run this as the user that runs the gateway", path.display())]
+    #[error("cannot read {}: {source}; run this with sudo, or as the user that runs the gateway", path.display())]
     Unreadable { path: PathBuf, source: io::Error },
 }
 
