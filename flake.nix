@@ -25,6 +25,7 @@
         {
           default = pkgs.bulkhead-gateway;
           gateway = pkgs.bulkhead-gateway;
+          gateway-lean = pkgs.bulkhead-gateway-lean;
           gateway-pgo = pkgs.bulkhead-gateway-pgo;
           probe = pkgs.bulkhead-probe;
           loadgen = pkgs.bulkhead-loadgen;

@@ -17,6 +17,7 @@ let
 
   overlay = final: previous: {
     bulkhead-gateway = previous.bulkhead-gateway or (packageFor final "gateway");
+    bulkhead-gateway-lean = previous.bulkhead-gateway-lean or (import ./overlay.nix final final).bulkhead-gateway-lean;
     bulkhead-probe = previous.bulkhead-probe or (packageFor final "probe");
     bulkhead-loadgen = previous.bulkhead-loadgen or (packageFor final "loadgen");
     bulkhead-gateway-pgo =

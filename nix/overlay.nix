@@ -4,6 +4,8 @@ final: _: {
     package = "gateway";
     description = "Telemetry gateway that syncs data to disk before acknowledging it";
   };
+  # This build needs half the memory.
+  bulkhead-gateway-lean = final.bulkhead-gateway.overrideAttrs { cargoBuildType = "lean"; };
   bulkhead-gateway-pgo = final.callPackage ./pgo.nix { inherit (final) bulkhead-gateway; };
   bulkhead-probe = final.callPackage ./program.nix {
     package = "privileged-probe";

@@ -1,6 +1,9 @@
 # Collects this machine's CPU profiles, journal, pod logs and metrics, and receives OTLP on loopback.
+{ pkgs, ... }:
 {
   services.bulkhead.enable = true;
+  # Building the gateway needs 3.5 GiB of memory. This slightly slower gateway can be built with 2 GiB.
+  # services.bulkhead.gateway.package = pkgs.bulkhead-gateway-lean;
 
   services.bulkhead.gateway.settings = {
     # Joins stack traces, and reads the time, level and trace ID of each record.

@@ -198,6 +198,11 @@ class Packages(unittest.TestCase):
         for name in ("bulkhead-gateway", "bulkhead-probe", "bulkhead-loadgen"):
             self.assertEqual(self.package(f"services.bulkhead.gateway.package = lib.mkDefault pkgs.{name};"), name)
 
+    def test_a_small_machine_can_choose_the_lean_build(self):
+        settings = "{ pkgs, ... }: { services.bulkhead.gateway.package = pkgs.bulkhead-gateway-lean; }"
+        profile = NIX.option(settings, "gateway.package.cargoBuildType")
+        self.assertRegex((ROOT / "Cargo.toml").read_text(), rf'\[profile.{profile}\][^[]*lto = "thin"')
+
     def test_an_overlay_of_the_user_changes_the_service(self):
         overlay = '_: pkgs: { bulkhead-gateway = pkgs.bulkhead-gateway.overrideAttrs { pname = "patched"; }; }'
         self.assertEqual(self.package(f"nixpkgs.overlays = [ ({overlay}) ];"), "patched")
