@@ -90,7 +90,7 @@ kernels:
 	@scripts/probe.sh kernels $(SUITES)
 
 ui:
-	@cd unprivileged-gateway/ui && npm ci --no-audit --no-fund && npm run build
+	@cd unprivileged-gateway/explore/ui && npm ci --no-audit --no-fund && npm run build
 
 # Regenerates the chart's values.schema.json, README table and golden files.
 chart:

@@ -194,7 +194,7 @@ def settings(root, work):
 
 def sbom() -> None:
     """Compares the SBOM with the libraries whose licences the build has put into the web UI's bundle."""
-    bundle = "\n".join(path.read_text() for path in (ROOT / "unprivileged-gateway/ui/dist/assets").glob("*.js"))
+    bundle = "\n".join(path.read_text() for path in (ROOT / "unprivileged-gateway/explore/ui/dist/assets").glob("*.js"))
     bundled = {name for names in re.findall(r"^/\*! (.+)$", bundle, re.M) for name in names.split(", ")}
     bill = json.loads(subprocess.check_output([sys.executable, ROOT / "scripts/sbom.py", "gateway"]))
     components = {entry["bom-ref"]: entry for entry in bill["components"]}

@@ -64,4 +64,4 @@ if [ -z "${BENCH_BIN_DIR:-}" ]; then
     PGO_BIN_DIR=$BENCH_BIN_DIR scripts/pgo.sh
     install -t "$BENCH_BIN_DIR" "$CARGO_TARGET_DIR/$(rustc -vV | sed -n 's/^host: //p')/optimised/gateway"
 fi
-exec python3 -B unprivileged-gateway/benches/bench.py --bin-dir "$BENCH_BIN_DIR" "$@"
+exec python3 -B unprivileged-gateway/tests/benches/bench.py --bin-dir "$BENCH_BIN_DIR" "$@"

@@ -136,7 +136,7 @@ go_program() {
 # otelcol NAME: prints the path of the collector that the manifest benches/NAME.yaml describes. With COMPILE=no, it
 # fails unless an earlier run has compiled it.
 otelcol() {
-    local manifest=$ROOT/unprivileged-gateway/benches/$1.yaml version directory
+    local manifest=$ROOT/unprivileged-gateway/tests/benches/$1.yaml version directory
     version=$(sed -n 's/.*batchprocessor //p' "$manifest")
     # A changed manifest needs a new build.
     directory=$ROOT/target/tools/$1-$version-$(cksum <"$manifest" | cut -d" " -f1)

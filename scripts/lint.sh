@@ -25,7 +25,7 @@ if python_tools "$tools" scripts/lint-requirements.txt; then
     "$tools/bin/ruff" format --no-cache --check --quiet .
     # OpenTelemetry's SDK is installed in another environment.
     for sources in scripts/{testkit,prose.py,module_cycles.py,plain_statements.py,sbom.py,notices.py} \
-        unprivileged-gateway/{tests/{real,contract,manual,rules},benches,metrics/tests/it} \
+        unprivileged-gateway/{tests/{real,contract,manual,rules,benches},formats/metrics/tests/it} \
         nix/tests/{build,sources}.py helm/tests/cluster privileged-probe/tests/languages/bench.py; do
         MYPYPATH=scripts "$tools/bin/mypy" --strict --ignore-missing-imports --cache-dir "$tools/cache" "$sources"
     done

@@ -59,7 +59,7 @@ train() {
     install -D -t "$work/bin" "$CARGO_TARGET_DIR/$host/optimised/gateway" "$programs"/{loadgen,probe}
     say "training"
     env -i PATH="$PATH" PYTHONPATH="$PYTHONPATH" ${BULKHEAD_LIBSNAPPY:+BULKHEAD_LIBSNAPPY="$BULKHEAD_LIBSNAPPY"} \
-        python3 -B unprivileged-gateway/benches/bench.py --short --systems bulkhead --lanes "$LANES" \
+        python3 -B unprivileged-gateway/tests/benches/bench.py --short --systems bulkhead --lanes "$LANES" \
         --bin-dir "$work/bin" >"$work/log" || fail "the training failed: $(grep invalid: "$work/log")"
     # Functions that never ran are omitted, so that they are optimised as usual and not as rarely used ones.
     mkdir -p "$(dirname "$profile")"

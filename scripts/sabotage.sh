@@ -12,7 +12,7 @@ copy=$base/tree
 export CARGO_TARGET_DIR=$base/build RUST_BACKTRACE=0
 mkdir -p "$copy"
 patches=("$@")
-[ ${#patches[@]} -gt 0 ] || patches=("$root"/unprivileged-gateway/*/tests/sabotage/*.patch)
+[ ${#patches[@]} -gt 0 ] || patches=("$root"/unprivileged-gateway/*/*/tests/sabotage/*.patch)
 failed=0
 
 fresh_copy() {

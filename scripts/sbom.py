@@ -22,7 +22,7 @@ OWN = "pkg:generic/bulkhead"
 
 def web_ui() -> tuple[list[Json], dict[str, list[str]]]:
     """Returns the web UI, followed by the npm packages that are bundled into it, and the dependencies of each."""
-    lock = json.loads((ROOT / "unprivileged-gateway/ui/package-lock.json").read_text())
+    lock = json.loads((ROOT / "unprivileged-gateway/explore/ui/package-lock.json").read_text())
     bundled = {directory: package for directory, package in lock["packages"].items() if not package.get("dev")}
 
     def name(directory: str) -> str:

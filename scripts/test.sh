@@ -77,7 +77,7 @@ ui_tests() {
         PATH=$CARGO_TARGET_DIR/tools/nodejs/bin:$PATH
     fi
     need chromium chromium "the web UI's browser tests" || true
-    (cd unprivileged-gateway/ui && npm ci --no-audit --no-fund --loglevel=error && npm run check &&
+    (cd unprivileged-gateway/explore/ui && npm ci --no-audit --no-fund --loglevel=error && npm run check &&
         npm test -- "$@")
 }
 
@@ -137,7 +137,7 @@ sabotage() { need patch patch "the sabotage tests" && scripts/sabotage.sh; }
 
 instructions() {
     need valgrind valgrind "counting instructions" || { echo "SKIP instructions: valgrind is missing" && return 0; }
-    python3 -B unprivileged-gateway/benches/instructions.py "$BULKHEAD_BIN_DIR"
+    python3 -B unprivileged-gateway/tests/benches/instructions.py "$BULKHEAD_BIN_DIR"
 }
 
 need_bpf_tools || fail "the probe's BPF program cannot be compiled: apt-get install clang libbpf-dev"

@@ -4,7 +4,7 @@
 //! report names, or by the variable that it came from.
 
 use crate::graph::{Destination, DestinationId, Graph, SourceId};
-use crate::kubernetes::pod_selection::PodSelection;
+use crate::read::features::kubernetes::pod_selection::PodSelection;
 use crate::report::{ItemStatus, Report};
 use crate::source::Position;
 use crate::unit;
@@ -249,7 +249,7 @@ impl Conversion {
 
     pub(crate) fn flag(&mut self, part: SourceSection<'_>, name: &str) -> Option<bool> {
         let entry = part.body.take(name)?;
-        let flag = as_text(&entry.value).and_then(|text| crate::yaml_input::flag(text.plain()?));
+        let flag = as_text(&entry.value).and_then(|text| crate::read::yaml_input::flag(text.plain()?));
         if flag.is_none() {
             self.unreadable(part, entry);
         }

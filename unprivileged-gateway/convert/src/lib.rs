@@ -6,50 +6,25 @@
 //! copied, and the flags of the old command line are not considered.
 #![forbid(unsafe_code)]
 
-mod access;
-mod agent;
-mod alloy;
-mod azure;
-mod beside;
-mod chart;
-mod connectors;
 mod conversion;
-mod count;
-mod exporters;
-mod filelog;
 mod graph;
-mod input;
-mod kubernetes;
-mod listener;
-mod log_files;
-mod log_sources;
 mod lower;
-mod otelcol;
-mod otlp;
-mod ports;
-mod process;
-mod prometheus;
-mod promtail;
-mod relabel;
-mod remote_write_receiver;
+mod read;
 mod report;
-mod scrape_job;
 mod source;
-mod tail_sampling;
-mod tenants;
 mod unit;
 mod value;
-mod wrapped;
-mod yaml_input;
 mod yaml_output;
 
 use conversion::{Conversion, SourceSection};
-use input::Document;
+use lower::chart;
+use read::input::{self, Document};
+use read::wrapped::{self, Program};
+use read::{agent, alloy, otelcol, prometheus, promtail};
 use report::Report;
 use source::{Files, Position, SyntaxError};
 pub use source::{Input, ReadFiles, Unreadable};
 use std::path::Path;
-use wrapped::Program;
 use yaml_output::Map;
 
 /// The program that the files are for.

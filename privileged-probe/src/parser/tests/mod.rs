@@ -1,7 +1,7 @@
 //! Tests of the parser: rows compared with gimli's, names, segments, and malicious files.
 
 mod fixture;
-#[path = "../../../../unprivileged-gateway/fuzz/bodies/elf.rs"]
+#[path = "../../../../unprivileged-gateway/tests/fuzz/bodies/elf.rs"]
 mod fuzz;
 #[cfg(target_arch = "x86_64")]
 mod this_machine;

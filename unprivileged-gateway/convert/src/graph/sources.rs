@@ -197,7 +197,7 @@ impl Source {
     /// Returns whether its own rules may change or remove a label.
     pub(crate) fn may_write(&self, label: &str) -> bool {
         ["relabel", "metric_relabel"].iter().any(|key| match self.section.keys.get(key) {
-            Some(Yaml::List(rules)) => crate::relabel::may_write(rules, label),
+            Some(Yaml::List(rules)) => crate::read::features::relabel::may_write(rules, label),
             _ => false,
         })
     }

@@ -62,7 +62,7 @@ impl Action {
             Action::Delete(names) => !is_line && names.iter().any(|deleted| as_label(deleted) == name),
             Action::Keep(names) => !is_line && !names.iter().any(|kept| kept == name),
             Action::Recase(label, _) => !is_line && label == name,
-            Action::Relabel(rules) => !is_line && crate::relabel::may_write(rules, name),
+            Action::Relabel(rules) => !is_line && crate::read::features::relabel::may_write(rules, name),
         }
     }
 }

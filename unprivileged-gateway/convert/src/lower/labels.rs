@@ -5,8 +5,8 @@
 
 use crate::conversion::{Conversion, SourceSection};
 use crate::graph::{Action, ExternalLabels, POD_LABELS, Signal, SourceKind, Step, Tests, words};
-use crate::log_sources::marks::MARKER;
-use crate::process::put;
+use crate::read::features::log_sources::marks::MARKER;
+use crate::read::features::process::put;
 use crate::report::ItemStatus;
 use crate::source::Position;
 use crate::value::Body;

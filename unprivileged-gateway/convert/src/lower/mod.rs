@@ -3,6 +3,7 @@
 //! [`complete`] resolves what depends on the whole graph, such as the conditions of destinations. [`verified`] writes
 //! the result, and loads it into the types of `config`.
 
+pub(crate) mod chart;
 mod commands;
 mod document;
 mod labels;
@@ -38,7 +39,7 @@ const OF_CLUSTER: [SourceKind; 6] = [
 /// Completes the graph, and adds the commands that start the result to the report.
 pub(crate) fn complete(conversion: &mut Conversion) {
     name_containers(conversion);
-    crate::process::line_metrics::route(conversion);
+    crate::read::features::process::line_metrics::route(conversion);
     routes::split_by_address(&mut conversion.graph);
     report_instances(conversion);
     routes::resolve(conversion);

@@ -3,9 +3,9 @@
 //!
 //! One address and one `where` apply to all signals of a destination, so it is divided if its signals differ in either.
 
-use crate::beside::LISTENER;
 use crate::conversion::{Conversion, SourceSection, slug};
 use crate::graph::{Destination, Filter, Flow, Graph, Kept, Signal, SourceName, Tests, any_of, merged};
+use crate::read::features::beside::LISTENER;
 use crate::value::Body;
 
 /// The maximum product of the numbers of sources and destinations, which bounds the size of the output.

@@ -9,9 +9,9 @@ use crate::conversion::{Conversion, SourceSection};
 use crate::graph::{
     Action, Choice, DestinationKind, Flow, Graph, Role, Signal, SourceKind, TenantValue, Test, Tests, merged, narrowed,
 };
-use crate::process::put;
+use crate::read::features::process::put;
+use crate::read::features::tenants::{FIX, SENDER, setting, single_tenant, stored_name};
 use crate::source::Position;
-use crate::tenants::{FIX, SENDER, setting, single_tenant, stored_name};
 use crate::value::{Body, Text};
 use crate::yaml_output::{Map, Yaml};
 use std::collections::BTreeSet;

@@ -47,12 +47,15 @@ fn has_key(schema: &Json, node: &Json, path: &[&str]) -> bool {
 fn every_key_that_a_message_names_is_in_the_schema() -> Test {
     let schema = config::schema();
     let mut files = Vec::new();
-    for entry in std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join(".."))? {
-        let dir = entry?.path().join("src");
-        if dir.is_dir() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    for line in std::fs::read_to_string(root.join("Cargo.toml"))?.lines() {
+        let member = line.trim_matches([' ', '"', ',']);
+        let dir = root.join(member).join("src");
+        if member.starts_with("unprivileged-gateway/") && dir.is_dir() {
             sources(&dir, &mut files)?;
         }
     }
+
     let mut named = 0;
     let mut unknown = Vec::new();
     for file in files {

@@ -1,0 +1,434 @@
+//! Converts values of Grafana's `alloy` chart to values of our chart (`helm/bulkhead`).
+//!
+//! Alloy's configuration is a single string in the values, and becomes a structure in ours. Most pod settings keep
+//! their names. Storage, cluster, probe and node are left to our chart. Templates in the string must be rendered first.
+
+mod workloads;
+
+use crate::conversion::{Conversion, SourceSection, as_text};
+use crate::graph::{Graph, Source};
+use crate::lower::verified;
+use crate::read::wrapped::{is_unset, list};
+use crate::report::ItemStatus;
+use crate::source::Position;
+use crate::value::{Body, Node, Value};
+use crate::yaml_output::{Map, Yaml};
+use std::collections::BTreeSet;
+use workloads::Workloads;
+
+/// The Secret whose keys are the files that the report requests.
+const SECRET: &str = "from-alloy";
+
+/// The Secret with the cluster key and the token of the web UI.
+const KEYS: &str = "bulkhead-keys";
+
+/// The keys that only say how Alloy itself is run. The gateway's chart has its own.
+const UNNEEDED: [&str; 28] = [
+    "configMap",
+    "clustering",
+    "mounts",
+    "securityContext",
+    "livenessProbe",
+    "readinessProbe",
+    "lifecycle",
+    "mode",
+    "stabilityLevel",
+    "storagePath",
+    "listenAddr",
+    "listenPort",
+    "listenScheme",
+    "uiPathPrefix",
+    "enableReporting",
+    "enableHttpServerPort",
+    "updateStrategy",
+    "podDisruptionBudget",
+    "parallelRollout",
+    "minReadySeconds",
+    "volumeClaimTemplates",
+    "image",
+    "global",
+    "rbac",
+    "configReloader",
+    "crds",
+    "nameOverride",
+    "namespaceOverride",
+];
+
+/// The keys that have no effect on the data, and are reported as changed.
+const OF_THE_POD: [&str; 8] = [
+    "hostPID",
+    "dnsPolicy",
+    "extraAnnotations",
+    "extraLabels",
+    "replicas",
+    "service",
+    "fullnameOverride",
+    "terminationGracePeriodSeconds",
+];
+
+/// The pod settings that many charts have at the top level, but Alloy's chart does not.
+const MISPLACED: [&str; 7] =
+    ["nodeSelector", "tolerations", "affinity", "resources", "podAnnotations", "volumes", "volumeMounts"];
+
+/// Returns a conversion whose result is for our chart.
+pub(crate) fn start() -> Conversion {
+    Conversion::in_chart(SECRET)
+}
+
+/// Returns the values for a completed graph, with the other `values` of Alloy's chart.
+pub(crate) fn convert(conversion: &mut Conversion, start: Position, values: Body) -> Map {
+    let whole = SourceSection { id: "values", at: start, body: &values };
+    let empty = Body::default();
+    let section = |name: &str| whole.below(name).unwrap_or(SourceSection { body: &empty, ..whole });
+    let alloy = whole.below("alloy").unwrap_or_else(|| section("agent"));
+    let controller = section("controller");
+    let kind = conversion.plain(controller, "type").unwrap_or_else(|| "daemonset".to_owned()).to_ascii_lowercase();
+    let mut result = Map::default();
+    let was_daemon_set = kind == "daemonset";
+    let Workloads { gateway, collector } = workloads::divide(conversion, whole, was_daemon_set);
+    let old = OldValues { whole, alloy, controller };
+    // The old pod's settings go to the workload of its kind, or else to the only one.
+    let gateway_inherits = gateway.is_some() && (!was_daemon_set || collector.is_none());
+    if let Some(graph) = gateway {
+        let config = verified(&graph, "gateway.config", &mut conversion.report);
+        let mut out = Map::default();
+        if gateway_inherits {
+            size(conversion, controller, &kind, &mut out);
+            service(conversion, whole, alloy, &graph, &mut out);
+            clustering(conversion, alloy, &mut out, &mut result);
+        } else {
+            out.put("replicas", Yaml::word(1));
+            out.at(&["autoscaling"]).put("enabled", Yaml::word(false));
+        }
+        out.put("config", own_config(config, "receive", "otlp", &[]));
+        result.put("gateway", old.complete(conversion, gateway_inherits, out));
+    }
+    if let Some(graph) = collector {
+        let config = verified(&graph, "collector.config", &mut conversion.report);
+        let mut out = Map::default();
+        out.put("config", own_config(config, "logs", "pods", &["profiles", "cpu"]));
+        if was_daemon_set {
+            // Our collector tolerates every taint by default, and Alloy's DaemonSet none.
+            out.put("tolerations", Yaml::List(Vec::new()));
+        }
+        result.put("collector", old.complete(conversion, was_daemon_set, out));
+    }
+    if let Some(unused) = ["gateway", "collector"].into_iter().find(|name| !result.has(name)) {
+        result.at(&[unused]).put("enabled", Yaml::word(false));
+        let note = "the chart's other workload; convert the values of your other Alloy release to configure it";
+        result.note(unused, note);
+    }
+    rest(conversion, old, &mut result);
+    conversion.finish(whole, &[]);
+    result
+}
+
+/// Returns the variable of our chart that has the value of HOSTNAME in Alloy's, which is the name of the node.
+pub(crate) fn host_variable(values: &Body) -> &'static str {
+    let is_host = |item: &Node| {
+        let name = item.value.body().and_then(|variable| as_text(&variable.peek("name")?.value));
+        name.is_some_and(|name| name.plain() == Some("HOSTNAME"))
+    };
+    if list(values, "alloy/extraEnv").iter().any(is_host) { "HOSTNAME" } else { "K8S_NODE_NAME" }
+}
+
+/// The sections of Alloy's values.
+#[derive(Clone, Copy)]
+struct OldValues<'a> {
+    whole: SourceSection<'a>,
+    alloy: SourceSection<'a>,
+    controller: SourceSection<'a>,
+}
+
+impl OldValues<'_> {
+    /// Completes the values of a workload. One that does not inherit the old pod's settings gets only its variables.
+    fn complete(self, conversion: &mut Conversion, inherits: bool, mut out: Map) -> Map {
+        let OldValues { whole, alloy, controller } = self;
+        if inherits {
+            pods(conversion, whole, alloy, controller, &mut out);
+        }
+        for key in ["extraEnv", "envFrom"] {
+            copy(alloy, key, &mut out, key);
+        }
+        if conversion.has_secrets() {
+            out.put("secrets", Yaml::List(vec![Yaml::text(SECRET)]));
+            let fix = format!(
+                "create it from the files below with `kubectl create secret generic {SECRET} --from-file=NAME=PATH ...`"
+            );
+            conversion.changed(whole, format!("secrets are read from the keys of the Secret `{SECRET}`"), fix);
+        }
+        out
+    }
+}
+
+/// The chart's defaults apply to unset keys, so features that the old file did not use are explicitly set to `null`.
+fn own_config(mut config: Map, section: &str, key: &str, more: &[&str]) -> Map {
+    for (section, key) in
+        [(section, key)].into_iter().chain(more.first().zip(more.get(1)).map(|(section, key)| (*section, *key)))
+    {
+        let has = matches!(config.get(section), Some(Yaml::Map(map)) if map.has(key));
+        if !has {
+            config.at(&[section]).put(key, Yaml::word("null"));
+        }
+    }
+    if config.map(&["scrape", "self"]).is_none() {
+        config.at(&["scrape"]).put("self", Yaml::word("null"));
+    }
+    if !config.has("local_view") {
+        config.put("local_view", Yaml::word("null"));
+    }
+    config
+}
+
+/// Converts the kind of controller, the number of replicas, and autoscaling.
+fn size(conversion: &mut Conversion, controller: SourceSection<'_>, kind: &str, out: &mut Map) {
+    if kind == "deployment" {
+        let fix = "to use a Deployment, set `kind: Deployment` and `storage: { type: ephemeral }`";
+        conversion.changed(controller, "the gateway is a StatefulSet with a volume for each replica", fix);
+    }
+    conversion.put_number(controller, "replicas", out, "replicas");
+    let scaling = controller.below("autoscaling");
+    let horizontal = scaling.and_then(|scaling| scaling.below("horizontal"));
+    let enabled = |conversion: &mut Conversion, part: Option<SourceSection<'_>>| {
+        part.and_then(|part| conversion.flag(part, "enabled")) == Some(true)
+    };
+    let chosen = if enabled(conversion, horizontal) {
+        horizontal
+    } else {
+        scaling.filter(|scaling| enabled(conversion, Some(*scaling)))
+    };
+    let mut auto = Map::default();
+    auto.put("enabled", Yaml::word(chosen.is_some()));
+    if let Some(chosen) = chosen {
+        let keys = [
+            ("minReplicas", "min"),
+            ("maxReplicas", "max"),
+            ("targetCPUUtilizationPercentage", "cpu"),
+            ("targetMemoryUtilizationPercentage", "memory"),
+        ];
+        for (name, ours) in &keys {
+            conversion.put_number(chosen, name, &mut auto, ours);
+        }
+        report_unread(conversion, chosen);
+    }
+    out.put("autoscaling", auto);
+}
+
+fn service(
+    conversion: &mut Conversion,
+    whole: SourceSection<'_>,
+    alloy: SourceSection<'_>,
+    graph: &Graph,
+    out: &mut Map,
+) {
+    let name = conversion.plain(whole, "fullnameOverride").filter(|name| !name.is_empty());
+    let name = name.unwrap_or_else(|| "NAME".to_owned());
+    let fix = format!(
+        "after Alloy's Service is deleted, set `gateway.service.name: {name}` so that senders can keep their address"
+    );
+    conversion.changed(
+        whole,
+        "the Service is named after the new release, because two releases cannot own the same Service",
+        fix,
+    );
+    if let Some(service) = whole.below("service") {
+        conversion.put_text(service, "type", out.at(&["service"]), "type");
+        copy(service, "annotations", out.at(&["service"]), "annotations");
+        report_unread(conversion, service);
+    }
+    for port in alloy.each("extraPorts") {
+        let number = port.body.peek("port").and_then(|port| as_text(&port.value));
+        port.body.take("port");
+        port.body.pass_over();
+        let is_served = |number: &str| {
+            ["4317", "4318"].contains(&number) || graph.sources.all().iter().any(|source| listens_on(source, number))
+        };
+        if !number.is_some_and(|number| number.plain().is_some_and(is_served)) {
+            conversion.lost(
+                alloy,
+                port.at,
+                "the Service exposes only the ports on which the gateway listens",
+                "add another Service in `extraObjects` if this port is used",
+            );
+        }
+    }
+}
+
+/// Writes the values of the gateway to `out`, and those of the whole chart to `result`.
+fn clustering(conversion: &mut Conversion, alloy: SourceSection<'_>, out: &mut Map, result: &mut Map) {
+    let Some(clustering) = alloy.below("clustering") else { return };
+    match conversion.flag(clustering, "enabled") {
+        Some(true) => {
+            result.put("existingSecret", Yaml::text(KEYS));
+            let fix = format!(
+                "kubectl create secret generic {KEYS} --from-literal=cluster-key=$(openssl rand -hex 32) \
+                     --from-literal=page-token=$(openssl rand -hex 32)"
+            );
+            conversion.report.add(
+                ItemStatus::Secret,
+                clustering.at,
+                alloy.id,
+                format!("the Secret `{KEYS}`, with which the replicas authenticate each other"),
+                fix,
+            );
+        }
+        Some(false) => out.at(&["cluster"]).put("enabled", Yaml::word(false)),
+        None => {}
+    }
+    clustering.body.pass_over();
+}
+
+fn listens_on(source: &Source, number: &str) -> bool {
+    let mut addresses = source.section.keys.entries().filter_map(|(_, value)| value.plain()?.rsplit_once(':'));
+    source.id.kind.is_listener() && addresses.any(|(_, port)| port == number)
+}
+
+/// Copies the pod settings, whose keys are the same in both charts.
+fn pods(
+    conversion: &mut Conversion,
+    whole: SourceSection<'_>,
+    alloy: SourceSection<'_>,
+    controller: SourceSection<'_>,
+    out: &mut Map,
+) {
+    copy(alloy, "resources", out, "resources");
+    for key in ["nodeSelector", "tolerations", "affinity", "priorityClassName", "podAnnotations", "podLabels"] {
+        copy(controller, key, out, key);
+    }
+    if let Some(account) = whole.below("serviceAccount") {
+        let mut ours = Map::default();
+        for key in ["create", "name", "annotations"] {
+            copy(account, key, &mut ours, key);
+        }
+        report_unread(conversion, account);
+        if !ours.is_empty() {
+            out.put("serviceAccount", ours);
+        }
+    }
+    let extra = [
+        alloy.below("mounts").map(|mounts| (mounts, "extra", "extraVolumeMounts")),
+        controller.below("volumes").map(|volumes| (volumes, "extra", "extraVolumes")),
+    ];
+    // The volume of Alloy's own storage is replaced by that of the chart.
+    let text_of = |body: &Body, key: &str| body.peek(key).and_then(|entry| as_text(&entry.value));
+    let mut mounts = list(alloy.body, "mounts/extra").iter().filter_map(|mount| mount.value.body());
+    let storage = mounts.find(|mount| text_of(mount, "mountPath") == text_of(alloy.body, "storagePath"));
+    let storage = storage.and_then(|mount| text_of(mount, "name"));
+    for (part, key, ours) in extra.into_iter().flatten() {
+        let is_other =
+            |item: &Node| item.value.body().and_then(|body| text_of(body, "name")) != storage || storage.is_none();
+        let wanted = list(part.body, key).iter().any(is_other);
+        if wanted {
+            copy(part, key, out, ours);
+        }
+        part.body.pass_over();
+    }
+    if let Some(flags) =
+        alloy.body.take("extraArgs").filter(|entry| matches!(&entry.value, Value::List(items) if !items.is_empty()))
+    {
+        conversion.lost(
+            alloy,
+            flags.at,
+            "command-line flags are not converted",
+            "add the equivalent settings to `config`",
+        );
+    }
+}
+
+/// Converts or reports the remaining values.
+fn rest(conversion: &mut Conversion, OldValues { whole, alloy, controller }: OldValues<'_>, result: &mut Map) {
+    if let Some(monitor) = whole.below("serviceMonitor") {
+        if conversion.flag(monitor, "enabled") == Some(true) {
+            result.at(&["monitoring"]).put("enabled", Yaml::word(true));
+            copy(monitor, "additionalLabels", result.at(&["monitoring"]), "labels");
+            report_unread(conversion, monitor);
+        }
+        monitor.body.pass_over();
+    }
+    copy(whole, "extraObjects", result, "extraObjects");
+    for (name, what, fix) in [
+        (
+            "ingress",
+            "the Ingress for the Faro receiver is not converted",
+            "send from browsers to the backend directly, or as OTLP",
+        ),
+        (
+            "networkPolicy",
+            "the NetworkPolicy is not converted, because this chart has its own",
+            "list the allowed senders in `gateway.networkPolicy.producers`",
+        ),
+    ] {
+        let Some(part) = whole.below(name) else { continue };
+        if conversion.flag(part, "enabled") == Some(true) {
+            conversion.lost(whole, part.at, what, fix);
+        }
+        part.body.pass_over();
+    }
+    for part in [alloy, controller, whole] {
+        let unread: BTreeSet<_> = part.body.unused_settings().into_iter().map(|(path, _)| path).collect();
+        for entry in part.body.0.iter().filter(|entry| unread.contains(&entry.name) && !is_unset(&entry.value)) {
+            let name = entry.name.as_str();
+            let fix = "set what is still needed in the new values";
+            let (status, what, fix) = match () {
+                () if UNNEEDED.contains(&name) => (ItemStatus::NotNeeded, "is replaced by the new chart's own", ""),
+                () if OF_THE_POD.contains(&name) => (ItemStatus::Changed, "is not converted", fix),
+                () if MISPLACED.contains(&name) => {
+                    (ItemStatus::Changed, "is not converted, because Alloy's chart ignores it at this place", fix)
+                }
+                () => (ItemStatus::Lost, "is not converted", fix),
+            };
+            conversion.report.add(status, entry.at, part.id, format!("`{name}` {what}"), fix);
+        }
+        for entry in part.body.0.iter().filter(|entry| unread.contains(&entry.name)) {
+            entry.mark_all_used();
+        }
+        part.body.pass_over();
+    }
+}
+
+/// Reports the remaining keys of a section that affects only how the pods are run.
+fn report_unread(conversion: &mut Conversion, part: SourceSection<'_>) {
+    let unread: BTreeSet<_> = part.body.unused_settings().into_iter().map(|(path, _)| path).collect();
+    for entry in part.body.0.iter().filter(|entry| unread.contains(&entry.name) && !is_unset(&entry.value)) {
+        let what = format!("`{}` is not converted", entry.name);
+        let fix = "set what is still needed in the new values";
+        conversion.report.add(ItemStatus::Changed, entry.at, part.id, what, fix);
+        entry.mark_all_used();
+    }
+    part.body.pass_over();
+}
+
+/// Copies a setting, keeping its types.
+fn copy(part: SourceSection<'_>, name: &str, out: &mut Map, ours: &str) {
+    let Some(value) = part.body.take(name).map(|entry| entry.value.clone()) else { return };
+    for inner in part.each(name) {
+        inner.body.mark_all_used();
+    }
+    let is_empty = match &value {
+        Value::Null => true,
+        Value::Text(text) => text.is_empty(),
+        Value::List(items) => items.is_empty(),
+        Value::Map(body) => body.0.is_empty(),
+        _ => false,
+    };
+    if !is_empty {
+        out.put(ours, as_yaml(&value));
+    }
+}
+
+fn as_yaml(value: &Value) -> Yaml {
+    match value {
+        Value::Bool(flag) => Yaml::word(flag),
+        Value::Number(number) => Yaml::word(number),
+        Value::Text(text) => Yaml::Text(text.clone()),
+        Value::List(items) => Yaml::List(items.iter().map(|item| as_yaml(&item.value)).collect()),
+        Value::Map(body) => {
+            let mut out = Map::default();
+            for entry in &body.0 {
+                out.put(&entry.name, as_yaml(&entry.value));
+            }
+            out.into()
+        }
+        _ => Yaml::word("null"),
+    }
+}

@@ -1,0 +1,130 @@
+//! Converts relabelling rules, whose keys are the same in all programs.
+
+use crate::conversion::{Conversion, SourceSection, as_text};
+use crate::graph::words;
+use crate::read::features::kubernetes::discovery::with_node_name;
+use crate::value::{Body, Text, Value};
+use crate::yaml_output::{Map, Yaml};
+
+/// Converts one rule for `relabel`, `metric_relabel` or `write_relabel`. Returns `None` after reporting a part of it
+/// that cannot be converted.
+pub(crate) fn rule(conversion: &mut Conversion, part: SourceSection<'_>) -> Option<Yaml> {
+    let mut out = Map::default();
+    let losses = conversion.report.losses_reported;
+    let sources = conversion.texts(part, "source_labels");
+    let is_node = matches!(&sources[..], [name] if name.opening().ends_with("_node_name"));
+    if !sources.is_empty() {
+        out.put("source_labels", Yaml::List(sources.into_iter().map(Yaml::Text).collect()));
+    }
+    for key in ["separator", "regex", "target_label", "replacement"] {
+        if let Some(text) = conversion.text(part, key) {
+            let text = if is_node && key == "regex" { with_node_name(conversion, part, text) } else { text };
+            out.put(key, Yaml::Text(text));
+        }
+    }
+    conversion.put_number(part, "modulus", &mut out, "modulus");
+    if let Some(action) = conversion.plain(part, "action") {
+        out.put("action", Yaml::text(action.to_ascii_lowercase()));
+    }
+    conversion.finish(part, &[]);
+    (conversion.report.losses_reported == losses).then_some(out.into())
+}
+
+/// Returns a `replace` rule. Without a `source` it sets a constant, and without a `replacement` it copies.
+pub(crate) fn replace(source: Option<&str>, target: &str, replacement: Option<Yaml>) -> Map {
+    let mut out = Map::default();
+    out.put_list("source_labels", source.map(Text::from));
+    out.put("target_label", Yaml::text(target));
+    out.put_if_set("replacement", replacement);
+    out
+}
+
+/// Marks the keys that [`Rule`] has as read.
+pub(crate) fn mark_read(rule: SourceSection<'_>) {
+    for key in ["source_labels", "separator", "regex", "target_label", "replacement", "action", "modulus"] {
+        rule.body.take(key);
+    }
+}
+
+/// Returns whether one of these converted rules may change or remove a label.
+pub(crate) fn may_write(rules: &[Yaml], label: &str) -> bool {
+    rules.iter().filter_map(Yaml::map).any(|rule| {
+        let is_listed = rule.get("regex").and_then(Yaml::plain).and_then(words);
+        let is_listed = is_listed.map(|names| names.iter().any(|name| name == label));
+        match rule.get("action").and_then(Yaml::plain) {
+            Some("labelkeep") => is_listed != Some(true),
+            Some("labeldrop") => is_listed != Some(false),
+            Some("labelmap") => true,
+            _ => rule.get("target_label").is_some_and(|name| name.plain().is_none_or(|name| name == label)),
+        }
+    })
+}
+
+/// A rule without computed values and with its defaults filled in, so that it can be compared with known patterns.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Rule {
+    pub(crate) sources: Vec<String>,
+    pub(crate) separator: String,
+    pub(crate) regex: String,
+    pub(crate) target: String,
+    pub(crate) replacement: String,
+    pub(crate) action: String,
+}
+
+/// Stands for an expression or a replacement that contains variables. It equals no pattern that is looked for.
+pub(crate) const COMPUTED: &str = "\0";
+
+impl Rule {
+    pub(crate) fn read(body: &Body) -> Option<Rule> {
+        Rule::outline(body).filter(|rule| rule.regex != COMPUTED && rule.replacement != COMPUTED)
+    }
+
+    /// Works like [`Rule::read`], but the expression and the replacement may be [`COMPUTED`].
+    pub(crate) fn outline(body: &Body) -> Option<Rule> {
+        let plain = |value: &Value| as_text(value)?.plain().map(str::to_owned);
+        let text = |name: &str, default: &str| body.peek(name).map_or(Some(default.to_owned()), |it| plain(&it.value));
+        let computed = |name: &str, default: &str| text(name, default).unwrap_or_else(|| COMPUTED.to_owned());
+        let sources = match body.peek("source_labels").map(|entry| &entry.value) {
+            None => Vec::new(),
+            Some(Value::List(items)) => items.iter().map(|item| plain(&item.value)).collect::<Option<_>>()?,
+            Some(_) => return None,
+        };
+        Some(Rule {
+            sources,
+            separator: text("separator", ";")?,
+            regex: computed("regex", "(.*)"),
+            target: text("target_label", "")?,
+            replacement: computed("replacement", "$1"),
+            action: text("action", "replace")?.to_ascii_lowercase(),
+        })
+    }
+
+    /// Returns whether it writes a label that is a setting of the old program, such as `__path__`.
+    pub(crate) fn has_setting_target(&self) -> bool {
+        self.target.starts_with("__") && self.target.ends_with("__")
+    }
+
+    /// Returns the sentence that reports that it is not applied.
+    pub(crate) fn omission(&self) -> String {
+        let sources = self.sources.join("`, `");
+        match self.action.as_str() {
+            "replace" if self.sources.is_empty() => format!("the static label `{}` is not set", self.target),
+            "replace" => format!("the label `{}` is not copied from `{sources}`", self.target),
+            "labelmap" => format!("labels are not copied by the pattern `{}`", self.regex),
+            action => format!("a `{action}` rule on `{sources}` is not applied"),
+        }
+    }
+
+    /// Whether it copies the whole values of these labels.
+    pub(crate) fn copies(&self, sources: &[&str]) -> bool {
+        let whole = matches!(self.regex.as_str(), "(.*)" | "(.+)" | ".*" | ".+" | "(.*);(.*)" | "(.+);(.+)");
+        let takes = matches!(self.replacement.as_str(), "$1" | "${1}" | "$0" | "$1/$2" | "${1}/${2}");
+        self.action == "replace" && self.sources == sources && whole && takes
+    }
+}
+
+impl From<&String> for Text {
+    fn from(words: &String) -> Text {
+        Text::from(words.as_str())
+    }
+}
