@@ -1,5 +1,6 @@
 """Configures a gateway that uses enough features to show every route, field and metric."""
 
+import secrets
 from pathlib import Path
 
 from backends import TENANT_HEADER
@@ -15,7 +16,10 @@ RULES: list[Json] = [
         "where": {"app": "loud"},
         "quota": {"per": "app", "rate": "1KiB", "above": "refuse"},
     },
+    {"name": "lines", "signal": "logs", "metric": {"name": "lines"}},
+    {"name": "total", "signal": "metrics", "where": {"number": "[34]"}, "sum": {"without": ["number"]}},
 ]
+SAMPLING: Json = {"decision_wait": "2s", "policies": [{"name": "all", "probabilistic": {"sampling_percentage": 100}}]}
 
 
 def scrape_section(backends: str) -> Json:
@@ -25,7 +29,10 @@ def scrape_section(backends: str) -> Json:
 
 
 def send_section(backends: str) -> Json:
-    """Returns a destination `contract` of each kind, and `loki/routed`, which has tenants and omits debug lines."""
+    """Returns a destination `contract` of each kind, and three others.
+
+    `loki/routed` has tenants and omits debug lines, `loki/merged` merges repeats, and `otlp/sampled` samples traces.
+    """
     routed = {
         "url": f"http://{backends}/routed/loki",
         "where": {"level": {"not": "debug"}},
@@ -33,22 +40,28 @@ def send_section(backends: str) -> Json:
         "tenant": {"from": ["sender_tenant", "team"], "default": "others"},
     }
     otlp = {"endpoint": f"http://{backends}/traces", "protocol": "http", "compression": "none", "signals": ["traces"]}
+    merged = {"url": f"http://{backends}/merged/loki", "repeats": {"interval": "1s"}}
+    sampled = {**otlp, "endpoint": f"http://{backends}/sampled", "tail_sampling": SAMPLING}
     return {
-        "loki": {"contract": {"url": f"http://{backends}/loki"}, "routed": routed},
+        "loki": {"contract": {"url": f"http://{backends}/loki"}, "routed": routed, "merged": merged},
         "remote_write": {"contract": {"url": f"http://{backends}/metrics"}},
         "pyroscope": {"contract": {"url": f"http://{backends}/profiles"}},
-        "otlp": {"contract": otlp},
+        "otlp": {"contract": otlp, "sampled": sampled},
+        "prometheus": {"contract": {"listen": free_address()}},
     }
 
 
 def full_gateway(program: Path, directory: Path, backends: str) -> Gateway:
     """`backends` is the address of the backends, which are also the scrape targets."""
+    # Tail sampling in a cluster needs a key.
+    key = directory / "cluster.key"
+    key.write_text(secrets.token_hex(32))
     gateway = Gateway(
         program,
         directory,
         node={"name": "contract"},
         scrape=scrape_section(backends),
-        cluster={"name": "contract", "listen": free_address(), "hand_over_port": 0},
+        cluster={"name": "contract", "listen": free_address(), "hand_over_port": 0, "key_file": key},
         local_view={},
         process=RULES,
         span_metrics={"interval": "1s"},

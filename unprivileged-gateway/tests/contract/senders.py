@@ -32,7 +32,7 @@ def logs(numbers: Iterable[int], extra: dict[str, str] | None = None, **fields: 
 
 def traces(numbers: Iterable[int]) -> Json:
     now = str(time.time_ns())
-    span = {"name": "span", "kind": 2, "startTimeUnixNano": now, "endTimeUnixNano": now}
+    span = {"name": "id-traces-00000", "kind": 2, "startTimeUnixNano": now, "endTimeUnixNano": now}
     spans = [{"traceId": f"{number + 1:032x}", "spanId": f"{number + 1:016x}", **span} for number in numbers]
     return {"resourceSpans": [{**resource(), "scopeSpans": [{"spans": spans}]}]}
 

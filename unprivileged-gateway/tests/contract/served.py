@@ -44,6 +44,9 @@ COMMANDS = (
     "logs --local --since 1h --details",
     "traces",
     "top --by service",
+    "metrics",
+    "usage",
+    "sampling",
     "diff",
     "reload",
     f"release --dry-run --trace {TRACE}",
@@ -122,7 +125,8 @@ def wait_failing_tenant(gateway: Gateway) -> None:
 
 def polled_entries(gateway: Gateway, routes: list[str], placeholders: Json, recorded: set[str]) -> set[str]:
     """Repeats the requests, because some fields and metrics appear only after a few scrapes."""
-    awaited = {entry for entry in recorded if entry.startswith(("metric ", f"{FIELD} GET"))}
+    prefixes = ("metric ", *(f"{FIELD} {route.partition('?')[0]} " for route in routes))
+    awaited = {entry for entry in recorded if entry.startswith(prefixes)}
     found: set[str] = set()
 
     def has_awaited_entries() -> bool:
@@ -140,6 +144,11 @@ def command_entries(gateway: Gateway) -> Iterator[str]:
     wait_for("the service to be known", lambda: gateway.get("/api/v1/service?name=contract"))
     for command in COMMANDS:
         yield f"exit gateway {command}, a gateway runs: {gateway.command(*command.split()).returncode}"
+
+
+def prometheus_entry(gateway: Gateway) -> str:
+    address = gateway.config["send"]["prometheus"]["contract"]["listen"]
+    return f"http GET /metrics {request(f'http://{address}/metrics').status} (send.prometheus)"
 
 
 def api_entries(gateway: Gateway, backends: Backends, recorded: set[str]) -> Iterator[str]:
@@ -166,5 +175,7 @@ def served_entries(program: Path, directory: Path, recorded: set[str]) -> Iterat
         yield from send_to_all_receivers(gateway)
         wait_quarantined(gateway, "loki/routed")
         wait_failing_tenant(gateway)
+        wait_for("a sampled trace", lambda: backends.received("sampled"))
+        yield prometheus_entry(gateway)
         yield from api_entries(gateway, backends, recorded)
         yield f"exit gateway run, SIGTERM: {gateway.stop(signal.SIGTERM)}"
