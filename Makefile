@@ -8,8 +8,8 @@ run:
 test:
 	@scripts/test.sh
 
-# Adds the slow tests, and those on containers, clusters and real backends.
-test-all:
+# Adds the lints, the slow tests, and those on containers, clusters and real backends.
+test-all: lint
 	@scripts/test.sh --all
 
 # Runs many seeds of the simulator of the data path, and its long scenarios. 100,000 seeds take about an hour of CPU time.
@@ -100,5 +100,4 @@ fmt:
 	@cargo fmt --all
 
 lint:
-	@cargo fetch --locked --quiet && nix/check.sh lint
 	@scripts/lint.sh

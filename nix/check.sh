@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The commands of `nix flake check`. `make test` runs the lints among them without Nix.
+# The commands of `nix flake check`. `make lint` runs the lints among them without Nix.
 set -euo pipefail
 
 # These crates have no runtime, network or clock, so their unit tests give the same result on every machine. The few

@@ -24,7 +24,7 @@ let
     if lib.versions.majorMinor tool.version == version && pkgs.stdenv.hostPlatform.isx86_64 then
       check
     else
-      lib.trace "SKIP ${name}: it needs ${lib.getName tool} ${version} on x86-64; `make test` runs it" (
+      lib.trace "SKIP ${name}: it needs ${lib.getName tool} ${version} on x86-64; `make lint` runs it" (
         pkgs.runCommand "bulkhead-${name}-skipped" { } "touch $out"
       );
   rustVersion = (lib.importTOML ../Cargo.toml).workspace.package.rust-version;

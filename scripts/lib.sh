@@ -104,6 +104,15 @@ need_conda() {
     command -v micromamba >/dev/null 2>&1 && micromamba create -y -q -p "$directory" -c conda-forge "$2" >/dev/null
 }
 
+# Ensures that node and npm are installed, if possible in a version that the browser tests accept.
+need_node() {
+    need node nodejs "building and testing the web UI" && need npm npm "the web UI's packages" || return 1
+    if ! node -e 'process.exit(parseInt(process.versions.node) < 20 ? 1 : 0)'; then
+        need_conda node-20-or-newer nodejs || true
+        PATH=$(target_dir)/tools/nodejs/bin:$PATH
+    fi
+}
+
 # helm_3: prints the path of Helm 3, which it installs under target/tools. Needs micromamba.
 helm_3() {
     local directory

@@ -1,10 +1,11 @@
 #!/usr/bin/env bash
 # `make test` runs the tests that every change needs, and then lists those that were skipped, with the reasons. With
 # `--all` (`make test-all`) it adds the slow ones, and those that need a container, a cluster or other projects'
-# servers. Every step runs even if an earlier one has failed, so that one run shows all failures.
+# servers.
 set -uo pipefail
 ROOT=$(cd "$(dirname "$0")/.." && pwd)
 . "$ROOT/scripts/lib.sh"
+. "$ROOT/scripts/steps.sh"
 cd "$ROOT" || exit 1
 case ${1:-} in
 "") all= ;;
@@ -14,71 +15,44 @@ esac
 need_build_tools
 CARGO_TARGET_DIR=$(target_dir)
 export CARGO_TARGET_DIR
-scratch=$(mktemp -d)
-trap 'rm -rf "$scratch"' EXIT
-started=$(date +%s)
-log=$scratch/log
-: >"$scratch/failed"
 
-# step NAME COMMAND...: runs COMMAND, and also writes its output to files for the summary.
-step() {
-    local name=$1 begin output
-    shift
-    output=$(mktemp -p "$scratch")
-    say "$name"
-    begin=$(date +%s)
-    if "$@" 2>&1 | tee -a "$log" "$output"; then
-        printf -- '-- %s: ok in %s s\n' "$name" "$(($(date +%s) - begin))"
-    else
-        printf -- '-- %s: FAILED after %s s\n' "$name" "$(($(date +%s) - begin))"
-        echo "$name" >>"$scratch/failed"
-        { say "the last lines of the failed step: $name" && tail -n 40 "$output"; } >>"$scratch/reasons" 2>&1
-    fi
+# Builds the programs together with the tests, and lists each test program as its kind, name, directory and path.
+# `cargo build --bins` would select other features for a third of the dependencies, and compile them twice. Without
+# `--tests`, cargo also links the examples, one of which counts the instructions.
+build() {
+    local targets=(--tests)
+    [ -z "$all" ] || targets=()
+    cargo test --locked --workspace --profile ci --no-run "${targets[@]}" --message-format json-render-diagnostics |
+        python3 -c 'import json, os, sys
+for built in map(json.loads, sys.stdin):
+    if built.get("executable") and built["profile"]["test"]:
+        target, directory = built["target"], os.path.dirname(built["manifest_path"])
+        print(target["kind"][0], target["name"], directory, built["executable"], sep="\t")' | sort >"$RESULTS/programs"
 }
 
-# in_background FUNCTION: runs FUNCTION, whose output join_background prints later so that it is not interleaved.
-in_background() { (trap - INT; log=/dev/null "$1" >"$scratch/$1.out" 2>&1) & }
-
-join_background() {
-    wait
-    cat "$scratch"/*.out | tee -a "$log"
-    rm "$scratch"/*.out
+# test_program DIRECTORY PATH [ARGUMENT...]: runs a test program as cargo would, and kills it if it hangs. Rust's runner
+# prints the time of each test only with an unstable option.
+test_program() {
+    cd "$1" && RUSTC_BOOTSTRAP=1 timeout --foreground --kill-after=10 1800 "${@:2}" -Zunstable-options --report-time |
+        sed -u '/has been running for over 60 seconds$/d'
 }
 
-cargo_test() { cargo test --locked --workspace --profile ci --no-fail-fast "$@"; }
-
-# Each scenario gets a thread, because they limit their concurrency themselves. Waiting for a turn is no cause for
-# alarm.
-scenarios() { cargo_test --test e2e -- --test-threads 500 | sed -u '/has been running for over 60 seconds$/d'; }
-
-# Runs every test program but the scenarios.
-rust_tests() {
-    local targets
-    targets=$(cargo metadata --no-deps --format-version 1 | python3 -c 'import json, sys
-print(*{"--" + t["kind"][0] + "=" + t["name"] for p in json.load(sys.stdin)["packages"]
-    for t in p["targets"] if t["test"] and t["kind"] in (["test"], ["bin"]) and t["name"] != "e2e"})') || return 1
-    # shellcheck disable=SC2086
-    cargo_test --lib $targets
-}
-
-chart_lint() {
-    need_conda helm kubernetes-helm || { echo "SKIP lint of the chart: helm is missing" && return 0; }
-    nix/check.sh chart helm/bulkhead
+# enqueue_programs PATTERN [ARGUMENT...]: enqueues the test programs whose line in the list matches.
+enqueue_programs() {
+    local kind name directory path lines line
+    mapfile -t lines < <(grep -P "$1" "$RESULTS/programs")
+    [ ${#lines[@]} -gt 0 ] || step "test programs" fail "no test program matches $1"
+    for line in "${lines[@]}"; do
+        IFS=$'\t' read -r kind name directory path <<<"$line"
+        [ "$kind" = test ] || name="unit tests"
+        enqueue "${directory##*/}, $name" test_program "$directory" "$path" "${@:2}"
+    done
 }
 
 ui_tests() {
-    if ! need node nodejs "building and testing the web UI" || ! need npm npm "the web UI's packages"; then
-        echo "SKIP web UI: node and npm are missing and could not be installed"
-        return 0
-    fi
-    # The browser tests need a newer version than Debian 12 has.
-    if ! node -e 'process.exit(parseInt(process.versions.node) < 20 ? 1 : 0)'; then
-        need_conda node-20-or-newer nodejs || true
-        PATH=$CARGO_TARGET_DIR/tools/nodejs/bin:$PATH
-    fi
+    need_node || { echo "SKIP web UI: node and npm are missing and could not be installed" && return 0; }
     need chromium chromium "the web UI's browser tests" || true
-    (cd unprivileged-gateway/explore/ui && npm ci --no-audit --no-fund --loglevel=error && npm run check &&
-        npm test -- "$@")
+    (cd unprivileged-gateway/explore/ui && npm ci --no-audit --no-fund --loglevel=error && npm test -- "$@")
 }
 
 # Checks the flake, the modules and the units.
@@ -133,17 +107,22 @@ manual() {
     python3 -B unprivileged-gateway/tests/manual "$BULKHEAD_BIN_DIR"
 }
 
-sabotage() { need patch patch "the sabotage tests" && scripts/sabotage.sh; }
+sabotage() { need patch patch "the sabotage tests" && nice -n 19 scripts/sabotage.sh; }
 
 instructions() {
     need valgrind valgrind "counting instructions" || { echo "SKIP instructions: valgrind is missing" && return 0; }
     python3 -B unprivileged-gateway/tests/benches/instructions.py "$BULKHEAD_BIN_DIR"
 }
 
+if [ -n "$all" ]; then
+    say "on two cores, all tests take several hours"
+else
+    say "on two cores, the tests take about @WARM@ minutes, and the first build adds about @BUILD@"
+fi
 need_bpf_tools || fail "the probe's BPF program cannot be compiled: apt-get install clang libbpf-dev"
-need python3 python3 "third-party senders" || true
+need python3 python3 "running the tests" || fail "python3 is missing: apt-get install python3"
 need_venv
-need git git "listing the files to lint" || fail "git is missing: apt-get install git"
+need git git "listing the files of the flake" || fail "git is missing: apt-get install git"
 need ip iproute2 "network namespaces" || true
 need npm npm "the JavaScript SDK and the web UI" || true
 need_conda go go || true
@@ -159,85 +138,57 @@ need_journal_remote || true
 prometheus3=$(COMPILE=${all:-no} prometheus_3 prometheus) && export BULKHEAD_PROMETHEUS_3=$prometheus3
 [ -z "$all" ] || { helm3=$(helm_3) && export BULKHEAD_HELM_3=$helm3; }
 
-# A test binary that hangs is killed and counted as failed. The slowest one takes 9 minutes on 2 cores.
-host=$(rustc -vV | sed -n 's/^host: //p' | tr 'a-z-' 'A-Z_')
-export "CARGO_TARGET_${host}_RUNNER=timeout --kill-after=10 1800"
-
-# These steps have no deadlines, so they run at low priority next to the others.
-static_checks() {
-    renice -n 19 "$BASHPID" >/dev/null
-    step "format" nix/check.sh format
-    step "lint of scripts" scripts/lint.sh
-    step "lint" nix/check.sh lint
-    step "documentation of the crates" nix/check.sh docs
-    step "chart" helm/tests/run.sh
-    step "lint of the chart" chart_lint
-    step "nix" nix_files
-}
-
-slow_static_checks() {
-    renice -n 19 "$BASHPID" >/dev/null
-    step "advisories" scripts/advisories.sh
-    step "sabotage: the simulators fail when a rule is removed" sabotage
-    step "instructions per record" instructions
-    step "more seeds of the simulator" make simulate
-}
-
-beside_rust_tests() {
-    step "compatibility" contract
-    step "rules" python3 -B unprivileged-gateway/tests/rules "$BULKHEAD_BIN_DIR"
-    [ -n "$all" ] || step "web UI" ui_tests --short
-}
-
-whole_web_ui() { step "web UI" ui_tests; }
-
-installations() {
-    step "packages" packages
-    step "whole machine" smoke
-    step "manual" manual
-    step "differential test" differential
-    step "real backends" scripts/real.sh --short
-    step "alerts and dashboards" python3 -B helm/monitoring/check.py "${promtool:-}"
-}
-
-# Build the binaries together with the tests. `cargo build --bins` would select different features for a third of the
-# dependencies, and compile them twice. Without `--tests`, cargo also links the examples, one of which counts the
-# instructions.
-if [ -n "$all" ]; then step "binaries" cargo_test --no-run; else step "binaries" cargo_test --no-run --tests; fi
 export BULKHEAD_BIN_DIR=$CARGO_TARGET_DIR/ci
 # Most tests wait for events, so more of them can run at once than there are cores.
 export RUST_TEST_THREADS=${RUST_TEST_THREADS:-4}
+# cargo sets the same default, from .cargo/config.toml.
+export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-1}
+# The steps are started in order, this many at a time.
+PLACES=3
 
-in_background static_checks
-step "scenarios" scenarios
-in_background beside_rust_tests
-step "tests" rust_tests
-join_background
+begin_steps test
+say "building"
+build || fail "the tests cannot be built; the compiler's output is above"
+
+say "unit tests, after $SECONDS s"
+enqueue_programs '^(?!test\t)'
+wait
+
+say "other tests, after $SECONDS s"
+# Each scenario gets a thread, because they limit their concurrency themselves.
+BULKHEAD_ALONE=$all enqueue_programs '^test\te2e\t' --test-threads 500
+[ -z "$all" ] || wait
+PLACES=2
+enqueue_programs '^test\t(?!e2e\t|stacks\t)'
+enqueue "compatibility" contract
+enqueue "rules" python3 -B unprivileged-gateway/tests/rules "$BULKHEAD_BIN_DIR"
+enqueue "chart" helm/tests/run.sh
+enqueue "nix" nix_files
+enqueue "runner of the tests" python3 -B scripts/test_steps.py
+# The web UI's tests use the SDKs that the scenarios have unpacked under target/tools.
+if [ -n "$all" ]; then enqueue "web UI" ui_tests; else enqueue "web UI" ui_tests --short; fi
+# These tests need samples of busy programs, so they start when the others have nearly finished.
+enqueue_programs '^test\tstacks\t'
+wait
 
 if [ -n "$all" ]; then
     # This step profiles busy programs, so nothing else may use the CPUs.
     step "languages" python3 -B privileged-probe/tests/languages/run.py "$BULKHEAD_BIN_DIR"
-    # The web UI's tests use the SDKs that the scenarios have unpacked under target/tools.
-    in_background whole_web_ui
-    in_background slow_static_checks
-    installations
-    join_background
+    enqueue "more seeds of the simulator" nice -n 19 make simulate
+    enqueue "packages" packages
+    enqueue "whole machine" smoke
+    enqueue "manual" manual
+    enqueue "differential test" differential
+    enqueue "real backends" scripts/real.sh --short
+    enqueue "alerts and dashboards" python3 -B helm/monitoring/check.py "${promtool:-}"
+    enqueue "advisories" scripts/advisories.sh
+    enqueue "instructions per record" instructions
+    enqueue "sabotage: the simulators fail when a rule is removed" sabotage
+    wait
     step "builds in Nix" scripts/nix.sh
     # This step runs alone, because a control plane and two nodes would make other tests miss their deadlines.
     step "cluster" cluster
+else
+    echo "\`make test-all\` adds the limits on response times, the slow tests, and those on clusters and real backends."
 fi
-mapfile -t failed <"$scratch/failed"
-
-say "skipped tests"
-grep -h '^ *SKIP ' "$log" | sed 's/^ *//' | sort -u || true
-grep -q '^ *SKIP ' "$log" || echo "none"
-[ -n "$all" ] || echo "\`make test-all\` adds the slow tests, and those on containers, clusters and real backends."
-[ ${#failed[@]} -eq 0 ] || cat "$scratch/reasons"
-say "$(($(date +%s) - started)) s in total"
-passed=$(grep -hoE '^test result: .* ([0-9]+) passed' "$log" | grep -oE '[0-9]+ passed' |
-    awk '{n += $1} END {print n + 0}')
-broken=$(grep -hoE '[0-9]+ failed' "$log" | awk '{n += $1} END {print n + 0}')
-for name in "${failed[@]:-}"; do [ -z "$name" ] || printf 'failed step: %s\n' "$name"; done
-[ ${#failed[@]} -eq 0 ] || [ "$broken" -gt 0 ] || broken=${#failed[@]}
-printf '%s passed, %s failed\n' "$passed" "$broken"
-[ ${#failed[@]} -eq 0 ]
+end_steps

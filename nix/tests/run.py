@@ -352,7 +352,7 @@ if __name__ == "__main__":
     if NIX:
         NIX.run("store", "gc")
     for reason in sorted({reason for _, reason in result.skipped}):
-        print(f"SKIP nix: {reason}")
+        print(f"SKIP {'evaluation of the flake' if NIX and reason == MISSING else 'nix'}: {reason}")
     failed = len(result.failures) + len(result.errors)
     passed = result.testsRun - failed - len(result.skipped)
     print(f"test result: {'FAILED' if failed else 'ok'}. {passed} passed; {failed} failed")

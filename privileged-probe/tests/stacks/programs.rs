@@ -52,12 +52,15 @@ const NO_FRAME_POINTERS: [&str; 2] = ["-O2", "-fomit-frame-pointer"];
 /// Compiler flags that produce different code at the same addresses.
 const UNOPTIMISED: [&str; 2] = ["-O0", "-fno-omit-frame-pointer"];
 
+/// Returns `None` if gcc is missing.
 fn build(dir: &Path, name: &str, source: &str, flags: [&str; 2]) -> Option<PathBuf> {
     let input = dir.join(format!("{name}.c"));
     let output = dir.join(name);
     std::fs::write(&input, source).expect("write the file");
-    let run = Command::new("gcc").args(flags).arg("-o").arg(&output).arg(&input).status();
-    run.is_ok_and(|s| s.success()).then_some(output)
+
+    let status = Command::new("gcc").args(flags).arg("-o").arg(&output).arg(&input).status().ok()?;
+    assert!(status.success(), "{name}.c does not compile");
+    Some(output)
 }
 
 /// A program that is not started yet.

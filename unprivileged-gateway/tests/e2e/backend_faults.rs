@@ -1,7 +1,7 @@
 //! Tests backends that are down or slow, refuse requests, or send invalid responses. Records must stay in the backlog,
 //! and only permanently rejected ones may be quarantined.
 
-use crate::{alone, shared};
+use crate::{shared, timed};
 use e2e::gateway::{Gateway, Setup};
 use e2e::load::{Load, Sent, sink, sink_at};
 use e2e::{eventually, free_address};
@@ -106,7 +106,7 @@ async fn a_400_with_a_known_reason_sets_the_batch_aside_until_an_operator_sends_
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_400_with_an_endless_body_is_read_with_a_cap() {
-    let _guard = alone().await;
+    let _guard = timed().await;
     let (_setup, mut gateway, _sink, _sent) =
         send_under_fault(Fault { invalid: Some(InvalidResponse::Endless), ..Fault::default() }).await;
     eventually("the gateway stops reading and reports the response", TIMEOUT, || {
@@ -135,7 +135,7 @@ async fn a_stream_over_its_limit_does_not_hold_up_the_others() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stalled_backend_does_not_block_senders() {
-    let _guard = alone().await;
+    let _guard = timed().await;
     let sink = sink().await;
     sink.fault(Fault { stall: true, ..Fault::default() });
     let setup = Setup::default().loki("logs", sink.loki, "");

@@ -4,7 +4,7 @@
 //! Ownership is read from the gateways and from the targets' request log. Detection times come from each gateway's own
 //! event list, so they do not depend on when the test polls.
 
-use crate::{alone, shared};
+use crate::{shared, timed};
 use e2e::dns::{Dns, DnsRecord};
 use e2e::gateway::{Gateway, Setup};
 use e2e::{eventually, free_address, free_port, http, now_ms, print_line, skip};
@@ -130,7 +130,7 @@ fn each_scraped_by_one(fixture: &Targets) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn join_kill_leave_each_of_a_thousand_targets_has_one_owner() {
-    let _guard = alone().await;
+    let _guard = timed().await;
     let options = targets::Options { count: TARGETS, series: 1, ..targets::Options::default() };
     let fixture = Targets::start(options).await.expect("start the test server");
     let stored = e2e::Scratch::default();
@@ -164,7 +164,7 @@ async fn join_kill_leave_each_of_a_thousand_targets_has_one_owner() {
     let at_ms = now_ms();
     killed.gateway.kill();
     let missed = known_after(&members, &name, "lost", at_ms);
-    assert!(missed <= KILLED_KNOWN, "{missed:?}");
+    e2e::assert_timely!(missed <= KILLED_KNOWN, "{missed:?}");
     agree(&members);
 
     let leaving_node = members.remove(1);
@@ -172,7 +172,7 @@ async fn join_kill_leave_each_of_a_thousand_targets_has_one_owner() {
     let at_ms = now_ms();
     leaving_node.gateway.signal(Signal::SIGTERM);
     let left = known_after(&members, &name, "left", at_ms);
-    assert!(left <= LEFT_KNOWN, "{left:?}");
+    e2e::assert_timely!(left <= LEFT_KNOWN, "{left:?}");
     print_line(&format!(
         "cluster of {MEMBERS}: all members detected a kill after {missed:?}, and a leave after {left:?}"
     ));

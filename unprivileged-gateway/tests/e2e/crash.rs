@@ -1,6 +1,6 @@
 //! Tests that every acknowledged record reaches the backend when a gateway under load is killed at arbitrary moments.
 
-use crate::alone;
+use crate::timed;
 use e2e::gateway::{Gateway, Setup};
 use e2e::load::{Load, Sending, Sent, sink};
 use e2e::{eventually, rounds};
@@ -85,7 +85,7 @@ fn backend_faults(round: u32) -> (&'static str, Fault) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn kill_9_loses_nothing_that_was_acknowledged() {
-    let _guard = alone().await;
+    let _guard = timed().await;
     let sink = Arc::new(sink().await);
     let mut setup = Setup::default().loki("logs", sink.loki, "").otlp(
         "tempo",
@@ -126,7 +126,7 @@ async fn kill_9_loses_nothing_that_was_acknowledged() {
         duplicates <= allowed,
         "{duplicates} duplicate records exceed the {allowed} sent in the last second before each kill"
     );
-    assert!(slowest <= READY_AFTER_KILL, "ready only after {slowest:?}");
+    e2e::assert_timely!(slowest <= READY_AFTER_KILL, "ready only after {slowest:?}");
     assert!(
         sink.missing(RecordKind::Loki, u32::MAX, 1) == 1,
         "the sink should report a record that was never sent as missing"
@@ -155,7 +155,7 @@ fn settle(sent: &[Sent], sink: &Sink, gateway: &Gateway) -> u64 {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backlog_neither_delays_the_start_nor_fills_the_memory() {
-    let _guard = alone().await;
+    let _guard = timed().await;
     let sink = sink().await;
     sink.fault(Fault { stall: true, ..Fault::default() });
     let setup = Setup::default().loki("logs", sink.loki, "");
@@ -173,13 +173,13 @@ async fn a_backlog_neither_delays_the_start_nor_fills_the_memory() {
     let peak = gateway.memory().1 >> 20;
     println!("ready after {} ms with {} records waiting, peak {peak} MiB, {v:?}", ready.as_millis(), waiting.waiting);
     assert_eq!(v.lost, 0, "{v:?}");
-    assert!(ready <= READY_AFTER_KILL, "ready only after {ready:?}");
+    e2e::assert_timely!(ready <= READY_AFTER_KILL, "ready only after {ready:?}");
     assert!(peak <= 128, "peak {peak} MiB");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sigterm_exits_with_0_within_five_seconds_and_keeps_the_backlog() {
-    let _guard = alone().await;
+    let _guard = timed().await;
     let sink = sink().await;
     sink.fault(Fault { stall: true, ..Fault::default() });
     let setup = Setup::default().loki("logs", sink.loki, "");

@@ -1,7 +1,7 @@
 //! Tests a full storage. Senders must be refused immediately, refused records must not be stored, and the gateway must
 //! still start and deliver.
 
-use crate::alone;
+use crate::timed;
 use e2e::gateway::Setup;
 use e2e::load::{Load, Sent, sink};
 use e2e::{eventually, skip};
@@ -20,12 +20,12 @@ fn assert_refused_politely(sent: &Sent, code: u16) {
     assert!(s.calls_refused > 0 && s.calls_broken == 0, "{s:?}");
     assert_eq!(s.refusals_by_code.keys().copied().collect::<Vec<_>>(), [code], "{s:?}");
     assert_eq!(s.refused_with_retry, s.calls_refused, "every refusal should have a retry delay: {s:?}");
-    assert!(s.refused_latency_us.max <= REFUSED_WITHIN_US, "{:?}", s.refused_latency_us);
+    e2e::assert_timely!(s.refused_latency_us.max <= REFUSED_WITHIN_US, "{:?}", s.refused_latency_us);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_storage_refuses_within_a_second_and_keeps_nothing_it_refused() {
-    let _guard = alone().await;
+    let _guard = timed().await;
     for (protocol, code) in [(Protocol::Grpc, 8), (Protocol::Http, 429)] {
         let sink = sink().await;
         sink.fault(Fault { stall: true, ..Fault::default() });
@@ -98,7 +98,7 @@ impl Drop for SmallDisk {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_disk_refuses_and_recovers_and_loses_nothing() {
-    let _guard = alone().await;
+    let _guard = timed().await;
     let sink = sink().await;
     let mut setup = Setup::default().loki("logs", sink.loki, "");
     let disk = match SmallDisk::make(setup.scratch.path(), 96) {
@@ -120,7 +120,7 @@ async fn a_full_disk_refuses_and_recovers_and_loses_nothing() {
     let s = &sent.summary;
     assert!(s.calls_refused > 0 && s.calls_broken == 0, "{s:?}");
     assert_eq!(s.refused_with_retry, s.calls_refused, "{s:?}");
-    assert!(s.refused_latency_us.p99 <= REFUSED_WITHIN_US, "{:?}", s.refused_latency_us);
+    e2e::assert_timely!(s.refused_latency_us.p99 <= REFUSED_WITHIN_US, "{:?}", s.refused_latency_us);
     assert!(gateway.alive(), "a full disk should not terminate the gateway");
     sink.fault(Fault::default());
     let v = sent.verdict(&sink);
@@ -143,7 +143,7 @@ fn fill(file: &Path) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_gateway_starts_without_a_free_block_delivers_and_opens_its_intake_later() {
-    let _guard = alone().await;
+    let _guard = timed().await;
     let sink = sink().await;
     let mut setup = Setup::default().loki("logs", sink.loki, "");
     let disk = match SmallDisk::make(setup.scratch.path(), 96) {

@@ -3,7 +3,7 @@
 //!
 //! `BULKHEAD_CUTS` sets the number of interruptions.
 
-use crate::{alone, shared};
+use crate::{shared, timed};
 use e2e::dns::Dns;
 use e2e::gateway::{Gateway, Setup};
 use e2e::load::{Load, Sending, sink};
@@ -149,7 +149,7 @@ fn restart(setup: &Setup, process: Gateway, kill: bool) -> Gateway {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn interruptions_between_edge_and_core_neither_lose_nor_duplicate_records() {
-    let _guard = alone().await;
+    let _guard = timed().await;
     let sink = sink().await;
     let port = free_port();
     let (core, certificates) = core(&sink, None, "core", local(port));

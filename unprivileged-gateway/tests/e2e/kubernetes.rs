@@ -1,6 +1,6 @@
 //! Tests that memory stays bounded in a large cluster, and that intake does not wait for an unreachable Kubernetes API.
 
-use crate::{alone, shared};
+use crate::{shared, timed};
 use e2e::gateway::{READY_MAX, Setup};
 use e2e::{eventually, free_address};
 use loadgen::kube::{Api, Options, generate};
@@ -19,7 +19,7 @@ fn setup(api: &str) -> Setup {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn ten_thousand_pods_need_less_than_100_mib() {
-    let _guard = alone().await;
+    let _guard = timed().await;
     let api = Api::start(Options::default()).await.expect("start the test server");
     for at in 0..PODS {
         api.apply(generate::pod(at)).expect("apply the Kubernetes object");

@@ -4,7 +4,7 @@
 //! `BULKHEAD_LEAVES` sets the number of rounds, and `BULKHEAD_LEAVE_MB` the backlog in each. In the second round and
 //! every twentieth after it, the leaving node is killed during the hand-over and restarted on its disk.
 
-use crate::{alone, shared};
+use crate::{shared, timed};
 use e2e::gateway::{Gateway, READY_MAX, Setup};
 use e2e::load::{Load, sink};
 use e2e::{binary, eventually, free_address, free_port, http, print_line, rounds};
@@ -58,7 +58,7 @@ pub(super) fn sees_both(at: &Setup) -> Option<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_gateway_that_leaves_hands_over_its_backlog() {
-    let _guard = alone().await;
+    let _guard = timed().await;
     let sink = sink().await;
     let (_stored, [stays, goes]) = pair(["stays", "goes"], &sink);
     let successor = stays.start();

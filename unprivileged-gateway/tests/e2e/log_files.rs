@@ -1,6 +1,6 @@
 //! Tests that every line reaches the backend while log files are written, rotated and compressed.
 
-use crate::{alone, shared};
+use crate::{shared, timed};
 use e2e::gateway::Setup;
 use e2e::load::{missing_lines, sink};
 use e2e::probe::{ProbeSetup, missing};
@@ -103,7 +103,7 @@ async fn rotation_with_compression_loses_no_line_and_repeats_lines_only_after_a_
     if let Some(why) = missing() {
         return skip("rotation with compression", &why);
     }
-    let _guard = alone().await;
+    let _guard = timed().await;
     for signal in [Signal::SIGTERM, Signal::SIGKILL] {
         let sink = unlimited_sink(0).await;
         let (setup, probe_setup) = setups(&sink, "{ pods: {} }");
@@ -139,7 +139,7 @@ async fn stack_traces_stay_whole_and_redacted_through_rotations_and_kills() {
     if let Some(why) = missing() {
         return skip("rotation with stack traces", &why);
     }
-    let _guard = alone().await;
+    let _guard = timed().await;
     let sink = unlimited_sink(usize::MAX).await;
     let (mut setup, probe_setup) = setups(&sink, "{ pods: { parse: auto } }");
     let redact = format!("process: [ {{ name: keys, signal: logs, redact: {{ line: '{SECRET_PATTERN}' }} }} ]\n");

@@ -1,7 +1,7 @@
 #![forbid(unsafe_code)]
 //! End-to-end tests with the real gateway, with one file per feature.
 //!
-//! Tests that measure time or memory run alone, and the others concurrently. `BULKHEAD_KILLS` sets the number of
+//! Each test first waits for a place in [`e2e::queue`]. `BULKHEAD_KILLS` sets the number of
 //! gateway kills, `BULKHEAD_CUTS` the interruptions between gateways, and `BULKHEAD_CHANGES` the changes of cluster
 //! membership. `BULKHEAD_PYROSCOPE_BIN` names a real backend. A test that cannot run prints `SKIP name: reason`.
 
@@ -61,23 +61,4 @@ mod sync_before_ack;
 mod syslog;
 mod target_access;
 
-use tokio::sync::{Mutex, MutexGuard, Semaphore, SemaphorePermit};
-
-/// The number of tests that run at once. Most of them wait for events, so it is higher than the number of cores.
-const CONCURRENT_TESTS: u32 = 4;
-
-static PLACES: Semaphore = Semaphore::const_new(CONCURRENT_TESTS as usize);
-/// Only one test at a time waits for all places. If each test has a thread, as in `make test`, the others that run
-/// alone therefore come last, and do not interrupt the concurrent ones.
-static NEXT_ALONE: Mutex<()> = Mutex::const_new(());
-
-/// Lets a test run concurrently with other shared tests.
-async fn shared() -> SemaphorePermit<'static> {
-    PLACES.acquire().await.expect("the semaphore is never closed")
-}
-
-/// Lets a test that measures time or memory run alone.
-async fn alone() -> (SemaphorePermit<'static>, MutexGuard<'static, ()>) {
-    let turn = NEXT_ALONE.lock().await;
-    (PLACES.acquire_many(CONCURRENT_TESTS).await.expect("the semaphore is never closed"), turn)
-}
+use e2e::queue::{shared, timed};

@@ -1,6 +1,6 @@
 //! Tests that the data that the probe has read arrives when the probe, the sandbox and the gateway are killed.
 
-use crate::alone;
+use crate::timed;
 use e2e::gateway::{Gateway, READY_MAX, Setup};
 use e2e::load::{missing_lines, pods, sink};
 use e2e::probe::{Probe, ProbeSetup, UID, missing};
@@ -92,7 +92,7 @@ async fn kill_9_of_gateway_probe_and_sandbox_loses_no_log_byte_and_no_acknowledg
     if let Some(why) = missing() {
         return skip("kill -9 of gateway, probe and sandbox", &why);
     }
-    let _guard = alone().await;
+    let _guard = timed().await;
     let mut fixture = ProbeScenario::build().await;
     fixture.open();
     // This loop keeps one CPU busy, so that there are stacks to sample.
@@ -153,7 +153,7 @@ async fn the_three_processes_have_only_the_privileges_they_need() {
     if let Some(why) = missing() {
         return skip("privileges of gateway, probe and sandbox", &why);
     }
-    let _guard = alone().await;
+    let _guard = timed().await;
     let mut fixture = ProbeScenario::build().await;
     fixture.open();
     let probe = fixture.probe_runs.as_ref().expect("the gateway should be running");

@@ -4,7 +4,7 @@
 //! Also tests a non-conforming device with unusual responses. Its series must reach two receivers and the local view,
 //! and skipped samples must be reported.
 
-use crate::{alone, shared};
+use crate::{shared, timed};
 use e2e::gateway::Setup;
 use e2e::{eventually, http, print_line, rounds};
 use loadgen::sink::series::identity;
@@ -52,7 +52,7 @@ fn health(setup: &Setup) -> (usize, usize) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn targets_that_never_respond_are_down_with_their_reason_and_delay_no_other() {
-    let _guard = alone().await;
+    let _guard = timed().await;
     let all = rounds("BULKHEAD_TARGETS", TARGETS) as usize;
     // Three in ten targets accept a request and never respond.
     let silent_count = all * 3 / 10;
@@ -92,7 +92,7 @@ async fn targets_that_never_respond_are_down_with_their_reason_and_delay_no_othe
         print_line(&format!("{good} targets respond, {silent_count} do not: {scrapes:?}"));
     }
     // `make bench` measures the real lateness.
-    assert!(scrapes.late_p99_ms < 500.0, "{scrapes:?}");
+    e2e::assert_timely!(scrapes.late_p99_ms < 500.0, "{scrapes:?}");
     assert_eq!(health(&setup), (good, silent_count));
 
     let process = setup.run(&["targets", "--health", "down"]);

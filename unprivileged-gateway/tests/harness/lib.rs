@@ -10,6 +10,7 @@ pub mod http;
 pub mod load;
 pub mod probe;
 pub mod prometheus;
+pub mod queue;
 pub mod tool;
 pub mod udp;
 

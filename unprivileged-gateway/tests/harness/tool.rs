@@ -1,7 +1,8 @@
 //! Runs senders and targets written in other languages, and installs them under `target/tools` on first use.
 //!
 //! A stamp file records the installed versions, so each list is installed only once. The first use needs the package
-//! registries; without them the test prints SKIP.
+//! registries. An `Err` means that a program or a package is unavailable, and lets the test print SKIP. An error in our
+//! own files panics.
 
 use crate::{Process, free_address, http, local, tools, workspace};
 use parking_lot::Mutex;
@@ -42,7 +43,7 @@ fn stamp(dir: &Path, list: &str) -> Result<(), String> {
 fn interpreter() -> Result<PathBuf, String> {
     let venv = tools().join("venv");
     let requirements = senders().join("python/requirements.txt");
-    let list = fs::read_to_string(&requirements).map_err(|e| e.to_string())?;
+    let list = fs::read_to_string(&requirements).expect("read the requirements");
     // Tests run concurrently, and only one may install at a time.
     let _one = INSTALLING.lock();
     if !installed(&venv, &list) {
@@ -58,7 +59,7 @@ fn interpreter() -> Result<PathBuf, String> {
 pub fn python(protocol: &str, endpoint: &str, count: usize) -> Result<serde_json::Value, String> {
     let args = [protocol.to_owned(), endpoint.to_owned(), count.to_string()];
     let mut command = Command::new(interpreter()?);
-    sent(call(command.arg(senders().join("python/send.py")).args(args)).unwrap_or_else(|e| panic!("{e}")))
+    Ok(report_of(command.arg(senders().join("python/send.py")).args(args)))
 }
 
 /// Sends `delta` or `cumulative` metrics with the Python SDK, and returns Prometheus queries with their expected
@@ -66,7 +67,7 @@ pub fn python(protocol: &str, endpoint: &str, count: usize) -> Result<serde_json
 pub fn python_metrics(form: &str, endpoint: &str, steps: usize) -> Result<serde_json::Value, String> {
     let mut command = Command::new(interpreter()?);
     let script = senders().join("python/metrics.py");
-    sent(call(command.arg(script).args([form, endpoint, &steps.to_string()])).unwrap_or_else(|e| panic!("{e}")))
+    Ok(report_of(command.arg(script).args([form, endpoint, &steps.to_string()])))
 }
 
 /// A process that serves `/metrics`. It is killed when dropped.
@@ -76,21 +77,21 @@ pub struct Served {
 }
 
 impl Served {
-    fn start(command: &mut Command) -> Result<Served, String> {
-        let shown = format!("{command:?}");
-        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
-        let mut process = Process::spawn(command).map_err(|e| format!("{shown}: {e}"))?;
+    fn start(command: &mut Command) -> Served {
+        let mut process = Process::spawn(command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null()))
+            .expect("start the target");
+
         let stdout = process.child.stdout.take().expect("stdout should be piped");
         let mut line = String::new();
-        BufReader::new(stdout).read_line(&mut line).map_err(|e| format!("{shown}: {e}"))?;
-        let port = line.trim().parse().map_err(|_| format!("{shown} printed `{}` instead of a port", line.trim()))?;
-        Ok(Served { _process: process, at: local(port) })
+        BufReader::new(stdout).read_line(&mut line).expect("read the target's output");
+        let port = line.trim().parse().unwrap_or_else(|_| panic!("{command:?} printed {line:?} instead of a port"));
+        Served { _process: process, at: local(port) }
     }
 }
 
 /// Starts a target that uses Prometheus' Python client.
 pub fn python_target() -> Result<Served, String> {
-    Served::start(Command::new(interpreter()?).arg(senders().join("python/target.py")))
+    Ok(Served::start(Command::new(interpreter()?).arg(senders().join("python/target.py"))))
 }
 
 /// Starts Debian's node-exporter from the path in `BULKHEAD_NODE_EXPORTER`.
@@ -99,7 +100,7 @@ pub fn node_exporter() -> Result<Served, String> {
     let at = free_address();
     let mut command = Command::new(binary);
     command.arg(format!("--web.listen-address={at}")).stdout(Stdio::null()).stderr(Stdio::null());
-    let mut process = Process::spawn(&mut command).map_err(|e| e.to_string())?;
+    let mut process = Process::spawn(&mut command).expect("start node-exporter");
     process.wait_until("node-exporter responds", Duration::from_secs(10), || http::get(at, "/metrics"));
     Ok(Served { _process: process, at })
 }
@@ -109,28 +110,33 @@ pub fn go_target() -> Result<Served, String> {
     let binary = tools().join("go/target");
     let _one = INSTALLING.lock();
     // No stamp file is needed, because Go detects changes itself.
+    let source = senders().join("go");
+    call(Command::new("go").current_dir(&source).args(["mod", "download"]))?;
+
     let build = ["build", "-buildvcs=false", "-o"];
-    call(Command::new("go").current_dir(senders().join("go")).args(build).arg(&binary).arg("."))?;
-    Served::start(&mut Command::new(binary))
+    call(Command::new("go").current_dir(&source).args(build).arg(&binary).arg(".")).expect("compile the target");
+    Ok(Served::start(&mut Command::new(binary)))
 }
 
 /// Sends records with the JavaScript SDK, and returns the sender's report of them.
 pub fn javascript(form: &str, endpoint: &str, count: usize) -> Result<serde_json::Value, String> {
     let node = tools().join("node");
     let here = senders().join("js");
-    let list = fs::read_to_string(here.join("package-lock.json")).map_err(|e| e.to_string())?;
-    fs::create_dir_all(&node).map_err(|e| e.to_string())?;
+    let list = fs::read_to_string(here.join("package-lock.json")).expect("read the lock file");
+    fs::create_dir_all(&node).expect("create the directory");
     for file in ["package.json", "package-lock.json", "send.mjs"] {
-        fs::copy(here.join(file), node.join(file)).map_err(|e| e.to_string())?;
+        fs::copy(here.join(file), node.join(file)).expect("copy the sender");
     }
     if !installed(&node, &list) {
         call(Command::new("npm").args(["ci", "--no-audit", "--no-fund", "--ignore-scripts"]).current_dir(&node))?;
         stamp(&node, &list)?;
     }
     let args = ["send.mjs".to_owned(), form.to_owned(), endpoint.to_owned(), count.to_string()];
-    sent(call(Command::new("node").args(args).current_dir(&node)).unwrap_or_else(|e| panic!("{e}")))
+    Ok(report_of(Command::new("node").args(args).current_dir(&node)))
 }
 
-fn sent(output: Output) -> Result<serde_json::Value, String> {
-    serde_json::from_slice(&output.stdout).map_err(|e| format!("the sender's output is not JSON: {e}"))
+/// Runs one of our senders, and returns its report.
+fn report_of(sender: &mut Command) -> serde_json::Value {
+    let output = call(sender).expect("the sender should succeed");
+    serde_json::from_slice(&output.stdout).expect("the sender's output should be JSON")
 }

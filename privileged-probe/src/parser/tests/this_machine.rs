@@ -68,9 +68,9 @@ fn frames_of_half_a_megabyte_have_rows_too() {
     std::fs::write(&source, text).expect("write the file");
     let run =
         std::process::Command::new("gcc").args(["-O1", "-fomit-frame-pointer", "-o"]).arg(&out).arg(&source).status();
-    if !run.is_ok_and(|s| s.success()) {
-        return skip("rows of large frames", "gcc is missing; apt-get install gcc");
-    }
+    let Ok(status) = run else { return skip("rows of large frames", "gcc is missing; apt-get install gcc") };
+    assert!(status.success(), "the program does not compile");
+
     let bytes = std::fs::read(&out).expect("read the file");
     let far = layout_of(&bytes).rows.iter().filter(|r| r.kind >= ebpf_abi::RSP_FAR).count();
     assert!(far > 0, "no row has a frame above 256 KiB");

@@ -17,9 +17,15 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 const PORTS: Range<u16> = 20_000..32_700;
 
-/// Prints why a test, or a part of it, does not run. `make test` collects these lines.
+/// Prints why a test, or a part of it, does not run. `make test` then does not count that test as passed, and CI
+/// fails unless `.ci/allowed-skips.toml` lists the name.
 pub fn skip(name: &str, reason: &str) {
-    print_line(&format!("SKIP {name}: {reason}"));
+    print_line(&format!("SKIP {name}: {} [in {}]", reason.replace('\n', " "), test_name()));
+}
+
+/// Returns the name of the running test, which libtest gives to its thread.
+pub fn test_name() -> String {
+    std::thread::current().name().unwrap_or_default().to_owned()
 }
 
 /// Prints a line that bypasses libtest's capture, so it is visible without --nocapture.
