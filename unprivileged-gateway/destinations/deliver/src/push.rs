@@ -14,6 +14,11 @@ use xxhash_rust::xxh3::xxh3_64;
 
 /// The maximum number of streams that are listed in a message.
 const NAMED_STREAMS_MAX: usize = 20;
+/// Series in quarantine are compressed from this size on, because a backlog of them would otherwise grow tenfold.
+const COMPRESS_FROM_BYTES: usize = 1 << 10;
+/// The planned size of a push. It is large enough to be efficient, and below Loki's limits for a request, an
+/// internal message (4 MiB) and a burst.
+pub(crate) const PLANNED_BYTES: usize = 1 << 20;
 /// A larger body is a considerable part of the buffer that it shares.
 const DETACHED_BYTES_MAX: usize = 256 << 10;
 
@@ -55,7 +60,8 @@ pub(crate) enum Form {
         is_late: bool,
     },
     Otlp(RequestKind),
-    Profile,
+    /// The request cannot be split, so its records are accepted or rejected together.
+    Whole,
     Series(Protocol, Arc<[TargetPart]>),
 }
 
@@ -113,9 +119,10 @@ impl Push {
         Push { queues, ..Push::new(Form::Otlp(kind), body, items, seqs) }
     }
 
-    /// `bytes` is the size of the profile before compression, and `labels` names its program.
-    pub(crate) fn profile(body: Vec<u8>, bytes: usize, labels: String, frame: &wal::Frame) -> Push {
-        let push = Push::new(Form::Profile, body.into(), frame.items.into(), frame.seq..frame.seq + 1);
+    /// Returns a request with all records of a frame. `bytes` is its size before compression, and `labels` names its
+    /// source.
+    pub(crate) fn whole(body: Vec<u8>, bytes: usize, labels: String, frame: &wal::Frame) -> Push {
+        let push = Push::new(Form::Whole, body.into(), frame.items.into(), frame.seq..frame.seq + 1);
         Push { bytes, streams: [labels].into(), ..push }
     }
 
@@ -132,8 +139,26 @@ impl Push {
     pub(crate) fn body(&self) -> Bytes {
         match &self.form {
             Form::Series(_, parts) => remote_write::body(parts.iter().map(|target| &target.part)).into(),
-            Form::Loki { .. } | Form::Otlp(_) | Form::Profile => self.body.clone(),
+            Form::Loki { .. } | Form::Otlp(_) | Form::Whole => self.body.clone(),
         }
+    }
+
+    /// Returns the format and the bytes that the quarantine stores. `format` is that of the destination's requests.
+    pub(crate) fn for_quarantine(&self, format: &'static str) -> (&'static str, Bytes) {
+        let Form::Series(protocol, parts) = &self.form else { return (format, self.body.clone()) };
+
+        let plain: Bytes = parts.iter().flat_map(|entry| entry.part.plain(*protocol)).collect();
+        if plain.len() >= COMPRESS_FROM_BYTES
+            && let Ok(compressed) = snap::raw::Encoder::new().compress_vec(&plain)
+        {
+            return ("remote_write", compressed.into());
+        }
+        (format, plain)
+    }
+
+    /// Returns whether batches should be sized so that they fill such requests to [`PLANNED_BYTES`].
+    pub(crate) fn has_planned_size(&self) -> bool {
+        matches!(self.form, Form::Loki { .. })
     }
 
     /// Returns the number of its items that stand for records of the WAL.
@@ -170,7 +195,7 @@ impl Push {
             Form::Series(protocol, parts) => {
                 parts.first().map(|target| target.part.first_labels(*protocol)).unwrap_or_default()
             }
-            Form::Loki { .. } | Form::Profile => self.streams[..self.streams.len().min(NAMED_STREAMS_MAX)].join(" "),
+            Form::Loki { .. } | Form::Whole => self.streams[..self.streams.len().min(NAMED_STREAMS_MAX)].join(" "),
         }
     }
 
@@ -214,7 +239,7 @@ impl Request for Push {
             Form::Otlp(kind) => {
                 divide::record_ids(*kind, &self.body).iter().map(|id| record(id.program, id.series)).collect()
             }
-            Form::Profile => self.streams.iter().map(|labels| record(source_of(labels), source_of(labels))).collect(),
+            Form::Whole => self.streams.iter().map(|labels| record(source_of(labels), source_of(labels))).collect(),
             Form::Series(protocol, parts) => {
                 let ids = parts.iter().flat_map(|target| target.part.series_ids(*protocol));
                 ids.map(|id| record(id.target, id.series)).collect()
@@ -224,7 +249,7 @@ impl Request for Push {
 
     fn partition(&self, part_of: &[usize], parts: usize) -> Option<Vec<Push>> {
         let pushes: Vec<Push> = match &self.form {
-            Form::Profile => return None,
+            Form::Whole => return None,
             Form::Loki { is_late } => {
                 let push = Pushed::read(&self.body)?;
                 let select = |part| push.select(Change::default(), |entry| part_of.get(entry) == Some(&part));

@@ -3,30 +3,28 @@
 //! A request that the backend rejected is only routed again; a record that exceeded one of our limits is encoded with
 //! the current limits. Points that cannot be translated to series, and frames for another gateway, cannot be replayed.
 
-use crate::encoding::{Encoding, line_assembler};
-use crate::sender::{Attempt, Sender};
+use crate::connection::{Attempt, Connection};
+use crate::destination::{DeliveryPolicy, EncoderContext, Replay};
+use crate::encoder::Encoder;
+use crate::kinds;
 use crate::settings::DeliverySettings;
-use crate::transform::{EncodePosition, Part, PushBatch, RecipientFilter, SpecialStreams};
+use crate::transform::{EncodePosition, Part, RecipientFilter, SpecialStreams};
 use bytes::Bytes;
-use config::{Config, DestinationRef};
+use config::Config;
 use logs::chunk::FileLabels;
 use logs::chunk::join::LineAssembler;
-use metrics::remote_write;
 use model::envelope::{self, FrameKind, IntakeMetadata};
 use model::labels::Labels;
-use model::proto::loki::{push_request, stream_adapter};
 use model::signal::Signal;
-use model::wire::{self, WireError};
 use net::http::SetupError;
 use process::route::Target;
 use retry::{Backoff, Failure, Meaning};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use store::Store;
-use store::frame_codec::{self, DecodedFrame};
 use store::quarantine::Header;
 use store::reader::router::{Parts, Router};
-use wal::{Codec, DestinationId, Epoch, Frame, PAYLOAD_BYTES_MAX};
+use wal::{Codec, DestinationId, Epoch, Frame};
 
 /// A replay of the quarantine waits this long for a backend that limits its rate.
 const RATE_LIMIT_WAIT: Duration = Duration::from_secs(30);
@@ -62,10 +60,9 @@ impl ReplayCounts {
 pub struct ReplaySender {
     id: DestinationId,
     signal: Signal,
-    sender: Sender,
-    /// This is `None` for remote write, whose quarantined series are sent unchanged.
-    encoding: Option<Encoding>,
-    series: Option<remote_write::Encoder>,
+    connection: Arc<dyn Connection>,
+    encoder: Box<dyn Encoder>,
+    request_format: &'static str,
     router: Option<Router>,
     files: Arc<FileLabels>,
     assembler: LineAssembler,
@@ -78,29 +75,19 @@ impl ReplaySender {
         let to = config.send.find(id.as_str()).ok_or_else(|| failed("it is not in the configuration".into()))?;
         let settings = DeliverySettings::new(config, id, to);
         let router = settings.router(signal).map_err(|error| failed(error.to_string()))?;
-        let mut series = None;
-        let sender = match to {
-            // The quarantine holds requests of protocol 1, which every receiver supports.
-            DestinationRef::RemoteWrite(to) => {
-                let to = config::RemoteWrite { protocol: 1, ..to.clone() };
-                let options = crate::remote_write::series::options(&to).map_err(|e| failed(e.to_string()))?;
-                series = Some(remote_write::Encoder::new(options));
-                Sender::new(id.as_str(), DestinationRef::RemoteWrite(&to), signal)?
-            }
-            DestinationRef::Prometheus(_) => return Err(failed("it shows only the newest samples; purge them".into())),
-            _ => Sender::new(id.as_str(), to, signal)?,
-        };
-        let encoding = Encoding::stateless(&settings, store, signal);
-        let files = settings.files.clone();
+
+        let destination = kinds::of(id.as_str(), to)?;
+        let Replay { encoder, connection } =
+            destination.replay(EncoderContext { settings: &settings, store, signal })?;
         Ok(ReplaySender {
             id: id.clone(),
             signal,
-            sender,
-            encoding,
-            series,
+            connection,
+            encoder,
+            request_format: destination.request_format(),
             router,
-            files,
-            assembler: line_assembler(&settings),
+            files: settings.files.clone(),
+            assembler: DeliveryPolicy::new(destination, &settings, signal).line_assembler(&settings),
         })
     }
 
@@ -128,19 +115,16 @@ impl ReplaySender {
 
     async fn send_frames(&mut self, tenant: &str, frames: &[Frame], timeout: Duration, counts: &mut ReplayCounts) {
         let is_retried = |failure| !matches!(failure, Failure::Refused | Failure::TooLarge);
-        let ReplaySender { id, signal, sender, encoding: Some(encoding), files, assembler, router, .. } = self else {
-            counts.closed = Some("retained records cannot be replayed to a remote-write destination".to_owned());
-            return;
-        };
+        let ReplaySender { id, signal, connection, encoder, files, assembler, router, .. } = self;
         let filter = RecipientFilter { id, signal: *signal, files };
         let lines = if router.is_some() { assembler.new_empty() } else { assembler.clone() };
         let mut position = EncodePosition::new(Part { frames: 0..frames.len(), streams: None }, lines);
-        while let Some(round) = round(encoding, filter, frames, &mut position) {
+        while let Some(round) = encoder.round(filter, frames, &mut position, SpecialStreams::NONE) {
             for rejected in round.rejected {
                 counts.refuse(rejected.items, format!("{}: {}", rejected.reason, rejected.text()));
             }
             for push in round.pushes {
-                match retry_for(sender, push.body, tenant, timeout, is_retried).await {
+                match retry_for(connection.as_ref(), push.body, tenant, timeout, is_retried).await {
                     Outcome::Taken => counts.taken += push.items,
                     Outcome::Refused(why) => counts.refuse(push.items, why),
                     Outcome::Closed(why) => return counts.closed = Some(why),
@@ -166,10 +150,10 @@ impl ReplaySender {
             Ok(requests) => requests,
             Err(why) => return Outcome::Refused(why),
         };
+
+        let is_retried = |failure| failure == Failure::Limited;
         for (tenant, request) in requests {
-            match retry_for(&self.sender, request, &tenant, RATE_LIMIT_WAIT, |failure| failure == Failure::Limited)
-                .await
-            {
+            match retry_for(self.connection.as_ref(), request, &tenant, RATE_LIMIT_WAIT, is_retried).await {
                 Outcome::Taken => {}
                 other => return other,
             }
@@ -206,14 +190,10 @@ impl ReplaySender {
         bytes: &Bytes,
         tenant: String,
     ) -> Result<Vec<(String, Bytes)>, String> {
-        match (&self.encoding, format) {
-            (None, "series") => {
-                let request = snap::raw::Encoder::new().compress_vec(bytes).map_err(|e| e.to_string())?;
-                return Ok(vec![(tenant, request.into())]);
-            }
-            (Some(encoding), format) if format == encoding.format() => return Ok(vec![(tenant, bytes.clone())]),
-            _ => {}
+        if format == self.request_format {
+            return Ok(vec![(tenant, self.encoder.restore_request(bytes)?)]);
         }
+
         let unknown = || format!("an item in the format {:?} cannot be sent to {}", header.format, self.id);
         let frames = vec![frame(header, bytes).ok_or_else(unknown)?];
         self.assembler = self.assembler.new_empty();
@@ -230,25 +210,19 @@ impl ReplaySender {
 
     /// Encodes the frames of a quarantined item. Fails if one is malformed or still exceeds a limit.
     fn encode(&mut self, header: &Header, frames: &[Frame]) -> Result<Vec<Bytes>, String> {
-        let ReplaySender { id, signal, encoding, series, files, assembler, .. } = self;
-        let Some(encoding) = encoding else {
-            return series.as_mut().map_or(Ok(Vec::new()), |series| series_requests(series, frames));
-        };
+        let ReplaySender { id, signal, encoder, files, assembler, .. } = self;
         let filter = RecipientFilter { id, signal: *signal, files };
         let mut position = EncodePosition::new(Part { frames: 0..frames.len(), streams: None }, assembler.new_empty());
         let mut requests = Vec::new();
-        while let Some(round) = round(encoding, filter, frames, &mut position) {
+        while let Some(round) = encoder.round(filter, frames, &mut position, SpecialStreams::NONE) {
             if let Some(rejected) = round.rejected.first() {
                 return Err(format!("{}: {}", rejected.reason, rejected.text()));
             }
-            requests.extend(round.pushes.into_iter().map(|push| push.body));
+            for push in round.pushes {
+                requests.push(encoder.restore_labels(header, push.body)?);
+            }
         }
-        if encoding.format() != "loki" || header.format != "otlp" || header.labels.is_empty() {
-            return Ok(requests);
-        }
-        // The item's labels identify the stream that it originally belonged to.
-        let moved = requests.iter().map(|request| in_stream(request, &header.labels).map(Bytes::from));
-        moved.collect::<Option<_>>().ok_or_else(|| "failed to restore the item's stream labels".to_owned())
+        Ok(requests)
     }
 }
 
@@ -260,32 +234,9 @@ fn tenant_of(target: Target) -> Result<String, String> {
     }
 }
 
-/// Encodes frames of series. OTLP metrics cannot be replayed, because their sums depend on earlier frames.
-fn series_requests(encoder: &mut remote_write::Encoder, frames: &[Frame]) -> Result<Vec<Bytes>, String> {
-    let mut requests = Vec::new();
-    for frame in frames {
-        let decoded = frame_codec::open(frame).ok().filter(|decoded| decoded.kind == FrameKind::Series);
-        let DecodedFrame { intake_meta, raw, .. } = decoded.ok_or("the item contains no series that can be sent")?;
-        let split =
-            if intake_meta.is_pushed() { encoder.split_pushed(&raw) } else { encoder.split(&raw, Default::default()) };
-        let parts = split.map_err(|e| e.to_string())?.parts;
-        requests.extend(parts.iter().map(|part| Bytes::from(remote_write::body([part].into_iter()))));
-    }
-    Ok(requests)
-}
-
-fn round(
-    out: &mut Encoding,
-    filter: RecipientFilter<'_>,
-    frames: &[Frame],
-    position: &mut EncodePosition,
-) -> Option<PushBatch> {
-    out.round(filter, frames, position, SpecialStreams::NONE)
-}
-
 /// Sends a request, and retries it for `timeout` after the failures that `is_retried` selects.
 async fn retry_for(
-    sender: &Sender,
+    connection: &dyn Connection,
     request: Bytes,
     tenant: &str,
     timeout: Duration,
@@ -295,7 +246,7 @@ async fn retry_for(
     let mut backoff = Backoff::default();
     let mut retries = 0;
     loop {
-        let (response, _) = sender.send(request.clone().into(), tenant, Attempt { items: 0, retries }).await;
+        let (response, _) = connection.send(request.clone().into(), tenant, Attempt { items: 0, retries }).await;
         retries += 1;
         let pause = backoff.jittered(fastrand::f64(), response.retry_after);
         match response.meaning {
@@ -348,34 +299,4 @@ fn frame(header: &Header, bytes: &Bytes) -> Option<Frame> {
         payload,
         original: None,
     })
-}
-
-/// Moves all entries of a Loki push into the stream `labels`. Returns `None` if the push is invalid.
-fn in_stream(push: &[u8], labels: &str) -> Option<Vec<u8>> {
-    let length = snap::raw::decompress_len(push).ok().filter(|length| *length <= PAYLOAD_BYTES_MAX)?;
-    let mut plain = Vec::with_capacity(length + labels.len());
-    let raw = snap::raw::Decoder::new().decompress_vec(push).ok()?;
-    let mut rest = &raw[..];
-    while !rest.is_empty() {
-        let stream = bytes_of(&mut rest).ok()?;
-        let start = wire::open(&mut plain, push_request::STREAMS);
-        wire::put_bytes(&mut plain, stream_adapter::LABELS, labels.as_bytes());
-        let mut fields = stream.1;
-        while !fields.is_empty() {
-            let (number, value) = bytes_of(&mut fields).ok()?;
-            if number == stream_adapter::ENTRIES {
-                wire::put_bytes(&mut plain, stream_adapter::ENTRIES, value);
-            }
-        }
-        wire::close(&mut plain, start);
-    }
-    snap::raw::Encoder::new().compress_vec(&plain).ok()
-}
-
-/// Reads the next field of a message that has only length-delimited fields.
-fn bytes_of<'a>(message: &mut &'a [u8]) -> Result<(u32, &'a [u8]), WireError> {
-    match wire::key(message)? {
-        (number, wire::LEN) => Ok((number, wire::bytes(message)?)),
-        _ => Err(WireError::Type),
-    }
 }

@@ -1,18 +1,16 @@
 //! A destination as a component. It has one thread for each signal and shard, so that a slow transform or a stuck
 //! backend never shares a thread with intake.
 
-use crate::encoding::{line_assembler, retry_options};
-use crate::encodings::Encodings;
-use crate::remote_write::concurrency_limit::ConcurrencyLimit;
-use crate::remote_write::offer::TableWriter;
-use crate::remote_write::series;
+use crate::connection::Connection;
+use crate::destination::{ConnectContext, DeliveryPolicy, EncoderContext, Encoders};
+use crate::kinds;
+use crate::run::concurrency_limit::ConcurrencyLimit;
 use crate::run::{DestinationLoop, Roster, SavedProgress, Setup};
-use crate::sender::Sender;
 use crate::settings::DeliverySettings;
+use crate::tenant_encoders::TenantEncoders;
 use crate::transport::Transport;
 use component::{Component, PrepareError, Prepared, Role, Task};
 use config::{Config, DestinationRef, Routing};
-use metrics::remote_write;
 use model::signal::Signal;
 use net::client_tls::quic_config;
 use net::http::SetupError;
@@ -68,9 +66,11 @@ impl Component for DeliverySettings {
 
 /// What a loop needs that can fail to be made. It is made before the old loop is stopped.
 struct Checked {
-    sender: Sender,
+    connection: Arc<dyn Connection>,
     router: Option<Router>,
-    series: Option<remote_write::Options>,
+    encoders: Encoders,
+    policy: DeliveryPolicy,
+    request_format: &'static str,
 }
 
 impl DeliverySettings {
@@ -80,16 +80,19 @@ impl DeliverySettings {
         shard: &SignalLog,
         stop: &CancellationToken,
     ) -> Result<Task, SetupError> {
-        let failed = |why: String| SetupError::Other { destination: self.id().to_string(), why };
         let signal = shard.signal;
         let number = shard.shard;
-        let series = self.to().series_writer().map(series::options);
-        let transport = self.table_writer(&services.store).or_else(|| services.transport.clone());
+        let destination = kinds::of(self.id().as_str(), self.to())?;
+        let context = EncoderContext { settings: self, store: &services.store, signal };
+        let transport = services.transport.as_ref();
         let checked = Checked {
-            sender: Sender::new(self.id().as_str(), self.to(), signal)?.through(transport),
-            router: self.router(signal).map_err(|error| failed(error.to_string()))?,
-            series: series.transpose().map_err(|error| failed(format!("write_relabel: {error}")))?,
+            connection: destination.connect(ConnectContext { transport, ..context.for_connection() })?,
+            router: self.router(signal).map_err(|error| context.error(error))?,
+            encoders: destination.encoders(context)?,
+            policy: DeliveryPolicy::new(destination, self, signal),
+            request_format: destination.request_format(),
         };
+
         let settings = self.clone();
         let store = services.store.clone();
         let budget = services.budget.clone();
@@ -115,12 +118,6 @@ impl DeliverySettings {
         Repeats::new(self.id(), &progress.repeats, &self.files).ok()?
     }
 
-    fn table_writer(&self, store: &Store) -> Option<Arc<dyn Transport>> {
-        let DestinationRef::Prometheus(to) = self.to() else { return None };
-        let table = store.offered(self.id().name());
-        Some(Arc::new(TableWriter::new(self.id().to_string(), table, to.settings.limits(), store.telemetry().clone())))
-    }
-
     /// Returns `None` if the destination is not registered in the WAL.
     fn new_loop(
         &self,
@@ -138,34 +135,41 @@ impl DeliverySettings {
         if progress == Progress::default() && to.tenant_choice().is_some() {
             progress.generations.extend(read_old(store, &shard.log, id, &rules));
         }
+
         let repeats = self.repeats(shard, &files, &mut progress);
         // Only a router takes the frames that merging makes.
         let merging = Routing { repeats: repeats.as_ref().map(|_| Default::default()), ..Routing::default() };
         let router = checked.router.or_else(|| Router::new(id, &merging, &self.files, shard.signal).ok()?);
-        let requests = to.series_writer().map(|to| to.limits.requests);
+
+        let ledger = shard.ledger(id)?;
+        let policy = checked.policy;
+        if let Some(limits) = &policy.adaptive {
+            ledger.account().remote.limits(limits.samples, limits.requests);
+        }
+
         let roster = Roster {
-            encodings: Encodings::new(self, checked.series, store, shard, files.handed_over_upto())?,
-            options: retry_options(self, shard.signal),
-            concurrency: requests.map(ConcurrencyLimit::new),
+            encoders: TenantEncoders::new(self, checked.encoders, store, shard, files.handed_over_upto())?,
+            options: policy.retry,
+            concurrency: policy.adaptive.as_ref().map(|limits| ConcurrencyLimit::new(limits.requests)),
             patience: to.tenant_choice().map(|choice| choice.patience),
             tenants_max: to.tenant_choice().map(|_| self.tenants_max),
         };
         let setup = Setup {
             id: id.clone(),
             signal: shard.signal,
-            node: self.node.clone(),
             store: store.clone(),
             log: shard.log.clone(),
             rounds: shard.committer.rounds(),
-            sender: Arc::new(checked.sender),
+            connection: checked.connection,
+            request_format: checked.request_format,
             recipient: self.recipient.clone(),
             router: router.map(Arc::new),
             repeats: repeats.map(Arc::new),
-            ledger: shard.ledger(id)?,
+            ledger,
             on_quarantine_full: to.common().on_quarantine_full,
             stop,
             files: self.files.clone(),
-            assembler: line_assembler(self),
+            assembler: policy.line_assembler(self),
         };
         Some(DestinationLoop::new(setup, roster, SavedProgress::new(files, rules, progress), budget.for_delivery()))
     }
@@ -179,7 +183,11 @@ pub fn validate(config: &Config) -> Result<(), SetupError> {
             DestinationRef::Edge(edge) => {
                 quic_config(&(&edge.tls).into(), &[]).map_err(|source| SetupError::Tls { destination, source })?;
             }
-            _ => to.signals().iter().try_for_each(|signal| Sender::new(&destination, to, *signal).map(drop))?,
+            _ => {
+                for signal in to.signals() {
+                    kinds::of(&destination, to)?.connect(ConnectContext::new(&destination, to, *signal))?;
+                }
+            }
         }
     }
     Ok(())

@@ -16,6 +16,8 @@ pub enum Status {
     NoResponse,
     /// There was no connection or no credential, so the request was not sent.
     NotSent,
+    /// The protocol has no statuses, so its connection states the meaning.
+    Other,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,7 +62,7 @@ impl Status {
     pub fn meaning(self, text: &str, overrides: &[Override]) -> Meaning {
         let (status, text) = match self {
             Status::NotSent => return Meaning::Failed(Failure::Unreachable),
-            Status::NoResponse => return UNAVAILABLE,
+            Status::NoResponse | Status::Other => return UNAVAILABLE,
             Status::WebPage(200..=299) => return Meaning::Failed(Failure::Refused),
             Status::WebPage(status) => (status, String::new()),
             Status::Http(status) => (status, text.to_ascii_lowercase()),

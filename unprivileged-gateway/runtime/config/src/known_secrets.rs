@@ -62,13 +62,7 @@ impl Config {
     }
 
     fn each_plain_secret(&mut self, visit: Visit<'_>) {
-        let send = &mut self.send;
-        let loki = send.loki.values_mut().map(|to| (&mut to.url, &mut to.common));
-        let otlp = send.otlp.values_mut().map(|to| (&mut to.endpoint, &mut to.common));
-        let pyroscope = send.pyroscope.values_mut().map(|to| (&mut to.url, &mut to.common));
-        let remote_write = send.remote_write.values_mut().map(|to| (&mut to.url, &mut to.common));
-        let edge = send.edge.values_mut().map(|to| (&mut to.endpoint, &mut to.common));
-        for (url, common) in loki.chain(otlp).chain(pyroscope).chain(remote_write).chain(edge) {
+        for (url, common) in self.send.secret_parts() {
             visit(PlainSecret::Url(url));
             visit_common(common, visit);
         }

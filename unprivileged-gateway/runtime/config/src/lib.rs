@@ -14,7 +14,7 @@ mod connection;
 mod credential;
 mod derived_stages;
 pub mod destination;
-mod destination_kind;
+pub mod destination_kind;
 mod edge;
 mod environment;
 mod expand;

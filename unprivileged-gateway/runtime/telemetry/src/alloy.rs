@@ -209,7 +209,6 @@ fn client_calls(destinations: &[Arc<Destination>]) -> Vec<Family> {
                 ExportProtocol::LokiPush
                 | ExportProtocol::PyroscopePush
                 | ExportProtocol::RemoteWrite
-                | ExportProtocol::Edge
                 | ExportProtocol::None => continue,
             };
             family.observe([component(&id), labels].concat(), histogram.clone());
@@ -242,7 +241,7 @@ fn exporter(info: &crate::DestinationInfo) -> Option<(String, String)> {
         ExportProtocol::LokiPush => "loki",
         ExportProtocol::OtlpGrpc => "otlp",
         ExportProtocol::OtlpHttp => "otlphttp",
-        ExportProtocol::PyroscopePush | ExportProtocol::RemoteWrite | ExportProtocol::Edge | ExportProtocol::None => {
+        ExportProtocol::PyroscopePush | ExportProtocol::RemoteWrite | ExportProtocol::None => {
             return None;
         }
     };

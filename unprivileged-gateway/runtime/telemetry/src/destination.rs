@@ -101,7 +101,7 @@ impl Destination {
             ExportProtocol::LokiPush | ExportProtocol::RemoteWrite => Some(204),
             ExportProtocol::OtlpGrpc => Some(0),
             ExportProtocol::OtlpHttp | ExportProtocol::PyroscopePush => Some(200),
-            ExportProtocol::Edge | ExportProtocol::None => None,
+            ExportProtocol::None => None,
         };
         if let Some(success_status) = success_status {
             let keys = destination.info.signals.iter().map(|signal| (*signal, success_status));
@@ -117,7 +117,6 @@ impl Destination {
             ExportProtocol::LokiPush
             | ExportProtocol::PyroscopePush
             | ExportProtocol::RemoteWrite
-            | ExportProtocol::Edge
             | ExportProtocol::None => Histogram::new(crate::buckets::REQUEST_S),
         }
     }

@@ -12,9 +12,7 @@ pub enum ExportProtocol {
     OtlpHttp,
     PyroscopePush,
     RemoteWrite,
-    /// QUIC to another gateway.
-    Edge,
-    /// The destination is the local view, or is no longer configured.
+    /// Alloy has no such protocol, or the destination is the local view or is no longer configured.
     None,
 }
 
@@ -61,7 +59,7 @@ impl DestinationInfo {
             ExportProtocol::PyroscopePush => Some(format!("pyroscope.write.{}", self.name)),
             ExportProtocol::RemoteWrite if self.kind == "prometheus" => Some(self.label()),
             ExportProtocol::RemoteWrite => Some(format!("prometheus.remote_write.{}", self.name)),
-            ExportProtocol::Edge | ExportProtocol::None => None,
+            ExportProtocol::None => None,
         }
     }
 }

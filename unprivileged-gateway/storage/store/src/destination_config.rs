@@ -70,7 +70,8 @@ pub(super) fn info_of(config: &Config, id: &DestinationId, signal: Signal) -> De
         DestinationRef::Otlp(_) => ExportProtocol::OtlpHttp,
         DestinationRef::Pyroscope(_) => ExportProtocol::PyroscopePush,
         DestinationRef::RemoteWrite(_) | DestinationRef::Prometheus(_) => ExportProtocol::RemoteWrite,
-        DestinationRef::Edge(_) => ExportProtocol::Edge,
+        // Alloy has no metrics for the other kinds.
+        _ => ExportProtocol::None,
     };
     let url = mask_url(&to.url());
     let tenant = to.tenant().unwrap_or_default().to_owned();

@@ -38,6 +38,17 @@ impl Response {
         Response { status, meaning, retry_after: None, message, text: String::new(), rejected: 0, stage: Stage::Sent }
     }
 
+    /// Returns the success of a protocol other than HTTP.
+    pub(crate) fn stored() -> Response {
+        Response { meaning: Meaning::Success, ..Response::new(Status::Other, b"", &[]) }
+    }
+
+    /// Returns the failure of a protocol other than HTTP. `text` is shown to users, so it must contain no secret.
+    pub(crate) fn failure(failure: Failure, text: &str) -> Response {
+        let response = Response::new(Status::Other, text.as_bytes(), &[]);
+        Response { meaning: Meaning::Failed(failure), text: one_line(text.as_bytes()), ..response }
+    }
+
     pub(crate) fn none(NoReply { text, stage }: NoReply) -> Response {
         let status = if stage == Stage::Sent { Status::NoResponse } else { Status::NotSent };
         Response { stage, ..Response::new(status, text.as_bytes(), &[]) }
@@ -78,7 +89,7 @@ impl Response {
             Status::Http(status) | Status::WebPage(status) => format!("HTTP {status} from {url}: {message}"),
             Status::Grpc(code) => format!("gRPC {:?} from {url}: {message}", tonic::Code::from(i32::from(code))),
             Status::NoResponse | Status::NotSent if message.contains(&url) => message,
-            Status::NoResponse | Status::NotSent => format!("{url}: {message}"),
+            Status::NoResponse | Status::NotSent | Status::Other => format!("{url}: {message}"),
         };
     }
 
@@ -87,7 +98,9 @@ impl Response {
         match self.status {
             Status::Http(status) | Status::WebPage(status) => status.into(),
             Status::Grpc(code) => code.into(),
-            Status::NoResponse | Status::NotSent => -1,
+            // Dashboards count every status outside of 2xx as an error.
+            Status::Other if self.meaning == Meaning::Success => 204,
+            Status::NoResponse | Status::NotSent | Status::Other => -1,
         }
     }
 

@@ -1,15 +1,32 @@
 //! Tests the interpretation of responses. `recorded.jsonl` has each distinct response recorded from real servers.
 
 use super::*;
-use crate::backend::Backend;
+use crate::http_protocol::HttpProtocol;
+use crate::kinds::otlp::protocol::OtlpHttp;
+use crate::kinds::{loki, pyroscope};
 use crate::push::Push;
 use config::Compression;
 use metrics::remote_write::Protocol;
 use model::wire::put_bytes;
 
+const OTLP: OtlpHttp = OtlpHttp { signal: model::signal::Signal::Logs, compression: Compression::None };
+
+/// A protocol with the name of its API in the recordings.
+struct Backend(&'static str, Box<dyn HttpProtocol>);
+
 fn backends() -> [Backend; 4] {
-    let pyroscope = Backend::Pyroscope(String::new(), Default::default());
-    [Backend::Loki, Backend::Otlp(Compression::None), pyroscope, Backend::RemoteWrite(Protocol::One)]
+    [
+        Backend("loki", Box::new(loki::PushApi)),
+        Backend("otlp", Box::new(OTLP)),
+        Backend("pyroscope", Box::<pyroscope::PushApi>::default()),
+        Backend("remote_write_1", Box::new(Protocol::One)),
+    ]
+}
+
+impl Backend {
+    fn response(&self, reply: &Reply, items: u64, success_texts: &[String]) -> Response {
+        self.1.response(reply, items, success_texts)
+    }
 }
 
 fn reply(status: u16, headers: &[(&str, &str)], body: impl AsRef<[u8]>) -> Reply {
@@ -33,7 +50,7 @@ fn loki_push() -> Push {
 
 fn means(backend: &Backend, reply: &Reply) -> String {
     let response = backend.response(reply, 1, &[]);
-    let named = matches!(backend, Backend::Loki).then(|| crate::loki::named_entries(&loki_push(), &response, "node"));
+    let named = (backend.0 == "loki").then(|| loki::named_entries(&loki_push(), &response, "node"));
     match (named.flatten(), response.meaning) {
         (Some(named), _) => format!("named: {}", named[0].reason),
         (None, Meaning::Success) => "stored".into(),
@@ -43,7 +60,7 @@ fn means(backend: &Backend, reply: &Reply) -> String {
 }
 
 fn text(reply: &Reply) -> String {
-    let mut response = Backend::Loki.response(reply, 1, &[]);
+    let mut response = loki::PushApi.response(reply, 1, &[]);
     let mut mask = SecretMask::default();
     mask.add("hunter2hunter2");
     response.describe("http://loki/push?token=t", &mask);
@@ -62,9 +79,9 @@ fn every_recorded_response_has_its_meaning() {
             "otlp" => otlp,
             "pyroscope" => pyroscope,
             "remote_write_1" => remote_write,
-            _ => Backend::RemoteWrite(Protocol::Two),
+            _ => Backend("remote_write_2", Box::new(Protocol::Two)),
         };
-        if matches!(backend, Backend::Otlp(_)) && status >= 400 {
+        if backend.0 == "otlp" && status >= 400 {
             body = field(2, recorded["body"].as_str().unwrap().as_bytes());
         }
         let headers = recorded["headers"].as_object().unwrap().iter();
@@ -82,7 +99,7 @@ fn no_status_blames_a_record_without_a_known_phrase() {
         }
     }
     let crashed = reply(500, &[], "panic: index out of bounds");
-    assert_eq!(means(&Backend::RemoteWrite(Protocol::One), &crashed), "waits: ServerError");
+    assert_eq!(means(&Backend("remote_write_1", Box::new(Protocol::One)), &crashed), "waits: ServerError");
 }
 
 #[test]
@@ -122,14 +139,14 @@ fn only_a_usual_or_a_listed_body_confirms_a_request() {
             |status, body| backend.response(&reply(status, &[], body), 1, &["queued".into()]).is_plain_success();
         assert!(is_success(202, "queued as 17") && is_success(207, "all queued"));
         assert!(!is_success(200, "Welcome") && !is_success(500, "not queued"));
-        assert!(!matches!(backend, Backend::Loki) || !is_success(260, "blocked, not queued"));
+        assert!(backend.0 != "loki" || !is_success(260, "blocked, not queued"));
     }
 }
 
 #[test]
 fn a_partial_success_in_json_counts_the_rejected_records() {
     let body = r#"{"partialSuccess":{"rejectedSpans":"3","errorMessage":"too old"}}"#;
-    let response = Backend::Otlp(Compression::None).response(&reply(200, &[], body), 8, &[]);
+    let response = OTLP.response(&reply(200, &[], body), 8, &[]);
     assert_eq!((response.rejected, response.message.as_str()), (3, "too old"));
 }
 
@@ -145,7 +162,7 @@ fn a_phrase_of_a_proxy_or_in_a_copy_of_the_request_rejects_no_record() {
 
 #[test]
 fn protocol_2_needs_written_samples() {
-    let backend = Backend::RemoteWrite(Protocol::Two);
+    let backend = Backend("remote_write_2", Box::new(Protocol::Two));
     let header = "x-prometheus-remote-write-samples-written";
     let replies = [reply(204, &[(header, "1")], ""), reply(204, &[(header, "0")], ""), reply(204, &[], "")];
     assert_eq!(replies.map(|reply| means(&backend, &reply)), ["stored", "waits: Refused", "waits: Refused"]);
@@ -154,7 +171,7 @@ fn protocol_2_needs_written_samples() {
 #[test]
 fn a_long_partial_success_counts_the_rejected_records() {
     let body = field(1, &[&[0x08, 3][..], &field(2, &[b'x'; 70_000])].concat());
-    let response = Backend::Otlp(Compression::None).response(&reply(200, &[], body), 8, &[]);
+    let response = OTLP.response(&reply(200, &[], body), 8, &[]);
     assert_eq!((response.meaning, response.rejected), (Meaning::Success, 3));
 }
 

@@ -4,7 +4,7 @@
 //! ratio is therefore learned from the recent batches. Limitation: a batch consists of whole frames, so the pushes of
 //! very large frames are less full.
 
-use crate::loki::PUSH_BYTES;
+use crate::push::PLANNED_BYTES;
 use store::reader::BATCH_BYTES;
 use wal::Frame;
 
@@ -45,13 +45,13 @@ impl BatchSize {
         self.pushed_bytes /= 2;
     }
 
-    pub(super) fn note_loki_push(&mut self, raw_bytes: usize) {
+    pub(super) fn note_push(&mut self, raw_bytes: usize) {
         self.pushed_bytes += raw_bytes;
     }
 
     /// Returns the stored size that fills one push to Loki, if it is known and the tenants are few.
     fn push_worth(&self) -> Option<usize> {
-        let bytes = || PLANNED_FILL * PUSH_BYTES as f64 * self.stored_bytes as f64 / self.pushed_bytes as f64;
+        let bytes = || PLANNED_FILL * PLANNED_BYTES as f64 * self.stored_bytes as f64 / self.pushed_bytes as f64;
         let is_known = self.pushed_bytes > 0 && self.last_tenants <= FEW_TENANTS;
         is_known.then(|| (bytes() as usize).clamp(1, self.planned_bytes_max))
     }
@@ -99,7 +99,7 @@ mod tests {
             let size = BatchSize { stored_bytes: 1_000_000, pushed_bytes, frame_bytes, ..BatchSize::new(u64::MAX) };
             for unread in [Some(size.enough(false) as u64), Some(size.enough(true) as u64 + 1), None] {
                 let read = size.to_read(unread).next_multiple_of(frame_bytes);
-                let pushes = read as f64 * ratio / PUSH_BYTES as f64;
+                let pushes = read as f64 * ratio / PLANNED_BYTES as f64;
                 assert!(pushes.ceil() <= 1.2 * pushes, "{pushes} pushes for {ratio}, {frame_bytes}, {unread:?}");
             }
         }

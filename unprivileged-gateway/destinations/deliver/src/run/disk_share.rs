@@ -8,9 +8,8 @@
 
 use super::tenant::{Tenant, TenantName};
 use super::{DestinationLoop, Done, Work};
-use crate::loki;
+use crate::connection::Attempt;
 use crate::response::Response;
-use crate::sender::Attempt;
 use config::OnQuarantineFull;
 use retry::Meaning;
 use std::collections::BTreeSet;
@@ -95,10 +94,10 @@ impl DestinationLoop {
             shares.samples_in_flight += 1;
             let name = TenantName::from(name.as_str());
             let body = push.body();
-            let sender = self.setup.sender.clone();
+            let connection = self.setup.connection.clone();
             let stop = self.setup.stop.clone();
             work.push(Box::pin(async move {
-                let sent = unless_stopped(&stop, sender.send(body.into(), &name, Attempt::default())).await;
+                let sent = unless_stopped(&stop, connection.send(body.into(), &name, Attempt::default())).await;
                 sent.map_or(Done::Nothing, |(response, _)| Done::Sampled(name, Box::new(response)))
             }));
         }
@@ -109,8 +108,9 @@ impl DestinationLoop {
         self.disk_shares.samples_in_flight -= 1;
         let Some(tenant) = self.tenants.get_mut(name) else { return };
         // A sample that has become too old also shows that the destination reads the tenant's requests again.
-        let named = tenant.health.sample.as_ref().and_then(|push| loki::named_entries(push, response, ""));
-        if named.is_some() || !matches!(response.meaning, Meaning::Failed(_)) {
+        let sample = tenant.health.sample.as_ref();
+        let is_named = sample.is_some_and(|push| tenant.encoder.borrow().names_records(push, response));
+        if is_named || !matches!(response.meaning, Meaning::Failed(_)) {
             tenant.note_success(telemetry::now());
         }
     }

@@ -17,6 +17,7 @@
 //! The same holds for the window in which repeats are counted.
 
 mod batch_size;
+pub(crate) mod concurrency_limit;
 mod disk_share;
 mod give_up;
 mod index;
@@ -37,8 +38,8 @@ mod tracker;
 pub(crate) use progress::SavedProgress;
 pub(crate) use roster::Roster;
 
+use crate::connection::Connection;
 use crate::response::Response;
-use crate::sender::Sender;
 use batch_size::BatchSize;
 use config::OnQuarantineFull;
 use futures_util::stream::FuturesUnordered;
@@ -76,12 +77,12 @@ const IDLE_REVIEW_EVERY: Duration = Duration::from_secs(60);
 pub(crate) struct Setup {
     pub(crate) id: DestinationId,
     pub(crate) signal: Signal,
-    /// The value of `node.name`.
-    pub(crate) node: String,
     pub(crate) store: Store,
     pub(crate) log: Log,
     pub(crate) rounds: watch::Receiver<u64>,
-    pub(crate) sender: Arc<Sender>,
+    pub(crate) connection: Arc<dyn Connection>,
+    /// The format of a rejected request in the quarantine.
+    pub(crate) request_format: &'static str,
     pub(crate) recipient: Recipient,
     pub(crate) router: Option<Arc<Router>>,
     pub(crate) repeats: Option<Arc<Repeats>>,
@@ -155,17 +156,17 @@ impl DestinationLoop {
             cursor: cursor.seq,
             sent_upto: if setup.signal == Signal::Logs { cursor.sent_upto } else { 0 },
             counted_upto: reading.counted().upto,
-            is_stateful: roster.encodings.have_state(),
+            is_stateful: roster.encoders.have_state(),
         };
         let mut tenants = Tenants::new(roster.options, roster.has_tenants());
-        for name in roster.encodings.tenants_with_state().into_iter().chain([slicer.default_tenant().to_owned()]) {
+        for name in roster.encoders.tenants_with_state().into_iter().chain([slicer.default_tenant().to_owned()]) {
             if tenants.get(&name).is_none() {
                 roster.add(&mut tenants, &name.into());
             }
         }
         // A checkpoint that cannot be read is replaced by an older one, which needs more of the WAL.
-        let restored = tenants.iter().filter_map(|(_, it)| Some(it.encoding.borrow_mut().checkpoints()?.resumes_at()));
-        let seq = restored.fold(roster.encodings.resume_at(), u64::min);
+        let restored = tenants.iter().filter_map(|(_, it)| Some(it.encoder.borrow_mut().checkpoints()?.resumes_at()));
+        let seq = restored.fold(roster.encoders.resume_at(), u64::min);
         let start = Position { seq, lines: setup.assembler.clone().into(), window: Default::default() };
         DestinationLoop {
             tracker: CursorTracker::new(start.seq),
@@ -275,7 +276,7 @@ impl DestinationLoop {
             }
         }
         for (_, tenant) in self.tenants.iter().filter(|_| self.slicer.is_stateful) {
-            if let Some(checkpoints) = tenant.encoding.borrow_mut().checkpoints() {
+            if let Some(checkpoints) = tenant.encoder.borrow_mut().checkpoints() {
                 checkpoints.remove_obsolete();
             }
         }

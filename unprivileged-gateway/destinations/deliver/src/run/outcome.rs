@@ -6,11 +6,9 @@ use super::DestinationLoop;
 use super::quarantine::Owner;
 use super::report::Unreported;
 use super::tenant::{Attempts, LimitedStreams, SLOW_AFTER, Tenant, TenantName};
-use crate::encoding::Encoding;
-use crate::loki;
-use crate::push::{Content, Form, Push};
+use crate::encoder::{Named, PartialResult, Remedy};
+use crate::push::{Content, Push};
 use crate::response::Response;
-use logs::loki::push_response::STREAM_RATE;
 use net::http::Stage;
 use retry::{Failure, Fate, Meaning, Settled, Ticket, Verdict};
 use std::collections::BTreeSet;
@@ -21,8 +19,6 @@ use store::{Outcome, QuarantineItem};
 const STREAM_LIMITED: &str = "stream_limited";
 /// The destination counts as refusing after this many failed trials, because the first may have hit invalid records.
 const REFUSED_AFTER_TRIALS: u32 = 4;
-/// Series in quarantine are compressed from this size on, because a backlog of them would otherwise grow tenfold.
-const COMPRESS_FROM_BYTES: usize = 1 << 10;
 
 /// The response to a request.
 pub(super) struct Exchange {
@@ -48,6 +44,7 @@ impl DestinationLoop {
             portion.busy_parts -= 1;
             portion.attempts = Attempts::Answered;
         }
+
         let named = self.named_entries(&name, &push, &response, ticket.is_control());
         let Judgement { verdict, named_items } =
             named.unwrap_or_else(|| Judgement { verdict: verdict_of(&push, &response), named_items: 0 });
@@ -57,6 +54,7 @@ impl DestinationLoop {
         }
         self.outages.was_read = failure.is_none_or(|failure| !failure.is_transient());
         self.note_response(&name, failure.map(|_| response.text.as_str()), took);
+
         let Some(tenant) = self.tenants.get_mut(&name) else { return };
         for settled in tenant.engine.respond(ticket, verdict, now) {
             let request = &settled.request;
@@ -69,6 +67,7 @@ impl DestinationLoop {
             self.finish(&name, &settled);
         }
         self.apply_rules(&name);
+
         let Some(Tenant { engine, concurrency, .. }) = self.tenants.get_mut(&name) else { return };
         if let Some(limit) = concurrency {
             match failure {
@@ -81,6 +80,7 @@ impl DestinationLoop {
             engine.set_concurrency(limit.limit());
             self.setup.ledger.account().remote.parallel(limit.limit(), limit.wanted());
         }
+
         if let Some(failure) = failure {
             self.setup.ledger.account().remote.retried(push.tally());
             self.note_failure(&name, failure, response);
@@ -97,7 +97,7 @@ impl DestinationLoop {
         let Some(Tenant { engine, .. }) = self.tenants.get(name) else { return };
         if engine.is_down() {
             // The name may have moved to another address.
-            self.setup.sender.reconnect();
+            self.setup.connection.reconnect();
         }
         let is_refusal = matches!(failure, Failure::Refused | Failure::TooLarge);
         let is_refused =
@@ -109,7 +109,7 @@ impl DestinationLoop {
         });
     }
 
-    /// Handles the entries that Loki's response names or leaves unconfirmed. Returns `None` if there are none.
+    /// Handles the records that a response names or leaves unconfirmed. Returns `None` if there are none.
     fn named_entries(
         &mut self,
         name: &TenantName,
@@ -117,44 +117,29 @@ impl DestinationLoop {
         response: &Response,
         is_control: bool,
     ) -> Option<Judgement> {
-        let encoding = self.tenants.get(name)?.encoding.clone();
-        let Encoding::Loki(encoder, rates) = &mut *encoding.borrow_mut() else { return None };
-        let named = loki::named_entries(push, response, &self.setup.node);
-        let mut named = named.or_else(|| response.is_plain_success().then(Vec::new))?;
-        let is_any_stored = named.iter().map(|named| named.push.items).sum::<u64>() < push.items;
-        for named in &named {
-            if let (loki::Remedy::Slower(throttle), STREAM_RATE) = (&named.remedy, named.reason) {
-                rates.set_limit(name, throttle.bytes_per_s);
-            }
-        }
-        named.extend(loki::unconfirmed_entries(push, &named, rates.knows_limit(name)));
-        if named.is_empty() {
-            return None;
-        }
+        let encoder = self.tenants.get(name)?.encoder.clone();
+        let PartialResult { named, is_any_stored } = encoder.borrow_mut().partial_result(name, push, response)?;
         let named_items = named.iter().map(|named| named.push.items).sum();
-        let mask = self.setup.sender.mask();
         let mut again = Vec::new();
-        for loki::Named { push, remedy, reason, text, .. } in named.into_iter().filter(|_| !is_control) {
+        if is_control {
+            return Some(Judgement { verdict: Verdict::PartlyStored { is_any_stored, again }, named_items });
+        }
+
+        for Named { push, remedy, reason, text, .. } in named {
             let mut described = Response { message: text, ..response.clone() };
-            described.describe(self.setup.sender.url(), &mask);
+            self.setup.connection.describe(&mut described);
+
             match remedy {
-                loki::Remedy::None => self.reject(name, &push, reason, &described.text, push.items),
-                loki::Remedy::OtherStream => again.push((push, None)),
-                loki::Remedy::WithoutMetadata => {
-                    if encoder.omit_metadata() {
-                        let destination = &self.setup.id;
-                        let answer = described.text;
-                        tracing::warn!(
-                            %destination,
-                            answer,
-                            "Loki does not accept structured metadata, so log attributes are omitted from now on; \
-                             enable it in Loki, or set `line: alloy_json` to keep them in the line"
-                        );
+                Remedy::None => self.reject(name, &push, reason, &described.text, push.items),
+                Remedy::OtherStream => again.push((push, None)),
+                Remedy::Reduced => {
+                    if let Some(warning) = encoder.borrow_mut().reduce() {
+                        tracing::warn!(destination = %self.setup.id, answer = described.text, "{warning}");
                     }
                     self.tracker.count_cut(push.items);
                     again.push((push, None));
                 }
-                loki::Remedy::Slower(throttle) => {
+                Remedy::Slower(throttle) => {
                     self.limit_streams(name, &push.streams, &described.text);
                     self.reports.failure = (!is_any_stored).then_some(Unreported::Failed(described.text));
                     again.push((push, Some(throttle)));
@@ -193,25 +178,16 @@ impl DestinationLoop {
 
     /// Quarantines a request unchanged. `items` is the number of its items that count as rejected.
     pub(super) fn reject(&mut self, name: &TenantName, push: &Push, reason: &'static str, text: &str, items: u64) {
-        let mut format = self.roster.encodings.format();
-        let mut payload = push.body.clone();
-        if let Form::Series(protocol, parts) = &push.form {
+        if !push.target_parts().is_empty() {
             self.setup.ledger.account().remote.failed(push.tally());
-            if push.content == Content::StartZeros {
-                // The receiver has the series. The zeros are not records, and a replay would look like a reset.
-                tracing::debug!(
-                    destination = %self.setup.id, items, error = text, "receiver rejected start-time zeros"
-                );
-                return;
-            }
-            payload = parts.iter().flat_map(|entry| entry.part.plain(*protocol)).collect();
-            if payload.len() >= COMPRESS_FROM_BYTES
-                && let Ok(compressed) = snap::raw::Encoder::new().compress_vec(&payload)
-            {
-                format = "remote_write";
-                payload = compressed.into();
-            }
         }
+        if push.content == Content::StartZeros {
+            // The receiver has the series. The zeros are not records, and a replay would look like a reset.
+            tracing::debug!(destination = %self.setup.id, items, error = text, "receiver rejected start-time zeros");
+            return;
+        }
+
+        let (format, payload) = push.for_quarantine(self.setup.request_format);
         let item = QuarantineItem::new(&self.setup.id, self.setup.signal, push.seqs.start, reason, text, format);
         let item = item.with_tenant(name).with_labels(push.source()).with_payload(payload, items);
         self.quarantine(item, push.seqs.end - 1, Owner::Portion(name.clone(), push.portion));

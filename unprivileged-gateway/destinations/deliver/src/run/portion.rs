@@ -7,7 +7,7 @@ use super::DestinationLoop;
 use super::quarantine::Owner;
 use super::slice::Position;
 use super::tenant::{Amount, Attempts, OpenPortion, Portion, Streams, Tenant, TenantName};
-use crate::push::{Form, source_of};
+use crate::push::source_of;
 use crate::transform::{EncodePosition, Part, PushBatch, RecipientFilter, SpecialStreams};
 use logs::chunk::join::LineAssembler;
 use model::signal::Signal;
@@ -29,7 +29,7 @@ impl DestinationLoop {
     pub(super) fn give(&mut self, name: &TenantName, mut frames: Vec<Frame>, mut start: Position, end: Position) {
         let Some(tenant) = self.tenants.get(name) else { return };
         let restored: Vec<Frame> = frames.drain(..frames.partition_point(|it| it.seq < tenant.restores_upto)).collect();
-        tenant.encoding.borrow_mut().skip(&restored);
+        tenant.encoder.borrow_mut().skip(&restored);
         start.seq = start.seq.max(tenant.restores_upto);
         let size = self.amount(&frames);
         let mut lines = self.lines_for_encoder(&end);
@@ -85,7 +85,7 @@ impl DestinationLoop {
         let dropped: Vec<_> = frames.iter().map_while(rule_of).collect();
         let expired: Vec<Frame> = frames.drain(..dropped.len()).collect();
         if let Some(tenant) = self.tenants.get(name) {
-            tenant.encoding.borrow_mut().skip(&expired);
+            tenant.encoder.borrow_mut().skip(&expired);
         }
         if self.setup.signal == Signal::Logs && self.slicer.router.is_none() {
             self.filter().skim(lines, &expired);
@@ -140,7 +140,7 @@ impl DestinationLoop {
             let filter = RecipientFilter { id: &self.setup.id, signal: self.setup.signal, files: &self.setup.files };
             let is_isolated = |labels: &str| tenant.engine.is_isolated(source_of(labels));
             let special = SpecialStreams { tenant: &name, deferred: &open.omitted, is_isolated: &is_isolated };
-            let round = tenant.encoding.borrow_mut().round(filter, &open.frames, &mut open.position, special);
+            let round = tenant.encoder.borrow_mut().round(filter, &open.frames, &mut open.position, special);
             if let Some(round) = round {
                 self.queue(&name, &open, round);
             }
@@ -158,8 +158,8 @@ impl DestinationLoop {
         let Some(tenant) = self.tenants.get_mut(name) else { return };
         let Some(portion) = tenant.portions.get_mut(&open.id) else { return };
         for mut push in pushes {
-            if matches!(push.form, Form::Loki { .. }) && open.only.is_none() {
-                self.batch_size.note_loki_push(push.bytes);
+            if push.has_planned_size() && open.only.is_none() {
+                self.batch_size.note_push(push.bytes);
             }
             if self.roster.has_tenants() {
                 push.detach();

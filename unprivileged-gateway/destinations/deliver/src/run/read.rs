@@ -34,7 +34,7 @@ pub(super) struct MainReader {
     pub(super) read_at: Option<Instant>,
     /// The time since which records have been due to be read.
     due_since: Option<Instant>,
-    /// The start of the segment of its position, if the encodings have state.
+    /// The start of the segment of its position, if the encoders have state.
     segment: u64,
 }
 
@@ -165,7 +165,7 @@ impl DestinationLoop {
         }
     }
 
-    /// Gives the encodings the frames before the cursor, from which they rebuild their state.
+    /// Gives the encoders the frames before the cursor, from which they rebuild their state.
     fn restore_state(&mut self, mut batch: ReadBatch, now: Instant) {
         let cursor = self.slicer.cursor;
         let is_complete = self.main.is_caught_up || self.main.reader.position() >= cursor;
@@ -313,7 +313,7 @@ impl DestinationLoop {
         item.with_payload(frame_codec::raw_payload(frame), frame.items.into())
     }
 
-    /// Lets the encodings of quiet tenants write their checkpoints before the cursor can leave a segment.
+    /// Lets the encoders of quiet tenants write their checkpoints before the cursor can leave a segment.
     pub(super) fn pass_segment(&mut self) {
         let position = self.main.position.seq;
         let segment = if self.slicer.is_stateful { self.setup.log.segment_of(position) } else { 0 };

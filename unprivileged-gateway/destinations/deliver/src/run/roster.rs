@@ -1,10 +1,10 @@
-//! Adds and removes the tenants of a delivery loop, and gives each its encoding.
+//! Adds and removes the tenants of a delivery loop, and gives each its encoder.
 
+use super::concurrency_limit::ConcurrencyLimit;
 use super::slice::Position;
 use super::tenant::{Tenant, TenantName};
 use super::tenants::Tenants;
-use crate::encodings::Encodings;
-use crate::remote_write::concurrency_limit::ConcurrencyLimit;
+use crate::tenant_encoders::TenantEncoders;
 use retry::Engine;
 use std::time::{Duration, Instant};
 
@@ -13,7 +13,7 @@ const IDLE_FOR: Duration = Duration::from_secs(300);
 const IDLE_WITH_STATE_FOR: Duration = Duration::from_secs(3_600);
 
 pub(crate) struct Roster {
-    pub(crate) encodings: Encodings,
+    pub(crate) encoders: TenantEncoders,
     pub(crate) options: retry::Options,
     /// The adaptive limit, if any, which adjusts the concurrency in `options`.
     pub(crate) concurrency: Option<ConcurrencyLimit>,
@@ -39,14 +39,14 @@ impl Roster {
             return false;
         }
         let engine = Engine::new(self.options, fastrand::u64(..));
-        let encoding = self.encodings.at_start(name);
-        tenants.insert(name.clone(), Tenant::new(engine, encoding, self.concurrency.clone(), now));
+        let encoder = self.encoders.at_start(name);
+        tenants.insert(name.clone(), Tenant::new(engine, encoder, self.concurrency.clone(), now));
         true
     }
 
     /// Removes the tenants that have been idle for long.
     pub(super) fn retire(&self, tenants: &mut Tenants, now: Instant) {
-        let idle_for = if self.encodings.have_state() { IDLE_WITH_STATE_FOR } else { IDLE_FOR };
+        let idle_for = if self.encoders.have_state() { IDLE_WITH_STATE_FOR } else { IDLE_FOR };
         let Some(before) = now.checked_sub(idle_for).filter(|_| self.has_tenants()) else { return };
         while remove_idle(tenants, before) {}
     }
@@ -54,12 +54,12 @@ impl Roster {
     /// Leaves a tenant behind at a position that it has already passed.
     pub(super) fn rewind(&self, name: &str, tenant: &mut Tenant, mut position: Position) {
         let has_changed =
-            tenant.encoding.borrow_mut().checkpoints().is_some_and(|it| it.has_changed_since(position.seq));
+            tenant.encoder.borrow_mut().checkpoints().is_some_and(|it| it.has_changed_since(position.seq));
         // A state that is still being restored lacks changes instead.
         if has_changed || position.seq < tenant.restores_upto {
-            tenant.encoding = self.encodings.at(name, position.seq);
+            tenant.encoder = self.encoders.at(name, position.seq);
             tenant.restores_upto = position.seq;
-            position.seq = tenant.encoding.borrow_mut().checkpoints().map_or(position.seq, |it| it.resumes_at());
+            position.seq = tenant.encoder.borrow_mut().checkpoints().map_or(position.seq, |it| it.resumes_at());
         }
         tenant.behind = Some(position);
     }
@@ -67,7 +67,7 @@ impl Roster {
 
 fn remove_idle(tenants: &mut Tenants, before: Instant) -> bool {
     let Some(tenant) = tenants.remove_idle_before(before) else { return false };
-    if let Some(checkpoints) = tenant.encoding.borrow_mut().checkpoints() {
+    if let Some(checkpoints) = tenant.encoder.borrow_mut().checkpoints() {
         checkpoints.remove_all();
     }
     true

@@ -4,9 +4,8 @@ use super::outcome::Exchange;
 use super::tenant::{Attempts, TenantName};
 use super::{DestinationLoop, Done, Work};
 use crate::body::Body;
-use crate::encoding::Encoding;
+use crate::connection::Attempt;
 use crate::push::Push;
-use crate::sender::Attempt;
 use metrics::remote_write::Part;
 use retry::Ticket;
 use std::collections::VecDeque;
@@ -37,7 +36,7 @@ impl DestinationLoop {
     }
 
     fn exchange(&self, tenant: TenantName, ticket: Ticket<Push>) -> impl Future<Output = Done> + use<> {
-        let sender = self.setup.sender.clone();
+        let connection = self.setup.connection.clone();
         let ledger = self.setup.ledger.clone();
         let stop = self.setup.stop.clone();
         async move {
@@ -46,7 +45,7 @@ impl DestinationLoop {
             // A retry is compressed here, in case the backend cannot read the sender's compression.
             let original = push.original.clone().filter(|_| ticket.retries() == 0);
             let body = original.map_or_else(|| push.body().into(), Body::Compressed);
-            let sending = sender.send(body, &tenant, Attempt { items: push.items, retries: ticket.retries() });
+            let sending = connection.send(body, &tenant, Attempt { items: push.items, retries: ticket.retries() });
             let Some((response, bytes)) = unless_stopped(&stop, sending).await else { return Done::Nothing };
             let took = telemetry::now() - begun;
             let oldest_ns = push.target_parts().iter().map(|part| part.received_at_ns).min();
@@ -71,8 +70,7 @@ impl DestinationLoop {
         }
         let mut due = None;
         for (name, tenant) in self.tenants.iter().filter(|(_, tenant)| !tenant.engine.is_down()) {
-            let Encoding::Series(encoder) = &mut *tenant.encoding.borrow_mut() else { return None };
-            let (parts, at) = encoder.metadata(now);
+            let (parts, at) = tenant.encoder.borrow_mut().due_metadata(now)?;
             self.metadata.waiting.extend(parts.into_iter().map(|part| (name.clone(), part)));
             due = due.into_iter().chain(at).min();
         }
@@ -84,14 +82,16 @@ impl DestinationLoop {
             && let Some((tenant, part)) = self.metadata.waiting.pop_front()
         {
             self.metadata.in_flight += 1;
-            let sender = self.setup.sender.clone();
+            let connection = self.setup.connection.clone();
             let ledger = self.setup.ledger.clone();
             let stop = self.setup.stop.clone();
             work.push(Box::pin(async move {
                 let body = metrics::remote_write::body([&part].into_iter());
                 let remote = &ledger.account().remote;
                 remote.entered(part.tally);
-                match unless_stopped(&stop, sender.send(Body::Plain(body.into()), &tenant, Attempt::default())).await {
+                match unless_stopped(&stop, connection.send(Body::Plain(body.into()), &tenant, Attempt::default()))
+                    .await
+                {
                     Some((response, bytes)) if response.is_plain_success() => remote.described(part.tally, bytes),
                     Some((response, _)) => {
                         tracing::debug!(

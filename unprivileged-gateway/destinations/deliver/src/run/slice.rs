@@ -64,7 +64,7 @@ pub(super) struct Slicer {
     pub(super) repeats: Option<Arc<Repeats>>,
     /// The progress of earlier runs, each with the router of its time.
     pub(super) history: Vec<(Generation, Router)>,
-    /// The cursor when this run began. The frames before it are read only for the state of the encodings.
+    /// The cursor when this run began. The frames before it are read only for the state of the encoders.
     pub(super) cursor: u64,
     /// An earlier run has sent the lines that end before this position.
     pub(super) sent_upto: u64,

@@ -6,13 +6,12 @@
 //! Invariant: each unfinished record of a tenant is in one of its [`Portion`]s, or lies at or after a position from
 //! which the WAL will be read again for it.
 
+use super::concurrency_limit::ConcurrencyLimit;
 use super::slice::Position;
-use crate::encoding::Encoding;
 use crate::push::{Push, source_of};
-use crate::remote_write::concurrency_limit::ConcurrencyLimit;
+use crate::tenant_encoders::EncoderHandle;
 use crate::transform::EncodePosition;
 use retry::Engine;
-use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -123,14 +122,14 @@ pub(super) struct TenantHealth {
 pub(super) struct Tenant {
     pub(super) engine: Engine<Push>,
     /// All tenants share an encoding unless it has state.
-    pub(super) encoding: Rc<RefCell<Encoding>>,
+    pub(super) encoder: EncoderHandle,
     pub(super) concurrency: Option<ConcurrencyLimit>,
     pub(super) health: TenantHealth,
     /// The first position that it has not been given, unless it gets the records as they are read.
     pub(super) behind: Option<Position>,
     /// What it has in the WAL from that position on.
     pub(super) omitted: Amount,
-    /// The frames before this position only restore the state of its encoding.
+    /// The frames before this position only restore the state of its encoder.
     pub(super) restores_upto: u64,
     /// The end of the last read that it has been given.
     pub(super) given_upto: u64,
@@ -152,7 +151,7 @@ pub(super) struct Tenant {
 impl Tenant {
     pub(super) fn new(
         mut engine: Engine<Push>,
-        encoding: Rc<RefCell<Encoding>>,
+        encoder: EncoderHandle,
         concurrency: Option<ConcurrencyLimit>,
         now: Instant,
     ) -> Tenant {
@@ -161,7 +160,7 @@ impl Tenant {
         }
         Tenant {
             engine,
-            encoding,
+            encoder,
             concurrency,
             health: TenantHealth::default(),
             behind: None,
@@ -228,12 +227,12 @@ impl Tenant {
         self.portions.is_empty() && self.first_omitted().is_none()
     }
 
-    /// Tells its encoding how far it has had all frames, so that its checkpoints keep up. The main reader is at
+    /// Tells its encoder how far it has had all frames, so that its checkpoints keep up. The main reader is at
     /// `read_upto`.
     pub(super) fn pass(&self, read_upto: u64) {
         if self.open.is_none() {
             let upto = self.behind.as_ref().map_or(read_upto, |behind| behind.seq);
-            self.encoding.borrow_mut().pass(upto);
+            self.encoder.borrow_mut().pass(upto);
         }
     }
 
@@ -271,8 +270,9 @@ mod tests {
             lead_bytes: 1,
             patience: Duration::ZERO,
         };
-        let encoding = Rc::new(Encoding::Otlp(None, config::Compression::None).into());
-        let mut tenant = Tenant::new(Engine::new(options, 1), encoding, None, Instant::now());
+        let otlp = crate::kinds::otlp::OtlpEncoder { series: None, compression: config::Compression::None };
+        let encoder: EncoderHandle = Rc::new(std::cell::RefCell::new(Box::new(otlp)));
+        let mut tenant = Tenant::new(Engine::new(options, 1), encoder, None, Instant::now());
         let at = |seq| Some(Position { seq, lines: LineAssembler::new(0, 0).into(), window: Default::default() });
         tenant.behind = at(9);
         tenant.limited.push(LimitedStreams { streams: Streams::default(), behind: at(4) });

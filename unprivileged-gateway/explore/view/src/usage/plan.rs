@@ -29,7 +29,7 @@ pub(super) fn deliveries(config: &Config) -> Deliveries {
         signals: to.signals().to_vec(),
         routing: to.routing(),
         write_relabel: to.series_writer().map(|to| to.write_relabel.clone()).unwrap_or_default(),
-        takes_series: !matches!(to, DestinationRef::Otlp(to) if !to.series),
+        takes_series: to.takes_series(),
         samples_traces: to.tail_sampling().is_some(),
     };
     let open = config.send.all().filter(|(_, to)| to.common().intake);

@@ -167,17 +167,10 @@ fn log_rules(logs: &Logs, checker: &mut Checker<'_>) {
 /// Warns about a source whose signal no destination accepts.
 pub(super) fn require_destination(config: &Config, checker: &mut Checker<'_>, path: &str, signal: Signal) {
     // Scrapes produce series, which an OTLP destination gets only with `series: true`.
-    let mut of_signal = config.send.otlp.iter().filter(|(_, to)| to.signals.contains(&signal));
-    let otlp = of_signal.clone().any(|(_, to)| to.series || signal != Signal::Metrics);
-    let has_other_destination = match signal {
-        _ if config.send.edge.values().any(|to| to.signals.contains(&signal)) => true,
-        Signal::Logs => !config.send.loki.is_empty(),
-        Signal::Profiles => !config.send.pyroscope.is_empty(),
-        Signal::Metrics => !config.send.remote_write.is_empty() || !config.send.prometheus.is_empty(),
-        Signal::Traces => false,
+    let accepts = |to: crate::DestinationRef<'_>| {
+        to.signals().contains(&signal) && (signal != Signal::Metrics || to.takes_series())
     };
-    if otlp
-        || has_other_destination
+    if config.send.all().any(|(_, to)| accepts(to))
         || config.local_view.is_some()
         || checker.is_tainted("send")
         || checker.is_tainted("local_view")
@@ -188,7 +181,7 @@ pub(super) fn require_destination(config: &Config, checker: &mut Checker<'_>, pa
         Signal::Metrics => format!("`{path}` produces series, but no destination accepts them"),
         _ => format!("`{path}` produces {signal}, but no destination accepts them"),
     };
-    if let Some((name, _)) = of_signal.next() {
+    if let Some((name, _)) = config.send.otlp.iter().find(|(_, to)| to.signals.contains(&signal)) {
         let help = format!("set `series: true` below `send.otlp.{name}` to send them as OTLP metrics");
         return checker.warning(path, message, help);
     }

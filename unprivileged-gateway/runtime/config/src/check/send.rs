@@ -7,13 +7,13 @@ use super::{azure, edge};
 use crate::mask::{safe_key, secret_like};
 use crate::validate::join;
 use crate::{
-    Common, Config, Credential, DestinationTls, Destinations, Loki, Offer, OtlpDestination, Protocol, ProxyChoice,
-    Pyroscope, RemoteWrite, SecretSource,
+    Common, Config, Credential, DestinationKind, DestinationRef, DestinationTls, Destinations, Loki, Offer,
+    OtlpDestination, Protocol, ProxyChoice, Pyroscope, RemoteWrite, SecretSource,
 };
 use http::{HeaderName, HeaderValue};
 use metrics::relabel::{Rule, Rules};
 use model::quantity::print_size;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The range of `timeout`.
@@ -31,46 +31,24 @@ const OWN_HEADERS: [&str; 8] =
     ["connection", "content-encoding", "content-length", "content-type", "host", "te", "transfer-encoding", "upgrade"];
 
 pub(super) fn send(send: &Destinations, checker: &mut Checker<'_>) {
-    for (name, loki) in &send.loki {
-        let path = format!("send.loki.{name}");
-        check_name(checker, &path, name, &loki.common, &send.loki);
-        common(checker, &path, &loki.common);
-        loki_rules(checker, &path, loki);
+    for (name, to) in send.all() {
+        let path = format!("send.{}.{name}", to.kind());
+        check_name(checker, &path, name, to, send);
+        // A listener has none of the keys of a connection.
+        if to.kind() != DestinationKind::Prometheus {
+            common(checker, &path, to.common());
+        }
+
+        match to {
+            DestinationRef::Loki(to) => loki_rules(checker, &path, to),
+            DestinationRef::Otlp(to) => otlp_rules(checker, &path, to),
+            DestinationRef::Pyroscope(to) => pyroscope_rules(checker, &path, to),
+            DestinationRef::RemoteWrite(to) => remote_write_rules(checker, &path, to),
+            DestinationRef::Prometheus(to) => offer_rules(checker, &path, to),
+            DestinationRef::Edge(to) => edge::send(checker, &path, to),
+        }
     }
-    for (name, otlp) in &send.otlp {
-        let path = format!("send.otlp.{name}");
-        check_name(checker, &path, name, &otlp.common, &send.otlp);
-        common(checker, &path, &otlp.common);
-        otlp_rules(checker, &path, otlp);
-    }
-    for (name, pyroscope) in &send.pyroscope {
-        let path = format!("send.pyroscope.{name}");
-        check_name(checker, &path, name, &pyroscope.common, &send.pyroscope);
-        common(checker, &path, &pyroscope.common);
-        pyroscope_rules(checker, &path, pyroscope);
-    }
-    for (name, to) in &send.remote_write {
-        let path = format!("send.remote_write.{name}");
-        check_name(checker, &path, name, &to.common, &send.remote_write);
-        common(checker, &path, &to.common);
-        remote_write_rules(checker, &path, to);
-    }
-    for (name, to) in &send.prometheus {
-        let path = format!("send.prometheus.{name}");
-        check_name(checker, &path, name, &to.writer.common, &send.prometheus);
-        offer_rules(checker, &path, to);
-    }
-    for (name, to) in &send.edge {
-        let path = format!("send.edge.{name}");
-        check_name(checker, &path, name, &to.common, &send.edge);
-        common(checker, &path, &to.common);
-        edge::send(checker, &path, to);
-    }
-    renames(checker, "send.loki", send.loki.iter().map(|(name, loki)| (name, &loki.common)));
-    renames(checker, "send.otlp", send.otlp.iter().map(|(name, otlp)| (name, &otlp.common)));
-    renames(checker, "send.pyroscope", send.pyroscope.iter().map(|(name, to)| (name, &to.common)));
-    renames(checker, "send.remote_write", send.remote_write.iter().map(|(name, to)| (name, &to.common)));
-    renames(checker, "send.edge", send.edge.iter().map(|(name, to)| (name, &to.common)));
+    renames(checker, send);
 }
 
 /// Checks `max_age` of each destination, and its `at_most` against `storage.max`.
@@ -98,12 +76,12 @@ pub(super) fn at_most(config: &Config, checker: &mut Checker<'_>) {
     }
 }
 
-fn check_name<T>(checker: &mut Checker<'_>, path: &str, name: &str, common: &Common, all: &BTreeMap<String, T>) {
+fn check_name(checker: &mut Checker<'_>, path: &str, name: &str, to: DestinationRef<'_>, send: &Destinations) {
     let help = format!("use at most {NAME_CHARS_MAX} letters, digits, `-` and `_`, starting with a letter or digit");
     if !is_name(name) {
         checker.error(path, format!("`{name}` is not a valid destination name"), help.clone());
     }
-    let Some(was) = &common.was else { return };
+    let Some(was) = &to.common().was else { return };
     let at = join(path, "was");
     if was == name {
         checker.error(
@@ -111,7 +89,7 @@ fn check_name<T>(checker: &mut Checker<'_>, path: &str, name: &str, common: &Com
             format!("`{at}` is the destination's own name"),
             "set it to the previous name, or remove the key",
         );
-    } else if all.contains_key(was) {
+    } else if send.find(&format!("{}/{was}", to.kind())).is_some() {
         let message = format!("`{at}` refers to `{was}`, which is still configured");
         checker.error(&at, message, "remove the old destination, or remove `was`");
     } else if !is_name(was) {
@@ -119,10 +97,13 @@ fn check_name<T>(checker: &mut Checker<'_>, path: &str, name: &str, common: &Com
     }
 }
 
-fn renames<'a>(checker: &mut Checker<'_>, kind: &str, all: impl Iterator<Item = (&'a String, &'a Common)>) {
-    let mut seen: BTreeSet<&str> = BTreeSet::new();
-    for (name, common) in all {
-        if let Some(was) = common.was.as_deref().filter(|was| !seen.insert(was)) {
+fn renames(checker: &mut Checker<'_>, send: &Destinations) {
+    let mut seen = BTreeSet::new();
+    for (name, to) in send.all() {
+        if let Some(was) = &to.common().was
+            && !seen.insert((to.kind(), was))
+        {
+            let kind = format!("send.{}", to.kind());
             let message = format!("two destinations below `{kind}` have `was: {was}`");
             checker.error(
                 &format!("{kind}.{name}.was"),

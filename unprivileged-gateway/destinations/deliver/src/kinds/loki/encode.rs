@@ -3,9 +3,9 @@
 //! A large batch is divided into sections of consecutive frames. Each is encoded and compressed by a thread of its own,
 //! and their streams are joined in order. Invariant: every stream gets the same entries as from a single thread.
 
-use super::{EncodePosition, PUSH_BYTES, Part, PushBatch, RecipientFilter, SpecialStreams};
-use crate::loki::StreamRates;
+use super::StreamRates;
 use crate::push::Push;
+use crate::transform::{EncodePosition, PUSH_BYTES, Part, PushBatch, RecipientFilter, SpecialStreams};
 use logs::chunk::otlp::Requests;
 use logs::loki::{self, Encoder, LineAdded, Packing};
 use logs::record::Line;
@@ -38,7 +38,7 @@ impl LokiEncoders {
     }
 
     #[cfg(test)]
-    pub(super) fn helpers_used(&self) -> usize {
+    pub(crate) fn helpers_used(&self) -> usize {
         self.helpers.len()
     }
 

@@ -1,13 +1,7 @@
-//! Sends each profile to Pyroscope as unchanged gzipped pprof, in its own request (`push.v1.PusherService/Push`).
-//!
-//! A profile's id is derived from its position in the WAL, so a retry has the same id. Profiles whose size or labels
-//! Pyroscope would reject are quarantined without being sent.
-//!
-//! Limitation: Pyroscope ignores the id, so a profile that arrives twice counts twice. Delivery is at least once.
+//! Wraps a profile in a push request, and checks it against Pyroscope's limits.
 
 use model::proto::pyroscope::{label_pair, push_request, raw_profile_series, raw_sample};
 use model::wire::{len_key, put_bytes, put_varint, varint_len};
-use retry::{ERRORS, Failure, Meaning, Override};
 use std::collections::BTreeMap;
 use wal::{Frame, NodeId};
 
@@ -17,18 +11,6 @@ const ID_BYTES: usize = 36;
 const GZIP_BYTES_MIN: usize = 18;
 /// Labels that begin with two underscores are internal and are not sent, except for these.
 const PRIVATE_KEPT: [&str; 2] = ["__name__", "__delta__"];
-
-const INVALID: Meaning = Meaning::Invalid("refused");
-pub(crate) const OVERRIDES: &[Override] = &[
-    Override(ERRORS, "larger than configured max", Meaning::Failed(Failure::TooLarge)),
-    // `/ingest` responds with 422 to every error, and has the cause only in its text.
-    Override(422..=422, "resource_exhausted", Meaning::Failed(Failure::Limited)),
-    Override(422..=422, "parsing ingestinput", INVALID),
-    Override(400..=422, "profile with labels", INVALID),
-    Override(400..=422, "outside of ingestion window", INVALID),
-    Override(400..=422, "size exceeds", INVALID),
-    Override(ERRORS, "wrong wiretype", INVALID),
-];
 
 /// Encodes records as requests, without I/O.
 pub(super) struct Packer {

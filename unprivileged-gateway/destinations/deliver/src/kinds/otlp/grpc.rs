@@ -3,57 +3,66 @@
 //! The WAL holds OTLP requests as their senders wrote them, so nothing is decoded or encoded on the way to a backend.
 //! A unary call is one HTTP/2 request. Its body is a compression flag, a four-byte length, and the message.
 
-use crate::backend::Backend;
+use super::protocol::{self, OtlpHttp};
 use crate::body::Body;
-use crate::otlp;
+use crate::connection::Attempt;
+use crate::http_protocol::{HttpProtocol, HttpRequest};
 use crate::response::Response;
-use crate::transport::Transport;
-use config::Compression;
+use http::HeaderValue;
 use http::header::{CONTENT_TYPE, TE};
-use http::{HeaderMap, HeaderValue};
 use net::http::{NoReply, RESPONSE_BYTES_MAX, Reply};
-use retry::{Failure, Meaning, Status};
+use retry::{Failure, Meaning, Override, Status};
 use std::io::Read;
 use tonic::Code;
 
-pub(crate) struct GrpcMethod {
+pub(super) struct GrpcMethod {
     url: String,
-    compression: Compression,
+    /// The compression and the backends' phrases are the same as over HTTP.
+    http: OtlpHttp,
 }
 
 impl GrpcMethod {
-    pub(crate) fn new(endpoint: &str, path: &str, compression: Compression) -> GrpcMethod {
+    pub(super) fn new(endpoint: &str, http: OtlpHttp) -> GrpcMethod {
         let endpoint = endpoint.split('?').next().unwrap_or_default();
-        GrpcMethod { url: config::destination::with_path(endpoint, path), compression }
-    }
-
-    pub(crate) async fn call(
-        &self,
-        client: &dyn Transport,
-        mut headers: HeaderMap,
-        message: Body,
-        backend: &Backend,
-    ) -> Result<Response, NoReply> {
-        headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
-        headers.insert(TE, HeaderValue::from_static("trailers"));
-        // Servers respond in the encoding of the request.
-        headers.insert("grpc-accept-encoding", HeaderValue::from_static("gzip,zstd,identity"));
-        let encoding = match self.compression {
-            Compression::None => None,
-            Compression::Gzip => Some("gzip"),
-            Compression::Zstd => Some("zstd"),
-        };
-        if let Some(name) = encoding {
-            headers.insert("grpc-encoding", HeaderValue::from_static(name));
-        }
-        let message = otlp::compress(self.compression, message).map_err(NoReply::not_sent)?;
-        let length = u32::try_from(message.len()).map_err(NoReply::not_sent)?.to_be_bytes();
-        let body = [&[u8::from(encoding.is_some())], &length[..], &message].concat();
-        Ok(interpret(&client.post(&self.url, headers, body.into()).await?, backend))
+        GrpcMethod { url: config::destination::with_path(endpoint, protocol::grpc_path(http.signal)), http }
     }
 }
 
-fn interpret(reply: &Reply, backend: &Backend) -> Response {
+impl HttpProtocol for GrpcMethod {
+    fn request(&self, body: Body, _: Attempt) -> Result<HttpRequest, NoReply> {
+        let encoding = self.http.encoding();
+        let message = protocol::compress(self.http.compression, body).map_err(NoReply::not_sent)?;
+        let length = u32::try_from(message.len()).map_err(NoReply::not_sent)?.to_be_bytes();
+        let framed = [&[u8::from(encoding.is_some())], &length[..], &message].concat();
+
+        let mut request = HttpRequest::new("application/grpc", framed.into())
+            .with_header(TE, "trailers")
+            // Servers respond in the encoding of the request.
+            .with_header("grpc-accept-encoding", "gzip,zstd,identity");
+        if let Some(name) = encoding {
+            request = request.with_header("grpc-encoding", name);
+        }
+        Ok(HttpRequest { url: Some(self.url.clone()), ..request })
+    }
+
+    fn overrides(&self) -> Vec<Override> {
+        self.http.overrides()
+    }
+
+    fn is_grpc(&self) -> bool {
+        true
+    }
+
+    fn url_advice(&self) -> String {
+        self.http.url_advice()
+    }
+
+    fn response(&self, reply: &Reply, _: u64, _: &[String]) -> Response {
+        interpret(reply, &self.http)
+    }
+}
+
+fn interpret(reply: &Reply, backend: &OtlpHttp) -> Response {
     let content_type = reply.headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes);
     let is_grpc = reply.status == 200 && content_type.is_some_and(|kind| kind.starts_with(b"application/grpc"));
     let unusable = |why: &str| Response {
@@ -65,12 +74,12 @@ fn interpret(reply: &Reply, backend: &Backend) -> Response {
         Some(status) if status.code() != Code::Ok => {
             let response =
                 Response::new(Status::Grpc(status.code() as u8), status.message().as_bytes(), &backend.overrides());
-            Response { retry_after: otlp::retry_info(status.details()), ..response }
+            Response { retry_after: protocol::retry_info(status.details()), ..response }
         }
         Some(_) => match read_message(reply) {
             Ok(message) => {
                 let mut response = Response::new(Status::Grpc(0), b"", &[]);
-                otlp::read_partial_success(&mut response, &message);
+                protocol::read_partial_success(&mut response, &message);
                 response
             }
             Err(why) => unusable(why),
@@ -109,17 +118,22 @@ fn read_message(reply: &Reply) -> Result<Vec<u8>, &'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use config::Compression;
 
     fn respond(status: u16, headers: &[(&'static str, &'static str)], body: Vec<u8>) -> Response {
         let header = |(name, value): &(&str, &'static str)| {
             (name.parse().expect("invalid header name"), HeaderValue::from_static(value))
         };
         let headers = [("content-type", "application/grpc")].iter().chain(headers).map(header).collect();
-        interpret(&Reply { status, headers, body }, &Backend::Otlp(Compression::None))
+        interpret(
+            &Reply { status, headers, body },
+            &OtlpHttp { signal: model::signal::Signal::Logs, compression: Compression::None },
+        )
     }
 
     fn framed(compression: Compression, message: &[u8]) -> Vec<u8> {
-        let message = otlp::compress(compression, Body::Plain(message.to_vec().into())).expect("compression failed");
+        let message =
+            protocol::compress(compression, Body::Plain(message.to_vec().into())).expect("compression failed");
         [&[u8::from(compression != Compression::None)], &(message.len() as u32).to_be_bytes()[..], &message].concat()
     }
 

@@ -1,23 +1,12 @@
-//! Encodes WAL records as requests, without I/O.
-//!
-//! The same records and configuration always give the same entries, whether for a retry, a part of a batch or a restart
-//! after a crash. Only the grouping of streams into pushes depends on their rates.
+//! Encodes frames as OTLP requests. A sender's request is copied without decoding, and small ones are concatenated.
 
-mod loki;
-
-pub(crate) use loki::LokiEncoders;
-
-use crate::otlp::{REQUEST_BYTES, is_compressed_with};
+use super::protocol::{REQUEST_BYTES, is_compressed_with};
+use super::series::{NO_OTLP_FORM, SeriesAsOtlp};
 use crate::push::{Content, Push};
-use crate::pyroscope::Packer;
-use crate::pyroscope_ingest;
-use crate::series_as_otlp::{NO_OTLP_FORM, SeriesAsOtlp};
+use crate::transform::{EncodePosition, PUSH_BYTES, PushBatch, RecipientFilter};
 use bytes::Bytes;
 use config::Compression;
-use logs::chunk::FileLabels;
-use logs::chunk::join::LineAssembler;
 use logs::chunk::otlp::Requests;
-use logs::loki::ResumePoint;
 use logs::record::Line;
 use metrics::translate::to_otlp::samples_in;
 use model::attributes::{self, splice};
@@ -25,143 +14,19 @@ use model::envelope::{FrameKind, IntakeMetadata};
 use model::labels::Labels;
 use model::otlp;
 use model::signal::Signal;
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
-use store::QuarantineItem;
 use store::frame_codec::{self, DecodedFrame};
-use store::reader::file_lines::{Chunk, OTLP_LINE_BYTES, Place};
+use store::reader::file_lines::{Chunk, OTLP_LINE_BYTES};
 use telemetry::destination::NOT_OTLP;
-use wal::{DestinationId, Frame};
+use wal::Frame;
 
-/// The uncompressed size at which a round ends, however large the original request was.
-const PUSH_BYTES: usize = 4 << 20;
 /// The approximate size that encoding adds to a line of a file.
 const LINE_OVERHEAD_BYTES: usize = 64;
 /// The approximate size of a pod's attributes.
 const POD_ATTRIBUTES_BYTES: usize = 512;
 
-/// A part of a batch to send: a range of frames, and optionally only some of their streams.
-#[derive(Clone, Debug)]
-pub(super) struct Part {
-    pub(super) frames: Range<usize>,
-    pub(super) streams: Option<BTreeSet<String>>,
-}
-
-/// One round of a part. Its pushes hold different streams and may be sent concurrently, before the next round.
-#[derive(Debug, Default)]
-pub(super) struct PushBatch {
-    pub(super) pushes: Vec<Push>,
-    /// Records that can never be sent as they are.
-    pub(super) rejected: Vec<QuarantineItem>,
-    /// By how many the items that were read exceed the records of their frames. The pieces of a line are one item, and
-    /// a data point may be several. It is counted where the frames are read, not from the pushes, so that an item which
-    /// is lost in between shows.
-    pub(super) surplus: i64,
-    /// The number of truncated lines.
-    pub(super) cut: u64,
-    /// The numbers of records that the protocol cannot carry or that a rule drops, by rule.
-    pub(super) dropped: BTreeMap<&'static str, u64>,
-}
-
-/// The progress of encoding a part. A part is encoded once, and only one round is in memory at a time.
-pub(super) struct EncodePosition {
-    part: Part,
-    /// The index of the next frame. It is the end of the part once everything is encoded.
-    at: usize,
-    place: ResumePoint,
-    /// The position within a request that is sent as OTLP. `place` is the one for Loki.
-    resource: attributes::ResumePoint,
-    /// The index of the next point, for series that are sent as OTLP.
-    point: usize,
-    /// The unfinished lines of files. `lines` is the position of the next line within a chunk.
-    assembler: LineAssembler,
-    lines: Option<Place>,
-    /// Whether a part of the next frame has been encoded.
-    is_within_frame: bool,
-}
-
-impl EncodePosition {
-    /// `assembler` must have the state from just before the part's first frame.
-    pub(super) fn new(part: Part, assembler: LineAssembler) -> EncodePosition {
-        let (place, resource, point) = Default::default();
-        EncodePosition {
-            at: part.frames.start,
-            place,
-            resource,
-            point,
-            part,
-            assembler,
-            lines: None,
-            is_within_frame: false,
-        }
-    }
-
-    /// Returns the assembler with the lines that are unfinished at this position.
-    pub(super) fn into_assembler(self) -> LineAssembler {
-        self.assembler
-    }
-
-    pub(super) fn is_at_end(&self) -> bool {
-        self.at >= self.part.frames.end
-    }
-
-    /// Returns the frames that are left, if there are any, and advances past them.
-    pub(super) fn take_rest(&mut self) -> Option<Range<usize>> {
-        let end = self.part.frames.end;
-        Some(std::mem::replace(&mut self.at, end)..end).filter(|rest| !rest.is_empty())
-    }
-
-    /// Advances to the next frame unless `more` of the current one remains.
-    fn step(&mut self, more: bool) {
-        self.is_within_frame = more;
-        if !more {
-            self.at += 1;
-            self.lines = None;
-            (self.place, self.resource, self.point) = Default::default();
-        }
-    }
-}
-
-/// The Loki streams of a tenant that are not encoded together with the others.
-#[derive(Clone, Copy)]
-pub(super) struct SpecialStreams<'a> {
-    pub(super) tenant: &'a str,
-    /// These streams are omitted.
-    pub(super) deferred: &'a BTreeSet<String>,
-    /// Whether a stream gets pushes of its own.
-    pub(super) is_isolated: &'a dyn Fn(&str) -> bool,
-}
-
-impl SpecialStreams<'static> {
-    /// Treats all streams of the destination's own tenant alike.
-    pub(super) const NONE: Self = SpecialStreams { tenant: "", deferred: &BTreeSet::new(), is_isolated: &|_| false };
-}
-
-/// Selects the records for one destination, skipping those it already has.
-#[derive(Clone, Copy)]
-pub(super) struct RecipientFilter<'a> {
-    pub(super) id: &'a DestinationId,
-    pub(super) signal: Signal,
-    pub(super) files: &'a FileLabels,
-}
-
 impl RecipientFilter<'_> {
-    pub(super) fn malformed(self, frame: &Frame, why: &str) -> QuarantineItem {
-        QuarantineItem::new(self.id, self.signal, frame.seq, "malformed", why, "frame")
-            .with_payload(frame_codec::raw_payload(frame), u64::from(frame.items))
-    }
-
-    /// Reads frames that are not sent, because lines that begin in them may end in later frames.
-    pub(super) fn skim(self, assembler: &mut LineAssembler, frames: &[Frame]) {
-        for frame in frames.iter().filter(|f| !f.is_done(self.id)) {
-            if let Some(chunk) = Chunk::open(frame) {
-                chunk.read_open_lines(assembler);
-            }
-        }
-    }
-
     /// Encodes the next round for OTLP, if any, by concatenating requests up to [`REQUEST_BYTES`].
-    pub(super) fn otlp(
+    pub(crate) fn otlp(
         self,
         mut series: Option<&mut SeriesAsOtlp>,
         compression: Compression,
@@ -340,7 +205,7 @@ impl RecipientFilter<'_> {
     }
 
     /// Encodes the next profile for OTLP, if any. Each has its own dictionary and therefore its own push.
-    pub(super) fn otlp_profiles(self, frames: &[Frame], position: &mut EncodePosition) -> Option<PushBatch> {
+    pub(crate) fn otlp_profiles(self, frames: &[Frame], position: &mut EncodePosition) -> Option<PushBatch> {
         let frame = frames[..position.part.frames.end].get(position.at)?;
         position.at += 1;
         let mut out = PushBatch::default();
@@ -358,50 +223,9 @@ impl RecipientFilter<'_> {
         match converted {
             Ok((body, labels)) => {
                 let bytes = body.len();
-                out.pushes.push(Push::profile(body, bytes, labels, frame));
+                out.pushes.push(Push::whole(body, bytes, labels, frame));
             }
             Err(why) => out.rejected.push(self.malformed(frame, &why)),
-        }
-        Some(out)
-    }
-
-    /// Encodes all remaining profiles for Pyroscope, each as its own push. Returns `None` if there are none.
-    ///
-    /// Pyroscope stores the valid profiles of a push even when it rejects the push, so a retry would duplicate them.
-    pub(super) fn pyroscope(self, to: &Packer, frames: &[Frame], position: &mut EncodePosition) -> Option<PushBatch> {
-        let mut out = PushBatch::default();
-        for frame in frames[position.take_rest()?].iter().filter(|frame| !frame.is_done(self.id)) {
-            let items = u64::from(frame.items);
-            let DecodedFrame { intake_meta, raw, .. } = match frame_codec::open(frame) {
-                Ok(decoded) if decoded.kind == FrameKind::Pprof => decoded,
-                Ok(DecodedFrame { kind: FrameKind::PyroscopeIngest, intake_meta, raw }) => {
-                    let body = pyroscope_ingest::encode(&intake_meta.enrichment, &raw);
-                    let application = pyroscope_ingest::application(&intake_meta.enrichment).unwrap_or_default();
-                    out.pushes.push(Push::profile(body, raw.len(), application, frame));
-                    continue;
-                }
-                Ok(_) => {
-                    out.rejected.push(self.malformed(frame, "the frame is not a profile"));
-                    continue;
-                }
-                Err(e) => {
-                    out.rejected.push(self.malformed(frame, &e.to_string()));
-                    continue;
-                }
-            };
-            let labels = to.labels(&intake_meta.enrichment);
-            let shown = Labels::new(labels.iter().map(|(name, value)| (*name, *value))).to_string();
-            if let Err(violation) = to.evaluate(&labels, &raw) {
-                out.rejected.push(
-                    QuarantineItem::new(self.id, self.signal, frame.seq, violation.reason, &violation.detail, "pprof")
-                        .with_labels(shown)
-                        .with_payload(raw, items),
-                );
-                continue;
-            }
-            let mut request = Vec::new();
-            to.put(&mut request, frame, &labels, &raw);
-            out.pushes.push(Push::profile(request, Packer::length(&raw), shown, frame));
         }
         Some(out)
     }
@@ -450,4 +274,13 @@ impl Joined {
 }
 
 #[cfg(test)]
-mod tests;
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_request_that_keeps_its_compression_does_not_overtake_earlier_ones() {
+        let mut joined = Joined::new(otlp::RequestKind::Metrics, Content::Records);
+        assert!(joined.add(Bytes::new(), 1, 7).is_none());
+        assert!(joined.add_alone(Bytes::new(), Bytes::new(), 1, 8).map(|push| push.seqs.start).eq([7, 8]));
+    }
+}

@@ -1,10 +1,15 @@
-//! OTLP-specific delivery: request paths, the error phrases that indicate invalid data, and response messages.
+//! OTLP over HTTP: request paths, the error phrases that indicate invalid data, and response messages.
 
 use crate::body::Body;
+use crate::connection::Attempt;
+use crate::http_protocol::{HttpProtocol, HttpRequest, PROTOBUF};
+use crate::kinds::{loki, remote_write};
 use crate::response::Response;
 use bytes::Bytes;
 use config::Compression;
+use http::header::CONTENT_ENCODING;
 use model::signal::Signal;
+use net::http::{NoReply, Reply};
 use prost::Message;
 use retry::{ERRORS, Meaning, Override};
 use std::io::Write;
@@ -16,7 +21,7 @@ pub(crate) const REQUEST_BYTES: usize = 3 << 20;
 
 const INVALID: Meaning = Meaning::Invalid("refused");
 /// These are the phrases of Tempo, of the Collector and of Loki's OTLP endpoint.
-pub(crate) const OVERRIDES: &[Override] = &[
+const OVERRIDES: &[Override] = &[
     Override(ERRORS, "invalid traceid length", INVALID),
     Override(ERRORS, "invalid spanid length", INVALID),
     Override(ERRORS, "trace ids must be 128 bit", INVALID),
@@ -25,6 +30,50 @@ pub(crate) const OVERRIDES: &[Override] = &[
     Override(400..=400, "entry too far behind", INVALID),
     Override(400..=400, "max entry size", INVALID),
 ];
+
+pub(crate) struct OtlpHttp {
+    pub(crate) signal: Signal,
+    pub(crate) compression: Compression,
+}
+
+impl OtlpHttp {
+    /// Returns the name of the compression in a header.
+    pub(super) fn encoding(&self) -> Option<&'static str> {
+        match self.compression {
+            Compression::None => None,
+            Compression::Gzip => Some("gzip"),
+            Compression::Zstd => Some("zstd"),
+        }
+    }
+}
+
+impl HttpProtocol for OtlpHttp {
+    fn request(&self, body: Body, _: Attempt) -> Result<HttpRequest, NoReply> {
+        let request = HttpRequest::new(PROTOBUF, compress(self.compression, body).map_err(NoReply::not_sent)?);
+        match self.encoding() {
+            Some(name) => Ok(request.with_header(CONTENT_ENCODING, name)),
+            None => Ok(request),
+        }
+    }
+
+    /// Loki and Prometheus have OTLP endpoints too.
+    fn overrides(&self) -> Vec<Override> {
+        [OVERRIDES, loki::OVERRIDES, remote_write::OVERRIDES].concat()
+    }
+
+    fn error_message(&self, body: &[u8]) -> Option<String> {
+        Some(RpcStatus::decode(body).ok()?.message).filter(|message| !message.is_empty())
+    }
+
+    fn read_success(&self, response: &mut Response, reply: &Reply, _: u64) -> bool {
+        read_partial_success(response, &reply.body)
+    }
+
+    fn url_advice(&self) -> String {
+        let signal = self.signal;
+        format!("the endpoint and `protocol`, and remove {signal} from `signals` if the backend does not support them")
+    }
+}
 
 pub(crate) fn grpc_path(signal: Signal) -> &'static str {
     match signal {
@@ -98,10 +147,6 @@ pub(crate) fn read_partial_success(response: &mut Response, body: &[u8]) -> bool
     response.rejected = partial.rejected.max(0) as u64;
     response.message = partial.error_message;
     true
-}
-
-pub(crate) fn status_message(body: &[u8]) -> Option<String> {
-    Some(RpcStatus::decode(body).ok()?.message).filter(|message| !message.is_empty())
 }
 
 pub(crate) fn retry_info(details: &[u8]) -> Option<Duration> {

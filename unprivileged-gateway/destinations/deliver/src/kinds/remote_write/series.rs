@@ -6,8 +6,9 @@
 use super::otlp_metrics::{OtlpMetrics, Round};
 use super::zeros::Zeros;
 use crate::checkpoints::{Checkpoints, StatePlace};
+use crate::encoder::{self, Encoder as _};
 use crate::push::{Push, TargetPart};
-use crate::transform::{PushBatch, RecipientFilter};
+use crate::transform::{EncodePosition, PushBatch, RecipientFilter, SpecialStreams};
 use config::Relabel;
 use metrics::relabel::{Rule, RuleError, Rules};
 use metrics::remote_write::{Encoder, Options, Part, Protocol, SplitOptions, SplitRecord};
@@ -65,6 +66,41 @@ pub(crate) struct SeriesEncoder {
     described_at: Option<Instant>,
 }
 
+impl encoder::Encoder for SeriesEncoder {
+    fn round(
+        &mut self,
+        filter: RecipientFilter<'_>,
+        frames: &[Frame],
+        position: &mut EncodePosition,
+        _: SpecialStreams<'_>,
+    ) -> Option<PushBatch> {
+        Some(self.encode(filter, &frames[position.take_rest()?]))
+    }
+
+    fn checkpoints(&mut self) -> Option<&mut Checkpoints> {
+        Some(&mut self.sums.checkpoints)
+    }
+
+    /// Updates the running sums from frames that are not sent.
+    fn skip(&mut self, frames: &[Frame]) {
+        for frame in frames {
+            if self.sums.begin_record(frame.seq)
+                && let Ok(DecodedFrame { kind: FrameKind::OtlpMetrics, intake_meta, raw }) = frame_codec::open(frame)
+            {
+                let _ = self.sums.request(&raw, &intake_meta, |_| Ok(()));
+            }
+        }
+    }
+
+    fn pass(&mut self, seq: u64) {
+        self.sums.begin_record(seq);
+    }
+
+    fn due_metadata(&mut self, now: Instant) -> Option<(Vec<Part>, Option<Instant>)> {
+        Some(self.metadata(now))
+    }
+}
+
 impl SeriesEncoder {
     pub(crate) fn new(options: Options, translation: TranslateOptions, place: StatePlace, ledger: Arc<Ledger>) -> Self {
         SeriesEncoder {
@@ -82,26 +118,7 @@ impl SeriesEncoder {
         }
     }
 
-    pub(crate) fn checkpoints(&mut self) -> &mut Checkpoints {
-        &mut self.sums.checkpoints
-    }
-
-    pub(crate) fn begin_record(&mut self, seq: u64) {
-        self.sums.begin_record(seq);
-    }
-
-    /// Updates the running sums from frames that are not sent.
-    pub(crate) fn skip(&mut self, frames: &[Frame]) {
-        for frame in frames {
-            if self.sums.begin_record(frame.seq)
-                && let Ok(DecodedFrame { kind: FrameKind::OtlpMetrics, intake_meta, raw }) = frame_codec::open(frame)
-            {
-                let _ = self.sums.request(&raw, &intake_meta, |_| Ok(()));
-            }
-        }
-    }
-
-    pub(crate) fn encode(&mut self, filter: RecipientFilter<'_>, frames: &[Frame]) -> PushBatch {
+    fn encode(&mut self, filter: RecipientFilter<'_>, frames: &[Frame]) -> PushBatch {
         let mut out = PushBatch::default();
         let mut parts = Vec::new();
         for frame in frames {
@@ -210,7 +227,7 @@ impl SeriesEncoder {
     }
 
     /// Returns the metric metadata that is due, and when more is due.
-    pub(crate) fn metadata(&mut self, now: Instant) -> (Vec<Part>, Option<Instant>) {
+    fn metadata(&mut self, now: Instant) -> (Vec<Part>, Option<Instant>) {
         if !self.encoder.has_families() {
             return (Vec::new(), None);
         }

@@ -1,53 +1,15 @@
-//! Loki-specific delivery: the encoder's settings, and the handling of entries that Loki rejects. [`stream_rates`]
-//! makes sure that Loki reports them.
+//! Finds the entries that Loki has rejected or may have dropped, and decides how to send them again.
 
-mod stream_rates;
-
-pub(crate) use stream_rates::StreamRates;
-
+use crate::encoder::{Named, Remedy};
 use crate::push::{Form, Push, Unconfirmed, source_of};
 use crate::response::{Response, is_binary};
-use logs::chunk::FileLabels;
 use logs::loki::push_response::{self, NO_METADATA, STREAM_LIMIT, STREAM_RATE, TOO_FAR_BEHIND};
 use logs::loki::pushed::{Change, Pushed};
-use logs::loki::{Encoder, Options};
-use retry::{Failure, Meaning, Override, Status, Throttle};
+use retry::{Status, Throttle};
 use std::collections::BTreeSet;
-use std::sync::Arc;
-
-/// The uncompressed size of a push. It is large enough to be efficient, and below Loki's limits for a request, an
-/// internal message (4 MiB) and a burst.
-pub(crate) const PUSH_BYTES: usize = 1 << 20;
 
 /// The label of entries that were too far behind the others of their stream. Its value is this gateway's node.
 const LATE: &str = "late";
-
-pub(crate) const OVERRIDES: &[Override] = &[
-    // Loki discards everything while its operator blocks ingestion, by default with status 260.
-    Override(260..=260, "", Meaning::Failed(Failure::Refused)),
-    Override(200..=299, "ingestion blocked", Meaning::Failed(Failure::Refused)),
-    Override(500..=500, "normalization for label name", Meaning::Invalid("server_error")),
-    Override(500..=500, "label name is empty", Meaning::Invalid("server_error")),
-];
-
-/// Entries that Loki has not stored, for one reason.
-pub(crate) struct Named {
-    /// The entries in the form in which they are to be resent, or unchanged if there is no remedy.
-    pub(crate) push: Push,
-    /// Their positions in the push that was sent.
-    numbers: BTreeSet<usize>,
-    pub(crate) remedy: Remedy,
-    pub(crate) reason: &'static str,
-    /// The part of the response that describes them. It is not masked.
-    pub(crate) text: String,
-}
-
-pub(crate) enum Remedy {
-    None,
-    OtherStream,
-    WithoutMetadata,
-    Slower(Throttle),
-}
 
 /// Returns the entries that a response names, if any. Loki has then stored the others.
 pub(crate) fn named_entries(push: &Push, response: &Response, node: &str) -> Option<Vec<Named>> {
@@ -77,7 +39,7 @@ pub(crate) fn named_entries(push: &Push, response: &Response, node: &str) -> Opt
                 let without = select(Change { without_metadata: true, ..Change::default() })?;
                 if without.raw_bytes < entries.raw_bytes {
                     entries = without;
-                    remedy = Remedy::WithoutMetadata;
+                    remedy = Remedy::Reduced;
                 }
             }
             _ => {}
@@ -105,30 +67,4 @@ pub(crate) fn unconfirmed_entries(push: &Push, named: &[Named], is_rate_limited:
     let push = push.with_entries(pushed.select(Change::default(), |number| numbers.contains(&number))?, false);
     let text = "Loki limits streams, and reports that only for the last stream of a push".to_owned();
     Some(Named { push, numbers, remedy: Remedy::Slower(Throttle::default()), reason: STREAM_RATE, text })
-}
-
-pub(crate) fn encoder(config: &config::Loki, files: Arc<FileLabels>) -> Encoder {
-    let mut encoder = Encoder::new(options(config, files));
-    encoder.set_push_bytes(PUSH_BYTES);
-    encoder
-}
-
-/// Returns the encoder's options. Together with the WAL records, they determine every byte that is sent.
-pub fn options(config: &config::Loki, files: Arc<FileLabels>) -> Options {
-    Options {
-        files,
-        external_labels: config.external_labels.iter().map(|(k, v)| (k.clone(), v.clone())).collect(),
-        line: match config.line {
-            config::LineFormat::Body => logs::loki::LineFormat::Body,
-            config::LineFormat::AlloyJson => logs::loki::LineFormat::AlloyJson,
-        },
-        limits: logs::loki::Limits {
-            line_bytes: config.limits.line as usize,
-            label_names: config.limits.label_names as usize,
-            label_name_bytes: config.limits.label_name as usize,
-            label_value_bytes: config.limits.label_value as usize,
-            metadata_bytes: config.limits.metadata as usize,
-            metadata_entries: config.limits.metadata_entries as usize,
-        },
-    }
 }

@@ -1,8 +1,18 @@
 //! Encoding in rounds yields every record once, whatever its kind and however often it is repeated.
 
-use super::*;
-use crate::loki::StreamRates;
+use super::loki::LokiEncoders;
+use super::otlp::protocol::REQUEST_BYTES;
+use super::otlp::series::SeriesAsOtlp;
+use crate::kinds::loki::StreamRates;
+use crate::push::Push;
+use crate::transform::*;
+use bytes::Bytes;
+use config::Compression;
+use logs::chunk::FileLabels;
+use logs::chunk::join::LineAssembler;
+use model::attributes;
 use model::envelope::{self, FileRef, FrameKind, IntakeMetadata};
+use model::signal::Signal;
 use model::wire::put_bytes;
 use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
 use opentelemetry_proto::tonic::common::v1::any_value::Value;
@@ -10,6 +20,9 @@ use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue};
 use opentelemetry_proto::tonic::logs::v1::{LogRecord, ResourceLogs, ScopeLogs};
 use opentelemetry_proto::tonic::resource::v1::Resource;
 use prost::Message;
+use std::collections::{BTreeMap, BTreeSet};
+use store::frame_codec;
+use wal::{DestinationId, Frame};
 
 fn value(text: String) -> Option<AnyValue> {
     Some(AnyValue { value: Some(Value::StringValue(text)) })
@@ -58,7 +71,7 @@ fn loki_on(cores: usize) -> LokiEncoders {
         limits: config::LokiLimits::default(),
         common: config::Common::default(),
     };
-    LokiEncoders::new(crate::loki::encoder(&config, Default::default()), cores)
+    LokiEncoders::new(crate::kinds::loki::encoder(&config, Default::default()), cores)
 }
 
 #[test]
@@ -339,13 +352,6 @@ fn a_line_that_a_compressed_request_closes_is_not_replaced_by_that_request() {
     let round = filter.otlp(None, Compression::Gzip, &frames, &mut position).unwrap();
     let pushes: Vec<_> = round.pushes.iter().map(|push| (push.items, push.original.is_some())).collect();
     assert_eq!(pushes, [(1, false), (3, true)]);
-}
-
-#[test]
-fn a_request_that_keeps_its_compression_does_not_overtake_earlier_ones() {
-    let mut joined = Joined::new(otlp::RequestKind::Metrics, Content::Records);
-    assert!(joined.add(Bytes::new(), 1, 7).is_none());
-    assert!(joined.add_alone(Bytes::new(), Bytes::new(), 1, 8).map(|push| push.seqs.start).eq([7, 8]));
 }
 
 #[test]

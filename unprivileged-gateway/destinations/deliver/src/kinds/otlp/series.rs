@@ -2,8 +2,8 @@
 //!
 //! Frames must come once each and in order, because the start times of counters depend on them.
 
+use super::protocol::REQUEST_BYTES;
 use crate::checkpoints::{Checkpoints, StatePlace};
-use crate::otlp::REQUEST_BYTES;
 use metrics::translate::to_otlp::{Round, SeriesSource, SeriesTranslator};
 use model::Malformed;
 use model::envelope::{FrameKind, IntakeMetadata};

@@ -1,0 +1,174 @@
+//! Delivers logs through Loki's push API.
+//!
+//! [`encode`] makes the pushes, and [`rejections`] handles the entries that Loki rejects. [`stream_rates`] orders the
+//! streams of a push so that Loki reports them (ADR 34).
+
+mod encode;
+mod rejections;
+mod restore;
+mod stream_rates;
+
+pub(crate) use encode::LokiEncoders;
+pub(crate) use rejections::named_entries;
+pub(crate) use stream_rates::StreamRates;
+
+use crate::body::Body;
+use crate::connection::{Attempt, Connection};
+use crate::destination::{ConnectContext, DeliveryPolicy, Destination, EncoderContext, Encoders};
+use crate::encoder::{Encoder, PartialResult, Remedy};
+use crate::http_connection;
+use crate::http_protocol::{EMPTY_SNAPPY, HttpProtocol, HttpRequest, PROTOBUF};
+use crate::push::{PLANNED_BYTES, Push};
+use crate::response::Response;
+use crate::transform::{EncodePosition, PushBatch, RecipientFilter, SpecialStreams};
+use bytes::Bytes;
+use http::header::CONTENT_ENCODING;
+use logs::chunk::FileLabels;
+use logs::loki::Options;
+use logs::loki::push_response::STREAM_RATE;
+use model::signal::Signal;
+use net::http::{NoReply, SetupError};
+use retry::{Failure, Meaning, Order, Override};
+use std::sync::Arc;
+use std::time::Duration;
+use store::quarantine::Header;
+use wal::Frame;
+
+/// Loki accepts entries that are up to an hour behind the newest one of their stream.
+const ORDER: Order = Order::Within(Duration::from_secs(1_800));
+
+pub(crate) const OVERRIDES: &[Override] = &[
+    // Loki discards everything while its operator blocks ingestion, by default with status 260.
+    Override(260..=260, "", Meaning::Failed(Failure::Refused)),
+    Override(200..=299, "ingestion blocked", Meaning::Failed(Failure::Refused)),
+    Override(500..=500, "normalization for label name", Meaning::Invalid("server_error")),
+    Override(500..=500, "label name is empty", Meaning::Invalid("server_error")),
+];
+
+impl Destination for config::Loki {
+    fn request_format(&self) -> &'static str {
+        "loki"
+    }
+
+    fn adjust_policy(&self, policy: &mut DeliveryPolicy, _: Signal) {
+        policy.retry.order = ORDER;
+        policy.retry.patience = self.limits.stream_patience;
+        policy.line_bytes = self.limits.line as usize;
+    }
+
+    fn encoders(&self, context: EncoderContext<'_>) -> Result<Encoders, SetupError> {
+        let EncoderContext { settings, store, signal } = context;
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+
+        Ok(Encoders::Shared(Box::new(PushEncoder {
+            encoders: LokiEncoders::new(encoder(self, settings.files.clone()), cores),
+            rates: StreamRates::new(store.shards(signal).len() * settings.gateways),
+            node: settings.node.clone(),
+        })))
+    }
+
+    fn connect(&self, context: ConnectContext<'_>) -> Result<Arc<dyn Connection>, SetupError> {
+        http_connection::connect(context, self.url.clone(), Box::new(PushApi))
+    }
+}
+
+pub(crate) struct PushApi;
+
+impl HttpProtocol for PushApi {
+    fn request(&self, body: Body, _: Attempt) -> Result<HttpRequest, NoReply> {
+        Ok(HttpRequest::new(PROTOBUF, body.bytes().clone()).with_header(CONTENT_ENCODING, "snappy"))
+    }
+
+    fn overrides(&self) -> Vec<Override> {
+        OVERRIDES.to_vec()
+    }
+
+    fn empty_body(&self) -> &'static [u8] {
+        EMPTY_SNAPPY
+    }
+
+    fn url_advice(&self) -> String {
+        "the scheme and the path, which for Loki is /loki/api/v1/push".to_owned()
+    }
+}
+
+struct PushEncoder {
+    encoders: LokiEncoders,
+    rates: StreamRates,
+    node: String,
+}
+
+impl Encoder for PushEncoder {
+    fn round(
+        &mut self,
+        filter: RecipientFilter<'_>,
+        frames: &[Frame],
+        position: &mut EncodePosition,
+        special: SpecialStreams<'_>,
+    ) -> Option<PushBatch> {
+        filter.loki(&mut self.encoders, &mut self.rates, frames, position, special)
+    }
+
+    fn partial_result(&mut self, tenant: &str, push: &Push, response: &Response) -> Option<PartialResult> {
+        let mut named = named_entries(push, response, &self.node).unwrap_or_default();
+        if named.is_empty() && !response.is_plain_success() {
+            return None;
+        }
+
+        let is_any_stored = named.iter().map(|named| named.push.items).sum::<u64>() < push.items;
+        for named in &named {
+            if let (Remedy::Slower(throttle), STREAM_RATE) = (&named.remedy, named.reason) {
+                self.rates.set_limit(tenant, throttle.bytes_per_s);
+            }
+        }
+
+        named.extend(rejections::unconfirmed_entries(push, &named, self.rates.knows_limit(tenant)));
+        if named.is_empty() { None } else { Some(PartialResult { named, is_any_stored }) }
+    }
+
+    fn names_records(&self, push: &Push, response: &Response) -> bool {
+        named_entries(push, response, &self.node).is_some()
+    }
+
+    fn reduce(&mut self) -> Option<&'static str> {
+        const WARNING: &str = "Loki does not accept structured metadata, so log attributes are omitted from now on; \
+            enable it in Loki, or set `line: alloy_json` to keep them in the line";
+        if self.encoders.omit_metadata() { Some(WARNING) } else { None }
+    }
+
+    fn restore_labels(&self, item: &Header, request: Bytes) -> Result<Bytes, String> {
+        if item.format != "otlp" || item.labels.is_empty() {
+            return Ok(request);
+        }
+
+        // The item's labels identify the stream that it originally belonged to.
+        let moved = restore::in_stream(&request, &item.labels).ok_or("failed to restore the item's stream labels")?;
+        Ok(moved.into())
+    }
+}
+
+pub(crate) fn encoder(config: &config::Loki, files: Arc<FileLabels>) -> logs::loki::Encoder {
+    let mut encoder = logs::loki::Encoder::new(options(config, files));
+    encoder.set_push_bytes(PLANNED_BYTES);
+    encoder
+}
+
+/// Returns the encoder's options. Together with the WAL records, they determine every byte that is sent.
+fn options(config: &config::Loki, files: Arc<FileLabels>) -> Options {
+    Options {
+        files,
+        external_labels: config.external_labels.iter().map(|(k, v)| (k.clone(), v.clone())).collect(),
+        line: match config.line {
+            config::LineFormat::Body => logs::loki::LineFormat::Body,
+            config::LineFormat::AlloyJson => logs::loki::LineFormat::AlloyJson,
+        },
+        limits: logs::loki::Limits {
+            line_bytes: config.limits.line as usize,
+            label_names: config.limits.label_names as usize,
+            label_name_bytes: config.limits.label_name as usize,
+            label_value_bytes: config.limits.label_value as usize,
+            metadata_bytes: config.limits.metadata as usize,
+            metadata_entries: config.limits.metadata_entries as usize,
+        },
+    }
+}

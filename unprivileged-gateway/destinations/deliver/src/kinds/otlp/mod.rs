@@ -1,0 +1,106 @@
+//! Delivers every signal as OTLP, over HTTP ([`protocol`]) or [`grpc`].
+
+mod encode;
+mod grpc;
+pub(crate) mod protocol;
+pub(crate) mod series;
+
+use crate::checkpoints::Checkpoints;
+use crate::connection::Connection;
+use crate::destination::{ConnectContext, DeliveryPolicy, Destination, EncoderContext, Encoders, OpenEncoder, Replay};
+use crate::encoder::Encoder;
+use crate::http_connection;
+use crate::transform::{EncodePosition, PushBatch, RecipientFilter, SpecialStreams};
+use config::{Compression, OtlpDestination, Protocol};
+use grpc::GrpcMethod;
+use model::signal::Signal;
+use net::http::SetupError;
+use protocol::OtlpHttp;
+use retry::Order;
+use series::SeriesAsOtlp;
+use std::sync::Arc;
+use wal::Frame;
+
+impl Destination for OtlpDestination {
+    fn request_format(&self) -> &'static str {
+        "otlp"
+    }
+
+    fn adjust_policy(&self, policy: &mut DeliveryPolicy, signal: Signal) {
+        policy.retry.request_bytes = usize::try_from(self.limits.request).unwrap_or(usize::MAX);
+        if signal == Signal::Metrics {
+            policy.retry.order = Order::Strict;
+        }
+    }
+
+    fn encoders(&self, context: EncoderContext<'_>) -> Result<Encoders, SetupError> {
+        let compression = self.compression;
+        if !translates_series(self, context.signal) {
+            return Ok(Encoders::Shared(Box::new(OtlpEncoder { series: None, compression })));
+        }
+
+        let open: OpenEncoder =
+            Box::new(move |place, _| Box::new(OtlpEncoder { series: Some(SeriesAsOtlp::open(place)), compression }));
+        Ok(Encoders::PerTenant { directory: "starts", open })
+    }
+
+    fn connect(&self, context: ConnectContext<'_>) -> Result<Arc<dyn Connection>, SetupError> {
+        let endpoint = context.to.url();
+        let http = OtlpHttp { signal: context.signal, compression: self.compression };
+
+        if self.protocol == Protocol::Grpc {
+            let method = GrpcMethod::new(&endpoint, http);
+            http_connection::connect(context, endpoint, Box::new(method))
+        } else {
+            http_connection::connect(context, protocol::http_url(&endpoint, context.signal), Box::new(http))
+        }
+    }
+
+    fn replay(&self, context: EncoderContext<'_>) -> Result<Replay, SetupError> {
+        let series = if translates_series(self, context.signal) { Some(SeriesAsOtlp::default()) } else { None };
+        let encoder = Box::new(OtlpEncoder { series, compression: self.compression });
+        Ok(Replay { encoder, connection: self.connect(context.for_connection())? })
+    }
+}
+
+fn translates_series(to: &OtlpDestination, signal: Signal) -> bool {
+    to.series && signal == Signal::Metrics
+}
+
+pub(crate) struct OtlpEncoder {
+    /// The translator is present if the destination has `series` enabled.
+    pub(crate) series: Option<SeriesAsOtlp>,
+    pub(crate) compression: Compression,
+}
+
+impl Encoder for OtlpEncoder {
+    fn round(
+        &mut self,
+        filter: RecipientFilter<'_>,
+        frames: &[Frame],
+        position: &mut EncodePosition,
+        _: SpecialStreams<'_>,
+    ) -> Option<PushBatch> {
+        if filter.signal == Signal::Profiles {
+            filter.otlp_profiles(frames, position)
+        } else {
+            filter.otlp(self.series.as_mut(), self.compression, frames, position)
+        }
+    }
+
+    fn checkpoints(&mut self) -> Option<&mut Checkpoints> {
+        self.series.as_mut()?.checkpoints.as_mut()
+    }
+
+    fn skip(&mut self, frames: &[Frame]) {
+        if let Some(series) = &mut self.series {
+            series.skip(frames);
+        }
+    }
+
+    fn pass(&mut self, seq: u64) {
+        if let Some(series) = &mut self.series {
+            series.begin_record(seq);
+        }
+    }
+}

@@ -1,0 +1,145 @@
+//! Sends each profile to Pyroscope as unchanged gzipped pprof, in its own request (`push.v1.PusherService/Push`).
+//!
+//! A profile's id is derived from its position in the WAL, so a retry has the same id. Profiles whose size or labels
+//! Pyroscope would reject are quarantined without being sent.
+//!
+//! Limitation: Pyroscope ignores the id, so a profile that arrives twice counts twice. Delivery is at least once.
+
+mod ingest;
+mod packer;
+
+use crate::body::Body;
+use crate::connection::{Attempt, Connection};
+use crate::destination::{ConnectContext, Destination, EncoderContext, Encoders};
+use crate::encoder::Encoder;
+use crate::http_connection;
+use crate::http_protocol::{HttpProtocol, HttpRequest};
+use crate::push::Push;
+use crate::transform::{EncodePosition, PushBatch, RecipientFilter, SpecialStreams};
+use http::header::CONTENT_TYPE;
+use http::{HeaderMap, HeaderValue};
+use model::envelope::FrameKind;
+use model::labels::Labels;
+use net::http::{NoReply, SetupError};
+use packer::Packer;
+use retry::{ERRORS, Failure, Meaning, Override};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use store::QuarantineItem;
+use store::frame_codec::{self, DecodedFrame};
+use wal::Frame;
+
+const INVALID: Meaning = Meaning::Invalid("refused");
+const OVERRIDES: &[Override] = &[
+    Override(ERRORS, "larger than configured max", Meaning::Failed(Failure::TooLarge)),
+    // `/ingest` responds with 422 to every error, and has the cause only in its text.
+    Override(422..=422, "resource_exhausted", Meaning::Failed(Failure::Limited)),
+    Override(422..=422, "parsing ingestinput", INVALID),
+    Override(400..=422, "profile with labels", INVALID),
+    Override(400..=422, "outside of ingestion window", INVALID),
+    Override(400..=422, "size exceeds", INVALID),
+    Override(ERRORS, "wrong wiretype", INVALID),
+];
+
+impl Destination for config::Pyroscope {
+    fn request_format(&self) -> &'static str {
+        "pyroscope"
+    }
+
+    fn encoders(&self, context: EncoderContext<'_>) -> Result<Encoders, SetupError> {
+        Ok(Encoders::Shared(Box::new(Packer::new(self, context.store.directory().node()))))
+    }
+
+    fn connect(&self, context: ConnectContext<'_>) -> Result<Arc<dyn Connection>, SetupError> {
+        let api = PushApi { base_url: self.url.clone(), external_labels: self.external_labels.clone() };
+        http_connection::connect(context, context.to.url(), Box::new(api))
+    }
+}
+
+/// The settings are needed for profiles that go to `/ingest`.
+#[derive(Default)]
+pub(crate) struct PushApi {
+    base_url: String,
+    external_labels: BTreeMap<String, String>,
+}
+
+impl HttpProtocol for PushApi {
+    fn request(&self, body: Body, _: Attempt) -> Result<HttpRequest, NoReply> {
+        let Some(ingested) = ingest::decode(body.bytes()) else {
+            let request = HttpRequest::new("application/proto", body.bytes().clone());
+            return Ok(request.with_header("connect-protocol-version", "1"));
+        };
+
+        let url = ingest::url(&self.base_url, &ingested.query, &self.external_labels).map_err(NoReply::not_sent)?;
+        let mut headers = HeaderMap::new();
+        if let Ok(content_type) = HeaderValue::from_str(&ingested.content_type) {
+            headers.insert(CONTENT_TYPE, content_type);
+        }
+        Ok(HttpRequest { url: Some(url.into()), headers, body: ingested.body })
+    }
+
+    fn overrides(&self) -> Vec<Override> {
+        OVERRIDES.to_vec()
+    }
+
+    fn error_message(&self, body: &[u8]) -> Option<String> {
+        packer::error_message(body)
+    }
+}
+
+impl Encoder for Packer {
+    /// Each profile is a push of its own. Pyroscope stores the valid profiles of a push even when it rejects the push,
+    /// so a retry would duplicate them.
+    fn round(
+        &mut self,
+        filter: RecipientFilter<'_>,
+        frames: &[Frame],
+        position: &mut EncodePosition,
+        _: SpecialStreams<'_>,
+    ) -> Option<PushBatch> {
+        let mut out = PushBatch::default();
+        for frame in frames[position.take_rest()?].iter().filter(|frame| !frame.is_done(filter.id)) {
+            let items = u64::from(frame.items);
+            let DecodedFrame { intake_meta, raw, .. } = match frame_codec::open(frame) {
+                Ok(decoded) if decoded.kind == FrameKind::Pprof => decoded,
+                Ok(DecodedFrame { kind: FrameKind::PyroscopeIngest, intake_meta, raw }) => {
+                    let body = ingest::encode(&intake_meta.enrichment, &raw);
+                    let application = ingest::application(&intake_meta.enrichment).unwrap_or_default();
+                    out.pushes.push(Push::whole(body, raw.len(), application, frame));
+                    continue;
+                }
+                Ok(_) => {
+                    out.rejected.push(filter.malformed(frame, "the frame is not a profile"));
+                    continue;
+                }
+                Err(e) => {
+                    out.rejected.push(filter.malformed(frame, &e.to_string()));
+                    continue;
+                }
+            };
+
+            let labels = self.labels(&intake_meta.enrichment);
+            let shown = Labels::new(labels.iter().map(|(name, value)| (*name, *value))).to_string();
+            if let Err(violation) = self.evaluate(&labels, &raw) {
+                out.rejected.push(
+                    QuarantineItem::new(
+                        filter.id,
+                        filter.signal,
+                        frame.seq,
+                        violation.reason,
+                        &violation.detail,
+                        "pprof",
+                    )
+                    .with_labels(shown)
+                    .with_payload(raw, items),
+                );
+                continue;
+            }
+
+            let mut request = Vec::new();
+            self.put(&mut request, frame, &labels, &raw);
+            out.pushes.push(Push::whole(request, Packer::length(&raw), shown, frame));
+        }
+        Some(out)
+    }
+}
