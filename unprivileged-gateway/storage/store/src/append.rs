@@ -83,80 +83,125 @@ impl Store {
         self.append_compressed(incoming, None, after)
     }
 
+    /// Admits, processes, encodes, appends and counts a frame. `original` is the request as its sender compressed it.
     fn append_compressed(
         &self,
         incoming: &IncomingFrame,
         original: Option<&[u8]>,
         after: Option<Receipt>,
     ) -> Result<AppendResult, Refusal> {
-        let signal_log = match self.shard_for(incoming.signal, self.choose_shard(incoming)) {
-            Err(_) if self.counts_spans(incoming.signal) => None,
-            // A source with an origin resumes from the WAL, so without one its records would be measured again.
-            Err(_) if incoming.origin.is_none() && self.0.derived.measures(incoming.signal) => None,
-            signal_log => Some(signal_log?),
-        };
-        signal_log.map_or(Ok(()), |signal_log| self.check_capacity(signal_log, incoming.source))?;
+        let signal_log = self.admit_frame(incoming)?;
+
         let stages = self.0.stages.load();
         let processed = if is_sum(incoming) { Default::default() } else { stages.apply(incoming)? };
         if let Some(refusal) = refusal_by_rules(&processed.tally, incoming.source, incoming.items, &self.0.telemetry) {
             return Err(refusal);
         }
-        let count = || self.count_processed(&processed.tally, incoming.signal);
         let spans = self.0.spans.of_received(incoming, &processed, &stages);
         let incoming = processed.modified.as_ref().unwrap_or(incoming);
-        let Some(signal_log) = signal_log.filter(|_| !processed.is_all_dropped || incoming.origin.is_some()) else {
-            count();
-            if let Some(spans) = spans {
-                self.count_without_storing(spans, incoming.items);
-            } else if !processed.is_all_dropped && incoming.items > 0 {
-                self.telemetry().processed(incoming.signal, ONLY_MEASURED, incoming.items.into());
+        let original = if processed.modified.is_none() { original } else { None };
+
+        // A frame without records is still stored if it advances the position of its source.
+        let has_content = !processed.is_all_dropped || incoming.origin.is_some();
+        let signal_log = match signal_log {
+            Some(signal_log) if has_content => signal_log,
+            _ => {
+                self.count_processed(&processed.tally, incoming.signal);
+                if let Some(spans) = spans {
+                    self.count_without_storing(spans, incoming.items);
+                } else if !processed.is_all_dropped && incoming.items > 0 {
+                    self.telemetry().processed(incoming.signal, ONLY_MEASURED, incoming.items.into());
+                }
+                return Ok(AppendResult::Dropped);
             }
-            return Ok(AppendResult::Dropped);
         };
-        let header = if spans.is_some() {
-            let marked = IntakeMetadata { counted: self.0.spans.counts(), ..incoming.intake_meta.clone() };
-            model::envelope::header(incoming.kind, &marked)
-        } else {
-            model::envelope::header(incoming.kind, &incoming.intake_meta)
-        };
-        let mut parts: Vec<&[u8]> = Vec::with_capacity(incoming.body.len() + 1);
-        parts.push(&header);
-        parts.extend(incoming.body.iter().map(|b| &b[..]));
-        crate::refused_tenants::check(signal_log, incoming, &parts)?;
-        let raw_len = parts.iter().map(|p| p.len()).sum::<usize>() as u32;
-        let block = frame_codec::compress(incoming.kind, signal_log.compresses.load(Ordering::Relaxed), &parts);
-        let stored = [block.as_deref().unwrap_or_default()];
-        let (codec, parts) = if block.is_some() { (Codec::Lz4, &stored[..]) } else { (Codec::Raw, &parts[..]) };
-        let draining = signal_log.draining.load();
-        let frame = NewFrame {
-            parts,
-            items: incoming.items,
-            codec,
-            raw_len,
-            hops: 0,
-            origin: incoming.origin.as_ref(),
-            done: &draining,
-            appended_at: incoming.intake_meta.received_at,
-            after: after.filter(|r| (r.signal, r.shard) == (signal_log.signal, signal_log.shard)).map_or(0, |r| r.seq),
-            original: original
-                .filter(|_| processed.modified.is_none() && signal_log.keeps_originals.load(Ordering::Relaxed)),
-        };
-        let receipt = |seq| Receipt::new(signal_log, seq);
-        let appended = match signal_log.log.append(frame).map_err(|e| self.refusal(signal_log, &e))? {
-            Appended::New { seq } => AppendResult::New(receipt(seq)),
-            Appended::Duplicate { seq } => AppendResult::Duplicate(receipt(seq)),
-            Appended::Trim { from, to } => AppendResult::Trim { from, to },
-            Appended::Rewind { to } => AppendResult::Rewind { to },
-        };
-        signal_log.committer.wake(signal_log.log.pending().bytes, incoming.source.expects_ack());
+
+        let header = self.encode_header(incoming, spans.is_some());
+        let appended = self.append_frame(signal_log, incoming, &header, original, after)?;
+
+        // Any other result is a repeat, or will be sent again, and must not be counted twice.
         if let AppendResult::New(Receipt { shard, seq, .. }) = appended {
             if let Some(spans) = spans {
                 self.0.spans.hold(spans, shard, seq);
             }
             crate::usage::count(incoming, self.0.telemetry.usage());
-            count();
+            self.count_processed(&processed.tally, incoming.signal);
         }
         Ok(appended)
+    }
+
+    /// Returns the frame's WAL if it has space, or `None` if the records are accepted only to derive metrics from them.
+    fn admit_frame(&self, incoming: &IncomingFrame) -> Result<Option<&SignalLog>, Refusal> {
+        match self.shard_for(incoming.signal, self.choose_shard(incoming)) {
+            Ok(signal_log) => {
+                self.check_capacity(signal_log, incoming.source)?;
+                Ok(Some(signal_log))
+            }
+            Err(_) if self.counts_spans(incoming.signal) => Ok(None),
+            // A source with an origin resumes from the WAL, so without one its records would be measured again.
+            Err(_) if incoming.origin.is_none() && self.0.derived.measures(incoming.signal) => Ok(None),
+            Err(refusal) => Err(refusal),
+        }
+    }
+
+    /// The header marks spans that are counted here, so that a gateway which receives them does not count them again.
+    fn encode_header(&self, incoming: &IncomingFrame, are_spans_counted: bool) -> Vec<u8> {
+        if are_spans_counted {
+            let marked = IntakeMetadata { counted: self.0.spans.counts(), ..incoming.intake_meta.clone() };
+            model::envelope::header(incoming.kind, &marked)
+        } else {
+            model::envelope::header(incoming.kind, &incoming.intake_meta)
+        }
+    }
+
+    /// Compresses a frame if that is configured, and copies it into the WAL's next group commit.
+    fn append_frame(
+        &self,
+        signal_log: &SignalLog,
+        incoming: &IncomingFrame,
+        header: &[u8],
+        original: Option<&[u8]>,
+        after: Option<Receipt>,
+    ) -> Result<AppendResult, Refusal> {
+        let mut parts: Vec<&[u8]> = Vec::with_capacity(incoming.body.len() + 1);
+        parts.push(header);
+        parts.extend(incoming.body.iter().map(|part| &part[..]));
+        crate::refused_tenants::check(signal_log, incoming, &parts)?;
+
+        let raw_len = parts.iter().map(|part| part.len()).sum::<usize>() as u32;
+        let compressed = frame_codec::compress(incoming.kind, signal_log.compresses.load(Ordering::Relaxed), &parts);
+        if let Some(block) = &compressed {
+            parts.clear();
+            parts.push(block);
+        }
+
+        let previous_seq = match after {
+            Some(receipt) if receipt.signal == signal_log.signal && receipt.shard == signal_log.shard => receipt.seq,
+            _ => 0,
+        };
+        let draining = signal_log.draining.load();
+        let frame = NewFrame {
+            parts: &parts,
+            items: incoming.items,
+            codec: if compressed.is_some() { Codec::Lz4 } else { Codec::Raw },
+            raw_len,
+            hops: 0,
+            origin: incoming.origin.as_ref(),
+            done: &draining,
+            appended_at: incoming.intake_meta.received_at,
+            after: previous_seq,
+            original: if signal_log.keeps_originals.load(Ordering::Relaxed) { original } else { None },
+        };
+
+        let appended = signal_log.log.append(frame).map_err(|refused| self.refusal(signal_log, &refused))?;
+        signal_log.committer.wake(signal_log.log.pending().bytes, incoming.source.expects_ack());
+
+        Ok(match appended {
+            Appended::New { seq } => AppendResult::New(Receipt::new(signal_log, seq)),
+            Appended::Duplicate { seq } => AppendResult::Duplicate(Receipt::new(signal_log, seq)),
+            Appended::Trim { from, to } => AppendResult::Trim { from, to },
+            Appended::Rewind { to } => AppendResult::Rewind { to },
+        })
     }
 
     /// Waits for the sync that covers a frame. This is cancel safe.
@@ -188,6 +233,7 @@ impl Store {
         let appended = self.append_compressed(&incoming, original.as_deref(), None)?;
         // The bytes are in the group's buffer, so the request can be freed before the sync.
         drop((incoming, original));
+
         let (receipt, result) = match appended {
             AppendResult::New(receipt) => (receipt, SubmitResult::New),
             AppendResult::Duplicate(receipt) => (receipt, SubmitResult::Duplicate),
@@ -195,6 +241,7 @@ impl Store {
             AppendResult::Rewind { to } => return Ok(SubmitResult::Rewind { to }),
             AppendResult::Dropped => return Ok(SubmitResult::New),
         };
+
         let synced = self.wait_synced(receipt).await;
         if signal == Signal::Traces {
             self.count_synced_spans();
@@ -249,6 +296,7 @@ impl Store {
         if pressure.fraction >= limit {
             return Err(self.full(signal_log, pressure.fraction));
         }
+
         if signal_log.log.pending().bytes > PENDING_BYTES_MAX {
             let path = &self.0.path;
             return Err(unavailable(
