@@ -5,6 +5,15 @@
 //! uses threads and `poll` instead of an async runtime. It drops capabilities ([`privilege`]) and installs a seccomp
 //! filter ([`seccomp`]) before it reads untrusted bytes. The main types are [`config::Options`], [`outbox::Outbox`] and
 //! [`parser_sandbox::ParserSandbox`].
+//!
+//! # Where to start
+//!
+//! - `lifecycle.rs` has the order of the start, and `seccomp.rs` the allowed system calls.
+//! - Each profiled language has a file beside `parser/runtime/mod.rs`, and a header beside the BPF program.
+//!   `profiler/scan/mod.rs` fills the unwind table, `profiler/drain.rs` collects samples, and `profiler/fold.rs` names
+//!   their frames.
+//! - `pod_log/containers.rs` finds the files of Docker and Podman, and `container_mounts/mod.rs` gives access to them
+//!   (ADR 28).
 
 pub mod cli;
 pub mod config;

@@ -2,6 +2,10 @@
 //!
 //! [`cli`] parses the arguments, [`run`] starts the daemon, [`reload`] supervises its components, and [`commands`]
 //! holds all other commands. The components themselves are separate crates; see ARCHITECTURE.md.
+//!
+//! # Where to start
+//!
+//! A command is declared in `cli/verbs.rs` and `cli/mod.rs`, and has a file beside `commands/mod.rs`.
 
 mod banner;
 pub mod certificates;

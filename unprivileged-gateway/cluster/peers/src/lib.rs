@@ -3,6 +3,11 @@
 //! [`mod@cluster`] maintains the membership and assigns targets, [`edge`] transfers records over QUIC, [`leave`]
 //! hands undelivered records over at a permanent shutdown, and [`query`] passes requests of the API on. The
 //! last three share the messages of [`wire`], the QUIC settings and the proof of the cluster key.
+//!
+//! # Where to start
+//!
+//! `edge/send/signal_sender.rs` forwards to another gateway, `leave/mod.rs` hands a backlog over (ADR 19), and
+//! `cluster/calls.rs` pairs the spans of a call between members (ADR 29).
 
 pub mod cluster;
 mod cluster_auth;

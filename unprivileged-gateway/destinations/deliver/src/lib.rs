@@ -4,6 +4,13 @@
 //! [`encoder`], lets the `retry` engine schedule them, sends them over a [`connection`], and accounts for each
 //! [`response`]. Each backend has a directory in [`kinds`]. [`replay`] resends retained and quarantined records, and
 //! [`check`] tests a destination with an empty request.
+//!
+//! # Where to start
+//!
+//! - The size of a push to Loki is chosen in `run/batch_size.rs`, and the order of its streams in
+//!   `kinds/loki/stream_rates.rs` (ADR 34).
+//! - `run/tenants.rs` isolates a failing tenant, and `run/tracker.rs` counts outcomes and moves the cursor (ADR 38).
+//! - `sampling/sampler.rs` runs tail sampling (ADR 41).
 
 mod body;
 pub mod check;

@@ -38,6 +38,11 @@
 //!
 //! Limitation: the engine sees only the requests in its memory. If all of their records fail and the destination has
 //! accepted nothing since the start, the engine cannot distinguish that from an outage, and keeps retrying.
+//!
+//! # Where to start
+//!
+//! `status.rs` gives each status its meaning, which a backend's `OVERRIDES` in `deliver` can change. `outcome.rs`
+//! decides what follows from it.
 
 mod backlog;
 mod backoff;

@@ -3,6 +3,13 @@
 //! [`Admin`] holds the routes. Every request passes [`authorization`] before it reaches its handler. Handlers that lock
 //! the store run on blocking threads, so a deadlock makes `/-/live` fail instead of hang. Users and health checks share
 //! one connection limit.
+//!
+//! # Where to start
+//!
+//! - `search.rs` and `count.rs` ask all nodes through `nodes.rs`, and `parameters.rs` lists the filters. `evidence.rs`
+//!   finds the traces of an incident.
+//! - `release.rs` sends held-back records on all nodes (ADR 33), `usage/offer.rs` suggests rules (ADR 42), and
+//!   `service_changes.rs` selects the records of two versions.
 
 mod api_error;
 mod assets;

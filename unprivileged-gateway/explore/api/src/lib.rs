@@ -5,6 +5,10 @@
 //!
 //! A command may query an older or newer gateway. So in the types that commands read, a missing field has its default,
 //! an unknown field is ignored, and an enumeration is a string or has a fallback variant.
+//!
+//! # Where to start
+//!
+//! A new route needs its types in this crate, a row in `openapi/routes.rs`, and an entry in the router of `admin`.
 
 /// Derives the traits that every type of the API has. Only tests compile the schemas.
 macro_rules! serializable {

@@ -4,6 +4,16 @@
 //! records beyond `max` bytes or the `window`. No signal is evicted below a quarter of the space. Allocator overhead is
 //! estimated. [`disk`] is the reader of everything that a node holds. For it the view is a cache, and both compare
 //! records with a search in the same way.
+//!
+//! # Where to start
+//!
+//! - `disk/scan.rs` reads the blocks that the index of `disk/catalog.rs` cannot exclude, and `disk/part.rs` merges the
+//!   results of the nodes. A filter is defined in `disk/queries.rs`, and `search/hint.rs` and `disk/table.rs` apply it
+//!   to the index.
+//! - `profiles/senders.rs` matches a sender to its process (ADR 30), and `profiles/condense.rs` hides frames.
+//! - `services/baseline.rs` decides when a service is marked, `services/causes.rs` finds the service in which the
+//!   errors begin, and `services/changes.rs` compares versions.
+//! - `usage/mod.rs` computes the cost breakdown and the preview of a rule.
 
 mod counts;
 pub mod disk;

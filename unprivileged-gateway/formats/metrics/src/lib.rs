@@ -4,6 +4,11 @@
 //! [`series`] is the stored form of samples. [`scrape`] writes it from an [`exposition`] and applies [`relabel`], and
 //! [`remote_write`] reads and writes the protocol. [`translate`] converts between OTLP metrics and series.
 //! [`spans`] derives metrics from traces on the engine of [`derived`], and [`sum`] adds up series.
+//!
+//! # Where to start
+//!
+//! `translate/mod.rs` turns OTLP metrics into series and back. `spans/mod.rs` computes span metrics, `derived/mod.rs`
+//! metrics from logs, and `sum/mod.rs` sums of series.
 
 pub mod derived;
 pub mod exposition;

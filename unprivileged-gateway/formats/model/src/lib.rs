@@ -6,6 +6,11 @@
 //! [`envelope`] defines the payload of a frame. [`wire`] reads and writes protobuf, [`proto`] names its fields,
 //! [`edit`] changes it, and [`otlp`] validates requests. [`labels`] holds label sets, and [`pattern`] matches the
 //! regular expressions of users.
+//!
+//! # Where to start
+//!
+//! The number of a protobuf field is beside `proto/mod.rs`. A field of OTLP is also listed in `otlp/schema.rs` and in
+//! the crate `otlp-types`.
 
 pub mod aliases;
 pub mod any_value;

@@ -208,6 +208,24 @@ fn the_architecture_page_is_short_and_names_files_that_exist() {
     assert!(missing.is_empty(), "ARCHITECTURE.md names files that do not exist: {missing:?}");
 }
 
+#[test]
+fn the_header_of_a_crate_names_files_that_exist() {
+    let mut files = Vec::new();
+    sources(&root(), "rs", &mut files);
+
+    let mut named = Vec::new();
+    for file in files.iter().filter(|file| file.ends_with("src/lib.rs")) {
+        let text = std::fs::read_to_string(file).expect("a source file");
+        let section = text.lines().skip_while(|line| *line != "//! # Where to start");
+        let words = section.take_while(|line| line.starts_with("//!")).flat_map(|line| line.split('`'));
+        named.extend(words.filter(|word| word.ends_with(".rs")).map(|name| file.with_file_name(name)));
+    }
+
+    assert!(named.len() > 30, "too few files are named");
+    named.retain(|path| !path.exists());
+    assert!(named.is_empty(), "these files do not exist: {named:?}");
+}
+
 /// Returns the link anchor of a heading.
 fn anchor(heading: &str) -> String {
     let words = heading.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");

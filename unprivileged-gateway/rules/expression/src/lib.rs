@@ -9,6 +9,11 @@
 //!
 //! Invariants: values never change, so a statement that fails has changed nothing. No [`Fault`] quotes a record,
 //! because a later rule may redact it. The same record gives the same result on every node.
+//!
+//! # Where to start
+//!
+//! `record/name.rs` lists the short names of fields, which `process` resolves for each form of record. Each function of
+//! OTTL is beside `tree/functions/mod.rs`.
 
 mod arena;
 mod fault;

@@ -11,6 +11,13 @@
 //! tenants of a destination, and [`release`] finds those that it has held back.
 //!
 //! Limitation: each stage walks the request again, so ten stages cost ten walks.
+//!
+//! # Where to start
+//!
+//! - Each stage has a file beside `kinds/mod.rs`, and its key in `config`. `joined.rs` decides how `drop` treats a
+//!   record of several lines.
+//! - `route.rs` selects the records and tenants of a destination, and `release.rs` the held-back records that are sent
+//!   on demand.
 
 mod attributes;
 mod check;

@@ -6,6 +6,10 @@
 //! earlier spans of a trace that is kept late.
 //!
 //! Invariants: a decision to keep a trace is never taken back. A trace that cannot be judged is kept.
+//!
+//! # Where to start
+//!
+//! `policy.rs` implements the policies, whose keys are in `config`. `node.rs` decides when a trace is complete.
 
 mod judge;
 pub mod message;

@@ -4,6 +4,14 @@
 //! types, and checked. [`Config`] consists of plain values that can be compared section by section, so that a reload
 //! can detect what changed. A [`Finding`] is an error or warning with its position, and a [`Secret`] never prints its
 //! value. Files that settings refer to are read by the component that uses them.
+//!
+//! # Where to start
+//!
+//! - A setting is declared in this file or in the module of its section, and its rules are beside `check/mod.rs`. The
+//!   component that uses it copies it into its own settings.
+//! - `destination_kind/mod.rs` lists the kinds of destination, `credential.rs` the kinds of credential, and
+//!   `connection.rs` the keys of every connection.
+//! - `known_secrets.rs` lists what is masked, and `secret_mask.rs` masks it in the text of other programs.
 
 mod azure;
 mod azure_defaults;

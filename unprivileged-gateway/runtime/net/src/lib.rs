@@ -2,6 +2,11 @@
 //!
 //! [`tls`] and [`bind`] serve listeners; [`http`], [`credentials`] and [`oauth2`] serve clients, whose connections
 //! [`connect`] opens with [`dns`], [`proxy`] and [`client_tls`].
+//!
+//! # Where to start
+//!
+//! `connect/mod.rs` opens every outgoing connection, `certificate/trust.rs` decides which certificates are trusted (ADR
+//! 9), and `oauth2/mod.rs` obtains tokens.
 
 pub mod bind;
 mod byte_stream;

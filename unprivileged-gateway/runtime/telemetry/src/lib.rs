@@ -3,6 +3,10 @@
 //! Components count their events in [`Telemetry`]. `/metrics`, `/api/v1/status` and the web UI combine those counters
 //! with one [`StatusSnapshot`] from a [`StatusSource`]. A counter is exported only if [`families`] or [`alloy`] lists
 //! it.
+//!
+//! # Where to start
+//!
+//! `source.rs` lists the sources, and `snapshot.rs` names the counters of a destination.
 
 mod alloy;
 pub mod attribution;

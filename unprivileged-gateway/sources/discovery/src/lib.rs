@@ -2,6 +2,12 @@
 //!
 //! Each provider publishes its [`Job`]s of [`Target`]s on the [`JobRegistry`], replacing its previous ones. Scrape
 //! loops compare jobs by identity, so an unchanged job costs nothing. [`relabel`] is the last step of every provider.
+//!
+//! # Where to start
+//!
+//! - Each discovery role has a file beside `role/mod.rs`, and each object of the Prometheus operator one beside
+//!   `monitor/mod.rs`. `provider.rs` lists what is watched for them.
+//! - `relabel.rs` decides which targets are scraped, and `kubernetes/events/mod.rs` reads events (ADR 27).
 
 pub mod access;
 pub mod annotated;

@@ -4,6 +4,11 @@
 //! [`index`] holds the pods and decides who owns an address. [`hop`] recognises pods that forward the records of
 //! others, and [`waits`] limits how often a sender waits for the watch. [`chosen`] holds the values that
 //! `kubernetes.metadata` adds. [`required`] makes records wait much longer if a rule depends on their pod.
+//!
+//! # Where to start
+//!
+//! `hop.rs` decides which pod a forwarded record belongs to, and `chosen.rs` holds the labels that
+//! `kubernetes.metadata` selects.
 
 pub mod chosen;
 pub mod hop;

@@ -2,6 +2,13 @@
 //!
 //! Each appends to the store and acknowledges only what is synced. [`listener`] holds what the listeners share.
 //! One listener receives nothing: [`offer`] shows metrics to scrapers.
+//!
+//! # Where to start
+//!
+//! - `listener/mod.rs` has what all listeners share. A new one also needs an entry here, its settings and checks in
+//!   `config`, and a source in `telemetry`.
+//! - `probe/session.rs` receives the bytes of log files, and `probe/records.rs` joins and parses their lines (ADR 25).
+//!   `probe/containers.rs` labels the containers of a plain host, and `probe/stacks.rs` turns stack tables into pprof.
 
 pub mod journal;
 pub mod listener;

@@ -3,6 +3,12 @@
 //! [`scrape_loop`] scrapes the [`target_set`] according to the [`schedule`] through one [`client`]. [`metrics`] and
 //! [`profiles`] append the results. [`local_scrape`] reads the [`host`] and the gateway itself. [`add_components`]
 //! starts them, and [`Targets`] has their status.
+//!
+//! # Where to start
+//!
+//! - `components.rs` shows how a source becomes a component, and `scrape_loop/mod.rs` scrapes one target.
+//! - `client/http1/head.rs` decides which responses are accepted. The differential test compares that with Prometheus.
+//! - `target_set.rs` selects the targets that this member of a cluster owns.
 
 pub mod client;
 mod components;

@@ -9,6 +9,16 @@
 //! Logs and traces have `storage.shards` WALs, the other signals one. Non-OTLP data goes to the first shard (ADR 23).
 //!
 //! While a sync hangs, pending bytes are bounded and further requests are refused.
+//!
+//! # Where to start
+//!
+//! - `append.rs` appends a frame, and `commit.rs` syncs at the pace of `commit_window.rs`. `intake.rs` is the interface
+//!   of the sources.
+//! - `ledger/mod.rs` counts the records of each destination, and `quarantine/resolve.rs` purges rejected ones.
+//! - `reader/router.rs` splits frames by tenant, `reader/repeats.rs` merges repeated lines, and `release/search.rs`
+//!   finds held-back records.
+//! - `enrich/sender.rs` finds the pod of a sender. `spans.rs` and `derived.rs` count records for the metrics that are
+//!   derived from them.
 
 mod append;
 pub mod budget;
