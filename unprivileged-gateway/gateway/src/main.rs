@@ -153,7 +153,7 @@ fn exit_code(result: io::Result<Exit>) -> ExitCode {
 
 /// Returns the configuration of the gateway that a command should query.
 fn locate(request: &Request) -> Result<Loaded, ExitCode> {
-    locate::system_gateway(request).map_or_else(|| load(request), Ok)
+    locate::system_gateway(request).map_or_else(|| locate_storage(request), Ok)
 }
 
 /// Returns the configuration of the gateway whose storage directory a command should open.
