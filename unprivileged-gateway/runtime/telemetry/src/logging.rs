@@ -29,10 +29,11 @@ const CRATES: [&str; 12] = [
     "view",
 ];
 /// Maps `gateway::PART` in a filter to a module path, for parts that are not a crate of the same name.
-const PARTS: [(&str, &str); 20] = [
+const PARTS: [(&str, &str); 21] = [
     ("budget", "store::budget"),
     ("cluster", "peers::cluster"),
     ("destination", "deliver"),
+    ("destination", "deliver::kinds"),
     ("edge", "peers::edge"),
     ("enrich", "store::enrich"),
     ("host", "scrape::host"),
@@ -230,7 +231,7 @@ mod tests {
         for (filter, directive) in [
             ("gateway=debug", "store=debug"),
             ("gateway::scrape=debug", "scrape=debug"),
-            ("gateway::destination::loki=trace", "deliver::loki=trace"),
+            ("gateway::destination::loki=trace", "deliver::kinds::loki=trace"),
             ("gateway::cluster=warn", "peers::cluster=warn"),
             ("gateway::reload=debug", "gateway::reload=debug"),
         ] {

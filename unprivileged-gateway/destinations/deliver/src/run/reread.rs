@@ -104,7 +104,7 @@ impl DestinationLoop {
         let bytes = if is_retry { SMALL_READ_BYTES } else { self.batch_size.to_read(None) };
         let bytes = bytes.min(self.tenants.window_bytes());
         let (upto, batch_bytes) = self.tracker.extend(start.seq, bytes)?;
-        // Frames that only restore the state of an encoding may precede the batch.
+        // Frames that only restore the state of an encoder may precede the batch.
         let is_restoring = start.seq < self.tenants.get(chosen)?.restores_upto;
         let bytes = if is_restoring { self.tenants.window_bytes() } else { bytes.min(batch_bytes) };
         let (frames, end) = self.read_frames(start.seq..upto, bytes)?;

@@ -36,7 +36,7 @@ impl Position {
 /// The frames of one read, by their targets.
 #[derive(Default)]
 pub(super) struct Slice {
-    /// A frame that is marked as done has its outcome already, and only updates the state of an encoding.
+    /// A frame that is marked as done has its outcome already, and only updates the state of an encoder.
     pub(super) parts: Parts,
     /// The outcomes of the records that are in no part, or that are done.
     pub(super) finished: Vec<(Outcome, u64)>,
@@ -70,7 +70,7 @@ pub(super) struct Slicer {
     pub(super) sent_upto: u64,
     /// An earlier run has counted the records that nobody gets up to this position.
     pub(super) counted_upto: u64,
-    /// Whether the encoding depends on earlier frames, and so needs the finished ones too.
+    /// Whether the encoder depends on earlier frames, and so needs the finished ones too.
     pub(super) is_stateful: bool,
 }
 
@@ -123,7 +123,7 @@ impl Slicer {
         if frame.seq < self.counted_upto { Outcome::Earlier } else { outcome }
     }
 
-    /// Returns a finished frame if the encoding needs it.
+    /// Returns a finished frame if the encoder needs it.
     fn for_state(&self, mut frame: Frame) -> Option<Frame> {
         frame.done.push(self.recipient.id().delivered().to_string());
         self.is_stateful.then_some(frame)

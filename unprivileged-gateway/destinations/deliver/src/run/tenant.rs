@@ -121,7 +121,7 @@ pub(super) struct TenantHealth {
 
 pub(super) struct Tenant {
     pub(super) engine: Engine<Push>,
-    /// All tenants share an encoding unless it has state.
+    /// All tenants share an encoder unless it has state.
     pub(super) encoder: EncoderHandle,
     pub(super) concurrency: Option<ConcurrencyLimit>,
     pub(super) health: TenantHealth,

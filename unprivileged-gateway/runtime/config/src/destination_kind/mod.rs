@@ -1,6 +1,6 @@
 //! The kinds of destinations, the section `send`, and a reference to the settings of a destination of any kind.
 //!
-//! Each kind is one row of the table below, from which all lists of kinds are generated. Its settings implement
+//! Each kind is one row of the table below, from which these types are generated. Its settings implement
 //! [`KindSettings`]. A kind is a string only in the WAL and in JSON.
 
 mod settings;

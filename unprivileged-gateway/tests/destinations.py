@@ -1,0 +1,147 @@
+"""Takes every kind of destination through an outage, a crash, a rejection and a replay, and looks for its secret.
+
+Usage: destinations.py BIN_DIR
+
+The kinds come from the configuration's schema, so the test fails until a new kind has a case.
+"""
+
+import json
+import signal
+import sys
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from testkit.checks import Test, expect, expect_equal, run_tests, wait_equal, wait_for
+from testkit.net import Json, fetch, free_address
+from testkit.process import output
+from testkit.programs import Gateway, Sink
+
+BIN_DIR = Path(sys.argv[1]).absolute()
+SECRET = "hunter2hunter2"
+# These kinds have no backend that could reject a record. The scenarios `edge` and `offered_metrics` test them.
+WITHOUT_BACKEND = {"edge", "prometheus"}
+
+
+def export(gateway: Gateway, name: str, records: Json) -> None:
+    suffix = name.capitalize()
+    body = json.dumps({f"resource{suffix}": [{f"scope{suffix}": [records]}]}).encode()
+    fetch(f"{gateway.otlp_url}/v1/{name}", body, {"Content-Type": "application/json"})
+
+
+def send_line(gateway: Gateway) -> None:
+    export(gateway, "logs", {"logRecords": [{"timeUnixNano": time.time_ns(), "body": {"stringValue": "sold"}}]})
+
+
+def send_sample(gateway: Gateway) -> None:
+    point = {"timeUnixNano": time.time_ns(), "asDouble": 1}
+    export(gateway, "metrics", {"metrics": [{"name": "sold", "gauge": {"dataPoints": [point]}}]})
+
+
+def send_profile(gateway: Gateway) -> None:
+    fetch(f"{gateway.otlp_url}/ingest?name=shop&format=folded", b"main;sell 1\n")
+
+
+@dataclass(frozen=True)
+class Case:
+    kind: str
+    # The name of the sink's listener.
+    listener: str
+    settings: Callable[["Backends"], Json]
+    send_record: Callable[[Gateway], None]
+    # The status and the text with which the backend rejects a record.
+    rejection: tuple[int, str]
+
+
+class Backends(Sink):
+    def __init__(self, directory: Path) -> None:
+        self.pyroscope = free_address()
+        super().__init__(BIN_DIR / "loadgen", directory, f"--pyroscope={self.pyroscope}")
+
+    def stored(self, listener: str) -> int:
+        return int(self.get("/report").json()["doors"].get(listener, {}).get("records", 0))
+
+
+CASES = [
+    Case("loki", "loki", lambda sink: {"url": sink.loki_url}, send_line, (500, "label name is empty")),
+    Case(
+        "otlp",
+        "otlp/grpc",
+        lambda sink: {"endpoint": f"http://{sink.otlp_grpc}"},
+        send_line,
+        (400, "invalid traceid length"),
+    ),
+    Case(
+        "otlp",
+        "otlp/http",
+        lambda sink: {"endpoint": f"http://{sink.otlp_http}", "protocol": "http"},
+        send_line,
+        (400, "invalid traceid length"),
+    ),
+    Case(
+        "pyroscope", "pyroscope", lambda sink: {"url": f"http://{sink.pyroscope}"}, send_profile, (400, "size exceeds")
+    ),
+    Case(
+        "remote_write",
+        "remote_write",
+        lambda sink: {"url": sink.remote_write_url},
+        send_sample,
+        (400, "out of order sample"),
+    ),
+]
+
+
+def exercise(case: Case, sink: Backends, gateway: Gateway) -> None:
+    name = f"{case.kind}/backend"
+
+    def expect_counts(what: str, sent: int, quarantined: int, waiting: int) -> None:
+        wait_equal(what, lambda: gateway.counts(name), (sent, quarantined, waiting))
+
+    sink.fault(status=503, text=f"overloaded by {SECRET}")
+    case.send_record(gateway)
+    wait_for("the report of the outage", lambda: "overloaded by" in json.dumps(gateway.destination(name)))
+    expect_counts("the backlog", sent=0, quarantined=0, waiting=1)
+    shown = [json.dumps(gateway.status())]
+
+    gateway.stop(signal.SIGKILL)
+    gateway.start().wait_ready()
+    sink.fault()
+    expect_counts("the delivery after the crash", sent=1, quarantined=0, waiting=0)
+    # Remote write adds the series `target_info`.
+    stored = sink.stored(case.listener)
+    expect_equal("the stored records", stored, 2 if case.kind == "remote_write" else 1)
+
+    status, text = case.rejection
+    sink.fault(status=status, text=f"{text} from {SECRET}")
+    case.send_record(gateway)
+    expect_counts("the rejection", sent=1, quarantined=1, waiting=0)
+    shown.append(json.dumps(gateway.quarantine()))
+    expect(text in shown[-1], f"the quarantine does not show the backend's text: {shown[-1]}")
+
+    sink.fault()
+    gateway.post("/api/v1/wal/quarantine/replay")
+    wait_for("the replay", lambda: sink.stored(case.listener) > stored)
+
+    shown += [gateway.get("/metrics").text(), gateway.command("config", "print").stdout, gateway.log.read_text()]
+    expect_equal("the lines with the secret", [line for line in "\n".join(shown).splitlines() if SECRET in line], [])
+
+
+def check(case: Case) -> None:
+    with TemporaryDirectory(dir="/var/tmp") as directory, Backends(Path(directory)) as sink:
+        sink.start().wait_ready()
+        send = {case.kind: {"backend": case.settings(sink) | {"bearer": SECRET}}}
+        with Gateway(BIN_DIR / "gateway", Path(directory), send=send) as gateway:
+            exercise(case, sink, gateway.start().wait_ready())
+
+
+def every_kind_has_a_case() -> None:
+    schema = json.loads(output(BIN_DIR / "gateway", "config", "schema"))
+    kinds = set(schema["$defs"]["Destinations"]["properties"])
+    expect_equal("the kinds", {case.kind for case in CASES} | WITHOUT_BACKEND, kinds)
+
+
+tests: dict[str, Test] = {case.listener: partial(check, case) for case in CASES}
+sys.exit(run_tests(tests | {"every kind has a case": every_kind_has_a_case}, jobs=len(tests)))
