@@ -9,8 +9,8 @@ test:
 	@scripts/test.sh
 
 # Adds the lints, the slow tests, and those on containers, clusters and real backends.
-test-all: lint
-	@scripts/test.sh --all
+test-all:
+	@scripts/lint.sh; lint=$$?; scripts/test.sh --all && exit $$lint
 
 # Runs many seeds of the simulator of the data path, and its long scenarios. 100,000 seeds take about an hour of CPU time.
 SEEDS ?= 0..5000

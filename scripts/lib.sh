@@ -142,7 +142,7 @@ go_program() {
     [ -x "$directory/$name" ] && printf '%s' "$directory/$name"
 }
 
-# otelcol NAME: prints the path of the collector that the manifest benches/NAME.yaml describes. With COMPILE=no, it
+# otelcol NAME: prints the path of the collector that tests/benches/NAME.yaml describes. With COMPILE=no, it
 # fails unless an earlier run has compiled it.
 otelcol() {
     local manifest=$ROOT/unprivileged-gateway/tests/benches/$1.yaml version directory

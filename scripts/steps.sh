@@ -29,10 +29,15 @@ step() {
 }
 
 # enqueue NAME COMMAND...: starts a step in the background, as soon as fewer than $PLACES are running.
+# $NICE lowers its priority.
 enqueue() {
     while [ "$(jobs -rp | wc -l)" -ge "$PLACES" ]; do wait -n; done
     step_number=$((step_number + 1))
-    (trap - INT && run_step "$@") &
+    (
+        trap - INT
+        [ -z "${NICE:-}" ] || renice -n "$NICE" "$BASHPID" >/dev/null
+        run_step "$@"
+    ) &
 }
 
 # end_steps [OPTION...]: waits for all steps and prints the report. Fails if a step has failed.

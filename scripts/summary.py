@@ -13,6 +13,8 @@ from pathlib import Path
 
 SLOWEST_SHOWN = 10
 FAILURE_LINES_SHOWN = 150
+# These lines say nothing about a failure. A scenario may wait for minutes in the queue.
+PROGRESS = r"\.\.\. ok\b|^TIME |has been running for over 60 seconds$"
 
 
 @dataclass(frozen=True, order=True)
@@ -48,7 +50,7 @@ class Step:
         return [(float(seconds), f"{self.name}: {test}") for test, seconds in times.items()]
 
     def failure(self) -> str:
-        lines = [line for line in self.output.splitlines() if line and not re.search(r"\.\.\. ok\b|^TIME ", line)]
+        lines = [line for line in self.output.splitlines() if line and not re.search(PROGRESS, line)]
         return "\n".join(lines[-FAILURE_LINES_SHOWN:])
 
     def _sum(self, pattern: str) -> int:
@@ -71,6 +73,9 @@ def main() -> int:
     parser.add_argument("results", type=Path, nargs="+", help="a directory with the files of the steps")
     parser.add_argument("--allowed-skips", type=Path, help="fail on a skip that this file does not list")
     options = parser.parse_args()
+    for directory in options.results:
+        if not any(directory.glob("*.step")):
+            parser.error(f"{directory} has no results; the output above says why no step has run")
     steps = [Step(file) for directory in options.results for file in sorted(directory.glob("*.step"))]
 
     times = sorted((time for step in steps for time in step.test_times()), reverse=True)

@@ -33,8 +33,11 @@ for built in map(json.loads, sys.stdin):
 # test_program DIRECTORY PATH [ARGUMENT...]: runs a test program as cargo would, and kills it if it hangs. Rust's runner
 # prints the time of each test only with an unstable option.
 test_program() {
-    cd "$1" && RUSTC_BOOTSTRAP=1 timeout --foreground --kill-after=10 1800 "${@:2}" -Zunstable-options --report-time |
-        sed -u '/has been running for over 60 seconds$/d'
+    cd "$1" || return 1
+    RUSTC_BOOTSTRAP=1 timeout --kill-after=10 1800 "${@:2}" -Zunstable-options --report-time &
+    # `timeout` has a process group of its own, in order to stop the test's children too. Ctrl-C does not reach it.
+    trap 'kill $!' INT TERM
+    wait $!
 }
 
 # enqueue_programs PATTERN [ARGUMENT...]: enqueues the test programs whose line in the list matches.
@@ -107,7 +110,7 @@ manual() {
     python3 -B unprivileged-gateway/tests/manual "$BULKHEAD_BIN_DIR"
 }
 
-sabotage() { need patch patch "the sabotage tests" && nice -n 19 scripts/sabotage.sh; }
+sabotage() { need patch patch "the sabotage tests" && scripts/sabotage.sh; }
 
 instructions() {
     need valgrind valgrind "counting instructions" || { echo "SKIP instructions: valgrind is missing" && return 0; }
@@ -159,14 +162,21 @@ say "other tests, after $SECONDS s"
 BULKHEAD_ALONE=$all enqueue_programs '^test\te2e\t' --test-threads 500
 [ -z "$all" ] || wait
 PLACES=2
-enqueue_programs '^test\t(?!e2e\t|stacks\t)'
-enqueue "compatibility" contract
-enqueue "rules" python3 -B unprivileged-gateway/tests/rules "$BULKHEAD_BIN_DIR"
-enqueue "chart" helm/tests/run.sh
-enqueue "nix" nix_files
-enqueue "runner of the tests" python3 -B scripts/test_steps.py
+# The tests of these crates have no deadlines, so they can use the CPU time that the scenarios leave.
+WITHOUT_DEADLINES='[^\t]*/(ipc|convert|membership|retry|wal|process|formats/[^\t/]*)\t'
+NICE=19 enqueue_programs "^test\tit\t$WITHOUT_DEADLINES"
+NICE=19 enqueue "chart" helm/tests/run.sh
+NICE=19 enqueue "nix" nix_files
+wait
+
+PLACES=3
 # The web UI's tests use the SDKs that the scenarios have unpacked under target/tools.
 if [ -n "$all" ]; then enqueue "web UI" ui_tests; else enqueue "web UI" ui_tests --short; fi
+enqueue_programs "^test\t(?!e2e\t|stacks\t|it\t$WITHOUT_DEADLINES)"
+enqueue "compatibility" contract
+enqueue "rules" python3 -B unprivileged-gateway/tests/rules "$BULKHEAD_BIN_DIR"
+enqueue "kinds of destination" python3 -B unprivileged-gateway/tests/destinations.py "$BULKHEAD_BIN_DIR"
+enqueue "runner of the tests" python3 -B scripts/test_steps.py
 # These tests need samples of busy programs, so they start when the others have nearly finished.
 enqueue_programs '^test\tstacks\t'
 wait
@@ -174,7 +184,8 @@ wait
 if [ -n "$all" ]; then
     # This step profiles busy programs, so nothing else may use the CPUs.
     step "languages" python3 -B privileged-probe/tests/languages/run.py "$BULKHEAD_BIN_DIR"
-    enqueue "more seeds of the simulator" nice -n 19 make simulate
+    PLACES=2
+    NICE=19 enqueue "more seeds of the simulator" make simulate
     enqueue "packages" packages
     enqueue "whole machine" smoke
     enqueue "manual" manual
@@ -183,7 +194,7 @@ if [ -n "$all" ]; then
     enqueue "alerts and dashboards" python3 -B helm/monitoring/check.py "${promtool:-}"
     enqueue "advisories" scripts/advisories.sh
     enqueue "instructions per record" instructions
-    enqueue "sabotage: the simulators fail when a rule is removed" sabotage
+    NICE=19 enqueue "sabotage: the simulators fail when a rule is removed" sabotage
     wait
     step "builds in Nix" scripts/nix.sh
     # This step runs alone, because a control plane and two nodes would make other tests miss their deadlines.

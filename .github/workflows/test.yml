@@ -1,4 +1,4 @@
-# Runs `make test` for every pull request. The tests of the probe need root.
+# Runs `make test` and `make lint` for every pull request. The tests of the probe need root.
 name: test
 on: pull_request
 permissions: { contents: read }

@@ -253,7 +253,7 @@ def main():
             elif helm_3 := os.environ.get("BULKHEAD_HELM_3"):
                 score.report(f"{case}: Helm 3", differences_in_helm_3(helm_3, converted[case], objects))
             else:
-                print("SKIP helm: converted values are not rendered with Helm 3, which `make test-all` installs")
+                print("SKIP converted values with Helm 3: `make test-all` installs it")
             verify(case, objects, before)
         verify("helm install", lookup.install(chart, RELEASE, NAMESPACE), score.total())
         refusals = yaml.safe_load((HERE / "refused.yaml").read_text())

@@ -38,7 +38,8 @@ pub fn request(
     headers: &[(&str, &str)],
     body: &[u8],
 ) -> io::Result<Response> {
-    request_within(Duration::from_secs(10), at, method, path, headers, body)
+    // Searches have a low priority, so they take long while other scenarios use the CPUs.
+    request_within(Duration::from_secs(60), at, method, path, headers, body)
 }
 
 /// Sends a request with a custom read timeout.

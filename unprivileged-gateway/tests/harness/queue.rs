@@ -1,8 +1,8 @@
 //! Limits how many scenarios run at once.
 //!
 //! Some scenarios also check how quickly the gateway reacts, which is meaningful only on an idle machine. With
-//! `BULKHEAD_ALONE=1`, as in `make test-all`, each of them runs alone. Otherwise they run beside the others, and check
-//! everything but their [`assert_timely`](crate::assert_timely) conditions.
+//! `BULKHEAD_ALONE=1`, as in `make test-all`, each of them runs alone. Otherwise they run beside the others, and
+//! report their [`assert_timely`](crate::assert_timely) conditions as skipped.
 
 use std::time::Instant;
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -56,6 +56,8 @@ macro_rules! assert_timely {
     ($($arguments:tt)*) => {
         if $crate::queue::is_alone() {
             assert!($($arguments)*);
+        } else {
+            $crate::skip("limits on response times", "they need an idle machine; `make test-all` checks them");
         }
     };
 }

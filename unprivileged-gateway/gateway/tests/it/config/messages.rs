@@ -51,7 +51,7 @@ fn every_key_that_a_message_names_is_in_the_schema() -> Test {
     for line in std::fs::read_to_string(root.join("Cargo.toml"))?.lines() {
         let member = line.trim_matches([' ', '"', ',']);
         let dir = root.join(member).join("src");
-        if member.starts_with("unprivileged-gateway/") && dir.is_dir() {
+        if member.starts_with("unprivileged-gateway/") && !member.ends_with("/fixtures") && dir.is_dir() {
             sources(&dir, &mut files)?;
         }
     }
