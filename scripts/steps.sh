@@ -40,9 +40,9 @@ enqueue() {
     ) &
 }
 
-# end_steps [OPTION...]: waits for all steps and prints the report. Fails if a step has failed.
+# Waits for all steps and prints the report. Fails if a step has failed.
 end_steps() {
     wait
     say "$SECONDS s in total; the output of each step is in $RESULTS"
-    python3 -B "$ROOT/scripts/summary.py" "$@" "$RESULTS"
+    python3 -B "$ROOT/scripts/summary.py" "$RESULTS"
 }

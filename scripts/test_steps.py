@@ -26,7 +26,8 @@ def check(command, code, closing_line):
         script = """
             ROOT=$0 CARGO_TARGET_DIR=$1 PLACES=1
             . "$ROOT/scripts/lib.sh" && . "$ROOT/scripts/steps.sh"
-            begin_steps trial; enqueue first eval "$2"; enqueue second true; end_steps --allowed-skips "$1/skips.toml"
+            begin_steps trial; enqueue first eval "$2"; enqueue second true
+            end_steps && python3 -B "$ROOT/scripts/summary.py" --allowed-skips "$1/skips.toml" "$RESULTS"
         """
         result = run("bash", "-c", script, ROOT, directory, command)
     expect_equal("the result", (result.returncode, result.stdout.splitlines()[-1]), (code, closing_line))
