@@ -37,7 +37,7 @@ with subtest("they also find it if the configuration does not name it"):
 
 with subtest("they report an installed configuration that cannot be loaded"):
     machine.succeed(
-        f"echo 'node: {{ name: \"${{UNSET}}\" }}' >>{configuration}",
+        f"printf '%s\\n' node: '  name: ${{UNSET}}' >>{configuration}",
         "gateway wal verify 2>&1 | grep UNSET",
         f"mv {configuration}.original {configuration}",
     )
