@@ -32,11 +32,14 @@ class Step:
         self.output = file.with_suffix(".log").read_text(errors="replace")
 
         lines = re.findall(r"^ *SKIP (.+?)(?:: (.*?))?(?: \[in (\S*)\])?$", self.output, re.M)
-        self.skips = {Skip(*parts) for parts in lines}
+        ignored = re.findall(r"^test (\S+) \.\.\. ignored,? ?(.*)$", self.output, re.M)
+        self.skips = {Skip(*parts) for parts in lines} | {Skip(name, reason, "") for name, reason in ignored}
 
     def passed(self) -> int:
         # Rust's runner counts a test as passed if it returns early.
         skipping = {skip.test for skip in self.skips} & set(re.findall(r"test (\S+) \.\.\. (?!FAILED)", self.output))
+        # A runner with a single thread prints the result of a test directly after its skip.
+        skipping.update(re.findall(r"\[in main\]\ntest (.+) \.\.\. ok$", self.output, re.M))
         return self._sum(r"^test result: .*?(\d+) passed") + self._sum(r"^ℹ pass (\d+)") - len(skipping)
 
     def failed(self) -> int:

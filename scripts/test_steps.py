@@ -10,11 +10,17 @@ from testkit.process import run
 
 ROOT = Path(__file__).resolve().parent.parent
 TWO_TESTS = "echo 'test a::one ... ok'; echo 'test a::two ... ok'; echo 'test result: ok. 2 passed; 0 failed'"
+SKIPPING_SCRIPT = """python3 -B -c 'from testkit.checks import Skipped, run_tests
+def known(): raise Skipped("why")
+run_tests({"known": known, "other": str}, jobs=1)'"""
 CASES = {
     "passing tests": (TWO_TESTS, 0, "2 passed, 0 failed, 0 skipped"),
     "a listed skip": (f"echo 'SKIP known: no: disk [in a::one]'; {TWO_TESTS}", 0, "1 passed, 0 failed, 1 skipped"),
     "an unlisted skip": (f"echo 'SKIP known too: why [in a::one]'; {TWO_TESTS}", 1, "1 passed, 1 failed, 0 skipped"),
     "a skip of a script": (f"echo 'SKIP known: why'; {TWO_TESTS}", 0, "2 passed, 0 failed, 1 skipped"),
+    "a skip in one thread": (f"echo 'SKIP known: why [in main]'; {TWO_TESTS}", 0, "1 passed, 0 failed, 1 skipped"),
+    "a skip in Python": (SKIPPING_SCRIPT, 0, "1 passed, 0 failed, 1 skipped"),
+    "an ignored test": (f"echo 'test a::slow ... ignored, why'; {TWO_TESTS}", 1, "2 passed, 1 failed, 0 skipped"),
     "a step that exits": ("exit 3", 1, "0 passed, 1 failed, 0 skipped"),
     "a step that is killed": ("kill -9 $BASHPID", 1, "0 passed, 1 failed, 0 skipped"),
 }

@@ -18,6 +18,10 @@ class Failed(AssertionError):
     """A test did not get the result that it expected."""
 
 
+class Skipped(Exception):
+    """A test has found that this machine cannot run it."""
+
+
 def expect(condition: object, message: str) -> None:
     if not condition:
         raise Failed(message)
@@ -65,17 +69,23 @@ def wait_equal(what: str, poll: Callable[[], object], expected: object, seconds:
 def run_tests(tests: Mapping[str, Test], jobs: int) -> int:
     """Runs tests in parallel, prints their results in the format of `cargo test`, and returns an exit code."""
 
-    def passes(name: str) -> bool:
+    def run_test(name: str) -> str:
         try:
-            is_ok, detail = True, tests[name]()
+            outcome, detail = "ok", tests[name]()
+        except Skipped as reason:
+            outcome, detail = "skipped", str(reason)
         except (AssertionError, OSError) as error:
-            is_ok, detail = False, str(error)
+            outcome, detail = "FAILED", str(error)
+
+        line = f"SKIP {name}" if outcome == "skipped" else f"test {name} ... {outcome}"
         # A single write keeps the lines of different threads apart.
-        print(f"test {name} ... {'ok' if is_ok else 'FAILED'}{f': {detail}' if detail else ''}\n", end="", flush=True)
-        return is_ok
+        print(f"{line}{f': {detail}' if detail else ''}\n", end="", flush=True)
+        return outcome
 
     expect(tests, "no test was selected")
     with ThreadPoolExecutor(jobs) as pool:
-        failed = list(pool.map(passes, tests)).count(False)
-    print(f"test result: {'FAILED' if failed else 'ok'}. {len(tests) - failed} passed; {failed} failed")
+        outcomes = list(pool.map(run_test, tests))
+
+    passed, failed = outcomes.count("ok"), outcomes.count("FAILED")
+    print(f"test result: {'FAILED' if failed else 'ok'}. {passed} passed; {failed} failed")
     return 1 if failed else 0

@@ -20,7 +20,7 @@ from node import Node, Stacks, until
 from pods import attribution, cgroup_root, two_pods
 from programs import HERE, JAVA, NATIVE, build, programs, runtimes
 from reclaim import evict_files
-from testkit.checks import Failed, Test, run_tests
+from testkit.checks import Failed, Skipped, Test, run_tests
 from testkit.process import Process
 
 INCOMPLETE = r"\[(truncated|python|java|javascript|php|ruby|unknown)"
@@ -164,7 +164,7 @@ def evicted_jvm(node: Node, directory: Path, samples: int) -> str:
     with node.run(directory / "jvm/bin/java", "-cp", directory, "Chain") as process:
         measure(node, process, JAVA, 10)
         if not evict_files(process.child.pid):
-            return "SKIP: this kernel cannot evict the pages of another process"
+            raise Skipped("this kernel cannot evict the pages of another process")
         since = time.time() + 1
         until("samples", lambda: count(node.stacks(process.child.pid, since)))
         since = time.time() + 1
