@@ -5,12 +5,13 @@
 
 use crate::instance::{FramePlace, SourceNames, instance_of, is_loopback};
 use crate::records::{DecodeError, Encoded};
-use crate::value::{LINE_BYTES_MAX, VALUE_BYTES_MAX, cut, head, hex, metadata_name, text};
+use crate::value::{LINE_BYTES_MAX, VALUE_BYTES_MAX, cut, head, metadata_name, text};
 use api::Instance;
 use logs::chunk::FileLabels;
 use logs::loki::{LabelTable, is_on_lines, severity_level};
 use logs::{ansi, record};
 use model::envelope::{FrameKind, IntakeMetadata};
+use model::hex;
 use model::otlp::RequestKind;
 use otlp_types::common::{InstrumentationScope, Resource};
 use otlp_types::logs::LogRecord;
@@ -121,11 +122,11 @@ impl Line {
     }
 
     pub(super) fn trace_hex(&self) -> String {
-        if self.trace_id == [0; 16] { String::new() } else { hex(&self.trace_id) }
+        if self.trace_id == [0; 16] { String::new() } else { hex::encode(&self.trace_id) }
     }
 
     pub(super) fn span_hex(&self) -> String {
-        if self.span_id == [0; 8] { String::new() } else { hex(&self.span_id) }
+        if self.span_id == [0; 8] { String::new() } else { hex::encode(&self.span_id) }
     }
 }
 

@@ -24,10 +24,7 @@ impl Needle {
 
 /// Parses a trace id of 32 hex digits in either case.
 pub(super) fn trace_id(text: &str) -> Option<[u8; 16]> {
-    if text.len() != 32 || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-        return None;
-    }
-    u128::from_str_radix(text, 16).ok().map(u128::to_be_bytes)
+    model::hex::decode_array(text.as_bytes())
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use crate::search::span::SpanRecord;
 use crate::span::{HeldSpan, SpanResource, origin_bytes, shown_bytes};
 use api::{CoveredRange, TraceResponse, TraceSummary, TracesResponse};
 use expression::Record;
+use model::hex;
 use model::signal::Signal;
 use model::sort::CompactSort;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -223,7 +224,7 @@ impl Traces {
         let mut spans: Vec<&HeldSpan> = trace.spans.iter().collect();
         spans.compact_sort_by_key(|span| (span.start, std::cmp::Reverse(span.end)));
         let spans = spans.into_iter().map(shown).collect();
-        Some(TraceResponse { trace_id: crate::value::hex(id), spans, logs: 0 })
+        Some(TraceResponse { trace_id: hex::encode(id), spans, logs: 0 })
     }
 }
 
@@ -311,7 +312,7 @@ impl Row<'_> {
         let Row { id, trace, duration } = *self;
         let (name, service) = trace.root();
         TraceSummary {
-            trace_id: crate::value::hex(id),
+            trace_id: hex::encode(id),
             service,
             name,
             start_ms: trace.start as f64 / 1e6,

@@ -6,7 +6,6 @@ use model::base64;
 use otlp_types::common::any_value::Value as Any;
 use otlp_types::common::{AnyValue, KeyValue};
 use serde_json::{Map, Value};
-use std::fmt::Write as _;
 
 /// The maximum nesting depth of lists and maps that is shown.
 pub(super) const DEPTH_MAX: usize = 32;
@@ -17,14 +16,6 @@ pub(super) const LINE_BYTES_MAX: usize = 32 * 1024;
 const MARKER_END: &str = " bytes in total)";
 const MARKER_BYTES_MAX: usize = 48;
 const TOO_DEEP: &str = "(truncated: nested too deeply)";
-
-/// Returns lowercase hexadecimal digits.
-pub(super) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::with_capacity(bytes.len() * 2), |mut text, byte| {
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
-}
 
 /// Returns the longest prefix of `text` that has at most `bytes_max` bytes and ends at a character boundary.
 pub(super) fn head(text: &str, bytes_max: usize) -> &str {

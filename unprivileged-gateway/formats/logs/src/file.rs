@@ -5,6 +5,7 @@
 
 use model::envelope::FileRef;
 use model::file_roots::{DOCKER, PODS};
+use model::hex;
 
 /// Kubernetes limits namespace and container names to a DNS label, and pod names to a DNS subdomain.
 const LABEL_BYTES_MAX: usize = 63;
@@ -155,10 +156,7 @@ impl LogFileInfo {
             Some(_) => Some(format!("{directory}/{}", base_name(name)?)),
             None => self.is_docker().then(|| directory.to_owned()),
         });
-        base.unwrap_or_else(|| {
-            let id: String = file.id.iter().map(|b| format!("{b:02x}")).collect();
-            format!("{}:{id}", file.root)
-        })
+        base.unwrap_or_else(|| format!("{}:{}", file.root, hex::encode(&file.id)))
     }
 }
 

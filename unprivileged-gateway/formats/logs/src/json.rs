@@ -225,7 +225,7 @@ fn unescape(mut rest: &[u8]) -> Vec<u8> {
 fn unicode_escape(text: &[u8]) -> Option<(char, usize)> {
     let unit = |at: usize| {
         let digits = text.get(at..at + 6)?.strip_prefix(b"\\u")?;
-        digits.iter().try_fold(0, |unit: u16, digit| Some(unit << 4 | char::from(*digit).to_digit(16)? as u16))
+        Some(model::hex::number(digits)? as u16)
     };
     let character = char::decode_utf16([unit(0)?].into_iter().chain(unit(6))).next()?;
     let character = character.unwrap_or(char::REPLACEMENT_CHARACTER);

@@ -8,6 +8,7 @@
 //! that. This module only detects it ([`EncodeError::DuplicateField`]), and the caller takes the slow path, which
 //! merges first.
 
+use crate::hex;
 use crate::proto::otlp::{any_value, array_value, key_value, key_value_list};
 use crate::wire::{self, Fields, NESTING_MAX, Value, WireError};
 use std::io::Write;
@@ -242,7 +243,7 @@ impl Json<'_> {
             [0x0c, ..] => self.out.extend_from_slice(b"\\f"),
             [b, ..] if *b < 0x20 || self.html && matches!(b, b'<' | b'>' | b'&') => {
                 self.out.extend_from_slice(b"\\u00");
-                hex(self.out, &[*b]);
+                hex::append(self.out, &[*b]);
             }
             [b, ..] => self.out.push(*b),
             [] => return 0,
@@ -294,22 +295,6 @@ pub(crate) fn double(out: &mut Vec<u8>, v: f64) {
     } else {
         write!(out, "{v}")
     };
-}
-
-static HEX: [[u8; 2]; 256] = {
-    const DIGITS: &[u8; 16] = b"0123456789abcdef";
-    let mut table = [[0; 2]; 256];
-    let mut i = 0;
-    while i < 256 {
-        table[i] = [DIGITS[i >> 4], DIGITS[i & 15]];
-        i += 1;
-    }
-    table
-};
-
-#[inline]
-pub fn hex(out: &mut Vec<u8>, b: &[u8]) {
-    out.extend(b.iter().flat_map(|&b| HEX[usize::from(b)]));
 }
 
 /// Appends base64 with the standard alphabet and padding.

@@ -13,11 +13,13 @@ pub fn id(given: &[u8], length: usize) -> Vec<u8> {
         // A shorter ID is padded with leading zeros, which is the convention for 64-bit trace IDs.
         return [&vec![0; length - given.len()], given].concat();
     }
+
     let text = if given.len() == length * 3 / 2 { crate::base64::encode(given).into_bytes() } else { given.to_vec() };
     let digits: Vec<u8> = text.into_iter().filter(|byte| *byte != b'-').collect();
-    let pair = |pair: &[u8; 2]| u8::from_str_radix(str::from_utf8(pair).ok()?, 16).ok();
-    let bytes: Option<Vec<u8>> = digits.as_chunks().0.iter().map(pair).collect();
-    bytes.filter(|_| digits.len() == 2 * length && digits.iter().all(u8::is_ascii_hexdigit)).unwrap_or_default()
+    if digits.len() != 2 * length {
+        return Vec::new();
+    }
+    crate::hex::decode(&digits).unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -13,6 +13,7 @@ use frames::{frame_codec, quarantine};
 use metrics::series::Part;
 use model::attributes;
 use model::envelope::{self, FrameKind};
+use model::hex;
 use model::signal::Signal;
 use serde::{Serialize, Serializer};
 use std::collections::BTreeMap;
@@ -263,16 +264,15 @@ fn decompress(body: &[u8], limit: usize) -> Option<Vec<u8>> {
 
 /// Returns `hop NODE/EPOCH/SEQ`, `file ID.GENERATION@OFFSET+LENGTH`, `stack START/SEQ` or `journal ID/SEQ`.
 fn origin(origin: &FrameOrigin) -> String {
-    let hex = |id: &[u8]| id.iter().map(|b| format!("{b:02x}")).collect::<String>();
     match origin {
         FrameOrigin::Gateway { node, epoch, seq } => {
             format!("hop {node}/{}-{:016x}/{seq}", epoch.counter, epoch.random)
         }
         FrameOrigin::LogBytes { file, offset, len } => {
-            format!("file {}.{}@{offset}+{len}", hex(&file.id), file.generation)
+            format!("file {}.{}@{offset}+{len}", hex::encode(&file.id), file.generation)
         }
-        FrameOrigin::Stack { start, seq } => format!("stack {}/{seq}", hex(start)),
-        FrameOrigin::Journal { journal, seq, .. } => format!("journal {}/{seq}", hex(journal)),
+        FrameOrigin::Stack { start, seq } => format!("stack {}/{seq}", hex::encode(start)),
+        FrameOrigin::Journal { journal, seq, .. } => format!("journal {}/{seq}", hex::encode(journal)),
     }
 }
 

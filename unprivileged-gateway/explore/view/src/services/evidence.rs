@@ -4,10 +4,11 @@
 //! then for all spans of their traces, of which it needs only an [`Outline`].
 
 use crate::span::{REQUEST_FIELD, SpanHead, SpanResource, first_text};
-use crate::value::{head, hex};
+use crate::value::head;
 use api::{NodeKind, NodeName, Symptom};
 use expression::query::field_term;
 use metrics::spans::Analyzer;
+use model::hex;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use std::collections::{BTreeMap, BTreeSet};
@@ -94,7 +95,7 @@ impl Outline {
         let status = || first_text(span.attributes(), &["http.response.status_code", "http.status_code"]);
         let name = || head(&String::from_utf8_lossy(span.name), crate::instance::NAME_BYTES_MAX).to_owned();
         Outline {
-            trace_id: hex(&span.trace_id),
+            trace_id: hex::encode(&span.trace_id),
             id: u64::from_be_bytes(span.span_id),
             parent: u64::from_be_bytes(span.parent_id),
             service: origin.service.to_string(),

@@ -7,11 +7,12 @@ pub(super) mod statement;
 use crate::instance::{FramePlace, SourceNames, instance_of, is_loopback};
 use crate::log_line::ALLOCATION_BYTES;
 use crate::records::{DecodeError, Encoded};
-use crate::value::{DEPTH_MAX, VALUE_BYTES_MAX, cut, hex, object, text};
+use crate::value::{DEPTH_MAX, VALUE_BYTES_MAX, cut, object, text};
 use api::{Instance, SpanEvent};
 use expression::{Arena, Map};
 use model::edit::all;
 use model::envelope::{FrameKind, IntakeMetadata};
+use model::hex;
 use model::otlp::RequestKind;
 use model::proto::otlp::{self, span_event, status};
 use model::wire::{Fields, Value, WireError};
@@ -313,13 +314,13 @@ pub(super) fn origin(meta: &IntakeMetadata, number: usize, mut resource: Resourc
 
 /// Returns hexadecimal digits, or an empty text for an ID that is not set.
 pub(super) fn shown_id(id: [u8; 8]) -> Box<str> {
-    if id == [0; 8] { "".into() } else { hex(&id).into() }
+    if id == [0; 8] { "".into() } else { hex::encode(&id).into() }
 }
 
 /// Returns a span without its attributes, events and resource.
 pub(super) fn brief(head: &SpanHead<'_>, origin: &SpanResource) -> api::Span {
     api::Span {
-        trace_id: hex(&head.trace_id),
+        trace_id: hex::encode(&head.trace_id),
         span_id: shown_id(head.span_id),
         parent_id: shown_id(head.parent_id),
         service: origin.service.clone(),

@@ -12,6 +12,7 @@ pub mod split;
 use crate::cri::Stream;
 use crate::file::{APP, HOST, LogFileInfo, Pairs, RUNTIME};
 use crate::record::Line;
+use model::hex;
 use std::collections::BTreeMap;
 
 /// The maximum number of path bytes in the label `invalid`. Each takes two hex digits.
@@ -72,7 +73,7 @@ impl FileLabels {
         add("stream", stream.map(Stream::name));
         add("container_runtime", source.enrichment_value(&RUNTIME));
         if source.pod.is_none() {
-            labels.push(("invalid".into(), hex(&source.path)));
+            labels.push(("invalid".into(), shown_invalid_path(&source.path)));
         }
     }
 
@@ -103,8 +104,8 @@ fn overwrite<'a>(labels: &mut Pairs, metadata: &mut Pairs, written: impl Iterato
 }
 
 /// Returns the start of a path in hex.
-fn hex(path: &str) -> String {
-    path.bytes().take(INVALID_BYTES_MAX).map(|b| format!("{b:02x}")).collect()
+fn shown_invalid_path(path: &str) -> String {
+    hex::encode(&path.as_bytes()[..path.len().min(INVALID_BYTES_MAX)])
 }
 
 #[cfg(test)]
@@ -212,7 +213,7 @@ mod tests {
         for path in names {
             assert_eq!(PodLogPath::parse(&path), None, "{path}");
             let shown = labels(PODS, &path, &[]);
-            assert!(shown.starts_with(&format!("invalid={} stream=stderr", hex(&path))), "{shown}");
+            assert!(shown.starts_with(&format!("invalid={} stream=stderr", shown_invalid_path(&path))), "{shown}");
         }
     }
 

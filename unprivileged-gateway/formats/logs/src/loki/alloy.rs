@@ -9,7 +9,8 @@ use super::label_table::POD_LABELS;
 use super::logfmt;
 use super::resource::NESTED_LABEL_BYTES_MAX;
 use super::{LimitViolation, Limits, Options, entry};
-use model::any_value::{Any, EncodeError, Pairs, hex, int, json, json_string, map_pairs, sort_pairs, text};
+use model::any_value::{Any, EncodeError, Pairs, int, json, json_string, map_pairs, sort_pairs, text};
+use model::hex;
 use model::metric_names::job;
 use model::otlp;
 use model::proto::otlp::{array_value, instrumentation_scope, log_record};
@@ -232,7 +233,7 @@ fn json_line(out: &mut Vec<u8>, parts: &Parts, max: usize) -> Result<(), EncodeE
     for (name, id) in [("traceid", parts.record.trace_id), ("spanid", parts.record.span_id)] {
         if entry::is_set(id) {
             let mut digits = Vec::new();
-            hex(&mut digits, id);
+            hex::append(&mut digits, id);
             key(out, name);
             json_string(out, &digits, true);
         }

@@ -9,7 +9,8 @@
 use super::Limits;
 use super::metadata::{Bits, MetadataLevel, NameCache, Pair, lone_string, plain_pair};
 use super::severity::{FieldNames, Severities};
-use model::any_value::{Any, EncodeError, hex, text};
+use model::any_value::{Any, EncodeError, text};
+use model::hex;
 use model::proto::google::timestamp;
 use model::proto::loki::{entry_adapter, label_pair_adapter, stream_adapter};
 use model::proto::otlp::log_record;
@@ -234,7 +235,7 @@ pub(super) fn id_pair(out: &mut Vec<u8>, name: &str, id: &[u8]) {
     put_bytes(out, label_pair_adapter::NAME, name.as_bytes());
     out.push(len_key(label_pair_adapter::VALUE));
     put_varint(out, digits as u64);
-    hex(out, id);
+    hex::append(out, id);
 }
 
 /// Appends the line, and returns its length and whether it was truncated.

@@ -6,7 +6,8 @@
 
 use super::alloy::Parts;
 use super::entry::is_set;
-use model::any_value::{Any, EncodeError, Pairs, hex, int, json_string, map_pairs, text};
+use model::any_value::{Any, EncodeError, Pairs, int, json_string, map_pairs, text};
+use model::hex;
 use model::proto::otlp::array_value;
 use model::wire::{Fields, NESTING_MAX, Value, WireError};
 
@@ -29,7 +30,7 @@ pub(super) fn line(out: &mut Vec<u8>, parts: &Parts, max: usize) -> Result<(), E
     for (name, id) in [("traceID", parts.record.trace_id), ("spanID", parts.record.span_id)] {
         if is_set(id) {
             let mut digits = Vec::new();
-            hex(&mut digits, id);
+            hex::append(&mut digits, id);
             set(&mut keyvals, name, digits);
         }
     }

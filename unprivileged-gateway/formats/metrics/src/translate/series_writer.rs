@@ -8,7 +8,8 @@ use super::generations::LabelsHash;
 use super::label_builder::{LabelBuilder, LayerEnd, Name};
 use super::point::Common;
 use crate::series::Type;
-use model::any_value::{EncodeError, hex};
+use model::any_value::EncodeError;
+use model::hex;
 use model::proto::otlp;
 use model::proto::remote_write::{self, metric_metadata, sample, time_series, write_request};
 use model::wire::{self, Fields, Value, fixed64_key, put_bytes, put_varint, varint_key};
@@ -126,7 +127,7 @@ impl TimeSeriesWriter<'_, '_> {
         let mut id = Vec::new();
         for (name, bytes) in [("trace_id", exemplar.trace), ("span_id", exemplar.span)] {
             id.clear();
-            hex(&mut id, bytes);
+            hex::append(&mut id, bytes);
             self.exemplar_labels.set(name, &id);
         }
         let ids = self.exemplar_labels.mark();

@@ -18,6 +18,7 @@ use metrics::remote_write::{Encoder, Protocol, SplitOptions, body};
 use metrics::scrape::{Format, ScrapeTime, TargetCache};
 use metrics::series::{Part, SeriesWriter, parts};
 use model::envelope::{FrameKind, IntakeMetadata};
+use model::hex;
 use model::labels::Labels;
 use model::signal::Signal;
 use otlp_types::common::any_value::Value;
@@ -310,7 +311,7 @@ impl<'a> TestRunner<'a> {
 }
 
 fn log_values(level: Option<&str>, at: u64, ids: [&[u8]; 2], records: usize) -> Texts {
-    let [trace_id, span_id] = ids.map(sample::hex);
+    let [trace_id, span_id] = ids.map(hex::encode);
     let values = [
         ("level", level.unwrap_or_default().to_owned()),
         ("time", cri::time_text(at).to_string()),

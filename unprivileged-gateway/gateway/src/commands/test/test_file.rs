@@ -401,6 +401,5 @@ fn one_of(names: &[String]) -> String {
 }
 
 pub(super) fn trace_id(text: &str) -> Option<Vec<u8>> {
-    let plain = text.len() == 32 && text.bytes().all(|b| b.is_ascii_hexdigit());
-    plain.then(|| u128::from_str_radix(text, 16).ok()).flatten().map(|id| id.to_be_bytes().to_vec())
+    model::hex::decode_array::<16>(text.as_bytes()).map(Vec::from)
 }

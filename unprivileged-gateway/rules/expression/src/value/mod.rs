@@ -14,6 +14,7 @@ pub(crate) use time::{TIME_OUT_OF_RANGE, zoned};
 use crate::Type;
 use crate::{Arena, Fault, VALUE_BYTES_MAX};
 use model::any_value::{self, Any};
+use model::hex;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub enum Value<'a> {
@@ -89,7 +90,7 @@ impl<'a> Value<'a> {
         let mut text = Vec::new();
         match self {
             Value::Id(id) if id.iter().all(|byte| *byte == 0) => {}
-            Value::Id(id) => any_value::hex(&mut text, id),
+            Value::Id(id) => hex::append(&mut text, id),
             Value::Time(time) => text = time::rfc3339(time)?.into_bytes(),
             Value::Duration(ns) => text = format!("{}s", ns as f64 / 1e9).into_bytes(),
             _ => {

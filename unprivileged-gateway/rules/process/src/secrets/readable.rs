@@ -2,6 +2,7 @@
 //!
 //! The escapes are those of JSON at any depth of quoting, `\xHH`, and the `%HH` of URLs.
 
+use model::hex;
 use std::ops::Range;
 
 const ESCAPE: u8 = 0x1b;
@@ -83,21 +84,21 @@ fn walk(text: &[u8], colours: Colours, mut part: impl FnMut(&[u8], Range<usize>)
     }
 }
 
-fn hex(digits: Option<&[u8]>) -> Option<u32> {
-    digits?.iter().try_fold(0, |number, digit| Some(number << 4 | char::from(*digit).to_digit(16)?))
-}
-
 /// Returns the character of the escape at the start and its length. The error has a single byte, or else the length
 /// of a text that is no escape.
 fn escape(text: &[u8]) -> Result<(char, usize), (Option<u8>, usize)> {
     let backslashes = text.iter().take_while(|byte| **byte == b'\\').count();
     let rest = &text[backslashes..];
-    let byte = |digits, len| hex(digits).map_or((None, backslashes.max(1)), |byte| (Some(byte as u8), len));
+    let byte = |digits: Option<&[u8]>, len| {
+        digits.and_then(hex::number).map_or((None, backslashes.max(1)), |byte| (Some(byte as u8), len))
+    };
     match rest.first() {
         Some(b'%') if backslashes == 0 => Err(byte(rest.get(1..3), 3)),
         _ if backslashes == 0 => Err((None, 1)),
         Some(b'x') => Err(byte(rest.get(1..3), backslashes + 3)),
-        Some(b'u') => hex(rest.get(1..5))
+        Some(b'u') => rest
+            .get(1..5)
+            .and_then(hex::number)
             .and_then(char::from_u32)
             .map(|character| (character, backslashes + 5))
             .ok_or((None, backslashes)),

@@ -4,6 +4,7 @@
 use crate::listener::ConnectionNumbers;
 use api::{CpuRate, ProbeHello, ProbeRates, ProbeResponse};
 use ipc::{Hello, Status};
+use model::hex;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::path::Path;
@@ -121,7 +122,7 @@ impl ProbeState {
         let state = self.0.state.lock();
         let hello =
             state.hello.clone().map(|Hello { version, start, boot, host, kernel, cpus, hz, features, .. }| {
-                let start = start.iter().map(|byte| format!("{byte:02x}")).collect();
+                let start = hex::encode(&start);
                 ProbeHello { host, kernel, cpus, hz, start, boot, version, features }
             });
         ProbeResponse {

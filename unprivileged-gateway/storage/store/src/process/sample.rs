@@ -15,6 +15,7 @@ use logs::parse::Origin;
 use logs::record::{Line, stored};
 use model::envelope::{FileRef, FrameKind};
 use model::file_roots::PODS;
+use model::hex;
 use model::sort::CompactSort;
 use process::lines::Draft;
 use process::stream::{RecordStream, Traced};
@@ -168,8 +169,8 @@ pub fn records(config: &Config, sample: &Sample<'_>, now: u64) -> Result<SampleR
                 time_from: origin(read.time).unwrap_or_else(|| unparsed_time.to_owned()),
                 level_from: line.level().map(|_| origin(read.level).unwrap_or_else(|| "the text".to_owned())),
                 level: line.level().map(str::to_owned),
-                trace_id: line.trace_id.map(|id| hex(&id)),
-                span_id: line.span_id.map(|id| hex(&id)),
+                trace_id: line.trace_id.map(|id| hex::encode(&id)),
+                span_id: line.span_id.map(|id| hex::encode(&id)),
                 labels: real(own_labels).collect(),
                 metadata: real(metadata).chain(owned).collect::<BTreeMap<_, _>>(),
                 line: String::from_utf8_lossy(&line.text).into_owned(),
@@ -209,10 +210,6 @@ pub fn step(step: &Step) -> SampleStep {
         failure: if let StepResult::Failed(why) = &step.result { Some(why.clone()) } else { None },
         fields: step.fields.iter().cloned().collect(),
     }
-}
-
-pub fn hex(id: &[u8]) -> String {
-    id.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Wraps the output of `kubectl logs` as a runtime does. Returns `None` for a runtime's own file.

@@ -11,10 +11,10 @@ use super::{OTHER_ROUTE, Services};
 use crate::log_line::Line;
 use crate::span::{HeldSpan, shown_id};
 use crate::traces::Traces;
-use crate::value::hex;
 use api::{ExceptionGroup, ServiceResponse, SpanReference};
 pub(super) use exceptions::may_have_exception;
 use expression::query::field_term;
+use model::hex;
 use serde::{Deserialize, Serialize};
 use std::collections::{HashMap, HashSet};
 
@@ -35,7 +35,7 @@ impl Sampled {
     }
 
     fn reference(&self) -> SpanReference {
-        SpanReference { trace_id: hex(&self.span.trace_id), span_id: shown_id(self.span.span_id).into() }
+        SpanReference { trace_id: hex::encode(&self.span.trace_id), span_id: shown_id(self.span.span_id).into() }
     }
 }
 

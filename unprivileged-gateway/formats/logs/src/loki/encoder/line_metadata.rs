@@ -7,6 +7,7 @@ use crate::level::{self, LEVELS};
 use crate::loki::metadata::{MetadataLevel, name_hash, plain_pair};
 use crate::loki::severity::LEVEL;
 use crate::record::{Record, is_equal};
+use model::hex;
 use model::metadata_names::metadata_name;
 use model::proto::loki::{entry_adapter, label_pair_adapter};
 use model::wire::{is_text, len_key};
@@ -94,8 +95,8 @@ impl SharedMetadata {
         for (name, value) in line.metadata.pairs() {
             (self.is_plain(name) && is_text(value)).then(|| append(name, value))??;
         }
-        line.trace_id.iter().try_for_each(|id| append(TRACE_ID.as_bytes(), hex(id).as_flattened()))?;
-        line.span_id.iter().try_for_each(|id| append(SPAN_ID.as_bytes(), hex(id).as_flattened()))?;
+        line.trace_id.iter().try_for_each(|id| append(TRACE_ID.as_bytes(), hex::encode_array(id).as_flattened()))?;
+        line.span_id.iter().try_for_each(|id| append(SPAN_ID.as_bytes(), hex::encode_array(id).as_flattened()))?;
         line.level().iter().try_for_each(|level| append(LEVEL.as_bytes(), level.as_bytes()))?;
         Some((entries, size))
     }
@@ -119,10 +120,10 @@ impl SharedMetadata {
             own.plain(&String::from_utf8_lossy(&metadata_name(name.as_bytes())), value.as_bytes());
         }
         if let Some(id) = &line.trace_id {
-            own.plain(TRACE_ID, hex(id).as_flattened());
+            own.plain(TRACE_ID, hex::encode_array(id).as_flattened());
         }
         if let Some(id) = &line.span_id {
-            own.plain(SPAN_ID, hex(id).as_flattened());
+            own.plain(SPAN_ID, hex::encode_array(id).as_flattened());
         }
         if let Some(level) = &line.level() {
             own.plain(LEVEL, level.as_bytes());
@@ -137,10 +138,6 @@ impl SharedMetadata {
 
 fn has_name(metadata: &MetadataLevel, name: &[u8]) -> bool {
     metadata.names.hashes.contains(&name_hash(name))
-}
-
-fn hex<const N: usize>(id: &[u8; N]) -> [[u8; 2]; N] {
-    id.map(|byte| [byte >> 4, byte & 15].map(|digit| b"0123456789abcdef"[usize::from(digit)]))
 }
 
 #[cfg(test)]

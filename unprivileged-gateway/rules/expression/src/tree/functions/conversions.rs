@@ -7,7 +7,6 @@ use base64::Engine;
 use base64::engine::GeneralPurpose;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD, URL_SAFE, URL_SAFE_NO_PAD};
 use ipnet::IpNet;
-use model::any_value;
 use std::net::IpAddr;
 
 const ONE: &[Parameter] = &[target(ANY)];
@@ -137,18 +136,12 @@ fn parse_int<'a>(call: &Arguments<'_, 'a>) -> Result<Value<'a>, Fault> {
 
 pub(crate) fn hex<'a>(bytes: &[u8], arena: &'a Arena) -> Result<Value<'a>, Fault> {
     let mut text = Vec::with_capacity(2 * bytes.len());
-    any_value::hex(&mut text, bytes);
+    model::hex::append(&mut text, bytes);
     arena.copy(&text).map(Value::Text)
 }
 
-pub(crate) fn decode_hex(text: &[u8]) -> Option<Vec<u8>> {
-    let digit = |byte: u8| char::from(byte).to_digit(16).map(|digit| digit as u8);
-    let (pairs, []) = text.as_chunks() else { return None };
-    pairs.iter().map(|[high, low]| Some(digit(*high)? << 4 | digit(*low)?)).collect()
-}
-
 pub(crate) fn unhex<'a>(text: &[u8], arena: &'a Arena) -> Result<&'a [u8], Fault> {
-    arena.copy(&decode_hex(text).ok_or(Fault::Invalid("the ID is not hexadecimal"))?)
+    arena.copy(&model::hex::decode(text).ok_or(Fault::Invalid("the ID is not hexadecimal"))?)
 }
 
 fn hex_of_value<'a>(call: &Arguments<'_, 'a>) -> Result<Value<'a>, Fault> {

@@ -4,7 +4,7 @@
 
 use crate::arena::append;
 use crate::{Arena, Fault, Value};
-use model::any_value;
+use model::{any_value, hex};
 
 const WIDTH_MAX: usize = 1_000;
 const MISMATCH: Fault = Fault::Invalid("the values do not fit the verbs of the format");
@@ -73,7 +73,7 @@ impl<'f> Verb<'f> {
             ('o', Value::Int(number)) => signed(number, format!("{:o}", number.unsigned_abs())),
             ('x', Value::Int(number)) => self.in_case(signed(number, format!("{:x}", number.unsigned_abs()))),
             ('x', Value::Text(content) | Value::Bytes(content)) => {
-                any_value::hex(&mut bytes, content);
+                hex::append(&mut bytes, content);
                 self.in_case(String::from_utf8_lossy(&bytes).into_owned())
             }
             ('f', Value::Double(number)) => format!("{number:.precision$}"),

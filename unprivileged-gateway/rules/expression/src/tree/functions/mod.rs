@@ -18,7 +18,7 @@ mod times;
 
 pub(crate) use call::{Call, Prepared};
 pub use conversions::has_luhn_digit;
-pub(crate) use conversions::{decode_hex, hex, unhex};
+pub(crate) use conversions::{hex, unhex};
 pub use json::is_json;
 pub use patterns::{Template, matches_max};
 
