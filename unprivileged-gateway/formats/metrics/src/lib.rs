@@ -4,6 +4,7 @@
 //! [`series`] is the stored form of samples. [`scrape`] writes it from an [`exposition`] and applies [`relabel`], and
 //! [`remote_write`] reads and writes the protocol. [`translate`] converts between OTLP metrics and series.
 //! [`spans`] derives metrics from traces on the engine of [`derived`], and [`sum`] adds up series.
+//! [`page`] writes the text formats for scrapers.
 //!
 //! # Where to start
 //!
@@ -13,6 +14,7 @@
 pub mod derived;
 pub mod exposition;
 pub mod offer;
+pub mod page;
 pub mod relabel;
 pub mod remote_write;
 pub mod scrape;

@@ -382,7 +382,11 @@ fn pyroscope_totals(snapshot: &StatusSnapshot) -> Vec<Family> {
     let mut retries = Family::counter("pyroscope_write_retries", "Pushes that were retried.");
     for (destination, ledger) in ledgers(snapshot, Signal::Profiles) {
         let info = &destination.info;
-        let Some(id) = info.component_id().filter(|_| info.wire == ExportProtocol::PyroscopePush) else { continue };
+        if info.wire != ExportProtocol::PyroscopePush {
+            continue;
+        }
+        let Some(id) = info.component_id() else { continue };
+
         let labels = || with(component(&id), &[("endpoint", &info.url)]);
         sent_bytes.count(labels(), ledger.sent_bytes);
         sent.count(labels(), ledger.sent);

@@ -44,10 +44,11 @@ pub use components::Components;
 pub use destination::{Destination, FinishedRecords};
 pub use destination_info::{DestinationInfo, ExportProtocol, Pace, Request};
 pub use edge::Edges;
-pub use exposition::{Format, negotiate};
+pub use exposition::negotiate;
 pub use histogram::Histogram;
 pub use listeners::Listeners;
 pub use memory::memory_bytes;
+pub use metrics::page::Format;
 pub use probe::{FileFault, Probe, ProbeGap};
 pub use remote_storage::RemoteStorage;
 pub use scrape::{Scrapes, Summary};
@@ -484,7 +485,7 @@ impl Telemetry {
     pub fn exposition(&self, format: Format, snapshot: &StatusSnapshot) -> Result<Vec<u8>, std::fmt::Error> {
         let mut families = families::own(self, snapshot);
         families.extend(alloy::parity(self, snapshot));
-        exposition::encode(families, format)
+        Ok(exposition::encode(&families, format))
     }
 
     fn sum_accepted(&self, signal: Signal, counter: impl Fn(&AcceptedCounters) -> &AtomicU64) -> u64 {

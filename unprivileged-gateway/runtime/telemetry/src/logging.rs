@@ -156,7 +156,9 @@ fn with_crates(directive: &str) -> Vec<String> {
         Some(path) => {
             let (part, rest) = path.split_at(path.find([':', '=', '[']).unwrap_or(path.len()));
             let mut targets: Vec<&str> = PARTS.iter().filter(|(name, _)| *name == part).map(|row| row.1).collect();
-            targets.extend(targets.is_empty().then_some(part));
+            if targets.is_empty() {
+                targets.push(part);
+            }
             directives.extend(targets.iter().map(|target| format!("{target}{rest}")));
         }
     }

@@ -123,7 +123,9 @@ pub(super) fn families(
         }
         all.extend([dropped, entered]);
         // The contents of the records are unknown until they are read.
-        all.extend((at == SAMPLES).then_some(pending));
+        if at == SAMPLES {
+            all.push(pending);
+        }
     }
     all.extend(wal_families(&remote_writes, snapshot, metrics));
     all.extend(gauges(&remote_writes, metrics.newest_s));

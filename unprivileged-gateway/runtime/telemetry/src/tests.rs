@@ -358,8 +358,8 @@ fn protobuf_has_the_families_and_samples_of_the_classic_text() {
     let (telemetry, snapshot) = populated();
     let mut families = families::own(&telemetry, &snapshot);
     families.extend(alloy::parity(&telemetry, &snapshot));
-    let protobuf = exposition::encode(families.clone(), Format::Protobuf).unwrap();
-    let classic = exposition::encode(families, Format::Classic).unwrap();
+    let protobuf = exposition::encode(&families, Format::Protobuf);
+    let classic = exposition::encode(&families, Format::Classic);
     let from_protobuf = stored_by_scrape(&protobuf, ScrapeFormat::Protobuf);
     let from_text = stored_by_scrape(&classic, ScrapeFormat::Text);
     assert!(from_text.iter().any(|series| series.contains("_bucket")), "the test should cover a histogram");

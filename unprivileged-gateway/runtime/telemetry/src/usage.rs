@@ -74,6 +74,7 @@ impl Usage {
         let mut names = names.map(|name| &name[..name.floor_char_boundary(NAME_BYTES_MAX)]);
         let mut hash = self.hasher.hash_one((signal, names));
         let minute = now_ms / MINUTE_MS;
+
         let Senders { by_hash, unexposed, swept_minute } = &mut *self.senders.lock();
         if by_hash.len() >= SENDERS_MAX && !by_hash.contains_key(&hash) {
             if std::mem::replace(swept_minute, minute) != minute {
@@ -82,11 +83,17 @@ impl Usage {
             names = OTHER;
             hash = self.hasher.hash_one((signal, OTHER));
         }
+
         let exposed = (by_hash.len() < EXPOSED_MAX && names != OTHER).then(Amount::default);
-        let sender = by_hash.entry(hash).or_insert_with(|| {
-            let (total, minutes) = Default::default();
-            Sender { signal, names: names.map(str::to_owned), first_ms: now_ms, total, minutes, exposed }
+        let sender = by_hash.entry(hash).or_insert_with(|| Sender {
+            signal,
+            names: names.map(str::to_owned),
+            first_ms: now_ms,
+            total: Amount::default(),
+            minutes: Default::default(),
+            exposed,
         });
+
         if sender.minutes[0].0 < minute {
             sender.minutes = [(minute, Amount::default()), sender.minutes[0]];
         }

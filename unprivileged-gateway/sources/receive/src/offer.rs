@@ -17,7 +17,8 @@ use http::header::{ACCEPT, ACCEPT_ENCODING, ALLOW, CONTENT_ENCODING, CONTENT_TYP
 use http::{HeaderValue, Method, Request, Response, StatusCode};
 use http_body_util::{Either, Full};
 use hyper::body::{Body, Frame, Incoming, SizeHint};
-use metrics::offer::{Format, Limits, PageOptions};
+use metrics::offer::{Limits, PageOptions, negotiate};
+use metrics::page::Format;
 use model::signal::Signal;
 use parking_lot::Mutex;
 use std::io::{self, Write};
@@ -183,7 +184,7 @@ impl Offering {
         let caught_up = tokio::time::timeout(CATCH_UP_TIMEOUT, self.catch_up()).await;
         caught_up.map_err(|_| unready(&"the stored metrics are still being read"))?;
         let header = |name| request.headers().get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
-        let format = Format::negotiate(header(ACCEPT));
+        let format = negotiate(header(ACCEPT));
         let is_compressed = header(ACCEPT_ENCODING).split(',').any(|coding| coding.trim() == "gzip");
         let turn = self.turn.clone().acquire_owned().await;
         let writer = self.writer.clone();

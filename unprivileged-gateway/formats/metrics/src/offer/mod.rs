@@ -13,6 +13,7 @@ mod tests;
 mod text;
 
 use crate::exposition::number;
+use crate::page::{EOF, Format};
 use crate::series::{self, CUSTOM_BUCKETS, Histogram, STALE, Series, Type};
 use model::attributes;
 use model::labels::NAME;
@@ -44,13 +45,6 @@ pub struct Skipped {
     pub beyond_limit: u64,
     /// Their name belongs to a metric of another type, or their `le` or `quantile` is no number.
     pub conflicting: u64,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Format {
-    Text,
-    OpenMetrics,
-    Protobuf,
 }
 
 /// What a page adds to the series.
@@ -149,35 +143,23 @@ struct Place<'a> {
     help: &'a str,
 }
 
-impl Format {
-    /// Returns the format that an `Accept` header prefers.
-    pub fn negotiate(accept: &str) -> Format {
-        let mut best = (Format::Text, 0.0);
-        for range in accept.split(',') {
-            let parts: Vec<&str> = range.split(';').map(str::trim).collect();
-            let format = match parts[0] {
-                "application/vnd.google.protobuf" if parts.contains(&"encoding=delimited") => Format::Protobuf,
-                "application/openmetrics-text" => Format::OpenMetrics,
-                "text/plain" => Format::Text,
-                _ => continue,
-            };
-            let quality = parts.iter().find_map(|part| part.strip_prefix("q=")?.parse().ok()).unwrap_or(1.0);
-            if quality > best.1 {
-                best = (format, quality);
-            }
-        }
-        best.0
-    }
-
-    pub fn content_type(self) -> &'static str {
-        match self {
-            Format::Text => "text/plain; version=0.0.4; charset=utf-8",
-            Format::OpenMetrics => "application/openmetrics-text; version=1.0.0; charset=utf-8",
-            Format::Protobuf => {
-                "application/vnd.google.protobuf; proto=io.prometheus.client.MetricFamily; encoding=delimited"
-            }
+/// Returns the format that an `Accept` header prefers.
+pub fn negotiate(accept: &str) -> Format {
+    let mut best = (Format::Classic, 0.0);
+    for range in accept.split(',') {
+        let parts: Vec<&str> = range.split(';').map(str::trim).collect();
+        let format = match parts[0] {
+            "application/vnd.google.protobuf" if parts.contains(&"encoding=delimited") => Format::Protobuf,
+            "application/openmetrics-text" => Format::OpenMetrics,
+            "text/plain" => Format::Classic,
+            _ => continue,
+        };
+        let quality = parts.iter().find_map(|part| part.strip_prefix("q=")?.parse().ok()).unwrap_or(1.0);
+        if quality > best.1 {
+            best = (format, quality);
         }
     }
+    best.0
 }
 
 /// Returns `None` if the bound of a bucket or a quantile is no number.
@@ -310,19 +292,22 @@ impl Table {
         let labels = packed(series.labels.iter().filter(|(name, _)| *name != NAME && *name != own_label));
         let point =
             |role, value, at_ms| Point { role, value, native: Box::default(), exemplar: None, at_ms, seen_ms: now_ms };
+
         let mut points = Vec::new();
         if let Some(native) = series.histograms.iter().max_by_key(|it| it.at_ms) {
-            match native.open().ok().filter(|_| native.schema == CUSTOM_BUCKETS) {
-                Some(custom) => {
-                    points.extend(classic_parts(&custom).into_iter().map(|it| point(it.0, it.1, native.at_ms)))
-                }
-                None => points.push(Point { native: native.raw.into(), ..point(role, native.sum, native.at_ms) }),
+            if native.schema == CUSTOM_BUCKETS
+                && let Ok(custom) = native.open()
+            {
+                points.extend(classic_parts(&custom).into_iter().map(|(role, value)| point(role, value, native.at_ms)));
+            } else {
+                points.push(Point { native: native.raw.into(), ..point(role, native.sum, native.at_ms) });
             }
         } else if let Some((at_ms, value)) = series.samples.iter().max_by_key(|(at_ms, _)| *at_ms) {
             points.push(Point { exemplar: last_exemplar(series), ..point(role, *value, *at_ms) });
         } else if let Some(exemplar) = last_exemplar(series) {
             self.set_exemplar(place.name, &labels, role, exemplar);
         }
+
         for point in points {
             self.set(place, &labels, point, limits, skipped);
         }
@@ -345,24 +330,35 @@ impl Table {
         // The series of one histogram are admitted together.
         let is_begun = place.kind.has_parts() && family.is_some_and(|family| family.members.contains_key(labels));
         let has_room = has_bytes && (is_begun || self.series < limits.series_max);
+
         if family.is_none() && has_room && !is_stale {
             if self.overlaps(place) {
-                return skipped.conflicting += 1;
+                skipped.conflicting += 1;
+                return;
             }
             self.bytes += FAMILY_BYTES + place.name.len();
             let family = Family { kind: place.kind, help: String::new(), members: BTreeMap::new() };
             self.families.insert(place.name.to_owned(), family);
         }
+
         let Some(family) = self.families.get_mut(place.name) else {
-            return skipped.beyond_limit += u64::from(!is_stale);
+            if !is_stale {
+                skipped.beyond_limit += 1;
+            }
+            return;
         };
         if !family.admits(place.kind) {
-            return skipped.conflicting += u64::from(!is_stale);
+            if !is_stale {
+                skipped.conflicting += 1;
+            }
+            return;
         }
+
         if !place.help.is_empty() && family.help.is_empty() {
             family.help = place.help[..place.help.floor_char_boundary(HELP_BYTES_MAX)].to_owned();
             self.bytes += family.help.len();
         }
+
         let points = family.members.get_mut(labels);
         match points.into_iter().flatten().find(|known| known.role == point.role) {
             Some(known) if known.at_ms > point.at_ms => {}
@@ -430,12 +426,12 @@ impl Table {
                     continue;
                 }
                 Format::OpenMetrics => open_metrics::form(name, family, &self.families),
-                Format::Text => Form::Typed { created: None },
+                Format::Classic => Form::Typed { created: None },
             };
             text::Writer::new(format, options, &mut take).write(&full_name, family, form)?;
         }
 
-        if format == Format::OpenMetrics { take(b"# EOF\n") } else { Ok(()) }
+        if format == Format::OpenMetrics { take(EOF) } else { Ok(()) }
     }
 
     pub fn encode(&self) -> Vec<u8> {

@@ -48,7 +48,7 @@ p_wait_count{z="a\"\\\n"} 3
 "#;
     assert_eq!(page(&mut table, Format::OpenMetrics, 2), expected);
     let mut restored = Table::decode(&table.encode()).unwrap();
-    assert!(page(&mut restored, Format::Text, 2).starts_with("# TYPE p_calls_total counter\np_calls_total 1e30\n"));
+    assert!(page(&mut restored, Format::Classic, 2).starts_with("# TYPE p_calls_total counter\np_calls_total 1e30\n"));
 }
 
 #[test]
@@ -62,8 +62,8 @@ fn a_series_keeps_its_newest_sample_until_it_ends_or_expires() {
     add("b", 5.0, 10, 30_000);
     add("c", 5.0, 10, 30_000);
     add("c", f64::from_bits(STALE), 20, 30_000);
-    assert_eq!(page(&mut table, Format::Text, 30_000), "# TYPE p_a untyped\np_a 2\n# TYPE p_b untyped\np_b 5\n");
-    assert_eq!(page(&mut table, Format::Text, 61_000), "# TYPE p_b untyped\np_b 5\n");
+    assert_eq!(page(&mut table, Format::Classic, 30_000), "# TYPE p_a untyped\np_a 2\n# TYPE p_b untyped\np_b 5\n");
+    assert_eq!(page(&mut table, Format::Classic, 61_000), "# TYPE p_b untyped\np_b 5\n");
     table.sweep(LIMITS, 91_000);
     assert_eq!((table.series(), table.bytes()), (0, 0));
 }
@@ -113,27 +113,27 @@ fn a_histogram_is_admitted_replaced_and_ended_as_a_whole() {
     assert_eq!(table.add(&histogram(&["1", "+Inf"], &[], 5.0, 1), one_series, 1), Skipped::default());
     table.add(&histogram(&["2", "+Inf"], &[("le", "x")], 1.0, 2), LIMITS, 2);
     let expected = "# TYPE p_h histogram\np_h_bucket{le=\"2\"} 1\np_h_bucket{le=\"+Inf\"} 1\np_h_count 1\n";
-    assert_eq!(page(&mut table, Format::Text, 2), expected);
+    assert_eq!(page(&mut table, Format::Classic, 2), expected);
     let gauge = request(|out| {
         out.family("h_sum", Type::Gauge, "");
         out.sample("h_sum", &[], 1.0, 2);
     });
     assert_eq!(table.add(&gauge, LIMITS, 2).conflicting, 1);
     table.add(&histogram(&["2", "+Inf"], &[], f64::from_bits(STALE), 3), LIMITS, 3);
-    assert_eq!(page(&mut table, Format::Text, 3), "");
+    assert_eq!(page(&mut table, Format::Classic, 3), "");
 }
 
 #[test]
 fn the_preferred_format_is_chosen() {
     let protobuf = "application/vnd.google.protobuf;proto=io.prometheus.client.MetricFamily;encoding=delimited";
     for (accept, format) in [
-        ("", Format::Text),
-        ("*/*", Format::Text),
+        ("", Format::Classic),
+        ("*/*", Format::Classic),
         ("application/openmetrics-text;version=1.0.0;q=0.5,text/plain;q=0.3", Format::OpenMetrics),
-        ("text/plain, application/openmetrics-text; q=0.9", Format::Text),
+        ("text/plain, application/openmetrics-text; q=0.9", Format::Classic),
         (&format!("{protobuf},application/openmetrics-text;q=0.8"), Format::Protobuf),
     ] {
-        assert_eq!(Format::negotiate(accept), format, "{accept}");
+        assert_eq!(negotiate(accept), format, "{accept}");
     }
 }
 
@@ -199,5 +199,5 @@ fn a_reserved_label_is_renamed_only_in_open_metrics() {
     table.add(&request(|out| out.sample("a", &[("__x", "1"), ("__y", "2"), ("key__y", "3")], 1.0, 1)), LIMITS, 1);
 
     assert!(page(&mut table, Format::OpenMetrics, 2).contains(r#"p_a{key__x="1",keykey__y="2",key__y="3"} 1"#));
-    assert!(page(&mut table, Format::Text, 2).contains(r#"p_a{__x="1",__y="2",key__y="3"} 1"#));
+    assert!(page(&mut table, Format::Classic, 2).contains(r#"p_a{__x="1",__y="2",key__y="3"} 1"#));
 }
