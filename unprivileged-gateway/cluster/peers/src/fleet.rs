@@ -9,13 +9,11 @@ use bytes::Bytes;
 use config::{Config, Fleet};
 use futures_util::future::join_all;
 use http::{HeaderMap, HeaderValue, Request, StatusCode, header};
-use http_body_util::Full;
 use hyper::upgrade::Upgraded;
-use hyper_util::rt::TokioIo;
 use net::client_tls::Alpn;
 use net::connect::{ConnectSettings, Connector, ServerOrigin};
 use net::dns::DnsResolver;
-use net::http::{ClientOptions, HttpClient};
+use net::http::{ClientOptions, Exchange, HttpClient};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -80,15 +78,20 @@ impl Reporter {
                 let gateways = Gateways::of(fleet, self.node)?;
                 let mut addresses = resolver.addresses(&gateways.host, None).await.map_err(|e| e.to_string())?;
                 addresses.truncate(ADDRESSES_MAX);
+
                 links.retain(|address, _| addresses.contains(address));
-                for address in addresses.iter().filter(|_| fleet.allow_queries) {
-                    let link = links.entry(*address).or_default();
-                    if link.is_empty() {
-                        link.spawn(self.clone().answer(fleet.clone(), *address));
+                if fleet.allow_queries {
+                    for address in &addresses {
+                        let link = links.entry(*address).or_default();
+                        if link.is_empty() {
+                            link.spawn(self.clone().answer(fleet.clone(), *address));
+                        }
                     }
                 }
+
                 self.post(fleet, &gateways, &addresses).await
             };
+
             let result = round.await;
             match &result {
                 Err(error) if !is_failing => {
@@ -159,23 +162,23 @@ impl Reporter {
         let gateways = Gateways::of(fleet, self.node)?;
         let url = gateways.at(address)?;
         let (mut headers, body) = self.report(fleet)?;
+
         let (origin, port) = ServerOrigin::of(&url).zip(url.port_or_known_default()).ok_or("fleet.url has no host")?;
         let connector = Connector::new(gateways.settings, DnsResolver::system());
         let dialer = connector.dialer(&origin, Alpn::Http1).map_err(|e| e.to_string())?;
         let connection = dialer.connect(&[SocketAddr::new(address, port)], &mut |_| {}).await;
-        let stream = TokioIo::new(connection.map_err(|e| e.to_string())?.stream);
-        let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await.map_err(failed)?;
+        let stream = connection.map_err(|e| e.to_string())?.stream;
+
         let host = HeaderValue::from_str(&url[Position::BeforeHost..Position::AfterPort]);
         headers.insert(header::HOST, host.map_err(|e| e.to_string())?);
         headers.insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
         headers.insert(header::UPGRADE, HeaderValue::from_static(http2::PROTOCOL));
-        let mut request = Request::post(url.path()).body(Full::new(body)).map_err(|e| e.to_string())?;
+        let mut request = Request::post(url.path()).body(body).map_err(|e| e.to_string())?;
         *request.headers_mut() = headers;
-        let mut driver = JoinSet::new();
-        driver.spawn(connection.with_upgrades());
-        let response = sender.send_request(request).await.map_err(failed)?;
-        match response.status() {
-            StatusCode::SWITCHING_PROTOCOLS => hyper::upgrade::on(response).await.map_err(failed),
+
+        let exchange = Exchange::start(stream, request).await.map_err(failed)?;
+        match exchange.status() {
+            StatusCode::SWITCHING_PROTOCOLS => exchange.upgrade().await.map_err(failed),
             StatusCode::NO_CONTENT => Err("the gateway runs an older version, or a proxy is in between".to_owned()),
             status => Err(format!("HTTP {}", status.as_u16())),
         }

@@ -6,11 +6,11 @@
 use crate::cli::Exit;
 use admin::TOKEN_FILE;
 use api::ErrorResponse;
+use bytes::Bytes;
 use config::{Auth, Config, Secret};
 use http::{HeaderValue, Method, Request, header};
-use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
-use hyper_util::rt::TokioIo;
 use net::client_tls::{Alpn, TlsClient, TlsSettings};
+use net::http::Exchange;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize};
@@ -132,8 +132,8 @@ impl Client {
         path: &str,
         body: String,
         time_limit: Duration,
-    ) -> Result<bytes::Bytes, ClientError> {
-        let mut request = Request::new(Full::new(bytes::Bytes::from(body)));
+    ) -> Result<Bytes, ClientError> {
+        let mut request = Request::new(Bytes::from(body));
         let impossible = |e: &dyn std::fmt::Display| ClientError::Impossible(format!("{path}: {e}"));
         *request.method_mut() = method;
         *request.uri_mut() = path.parse().map_err(|e| impossible(&e))?;
@@ -142,6 +142,7 @@ impl Client {
         if let Some(authorization) = &self.authorization {
             request.headers_mut().insert(header::AUTHORIZATION, authorization.clone());
         }
+
         self.runtime.block_on(async {
             match timeout(time_limit, self.connect_and_send(request)).await {
                 Ok(response) => response,
@@ -154,13 +155,14 @@ impl Client {
         ClientError::Unreachable { address: self.address, why: why.to_string() }
     }
 
-    async fn connect_and_send(&self, request: Request<Full<bytes::Bytes>>) -> Result<bytes::Bytes, ClientError> {
+    async fn connect_and_send(&self, request: Request<Bytes>) -> Result<Bytes, ClientError> {
         let socket = match timeout(CONNECT_TIMEOUT, TcpStream::connect(self.address)).await {
             Ok(connected) => connected.map_err(|e| self.unreachable(e))?,
             Err(_) => {
                 return Err(self.unreachable(format!("connection timed out after {} s", CONNECT_TIMEOUT.as_secs())));
             }
         };
+
         let Some(tls) = &self.tls else { return self.exchange(socket, request).await };
         let stream = tls.client.connect(socket, &self.address.ip().to_string(), Alpn::Http1).await;
         let stream = stream.map_err(|e| self.unreachable(format!("https: {e}")))?;
@@ -174,24 +176,16 @@ impl Client {
     async fn exchange(
         &self,
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-        request: Request<Full<bytes::Bytes>>,
-    ) -> Result<bytes::Bytes, ClientError> {
+        request: Request<Bytes>,
+    ) -> Result<Bytes, ClientError> {
         let is_text = request.uri().path().starts_with("/-/");
-        let (mut sender, connection) =
-            hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(|e| self.unreachable(e))?;
-        let connection_task = tokio::spawn(connection);
-        let response = sender.send_request(request).await.map_err(|e| self.unreachable(e))?;
-        let status = response.status();
-        let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
-        let body = body.map_err(|e| match e.downcast_ref::<LengthLimitError>() {
-            Some(_) => self.unreachable(format!("the response is larger than {} MiB", RESPONSE_BYTES_MAX >> 20)),
-            None => self.unreachable(e),
-        })?;
-        connection_task.abort();
-        let body = body.to_bytes();
+        let exchange = Exchange::start(stream, request).await.map_err(|e| self.unreachable(e))?;
+        let status = exchange.status();
+        let body = exchange.body(RESPONSE_BYTES_MAX).await.map_err(|e| self.unreachable(e))?;
         if status.is_success() {
             return Ok(body);
         }
+
         // Only the routes below `/api` report errors as JSON.
         let text = || if is_text { String::from_utf8_lossy(&body).into_owned() } else { String::new() };
         let reported = self.parse::<ErrorResponse>(&body).map_or_else(|_| text(), |response| response.error);

@@ -29,7 +29,9 @@ pub(super) async fn connect(
         report(Progress::Began(Step::Connect, *first));
     }
     while failures.len() < order.len() {
-        if let Some(&address) = order.get(started).filter(|_| attempts.len() < ATTEMPTS_MAX) {
+        if attempts.len() < ATTEMPTS_MAX
+            && let Some(&address) = order.get(started)
+        {
             attempts.push(async move { (started, TcpStream::connect(address).await) });
             started += 1;
         }

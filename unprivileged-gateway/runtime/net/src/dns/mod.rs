@@ -121,7 +121,7 @@ impl DnsResolver {
     pub async fn addresses(&self, host: &str, family: Option<IpFamily>) -> Result<Vec<IpAddr>, ResolveError> {
         if let Ok(ip) = host.trim_matches(['[', ']']).parse::<IpAddr>() {
             let is_wanted = family.is_none_or(|family| (family == IpFamily::Ipv4) == ip.is_ipv4());
-            return Ok(Vec::from_iter(is_wanted.then_some(ip)));
+            return Ok(if is_wanted { vec![ip] } else { Vec::new() });
         }
         let running = self.start(&mut self.0.state.lock(), (host.to_owned(), family))?;
         Ok(running.finished().await?.iter().map(SocketAddr::ip).collect())
@@ -221,8 +221,11 @@ impl Resolver {
                     entry.confirmed = outcome.is_ok().then_some(requested);
                 }
                 let keeps_addresses = !is_certain && entry.confirmed.is_some_and(|at| requested < at + KEEP_MAX);
-                let kept = entry.last.take().filter(|_| keeps_addresses).map(|(_, kept)| kept);
-                entry.last = Some((requested, kept.unwrap_or_else(|| outcome.clone())));
+                let answer = match entry.last.take() {
+                    Some((_, kept)) if keeps_addresses => kept,
+                    _ => outcome.clone(),
+                };
+                entry.last = Some((requested, answer));
             }
             sender.send_replace(Some(outcome));
         }

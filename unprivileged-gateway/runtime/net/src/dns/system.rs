@@ -17,7 +17,7 @@ pub enum LookupError {
 
 pub(super) fn lookup(host: &str, family: Option<IpFamily>) -> Result<Vec<SocketAddr>, LookupError> {
     // The C library does not encode international names unless the process has a locale.
-    let encoded = url::Host::parse(host).ok().filter(|_| !host.is_ascii()).map(|host| host.to_string());
+    let encoded = if host.is_ascii() { None } else { url::Host::parse(host).ok().map(|host| host.to_string()) };
     let address = family.map_or(0, |family| match family {
         IpFamily::Ipv4 => AddrFamily::Inet.into(),
         IpFamily::Ipv6 => AddrFamily::Inet6.into(),

@@ -92,8 +92,13 @@ impl HttpClient {
     }
 
     pub(super) fn with_connector(connector: Connector, options: ClientOptions) -> HttpClient {
-        let (pool, balancer, has_failed) = Default::default();
-        HttpClient { connector, options, pool, balancer, has_failed }
+        HttpClient {
+            connector,
+            options,
+            pool: Pool::default(),
+            balancer: Mutex::default(),
+            has_failed: AtomicBool::new(false),
+        }
     }
 
     /// Reads the certificates now if `url` needs them, so that unusable ones are reported at startup.

@@ -2,12 +2,14 @@
 
 mod balance;
 mod client;
+mod exchange;
 mod pool;
 #[cfg(test)]
 mod tests;
 
 pub use crate::http_text::{TEXT_MAX, one_line};
 pub use client::{ClientOptions, HttpClient};
+pub use exchange::{BodyError, Exchange};
 
 use crate::client_tls::ClientTlsError;
 use crate::connect::{Cause, ConnectError, ConnectSettings};

@@ -38,7 +38,9 @@ pub(super) async fn fetch(azure: &AzureAd, client: &HttpClient) -> Result<Issued
         AzureIdentity::Managed(managed) => {
             let resource = scope.strip_suffix("/.default").unwrap_or(scope);
             let mut query = vec![("api-version", METADATA_API_VERSION), ("resource", resource)];
-            query.extend((!managed.client_id.is_empty()).then_some(("client_id", managed.client_id.as_str())));
+            if !managed.client_id.is_empty() {
+                query.push(("client_id", managed.client_id.as_str()));
+            }
             TokenRequest::get(format!("{url}?{}", request::encode(&query))).header("metadata", "true")
         }
     };

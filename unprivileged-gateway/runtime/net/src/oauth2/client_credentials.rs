@@ -70,7 +70,9 @@ impl ClientCredentials {
         let OAuth2 { token_url, scopes, endpoint_params, .. } = &self.settings;
         let scope = scopes.join(" ");
         let mut fields = vec![("grant_type", "client_credentials")];
-        fields.extend((!scope.is_empty()).then_some(("scope", scope.as_str())));
+        if !scope.is_empty() {
+            fields.push(("scope", scope.as_str()));
+        }
         fields.extend(endpoint_params.iter().map(|(name, value)| (name.as_str(), value.as_str())));
         let escape = |text: &str| form_urlencoded::byte_serialize(text.as_bytes()).collect::<String>();
         let pair = base64::encode(format!("{}:{}", escape(id), escape(secret)).as_bytes());
