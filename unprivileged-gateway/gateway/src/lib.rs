@@ -7,6 +7,7 @@
 //!
 //! A command is declared in `cli/verbs.rs` and `cli/mod.rs`, and has a file beside `commands/mod.rs`.
 
+mod background;
 mod banner;
 pub mod certificates;
 pub mod cli;

@@ -5,8 +5,8 @@
 //! listeners and the destinations, hands over its backlog if it is leaving, and leaves the cluster. Finally it commits
 //! the last group and exits with 0.
 
+use crate::background;
 use crate::banner::banner;
-use crate::certificates;
 use crate::cli::Exit;
 use crate::reload::{self, Parts, Plan, PlanError, Reloader, SharedServices};
 use crate::status::{Phase, Status};
@@ -15,15 +15,11 @@ use admin::reloads::{ReloadHandle, ReloadRequests};
 use admin::wal_service::StoreAdmin;
 use admin::{Admin, NodeInfo};
 use arc_swap::ArcSwap;
-use component::{Executor, Threads};
 use component::{Role, StartError, watched};
 use config::{Config, Loaded, Request};
 use discovery::kubernetes;
-use futures_util::FutureExt;
-use futures_util::future::BoxFuture;
 use net::tls;
 use peers::cluster::{Cluster, Engine, OpenError};
-use peers::fleet::Reporter;
 use peers::query::Queries;
 use peers::{edge, leave};
 use receive::listener::{self, ListenerServices};
@@ -231,20 +227,14 @@ async fn start(
     let (reloads, reload_requests) = reloads(loaded, &request);
     let web_ui =
         AdminListener::open(loaded, &services, view.clone(), http, &reloads, &active_config, leave_signal.clone())?;
-    parts.apply(plan, &config).await;
-    let mut tasks = tokio::task::JoinSet::new();
-    let watch =
-        |name: &'static str, work: BoxFuture<'static, ()>| watched(name, telemetry.clone(), stopped.clone(), work);
-    for task in view.iter().flat_map(|view| view::reader::tasks(&config, &store, view, &stopped)) {
-        let start =
-            Threads.reserve(task).map_err(|e| Failure(Exit::Failed, format!("cannot start the local view: {e}")))?;
-        tasks.spawn(watch("local_view", Box::pin(start().map(drop))));
-    }
 
+    parts.apply(plan, &config).await;
+    let context = background::Context { services, config: active_config.clone() };
+    background::start(&mut parts, &context, view, hand_over_listener)
+        .map_err(|error| Failure(Exit::Failed, error.to_string()))?;
     banner(loaded, &store, &web_ui.url, &addresses);
-    if let Some(listener) = hand_over_listener {
-        tasks.spawn(watch("hand-over listener", Box::pin(listener.serve(stopped.clone()))));
-    }
+
+    let mut tasks = tokio::task::JoinSet::new();
     let admin = web_ui.admin.clone();
     let mut membership_tasks = tokio::task::JoinSet::new();
     let departed = CancellationToken::new();
@@ -252,31 +242,17 @@ async fn start(
     // With `transport: http` the other members reach this one on the admin port.
     let (group, until) = if cluster.over_http() { (&mut membership_tasks, &departed) } else { (&mut tasks, &stopped) };
     group.spawn(web_ui.admin.serve(web_ui.listener, web_ui.tls, until.clone().cancelled_owned()));
-    tasks.spawn(watch("storage limits", Box::pin(store::watch(store.clone(), active_config.clone(), stopped.clone()))));
-    let expiry = certificates::watch_expiry(active_config.clone(), telemetry.clone(), stopped.clone());
-    tasks.spawn(watch("certificate expiry", Box::pin(expiry)));
-    if let Some(view) = view {
-        let node = config.node.name.clone();
-        tasks.spawn(watch(
-            "own traces",
-            Box::pin(view::own_traces::run(telemetry.clone(), view, node, stopped.clone())),
-        ));
-    }
     if let Some(engine) = engine {
         membership_tasks.spawn(watched("cluster", telemetry.clone(), departed.clone(), engine.run(departed)));
     }
+
     status.set_phase(Phase::Serving);
     cluster.activate();
     let systemd = Systemd::from_environment();
     systemd.ready(&format!("serving; the web UI is at {http_address}"));
     // This task is never stopped, so that the watchdog is also fed during shutdown.
     tokio::spawn(systemd.clone().run_watchdog(Arc::new(status.clone())));
-    tasks.spawn(watch(
-        "list of nodes",
-        Box::pin(queries.clone().keep_roster(cluster.clone(), store.clone(), stopped.clone())),
-    ));
-    let reporter = Reporter { node: store.directory().node(), telemetry: telemetry.clone(), queries: queries.clone() };
-    tokio::spawn(watch("fleet reports", Box::pin(reporter.run(active_config.clone()))));
+
     let reloader =
         Reloader { request, config: active_config.clone(), parts, admin, telemetry, systemd: systemd.clone(), reloads };
     let reloading = reloader.run(reload_requests, hang_up, stopped.clone());

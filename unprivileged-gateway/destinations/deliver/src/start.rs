@@ -18,6 +18,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use store::budget::Budget;
+use store::reader::backlog::Backlog;
 use store::reader::progress::{Generation, Progress, ProgressFiles, read_old};
 use store::reader::repeats::Repeats;
 use store::reader::router::Router;
@@ -165,8 +166,8 @@ impl DeliverySettings {
             recipient: self.recipient.clone(),
             router: router.map(Arc::new),
             repeats: repeats.map(Arc::new),
+            backlog: Backlog::new(store, ledger.clone(), to.common().on_quarantine_full, stop.clone()),
             ledger,
-            on_quarantine_full: to.common().on_quarantine_full,
             stop,
             files: self.files.clone(),
             assembler: policy.line_assembler(self),

@@ -11,8 +11,8 @@ use model::attributes;
 use model::signal::Signal;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use store::QuarantineItem;
 use store::reader::file_lines::{Chunk, Place};
-use store::{QuarantineItem, frame_codec};
 use wal::{DestinationId, Frame};
 
 /// The uncompressed size at which a round ends, however large the original request was.
@@ -125,8 +125,7 @@ pub(crate) struct RecipientFilter<'a> {
 
 impl RecipientFilter<'_> {
     pub(crate) fn malformed(self, frame: &Frame, why: &str) -> QuarantineItem {
-        QuarantineItem::new(self.id, self.signal, frame.seq, "malformed", why, "frame")
-            .with_payload(frame_codec::raw_payload(frame), u64::from(frame.items))
+        QuarantineItem::of_frame(self.id, self.signal, frame, "malformed", why)
     }
 
     /// Reads frames that are not sent, because lines that begin in them may end in later frames.

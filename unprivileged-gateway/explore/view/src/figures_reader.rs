@@ -33,9 +33,12 @@ pub(super) struct FiguresReader {
 }
 
 impl FiguresReader {
-    /// Runs until it is stopped. `since` is the start of the view's window in Unix nanoseconds.
-    pub(super) async fn run(mut self, since: u64) {
-        self.reread(since);
+    /// Runs until it is stopped. First it analyses the stored spans from `since` on, in Unix nanoseconds.
+    pub(super) async fn run(mut self, since: Option<u64>) {
+        if let Some(since) = since {
+            self.reread(since);
+        }
+
         let mut saved_at = None;
         while let Some(facts) = self.stop.run_until_cancelled(self.subscription.next()).await {
             if facts.skipped > 0 {

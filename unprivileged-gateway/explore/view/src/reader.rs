@@ -17,10 +17,12 @@ use logs::record::Line;
 use model::envelope::FrameKind;
 use model::signal::Signal;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use store::frame_codec::{self, DecodedFrame};
 use store::history::is_recent_original;
 use store::reader::BATCH_BYTES;
+use store::reader::backlog::READ_RETRY_DELAY;
 use store::reader::file_lines::{self, Chunk, IdleLineTimer};
 use store::{CursorStep, Outcome};
 use store::{Ledger, SignalLog, Store, VIEW};
@@ -34,40 +36,65 @@ const EXPIRE_EVERY: Duration = Duration::from_secs(5);
 /// The maximum number of a file chunk's lines that are added to the view at a time.
 const LINES_AT_A_TIME: usize = 4096;
 
-/// Returns a reader for each signal, and one for the figures of services.
-pub fn tasks(config: &Config, store: &Store, view: &View, stop: &CancellationToken) -> Vec<Task> {
-    let Some(settings) = &config.local_view else { return Vec::new() };
-    let id = DestinationId::new(VIEW.0, VIEW.1);
-    // The view shows the same series that the first remote-write destination gets.
-    view.translate_with(config.translate_options(config.send.remote_write.values().next()));
-    let since = now_ns().saturating_sub(u64::try_from(settings.window.as_nanos()).unwrap_or(u64::MAX));
-    let directory = Storage::of(store, config).directory;
-    view.restore_baselines(&directory);
-    let figures = FiguresReader {
-        directory,
-        logs: store.shards(Signal::Traces).iter().map(|shard| shard.log.clone()).collect(),
-        subscription: store.subscribe_to_spans(),
-        view: view.clone(),
-        stop: stop.clone(),
-    };
-    let mut tasks = vec![Task::thread("view/figures".into(), move || figures.run(since))];
-    for signal in Signal::ALL {
-        let shards: Vec<Shard> = store.shards(signal).iter().filter_map(|shard| Shard::new(shard, &id)).collect();
-        if shards.is_empty() {
-            continue;
-        }
-        let reader = ViewReader {
-            shards,
-            number: 0,
+/// Makes the readers of a view, at startup and again after a failure.
+pub struct Readers {
+    config: Arc<Config>,
+    store: Store,
+    view: View,
+    has_started: AtomicBool,
+}
+
+impl Readers {
+    pub fn new(config: Arc<Config>, store: Store, view: View) -> Readers {
+        // The view shows the same series that the first remote-write destination gets.
+        view.translate_with(config.translate_options(config.send.remote_write.values().next()));
+        view.restore_baselines(&Storage::of(&store, &config).directory);
+        Readers { config, store, view, has_started: AtomicBool::new(false) }
+    }
+
+    /// Returns a reader for each signal, and one for the figures of services.
+    pub fn tasks(&self, stop: &CancellationToken) -> Vec<Task> {
+        let Readers { config, store, view, .. } = self;
+        let Some(settings) = &config.local_view else { return Vec::new() };
+
+        // After a failure the view still has its window, so the readers only continue.
+        let window_ns = u64::try_from(settings.window.as_nanos()).unwrap_or(u64::MAX);
+        let is_restart = self.has_started.swap(true, Ordering::Relaxed);
+        let since = if is_restart { None } else { Some(now_ns().saturating_sub(window_ns)) };
+
+        let figures = FiguresReader {
+            directory: Storage::of(store, config).directory,
+            logs: store.shards(Signal::Traces).iter().map(|shard| shard.log.clone()).collect(),
+            subscription: store.subscribe_to_spans(),
             view: view.clone(),
             stop: stop.clone(),
-            labels: file_lines::labels(config),
-            assembler: file_lines::assembler(file_lines::open_line_bytes(config), SEARCHED_BYTES_MAX),
-            idle_lines: IdleLineTimer::default(),
         };
-        tasks.push(Task::thread(format!("view/{signal}"), move || reader.run(since)));
+        let mut tasks = vec![Task::thread("view/figures".into(), move || figures.run(since))];
+        for signal in Signal::ALL {
+            if let Some(reader) = self.reader(signal, stop) {
+                tasks.push(Task::thread(format!("view/{signal}"), move || reader.run(since)));
+            }
+        }
+        tasks
     }
-    tasks
+
+    fn reader(&self, signal: Signal, stop: &CancellationToken) -> Option<ViewReader> {
+        let id = DestinationId::new(VIEW.0, VIEW.1);
+        let shards: Vec<Shard> = self.store.shards(signal).iter().filter_map(|shard| Shard::new(shard, &id)).collect();
+        if shards.is_empty() {
+            return None;
+        }
+
+        Some(ViewReader {
+            shards,
+            number: 0,
+            view: self.view.clone(),
+            stop: stop.clone(),
+            labels: file_lines::labels(&self.config),
+            assembler: file_lines::assembler(file_lines::open_line_bytes(&self.config), SEARCHED_BYTES_MAX),
+            idle_lines: IdleLineTimer::default(),
+        })
+    }
 }
 
 /// The view's cursor in one shard.
@@ -89,6 +116,11 @@ impl Shard {
             counted_from: shard.log.cursor(id).map_or(0, |cursor| cursor.seq),
             step: CursorStep::default(),
         })
+    }
+
+    fn reader(&self, since: Option<u64>) -> wal::Reader {
+        let first = since.map_or(u64::MAX, |since| first_since(&self.log, since));
+        self.log.reader(first.min(self.counted_from))
     }
 
     fn count(&mut self, item: &MergedItem) {
@@ -114,6 +146,13 @@ impl Shard {
     }
 }
 
+/// After a panic, the next reader continues behind the frame that has caused it, and shows no frame twice.
+impl Drop for Shard {
+    fn drop(&mut self) {
+        self.advance();
+    }
+}
+
 struct ViewReader {
     shards: Vec<Shard>,
     /// The number that identifies the current frame in the view.
@@ -126,33 +165,33 @@ struct ViewReader {
 }
 
 impl ViewReader {
-    async fn run(mut self, since: u64) {
-        let reader = |shard: &Shard| shard.log.reader(first_since(&shard.log, since).min(shard.counted_from));
-        let mut reader: MergedReader = self.shards.iter().map(reader).collect();
+    /// Reads from the cursors, and also the earlier frames from the time `since` on.
+    async fn run(mut self, since: Option<u64>) {
+        let mut reader: MergedReader = self.shards.iter().map(|shard| shard.reader(since)).collect();
         while !self.stop.is_cancelled() {
             match reader.read(BATCH_BYTES) {
                 Ok(items) if items.is_empty() => self.wait().await,
-                Ok(items) => {
-                    for (shard, item) in &items {
-                        if let Some(frame) =
-                            item.frame().filter(|frame| is_recent_original(&self.shards[*shard].log, frame))
-                        {
-                            self.show(*shard, frame);
-                        }
-                        self.shards[*shard].count(item);
-                    }
-                    for shard in &mut self.shards {
-                        shard.advance();
-                    }
-                }
-                Err(e) => {
-                    tracing::warn!(error = %e, "failed to read the WAL for the local view, will retry");
-                    tokio::select! {
-                        () = self.stop.cancelled() => {}
-                        () = tokio::time::sleep(Duration::from_secs(1)) => {}
-                    }
+                Ok(items) => self.show_batch(&items),
+                Err(error) => {
+                    tracing::warn!(%error, "failed to read the WAL for the local view, will retry");
+                    self.stop.run_until_cancelled(tokio::time::sleep(READ_RETRY_DELAY)).await;
                 }
             }
+        }
+    }
+
+    fn show_batch(&mut self, items: &[(usize, MergedItem)]) {
+        for (shard, item) in items {
+            self.shards[*shard].count(item);
+            if let Some(frame) = item.frame()
+                && is_recent_original(&self.shards[*shard].log, frame)
+            {
+                self.show(*shard, frame);
+            }
+        }
+
+        for shard in &mut self.shards {
+            shard.advance();
         }
     }
 
@@ -164,6 +203,7 @@ impl ViewReader {
             Ok(decoded) => decoded,
             Err(e) => return tracing::warn!(seq = frame.seq, error = %e, "skipped a frame in the local view"),
         };
+
         self.view.note_sender(kind, &intake_meta, &raw);
         let shown = match kind {
             FrameKind::OtlpLogs => self.view.logs(place, &intake_meta, &raw),
@@ -204,6 +244,7 @@ impl ViewReader {
         for shard in &self.shards {
             shard.ledger.idle();
         }
+
         let log_of_files = self.shards[0].log.clone();
         let commits = select_all(self.shards.iter_mut().map(|shard| Box::pin(shard.rounds.changed())));
         let idle_lines = self.idle_lines.due(&self.assembler);

@@ -4,9 +4,9 @@
 //! changed are restarted. Settings in `config::restart_only` keep their values and are reported. Between reloads, the
 //! same task supervises the components.
 
+mod derived_metrics;
 mod files;
 mod parts;
-mod span_metrics;
 
 use admin::reloads::{ReloadError, ReloadHandle, ReloadRequests, ReloadResult};
 pub use parts::{Parts, Plan, PlanError, SharedServices};

@@ -3,7 +3,7 @@
 //! Invariant: [`Parts::plan`] does everything that can fail, and has no effect besides opening the WAL of a signal that
 //! had no destination. [`Parts::apply`] cannot fail, so a reload applies completely or not at all.
 
-use super::span_metrics::SpanMetricsTask;
+use super::derived_metrics::DerivedMetrics;
 use crate::events::EventSettings;
 use crate::status::Status;
 use component::{Components, Endpoint, STOP_TIMEOUT, StartError, Supervisor, Threads};
@@ -13,7 +13,7 @@ use deliver::{DeliveryServices, DeliverySettings, SamplerSettings};
 use discovery::kubernetes;
 use peers::cluster::Cluster;
 use peers::edge::receive::{Binder, EdgeListenerServices, EdgeListenerSettings};
-use peers::edge::send::EdgeSettings;
+use peers::edge::send::{EdgeServices, EdgeSettings, Quic};
 use receive::listener::ListenerServices;
 use receive::{probe, remote_write};
 use scrape::{ScrapeServices, Targets};
@@ -62,7 +62,9 @@ impl SharedServices {
         let mut all = Components::default();
         all.add(DeliverySettings::all(config), &DeliveryServices::new(store.clone(), budget.clone()));
         all.add(SamplerSettings::all(config), store);
-        all.add(EdgeSettings::all(config), &(store.clone(), queries.clone()));
+        let transport = Arc::new(Quic { queries: queries.clone(), telemetry: self.telemetry.clone() });
+        all.add(EdgeSettings::all(config), &EdgeServices { store: store.clone(), transport });
+
         receive::add_components(&mut all, config, &self.listeners, &self.remote_write, self.probe.as_ref());
         let edges = EdgeListenerServices {
             binder: self.edges.clone(),
@@ -110,12 +112,12 @@ impl Plan {
 
 pub struct Parts {
     services: SharedServices,
-    pub(super) supervisor: Supervisor,
+    pub supervisor: Supervisor,
     /// The active sections that take effect without a restart of a component.
     process: Vec<Stage>,
     span_metrics: Option<SpanMetrics>,
     service_graph: Option<ServiceGraph>,
-    span_metrics_task: SpanMetricsTask,
+    pub derived_metrics: DerivedMetrics,
     /// Whether a destination has had `repeats`. Its last window stays open after a reload has removed them.
     has_repeats: bool,
 }
@@ -128,7 +130,7 @@ impl Parts {
             span_metrics: None,
             service_graph: None,
             has_repeats: false,
-            span_metrics_task: SpanMetricsTask::start(&services.store, &services.cluster),
+            derived_metrics: DerivedMetrics::new(&services.store, &services.cluster),
             services,
         }
     }
@@ -178,7 +180,7 @@ impl Parts {
         if self.has_repeats {
             self.services.store.end_repeats();
         }
-        let _ = timeout_at(until, self.span_metrics_task.flush()).await;
+        let _ = timeout_at(until, self.derived_metrics.flush()).await;
         let _ = timeout_at(until.min(Instant::now() + FINAL_DRAIN), drain_destinations(&self.services.store)).await;
         // A destination that is left behind cannot save how far it has got, so it gets its time in any case.
         self.supervisor.stop_destinations(Instant::now() + STOP_TIMEOUT).await;
@@ -186,7 +188,7 @@ impl Parts {
             tracing::warn!("some requests did not finish before shutdown; their senders must retry them");
         }
         // The metrics of the last requests wait in the WAL for the next start or the hand-over.
-        let _ = timeout_at(until + FINAL_DRAIN, self.span_metrics_task.flush()).await;
+        let _ = timeout_at(until + FINAL_DRAIN, self.derived_metrics.flush()).await;
         self.services.store.save_sums();
         self.services.store.save_offers();
     }

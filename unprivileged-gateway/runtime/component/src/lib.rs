@@ -10,7 +10,7 @@ mod supervisor;
 mod task;
 mod worker;
 
-pub use list::Components;
+pub use list::{Components, MakeTasks};
 pub use supervisor::{CHECK_EVERY, Plan, STOP_TIMEOUT, StartError, Supervisor};
 pub use task::{Executor, Reserved, Running, Task, Threads, watched};
 
@@ -59,6 +59,8 @@ pub enum Role {
     Source,
     /// It is a source that keeps running through all reloads once it has started.
     Permanent,
+    /// It keeps running through all reloads. At shutdown it finishes in the background, like a listener.
+    Background,
     /// It has stopped before its replacement starts, and is stopped after the sources when the gateway shuts down.
     Destination,
 }

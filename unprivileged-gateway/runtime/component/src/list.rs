@@ -1,6 +1,6 @@
 //! The components that a configuration enables, each with the services that it uses.
 
-use crate::{Component, PrepareError, Prepared, Role};
+use crate::{Component, PrepareError, Prepared, Role, Task};
 use std::any::Any;
 use std::path::PathBuf;
 use telemetry::source::Source;
@@ -32,6 +32,18 @@ pub(crate) struct Entry {
     pub(crate) component: Box<dyn AnyComponent>,
 }
 
+impl Entry {
+    pub(crate) fn background(name: &str, tasks: MakeTasks) -> Entry {
+        Entry {
+            name: name.to_owned(),
+            role: Role::Background,
+            sources: Vec::new(),
+            secrets: Vec::new(),
+            component: Box::new(WithoutSettings(tasks)),
+        }
+    }
+}
+
 pub(crate) trait AnyComponent: Any + Send + Sync {
     fn has_settings_of(&self, other: &dyn AnyComponent) -> bool;
     fn prepare(&self, stop: &CancellationToken) -> Result<Prepared, PrepareError>;
@@ -56,4 +68,21 @@ impl<C: Component> AnyComponent for WithServices<C> {
     fn remove(&self) {
         self.settings.remove(&self.services);
     }
+}
+
+/// Returns the tasks of a new instance, which run until the token is cancelled.
+pub type MakeTasks = Box<dyn Fn(CancellationToken) -> Vec<Task> + Send + Sync>;
+
+struct WithoutSettings(MakeTasks);
+
+impl AnyComponent for WithoutSettings {
+    fn has_settings_of(&self, _other: &dyn AnyComponent) -> bool {
+        true
+    }
+
+    fn prepare(&self, stop: &CancellationToken) -> Result<Prepared, PrepareError> {
+        Ok((self.0)(stop.clone()).into())
+    }
+
+    fn remove(&self) {}
 }

@@ -1,7 +1,7 @@
 //! Tests of the rules that concern a whole store. The store has a simulated disk, and commits only when it is told to.
 
 use crate::intake::{IncomingFrame, RefusalReason};
-use crate::reader::keep_all;
+use crate::reader::backlog::Backlog;
 use crate::reader::router::Router;
 use crate::reader::stall::StallWatch;
 use crate::{Counts, CursorStep, Ledger, Outcome, QuarantineItem, SignalLog, Store, SubmitResult};
@@ -158,8 +158,8 @@ async fn a_disk_error_does_not_count_as_a_full_quarantine() {
     let item = QuarantineItem::new(&id("a"), Signal::Logs, 1, "refused", "no", "otlp").with_payload("x".into(), 1);
     let items = [item];
     let ledger = ledger(&store, Signal::Logs);
-    let stop = CancellationToken::new();
-    let mut keeping = pin!(keep_all(store.quarantine(), &ledger, &stop, &items, || true));
+    let backlog = Backlog::new(&store, ledger.clone(), config::OnQuarantineFull::Drop, CancellationToken::new());
+    let mut keeping = pin!(backlog.quarantine(&items, 1));
     assert_eq!(keeping.as_mut().now_or_never(), None);
     store.quarantine().committer().commit_now();
     assert_eq!(keeping.now_or_never(), None, "the item should wait for the disk");

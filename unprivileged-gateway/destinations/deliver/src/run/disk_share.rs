@@ -10,7 +10,6 @@ use super::tenant::{Tenant, TenantName};
 use super::{DestinationLoop, Done, Work};
 use crate::connection::Attempt;
 use crate::response::Response;
-use config::OnQuarantineFull;
 use retry::Meaning;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -68,7 +67,7 @@ impl DestinationLoop {
         let fill = space.pressure(self.setup.signal.name()).fraction;
         let used = (space.capacity(self.setup.signal.name()) as f64 * fill) as u64;
         let free = (space.capacity(wal::QUARANTINE) as f64 * (1.0 - space.pressure(wal::QUARANTINE).fraction)) as u64;
-        let may_drop = self.setup.on_quarantine_full == OnQuarantineFull::Drop;
+        let may_drop = self.setup.backlog.drops_if_quarantine_is_full();
         let is_over = |name: &&TenantName| {
             let Some(tenant) = self.tenants.get(name) else { return false };
             let in_wal = bytes_in_wal(tenant) * lagging.len() as u64;

@@ -94,9 +94,9 @@ impl DestinationLoop {
         if floor > 0 {
             for settled in self.withdraw(name, |engine| engine.withdraw(|push| push.seqs.end <= floor)) {
                 let push = &settled.request;
-                let rule = self.setup.ledger.drop_rule(push.seqs.end - 1).unwrap_or(store::AT_MOST);
+                let outcome = self.setup.backlog.expired(push.seqs.end - 1).unwrap_or(Outcome::Dropped(store::AT_MOST));
                 self.setup.ledger.account().remote.failed(push.tally());
-                self.count(name, push.portion, Outcome::Dropped(rule), push.counted_items());
+                self.count(name, push.portion, outcome, push.counted_items());
                 self.finish(name, &settled);
             }
         }

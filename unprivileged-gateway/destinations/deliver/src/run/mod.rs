@@ -41,7 +41,6 @@ pub(crate) use roster::Roster;
 use crate::connection::Connection;
 use crate::response::Response;
 use batch_size::BatchSize;
-use config::OnQuarantineFull;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use logs::chunk::FileLabels;
@@ -52,6 +51,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use store::budget::DeliveryMemory;
+use store::reader::backlog::Backlog;
 use store::reader::file_lines::IdleLineTimer;
 use store::reader::repeats::{Repeats, WindowTimer};
 use store::reader::router::Router;
@@ -67,8 +67,6 @@ use wal::{DestinationId, Log};
 
 /// How long the remaining pushes of partly sent portions may still be started after the stop signal.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(1_500);
-/// The pause after a failed read of the WAL.
-const READ_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The interval of the work that concerns all tenants, while there is any work and while there is none.
 const REVIEW_EVERY: Duration = Duration::from_secs(1);
 const IDLE_REVIEW_EVERY: Duration = Duration::from_secs(60);
@@ -87,7 +85,7 @@ pub(crate) struct Setup {
     pub(crate) router: Option<Arc<Router>>,
     pub(crate) repeats: Option<Arc<Repeats>>,
     pub(crate) ledger: Arc<Ledger>,
-    pub(crate) on_quarantine_full: OnQuarantineFull,
+    pub(crate) backlog: Backlog,
     pub(crate) stop: CancellationToken,
     pub(crate) files: Arc<FileLabels>,
     /// An empty assembler with the destination's limits.
@@ -142,32 +140,30 @@ impl DestinationLoop {
         let reading = setup.ledger.begin_reading();
         let cursor = setup.log.cursor(&setup.id).unwrap_or_default();
         setup.shard().refuse_no_tenant(&setup.id);
-        let mut history = Vec::new();
-        for generation in saved.progress.generations.iter().filter(|generation| generation.upto > cursor.seq) {
-            let labels = FileLabels { files: generation.labels.clone(), ..FileLabels::default() };
-            let router = Router::new(&setup.id, &generation.routing, &labels, setup.signal).ok().flatten();
-            history.extend(router.map(|router| (generation.clone(), router)));
-        }
+
         let slicer = Slicer {
             recipient: setup.recipient.clone(),
             router: setup.router.clone(),
             repeats: setup.repeats.clone(),
-            history,
+            history: saved.history(&setup, cursor.seq),
             cursor: cursor.seq,
             sent_upto: if setup.signal == Signal::Logs { cursor.sent_upto } else { 0 },
             counted_upto: reading.counted().upto,
             is_stateful: roster.encoders.have_state(),
         };
+
         let mut tenants = Tenants::new(roster.options, roster.has_tenants());
         for name in roster.encoders.tenants_with_state().into_iter().chain([slicer.default_tenant().to_owned()]) {
             if tenants.get(&name).is_none() {
                 roster.add(&mut tenants, &name.into());
             }
         }
+
         // A checkpoint that cannot be read is replaced by an older one, which needs more of the WAL.
         let restored = tenants.iter().filter_map(|(_, it)| Some(it.encoder.borrow_mut().checkpoints()?.resumes_at()));
         let seq = restored.fold(roster.encoders.resume_at(), u64::min);
         let start = Position { seq, lines: setup.assembler.clone().into(), window: Default::default() };
+
         DestinationLoop {
             tracker: CursorTracker::new(start.seq),
             main: read::MainReader::new(&setup.log, start),
@@ -196,22 +192,28 @@ impl DestinationLoop {
     pub(crate) async fn run(mut self) {
         let mut work = Work::new();
         self.charge_memory();
+
         while !self.setup.stop.is_cancelled() && self.reading.is_current() {
             self.tenants.wake(telemetry::now());
+
+            // Frames are encoded before more are read, because a read depends on the memory that the tenants hold.
             self.encode();
             self.read_new();
             self.encode();
             self.read_again();
             self.encode();
             self.send(&mut work);
+
             self.evict();
             self.charge_memory();
-            self.step();
+            self.advance_cursor();
+
             self.review(&mut work);
             self.send_metadata(&mut work);
             self.write_quarantine(&mut work);
             self.wait(&mut work).await;
         }
+
         // A loop that has hung and was replaced must send nothing more.
         if self.reading.is_current() {
             self.shut_down(&mut work).await;
@@ -224,7 +226,7 @@ impl DestinationLoop {
         self.tenants.set_memory(limit);
     }
 
-    fn step(&mut self) {
+    fn advance_cursor(&mut self) {
         let given_upto = self.tenants.first_omitted().unwrap_or(u64::MAX);
         self.find_unaccounted(given_upto);
         if let Some(step) = self.tracker.step(given_upto) {
@@ -240,6 +242,7 @@ impl DestinationLoop {
         if is_finished {
             self.setup.ledger.idle();
         }
+
         if now < self.review_at {
             let is_over = is_finished && self.disk_shares.refused.is_empty();
             let has_changed = if self.reports.has_problems { is_over } else { has_failed };
@@ -250,6 +253,7 @@ impl DestinationLoop {
             self.review_at = self.review_at.min(now + REVIEW_EVERY);
             return;
         }
+
         if self.tracker.read_at(0).is_some_and(|at| now >= at + REVIEW_EVERY) {
             self.save_progress();
         }
@@ -258,6 +262,7 @@ impl DestinationLoop {
         self.tidy_tenants(now);
         self.check_disk_shares(work, now);
         self.report_problems(now);
+
         let describe_at = self.collect_metadata(now);
         let is_idle = is_finished && self.tracker.is_empty() && !self.reports.has_problems;
         let idle_until = describe_at.unwrap_or(now + IDLE_REVIEW_EVERY).min(now + IDLE_REVIEW_EVERY);
@@ -275,23 +280,37 @@ impl DestinationLoop {
                 tenant.engine.shrink();
             }
         }
-        for (_, tenant) in self.tenants.iter().filter(|_| self.slicer.is_stateful) {
-            if let Some(checkpoints) = tenant.encoder.borrow_mut().checkpoints() {
-                checkpoints.remove_obsolete();
+
+        if self.slicer.is_stateful {
+            for (_, tenant) in self.tenants.iter() {
+                if let Some(checkpoints) = tenant.encoder.borrow_mut().checkpoints() {
+                    checkpoints.remove_obsolete();
+                }
             }
         }
+
         self.roster.retire(&mut self.tenants, now);
+    }
+
+    /// Returns the time at which the loop has work even if no event arrives.
+    fn next_action_at(&mut self, now: Instant) -> Instant {
+        let has_work = self.tenants.next_to_encode().is_some() || self.tenants.has_turn();
+        let timers = [self.next_read_at(now), self.next_reread_at(now), self.tenants.wake_at()];
+        if has_work { now } else { timers.into_iter().flatten().fold(self.review_at, Instant::min) }
     }
 
     /// Waits for a finished operation, for new records, or for the next timer.
     async fn wait(&mut self, work: &mut Work) {
         let now = telemetry::now();
-        let has_work = self.tenants.next_to_encode().is_some() || self.tenants.has_turn();
-        let timers =
-            [self.next_read_at(now), self.next_reread_at(now), self.tenants.wake_at(), has_work.then_some(now)];
-        let due = timers.into_iter().flatten().fold(self.review_at, Instant::min);
-        let idle_lines = self.idle_lines.due(&self.main.position.lines).filter(|_| self.main.is_caught_up);
-        let window_ends = self.window_timer.due(&self.main.position.window).filter(|_| self.main.is_caught_up);
+        let due = self.next_action_at(now);
+        let mut idle_lines = self.idle_lines.due(&self.main.position.lines);
+        let mut window_ends = self.window_timer.due(&self.main.position.window);
+        // Unread frames may still complete the open lines and the window.
+        if !self.main.is_caught_up {
+            idle_lines = None;
+            window_ends = None;
+        }
+
         let timer = async |at: Option<Instant>| match at {
             Some(at) if at <= now => tokio::task::yield_now().await,
             Some(at) => tokio::time::sleep_until(at.into()).await,
@@ -311,6 +330,7 @@ impl DestinationLoop {
             Some(done) = work.next(), if !work.is_empty() => self.done(done),
             () = timer(Some(due)) => {}
         }
+
         while let Some(Some(done)) = work.next().now_or_never() {
             self.done(done);
         }
@@ -326,23 +346,30 @@ impl DestinationLoop {
         }
     }
 
+    /// Leaves a tenant only the requests whose completion saves a restart from sending records twice.
+    fn withdraw_before_stop(&mut self, name: &TenantName) {
+        // Records that are proven to fail hold the cursor, so a restart would resend everything after them.
+        for settled in self.withdraw(name, |engine| engine.withdraw_proven(telemetry::now())) {
+            let text = "the destination accepted other records but kept failing on these until the gateway stopped \
+                    or reloaded";
+            self.reject(name, &settled.request, "unsettled", text, settled.request.items);
+            self.finish(name, &settled);
+        }
+
+        // Partly sent portions are completed, because a restart would resend them in full. The later ones stay
+        // unfinished, so the cursor and the progress stop before them.
+        let Some(tenant) = self.tenants.get_mut(name) else { return };
+        let mut begun = tenant.portions.iter().filter(|(_, portion)| portion.attempts > Attempts::None);
+        let last_begun = begun.next_back().map_or(0, |(id, _)| *id).max(tenant.last_finished_portion);
+        tenant.engine.withdraw(|push| push.portion > last_begun);
+        tenant.open.take_if(|open| open.id > last_begun);
+    }
+
     async fn shut_down(&mut self, work: &mut Work) {
         for name in self.tenants.names_where(|tenant| !tenant.portions.is_empty()) {
-            // Records that are proven to fail hold the cursor, so a restart would resend everything after them.
-            for settled in self.withdraw(&name, |engine| engine.withdraw_proven(telemetry::now())) {
-                let text = "the destination accepted other records but kept failing on these until the gateway stopped \
-                    or reloaded";
-                self.reject(&name, &settled.request, "unsettled", text, settled.request.items);
-                self.finish(&name, &settled);
-            }
-            // Partly sent portions are completed, because a restart would resend them in full. The later ones stay
-            // unfinished, so the cursor and the progress stop before them.
-            let Some(tenant) = self.tenants.get_mut(&name) else { continue };
-            let mut begun = tenant.portions.iter().filter(|(_, portion)| portion.attempts > Attempts::None);
-            let last_begun = begun.next_back().map_or(0, |(id, _)| *id).max(tenant.last_finished_portion);
-            tenant.engine.withdraw(|push| push.portion > last_begun);
-            tenant.open.take_if(|open| open.id > last_begun);
+            self.withdraw_before_stop(&name);
         }
+
         let until = telemetry::now() + DRAIN_TIMEOUT;
         loop {
             let is_up = self.reports.failure.is_none() && self.tenants.iter().any(|(_, it)| !it.engine.is_down());
@@ -351,11 +378,13 @@ impl DestinationLoop {
                 self.send(work);
             }
             self.write_quarantine(work);
+
             // Requests in flight may finish within the grace period, and their responses still move the cursor.
             let Some(done) = work.next().await else { break };
             self.done(done);
         }
-        self.step();
+
+        self.advance_cursor();
         self.save_progress();
         if self.tenants.iter().any(|(_, tenant)| !tenant.engine.is_empty() || tenant.open.is_some()) {
             let destination = &self.setup.id;

@@ -47,8 +47,8 @@ impl DestinationLoop {
             omitted.extend(limited.streams.iter().cloned());
         }
         let id = self.add_portion(name, Portion::new(start, end.seq - 1, size, false));
-        for (rule, records) in dropped {
-            self.count(name, id, Outcome::Dropped(rule), records);
+        for (outcome, records) in dropped {
+            self.count(name, id, outcome, records);
         }
         let position = EncodePosition::new(Part { frames: 0..frames.len(), streams: None }, lines);
         self.open(name, OpenPortion { id, frames, position, only: None, omitted, waiting_since: telemetry::now() });
@@ -77,12 +77,12 @@ impl DestinationLoop {
         if self.slicer.router.is_some() { lines.new_empty() } else { LineAssembler::clone(lines) }
     }
 
-    /// Removes the leading frames that `at_most` or `max_age` drops. Returns their numbers of records, by rule.
-    fn drop_expired(&self, name: &str, frames: &mut Vec<Frame>, lines: &mut LineAssembler) -> Vec<(&'static str, u64)> {
-        let rule_of = |frame: &Frame| {
-            Some((self.setup.ledger.drop_rule(frame.seq)?, self.slicer.records(std::slice::from_ref(frame))))
+    /// Removes the leading frames that `at_most` or `max_age` drops. Returns their numbers of records, by outcome.
+    fn drop_expired(&self, name: &str, frames: &mut Vec<Frame>, lines: &mut LineAssembler) -> Vec<(Outcome, u64)> {
+        let outcome_of = |frame: &Frame| {
+            Some((self.setup.backlog.expired(frame.seq)?, self.slicer.records(std::slice::from_ref(frame))))
         };
-        let dropped: Vec<_> = frames.iter().map_while(rule_of).collect();
+        let dropped: Vec<_> = frames.iter().map_while(outcome_of).collect();
         let expired: Vec<Frame> = frames.drain(..dropped.len()).collect();
         if let Some(tenant) = self.tenants.get(name) {
             tenant.encoder.borrow_mut().skip(&expired);

@@ -1,8 +1,10 @@
 //! Saves how far each tenant has got, for the next run of the loop.
 
-use super::DestinationLoop;
+use super::{DestinationLoop, Setup};
+use logs::chunk::FileLabels;
 use std::collections::BTreeSet;
 use store::reader::progress::{Generation, Progress, ProgressFiles};
+use store::reader::router::Router;
 
 /// The number of versions of the rules whose progress is kept. Each costs a pass over the backlog after a restart.
 const GENERATIONS_MAX: usize = 16;
@@ -22,6 +24,18 @@ impl SavedProgress {
         let were_behind =
             progress.generations.iter().flat_map(|generation| generation.behind.keys().cloned()).collect();
         SavedProgress { files, rules, progress, were_behind }
+    }
+
+    /// Returns the earlier runs that got further than the cursor, each with the router of its time.
+    pub(super) fn history(&self, setup: &Setup, cursor: u64) -> Vec<(Generation, Router)> {
+        let mut history = Vec::new();
+        for generation in self.progress.generations.iter().filter(|generation| generation.upto > cursor) {
+            let labels = FileLabels { files: generation.labels.clone(), ..FileLabels::default() };
+            if let Ok(Some(router)) = Router::new(&setup.id, &generation.routing, &labels, setup.signal) {
+                history.push((generation.clone(), router));
+            }
+        }
+        history
     }
 }
 

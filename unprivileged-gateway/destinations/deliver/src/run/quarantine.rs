@@ -5,9 +5,7 @@
 
 use super::tenant::TenantName;
 use super::{DestinationLoop, Done, Work};
-use config::OnQuarantineFull;
-use store::reader::keep_all;
-use store::{Outcome, QUARANTINE_FULL, QuarantineItem};
+use store::QuarantineItem;
 
 /// The memory that an item needs besides its payload.
 const ITEM_OVERHEAD_BYTES: usize = 512;
@@ -55,7 +53,8 @@ impl Rejected {
 impl DestinationLoop {
     /// Queues an item. `last_frame` is the last frame that has any of its records.
     pub(super) fn quarantine(&mut self, item: QuarantineItem, last_frame: u64, owner: Owner) {
-        self.setup.ledger.rejected(item.reason, item.items, item.text(), item.labels());
+        self.setup.backlog.report_rejection(&item);
+
         let bytes = item.bytes() as usize + ITEM_OVERHEAD_BYTES;
         match &owner {
             Owner::Portion(name, id) => {
@@ -83,13 +82,9 @@ impl DestinationLoop {
         self.rejected.is_writing = true;
         let items = std::mem::take(&mut self.rejected.waiting);
         let last_frame = self.rejected.pending.iter().map(|pending| pending.last_frame).max().unwrap_or_default();
-        let quarantine = self.setup.store.quarantine().clone();
-        let ledger = self.setup.ledger.clone();
-        let stop = self.setup.stop.clone();
-        let may_drop = self.setup.on_quarantine_full == OnQuarantineFull::Drop;
+        let backlog = self.setup.backlog.clone();
         work.push(Box::pin(async move {
-            let may_drop = || may_drop || last_frame < ledger.floor();
-            let is_done = keep_all(&quarantine, &ledger, &stop, &items, may_drop).await;
+            let is_done = backlog.quarantine(&items, last_frame).await;
             if is_done { Done::Quarantined(items) } else { Done::Nothing }
         }));
     }
@@ -99,12 +94,11 @@ impl DestinationLoop {
         self.rejected.is_writing = false;
         let written: Vec<Pending> = self.rejected.pending.drain(..items.len()).collect();
         for (item, Pending { owner, last_frame, bytes }) in items.iter().zip(written) {
-            let outcome = if item.is_kept() {
-                self.tracker.count_bytes(Outcome::Quarantined(item.reason), item.bytes());
-                Outcome::Quarantined(item.reason)
-            } else {
-                Outcome::Dropped(self.setup.ledger.drop_rule(last_frame).unwrap_or(QUARANTINE_FULL))
-            };
+            let outcome = self.setup.backlog.outcome_of(item, last_frame);
+            if item.is_kept() {
+                self.tracker.count_bytes(outcome, item.bytes());
+            }
+
             match owner {
                 Owner::Portion(name, id) => {
                     let Some(tenant) = self.tenants.get_mut(&name) else { continue };

@@ -1,16 +1,17 @@
 //! Reads new batches from the WAL, and gives each tenant its part or leaves it behind.
 
+use super::DestinationLoop;
 use super::batch_size::FEW_TENANTS;
 use super::quarantine::Owner;
 use super::roster::Roster;
 use super::slice::{Position, Slice};
 use super::tenant::{Amount, TenantName};
 use super::tenants::Tenants;
-use super::{DestinationLoop, READ_RETRY_DELAY};
 use process::route::{Recipients, Target};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
-use store::{Outcome, QuarantineItem, frame_codec};
+use store::reader::backlog::READ_RETRY_DELAY;
+use store::{Outcome, QuarantineItem};
 use wal::{Frame, ReadBatch, Skipped};
 
 /// How long new records wait for a fuller batch. A destination that is kept busy gets fewer and fuller pushes.
@@ -91,6 +92,7 @@ impl Recipients for Admission<'_> {
                     self.is_full = true;
                     return self.first_excess.get_or_insert(Target::ExcessTenant(name)).clone();
                 }
+
                 let is_admitted = self.tenants.admits(&name, self.is_late);
                 if let Some(tenant) = self.tenants.get_mut(&shared_name) {
                     tenant.active_at = telemetry::now();
@@ -107,7 +109,9 @@ impl Recipients for Admission<'_> {
     fn wants(&mut self, target: &Target) -> bool {
         let Target::Tenant(name) = target else { return *target != Target::Unwanted };
         let Some(is_admitted) = self.admitted.get_mut(name.as_str()) else { return false };
-        *is_admitted &= !(self.roster.has_tenants() && self.copies.is_reached());
+        if self.roster.has_tenants() && self.copies.is_reached() {
+            *is_admitted = false;
+        }
         *is_admitted
     }
 
@@ -123,16 +127,29 @@ pub(super) fn stored_bytes(frames: &[Frame]) -> usize {
 impl DestinationLoop {
     /// Returns the time at which the main reader can continue without another event, if there is one.
     pub(super) fn next_read_at(&mut self, now: Instant) -> Option<Instant> {
-        let due_at = self.main.read_at.or((!self.main.is_caught_up).then_some(now))?;
+        let due_at = match self.main.read_at {
+            Some(at) => at,
+            None if self.main.is_caught_up => return None,
+            None => now,
+        };
         if due_at > now {
             return Some(due_at);
         }
+
         let late_at = *self.main.due_since.get_or_insert(now) + LATE_AFTER;
         // The records that no tenant has can only wait in memory.
         if self.rejected.unowned_bytes() >= self.tenants.window_bytes() {
             return None;
         }
-        if self.tenants.can_read(late_at <= now) { Some(now) } else { Some(late_at).filter(|at| *at > now) }
+
+        let is_late = late_at <= now;
+        if self.tenants.can_read(is_late) {
+            Some(now)
+        } else if is_late {
+            None
+        } else {
+            Some(late_at)
+        }
     }
 
     /// Reads the next batch, if that is due.
@@ -141,13 +158,15 @@ impl DestinationLoop {
         if self.next_read_at(now) != Some(now) {
             return;
         }
+
         let bytes = self.batch_size.to_read(self.main.reader.unread_bytes()).min(self.tenants.window_bytes());
-        let mut batch = match self.main.reader.read(bytes) {
-            Ok(batch) => batch,
-            Err(error) => return self.main.read_at = Some(self.read_failed(&error)),
+        let Some(mut batch) = self.setup.backlog.read(&mut self.main.reader, bytes) else {
+            self.main.read_at = Some(telemetry::now() + READ_RETRY_DELAY);
+            return;
         };
         self.main.read_at = None;
         self.main.is_caught_up = batch.frames.is_empty() && batch.skipped.is_empty();
+
         if self.main.position.seq < self.slicer.cursor {
             self.restore_state(batch, now);
         } else {
@@ -160,6 +179,7 @@ impl DestinationLoop {
                 self.schedule_read();
             }
         }
+
         if self.main.is_caught_up {
             self.main.due_since = None;
         }
@@ -178,23 +198,8 @@ impl DestinationLoop {
         }
     }
 
-    /// Reports the error, and returns when to read again.
-    pub(super) fn read_failed(&self, error: &wal::ReadError) -> Instant {
-        let destination = &self.setup.id;
-        let signal = self.setup.signal;
-        tracing::error!(%destination, %signal, %error, "failed to read the WAL, will retry");
-        self.setup.ledger.failed(format!("cannot read the WAL: {error}"), READ_RETRY_DELAY);
-        telemetry::now() + READ_RETRY_DELAY
-    }
-
-    pub(super) fn report_gap(&self, gap: &Skipped) {
-        let destination = &self.setup.id;
-        let signal = self.setup.signal;
-        tracing::error!(%destination, %signal, from = gap.from, to = gap.to, "skipped unreadable records in the WAL");
-    }
-
     fn skip_gap(&mut self, gap: &Skipped, now: Instant) {
-        self.report_gap(gap);
+        self.setup.backlog.report_gap(gap);
         self.tracker.add(gap.to, gap.items, 0, now);
         self.tracker.finish(gap.to - 1, Outcome::Damaged, gap.items);
         self.main.position.seq = gap.to;
@@ -218,6 +223,7 @@ impl DestinationLoop {
             LINGER.mul_f64(1.0 + self.batch_size.last_bytes as f64 / LINGER_BYTES as f64).min(LINGER_MAX)
         };
         let enough = self.batch_size.enough(has_queue).min(self.tenants.window_bytes()) as u64;
+
         let now = telemetry::now();
         let main = &mut self.main;
         let unread = main.reader.unread_bytes();
@@ -236,6 +242,7 @@ impl DestinationLoop {
         self.batch_size.note_batch(&frames);
         let counted = frames.iter().filter(|frame| frame.seq >= self.slicer.cursor);
         self.tracker.add(last + 1, counted.map(|frame| u64::from(frame.items)).sum(), stored_bytes(&frames), now);
+
         let start = self.main.position.clone();
         let mut admission = Admission {
             is_late: self.main.is_late(now),
@@ -250,6 +257,7 @@ impl DestinationLoop {
         let (Slice { mut parts, finished, surplus }, end) = self.slicer.slice(frames, &start, last + 1, &mut admission);
         let admitted = admission.admitted;
         self.main.position = end;
+
         self.tracker.expect(last, surplus);
         for (outcome, records) in finished {
             self.tracker.finish(last, outcome, records);
@@ -258,6 +266,7 @@ impl DestinationLoop {
         if self.slicer.router.is_some() || parts.is_empty() {
             self.hold_open_lines(last);
         }
+
         self.batch_size.last_tenants = parts.len();
         for (name, is_admitted) in admitted {
             let frames = parts.remove(&Target::Tenant(name.to_string())).unwrap_or_default();
@@ -270,6 +279,7 @@ impl DestinationLoop {
                 tenant.is_being_read = false;
             }
         }
+
         for (target, frames) in parts {
             self.quarantine_unroutable(&target, &frames, last);
         }
@@ -300,6 +310,7 @@ impl DestinationLoop {
             }
             Target::Tenant(_) | Target::Unwanted => return,
         };
+
         for frame in frames {
             if !self.slicer.is_done(frame) {
                 let item = self.frame_item(frame, reason, &text);
@@ -309,8 +320,7 @@ impl DestinationLoop {
     }
 
     pub(super) fn frame_item(&self, frame: &Frame, reason: &'static str, text: &str) -> QuarantineItem {
-        let item = QuarantineItem::new(&self.setup.id, self.setup.signal, frame.seq, reason, text, "frame");
-        item.with_payload(frame_codec::raw_payload(frame), frame.items.into())
+        QuarantineItem::of_frame(&self.setup.id, self.setup.signal, frame, reason, text)
     }
 
     /// Lets the encoders of quiet tenants write their checkpoints before the cursor can leave a segment.

@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 use store::Outcome;
+use store::reader::backlog::READ_RETRY_DELAY;
 use store::reader::router::Parts;
 use wal::{Frame, Reader};
 
@@ -154,15 +155,13 @@ impl DestinationLoop {
         let readers = &mut self.rereads.readers;
         let known = readers.iter().position(|reader| reader.position() == range.start).map(|at| readers.remove(at));
         let mut reader = known.unwrap_or_else(|| self.setup.log.reader(range.start));
-        let mut batch = match reader.read(bytes.max(1)) {
-            Ok(batch) => batch,
-            Err(error) => {
-                self.rereads.paused_until = Some(self.read_failed(&error));
-                return None;
-            }
+        let Some(mut batch) = self.setup.backlog.read(&mut reader, bytes.max(1)) else {
+            self.rereads.paused_until = Some(telemetry::now() + READ_RETRY_DELAY);
+            return None;
         };
+
         for gap in batch.skipped.iter().filter(|gap| gap.from < range.end) {
-            self.report_gap(gap);
+            self.setup.backlog.report_gap(gap);
             self.tracker.note_damage(gap.from..gap.to);
         }
         batch.frames.retain(|frame| frame.seq < range.end);

@@ -8,12 +8,13 @@ use logs::chunk::join::LineAssembler;
 use process::route::{Recipients, Target};
 use std::rc::Rc;
 use std::sync::Arc;
+use store::Outcome;
+use store::reader::backlog::exclusion;
 use store::reader::file_lines::Chunk;
 use store::reader::progress::Generation;
 use store::reader::repeats::{Merged, Repeats, Window};
 use store::reader::router::{Parts, Router, Split};
 use store::release::Recipient;
-use store::{INTAKE_OFF, Outcome};
 use wal::Frame;
 
 /// A place in the WAL from which reading can continue.
@@ -137,17 +138,15 @@ impl Slicer {
         window: &mut Window,
         slice: &mut Slice,
     ) -> Vec<Frame> {
-        self.recipient.follow_rename(&mut frame);
-        let is_foreign = self.recipient.is_foreign(&frame);
-        if frame.seq < self.cursor {
-            return self.for_state(frame).into_iter().filter(|_| !is_foreign).collect();
-        }
-        if is_foreign || self.is_done(&frame) {
-            let is_needless = is_foreign || frame.was_delivered(self.recipient.id());
-            let outcome = if is_needless { Outcome::Unwanted } else { Outcome::Dropped(INTAKE_OFF) };
+        let excluded = exclusion(&self.recipient, &mut frame);
+        let is_passed = frame.seq < self.cursor;
+        if !is_passed && let Some(outcome) = excluded {
             slice.finish(self.unless_counted(outcome, &frame), &frame);
-            return self.for_state(frame).into_iter().filter(|_| !is_foreign).collect();
         }
+        if is_passed || excluded.is_some() {
+            return if self.recipient.is_foreign(&frame) { Vec::new() } else { Vec::from_iter(self.for_state(frame)) };
+        }
+
         if frame.seq < self.sent_upto {
             slice.finish(Outcome::Earlier, &frame);
             if let Some(repeats) = &self.repeats {
@@ -157,6 +156,7 @@ impl Slicer {
             }
             return Vec::new();
         }
+
         let Some(repeats) = &self.repeats else { return self.apply_history(frame, lines, slice) };
         let outcome = self.unless_counted(Outcome::Unwanted, &frame);
         let Merged { frames, repeats, surplus } = repeats.merge(frame, lines, window);

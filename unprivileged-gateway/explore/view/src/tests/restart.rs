@@ -67,21 +67,29 @@ async fn requests_and_calls_in_the_window_are_counted_once_after_a_restart() {
     // The listeners may store a request before the readers start.
     let store = Store::open(&config, Telemetry::new()).unwrap();
     let view = view();
-    let stop = CancellationToken::new();
     store_trace(&store, 0, vec![request(4, "after")]).await;
-    let readers: Vec<_> =
-        reader::tasks(&config, &store, &view, &stop).into_iter().map(component::Task::spawn_thread).collect();
-    store_trace(&store, 0, vec![request(5, "last")]).await;
-    let page = testkit::eventually("the last request is counted", Duration::from_secs(30), || {
-        service_page(&view, "orders", "last", unix_ms()).ok()
-    });
-    let mut routes: Vec<&str> = page.routes.iter().map(|route| &*route.name).collect();
-    routes.sort_unstable();
-    assert_eq!((routes, page.summary.error_trend.iter().sum::<u64>()), (vec!["after", "before", "last"], 4));
-    assert_eq!(page.calls.iter().map(|call| &*call.to.name).collect::<Vec<_>>(), ["bank"]);
-    stop.cancel();
-    for reader in readers {
-        reader.join().unwrap();
+    let readers = reader::Readers::new(config.into(), store.clone(), view.clone());
+
+    // The second round is a restart of the component, which must not count the window again.
+    let mut expected = vec!["after", "before"];
+    for (id, route) in [(5, "last"), (6, "resumed")] {
+        let stop = CancellationToken::new();
+        let threads: Vec<_> = readers.tasks(&stop).into_iter().map(component::Task::spawn_thread).collect();
+        store_trace(&store, 0, vec![request(id, route)]).await;
+        let page = testkit::eventually("the last request is counted", Duration::from_secs(30), || {
+            service_page(&view, "orders", route, unix_ms()).ok()
+        });
+
+        expected.push(route);
+        let mut routes: Vec<&str> = page.routes.iter().map(|route| &*route.name).collect();
+        routes.sort_unstable();
+        assert_eq!((&routes, page.summary.error_trend.iter().sum()), (&expected, expected.len() as u64 + 1));
+        assert_eq!(page.calls.iter().map(|call| &*call.to.name).collect::<Vec<_>>(), ["bank"]);
+
+        stop.cancel();
+        for thread in threads {
+            thread.join().unwrap();
+        }
     }
     store.close();
 }

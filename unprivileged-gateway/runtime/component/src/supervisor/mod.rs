@@ -6,7 +6,7 @@
 //! - No component can delay a reload or a shutdown by more than its timeout. A thread that does not stop is left
 //!   behind, so it must not be able to harm its successor.
 
-use crate::list::{Components, Entry};
+use crate::list::{Components, Entry, MakeTasks};
 use crate::task::Executor;
 use crate::worker::{Ready, Tasks, Worker, have_ended};
 use crate::{Endpoint, PrepareError, Role};
@@ -41,7 +41,10 @@ impl Plan {
 
     fn keeps(&self, worker: &Worker) -> bool {
         let wanted = self.0.iter().find(|(entry, _)| entry.name == worker.entry.name);
-        wanted.map_or(worker.entry.role == Role::Permanent, |(_, ready)| ready.is_none())
+        match wanted {
+            Some((_, replacement)) => replacement.is_none(),
+            None => matches!(worker.entry.role, Role::Permanent | Role::Background),
+        }
     }
 }
 
@@ -49,7 +52,7 @@ pub struct Supervisor {
     executor: Box<dyn Executor>,
     telemetry: Telemetry,
     workers: Vec<Worker>,
-    /// The tasks of stopped listeners that are finishing their requests.
+    /// The tasks of stopped listeners and background components that are still finishing.
     finishing: Tasks,
 }
 
@@ -102,6 +105,16 @@ impl Supervisor {
         changed
     }
 
+    /// Starts a component that no reload changes. `tasks` is called again after each failure.
+    pub fn start_background(&mut self, name: &str, tasks: MakeTasks) -> Result<(), PrepareError> {
+        let entry = Entry::background(name, tasks);
+        let ready = Ready::new(&entry, &*self.executor)?;
+
+        self.workers.push(Worker::start(entry, ready));
+        self.publish();
+        Ok(())
+    }
+
     /// Notices the components that have failed, and restarts those whose pause is over.
     pub fn check(&mut self) {
         for worker in &mut self.workers {
@@ -125,7 +138,7 @@ impl Supervisor {
         self.stop_where(|worker| worker.entry.role == Role::Destination, until).await;
     }
 
-    /// Waits for the requests of the stopped listeners. Returns whether all have finished.
+    /// Waits for the stopped listeners and background components. Returns whether all have finished.
     pub async fn finish_requests(&mut self, until: Instant) -> bool {
         timeout_at(until, async { while self.finishing.next().await.is_some() {} }).await.is_ok()
     }
@@ -135,7 +148,7 @@ impl Supervisor {
         let stopping: Vec<_> = self.workers.extract_if(.., |worker| is_selected(worker)).map(Worker::stop).collect();
         let mut stopped = Vec::new();
         for (entry, mut tasks) in stopping {
-            if entry.role == Role::Listener {
+            if matches!(entry.role, Role::Listener | Role::Background) {
                 self.finishing.extend(tasks);
             } else if timeout_at(until, wait_for(&entry.name, &mut tasks)).await.is_err() {
                 // No task holds acknowledged records, so it is safe to abandon them.

@@ -267,3 +267,25 @@ async fn a_watched_part_is_reported_unless_it_was_asked_to_stop() {
     let problems: Vec<_> = telemetry.components().all().into_iter().map(|it| (it.name, it.problem.unwrap())).collect();
     assert_eq!(problems, [("gossip".to_owned(), "it has ended unexpectedly; restart the gateway".to_owned())]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_background_component_outlasts_reloads_and_panics_and_does_not_delay_the_stop_of_the_sources() {
+    let mut rig = Rig::with(|_, _| {}).await;
+    let script = rig.script.clone();
+    let tasks = move |stop| part::<1>("limits", 1)[0].prepare(&script, &stop).unwrap().tasks;
+    rig.supervisor.start_background("limits", Box::new(tasks)).unwrap();
+    assert!(rig.reload(|_, _| {}).await.unwrap().is_empty());
+    assert_eq!(rig.script.events().await, ["switch", "start limits1"]);
+
+    rig.script.panic.notify_one();
+    assert_eq!(rig.after(1).await, (Some("it has panicked: out of range".into()), 0));
+    assert_eq!(rig.after(20).await, (None, 1));
+
+    *rig.script.ignores_stop.lock() = true;
+    let begun = Instant::now();
+    rig.supervisor.stop_sources(begun + STOP_TIMEOUT).await;
+    assert_eq!(rig.script.events().await, ["start limits1"]);
+    rig.script.end.notify_one();
+    assert!(rig.supervisor.finish_requests(begun + STOP_TIMEOUT).await);
+    assert_eq!(rig.script.events().await, ["stop limits1"]);
+}

@@ -27,7 +27,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use telemetry::{Telemetry, now_ns};
 use wal::inspect::LogView;
-use wal::{Appended, Codec, DestinationId, NewFrame, Outcome, QUARANTINE, Refused, Stream};
+use wal::{Appended, Codec, DestinationId, Frame, NewFrame, Outcome, QUARANTINE, Refused, Stream};
 
 /// The size of the items that are appended before their sync is awaited.
 const GROUP_BYTES: u64 = 4 << 20;
@@ -76,6 +76,12 @@ impl QuarantineItem {
             ..Header::default()
         };
         QuarantineItem { header, reason, items: 1, payload: Bytes::new(), is_kept: SyncedFlag::default() }
+    }
+
+    /// Returns an item with a whole frame, which a replay routes and encodes again.
+    pub fn of_frame(id: &DestinationId, signal: Signal, frame: &Frame, reason: &'static str, text: &str) -> Self {
+        let item = QuarantineItem::new(id, signal, frame.seq, reason, text, "frame");
+        item.with_payload(crate::frame_codec::raw_payload(frame), frame.items.into())
     }
 
     /// Returns the backend's error text, or the limit that the item exceeds.
@@ -202,6 +208,7 @@ impl QuarantineLog {
                 }
                 bytes += item.bytes();
             }
+
             self.wake();
             for (item, seq) in appended {
                 match self.synced(seq).await {
@@ -267,12 +274,16 @@ impl QuarantineLog {
         let id = |to: config::DestinationRef<'_>, name: &str| DestinationId::new(to.kind().name(), name);
         let configured: Vec<DestinationId> = config.send.all().map(|(name, to)| id(to, name)).collect();
         for (name, to) in config.send.all() {
-            let old = to.common().was.as_deref().map(|was| id(to, was)).filter(|old| !configured.contains(old));
-            let Some(old) = old.filter(|_| self.0.log.is_writable()) else { continue };
+            let Some(old) = to.common().was.as_deref().map(|was| id(to, was)) else { continue };
+            if configured.contains(&old) || !self.0.log.is_writable() {
+                continue;
+            }
+
             self.count();
             if !self.summary().has_destination(old.as_str()) {
                 continue;
             }
+
             let new = id(to, name);
             let marker = markers::rename(old.as_str(), new.as_str(), now_ns()).map_err(encoding_failed);
             match marker.and_then(|marker| self.append_marker(&marker)) {

@@ -136,6 +136,7 @@ impl SessionContext {
 }
 
 /// A listener that is bound but not yet served.
+#[derive(Clone)]
 pub struct Listener {
     /// During a reload, the endpoint is shared with the next listener on the same address.
     endpoint: Arc<Endpoint>,
@@ -257,7 +258,12 @@ impl Listener {
                 sessions.spawn(session::run(self.context.clone(), incoming, sessions_end.clone()));
             }
         }
-        let last_user = Arc::into_inner(self.endpoint);
+
+        let last_user = match self.context.listener {
+            PeerAuth::Edges(_) => Arc::into_inner(self.endpoint),
+            // No reload replaces this listener. Its supervisor holds a clone only to restart it after a panic.
+            PeerAuth::Members { .. } => Some(Arc::unwrap_or_clone(self.endpoint)),
+        };
         self.context.is_replaced.store(last_user.is_none(), Ordering::Relaxed);
         if let Some(endpoint) = &last_user {
             endpoint.set_server_config(None);

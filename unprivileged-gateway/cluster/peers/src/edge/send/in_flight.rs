@@ -231,7 +231,7 @@ impl InFlight {
 
     fn sent(&mut self, end: u64, appended_at: u64, records: Records) {
         let at = self.queued;
-        let since = Instant::now();
+        let since = telemetry::now();
         self.sent.push_back(Sent { end, at, records, appended_at, since });
     }
 
@@ -264,7 +264,7 @@ impl InFlight {
         while let Some(sent) = self.sent.pop_front_if(|sent| sent.end <= upto) {
             self.written_frames -= 1;
             self.acked = sent.at;
-            request.seconds = request.seconds.max(sent.since.elapsed().as_secs_f64());
+            request.seconds = request.seconds.max((telemetry::now() - sent.since).as_secs_f64());
             if request.age_s.is_none() && sent.appended_at > 0 {
                 request.age_s = Some(Duration::from_nanos(now_ns().saturating_sub(sent.appended_at)).as_secs_f64());
             }

@@ -7,22 +7,22 @@
 
 use super::super::hop_limit_message;
 use super::super::message_reader::{MessageReader, ReadFailure};
-use super::in_flight::InFlight;
-use super::in_flight::Records;
+use super::in_flight::{InFlight, Records};
+use super::link::{Link, Stream};
 use crate::wire::{Ack, Begin, Cause, HOPS_MAX, Message, Reason, Refused};
 use config::OnQuarantineFull;
 use model::signal::Signal;
-use quinn::{Connection, RecvStream, SendStream, VarInt, WriteError, Written};
+use quinn::{WriteError, Written};
 use retry::Backoff;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use store::reader::keep_all;
+use store::reader::backlog::{Backlog, READ_RETRY_DELAY, exclusion};
 use store::reader::router::Router;
 use store::release::{self, Recipient};
-use store::{CursorStep, Outcome};
-use store::{INTAKE_OFF, Ledger, QuarantineItem, QuarantineLog, SignalLog, Store, frame_codec};
+use store::{CursorStep, Ledger, Outcome, QuarantineItem, Reading, SignalLog, Store};
 use telemetry::{Request, Telemetry};
 use tokio::sync::watch;
+use tokio::time::{sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 use wal::{DestinationId, Epoch, Frame, Log, ReadBatch, Reader, Skipped};
 
@@ -30,12 +30,10 @@ use wal::{DestinationId, Epoch, Frame, Log, ReadBatch, Reader, Skipped};
 const READ_BYTES: usize = 512 << 10;
 /// How long the first record after an idle period waits for more.
 const LINGER: Duration = Duration::from_millis(50);
-/// The delay after a failed read of the WAL, and after a stream ended without a reason.
+/// The delay after a stream has ended without a reason.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// How often expired records are dropped while nothing can be sent.
 const DROP_EVERY: Duration = Duration::from_secs(1);
-/// The close code for a core that sent an invalid acknowledgement.
-const DISTRUSTED: VarInt = VarInt::from_u32(3);
 /// A frame is quarantined after the core has reported it as malformed this many times.
 const MALFORMED_MAX: u32 = 4;
 
@@ -48,11 +46,16 @@ pub(super) enum End {
     InvalidAck,
 }
 
-enum StreamEnd {
-    /// Sending continues at once on a new stream.
-    Next,
+/// Why the next stream cannot begin at once.
+enum Interruption {
     Pause(Duration),
     End(End),
+}
+
+impl From<End> for Interruption {
+    fn from(end: End) -> Interruption {
+        Interruption::End(end)
+    }
 }
 
 pub(super) struct SignalSender {
@@ -61,8 +64,8 @@ pub(super) struct SignalSender {
     log: Log,
     rounds: watch::Receiver<u64>,
     ledger: Arc<Ledger>,
-    quarantine: QuarantineLog,
-    on_quarantine_full: OnQuarantineFull,
+    backlog: Backlog,
+    reading: Reading,
     recipient: Recipient,
     router: Option<Router>,
     stop: CancellationToken,
@@ -83,11 +86,10 @@ pub(super) struct SignalSender {
 
 /// The events that the send loop waits for.
 enum Event {
-    Stop,
     Response(Result<Option<Message>, ReadFailure>),
     Wrote(Result<Written, WriteError>),
     /// The WAL has committed new frames.
-    More,
+    Committed,
 }
 
 /// What the configuration of a destination decides for one [`SignalSender`].
@@ -100,22 +102,22 @@ pub(super) struct SenderSettings {
 impl SignalSender {
     /// Returns `None` if the destination is not registered in this WAL.
     pub(super) fn new(
-        id: &DestinationId,
         log: &SignalLog,
         store: &Store,
-        telemetry: &Telemetry,
         settings: SenderSettings,
         stop: &CancellationToken,
     ) -> Option<SignalSender> {
         let SenderSettings { on_quarantine_full, recipient, router } = settings;
+        let ledger = log.ledger(recipient.id())?;
+
         Some(SignalSender {
-            id: id.clone(),
+            id: recipient.id().clone(),
             signal: log.signal,
             log: log.log.clone(),
             rounds: log.committer.rounds(),
-            ledger: log.ledger(id)?,
-            quarantine: store.quarantine().clone(),
-            on_quarantine_full,
+            backlog: Backlog::new(store, ledger.clone(), on_quarantine_full, stop.clone()),
+            reading: ledger.begin_reading(),
+            ledger,
             recipient,
             router,
             stop: stop.clone(),
@@ -125,7 +127,7 @@ impl SignalSender {
             under_way: 0,
             backoff: Backoff::default(),
             bundles: 0,
-            telemetry: telemetry.clone(),
+            telemetry: store.telemetry().clone(),
         })
     }
 
@@ -147,16 +149,16 @@ impl SignalSender {
     }
 
     /// Sends until the connection ends or the gateway stops.
-    pub(super) async fn run(&mut self, connection: &Connection) -> End {
-        let stop = self.stop.clone();
+    pub(super) async fn run(&mut self, link: &dyn Link) -> End {
         loop {
-            match self.stream(connection).await {
-                StreamEnd::Next => {}
-                StreamEnd::End(end) => return end,
-                StreamEnd::Pause(pause) => tokio::select! {
-                    () = stop.cancelled() => return End::Stopped,
-                    _ = connection.closed() => return End::Lost,
-                    () = tokio::time::sleep(pause) => {}
+            match self.send_stream(link).await {
+                Ok(()) => {}
+                Err(Interruption::End(end)) => return end,
+                Err(Interruption::Pause(pause)) => tokio::select! {
+                    biased;
+                    () = self.stop.cancelled() => return End::Stopped,
+                    () = link.closed() => return End::Lost,
+                    () = sleep(pause) => {}
                     () = self.keep_dropping() => {}
                 },
             }
@@ -169,27 +171,33 @@ impl SignalSender {
         loop {
             self.drop_expired().await;
             // Records expire by age, so there is no event to wait for.
-            tokio::time::sleep(DROP_EVERY).await;
+            sleep(DROP_EVERY).await;
         }
+    }
+
+    fn cursor(&self) -> u64 {
+        self.log.cursor(&self.id).unwrap_or_default().seq
     }
 
     /// Moves the cursor to the ledger's floor. The core learns of it from the beginning of the next stream.
     async fn drop_expired(&self) {
-        let mut reader = self.log.reader(self.log.cursor(&self.id).unwrap_or_default().seq);
+        let mut reader = self.log.reader(self.cursor());
         while reader.position() < self.ledger.floor() && !self.stop.is_cancelled() {
             let Ok(batch) = self.read(&mut reader) else { return };
+
             let mut step = CursorStep::default();
-            for hole in &batch.skipped {
-                self.damaged(hole).add_to(&mut step, hole.to);
+            for gap in &batch.skipped {
+                self.damaged(gap).add_to(&mut step, gap.to);
             }
-            for frame in &batch.frames {
-                let Some((_, records)) = self.skip_cause(frame) else { break };
+            for mut frame in batch.frames {
+                let Some(records) = self.skipped(&mut frame) else { break };
                 records.add_to(&mut step, frame.seq + 1);
             }
             if step.seq == 0 {
                 return;
             }
-            self.ledger.pass(&step);
+
+            self.reading.pass(&step, step.seq);
             if step.seq < reader.position() {
                 return;
             }
@@ -197,135 +205,118 @@ impl SignalSender {
         }
     }
 
-    fn damaged(&self, hole: &Skipped) -> Records {
-        let id = &self.id;
-        let signal = self.signal;
-        tracing::error!(destination = %id, %signal, from = hole.from, to = hole.to, "skipping unreadable records");
-        Records::new(Outcome::Damaged, hole.items)
+    fn damaged(&self, gap: &Skipped) -> Records {
+        self.backlog.report_gap(gap);
+        Records::new(Outcome::Damaged, gap.items)
     }
 
-    /// If a frame must be skipped, returns the cause and how it is counted.
-    fn skip_cause(&self, frame: &Frame) -> Option<(Cause, Records)> {
-        let records = |outcome| Records::new(outcome, frame.items.into());
-        if frame.was_delivered(&self.id) {
-            return Some((Cause::Delivered, records(Outcome::Unwanted)));
-        }
-        if self.recipient.is_foreign(frame) {
-            return Some((Cause::Excluded, records(Outcome::Unwanted)));
-        }
-        let rule = if frame.is_done(&self.id) { INTAKE_OFF } else { self.ledger.drop_rule(frame.seq)? };
-        Some((Cause::Excluded, records(Outcome::Dropped(rule))))
+    /// If a frame must not be sent, returns how it is counted.
+    fn skipped(&self, frame: &mut Frame) -> Option<Records> {
+        let outcome = exclusion(&self.recipient, frame).or_else(|| self.backlog.expired(frame.seq))?;
+        Some(Records::new(outcome, frame.items.into()))
     }
 
-    async fn stream(&mut self, connection: &Connection) -> StreamEnd {
+    /// Sends one stream from the cursor on. If it returns without an error, the next stream can begin at once.
+    async fn send_stream(&mut self, link: &dyn Link) -> Result<(), Interruption> {
         self.drop_expired().await;
-        let next = self.log.cursor(&self.id).unwrap_or_default().seq;
+        let next = self.cursor();
         let mut reader = self.log.reader(next);
-        let batch = match self.first(&mut reader, connection).await {
-            Ok(batch) => batch,
-            Err(over) => return over,
-        };
-        let Ok((out, from)) = connection.open_bi().await else { return StreamEnd::End(End::Lost) };
-        // A hole with no frame after it belongs to the current epoch.
-        let epoch = batch.frames.first().map_or(self.epoch, |frame| frame.epoch);
-        let begin = Begin {
+        let batch = self.wait_for_batch(&mut reader, link).await?;
+
+        let stream = link.open_stream().await.ok_or(End::Lost)?;
+        let mut in_flight = InFlight::new(&Begin {
             signal: self.signal as u8,
-            epoch,
+            // A gap with no frame after it belongs to the current epoch.
+            epoch: batch.frames.first().map_or(self.epoch, |frame| frame.epoch),
             first: self.log.cursor_synced(&self.id).unwrap_or_default().seq.min(next),
             next,
             last: self.log.stats().next_seq.max(next),
-        };
-        let mut in_flight = InFlight::new(&begin);
-        let over = if self.enqueue(&mut in_flight, batch, connection).await {
-            self.drive(&mut in_flight, &mut reader, connection, out, MessageReader::new(from, None)).await
-        } else {
-            StreamEnd::End(End::Stopped)
-        };
+        });
+        self.enqueue(&mut in_flight, batch, link).await?;
+
+        let result = self.drive(&mut in_flight, &mut reader, link, stream).await;
         self.under_way = in_flight.under_way();
-        over
+        result
     }
 
     /// Waits for the first batch, so that no idle stream is opened.
-    async fn first(&mut self, reader: &mut Reader, connection: &Connection) -> Result<ReadBatch, StreamEnd> {
+    async fn wait_for_batch(&mut self, reader: &mut Reader, link: &dyn Link) -> Result<ReadBatch, Interruption> {
         loop {
             let batch = self.read(reader)?;
             if !(batch.frames.is_empty() && batch.skipped.is_empty()) {
                 return Ok(batch);
             }
+
             self.ledger.idle();
             tokio::select! {
-                () = self.stop.cancelled() => return Err(StreamEnd::End(End::Stopped)),
-                _ = connection.closed() => return Err(StreamEnd::End(End::Lost)),
+                biased;
+                () = self.stop.cancelled() => return Err(End::Stopped.into()),
+                () = link.closed() => return Err(End::Lost.into()),
                 _ = self.rounds.changed() => {}
             }
         }
     }
 
-    fn read(&self, reader: &mut Reader) -> Result<ReadBatch, StreamEnd> {
-        reader.read(READ_BYTES).map_err(|e| {
-            tracing::error!(destination = %self.id, signal = %self.signal, error = %e, "cannot read the WAL; retrying");
-            self.failed(&format!("cannot read the WAL: {e}"), RETRY_DELAY);
-            StreamEnd::Pause(RETRY_DELAY)
-        })
+    fn read(&self, reader: &mut Reader) -> Result<ReadBatch, Interruption> {
+        self.backlog.read(reader, READ_BYTES).ok_or(Interruption::Pause(READ_RETRY_DELAY))
     }
 
+    /// Reads the WAL, writes the stream and applies the responses, until the stream ends.
     async fn drive(
         &mut self,
         in_flight: &mut InFlight,
         reader: &mut Reader,
-        connection: &Connection,
-        mut out: SendStream,
-        mut inbox: MessageReader<RecvStream>,
-    ) -> StreamEnd {
+        link: &dyn Link,
+        Stream { mut frames, responses }: Stream,
+    ) -> Result<(), Interruption> {
+        let mut responses = MessageReader::new(responses, None);
         // After an idle period, this is the time at which the WAL is read again.
-        let mut wake: Option<Instant> = None;
+        let mut read_at: Option<Instant> = None;
         loop {
-            let mut caught_up = false;
-            if in_flight.has_capacity() && wake.is_none_or(|at| at <= Instant::now()) {
-                let batch = match self.read(reader) {
-                    Ok(batch) => batch,
-                    Err(over) => return over,
-                };
-                wake = None;
-                caught_up = batch.frames.is_empty() && batch.skipped.is_empty();
-                if !self.enqueue(in_flight, batch, connection).await {
-                    return StreamEnd::End(End::Stopped);
-                }
+            let now = telemetry::now();
+            read_at.take_if(|at| *at <= now);
+            let mut is_caught_up = false;
+            if in_flight.has_capacity() && read_at.is_none() {
+                let batch = self.read(reader)?;
+                is_caught_up = batch.frames.is_empty() && batch.skipped.is_empty();
+                self.enqueue(in_flight, batch, link).await?;
             }
+
             if in_flight.is_idle() {
                 if in_flight.ends {
-                    let _ = out.finish();
-                    return StreamEnd::Next;
+                    return Ok(());
                 }
                 self.ledger.idle();
             }
+
             let writes = !in_flight.queue.is_empty();
             let event = tokio::select! {
-                () = self.stop.cancelled() => Event::Stop,
-                response = inbox.next() => Event::Response(response.map(|arrived| arrived.map(|a| a.message))),
-                written = out.write_chunks(in_flight.queue.make_contiguous()), if writes => Event::Wrote(written),
-                _ = self.rounds.changed(), if caught_up => Event::More,
-                () = tokio::time::sleep_until(wake.unwrap_or_else(Instant::now).into()), if wake.is_some() => continue,
+                biased;
+                () = self.stop.cancelled() => return Err(End::Stopped.into()),
+                response = responses.next() => Event::Response(response.map(|arrived| arrived.map(|it| it.message))),
+                written = frames.write_chunks(in_flight.queue.make_contiguous()), if writes => Event::Wrote(written),
+                _ = self.rounds.changed(), if is_caught_up => Event::Committed,
+                () = sleep_until(read_at.unwrap_or(now).into()), if read_at.is_some() => continue,
             };
+
             match event {
-                Event::Stop => return StreamEnd::End(End::Stopped),
-                Event::More => wake = Some(Instant::now() + LINGER),
+                Event::Committed => read_at = Some(telemetry::now() + LINGER),
                 Event::Wrote(Ok(written)) => in_flight.wrote(written.bytes, written.chunks),
                 // The core has stopped reading, and sends the reason on its side of the stream.
                 Event::Wrote(Err(WriteError::Stopped(_))) => in_flight.give_up(),
-                Event::Response(Ok(Some(Message::Durable(durable)))) => {
-                    if !self.apply_ack(in_flight, durable) {
-                        return self.distrust(in_flight, durable, connection);
-                    }
+                Event::Response(Ok(Some(Message::Durable(ack)))) if ack.upto > in_flight.written_end => {
+                    self.distrust(in_flight, ack, link);
+                    return Err(End::InvalidAck.into());
                 }
+                Event::Response(Ok(Some(Message::Durable(ack)))) => self.apply_ack(in_flight, ack),
                 Event::Response(Ok(Some(Message::Refused(refused)))) => return self.refused(refused),
-                Event::Response(Ok(_)) => return StreamEnd::Pause(RETRY_DELAY),
-                Event::Wrote(Err(_)) | Event::Response(Err(_)) => return StreamEnd::End(End::Lost),
+                Event::Response(Ok(_)) => return Err(Interruption::Pause(RETRY_DELAY)),
+                Event::Wrote(Err(_)) | Event::Response(Err(_)) => return Err(End::Lost.into()),
             }
         }
     }
 
-    fn distrust(&self, in_flight: &InFlight, durable: Ack, connection: &Connection) -> StreamEnd {
+    fn distrust(&self, in_flight: &InFlight, durable: Ack, link: &dyn Link) {
         let why = format!(
             "the core acknowledged {} up to number {}, but they were only sent up to {}; nothing is marked as \
              delivered",
@@ -333,30 +324,31 @@ impl SignalSender {
         );
         tracing::error!(destination = %self.id, why, "invalid acknowledgement from the core; closing the connection");
         self.failed(&why, RETRY_DELAY);
-        connection.close(DISTRUSTED, why.as_bytes());
-        StreamEnd::End(End::InvalidAck)
+        link.close(Some(&why));
     }
 
-    fn refused(&mut self, refused: Refused) -> StreamEnd {
+    fn refused(&mut self, refused: Refused) -> Result<(), Interruption> {
         let Refused { reason, after_ms, at, why } = refused;
         if reason == Reason::UnacceptableFrame {
             self.unfit = Some((at, why));
-            return StreamEnd::Next;
+            return Ok(());
         }
+
         if reason == Reason::Malformed {
             // A core that cannot read a bundle may still be able to read single frames.
             self.bundles = 0;
             // Everything before the unreadable frame is acknowledged by now. A frame that fails repeatedly is the
             // cause.
-            let next = self.log.cursor(&self.id).unwrap_or_default().seq;
+            let next = self.cursor();
             let times = self.malformed.filter(|(at, _)| *at == next).map_or(1, |(_, times)| times + 1);
             self.malformed = Some((next, times));
             if times >= MALFORMED_MAX {
                 self.unfit = Some((next, why));
                 self.malformed = None;
-                return StreamEnd::Next;
+                return Ok(());
             }
         }
+
         let pause = self.backoff.jittered(fastrand::f64(), Some(Duration::from_millis(after_ms.into())));
         tracing::warn!(
             destination = %self.id,
@@ -366,71 +358,75 @@ impl SignalSender {
             "the core refused records; retrying"
         );
         self.failed(&format!("the core refused records: {why}"), pause);
-        StreamEnd::Pause(pause)
+        Err(Interruption::Pause(pause))
     }
 
-    /// Queues a batch. Returns false if the gateway stops meanwhile.
-    async fn enqueue(&self, in_flight: &mut InFlight, batch: ReadBatch, connection: &Connection) -> bool {
+    /// Queues a batch, up to the end of the stream's epoch.
+    async fn enqueue(&self, in_flight: &mut InFlight, batch: ReadBatch, link: &dyn Link) -> Result<(), End> {
         if !batch.frames.is_empty() {
             let more = batch.frames.iter().map(|frame| frame.payload.len() as u64).sum();
-            in_flight.update_path(&connection.stats().path, more, self.bundles, Instant::now());
+            in_flight.update_path(&link.path(), more, self.bundles, telemetry::now());
         }
-        for hole in batch.skipped {
-            in_flight.gap(hole.to, Cause::Damaged, self.damaged(&hole));
+
+        for gap in batch.skipped {
+            in_flight.gap(gap.to, Cause::Damaged, self.damaged(&gap));
         }
         for frame in batch.frames {
             if frame.epoch != in_flight.epoch {
                 in_flight.ends = true;
                 break;
             }
-            let items = u64::from(frame.items);
-            if frame.seq > in_flight.next {
-                in_flight.gap(frame.seq, Cause::Unused, Records::new(Outcome::Unwanted, 0));
-            }
-            if let Some((cause, records)) = self.skip_cause(&frame) {
-                in_flight.gap(frame.seq + 1, cause, records);
-            } else if let Some((reason, why)) = self.unfit(&frame) {
-                let item = QuarantineItem::new(&self.id, self.signal, frame.seq, reason, &why, "frame")
-                    .with_payload(frame_codec::raw_payload(&frame), items);
-                let rule = || self.ledger.drop_rule(frame.seq);
-                let may_drop = || self.on_quarantine_full == OnQuarantineFull::Drop || rule().is_some();
-                if !keep_all(&self.quarantine, &self.ledger, &self.stop, std::slice::from_ref(&item), may_drop).await {
-                    return false;
-                }
-                let (cause, records) = if item.is_kept() {
-                    (
-                        Cause::Quarantined,
-                        Records { bytes: item.bytes(), ..Records::new(Outcome::Quarantined(reason), items) },
-                    )
-                } else {
-                    (Cause::Excluded, Records::new(Outcome::Dropped(rule().unwrap_or(store::QUARANTINE_FULL)), items))
-                };
-                in_flight.gap(frame.seq + 1, cause, records);
-            } else {
-                let end = frame.seq + 1;
-                let frame = release::forwarded(frame);
-                match if let Some(router) = &self.router { router.wanted(&frame) } else { Some(frame) } {
-                    Some(wanted) => {
-                        let unwanted = items.saturating_sub(wanted.items.into());
-                        in_flight.frame(wanted, unwanted);
-                    }
-                    None => in_flight.gap(end, Cause::Excluded, Records::new(Outcome::Unwanted, items)),
-                }
-            }
+            self.enqueue_frame(in_flight, frame).await?;
         }
+
         in_flight.flush();
         if in_flight.bundled > 0 {
             let records = std::mem::take(&mut in_flight.bundled);
             self.telemetry.edges().bundled(self.id.as_str(), self.signal, records);
         }
-        true
+        Ok(())
     }
 
-    /// Marks acknowledged frames as delivered. Returns false if the acknowledgement covers frames that were never sent.
-    fn apply_ack(&mut self, in_flight: &mut InFlight, durable: Ack) -> bool {
-        if durable.upto > in_flight.written_end {
-            return false;
+    /// Queues the records of a frame that the core needs, or a gap in their place.
+    async fn enqueue_frame(&self, in_flight: &mut InFlight, mut frame: Frame) -> Result<(), End> {
+        let end = frame.seq + 1;
+        let items = u64::from(frame.items);
+        if frame.seq > in_flight.next {
+            in_flight.gap(frame.seq, Cause::Unused, Records::new(Outcome::Unwanted, 0));
         }
+
+        if let Some(records) = self.skipped(&mut frame) {
+            let cause = if frame.was_delivered(&self.id) { Cause::Delivered } else { Cause::Excluded };
+            in_flight.gap(end, cause, records);
+        } else if let Some(item) = self.rejection(&frame) {
+            self.backlog.report_rejection(&item);
+            if !self.backlog.quarantine(std::slice::from_ref(&item), frame.seq).await {
+                return Err(End::Stopped);
+            }
+
+            let cause = if item.is_kept() { Cause::Quarantined } else { Cause::Excluded };
+            let outcome = self.backlog.outcome_of(&item, frame.seq);
+            in_flight.gap(end, cause, Records { bytes: item.bytes(), ..Records::new(outcome, items) });
+        } else if let Some(wanted) = self.wanted(frame) {
+            let unwanted = items.saturating_sub(wanted.items.into());
+            in_flight.frame(wanted, unwanted);
+        } else {
+            in_flight.gap(end, Cause::Excluded, Records::new(Outcome::Unwanted, items));
+        }
+        Ok(())
+    }
+
+    /// Returns the part of a frame that the destination's route selects.
+    fn wanted(&self, frame: Frame) -> Option<Frame> {
+        let frame = release::forwarded(frame);
+        match &self.router {
+            Some(router) => router.wanted(&frame),
+            None => Some(frame),
+        }
+    }
+
+    /// Marks acknowledged frames as delivered.
+    fn apply_ack(&mut self, in_flight: &mut InFlight, durable: Ack) {
         let mut request = Request {
             signal: self.signal,
             status: 0,
@@ -442,19 +438,23 @@ impl SignalSender {
             last_seq: durable.upto.saturating_sub(1),
         };
         if let Some(step) = in_flight.settle(durable.upto, &mut request) {
-            self.ledger.pass(&step);
+            self.reading.pass(&step, step.seq);
             self.ledger.requested(request);
         }
+
         self.ledger.succeeded();
         self.backoff.reset();
-        true
     }
 
-    /// If no core can accept a frame, returns the quarantine reason and a message.
-    fn unfit(&self, frame: &Frame) -> Option<(&'static str, String)> {
+    /// If no core can accept a frame, returns its item for the quarantine.
+    fn rejection(&self, frame: &Frame) -> Option<QuarantineItem> {
+        let item = |reason, why: &str| Some(QuarantineItem::of_frame(&self.id, self.signal, frame, reason, why));
         if frame.hops >= HOPS_MAX {
-            return Some(("hops", hop_limit_message()));
+            return item("hops", &hop_limit_message());
         }
-        self.unfit.as_ref().filter(|(at, _)| *at == frame.seq).map(|(_, why)| ("unfit", why.clone()))
+        match &self.unfit {
+            Some((seq, why)) if *seq == frame.seq => item("unfit", why),
+            _ => None,
+        }
     }
 }

@@ -140,7 +140,8 @@ impl Gateway {
     /// Starts the sender threads, which run until `stop` is set.
     fn send(&self) -> Vec<std::thread::JoinHandle<()>> {
         use component::Component;
-        let services = (self.store.clone(), Default::default());
+        let quic = super::send::Quic { queries: Default::default(), telemetry: self.store.telemetry().clone() };
+        let services = super::send::EdgeServices { store: self.store.clone(), transport: std::sync::Arc::new(quic) };
         let prepare =
             |settings: super::send::EdgeSettings| settings.prepare(&services, self.stop.token()).unwrap().tasks;
         super::send::EdgeSettings::all(&self.config).flat_map(prepare).map(component::Task::spawn_thread).collect()

@@ -1,0 +1,49 @@
+//! Pairs calls and adds up series across the cluster, and writes all derived metrics.
+//!
+//! The store holds the series and their settings, so neither a reload nor a restart of this component resets them.
+
+use peers::cluster::{CallForwarder, Cluster};
+use std::sync::Arc;
+use std::time::Duration;
+use store::Store;
+use tokio::sync::Mutex;
+use tokio_util::sync::CancellationToken;
+
+/// How long half of a call stays on a member that does not own it, and how late an export can be.
+const TICK: Duration = Duration::from_millis(500);
+
+#[derive(Clone)]
+pub struct DerivedMetrics {
+    store: Store,
+    /// The lock also allows only one export at a time.
+    forwarder: Arc<Mutex<CallForwarder>>,
+}
+
+impl DerivedMetrics {
+    pub(super) fn new(store: &Store, cluster: &Cluster) -> DerivedMetrics {
+        let forwarder = CallForwarder::new(cluster.clone(), store.clone(), store.telemetry().clone());
+        DerivedMetrics { store: store.clone(), forwarder: Arc::new(Mutex::new(forwarder)) }
+    }
+
+    pub async fn run(self, stop: CancellationToken) {
+        while tokio::time::timeout(TICK, stop.cancelled()).await.is_err() {
+            self.export(false).await;
+        }
+    }
+
+    /// Passes on or resolves all waiting halves, and syncs the metrics if they have changed.
+    pub(super) async fn flush(&self) {
+        // In a task of its own, the export is completed even if the caller stops waiting.
+        let metrics = self.clone();
+        if let Err(error) = tokio::spawn(async move { metrics.export(true).await }).await {
+            tracing::error!(%error, "failed to write the last derived metrics");
+        }
+    }
+
+    async fn export(&self, is_final: bool) {
+        let mut forwarder = self.forwarder.lock().await;
+        forwarder.forward().await;
+        self.store.export_span_metrics(is_final).await;
+        self.store.export_stage_metrics(is_final).await;
+    }
+}

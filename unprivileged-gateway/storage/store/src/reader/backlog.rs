@@ -1,0 +1,142 @@
+//! Reads the backlog of a destination, and gives an outcome to the records that expire or are rejected. The delivery
+//! loop and the sender of `send.edge` both use it, so the same settings have the same effect in both.
+//!
+//! Invariant: a rejected record has an outcome only when the quarantine has synced it, or an operator's rule drops it.
+
+use crate::intake::RefusalReason;
+use crate::recipient::Recipient;
+use crate::{INTAKE_OFF, Ledger, Outcome, QUARANTINE_FULL, QuarantineItem, QuarantineLog, Store};
+use config::OnQuarantineFull;
+use retry::Backoff;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio_util::sync::CancellationToken;
+use wal::{Frame, ReadBatch, Reader, Skipped};
+
+/// The pause after a failed read of the WAL.
+pub const READ_RETRY_DELAY: Duration = Duration::from_secs(1);
+/// How long a push in flight may continue after the stop signal, so that its response still moves the cursor.
+const GRACE: Duration = Duration::from_secs(1);
+const CHECK_SPACE_EVERY: Duration = Duration::from_secs(1);
+
+/// The backlog of one destination in one WAL. It is cheap to clone.
+#[derive(Clone)]
+pub struct Backlog {
+    ledger: Arc<Ledger>,
+    quarantine: QuarantineLog,
+    on_quarantine_full: OnQuarantineFull,
+    stop: CancellationToken,
+}
+
+impl Backlog {
+    pub fn new(
+        store: &Store,
+        ledger: Arc<Ledger>,
+        on_quarantine_full: OnQuarantineFull,
+        stop: CancellationToken,
+    ) -> Backlog {
+        Backlog { ledger, quarantine: store.quarantine().clone(), on_quarantine_full, stop }
+    }
+
+    /// Reads about `bytes`. It reports a failure itself, and the caller retries after [`READ_RETRY_DELAY`].
+    pub fn read(&self, reader: &mut Reader, bytes: usize) -> Option<ReadBatch> {
+        match reader.read(bytes) {
+            Ok(batch) => Some(batch),
+            Err(error) => {
+                let Ledger { id: destination, signal, .. } = &*self.ledger;
+                tracing::error!(%destination, %signal, %error, "failed to read the WAL, will retry");
+                self.ledger.failed(format!("cannot read the WAL: {error}"), READ_RETRY_DELAY);
+                None
+            }
+        }
+    }
+
+    pub fn report_gap(&self, gap: &Skipped) {
+        let Ledger { id: destination, signal, .. } = &*self.ledger;
+        tracing::error!(%destination, %signal, from = gap.from, to = gap.to, "skipped unreadable records in the WAL");
+    }
+
+    /// Returns the outcome of a frame that `max_age` or `at_most` drops.
+    pub fn expired(&self, seq: u64) -> Option<Outcome> {
+        self.ledger.drop_rule(seq).map(Outcome::Dropped)
+    }
+
+    pub fn drops_if_quarantine_is_full(&self) -> bool {
+        self.on_quarantine_full == OnQuarantineFull::Drop
+    }
+
+    /// Shows a rejection in the status and the log. Call it once for each item.
+    pub fn report_rejection(&self, item: &QuarantineItem) {
+        self.ledger.rejected(item.reason, item.items, item.text(), item.labels());
+    }
+
+    /// Stores items with one sync, and returns false if the gateway stops first. While the quarantine is full it waits,
+    /// unless a rule drops the items. `last_frame` is the last frame that has any of their records.
+    pub async fn quarantine(&self, items: &[QuarantineItem], last_frame: u64) -> bool {
+        let Backlog { ledger, quarantine, stop, .. } = self;
+        let may_drop = || self.drops_if_quarantine_is_full() || self.expired(last_frame).is_some();
+
+        let mut backoff = Backoff::default();
+        let is_done = loop {
+            let pause = match unless_stopped(stop, quarantine.keep_all(items)).await {
+                None => break false,
+                Some(Ok(())) => break true,
+                Some(Err(refusal)) if refusal.reason == RefusalReason::Full && may_drop() => break true,
+                Some(Err(refusal)) if refusal.reason == RefusalReason::Full => {
+                    ledger.quarantine_full(true);
+                    CHECK_SPACE_EVERY
+                }
+                Some(Err(error)) => {
+                    let pause = backoff.jittered(fastrand::f64(), error.retry_after);
+                    let destination = &ledger.id;
+                    tracing::error!(%destination, %error, "failed to quarantine rejected records, will retry");
+                    ledger.failed(format!("quarantine: {error}"), pause);
+                    pause
+                }
+            };
+            if tokio::time::timeout(pause, stop.cancelled()).await.is_ok() {
+                break false;
+            }
+        };
+
+        ledger.quarantine_full(false);
+        is_done
+    }
+
+    /// Returns the outcome of an item for which [`Backlog::quarantine`] has returned true.
+    pub fn outcome_of(&self, item: &QuarantineItem, last_frame: u64) -> Outcome {
+        if item.is_kept() {
+            Outcome::Quarantined(item.reason)
+        } else {
+            self.expired(last_frame).unwrap_or(Outcome::Dropped(QUARANTINE_FULL))
+        }
+    }
+}
+
+/// Returns the outcome of a frame that was never part of this recipient's backlog, because it is a copy for another
+/// destination, another member has delivered it, or it has arrived during `intake: false`.
+pub fn exclusion(recipient: &Recipient, frame: &mut Frame) -> Option<Outcome> {
+    recipient.follow_rename(frame);
+
+    if recipient.is_foreign(frame) || frame.was_delivered(recipient.id()) {
+        Some(Outcome::Unwanted)
+    } else if frame.is_done(recipient.id()) {
+        Some(Outcome::Dropped(INTAKE_OFF))
+    } else {
+        None
+    }
+}
+
+/// Returns the result of `work`, or `None` once [`GRACE`] has passed since the stop signal, so that an unresponsive
+/// backend cannot delay a restart. The next run resends the requests that were in flight.
+pub async fn unless_stopped<T>(stop: &CancellationToken, work: impl Future<Output = T>) -> Option<T> {
+    let too_long = async {
+        stop.cancelled().await;
+        tokio::time::sleep(GRACE).await;
+    };
+    tokio::select! {
+        biased;
+        done = work => Some(done),
+        () = too_long => None,
+    }
+}
