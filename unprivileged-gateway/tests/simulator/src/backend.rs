@@ -17,6 +17,7 @@ use std::time::Duration;
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The network of one process.
+#[derive(Clone)]
 pub(crate) struct Network {
     /// The number of the process, which is new after each start of a member.
     pub(crate) process: usize,

@@ -1,5 +1,5 @@
-//! Simulates the whole data path. The real store, router, encoders, retry engines, quarantine, supervisor and hand-over
-//! run on simulated disks and in virtual time, against simulated backends.
+//! Simulates the whole data path. The real store, router, encoders, retry engines, quarantine, supervisor, hand-over
+//! and sender of `send.edge` run on simulated disks and in virtual time, against simulated backends and cores.
 //!
 //! A seed selects a `scenario`, which the `world` plays. The `oracle` knows only what was acknowledged and what
 //! the backends have stored, and shares no code with the product. The same seed always gives the same run.
@@ -8,11 +8,11 @@
 //!
 //! `BULKHEAD_SEEDS=FROM..TO` runs other seeds, and `BULKHEAD_TRACE=1` prints every event and request.
 //!
-//! Limitations: the listeners and the connection of a hand-over are not simulated, and sizes are about a thousandth of
-//! the usual ones.
+//! Limitations: the listeners and QUIC are not simulated, and sizes are about a thousandth of the usual ones.
 #![cfg(test)]
 
 mod backend;
+mod cores;
 mod executor;
 mod hand_over;
 mod member;
@@ -47,9 +47,18 @@ fn no_mix_of_faults_breaks_a_rule() {
 }
 
 #[test]
+fn no_mix_of_faults_breaks_a_rule_of_an_edge() {
+    let mut total = world::Totals::default();
+    for_each_seed("0..80", |seed| world::run(&Scenario::with_core(seed)).map(|run| total.add(&run)));
+    println!("{total:?}");
+    assert!(total.confirmed > 0);
+}
+
+#[test]
 fn a_seed_always_gives_the_same_run() {
     for seed in 0..5 {
-        let run = || world::run(&Scenario::random(seed));
-        assert_eq!(run(), run(), "seed {seed}");
+        for scenario in [Scenario::random(seed), Scenario::with_core(seed)] {
+            assert_eq!(world::run(&scenario), world::run(&scenario), "seed {seed}");
+        }
     }
 }

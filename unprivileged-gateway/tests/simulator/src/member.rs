@@ -8,6 +8,7 @@ use component::{Components, Plan, StartError, Supervisor};
 use config::Config;
 use deliver::{DeliveryServices, DeliverySettings};
 use parking_lot::Mutex;
+use peers::edge::send::{EdgeServices, EdgeSettings};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -36,6 +37,7 @@ pub(crate) struct Process {
     pub(crate) config: Config,
     pub(crate) store: Store,
     pub(crate) services: DeliveryServices,
+    edge_services: EdgeServices,
     pub(crate) supervisor: Supervisor,
     pub(crate) is_exhausted: Arc<AtomicBool>,
     /// The frames that wait for their sync, each with its records.
@@ -66,6 +68,7 @@ impl Member {
         Ok(Process {
             number,
             config,
+            edge_services: EdgeServices { store: store.clone(), transport: transport.clone() },
             services: DeliveryServices { store: store.clone(), budget, transport: Some(transport) },
             store,
             is_exhausted: spawner.is_exhausted.clone(),
@@ -84,6 +87,7 @@ impl Process {
         };
         let mut wanted = Components::default();
         wanted.add(DeliverySettings::all(config).map(with_limit), &self.services);
+        wanted.add(EdgeSettings::all(config), &self.edge_services);
         self.supervisor.plan(wanted)
     }
 

@@ -57,6 +57,8 @@ struct Backend {
     /// The records that the ledgers have counted as dropped by a rule, and as damaged.
     dropped: u64,
     damaged: u64,
+    /// If the backend is a core, the number after the last frame that it has of each origin.
+    relayed_upto: BTreeMap<String, u64>,
 }
 
 #[derive(Default)]
@@ -277,9 +279,28 @@ impl Oracle {
         }
     }
 
+    /// Stores a frame at a core, unless it already has that number of the same origin.
+    pub(crate) fn relayed(&mut self, process: usize, backend: usize, origin: String, seq: u64, ids: &[usize]) {
+        let stored_upto = self.backends[backend].relayed_upto.entry(origin).or_default();
+        if seq >= *stored_upto {
+            *stored_upto = seq + 1;
+            self.requested(backend, "", ids, ids);
+            self.check_repeats(process, backend, "", ids);
+        }
+    }
+
+    /// Notes that the ledgers of a process may count this many more records as sent.
+    pub(crate) fn allow_as_sent(&mut self, process: usize, backend: usize, records: u64) {
+        *self.processes[process].confirmed.entry(backend).or_default() += records;
+    }
+
     pub(crate) fn confirmed(&mut self, process: usize, backend: usize, tenant: &str, ids: &[usize]) {
+        self.allow_as_sent(process, backend, ids.iter().map(|id| self.records[*id].weight).sum());
+        self.check_repeats(process, backend, tenant, ids);
+    }
+
+    fn check_repeats(&mut self, process: usize, backend: usize, tenant: &str, ids: &[usize]) {
         for &id in ids {
-            *self.processes[process].confirmed.entry(backend).or_default() += self.records[id].weight;
             let earlier = self.records[id].deliveries[backend].confirmed.replace((now(), tenant.to_owned(), process));
             let Some((at, ..)) = earlier else {
                 if self.has_working_tenant(id, backend) {
@@ -389,7 +410,7 @@ impl Oracle {
         self.has_late_deltas |= self.records.iter().any(|it| it.record.form == Form::Deltas);
         for (id, ledger) in ledgers {
             let Some(backend) = Destination::backend_of(id.as_str()) else { continue };
-            *self.processes[process].confirmed.entry(backend).or_default() += ledger.sent;
+            self.allow_as_sent(process, backend, ledger.sent);
         }
         self.check_ledgers(process, ledgers);
     }

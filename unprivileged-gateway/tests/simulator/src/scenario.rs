@@ -174,9 +174,23 @@ impl Scenario {
         Scenario { seed, ..scenario }
     }
 
+    /// Returns a mixed run whose first destination is a core.
+    pub(crate) fn with_core(seed: u64) -> Scenario {
+        let mut scenario = Scenario::mixed(&mut Rng::with_seed(seed));
+        let destination = &mut scenario.settings.destinations[0];
+        destination.protocol = Protocol::Edge;
+        destination.tenancy = Tenancy::Single;
+        for fault in scenario.faults.iter_mut().filter(|fault| fault.backend == 0) {
+            fault.teams = None;
+        }
+
+        scenario.events.sort_by_key(|(second, ..)| *second);
+        Scenario { seed, ..scenario }
+    }
+
     fn with_one_destination(rng: &mut Rng, teams: u32, seconds: u64) -> Scenario {
         let form = pick(rng, &[Form::OtlpLogs, Form::OtlpLogs, Form::Spans, Form::Gauges, Form::Deltas]);
-        let protocols: Vec<Protocol> = Protocol::ALL.into_iter().filter(|protocol| protocol.carries(form)).collect();
+        let protocols: Vec<Protocol> = Protocol::HTTP.into_iter().filter(|protocol| protocol.carries(form)).collect();
         Scenario::plain(pick(rng, &protocols), form, teams, seconds)
     }
 
@@ -234,7 +248,7 @@ impl Scenario {
             max_age_s: one_in(rng, 20).then(|| rng.u64(2..20)),
             drops_when_quarantine_is_full: one_in(rng, 20),
             is_configured: backend == 0 || !one_in(rng, 10),
-            ..Destination::new(backend, pick(rng, &Protocol::ALL), random_tenancy(rng))
+            ..Destination::new(backend, pick(rng, &Protocol::HTTP), random_tenancy(rng))
         };
         let destinations: Vec<Destination> = (0..pick(rng, &[1, 1, 2, 3])).map(|at| destination(at, rng)).collect();
         let mut forms: Vec<Form> = Form::ALL.into();

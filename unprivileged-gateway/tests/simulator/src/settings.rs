@@ -13,10 +13,12 @@ pub(crate) enum Protocol {
     OtlpWithSeries,
     RemoteWrite,
     Pyroscope,
+    /// The protocol between gateways. It has no tenants.
+    Edge,
 }
 
 impl Protocol {
-    pub(crate) const ALL: [Protocol; 5] =
+    pub(crate) const HTTP: [Protocol; 5] =
         [Protocol::Loki, Protocol::Otlp, Protocol::OtlpWithSeries, Protocol::RemoteWrite, Protocol::Pyroscope];
 
     pub(crate) fn kind(self) -> &'static str {
@@ -25,6 +27,7 @@ impl Protocol {
             Protocol::Otlp | Protocol::OtlpWithSeries => "otlp",
             Protocol::RemoteWrite => "remote_write",
             Protocol::Pyroscope => "pyroscope",
+            Protocol::Edge => "edge",
         }
     }
 
@@ -35,6 +38,7 @@ impl Protocol {
             Protocol::OtlpWithSeries => form != Form::Profile,
             Protocol::RemoteWrite => form.signal() == Signal::Metrics,
             Protocol::Pyroscope => form == Form::Profile,
+            Protocol::Edge => true,
         }
     }
 }
@@ -119,15 +123,19 @@ impl Destination {
     }
 
     fn section(&self) -> Value {
-        let url = format!("http://b{}{}", self.backend, if self.has_wrong_path { "/wrong" } else { "/right" });
+        let path = if self.has_wrong_path { "wrong" } else { "right" };
+        let url = format!("http://b{}/{path}", self.backend);
+        let timeout = format!("{}s", self.timeout_s);
         let mut section = match self.protocol {
-            Protocol::Loki | Protocol::RemoteWrite | Protocol::Pyroscope => json!({ "url": url }),
+            Protocol::Loki | Protocol::RemoteWrite | Protocol::Pyroscope => json!({ "url": url, "timeout": timeout }),
             Protocol::Otlp | Protocol::OtlpWithSeries => json!({
-                "endpoint": url, "protocol": "http", "compression": "none",
+                "endpoint": url, "protocol": "http", "compression": "none", "timeout": timeout,
                 "series": self.protocol == Protocol::OtlpWithSeries,
             }),
+            // An edge has no timeout, so another setting changes in its place.
+            Protocol::Edge => json!({ "endpoint": format!("{path}:4319"), "tls": { "ca_file": timeout } }),
         };
-        section["timeout"] = format!("{}s", self.timeout_s).into();
+
         if let Some(earlier) = self.generation.checked_sub(1) {
             section["was"] = self.name(earlier).into();
         }

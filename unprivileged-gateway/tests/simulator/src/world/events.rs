@@ -6,7 +6,7 @@ use crate::member::{Member, Process};
 use crate::oracle::Setback;
 use crate::records::{Form, find_markers};
 use crate::scenario::{Change, Event};
-use crate::settings::{Destination, Settings};
+use crate::settings::{Destination, Protocol, Settings};
 use component::STOP_TIMEOUT;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -80,6 +80,7 @@ impl World<'_> {
             Change::Rename => destination.generation += u32::from(is_everywhere && destination.is_configured),
             Change::Rule(team) => destination.ruled_team = team,
             Change::Exclude(team) => destination.excluded_team = team,
+            Change::Tenancy(_) if destination.protocol == Protocol::Edge => {}
             Change::Tenancy(tenancy) => destination.tenancy = tenancy,
             Change::TogglePath => destination.has_wrong_path ^= true,
             Change::ToggleConfigured => destination.is_configured ^= true,

@@ -8,7 +8,7 @@ use crate::member::{Member, commit_quarantine};
 use crate::oracle::Oracle;
 use crate::records::find_markers;
 use crate::scenario::Scenario;
-use crate::settings::{Destination, Settings};
+use crate::settings::{Destination, Protocol, Settings};
 use fastrand::Rng;
 use parking_lot::Mutex;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -20,6 +20,8 @@ use store::quarantine::{Resolver, Selection, unresolved};
 
 /// The backlogs must drain within this time once everything has healed. A stream has ten minutes of patience.
 const DRAIN_SECONDS_MAX: u64 = 900;
+/// The sender of an edge is replaced only after it has hung for 15 minutes.
+const EDGE_DRAIN_SECONDS_MAX: u64 = 1_000;
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Totals {
@@ -108,8 +110,10 @@ impl World<'_> {
         }
         self.heal().await;
         let healed_at = self.second();
+        let has_edge = self.settings.destinations.iter().any(|destination| destination.protocol == Protocol::Edge);
+        let deadline = healed_at + if has_edge { EDGE_DRAIN_SECONDS_MAX } else { DRAIN_SECONDS_MAX };
         while self.members.iter().any(|member| member.process.as_ref().is_none_or(|process| process.has_backlog())) {
-            if self.second() > healed_at + DRAIN_SECONDS_MAX {
+            if self.second() > deadline {
                 let ledgers: Vec<_> =
                     self.members.iter().flat_map(|it| &it.process).flat_map(|it| it.ledgers()).collect();
                 return Err(format!("stuck: the backlog does not drain: {ledgers:?}"));
