@@ -2,10 +2,12 @@
 
 Usage: destinations.py BIN_DIR
 
-The kinds come from the configuration's schema, so the test fails until a new kind has a case.
+The kinds come from the configuration's schema, so the test fails until a new kind has a case. `edge` and
+`prometheus` have no backend that speaks HTTP and no replay, so they take the other steps in their own way.
 """
 
 import json
+import random
 import signal
 import sys
 import time
@@ -17,13 +19,11 @@ from tempfile import TemporaryDirectory
 
 from testkit.checks import Test, expect, expect_equal, run_tests, wait_equal, wait_for
 from testkit.net import Json, fetch, free_address
-from testkit.process import output
+from testkit.process import certificate, output
 from testkit.programs import Gateway, Sink
 
 BIN_DIR = Path(sys.argv[1]).absolute()
 SECRET = "hunter2hunter2"
-# These kinds have no backend that could reject a record. The scenarios `edge` and `offered_metrics` test them.
-WITHOUT_BACKEND = {"edge", "prometheus"}
 
 
 def export(gateway: Gateway, name: str, records: Json) -> None:
@@ -32,13 +32,13 @@ def export(gateway: Gateway, name: str, records: Json) -> None:
     fetch(f"{gateway.otlp_url}/v1/{name}", body, {"Content-Type": "application/json"})
 
 
-def send_line(gateway: Gateway) -> None:
-    export(gateway, "logs", {"logRecords": [{"timeUnixNano": time.time_ns(), "body": {"stringValue": "sold"}}]})
+def send_line(gateway: Gateway, text: str = "sold") -> None:
+    export(gateway, "logs", {"logRecords": [{"timeUnixNano": time.time_ns(), "body": {"stringValue": text}}]})
 
 
-def send_sample(gateway: Gateway) -> None:
+def send_sample(gateway: Gateway, name: str = "sold") -> None:
     point = {"timeUnixNano": time.time_ns(), "asDouble": 1}
-    export(gateway, "metrics", {"metrics": [{"name": "sold", "gauge": {"dataPoints": [point]}}]})
+    export(gateway, "metrics", {"metrics": [{"name": name, "gauge": {"dataPoints": [point]}}]})
 
 
 def send_profile(gateway: Gateway) -> None:
@@ -94,11 +94,24 @@ CASES = [
 ]
 
 
+def wait_for_counts(gateway: Gateway, kind: str, what: str, sent: int, quarantined: int, waiting: int) -> None:
+    wait_equal(what, lambda: gateway.counts(f"{kind}/backend"), (sent, quarantined, waiting))
+
+
+def crash(gateway: Gateway) -> None:
+    gateway.stop(signal.SIGKILL)
+    gateway.start().wait_ready()
+
+
+def expect_hidden(gateway: Gateway, secret: str, *earlier_output: str) -> None:
+    shown = [*earlier_output, json.dumps(gateway.status()), gateway.get("/metrics").text()]
+    shown += [gateway.command("config", "print").stdout, gateway.log.read_text()]
+    expect_equal("the lines with the secret", [line for line in "\n".join(shown).splitlines() if secret in line], [])
+
+
 def exercise(case: Case, sink: Backends, gateway: Gateway) -> None:
     name = f"{case.kind}/backend"
-
-    def expect_counts(what: str, sent: int, quarantined: int, waiting: int) -> None:
-        wait_equal(what, lambda: gateway.counts(name), (sent, quarantined, waiting))
+    expect_counts = partial(wait_for_counts, gateway, case.kind)
 
     sink.fault(status=503, text=f"overloaded by {SECRET}")
     case.send_record(gateway)
@@ -106,8 +119,7 @@ def exercise(case: Case, sink: Backends, gateway: Gateway) -> None:
     expect_counts("the backlog", sent=0, quarantined=0, waiting=1)
     shown = [json.dumps(gateway.status())]
 
-    gateway.stop(signal.SIGKILL)
-    gateway.start().wait_ready()
+    crash(gateway)
     sink.fault()
     expect_counts("the delivery after the crash", sent=1, quarantined=0, waiting=0)
     # Remote write adds the series `target_info`.
@@ -124,9 +136,7 @@ def exercise(case: Case, sink: Backends, gateway: Gateway) -> None:
     sink.fault()
     gateway.post("/api/v1/wal/quarantine/replay")
     wait_for("the replay", lambda: sink.stored(case.listener) > stored)
-
-    shown += [gateway.get("/metrics").text(), gateway.command("config", "print").stdout, gateway.log.read_text()]
-    expect_equal("the lines with the secret", [line for line in "\n".join(shown).splitlines() if SECRET in line], [])
+    expect_hidden(gateway, SECRET, *shown)
 
 
 def check(case: Case) -> None:
@@ -137,11 +147,68 @@ def check(case: Case) -> None:
             exercise(case, sink, gateway.start().wait_ready())
 
 
+def check_edge() -> None:
+    with TemporaryDirectory(dir="/var/tmp") as near, TemporaryDirectory(dir="/var/tmp") as far:
+        ca = certificate(Path(far), "ca")
+        key = Path(far) / "node.key"
+        tls = {"cert_file": certificate(Path(far), "node", "ca"), "key_file": key}
+        address = free_address()
+        send = {"edge": {"backend": {"endpoint": address, "signals": ["logs"], "tls": tls | {"ca_file": ca}}}}
+        core_sections = {
+            "receive": {"edge": {"listen": address, "tls": tls | {"client_ca_file": ca}}},
+            "send": {"loki": {"backend": {"url": f"http://{free_address()}/loki/api/v1/push"}}},
+            "memory": {"budget": "1MiB"},
+        }
+
+        with Gateway(BIN_DIR / "gateway", Path(near), send=send) as gateway:
+            send_line(gateway.start().wait_ready())
+            wait_for_counts(gateway, "edge", "the backlog", sent=0, quarantined=0, waiting=1)
+            crash(gateway)
+
+            with Gateway(BIN_DIR / "gateway", Path(far), **core_sections) as core:
+                core.start().wait_ready()
+                wait_for_counts(gateway, "edge", "the delivery after the crash", sent=1, quarantined=0, waiting=0)
+
+                # Even when it is compressed, this line exceeds the core's memory.
+                send_line(gateway, random.Random(1).randbytes(1_200_000).hex())
+                send_line(gateway)
+                wait_for_counts(gateway, "edge", "the rejection", sent=2, quarantined=1, waiting=0)
+                wait_for_counts(core, "loki", "the core's records", sent=0, quarantined=0, waiting=2)
+            expect_hidden(gateway, key.read_text().splitlines()[1], json.dumps(gateway.quarantine()))
+
+
+def check_prometheus() -> None:
+    address = free_address()
+    send = {"prometheus": {"backend": {"listen": address, "auth": {"bearer": SECRET}, "max_series": 2}}}
+
+    def scrape() -> str:
+        return fetch(f"http://{address}/metrics", None, {"Authorization": f"Bearer {SECRET}"}).text()
+
+    with TemporaryDirectory(dir="/var/tmp") as path, Gateway(BIN_DIR / "gateway", Path(path), send=send) as gateway:
+        # Nothing waits for a scraper that is down.
+        send_sample(gateway.start().wait_ready())
+        wait_for_counts(gateway, "prometheus", "the outage", sent=1, quarantined=0, waiting=0)
+
+        # The page is saved only at an orderly stop, so after a crash a series returns with its next sample.
+        crash(gateway)
+        send_sample(gateway)
+        wait_for("the series after the crash", lambda: "sold" in scrape())
+
+        # With `target_info`, the page is full.
+        send_sample(gateway, "returned")
+        wait_for("the count of the rejection", lambda: "prometheus_max_series" in gateway.get("/metrics").text())
+        expect("returned" not in scrape(), "the page has more series than `max_series`")
+        expect_hidden(gateway, SECRET)
+
+
+OWN_CHECKS: dict[str, Test] = {"edge": check_edge, "prometheus": check_prometheus}
+
+
 def every_kind_has_a_case() -> None:
     schema = json.loads(output(BIN_DIR / "gateway", "config", "schema"))
     kinds = set(schema["$defs"]["Destinations"]["properties"])
-    expect_equal("the kinds", {case.kind for case in CASES} | WITHOUT_BACKEND, kinds)
+    expect_equal("the kinds", {case.kind for case in CASES} | set(OWN_CHECKS), kinds)
 
 
 tests: dict[str, Test] = {case.listener: partial(check, case) for case in CASES}
-sys.exit(run_tests(tests | {"every kind has a case": every_kind_has_a_case}, jobs=len(tests)))
+sys.exit(run_tests(tests | OWN_CHECKS | {"every kind has a case": every_kind_has_a_case}, jobs=len(tests)))

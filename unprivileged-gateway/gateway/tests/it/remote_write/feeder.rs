@@ -114,6 +114,12 @@ impl SeriesSource {
         }
     }
 
+    /// Works like [`SeriesSource::feed`], without the delay with which scrapes wait for a larger commit.
+    pub(crate) async fn feed_at_once(&self, plan: &SeriesPlan, round: u32) {
+        let commit = async { self.store.shards(Signal::Metrics)[0].committer.wake(usize::MAX, true) };
+        tokio::join!(self.feed(plan, round), commit);
+    }
+
     /// Appends one scrape of every target, and waits until all are synced.
     pub(crate) async fn feed(&self, plan: &SeriesPlan, round: u32) {
         let appends =

@@ -73,7 +73,7 @@ async fn an_outage_of_two_hours_loses_and_changes_no_sample() {
         let feeder = SeriesSource::start(dir.path(), &url(&sink), protocol);
         let rounds = 2 * 60 * 2;
         for round in 0..rounds {
-            feeder.feed(&plan, round).await;
+            feeder.feed_at_once(&plan, round).await;
         }
         let ledger = feeder.ledger();
         assert_eq!(ledger.waiting.records, u64::from(plan.targets * plan.series * rounds), "{ledger:?}");
