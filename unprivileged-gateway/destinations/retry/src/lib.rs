@@ -25,7 +25,8 @@
 //! ```
 //!
 //! An isolated source has a queue of its own, and its records are taken out of all later requests, so it delays no
-//! other source. [`evidence`] defines the proof, and [`group`] limits the cost of a failing source.
+//! other source. [`evidence`] defines what proves that a record is the cause of a failure, and [`group`] limits the
+//! cost of a failing source.
 //!
 //! A destination with tenants has one engine for each of them.
 //!
@@ -33,7 +34,7 @@
 //! - A request is [`Fate::Stored`] only after the verdict that it was stored.
 //! - A record is [`Fate::Rejected`] only if the response gives a known reason, or if it fails alone while the
 //!   destination accepts others. A source that fails faster than it can be split is rejected in whole requests.
-//! - Every record that was pushed is either held or has been returned, exactly once.
+//! - Every record that was pushed is either still in the engine, or has been returned exactly once as [`Settled`].
 //! - The records of a stream are sent in the [`Order`] that the protocol needs.
 //!
 //! Limitation: the engine sees only the requests in its memory. If all of their records fail and the destination has
@@ -65,16 +66,16 @@ use std::time::Duration;
 
 /// A request with one or more records. Clones share their bytes.
 pub trait Request: Clone {
-    /// The size that counts against the engine's memory and against a limit of the destination.
+    /// Returns the size that counts against the engine's memory and against a limit of the destination.
     fn bytes(&self) -> usize;
-    /// Two requests that share a queue are sent one after the other. The records of a stream always have the same
-    /// queue.
+    /// Returns the queues of its records. Two requests that share a queue are sent one after the other, and the records
+    /// of a stream always have the same queue.
     fn queues(&self) -> &[u64];
     /// Lists the records in order. This may be slow, because it is called only when requests fail.
     fn records(&self) -> Vec<Record>;
     /// Returns `parts` requests, where record `i` is in request `part_of[i]`. Each part gets at least one record.
     fn partition(&self, part_of: &[usize], parts: usize) -> Option<Vec<Self>>;
-    /// Returns the sources that must be split off into a request each before this one is sent.
+    /// Returns the sources that must each be moved to a request of their own before this one is sent.
     fn solitary_sources(&self) -> Vec<u64> {
         Vec::new()
     }
@@ -87,7 +88,7 @@ pub struct Record {
     pub source: u64,
     /// Identifies its series within the source. It equals `source` for records that have no series.
     pub stream: u64,
-    /// Only [`Order::Within`] uses the time.
+    /// The record's time in seconds, which only [`Order::Within`] uses.
     pub time_s: u64,
 }
 
@@ -193,5 +194,6 @@ pub enum Fate {
     Rejected,
     /// The request must be quarantined, because its source was throttled for longer than [`Options::patience`].
     OverLimit,
+    /// The caller has taken the request back before it was stored or rejected.
     Withdrawn,
 }

@@ -38,6 +38,7 @@ fn records(query: &Query) -> Result<Records, ApiError> {
         let query = TraceQuery { spans, ..trace_query(query)? };
         Ok(Records::Spans { query, trace_ids: Vec::new(), detail: SpanDetail::Brief })
     };
+
     match query.text("records") {
         "" | "lines" => {
             query.refuse(&["status", "min_ms"], "applies only to records=spans and records=requests")?;
@@ -49,8 +50,9 @@ fn records(query: &Query) -> Result<Records, ApiError> {
     }
 }
 
-fn range_ms(query: &Query, start: &str) -> Result<[u64; 2], ApiError> {
-    Ok([query.number(start)?.unwrap_or(0), query.number("to_ms")?.unwrap_or(0)])
+/// Returns the time range that [`with_range`] has fixed. A missing bound is 0.
+fn range_ms(query: &Query) -> Result<[u64; 2], ApiError> {
+    Ok([query.number("start_ms")?.unwrap_or(0), query.number("to_ms")?.unwrap_or(0)])
 }
 
 fn grouping(query: &Query) -> Result<Grouping, ApiError> {
@@ -58,7 +60,8 @@ fn grouping(query: &Query) -> Result<Grouping, ApiError> {
     if by.len() > FIELDS_MAX {
         return Err(ApiError::bad(format!("by may have at most {FIELDS_MAX} fields")));
     }
-    let [from_ms, to_ms] = range_ms(query, "start_ms")?;
+
+    let [from_ms, to_ms] = range_ms(query)?;
     let too_many = || ApiError::bad(format!("step_ms must divide the range into 1 to {} columns", Grid::COLUMNS_MAX));
     let grid = match (query.number("step_ms")?, query.number("columns")?) {
         (Some(step_ms), _) => Grid::with_step(from_ms, to_ms, step_ms).ok_or_else(too_many)?,
@@ -70,7 +73,7 @@ fn grouping(query: &Query) -> Result<Grouping, ApiError> {
 
 /// Every node derives the same aggregation from the query that [`with_range`] has completed.
 fn aggregation(query: &Query) -> Result<Aggregation, ApiError> {
-    let [from_ms, to_ms] = range_ms(query, "start_ms")?;
+    let [from_ms, to_ms] = range_ms(query)?;
     let [name, route] = ["name", "route"].map(|key| query.text(key).to_owned());
     Ok(match query.text("sums") {
         "patterns" => Aggregation::Patterns(Grid::parts(from_ms, to_ms, TREND_POINTS)),
@@ -79,7 +82,7 @@ fn aggregation(query: &Query) -> Result<Aggregation, ApiError> {
     })
 }
 
-/// Runs this node's round, or returns `None` if the query continues only other nodes.
+/// Runs this node's round, or returns `None` if the query has cursors only for other nodes.
 async fn own_round(app: &App, query: &Query) -> Result<Option<Round>, ApiError> {
     let node = &app.parts.node;
     let cursors = query.list("cursors");
@@ -87,6 +90,7 @@ async fn own_round(app: &App, query: &Query) -> Result<Option<Round>, ApiError> 
     if cursor.is_none() && !cursors.is_empty() {
         return Ok(None);
     }
+
     let (store, config) = app.parts.wal.store()?;
     let view = app.parts.view.clone();
     let request = Request { records: records(query)?, paging: Paging::default(), node: node.name.clone(), view };
@@ -100,9 +104,13 @@ pub(super) async fn round(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
     if query.text("version") != Round::VERSION {
         return Err(ApiError::bad("it counts in another format; run the same version on all nodes"));
     }
+
     let round = own_round(&app, &query).await?;
-    blocking(move || typed(StatusCode::OK, "application/msgpack", round.map(|it| it.encode()).unwrap_or_default()))
-        .await
+    let respond = move || {
+        let body = round.map(|round| round.encode()).unwrap_or_default();
+        typed(StatusCode::OK, "application/msgpack", body)
+    };
+    blocking(respond).await
 }
 
 /// A node that has more to count.
@@ -117,7 +125,7 @@ struct Unfinished {
 struct Total {
     sums: Sums,
     searched: Searched,
-    /// The nodes by their IDs.
+    /// The nodes that have more to count, by their IDs.
     unfinished: BTreeMap<String, Unfinished>,
 }
 
@@ -125,6 +133,7 @@ impl Total {
     async fn add(mut self, round: Option<Round>) -> Result<Total, ApiError> {
         let Some(round) = round else { return Ok(self) };
         round.report(&mut self.searched);
+
         let name = round.node_name().to_owned();
         match round.next {
             Some(cursor) => {
@@ -132,6 +141,7 @@ impl Total {
             }
             None => self.unfinished.remove(&round.node_id),
         };
+
         blocking(move || {
             self.sums.merge(round.sums);
             self
@@ -140,51 +150,77 @@ impl Total {
     }
 
     /// Notes the failures of a round. In a later round, those of the nodes that had finished do not matter.
-    fn add_failures(&mut self, mut nodes: Vec<NodeAnswer>, is_first: bool) {
-        nodes.retain(|node| is_first || self.unfinished.values().any(|it| it.name == node.name));
+    fn add_failures(&mut self, mut nodes: Vec<NodeAnswer>, is_first_round: bool) {
+        if !is_first_round {
+            nodes.retain(|node| self.unfinished.values().any(|unfinished| unfinished.name == node.name));
+        }
         self.searched.add_failures(&Searched { nodes, ..Searched::default() });
     }
 
     /// Gives up on the nodes that were asked for a round, and have not responded with a new cursor.
-    fn give_up(&mut self, silent: impl Iterator<Item = String>) {
-        for Unfinished { name, .. } in silent.filter_map(|id| self.unfinished.remove(&id)) {
-            let node = self.searched.nodes.iter_mut().find(|node| node.name == name);
-            if let Some(node) = node {
+    fn give_up(&mut self, unanswered: &[String]) {
+        for id in unanswered {
+            let Some(Unfinished { name, .. }) = self.unfinished.remove(id) else { continue };
+            if let Some(node) = self.searched.nodes.iter_mut().find(|node| node.name == name) {
                 node.error.get_or_insert_with(|| "it has left before it had counted all of its records".into());
             }
         }
     }
 }
 
+/// Decodes another node's round. The body is empty if that node was not asked to continue.
+fn decode_round(body: &[u8]) -> Result<Option<Round>, String> {
+    if body.is_empty() { Ok(None) } else { Round::decode(body).map(Some) }
+}
+
+/// Runs one round and adds it to `total`. The first round runs on all nodes, and a later one on the unfinished nodes.
+async fn run_round(
+    app: &App,
+    query: &Query,
+    scope: Scope,
+    counted: Option<Signals>,
+    mut total: Total,
+) -> Result<Total, ApiError> {
+    let mut unanswered: Vec<String> = total.unfinished.keys().take(CURSORS_MAX).cloned().collect();
+    let cursors: Vec<String> = unanswered.iter().map(|id| format!("{id}.{}", total.unfinished[id].cursor)).collect();
+    let is_first_round = cursors.is_empty();
+    let query = query.clone().with("version", Round::VERSION).with("cursors", &cursors.join(","));
+
+    let (own, others) = tokio::join!(own_round(app, &query), Gathering::begin(app, scope, counted, ROUND_PATH, &query));
+    total = total.add(own?).await?;
+    unanswered.retain(|id| *id != app.parts.node.id);
+
+    if let Some(mut others) = others {
+        while let Some((round, _)) = others.next(decode_round).await {
+            if let Some(round) = &round {
+                unanswered.retain(|id| *id != round.node_id);
+            }
+            total = total.add(round).await?;
+        }
+        total.add_failures(others.nodes(), is_first_round);
+    }
+
+    total.give_up(&unanswered);
+    Ok(total)
+}
+
 /// Adds the rounds of all nodes in the scope, until all have finished or `wait_ms` has passed.
 pub(super) async fn total(app: &App, query: &Query) -> Result<(Sums, Searched), ApiError> {
     let scope = Scope::of(query, Scope::Cluster)?;
     let counted = Some(Signals::of(&[records(query)?.signal()]));
+    // An invalid query is refused before any node is asked.
     aggregation(query)?;
     let wait = Duration::from_millis(query.number("wait_ms")?.unwrap_or(DEFAULT_WAIT_MS));
+
     let begun = Instant::now();
-    let parse = |body: &[u8]| (!body.is_empty()).then(|| Round::decode(body)).transpose();
     let mut total = Total::default();
     loop {
-        let mut silent: Vec<String> = total.unfinished.keys().take(CURSORS_MAX).cloned().collect();
-        let cursors: Vec<String> = silent.iter().map(|id| format!("{id}.{}", total.unfinished[id].cursor)).collect();
-        let asked = query.clone().with("version", Round::VERSION).with("cursors", &cursors.join(","));
-        let (own, others) =
-            tokio::join!(own_round(app, &asked), Gathering::begin(app, scope, counted, ROUND_PATH, &asked));
-        total = total.add(own?).await?;
-        silent.retain(|id| *id != app.parts.node.id);
-        if let Some(mut others) = others {
-            while let Some((round, _)) = others.next(parse).await {
-                silent.retain(|id| round.as_ref().is_none_or(|round| round.node_id != *id));
-                total = total.add(round).await?;
-            }
-            total.add_failures(others.nodes(), cursors.is_empty());
-        }
-        total.give_up(silent.into_iter());
+        total = run_round(app, query, scope, counted, total).await?;
         if total.unfinished.is_empty() || begun.elapsed() >= wait {
             break;
         }
     }
+
     let Total { sums, mut searched, unfinished } = total;
     searched.has_more = !unfinished.is_empty();
     searched.reached_ms = unfinished.values().map(|node| node.reached_ms).max().unwrap_or(0);
@@ -194,9 +230,10 @@ pub(super) async fn total(app: &App, query: &Query) -> Result<(Sums, Searched), 
 
 /// Returns the time of the earliest of these records on any node, or `None` if there are none.
 pub(super) async fn earliest_ms(app: &App, scope: &str, records: &str) -> Result<Option<u64>, ApiError> {
-    let nothing =
+    // The time range is empty, because only the time of each node's oldest record is needed.
+    let empty_range =
         Query::default().with("scope", scope).with("records", records).with("to_ms", "0").with("wait_ms", "0");
-    let (sums, searched) = total(app, &nothing).await?;
+    let (sums, searched) = total(app, &empty_range).await?;
     Ok(searched.nodes.iter().filter_map(|node| node.held_since_ms).chain(sums.earliest_ms).min())
 }
 
@@ -216,12 +253,17 @@ pub(super) async fn count(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
 }
 
 pub(super) async fn groups(app: &App, mut query: Query) -> Result<CountResponse, ApiError> {
-    if query.number::<u64>("from_ms")?.zip(query.number("to_ms")?).is_some_and(|(from_ms, to_ms)| from_ms > to_ms) {
+    let from_ms = query.number::<u64>("from_ms")?;
+    let to_ms = query.number::<u64>("to_ms")?;
+    if let (Some(from_ms), Some(to_ms)) = (from_ms, to_ms)
+        && from_ms > to_ms
+    {
         return Err(ApiError::bad("from_ms is after to_ms"));
     }
     if !query.text("step_ms").is_empty() || !query.text("columns").is_empty() {
         query = with_range(app, query).await?;
     }
+
     let limit = query.number("limit")?.unwrap_or(DEFAULT_GROUPS);
     let grouping = grouping(&query)?;
     let (sums, searched) = total(app, &query).await?;
@@ -230,8 +272,9 @@ pub(super) async fn groups(app: &App, mut query: Query) -> Result<CountResponse,
 
 pub(super) async fn patterns(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
     let query = with_range(&app, Query::parse(uri.query()).with("sums", "patterns")).await?;
-    let [from_ms, to_ms] = range_ms(&query, "start_ms")?;
+    let [from_ms, to_ms] = range_ms(&query)?;
     let (sums, searched) = total(&app, &query).await?;
+
     let covers = CoveredRange { from_ms, to_ms, evicted: 0 };
     let response = move || PatternsResponse { searched: Some(searched), ..sums.patterns.into_response(covers) };
     blocking(move || json(StatusCode::OK, &response())).await

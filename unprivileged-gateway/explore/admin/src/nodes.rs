@@ -1,4 +1,4 @@
-//! Passes a request on to the other nodes that it covers, and runs their requests (ADR 32).
+//! Forwards a request to the other nodes in its scope, and responds to the requests that they forward (ADR 32).
 
 use crate::App;
 use crate::api_error::ApiError;
@@ -14,7 +14,7 @@ use model::sort::CompactSort;
 use peers::query::{ApiRequest, Past, RESPONSE_BYTES_MAX, Reach, Reply, Signals};
 use std::sync::Arc;
 
-/// The time that the live curves cover.
+/// The time range of the live charts, which is the default for their requests.
 const LIVE_MS: u64 = 15 * 60_000;
 
 /// The nodes that a request covers, in addition to the one that receives it.
@@ -66,15 +66,16 @@ fn replies(
         Scope::Edges => None,
         Scope::Cluster => Some(app.parts.cluster.clone()),
     };
-    let past = past(path, query);
+
+    let past = requested_range(path, query);
     // The user's credential must not reach other nodes.
     let query = query.clone().with("token", "").with("scope", "").encode();
     let request = ApiRequest { method: method.to_string(), path: path.to_owned(), query };
     app.parts.queries.ask(Reach { cluster, counted, past }, request)
 }
 
-/// Returns the time range of a request for records. The others are about the present state of the nodes.
-fn past(path: &str, query: &Query) -> Option<Past> {
+/// Returns the time range of a request for records. Returns `None` for a request about the present state of nodes.
+fn requested_range(path: &str, query: &Query) -> Option<Past> {
     let live_from_ms = telemetry::unix_ms().saturating_sub(LIVE_MS);
     let (default_from_ms, uses_history) = match path.strip_prefix("/api/v1/")? {
         "services" => (live_from_ms, true),
@@ -83,10 +84,12 @@ fn past(path: &str, query: &Query) -> Option<Past> {
         path if path.starts_with("search/") => (0, true),
         _ => return None,
     };
-    // A count of services begins before its range, in order to find the baselines.
-    let time = |keys: &[&str]| keys.iter().find_map(|key| query.number(key).ok()?);
-    let range_ms = time(&["start_ms", "from_ms"]).unwrap_or(default_from_ms)..time(&["to_ms"]).unwrap_or(u64::MAX);
-    Some(Past { range_ms, uses_history })
+
+    // `start_ms` has priority, because a count of services begins before `from_ms` in order to find the baselines.
+    let first_time = |keys: &[&str]| keys.iter().find_map(|key| query.number(key).ok()?);
+    let from_ms = first_time(&["start_ms", "from_ms"]).unwrap_or(default_from_ms);
+    let to_ms = first_time(&["to_ms"]).unwrap_or(u64::MAX);
+    Some(Past { range_ms: from_ms..to_ms, uses_history })
 }
 
 /// The replies of the other nodes to a GET request, for a response that adds them up.
@@ -106,8 +109,11 @@ impl Gathering {
         query: &Query,
     ) -> Option<Gathering> {
         let mut replies = replies(app, scope, counted, Method::GET, path, query);
-        let replies = stream::iter([replies.next().await?]).chain(replies).boxed();
-        Some(Gathering { replies, nodes: vec![NodeAnswer { name: app.parts.node.name.clone(), ..Default::default() }] })
+        let first_reply = replies.next().await?;
+
+        let replies = stream::iter([first_reply]).chain(replies).boxed();
+        let this_node = NodeAnswer { name: app.parts.node.name.clone(), ..Default::default() };
+        Some(Gathering { replies, nodes: vec![this_node] })
     }
 
     /// Returns the next body that `parse` accepts, and the signals that its node forwards to another of the nodes.
@@ -119,6 +125,7 @@ impl Gathering {
             let Reply { name, forwards, body } = self.replies.next().await?;
             let parse_body = move || parse(&body?).map_err(|error| error.to_string());
             let parsed = crate::blocking(parse_body).await.unwrap_or_else(|error| Err(error.message));
+
             self.nodes.push(NodeAnswer { name, held_since_ms: None, error: parsed.as_ref().err().cloned() });
             if let Ok(parsed) = parsed {
                 return Some((parsed, forwards));
@@ -169,22 +176,26 @@ fn is_shared(method: &str, path: &str) -> bool {
 pub(super) fn answer_queries(app: &Arc<App>) {
     let shared = crate::routes().into_iter().filter(|(path, _)| is_shared("GET", path) || is_shared("POST", path));
     let router = shared.fold(Router::new(), |router, (path, methods)| router.route(path, methods));
+
     // The handler belongs to the app, so it must not keep the app alive.
-    let weak = Arc::downgrade(app);
+    let weak_app = Arc::downgrade(app);
     app.parts.queries.set_handler(Box::new(move |request| {
-        let router = weak.upgrade().map(|app| router.clone().with_state(app));
+        let router = weak_app.upgrade().map(|app| router.clone().with_state(app));
         Box::pin(async move { answer(router.ok_or("it is shutting down")?, request).await })
     }));
 }
 
+/// Runs another node's request on this node alone. An error is phrased to follow this node's name.
 async fn answer(router: Router, ApiRequest { method, path, query }: ApiRequest) -> Result<Bytes, String> {
-    // A path with `?` would bring its own `scope`.
+    // A path with `?` could set its own `scope`, and so make this node forward the request again.
     if !is_shared(&method, &path) || path.contains(['?', '#']) {
         return Err(format!("it does not run {method} {path} for other nodes"));
     }
+
     let query = Query::parse(Some(&query)).with("scope", "node").encode();
     let request = Request::builder().method(method.as_str()).uri(format!("{path}?{query}")).body(Body::empty());
     let request = request.map_err(|e| format!("the request is invalid: {e}"))?;
+
     let Ok(response) = TowerToHyperService::new(router).call(request).await;
     let status = response.status();
     let body = to_bytes(response.into_body(), RESPONSE_BYTES_MAX).await;
@@ -192,8 +203,11 @@ async fn answer(router: Router, ApiRequest { method, path, query }: ApiRequest) 
     if status.is_success() {
         return Ok(body);
     }
-    let unknown = |_| format!("it responded to {method} {path} with HTTP {}; it may need an upgrade", status.as_u16());
-    Err(serde_json::from_slice(&body).map_or_else(unknown, |body: api::ErrorResponse| body.error))
+
+    match serde_json::from_slice::<api::ErrorResponse>(&body) {
+        Ok(response) => Err(response.error),
+        Err(_) => Err(format!("it responded to {method} {path} with HTTP {}; it may need an upgrade", status.as_u16())),
+    }
 }
 
 #[cfg(test)]

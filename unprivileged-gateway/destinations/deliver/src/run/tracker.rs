@@ -1,7 +1,8 @@
 //! Counts the outcomes of each batch, and computes how far a destination's cursor may advance.
 //!
-//! A batch is the frames of one read, and is addressed by any of them. Its records finish in any order, and are counted
-//! as they do. Invariant: the cursor passes a batch only if every outcome that it expects has come.
+//! A batch consists of the frames of one read, and the sequence number of any of them identifies it. Its records finish
+//! in any order, and are counted as they do. Invariant: the cursor passes a batch only if every outcome that it expects
+//! has arrived.
 //!
 //! A backend confirms *items*, which are not always records of the WAL: the pieces of a line become one entry, and a
 //! data point may become several samples. The encoders report that difference ([`CursorTracker::expect`]). While items
@@ -12,18 +13,19 @@ use std::ops::Range;
 use std::time::Instant;
 use store::{Counts, CursorStep, Outcome};
 
-/// Batches that nothing holds are merged once there are this many.
+/// Once there are this many batches, adjacent ones without a [`CursorTracker::hold`] are merged.
 const MERGE_FROM: usize = 256;
 
 struct Batch {
+    /// The sequence number after its last frame.
     end: u64,
     records: u64,
     /// The stored size of its frames.
     bytes: usize,
     read_at: Instant,
-    /// The first frame to read again after a restart behind this batch. It is `end` if no line is unfinished.
+    /// The first frame to read again if delivery restarts after this batch. It is `end` if no line is unfinished.
     resume_from: u64,
-    /// The number of things in memory that have unfinished items of it.
+    /// The number of calls to [`CursorTracker::hold`] that are not released yet, because their items are unfinished.
     holds: u32,
     /// The number of items that have no outcome yet. It is negative while more are finished than were announced.
     unfinished: i64,
@@ -31,19 +33,21 @@ struct Batch {
     confirmed: u64,
     /// The records that are counted under an outcome.
     counted: u64,
-    worst: Option<Outcome>,
+    worst_outcome: Option<Outcome>,
     /// Whether some frames were missing when it was read again.
     is_damaged: bool,
 }
 
 impl Batch {
-    fn missing(&self) -> u64 {
+    /// Returns the number of outcomes that are still expected.
+    fn missing_outcomes(&self) -> u64 {
         self.unfinished.max(0) as u64
     }
 
     /// Counts as many confirmed items as are certain to be whole records.
     fn count_confirmed(&mut self, counts: &mut Counts) {
-        let records = self.confirmed.min((self.records - self.counted).saturating_sub(self.missing()));
+        let finished_records = (self.records - self.counted).saturating_sub(self.missing_outcomes());
+        let records = self.confirmed.min(finished_records);
         self.confirmed -= records;
         self.counted += records;
         counts.add(Outcome::Sent, records, 0);
@@ -51,7 +55,10 @@ impl Batch {
 
     fn finish(&mut self, outcome: Outcome, items: u64, counts: &mut Counts) {
         self.unfinished -= items as i64;
-        self.worst = self.worst.max((items > 0).then_some(outcome));
+        if items > 0 {
+            self.worst_outcome = self.worst_outcome.max(Some(outcome));
+        }
+
         if outcome == Outcome::Sent {
             self.confirmed += items;
         } else {
@@ -72,7 +79,7 @@ impl Batch {
         self.unfinished += next.unfinished;
         self.confirmed += next.confirmed;
         self.counted += next.counted;
-        self.worst = self.worst.max(next.worst);
+        self.worst_outcome = self.worst_outcome.max(next.worst_outcome);
         self.is_damaged |= next.is_damaged;
     }
 }
@@ -91,6 +98,7 @@ pub(super) struct CursorTracker {
     sent_upto: u64,
     /// The outcomes since the last step.
     counts: Counts,
+    /// The number of batches at which they are merged next.
     merge_at: usize,
 }
 
@@ -111,7 +119,7 @@ impl CursorTracker {
             unfinished: records as i64,
             confirmed: 0,
             counted: 0,
-            worst: None,
+            worst_outcome: None,
             is_damaged: false,
         });
     }
@@ -120,7 +128,7 @@ impl CursorTracker {
         self.batches.partition_point(|batch| batch.end <= frame)
     }
 
-    fn change(&mut self, frame: u64, change: impl FnOnce(&mut Batch, &mut Counts)) {
+    fn update_batch(&mut self, frame: u64, change: impl FnOnce(&mut Batch, &mut Counts)) {
         let at = self.index_of(frame);
         if let Some(batch) = self.batches.get_mut(at) {
             change(batch, &mut self.counts);
@@ -129,23 +137,23 @@ impl CursorTracker {
 
     /// Keeps the batch of `frame` unfinished until [`CursorTracker::release`].
     pub(super) fn hold(&mut self, frame: u64) {
-        self.change(frame, |batch, _| batch.holds += 1);
+        self.update_batch(frame, |batch, _| batch.holds += 1);
     }
 
     pub(super) fn release(&mut self, frame: u64) {
-        self.change(frame, |batch, _| batch.holds -= 1);
+        self.update_batch(frame, |batch, _| batch.holds -= 1);
     }
 
     /// Changes the number of outcomes that the batch of `frame` expects.
     pub(super) fn expect(&mut self, frame: u64, more: i64) {
-        self.change(frame, |batch, counts| {
+        self.update_batch(frame, |batch, counts| {
             batch.unfinished += more;
             batch.count_confirmed(counts);
         });
     }
 
     pub(super) fn finish(&mut self, frame: u64, outcome: Outcome, items: u64) {
-        self.change(frame, |batch, counts| batch.finish(outcome, items, counts));
+        self.update_batch(frame, |batch, counts| batch.finish(outcome, items, counts));
     }
 
     /// Counts the size of a confirmed request or of a quarantined item.
@@ -159,10 +167,10 @@ impl CursorTracker {
 
     /// Keeps the cursor from passing the frame `needed`, in which a line begins that the batch of `frame` leaves open.
     pub(super) fn hold_cursor_at(&mut self, frame: u64, needed: u64) {
-        self.change(frame, |batch, _| batch.resume_from = batch.resume_from.min(needed));
+        self.update_batch(frame, |batch, _| batch.resume_from = batch.resume_from.min(needed));
     }
 
-    /// Notes that frames cannot be read again. The outcomes that their batches miss in the end count as damaged.
+    /// Notes that frames cannot be read again. The items of their batches that get no outcome count as damaged.
     pub(super) fn note_damage(&mut self, frames: Range<u64>) {
         let first = self.index_of(frames.start);
         let last = self.index_of(frames.end - 1);
@@ -171,17 +179,21 @@ impl CursorTracker {
         }
     }
 
-    /// Returns the end and the size of the batch of `frame`. It first takes in the next ones as far as they fit into
-    /// `bytes_max`, so that they are sent in fewer requests.
+    /// Merges the following batches into that of `frame` as far as they fit into `bytes_max`, so that they are sent in
+    /// fewer requests. Returns the end and the size of the merged batch.
     pub(super) fn extend(&mut self, frame: u64, bytes_max: usize) -> Option<(u64, usize)> {
         let at = self.index_of(frame);
+        if at >= self.batches.len() {
+            return None;
+        }
+
         let mut bytes = 0;
         let fitting = self.batches.iter().skip(at).take_while(|batch| {
             bytes += batch.bytes.max(1);
             bytes <= bytes_max
         });
         let end = at + fitting.count().max(1);
-        self.batches.get(at)?;
+
         for next in self.batches.drain(at + 1..end).collect::<Vec<_>>() {
             self.batches[at].append(next);
         }
@@ -197,12 +209,12 @@ impl CursorTracker {
         self.batches.is_empty()
     }
 
-    /// Returns the first batch that misses outcomes although nothing more will come for it, and holds it. All records
-    /// below `given_upto` have been given to their tenants.
+    /// Returns the first batch that lacks outcomes although none can arrive any more, and holds it. All records below
+    /// `given_upto` have been passed to their tenants.
     pub(super) fn take_unaccounted(&mut self, given_upto: u64) -> Option<Unaccounted> {
         let mut start = self.start;
         for batch in self.batches.iter_mut().take_while(|batch| batch.holds == 0 && batch.end <= given_upto) {
-            let items = batch.missing();
+            let items = batch.missing_outcomes();
             if batch.is_damaged {
                 batch.finish(Outcome::Damaged, items, &mut self.counts);
             } else if items > 0 {
@@ -216,11 +228,13 @@ impl CursorTracker {
 
     /// Returns the new counts, and advances over the leading batches that are finished and that no open line needs.
     pub(super) fn step(&mut self, given_upto: u64) -> Option<CursorStep> {
-        let is_finished = |batch: &&Batch| batch.holds == 0 && batch.end <= given_upto && batch.missing() == 0;
-        let last = self.batches.iter().take_while(is_finished).last();
-        let resume_from = last.map_or(0, |last| last.resume_from);
-        let mut step = CursorStep { sent_upto: last.map_or(0, |last| last.end), ..CursorStep::default() };
+        let is_finished = |batch: &&Batch| batch.holds == 0 && batch.end <= given_upto && batch.missing_outcomes() == 0;
+        let last_finished = self.batches.iter().take_while(is_finished).last();
+        let resume_from = last_finished.map_or(0, |batch| batch.resume_from);
+        let mut step = CursorStep { sent_upto: last_finished.map_or(0, |batch| batch.end), ..CursorStep::default() };
+
         while let Some(batch) = self.batches.pop_front_if(|batch| batch.end <= resume_from) {
+            // The records that are still uncounted are pieces of lines, which had no outcome of their own.
             let pieces = batch.records - batch.counted;
             if pieces > 0 {
                 self.counts.add(self.outcome_of_pieces(&batch), pieces, 0);
@@ -230,21 +244,22 @@ impl CursorTracker {
             step.items += batch.records;
         }
         self.merge_unheld();
+
         step.counts = std::mem::take(&mut self.counts);
         let has_moved = step.seq > 0 || step.sent_upto > self.sent_upto || step.counts != Counts::default();
         self.sent_upto = self.sent_upto.max(step.sent_upto);
-        has_moved.then_some(step)
+        if has_moved { Some(step) } else { None }
     }
 
     /// Returns the outcome of the pieces that were joined to other lines: the worst that any of those lines can have.
     fn outcome_of_pieces(&self, batch: &Batch) -> Outcome {
-        let mut worst = batch.worst;
+        let mut worst = batch.worst_outcome;
         let mut resume_from = batch.resume_from;
         for later in &self.batches {
             if resume_from >= batch.end {
                 break;
             }
-            worst = worst.max(later.worst);
+            worst = worst.max(later.worst_outcome);
             resume_from = later.resume_from;
         }
         worst.unwrap_or(Outcome::Unwanted)
@@ -257,14 +272,17 @@ impl CursorTracker {
         if self.batches.len() < self.merge_at {
             return;
         }
+
         let bytes_max = self.batches.iter().map(|batch| batch.bytes).sum::<usize>() / (MERGE_FROM / 4);
         for batch in std::mem::take(&mut self.batches) {
-            let fits = |last: &&mut Batch| last.holds + batch.holds == 0 && last.bytes + batch.bytes <= bytes_max;
-            match self.batches.back_mut().filter(fits) {
-                Some(last) => last.append(batch),
-                None => self.batches.push_back(batch),
+            match self.batches.back_mut() {
+                Some(last) if last.holds + batch.holds == 0 && last.bytes + batch.bytes <= bytes_max => {
+                    last.append(batch)
+                }
+                _ => self.batches.push_back(batch),
             }
         }
+
         self.merge_at = 2 * self.batches.len();
     }
 }

@@ -7,7 +7,8 @@
 //! ```
 //!
 //! [`sampling::Node`] makes the decisions. [`sampler`] runs it, [`report`] reads the new spans for it, and [`feed`]
-//! exchanges its messages. Each WAL has a [`stream`] with its [`late`] traces, and so has each log that follows.
+//! exchanges its messages. Each WAL of spans has a [`stream`] with its [`late`] traces, and so has each WAL of logs for
+//! a destination with `follow_traces`.
 
 mod feed;
 mod kept;
@@ -38,8 +39,9 @@ pub struct SamplerSettings {
     sampling: TailSampling,
     /// The value of `node.name`.
     node: String,
+    /// The destination that gets the kept traces.
     sampled: (Recipient, Routing),
-    /// The destinations whose log lines follow the traces.
+    /// The destinations whose `follow_traces` names the sampled one.
     followers: Vec<(Recipient, Routing)>,
     files: Arc<FileLabels>,
     retain: Duration,
@@ -47,19 +49,17 @@ pub struct SamplerSettings {
 }
 
 impl SamplerSettings {
+    /// Returns the settings for each destination that has `tail_sampling`.
     pub fn all(config: &Config) -> impl Iterator<Item = SamplerSettings> {
-        config.send.all().filter_map(|(name, to)| {
+        config.send.all().filter_map(|(name, destination)| {
+            let sampling = destination.tail_sampling()?.clone();
             let id = DestinationId::new(DestinationKind::Otlp.name(), name);
-            let sampling = to.tail_sampling()?.clone();
-            let following =
-                config.send.all().filter(|(_, to)| to.common().follow_traces.as_deref() == Some(id.as_str()));
-            let followers = following
-                .map(|(name, to)| (Recipient::new(config, &DestinationId::new(to.kind().name(), name)), to.routing()));
+
             Some(SamplerSettings {
                 sampling,
                 node: config.node.name.clone(),
-                sampled: (Recipient::new(config, &id), to.routing()),
-                followers: followers.collect(),
+                sampled: (Recipient::new(config, &id), destination.routing()),
+                followers: followers_of(config, &id),
                 files: file_lines::labels(config),
                 retain: config.storage.retain.get(&Signal::Traces).copied().unwrap_or_default(),
                 journal_bytes_max: config.storage.max / JOURNAL_DIVISOR,
@@ -72,6 +72,18 @@ impl SamplerSettings {
     }
 }
 
+/// Returns the destinations whose `follow_traces` names `sampled`.
+fn followers_of(config: &Config, sampled: &DestinationId) -> Vec<(Recipient, Routing)> {
+    let mut followers = Vec::new();
+    for (name, destination) in config.send.all() {
+        if destination.common().follow_traces.as_deref() == Some(sampled.as_str()) {
+            let id = DestinationId::new(destination.kind().name(), name);
+            followers.push((Recipient::new(config, &id), destination.routing()));
+        }
+    }
+    followers
+}
+
 impl Component for SamplerSettings {
     type Services = Store;
     const ROLE: Role = Role::Destination;
@@ -82,6 +94,7 @@ impl Component for SamplerSettings {
 
     fn prepare(&self, store: &Store, stop: &CancellationToken) -> Result<Prepared, PrepareError> {
         let compiled = self.sampling.compiled()?;
+
         let settings = self.clone();
         let store = store.clone();
         let stop = stop.clone();

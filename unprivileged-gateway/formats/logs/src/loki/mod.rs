@@ -118,20 +118,20 @@ impl RejectedRecord {
     /// again once the limit is raised.
     pub fn request(&self) -> Vec<u8> {
         let mut scope_logs = Vec::new();
-        let mut resource_logs = Vec::new();
-        let mut request = Vec::new();
         put_bytes(&mut scope_logs, scope_logs::SCOPE, &self.scope);
         put_bytes(&mut scope_logs, scope_logs::LOG_RECORDS, &self.record);
-        put_bytes(
-            &mut resource_logs,
-            resource_logs::RESOURCE,
-            &[&self.encoded.bytes[..], &self.encoded.pod_attributes].concat(),
-        );
+
+        let resource = [&self.encoded.bytes[..], &self.encoded.pod_attributes].concat();
+        let mut resource_logs = Vec::new();
+        put_bytes(&mut resource_logs, resource_logs::RESOURCE, &resource);
         put_bytes(&mut resource_logs, resource_logs::SCOPE_LOGS, &scope_logs);
+
+        let mut request = Vec::new();
         put_bytes(&mut request, logs_data::RESOURCE_LOGS, &resource_logs);
         request
     }
 
+    /// Estimates the memory of this record in bytes, without the parts that it shares with others.
     fn weight(&self) -> usize {
         size_of::<RejectedRecord>() + self.detail.len() + self.line.len() + self.record.len()
     }
@@ -148,7 +148,7 @@ pub struct ResumePoint {
     record: usize,
 }
 
-/// The result of adding a request. Every record is counted once, either in `entries` or in `offenders`.
+/// The result of adding a request. Every record is counted once, either in `entries` or in `rejected_records`.
 #[derive(Debug, Default)]
 pub struct EncodeResult {
     /// The number of records in the push.
@@ -159,7 +159,8 @@ pub struct EncodeResult {
     pub rejected_records: Vec<RejectedRecord>,
     /// The error at which parsing stopped. The records before it are counted above and stay in the push.
     pub malformed: Option<Malformed>,
-    /// Set if the push filled up before the request ended. Finish the push, then pass this to [`Encoder::add_from`].
+    /// The position at which to continue, if the push filled up before the request ended. Finish the push, then pass
+    /// this to [`Encoder::add_from`].
     pub next: Option<ResumePoint>,
 }
 

@@ -60,12 +60,12 @@ enum Reader {
     Regex(Search),
 }
 
-/// The reason why a record did not get all that its rules ask for.
+/// The reason why the rules for a record could not be applied in full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Failure {
     /// The record does not have the format.
     Format,
-    /// Its time is missing, cannot be read, or is still to come.
+    /// Its time is missing, cannot be read, or lies in the future.
     Time,
     /// A label has too many values, or a value that is too long.
     LabelValues,
@@ -75,7 +75,7 @@ pub enum Failure {
     Contradicted,
     /// It has bytes that are invalid in its encoding.
     Encoding,
-    /// A rule has dropped some of the lines that were joined by a guess, and the others are kept.
+    /// Its lines were joined by a heuristic, so a `drop` rule has removed only those that it matches.
     LinesDropped,
 }
 
@@ -109,7 +109,7 @@ impl Failure {
 /// The values that a parser has read from one record.
 #[derive(Debug, Default, PartialEq)]
 pub struct Parsed {
-    /// This may be [`crate::level::NO_LEVEL`].
+    /// The record's level, which may be [`crate::level::NO_LEVEL`].
     pub level: Option<&'static str>,
     /// The record's own time in Unix nanoseconds.
     pub at: Option<u64>,
@@ -157,7 +157,8 @@ impl Parser {
         self.reads_fields() && self.settings.time != Choice::Off
     }
 
-    /// Reads one record. `sender_level` is the level that it has already, and `history` is that of its stream.
+    /// Reads one record. `sender_level` is the level that its sender has set, and `history` holds what the earlier
+    /// records of its stream have shown.
     #[inline]
     pub fn parse(
         &self,
@@ -172,12 +173,15 @@ impl Parser {
             return Parsed { failure: Some(Failure::Format), ..Parsed::default() };
         }
         let mut parsed = reading.finish(sender_level);
-        // A row of data must not make the source forget its format.
+
+        // A record with neither a time nor a level, such as a row of data, says nothing about the format of its source.
         if parsed.at.is_some() || parsed.level.is_some() {
             history.add(&parsed.explanation, parsed.at);
         }
+
         if parsed.line.is_some() && self.wanted.get(ORIGINAL_LINE.as_bytes()).is_some() {
-            parsed.matched.set(&[ORIGINAL_LINE.as_bytes(), self.name.as_bytes()].concat(), text);
+            let field_name = [ORIGINAL_LINE.as_bytes(), self.name.as_bytes()].concat();
+            parsed.matched.set(&field_name, text);
         }
         parsed
     }
@@ -188,7 +192,10 @@ pub fn char_boundary(text: &[u8], max: usize) -> usize {
     if text.len() <= max {
         return text.len();
     }
-    (max.saturating_sub(3)..=max).rev().find(|at| text[*at] & 0xc0 != 0x80).unwrap_or(max)
+
+    // A character has at most three continuation bytes.
+    let is_continuation = |byte: u8| byte & 0xc0 == 0x80;
+    (max.saturating_sub(3)..=max).rev().find(|at| !is_continuation(text[*at])).unwrap_or(max)
 }
 
 #[cfg(test)]

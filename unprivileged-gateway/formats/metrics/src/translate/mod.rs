@@ -67,8 +67,8 @@ pub struct TranslateCounts {
     /// The number of data points translated.
     pub points: u32,
     pub exemplars: u32,
-    /// The number of skipped duplicates, including deltas of a request that the sender retried, and of deltas that only
-    /// a later sample of their sum will include.
+    /// The number of points without a sample of their own. These are duplicates, such as the deltas of a request that
+    /// the sender retried, and deltas that only a later sample of their sum will include.
     pub repeated: u32,
     /// The number of points that were skipped because they are more than ten minutes ahead of their receive time.
     pub too_far_ahead: u32,
@@ -80,7 +80,7 @@ pub struct TranslateCounts {
     pub late_bytes: usize,
     /// The number of points that were skipped because no series can represent them. The caller quarantines the record.
     pub unfit: u32,
-    /// The reason for the first point in `unfit`.
+    /// The reason why the first of the points in `unfit` was skipped.
     pub why: Option<&'static str>,
     /// The number of running sums that were evicted, or restarted because their bounds changed. Receivers see a reset.
     pub restarted: u32,
@@ -115,6 +115,7 @@ pub struct Translator {
     request: RequestState,
 }
 
+/// The first bytes of a checkpoint, which identify its format and version.
 const CHECKPOINT: &checkpoint::Header = b"bhsums\x00\x01";
 
 impl Default for Translator {
@@ -154,10 +155,10 @@ impl Translator {
         from: ResumePoint,
         out: &mut Vec<u8>,
     ) -> Result<TranslateCounts, Malformed> {
-        let before = out.len();
+        let original_len = out.len();
         let result = walk::request(self, raw, intake_meta, from, out);
         if result.is_err() {
-            out.truncate(before);
+            out.truncate(original_len);
         }
         result
     }
@@ -169,7 +170,8 @@ impl Translator {
 
     /// Serialises all state that later requests depend on. It takes at most some tens of MiB.
     pub fn checkpoint(&self) -> Vec<u8> {
-        checkpoint::write(CHECKPOINT, Some(&self.series_state).filter(|series_state| !series_state.is_empty()))
+        let state = if self.series_state.is_empty() { None } else { Some(&self.series_state) };
+        checkpoint::write(CHECKPOINT, state)
     }
 
     /// Restores the state of a new translator. Fails if the checkpoint is damaged or was written by another version.

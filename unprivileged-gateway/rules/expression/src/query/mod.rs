@@ -8,7 +8,8 @@
 //! | `a b`, `a AND b`, `a OR b`, `NOT a`, `-a`, `(a)` | as usual |
 //!
 //! Invariants: no text is an error, and a pasted text of several words matches a record that contains it, whatever
-//! operators it happens to have. The latter does not hold in a rule, which a record must not meet by quoting it.
+//! operators it happens to have. The latter does not hold for the condition of a rule, because a record that merely
+//! quotes the condition must not match it.
 
 mod syntax;
 
@@ -24,21 +25,22 @@ use syntax::Syntax;
 
 #[derive(Clone, Debug)]
 pub struct Query {
-    /// The conditions that must all hold, and those of which none may hold.
+    /// The conditions that must all hold.
     wanted: Condition,
+    /// The conditions of which none may hold.
     excluded: Vec<Condition>,
     /// The whole text as one term, if its operators could keep it from matching itself.
     pasted: Option<Condition>,
     /// The search in words, such as `contains "timeout" and level is "error"`.
     pub description: String,
-    /// The texts that a reader wants to see in a result.
+    /// The texts to highlight in a matching record.
     pub highlights: Vec<String>,
     pub required: Required,
     /// The names of the fields that it tests.
     pub keys: Vec<String>,
 }
 
-/// What a record must have to match, as far as that can be said without reading it.
+/// A necessary condition for a match, by which a search can skip records without evaluating the query.
 #[derive(Clone, Debug)]
 pub enum Required {
     All(Vec<Required>),
@@ -61,36 +63,47 @@ impl Query {
     }
 
     pub(crate) fn compile(text: &str, signal: Signal, purpose: Purpose) -> Query {
-        let (syntax, words) = syntax::parse(text);
-        let mut compiler = Compiler { signal, purpose, is_alone: words == 1, found: Found::default() };
+        let (syntax, word_count) = syntax::parse(text);
+        let mut compiler =
+            Compiler { signal, purpose, is_single_word: word_count == 1, collected: Collected::default() };
         let parts = match &syntax {
             Syntax::All(parts) => &parts[..],
             only => std::slice::from_ref(only),
         };
         let parts: Vec<Compiled> = parts.iter().map(|part| compiler.compile(part, false)).collect();
-        let Compiled { expr, description, mut required, .. } = joined(parts, " and ", Expr::All, Required::All);
+        let Compiled { expr, description, mut required, .. } = join_parts(parts, " and ", Expr::All, Required::All);
+        let Collected { highlights, keys, has_operator } = compiler.collected;
+
+        let terms = if let Expr::All(terms) = expr { terms } else { vec![expr] };
         let mut wanted = Vec::new();
         let mut excluded = Vec::new();
-        for part in if let Expr::All(parts) = expr { parts } else { vec![expr] } {
-            match part {
+        for term in terms {
+            match term {
                 Expr::Not(inner) => excluded.push(Condition(*inner)),
-                _ => wanted.push(Condition(part)),
+                _ => wanted.push(Condition(term)),
             }
         }
-        let Found { highlights, keys, has_operator } = compiler.found;
-        let pasted = (purpose == Purpose::Search && words > 1 && has_operator).then(|| {
+
+        let mut pasted = None;
+        if purpose == Purpose::Search && word_count > 1 && has_operator {
             let word = Word::complete(&Text { text: text.trim().to_owned(), is_quoted: true }, signal);
             let as_pasted = Required::Text { needle: word.needle.clone(), may_be_id: false };
-            required = Required::Any(vec![required.clone(), as_pasted]);
-            Condition(Expr::Term(Box::new(Term::Word(word))))
-        });
+            required = Required::Any(vec![required, as_pasted]);
+            pasted = Some(Condition(Expr::Term(Box::new(Term::Word(word)))));
+        }
+
         Query { wanted: Condition::all(wanted), excluded, pasted, description, highlights, required, keys }
     }
 
     pub(crate) fn into_condition(self) -> Condition {
-        let excluded = self.excluded.into_iter().map(|condition| Condition(Expr::Not(Box::new(condition.0))));
-        let wanted = Some(self.wanted).filter(|wanted| !wanted.selects_all());
-        Condition::all(wanted.into_iter().chain(excluded).collect())
+        let mut conditions = Vec::new();
+        if !self.wanted.selects_all() {
+            conditions.push(self.wanted);
+        }
+        for excluded in self.excluded {
+            conditions.push(Condition(Expr::Not(Box::new(excluded.0))));
+        }
+        Condition::all(conditions)
     }
 
     pub fn selects_all(&self) -> bool {
@@ -102,7 +115,7 @@ impl Query {
         !self.wanted.selects_all()
     }
 
-    /// A record that cannot be read does not match.
+    /// Whether the record matches. One that cannot be read does not.
     pub fn matches(&self, record: &dyn Record) -> bool {
         self.selects_all() || self.matches_among(&[record])
     }
@@ -110,7 +123,8 @@ impl Query {
     /// Whether one record has all wanted terms, and no record has an excluded one.
     pub fn matches_among(&self, records: &[&dyn Record]) -> bool {
         let in_any = |condition: &Condition| records.iter().any(|record| condition.holds(*record) == Ok(true));
-        in_any(&self.wanted) && !self.excluded.iter().any(in_any) || self.pasted.as_ref().is_some_and(in_any)
+        let matches_terms = in_any(&self.wanted) && !self.excluded.iter().any(in_any);
+        matches_terms || self.pasted.as_ref().is_some_and(in_any)
     }
 }
 
@@ -125,29 +139,31 @@ pub fn field_term(key: &str, value: &str) -> String {
     let is_plain = |c: char| c.is_alphanumeric() || "_.-@/".contains(c);
     let is_bare = value.starts_with(char::is_alphanumeric) && value.chars().all(is_plain);
     let term = format!("{key}={}", if is_bare { value.to_owned() } else { phrase(value) });
-    let is_understood = matches!(syntax::parse(&term).0, Syntax::Field(found, _) if found.name == key);
-    if is_understood && !value.ends_with('\\') { term } else { phrase(value) }
+
+    let is_key_parsed = matches!(syntax::parse(&term).0, Syntax::Field(found, _) if found.name == key);
+    if is_key_parsed && !value.ends_with('\\') { term } else { phrase(value) }
 }
 
+/// What the compiler collects from all terms of a search.
 #[derive(Default)]
-struct Found {
+struct Collected {
     highlights: Vec<String>,
     keys: Vec<String>,
-    /// Whether anything but plain words that must all occur was found.
+    /// Whether the search has more than plain words that must all occur.
     has_operator: bool,
 }
 
 struct Compiler {
     signal: Signal,
     purpose: Purpose,
-    is_alone: bool,
-    found: Found,
+    is_single_word: bool,
+    collected: Collected,
 }
 
 struct Compiled {
     expr: Expr,
     description: String,
-    /// Whether the description needs brackets within another.
+    /// Whether the description needs brackets when it is a part of a longer one.
     is_compound: bool,
     required: Required,
 }
@@ -157,12 +173,22 @@ impl Compiled {
         Compiled { expr: Expr::Term(Box::new(term)), description, is_compound: false, required }
     }
 
+    fn negated(self) -> Compiled {
+        let description = match self.description.strip_prefix("contains ") {
+            Some(text) if !self.is_compound => format!("does not contain {text}"),
+            _ => format!("not ({})", self.description),
+        };
+        let expr = Expr::Not(Box::new(self.expr));
+        Compiled { expr, description, is_compound: false, required: Required::All(Vec::new()) }
+    }
+
     fn bracketed(&self) -> String {
         if self.is_compound { format!("({})", self.description) } else { self.description.clone() }
     }
 }
 
-fn joined(
+/// Combines the operands of `AND` or `OR`. A single operand is returned unchanged.
+fn join_parts(
     parts: Vec<Compiled>,
     conjunction: &str,
     join: fn(Vec<Expr>) -> Expr,
@@ -172,6 +198,7 @@ fn joined(
         Ok([only]) => return only,
         Err(parts) => parts,
     };
+
     let description = parts.iter().map(Compiled::bracketed).collect::<Vec<_>>().join(conjunction);
     let (exprs, required) = parts.into_iter().map(|part| (part.expr, part.required)).unzip();
     Compiled { expr: join(exprs), description, is_compound: true, required: require(required) }
@@ -179,50 +206,60 @@ fn joined(
 
 impl Compiler {
     fn compile(&mut self, syntax: &Syntax<'_>, is_negated: bool) -> Compiled {
-        self.found.has_operator |= !matches!(syntax, Syntax::Text(_) | Syntax::All(_));
-        let mut each = |parts: &[Syntax<'_>]| parts.iter().map(|part| self.compile(part, is_negated)).collect();
+        if !matches!(syntax, Syntax::Text(_) | Syntax::All(_)) {
+            self.collected.has_operator = true;
+        }
+
         match syntax {
-            Syntax::All(parts) => joined(each(parts), " and ", Expr::All, Required::All),
-            Syntax::Any(parts) => joined(each(parts), " or ", Expr::Any, Required::Any),
-            Syntax::Not(inner) => {
-                let inner = self.compile(inner, !is_negated);
-                let description = match inner.description.strip_prefix("contains ").filter(|_| !inner.is_compound) {
-                    Some(text) => format!("does not contain {text}"),
-                    None => format!("not ({})", inner.description),
-                };
-                let expr = Expr::Not(Box::new(inner.expr));
-                Compiled { expr, description, is_compound: false, required: Required::All(Vec::new()) }
-            }
-            Syntax::Text(text) => self.word(text, is_negated),
-            // The commands print the ID of a trace in this form.
+            Syntax::All(parts) => join_parts(self.compile_each(parts, is_negated), " and ", Expr::All, Required::All),
+            Syntax::Any(parts) => join_parts(self.compile_each(parts, is_negated), " or ", Expr::Any, Required::Any),
+            Syntax::Not(inner) => self.compile(inner, !is_negated).negated(),
+            Syntax::Text(text) => self.compile_word(text, is_negated),
+            // The command line prints the ID of a trace in this form, so people paste it into a search.
             Syntax::Field(key, id) if self.purpose == Purpose::Search && key.name == "trace" && id.text.len() == 32 => {
-                self.word(id, is_negated)
+                self.compile_word(id, is_negated)
             }
-            Syntax::Field(key, value) => {
-                let is_status = self.purpose == Purpose::Search
-                    && self.signal == Signal::Traces
-                    && key.name == "level"
-                    && value.text.eq_ignore_ascii_case("error");
-                let key = &if is_status { Key { name: "status", operator: Operator::Equal, ..*key } } else { *key };
-                let Some(field) = FieldTerm::new(*key, value, self.signal, self.purpose) else {
-                    let text = format!("{}{}{}", key.name, key.sign, value.text);
-                    return self.word(&Text { text, is_quoted: true }, is_negated);
-                };
-                self.found.keys.push(key.name.to_owned());
-                let required = field.required_value().map_or(Required::All(Vec::new()), |(lookup, needle)| {
-                    self.highlight(needle, is_negated);
-                    Required::Value { key: lookup.key.clone(), needle: needle.clone() }
-                });
-                let description = field.describe(*key, value);
-                Compiled::term(Term::Field(field), description, required)
-            }
+            Syntax::Field(key, value) => self.compile_field(*key, value, is_negated),
         }
     }
 
-    fn word(&mut self, text: &Text, is_negated: bool) -> Compiled {
-        let word = Word::new(text, self.signal, self.is_alone);
-        self.found.has_operator |= word.needle.form != Form::Literal || text.is_quoted;
+    fn compile_each(&mut self, parts: &[Syntax<'_>], is_negated: bool) -> Vec<Compiled> {
+        parts.iter().map(|part| self.compile(part, is_negated)).collect()
+    }
+
+    fn compile_field(&mut self, key: Key<'_>, value: &Text, is_negated: bool) -> Compiled {
+        // A span has no level, so a search for `level=error` tests its status.
+        let is_status = self.purpose == Purpose::Search
+            && self.signal == Signal::Traces
+            && key.name == "level"
+            && value.text.eq_ignore_ascii_case("error");
+        let key = if is_status { Key { name: "status", operator: Operator::Equal, ..key } } else { key };
+
+        // A term that is not a valid test of a field is searched for as text.
+        let Some(field) = FieldTerm::new(key, value, self.signal, self.purpose) else {
+            let text = format!("{}{}{}", key.name, key.sign, value.text);
+            return self.compile_word(&Text { text, is_quoted: true }, is_negated);
+        };
+
+        self.collected.keys.push(key.name.to_owned());
+        let required = match field.required_value() {
+            Some((lookup, needle)) => {
+                self.highlight(needle, is_negated);
+                Required::Value { key: lookup.key.clone(), needle: needle.clone() }
+            }
+            None => Required::All(Vec::new()),
+        };
+        let description = field.describe(key, value);
+        Compiled::term(Term::Field(field), description, required)
+    }
+
+    fn compile_word(&mut self, text: &Text, is_negated: bool) -> Compiled {
+        let word = Word::new(text, self.signal, self.is_single_word);
+        if word.needle.form != Form::Literal || text.is_quoted {
+            self.collected.has_operator = true;
+        }
         self.highlight(&word.needle, is_negated);
+
         let description = match word.needle.form {
             Form::Literal => format!("contains \"{}\"", text.text),
             Form::Wildcard | Form::Regex => format!("contains a match of {}", text.text),
@@ -233,29 +270,39 @@ impl Compiler {
 
     fn highlight(&mut self, needle: &Needle, is_negated: bool) {
         if !is_negated && !needle.literal.is_empty() {
-            self.found.highlights.push(needle.literal.clone());
+            self.collected.highlights.push(needle.literal.clone());
         }
     }
 }
 
-/// Whether a condition has something that only OTTL has. A mistake in it is then an error, and not a search.
-pub fn has_signs_of_ottl(text: &str) -> bool {
+/// Removes the text within double quotes, so that it is not mistaken for syntax.
+fn without_quoted_text(text: &str) -> String {
     let mut outside = String::new();
     let mut is_quoted = false;
     let mut is_escaped = false;
     for next in text.chars() {
-        is_quoted ^= next == '"' && !is_escaped;
+        if next == '"' && !is_escaped {
+            is_quoted = !is_quoted;
+        }
         is_escaped = next == '\\' && !is_escaped;
-        if !is_quoted || next == '"' && !outside.ends_with('"') {
+        if !is_quoted || (next == '"' && !outside.ends_with('"')) {
             outside.push(next);
         }
     }
+    outside
+}
+
+/// Whether a condition has syntax that only OTTL has. A mistake in it is then an error, and it is not read as a search.
+pub fn has_signs_of_ottl(text: &str) -> bool {
+    let outside = without_quoted_text(text);
     let words: Vec<&str> = outside.split_whitespace().collect();
+
     let is_operator = |word: &&str| ["=", "!=", "<", "<=", ">", ">=", "and", "or", "not"].contains(word);
     let is_call = |(at, _): (usize, &str)| {
         let name = outside[..at].rsplit(|c: char| !c.is_ascii_alphanumeric() && c != '_').next().unwrap_or_default();
         !["", "NOT", "AND", "OR"].contains(&name)
     };
+
     outside.contains("==")
         || words.iter().any(|word| word.trim_end_matches(')').ends_with("!=nil"))
         || outside.contains("[\"")

@@ -27,6 +27,12 @@ use tokio_util::sync::CancellationToken;
 const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// How long running scrapes may take at shutdown. They are awaited because no other member covers their ticks.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
+/// The wall clock was set, not just corrected, if it moved by more than this against the monotonic clock.
+const CLOCK_STEP_MS: i64 = 1000;
+/// A loop that is this far behind has stalled, however long the interval of the next target is.
+const LAG_MAX: Duration = Duration::from_secs(300);
+
+/// The reason why a scrape gave no result.
 #[derive(Debug)]
 pub enum ScrapeFailure {
     /// The target gave no usable response. The text is for users.
@@ -38,18 +44,13 @@ pub enum ScrapeFailure {
 }
 
 impl From<FetchError> for ScrapeFailure {
-    fn from(fault: FetchError) -> ScrapeFailure {
-        match fault.reason {
-            FailureReason::Busy => ScrapeFailure::Busy(fault.text),
-            _ => ScrapeFailure::Target(fault.text),
+    fn from(error: FetchError) -> ScrapeFailure {
+        match error.reason {
+            FailureReason::Busy => ScrapeFailure::Busy(error.text),
+            _ => ScrapeFailure::Target(error.text),
         }
     }
 }
-
-/// The wall clock was set, not just corrected, if it moved by more than this against the monotonic clock.
-const CLOCK_STEP_MS: i64 = 1000;
-/// A loop that is this far behind has stalled, however long the interval of the next target is.
-const LAG_MAX: Duration = Duration::from_secs(300);
 
 /// Returns the time in Unix milliseconds. Tests supply their own clock.
 pub type Clock = Arc<dyn Fn() -> i64 + Send + Sync>;
@@ -102,7 +103,7 @@ struct Inner {
     tally: Mutex<DiscoveryCounts>,
     sync_lengths: Mutex<Summary>,
     missed: Mutex<BTreeMap<&'static str, u64>>,
-    plan: Mutex<Option<LoopSchedule>>,
+    schedule: Mutex<Option<LoopSchedule>>,
 }
 
 /// The loop's next wake-up, and the interval of the target that is due then.
@@ -134,8 +135,10 @@ impl LoopStatus {
     pub fn pools(&self) -> Pools {
         let mut by_job = BTreeMap::new();
         for watched in self.watched().iter() {
-            by_job.entry(watched.job.clone()).or_insert((0, watched.settings.limits.targets)).0 += 1;
+            let (targets, _) = by_job.entry(watched.job.clone()).or_insert((0, watched.settings.limits.targets));
+            *targets += 1;
         }
+
         let sync_lengths = self.0.sync_lengths.lock().clone();
         Pools { tally: self.tally(), missed: self.missed(), sync_lengths, by_job }
     }
@@ -149,11 +152,9 @@ impl LoopStatus {
     /// Returns true if the loop is two intervals behind its schedule, which means that it or the machine has stalled.
     /// The threshold is clamped between [`CLOCK_CHECK_INTERVAL`] and [`LAG_MAX`].
     pub fn is_lagging(&self, now: Instant) -> bool {
-        let late = |plan: LoopSchedule| {
-            now.saturating_duration_since(plan.at)
-                >= plan.interval.saturating_mul(2).clamp(CLOCK_CHECK_INTERVAL, LAG_MAX)
-        };
-        self.0.plan.lock().is_some_and(late)
+        let Some(schedule) = *self.0.schedule.lock() else { return false };
+        let threshold = schedule.interval.saturating_mul(2).clamp(CLOCK_CHECK_INTERVAL, LAG_MAX);
+        now.saturating_duration_since(schedule.at) >= threshold
     }
 
     /// Returns the number of ticks that yielded no samples through no fault of the target. The reasons are `running`
@@ -163,8 +164,23 @@ impl LoopStatus {
         self.0.missed.lock().clone()
     }
 
-    fn miss(&self, reason: &'static str, ticks: u64) {
+    fn count_missed(&self, reason: &'static str, ticks: u64) {
         *self.0.missed.lock().entry(reason).or_default() += ticks;
+    }
+}
+
+/// The wall clock and the monotonic clock at one moment.
+#[derive(Clone, Copy)]
+struct ClockReading {
+    unix_ms: i64,
+    monotonic: Instant,
+}
+
+impl ClockReading {
+    /// Returns how far the wall clock has moved against the monotonic clock since an earlier reading.
+    fn step_ms_since(self, earlier: ClockReading) -> i64 {
+        let elapsed_ms = i64::try_from((self.monotonic - earlier.monotonic).as_millis()).unwrap_or(0);
+        self.unix_ms - earlier.unix_ms - elapsed_ms
     }
 }
 
@@ -186,12 +202,14 @@ impl<E: TargetTask> ScrapeLoop<E> {
         let mut target_set = TargetSet::new();
         let mut scrapes = JoinSet::new();
         let mut last_reading = self.read_clocks();
-        // Whether the jobs must be read again, and then whether their owners may have changed.
-        let mut changed = Some(true);
+        let mut must_read_targets = true;
+        let mut owners_changed = true;
+
         loop {
-            let (now_ms, now) = self.read_clocks();
-            let step_ms = now_ms - last_reading.0 - i64::try_from((now - last_reading.1).as_millis()).unwrap_or(0);
-            last_reading = (now_ms, now);
+            let reading = self.read_clocks();
+            let now_ms = reading.unix_ms;
+            let step_ms = reading.step_ms_since(last_reading);
+            last_reading = reading;
             if step_ms.abs() > CLOCK_STEP_MS {
                 let direction = if step_ms < 0 { "back" } else { "forward" };
                 tracing::warn!(
@@ -200,69 +218,84 @@ impl<E: TargetTask> ScrapeLoop<E> {
                 );
                 target_set.shift(step_ms);
             }
-            if let Some(owners_changed) = changed.take() {
-                self.read(&mut target_set, owners_changed, now_ms);
+
+            if must_read_targets {
+                self.read_targets(&mut target_set, owners_changed, now_ms);
+                must_read_targets = false;
+                owners_changed = false;
                 // Reading many targets takes time, so the clocks are read again.
                 continue;
             }
+
             while let Some(due) = target_set.due(now_ms) {
-                self.send(&mut scrapes, due);
+                self.spawn_action(&mut scrapes, due);
             }
             while scrapes.try_join_next().is_some() {}
+
             let (next_ms, interval) = target_set.next().unwrap_or((i64::MAX, CLOCK_CHECK_INTERVAL));
             let wait = Duration::from_millis(u64::try_from(next_ms.saturating_sub(now_ms)).unwrap_or(0))
                 .min(CLOCK_CHECK_INTERVAL);
-            *self.loop_status.0.plan.lock() = Some(LoopSchedule { at: Instant::now() + wait, interval });
+            *self.loop_status.0.schedule.lock() = Some(LoopSchedule { at: Instant::now() + wait, interval });
             tokio::select! {
                 () = stop.cancelled() => break,
                 Ok(()) = registry.changed() => {
                     registry.mark_unchanged();
-                    changed = Some(false);
+                    must_read_targets = true;
                 }
-                Ok(()) = owners.changed() => changed = Some(true),
+                Ok(()) = owners.changed() => {
+                    must_read_targets = true;
+                    owners_changed = true;
+                }
                 () = sleep(wait) => {}
             }
         }
+
         let _ = timeout(SHUTDOWN_TIMEOUT, async { while scrapes.join_next().await.is_some() {} }).await;
     }
 
-    /// Reads both clocks at one moment. A thread that is stopped between the two would mistake that for a step.
-    fn read_clocks(&self) -> (i64, Instant) {
+    /// Reads both clocks at one moment. It retries if the thread was suspended between the two readings, because that
+    /// would look like a step of the wall clock.
+    fn read_clocks(&self) -> ClockReading {
         loop {
             let before = Instant::now();
             let now_ms = (self.clock)();
             if before.elapsed() < Duration::from_millis(100) {
-                return (now_ms, before);
+                return ClockReading { unix_ms: now_ms, monotonic: before };
             }
         }
     }
 
-    fn read(&self, target_set: &mut TargetSet<E::Memory>, owners_changed: bool, now_ms: i64) {
+    /// Updates the targets from the jobs and their owners, and publishes them in the status.
+    fn read_targets(&self, target_set: &mut TargetSet<E::Memory>, owners_changed: bool, now_ms: i64) {
         let begun = Instant::now();
         target_set.read(&self.registry.jobs(), &*self.owner, owners_changed, now_ms);
+
         self.loop_status.0.watched.store(Arc::new(target_set.watched()));
         *self.loop_status.0.tally.lock() = target_set.tally;
         self.loop_status.0.sync_lengths.lock().note(begun.elapsed());
     }
 
-    fn send(&self, scrapes: &mut JoinSet<()>, due: DueAction<E::Memory>) {
+    /// Starts the task that scrapes a target or handles its removal.
+    fn spawn_action(&self, scrapes: &mut JoinSet<()>, due: DueAction<E::Memory>) {
         let task = self.task.clone();
         let clock = self.clock.clone();
         let loop_status = self.loop_status.clone();
+
         match due {
             DueAction::Request { watched, state, tick_ms, skipped } => {
                 if skipped > 0 {
-                    loop_status.miss("late", skipped);
+                    loop_status.count_missed("late", skipped);
                 }
                 scrapes.spawn(async move {
                     let Some((scrape, mut state, begun_ms)) =
-                        begin(watched, state, tick_ms, &clock, &loop_status).await
+                        begin_scrape(watched, state, tick_ms, &clock, &loop_status).await
                     else {
                         return;
                     };
+
                     let begun = Instant::now();
                     let result = task.fetch(&scrape, &mut state.0).await;
-                    record(&scrape, result, begun_ms, begun.elapsed(), &loop_status);
+                    record_result(&scrape, result, begun_ms, begun.elapsed(), &loop_status);
                 });
             }
             DueAction::End { watched, state, at_ms } => {
@@ -275,8 +308,9 @@ impl<E: TargetTask> ScrapeLoop<E> {
     }
 }
 
-/// Waits for the target's last scrape to end. Returns the next scrape and when it begins, or counts it as missed.
-async fn begin<M: Default>(
+/// Waits for the target's previous scrape to end. Returns the next scrape, the target's state and the start time in
+/// Unix milliseconds, or `None` if the tick is counted as missed.
+async fn begin_scrape<M: Default>(
     watched: Arc<ActiveTarget>,
     state: SavedState<M>,
     tick_ms: i64,
@@ -286,22 +320,25 @@ async fn begin<M: Default>(
     let interval = watched.target.interval;
     if too_late(tick_ms, clock(), interval, watched.last().skipped.is_some()) {
         watched.set_skipped("the gateway had no CPU time for the scrape when it was due", false);
-        loop_status.miss("late", 1);
+        loop_status.count_missed("late", 1);
         return None;
     }
+
     let (state, has_waited) = match state.clone().try_lock_owned() {
         Ok(state) => (Some(state), false),
         // The wait ends before the next tick, so at most one scrape waits.
         Err(_) => (timeout(interval - interval / 10, state.lock_owned()).await.ok(), true),
     };
     let Some(state) = state else {
-        loop_status.miss("running", 1);
+        loop_status.count_missed("running", 1);
         return None;
     };
+
     let begun_ms = clock();
     let last = watched.last();
     let mut scrape = ScheduledScrape::new(watched, sample_timestamp(tick_ms, begun_ms, interval));
     scrape.since = last.begun_ms.and_then(|before| u64::try_from(begun_ms - before).ok()).map(Duration::from_millis);
+
     // If a target keeps timing out and its timeout equals its interval, each scrape begins a little later. Before that
     // costs a tick, one scrape is cut short at the next tick.
     let delay = Duration::from_millis(u64::try_from(begun_ms - tick_ms).unwrap_or(0));
@@ -312,7 +349,7 @@ async fn begin<M: Default>(
 }
 
 /// Records the result of a scrape in its target's status.
-fn record(
+fn record_result(
     scrape: &ScheduledScrape,
     result: Result<(), ScrapeFailure>,
     begun_ms: i64,
@@ -323,18 +360,22 @@ fn record(
         Ok(()) => None,
         Err(ScrapeFailure::Target(text)) => Some(text.into()),
         Err(ScrapeFailure::Busy(text)) => {
-            loop_status.miss(FailureReason::Busy.name(), 1);
+            loop_status.count_missed(FailureReason::Busy.name(), 1);
             Some(text.into())
         }
         Err(ScrapeFailure::Ours(reason, text)) => {
             scrape.watched.set_skipped(&text, true);
-            return loop_status.miss(reason, 1);
+            loop_status.count_missed(reason, 1);
+            return;
         }
     };
+
+    let down_since_ms =
+        if error.is_some() { Some(scrape.watched.last().down_since_ms.unwrap_or(begun_ms)) } else { None };
     scrape.watched.set_last(LastScrape {
         begun_ms: Some(begun_ms),
         took: scrape.took.get().copied().unwrap_or(took),
-        down_since_ms: error.is_some().then(|| scrape.watched.last().down_since_ms.unwrap_or(begun_ms)),
+        down_since_ms,
         error,
         warning: scrape.warning.get().map(|text| text.as_str().into()),
         ..LastScrape::default()

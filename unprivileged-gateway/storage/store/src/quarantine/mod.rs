@@ -34,7 +34,7 @@ const GROUP_BYTES: u64 = 4 << 20;
 /// An existing quarantine is counted at startup only up to this size.
 const COUNTED_AT_START_MAX: u64 = 1 << 30;
 
-const UNSYNCED: &str = "failed to sync the quarantine WAL";
+const SYNC_FAILED: &str = "failed to sync the quarantine WAL";
 
 /// Whether an item is synced. A clone counts as a new item.
 #[derive(Debug, Default)]
@@ -122,11 +122,19 @@ impl QuarantineItem {
     }
 }
 
+/// The result of the last [`QuarantineLog::count`].
+#[derive(Clone, Copy, Default)]
+struct ResolvedCount {
+    /// The position of the operator's cursor at that time.
+    cursor_seq: u64,
+    /// The number of records after the cursor that were already replayed or purged.
+    records: u64,
+}
+
 struct Inner {
     log: wal::Log,
     summary: Mutex<Summary>,
-    /// The operator's cursor at the last count, and the records after it that were resolved by then.
-    resolved: Mutex<(u64, u64)>,
+    resolved: Mutex<ResolvedCount>,
     /// This gateway's `node.name`.
     node: String,
     committer: Committer,
@@ -182,41 +190,43 @@ impl QuarantineLog {
     /// Fails if the quarantine is full or the disk fails. The caller must then keep the item.
     pub async fn store(&self, item: &QuarantineItem) -> Result<(), Refusal> {
         let seq = self.append_item(item)?;
-        self.wake();
-        self.synced(seq).await
+        self.request_sync();
+        self.wait_synced(seq).await
     }
 
     /// Appends all items with one sync per 4 MiB, and resolves when all are synced.
     ///
     /// Fails like [`QuarantineLog::store`]. A retry with the same items appends only those that were not stored.
     pub async fn keep_all(&self, items: &[QuarantineItem]) -> Result<(), Refusal> {
-        let rest: Vec<&QuarantineItem> = items.iter().filter(|item| !item.is_kept()).collect();
-        let mut rest = rest.into_iter().peekable();
-        while rest.peek().is_some() {
+        let unsynced: Vec<&QuarantineItem> = items.iter().filter(|item| !item.is_kept()).collect();
+        let mut unsynced = unsynced.into_iter().peekable();
+
+        while unsynced.peek().is_some() {
             let mut appended = Vec::new();
             let mut bytes = 0;
-            let mut failed = None;
+            let mut last_refusal = None;
             while bytes < GROUP_BYTES
-                && let Some(item) = rest.next()
+                && let Some(item) = unsynced.next()
             {
                 match self.append_item(item) {
                     Ok(seq) => appended.push((item, seq)),
                     Err(refusal) => {
-                        failed = Some(refusal);
+                        last_refusal = Some(refusal);
                         break;
                     }
                 }
                 bytes += item.bytes();
             }
 
-            self.wake();
+            self.request_sync();
             for (item, seq) in appended {
-                match self.synced(seq).await {
+                match self.wait_synced(seq).await {
                     Ok(()) => item.is_kept.0.store(true, Relaxed),
-                    Err(refusal) => failed = Some(refusal),
+                    Err(refusal) => last_refusal = Some(refusal),
                 }
             }
-            if let Some(refusal) = failed {
+
+            if let Some(refusal) = last_refusal {
                 return Err(refusal);
             }
         }
@@ -230,21 +240,21 @@ impl QuarantineLog {
         self.append(frame(&[&head, &item.payload], items, item.header.at))
     }
 
-    /// Requests an immediate sync.
-    fn wake(&self) {
+    /// Wakes the commit thread, so that it syncs at once.
+    fn request_sync(&self) {
         self.0.committer.wake(self.0.log.pending().bytes, true);
     }
 
-    /// Appends a frame of another node. Returns its number, or that of the stored duplicate.
+    /// Appends a frame of another node. Returns its sequence number, or that of the stored duplicate.
     pub fn append_frames(&self, frame: NewFrame<'_>) -> Result<u64, Refusal> {
         let seq = self.append(frame)?;
-        self.wake();
+        self.request_sync();
         Ok(seq)
     }
 
     fn append(&self, frame: NewFrame<'_>) -> Result<u64, Refusal> {
         let log = &self.0.log;
-        let is_empty = || log.pending().frames == 0 && self.start_seq() >= log.stats().synced_seq;
+        let is_empty = || log.pending().frames == 0 && self.cursor_seq() >= log.stats().synced_seq;
         match log.append(frame) {
             // An item that is larger than the quarantine's share would otherwise stop its destination for ever.
             Err(Refused::Full { .. } | Refused::TooLarge { .. }) if is_empty() => self.append_beyond_cap(frame),
@@ -258,23 +268,27 @@ impl QuarantineLog {
 
     /// Blocks until the marker is synced.
     fn append_marker(&self, payload: &[u8]) -> Result<(), Refusal> {
-        self.sync_now([self.append_beyond_cap(frame(&[payload], 0, now_ns()))?])
+        let seq = self.append_beyond_cap(frame(&[payload], 0, now_ns()))?;
+        self.sync_now([seq])
     }
 
     /// Commits on the calling thread, and checks that the frames `seqs` are synced.
     fn sync_now(&self, seqs: impl IntoIterator<Item = u64>) -> Result<(), Refusal> {
         let _ = self.0.log.commit(now_ns()).map_err(|e| refusal(RefusalReason::Closed, e.to_string()))?;
         let is_synced = seqs.into_iter().all(|seq| self.0.log.outcome(seq) == Outcome::Synced);
-        if is_synced { Ok(()) } else { Err(refusal(RefusalReason::Closed, UNSYNCED.into())) }
+        if is_synced { Ok(()) } else { Err(refusal(RefusalReason::Closed, SYNC_FAILED.into())) }
     }
 
     /// Permanently moves the items of each destination that `config` renames with `was` to the new name. It blocks on
     /// the disk, and writes nothing if no item has an old name.
     pub fn follow_renames(&self, config: &Config) {
-        let id = |to: config::DestinationRef<'_>, name: &str| DestinationId::new(to.kind().name(), name);
-        let configured: Vec<DestinationId> = config.send.all().map(|(name, to)| id(to, name)).collect();
-        for (name, to) in config.send.all() {
-            let Some(old) = to.common().was.as_deref().map(|was| id(to, was)) else { continue };
+        let id_of =
+            |destination: config::DestinationRef<'_>, name: &str| DestinationId::new(destination.kind().name(), name);
+        let configured: Vec<DestinationId> =
+            config.send.all().map(|(name, destination)| id_of(destination, name)).collect();
+
+        for (name, destination) in config.send.all() {
+            let Some(old) = destination.common().was.as_deref().map(|was| id_of(destination, was)) else { continue };
             if configured.contains(&old) || !self.0.log.is_writable() {
                 continue;
             }
@@ -284,7 +298,7 @@ impl QuarantineLog {
                 continue;
             }
 
-            let new = id(to, name);
+            let new = id_of(destination, name);
             let marker = markers::rename(old.as_str(), new.as_str(), now_ns()).map_err(encoding_failed);
             match marker.and_then(|marker| self.append_marker(&marker)) {
                 Ok(()) => tracing::info!(%old, %new, "moved quarantined records to the destination's new name"),
@@ -295,12 +309,12 @@ impl QuarantineLog {
         }
     }
 
-    async fn synced(&self, seq: u64) -> Result<(), Refusal> {
+    async fn wait_synced(&self, seq: u64) -> Result<(), Refusal> {
         let mut rounds = self.0.committer.rounds();
         loop {
             match self.0.log.outcome(seq) {
                 Outcome::Synced => return Ok(()),
-                Outcome::Refused => return Err(refusal(RefusalReason::Closed, UNSYNCED.into())),
+                Outcome::Refused => return Err(refusal(RefusalReason::Closed, SYNC_FAILED.into())),
                 Outcome::Pending => drop(rounds.changed().await),
             }
         }
@@ -312,21 +326,22 @@ impl QuarantineLog {
         loop {
             match self.0.log.stream_progress(stream) {
                 progress if progress.synced >= upto => return Ok(()),
-                progress if progress.appended < upto => return Err(refusal(RefusalReason::Closed, UNSYNCED.into())),
+                progress if progress.appended < upto => return Err(refusal(RefusalReason::Closed, SYNC_FAILED.into())),
                 _ => drop(rounds.changed().await),
             }
         }
     }
 
-    /// Returns the records in unresolved items. Until the next count it may include some that were just resolved.
+    /// Returns the number of records in unresolved items. Until the next count it may include newly resolved ones.
     pub fn kept(&self) -> u64 {
         let id = QuarantineLog::retaining_destination().id();
         let waiting = self.0.log.waiting(&id).items;
-        let (counted_at, resolved) = *self.0.resolved.lock();
-        if counted_at == self.start_seq() { waiting.saturating_sub(resolved) } else { waiting }
+        let resolved = *self.0.resolved.lock();
+        if resolved.cursor_seq == self.cursor_seq() { waiting.saturating_sub(resolved.records) } else { waiting }
     }
 
-    fn start_seq(&self) -> u64 {
+    /// Returns the position of the operator's cursor, before which all items are resolved.
+    fn cursor_seq(&self) -> u64 {
         self.0.log.cursor(&QuarantineLog::retaining_destination().id()).unwrap_or_default().seq
     }
 
@@ -339,15 +354,21 @@ impl QuarantineLog {
     pub fn count(&self) {
         let mut summary = self.summary();
         let is_current =
-            summary.upto() >= self.0.log.stats().synced_seq && self.0.resolved.lock().0 == self.start_seq();
-        if !is_current && let Ok(view) = LogView::live(&self.0.log) {
-            summary.update(&view);
-            let cursor = view.cursor(&QuarantineLog::retaining_destination().id()).unwrap_or_default();
-            *self.0.resolved.lock() = (cursor.seq, view.items.saturating_sub(cursor.items + summary.total().records));
+            summary.upto() >= self.0.log.stats().synced_seq && self.0.resolved.lock().cursor_seq == self.cursor_seq();
+        if is_current {
+            return;
         }
+
+        let Ok(view) = LogView::live(&self.0.log) else { return };
+        summary.update(&view);
+
+        let cursor = view.cursor(&QuarantineLog::retaining_destination().id()).unwrap_or_default();
+        let records = view.items.saturating_sub(cursor.items + summary.total().records);
+        *self.0.resolved.lock() = ResolvedCount { cursor_seq: cursor.seq, records };
     }
 
-    /// Calls [`QuarantineLog::count`], unless reading that much would slow delivery. The first listing then counts.
+    /// Calls [`QuarantineLog::count`], unless the quarantine is so large that a first count would slow delivery. In
+    /// that case the first listing counts it.
     pub(super) fn count_some(&self) {
         let bytes = self.0.log.waiting(&QuarantineLog::retaining_destination().id()).bytes;
         if self.summary().upto() > 0 || bytes <= COUNTED_AT_START_MAX {
@@ -356,6 +377,7 @@ impl QuarantineLog {
     }
 }
 
+/// Returns the sequence number of an appended frame, or the reason why it was refused.
 fn seq_of(appended: Result<Appended, Refused>) -> Result<u64, Refusal> {
     match appended {
         Ok(Appended::New { seq } | Appended::Duplicate { seq }) => Ok(seq),

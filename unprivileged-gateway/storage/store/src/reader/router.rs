@@ -23,15 +23,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use wal::{Codec, DestinationId, Frame};
 
-/// The frames of each target, in order. Those that were not wanted are only good for their number of records.
+/// The frames of each target, in order. An unwanted frame may lack its payload, and is only counted.
 pub type Parts = BTreeMap<Target, Vec<Frame>>;
 
 /// The result of routing frames.
 #[derive(Default)]
 pub struct Split {
     pub parts: Parts,
-    /// By how many the records of the parts exceed those of the frames. A line may have several pieces in the WAL, and
-    /// may end in a later frame.
+    /// The number of records in the parts minus that in the frames. They differ because a line may have several pieces
+    /// in the WAL, and may end in a later frame.
     pub surplus: i64,
 }
 
@@ -43,12 +43,12 @@ impl Split {
 
 /// The invalid keys among a destination's conditions and tenants. The message is phrased as a clause.
 #[derive(Debug, thiserror::Error)]
-#[error("{}", listed(errors))]
+#[error("{}", list_errors(errors))]
 pub struct InvalidRoute {
     pub errors: Vec<Finding>,
 }
 
-fn listed(errors: &[Finding]) -> String {
+fn list_errors(errors: &[Finding]) -> String {
     let texts: Vec<String> = errors.iter().map(|error| format!("`{}` {}", error.key, error.why)).collect();
     texts.join("; ")
 }
@@ -72,10 +72,12 @@ impl Router {
         signal: Signal,
     ) -> Result<Option<Router>, InvalidRoute> {
         let Some(settings) = routing.route() else { return Ok(None) };
+
         let compile = |settings| Route::new(settings, signal).map_err(|errors| InvalidRoute { errors });
         let release_settings = routing.release_route();
         let route = compile(&settings)?;
         let release_route = release_settings.as_ref().map(compile).transpose()?;
+
         let default_tenant = settings.default_tenant;
         let files = labels_for_conditions(files);
         Ok(Some(Router { id: id.clone(), signal, route, release_route, default_tenant, files }))
@@ -89,7 +91,10 @@ impl Router {
     }
 
     fn route_of(&self, intake_meta: &IntakeMetadata) -> &Route {
-        self.release_route.as_ref().filter(|_| intake_meta.released.is_some()).unwrap_or(&self.route)
+        match &self.release_route {
+            Some(release_route) if intake_meta.released.is_some() => release_route,
+            _ => &self.route,
+        }
     }
 
     /// Returns the tenant of records that have no other. It is empty unless the destination chooses tenants.
@@ -97,7 +102,7 @@ impl Router {
         &self.default_tenant
     }
 
-    /// `assembler` holds the lines that are unfinished before the first frame.
+    /// Routes frames for all tenants. `assembler` holds the lines that are unfinished before the first frame.
     pub fn split(&self, frames: &[Frame], assembler: &mut LineAssembler) -> Parts {
         let mut split = Split::default();
         for frame in frames {
@@ -117,12 +122,19 @@ impl Router {
         let routed = match self.signal {
             Signal::Logs if frame.is_done(&self.id) => None,
             Signal::Logs => Chunk::open(frame).and_then(|chunk| {
-                // A released frame closes no line of another frame, which would be routed as released too.
-                let mut own = recipient::mark(frame.codec, &frame.payload).map(|_| assembler.new_empty());
-                self.logs(frame, &chunk, own.as_mut().unwrap_or(assembler), recipients, split)
+                // A released frame has its own assembler. Otherwise it could close a line of another frame, which would
+                // then be routed as released too.
+                if recipient::mark(frame.codec, &frame.payload).is_some() {
+                    self.route_logs(frame, &chunk, &mut assembler.new_empty(), recipients, split)
+                } else {
+                    self.route_logs(frame, &chunk, assembler, recipients, split)
+                }
             }),
-            _ => frame_codec::open(frame).ok().and_then(|decoded| self.request(frame, &decoded, recipients, split)),
+            _ => {
+                frame_codec::open(frame).ok().and_then(|decoded| self.route_request(frame, &decoded, recipients, split))
+            }
         };
+
         if routed.is_none() {
             // The encoder skips this frame, or quarantines it with the reason why it cannot be read.
             split.add(recipients.redirect(Target::Tenant(self.default_tenant.clone())), frame.clone());
@@ -132,19 +144,22 @@ impl Router {
     /// Returns the wanted records of a frame for another gateway, which needs one frame for each sequence number.
     /// Returns `None` if there are none. The bytes of a file are sent whole if any of their lines may be wanted.
     pub fn wanted(&self, frame: &Frame) -> Option<Frame> {
-        if let Some(chunk) = Some(frame).filter(|_| self.signal == Signal::Logs).and_then(Chunk::open)
+        if self.signal == Signal::Logs
+            && let Some(chunk) = Chunk::open(frame)
             && chunk.decoded.kind == FrameKind::LogChunk
         {
             let is_wanted = self.file_of(&chunk.decoded.intake_meta).is_none_or(|(source, labels)| {
                 self.route.may_want(FrameFields::of(&source, &chunk.decoded.intake_meta), &labels)
             });
-            return is_wanted.then(|| frame.clone());
+            return if is_wanted { Some(frame.clone()) } else { None };
         }
-        let mut split = self.split(std::slice::from_ref(frame), &mut LineAssembler::new(0, 0));
-        let part = split.remove(&Target::Tenant(self.default_tenant.clone()))?.pop()?;
+
+        let mut parts = self.split(std::slice::from_ref(frame), &mut LineAssembler::new(0, 0));
+        let part = parts.remove(&Target::Tenant(self.default_tenant.clone()))?.pop()?;
         if part.items == frame.items {
             return Some(frame.clone());
         }
+
         let (codec, payload) = frame_codec::recompress(frame.codec, part.payload.clone());
         Some(Frame { codec, payload, ..part })
     }
@@ -155,7 +170,9 @@ impl Router {
         Some((intake_meta.source_name(FrameKind::LogChunk).into_owned(), labels_of(&self.files, &info)))
     }
 
-    fn logs(
+    /// Routes a frame of the logs WAL, and the lines of earlier frames that it closes. Returns `None` if the frame
+    /// cannot be read.
+    fn route_logs(
         &self,
         frame: &Frame,
         chunk: &Chunk<'_>,
@@ -163,41 +180,51 @@ impl Router {
         recipients: &mut dyn Recipients,
         split: &mut Split,
     ) -> Option<()> {
-        let DecodedFrame { kind, intake_meta, raw } = &chunk.decoded;
-        let route = self.route_of(intake_meta);
-        let whole = self.file_of(intake_meta).and_then(|(source, labels)| {
-            let fields = FrameFields::of(&source, intake_meta);
-            let target = route.of_labels(fields, &labels);
-            let is_whole = match kind {
-                FrameKind::LogRecords => {
-                    let own = |record| route.of_record(fields, &labels, &record);
-                    !route.reads_lines() && stored::records(raw).filter_map(own).all(|own| own == target)
-                }
-                _ => !route.may_want(fields, &labels),
-            };
-            is_whole.then(|| if *kind == FrameKind::LogRecords { target } else { Target::Unwanted })
-        });
-        let mut lines = Lines { router: self, frame, intake_meta, recipients, split, file: None };
+        let DecodedFrame { kind, intake_meta, .. } = &chunk.decoded;
+        let common_target = self.common_target(&chunk.decoded);
+
+        let mut lines = LineCollector { router: self, frame, intake_meta, recipients, split, file: None };
         let mut take = |line: Line<'_>| {
             lines.add(&line);
             true
         };
-        if whole.is_some() || *kind == FrameKind::OtlpLogs {
+        if common_target.is_some() || *kind == FrameKind::OtlpLogs {
             chunk.close_overdue(assembler, &mut take);
         } else {
             chunk.walk(assembler, &mut None, &mut take);
-        };
+        }
         lines.finish();
-        match whole {
+
+        match common_target {
             Some(target) => split.add(recipients.redirect(target), frame.clone()),
             None if chunk.has_lines() => split.surplus -= i64::from(frame.items),
-            None => return self.request(frame, &chunk.decoded, recipients, split),
+            None => return self.route_request(frame, &chunk.decoded, recipients, split),
         }
         Some(())
     }
 
+    /// Returns the target of all lines in a frame of a file, if it is known without splitting the frame.
+    fn common_target(&self, decoded: &DecodedFrame) -> Option<Target> {
+        let DecodedFrame { kind, intake_meta, raw } = decoded;
+        let route = self.route_of(intake_meta);
+        let (source, labels) = self.file_of(intake_meta)?;
+        let fields = FrameFields::of(&source, intake_meta);
+        let file_target = route.of_labels(fields, &labels);
+
+        // The bytes of a file must be assembled into lines, unless none of them can be wanted.
+        if *kind != FrameKind::LogRecords {
+            return if route.may_want(fields, &labels) { None } else { Some(Target::Unwanted) };
+        }
+        if route.reads_lines() {
+            return None;
+        }
+
+        let mut record_targets = stored::records(raw).filter_map(|record| route.of_record(fields, &labels, &record));
+        if record_targets.all(|target| target == file_target) { Some(file_target) } else { None }
+    }
+
     /// Routes a frame that holds a request or a profile. Returns `None` if it cannot be read.
-    fn request(
+    fn route_request(
         &self,
         frame: &Frame,
         decoded: &DecodedFrame,
@@ -208,6 +235,7 @@ impl Router {
         let route = self.route_of(intake_meta);
         let source = intake_meta.source_name(*kind);
         let fields = FrameFields::of(&source, intake_meta);
+
         let mut otlp = |signal| route.otlp(signal, fields, raw, intake_meta, recipients).ok();
         let routed = match (route.of_frame(fields), kind) {
             (Some(target), _) => Routed::Whole(recipients.redirect(target)),
@@ -224,15 +252,16 @@ impl Router {
             }
             (_, FrameKind::LogChunk | FrameKind::LogRecords | FrameKind::Quarantined) => return None,
         };
+
         match routed {
             Routed::Whole(target) => split.add(target, frame.clone()),
             Routed::Parts(parts) => {
-                let mut own = IntakeMetadata { resources: Default::default(), ..intake_meta.clone() };
+                let mut part_meta = IntakeMetadata { resources: Default::default(), ..intake_meta.clone() };
                 for (target, part) in parts {
-                    own.resources = part.resources;
+                    part_meta.resources = part.resources;
                     let mut payload = part.body;
                     if !payload.is_empty() {
-                        payload = [envelope::header(*kind, &own), payload].concat();
+                        payload = [envelope::header(*kind, &part_meta), payload].concat();
                     }
                     split.add(target, part_of(frame, payload, part.items));
                 }
@@ -242,7 +271,7 @@ impl Router {
     }
 }
 
-/// Conditions can match every label of a file, whichever of them its streams carry.
+/// Returns the label settings for conditions, which can match every label of a file, even one that its streams omit.
 pub(crate) fn labels_for_conditions(files: &FileLabels) -> FileLabels {
     FileLabels { pods: Vec::new(), ..files.clone() }
 }
@@ -263,6 +292,7 @@ pub(crate) fn metadata_of_lines(closing: &IntakeMetadata, source: &LogFileInfo) 
     } else {
         (closing.source.clone(), closing.tenant.clone())
     };
+
     IntakeMetadata {
         received_at: closing.received_at,
         peer: closing.peer.clone(),
@@ -275,13 +305,14 @@ pub(crate) fn metadata_of_lines(closing: &IntakeMetadata, source: &LogFileInfo) 
     }
 }
 
+/// Returns a frame with the sequence number of `frame` and another, uncompressed payload.
 pub(super) fn part_of(frame: &Frame, payload: Vec<u8>, items: u32) -> Frame {
     let raw_len = u32::try_from(payload.len()).unwrap_or(u32::MAX);
     Frame { items, codec: Codec::Raw, raw_len, payload: Bytes::from(payload), original: None, ..frame.clone() }
 }
 
 /// Collects the lines that one frame holds or closes.
-struct Lines<'a> {
+struct LineCollector<'a> {
     router: &'a Router,
     frame: &'a Frame,
     intake_meta: &'a IntakeMetadata,
@@ -302,20 +333,22 @@ struct FileLines {
     parts: BTreeMap<Target, (Vec<u8>, u32)>,
 }
 
-impl Lines<'_> {
+impl LineCollector<'_> {
     fn add(&mut self, line: &Line<'_>) {
         if self.file.as_ref().is_some_and(|file| !Arc::ptr_eq(&file.source, &line.source)) {
             self.finish();
         }
-        let FileLines { intake_meta, labels, target, parts, .. } =
+        let FileLines { intake_meta, labels, target: file_target, parts, .. } =
             self.file.get_or_insert_with(|| FileLines::new(self.router, self.intake_meta, &line.source));
+
         let route = self.router.route_of(intake_meta);
         let fields = FrameFields::of(&intake_meta.source, intake_meta);
-        let own = route.of_record(fields, labels, &line.record).map(|own| self.recipients.redirect(own));
-        let target = match &own {
-            Some(own) => own,
-            None => target.get_or_insert_with(|| self.recipients.redirect(route.of_labels(fields, labels))),
+        let line_target = route.of_record(fields, labels, &line.record).map(|target| self.recipients.redirect(target));
+        let target = match &line_target {
+            Some(target) => target,
+            None => file_target.get_or_insert_with(|| self.recipients.redirect(route.of_labels(fields, labels))),
         };
+
         let (payload, items) = match parts.get_mut(target) {
             Some(part) => part,
             None => {
@@ -325,6 +358,7 @@ impl Lines<'_> {
                 parts.entry(target.clone()).or_insert((header, 0))
             }
         };
+
         *items += 1;
         self.split.surplus += 1;
         if !payload.is_empty() {
@@ -332,8 +366,10 @@ impl Lines<'_> {
         }
     }
 
+    /// Adds the collected lines of the current file to the result, as one frame for each target.
     fn finish(&mut self) {
-        for (target, (payload, items)) in self.file.take().into_iter().flat_map(|file| file.parts) {
+        let Some(file) = self.file.take() else { return };
+        for (target, (payload, items)) in file.parts {
             self.split.add(target, part_of(self.frame, payload, items));
         }
     }

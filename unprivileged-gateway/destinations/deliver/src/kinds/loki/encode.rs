@@ -1,11 +1,12 @@
 //! Encodes WAL records as pushes to Loki, on several cores if a batch is large.
 //!
-//! A large batch is divided into sections of consecutive frames. Each is encoded and compressed by a thread of its own,
+//! A large batch is split into sections of consecutive frames. Each is encoded and compressed by a thread of its own,
 //! and their streams are joined in order. Invariant: every stream gets the same entries as from a single thread.
 
 use super::StreamRates;
 use crate::push::Push;
 use crate::transform::{EncodePosition, PUSH_BYTES, Part, PushBatch, RecipientFilter, SpecialStreams};
+use logs::chunk::join::LineAssembler;
 use logs::chunk::otlp::Requests;
 use logs::loki::{self, Encoder, LineAdded, Packing};
 use logs::record::Line;
@@ -19,8 +20,8 @@ use wal::Frame;
 
 /// A round also ends after this many rejected lines, because each has its own payload.
 const REJECTED_LINES_MAX: usize = 4 << 10;
-/// The minimum stored size of a batch that is divided. A destination that keeps up gets smaller ones.
-const DIVIDED_BYTES_MIN: usize = 1 << 20;
+/// The minimum stored size of a batch that is split into sections. A destination that keeps up gets smaller ones.
+const PARALLEL_BYTES_MIN: usize = 1 << 20;
 /// The minimum stored size of a section, which takes about ten times as long to encode as its thread takes to start.
 const SECTION_BYTES_MIN: usize = 256 << 10;
 const SECTIONS_MAX: usize = 8;
@@ -49,31 +50,30 @@ impl LokiEncoders {
     }
 }
 
-/// Divides a range of frames into sections of similar size. Returns none if one thread is enough.
-fn sections(frames: &[Frame], range: Range<usize>, cores: usize) -> Vec<Range<usize>> {
+/// Splits a range of frames into sections of similar size. Returns none if one thread is enough.
+fn split_into_sections(frames: &[Frame], range: Range<usize>, cores: usize) -> Vec<Range<usize>> {
     let bytes: usize = frames[range.clone()].iter().map(|frame| frame.raw_len as usize).sum();
     let count = cores.min(SECTIONS_MAX).min(bytes / SECTION_BYTES_MIN);
-    if bytes < DIVIDED_BYTES_MIN || count < 2 {
+    if bytes < PARALLEL_BYTES_MIN || count < 2 {
         return Vec::new();
     }
-    let mut before = 0;
-    let numbers: Vec<usize> = frames[range.clone()]
-        .iter()
-        .map(|frame| {
-            // A frame belongs to the section in which its middle lies.
-            let middle = before + frame.raw_len as usize / 2;
-            before += frame.raw_len as usize;
-            middle * count / bytes
-        })
-        .collect();
-    let mut end = range.start;
-    numbers
-        .chunk_by(usize::eq)
-        .map(|section| {
-            end += section.len();
-            end - section.len()..end
-        })
-        .collect()
+
+    let mut bytes_before = 0;
+    let mut section_of_frame = Vec::with_capacity(range.len());
+    for frame in &frames[range.clone()] {
+        // A frame belongs to the section in which its middle lies.
+        let middle = bytes_before + frame.raw_len as usize / 2;
+        section_of_frame.push(middle * count / bytes);
+        bytes_before += frame.raw_len as usize;
+    }
+
+    let mut sections = Vec::new();
+    let mut start = range.start;
+    for section in section_of_frame.chunk_by(usize::eq) {
+        sections.push(start..start + section.len());
+        start += section.len();
+    }
+    sections
 }
 
 impl RecipientFilter<'_> {
@@ -87,24 +87,26 @@ impl RecipientFilter<'_> {
         special: SpecialStreams<'_>,
     ) -> Option<PushBatch> {
         let SpecialStreams { tenant, deferred, is_isolated } = special;
-        let first = frames[..position.part.frames.end].get(position.at)?.seq;
+        let first_seq = frames[..position.part.frames.end].get(position.at)?.seq;
+
         let mut out = PushBatch::default();
         self.encode_sections(encoders, frames, position, &mut out);
         let encoder = &mut encoders.main;
         self.encode_frames(encoder, frames, position, PUSH_BYTES, &mut out);
-        let last = frames[position.at - usize::from(!position.is_within_frame)].seq;
-        let keep = |labels: &str| match (deferred.contains(labels), &position.part.streams) {
-            (true, _) => false,
-            (false, Some(only)) => only.contains(labels),
-            (false, None) => true,
+        let last_index = if position.is_within_frame { position.at } else { position.at - 1 };
+        let last_seq = frames[last_index].seq;
+
+        let keep = |labels: &str| {
+            !deferred.contains(labels) && position.part.streams.as_ref().is_none_or(|only| only.contains(labels))
         };
         let round = RefCell::new(rates.round(tenant, telemetry::now(), now_ns()));
         let alone = |stream: loki::Part<'_>| {
             round.borrow_mut().is_alone(stream.labels(), stream.amount) || is_isolated(stream.labels())
         };
         let packing = Packing { keep: &keep, alone: &alone, arrange: &|parts| round.borrow_mut().arrange(parts) };
+
         for encoded in encoder.finish(&packing) {
-            let mut push = Push::loki(encoded, false, first..last + 1);
+            let mut push = Push::loki(encoded, false, first_seq..last_seq + 1);
             push.unconfirmed = round.borrow_mut().unconfirmed(&push.streams).into();
             out.pushes.push(push);
         }
@@ -119,53 +121,74 @@ impl RecipientFilter<'_> {
         position: &mut EncodePosition,
         out: &mut PushBatch,
     ) {
-        // Later rounds show that the records expand a lot, so that most sections would be discarded again.
+        // A part that needs a second round has records that expand a lot, so most sections would be discarded again.
         if position.at > position.part.frames.start || position.is_within_frame {
             return;
         }
-        let sections = sections(frames, position.part.frames.clone(), *cores);
-        let Some(own) = sections.len().checked_sub(1) else { return };
+        let sections = split_into_sections(frames, position.part.frames.clone(), *cores);
+        if sections.is_empty() {
+            return;
+        }
+
         helpers.resize_with(helpers.len().max(sections.len()), || main.helper());
-        let encode = |encoder: &mut Encoder, mut position: EncodePosition| {
-            let mut out = PushBatch::default();
-            self.encode_frames(encoder, frames, &mut position, 2 * PUSH_BYTES / sections.len(), &mut out);
-            (position, out)
-        };
-        let results: Vec<_> = thread::scope(|scope| {
-            let mut assembler = position.assembler.clone();
-            let mut threads = Vec::new();
-            let start = |range: &Range<usize>, assembler| {
-                EncodePosition::new(Part { frames: range.clone(), streams: None }, assembler)
-            };
-            let (others, last) = helpers.split_at_mut(own);
-            for (range, encoder) in sections.iter().zip(others) {
-                let position = start(range, assembler.clone());
-                threads.push(
-                    thread::Builder::new().name("encode".into()).spawn_scoped(scope, || encode(encoder, position)),
-                );
-                self.skim(&mut assembler, &frames[range.clone()]);
-            }
-            let last = encode(&mut last[0], start(&sections[own], assembler));
-            let join = |thread: thread::ScopedJoinHandle<'_, _>| {
-                thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-            };
-            threads.into_iter().map(|thread| thread.ok().map(join)).chain([Some(last)]).collect()
-        });
-        // If a thread could not be started, this one continues from its section.
-        for (helper, (reached, section)) in helpers.iter().zip(results.into_iter().map_while(|result| result)) {
+        let results = self.encode_in_parallel(helpers, frames, &sections, position.assembler.clone());
+
+        for (helper, result) in helpers.iter().zip(results) {
+            // If a thread could not be started, the caller continues from the start of its section.
+            let Some((reached, section)) = result else { break };
             main.append(helper);
             out.rejected.extend(section.rejected);
             out.cut += section.cut;
             out.surplus += section.surplus;
+
             let is_finished = reached.at == reached.part.frames.end;
             *position = EncodePosition { part: position.part.clone(), ..reached };
             if !is_finished {
                 break;
             }
         }
+
         for helper in helpers.iter_mut() {
             helper.clear();
         }
+    }
+
+    /// Encodes each section with its own helper, and the last one on the calling thread. Returns the position that each
+    /// has reached and its results, or `None` if its thread could not be started. `sections` must not be empty.
+    fn encode_in_parallel(
+        self,
+        helpers: &mut [Encoder],
+        frames: &[Frame],
+        sections: &[Range<usize>],
+        mut assembler: LineAssembler,
+    ) -> Vec<Option<(EncodePosition, PushBatch)>> {
+        let start_of = |range: &Range<usize>, assembler: LineAssembler| {
+            EncodePosition::new(Part { frames: range.clone(), streams: None }, assembler)
+        };
+        let encode = |encoder: &mut Encoder, mut position: EncodePosition| {
+            let mut out = PushBatch::default();
+            self.encode_frames(encoder, frames, &mut position, 2 * PUSH_BYTES / sections.len(), &mut out);
+            (position, out)
+        };
+
+        let last = sections.len() - 1;
+        thread::scope(|scope| {
+            let (thread_helpers, other_helpers) = helpers.split_at_mut(last);
+            let mut threads = Vec::new();
+            for (range, encoder) in sections.iter().zip(thread_helpers) {
+                let position = start_of(range, assembler.clone());
+                let builder = thread::Builder::new().name("encode".into());
+                threads.push(builder.spawn_scoped(scope, || encode(encoder, position)));
+                // The next section needs the lines that this one leaves unfinished.
+                self.skim(&mut assembler, &frames[range.clone()]);
+            }
+            let last_result = encode(&mut other_helpers[0], start_of(&sections[last], assembler));
+
+            let join = |thread: thread::ScopedJoinHandle<'_, _>| {
+                thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+            };
+            threads.into_iter().map(|thread| thread.ok().map(join)).chain([Some(last_result)]).collect()
+        })
     }
 
     /// Encodes frames until the part ends or the encoder holds `until_bytes`.
@@ -179,16 +202,17 @@ impl RecipientFilter<'_> {
     ) {
         while position.at < position.part.frames.end && encoder.bytes() < until_bytes {
             let frame = &frames[position.at];
-            let more = !frame.is_done(self.id) && self.encode(encoder, frame, position, until_bytes, out);
-            position.step(more);
-            if more {
+            let has_more =
+                !frame.is_done(self.id) && self.encode_loki_frame(encoder, frame, position, until_bytes, out);
+            position.step(has_more);
+            if has_more {
                 break;
             }
         }
     }
 
     /// Encodes a frame from the current position. Returns `true` if the encoder fills before the frame ends.
-    fn encode(
+    fn encode_loki_frame(
         self,
         encoder: &mut Encoder,
         frame: &Frame,
@@ -203,12 +227,14 @@ impl RecipientFilter<'_> {
                 return false;
             }
         };
+
         let PushBatch { rejected, cut, surplus, .. } = &mut *out;
         let mut take = |line: Line<'_>| {
             *surplus += 1;
             match encoder.add_line(&line) {
-                LineAdded::Entry { cut: was } => *cut += u64::from(was),
-                LineAdded::Refused(why) => rejected.push(self.refused(frame, &line, &why)),
+                LineAdded::Entry { cut: true } => *cut += 1,
+                LineAdded::Entry { cut: false } => {}
+                LineAdded::Refused(why) => rejected.push(self.refused_line(frame, &line, &why)),
             }
             encoder.bytes() < until_bytes && rejected.len() < REJECTED_LINES_MAX
         };
@@ -218,25 +244,27 @@ impl RecipientFilter<'_> {
         if chunk.has_lines() {
             out.surplus -= i64::from(frame.items);
         }
+
         let Some(raw) = chunk.otlp() else { return false };
         let added = encoder.add_from(frame.seq, &chunk.decoded.intake_meta, raw, position.place, until_bytes);
         out.cut += u64::from(added.cut);
         if let Some(e) = added.malformed {
             out.rejected.push(self.malformed(frame, &e.to_string()));
         }
-        for offender in added.rejected_records {
-            let item = QuarantineItem::new(self.id, self.signal, frame.seq, offender.reason, &offender.detail, "otlp");
-            out.rejected.push(item.with_labels(offender.labels.to_string()).with_payload(offender.request().into(), 1));
+        for record in added.rejected_records {
+            let item = QuarantineItem::new(self.id, self.signal, frame.seq, record.reason, &record.detail, "otlp");
+            out.rejected.push(item.with_labels(record.labels.to_string()).with_payload(record.request().into(), 1));
         }
+
         position.place = added.next.unwrap_or_default();
         added.next.is_some()
     }
 
     /// Wraps a line that exceeds Loki's limits in an OTLP request, so that it can be replayed once the limit is raised.
-    fn refused(self, frame: &Frame, line: &Line<'_>, why: &logs::loki::RefusedLine) -> QuarantineItem {
+    fn refused_line(self, frame: &Frame, line: &Line<'_>, why: &logs::loki::RefusedLine) -> QuarantineItem {
         let mut builder = Requests::default();
         builder.add(line, self.files, OTLP_LINE_BYTES, usize::MAX);
-        let body = builder.finish(self.files).map(|r| r.body).unwrap_or_default();
+        let body = builder.finish(self.files).map(|request| request.body).unwrap_or_default();
         QuarantineItem::new(self.id, self.signal, frame.seq, why.reason, &why.detail, "otlp")
             .with_labels(why.labels.to_string())
             .with_payload(body.into(), 1)

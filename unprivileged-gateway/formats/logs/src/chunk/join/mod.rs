@@ -46,8 +46,10 @@ pub struct LineAssembler {
     /// The maximum total size of all open lines.
     open_bytes_max: usize,
     open: BTreeMap<String, Arc<OpenLines>>,
+    /// The estimated memory of all open lines.
     bytes: usize,
-    ready: VecDeque<Line<'static>>,
+    /// The lines that were closed before their end, and have not been returned yet.
+    closed_lines: VecDeque<Line<'static>>,
 }
 
 /// The unfinished lines of one container or file.
@@ -57,20 +59,38 @@ struct OpenLines {
     /// The clock by which the age of these lines is measured.
     clock_id: u64,
     /// The file offset at which the next chunk is expected.
-    next: u64,
-    /// The origin of a line is the sequence number and the receive time of the frame in which it began.
+    next_offset: u64,
+    /// The splitter stores with each line the sequence number and the receive time of the frame in which it began.
     splitter: Splitter,
-    /// The file was rotated, and its successor continues these lines.
-    rotated: bool,
+    /// Whether the file was rotated, so that its successor continues these lines.
+    is_rotated: bool,
 }
 
 impl OpenLines {
-    fn origins(&self) -> impl Iterator<Item = LineStart> {
+    fn starts(&self) -> impl Iterator<Item = LineStart> {
         self.splitter.unfinished().map(|(began, _)| began)
     }
 
     fn bytes(&self) -> usize {
         self.splitter.unfinished().map(|(_, len)| OPEN_OVERHEAD_BYTES + len).sum()
+    }
+
+    /// Whether the chunk continues the same file at the expected offset, or starts its successor after a rotation. A
+    /// repeated end-of-file marker does not interrupt the lines either.
+    fn is_continued_by(&self, chunk: &FileChunk<'_>) -> bool {
+        let is_same_file = self.source.is(chunk.file);
+        let is_next_chunk = if self.is_rotated {
+            !is_same_file && chunk.file.offset == 0
+        } else {
+            is_same_file && chunk.file.offset == self.next_offset
+        };
+        is_next_chunk || self.is_repeated_end(chunk)
+    }
+
+    /// Whether the chunk is an end-of-file marker that a restarted probe sent again. It belongs either to an earlier
+    /// file, or to the last one, whose open lines have already passed to its successor.
+    fn is_repeated_end(&self, chunk: &FileChunk<'_>) -> bool {
+        chunk.file.end.is_some() && chunk.raw.is_empty() && (self.is_rotated || !self.source.is(chunk.file))
     }
 }
 
@@ -81,15 +101,22 @@ pub struct Walk {
     key: String,
     clock_id: u64,
     /// The offset in the frame's bytes.
-    at: usize,
-    line: u64,
-    ended: bool,
+    offset: usize,
+    /// The number of lines read so far. It is added to the receive time, so that the lines keep their order.
+    lines_read: u64,
+    is_finished: bool,
 }
 
 impl LineAssembler {
     /// `line_bytes` limits one open line and `capacity` limits all open lines together, both in bytes.
     pub fn new(line_bytes: usize, capacity: usize) -> LineAssembler {
-        LineAssembler { line_bytes, open_bytes_max: capacity, open: BTreeMap::new(), bytes: 0, ready: VecDeque::new() }
+        LineAssembler {
+            line_bytes,
+            open_bytes_max: capacity,
+            open: BTreeMap::new(),
+            bytes: 0,
+            closed_lines: VecDeque::new(),
+        }
     }
 
     /// Returns an empty assembler with the same limits.
@@ -99,12 +126,12 @@ impl LineAssembler {
 
     /// Returns the first frame that must be read again to restore the open lines, if there are any.
     pub fn first_needed_frame(&self) -> Option<u64> {
-        self.open.values().flat_map(|open| open.origins()).map(|began| began.position).min()
+        self.open.values().flat_map(|open| open.starts()).map(|began| began.position).min()
     }
 
     /// Returns the receive time of the oldest open line, in Unix nanoseconds.
     pub fn oldest(&self) -> Option<u64> {
-        self.open.values().flat_map(|open| open.origins()).map(|began| began.time).min()
+        self.open.values().flat_map(|open| open.starts()).map(|began| began.time).min()
     }
 
     /// Advances the clock `clock_id`, or all clocks if it is `None`, and closes lines that have been open for too long.
@@ -114,13 +141,14 @@ impl LineAssembler {
         let too_many_frames = |began: LineStart| seq.saturating_sub(began.position) >= OPEN_FRAMES;
         let is_same_clock = |open: &OpenLines| clock_id.is_none_or(|clock_id| clock_id == open.clock_id);
         let has_expired = |open: &OpenLines| {
-            open.origins().any(|began| too_many_frames(began) || is_same_clock(open) && timed_out(began))
+            open.starts().any(|began| too_many_frames(began) || is_same_clock(open) && timed_out(began))
         };
         if self.open.is_empty() || !self.open.values().any(|open| has_expired(open)) {
             return;
         }
-        let found = self.open.iter().filter(|(_, open)| has_expired(open));
-        let keys: Vec<(String, bool)> = found.map(|(key, open)| (key.clone(), is_same_clock(open))).collect();
+
+        let expired = self.open.iter().filter(|(_, open)| has_expired(open));
+        let keys: Vec<(String, bool)> = expired.map(|(key, open)| (key.clone(), is_same_clock(open))).collect();
         for (key, is_same_clock) in keys {
             self.close(&key, &|began| too_many_frames(began) || is_same_clock && timed_out(began));
         }
@@ -128,51 +156,46 @@ impl LineAssembler {
 
     /// Returns the next line that was closed before its end, oldest first.
     pub fn closed(&mut self) -> Option<Line<'static>> {
-        self.ready.pop_front()
+        self.closed_lines.pop_front()
     }
 
+    /// Begins to read a frame, and closes the open lines of its file unless the frame continues them.
     pub fn begin(&mut self, chunk: &FileChunk<'_>) -> Walk {
         self.advance_time(chunk.seq, chunk.received_at, Some(chunk.clock_id));
         let source = Arc::new(LogFileInfo::new(chunk.file, chunk.enrichment));
         let key = source.key(chunk.file);
-        let continues = self.open.get(&key).is_none_or(|open| {
-            // The chunk continues the same file at the expected offset, or starts its successor after a rotation.
-            (open.source.is(chunk.file) && open.next == chunk.file.offset && !open.rotated)
-                || (open.rotated && !open.source.is(chunk.file) && chunk.file.offset == 0)
-                || self.is_repeated(chunk, open)
-        });
-        if !continues {
+
+        if let Some(open) = self.open.get(&key)
+            && !open.is_continued_by(chunk)
+        {
             self.close(&key, &|_| true);
         }
-        Walk { source, key, clock_id: chunk.clock_id, at: 0, line: 0, ended: false }
-    }
 
-    /// Whether the chunk is an end-of-file marker that a restarted probe sent again. It belongs either to an earlier
-    /// file, or to the last one, whose open lines have already passed to its successor.
-    fn is_repeated(&self, chunk: &FileChunk<'_>, open: &OpenLines) -> bool {
-        chunk.file.end.is_some() && chunk.raw.is_empty() && (open.rotated || !open.source.is(chunk.file))
+        Walk { source, key, clock_id: chunk.clock_id, offset: 0, lines_read: 0, is_finished: false }
     }
 
     /// Returns the next line that the frame contains or closes, or `None` at the end of the frame.
     pub fn next<'a>(&mut self, chunk: &FileChunk<'a>, walk: &mut Walk) -> Option<Line<'a>> {
         loop {
-            if let Some(line) = self.ready.pop_front() {
+            if let Some(line) = self.closed_lines.pop_front() {
                 return Some(line);
             }
-            let mut rest = chunk.raw.get(walk.at..).unwrap_or_default();
+
+            let mut rest = chunk.raw.get(walk.offset..).unwrap_or_default();
             if rest.is_empty() {
-                if walk.ended {
+                if walk.is_finished {
                     return None;
                 }
-                walk.ended = true;
-                self.end(chunk, walk);
+                walk.is_finished = true;
+                self.finish_frame(chunk, walk);
                 continue;
             }
+
             let began = LineStart { position: chunk.seq, time: chunk.received_at };
-            let at = chunk.received_at.saturating_add(walk.line);
+            let at = chunk.received_at.saturating_add(walk.lines_read);
             let options = self.options(&walk.source);
             let mut split = |splitter: &mut Splitter| splitter.next(&mut rest, began, at, options);
-            let line = match self.change(&walk.key, &mut split) {
+            let line = match self.update_splitter(&walk.key, &mut split) {
                 Some(line) => line,
                 None => {
                     let mut splitter = Splitter::default();
@@ -183,8 +206,9 @@ impl LineAssembler {
                     line
                 }
             };
-            walk.at = chunk.raw.len() - rest.len();
-            walk.line += 1;
+
+            walk.offset = chunk.raw.len() - rest.len();
+            walk.lines_read += 1;
             match line {
                 Some(line) => return Some(line_of(walk.source.clone(), line)),
                 None if self.bytes > self.open_bytes_max => self.evict(),
@@ -199,18 +223,24 @@ impl LineAssembler {
     }
 
     fn insert(&mut self, walk: &Walk, splitter: Splitter) {
-        let open =
-            OpenLines { source: walk.source.clone(), clock_id: walk.clock_id, next: 0, splitter, rotated: false };
+        let open = OpenLines {
+            source: walk.source.clone(),
+            clock_id: walk.clock_id,
+            next_offset: 0,
+            splitter,
+            is_rotated: false,
+        };
         self.bytes += open.bytes();
         self.open.insert(walk.key.clone(), Arc::new(open));
     }
 
     /// Calls `change` with the splitter of `key` and updates the byte count. Returns `None` if no line is open there.
-    fn change<T>(&mut self, key: &str, change: impl FnOnce(&mut Splitter) -> T) -> Option<T> {
+    fn update_splitter<T>(&mut self, key: &str, change: impl FnOnce(&mut Splitter) -> T) -> Option<T> {
         let open = Arc::make_mut(self.open.get_mut(key)?);
         let before = open.bytes();
         let result = change(&mut open.splitter);
         self.bytes = self.bytes - before + open.bytes();
+
         if open.splitter.is_empty() {
             self.open.remove(key);
         }
@@ -218,29 +248,32 @@ impl LineAssembler {
     }
 
     /// Finishes a frame: records where the file continues, and closes lines that cannot continue.
-    fn end(&mut self, chunk: &FileChunk<'_>, walk: &Walk) {
-        if self.open.get(&walk.key).is_some_and(|open| self.is_repeated(chunk, open)) {
+    fn finish_frame(&mut self, chunk: &FileChunk<'_>, walk: &Walk) {
+        if self.open.get(&walk.key).is_some_and(|open| open.is_repeated_end(chunk)) {
             return;
         }
+
         let reason = chunk.file.end.as_deref();
-        if let Some("rotated") = reason {
+        let is_rotated = reason == Some("rotated");
+        if is_rotated {
             // An unterminated line of the old file is closed. A partial CRI record continues in the new file.
             self.close_slot(&walk.key, Slot::Raw);
         } else if reason.is_some_and(|reason| reason != "evicted") {
             self.close(&walk.key, &|_| true);
         }
+
         if let Some(open) = self.open.get_mut(&walk.key) {
             let open = Arc::make_mut(open);
-            open.next = chunk.file.offset.saturating_add(chunk.file.len.unwrap_or(chunk.raw.len() as u64));
-            open.rotated = reason == Some("rotated");
+            open.next_offset = chunk.file.offset.saturating_add(chunk.file.len.unwrap_or(chunk.raw.len() as u64));
+            open.is_rotated = is_rotated;
             open.source = walk.source.clone();
         }
     }
 
-    /// Closes the open lines of one entry that `selected` matches.
-    fn close(&mut self, key: &str, selected: &dyn Fn(LineStart) -> bool) {
+    /// Closes those open lines of the file or container `key` whose start `is_selected` accepts.
+    fn close(&mut self, key: &str, is_selected: &dyn Fn(LineStart) -> bool) {
         for slot in Slot::ALL {
-            if self.open.get(key).and_then(|open| open.splitter.began(slot)).is_some_and(selected) {
+            if self.open.get(key).and_then(|open| open.splitter.began(slot)).is_some_and(is_selected) {
                 self.close_slot(key, slot);
             }
         }
@@ -249,18 +282,21 @@ impl LineAssembler {
     fn close_slot(&mut self, key: &str, slot: Slot) {
         let Some(source) = self.open.get(key).map(|open| open.source.clone()) else { return };
         let options = self.options(&source);
-        let line = self.change(key, |splitter| splitter.close(slot, options)).flatten();
-        self.ready.extend(line.map(|line| line_of(source, line)));
+        if let Some(line) = self.update_splitter(key, |splitter| splitter.close(slot, options)).flatten() {
+            self.closed_lines.push_back(line_of(source, line));
+        }
     }
 
+    /// Closes the oldest lines until the buffer has shrunk to [`EVICT_TO_QUARTERS`] of its limit.
     #[cold]
     fn evict(&mut self) {
-        let mut ages: Vec<(u64, u64, String)> = Vec::new();
+        let mut oldest_first: Vec<(u64, u64, String)> = Vec::new();
         for (key, open) in &self.open {
-            ages.extend(open.origins().map(|began| (began.position, began.time, key.clone())));
+            oldest_first.extend(open.starts().map(|began| (began.position, began.time, key.clone())));
         }
-        ages.sort();
-        for (seq, _, key) in ages {
+        oldest_first.sort();
+
+        for (seq, _, key) in oldest_first {
             if self.bytes <= self.open_bytes_max / 4 * EVICT_TO_QUARTERS {
                 break;
             }
