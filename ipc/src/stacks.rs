@@ -21,6 +21,8 @@ pub const STACKS_MAX: usize = 131_072;
 /// The maximum depth of a stack. It covers 127 kernel frames and 640 user frames with a margin.
 pub const DEPTH_MAX: usize = 1024;
 
+/// The encoded sizes of the entries of a table.
+const STRING_BYTES_MIN: usize = 4;
 const MAPPING_BYTES: usize = 32;
 const LOCATION_BYTES: usize = 25;
 const STACK_BYTES_MIN: usize = 11;
@@ -201,10 +203,10 @@ impl fmt::Display for Malformed {
             Malformed::TooMany { what, count, max } => {
                 write!(f, "stack table has {count} {what}; the maximum is {max}")
             }
-            Malformed::Text(n) => write!(f, "string {n} of a stack table is not valid"),
+            Malformed::Text(index) => write!(f, "string {index} of a stack table is not valid"),
             Malformed::Pointer { what, at, number } => write!(f, "{what} {at} has invalid index {number}"),
             Malformed::Number { what, number } => write!(f, "stack table has unknown {what} {number}"),
-            Malformed::Trailing(n) => write!(f, "stack table has trailing data of length {n}"),
+            Malformed::Trailing(len) => write!(f, "stack table has trailing data of length {len}"),
         }
     }
 }
@@ -219,34 +221,38 @@ impl Table {
         for count in [self.strings.len(), self.mappings.len(), self.locations.len(), self.stacks.len()] {
             out.extend_from_slice(&u32::try_from(count).unwrap_or(u32::MAX).to_le_bytes());
         }
-        for s in &self.strings {
-            let truncated = &s[..s.floor_char_boundary(STRING_BYTES_MAX)];
+
+        for string in &self.strings {
+            let truncated = &string[..string.floor_char_boundary(STRING_BYTES_MAX)];
             out.extend_from_slice(&(truncated.len() as u32).to_le_bytes());
             out.extend_from_slice(truncated.as_bytes());
         }
-        for m in &self.mappings {
-            for word in [m.start, m.limit, m.offset] {
+
+        for mapping in &self.mappings {
+            for word in [mapping.start, mapping.limit, mapping.offset] {
                 out.extend_from_slice(&word.to_le_bytes());
             }
-            for word in [m.file, m.build_id] {
+            for word in [mapping.file, mapping.build_id] {
                 out.extend_from_slice(&word.to_le_bytes());
             }
         }
-        for l in &self.locations {
-            out.extend_from_slice(&l.address.to_le_bytes());
-            for word in [l.mapping, l.function, l.file, l.line] {
+
+        for location in &self.locations {
+            out.extend_from_slice(&location.address.to_le_bytes());
+            for word in [location.mapping, location.function, location.file, location.line] {
                 out.extend_from_slice(&word.to_le_bytes());
             }
-            out.push(l.kind as u8);
+            out.push(location.kind as u8);
         }
-        for s in &self.stacks {
-            out.extend_from_slice(&s.process.to_le_bytes());
-            out.extend_from_slice(&s.count.to_le_bytes());
-            out.push(s.end as u8);
+
+        for stack in &self.stacks {
+            out.extend_from_slice(&stack.process.to_le_bytes());
+            out.extend_from_slice(&stack.count.to_le_bytes());
+            out.push(stack.end as u8);
             // A depth that overflows u16 is far above `DEPTH_MAX`, so the decoder rejects it either way.
-            out.extend_from_slice(&u16::try_from(s.locations.len()).unwrap_or(u16::MAX).to_le_bytes());
-            for l in &s.locations {
-                out.extend_from_slice(&l.to_le_bytes());
+            out.extend_from_slice(&u16::try_from(stack.locations.len()).unwrap_or(u16::MAX).to_le_bytes());
+            for index in &stack.locations {
+                out.extend_from_slice(&index.to_le_bytes());
             }
         }
         out
@@ -254,53 +260,61 @@ impl Table {
 
     /// Decodes a table, and checks that its string, mapping and location indexes are in range.
     pub fn decode(bytes: &[u8]) -> Result<Table, Malformed> {
-        let mut r = Reader { rest: bytes };
-        if r.take::<4>("magic")? != MAGIC {
+        let mut reader = Reader { rest: bytes };
+        if reader.take::<4>("magic")? != MAGIC {
             return Err(Malformed::Magic);
         }
-        let strings = r.count("strings", STRINGS_MAX)?;
-        let mappings = r.count("mappings", MAPPINGS_MAX)?;
-        let locations = r.count("locations", LOCATIONS_MAX)?;
-        let stacks = r.count("stacks", STACKS_MAX)?;
+
+        let string_count = reader.count("strings", STRINGS_MAX)?;
+        let mapping_count = reader.count("mappings", MAPPINGS_MAX)?;
+        let location_count = reader.count("locations", LOCATIONS_MAX)?;
+        let stack_count = reader.count("stacks", STACKS_MAX)?;
+
         let table = Table {
-            strings: r.list("strings", strings, 4, Reader::string)?,
-            mappings: r.list("mappings", mappings, MAPPING_BYTES, Reader::mapping)?,
-            locations: r.list("locations", locations, LOCATION_BYTES, Reader::location)?,
-            stacks: r.list("stacks", stacks, STACK_BYTES_MIN, Reader::stack)?,
+            strings: reader.list("strings", string_count, STRING_BYTES_MIN, Reader::string)?,
+            mappings: reader.list("mappings", mapping_count, MAPPING_BYTES, Reader::mapping)?,
+            locations: reader.list("locations", location_count, LOCATION_BYTES, Reader::location)?,
+            stacks: reader.list("stacks", stack_count, STACK_BYTES_MIN, Reader::stack)?,
         };
-        if !r.rest.is_empty() {
-            return Err(Malformed::Trailing(r.rest.len()));
+        if !reader.rest.is_empty() {
+            return Err(Malformed::Trailing(reader.rest.len()));
         }
-        table.check()?;
+
+        table.check_indexes()?;
         Ok(table)
     }
 
     /// Whether every stack's process is below `count`, the length of [`crate::Stacks::processes`].
     pub fn process_indexes_valid(&self, count: usize) -> bool {
-        self.stacks.iter().all(|s| (s.process as usize) < count)
+        self.stacks.iter().all(|stack| (stack.process as usize) < count)
     }
 
-    fn check(&self) -> Result<(), Malformed> {
-        let text = |what, at: usize, number: u32| match self.strings.get(number as usize) {
+    /// Checks that string 0 is empty, and that all string, mapping and location indexes are in range.
+    fn check_indexes(&self) -> Result<(), Malformed> {
+        if self.strings.first().is_none_or(|first| !first.is_empty()) {
+            return Err(Malformed::Text(0));
+        }
+
+        let check_string = |what, at: usize, number: u32| match self.strings.get(number as usize) {
             Some(_) => Ok(()),
             None => Err(Malformed::Pointer { what, at: at as u32, number }),
         };
-        if self.strings.first().is_none_or(|s| !s.is_empty()) {
-            return Err(Malformed::Text(0));
+        for (at, mapping) in self.mappings.iter().enumerate() {
+            check_string("file of mapping", at, mapping.file)?;
+            check_string("build id of mapping", at, mapping.build_id)?;
         }
-        for (at, m) in self.mappings.iter().enumerate() {
-            text("file of mapping", at, m.file)?;
-            text("build id of mapping", at, m.build_id)?;
-        }
-        for (at, l) in self.locations.iter().enumerate() {
-            text("function of location", at, l.function)?;
-            text("file of location", at, l.file)?;
-            if l.mapping as usize > self.mappings.len() {
-                return Err(Malformed::Pointer { what: "mapping of location", at: at as u32, number: l.mapping });
+
+        for (at, location) in self.locations.iter().enumerate() {
+            check_string("function of location", at, location.function)?;
+            check_string("file of location", at, location.file)?;
+            if location.mapping as usize > self.mappings.len() {
+                let number = location.mapping;
+                return Err(Malformed::Pointer { what: "mapping of location", at: at as u32, number });
             }
         }
-        for (at, s) in self.stacks.iter().enumerate() {
-            if let Some(&number) = s.locations.iter().find(|l| **l as usize >= self.locations.len()) {
+
+        for (at, stack) in self.stacks.iter().enumerate() {
+            if let Some(&number) = stack.locations.iter().find(|index| **index as usize >= self.locations.len()) {
                 return Err(Malformed::Pointer { what: "location of stack", at: at as u32, number });
             }
         }
@@ -308,6 +322,7 @@ impl Table {
     }
 }
 
+/// Consumes an encoded table. The parameter `what` of its methods names the section for error messages.
 struct Reader<'a> {
     rest: &'a [u8],
 }
@@ -374,6 +389,7 @@ impl Reader<'_> {
         let function = self.u32(WHAT)?;
         let file = self.u32(WHAT)?;
         let line = self.u32(WHAT)?;
+
         let [number] = self.take::<1>(WHAT)?;
         let kind = LocationKind::ALL
             .get(number as usize)
@@ -388,11 +404,12 @@ impl Reader<'_> {
         let count = self.u32(WHAT)?;
         let [number] = self.take::<1>(WHAT)?;
         let end = UnwindEnd::from_number(number).ok_or(Malformed::Number { what: "end reason", number })?;
+
         let depth = usize::from(u16::from_le_bytes(self.take::<2>(WHAT)?));
         if depth > DEPTH_MAX {
             return Err(Malformed::TooMany { what: "locations in a stack", count: depth as u64, max: DEPTH_MAX });
         }
-        let locations = self.list(WHAT, depth, 4, |r, _| r.u32(WHAT))?;
+        let locations = self.list(WHAT, depth, 4, |reader, _| reader.u32(WHAT))?;
         Ok(Stack { process, count, end, locations })
     }
 }
@@ -413,19 +430,20 @@ impl Default for StringTable {
 impl StringTable {
     /// Returns the index of `text`, or 0 if it is new and the table is full ([`STRINGS_MAX`]).
     pub fn number(&mut self, text: &str) -> u32 {
-        if let Some(&n) = self.numbers.get(text) {
-            return n;
+        if let Some(&index) = self.numbers.get(text) {
+            return index;
         }
         if self.list.len() >= STRINGS_MAX {
             return 0;
         }
-        let n = self.list.len() as u32;
+
+        let index = self.list.len() as u32;
         self.list.push(text.to_owned());
-        self.numbers.insert(text.to_owned(), n);
-        n
+        self.numbers.insert(text.to_owned(), index);
+        index
     }
 
-    /// The list for [`Table::strings`].
+    /// Returns the list for [`Table::strings`].
     pub fn into_list(self) -> Vec<String> {
         self.list
     }

@@ -61,13 +61,13 @@ struct OutboxQueues {
 
 impl Outbox {
     pub fn new() -> io::Result<Outbox> {
-        let event = || EventFd::from_flags(EfdFlags::EFD_NONBLOCK | EfdFlags::EFD_CLOEXEC);
+        let new_event_fd = || EventFd::from_flags(EfdFlags::EFD_NONBLOCK | EfdFlags::EFD_CLOEXEC);
         Ok(Outbox {
             shared: Arc::new(OutboxCore {
                 state: Mutex::default(),
-                durable: event()?,
-                work: event()?,
-                stop: event()?,
+                durable: new_event_fd()?,
+                work: new_event_fd()?,
+                stop: new_event_fd()?,
                 stopping: AtomicBool::new(false),
             }),
         })
@@ -83,13 +83,13 @@ impl Outbox {
     /// [`Outbox::closed`].
     pub fn opened(&self, opened: Opened) {
         self.lock().logs.opened(opened);
-        self.wake();
+        self.wake_sender();
     }
 
     /// Records that all bytes of a file were passed to [`Outbox::log_bytes`].
     pub fn closed(&self, closed: Closed) {
         self.lock().logs.closed(closed);
-        self.wake();
+        self.wake_sender();
     }
 
     /// Returns whether `len` more log bytes fit into the window. Bytes that the gateway asked to keep do not count.
@@ -104,14 +104,14 @@ impl Outbox {
             return false;
         }
         self.lock().logs.bytes(file, offset, bytes);
-        self.wake();
+        self.wake_sender();
         true
     }
 
     /// Returns the file numbers and end offsets that became durable since the last call.
     pub fn take_durable(&self) -> Vec<(u32, u64)> {
         let mut state = self.lock();
-        // Reset under the lock: a later acknowledgement makes the descriptor readable again.
+        // The descriptor is reset under the lock, so that a later acknowledgement makes it readable again.
         let _ = self.shared.durable.read();
         state.logs.take_durable()
     }
@@ -126,7 +126,7 @@ impl Outbox {
     /// counted.
     pub fn stacks(&self, stacks: Stacks, bulk: Vec<u8>) {
         self.lock().ring.push(stacks, bulk);
-        self.wake();
+        self.wake_sender();
     }
 
     /// Returns the fill ratio of the stacks ring, from 0 to 1. The profiler lowers its rate as the ring fills.
@@ -148,7 +148,7 @@ impl Outbox {
     pub fn stop(&self) {
         self.shared.stopping.store(true, Ordering::Release);
         let _ = self.shared.stop.write(1);
-        self.wake();
+        self.wake_sender();
     }
 
     /// Returns a descriptor that is permanently readable after [`Outbox::stop`].
@@ -156,7 +156,8 @@ impl Outbox {
         self.shared.stop.as_fd()
     }
 
-    fn wake(&self) {
+    /// Wakes the socket thread.
+    fn wake_sender(&self) {
         // The write fails only if the counter is full, and then the descriptor is already readable.
         let _ = self.shared.work.write(1);
     }
@@ -185,27 +186,34 @@ impl Outbox {
         state.ring.disconnected();
     }
 
-    /// Records that the gateway has synced stream `index` up to `seq`.
-    pub(crate) fn durable(&self, index: StreamId, seq: u64) -> Result<(), InvalidKeep> {
+    /// Records that the gateway has synced `stream` up to `seq`.
+    pub(crate) fn durable(&self, stream: StreamId, seq: u64) -> Result<(), InvalidKeep> {
         let mut state = self.lock();
-        match index {
+        match stream {
             StreamId::Profiles => state.ring.durable(seq),
-            StreamId::Logs => self.wake_reader(state.logs.acknowledge(seq)?),
+            StreamId::Logs => {
+                let has_progress = state.logs.acknowledge(seq)?;
+                if has_progress {
+                    self.wake_reader();
+                }
+            }
         }
         Ok(())
     }
 
-    /// Records that the gateway has synced a file only up to `offset`, whatever it acknowledges.
+    /// Records that the gateway has synced a file only up to `offset`, even if it acknowledges later bytes.
     pub(crate) fn keep(&self, file: u32, offset: u64) -> Result<(), InvalidKeep> {
         let mut state = self.lock();
-        self.wake_reader(state.logs.keep(file, offset)?);
+        let has_progress = state.logs.keep(file, offset)?;
+        if has_progress {
+            self.wake_reader();
+        }
         Ok(())
     }
 
-    fn wake_reader(&self, has_news: bool) {
-        if has_news {
-            let _ = self.shared.durable.write(1);
-        }
+    /// Wakes the log reader.
+    fn wake_reader(&self) {
+        let _ = self.shared.durable.write(1);
     }
 
     /// Returns the next frame that has not been sent on the current connection.
@@ -216,22 +224,24 @@ impl Outbox {
         if *logs_first { logs.next().or_else(|| ring.next()) } else { ring.next().or_else(|| logs.next()) }
     }
 
-    /// Removes and returns all queued stacks as if a gateway had acknowledged them. Used by tools and tests.
+    /// Removes and returns all queued stacks as if a gateway had acknowledged them. Tools and tests use this.
     pub fn take_stacks(&self) -> Vec<(Stacks, Vec<u8>)> {
         self.connected();
-        let mut out = Vec::new();
-        while let Some(item) = self.next() {
+
+        let mut taken = Vec::new();
+        while let Some(outgoing) = self.next() {
             let mut decoder = ipc::Decoder::new();
-            let whole = [&item.head[..], &item.bulk[..]].concat();
-            if let Ok(Some(frame)) = decoder.feed(&mut &whole[..])
+            let encoded = [&outgoing.head[..], &outgoing.bulk[..]].concat();
+            if let Ok(Some(frame)) = decoder.feed(&mut &encoded[..])
                 && let ipc::Message::Stacks(stacks) = frame.message
             {
                 self.lock().ring.durable(frame.seq);
-                out.push((stacks, frame.bulk));
+                taken.push((stacks, frame.bulk));
             }
         }
+
         self.disconnected();
-        out
+        taken
     }
 
     /// Returns the current status with the outbox's own counters filled in.
@@ -247,10 +257,10 @@ impl Outbox {
 }
 
 /// Adds to a named counter in a list of [`Status`], and creates the counter if it is missing.
-pub fn add(counts: &mut Vec<Count>, name: &str, more: u64) {
-    match counts.iter_mut().find(|c| c.name == name) {
-        Some(count) => count.value += more,
-        None => counts.push(Count { name: name.to_owned(), value: more }),
+pub fn add(counts: &mut Vec<Count>, name: &str, amount: u64) {
+    match counts.iter_mut().find(|count| count.name == name) {
+        Some(count) => count.value += amount,
+        None => counts.push(Count { name: name.to_owned(), value: amount }),
     }
 }
 

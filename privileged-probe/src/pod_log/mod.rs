@@ -66,6 +66,8 @@ const POLL_MIN_INTERVAL_MS: u64 = 50;
 const SAVE_INTERVAL_MS: u64 = 1_000;
 /// The number of descriptors reserved for the rest of the process.
 const OTHER_FILES: u64 = 512;
+/// The maximum length of the NAME in `--files NAME=GLOB`.
+const NAME_BYTES_MAX: usize = 63;
 
 #[derive(Clone, Debug, Default)]
 pub struct Options {
@@ -195,12 +197,14 @@ impl LogTailer {
     /// This starts threads, so call it after capabilities are dropped and before the seccomp filter is installed.
     pub fn open(options: &Options, sandbox: Arc<dyn Sandbox>) -> Result<LogTailer, LogsError> {
         let shares = Shares::start().map_err(LogsError::Threads)?;
-        let places = open_places(options, &shares)?;
+        let roots = open_configured_roots(options, &shares)?;
+
         let (positions, warning) = Positions::load(&options.state, unix_seconds());
         if let Some(warning) = warning {
             tracing::warn!("{warning}");
         }
-        let files = OpenFiles::new(places, positions, sandbox, files_max());
+
+        let files = OpenFiles::new(roots, positions, sandbox, files_max());
         Ok(LogTailer { files, watch: Watch::new(), shares, started: Instant::now() })
     }
 
@@ -210,9 +214,10 @@ impl LogTailer {
         let mut changes = Changes::default();
         while !sink.stopping() {
             self.watch.read(&self.files.places, &mut changes);
-            let busy = self.round(sink, &mut changes, &mut timers);
-            self.wait(sink, &changes, busy);
+            let has_more_work = self.round(sink, &mut changes, &mut timers);
+            self.wait(sink, &changes, has_more_work);
         }
+
         self.files.apply_acks(sink);
         if let Err(e) = self.files.positions.save() {
             tracing::error!(
@@ -227,96 +232,126 @@ impl LogTailer {
         let now = self.now();
         self.files.apply_acks(sink);
         self.files.apply_writers(&mut std::mem::take(&mut changes.renamed_writers));
-        if timers.full_poll.due(now, POLL_INTERVAL_MS) {
-            timers.full_poll.done(now);
-            changes.has_names |= self.open_roots();
+
+        if timers.full_poll.is_due(now, POLL_INTERVAL_MS) {
+            timers.full_poll.record_run(now);
+            changes.has_names |= self.reopen_roots();
             self.files.poll_all(sink, now);
-            self.status(sink);
+            self.update_status(sink);
         }
-        let mut is_scan_due = changes.has_names;
-        if timers.full_scan.due(now, if changes.has_names { SCAN_MIN_INTERVAL_MS } else { SCAN_INTERVAL_MS }) {
-            is_scan_due = false;
-            self.open_roots();
-            let mut scanned = find::scan(&self.files.places);
-            changes.has_names = self.watch.set(&self.files.places, std::mem::take(&mut scanned.watched));
-            self.files.apply_scan(scanned, sink, now);
-            timers.full_scan.took(now, self.now());
+
+        let mut is_scan_pending = changes.has_names;
+        let scan_interval = if is_scan_pending { SCAN_MIN_INTERVAL_MS } else { SCAN_INTERVAL_MS };
+        if timers.full_scan.is_due(now, scan_interval) {
+            self.scan_roots(sink, changes, now);
+            timers.full_scan.record_timed_run(now, self.now());
+            is_scan_pending = false;
         }
-        if !changes.written.is_empty() && timers.written.due(now, POLL_MIN_INTERVAL_MS) {
-            timers.written.done(now);
+
+        if !changes.written.is_empty() && timers.written.is_due(now, POLL_MIN_INTERVAL_MS) {
+            timers.written.record_run(now);
             for name in changes.written.drain() {
                 self.files.written(&name, sink, now);
             }
         }
-        let mut busy = self.files.open_queued(sink, now);
+
+        let mut has_more_work = self.files.open_queued(sink, now);
         // Until the scan, a name may still stand for the file that had it before a rotation.
-        if !is_scan_due && changes.written.is_empty() {
+        if !is_scan_pending && changes.written.is_empty() {
             self.files.apply_writers(&mut changes.writers);
             self.files.apply_closed(std::mem::take(&mut changes.closed_elsewhere));
         }
-        busy |= self.files.advance(sink, now);
+        has_more_work |= self.files.advance(sink, now);
         changes.has_names |= self.files.wants_scan();
-        let is_urgent = self.files.needs_save && timers.save.due(now, 0);
-        if is_urgent || (self.files.positions.is_dirty() && timers.save.due(now, SAVE_INTERVAL_MS)) {
-            let begun = self.now();
-            busy |= self.files.needs_save;
-            if let Err(e) = self.files.save() {
-                tracing::error!(
-                    error = %e,
-                    "failed to save the read positions; after a restart, reading resumes from the last saved ones"
-                );
-            }
-            timers.save.took(begun, self.now());
+
+        let is_save_urgent = self.files.needs_save && timers.save.is_due(now, 0);
+        if is_save_urgent || (self.files.positions.is_dirty() && timers.save.is_due(now, SAVE_INTERVAL_MS)) {
+            has_more_work |= self.files.needs_save;
+            self.save_positions(&mut timers.save);
         }
-        busy
+        has_more_work
+    }
+
+    /// Searches all roots for files, and updates the watched directories.
+    fn scan_roots(&mut self, sink: &impl LogSink, changes: &mut Changes, now: Now) {
+        self.reopen_roots();
+        let mut scanned = find::scan(&self.files.places);
+        changes.has_names = self.watch.set(&self.files.places, std::mem::take(&mut scanned.watched));
+        self.files.apply_scan(scanned, sink, now);
+    }
+
+    fn save_positions(&mut self, timer: &mut LastRun) {
+        let started = self.now();
+        if let Err(e) = self.files.save() {
+            tracing::error!(
+                error = %e,
+                "failed to save the read positions; after a restart, reading resumes from the last saved ones"
+            );
+        }
+        timer.record_timed_run(started, self.now());
     }
 
     /// Reopens all roots, because a directory can be created, replaced or mounted over at any time. Returns whether one
     /// changed.
-    fn open_roots(&mut self) -> bool {
+    fn reopen_roots(&mut self) -> bool {
         self.shares.refresh();
-        self.files.places.iter_mut().fold(false, |changed, place| changed | place.open().unwrap_or(false))
+
+        let mut has_changed = false;
+        for root in &mut self.files.places {
+            has_changed |= root.open().unwrap_or(false);
+        }
+        has_changed
     }
 
-    fn status(&self, sink: &impl LogSink) {
-        let counts = |counts: &Counts| -> Vec<Count> {
+    fn update_status(&self, sink: &impl LogSink) {
+        let to_list = |counts: &Counts| -> Vec<Count> {
             counts.iter().map(|(name, value)| Count { name: (*name).to_owned(), value: *value }).collect()
         };
         let files = &self.files;
-        let refused = self.watch.refused;
+        let watches_refused = self.watch.refused;
+
         sink.status(&mut |status| {
             status.log.read = files.read_bytes;
             status.log.files_open = files.len() as u64;
             status.log.files_known = files.positions.len() as u64;
-            // The profiler's counters are in the same list.
-            status.files_refused.retain(|c| c.name.starts_with("executable_"));
-            status.files_refused.extend(counts(&files.refused));
-            let value = files.descriptions.unreadable;
-            status.files_refused.extend((value > 0).then(|| Count { name: "container_details".to_owned(), value }));
-            status.log_dropped = counts(&files.dropped);
-            if refused > 0 {
-                status.log_dropped.push(Count { name: "watches_refused".to_owned(), value: refused });
+
+            // The profiler's counters are in the same list, and must be kept.
+            status.files_refused.retain(|count| count.name.starts_with("executable_"));
+            status.files_refused.extend(to_list(&files.refused));
+            let unreadable = files.descriptions.unreadable;
+            if unreadable > 0 {
+                status.files_refused.push(Count { name: "container_details".to_owned(), value: unreadable });
+            }
+
+            status.log_dropped = to_list(&files.dropped);
+            if watches_refused > 0 {
+                status.log_dropped.push(Count { name: "watches_refused".to_owned(), value: watches_refused });
             }
         });
     }
 
     /// Sleeps until an event or an acknowledgement arrives, or a timer is due.
-    fn wait(&self, sink: &impl LogSink, changes: &Changes, busy: bool) {
+    fn wait(&self, sink: &impl LogSink, changes: &Changes, has_more_work: bool) {
         let mut fds = vec![PollFd::new(sink.stop_fd(), PollFlags::POLLIN)];
         if self.files.unacked.has_bytes() {
             fds.push(PollFd::new(sink.durable_fd(), PollFlags::POLLIN));
         }
         fds.extend(self.files.pipes().map(|pipe| PollFd::new(pipe, PollFlags::POLLIN)));
-        let pending = changes.has_names || !changes.written.is_empty();
-        if let Some(fd) = self.watch.fd().filter(|_| !pending) {
+
+        // While changes wait for their timer, further inotify events would only cause useless rounds.
+        let has_pending_changes = changes.has_names || !changes.written.is_empty();
+        if !has_pending_changes && let Some(fd) = self.watch.fd() {
             fds.push(PollFd::new(fd, PollFlags::POLLIN));
         }
-        let ms = match (busy, pending || self.files.is_waiting()) {
-            (true, _) => 0,
-            (false, true) => POLL_MIN_INTERVAL_MS,
-            (false, false) => POLL_INTERVAL_MS,
+
+        let timeout_ms = if has_more_work {
+            0
+        } else if has_pending_changes || self.files.is_waiting() {
+            POLL_MIN_INTERVAL_MS
+        } else {
+            POLL_INTERVAL_MS
         };
-        let timeout = PollTimeout::try_from(Duration::from_millis(ms)).unwrap_or(PollTimeout::ZERO);
+        let timeout = PollTimeout::try_from(Duration::from_millis(timeout_ms)).unwrap_or(PollTimeout::ZERO);
         // An interrupted wait only causes an extra round.
         let _ = poll(&mut fds, timeout);
     }
@@ -329,51 +364,62 @@ impl LogTailer {
 }
 
 /// Returns the roots of all sets, and opens those that exist.
-fn open_places(options: &Options, shares: &Arc<Shares>) -> Result<Vec<LogRoot>, LogsError> {
-    let place = |kind: Kind, path: &Path, set: &str| {
+fn open_configured_roots(options: &Options, shares: &Arc<Shares>) -> Result<Vec<LogRoot>, LogsError> {
+    let new_root = |kind: Kind, path: &Path, set: &str| {
         LogRoot::new(kind, path, options.sets.get(set).cloned().unwrap_or_default(), shares)
     };
-    let mut places: Vec<LogRoot> = options.roots.iter().map(|root| place(Kind::Pods, root, PODS)).collect();
-    if places.is_empty() {
-        places.push(place(Kind::Pods, PODS_ROOT.as_ref(), PODS));
-    }
-    let of_containers = |root: &ContainerRoot| place(Kind::Docker(root.clone()), &root.path, DOCKER);
-    places.extend(options.containers.iter().map(of_containers));
 
-    let mut unexpected = Vec::new();
+    let mut roots: Vec<LogRoot> = options.roots.iter().map(|path| new_root(Kind::Pods, path, PODS)).collect();
+    if roots.is_empty() {
+        roots.push(new_root(Kind::Pods, PODS_ROOT.as_ref(), PODS));
+    }
+    for container_root in &options.containers {
+        roots.push(new_root(Kind::Docker(container_root.clone()), &container_root.path, DOCKER));
+    }
+
+    // A root that takes the braces of a pattern literally is not expected to exist, so it causes no warning.
+    let mut optional_indexes = Vec::new();
     for (name, pattern) in &options.files {
-        let bad = |why: String| LogsError::Files { name: name.clone(), why };
+        let invalid = |why: String| LogsError::Files { name: name.clone(), why };
         if name.is_empty() || name == PODS || name.len() > NAME_BYTES_MAX {
-            return Err(bad(format!("the name must be 1 to {NAME_BYTES_MAX} bytes long and must not be {PODS:?}")));
+            return Err(invalid(format!("the name must be 1 to {NAME_BYTES_MAX} bytes long and must not be {PODS:?}")));
         }
-        for Glob { root, levels, has_literal_braces } in Glob::parse(pattern).map_err(|e| bad(e.to_string()))? {
-            match places.iter_mut().find(|known| known.set() == Some(name) && known.path() == root) {
+
+        for Glob { root, levels, has_literal_braces } in Glob::parse(pattern).map_err(|e| invalid(e.to_string()))? {
+            match roots.iter_mut().find(|known| known.set() == Some(name) && known.path() == root) {
                 Some(LogRoot { kind: Kind::Files { patterns, .. }, .. }) => patterns.push(levels),
                 _ => {
-                    unexpected.extend(has_literal_braces.then_some(places.len()));
-                    places.push(place(Kind::Files { name: name.clone(), patterns: vec![levels] }, &root, name));
+                    if has_literal_braces {
+                        optional_indexes.push(roots.len());
+                    }
+                    roots.push(new_root(Kind::Files { name: name.clone(), patterns: vec![levels] }, &root, name));
                 }
             }
         }
     }
-    places.extend(options.link_roots.iter().map(|root| place(Kind::Links, root, "")));
+    roots.extend(options.link_roots.iter().map(|path| new_root(Kind::Links, path, "")));
 
-    for (index, place) in places.iter_mut().enumerate() {
-        let Err(e) = place.open() else { continue };
-        let is_missing = e.kind() == std::io::ErrorKind::NotFound;
-        // A missing default root only means that the machine has no pods yet.
-        let has_no_pods = is_missing && place.path() == Path::new(PODS_ROOT);
-        if !has_no_pods && !unexpected.contains(&index) {
-            let remedy = if place.is_docker() && !is_missing { Some(crate::container_mounts::REMEDY) } else { None };
-            let root = place.path().display();
-            tracing::warn!(%root, error = %e, remedy, "cannot open a log root; retrying periodically");
+    for (index, root) in roots.iter_mut().enumerate() {
+        if let Err(error) = root.open()
+            && !optional_indexes.contains(&index)
+        {
+            warn_about_root(root, &error);
         }
     }
-    Ok(places)
+    Ok(roots)
 }
 
-/// The maximum length of the NAME in `--files NAME=GLOB`.
-const NAME_BYTES_MAX: usize = 63;
+fn warn_about_root(log_root: &LogRoot, error: &std::io::Error) {
+    let is_missing = error.kind() == std::io::ErrorKind::NotFound;
+    // A missing default root only means that the machine has no pods yet.
+    if is_missing && log_root.path() == Path::new(PODS_ROOT) {
+        return;
+    }
+
+    let remedy = if log_root.is_docker() && !is_missing { Some(crate::container_mounts::REMEDY) } else { None };
+    let root = log_root.path().display();
+    tracing::warn!(%root, %error, remedy, "cannot open a log root; retrying periodically");
+}
 
 /// The last run of each periodic task.
 #[derive(Default)]
@@ -393,32 +439,34 @@ struct LastRun {
 }
 
 impl LastRun {
-    fn due(&self, now: Now, every: u64) -> bool {
-        now.mono.saturating_sub(self.at) >= every.max(self.min_interval)
+    fn is_due(&self, now: Now, interval: u64) -> bool {
+        now.mono.saturating_sub(self.at) >= interval.max(self.min_interval)
     }
 
-    fn done(&mut self, now: Now) {
+    fn record_run(&mut self, now: Now) {
         self.at = now.mono;
     }
 
-    fn took(&mut self, begun: Now, ended: Now) {
-        self.at = begun.mono;
-        self.min_interval = ((ended.mono - begun.mono) * UPKEEP_ONE_IN).min(SCAN_INTERVAL_MS);
+    /// Records a run, and delays the next one in proportion to its duration. See [`UPKEEP_ONE_IN`].
+    fn record_timed_run(&mut self, started: Now, ended: Now) {
+        self.at = started.mono;
+        self.min_interval = ((ended.mono - started.mono) * UPKEEP_ONE_IN).min(SCAN_INTERVAL_MS);
     }
 }
 
 fn wall_ns() -> i128 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |d| d.as_nanos() as i128)
+    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |elapsed| elapsed.as_nanos() as i128)
 }
 
 fn unix_seconds() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |d| d.as_secs())
+    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |elapsed| elapsed.as_secs())
 }
 
 /// Raises the open file limit, and returns how many log files it allows to be open.
 fn files_max() -> usize {
     let wanted = FILES_MAX as u64 + OTHER_FILES;
     let Ok((soft, hard)) = getrlimit(Resource::RLIMIT_NOFILE) else { return FILES_MAX };
+
     let limit = soft.max(wanted.min(hard));
     if limit > soft && setrlimit(Resource::RLIMIT_NOFILE, limit, hard).is_err() {
         return soft.saturating_sub(OTHER_FILES) as usize;

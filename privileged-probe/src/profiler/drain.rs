@@ -36,32 +36,39 @@ pub(super) fn run(
     missing_pages: &SyncSender<MissingPage>,
     outbox: &Outbox,
 ) {
-    let mut wake_ups = WAKE_UPS_MAX;
-    let can_surge = options.off_cpu.is_some() || options.hz > super::HZ;
+    let mut wake_ups_left = WAKE_UPS_MAX;
+    // Off-CPU sampling or a higher rate could fill the ring within the longer interval.
+    let can_burst = options.off_cpu.is_some() || options.hz > super::HZ;
+
     while !outbox.stopping() {
-        let is_quiet = empty(&mut ring, shared, missing_pages) && !can_surge && wake_ups > 0;
+        let is_quiet = drain_ring(&mut ring, shared, missing_pages);
         table.set(CELL_GENERATION, shared.symbols().generation);
+
+        let can_wake_early = wake_ups_left > 0;
+        let interval_ms =
+            if is_quiet && !can_burst && can_wake_early { QUIET_READ_INTERVAL_MS } else { READ_INTERVAL_MS };
         let mut fds = [outbox.stop_fd(), ring.as_fd()].map(|fd| PollFd::new(fd, PollFlags::POLLIN));
-        let began = Instant::now();
-        let watched = if wake_ups > 0 { 2 } else { 1 };
+        let watched_fds = if can_wake_early { &mut fds[..] } else { &mut fds[..1] };
+        let wait_started = Instant::now();
         // The ring is read regardless of why `poll` returned.
-        let _ = poll(
-            &mut fds[..watched],
-            PollTimeout::from(if is_quiet { QUIET_READ_INTERVAL_MS } else { READ_INTERVAL_MS }),
-        );
-        let was_woken = began.elapsed().as_millis() < READ_INTERVAL_MS.into();
-        wake_ups = if was_woken { wake_ups.saturating_sub(1) } else { WAKE_UPS_MAX.min(wake_ups + 1) };
+        let _ = poll(watched_fds, PollTimeout::from(interval_ms));
+
+        let woke_early = wait_started.elapsed().as_millis() < READ_INTERVAL_MS.into();
+        wake_ups_left = if woke_early { wake_ups_left.saturating_sub(1) } else { WAKE_UPS_MAX.min(wake_ups_left + 1) };
     }
-    empty(&mut ring, shared, missing_pages);
+
+    drain_ring(&mut ring, shared, missing_pages);
 }
 
 /// Drains the ring. Returns whether it held few samples, all from known processes.
-fn empty(ring: &mut RingBuf<MapData>, shared: &ProfilerState, missing_pages: &SyncSender<MissingPage>) -> bool {
+fn drain_ring(ring: &mut RingBuf<MapData>, shared: &ProfilerState, missing_pages: &SyncSender<MissingPage>) -> bool {
     let mut window = shared.window();
     let mut bytes = 0;
-    let mut are_known = true;
+    let mut are_all_known = true;
+
     while let Some(record) = ring.next() {
         bytes += record.len();
+
         if let Some(woken) = WakeUp::parse(&record) {
             shared.sleeps().end(woken);
             continue;
@@ -79,6 +86,7 @@ fn empty(ring: &mut RingBuf<MapData>, shared: &ProfilerState, missing_pages: &Sy
             shared.symbols().add(&symbol);
             continue;
         }
+
         let Some((header, frames)) = SampleHeader::parse(&record) else {
             shared.malformed.fetch_add(1, Ordering::Relaxed);
             continue;
@@ -89,10 +97,12 @@ fn empty(ring: &mut RingBuf<MapData>, shared: &ProfilerState, missing_pages: &Sy
             window.add(&header, frames, 1);
             shared.count_end(header.end);
         }
+
         if header.end == UnwindEnd::NoTable as u16 || header.end == UnwindEnd::NoMapping as u16 {
             shared.request_scan(header.tgid, ScanRequest { space: header.space, cgroup: header.cgroup });
-            are_known = false;
+            are_all_known = false;
         }
     }
-    are_known && bytes < QUIET_BYTES
+
+    are_all_known && bytes < QUIET_BYTES
 }

@@ -4,9 +4,10 @@
 //! user frames. A truncated stack gets a root frame with the reason. A table that exceeds the size of a socket frame is
 //! split.
 
+use super::cgroup::ContainerRef;
 use super::files::Executable;
 use super::naming::{self, PerfMaps};
-use super::shared::{ProfilerState, Program};
+use super::shared::{MappedRange, ProfilerState, Program};
 use super::window::{ProcessInfo, ProcessKey, RawStack, Window};
 use crate::parser_sandbox::ParserSandbox;
 use ebpf_abi::Language;
@@ -23,6 +24,12 @@ const TABLE_BYTES_MAX: usize = ipc::STACKS_BULK_BYTES_MAX - (512 << 10);
 const ENTRY_BYTES_MAX: usize = 80;
 const OTHER_FIELDS_BYTES_MAX: usize = 8 << 10;
 const ENTRIES_MAX: usize = (ipc::CONTROL_BYTES_MAX - OTHER_FIELDS_BYTES_MAX) / ENTRY_BYTES_MAX;
+/// The encoded sizes of the entries of a table. A stack is followed by its indexes, and a string header by its text.
+const MAPPING_BYTES: usize = 32;
+const LOCATION_BYTES: usize = 25;
+const STACK_HEADER_BYTES: usize = 11;
+const LOCATION_INDEX_BYTES: usize = 4;
+const STRING_HEADER_BYTES: usize = 4;
 
 /// The time range of a window in Unix nanoseconds, and its sampling rate.
 #[derive(Clone, Copy, Debug)]
@@ -36,45 +43,46 @@ pub(super) struct WindowTimes {
 /// Returns the encoded tables of a window.
 pub(super) fn fold(
     window: &Window,
-    span: WindowTimes,
+    times: WindowTimes,
     shared: &ProfilerState,
     sandbox: &ParserSandbox,
     perf_maps: &mut PerfMaps,
 ) -> Vec<(Stacks, Vec<u8>)> {
-    let raws: Vec<RawStack> = window.stacks().collect();
+    let raw_stacks: Vec<RawStack> = window.stacks().collect();
     let programs: HashMap<ProcessKey, Arc<Program>> =
         window.seen.keys().filter_map(|process_key| Some((*process_key, shared.program(*process_key)?))).collect();
-    naming::resolve(&raws, &programs, perf_maps, shared, sandbox);
-    let mut groups: BTreeMap<(String, String), Builder> = BTreeMap::new();
-    let mut done = Vec::new();
-    for raw in &raws {
-        let Some(seen) = window.seen.get(&raw.process_key) else { continue };
+    naming::resolve(&raw_stacks, &programs, perf_maps, shared, sandbox);
+
+    let mut builders: BTreeMap<(String, String), TableBuilder> = BTreeMap::new();
+    let mut tables = Vec::new();
+    for raw in &raw_stacks {
+        let Some(process) = window.seen.get(&raw.process_key) else { continue };
         let program = programs.get(&raw.process_key).map(Arc::as_ref);
-        let scanned = program.map(|p| p.owner.clone()).filter(|owner| *owner != Default::default());
-        let owner = scanned.or_else(|| shared.owner(seen.cgroup)).unwrap_or_default();
-        let comm = if owner.container.is_empty() { seen.comm.clone() } else { String::new() };
-        let key = (owner.container.clone(), comm);
-        let first = || Stacks {
-            from_ns: span.from_ns,
-            to_ns: span.to_ns,
-            hz: span.hz,
-            off_cpu: span.off_cpu,
-            comm: seen.comm.clone(),
-            container: owner.container.clone(),
-            pod_uid: owner.pod_uid.clone(),
-            cgroup: owner.path.clone(),
-            ..Stacks::default()
-        };
-        let builder = groups.entry(key).or_insert_with(|| Builder::new(first()));
-        builder.add(raw, seen, program, perf_maps.get(&raw.process_key).map(Arc::as_ref), shared);
-        if builder.full() {
-            let fresh = Builder::new(first());
-            done.push(std::mem::replace(builder, fresh).finish());
+        let perf_map = perf_maps.get(&raw.process_key).map(Arc::as_ref);
+
+        let owner = container_of(process, program, shared);
+        let comm = if owner.container.is_empty() { process.comm.clone() } else { String::new() };
+        let new_builder = || TableBuilder::new(times, process, &owner);
+        let builder = builders.entry((owner.container.clone(), comm)).or_insert_with(new_builder);
+
+        builder.add_stack(raw, process, program, perf_map, shared);
+        if builder.is_full() {
+            let full = std::mem::replace(builder, new_builder());
+            tables.push(full.finish());
         }
     }
-    done.extend(groups.into_values().map(Builder::finish));
-    done.retain(|(stacks, _)| stacks.samples > 0);
-    done
+
+    tables.extend(builders.into_values().map(TableBuilder::finish));
+    tables.retain(|(stacks, _)| stacks.samples > 0);
+    tables
+}
+
+/// Returns the container that the scan of a process has found, or else the one that is known for its cgroup.
+fn container_of(process: &ProcessInfo, program: Option<&Program>, shared: &ProfilerState) -> ContainerRef {
+    match program {
+        Some(program) if program.owner != ContainerRef::default() => program.owner.clone(),
+        _ => shared.owner(process.cgroup).unwrap_or_default(),
+    }
 }
 
 /// Returns the resident memory of a process. A kernel thread has none.
@@ -85,19 +93,53 @@ fn resident_kib(tgid: u32) -> Option<u32> {
     u32::try_from(pages.saturating_mul(page_bytes as u64) / 1024).ok().filter(|kib| *kib > 0)
 }
 
-struct Builder {
+/// Returns the name of the native function at `address`, or else its file and offset.
+fn function_name(address: u64, range: &MappedRange, perf_map: Option<&Executable>) -> Arc<str> {
+    match &range.code {
+        Some((executable, bias)) => {
+            let file_address = address.wrapping_sub(*bias);
+            match executable.function(file_address) {
+                Some((_, name)) => name,
+                None => format!("{}+{file_address:#x}", executable.base()).into(),
+            }
+        }
+        None if let Some((_, name)) = perf_map.and_then(|names| names.function(address)) => name,
+        // The address of JIT-compiled code is meaningless once the process has exited.
+        None if range.path.is_empty() => "[jit]".into(),
+        None => {
+            let file_name = range.path.rsplit('/').next().unwrap_or_default();
+            format!("{file_name}+{:#x}", address - range.start + range.offset).into()
+        }
+    }
+}
+
+/// Builds one stack table and the message that describes it.
+struct TableBuilder {
     stacks: Stacks,
     strings: StringTable,
     table: Table,
     processes: HashMap<u32, u32>,
     mappings: HashMap<(ProcessKey, usize), u32>,
     locations: HashMap<Location, u32>,
+    /// The size that the entries so far will have when they are encoded.
     bytes: usize,
 }
 
-impl Builder {
-    fn new(stacks: Stacks) -> Self {
-        Builder {
+impl TableBuilder {
+    fn new(times: WindowTimes, first_process: &ProcessInfo, owner: &ContainerRef) -> Self {
+        let stacks = Stacks {
+            from_ns: times.from_ns,
+            to_ns: times.to_ns,
+            hz: times.hz,
+            off_cpu: times.off_cpu,
+            comm: first_process.comm.clone(),
+            container: owner.container.clone(),
+            pod_uid: owner.pod_uid.clone(),
+            cgroup: owner.path.clone(),
+            ..Stacks::default()
+        };
+
+        TableBuilder {
             stacks,
             strings: StringTable::default(),
             table: Table::default(),
@@ -108,20 +150,21 @@ impl Builder {
         }
     }
 
-    fn full(&self) -> bool {
+    fn is_full(&self) -> bool {
         self.table.stacks.len() >= STACKS_MAX || self.bytes >= TABLE_BYTES_MAX || self.processes.len() >= ENTRIES_MAX
     }
 
-    fn add(
+    fn add_stack(
         &mut self,
         raw: &RawStack,
-        seen: &ProcessInfo,
+        info: &ProcessInfo,
         program: Option<&Program>,
         perf_map: Option<&Executable>,
         shared: &ProfilerState,
     ) {
-        let process = self.process(raw.process_key.0, seen);
+        let process = self.intern_process(raw.process_key.0, info);
         let mut locations = Vec::with_capacity(raw.kernel.len() + raw.user.len() + 1);
+
         for address in &raw.kernel {
             let name = shared.symbols().get(*address).map(|symbol| symbol.name);
             if self.stacks.off_cpu && name.as_deref() == Some("__schedule") {
@@ -129,117 +172,114 @@ impl Builder {
                 locations.clear();
             }
             // Only the name is exported: kernel addresses are confidential.
-            let location = self.named(0, 0, name.as_deref().unwrap_or("[kernel]"), LocationKind::Kernel);
-            locations.push(self.location(location));
+            let location = self.named_location(0, 0, name.as_deref().unwrap_or("[kernel]"), LocationKind::Kernel);
+            locations.push(self.intern_location(location));
         }
+
         for frame in &raw.user {
             let location = match frame.language {
-                Some(language) => self.runtime_frame(language, frame.value, shared),
-                None => self.user(raw.process_key, frame.value, program, perf_map),
+                Some(language) => self.runtime_location(language, frame.value, shared),
+                None => self.native_location(raw.process_key, frame.value, program, perf_map),
             };
-            locations.push(self.location(location));
+            locations.push(self.intern_location(location));
         }
+
         if !matches!(raw.end, UnwindEnd::Complete | UnwindEnd::KernelOnly) {
-            let location = self.named(0, 0, &format!("[truncated: {}]", raw.end.name()), LocationKind::Truncated);
-            locations.push(self.location(location));
+            let name = format!("[truncated: {}]", raw.end.name());
+            let location = self.named_location(0, 0, &name, LocationKind::Truncated);
+            locations.push(self.intern_location(location));
         }
-        self.bytes += 11 + 4 * locations.len();
+
+        self.bytes += STACK_HEADER_BYTES + LOCATION_INDEX_BYTES * locations.len();
         self.stacks.samples += u64::from(raw.count);
         self.table.stacks.push(Stack { process, count: raw.count, end: raw.end, locations });
     }
 
-    fn process(&mut self, tgid: u32, seen: &ProcessInfo) -> u32 {
-        let next = self.stacks.processes.len() as u32;
-        *self.processes.entry(tgid).or_insert_with(|| {
-            let resident_kib = if self.stacks.off_cpu { None } else { resident_kib(tgid) };
-            self.stacks.processes.push(Process { tgid, comm: seen.comm.clone(), resident_kib });
-            self.stacks.connections.extend(&seen.connections);
-            next
-        })
-    }
-
-    fn runtime_frame(&mut self, language: Language, frame: u64, shared: &ProfilerState) -> Location {
-        let (kind, unnamed) = match language {
+    fn runtime_location(&mut self, language: Language, frame: u64, shared: &ProfilerState) -> Location {
+        let (kind, placeholder) = match language {
             Language::Python => (LocationKind::Python, "[python]"),
             Language::Java => (LocationKind::Java, "[java]"),
             Language::JavaScript => (LocationKind::JavaScript, "[javascript]"),
             Language::Php => (LocationKind::Php, "[php]"),
             Language::Ruby => (LocationKind::Ruby, "[ruby]"),
         };
-        let Some(symbol) = shared.symbols().get(frame) else { return self.named(0, 0, unnamed, kind) };
-        Location { file: self.text(&symbol.file), line: symbol.line, ..self.named(0, 0, &symbol.name, kind) }
+
+        let Some(symbol) = shared.symbols().get(frame) else { return self.named_location(0, 0, placeholder, kind) };
+        let file = self.intern_string(&symbol.file);
+        Location { file, line: symbol.line, ..self.named_location(0, 0, &symbol.name, kind) }
     }
 
-    fn user(
+    fn native_location(
         &mut self,
         process_key: ProcessKey,
         address: u64,
         program: Option<&Program>,
         perf_map: Option<&Executable>,
     ) -> Location {
-        let Some((number, part)) = program.and_then(|p| p.part(address)) else {
-            return self.named(address, 0, "[unknown]", LocationKind::User);
+        let Some((range_index, range)) = program.and_then(|program| program.part(address)) else {
+            return self.named_location(address, 0, "[unknown]", LocationKind::User);
         };
-        let mapping = match self.mappings.get(&(process_key, number)) {
-            Some(mapping) => *mapping,
-            None => {
-                let file = self.text(&part.path);
-                let build_id = part.code.as_ref().map_or(0, |(executable, _)| self.text(&executable.build_id));
-                let start = part.start;
-                let limit = part.end;
-                let offset = part.offset;
-                self.table.mappings.push(Mapping { start, limit, offset, file, build_id });
-                self.bytes += 32;
-                let mapping = self.table.mappings.len() as u32;
-                self.mappings.insert((process_key, number), mapping);
-                mapping
-            }
-        };
-        let name: Arc<str> = match &part.code {
-            Some((executable, bias)) => {
-                let inside = address.wrapping_sub(*bias);
-                executable
-                    .function(inside)
-                    .map_or_else(|| format!("{}+{inside:#x}", executable.base()).into(), |(_, name)| name)
-            }
-            None if let Some((_, name)) = perf_map.and_then(|names| names.function(address)) => name,
-            // The address of JIT-compiled code is meaningless once the process has exited.
-            None if part.path.is_empty() => "[jit]".into(),
-            None => {
-                let base = part.path.rsplit('/').next().unwrap_or_default();
-                format!("{base}+{:#x}", address - part.start + part.offset).into()
-            }
-        };
-        self.named(address, mapping, &name, LocationKind::User)
+
+        let mapping = self.intern_mapping(process_key, range_index, range);
+        let name = function_name(address, range, perf_map);
+        self.named_location(address, mapping, &name, LocationKind::User)
     }
 
-    fn text(&mut self, text: &str) -> u32 {
-        let before = self.strings_len();
-        let number = self.strings.number(text);
-        if number >= before {
-            self.bytes += 4 + text.len();
+    fn named_location(&mut self, address: u64, mapping: u32, name: &str, kind: LocationKind) -> Location {
+        Location { address, mapping, function: self.intern_string(name), file: 0, line: 0, kind }
+    }
+
+    fn intern_process(&mut self, tgid: u32, info: &ProcessInfo) -> u32 {
+        let next_index = self.stacks.processes.len() as u32;
+        *self.processes.entry(tgid).or_insert_with(|| {
+            let resident_kib = if self.stacks.off_cpu { None } else { resident_kib(tgid) };
+            self.stacks.processes.push(Process { tgid, comm: info.comm.clone(), resident_kib });
+            self.stacks.connections.extend(&info.connections);
+            next_index
+        })
+    }
+
+    /// Returns the index of the mapping plus 1, as [`Location::mapping`] needs it.
+    fn intern_mapping(&mut self, process_key: ProcessKey, range_index: usize, range: &MappedRange) -> u32 {
+        if let Some(&mapping) = self.mappings.get(&(process_key, range_index)) {
+            return mapping;
+        }
+
+        let file = self.intern_string(&range.path);
+        let build_id = range.code.as_ref().map_or(0, |(executable, _)| self.intern_string(&executable.build_id));
+        self.table.mappings.push(Mapping {
+            start: range.start,
+            limit: range.end,
+            offset: range.offset,
+            file,
+            build_id,
+        });
+        self.bytes += MAPPING_BYTES;
+
+        let mapping = self.table.mappings.len() as u32;
+        self.mappings.insert((process_key, range_index), mapping);
+        mapping
+    }
+
+    fn intern_string(&mut self, text: &str) -> u32 {
+        // Until `finish`, the table's own list holds only placeholders, which count the strings.
+        let next_index = self.table.strings.len() as u32;
+        let index = self.strings.number(text);
+        if index >= next_index {
+            self.bytes += STRING_HEADER_BYTES + text.len();
             self.table.strings.push(String::new());
         }
-        number
+        index
     }
 
-    /// Returns the number of strings so far. Until `finish`, the table's own list holds only placeholders.
-    fn strings_len(&self) -> u32 {
-        self.table.strings.len() as u32
-    }
-
-    fn named(&mut self, address: u64, mapping: u32, name: &str, kind: LocationKind) -> Location {
-        Location { address, mapping, function: self.text(name), file: 0, line: 0, kind }
-    }
-
-    fn location(&mut self, location: Location) -> u32 {
-        let next = self.table.locations.len() as u32;
-        let number = *self.locations.entry(location).or_insert(next);
-        if number == next {
+    fn intern_location(&mut self, location: Location) -> u32 {
+        let next_index = self.table.locations.len() as u32;
+        let index = *self.locations.entry(location).or_insert(next_index);
+        if index == next_index {
             self.table.locations.push(location);
-            self.bytes += 25;
+            self.bytes += LOCATION_BYTES;
         }
-        number
+        index
     }
 
     fn finish(mut self) -> (Stacks, Vec<u8>) {

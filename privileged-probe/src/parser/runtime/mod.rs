@@ -15,7 +15,8 @@ use object::{LittleEndian, Object, ObjectSection, ReadRef};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-const PREFIXES: [&str; 9] = [
+/// The prefixes of the symbols that identify a runtime or describe its structures.
+const SYMBOL_PREFIXES: [&str; 9] = [
     "_PyRuntime",
     "_PyEval_EvalFrameDefault",
     "Py",
@@ -30,13 +31,13 @@ const PREFIXES: [&str; 9] = [
 /// The memory image of a file before relocation.
 struct Image<'a, 'd, R: ReadRef<'d>> {
     elf: &'a Elf<'d, R>,
-    /// The defined symbols that begin with one of [`PREFIXES`].
+    /// The defined symbols that begin with one of [`SYMBOL_PREFIXES`].
     symbols: BTreeMap<&'d str, Range<u64>>,
 }
 
 /// Returns the language runtime in a file, if any. Fails if its version or build is not supported.
 pub(super) fn recognise<'d, R: ReadRef<'d>>(elf: &Elf<'d, R>) -> Result<Option<Runtime>, String> {
-    let image = Image::of(elf);
+    let image = Image::new(elf);
     let (runtime, supported) = if image.has("_PyRuntime") && image.has("_PyEval_EvalFrameDefault") {
         (python::describe(&image), "CPython 3.8 to 3.14 with the GIL")
     } else if image.has("gHotSpotVMStructs") {
@@ -50,17 +51,20 @@ pub(super) fn recognise<'d, R: ReadRef<'d>>(elf: &Elf<'d, R>) -> Result<Option<R
     } else {
         return Ok(None);
     };
+
     runtime.map(Some).ok_or_else(|| format!("the probe supports only {supported}"))
 }
 
 impl<'a, 'd, R: ReadRef<'d>> Image<'a, 'd, R> {
-    fn of(elf: &'a Elf<'d, R>) -> Self {
+    fn new(elf: &'a Elf<'d, R>) -> Self {
         let mut image = Image { elf, symbols: BTreeMap::new() };
-        for (table, strings) in [(elf.elf_dynamic_symbol_table(), ".dynstr"), (elf.elf_symbol_table(), ".strtab")] {
-            let strings = image.section(strings).unwrap_or_default();
+
+        let tables = [(elf.elf_dynamic_symbol_table(), ".dynstr"), (elf.elf_symbol_table(), ".strtab")];
+        for (table, string_section) in tables {
+            let strings = image.section(string_section).unwrap_or_default();
             for symbol in table.iter().filter(|symbol| !symbol.is_undefined(LittleEndian)) {
                 let name = strings.get(symbol.st_name(LittleEndian) as usize..).unwrap_or_default();
-                if PREFIXES.iter().any(|prefix| name.starts_with(prefix.as_bytes()))
+                if SYMBOL_PREFIXES.iter().any(|prefix| name.starts_with(prefix.as_bytes()))
                     && let Some(name) = c_string(name)
                 {
                     let start = symbol.st_value(LittleEndian);
@@ -72,7 +76,11 @@ impl<'a, 'd, R: ReadRef<'d>> Image<'a, 'd, R> {
     }
 
     fn section(&self, name: &str) -> Option<&'d [u8]> {
-        self.elf.section_by_name(name).filter(|section| section.size() <= SECTION_BYTES_MAX)?.data().ok()
+        let section = self.elf.section_by_name(name)?;
+        if section.size() > SECTION_BYTES_MAX {
+            return None;
+        }
+        section.data().ok()
     }
 
     fn has(&self, symbol: &str) -> bool {
@@ -88,12 +96,18 @@ impl<'a, 'd, R: ReadRef<'d>> Image<'a, 'd, R> {
         let mut loaded = self.elf.elf_program_headers().iter().filter(|header| header.p_type(LittleEndian) == PT_LOAD);
         let found = loaded.find_map(|header| {
             let offset = address.checked_sub(header.p_vaddr(LittleEndian))?;
-            let left = header.p_filesz(LittleEndian).checked_sub(offset).filter(|left| *left > 0)?;
-            self.elf.data().read_bytes_at(header.p_offset(LittleEndian).checked_add(offset)?, length.min(left)).ok()
+            let remaining = header.p_filesz(LittleEndian).saturating_sub(offset);
+            if remaining == 0 {
+                return None;
+            }
+
+            let file_offset = header.p_offset(LittleEndian).checked_add(offset)?;
+            self.elf.data().read_bytes_at(file_offset, length.min(remaining)).ok()
         });
         found.unwrap_or_default()
     }
 
+    /// Reads a little-endian integer of `length` bytes at `address`.
     fn number(&self, address: u64, length: u64) -> u64 {
         self.bytes(address, length).iter().rev().fold(0, |number, byte| number << 8 | u64::from(*byte))
     }

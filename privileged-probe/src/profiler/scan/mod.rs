@@ -36,9 +36,9 @@ use std::time::{Duration, Instant};
 const PAUSE_FIRST: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 /// The interval at which exited processes are removed.
-const SWEEP_EVERY: Duration = Duration::from_secs(5);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 /// How long the thread sleeps without a request.
-const SLEEP: Duration = Duration::from_millis(500);
+const REQUEST_WAIT: Duration = Duration::from_millis(500);
 /// How long to wait for parser replies before checking the request queue again.
 const REPLY_WAIT: Duration = Duration::from_millis(20);
 /// The maximum number of cached files.
@@ -46,18 +46,28 @@ const FILES_MAX: usize = 4096;
 /// After this time a file without a process is unused, and a process without a sample is idle.
 const IDLE_AFTER: Duration = Duration::from_secs(60);
 /// The delay before a failed parser is retried. It may have been killed only because the probe was short of CPU time.
-const RETRY_DIED_AFTER: Duration = Duration::from_secs(600);
+const PARSER_RETRY_DELAY: Duration = Duration::from_secs(600);
 /// Files must leave 1/N of the table free for the blocks of processes.
 const RESERVE_ONE_OF: usize = 32;
 
 struct KnownProcess {
     process_key: ProcessKey,
     cgroup: u64,
+    /// The earliest time of the next scan.
     next: Instant,
+    /// The current delay between scans.
     pause: Duration,
     /// The files that the process maps, which must not be evicted.
     files: Vec<FileIdentity>,
     published: Option<Published>,
+}
+
+impl KnownProcess {
+    /// Removes the process from the unwind table, and allows its files to be evicted.
+    fn unpublish(&mut self) {
+        self.files = Vec::new();
+        self.published = None;
+    }
 }
 
 struct CachedExecutable {
@@ -66,7 +76,7 @@ struct CachedExecutable {
     rows: Option<Arc<Block>>,
     /// When to parse the file again, if the table was full or the parser crashed.
     retry: Option<Instant>,
-    used: Instant,
+    last_used: Instant,
 }
 
 /// A process whose files have not all been parsed yet.
@@ -75,6 +85,7 @@ struct PendingProcess {
     cgroup: u64,
     owner: ContainerRef,
     files: Vec<(Mapped, Option<FileIdentity>)>,
+    /// The paths that the probe has no permission to open.
     closed: Vec<ClosedPath>,
 }
 
@@ -82,7 +93,7 @@ struct UnparsedFile {
     file: File,
     /// The path as the first process that mapped the file sees it.
     path: String,
-    requested: bool,
+    is_requested: bool,
 }
 
 /// The state of the scan thread.
@@ -95,7 +106,7 @@ pub(super) struct ProcessScanner {
     live: HashMap<u32, KnownProcess>,
     executables: HashMap<FileIdentity, CachedExecutable>,
     pending: Vec<PendingProcess>,
-    /// Files that wait for a parser.
+    /// The files that wait for a parser.
     unknown: HashMap<FileIdentity, UnparsedFile>,
     parsers: ParserRequests<FileIdentity>,
     closed: ClosedPaths,
@@ -112,43 +123,45 @@ impl ProcessScanner {
         let vdso = vdso::copy()
             .inspect_err(|e| tracing::warn!("failed to copy the vDSO, so it has no unwind table: {e}"))
             .ok();
-        let (live, executables, pending, unknown, parsers, closed) = Default::default();
+
         ProcessScanner {
             table,
             shared,
             sandbox,
             files_open_max,
-            live,
-            executables,
-            pending,
-            unknown,
-            parsers,
-            closed,
+            live: HashMap::new(),
+            executables: HashMap::new(),
+            pending: Vec::new(),
+            unknown: HashMap::new(),
+            parsers: ParserRequests::default(),
+            closed: ClosedPaths::default(),
             vdso,
         }
     }
 
     /// Runs until the outbox stops.
     pub(super) fn run(mut self, outbox: &Outbox) {
-        let mut swept = Instant::now();
+        let mut last_sweep = Instant::now();
         while !outbox.stopping() {
-            let max_wait = if self.parsers.in_flight() == 0 { SLEEP } else { Duration::ZERO };
+            let max_wait = if self.parsers.in_flight() == 0 { REQUEST_WAIT } else { Duration::ZERO };
             for (tgid, request) in self.shared.clone().take_requests(max_wait) {
                 self.handle_request(tgid, request);
             }
-            self.send_requests();
+
+            self.submit_to_parsers();
             self.collect_replies();
             self.finish_ready();
-            if swept.elapsed() >= SWEEP_EVERY {
-                swept = Instant::now();
-                self.sweep(swept);
-                self.retry_closed();
+
+            if last_sweep.elapsed() >= SWEEP_INTERVAL {
+                last_sweep = Instant::now();
+                self.sweep(last_sweep);
+                self.retry_inaccessible_paths();
             }
         }
     }
 
-    /// Scans the active processes with closed paths again, so that opening a directory needs no restart.
-    fn retry_closed(&self) {
+    /// Scans the active processes with inaccessible paths again, so that granting a permission needs no restart.
+    fn retry_inaccessible_paths(&self) {
         for &KnownProcess { process_key, cgroup, .. } in self.live.values() {
             if self.shared.program(process_key).is_some_and(|program| !program.closed.is_empty())
                 && self.shared.window().seen.contains_key(&process_key)
@@ -163,6 +176,7 @@ impl ProcessScanner {
         let process_key = (tgid, request.space);
         let cgroup = request.cgroup;
         let now = Instant::now();
+
         let mut pause = PAUSE_FIRST;
         if let Some(live) = self.live.get(&tgid) {
             if live.process_key != process_key {
@@ -173,15 +187,15 @@ impl ProcessScanner {
                 pause = (live.pause * 2).min(PAUSE_MAX);
             }
         }
-        self.pending.retain(|p| p.process_key != process_key);
+
+        self.pending.retain(|pending| pending.process_key != process_key);
         // The previous scan stays in effect until the new one is complete.
-        let (files, published) = self
-            .live
-            .remove(&tgid)
-            .filter(|live| live.process_key == process_key)
-            .map(|live| (live.files, live.published))
-            .unwrap_or_default();
+        let (files, published) = match self.live.remove(&tgid) {
+            Some(live) if live.process_key == process_key => (live.files, live.published),
+            _ => (Vec::new(), None),
+        };
         self.live.insert(tgid, KnownProcess { process_key, cgroup, next: now + pause, pause, files, published });
+
         if let Err(reason) = self.read_mappings(process_key, cgroup) {
             self.shared.refuse(reason);
         }
@@ -196,8 +210,9 @@ impl ProcessScanner {
             // The process is exiting. Its samples are still named from an earlier scan.
             return Err("no_maps");
         }
+
         let owner = read_container(&proc);
-        let (keys, closed) = self.keys_of(&proc, &mapped, &owner.container);
+        let (keys, closed) = self.open_mapped_files(&proc, &mapped, &owner.container);
         let files = mapped.into_iter().zip(keys).collect();
         self.pending.push(PendingProcess { process_key, cgroup, owner, files, closed });
         Ok(())
@@ -205,58 +220,75 @@ impl ProcessScanner {
 
     /// Publishes the processes whose files have all been parsed.
     fn finish_ready(&mut self) {
-        let unknown = &self.unknown;
-        let ready =
-            |p: &mut PendingProcess| !p.files.iter().any(|(_, key)| key.is_some_and(|k| unknown.contains_key(&k)));
-        let done: Vec<PendingProcess> = self.pending.extract_if(.., ready).collect();
-        for pending in done {
-            self.finish(pending);
+        let unparsed = &self.unknown;
+        let is_ready = |process: &mut PendingProcess| {
+            !process.files.iter().any(|(_, key)| key.is_some_and(|key| unparsed.contains_key(&key)))
+        };
+        let ready: Vec<PendingProcess> = self.pending.extract_if(.., is_ready).collect();
+
+        for pending in ready {
+            self.finish_scan(pending);
         }
     }
 
-    fn finish(&mut self, pending: PendingProcess) {
+    /// Makes the mappings of a process available for naming its frames, and publishes them to the BPF program.
+    fn finish_scan(&mut self, pending: PendingProcess) {
         let process_key = pending.process_key;
         self.reset_delay_if_changed(&pending);
-        let part = |(m, key): (Mapped, Option<FileIdentity>)| {
-            let executable = key.and_then(|key| self.executables.get(&key)).map(|cached| cached.executable.clone());
-            let code = executable.and_then(|c| c.bias(m.start, m.end, m.offset).map(|bias| (c, bias)));
-            MappedRange {
-                start: m.start,
-                end: m.end,
-                offset: m.offset,
-                path: String::from_utf8_lossy(&m.path).into_owned(),
-                code,
-            }
-        };
+
         let files = pending.files.iter().filter_map(|(_, key)| *key).collect();
-        let parts = pending.files.into_iter().map(part).collect();
-        let program = Arc::new(Program { parts, owner: pending.owner, closed: pending.closed });
+        let ranges = pending.files.into_iter().map(|(mapped, key)| self.mapped_range(&mapped, key)).collect();
+        let program = Arc::new(Program { parts: ranges, owner: pending.owner, closed: pending.closed });
         self.shared.put_program(process_key, pending.cgroup, program.clone());
+
         // The process may have exited while its files were parsed. Its samples still need the names, and nothing else
         // would remove it.
         if self.live.get(&process_key.0).is_none_or(|live| live.process_key != process_key) {
-            return self.shared.mark_exited(process_key);
+            self.shared.mark_exited(process_key);
+            return;
         }
+
         let published = self.publish(process_key, &program.parts);
-        self.live.entry(process_key.0).and_modify(|live| {
+        if let Some(live) = self.live.get_mut(&process_key.0) {
             live.files = files;
             live.published = published;
-        });
+        }
     }
 
-    fn cached(&self, part: &MappedRange) -> Option<(&CachedExecutable, u64)> {
-        let (executable, bias) = part.code.as_ref()?;
+    /// Combines a mapping with its parsed file, if it has one.
+    fn mapped_range(&self, mapped: &Mapped, key: Option<FileIdentity>) -> MappedRange {
+        let cached = key.and_then(|key| self.executables.get(&key));
+        let code = cached.and_then(|cached| {
+            let bias = cached.executable.bias(mapped.start, mapped.end, mapped.offset)?;
+            Some((cached.executable.clone(), bias))
+        });
+
+        MappedRange {
+            start: mapped.start,
+            end: mapped.end,
+            offset: mapped.offset,
+            path: String::from_utf8_lossy(&mapped.path).into_owned(),
+            code,
+        }
+    }
+
+    /// Returns the cached file of a range, and its load bias.
+    fn cached_file(&self, range: &MappedRange) -> Option<(&CachedExecutable, u64)> {
+        let (executable, bias) = range.code.as_ref()?;
         Some((self.executables.get(&executable.key)?, *bias))
     }
 
-    fn publish(&self, process_key: ProcessKey, parts: &[MappedRange]) -> Option<Published> {
+    /// Writes the block of a process to the unwind table. Returns `None` if there is no table or no space.
+    fn publish(&self, process_key: ProcessKey, ranges: &[MappedRange]) -> Option<Published> {
         let table = self.table.as_ref()?;
-        let cached = || parts.iter().filter_map(|part| self.cached(part));
-        let runtime = cached()
+
+        let cached_files = || ranges.iter().filter_map(|range| self.cached_file(range));
+        let runtime = cached_files()
             .find_map(|(file, bias)| file.runtime.as_ref().map(|runtime| (runtime.language, runtime.words(bias))));
-        let files = cached().filter_map(|(file, _)| file.rows.clone()).collect();
-        let block = table.store(&process_block(process_key.1, &self.mappings(parts), runtime));
-        let published = block.and_then(|block| table.publish(process_key.0, block, files));
+        let file_blocks = cached_files().filter_map(|(file, _)| file.rows.clone()).collect();
+
+        let block = table.store(&process_block(process_key.1, &self.unwinder_mappings(ranges), runtime));
+        let published = block.and_then(|block| table.publish(process_key.0, block, file_blocks));
         if published.is_none() {
             self.shared.refuse("too_many_processes");
         }
@@ -265,9 +297,11 @@ impl ProcessScanner {
 
     /// Resets the scan delay if the mappings have changed, for example while a JIT compiler warms up.
     fn reset_delay_if_changed(&mut self, pending: &PendingProcess) {
-        let Some(before) = self.shared.program(pending.process_key) else { return };
-        let then = before.parts.iter().map(|p| (p.start, p.end));
-        if !then.eq(pending.files.iter().map(|(m, _)| (m.start, m.end)))
+        let Some(previous) = self.shared.program(pending.process_key) else { return };
+
+        let previous_ranges = previous.parts.iter().map(|range| (range.start, range.end));
+        let current_ranges = pending.files.iter().map(|(mapped, _)| (mapped.start, mapped.end));
+        if !previous_ranges.eq(current_ranges)
             && let Some(live) = self.live.get_mut(&pending.process_key.0)
         {
             live.pause = PAUSE_FIRST;
@@ -276,84 +310,101 @@ impl ProcessScanner {
     }
 
     /// Returns the mappings for the BPF unwinder. If there are too many, files take precedence over anonymous memory.
-    fn mappings(&self, parts: &[MappedRange]) -> Vec<Mapping> {
-        let mut chosen: Vec<&MappedRange> = parts.iter().collect();
+    fn unwinder_mappings(&self, ranges: &[MappedRange]) -> Vec<Mapping> {
+        let mut chosen: Vec<&MappedRange> = ranges.iter().collect();
         if chosen.len() > MAPPINGS_MAX {
             self.shared.refuse("too_many_mappings");
-            chosen.sort_by_key(|p| p.code.is_none());
+            chosen.sort_by_key(|range| range.code.is_none());
             chosen.truncate(MAPPINGS_MAX);
-            chosen.sort_by_key(|p| p.start);
+            chosen.sort_by_key(|range| range.start);
         }
-        chosen
-            .iter()
-            .map(|p| {
-                let (file, bias) = self
-                    .cached(p)
-                    .and_then(|(file, bias)| Some((file.rows.as_ref()?.first(), bias)))
-                    .unwrap_or_default();
-                Mapping { start: p.start, end: p.end, bias, file }
-            })
-            .collect()
+
+        let to_mapping = |range: &MappedRange| {
+            let (file, bias) = match self.cached_file(range) {
+                Some((CachedExecutable { rows: Some(rows), .. }, bias)) => (rows.first(), bias),
+                _ => (0, 0),
+            };
+            Mapping { start: range.start, end: range.end, bias, file }
+        };
+        chosen.iter().copied().map(to_mapping).collect()
     }
 
     /// Opens the file of each mapping and returns its key. New files are queued for a parser. Also returns the paths
-    /// that were closed.
-    fn keys_of(
+    /// that the probe has no permission to open.
+    fn open_mapped_files(
         &mut self,
         proc: &Path,
-        mapped: &[Mapped],
+        mappings: &[Mapped],
         container: &str,
     ) -> (Vec<Option<FileIdentity>>, Vec<ClosedPath>) {
-        let mut closed = Vec::new();
         let opener = Opener::new(proc).inspect_err(|reason| self.shared.refuse(reason)).ok();
-        let mut keys: HashMap<&[u8], Option<FileIdentity>> = HashMap::new();
-        for m in mapped.iter().filter(|m| !m.path.is_empty()) {
-            if keys.contains_key(&m.path[..]) {
+        let mut inaccessible = Vec::new();
+        let mut key_by_path: HashMap<&[u8], Option<FileIdentity>> = HashMap::new();
+
+        for mapped in mappings {
+            if mapped.path.is_empty() || key_by_path.contains_key(&mapped.path[..]) {
                 continue;
             }
-            let opened = match (m.path == vdso::PATH, &opener) {
-                (true, _) => {
-                    self.vdso.as_ref().and_then(|f| f.try_clone().ok()).map(|f| (f, FileIdentity::VDSO)).ok_or("error")
-                }
-                (false, Some(opener)) if m.path.starts_with(b"/") => opener.open(m),
-                _ => Err("no_file"),
-            };
+
+            let opened = self.open_mapped_file(mapped, opener.as_ref());
             if let (Err(NO_PERMISSION), Some(opener)) = (&opened, &opener) {
-                let file = Path::new(OsStr::from_bytes(&m.path));
-                let found = self.closed.report(opener.closed_part(file), file, container);
-                if closed.len() < CLOSED_PATHS_MAX && !closed.contains(&found) {
-                    closed.push(found);
+                let path = Path::new(OsStr::from_bytes(&mapped.path));
+                let closed = self.closed.report(opener.closed_part(path), path, container);
+                if inaccessible.len() < CLOSED_PATHS_MAX && !inaccessible.contains(&closed) {
+                    inaccessible.push(closed);
                 }
             }
-            let key =
-                opened.map(|(file, key)| self.known(key, file, &m.path)).map_err(|reason| self.shared.refuse(reason));
-            keys.insert(&m.path, key.ok());
+
+            let key = match opened {
+                Ok((file, key)) => Some(self.known(key, file, &mapped.path)),
+                Err(reason) => {
+                    self.shared.refuse(reason);
+                    None
+                }
+            };
+            key_by_path.insert(&mapped.path, key);
         }
-        (mapped.iter().map(|m| keys.get(&m.path[..]).copied().flatten()).collect(), closed)
+
+        let keys = mappings.iter().map(|mapped| key_by_path.get(&mapped.path[..]).copied().flatten()).collect();
+        (keys, inaccessible)
     }
 
+    fn open_mapped_file(&self, mapped: &Mapped, opener: Option<&Opener>) -> Result<(File, FileIdentity), &'static str> {
+        if mapped.path == vdso::PATH {
+            let file = self.vdso.as_ref().and_then(|file| file.try_clone().ok()).ok_or("error")?;
+            return Ok((file, FileIdentity::VDSO));
+        }
+
+        match opener {
+            Some(opener) if mapped.path.starts_with(b"/") => opener.open(mapped),
+            _ => Err("no_file"),
+        }
+    }
+
+    /// Marks a cached file as used, or queues a new one for a parser. Returns `key`.
     fn known(&mut self, key: FileIdentity, file: File, path: &[u8]) -> FileIdentity {
         match self.executables.get_mut(&key) {
-            Some(cache) => {
-                cache.used = Instant::now();
-                cache.executable.reopen(file);
+            Some(cached) => {
+                cached.last_used = Instant::now();
+                cached.executable.reopen(file);
             }
             None => {
                 let path = String::from_utf8_lossy(path).into_owned();
-                self.unknown.entry(key).or_insert(UnparsedFile { file, path, requested: false });
+                self.unknown.entry(key).or_insert(UnparsedFile { file, path, is_requested: false });
             }
         }
         key
     }
 
-    /// Parses a few files, the smallest first, so that a 200 MiB compiler does not delay the others.
-    fn send_requests(&mut self) {
+    /// Sends a few files to parsers, the smallest first, so that a 200 MiB compiler does not delay the others.
+    fn submit_to_parsers(&mut self) {
         while self.parsers.has_capacity() {
-            let idle = self.unknown.iter().filter(|(_, u)| !u.requested);
-            let Some(key) = idle.map(|(key, _)| *key).min_by_key(FileIdentity::size) else { return };
-            if let Some(unknown) = self.unknown.get_mut(&key) {
-                unknown.requested = true;
-                self.parsers.submit(&self.sandbox, key, &unknown.file, &ParseRequest::Layout);
+            let waiting = self.unknown.iter().filter(|(_, unparsed)| !unparsed.is_requested);
+            let Some(key) = waiting.map(|(key, _)| *key).min_by_key(FileIdentity::size) else { return };
+
+            if let Some(unparsed) = self.unknown.get_mut(&key) {
+                unparsed.is_requested = true;
+                self.parsers.submit(&self.sandbox, key, &unparsed.file, &ParseRequest::Layout);
             }
         }
     }
@@ -361,36 +412,43 @@ impl ProcessScanner {
     fn collect_replies(&mut self) {
         for (key, reply) in self.parsers.wait(&self.sandbox, REPLY_WAIT) {
             let Some(UnparsedFile { file, path, .. }) = self.unknown.remove(&key) else { continue };
-            let has_died = matches!(reply, Err(ParseFailure::ParserDied));
+
+            let has_parser_died = matches!(reply, Err(ParseFailure::ParserDied));
             let layout = match reply {
                 Ok(ParseReply::Layout(layout)) => layout,
                 Ok(_) | Err(ParseFailure::ParserDied) => {
-                    self.without(&path, "parser_died", "the parser crashed or was killed")
+                    self.report_parse_failure(&path, "parser_died", "the parser crashed or was killed");
+                    Layout::default()
                 }
-                Err(ParseFailure::Rejected(why)) => self.without(&path, "not_understood", &why),
+                Err(ParseFailure::Rejected(why)) => {
+                    self.report_parse_failure(&path, "not_understood", &why);
+                    Layout::default()
+                }
                 // The probe is about to exit.
                 Err(ParseFailure::SandboxGone) => continue,
             };
+
             self.cache_executable(key, file, path, layout, Instant::now());
-            if has_died && let Some(cached) = self.executables.get_mut(&key) {
-                cached.retry = Some(cached.used + RETRY_DIED_AFTER);
+            if has_parser_died && let Some(cached) = self.executables.get_mut(&key) {
+                cached.retry = Some(cached.last_used + PARSER_RETRY_DELAY);
             }
         }
     }
 
-    fn without(&self, path: &str, reason: &'static str, why: &str) -> Layout {
+    fn report_parse_failure(&self, path: &str, reason: &'static str, why: &str) {
         tracing::info!(file = path, "cannot load the unwind table and symbols of an executable: {why}");
         self.shared.refuse(reason);
-        Layout::default()
     }
 
+    /// Stores the rows of a parsed file in the unwind table, and adds the file to the cache.
     fn cache_executable(&mut self, key: FileIdentity, file: File, path: String, layout: Layout, now: Instant) {
-        let content = file_block(&layout.rows);
-        if layout.too_many_rows || content.is_none() && !layout.rows.is_empty() {
+        let packed_rows = file_block(&layout.rows);
+        if layout.too_many_rows || (packed_rows.is_none() && !layout.rows.is_empty()) {
             tracing::warn!(file = path, "the file has too many unwind rows; unwinding it with frame pointers only");
             self.shared.refuse("too_many_rows");
         }
         drop(layout.rows);
+
         if !layout.unsupported.is_empty() {
             tracing::warn!(
                 file = path,
@@ -399,47 +457,49 @@ impl ProcessScanner {
             );
             self.shared.refuse("unsupported_runtime");
         }
-        let stored = self.table.clone().zip(content).map(|(table, content)| self.store_rows(&table, &content, now));
-        let retry = matches!(stored, Some(None)).then(|| {
-            tracing::warn!(
-                file = path,
-                "the unwind table is full; unwinding this file with frame pointers only; increase cpu.rows_mib"
-            );
-            self.shared.refuse("row_table_full");
-            now + IDLE_AFTER
-        });
-        let open = self.executables.values().filter(|s| s.executable.file().is_some()).count();
-        let known = !layout.segments.is_empty();
+
+        let mut rows = None;
+        let mut retry = None;
+        if let (Some(table), Some(packed_rows)) = (self.table.clone(), packed_rows) {
+            rows = self.store_rows(&table, &packed_rows, now);
+            if rows.is_none() {
+                tracing::warn!(
+                    file = path,
+                    "the unwind table is full; unwinding this file with frame pointers only; increase cpu.rows_mib"
+                );
+                self.shared.refuse("row_table_full");
+                retry = Some(now + IDLE_AFTER);
+            }
+        }
+
+        let open_files = self.executables.values().filter(|cached| cached.executable.file().is_some()).count();
+        let has_segments = !layout.segments.is_empty();
         let executable = Executable::new(key, path, &layout.build_id, layout.segments, file);
-        if !known {
+        if !has_segments {
             executable.disable_names();
             executable.close();
-        } else if open >= self.files_open_max {
+        } else if open_files >= self.files_open_max {
             self.shared.refuse("too_many_files_open");
             executable.close();
         }
+
         if self.executables.len() >= FILES_MAX {
             self.evict_one();
         }
-        self.executables.insert(
-            key,
-            CachedExecutable {
-                executable: Arc::new(executable),
-                runtime: layout.runtime,
-                rows: stored.flatten(),
-                retry,
-                used: now,
-            },
-        );
+        let executable = Arc::new(executable);
+        let cached = CachedExecutable { executable, runtime: layout.runtime, rows, retry, last_used: now };
+        self.executables.insert(key, cached);
     }
 
+    /// Returns a block with these rows, and frees space for it if necessary. Returns `None` if the table stays full.
     fn store_rows(&mut self, table: &Arc<Table>, content: &[u64], now: Instant) -> Option<Arc<Block>> {
         // Containers of the same image see identical files on different devices.
-        if let Some(equal) =
-            self.executables.values().filter_map(|cached| cached.rows.as_ref()).find(|block| block.equals(content))
-        {
-            return Some(equal.clone());
+        let identical =
+            self.executables.values().filter_map(|cached| cached.rows.as_ref()).find(|block| block.equals(content));
+        if let Some(block) = identical {
+            return Some(block.clone());
         }
+
         let needed = content.len() + table.capacity() / RESERVE_ONE_OF;
         loop {
             if table.free_cells() >= needed
@@ -447,7 +507,12 @@ impl ProcessScanner {
             {
                 return Some(Arc::new(block));
             }
-            if needed > table.capacity() || !self.evict_one() && !self.withdraw_idle(now) {
+            if needed > table.capacity() {
+                return None;
+            }
+
+            let has_freed = self.evict_one() || self.unpublish_idle(now);
+            if !has_freed {
                 return None;
             }
         }
@@ -462,52 +527,64 @@ impl ProcessScanner {
     fn evict_one(&mut self) -> bool {
         let in_use = self.files_in_use();
         let unused = self.executables.iter().filter(|(key, _)| !in_use.contains(key));
-        let oldest = unused.min_by_key(|(_, cached)| cached.used).map(|(key, _)| *key);
-        oldest.is_some_and(|key| self.executables.remove(&key).is_some())
+        let oldest = unused.min_by_key(|(_, cached)| cached.last_used).map(|(key, _)| *key);
+
+        let Some(key) = oldest else { return false };
+        self.executables.remove(&key);
+        true
     }
 
     /// Removes idle processes from the table; their next sample triggers a new scan. Returns `false` if there are none.
-    fn withdraw_idle(&mut self, now: Instant) -> bool {
-        let is_idle = |live: &&mut KnownProcess| {
-            !live.files.is_empty()
+    fn unpublish_idle(&mut self, now: Instant) -> bool {
+        let mut has_found_idle = false;
+        for live in self.live.values_mut() {
+            if !live.files.is_empty()
                 && self.shared.last_sampled(live.process_key).is_some_and(|at| at + IDLE_AFTER <= now)
-        };
-        let idle: Vec<_> = self.live.values_mut().filter(is_idle).collect();
-        let has_any = !idle.is_empty();
-        for live in idle {
-            live.files = Vec::new();
-            live.published = None;
+            {
+                live.unpublish();
+                has_found_idle = true;
+            }
         }
-        has_any
+        has_found_idle
     }
 
     /// Removes exited processes and unused files, and retries the files that did not fit into the table.
     fn sweep(&mut self, now: Instant) {
-        for (_, ended) in self.live.extract_if(|tgid, _| std::fs::symlink_metadata(format!("/proc/{tgid}")).is_err()) {
-            self.shared.mark_exited(ended.process_key);
+        for (_, exited) in self.live.extract_if(|tgid, _| has_exited(*tgid)) {
+            self.shared.mark_exited(exited.process_key);
         }
+
         let in_use = self.files_in_use();
         self.executables.retain(|key, cached| {
             if in_use.contains(key) {
-                cached.used = now;
+                cached.last_used = now;
             } else if Arc::strong_count(&cached.executable) == 1 {
                 cached.executable.close();
             }
-            now < cached.retry.unwrap_or(cached.used + IDLE_AFTER)
+            now < cached.retry.unwrap_or(cached.last_used + IDLE_AFTER)
         });
-        for live in
-            self.live.values_mut().filter(|live| live.files.iter().any(|key| !self.executables.contains_key(key)))
-        {
-            live.files = Vec::new();
-            live.published = None;
+
+        // The next sample of an unpublished process triggers a scan, which parses the removed file again.
+        for live in self.live.values_mut() {
+            if live.files.iter().any(|key| !self.executables.contains_key(key)) {
+                live.unpublish();
+            }
         }
     }
 }
 
+fn has_exited(tgid: u32) -> bool {
+    std::fs::symlink_metadata(format!("/proc/{tgid}")).is_err()
+}
+
 fn read_container(proc: &Path) -> ContainerRef {
+    let Ok(file) = File::open(proc.join("cgroup")) else { return ContainerRef::default() };
+
     let mut text = String::new();
-    let read = File::open(proc.join("cgroup")).and_then(|f| f.take(cgroup::TEXT_BYTES_MAX).read_to_string(&mut text));
-    read.map(|_| cgroup::parse_cgroup(&text)).unwrap_or_default()
+    if file.take(cgroup::TEXT_BYTES_MAX).read_to_string(&mut text).is_err() {
+        return ContainerRef::default();
+    }
+    cgroup::parse_cgroup(&text)
 }
 
 #[cfg(test)]

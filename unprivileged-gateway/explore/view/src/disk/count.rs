@@ -1,8 +1,8 @@
-//! Counts the matching records of this node, for sums that the asking node adds up.
+//! Counts the matching records of this node. The node that received the query adds up the sums of all nodes.
 //!
-//! A node must respond within seconds, so it counts in rounds, newest segment first. The cursor of a round is the time
-//! at which its last segment was begun, and no node remembers a count. A line counts at its own time and a span at its
-//! end. The whole minutes of a count by service and level come from the summaries.
+//! A node must respond within seconds, so it counts in rounds, newest segment first. The cursor of a round is the start
+//! time of its last segment, so no node keeps state between rounds. A line counts at its own time and a span at its
+//! end. A count by service and level takes its whole minutes from the summaries of the segments.
 
 use super::Searcher;
 use super::catalog::{Catalog, Indexed, Storage};
@@ -28,7 +28,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// A round begins no further segment after this time.
+/// After this time, a round does not start to read another segment.
 pub(super) const ROUND_TIME: Duration = Duration::from_millis(1_500);
 
 /// A record that is older than its segment by more than this comes from a wrong clock rather than from a backlog.
@@ -37,18 +37,18 @@ const BACKLOG_NS_MAX: u64 = 7 * 24 * 60 * MINUTE_NS;
 #[derive(Clone, Debug)]
 pub enum Aggregation {
     Groups(Grouping),
-    /// The grid is that of their trends.
+    /// Log patterns, with the time grid on which their trends are counted.
     Patterns(Grid),
     Services(ServiceRange),
 }
 
-/// The sums of one or more nodes and rounds. Of the sums, only that of the [`Aggregation`] is filled.
+/// The sums of one or more nodes and rounds. Only the field for the requested [`Aggregation`] is filled.
 #[derive(Default, Serialize, Deserialize)]
 pub struct Sums {
     pub groups: Groups,
     pub patterns: Patterns,
     pub services: ServiceCounts,
-    /// The time of the earliest stored record, whatever was asked for.
+    /// The time of the earliest stored record, regardless of the query.
     pub earliest_ms: Option<u64>,
 }
 
@@ -61,7 +61,7 @@ impl Sums {
     }
 }
 
-/// What one node has counted in one round.
+/// The result of one round on one node.
 #[derive(Default, Serialize, Deserialize)]
 pub struct Round {
     pub sums: Sums,
@@ -69,7 +69,7 @@ pub struct Round {
     pub next: Option<u64>,
     /// The latest time at which the node may have records that it has not counted yet.
     pub reached_ms: u64,
-    /// The node's ID, under which the asking node keeps the cursor.
+    /// The node's ID, under which the requesting node keeps the cursor.
     pub node_id: String,
     unreadable: u64,
     held: Held,
@@ -91,7 +91,7 @@ impl Round {
         &self.held.node.name
     }
 
-    /// Notes what the node holds and what it has skipped.
+    /// Adds the node, the time range that it stores and its unreadable records to `searched`.
     pub fn report(&self, searched: &mut Searched) {
         searched.unreadable = searched.unreadable.saturating_add(self.unreadable);
         searched.deleted_before_ms = searched.deleted_before_ms.max(self.held.deleted_before_ms);
@@ -107,6 +107,7 @@ enum Counter {
     Services(Box<Replay>),
 }
 
+/// The visitor that counts the matching records of one round.
 struct Count<'a> {
     matcher: Matcher<'a>,
     counter: Counter,
@@ -114,6 +115,7 @@ struct Count<'a> {
     summarised: Range<u64>,
 }
 
+/// Counts the segments that were started before `cursor`, until all are counted or the time for a round is up.
 pub(super) fn round(
     searcher: &Searcher,
     storage: &Storage,
@@ -126,34 +128,43 @@ pub(super) fn round(
     let deadline = Instant::now() + searcher.round_time;
     let signal = request.records.signal();
     let cursor = cursor.unwrap_or(u64::MAX);
+
     let mut round = Round { held: Held::of(storage, request), ..Round::default() };
     let Some(segments) = catalog.segments(storage, signal, deadline, turn)? else {
         return Ok(Round { next: Some(cursor), reached_ms: telemetry::unix_ms(), ..round });
     };
     round.sums.earliest_ms = segments.iter().filter_map(earliest_ms).min();
+
     let mut count = Count::new(request, storage, aggregation, signal);
-    let mut open: Vec<&Indexed> = segments.iter().filter(|indexed| indexed.segment.begun_at < cursor).collect();
-    open.retain(|indexed| indexed.entry.as_ref().is_none_or(|entry| count.latest(&entry.table).is_some()));
-    open.compact_sort_by_key(|indexed| std::cmp::Reverse(indexed.segment.begun_at));
+    let mut remaining: Vec<&Indexed> = segments.iter().filter(|indexed| indexed.segment.begun_at < cursor).collect();
+    remaining.retain(|indexed| indexed.entry.as_ref().is_none_or(|entry| count.latest_time(&entry.table).is_some()));
+    remaining.compact_sort_by_key(|indexed| std::cmp::Reverse(indexed.segment.begun_at));
+
+    // The cursor cannot tell apart segments with the same start time, so they are counted in the same round.
     let mut walkers = HashMap::new();
-    let mut done = 0;
-    for together in open.chunk_by(|a, b| a.segment.begun_at == b.segment.begun_at) {
-        for indexed in together {
+    let mut counted = 0;
+    for same_start in remaining.chunk_by(|a, b| a.segment.begun_at == b.segment.begun_at) {
+        for indexed in same_start {
             let walker = walkers.entry(indexed.log.name()).or_insert_with(|| Walker::new(storage.labels.clone()));
             round.unreadable += count.add_segment(catalog, indexed, request, walker, turn)?;
         }
-        done += together.len();
-        if Instant::now() >= deadline && done < open.len() {
-            let latest = open[done..].iter().filter_map(|indexed| count.latest(&indexed.entry.as_ref()?.table)).max();
-            round.next = Some(together[0].segment.begun_at);
+        counted += same_start.len();
+
+        if Instant::now() >= deadline && counted < remaining.len() {
+            let uncounted = remaining[counted..].iter().filter_map(|indexed| indexed.entry.as_ref());
+            let latest = uncounted.filter_map(|entry| count.latest_time(&entry.table)).max();
+            round.next = Some(same_start[0].segment.begun_at);
             round.reached_ms = latest.unwrap_or(0).min(telemetry::now_ns()) / 1_000_000;
             break;
         }
     }
-    if cursor == u64::MAX {
+
+    let is_first_round = cursor == u64::MAX;
+    if is_first_round {
         count.summarised = 0..0;
         held::walk_cache(request, &segments, storage, &mut count);
     }
+
     match count.counter {
         Counter::Groups(counter) => round.sums.groups = counter.finish(),
         Counter::Patterns(patterns, _) => round.sums.patterns = patterns,
@@ -162,11 +173,12 @@ pub(super) fn round(
     Ok(round)
 }
 
+/// Returns the earliest time in a segment, ignoring times that must come from a wrong clock.
 fn earliest_ms(indexed: &Indexed) -> Option<u64> {
     let blocks = &indexed.entry.as_ref()?.table.blocks;
     let starts = blocks.iter().flat_map(|block| &block.times).map(|(from, _)| *from);
-    let bound = indexed.segment.begun_at.saturating_sub(BACKLOG_NS_MAX);
-    starts.filter(|start| *start >= bound).min().map(|start| start / 1_000_000)
+    let plausible_from = indexed.segment.begun_at.saturating_sub(BACKLOG_NS_MAX);
+    starts.filter(|start| *start >= plausible_from).min().map(|start| start / 1_000_000)
 }
 
 impl<'a> Count<'a> {
@@ -182,15 +194,22 @@ impl<'a> Count<'a> {
     }
 
     /// Returns the latest time at which a match in a segment may count.
-    fn latest(&self, table: &Table) -> Option<u64> {
-        let of_block = |block: &Block| {
-            let starts = block.times.iter().filter_map(|&(from, to)| self.matcher.clip(block, from, to));
-            starts.map(|(_, to)| to.saturating_add(block.longest_ns).min(*self.matcher.times.end())).max()
+    fn latest_time(&self, table: &Table) -> Option<u64> {
+        let latest_in_block = |block: &Block| {
+            let intervals = block.times.iter().filter_map(|&(from, to)| self.matcher.clip(block, from, to));
+            intervals.map(|(_, to)| to.saturating_add(block.longest_ns).min(*self.matcher.times.end())).max()
         };
-        table.blocks.iter().filter_map(of_block).max()
+        table.blocks.iter().filter_map(latest_in_block).max()
     }
 
-    /// Returns the number of unreadable records.
+    /// Whether a block may have matches that the summaries have not counted.
+    fn must_read(&self, block: &Block) -> bool {
+        let mut intervals = block.times.iter().filter_map(|&(from, to)| self.matcher.clip(block, from, to));
+        intervals
+            .any(|(from, to)| block.is_damaged || !self.summarised.contains(&from) || !self.summarised.contains(&to))
+    }
+
+    /// Counts the matches in a segment. Returns the number of unreadable records.
     fn add_segment(
         &mut self,
         catalog: &Catalog,
@@ -203,37 +222,41 @@ impl<'a> Count<'a> {
             return Ok(indexed.segment.items.end.saturating_sub(indexed.segment.items.start));
         };
         self.summarised = self.add_summaries(&entry.table, &request.records).unwrap_or(0..0);
-        let is_open = |block: &Block| {
-            let mut times = block.times.iter().filter_map(|&(from, to)| self.matcher.clip(block, from, to));
-            times.any(|(from, to)| {
-                block.is_damaged || !self.summarised.contains(&from) || !self.summarised.contains(&to)
-            })
-        };
-        let blocks: Vec<_> = entry.table.blocks.iter().enumerate().filter(|(_, block)| is_open(block)).collect();
+
+        let blocks: Vec<_> = entry.table.blocks.iter().enumerate().filter(|(_, block)| self.must_read(block)).collect();
         let selected = if blocks.is_empty() { None } else { catalog.select(indexed, &self.matcher.wanted) };
         let extents: Vec<_> =
             blocks.iter().flat_map(|(number, block)| block.extents(*number, selected.as_ref())).collect();
         indexed.log.read_ahead(&indexed.segment, extents.iter().map(|extent| extent.offsets.clone()));
+
         let mut unreadable = 0;
         for extent in &extents {
             turn.pass()?;
             unreadable += indexed.read(extent, walker, self);
         }
+
         if let Counter::Services(replay) = &mut self.counter {
             replay.end_segment();
         }
         Ok(unreadable)
     }
 
-    /// Counts the whole minutes of the range from a segment's summaries, if they can tell. Returns those minutes.
+    /// Counts the whole minutes of the range from a segment's summaries, and returns those minutes. Returns `None` if
+    /// the summaries cannot answer the query.
     fn add_summaries(&mut self, table: &Table, records: &Records) -> Option<Range<u64>> {
         let (Counter::Groups(counter), Records::Lines { filter, .. }) = (&mut self.counter, records) else {
             return None;
         };
         let is_complete = table.summaries.iter().all(|summary| !summary.is_incomplete);
-        (is_complete && filter.needs_no_content() && counter.can_add_minutes()).then_some(())?;
+        let can_use_summaries = is_complete && filter.needs_no_content() && counter.can_add_minutes();
+        if !can_use_summaries {
+            return None;
+        }
+
         let start = self.matcher.times.start().checked_next_multiple_of(MINUTE_NS)?;
-        let minutes = start..self.matcher.times.end().saturating_add(1) / MINUTE_NS * MINUTE_NS;
+        let end = self.matcher.times.end().saturating_add(1) / MINUTE_NS * MINUTE_NS;
+        let minutes = start..end;
+
         for row in table.summaries.iter().flat_map(|summary| summary.rows()) {
             let has_level = filter.levels.is_empty() || filter.levels.iter().any(|level| level == row.level);
             if minutes.contains(&row.at) && has_level && filter.has_service(row.service) {
@@ -262,6 +285,7 @@ impl Visitor for Count<'_> {
         {
             return;
         }
+
         match (&mut self.counter, &sender.shared, &head.content) {
             (Counter::Groups(counter), _, content) => {
                 let span = if let Content::Span(span) = content { Some(span) } else { None };

@@ -1,8 +1,8 @@
-//! One page of a search as a node has found it, and how the parts of several nodes become one.
+//! A node's partial result for one page of a search, and the merging of the results of several nodes.
 //!
-//! Every record has a key that begins with its time, and that does not depend on the node that holds it. A part has all
-//! matches from the cursor up to its `next` key. Merging keeps that true, so it can be done in any order,
-//! and a cursor is only a key: no node remembers a search.
+//! Every record has a key that begins with its time, and that does not depend on the node that holds it. A [`Part`] has
+//! all matches from the cursor up to its `next` key. Merging preserves this property, so parts can be merged in any
+//! order. A cursor is little more than a key, so no node keeps state between the pages of a search.
 //!
 //! Records with the same time and content are shown as often as the node with the most copies has them. Limitation: if
 //! one timestamp has more records than fit into a page, a request that was retried to another node may be shown twice.
@@ -18,7 +18,7 @@ pub const PAGE_RECORDS_MAX: usize = 5_000;
 /// A page ends before the record that would make it larger, unless that is its first.
 const PAGE_BYTES_MAX: usize = 2 << 20;
 /// However many nodes have matches, each may return this many records and bytes.
-const SHARE_MIN: (usize, usize) = (100, 128 << 10);
+const NODE_SIZE_MIN: SizeLimit = SizeLimit { records: 100, bytes: 128 << 10 };
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Order {
@@ -48,23 +48,25 @@ impl SortKey {
         self.0[0]
     }
 
-    /// Returns what the copies of a record have in common.
-    fn content(self) -> (u64, u64) {
+    /// Returns the time and the hash, which are the same for all copies of a record.
+    fn time_and_hash(self) -> (u64, u64) {
         (self.0[0], self.0[3])
     }
 }
 
-/// Where a search continues.
+/// The position at which a search continues.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Cursor {
     pub(super) from: SortKey,
-    /// The number of nodes that had matches for the previous page. They share the next one.
+    /// The number of nodes that had matches for the previous page. The size of the next page is split among them.
     holders: u64,
 }
 
 impl std::fmt::Display for Cursor {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.from.0.iter().try_for_each(|number| write!(out, "{number:x}."))?;
+        for number in self.from.0 {
+            write!(out, "{number:x}.")?;
+        }
         write!(out, "{:x}", self.holders)
     }
 }
@@ -73,7 +75,8 @@ impl std::str::FromStr for Cursor {
     type Err = ();
 
     fn from_str(text: &str) -> Result<Cursor, ()> {
-        match text.splitn(5, '.').map(|number| u64::from_str_radix(number, 16)).collect::<Vec<_>>()[..] {
+        let numbers: Vec<_> = text.splitn(5, '.').map(|number| u64::from_str_radix(number, 16)).collect();
+        match numbers[..] {
             [Ok(time), Ok(received), Ok(index), Ok(hash), Ok(holders)] => {
                 Ok(Cursor { from: SortKey([time, received, index, hash]), holders })
             }
@@ -90,7 +93,7 @@ pub struct Paging {
     pub limit: usize,
 }
 
-/// The most that a page or a part may hold.
+/// The maximum size of a page or a part.
 #[derive(Clone, Copy)]
 pub(super) struct SizeLimit {
     records: usize,
@@ -102,11 +105,17 @@ impl Paging {
         SizeLimit { records: self.limit.clamp(1, PAGE_RECORDS_MAX), bytes: PAGE_BYTES_MAX }
     }
 
-    /// Returns the records and bytes that one node collects. If each collected a page, most would be sent in vain.
+    /// Returns how much one node collects, which is twice its even share of a page. If each node collected a whole
+    /// page, the merge would discard most of what they send.
     pub(super) fn node_size(&self) -> SizeLimit {
-        let share = |whole: usize, min| (2 * whole as u64 / self.cursor.holders.max(2)).max(min as u64) as usize;
-        let SizeLimit { records, bytes } = self.page_size();
-        SizeLimit { records: share(records, SHARE_MIN.0).min(records), bytes: share(bytes, SHARE_MIN.1) }
+        let page = self.page_size();
+        let nodes = self.cursor.holders.max(2);
+        let share_of = |total: usize| (2 * total as u64 / nodes) as usize;
+
+        SizeLimit {
+            records: share_of(page.records).max(NODE_SIZE_MIN.records).min(page.records),
+            bytes: share_of(page.bytes).max(NODE_SIZE_MIN.bytes),
+        }
     }
 }
 
@@ -125,13 +134,13 @@ pub struct Part {
     /// The time before which a node has deleted records, in Unix milliseconds.
     pub(super) deleted_before_ms: Option<u64>,
     pub nodes: Vec<NodeAnswer>,
-    /// Whether the responding node knows the operators of a search. One of an earlier version takes them for words.
+    /// Whether the responding node supports search operators. Earlier versions treat them as ordinary words.
     pub knows_operators: bool,
     #[serde(skip)]
     bytes: usize,
 }
 
-/// JSON has no maps with lists as keys.
+/// Serialises the records as a list of pairs, because the key of a JSON object cannot be a list.
 mod as_list {
     use super::{BTreeMap, Deserialize, RawValue, SortKey};
 
@@ -171,10 +180,14 @@ impl Part {
         if !self.admits(key) {
             return;
         }
+
         self.holders = self.holders.max(1);
         self.bytes += record.get().len();
-        self.bytes -= self.records.insert(key, record).map_or(0, |copy| copy.get().len());
-        while self.records.len() > size.records || self.bytes > size.bytes && self.records.len() > 1 {
+        if let Some(replaced) = self.records.insert(key, record) {
+            self.bytes -= replaced.get().len();
+        }
+
+        while self.records.len() > size.records || (self.bytes > size.bytes && self.records.len() > 1) {
             let Some((last, record)) = self.records.pop_last() else { break };
             self.next = Some(last);
             self.bytes -= record.get().len();
@@ -185,35 +198,46 @@ impl Part {
     pub(super) fn end_before(&mut self, next: SortKey) {
         if self.admits(next) {
             self.next = Some(next);
-            self.bytes -= self.records.split_off(&next).values().map(|record| record.get().len()).sum::<usize>();
+            let removed = self.records.split_off(&next);
+            self.bytes -= removed.values().map(|record| record.get().len()).sum::<usize>();
         }
     }
 
     /// Ends the part between two times if it can, so that all copies of a record are compared within one page.
     pub(super) fn align(&mut self) {
-        if let Some((next, (first, _))) = self.next.zip(self.records.first_key_value())
+        if let Some(next) = self.next
+            && let Some((first, _)) = self.records.first_key_value()
             && first.time() < next.time()
         {
             self.end_before(SortKey::first_of(next.time()));
         }
     }
 
+    /// Adds the matches of another part, and omits those that are copies of records in this one.
     pub fn merge(&mut self, mut other: Part, paging: &Paging) {
         if let Some(next) = other.next {
             self.end_before(next);
         }
-        let mut copies = HashMap::<_, usize>::new();
-        for key in self.records.keys().filter(|key| other.records.remove(key).is_none()) {
-            *copies.entry(key.content()).or_default() += 1;
+
+        // Records with the same key are copies. Each remaining record of this part can still stand for one record of
+        // the other that has the same time and content.
+        let mut unmatched_copies = HashMap::<_, usize>::new();
+        for key in self.records.keys() {
+            if other.records.remove(key).is_none() {
+                *unmatched_copies.entry(key.time_and_hash()).or_default() += 1;
+            }
         }
+
+        // The sum is taken first, because `add` changes `self.holders`.
         let holders = self.holders.saturating_add(other.holders);
         for (key, record) in other.records {
-            match copies.get_mut(&key.content()) {
-                Some(unmatched @ 1..) => *unmatched -= 1,
+            match unmatched_copies.get_mut(&key.time_and_hash()) {
+                Some(copies) if *copies > 0 => *copies -= 1,
                 _ => self.add(key, record, paging.page_size()),
             }
         }
         self.align();
+
         self.holders = holders;
         self.unreadable.extend(other.unreadable);
         self.deleted_before_ms = self.deleted_before_ms.max(other.deleted_before_ms);
@@ -222,8 +246,13 @@ impl Part {
 
     /// Returns the result, with each record as JSON.
     pub fn into_page(self, order: Order) -> SearchPage<Box<RawValue>> {
-        let unreadable = self.unreadable.iter().filter(|(time, _)| self.admits(SortKey::first_of(*time)));
-        let unreadable = unreadable.fold(0, |sum: u64, (_, records)| sum.saturating_add(*records));
+        let mut unreadable: u64 = 0;
+        for &(time, records) in &self.unreadable {
+            if self.admits(SortKey::first_of(time)) {
+                unreadable = unreadable.saturating_add(records);
+            }
+        }
+
         SearchPage {
             records: self.records.into_values().collect(),
             next: self.next.map(|from| Cursor { from, holders: self.holders }.to_string()).unwrap_or_default(),

@@ -1,4 +1,4 @@
-//! Profiles of the last minutes.
+//! Keeps the profiles of the last minutes in memory, for the process list and for flame graphs.
 //!
 //! Each window is kept gzipped, at a tenth of its size, with a summary for the process list. A flame graph decodes its
 //! windows into one [`tree`] outside the lock, which takes milliseconds for one minute of a busy machine.
@@ -80,10 +80,11 @@ impl ProfileLabels {
         services.get(&pod).or(services.get(&Instance::Process { pid })).cloned()
     }
 
-    fn runs(&self, instance: &Instance, process: u32) -> bool {
+    /// Whether `instance` is the pod with these labels, or the given process.
+    fn matches_instance(&self, instance: &Instance, process_pid: u32) -> bool {
         match instance {
             Instance::Pod { namespace, pod } => (&**namespace, &**pod) == (&*self.namespace, &*self.pod),
-            Instance::Process { pid } => *pid == process,
+            Instance::Process { pid } => *pid == process_pid,
         }
     }
 }
@@ -120,13 +121,26 @@ impl Window {
     pub(super) fn read(intake_meta: &IntakeMetadata, raw: &[u8]) -> Result<Window, Malformed> {
         let inflated = inflate(raw)?;
         let profile = pprof::read(&inflated)?;
+
         let label = |name: &str| -> Arc<str> {
-            let found = intake_meta.enrichment.iter().find(|(n, _)| n == name);
+            let found = intake_meta.enrichment.iter().find(|(key, _)| key == name);
             found.map_or("", |(_, value)| value.as_str()).into()
         };
-        let first_of = |names: [&str; 2]| names.into_iter().map(label).find(|v| !v.is_empty()).unwrap_or_default();
-        let processes = summary(&profile, &intake_meta.resident_kib);
-        let names: usize = processes.iter().map(|p| p.comm.len() + p.script.len() + 2 * ALLOCATION_BYTES).sum();
+        let first_label =
+            |names: [&str; 2]| names.into_iter().map(label).find(|value| !value.is_empty()).unwrap_or_default();
+        let labels = ProfileLabels {
+            service: label("service_name"),
+            container: first_label(["container", "container_id"]),
+            namespace: label("namespace"),
+            pod: first_label(["pod", "pod_uid"]),
+        };
+
+        let processes = samples_by_process(&profile, &intake_meta.resident_kib);
+        let name_bytes: usize =
+            processes.iter().map(|process| process.comm.len() + process.script.len() + 2 * ALLOCATION_BYTES).sum();
+        let process_bytes = name_bytes + processes.len() * size_of::<ProcessSamples>();
+        let bytes = size_of::<Window>() + raw.len() + process_bytes + 5 * ALLOCATION_BYTES;
+
         let duration = profile.duration_ns.min(WINDOW_NS_MAX);
         Ok(Window {
             received_at: intake_meta.received_at,
@@ -134,20 +148,11 @@ impl Window {
             to_ns: profile.time_ns.saturating_add(duration),
             period_ns: profile.period_ns,
             off_cpu: *label("__name__") == *pprof::OFF_CPU,
-            labels: ProfileLabels {
-                service: label("service_name"),
-                container: first_of(["container", "container_id"]),
-                namespace: label("namespace"),
-                pod: first_of(["pod", "pod_uid"]),
-            },
+            labels,
             node: label("node"),
             senders: intake_meta.senders.clone(),
-            samples: processes.iter().map(|p| p.samples).sum(),
-            bytes: size_of::<Window>()
-                + raw.len()
-                + names
-                + processes.len() * size_of::<ProcessSamples>()
-                + 5 * ALLOCATION_BYTES,
+            samples: processes.iter().map(|process| process.samples).sum(),
+            bytes,
             processes: processes.into(),
             gzip: raw.into(),
         })
@@ -167,16 +172,17 @@ impl Window {
         (self.from_ns, self.to_ns)
     }
 
-    /// Returns the processes that a query selects, whatever its time range is.
+    /// Returns the processes that a query selects, regardless of its time range.
     fn selected(&self, query: &ProfileQuery) -> impl Iterator<Item = &ProcessSamples> {
         let ProfileLabels { service, namespace, pod, .. } = &self.labels;
-        let is_pod = query.pod.is_empty() || query.pod.split_once('/') == Some((namespace, pod));
-        let is_whole = ["", service, service.trim_start_matches(PROBE_PREFIX)].contains(&&*query.service);
+        let matches_pod = query.pod.is_empty() || query.pod.split_once('/') == Some((namespace, pod));
+        let matches_all_processes = ["", service, service.trim_start_matches(PROBE_PREFIX)].contains(&&*query.service);
+
         self.processes.iter().filter(move |process| {
-            let is_service = is_whole
+            let matches_service = matches_all_processes
                 || [&*process.comm, &*process.script].contains(&&*query.service)
-                || query.instances.iter().any(|instance| self.labels.runs(instance, process.pid));
-            is_pod && is_service && query.pid.is_none_or(|wanted| wanted == process.pid)
+                || query.instances.iter().any(|instance| self.labels.matches_instance(instance, process.pid));
+            matches_pod && matches_service && query.pid.is_none_or(|wanted| wanted == process.pid)
         })
     }
 
@@ -185,6 +191,7 @@ impl Window {
         self.selected(query).map(|process| process.samples as f64 * self.period_ns as f64).reduce(|a, b| a + b)
     }
 
+    /// Whether the window has the query's profile type, overlaps its time range, and has a selected process.
     pub(super) fn is_within(&self, query: &ProfileQuery) -> bool {
         let ms = |ns: u64| ns / 1_000_000;
         self.off_cpu == query.off_cpu
@@ -203,29 +210,33 @@ pub(super) fn is_time_profile(intake_meta: &IntakeMetadata) -> bool {
 }
 
 /// Returns the file of a stack's outermost interpreted frame that does not belong to the runtime.
-fn script<'a>(profile: &Profile<'a>, sample: &pprof::Sample) -> Option<&'a str> {
+fn script_name<'a>(profile: &Profile<'a>, sample: &pprof::Sample) -> Option<&'a str> {
     let mut frames = sample.frames.iter().rev().filter_map(|frame| profile.frames.get(*frame as usize));
-    let is_own = |frame: &&pprof::Frame<'_>| match frame.kind {
+    let is_application_code = |frame: &&pprof::Frame<'_>| match frame.kind {
         LocationKind::User | LocationKind::Kernel | LocationKind::Truncated => false,
         LocationKind::Java => frame.name.ends_with(".main") && !frame.file.starts_with('['),
         LocationKind::Python | LocationKind::JavaScript | LocationKind::Php | LocationKind::Ruby => {
             !LIBRARY_PATHS.iter().any(|part| frame.file.contains(part))
         }
     };
-    frames.find(is_own)?.file.rsplit('/').next()
+
+    frames.find(is_application_code)?.file.rsplit('/').next()
 }
 
 /// Returns the samples of each process, in descending order.
-fn summary(profile: &Profile<'_>, resident_kib: &[(u32, u32)]) -> Vec<ProcessSamples> {
-    let mut samples: BTreeMap<u32, (u64, Option<&str>)> = BTreeMap::new();
+fn samples_by_process(profile: &Profile<'_>, resident_kib: &[(u32, u32)]) -> Vec<ProcessSamples> {
+    let mut by_pid: BTreeMap<u32, (u64, Option<&str>)> = BTreeMap::new();
     for sample in &profile.samples {
-        let (sum, file) = samples.entry(sample.pid).or_default();
-        *sum = sum.saturating_add(sample.count);
-        *file = file.or_else(|| script(profile, sample));
+        let (samples, script) = by_pid.entry(sample.pid).or_default();
+        *samples = samples.saturating_add(sample.count);
+        if script.is_none() {
+            *script = script_name(profile, sample);
+        }
     }
+
     let names: BTreeMap<u32, &str> = profile.processes.iter().copied().collect();
     let resident_kib: BTreeMap<u32, u32> = resident_kib.iter().copied().collect();
-    let row = |(pid, (samples, script)): (u32, (u64, Option<&str>))| ProcessSamples {
+    let to_row = |(pid, (samples, script)): (u32, (u64, Option<&str>))| ProcessSamples {
         pid,
         script: head(script.unwrap_or_default(), PROCESS_NAME_BYTES_MAX).into(),
         service: String::new(),
@@ -233,8 +244,9 @@ fn summary(profile: &Profile<'_>, resident_kib: &[(u32, u32)]) -> Vec<ProcessSam
         samples,
         resident_bytes: resident_kib.get(&pid).map(|kib| u64::from(*kib) << 10),
     };
-    let mut rows: Vec<ProcessSamples> = samples.into_iter().map(row).collect();
-    rows.compact_sort_by_key(|p| (std::cmp::Reverse(p.samples), p.pid));
+
+    let mut rows: Vec<ProcessSamples> = by_pid.into_iter().map(to_row).collect();
+    rows.compact_sort_by_key(|row| (std::cmp::Reverse(row.samples), row.pid));
     rows
 }
 
@@ -245,11 +257,12 @@ impl Profiles {
                 self.senders.add_process(connection, process, window.received_at);
             }
         }
+
         self.bytes += window.bytes;
         self.windows.push_back(Arc::new(window));
     }
 
-    /// Removes the oldest window; returns its samples.
+    /// Removes the oldest window, and returns its number of samples.
     pub(super) fn pop(&mut self) -> u64 {
         let Some(window) = self.windows.pop_front() else { return 0 };
         self.bytes = self.bytes.saturating_sub(window.bytes);
@@ -258,7 +271,7 @@ impl Profiles {
     }
 
     pub(super) fn oldest(&self) -> Option<u64> {
-        self.windows.front().map(|w| w.received_at)
+        self.windows.front().map(|window| window.received_at)
     }
 
     pub(super) fn len(&self) -> usize {
@@ -273,13 +286,66 @@ impl Profiles {
             from_ns = from_ns.min(window.from_ns);
             to_ns = to_ns.max(window.to_ns);
         }
+
         let from_ms = if self.windows.is_empty() { 0 } else { from_ns / 1_000_000 };
         CoveredRange { from_ms, to_ms: to_ns / 1_000_000, evicted: self.evicted }
     }
 
     /// Returns shared references to the matching windows, so that they can be decoded without the view's lock.
     pub(super) fn matching(&self, query: &ProfileQuery) -> Vec<Arc<Window>> {
-        self.windows.iter().filter(|w| w.is_within(query)).cloned().collect()
+        self.windows.iter().filter(|window| window.is_within(query)).cloned().collect()
+    }
+}
+
+/// The totals of all windows that have the same labels.
+#[derive(Default)]
+struct GroupTotals {
+    samples: u64,
+    cpu_ns: u64,
+    /// The processes by PID and name.
+    processes: BTreeMap<(u32, Arc<str>), ProcessSamples>,
+}
+
+impl GroupTotals {
+    fn add(&mut self, window: &Window) {
+        self.samples = self.samples.saturating_add(window.samples);
+        self.cpu_ns = self.cpu_ns.saturating_add(window.samples.saturating_mul(window.period_ns));
+
+        for process in &window.processes {
+            let key = (process.pid, process.comm.clone());
+            let row = self.processes.entry(key).or_insert_with(|| ProcessSamples { samples: 0, ..process.clone() });
+            row.samples = row.samples.saturating_add(process.samples);
+            row.resident_bytes = process.resident_bytes.or(row.resident_bytes);
+            if row.script.is_empty() {
+                row.script = process.script.clone();
+            }
+        }
+    }
+
+    /// Returns the group with its busiest processes first.
+    fn into_group(self, labels: &ProfileLabels, services: &BTreeMap<Instance, String>) -> ProcessGroup {
+        let mut processes: Vec<ProcessSamples> = self.processes.into_values().collect();
+        for process in &mut processes {
+            if let Some(service) = labels.service_of(process.pid, services) {
+                process.service = service;
+            }
+        }
+
+        processes.compact_sort_by_key(|process| (std::cmp::Reverse(process.samples), process.pid));
+        let omitted = processes.len().saturating_sub(PROCESSES_MAX);
+        processes.truncate(PROCESSES_MAX);
+
+        ProcessGroup {
+            service: labels.service.clone(),
+            comm: processes.first().map(|process| process.comm.clone()).unwrap_or_default(),
+            container: labels.container.clone(),
+            namespace: labels.namespace.clone(),
+            pod: labels.pod.clone(),
+            samples: self.samples,
+            cpu_ms: self.cpu_ns as f64 / 1e6,
+            processes,
+            cut: omitted,
+        }
     }
 }
 
@@ -290,94 +356,68 @@ fn processes(
     covers: CoveredRange,
     services: &BTreeMap<Instance, String>,
 ) -> ProcessesResponse {
-    #[derive(Default)]
-    struct Sum {
-        samples: u64,
-        ns: u64,
-        processes: BTreeMap<(u32, Arc<str>), ProcessSamples>,
-    }
-    let mut sums: BTreeMap<&ProfileLabels, Sum> = BTreeMap::new();
+    let mut totals_by_labels: BTreeMap<&ProfileLabels, GroupTotals> = BTreeMap::new();
     for window in windows {
-        let sum = sums.entry(&window.labels).or_default();
-        sum.samples = sum.samples.saturating_add(window.samples);
-        sum.ns = sum.ns.saturating_add(window.samples.saturating_mul(window.period_ns));
-        for process in &window.processes {
-            let row = sum.processes.entry((process.pid, process.comm.clone()));
-            let row = row.or_insert_with(|| ProcessSamples { samples: 0, ..process.clone() });
-            row.samples = row.samples.saturating_add(process.samples);
-            row.resident_bytes = process.resident_bytes.or(row.resident_bytes);
-            if row.script.is_empty() {
-                row.script = process.script.clone();
-            }
-        }
+        totals_by_labels.entry(&window.labels).or_default().add(window);
     }
-    let group = |(labels, sum): (&ProfileLabels, Sum)| {
-        let named = |row: ProcessSamples| ProcessSamples {
-            service: labels.service_of(row.pid, services).unwrap_or(row.service),
-            ..row
-        };
-        let mut processes: Vec<ProcessSamples> = sum.processes.into_values().map(named).collect();
-        processes.compact_sort_by_key(|p| (std::cmp::Reverse(p.samples), p.pid));
-        let cut = processes.len().saturating_sub(PROCESSES_MAX);
-        processes.truncate(PROCESSES_MAX);
-        ProcessGroup {
-            service: labels.service.clone(),
-            comm: processes.first().map(|p| p.comm.clone()).unwrap_or_default(),
-            container: labels.container.clone(),
-            namespace: labels.namespace.clone(),
-            pod: labels.pod.clone(),
-            samples: sum.samples,
-            cpu_ms: sum.ns as f64 / 1e6,
-            processes,
-            cut,
-        }
-    };
-    let mut groups: Vec<ProcessGroup> = sums.into_iter().map(group).collect();
+
+    let mut groups: Vec<ProcessGroup> =
+        totals_by_labels.into_iter().map(|(labels, totals)| totals.into_group(labels, services)).collect();
     groups.compact_sort_by(|a, b| b.samples.cmp(&a.samples).then_with(|| a.service.cmp(&b.service)));
-    let cut = groups.len().saturating_sub(GROUPS_MAX);
+    let omitted = groups.len().saturating_sub(GROUPS_MAX);
     groups.truncate(GROUPS_MAX);
+
     ProcessesResponse {
         covers,
-        total_samples: windows.iter().map(|w| w.samples).sum(),
-        period_ns: windows.last().map_or(0, |w| w.period_ns),
+        total_samples: windows.iter().map(|window| window.samples).sum(),
+        period_ns: windows.last().map_or(0, |window| window.period_ns),
         groups,
-        cut,
+        cut: omitted,
         timeline: timeline(windows, query),
     }
 }
 
 /// Spreads the selected processes' time in each window evenly over the time that the window covers.
 fn timeline(windows: &[Arc<Window>], query: &ProfileQuery) -> CpuTimeline {
-    let Some(first_ns) = windows.iter().map(|w| w.from_ns).min() else { return CpuTimeline::default() };
-    let last_ns = windows.iter().map(|w| w.to_ns).max().unwrap_or(first_ns);
+    let Some(first_ns) = windows.iter().map(|window| window.from_ns).min() else { return CpuTimeline::default() };
+    let last_ns = windows.iter().map(|window| window.to_ns).max().unwrap_or(first_ns);
+
     let t0_ms = first_ns / 1_000_000;
     let duration_ms = (last_ns / 1_000_000).saturating_sub(t0_ms);
     let step_ms = STEP_MS * duration_ms.div_ceil(STEP_MS).div_ceil(POINTS_MAX).max(1);
-    let mut cores = vec![0.0; usize::try_from(duration_ms.div_ceil(step_ms)).unwrap_or(0).min(POINTS_MAX as usize)];
+    let point_count = usize::try_from(duration_ms.div_ceil(step_ms)).unwrap_or(0).min(POINTS_MAX as usize);
+
+    let mut cores = vec![0.0_f64; point_count];
     for window in windows {
-        let begin = (window.from_ns - first_ns) as f64 / 1e6;
-        let end = (window.to_ns.saturating_sub(first_ns) as f64 / 1e6).max(begin + 1.0);
-        let busy = window.used_ns(query).unwrap_or(0.0) / 1e6 / (end - begin);
-        let mut at = begin;
-        while at < end {
-            let point = (at / step_ms as f64) as usize;
-            let upto = end.min((point + 1) as f64 * step_ms as f64);
+        let start_ms = (window.from_ns - first_ns) as f64 / 1e6;
+        let end_ms = (window.to_ns.saturating_sub(first_ns) as f64 / 1e6).max(start_ms + 1.0);
+        let window_cores = window.used_ns(query).unwrap_or(0.0) / 1e6 / (end_ms - start_ms);
+
+        let mut at_ms = start_ms;
+        while at_ms < end_ms {
+            let point = (at_ms / step_ms as f64) as usize;
+            let Some(point_cores) = cores.get_mut(point) else { break };
+
+            let upto_ms = end_ms.min((point + 1) as f64 * step_ms as f64);
             // The last point may be only partly covered, which must not look like a drop.
-            let covered_ms = duration_ms.saturating_sub(point as u64 * step_ms).clamp(1, step_ms);
-            match cores.get_mut(point) {
-                Some(cores) => *cores += busy * (upto - at).min(covered_ms as f64) / covered_ms as f64,
-                None => break,
-            }
-            at = upto;
+            let covered_ms = duration_ms.saturating_sub(point as u64 * step_ms).clamp(1, step_ms) as f64;
+            *point_cores += window_cores * (upto_ms - at_ms).min(covered_ms) / covered_ms;
+            at_ms = upto_ms;
         }
     }
-    CpuTimeline { t0_ms, step_ms, cores: cores.into_iter().map(|c: f64| (c * 1000.0).round() / 1000.0).collect() }
+
+    for point_cores in &mut cores {
+        *point_cores = (*point_cores * 1000.0).round() / 1000.0;
+    }
+    CpuTimeline { t0_ms, step_ms, cores }
 }
 
 /// Returns the average CPU cores that the matching processes used over `windows`, or `None` if they have no samples.
 fn cores(windows: &[Arc<Window>], query: &ProfileQuery) -> Option<f64> {
-    let elapsed = windows.iter().map(|w| w.to_ns).max()? - windows.iter().map(|w| w.from_ns).min()?;
-    windows.iter().filter_map(|window| window.used_ns(query)).reduce(|a, b| a + b).map(|ns| ns / elapsed.max(1) as f64)
+    let first_ns = windows.iter().map(|window| window.from_ns).min()?;
+    let last_ns = windows.iter().map(|window| window.to_ns).max()?;
+    let used_ns = windows.iter().filter_map(|window| window.used_ns(query)).reduce(|a, b| a + b)?;
+    Some(used_ns / (last_ns - first_ns).max(1) as f64)
 }
 
 /// The merged stacks of many windows. Counts are converted to the sampling period of the first window.
@@ -397,21 +437,17 @@ impl MergedProfile {
         // This cannot fail, because the window was decoded before.
         let Ok(inflated) = inflate(&window.gzip) else { return };
         let Ok(mut profile) = pprof::read(&inflated) else { return };
-        let header = &mut self.header;
-        if header.period_ns == 0 {
-            header.time_ns = window.from_ns;
-            header.period_ns = window.period_ns;
-            header.off_cpu = window.off_cpu;
-        }
-        let end_ns = window.to_ns.max(header.time_ns.saturating_add(header.duration_ns));
-        header.time_ns = header.time_ns.min(window.from_ns);
-        header.duration_ns = end_ns - header.time_ns;
-        let steps = self.tree.steps(&profile, query.with_lines);
+
+        self.extend_header(window);
         self.is_condensed = query.is_condensed;
-        let condenser = query.is_condensed.then(|| Condenser::new(&profile, window.off_cpu));
+
+        let period_ns = self.header.period_ns;
+        let steps = self.tree.steps(&profile, query.with_lines);
+        let condenser = if query.is_condensed { Some(Condenser::new(&profile, window.off_cpu)) } else { None };
         let pids: BTreeSet<u32> = window.selected(query).map(|process| process.pid).collect();
+
         for sample in profile.samples.iter_mut().filter(|sample| pids.contains(&sample.pid)) {
-            sample.count = (sample.count as f64 * window.period_ns as f64 / header.period_ns as f64).round() as u64;
+            sample.count = (sample.count as f64 * window.period_ns as f64 / period_ns as f64).round() as u64;
             if let Some(condenser) = &condenser {
                 if condenser.is_idle(&sample.frames) {
                     self.idle_samples = self.idle_samples.saturating_add(sample.count);
@@ -419,11 +455,26 @@ impl MergedProfile {
                 }
                 condenser.shorten(&mut sample.frames);
             }
+
             let end = u8::try_from(sample.end).ok().and_then(UnwindEnd::from_number).map_or("unknown", UnwindEnd::name);
-            let sum = self.ends.entry(end).or_default();
-            *sum = sum.saturating_add(sample.count);
+            let end_samples = self.ends.entry(end).or_default();
+            *end_samples = end_samples.saturating_add(sample.count);
             self.tree.add(&steps, sample);
         }
+    }
+
+    /// Extends the header's time range to cover `window`. The first window also sets the period and the profile type.
+    fn extend_header(&mut self, window: &Window) {
+        let header = &mut self.header;
+        if header.period_ns == 0 {
+            header.time_ns = window.from_ns;
+            header.period_ns = window.period_ns;
+            header.off_cpu = window.off_cpu;
+        }
+
+        let end_ns = window.to_ns.max(header.time_ns.saturating_add(header.duration_ns));
+        header.time_ns = header.time_ns.min(window.from_ns);
+        header.duration_ns = end_ns - header.time_ns;
     }
 
     pub fn flame_graph(self) -> ProfileResponse {
@@ -441,6 +492,7 @@ impl MergedProfile {
             trunk: Vec::new(),
             timeline: self.timeline,
         };
+
         if self.is_condensed {
             response.trunk = condense::trunk(&response);
         }
