@@ -76,21 +76,23 @@ struct Inner {
 #[derive(Default)]
 struct Reservations {
     used: [u64; BudgetShare::ALL.len()],
-    /// The permit that exceeds its share's guarantee. Only one may, which bounds the memory needed for it to finish.
-    overdraft_holder: Option<(BudgetShare, u64)>,
+    /// The share and ID of the permit that exceeds its share's guarantee. Only one permit may do so at a time, which
+    /// bounds the memory that it needs to finish.
+    borrower: Option<(BudgetShare, u64)>,
     next_id: u64,
     queue: VecDeque<QueuedRequest>,
     /// Readers that wait in [`Permit::poll_capacity`] for any free memory.
     capacity_wakers: Vec<Waker>,
-    /// The number of delivery loops, and the bytes that they hold beyond their own parts.
     delivery_loops: u64,
+    /// The bytes that the delivery loops hold beyond their own parts.
     delivery_pooled: u64,
 }
 
 struct QueuedRequest {
     share: BudgetShare,
-    permit: u64,
-    own: u64,
+    permit_id: u64,
+    /// The bytes that the permit already holds.
+    held: u64,
     bytes: u64,
     granted: Arc<Notify>,
 }
@@ -137,25 +139,27 @@ impl Budget {
 }
 
 impl Inner {
-    /// Returns the bytes that count against the limit for a permit that has `own` bytes. A destination may hold its
+    /// Returns the bytes that count against the limit for a permit that has `held` bytes. A destination may hold its
     /// share for the length of an outage, which must not keep a single large request from ever being accepted.
-    fn total(&self, state: &Reservations, own: u64) -> u64 {
+    fn counted_bytes(&self, state: &Reservations, held: u64) -> u64 {
         let delivery = state.used[BudgetShare::Delivery as usize];
         let others = state.used.iter().sum::<u64>() - delivery;
-        if others == own { others } else { others + delivery.min(self.guarantee(BudgetShare::Delivery)) }
+        if others == held { others } else { others + delivery.min(self.guarantee(BudgetShare::Delivery)) }
     }
 
-    /// Charges the bytes if they fit now. `own` is what the permit already has.
-    fn charge(&self, state: &mut Reservations, share: BudgetShare, permit: u64, own: u64, bytes: u64) -> bool {
-        if self.total(state, own).saturating_add(bytes) > self.limit {
+    /// Charges the bytes if they fit now. `held` is the number of bytes that the permit already has.
+    fn try_charge(&self, state: &mut Reservations, share: BudgetShare, permit_id: u64, held: u64, bytes: u64) -> bool {
+        if self.counted_bytes(state, held).saturating_add(bytes) > self.limit {
             return false;
         }
+
         if state.used[share as usize] + bytes > self.guarantee(share) {
-            if state.overdraft_holder.is_some_and(|(_, borrower)| borrower != permit) {
+            if state.borrower.is_some_and(|(_, borrower_id)| borrower_id != permit_id) {
                 return false;
             }
-            state.overdraft_holder = Some((share, permit));
+            state.borrower = Some((share, permit_id));
         }
+
         state.used[share as usize] += bytes;
         true
     }
@@ -167,43 +171,46 @@ impl Inner {
     /// Grants queued requests in order. A request that does not fit blocks the later ones of its share, so that small
     /// requests cannot starve a large one.
     fn serve_queue(&self, state: &mut Reservations) {
-        let mut blocked = [false; BudgetShare::ALL.len()];
-        let mut at = 0;
-        while let Some(request) = state.queue.get(at) {
-            let share = request.share;
-            let permit = request.permit;
-            let own = request.own;
-            let bytes = request.bytes;
+        let mut is_blocked = [false; BudgetShare::ALL.len()];
+        let mut index = 0;
+        while let Some(request) = state.queue.get(index) {
+            let QueuedRequest { share, permit_id, held, bytes, .. } = *request;
             let granted = request.granted.clone();
-            if !blocked[share as usize] && self.charge(state, share, permit, own, bytes) {
-                state.queue.remove(at);
+            if !is_blocked[share as usize] && self.try_charge(state, share, permit_id, held, bytes) {
+                state.queue.remove(index);
                 granted.notify_one();
             } else {
-                blocked[share as usize] = true;
-                at += 1;
+                is_blocked[share as usize] = true;
+                index += 1;
             }
         }
     }
 
-    fn release(&self, share: BudgetShare, bytes: u64, finished: Option<u64>) {
+    /// Frees bytes, and wakes the tasks that wait for memory. `dropped_permit` is the ID of a permit that is dropped.
+    fn release(&self, share: BudgetShare, bytes: u64, dropped_permit: Option<u64>) {
         let mut state = self.state.lock();
         let used = &mut state.used[share as usize];
         *used = used.saturating_sub(bytes);
-        let repaid = *used <= self.guarantee(share);
-        if state.overdraft_holder.is_some_and(|(lent_to, id)| lent_to == share && (repaid || finished == Some(id))) {
-            state.overdraft_holder = None;
+
+        let is_within_guarantee = *used <= self.guarantee(share);
+        if let Some((borrower_share, borrower_id)) = state.borrower
+            && borrower_share == share
+            && (is_within_guarantee || dropped_permit == Some(borrower_id))
+        {
+            state.borrower = None;
         }
+
         self.serve_queue(&mut state);
-        let woken = std::mem::take(&mut state.capacity_wakers);
+        let wakers = std::mem::take(&mut state.capacity_wakers);
         drop(state);
-        for waker in woken {
+        for waker in wakers {
             waker.wake();
         }
     }
 }
 
 /// The memory of one delivery loop. Half of the share is divided among all loops, so that one whose destination is down
-/// cannot stop another. The other half goes to those that need it first.
+/// cannot stop another. The other half is a pool for the loops that need it first.
 pub struct DeliveryMemory {
     inner: Arc<Inner>,
     held: u64,
@@ -211,23 +218,27 @@ pub struct DeliveryMemory {
 }
 
 impl DeliveryMemory {
-    /// Sets the bytes that the loop holds, and returns how many it may hold now. A loop whose destination is away
+    /// Sets the bytes that the loop holds, and returns how many it may hold now. A loop whose destination is down
     /// should not use the pool, because it would keep that memory for the whole outage.
     pub fn update(&mut self, held: usize, uses_pool: bool) -> usize {
         let held = held as u64;
-        let half = self.inner.guarantee(BudgetShare::Delivery) / 2;
+        let half_share = self.inner.guarantee(BudgetShare::Delivery) / 2;
+
         let mut state = self.inner.state.lock();
-        let own = half / state.delivery_loops;
+        let own_part = half_share / state.delivery_loops;
         let pooled_by_others = state.delivery_pooled - self.pooled;
-        self.pooled = held.saturating_sub(own);
+        self.pooled = held.saturating_sub(own_part);
         state.delivery_pooled = pooled_by_others + self.pooled;
         state.used[BudgetShare::Delivery as usize] += held.saturating_sub(self.held);
         drop(state);
+
         if held < self.held {
             self.inner.release(BudgetShare::Delivery, self.held - held, None);
         }
         self.held = held;
-        (own + if uses_pool { half.saturating_sub(pooled_by_others) } else { 0 }) as usize
+
+        let from_pool = if uses_pool { half_share.saturating_sub(pooled_by_others) } else { 0 };
+        (own_part + from_pool) as usize
     }
 }
 
@@ -259,13 +270,15 @@ impl Permit {
 
     /// Reserves `more` bytes, waiting at most `max_wait`. On an error the permit is unchanged. This is cancel safe.
     pub async fn grow(&mut self, more: u64, max_wait: Duration) -> Result<(), BudgetExceeded> {
-        if self.bytes.saturating_add(more) > self.inner.limit {
-            return Err(BudgetExceeded::Never { wanted: self.bytes.saturating_add(more), limit: self.inner.limit });
+        let wanted = self.bytes.saturating_add(more);
+        if wanted > self.inner.limit {
+            return Err(BudgetExceeded::Never { wanted, limit: self.inner.limit });
         }
         if self.try_grow(more) {
             return Ok(());
         }
-        let ticket = self.queue(more);
+
+        let ticket = self.enqueue(more);
         if tokio::time::timeout_at(Instant::now() + max_wait, ticket.granted.notified()).await.is_ok() {
             ticket.keep();
             self.bytes += more;
@@ -284,11 +297,13 @@ impl Permit {
     /// Reserves `more` bytes if they are free now and no request is queued for them.
     pub fn try_grow(&mut self, more: u64) -> bool {
         let mut state = self.inner.state.lock();
+        // A permit that already holds memory may overtake the queued requests of other permits.
         let is_queued = state
             .queue
             .iter()
-            .any(|request| request.share == self.share && (self.bytes == 0 || request.permit == self.id));
-        let fits = !is_queued && self.inner.charge(&mut state, self.share, self.id, self.bytes, more);
+            .any(|request| request.share == self.share && (self.bytes == 0 || request.permit_id == self.id));
+
+        let fits = !is_queued && self.inner.try_charge(&mut state, self.share, self.id, self.bytes, more);
         if fits {
             self.bytes += more;
         }
@@ -297,7 +312,8 @@ impl Permit {
 
     /// Releases all but `bytes`. A smaller permit is unchanged.
     pub fn shrink_to(&mut self, bytes: u64) {
-        if let Some(surplus @ 1..) = self.bytes.checked_sub(bytes) {
+        if bytes < self.bytes {
+            let surplus = self.bytes - bytes;
             self.bytes = bytes;
             self.inner.release(self.share, surplus, None);
         }
@@ -309,40 +325,44 @@ impl Permit {
     /// declared length then exceed the budget by at most one chunk per worker thread.
     pub fn poll_capacity(&self, context: &mut Context<'_>) -> bool {
         let mut state = self.inner.state.lock();
-        let full = self.inner.total(&state, self.bytes) >= self.inner.limit;
-        let lent = state.overdraft_holder.is_some_and(|(_, borrower)| borrower != self.id);
-        let open = !full && (!lent || state.used[self.share as usize] < self.inner.guarantee(self.share));
-        if !open && !state.capacity_wakers.iter().any(|waker| waker.will_wake(context.waker())) {
+        let is_full = self.inner.counted_bytes(&state, self.bytes) >= self.inner.limit;
+        let may_borrow = state.borrower.is_none_or(|(_, borrower_id)| borrower_id == self.id);
+        let has_capacity =
+            !is_full && (may_borrow || state.used[self.share as usize] < self.inner.guarantee(self.share));
+
+        if !has_capacity && !state.capacity_wakers.iter().any(|waker| waker.will_wake(context.waker())) {
             state.capacity_wakers.push(context.waker().clone());
         }
-        open
+        has_capacity
     }
 
     /// Charges bytes that are already in memory, even if they exceed the budget.
     pub fn force_charge(&mut self, bytes: u64) {
         let mut state = self.inner.state.lock();
         state.used[self.share as usize] += bytes;
-        if state.overdraft_holder.is_none() && state.used[self.share as usize] > self.inner.guarantee(self.share) {
-            state.overdraft_holder = Some((self.share, self.id));
+        if state.borrower.is_none() && state.used[self.share as usize] > self.inner.guarantee(self.share) {
+            state.borrower = Some((self.share, self.id));
         }
         self.bytes += bytes;
     }
 
-    fn queue(&self, bytes: u64) -> QueueTicket {
+    fn enqueue(&self, bytes: u64) -> QueueTicket {
         let granted = Arc::new(Notify::new());
         let request =
-            QueuedRequest { share: self.share, permit: self.id, own: self.bytes, bytes, granted: granted.clone() };
+            QueuedRequest { share: self.share, permit_id: self.id, held: self.bytes, bytes, granted: granted.clone() };
+
         let mut state = self.inner.state.lock();
         // Partly read requests go first, because they release their memory only when they complete.
-        let at = if self.bytes > 0 {
-            state.queue.iter().take_while(|a| a.share != self.share).count()
+        let index = if self.bytes > 0 {
+            state.queue.iter().take_while(|queued| queued.share != self.share).count()
         } else {
             state.queue.len()
         };
-        state.queue.insert(at, request);
+        state.queue.insert(index, request);
         self.inner.serve_queue(&mut state);
         drop(state);
-        QueueTicket { inner: self.inner.clone(), share: self.share, bytes, granted, kept: false }
+
+        QueueTicket { inner: self.inner.clone(), share: self.share, bytes, granted, is_kept: false }
     }
 }
 
@@ -358,28 +378,31 @@ struct QueueTicket {
     share: BudgetShare,
     bytes: u64,
     granted: Arc<Notify>,
-    kept: bool,
+    /// Whether the permit has taken over the granted bytes.
+    is_kept: bool,
 }
 
 impl QueueTicket {
     fn keep(mut self) {
-        self.kept = true;
+        self.is_kept = true;
     }
 }
 
 impl Drop for QueueTicket {
     fn drop(&mut self) {
-        if self.kept {
+        if self.is_kept {
             return;
         }
+
         let mut state = self.inner.state.lock();
         match state.queue.iter().position(|request| Arc::ptr_eq(&request.granted, &self.granted)) {
-            Some(at) => {
-                state.queue.remove(at);
+            Some(index) => {
+                state.queue.remove(index);
                 // A later request may fit where this one did not.
                 self.inner.serve_queue(&mut state);
             }
             None => {
+                // The request was granted, but its waiter has gone.
                 drop(state);
                 self.inner.release(self.share, self.bytes, None);
             }

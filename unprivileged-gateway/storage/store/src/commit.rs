@@ -12,7 +12,7 @@
 
 use crate::commit_window::{Arrivals, CommitWindow};
 use crate::read_pause::{CommitEnded, NextRead};
-use parking_lot::{Condvar, Mutex};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use retry::Backoff;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -39,12 +39,17 @@ const IDLE_COMMIT: Duration = Duration::from_secs(1);
 const REOPEN_FIRST: Duration = Duration::from_secs(1);
 const REOPEN_MAX: Duration = Duration::from_secs(10);
 
+/// The value of [`CommitControl::read_pause_ns`] that stands for `None`.
 const NO_READ_PAUSE: u64 = u64::MAX;
 
+/// The phase in which the commit thread waits for the first frame of a group.
 const IDLE: u8 = 0;
+/// The phase in which it waits for further frames until the commit is due.
 const GATHERING: u8 = 1;
+/// The phase in which it commits.
 const BUSY: u8 = 2;
 
+/// The state that the commit thread shares with the threads that append.
 struct CommitControl {
     stop: Mutex<bool>,
     wake: Condvar,
@@ -57,16 +62,38 @@ struct CommitControl {
     read_pause_ns: AtomicU64,
 }
 
+impl CommitControl {
+    fn new(window: Duration) -> CommitControl {
+        CommitControl {
+            stop: Mutex::new(false),
+            wake: Condvar::new(),
+            phase: AtomicU8::new(BUSY),
+            urgent: AtomicBool::new(false),
+            rounds: watch::Sender::new(0),
+            window_state: Mutex::new(WindowState {
+                window: CommitWindow::new(window),
+                requests: 0,
+                last_request: Instant::now(),
+                commit_started: Instant::now(),
+                has_paused_reader: false,
+                is_reading_done: false,
+            }),
+            read_pause_ns: AtomicU64::new(NO_READ_PAUSE),
+        }
+    }
+}
+
 struct WindowState {
     window: CommitWindow,
     /// The number of urgent requests since the last commit began.
     requests: u64,
     last_request: Instant,
     /// The start of the last commit.
-    committed: Instant,
-    /// Whether a receiving thread has paused for this WAL since then, and whether all have finished reading.
-    has_reader: bool,
-    is_read: bool,
+    commit_started: Instant,
+    /// Whether a receiving thread has paused for this WAL since the last commit began.
+    has_paused_reader: bool,
+    /// Whether all receiving threads have finished reading, so that the next commit can start.
+    is_reading_done: bool,
 }
 
 /// A handle to the commit thread of a WAL. Dropping it does not stop the thread; call [`Committer::stop`].
@@ -111,23 +138,8 @@ impl Committer {
         telemetry: Telemetry,
     ) -> std::io::Result<Committer> {
         let CommitSettings { window, ended, has_threads } = settings;
-        let shared = Arc::new(CommitControl {
-            stop: Mutex::new(false),
-            wake: Condvar::new(),
-            phase: AtomicU8::new(BUSY),
-            urgent: AtomicBool::new(false),
-            rounds: watch::Sender::new(0),
-            window_state: Mutex::new(WindowState {
-                window: CommitWindow::new(window),
-                requests: 0,
-                last_request: Instant::now(),
-                committed: Instant::now(),
-                has_reader: false,
-                is_read: false,
-            }),
-            read_pause_ns: AtomicU64::new(NO_READ_PAUSE),
-        });
-        let thread = std::thread::Builder::new().name(format!("wal-{}", log.name()));
+        let shared = Arc::new(CommitControl::new(window));
+        let builder = std::thread::Builder::new().name(format!("wal-{}", log.name()));
         let worker = Worker {
             name,
             log,
@@ -142,7 +154,8 @@ impl Committer {
         if !has_threads {
             return Ok(Committer { shared, thread: Mutex::default(), worker: Some(Mutex::new(worker)) });
         }
-        let thread = thread.spawn(move || {
+
+        let thread = builder.spawn(move || {
             // After a panic in this thread, only recovery can determine the state on disk (ADR 12).
             if std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| worker.run())).is_err() {
                 std::process::abort();
@@ -151,7 +164,7 @@ impl Committer {
         Ok(Committer { shared, thread: Mutex::new(Some(thread)), worker: None })
     }
 
-    /// Does one round of the commit thread on the calling one, if the store has no threads.
+    /// Checks the WAL and commits on the calling thread, if the store has no commit threads.
     pub fn commit_now(&self) {
         if let Some(worker) = &self.worker {
             let mut worker = worker.lock();
@@ -168,27 +181,36 @@ impl Committer {
             window_state.requests += 1;
             window_state.last_request = Instant::now();
         }
+
         let is_first_urgent = urgent && !self.shared.urgent.swap(true, SeqCst);
         let phase = self.shared.phase.load(SeqCst);
-        if phase == IDLE || phase == GATHERING && (is_first_urgent || pending_bytes >= FULL_GROUP_BYTES) {
-            let _held = self.shared.stop.lock();
+        let may_be_due_earlier = is_first_urgent || pending_bytes >= FULL_GROUP_BYTES;
+        if phase == IDLE || (phase == GATHERING && may_be_due_earlier) {
+            let _guard = self.shared.stop.lock();
             self.shared.wake.notify_one();
         }
     }
 
     pub(super) fn read_pause(&self) -> Option<Duration> {
-        Some(self.shared.read_pause_ns.load(Relaxed)).filter(|ns| *ns != NO_READ_PAUSE).map(Duration::from_nanos)
+        match self.shared.read_pause_ns.load(Relaxed) {
+            NO_READ_PAUSE => None,
+            nanoseconds => Some(Duration::from_nanos(nanoseconds)),
+        }
     }
 
-    /// Starts the commit if it is due and this is the last receiving thread to become idle.
+    /// Returns when an idle receiving thread should read again. It also starts the commit if that is due and this is
+    /// the last receiving thread to become idle.
     pub(super) fn next_read(&self, now: Instant, is_last: bool) -> NextRead {
         let mut state = self.shared.window_state.lock();
-        let next = NextRead::of(&state.window, state.committed, state.last_request, now);
-        state.has_reader |= next != NextRead::AnyTime;
+        let next = NextRead::of(&state.window, state.commit_started, state.last_request, now);
+        if next != NextRead::AnyTime {
+            state.has_paused_reader = true;
+        }
+
         if next == NextRead::AfterCommit && is_last {
-            state.is_read = true;
+            state.is_reading_done = true;
             drop(state);
-            let _held = self.shared.stop.lock();
+            let _guard = self.shared.stop.lock();
             self.shared.wake.notify_one();
         }
         next
@@ -204,6 +226,7 @@ impl Committer {
         self.commit_now();
         *self.shared.stop.lock() = true;
         self.shared.wake.notify_one();
+
         let thread = self.thread.lock().take();
         if let Some(thread) = thread {
             // `join` cannot fail, because a panic in the thread aborts the process.
@@ -227,24 +250,27 @@ struct Worker {
 
 impl Worker {
     fn run(mut self) {
-        let mut last = Instant::now().checked_sub(self.window).unwrap_or_else(Instant::now);
-        let mut checked_at = last;
-        let mut had_reader = false;
+        let mut commit_started = Instant::now().checked_sub(self.window).unwrap_or_else(Instant::now);
+        let mut checked_at = commit_started;
+        let mut had_paused_reader = false;
         loop {
-            let ended = Instant::now();
-            let stopping = self.wait(last, had_reader);
-            had_reader = self.adapt_window(ended);
-            last = Instant::now();
+            let commit_ended = Instant::now();
+            let is_stopping = self.wait_until_due(commit_started, had_paused_reader);
+            had_paused_reader = self.adapt_window(commit_ended);
+            commit_started = Instant::now();
+
             // `Log::stats` allocates a list of destinations, so it is called only once per second.
-            if last.duration_since(checked_at) >= IDLE_COMMIT {
-                checked_at = last;
+            if commit_started.duration_since(checked_at) >= IDLE_COMMIT {
+                checked_at = commit_started;
                 self.check_wal();
             }
-            self.commit(last);
-            if had_reader {
+
+            self.commit(commit_started);
+            if had_paused_reader {
                 self.ended.notify();
             }
-            if stopping && self.log.pending().frames == 0 {
+
+            if is_stopping && self.log.pending().frames == 0 {
                 if !self.log.is_writable() {
                     // This saves the cursors if it can, so that the next start does not repeat what was delivered.
                     Reopen::default().attempt(self.log.name(), &self.log);
@@ -263,6 +289,7 @@ impl Worker {
                 self.telemetry.damaged(self.name, kind, count - before);
             }
         }
+
         if stats.closed.is_some() {
             self.reopen.attempt(self.log.name(), &self.log);
         }
@@ -289,66 +316,95 @@ impl Worker {
                 )
             }
         }
-        self.shared.rounds.send_modify(|n| *n += 1);
+
+        self.shared.rounds.send_modify(|rounds| *rounds += 1);
     }
 
+    /// Reports a commit to the telemetry. `synced` is `None` if the commit has failed.
     fn trace(&self, seconds: f64, synced: Option<&wal::Synced>) {
-        let (frames, bytes, below) = synced.map_or((0, 0, 0), |s| (s.frames(), s.bytes(), s.below()));
+        let (frames, bytes, below) =
+            synced.map_or((0, 0, 0), |synced| (synced.frames(), synced.bytes(), synced.below()));
         let (_, shard) = wal::split_shard_name(self.log.name());
         let commit = Commit { log: self.name, shard, seconds, frames, bytes, below, ok: synced.is_some() };
         self.telemetry.traced(&commit, now_ns());
     }
 
     /// Blocks until a commit is due. Returns `true` if the thread should exit.
-    fn wait(&self, last: Instant, had_reader: bool) -> bool {
+    fn wait_until_due(&self, last_commit: Instant, had_paused_reader: bool) -> bool {
         let mut stop = self.shared.stop.lock();
         let window = self.shared.window_state.lock().window;
+
         self.shared.phase.store(IDLE, SeqCst);
-        let idle_until = Instant::now() + IDLE_COMMIT;
-        // At the widest window more requests are expected, and the first need not wake this thread.
-        self.shared.urgent.fetch_or(window.is_widest(), SeqCst);
-        while !*stop && !window.is_widest() && self.log.pending().frames == 0 {
-            let Some(rest) = idle_until.checked_duration_since(Instant::now()) else { break };
-            self.shared.wake.wait_for(&mut stop, rest);
-        }
+        self.wait_for_first_frame(&mut stop, &window);
+
         self.shared.phase.store(GATHERING, SeqCst);
-        let begun = Instant::now();
-        // A pausing reader starts the commit itself, so this thread only needs to wake if it is late.
-        let grace = window.read_pause().filter(|_| had_reader && window.is_steady()).unwrap_or_default();
-        while !*stop && !self.shared.window_state.lock().is_read {
-            let pending = self.log.pending();
-            let now = Instant::now();
-            let due = if pending.bytes >= FULL_GROUP_BYTES {
-                let may_wait = pending.bytes < WAITING_GROUP_BYTES_MAX && self.log.is_outrunning();
-                if may_wait { (last + self.window).min(now + CATCH_UP_CHECK) } else { now }
-            } else if self.shared.urgent.load(SeqCst) || pending.frames == 0 {
-                last + window.current + grace
-            } else {
-                begun + self.max_wait.max(self.window)
-            };
-            if due <= now {
-                break;
-            }
-            self.shared.wake.wait_until(&mut stop, due);
-        }
+        self.gather_frames(&mut stop, &window, last_commit, had_paused_reader);
+
         self.shared.phase.store(BUSY, SeqCst);
         // This is reset before the commit, because an urgent request that arrives from now on may miss it.
         self.shared.urgent.store(false, SeqCst);
         *stop
     }
 
-    /// Begins the next window. `ended` is the end of the last commit. Returns whether a receiving thread has paused.
-    fn adapt_window(&self, ended: Instant) -> bool {
+    /// Blocks until a frame is pending, but for at most [`IDLE_COMMIT`].
+    fn wait_for_first_frame(&self, stop: &mut MutexGuard<'_, bool>, window: &CommitWindow) {
+        let idle_until = Instant::now() + IDLE_COMMIT;
+        // At the widest window more requests are expected, and the first need not wake this thread.
+        self.shared.urgent.fetch_or(window.is_widest(), SeqCst);
+        while !**stop && !window.is_widest() && self.log.pending().frames == 0 {
+            let Some(remaining) = idle_until.checked_duration_since(Instant::now()) else { break };
+            self.shared.wake.wait_for(stop, remaining);
+        }
+    }
+
+    /// Blocks while further frames may join the group. `last_commit` is the start of the previous commit.
+    fn gather_frames(
+        &self,
+        stop: &mut MutexGuard<'_, bool>,
+        window: &CommitWindow,
+        last_commit: Instant,
+        had_paused_reader: bool,
+    ) {
+        let started = Instant::now();
+        // A pausing reader starts the commit itself, so this thread only needs to wake if the reader is late.
+        let grace = if had_paused_reader && window.is_steady() {
+            window.read_pause().unwrap_or_default()
+        } else {
+            Duration::ZERO
+        };
+
+        while !**stop && !self.shared.window_state.lock().is_reading_done {
+            let pending = self.log.pending();
+            let now = Instant::now();
+            let due = if pending.bytes >= FULL_GROUP_BYTES {
+                let may_wait = pending.bytes < WAITING_GROUP_BYTES_MAX && self.log.is_outrunning();
+                if may_wait { (last_commit + self.window).min(now + CATCH_UP_CHECK) } else { now }
+            } else if self.shared.urgent.load(SeqCst) || pending.frames == 0 {
+                last_commit + window.current + grace
+            } else {
+                started + self.max_wait.max(self.window)
+            };
+
+            if due <= now {
+                break;
+            }
+            self.shared.wake.wait_until(stop, due);
+        }
+    }
+
+    /// Chooses and begins the next window. Returns whether a receiving thread has paused during the last one.
+    fn adapt_window(&self, commit_ended: Instant) -> bool {
         let bytes = self.log.pending().bytes;
         let mut state = self.shared.window_state.lock();
         let requests = std::mem::take(&mut state.requests);
         let silence = state.last_request.elapsed();
-        state.window.adapt(&Arrivals { requests, bytes, waited: ended.elapsed(), silence });
-        state.committed = Instant::now();
-        state.is_read = false;
+        state.window.adapt(&Arrivals { requests, bytes, waited: commit_ended.elapsed(), silence });
+
+        state.commit_started = Instant::now();
+        state.is_reading_done = false;
         let pause = state.window.read_pause().map_or(NO_READ_PAUSE, |pause| pause.as_nanos() as u64);
         self.shared.read_pause_ns.store(pause, Relaxed);
-        std::mem::take(&mut state.has_reader)
+        std::mem::take(&mut state.has_paused_reader)
     }
 }
 

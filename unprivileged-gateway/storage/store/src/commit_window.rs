@@ -1,17 +1,18 @@
 //! Chooses the time between commits, from a quarter of `storage.commit_window` to all of it.
 //!
-//! A sync costs as much CPU as hundreds of records, so waiting pays while requests keep arriving. Senders that wait for
-//! each response send nothing meanwhile, and waiting would only slow them.
+//! A sync costs as much CPU as hundreds of records, so a longer window saves CPU while requests keep arriving. Senders
+//! that wait for each response send nothing meanwhile, and a longer window would only slow them.
 
 use std::time::Duration;
 
 /// A group of this size is large enough to amortise its sync.
 const LARGE_GROUP_BYTES: usize = 512 << 10;
-/// The pause is capped because a handshake or a flow-controlled body incurs it several times.
+/// The maximum pause between two reads. It is short because a handshake or a flow-controlled body incurs it repeatedly.
 pub(super) const READ_PAUSE_MAX: Duration = Duration::from_millis(25);
 /// The number of commits at the widest window after which the arrivals count as steady.
 const STEADY_FROM: u32 = 4;
-/// Requests that are read just before a commit do not show when they arrived, so one window in this many is not steady.
+/// One window in this many is treated as not steady, so that the arrival times can be measured. They are unknown while
+/// all requests are read just before a commit.
 const OBSERVED_EVERY: u32 = 16;
 
 /// How the requests of one commit arrived.
@@ -38,11 +39,14 @@ impl CommitWindow {
         CommitWindow { max, current: max / 4, widest_commits: 0, is_group_large: false }
     }
 
+    /// Doubles the window while small requests keep arriving, and halves it otherwise.
     pub(super) fn adapt(&mut self, arrivals: &Arrivals) {
         self.is_group_large = arrivals.requests > 0 && arrivals.bytes >= LARGE_GROUP_BYTES;
-        let keep_arriving = arrivals.requests > 1 && arrivals.silence < arrivals.waited * 2 / 5;
-        let wanted = if keep_arriving && !self.is_group_large { self.current * 2 } else { self.current / 2 };
+
+        let are_still_arriving = arrivals.requests > 1 && arrivals.silence < arrivals.waited * 2 / 5;
+        let wanted = if are_still_arriving && !self.is_group_large { self.current * 2 } else { self.current / 2 };
         self.current = wanted.clamp(self.max / 4, self.max);
+
         self.widest_commits = if self.is_widest() { self.widest_commits.wrapping_add(1) } else { 0 };
     }
 
@@ -56,12 +60,15 @@ impl CommitWindow {
         self.widest_commits >= STEADY_FROM && !self.widest_commits.is_multiple_of(OBSERVED_EVERY)
     }
 
-    /// The time between two reads while the window is not steady. It is `None` if this WAL is indifferent.
+    /// Returns the time between two reads while the window is not steady. Zero forbids a pause, and `None` leaves the
+    /// decision to the other WALs.
     pub(super) fn read_pause(&self) -> Option<Duration> {
         if self.is_group_large {
             Some(Duration::ZERO)
+        } else if self.is_widest() {
+            Some(READ_PAUSE_MAX.min(self.max / 4))
         } else {
-            self.is_widest().then(|| READ_PAUSE_MAX.min(self.max / 4))
+            None
         }
     }
 }

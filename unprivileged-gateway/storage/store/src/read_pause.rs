@@ -2,7 +2,8 @@
 //!
 //! Waking a thread costs as much CPU as several small requests, because its caches are cold. Under a steady load, a
 //! thread therefore wakes twice per commit. It reads all requests when the commit is due and then starts it, and it
-//! responds when the commit has ended. Any other load is read every quarter of the commit window, or at once.
+//! responds when the commit has ended. Under any other load, it reads every quarter of the commit window, or does not
+//! pause at all.
 //!
 //! Limitation: a pause delays every connection of the thread, and each step of a handshake or of a large body.
 
@@ -14,65 +15,69 @@ use std::time::{Duration, Instant};
 /// Tells a pausing thread that a commit has ended.
 #[derive(Default)]
 pub(crate) struct CommitEnded {
-    is_unseen: Mutex<bool>,
+    /// Whether a commit has ended since the last wait.
+    has_ended: Mutex<bool>,
     changed: Condvar,
 }
 
 impl CommitEnded {
     pub(crate) fn notify(&self) {
-        *self.is_unseen.lock() = true;
+        *self.has_ended.lock() = true;
         self.changed.notify_one();
     }
 
-    /// Returns at once if a commit has ended since the last call.
+    /// Blocks until a commit ends or the deadline passes. Returns at once if a commit has ended since the last call.
     fn wait_until(&self, deadline: Instant) {
-        let mut is_unseen = self.is_unseen.lock();
-        self.changed.wait_while_until(&mut is_unseen, |is_unseen| !*is_unseen, deadline);
-        *is_unseen = false;
+        let mut has_ended = self.has_ended.lock();
+        self.changed.wait_while_until(&mut has_ended, |has_ended| !*has_ended, deadline);
+        *has_ended = false;
     }
 }
 
-/// What a WAL needs from a receiving thread that has nothing more to read.
+/// The time at which an idle receiving thread should read again, from the point of view of one WAL.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum NextRead {
-    /// It has had no recent requests.
+    /// The WAL has had no recent requests.
     AnyTime,
-    /// Its senders may be waiting for responses before they send more.
+    /// The senders may be waiting for responses before they send more.
     Soon,
-    /// Its next commit is due then.
+    /// The next commit is due at this time.
     At(Instant),
-    /// Its commit is due, and starts when all threads have finished reading.
+    /// The commit is due, and starts when all threads have finished reading.
     AfterCommit,
 }
 
 impl NextRead {
-    /// `committed` is the start of the last commit.
-    pub(crate) fn of(window: &CommitWindow, committed: Instant, last_request: Instant, now: Instant) -> NextRead {
-        let due = committed + window.max;
+    /// `last_commit` is the start of the last commit.
+    pub(crate) fn of(window: &CommitWindow, last_commit: Instant, last_request: Instant, now: Instant) -> NextRead {
         if !window.is_steady() {
-            if now < last_request + 2 * window.max { NextRead::Soon } else { NextRead::AnyTime }
-        } else if now + window.max.min(READ_PAUSE_MAX) / 2 < due {
-            NextRead::At(due)
-        } else {
-            // A commit may start early, so that the commits of several WALs come to share their wake-ups.
-            NextRead::AfterCommit
+            let has_recent_request = now < last_request + 2 * window.max;
+            return if has_recent_request { NextRead::Soon } else { NextRead::AnyTime };
         }
+
+        // A commit may start early, so that the commits of several WALs come to share their wake-ups.
+        let early_start_max = window.max.min(READ_PAUSE_MAX) / 2;
+        let due = last_commit + window.max;
+        if now + early_start_max < due { NextRead::At(due) } else { NextRead::AfterCommit }
     }
 }
 
 impl Store {
     /// Blocks an idle receiving thread until it should read again. `is_last` means that the others are idle too.
     pub fn pause_reading(&self, is_last: bool) {
-        let shortest = self.logs().filter_map(|log| log.committer.read_pause()).min();
-        let Some(short) = shortest.filter(|pause| *pause > Duration::ZERO) else { return };
+        let Some(shortest_pause) = self.logs().filter_map(|log| log.committer.read_pause()).min() else { return };
+        if shortest_pause == Duration::ZERO {
+            return;
+        }
+
         let now = Instant::now();
         let deadlines = self.logs().filter_map(|log| match log.committer.next_read(now, is_last) {
             NextRead::AnyTime => None,
             NextRead::At(due) => Some(due.min(now + READ_PAUSE_MAX)),
             NextRead::AfterCommit if is_last => Some(now + READ_PAUSE_MAX),
-            NextRead::AfterCommit | NextRead::Soon => Some(now + short),
+            NextRead::AfterCommit | NextRead::Soon => Some(now + shortest_pause),
         });
-        self.0.commits.ended.wait_until(deadlines.min().unwrap_or(now + short));
+        self.0.commits.ended.wait_until(deadlines.min().unwrap_or(now + shortest_pause));
     }
 }
 

@@ -1,15 +1,17 @@
 //! Deletes segments, oldest first.
 //!
 //! Invariant: a segment is deleted only when every destination's synced cursor or tombstone has passed it, and two
-//! later snapshots are on the disk. Under pressure a delivered active segment is rolled so that it can be deleted, and
-//! `retain` and evictable destinations are ignored. A full disk's reserve is released for cursors and deletions; the
-//! intake reopens once it is reallocated. If even that is not enough, [`crate::full_disk`] takes over. Limitation: one
-//! destination that never advances retains everything from its cursor on; the status shows which one.
+//! later snapshots are on the disk.
 //!
-//! `retain` gives way before there is pressure; see `Space::may_retain`.
+//! When space is short, a delivered active segment is rolled so that it can be deleted, and `retain` and evictable
+//! destinations are ignored. `retain` may be ignored even earlier; see `Space::may_retain`. On a full disk, the reserve
+//! is released for cursors and deletions, and the intake reopens once it is allocated again. If even that is not
+//! enough, [`crate::full_disk`] takes over.
+//!
+//! Limitation: a destination that never advances retains everything from its cursor on. The status shows which one.
 
 use crate::commit::RESERVE;
-use crate::log::{Committer, Inner};
+use crate::log::{Committer, Inner, Registry};
 use crate::segment;
 use crate::space::Level;
 use crate::state::RegisteredDestination;
@@ -18,16 +20,18 @@ use std::sync::atomic::Ordering::*;
 
 impl Inner {
     /// Deletes the segments that are no longer needed, and returns whether there were any.
-    pub(crate) fn delete(&self, c: &mut Committer, now: u64) -> bool {
-        if !c.ready || c.frozen {
+    pub(crate) fn delete(&self, committer: &mut Committer, now: u64) -> bool {
+        if !committer.ready || committer.frozen {
             return false;
         }
-        for stale in std::mem::take(&mut c.stale_segments) {
+
+        for stale in std::mem::take(&mut committer.stale_segments) {
             let _ = self.disk.remove(&segment::name(stale));
         }
+
         let mut has_deleted = false;
-        while let Some(n) = self.deletable(c, now) {
-            if !self.remove_segment(c, n) {
+        while let Some(number) = self.deletable(committer, now) {
+            if !self.remove_segment(committer, number) {
                 break;
             }
             has_deleted = true;
@@ -36,46 +40,53 @@ impl Inner {
     }
 
     /// Removes the oldest segment from the disk and the table. Returns false on an I/O error.
-    pub(crate) fn remove_segment(&self, c: &mut Committer, n: u64) -> bool {
+    pub(crate) fn remove_segment(&self, committer: &mut Committer, number: u64) -> bool {
         // With one unsynced removal at a time, a power cut may bring back the newest deleted segment, but never an
         // older one with a hole after it.
-        if c.removal_pending && self.disk.sync_dir().is_err() {
+        if committer.removal_pending && self.disk.sync_dir().is_err() {
             return false;
         }
-        c.removal_pending = true;
-        if let Err(error) = self.disk.remove(&segment::name(n))
+
+        committer.removal_pending = true;
+        if let Err(error) = self.disk.remove(&segment::name(number))
             && error.kind() != io::ErrorKind::NotFound
         {
-            let segment = segment::name(n);
+            let segment = segment::name(number);
             tracing::warn!(log = self.name, segment, %error, "failed to delete a delivered segment");
             self.visible.lock().count("undeletable");
-            c.delete_failed = true;
+            committer.delete_failed = true;
             return false;
         }
+
         let mut visible = self.visible.lock();
-        visible.segments.retain(|s| s.n != n);
+        visible.segments.retain(|segment| segment.n != number);
         visible.deleted += 1;
         let bytes = visible.bytes();
         self.space.set_used(&self.name, bytes);
-        c.with_snapshot.retain(|k| *k != n);
-        c.delete_failed = false;
+
+        committer.with_snapshot.retain(|other| *other != number);
+        committer.delete_failed = false;
         true
     }
 
     /// Returns the oldest segment if two later snapshots are synced and every registered destination's *synced* cursor
     /// has passed it.
-    fn deletable(&self, c: &Committer, now: u64) -> Option<u64> {
-        let under_pressure = self.is_under_pressure();
+    fn deletable(&self, committer: &Committer, now: u64) -> Option<u64> {
+        let is_under_pressure = self.is_under_pressure();
         let registry = self.registry.lock();
         let visible = self.visible.lock();
-        let keep = *c.with_snapshot.get(c.with_snapshot.len().checked_sub(2)?)?;
-        let oldest = visible.segments.first().filter(|s| s.n < keep)?;
-        let is_evictable = |d: &RegisteredDestination| under_pressure && self.evictable.contains(&d.kind);
-        let retaining = registry.by_uid.values().filter(|d| !is_evictable(d)).chain(&registry.leaving);
-        let passed = retaining.map(|d| d.synced.map_or(0, |s| s.seq)).min().unwrap_or(u64::MAX);
+
+        let [.., second_newest_snapshot, _] = committer.with_snapshot[..] else { return None };
+        let oldest = visible.segments.first()?;
+        if oldest.n >= second_newest_snapshot {
+            return None;
+        }
+
+        let ignored_kinds: &[String] = if is_under_pressure { &self.evictable } else { &[] };
+        let is_delivered = oldest.upper <= lowest_synced_cursor(&registry, ignored_kinds);
         let is_recent = self.retain_ns > 0 && oldest.last_time.max(oldest.first_time) + self.retain_ns > now;
-        let retained = is_recent && !under_pressure && self.space.may_retain(&self.name);
-        (oldest.upper <= passed && !retained).then_some(oldest.n)
+        let is_retained = is_recent && !is_under_pressure && self.space.may_retain(&self.name);
+        if is_delivered && !is_retained { Some(oldest.n) } else { None }
     }
 
     fn is_under_pressure(&self) -> bool {
@@ -84,20 +95,22 @@ impl Inner {
 
     /// Under pressure, rolls a delivered active segment so that it can be deleted. It rolls twice, because two
     /// snapshots must follow a deleted segment. Reopens the intake once the reserve is allocated.
-    pub(crate) fn free_space(&self, c: &mut Committer, now: u64) {
-        if c.frozen {
+    pub(crate) fn free_space(&self, committer: &mut Committer, now: u64) {
+        if committer.frozen {
             return;
         }
-        if c.write_error.is_none() && c.ready && !c.delete_failed && self.is_under_pressure() {
+
+        if committer.write_error.is_none() && committer.ready && !committer.delete_failed && self.is_under_pressure() {
             for _ in 0..2 {
-                if !self.would_free(c) || self.write_group(c, now, true).is_err() {
+                if !self.would_free(committer) || self.write_group(committer, now, true).is_err() {
                     break;
                 }
-                self.delete(c, now);
+                self.delete(committer, now);
             }
         }
-        self.out_of_space.store(c.reserve_used, Release);
-        if c.reserve_used && c.write_error.is_none() && self.take_reserve(c) {
+
+        self.out_of_space.store(committer.reserve_used, Release);
+        if committer.reserve_used && committer.write_error.is_none() && self.take_reserve(committer) {
             self.intake.lock().closed = None;
             self.visible.lock().closed = None;
             tracing::info!(log = self.name, "reallocated the reserve; intake is open again");
@@ -105,31 +118,43 @@ impl Inner {
     }
 
     /// Whether another snapshot would make a segment with frames deletable.
-    fn would_free(&self, c: &Committer) -> bool {
+    fn would_free(&self, committer: &Committer) -> bool {
         let registry = self.registry.lock();
         let visible = self.visible.lock();
-        let is_evictable = |d: &RegisteredDestination| self.evictable.contains(&d.kind);
-        let retaining = registry.by_uid.values().filter(|d| !is_evictable(d)).chain(&registry.leaving);
-        let passed = retaining.map(|d| d.synced.map_or(0, |s| s.seq)).min().unwrap_or(u64::MAX);
-        let active = c.place.segment;
-        let oldest = visible.segments.iter().find(|s| s.upper > s.first_seq);
-        oldest.is_some_and(|s| s.upper <= passed && (s.n != active || c.holds_frames))
+        let Some(oldest) = visible.segments.iter().find(|segment| segment.upper > segment.first_seq) else {
+            return false;
+        };
+
+        let is_delivered = oldest.upper <= lowest_synced_cursor(&registry, &self.evictable);
+        let is_active = oldest.n == committer.place.segment;
+        is_delivered && (!is_active || committer.holds_frames)
     }
 
-    pub(crate) fn take_reserve(&self, c: &mut Committer) -> bool {
-        let bytes = c.reserve_bytes;
-        let allocated = self.disk.create(RESERVE).and_then(|f| f.allocate(bytes).and_then(|()| f.sync_data()));
+    /// Allocates the reserve file, and returns whether that has succeeded.
+    pub(crate) fn take_reserve(&self, committer: &mut Committer) -> bool {
+        let bytes = committer.reserve_bytes;
+        let allocated = self.disk.create(RESERVE).and_then(|file| file.allocate(bytes).and_then(|()| file.sync_data()));
         if allocated.is_err() {
             let _ = self.disk.remove(RESERVE);
         }
-        c.reserve_used = allocated.is_err();
-        self.out_of_space.store(c.reserve_used, Release);
+
+        committer.reserve_used = allocated.is_err();
+        self.out_of_space.store(committer.reserve_used, Release);
         allocated.is_ok()
     }
 
-    pub(crate) fn release_reserve(&self, c: &mut Committer) {
-        c.reserve_used = true;
+    /// Deletes the reserve file, so that cursors can still be written on a full disk.
+    pub(crate) fn release_reserve(&self, committer: &mut Committer) {
+        committer.reserve_used = true;
         self.out_of_space.store(true, Release);
         let _ = self.disk.remove(RESERVE);
     }
+}
+
+/// Returns the lowest sequence number that a destination still needs according to the cursors on disk. Destinations of
+/// `ignored_kinds` do not count, unless they were removed and their tombstone is not synced yet.
+fn lowest_synced_cursor(registry: &Registry, ignored_kinds: &[String]) -> u64 {
+    let synced_seq = |destination: &RegisteredDestination| destination.synced.map_or(0, |cursor| cursor.seq);
+    let registered = registry.by_uid.values().filter(|destination| !ignored_kinds.contains(&destination.kind));
+    registered.chain(&registry.leaving).map(synced_seq).min().unwrap_or(u64::MAX)
 }

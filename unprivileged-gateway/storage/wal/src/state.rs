@@ -8,8 +8,17 @@ use crate::origin::{ReceivedRange, Stream, Watermark, Watermarks};
 use crate::wire::{Put, Take};
 use std::collections::BTreeMap;
 
-/// The prefix of an ID in a done set if another node delivered the frame. Without it, the destination was excluded.
+/// A frame's done set lists the destinations that skip it. An ID there has this prefix if another node has delivered
+/// the frame, and no prefix if the destination was excluded.
 pub(crate) const DELIVERED_PREFIX: char = '+';
+
+/// The first byte of a snapshot.
+const SNAPSHOT_VERSION: u8 = 1;
+
+// The first byte of a destination record encodes its `DestinationOp`.
+const OP_ADD: u8 = 1;
+const OP_CHANGE: u8 = 2;
+const OP_DELETE: u8 = 3;
 
 /// The external name of a destination, in the form "kind/name".
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -19,17 +28,21 @@ impl DestinationId {
     pub fn new(kind: &str, name: &str) -> DestinationId {
         DestinationId(format!("{kind}/{name}"))
     }
+
     pub fn as_str(&self) -> &str {
         &self.0
     }
+
     /// Returns the ID as it appears in a done set once another node has delivered the frame.
     pub fn delivered(&self) -> DestinationId {
         DestinationId(format!("{DELIVERED_PREFIX}{}", self.0))
     }
+
     /// The part after the slash.
     pub fn name(&self) -> &str {
         self.0.split_once('/').map_or("", |(_, name)| name)
     }
+
     /// The part before the slash.
     pub fn kind(&self) -> &str {
         self.0.split('/').next().unwrap_or_default()
@@ -107,13 +120,15 @@ impl Cursor {
     pub(crate) fn at(totals: RunningTotals) -> Cursor {
         Cursor { seq: totals.next_seq, items: totals.items, bytes: totals.bytes, sent_upto: 0 }
     }
-    fn write(&self, b: &mut Vec<u8>) {
-        for v in [self.seq, self.items, self.bytes, self.sent_upto] {
-            b.u64(v);
+
+    fn write(&self, out: &mut Vec<u8>) {
+        for value in [self.seq, self.items, self.bytes, self.sent_upto] {
+            out.u64(value);
         }
     }
-    pub(crate) fn read(t: &mut Take<'_>) -> Option<Cursor> {
-        Some(Cursor { seq: t.u64()?, items: t.u64()?, bytes: t.u64()?, sent_upto: t.u64()? })
+
+    pub(crate) fn read(input: &mut Take<'_>) -> Option<Cursor> {
+        Some(Cursor { seq: input.u64()?, items: input.u64()?, bytes: input.u64()?, sent_upto: input.u64()? })
     }
 }
 
@@ -135,27 +150,31 @@ impl RegisteredDestination {
     pub(crate) fn id(&self) -> DestinationId {
         DestinationId::new(&self.kind, &self.name)
     }
+
     pub(crate) fn has_unsaved_cursor(&self) -> bool {
         self.synced != Some(self.cursor)
     }
-    fn write(&self, b: &mut Vec<u8>) {
-        b.u64(self.uid);
-        b.text(self.kind.as_bytes());
-        b.text(self.name.as_bytes());
+
+    fn write(&self, out: &mut Vec<u8>) {
+        out.u64(self.uid);
+        out.text(self.kind.as_bytes());
+        out.text(self.name.as_bytes());
         // This is a mask of signals, reserved for a WAL that holds several. 0 means the WAL's own signal.
-        b.u8(0);
-        b.u8(u8::from(self.on_remove == OnRemove::Discard));
-        b.u64(self.registered_at);
-        self.cursor.write(b);
+        out.u8(0);
+        out.u8(u8::from(self.on_remove == OnRemove::Discard));
+        out.u64(self.registered_at);
+        self.cursor.write(out);
     }
-    pub(crate) fn read(t: &mut Take<'_>) -> Option<RegisteredDestination> {
-        let uid = t.u64()?;
-        let kind = t.string()?;
-        let name = t.string()?;
-        let _signals = t.u8()?;
-        let on_remove = if t.u8()? == 1 { OnRemove::Discard } else { OnRemove::Keep };
-        let registered_at = t.u64()?;
-        let cursor = Cursor::read(t)?;
+
+    pub(crate) fn read(input: &mut Take<'_>) -> Option<RegisteredDestination> {
+        let uid = input.u64()?;
+        let kind = input.string()?;
+        let name = input.string()?;
+        let _signals = input.u8()?;
+        let on_remove = if input.u8()? == 1 { OnRemove::Discard } else { OnRemove::Keep };
+        let registered_at = input.u64()?;
+        let cursor = Cursor::read(input)?;
+
         Some(RegisteredDestination {
             uid,
             kind,
@@ -172,12 +191,16 @@ impl RegisteredDestination {
 /// The destination kind of the local view, which is evictable unless the options specify otherwise.
 pub(crate) const EVICTABLE_KIND: &str = "view";
 
-/// The lowest cursor among the destinations that hold back deletion under all circumstances.
+/// Returns the lowest cursor of the destinations that are not evictable, and so always prevent deletion.
 pub(crate) fn oldest_needed<'a>(
     destinations: impl IntoIterator<Item = &'a RegisteredDestination>,
     evictable: &[String],
 ) -> Option<Cursor> {
-    destinations.into_iter().filter(|d| !evictable.contains(&d.kind)).map(|d| d.cursor).min_by_key(|cursor| cursor.seq)
+    destinations
+        .into_iter()
+        .filter(|destination| !evictable.contains(&destination.kind))
+        .map(|destination| destination.cursor)
+        .min_by_key(|cursor| cursor.seq)
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -197,33 +220,37 @@ pub struct DroppedBacklog {
 }
 
 /// Encodes the payload of a destination record. `dropped` is the backlog that a tombstone drops.
-pub(crate) fn destination_payload(op: DestinationOp, d: &RegisteredDestination, dropped: DroppedBacklog) -> Vec<u8> {
-    let mut b = Vec::new();
-    b.u8(match op {
-        DestinationOp::Add => 1,
-        DestinationOp::Change => 2,
-        DestinationOp::Delete => 3,
+pub(crate) fn destination_payload(
+    op: DestinationOp,
+    destination: &RegisteredDestination,
+    dropped: DroppedBacklog,
+) -> Vec<u8> {
+    let mut out = Vec::new();
+    out.u8(match op {
+        DestinationOp::Add => OP_ADD,
+        DestinationOp::Change => OP_CHANGE,
+        DestinationOp::Delete => OP_DELETE,
     });
-    d.write(&mut b);
-    b.u64(dropped.items);
-    b.u64(dropped.bytes);
-    b
+    destination.write(&mut out);
+    out.u64(dropped.items);
+    out.u64(dropped.bytes);
+    out
 }
 
 pub(crate) fn cursor_payload(uid: u64, cursor: &Cursor) -> Vec<u8> {
-    let mut b = Vec::new();
-    b.u64(uid);
-    cursor.write(&mut b);
-    b
+    let mut out = Vec::new();
+    out.u64(uid);
+    cursor.write(&mut out);
+    out
 }
 
-pub(crate) fn gap_payload(seen: &ReceivedRange) -> Vec<u8> {
-    let mut b = Vec::new();
-    seen.stream.write(&mut b);
-    b.u64(seen.from);
-    b.u64(seen.to);
-    b.text(seen.text.as_bytes());
-    b
+pub(crate) fn gap_payload(range: &ReceivedRange) -> Vec<u8> {
+    let mut out = Vec::new();
+    range.stream.write(&mut out);
+    out.u64(range.from);
+    out.u64(range.to);
+    out.text(range.text.as_bytes());
+    out
 }
 
 pub(crate) fn snapshot(
@@ -231,33 +258,42 @@ pub(crate) fn snapshot(
     destinations: &BTreeMap<u64, RegisteredDestination>,
     marks: &Watermarks,
 ) -> Vec<u8> {
-    let mut b = Vec::with_capacity(256 + destinations.len() * 128 + marks.len() * 80);
-    b.u8(1);
-    for v in [totals.next_seq, totals.items, totals.bytes] {
-        b.u64(v);
+    let mut out = Vec::with_capacity(256 + destinations.len() * 128 + marks.len() * 80);
+    out.u8(SNAPSHOT_VERSION);
+    for value in [totals.next_seq, totals.items, totals.bytes] {
+        out.u64(value);
     }
-    b.u32(destinations.len() as u32);
-    for d in destinations.values() {
-        d.write(&mut b);
+
+    out.u32(destinations.len() as u32);
+    for destination in destinations.values() {
+        destination.write(&mut out);
     }
-    b.u32(marks.len() as u32);
+
+    out.u32(marks.len() as u32);
     for (stream, mark) in marks {
-        stream.write(&mut b);
-        b.u64(mark.touched_at);
-        b.text(mark.text.as_bytes());
-        b.u32(mark.ranges.len() as u32);
+        stream.write(&mut out);
+        out.u64(mark.touched_at);
+        out.text(mark.text.as_bytes());
+        out.u32(mark.ranges.len() as u32);
         for (from, to) in &mark.ranges {
-            b.u64(*from);
-            b.u64(*to);
+            out.u64(*from);
+            out.u64(*to);
         }
     }
-    b
+
+    out
 }
 
 /// Reads the range of a gap record, which counts as received.
 pub(crate) fn read_gap(payload: &[u8], at: u64) -> Option<ReceivedRange> {
-    let mut t = Take(payload);
-    Some(ReceivedRange { stream: Stream::read(&mut t)?, from: t.u64()?, to: t.u64()?, at, text: String::new() })
+    let mut input = Take(payload);
+    Some(ReceivedRange {
+        stream: Stream::read(&mut input)?,
+        from: input.u64()?,
+        to: input.u64()?,
+        at,
+        text: String::new(),
+    })
 }
 
 /// The live state of a WAL, as stored in a snapshot.
@@ -279,57 +315,64 @@ impl LiveState {
     }
 
     pub(crate) fn read(payload: &[u8]) -> Option<LiveState> {
-        let mut t = Take(payload);
-        if t.u8()? != 1 {
+        let mut input = Take(payload);
+        if input.u8()? != SNAPSHOT_VERSION {
             return None;
         }
-        let mut s = LiveState { next_seq: t.u64()?, items: t.u64()?, bytes: t.u64()?, ..LiveState::default() };
-        for _ in 0..t.u32()? {
-            let d = RegisteredDestination::read(&mut t)?;
-            s.destinations.insert(d.uid, d);
+
+        let mut state =
+            LiveState { next_seq: input.u64()?, items: input.u64()?, bytes: input.u64()?, ..LiveState::default() };
+        for _ in 0..input.u32()? {
+            let destination = RegisteredDestination::read(&mut input)?;
+            state.destinations.insert(destination.uid, destination);
         }
-        for _ in 0..t.u32()? {
-            let stream = Stream::read(&mut t)?;
-            let mut mark = Watermark { touched_at: t.u64()?, text: t.string()?, ranges: Vec::new() };
-            for _ in 0..t.u32()? {
-                mark.ranges.push((t.u64()?, t.u64()?));
+
+        for _ in 0..input.u32()? {
+            let stream = Stream::read(&mut input)?;
+            let mut mark = Watermark { touched_at: input.u64()?, text: input.string()?, ranges: Vec::new() };
+            for _ in 0..input.u32()? {
+                mark.ranges.push((input.u64()?, input.u64()?));
             }
-            s.marks.insert(stream, mark);
+            state.marks.insert(stream, mark);
         }
-        Some(s)
+        Some(state)
     }
 
     /// Replays a destination record. Returns false if it cannot be decoded.
     pub(crate) fn replay_destination(&mut self, payload: &[u8]) -> bool {
-        let mut t = Take(payload);
-        let (Some(op), Some(new)) = (t.u8(), RegisteredDestination::read(&mut t)) else { return false };
+        let mut input = Take(payload);
+        let Some(op) = input.u8() else { return false };
+        let Some(recorded) = RegisteredDestination::read(&mut input) else { return false };
+
         match op {
-            1 | 2 => match self.destinations.get_mut(&new.uid) {
-                Some(d) => {
-                    d.kind = new.kind;
-                    d.name = new.name;
-                    d.on_remove = new.on_remove;
+            OP_ADD | OP_CHANGE => match self.destinations.get_mut(&recorded.uid) {
+                Some(destination) => {
+                    destination.kind = recorded.kind;
+                    destination.name = recorded.name;
+                    destination.on_remove = recorded.on_remove;
                 }
                 None => {
-                    self.destinations.insert(new.uid, new);
+                    self.destinations.insert(recorded.uid, recorded);
                 }
             },
-            3 => {
-                self.destinations.remove(&new.uid);
+            OP_DELETE => {
+                self.destinations.remove(&recorded.uid);
             }
             _ => return false,
         }
         true
     }
 
-    /// Replays a cursor record; a cursor never moves back.
+    /// Replays a cursor record, but never moves a cursor back. Returns false if the record cannot be decoded.
     pub(crate) fn replay_cursor(&mut self, payload: &[u8]) -> bool {
-        let mut t = Take(payload);
-        let (Some(uid), Some(cursor)) = (t.u64(), Cursor::read(&mut t)) else { return false };
-        if let Some(d) = self.destinations.get_mut(&uid)
-            && cursor.seq >= d.cursor.seq
+        let mut input = Take(payload);
+        let Some(uid) = input.u64() else { return false };
+        let Some(cursor) = Cursor::read(&mut input) else { return false };
+
+        if let Some(destination) = self.destinations.get_mut(&uid)
+            && cursor.seq >= destination.cursor.seq
         {
-            d.cursor = Cursor { sent_upto: d.cursor.sent_upto.max(cursor.sent_upto), ..cursor };
+            destination.cursor = Cursor { sent_upto: destination.cursor.sent_upto.max(cursor.sent_upto), ..cursor };
         }
         true
     }
@@ -348,24 +391,32 @@ pub(crate) const HOP_STREAMS_MAX: usize = 16_384;
 
 /// Removes expired watermarks, and the oldest ones beyond the limits.
 pub(crate) fn prune(marks: &mut Watermarks, now: u64) {
-    marks.retain(|s, m| !matches!(s, Stream::File(_)) || m.touched_at.saturating_add(FILE_MEMORY_NS) > now);
-    prune_oldest(marks, FILES_MAX, |s| matches!(s, Stream::File(_)));
-    prune_oldest(marks, OTHER_STREAMS_MAX, |s| matches!(s, Stream::Stack(_)));
-    prune_oldest(marks, OTHER_STREAMS_MAX, |s| matches!(s, Stream::Journal(_)));
-    prune_oldest(marks, HOP_STREAMS_MAX, |s| matches!(s, Stream::Gateway(..)));
+    marks.retain(|stream, mark| {
+        !matches!(stream, Stream::File(_)) || mark.touched_at.saturating_add(FILE_MEMORY_NS) > now
+    });
+    prune_oldest(marks, FILES_MAX, |stream| matches!(stream, Stream::File(_)));
+    prune_oldest(marks, OTHER_STREAMS_MAX, |stream| matches!(stream, Stream::Stack(_)));
+    prune_oldest(marks, OTHER_STREAMS_MAX, |stream| matches!(stream, Stream::Journal(_)));
+    prune_oldest(marks, HOP_STREAMS_MAX, |stream| matches!(stream, Stream::Gateway(..)));
 }
 
-fn prune_oldest(marks: &mut Watermarks, max: usize, of: impl Fn(&Stream) -> bool) {
-    let mut times: Vec<u64> = marks.iter().filter(|(s, _)| of(s)).map(|(_, m)| m.touched_at).collect();
+/// Removes the least recently used watermarks of one kind of stream until `max` of them are left.
+fn prune_oldest(marks: &mut Watermarks, max: usize, is_of_kind: impl Fn(&Stream) -> bool) {
+    let mut times: Vec<u64> =
+        marks.iter().filter(|(stream, _)| is_of_kind(stream)).map(|(_, mark)| mark.touched_at).collect();
     if times.len() <= max {
         return;
     }
+
     let mut excess = times.len() - max;
     times.sort_unstable();
-    let limit = times[excess - 1];
-    marks.retain(|s, m| {
-        let is_pruned = excess > 0 && of(s) && m.touched_at <= limit;
-        excess -= usize::from(is_pruned);
+    let newest_pruned = times[excess - 1];
+
+    marks.retain(|stream, mark| {
+        let is_pruned = excess > 0 && is_of_kind(stream) && mark.touched_at <= newest_pruned;
+        if is_pruned {
+            excess -= 1;
+        }
         !is_pruned
     });
 }

@@ -64,146 +64,173 @@ impl RequestKind {
     }
 }
 
-fn check_message(shape: &'static MessageSchema, bytes: &[u8], levels: u32) -> Result<Counts, Malformed> {
-    let mut walk = Walk { stopped: None, odd_ids: false, ids: 0, times: (u64::MAX, 0) };
-    match walk.message(bytes, shape, levels) {
-        Ok(items) => Ok(Counts { items, odd_ids: walk.odd_ids, times: (walk.times.0.wrapping_add(1), walk.times.1) }),
+fn check_message(schema: &'static MessageSchema, bytes: &[u8], levels: u32) -> Result<Counts, Malformed> {
+    let mut validator =
+        Validator { failed_at: None, odd_ids: false, present_ids: 0, earliest_minus_one: u64::MAX, latest: 0 };
+    match validator.message(bytes, schema, levels) {
+        Ok(items) => {
+            let times = (validator.earliest_minus_one.wrapping_add(1), validator.latest);
+            Ok(Counts { items, odd_ids: validator.odd_ids, times })
+        }
         Err(error) => {
-            let (part, address) = walk.stopped.unwrap_or((shape.name, bytes.as_ptr() as usize));
-            Err(Malformed { part, what: error.text(), at: address.saturating_sub(bytes.as_ptr() as usize) })
+            let start = bytes.as_ptr() as usize;
+            let (part, address) = validator.failed_at.unwrap_or((schema.name, start));
+            Err(Malformed { part, what: error.text(), at: address.saturating_sub(start) })
         }
     }
 }
 
-struct Walk {
+/// The state of one pass over a message and the messages inside it.
+struct Validator {
     /// The name of the innermost message that failed, and the address of its first unread byte.
-    stopped: Option<(&'static str, usize)>,
+    failed_at: Option<(&'static str, usize)>,
     odd_ids: bool,
     /// Bit n is set if field n of the current span holds a non-zero ID.
-    ids: u32,
-    /// The earliest time less one, so that 0 is never the earliest, and the latest time.
-    times: (u64, u64),
+    present_ids: u32,
+    /// The earliest time minus one. A missing time is 0, which wraps around and so is never the earliest.
+    earliest_minus_one: u64,
+    latest: u64,
 }
 
-impl Walk {
-    /// Walks one message. `levels` is prost's `recurse_count`. Only messages and unknown fields use a level.
-    fn message(&mut self, mut b: &[u8], shape: &'static MessageSchema, levels: u32) -> Result<u32, WireError> {
-        let mut items = u32::from(shape.item);
-        let mut chosen = 0;
-        if shape.ids > 0 {
-            self.ids = 0;
+impl Validator {
+    /// Validates one message, and returns the number of its items. `levels` is the remaining nesting depth, which prost
+    /// calls `recurse_count`. Only messages and unknown fields use a level.
+    fn message(&mut self, mut input: &[u8], schema: &'static MessageSchema, levels: u32) -> Result<u32, WireError> {
+        let mut items = u32::from(schema.item);
+        let mut current_variant = 0;
+        if schema.ids > 0 {
+            self.present_ids = 0;
         }
-        while !b.is_empty() {
-            match self.field(&mut b, shape, levels) {
+
+        while !input.is_empty() {
+            match self.field(&mut input, schema, levels) {
                 Ok((_, 0)) => {}
                 // A oneof keeps the last variant: the count of an earlier one is discarded.
-                Ok((number, n)) if shape.oneof && number != chosen => {
-                    chosen = number;
-                    items = n;
+                Ok((number, count)) if schema.oneof && number != current_variant => {
+                    current_variant = number;
+                    items = count;
                 }
-                Ok((_, n)) => items = items.saturating_add(n),
+                Ok((_, count)) => items = items.saturating_add(count),
                 Err(error) => {
-                    self.stopped.get_or_insert((shape.name, b.as_ptr() as usize));
+                    self.failed_at.get_or_insert((schema.name, input.as_ptr() as usize));
                     return Err(error);
                 }
             }
         }
-        if shape.ids > 0 {
-            self.odd_ids |= self.ids & shape.ids != shape.ids;
+
+        if schema.ids > 0 {
+            self.odd_ids |= self.present_ids & schema.ids != schema.ids;
         }
         Ok(items)
     }
 
+    /// Validates the next field, and returns its number and the number of items in it.
     #[inline(always)]
-    fn field(&mut self, b: &mut &[u8], shape: &'static MessageSchema, levels: u32) -> Result<(u32, u32), WireError> {
-        let (number, wire) = wire::key(b)?;
+    fn field(
+        &mut self,
+        input: &mut &[u8],
+        schema: &'static MessageSchema,
+        levels: u32,
+    ) -> Result<(u32, u32), WireError> {
+        let (number, wire_type) = wire::key(input)?;
         let mut items = 0;
-        match (shape.fields.get(number as usize).unwrap_or(&FieldType::Unknown), wire) {
+
+        match (schema.fields.get(number as usize).unwrap_or(&FieldType::Unknown), wire_type) {
             (FieldType::Message(inner), LEN) => {
                 if levels == 0 {
                     return Err(WireError::Depth);
                 }
-                let start = *b;
-                let content = wire::bytes(b)?;
+
+                let start = *input;
+                let content = wire::bytes(input)?;
                 if std::ptr::eq(*inner, &LOG_RECORD) && levels >= 3 && self.plain_log_record(content).is_some() {
                     items = 1;
                 } else if levels < 2 || !is_plain(content, inner) {
-                    items = self.message(content, inner, levels - 1).inspect_err(|_| *b = start)?;
+                    items = self.message(content, inner, levels - 1).inspect_err(|_| *input = start)?;
                 }
             }
-            (FieldType::Text, LEN) => is_text(wire::bytes(b)?).then_some(()).ok_or(WireError::Text)?,
-            (FieldType::Bytes, LEN) => drop(wire::bytes(b)?),
+            (FieldType::Text, LEN) => {
+                if !is_text(wire::bytes(input)?) {
+                    return Err(WireError::Text);
+                }
+            }
+            (FieldType::Bytes, LEN) => drop(wire::bytes(input)?),
             (FieldType::Id(length), LEN) => {
-                let id = wire::bytes(b)?;
+                let id = wire::bytes(input)?;
                 self.odd_ids |= !id.is_empty() && id.len() != usize::from(*length);
-                if shape.ids > 0 && id.iter().any(|byte| *byte != 0) {
-                    self.ids |= 1 << number;
+                if schema.ids > 0 && id.iter().any(|byte| *byte != 0) {
+                    self.present_ids |= 1 << number;
                 }
             }
-            (FieldType::Varint | FieldType::Varints, VARINT) => drop(wire::varint(b)?),
-            (FieldType::Fixed64 | FieldType::Fixed64s, FIXED64) => drop(wire::fixed64(b)?),
-            (FieldType::Time, FIXED64) => self.note_time(wire::fixed64(b)?),
-            (FieldType::Fixed32, FIXED32) => drop(wire::fixed32(b)?),
+            (FieldType::Varint | FieldType::Varints, VARINT) => drop(wire::varint(input)?),
+            (FieldType::Fixed64 | FieldType::Fixed64s, FIXED64) => drop(wire::fixed64(input)?),
+            (FieldType::Time, FIXED64) => self.record_time(wire::fixed64(input)?),
+            (FieldType::Fixed32, FIXED32) => drop(wire::fixed32(input)?),
             (FieldType::Varints, LEN) => {
-                let mut packed = wire::bytes(b)?;
+                let mut packed = wire::bytes(input)?;
                 while !packed.is_empty() {
                     wire::varint(&mut packed)?;
                 }
             }
             (FieldType::Fixed64s, LEN) => {
-                if !wire::bytes(b)?.len().is_multiple_of(8) {
+                if !wire::bytes(input)?.len().is_multiple_of(8) {
                     return Err(WireError::Short);
                 }
             }
-            (FieldType::Unknown, _) => wire::on_copy(b, |b| wire::skip(b, number, wire, levels))?,
+            (FieldType::Unknown, _) => wire::on_copy(input, |input| wire::skip(input, number, wire_type, levels))?,
             _ => return Err(WireError::Type),
         }
         Ok((number, items))
     }
 
     /// Validates a log record with the usual fields and plain values, without the tables. Returns `None` for any other
-    /// record, which is then walked in full; noting its times again does no harm.
+    /// record, which is then validated with the tables. Recording its times a second time does no harm.
     #[inline]
     fn plain_log_record(&mut self, mut record: &[u8]) -> Option<()> {
         while let Some((&key, rest)) = record.split_first() {
             record = rest;
-            let b = &mut record;
+            let input = &mut record;
             let is_valid = match (u32::from(key >> 3), key & 7) {
                 (log_record::TIME_UNIX_NANO | log_record::OBSERVED_TIME_UNIX_NANO, FIXED64) => {
-                    wire::fixed64(b).map(|time| self.note_time(time)).is_ok()
+                    wire::fixed64(input).map(|time| self.record_time(time)).is_ok()
                 }
-                (log_record::SEVERITY_NUMBER | log_record::DROPPED_ATTRIBUTES_COUNT, VARINT) => wire::varint(b).is_ok(),
-                (log_record::SEVERITY_TEXT | log_record::EVENT_NAME, LEN) => is_text(wire::bytes(b).ok()?),
-                (log_record::BODY, LEN) => is_plain(wire::bytes(b).ok()?, &ANY_VALUE),
-                (log_record::ATTRIBUTES, LEN) => is_plain(wire::bytes(b).ok()?, &KEY_VALUE),
-                (log_record::FLAGS, FIXED32) => wire::fixed32(b).is_ok(),
-                (log_record::TRACE_ID, LEN) => matches!(wire::bytes(b).ok()?.len(), 0 | 16),
-                (log_record::SPAN_ID, LEN) => matches!(wire::bytes(b).ok()?.len(), 0 | 8),
+                (log_record::SEVERITY_NUMBER | log_record::DROPPED_ATTRIBUTES_COUNT, VARINT) => {
+                    wire::varint(input).is_ok()
+                }
+                (log_record::SEVERITY_TEXT | log_record::EVENT_NAME, LEN) => is_text(wire::bytes(input).ok()?),
+                (log_record::BODY, LEN) => is_plain(wire::bytes(input).ok()?, &ANY_VALUE),
+                (log_record::ATTRIBUTES, LEN) => is_plain(wire::bytes(input).ok()?, &KEY_VALUE),
+                (log_record::FLAGS, FIXED32) => wire::fixed32(input).is_ok(),
+                (log_record::TRACE_ID, LEN) => matches!(wire::bytes(input).ok()?.len(), 0 | 16),
+                (log_record::SPAN_ID, LEN) => matches!(wire::bytes(input).ok()?.len(), 0 | 8),
                 _ => false,
             };
-            is_valid.then_some(())?;
+            if !is_valid {
+                return None;
+            }
         }
         Some(())
     }
 
     #[inline(always)]
-    fn note_time(&mut self, time: u64) {
-        self.times = (self.times.0.min(time.wrapping_sub(1)), self.times.1.max(time));
+    fn record_time(&mut self, time: u64) {
+        self.earliest_minus_one = self.earliest_minus_one.min(time.wrapping_sub(1));
+        self.latest = self.latest.max(time);
     }
 }
 
 /// Whether this is a valid scalar attribute or value in the usual encoding, which needs no table lookup.
 #[inline(always)]
-fn is_plain(message: &[u8], shape: &MessageSchema) -> bool {
-    if std::ptr::eq(shape, &KEY_VALUE) {
+fn is_plain(message: &[u8], schema: &MessageSchema) -> bool {
+    if std::ptr::eq(schema, &KEY_VALUE) {
         return plain_attribute(message).is_some_and(|(key, value)| is_text(key) && is_plain_value(value));
     }
-    std::ptr::eq(shape, &ANY_VALUE) && is_plain_value(message)
+    std::ptr::eq(schema, &ANY_VALUE) && is_plain_value(message)
 }
 
 #[inline(always)]
 fn is_plain_value(any: &[u8]) -> bool {
-    // `map_or_else` is not inlined here.
+    // This is a `match` because the compiler does not inline `map_or_else` here.
     match wire::only_bytes(any, any_value::STRING_VALUE) {
         Some(text) => is_text(text),
         None => {

@@ -49,6 +49,7 @@ impl RequestMemory {
         if self.permit.try_grow(more) {
             return Ok(());
         }
+
         let start = Instant::now();
         let grown = self.permit.grow(more, self.max_wait).await.map_err(RequestError::NoMemory);
         self.max_wait = self.max_wait.saturating_sub(start.elapsed());
@@ -83,21 +84,31 @@ where
     B::Error: std::fmt::Display,
 {
     let declared = body.size_hint().exact();
-    if let Some(length) = declared.filter(|length| *length > max as u64) {
+    if let Some(length) = declared
+        && length > max as u64
+    {
         return Err(RequestError::TooLarge(format!(
             "the request body has {length} bytes, but the maximum is {max}; send smaller batches"
         )));
     }
+
     let mut reader = Reader::new(body, budget);
     let body = reader.gather(Bytes::new(), declared.map(|length| length as usize), max).await;
     call.wire_bytes = reader.taken;
     let mut body = body?;
-    if let Some(coding) = coding.filter(|_| !body.is_empty()) {
+
+    if let Some(coding) = coding
+        && !body.is_empty()
+    {
         body = inflate(coding, body, max, &mut reader.memory).await?;
     }
     Ok((body, reader.memory))
 }
 
+/// The budget has no capacity for the next chunk, so the body was not polled.
+struct BudgetExhausted;
+
+/// Reads a body chunk by chunk, and charges each chunk to the memory budget.
 pub(crate) struct Reader<B> {
     body: B,
     pub(crate) memory: RequestMemory,
@@ -134,22 +145,24 @@ where
         self.next_chunk(false).await
     }
 
-    /// If `free` is set, no memory is reserved, because only the end of the body is expected.
-    async fn next_chunk(&mut self, free: bool) -> Result<Option<Bytes>, RequestError> {
+    /// If `expects_end` is set, no memory is reserved, because only the end of the body is expected.
+    async fn next_chunk(&mut self, expects_end: bool) -> Result<Option<Bytes>, RequestError> {
         let Reader { body, memory, taken, .. } = self;
-        let next = poll_fn(|context| {
-            let is_reserved = free || memory.permit.bytes() > *taken;
+        let next_frame = poll_fn(|context| {
+            let is_reserved = expects_end || memory.permit.bytes() > *taken;
             if !is_reserved && !body.is_end_stream() && !memory.permit.poll_capacity(context) {
-                return Poll::Ready(Err(()));
+                return Poll::Ready(Err(BudgetExhausted));
             }
             Pin::new(&mut *body).poll_frame(context).map(Ok)
         });
+
         // While the budget is exhausted, the body is not polled, so flow control holds the sender back.
-        let frame = match timeout(BODY_IDLE, next).await {
-            Err(_) => return Err(self.stalled()),
+        let frame = match timeout(BODY_IDLE, next_frame).await {
+            Err(_) => return Err(self.timeout_error()),
             Ok(Ok(frame)) => frame,
-            Ok(Err(())) => self.frame_after_capacity().await?,
+            Ok(Err(BudgetExhausted)) => self.frame_after_capacity().await?,
         };
+
         let data = match frame {
             None => return Ok(None),
             Some(Err(error)) => {
@@ -157,11 +170,17 @@ where
             }
             Some(Ok(frame)) => frame.into_data().unwrap_or_default(),
         };
+
         self.charge(data.len() as u64);
-        if self.started.elapsed() > BODY_IDLE && self.taken < BODY_RATE_MIN * self.started.elapsed().as_secs() {
-            return Err(self.stalled());
+        if self.is_too_slow() {
+            return Err(self.timeout_error());
         }
         Ok(Some(data))
+    }
+
+    /// Whether the average rate of the body is below [`BODY_RATE_MIN`].
+    fn is_too_slow(&self) -> bool {
+        self.started.elapsed() > BODY_IDLE && self.taken < BODY_RATE_MIN * self.started.elapsed().as_secs()
     }
 
     /// Waits until the budget has capacity, within the request's timeout, and then reads a frame. This is the slow
@@ -170,44 +189,47 @@ where
         &mut self,
     ) -> Result<Option<Result<http_body::Frame<Bytes>, B::Error>>, RequestError> {
         let start = Instant::now();
-        let mut max_wait: Pin<Box<Sleep>> = Box::pin(sleep(self.memory.max_wait));
-        let mut idle: Pin<Box<Sleep>> = Box::pin(sleep(BODY_IDLE));
+        let mut memory_timeout: Pin<Box<Sleep>> = Box::pin(sleep(self.memory.max_wait));
+        let mut idle_timeout: Pin<Box<Sleep>> = Box::pin(sleep(BODY_IDLE));
+
         let Reader { body, memory, .. } = self;
         let frame = poll_fn(|context| {
             if memory.permit.poll_capacity(context) {
                 if let Poll::Ready(frame) = Pin::new(&mut *body).poll_frame(context) {
                     return Poll::Ready(Some(frame));
                 }
-                return idle.as_mut().poll(context).map(|()| None);
+                return idle_timeout.as_mut().poll(context).map(|()| None);
             }
-            max_wait.as_mut().poll(context).map(|()| None)
+            memory_timeout.as_mut().poll(context).map(|()| None)
         })
         .await;
+
         self.memory.max_wait = self.memory.max_wait.saturating_sub(start.elapsed());
         match frame {
             Some(frame) => Ok(frame),
-            None if self.memory.max_wait.is_zero() => Err(self.no_capacity()),
-            None => Err(self.stalled()),
+            None if self.memory.max_wait.is_zero() => Err(self.no_capacity_error()),
+            None => Err(self.timeout_error()),
         }
     }
 
+    /// Counts received bytes, and charges those that were not reserved in advance.
     fn charge(&mut self, bytes: u64) {
         self.taken += bytes;
-        let owed = self.taken.saturating_sub(self.memory.held());
-        if owed > 0 {
-            self.memory.permit.force_charge(owed);
+        let unreserved = self.taken.saturating_sub(self.memory.held());
+        if unreserved > 0 {
+            self.memory.permit.force_charge(unreserved);
         }
     }
 
-    fn stalled(&self) -> RequestError {
-        let got = self.taken;
-        let took = self.started.elapsed().as_secs();
+    fn timeout_error(&self) -> RequestError {
+        let received = self.taken;
+        let seconds = self.started.elapsed().as_secs();
         RequestError::BodyTimeout(format!(
-            "timed out reading the request body after {got} bytes in {took} s; retry the request"
+            "timed out reading the request body after {received} bytes in {seconds} s; retry the request"
         ))
     }
 
-    fn no_capacity(&self) -> RequestError {
+    fn no_capacity_error(&self) -> RequestError {
         RequestError::NoMemory(self.memory.permit.short(1, TIMEOUT))
     }
 
@@ -217,11 +239,11 @@ where
     /// `first` holds the bytes that were already read. The caller must have compared a declared length with `max`.
     pub(crate) async fn gather(
         &mut self,
-        first: Bytes,
+        mut first: Bytes,
         declared: Option<usize>,
         max: usize,
     ) -> Result<Bytes, RequestError> {
-        let mut first = first;
+        // A body that arrives in one chunk is returned without a copy.
         if let Some(length) = declared {
             if first.is_empty() && length > 0 {
                 self.memory.reach(self.taken + (length as u64).min(STEP)).await?;
@@ -231,34 +253,37 @@ where
                 return Ok(first);
             }
         }
-        let mut all = Vec::with_capacity(declared.unwrap_or(first.len()));
-        all.extend_from_slice(&first);
+
+        let mut buffer = Vec::with_capacity(declared.unwrap_or(first.len()));
+        buffer.extend_from_slice(&first);
         drop(first);
         loop {
-            if let Some(missing) = declared.and_then(|length| length.checked_sub(all.len())) {
+            if let Some(missing) = declared.and_then(|length| length.checked_sub(buffer.len())) {
                 self.memory.reach(self.taken + (missing as u64).min(STEP)).await?;
             }
             let Some(chunk) = self.chunk().await? else { break };
-            all.extend_from_slice(&chunk);
-            if all.len() > declared.unwrap_or(max) {
-                return Err(match declared {
-                    Some(length) => {
-                        RequestError::Malformed(format!("the body exceeds its declared length of {length} bytes"))
-                    }
-                    None => {
-                        RequestError::TooLarge(format!("the request is larger than {max} bytes; send smaller batches"))
-                    }
-                });
+            buffer.extend_from_slice(&chunk);
+            if buffer.len() > declared.unwrap_or(max) {
+                return Err(too_long_error(declared, max));
             }
-            if declared == Some(all.len()) {
+            if declared == Some(buffer.len()) {
                 break;
             }
         }
+
         match declared {
-            Some(length) if length != all.len() => {
-                Err(RequestError::Malformed(format!("the body ended after {} of {length} bytes", all.len())))
+            Some(length) if length != buffer.len() => {
+                Err(RequestError::Malformed(format!("the body ended after {} of {length} bytes", buffer.len())))
             }
-            _ => Ok(Bytes::from(all)),
+            _ => Ok(Bytes::from(buffer)),
         }
+    }
+}
+
+/// Returns the error for a body that exceeds its declared length, or `max` if it declares none.
+fn too_long_error(declared: Option<usize>, max: usize) -> RequestError {
+    match declared {
+        Some(length) => RequestError::Malformed(format!("the body exceeds its declared length of {length} bytes")),
+        None => RequestError::TooLarge(format!("the request is larger than {max} bytes; send smaller batches")),
     }
 }

@@ -35,7 +35,7 @@ pub(super) struct BuiltFrame {
     pub(super) tally: Tally,
 }
 
-/// The results, which the caller takes in this order.
+/// The output of [`OpenRecords`]. The caller appends the frames before it sends the offsets to the probe.
 #[derive(Default)]
 pub(super) struct Pending {
     pub(super) frames: VecDeque<BuiltFrame>,
@@ -52,11 +52,12 @@ pub(super) struct OpenRecords {
     held_bytes: u64,
     /// The time in nanoseconds during which the probe could have sent further lines.
     clock: u64,
-    /// The number of chunks so far.
-    chunks: u64,
+    /// The number of chunks that have been pushed.
+    chunk_count: u64,
     pub(super) pending: Pending,
 }
 
+/// The open records of one container or plain file.
 struct Source {
     stream: RecordStream,
     /// The bytes that are not in a frame yet, file by file. The last range is that of the current file, and is always
@@ -66,12 +67,13 @@ struct Source {
     position: u64,
     context: ChunkContext,
     names: FileMetadata,
-    /// The clock at the rotation of the current file.
+    /// The value of [`OpenRecords::clock`] when the current file was rotated.
     rotated_at: Option<u64>,
-    /// The number of its last chunk.
+    /// The number of the last chunk of this source, which shows how recently it was active.
     last_chunk: u64,
 }
 
+/// Consecutive bytes of one file.
 struct FileRange {
     file: Arc<LogFile>,
     offset: u64,
@@ -95,27 +97,35 @@ impl OpenRecords {
 
     /// Completes the records of a file's source unless the chunk continues them. Returns whether there were any.
     pub(super) fn end_unless_continued(&mut self, stages: &Stages, chunk: &Chunk<'_>) -> bool {
-        let is_broken = self.sources.get(&chunk.file.join_key).is_some_and(|source| !source.is_continued_by(chunk));
-        is_broken && self.end(stages, &chunk.file.join_key)
+        let is_interrupted =
+            self.sources.get(&chunk.file.join_key).is_some_and(|source| !source.is_continued_by(chunk));
+        is_interrupted && self.end(stages, &chunk.file.join_key)
     }
 
     /// Completes the records of a source and forgets it. Returns whether it was known.
     pub(super) fn end(&mut self, stages: &Stages, key: &Arc<str>) -> bool {
-        self.change(stages, key, |source, rules| source.stream.flush(rules));
-        self.sources.remove(key).inspect(|_| _ = self.waiting.remove(key)).is_some()
+        self.update_source(stages, key, |source, rules| source.stream.flush(rules));
+        let was_known = self.sources.remove(key).is_some();
+        if was_known {
+            self.waiting.remove(key);
+        }
+        was_known
     }
 
     /// Handles the first `len` bytes of a chunk, which the WAL already has. Their frame is empty, and only yields the
     /// receipt that the acknowledgement waits for.
     pub(super) fn skip_stored(&mut self, stages: &Stages, chunk: &Chunk<'_>, len: u64) {
         let key = &chunk.file.join_key;
-        if let Some(source) = self.sources.get_mut(key).filter(|source| source.rotated_at.is_some()) {
+        if let Some(source) = self.sources.get_mut(key)
+            && source.rotated_at.is_some()
+        {
             // The frame with the start of this file also holds the records that began in the earlier one.
             self.held_bytes -= source.held_bytes();
             source.stream = RecordStream::at(source.stream.position(), true);
-            source.cover(source.stream.position(), None, Vec::new(), &mut self.pending);
+            source.build_frames(source.stream.position(), None, Vec::new(), &mut self.pending);
         }
         self.end(stages, key);
+
         let range = FileRange { file: chunk.file.clone(), offset: chunk.offset, len, kept_from: KEEP_NOTHING };
         self.pending.frames.push_back(range.frame(len, chunk.context, chunk.names, Content::default()));
     }
@@ -124,6 +134,7 @@ impl OpenRecords {
     /// position.
     pub(super) fn skip_dropped(&mut self, stages: &Stages, chunk: &Chunk<'_>, bytes: &[u8], rule: &str) {
         self.end(stages, &chunk.file.join_key);
+
         let len = bytes.len() as u64;
         let mut content = Content::default();
         content.tally.count_drops(&rule.into(), memchr::memchr_iter(b'\n', bytes).count() as u32);
@@ -150,54 +161,52 @@ impl OpenRecords {
             rotated_at: None,
             last_chunk: 0,
         });
-        self.chunks += 1;
-        source.last_chunk = self.chunks;
+
+        self.chunk_count += 1;
+        source.last_chunk = self.chunk_count;
         source.context = context.clone();
         source.names = names.clone();
         source.rotated_at = None;
+
         let held_before = source.held_bytes();
         let times = Times { received_at: context.received_at, clock: self.clock };
-        let (consumed, is_misread) = file.decode_lines(offset, bytes, |text, source_len| {
+        let (consumed, has_other_encoding) = file.decode_lines(offset, bytes, |text, source_len| {
             let consumed = source.stream.push(rules, text, source_len as u64, times) as usize;
             (consumed, !source.stream.is_full())
         });
-        match source.ranges.back_mut().filter(|range| range.file.number == file.number) {
-            Some(range) => {
-                range.file = file.clone();
-                range.len += consumed as u64;
-            }
-            None => {
-                let range = FileRange { file: file.clone(), offset, len: consumed as u64, kept_from: KEEP_NOTHING };
-                source.ranges.retain(|range| range.len > 0);
-                source.ranges.push_back(range);
-            }
-        }
-        self.settle(&file.join_key, rules, held_before);
+        source.add_range(file, offset, consumed as u64);
+
+        self.take_completed(&file.join_key, rules, held_before);
         if self.held_bytes > HELD_BYTES_MAX {
             self.make_space(stages);
         }
-        (consumed, is_misread)
+        (consumed, has_other_encoding)
     }
 
     /// Completes the records of a source, but keeps its state for the next lines.
     pub(super) fn flush(&mut self, stages: &Stages, key: &Arc<str>) {
-        self.change(stages, key, |source, rules| source.stream.flush(rules));
+        self.update_source(stages, key, |source, rules| source.stream.flush(rules));
     }
 
     /// Handles the end of a file.
     pub(super) fn closed(&mut self, stages: &Stages, file: &LogFile, reason: &str) {
         let key = &file.join_key;
         let clock = self.clock;
-        // A restarted probe may announce and close an earlier file of the container once more.
         let Some(current) = self.sources.get(key).and_then(|source| source.ranges.back()) else { return };
+        // A restarted probe may announce and close an earlier file of the container once more.
+        if current.file.key != file.key {
+            return;
+        }
+
         match reason {
-            _ if current.file.key != file.key => {}
-            "rotated" if file.has_successors() => self.change(stages, key, |source, rules| {
+            "rotated" if file.has_successors() => self.update_source(stages, key, |source, rules| {
                 source.stream.end_file(rules, clock);
                 source.rotated_at = Some(clock);
             }),
             "quiet" => self.flush(stages, key),
-            _ => _ = self.end(stages, key),
+            _ => {
+                self.end(stages, key);
+            }
         }
     }
 
@@ -205,14 +214,22 @@ impl OpenRecords {
     pub(super) fn advance(&mut self, stages: &Stages, nanoseconds: u64) {
         self.clock += nanoseconds;
         let clock = self.clock;
+
         let is_abandoned = |source: &Source| source.rotated_at.is_some_and(|at| clock - at >= SUCCESSOR_NS);
-        let waiting = self.waiting.iter().filter_map(|key| self.sources.get_key_value(key));
-        let due = waiting.filter(|(_, source)| source.stream.is_due(clock) || is_abandoned(source));
-        for (key, is_abandoned) in due.map(|(key, source)| (key.clone(), is_abandoned(source))).collect::<Vec<_>>() {
+        let mut due = Vec::new();
+        for key in &self.waiting {
+            if let Some(source) = self.sources.get(key)
+                && (source.stream.is_due(clock) || is_abandoned(source))
+            {
+                due.push((key.clone(), is_abandoned(source)));
+            }
+        }
+
+        for (key, is_abandoned) in due {
             if is_abandoned {
-                let _ = self.end(stages, &key);
+                self.end(stages, &key);
             } else {
-                self.change(stages, &key, |source, rules| source.stream.expire(rules, clock));
+                self.update_source(stages, &key, |source, rules| source.stream.expire(rules, clock));
             }
         }
     }
@@ -221,33 +238,37 @@ impl OpenRecords {
     /// the records of silent streams, and then those of the sources that have sent nothing for the longest time.
     #[cold]
     fn make_space(&mut self, stages: &Stages) {
-        // The smaller sources together hold less than half of the limit.
-        let small = HELD_BYTES_MAX / 2 / self.waiting.len().max(1) as u64;
-        let large = self.sources.iter().filter(|(_, source)| source.held_bytes() > small);
+        // Sources up to this size are skipped, because together they hold at most half of the limit.
+        let small_bytes_max = HELD_BYTES_MAX / 2 / self.waiting.len().max(1) as u64;
+        let large = self.sources.iter().filter(|(_, source)| source.held_bytes() > small_bytes_max);
         let mut large: Vec<_> = large.map(|(key, source)| (source.last_chunk, key.clone())).collect();
         large.sort();
+
         for release in [RecordStream::release_silent, RecordStream::flush] {
             for (_, key) in &large {
                 if self.held_bytes <= HELD_BYTES_MAX / 2 {
                     return;
                 }
-                self.change(stages, key, |source, rules| release(&mut source.stream, rules));
+                self.update_source(stages, key, |source, rules| release(&mut source.stream, rules));
             }
         }
     }
 
     /// Calls `change` with the current rules of a source, and builds the frames that result.
-    fn change(&mut self, stages: &Stages, key: &Arc<str>, change: impl FnOnce(&mut Source, &FileRules<'_>)) {
+    fn update_source(&mut self, stages: &Stages, key: &Arc<str>, change: impl FnOnce(&mut Source, &FileRules<'_>)) {
         let Some(source) = self.sources.get_mut(key) else { return };
         let Some(current) = source.ranges.back() else { return };
         let context = stages.for_file(&current.file.info(&source.context, &source.names));
         let rules = context.rules();
+
         let held_before = source.held_bytes();
         change(source, &rules);
-        self.settle(key, &rules, held_before);
+        self.take_completed(key, &rules, held_before);
     }
 
-    fn settle(&mut self, key: &Arc<str>, rules: &FileRules<'_>, held_before: u64) {
+    /// Builds the frames of the records that a source has completed, and updates `held_bytes` and `waiting`.
+    /// `held_before` is the number of bytes that the source held before it was changed.
+    fn take_completed(&mut self, key: &Arc<str>, rules: &FileRules<'_>, held_before: u64) {
         let Some(source) = self.sources.get_mut(key) else { return };
         let (end, content) = match source.stream.take() {
             Some(batch) => {
@@ -259,13 +280,14 @@ impl OpenRecords {
             }
             None => (source.position, None),
         };
-        source.cover(end, content, rules.labels_over(&source.names.labels), &mut self.pending);
+        source.build_frames(end, content, rules.labels_over(&source.names.labels), &mut self.pending);
+
         self.held_bytes = self.held_bytes - held_before + source.held_bytes();
         if source.held_bytes() > 0 || source.rotated_at.is_some() {
             self.waiting.insert(key.clone());
         } else {
             self.waiting.remove(key);
-        };
+        }
     }
 }
 
@@ -288,6 +310,7 @@ impl Source {
         self.stream.position() - self.position
     }
 
+    /// Whether a chunk follows the last bytes of the current file, or begins the successor of a rotated file.
     fn is_continued_by(&self, chunk: &Chunk<'_>) -> bool {
         self.ranges.back().is_none_or(|range| match self.rotated_at {
             Some(_) => range.file.key != chunk.file.key && chunk.offset == 0,
@@ -295,27 +318,54 @@ impl Source {
         })
     }
 
+    /// Adds `len` bytes to the range of the current file, or starts a range if they belong to another file.
+    fn add_range(&mut self, file: &Arc<LogFile>, offset: u64, len: u64) {
+        match self.ranges.back_mut() {
+            Some(range) if range.file.number == file.number => {
+                range.file = file.clone();
+                range.len += len;
+            }
+            _ => {
+                self.ranges.retain(|range| range.len > 0);
+                self.ranges.push_back(FileRange { file: file.clone(), offset, len, kept_from: KEEP_NOTHING });
+            }
+        }
+    }
+
     /// Builds the frames for the bytes up to the position `end`, and updates what the probe has to keep.
-    fn cover(&mut self, end: u64, mut content: Option<Content>, labels: Vec<(String, String)>, pending: &mut Pending) {
+    fn build_frames(
+        &mut self,
+        end: u64,
+        mut content: Option<Content>,
+        labels: Vec<(String, String)>,
+        pending: &mut Pending,
+    ) {
         let names = FileMetadata { enrichment: self.names.enrichment.clone(), labels };
         let first_frame = pending.frames.len();
+
         for range in &mut self.ranges {
             let len = range.len.min(end - self.position);
             self.position += len;
             if len > 0 {
                 // The last of these frames holds the records, and is appended before the others.
-                let content = content.take_if(|_| self.position == end);
-                let place = if content.is_some() { first_frame } else { pending.frames.len() };
-                pending.frames.insert(place, range.frame(len, &self.context, &names, content.unwrap_or_default()));
+                let content = if self.position == end { content.take() } else { None };
+                let index = if content.is_some() { first_frame } else { pending.frames.len() };
+                pending.frames.insert(index, range.frame(len, &self.context, &names, content.unwrap_or_default()));
                 range.offset += len;
                 range.len -= len;
             }
+
             let kept_from = if range.len > 0 { range.offset } else { KEEP_NOTHING };
-            if std::mem::replace(&mut range.kept_from, kept_from) != kept_from {
+            if range.kept_from != kept_from {
+                range.kept_from = kept_from;
                 pending.keeps.push((range.file.number, kept_from));
             }
         }
-        while self.ranges.len() > 1 && self.ranges.pop_front_if(|range| range.len == 0).is_some() {}
+
+        // The range of the current file stays even if it is empty.
+        while self.ranges.len() > 1 && self.ranges[0].len == 0 {
+            self.ranges.pop_front();
+        }
     }
 }
 

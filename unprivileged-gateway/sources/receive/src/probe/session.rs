@@ -34,7 +34,7 @@ const TICK: Duration = Duration::from_millis(100);
 /// The probe sends its status every second. After this long without a frame it has stalled, and open records wait.
 const STALLED_AFTER: Duration = Duration::from_millis(1_500);
 /// The maximum number of distinct warnings that [`ProbeContext::warn_once`] logs.
-const REPORTED_MAX: usize = 64;
+const WARNINGS_MAX: usize = 64;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Disconnect {
@@ -48,19 +48,19 @@ pub(super) enum Disconnect {
 }
 
 impl From<FrameError> for Disconnect {
-    fn from(fault: FrameError) -> Disconnect {
-        match fault {
+    fn from(error: FrameError) -> Disconnect {
+        match error {
             FrameError::Gone(text) => Disconnect::Gone(text),
             FrameError::Broken(text) => Disconnect::Broken(text),
         }
     }
 }
 
-/// The event that ends the wait of one iteration.
+/// An event that wakes the loop of a session.
 enum Event {
     Stop,
-    Durable(StreamId, Synced),
-    Arrived(Box<ReceivedFrame>),
+    Synced(StreamId, Synced),
+    Received(Box<ReceivedFrame>),
     Retry,
     Tick,
 }
@@ -86,18 +86,19 @@ pub(super) struct ProbeContext {
 /// A connection after a valid Hello.
 pub(super) struct Session<'a, S> {
     context: &'a mut ProbeContext,
-    inbox: FrameReader<ReadHalf<S>>,
-    out: WriteHalf<S>,
+    reader: FrameReader<ReadHalf<S>>,
+    writer: WriteHalf<S>,
+    /// The random ID of this start of the probe.
     start: [u8; 16],
     host: String,
     files: AnnouncedFiles,
     logs: StreamQueue,
     profiles: StreamQueue,
-    lengths: WindowCheck,
+    window_check: WindowCheck,
     stop: CancellationToken,
     /// For each stream, the refusal that blocks it.
     blocked_by: [Option<String>; 2],
-    /// Signals added or removed pods, so that frames that wait for metadata are retried.
+    /// Changes when a pod is added or removed, so that frames that wait for metadata are retried.
     pods_changed: watch::Receiver<()>,
     last_frame: Instant,
     last_tick: Instant,
@@ -106,49 +107,41 @@ pub(super) struct Session<'a, S> {
 /// Runs one connection. Returns why it ended, and whether it began with a valid Hello.
 pub(super) async fn run<S: AsyncRead + AsyncWrite>(
     context: &mut ProbeContext,
-    inbox: impl FnOnce(ReadHalf<S>) -> FrameReader<ReadHalf<S>>,
+    make_reader: impl FnOnce(ReadHalf<S>) -> FrameReader<ReadHalf<S>>,
     socket: S,
     stop: CancellationToken,
 ) -> (Disconnect, bool) {
-    let (from, out) = tokio::io::split(socket);
-    let mut inbox = inbox(from);
+    let (read_half, writer) = tokio::io::split(socket);
+    let mut reader = make_reader(read_half);
+
     let first = tokio::select! {
         biased;
         () = stop.cancelled() => return (Disconnect::Stopped, false),
-        first = tokio::time::timeout(HELLO_TIMEOUT, inbox.next()) => first,
+        first = tokio::time::timeout(HELLO_TIMEOUT, reader.next()) => first,
     };
     let hello = match first {
-        Ok(Ok(arrived)) => hello(arrived),
-        Ok(Err(fault)) => return (fault.into(), false),
+        Ok(Ok(received)) => expect_hello(received),
+        Ok(Err(error)) => return (error.into(), false),
         Err(_) => Err(format!("the probe has not sent Hello within {} s", HELLO_TIMEOUT.as_secs())),
     };
     let hello = match hello {
         Ok(hello) => hello,
         Err(text) => return (Disconnect::Broken(text), false),
     };
-    context.probe_state.hello(&hello);
-    // A rate of 0 means that the operator has turned sampling off.
-    let is_sampling_wanted = context.window.is_some() && hello.hz > 0;
-    if let Some(cpu) = hello.features.iter().find(|feature| is_sampling_wanted && feature.name == "cpu" && !feature.on)
-    {
-        context.telemetry.probe().cannot_sample(&cpu.reason);
-    }
-    if !hello.can_keep {
-        let text = "the probe is older than this gateway, so `parse` may split records that span lines; update it";
-        context.warn_once("can_keep", text);
-    }
+    context.record_hello(&hello);
+
     let pods_changed = context.lines.pods().changes();
     let files = AnnouncedFiles::new(context.sources.clone(), context.containers.on_host(&hello.host));
     let session = Session {
         context,
-        inbox,
-        out,
+        reader,
+        writer,
         start: hello.start,
         host: hello.host,
         files,
         logs: StreamQueue::new(Signal::Logs, hello.can_keep),
         profiles: StreamQueue::new(Signal::Profiles, false),
-        lengths: WindowCheck::default(),
+        window_check: WindowCheck::default(),
         stop,
         blocked_by: [None, None],
         pods_changed,
@@ -158,8 +151,9 @@ pub(super) async fn run<S: AsyncRead + AsyncWrite>(
     (session.serve().await, true)
 }
 
-fn hello(arrived: ReceivedFrame) -> Result<Hello, String> {
-    match arrived.frame.message {
+/// Fails unless the first frame of a connection is a Hello with the version of this gateway.
+fn expect_hello(received: ReceivedFrame) -> Result<Hello, String> {
+    match received.frame.message {
         Message::Hello(hello) if hello.version == VERSION => Ok(hello),
         Message::Hello(hello) => Err(format!(
             "the probe uses protocol version {}, but this gateway uses {VERSION}; update both together",
@@ -171,79 +165,96 @@ fn hello(arrived: ReceivedFrame) -> Result<Hello, String> {
 
 impl<S: AsyncRead + AsyncWrite> Session<'_, S> {
     async fn serve(mut self) -> Disconnect {
-        let begun = self.begin().await;
-        match begun {
-            Ok(()) => loop {
-                if let Err(end) = self.turn().await {
-                    return end;
-                }
-            },
-            Err(end) => end,
+        if let Err(disconnect) = self.send_initial_acks().await {
+            return disconnect;
+        }
+        loop {
+            if let Err(disconnect) = self.step().await {
+                return disconnect;
+            }
         }
     }
 
     /// Sends the initial acknowledgements. The one for logs is 0, because the watermark of each file records its stored
     /// bytes.
-    async fn begin(&mut self) -> Result<(), Disconnect> {
-        let mark = self.context.store.synced_watermark(Signal::Profiles, &Stream::Stack(self.start));
-        let held = mark.and_then(|m| m.contiguous_end()).map_or(0, |end| end.saturating_sub(1));
-        self.send([Ack::new(StreamId::Logs, 0), Ack::new(StreamId::Profiles, held)]).await
+    async fn send_initial_acks(&mut self) -> Result<(), Disconnect> {
+        let watermark = self.context.store.synced_watermark(Signal::Profiles, &Stream::Stack(self.start));
+        let last_stored = watermark.and_then(|mark| mark.contiguous_end()).map_or(0, |end| end.saturating_sub(1));
+        self.send([Ack::new(StreamId::Logs, 0), Ack::new(StreamId::Profiles, last_stored)]).await
     }
 
-    /// Appends the queued frames, then waits for a frame, a sync, a retry or the stop signal.
-    async fn turn(&mut self) -> Result<(), Disconnect> {
+    /// Appends the queued frames, and then handles the next event.
+    async fn step(&mut self) -> Result<(), Disconnect> {
         if !self.logs.has_open_records() {
             self.last_tick = Instant::now();
         }
         self.append_frames()?;
-        let context = &*self.context;
-        let has_capacity = !self.logs.is_full() && !self.profiles.is_full();
-        let waiting = self.logs.is_waiting() || self.profiles.is_waiting();
-        let has_open_records = self.logs.has_open_records();
-        let event = tokio::select! {
-            () = self.stop.cancelled() => Event::Stop,
-            synced = self.logs.acknowledged(&context.store, &context.telemetry) => {
-                Event::Durable(StreamId::Logs, synced?)
-            }
-            synced = self.profiles.acknowledged(&context.store, &context.telemetry) => {
-                Event::Durable(StreamId::Profiles, synced?)
-            }
-            arrived = self.inbox.next(), if has_capacity => Event::Arrived(Box::new(arrived?)),
-            () = tokio::time::sleep(APPEND_RETRY), if waiting => Event::Retry,
-            () = tokio::time::sleep_until(self.last_tick + TICK), if has_open_records => Event::Tick,
-            _ = self.pods_changed.changed(), if waiting => Event::Retry,
-        };
+
+        let event = self.next_event().await?;
         match event {
             Event::Stop => Err(Disconnect::Stopped),
-            Event::Durable(index, Synced { keeps, seq }) => {
+            Event::Synced(stream, Synced { keeps, seq }) => {
                 let keeps = keeps.into_iter().map(|(file, offset)| Ack::keep(file, offset));
-                self.send(keeps.chain(seq.map(|seq| Ack::new(index, seq)))).await
+                self.send(keeps.chain(seq.map(|seq| Ack::new(stream, seq)))).await
             }
-            Event::Arrived(arrived) => self.handle_frame(*arrived),
+            Event::Received(received) => self.handle_frame(*received),
             Event::Retry => Ok(()),
             Event::Tick => {
-                // A longer time has passed only if this process did not run, and then it read no lines either.
-                let elapsed = std::mem::replace(&mut self.last_tick, Instant::now()).elapsed().min(2 * TICK);
-                if self.last_frame.elapsed() < STALLED_AFTER {
-                    self.logs.advance(&self.context.store, elapsed);
-                }
+                self.tick();
                 Ok(())
             }
         }
     }
 
+    /// Waits for a frame, a sync, a timer or the stop signal.
+    async fn next_event(&mut self) -> Result<Event, Disconnect> {
+        let context = &*self.context;
+        let has_capacity = !self.logs.is_full() && !self.profiles.is_full();
+        let has_queued_frames = self.logs.is_waiting() || self.profiles.is_waiting();
+        let has_open_records = self.logs.has_open_records();
+
+        let event = tokio::select! {
+            () = self.stop.cancelled() => Event::Stop,
+            synced = self.logs.acknowledged(&context.store, &context.telemetry) => {
+                Event::Synced(StreamId::Logs, synced?)
+            }
+            synced = self.profiles.acknowledged(&context.store, &context.telemetry) => {
+                Event::Synced(StreamId::Profiles, synced?)
+            }
+            received = self.reader.next(), if has_capacity => Event::Received(Box::new(received?)),
+            () = tokio::time::sleep(APPEND_RETRY), if has_queued_frames => Event::Retry,
+            () = tokio::time::sleep_until(self.last_tick + TICK), if has_open_records => Event::Tick,
+            _ = self.pods_changed.changed(), if has_queued_frames => Event::Retry,
+        };
+        Ok(event)
+    }
+
+    /// Advances the clock by which open records time out, unless the probe has stalled.
+    fn tick(&mut self) {
+        // A longer interval means that this process did not run. It read no lines then, so the interval is capped.
+        let elapsed = std::mem::replace(&mut self.last_tick, Instant::now()).elapsed().min(2 * TICK);
+        if self.last_frame.elapsed() < STALLED_AFTER {
+            self.logs.advance(&self.context.store, elapsed);
+        }
+    }
+
+    /// Appends the queued frames of both streams. It warns about gaps, and when the WAL begins to refuse a stream.
     fn append_frames(&mut self) -> Result<(), Disconnect> {
         let Session { context, logs, profiles, blocked_by, .. } = self;
         let telemetry = &context.telemetry;
         let queues = [(logs, ProbeGap::LogBytes), (profiles, ProbeGap::Stacks)];
+
         for ((queue, gap), blocked_by) in queues.into_iter().zip(blocked_by) {
-            let mut emit = |missing: Gap| {
+            let mut report_gap = |missing: Gap| {
                 tracing::warn!(missing.what, "data from the probe is missing; recording the gap");
                 telemetry.probe().gap(gap, missing.amount);
             };
-            let why =
-                queue.append(&context.store, telemetry, &mut context.lines, &mut emit)?.map(|refusal| refusal.message);
-            if let (Some(why), None) = (&why, &blocked_by) {
+            let refusal = queue.append(&context.store, telemetry, &mut context.lines, &mut report_gap)?;
+
+            let why = refusal.map(|refusal| refusal.message);
+            if let Some(why) = &why
+                && blocked_by.is_none()
+            {
                 tracing::warn!(why, "the WAL refuses data from the probe; the probe keeps it until it is accepted");
             }
             *blocked_by = why;
@@ -252,46 +263,51 @@ impl<S: AsyncRead + AsyncWrite> Session<'_, S> {
     }
 
     async fn send(&mut self, acks: impl IntoIterator<Item = Ack>) -> Result<(), Disconnect> {
-        let record: Vec<u8> = acks.into_iter().flat_map(Ack::to_bytes).collect();
-        match tokio::time::timeout(WRITE_TIMEOUT, self.out.write_all(&record)).await {
+        let bytes: Vec<u8> = acks.into_iter().flat_map(Ack::to_bytes).collect();
+        match tokio::time::timeout(WRITE_TIMEOUT, self.writer.write_all(&bytes)).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(e)) => Err(Disconnect::Gone(format!("writing to the probe failed: {e}"))),
             Err(_) => Err(Disconnect::Broken("the probe does not read acknowledgements".into())),
         }
     }
 
-    fn handle_frame(&mut self, arrived: ReceivedFrame) -> Result<(), Disconnect> {
-        let ReceivedFrame { frame, permit } = arrived;
+    fn handle_frame(&mut self, received: ReceivedFrame) -> Result<(), Disconnect> {
+        let ReceivedFrame { frame, permit } = received;
         self.last_frame = Instant::now();
-        match frame.message {
+
+        let handled = match frame.message {
             Message::Hello(_) => Err("received a second Hello".to_owned()),
-            Message::Opened(opened) => self.opened(&opened),
-            Message::LogBytes(head) => self.log_bytes(frame.seq, head, frame.bulk, permit),
-            Message::Closed(closed) => self.closed(closed, permit),
-            Message::Stacks(head) => self.stacks(frame.seq, &head, &frame.bulk, permit),
+            Message::Opened(opened) => self.handle_opened(&opened),
+            Message::LogBytes(head) => self.handle_log_bytes(frame.seq, head, frame.bulk, permit),
+            Message::Closed(closed) => self.handle_closed(closed, permit),
+            Message::Stacks(head) => self.handle_stacks(frame.seq, &head, &frame.bulk, permit),
             Message::Status(status) => {
                 self.context.probe_state.status(&status);
                 Ok(())
             }
-        }
-        .map_err(Disconnect::Broken)
+        };
+        handled.map_err(Disconnect::Broken)
     }
 
-    fn opened(&mut self, opened: &Opened) -> Result<(), String> {
+    fn handle_opened(&mut self, opened: &Opened) -> Result<(), String> {
         let file = self.files.open(opened)?;
         if let Some(container) = &opened.container {
             self.context.store.containers().add(&container.id, &container.details);
         }
+
         if !self.context.sources.contains_key(&file.root) {
-            let fix = match &opened.root {
-                _ if file.container.is_some() => "`logs.docker`".to_owned(),
-                Root::Pods => "`logs.pods`".to_owned(),
-                Root::Files { name } => format!("`logs.files.{name}`"),
+            let section = if file.container.is_some() {
+                "`logs.docker`".to_owned()
+            } else {
+                match &opened.root {
+                    Root::Pods => "`logs.pods`".to_owned(),
+                    Root::Files { name } => format!("`logs.files.{name}`"),
+                }
             };
             let root = file.root.trim_end_matches('/');
             self.context.warn_once(
                 &file.root,
-                &format!("the probe reads {root}, but {fix} is not configured; using default labels"),
+                &format!("the probe reads {root}, but {section} is not configured; using default labels"),
             );
         }
         Ok(())
@@ -301,10 +317,13 @@ impl<S: AsyncRead + AsyncWrite> Session<'_, S> {
         ChunkContext { host: self.host.clone(), received_at: now_ns() }
     }
 
-    fn log_bytes(&mut self, seq: u64, head: LogBytes, bulk: Vec<u8>, permit: Permit) -> Result<(), String> {
+    fn handle_log_bytes(&mut self, seq: u64, head: LogBytes, bulk: Vec<u8>, permit: Permit) -> Result<(), String> {
         self.logs.number(seq)?;
         let file = self.files.get(head.file)?;
-        head.offset.checked_add(bulk.len() as u64).ok_or("the file offset overflows")?;
+        if head.offset.checked_add(bulk.len() as u64).is_none() {
+            return Err("the file offset overflows".to_owned());
+        }
+
         if self.is_served(Signal::Logs) {
             let bytes = Bytes::from(bulk);
             let chunk_context = self.chunk_context();
@@ -313,13 +332,14 @@ impl<S: AsyncRead + AsyncWrite> Session<'_, S> {
         Ok(())
     }
 
-    fn closed(&mut self, closed: ipc::Closed, permit: Permit) -> Result<(), String> {
+    fn handle_closed(&mut self, closed: ipc::Closed, permit: Permit) -> Result<(), String> {
         let file = self.files.close(closed.file)?;
         match closed.reason.as_str() {
             ipc::DAMAGED => self.context.telemetry.probe().file_fault(&file.path, FileFault::Damaged),
             ipc::UNREADABLE => self.context.telemetry.probe().file_fault(&file.path, FileFault::Unreadable),
             _ => {}
         }
+
         if self.is_served(Signal::Logs) {
             let chunk_context = self.chunk_context();
             self.logs.push(QueuedFrame::Close { file, closed, chunk_context }, permit);
@@ -327,26 +347,28 @@ impl<S: AsyncRead + AsyncWrite> Session<'_, S> {
         Ok(())
     }
 
-    fn stacks(&mut self, seq: u64, head: &Stacks, bulk: &[u8], permit: Permit) -> Result<(), String> {
+    fn handle_stacks(&mut self, seq: u64, head: &Stacks, bulk: &[u8], permit: Permit) -> Result<(), String> {
         self.profiles.number(seq)?;
         self.check_window_length(head);
         if !self.is_served(Signal::Profiles) {
             return Ok(());
         }
-        let from = WindowContext {
+
+        let window_context = WindowContext {
             start: self.start,
             seq,
             connections: self.context.probe_state.connections(),
             received_at: now_ns(),
         };
         // Resending cannot repair an unreadable window, so it must not block the next ones.
-        let (pieces, unreadable) = match stacks::window(head, bulk, &from, self.context.limits) {
+        let (pieces, unreadable) = match stacks::window(head, bulk, &window_context, self.context.limits) {
             Ok(window) => (window.pieces.into(), false),
             Err(why) => {
                 tracing::error!(seq, why, "skipping an invalid window of stacks");
                 (Default::default(), true)
             }
         };
+
         let origin = Box::new(WindowOrigin::new(head, &self.context.node));
         self.profiles.push(QueuedFrame::Window { seq, start: self.start, origin, pieces, unreadable }, permit);
         Ok(())
@@ -355,7 +377,7 @@ impl<S: AsyncRead + AsyncWrite> Session<'_, S> {
     /// Warns once if the probe's window differs from `profiles.cpu.window`, which does not configure the probe.
     fn check_window_length(&mut self, head: &Stacks) {
         let Some(expected) = self.context.window else { return };
-        if let Some(length) = self.lengths.unexpected_length(head.from_ns, head.to_ns, expected) {
+        if let Some(length) = self.window_check.unexpected_length(head.from_ns, head.to_ns, expected) {
             let length = length.as_secs();
             let expected = expected.as_secs();
             let text = format!(
@@ -366,8 +388,8 @@ impl<S: AsyncRead + AsyncWrite> Session<'_, S> {
         }
     }
 
-    /// Returns false if the signal has no WAL. It is then not acknowledged, so the probe keeps it and reports any
-    /// drops.
+    /// Returns false if the signal has no WAL. Its frames are then not acknowledged, so the probe keeps them and
+    /// reports any that it drops.
     fn is_served(&mut self, signal: Signal) -> bool {
         let served = self.context.store.log(signal).is_some();
         if !served {
@@ -381,8 +403,27 @@ impl<S: AsyncRead + AsyncWrite> Session<'_, S> {
 }
 
 impl ProbeContext {
-    fn warn_once(&mut self, about: &str, text: &str) {
-        if self.warned.len() < REPORTED_MAX && self.warned.insert(about.to_owned()) {
+    /// Stores what the probe says about itself, and reports the features that it lacks.
+    fn record_hello(&mut self, hello: &Hello) {
+        self.probe_state.hello(hello);
+
+        // A rate of 0 means that the operator has turned sampling off.
+        let is_sampling_wanted = self.window.is_some() && hello.hz > 0;
+        if is_sampling_wanted
+            && let Some(cpu) = hello.features.iter().find(|feature| feature.name == "cpu" && !feature.on)
+        {
+            self.telemetry.probe().cannot_sample(&cpu.reason);
+        }
+
+        if !hello.can_keep {
+            let text = "the probe is older than this gateway, so `parse` may split records that span lines; update it";
+            self.warn_once("can_keep", text);
+        }
+    }
+
+    /// Logs a warning unless one with the same key has been logged.
+    fn warn_once(&mut self, key: &str, text: &str) {
+        if self.warned.len() < WARNINGS_MAX && self.warned.insert(key.to_owned()) {
             tracing::warn!("{text}");
         }
     }

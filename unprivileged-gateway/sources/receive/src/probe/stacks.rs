@@ -29,7 +29,8 @@ pub(super) struct Window {
     pub(super) pieces: Vec<IncomingFrame>,
 }
 
-/// What the labels of a window are made of. They are added when it is appended, because it may wait for its pod.
+/// The inputs for the labels of a window. The labels are computed when the window is appended, because the metadata of
+/// its pod may arrive later.
 pub(super) struct WindowOrigin {
     container: String,
     pod_uid: String,
@@ -50,6 +51,7 @@ impl WindowOrigin {
         }
     }
 
+    /// Whether the window has to wait for the metadata of its pod.
     pub(super) fn must_wait(&self, pods: &PodIndex) -> bool {
         !self.pod_uid.is_empty() && pods.must_wait_for_uid(MetadataTarget::Profiles, &self.pod_uid)
     }
@@ -65,40 +67,52 @@ pub(super) struct WindowContext<'a> {
 }
 
 /// Converts a window to frames. Fails if the table is invalid, which resending cannot fix.
-pub(super) fn window(head: &Stacks, bulk: &[u8], from: &WindowContext<'_>, limits: Limits) -> Result<Window, String> {
+pub(super) fn window(
+    head: &Stacks,
+    bulk: &[u8],
+    context: &WindowContext<'_>,
+    limits: Limits,
+) -> Result<Window, String> {
     let table = Table::decode(bulk).map_err(|e| e.to_string())?;
     if !table.process_indexes_valid(head.processes.len()) {
         return Err("a stack refers to a process that is not listed".into());
     }
+
     let period_ns = pprof::period_ns(head.hz).ok_or("the window's sampling rate is 0")?;
     let header = ProfileHeader {
         time_ns: head.from_ns,
         duration_ns: head.to_ns.saturating_sub(head.from_ns),
         period_ns,
         off_cpu: head.off_cpu,
-        processes: head.processes.iter().map(|p| (p.tgid, p.comm.as_str())).collect(),
+        processes: head.processes.iter().map(|process| (process.tgid, process.comm.as_str())).collect(),
     };
-    let pieces = build(&header, head, &table, limits)?;
-    let sender = |end: &ipc::Connection| Some((from.connections.find(end.local, end.remote_port)?, end.tgid));
-    let senders: Vec<(u64, u32)> = head.connections.iter().filter_map(sender).collect();
-    let resident_kib: Vec<(u32, u32)> = head.processes.iter().filter_map(|p| Some((p.tgid, p.resident_kib?))).collect();
+    let pieces = gzipped_profiles(&header, head, &table, limits)?;
+
+    let sender_of = |connection: &ipc::Connection| {
+        let number = context.connections.find(connection.local, connection.remote_port)?;
+        Some((number, connection.tgid))
+    };
+    let senders: Vec<(u64, u32)> = head.connections.iter().filter_map(sender_of).collect();
+    let resident_kib: Vec<(u32, u32)> =
+        head.processes.iter().filter_map(|process| Some((process.tgid, process.resident_kib?))).collect();
+
     let last = pieces.len().saturating_sub(1);
-    let frame = |(at, gzip): (usize, Vec<u8>)| IncomingFrame {
+    let to_frame = |(index, profile): (usize, Vec<u8>)| IncomingFrame {
         signal: Signal::Profiles,
         kind: FrameKind::Pprof,
         items: 1,
         intake_meta: IntakeMetadata {
-            received_at: from.received_at,
+            received_at: context.received_at,
             peer: PEER.into(),
             senders: senders.clone(),
             resident_kib: resident_kib.clone(),
             ..IntakeMetadata::default()
         },
-        body: vec![Bytes::from(gzip)],
+        body: vec![Bytes::from(profile)],
         source: Source::Probe,
-        origin: Some(FrameOrigin::Stack { start: stream_of(from.start, last - at), seq: from.seq }),
+        origin: Some(FrameOrigin::Stack { start: stream_of(context.start, last - index), seq: context.seq }),
     };
-    Ok(Window { pieces: pieces.into_iter().enumerate().map(frame).collect() })
+    Ok(Window { pieces: pieces.into_iter().enumerate().map(to_frame).collect() })
 }
 
 /// Returns the stream in which a piece of a window is numbered. Piece 0, which is appended last, uses the probe's start
@@ -107,37 +121,51 @@ pub(super) fn stream_of(start: [u8; 16], piece: usize) -> [u8; 16] {
     (u128::from_le_bytes(start) ^ piece as u128).to_le_bytes()
 }
 
-fn build(header: &ProfileHeader<'_>, head: &Stacks, table: &Table, limits: Limits) -> Result<Vec<Vec<u8>>, String> {
+/// Encodes a table as gzipped pprof, in as many profiles as `limits` require.
+fn gzipped_profiles(
+    header: &ProfileHeader<'_>,
+    head: &Stacks,
+    table: &Table,
+    limits: Limits,
+) -> Result<Vec<Vec<u8>>, String> {
     let strings: Vec<&str> = table.strings.iter().map(String::as_str).collect();
     let mappings: Vec<Mapping> = table
         .mappings
         .iter()
-        .map(|m| Mapping { start: m.start, limit: m.limit, offset: m.offset, file: m.file, build_id: m.build_id })
+        .map(|mapping| Mapping {
+            start: mapping.start,
+            limit: mapping.limit,
+            offset: mapping.offset,
+            file: mapping.file,
+            build_id: mapping.build_id,
+        })
         .collect();
     let locations: Vec<Location> = table
         .locations
         .iter()
-        .map(|l| Location {
-            address: l.address,
-            mapping: l.mapping,
-            function: l.function,
-            file: l.file,
-            line: l.line,
-            kind: kind(l.kind),
+        .map(|location| Location {
+            address: location.address,
+            mapping: location.mapping,
+            function: location.function,
+            file: location.file,
+            line: location.line,
+            kind: location_kind(location.kind),
         })
         .collect();
-    let stacks = table.stacks.iter().map(|s| Stack {
-        pid: head.processes.get(s.process as usize).map_or(0, |p| p.tgid),
-        count: s.count.into(),
-        end: s.end as u32,
-        locations: &s.locations,
+
+    let stacks = table.stacks.iter().map(|stack| Stack {
+        pid: head.processes.get(stack.process as usize).map_or(0, |process| process.tgid),
+        count: stack.count.into(),
+        end: stack.end as u32,
+        locations: &stack.locations,
     });
+
     let tables = Tables { strings: &strings, mappings: &mappings, locations: &locations };
     let pieces = pprof::build(header, tables, stacks, limits).map_err(|e| e.to_string())?;
     pieces.iter().map(|piece| gzip(&piece.pprof).map_err(|e| format!("gzip failed: {e}"))).collect()
 }
 
-fn kind(kind: stacks::LocationKind) -> pprof::LocationKind {
+fn location_kind(kind: stacks::LocationKind) -> pprof::LocationKind {
     match kind {
         stacks::LocationKind::User => pprof::LocationKind::User,
         stacks::LocationKind::Kernel => pprof::LocationKind::Kernel,
@@ -152,33 +180,42 @@ fn kind(kind: stacks::LocationKind) -> pprof::LocationKind {
 
 /// Returns the series labels of a window. The service is named after the container, or else after the program.
 pub(super) fn labels(origin: &WindowOrigin, pods: &PodIndex) -> Vec<(String, String)> {
-    let known = enrich::stacks::container(pods, &origin.container, &origin.pod_uid);
-    let id = origin.container.get(..CONTAINER_DIGITS).unwrap_or(&origin.container);
-    let service = match (&known, origin.comm.as_str(), id) {
-        (Some(known), ..) => {
-            known.service.clone().unwrap_or_else(|| format!("ebpf/{}/{}", known.namespace, known.container))
+    let metadata = enrich::stacks::container(pods, &origin.container, &origin.pod_uid);
+    let short_id = origin.container.get(..CONTAINER_DIGITS).unwrap_or(&origin.container);
+    let service = match &metadata {
+        Some(metadata) => {
+            metadata.service.clone().unwrap_or_else(|| format!("ebpf/{}/{}", metadata.namespace, metadata.container))
         }
-        (None, "", "") => "ebpf/unspecified".to_owned(),
-        (None, comm, "") => format!("ebpf/{comm}"),
-        (None, _, id) => format!("ebpf/container/{id}"),
+        None if !short_id.is_empty() => format!("ebpf/container/{short_id}"),
+        None if !origin.comm.is_empty() => format!("ebpf/{}", origin.comm),
+        None => "ebpf/unspecified".to_owned(),
     };
+
     let mut labels = vec![
         ("__name__", if origin.off_cpu { pprof::OFF_CPU } else { pprof::CPU }),
         ("service_name", &service),
         ("node", &origin.node),
     ];
-    match &known {
-        Some(known) => labels.extend([
-            ("namespace", &*known.namespace),
-            ("pod", &*known.pod),
-            ("container", known.container.as_str()),
-        ]),
-        None => labels.extend([("container_id", id), ("pod_uid", origin.pod_uid.as_str())]),
-    }
-    for (name, value) in known.iter().flat_map(|known| &known.chosen) {
-        if labels.iter().all(|(own, _)| own != name) {
-            labels.push((name, value));
+    match &metadata {
+        Some(metadata) => {
+            labels.extend([
+                ("namespace", &*metadata.namespace),
+                ("pod", &*metadata.pod),
+                ("container", metadata.container.as_str()),
+            ]);
+            // A configured label never replaces a built-in one.
+            for (name, value) in &metadata.chosen {
+                if labels.iter().all(|(existing, _)| existing != name) {
+                    labels.push((name, value));
+                }
+            }
         }
+        None => labels.extend([("container_id", short_id), ("pod_uid", origin.pod_uid.as_str())]),
     }
-    labels.into_iter().filter(|(_, v)| !v.is_empty()).map(|(n, v)| (n.to_owned(), v.to_owned())).collect()
+
+    labels
+        .into_iter()
+        .filter(|(_, value)| !value.is_empty())
+        .map(|(name, value)| (name.to_owned(), value.to_owned()))
+        .collect()
 }

@@ -58,11 +58,12 @@ pub(super) enum QueuedFrame {
 
 struct QueueEntry {
     item: QueuedFrame,
-    since: Instant,
+    queued_at: Instant,
     permit: Option<Permit>,
     /// The records and bytes of this frame that are already appended, and the last receipt.
     appended: AppendedTotals,
-    refused: bool,
+    /// Whether a refusal of this frame has been counted, so that retries do not count it again.
+    is_refusal_counted: bool,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -73,15 +74,16 @@ pub(super) struct AppendedTotals {
     pub(super) docker: (u64, u64),
 }
 
-/// An appended frame, or records that were completed without one.
-struct Sent {
+/// An entry of the queue that is appended and waits for its sync.
+struct AppendedEntry {
+    /// This is `None` for records that were completed by a timeout or by the end of their file.
     seq: Option<u64>,
-    sum: AppendedTotals,
+    totals: AppendedTotals,
     keeps: Vec<(u32, u64)>,
-    since: Instant,
+    appended_at: Instant,
 }
 
-/// What the probe is told after a sync.
+/// The acknowledgements that are sent to the probe after a sync.
 #[derive(Debug, Default)]
 pub(super) struct Synced {
     /// For each file number, the offset from which the probe has to keep the file. These are sent first.
@@ -100,12 +102,13 @@ pub(super) struct Gap {
 pub(super) struct StreamQueue {
     signal: Signal,
     waiting: VecDeque<QueueEntry>,
+    /// The size of the data in `waiting`.
     bytes: u64,
-    sent: VecDeque<Sent>,
-    /// The frame that the next one must not overtake.
-    last: Option<Receipt>,
+    unacknowledged: VecDeque<AppendedEntry>,
+    /// The receipt of the last appended frame, which the next one must not overtake.
+    last_receipt: Option<Receipt>,
     /// The highest sequence number received on this connection.
-    newest: Option<u64>,
+    newest_seq: Option<u64>,
     records: OpenRecords,
     /// Whether the probe can keep the bytes of open records.
     can_keep: bool,
@@ -113,25 +116,29 @@ pub(super) struct StreamQueue {
 
 impl StreamQueue {
     pub(super) fn new(signal: Signal, can_keep: bool) -> StreamQueue {
-        let (waiting, sent, records) = Default::default();
-        StreamQueue { signal, waiting, bytes: 0, sent, last: None, newest: None, records, can_keep }
+        StreamQueue {
+            signal,
+            waiting: VecDeque::new(),
+            bytes: 0,
+            unacknowledged: VecDeque::new(),
+            last_receipt: None,
+            newest_seq: None,
+            records: OpenRecords::default(),
+            can_keep,
+        }
     }
 
     /// Checks that a sequence number is in order. Stacks may skip numbers, because the probe's ring buffer drops its
     /// oldest windows.
     pub(super) fn number(&mut self, seq: u64) -> Result<(), String> {
         let signal = self.signal;
-        let newest = self.newest;
-        let next = match (newest, signal) {
-            (None, _) => true,
-            (Some(newest), Signal::Logs) => newest.checked_add(1) == Some(seq),
-            (Some(newest), _) => seq > newest,
-        };
-        if next {
-            self.newest = Some(seq);
-        } else {
-            return Err(format!("frame {seq} of {signal} arrived after frame {}", newest.unwrap_or(0)));
+        if let Some(newest) = self.newest_seq {
+            let is_in_order = if signal == Signal::Logs { newest.checked_add(1) == Some(seq) } else { seq > newest };
+            if !is_in_order {
+                return Err(format!("frame {seq} of {signal} arrived after frame {newest}"));
+            }
         }
+        self.newest_seq = Some(seq);
         Ok(())
     }
 
@@ -144,10 +151,10 @@ impl StreamQueue {
         self.bytes += item.bytes();
         self.waiting.push_back(QueueEntry {
             item,
-            since: Instant::now(),
+            queued_at: Instant::now(),
             permit,
             appended: AppendedTotals::default(),
-            refused: false,
+            is_refusal_counted: false,
         });
     }
 
@@ -167,9 +174,11 @@ impl StreamQueue {
     /// Counts time in which the probe could have sent further lines, and queues the records that are complete by then.
     /// The time does not count while the WAL is behind, because the probe then stops reading.
     pub(super) fn advance(&mut self, store: &Store, elapsed: Duration) {
-        if self.is_waiting() || self.sent.front().is_some_and(|sent| sent.since.elapsed() > SLOW_SYNC) {
+        let is_sync_slow = |entry: &AppendedEntry| entry.appended_at.elapsed() > SLOW_SYNC;
+        if self.is_waiting() || self.unacknowledged.front().is_some_and(is_sync_slow) {
             return;
         }
+
         self.records.advance(&store.stages(), elapsed.as_nanos() as u64);
         if !self.records.pending.frames.is_empty() {
             self.enqueue(QueuedFrame::Expired, None);
@@ -186,10 +195,11 @@ impl StreamQueue {
         emit: &mut dyn FnMut(Gap),
     ) -> Result<Option<Refusal>, Disconnect> {
         let Some(log) = store.log(self.signal) else { return Ok(None) };
+
         while let Some(front) = self.waiting.front_mut() {
-            let before = front.item.bytes();
-            let since = front.since;
-            let mut append_frames = AppendAttempt {
+            let bytes_before = front.item.bytes();
+            let since = front.queued_at;
+            let mut attempt = AppendAttempt {
                 store,
                 telemetry,
                 log,
@@ -197,72 +207,89 @@ impl StreamQueue {
                 since,
                 records: &mut self.records,
                 can_keep: self.can_keep,
-                last: &mut self.last,
+                last: &mut self.last_receipt,
                 sum: &mut front.appended,
                 emit,
             };
-            let blocked = append_frames.item(&mut front.item);
-            let left = front.item.bytes();
-            self.bytes = self.bytes.saturating_sub(before.saturating_sub(left));
+            let result = attempt.item(&mut front.item);
+
+            // Even a blocked attempt may have appended a part of the frame, whose memory is released now.
+            let bytes_left = front.item.bytes();
+            self.bytes = self.bytes.saturating_sub(bytes_before.saturating_sub(bytes_left));
             if let Some(permit) = &mut front.permit {
-                permit.shrink_to(left);
+                permit.shrink_to(bytes_left);
             }
-            match blocked {
+
+            match result {
                 Ok(()) => {}
-                Err(BlockedReason::Lost(end)) => return Err(end),
+                Err(BlockedReason::Lost(disconnect)) => return Err(disconnect),
                 Err(BlockedReason::AwaitsMetadata) => return Ok(None),
                 Err(BlockedReason::Refused(refusal)) => {
-                    if !std::mem::replace(&mut front.refused, true) {
+                    if !front.is_refusal_counted {
+                        front.is_refusal_counted = true;
                         telemetry.refused(front.item.source(), self.signal, refusal.reason.name(), front.item.items());
                     }
                     return Ok(Some(refusal));
                 }
             }
+
             let Some(done) = self.waiting.pop_front() else { break };
             let seq = done.item.seq();
             let keeps = std::mem::take(&mut self.records.pending.keeps);
-            self.bytes = self.bytes.saturating_sub(left);
+            self.bytes = self.bytes.saturating_sub(bytes_left);
             if seq.is_some() || !keeps.is_empty() {
-                self.sent.push_back(Sent { seq, sum: done.appended, keeps, since: Instant::now() });
+                let entry = AppendedEntry { seq, totals: done.appended, keeps, appended_at: Instant::now() };
+                self.unacknowledged.push_back(entry);
             }
         }
         Ok(None)
     }
 
-    /// Waits until the next frame is synced, and returns what the probe is told. It stays pending while nothing is
+    /// Waits until the next frame is synced, and returns the acknowledgements. It stays pending while nothing is
     /// appended, and is cancel safe. Fails if the WAL has discarded an appended frame.
     pub(super) async fn acknowledged(&mut self, store: &Store, telemetry: &Telemetry) -> Result<Synced, Disconnect> {
-        // Bytes without a receipt are all in open records. A window without one is only a gap, which the next sync
-        // covers.
+        // Log bytes without a receipt are all in open records, so they need no sync. A window without a receipt is only
+        // a gap, which is acknowledged together with the next window that is synced.
         let signal = self.signal;
-        let is_decisive = |sent: &Sent| sent.sum.receipt.is_some() || signal == Signal::Logs;
-        let Some(at) = self.sent.iter().position(is_decisive) else {
+        let triggers_ack = |entry: &AppendedEntry| entry.totals.receipt.is_some() || signal == Signal::Logs;
+        let Some(first) = self.unacknowledged.iter().position(triggers_ack) else {
             return std::future::pending().await;
         };
-        self.settled(store, at).await?;
-        let mut upto = at;
-        while let Some(next) = (upto + 1..self.sent.len()).find(|i| is_decisive(&self.sent[*i])) {
-            match self.settled(store, next).now_or_never() {
-                Some(settled) => settled?,
-                None => break,
+        self.wait_synced(store, first).await?;
+
+        // Later entries that are already synced share the acknowledgement.
+        let mut last = first;
+        for index in first + 1..self.unacknowledged.len() {
+            if !triggers_ack(&self.unacknowledged[index]) {
+                continue;
             }
-            upto = next;
+            let Some(result) = self.wait_synced(store, index).now_or_never() else { break };
+            result?;
+            last = index;
         }
+
+        Ok(self.remove_synced(last, telemetry))
+    }
+
+    /// Removes the entries up to and including `last`, counts their records, and merges their acknowledgements.
+    fn remove_synced(&mut self, last: usize, telemetry: &Telemetry) -> Synced {
         let mut synced = Synced::default();
-        for sent in self.sent.drain(..=upto) {
-            for (source, (items, bytes)) in [(Source::Probe, sent.sum.probe), (Source::Docker, sent.sum.docker)] {
+        for entry in self.unacknowledged.drain(..=last) {
+            let AppendedTotals { probe, docker, .. } = entry.totals;
+            for (source, (items, bytes)) in [(Source::Probe, probe), (Source::Docker, docker)] {
                 if items > 0 || bytes > 0 {
                     telemetry.accepted(source, self.signal, items, bytes);
                 }
             }
-            synced.seq = sent.seq.or(synced.seq);
-            synced.keeps.extend(sent.keeps);
+            synced.seq = entry.seq.or(synced.seq);
+            synced.keeps.extend(entry.keeps);
         }
-        Ok(synced)
+        synced
     }
 
-    async fn settled(&self, store: &Store, at: usize) -> Result<(), Disconnect> {
-        match self.sent.get(at).and_then(|s| s.sum.receipt) {
+    /// Waits for the sync of an entry of `unacknowledged`, if it has a receipt.
+    async fn wait_synced(&self, store: &Store, index: usize) -> Result<(), Disconnect> {
+        match self.unacknowledged.get(index).and_then(|entry| entry.totals.receipt) {
             Some(receipt) => store.wait_synced(receipt).await.map_err(|refusal| Disconnect::Refused(refusal.message)),
             None => Ok(()),
         }
@@ -282,7 +309,9 @@ impl QueuedFrame {
         match self {
             QueuedFrame::Bytes { bytes, .. } => bytes.len() as u64,
             QueuedFrame::Close { .. } | QueuedFrame::Expired => 0,
-            QueuedFrame::Window { pieces, .. } => pieces.iter().flat_map(|p| &p.body).map(|b| b.len() as u64).sum(),
+            QueuedFrame::Window { pieces, .. } => {
+                pieces.iter().flat_map(|piece| &piece.body).map(|part| part.len() as u64).sum()
+            }
         }
     }
 

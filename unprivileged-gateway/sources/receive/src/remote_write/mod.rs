@@ -64,8 +64,12 @@ pub struct RemoteWriteState {
 impl RemoteWriteState {
     /// `is_member_leaving` returns whether another member of the cluster may be about to hand its backlog over.
     pub fn new(is_member_leaving: impl Fn() -> bool + Send + Sync + 'static) -> RemoteWriteState {
-        let (repeats, catalog, newcomers) = Default::default();
-        RemoteWriteState { repeats, catalog, newcomers, is_member_leaving: Arc::new(is_member_leaving) }
+        RemoteWriteState {
+            repeats: Repeats::default(),
+            catalog: Arc::default(),
+            newcomers: Arc::default(),
+            is_member_leaving: Arc::new(is_member_leaving),
+        }
     }
 
     /// Loads the digests of the requests that were stored last before the restart. It blocks on disk I/O.
@@ -119,14 +123,19 @@ impl<I: Intake> Handler for Receiver<I> {
                 return response;
             }
         };
-        outcome.map(Outcome::response).unwrap_or_else(|error| {
-            call.refused(&error);
-            protocol::refusal(&error, self.authorizer.scheme())
-        })
+
+        match outcome {
+            Ok(outcome) => outcome.response(),
+            Err(error) => {
+                call.refused(&error);
+                protocol::refusal(&error, self.authorizer.scheme())
+            }
+        }
     }
 }
 
 impl<I: Intake> Receiver<I> {
+    /// Reads, converts and stores one request.
     async fn write(
         &self,
         protocol: Protocol,
@@ -136,15 +145,16 @@ impl<I: Intake> Receiver<I> {
     ) -> Result<Outcome, RequestError> {
         let tenant = self.authorizer.admit(request.headers())?;
         self.check_readiness(peer)?;
+
         let coding = protocol::content_coding(request.headers())?;
         let (body, mut memory) =
             read_whole(request.into_body(), coding, self.max_request, &self.shared.budget, call).await?;
-        // Two tenants may send the same bytes.
-        let seed = if tenant.is_empty() { 0 } else { xxh3_64(tenant.as_bytes()) };
-        let digest = xxh3_128_with_seed(&body, seed).to_be_bytes();
+        let digest = request_digest(&body, tenant.as_bytes());
+
         let decoded = self.decode(protocol, &body, &mut memory).await?;
         let families = self.state.catalog.lock().complete(&decoded);
         memory.grow(families.iter().map(|family| family.len() as u64).sum()).await?;
+
         let Decoded { body: series, written, skipped, .. } = decoded;
         let frame = IncomingFrame {
             signal: Signal::Metrics,
@@ -161,27 +171,32 @@ impl<I: Intake> Receiver<I> {
             source: SOURCE,
             origin: None,
         };
-        let is_new = frame.body[0].is_empty() || self.store_once(frame, digest, body.len() as u64, memory).await?;
-        for (flaw, skipped) in skipped.iter().filter(|_| is_new) {
-            self.shared.counters.refused(SOURCE, Some(Signal::Metrics), flaw.reason(), skipped.count);
-        }
+        let has_nothing_to_store = frame.body[0].is_empty();
+        let is_new = has_nothing_to_store || self.store_once(frame, digest, body.len() as u64, memory).await?;
+
+        // What a repeated request skips was counted when it first arrived.
         if is_new && !skipped.is_empty() {
+            for (flaw, skipped) in &skipped {
+                self.shared.counters.refused(SOURCE, Some(Signal::Metrics), flaw.reason(), skipped.count);
+            }
             self.shared.counters.repaired(SOURCE);
         }
         Ok(Outcome { written, skipped })
     }
 
+    /// Fails if metrics have no destination, or if this sender has to wait for a hand-over.
     fn check_readiness(&self, peer: IpAddr) -> Result<(), RequestError> {
         if !self.intake.serves(Signal::Metrics) {
             let text = "metrics have no destination; configure a destination or the local view";
             return Err(RequestError::Unserved(text.into()));
         }
+
         let is_member_leaving = (self.state.is_member_leaving)();
         let mut newcomers = self.state.newcomers.lock();
         if newcomers.admit(peer, is_member_leaving, Instant::now()) {
             Ok(())
         } else {
-            Err(try_later(RefusalReason::HandOver, "another member is handing over older samples; retry later", 1))
+            Err(retry_later(RefusalReason::HandOver, "another member is handing over older samples; retry later", 1))
         }
     }
 
@@ -193,13 +208,15 @@ impl<I: Intake> Receiver<I> {
         memory: &mut RequestMemory,
     ) -> Result<Decoded<'a>, RequestError> {
         let request = incoming::Request::open(protocol, body).map_err(|e| RequestError::Malformed(e.to_string()))?;
+
         let max = self.max_request.saturating_mul(GROWTH_MAX);
-        let fixed = body.len() + request.scratch_bytes();
+        let fixed_bytes = body.len() + request.scratch_bytes();
         // An estimate alone must not exceed the budget, since that is reported as a request that is too large.
-        let affordable = (self.shared.budget.limit() as usize).saturating_sub(fixed).max(body.len());
-        let mut capacity = request.typical_capacity().min(max).min(affordable);
+        let available = (self.shared.budget.limit() as usize).saturating_sub(fixed_bytes).max(body.len());
+        let mut capacity = request.typical_capacity().min(max).min(available);
+
         loop {
-            memory.reach((fixed + capacity) as u64).await?;
+            memory.reach((fixed_bytes + capacity) as u64).await?;
             match request.decode(capacity) {
                 Ok(decoded) => return Ok(decoded),
                 Err(Overflow) if capacity < max => capacity = capacity.saturating_mul(2).clamp(1, max),
@@ -221,17 +238,21 @@ impl<I: Intake> Receiver<I> {
     ) -> Result<bool, RequestError> {
         let items = frame.items;
         // Requests with only metadata are identical every minute, and must be forwarded each time.
-        let claim = match (items > 0).then(|| self.state.repeats.claim(digest, Instant::now())) {
-            None => None,
-            Some(Claim::New(claim)) => Some(claim),
-            Some(Claim::Storing) => {
-                return Err(try_later(RefusalReason::Slow, "this request is still being stored", items));
-            }
-            Some(Claim::Stored) => {
-                self.shared.counters.repeated(SOURCE);
-                return Ok(false);
+        let claim = if items == 0 {
+            None
+        } else {
+            match self.state.repeats.claim(digest, Instant::now()) {
+                Claim::New(claim) => Some(claim),
+                Claim::Storing => {
+                    return Err(retry_later(RefusalReason::Slow, "this request is still being stored", items));
+                }
+                Claim::Stored => {
+                    self.shared.counters.repeated(SOURCE);
+                    return Ok(false);
+                }
             }
         };
+
         memory.shrink_to(request_bytes + frame.body.iter().map(|part| part.len() as u64).sum::<u64>());
         let intake = self.intake.clone();
         let counters = self.shared.counters.clone();
@@ -245,14 +266,24 @@ impl<I: Intake> Receiver<I> {
             counters.accepted(SOURCE, Signal::Metrics, items, request_bytes);
             Ok(true)
         });
+
         match storing.await {
             Ok(stored) => stored.map_err(|refusal| RequestError::Refused(refusal, items)),
-            Err(_) => Err(try_later(RefusalReason::Closed, "storing this request was interrupted; retry later", items)),
+            Err(_) => {
+                Err(retry_later(RefusalReason::Closed, "storing this request was interrupted; retry later", items))
+            }
         }
     }
 }
 
-fn try_later(reason: RefusalReason, message: &str, records: u32) -> RequestError {
+/// Returns the digest by which a repeated request is recognised. It includes the tenant, because two tenants may send
+/// the same bytes.
+fn request_digest(body: &[u8], tenant: &[u8]) -> [u8; 16] {
+    let seed = if tenant.is_empty() { 0 } else { xxh3_64(tenant) };
+    xxh3_128_with_seed(body, seed).to_be_bytes()
+}
+
+fn retry_later(reason: RefusalReason, message: &str, records: u32) -> RequestError {
     let refusal = Refusal { class: RefusalClass::Unavailable, reason, message: message.to_owned(), retry_after: None };
     RequestError::Refused(refusal, records)
 }

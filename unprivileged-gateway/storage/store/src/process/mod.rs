@@ -46,7 +46,7 @@ const KEY_BYTES_MAX: u64 = 4096;
 #[derive(Default)]
 pub struct Stages {
     pub(crate) pipeline: StagePipeline,
-    /// The same stages after the parser of each journal that has one, by the stored name of the source.
+    /// For each journal with a parser, a pipeline of that parser and all stages. The key is the source's stored name.
     journals: BTreeMap<String, StagePipeline>,
     files: FileParsers,
     /// The stages for traces that change spans without removing any.
@@ -75,47 +75,15 @@ impl Stages {
     }
 
     fn with_options(config: &Config, pods: &PodIndex, options: CompileOptions<'_>) -> Result<Arc<Stages>, StagesError> {
-        let mut stages = Vec::new();
-        for stage in &config.process {
-            let hasher = hasher(stage.key_file().as_deref())
-                .map_err(|error| StagesError::KeyFile { stage: stage.name.clone(), error })?;
-            stages.extend(stage.compiled(hasher));
-        }
-        for stage in &mut stages {
-            if let Action::Metric(MetricSettings { tenant_attributes, .. })
-            | Action::Sum(SumSettings { tenant_attributes, .. }) = &mut stage.action
-            {
-                *tenant_attributes = config.derived_tenant_attributes();
-            }
-        }
+        let stages = configured_stages(config)?;
         let logs = config.logs.clone().unwrap_or_default();
-        // Validation of the configuration has already reported these errors, with line numbers and fixes.
-        let compile = |stages: &[Stage], options| match StagePipeline::with_options(stages, options) {
-            Ok(pipeline) => Ok(pipeline.with_label_values(logs.max_label_values.unwrap_or(LABEL_VALUES_MAX))),
-            Err(errors) => {
-                let first = errors.into_iter().next().expect("a pipeline is refused only with an error");
-                Err(StagesError::Stage {
-                    stage: stages[first.at].name.clone(),
-                    key: first.finding.key,
-                    why: first.finding.why,
-                })
-            }
-        };
-        let pipeline = compile(&stages, options)?;
-        let of_traces = stages.iter().filter(|stage| stage.signal == StageSignal::Traces);
-        let span_edits = compile(&of_traces.filter_map(Stage::without_drops).collect::<Vec<_>>(), options)?;
-        let mut journals = BTreeMap::new();
-        for source in logs.journal_sources() {
-            let Some(settings) = logs.journal_parser(source.settings) else { continue };
-            // The journal's reader joins lines itself.
-            let multiline = settings.multiline.as_ref();
-            let has_joined_bodies = multiline.is_some_and(|it| it.first_line.is_none() && it.continuation.is_none());
-            let action = Action::Parse(Box::new(Settings { multiline: None, ..settings }));
-            let name = format!("{}.parse", source.path());
-            stages.insert(0, Stage::new(name, StageSignal::Logs, action));
-            journals.insert(source.stored_name(), compile(&stages, CompileOptions { has_joined_bodies, ..options })?);
-            stages.remove(0);
-        }
+        let pipeline = compile_pipeline(&stages, &logs, options)?;
+
+        let trace_stages = stages.iter().filter(|stage| stage.signal == StageSignal::Traces);
+        let span_stages: Vec<Stage> = trace_stages.filter_map(Stage::without_drops).collect();
+        let span_edits = compile_pipeline(&span_stages, &logs, options)?;
+
+        let journals = compile_journal_pipelines(stages, &logs, options)?;
         let files = FileParsers::new(config, &pipeline, pods)?;
         Ok(Arc::new(Stages { journals, pipeline, files, span_edits }))
     }
@@ -136,8 +104,12 @@ impl Stages {
     /// Applies the stages of the frame's signal, unless it holds the records of a file. Fails if the result would be
     /// too large; a smaller frame may succeed.
     pub fn apply(&self, incoming: &IncomingFrame) -> Result<ProcessedFrame, Refusal> {
-        let journal = self.journals.get(&incoming.intake_meta.source).filter(|_| incoming.source == Source::Journal);
-        Stages::apply_pipeline(journal.unwrap_or(&self.pipeline), incoming)
+        let pipeline = if incoming.source == Source::Journal {
+            self.journals.get(&incoming.intake_meta.source).unwrap_or(&self.pipeline)
+        } else {
+            &self.pipeline
+        };
+        Stages::apply_pipeline(pipeline, incoming)
     }
 
     /// Returns a trace request with all its spans, but redacted and edited like the stored ones, or `None` if that
@@ -150,26 +122,28 @@ impl Stages {
         let Some(stage_signal) = StageSignal::of(incoming.signal).filter(|signal| pipeline.is_for(*signal)) else {
             return Ok(ProcessedFrame::default());
         };
-        let raw = match &incoming.body[..] {
+
+        let body = match &incoming.body[..] {
             [only] => Cow::Borrowed(&only[..]),
             several => Cow::Owned(several.concat()),
         };
-        let max = (raw.len() + GROWTH_BYTES_MAX).min(PAYLOAD_BYTES_MAX - ENVELOPE_BYTES);
+        let max = (body.len() + GROWTH_BYTES_MAX).min(PAYLOAD_BYTES_MAX - ENVELOPE_BYTES);
+
         match incoming.kind {
             FrameKind::OtlpLogs | FrameKind::OtlpTraces | FrameKind::OtlpMetrics => {
-                let passed = pipeline.otlp(stage_signal, &raw, &incoming.intake_meta, max).map_err(refused)?;
-                let mut processed = processed_frame(incoming, passed.body, passed.tally);
+                let output = pipeline.otlp(stage_signal, &body, &incoming.intake_meta, max).map_err(edit_refusal)?;
+                let mut processed = processed_frame(incoming, output.body, output.tally);
                 if let Some(IncomingFrame { intake_meta, .. }) = &mut processed.modified {
-                    if let Some(resources) = passed.resources {
+                    if let Some(resources) = output.resources {
                         intake_meta.resources = resources;
                     }
-                    intake_meta.promoted.splice(..0, passed.promoted);
+                    intake_meta.promoted.splice(..0, output.promoted);
                 }
                 Ok(processed)
             }
             FrameKind::Series => {
-                let passed = pipeline.series(&raw, &incoming.intake_meta, max).map_err(refused)?;
-                Ok(processed_frame(incoming, passed.body, passed.tally))
+                let output = pipeline.series(&body, &incoming.intake_meta, max).map_err(edit_refusal)?;
+                Ok(processed_frame(incoming, output.body, output.tally))
             }
             FrameKind::LogChunk
             | FrameKind::LogRecords
@@ -178,6 +152,69 @@ impl Stages {
             | FrameKind::PyroscopeIngest => Ok(ProcessedFrame::default()),
         }
     }
+}
+
+/// Converts the section `process` to stages. Fails if a key file cannot be read.
+fn configured_stages(config: &Config) -> Result<Vec<Stage>, StagesError> {
+    let mut stages: Vec<Stage> = Vec::new();
+    for stage in &config.process {
+        let hasher = hasher(stage.key_file().as_deref())
+            .map_err(|error| StagesError::KeyFile { stage: stage.name.clone(), error })?;
+        stages.extend(stage.compiled(hasher));
+    }
+
+    for stage in &mut stages {
+        if let Action::Metric(MetricSettings { tenant_attributes, .. })
+        | Action::Sum(SumSettings { tenant_attributes, .. }) = &mut stage.action
+        {
+            *tenant_attributes = config.derived_tenant_attributes();
+        }
+    }
+    Ok(stages)
+}
+
+/// Returns only the first error, because validation of the configuration has already reported all of them, with line
+/// numbers and fixes.
+fn compile_pipeline(
+    stages: &[Stage],
+    logs: &config::Logs,
+    options: CompileOptions<'_>,
+) -> Result<StagePipeline, StagesError> {
+    match StagePipeline::with_options(stages, options) {
+        Ok(pipeline) => Ok(pipeline.with_label_values(logs.max_label_values.unwrap_or(LABEL_VALUES_MAX))),
+        Err(errors) => {
+            let first = errors.into_iter().next().expect("a pipeline is refused only with an error");
+            Err(StagesError::Stage {
+                stage: stages[first.at].name.clone(),
+                key: first.finding.key,
+                why: first.finding.why,
+            })
+        }
+    }
+}
+
+/// Compiles a pipeline for each journal that has a parser. The parser runs before `stages`.
+fn compile_journal_pipelines(
+    mut stages: Vec<Stage>,
+    logs: &config::Logs,
+    options: CompileOptions<'_>,
+) -> Result<BTreeMap<String, StagePipeline>, StagesError> {
+    let mut journals = BTreeMap::new();
+    for source in logs.journal_sources() {
+        let Some(settings) = logs.journal_parser(source.settings) else { continue };
+
+        // The journal's reader joins lines itself, so the parser does not.
+        let multiline = settings.multiline.as_ref();
+        let has_joined_bodies = multiline.is_some_and(|rule| rule.first_line.is_none() && rule.continuation.is_none());
+        let action = Action::Parse(Box::new(Settings { multiline: None, ..settings }));
+        let name = format!("{}.parse", source.path());
+
+        stages.insert(0, Stage::new(name, StageSignal::Logs, action));
+        let pipeline = compile_pipeline(&stages, logs, CompileOptions { has_joined_bodies, ..options })?;
+        journals.insert(source.stored_name(), pipeline);
+        stages.remove(0);
+    }
+    Ok(journals)
 }
 
 /// Counts what the rules did to the records of a frame.
@@ -191,11 +228,16 @@ pub(crate) fn count(tally: &Tally, signal: Signal, telemetry: &Telemetry) {
     count_attempt(tally, telemetry);
 }
 
-/// Counts what also counts for a request that the rules refuse.
+/// Updates the counters of rules and quotas. These include requests that the rules refuse.
 fn count_attempt(tally: &Tally, telemetry: &Telemetry) {
     for rule in &tally.rules {
-        let [seen, matched, changed, failed] = [rule.seen, rule.matched, rule.changed, rule.failed].map(u64::from);
-        telemetry.rule_applied(&rule.rule, RuleCounts { seen, matched, changed, failed }, rule.example.as_deref());
+        let counts = RuleCounts {
+            seen: rule.seen.into(),
+            matched: rule.matched.into(),
+            changed: rule.changed.into(),
+            failed: rule.failed.into(),
+        };
+        telemetry.rule_applied(&rule.rule, counts, rule.example.as_deref());
     }
     for Exceeded { stage, value, records, .. } in &tally.exceeded {
         telemetry.quota_exceeded(stage, &String::from_utf8_lossy(value), (*records).into());
@@ -209,6 +251,7 @@ pub(crate) fn refusal_by_rules(tally: &Tally, source: Source, records: u32, tele
     if !(source.is_listener() && source.expects_ack()) {
         return None;
     }
+
     if let Some(message) = tally.propagated.clone() {
         count_attempt(tally, telemetry);
         return Some(Refusal {
@@ -218,6 +261,7 @@ pub(crate) fn refusal_by_rules(tally: &Tally, source: Source, records: u32, tele
             retry_after: None,
         });
     }
+
     let exceeded = tally.refusing(records)?;
     count_attempt(tally, telemetry);
     let stage = &exceeded.stage;
@@ -248,17 +292,18 @@ fn with_body(incoming: &IncomingFrame, body: Vec<Bytes>, items: u32) -> Incoming
     }
 }
 
-fn refused(failed: EditError) -> Refusal {
-    let message = format!("cannot apply `process` to this request: {failed}; send smaller requests");
+fn edit_refusal(error: EditError) -> Refusal {
+    let message = format!("cannot apply `process` to this request: {error}; send smaller requests");
     Refusal { class: RefusalClass::Invalid, reason: RefusalReason::TooLarge, message, retry_after: None }
 }
 
-/// The key prevents finding a short secret by brute force.
-fn hasher(key: Option<&Path>) -> std::io::Result<Hasher> {
-    let number = |digest: &[u8]| digest.first_chunk().map_or(0, |first| u64::from_be_bytes(*first));
-    let Some(path) = key else {
-        return Ok(Hasher(Arc::new(move |text| number(ring::digest::digest(&ring::digest::SHA256, text).as_ref()))));
+/// Returns SHA-256, or an HMAC if there is a key file. A key prevents finding a short secret by brute force.
+fn hasher(key_file: Option<&Path>) -> std::io::Result<Hasher> {
+    let to_u64 = |digest: &[u8]| digest.first_chunk().map_or(0, |first| u64::from_be_bytes(*first));
+    let Some(path) = key_file else {
+        return Ok(Hasher(Arc::new(move |text| to_u64(ring::digest::digest(&ring::digest::SHA256, text).as_ref()))));
     };
+
     let key = config::slow_file::access(path, |path| {
         let mut key = Vec::new();
         std::fs::File::open(path)?.take(KEY_BYTES_MAX).read_to_end(&mut key)?;
@@ -268,8 +313,9 @@ fn hasher(key: Option<&Path>) -> std::io::Result<Hasher> {
     if key.is_empty() {
         return Err(std::io::Error::other(format!("{} is empty; write 32 random bytes into it", path.display())));
     }
+
     let key = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, &key);
-    Ok(Hasher(Arc::new(move |text| number(ring::hmac::sign(&key, text).as_ref()))))
+    Ok(Hasher(Arc::new(move |text| to_u64(ring::hmac::sign(&key, text).as_ref()))))
 }
 
 #[cfg(test)]
