@@ -6,12 +6,10 @@
 use crate::source::{Position, SyntaxError};
 use crate::value::{Body, Node, Setting, Text, Value};
 use config::no_break_space;
-use granit_parser::{Event, Options, Parser, ScalarStyle};
-use std::collections::BTreeSet;
+use config::yaml_reader::{self, Content, Dialect, Location, RawScalar};
 
 /// The maximum number of values in one file, counting each use of an alias, and a long string as several.
 const VALUES_MAX: usize = 50_000;
-const DEPTH_MAX: usize = 32;
 
 /// Converts a scalar to a value, given whether it is unquoted.
 pub(crate) type Scalar = fn(&str, bool) -> Value;
@@ -45,28 +43,11 @@ pub(crate) fn documents(text: &str, file: usize, scalar: Scalar) -> Result<Vec<N
     if let Some(byte) = no_break_space::find(text) {
         return Err(SyntaxError::new(Position { file, byte }, no_break_space::MESSAGE, no_break_space::HELP));
     }
-    let mut options = Options::default();
-    options.set_emit_comments(false);
-    options.flow_nesting_limit = DEPTH_MAX;
-    options.block_nesting_limit = DEPTH_MAX;
-    // The parser counts characters; positions are in bytes.
-    let bytes: Vec<usize> = text.char_indices().map(|(at, _)| at).collect();
-    let at = |index: usize| Position { file, byte: bytes.get(index).copied().unwrap_or(text.len()) };
-    let mut reader = Reader { scalar, open: Vec::new(), anchors: Vec::new(), roots: Vec::new(), values: 0 };
-    for event in Parser::new_from_str_with_options(text, options) {
-        match event {
-            Ok((event, span)) => reader.take(event, at(span.start.index()))?,
-            Err(error) => {
-                let message = format!("this is not valid YAML: {}", error.info());
-                return Err(SyntaxError::new(
-                    at(error.marker().index()),
-                    message,
-                    "check quotes, brackets and indentation here and above",
-                ));
-            }
-        }
-    }
-    Ok(reader.roots)
+
+    let offsets = text.char_indices().map(|(at, _)| at).collect();
+    let mut dialect = Lenient { scalar, offsets, end: Position { file, byte: text.len() }, values: 0 };
+    let roots = yaml_reader::read(text, file, &mut dialect)?;
+    Ok(roots.into_iter().map(|root| dialect.node(root)).filter(|root| root.value != Value::Null).collect())
 }
 
 /// Reads every scalar below `value` again with `scalar`, which finds the variables of one program.
@@ -89,122 +70,97 @@ pub(crate) fn reread(value: &mut Value, scalar: Scalar) {
     }
 }
 
-enum OpenCollection {
-    Map(Position, Vec<Setting>, Option<(String, Position)>, usize),
-    List(Position, Vec<Node>, usize),
-}
-
-struct Reader {
+/// Accepts tags, duplicate keys and several documents.
+struct Lenient {
     scalar: Scalar,
-    open: Vec<OpenCollection>,
-    anchors: Vec<(usize, Node)>,
-    roots: Vec<Node>,
+    /// The byte offset of each character, because the parser counts characters.
+    offsets: Vec<usize>,
+    end: Position,
     values: usize,
 }
 
-impl Reader {
-    fn take(&mut self, event: Event<'_>, at: Position) -> Result<(), SyntaxError> {
-        match event {
-            Event::Scalar(text, style, anchor, _) => {
-                let is_null = style == ScalarStyle::Plain && matches!(&*text, "" | "~" | "null" | "Null" | "NULL");
-                let is_key = matches!(self.open.last(), Some(OpenCollection::Map(_, _, None, _)));
-                let value = match () {
-                    () if is_key => Value::Text(Text::from(text.into_owned())),
-                    () if is_null => Value::Null,
-                    () => (self.scalar)(&text, style == ScalarStyle::Plain),
-                };
-                self.finish(Node { at, value }, anchor)
-            }
-            Event::MappingStart(_, anchor, _) => {
-                self.open.push(OpenCollection::Map(at, Vec::new(), None, anchor));
-                Ok(())
-            }
-            Event::SequenceStart(_, anchor, _) => {
-                self.open.push(OpenCollection::List(at, Vec::new(), anchor));
-                Ok(())
-            }
-            Event::MappingEnd | Event::SequenceEnd => match self.open.pop() {
-                Some(OpenCollection::Map(at, entries, _, anchor)) => {
-                    self.finish(Node { at, value: Value::Map(with_merged(entries)) }, anchor)
-                }
-                Some(OpenCollection::List(at, items, anchor)) => {
-                    self.finish(Node { at, value: Value::List(items) }, anchor)
-                }
-                None => Ok(()),
-            },
-            Event::Alias(anchor) => {
-                let Some(node) = self.anchors.iter().rev().find(|(id, _)| *id == anchor).map(|(_, node)| node) else {
-                    return Err(SyntaxError::new(
-                        at,
-                        "this alias is inside the value it refers to",
-                        "replace the alias with an explicit value",
-                    ));
-                };
-                self.values += count(&node.value);
-                let node = if self.values > VALUES_MAX {
-                    Node { at, value: Value::Null }
-                } else {
-                    Node { at, value: node.value.clone() }
-                };
-                self.finish(node, 0)
-            }
-            _ => Ok(()),
-        }
+impl Lenient {
+    fn position(&self, at: Location) -> Position {
+        self.offsets.get(at.chars_before).map_or(self.end, |byte| Position { byte: *byte, ..self.end })
     }
 
-    fn finish(&mut self, node: Node, anchor: usize) -> Result<(), SyntaxError> {
-        self.values += 1;
+    /// Aliases can make a tree very deep, so this recursion uses loops, which need less stack than iterator adapters.
+    fn node(&self, node: yaml_reader::Node<Value>) -> Node {
+        let value = match node.content {
+            Content::Scalar(value) => value,
+            Content::Map(entries) => {
+                let mut settings = Vec::with_capacity(entries.len());
+                for entry in entries {
+                    let at = self.position(entry.key_at);
+                    settings.push(Setting::new(entry.key, String::new(), at, self.node(entry.node).value));
+                }
+                Value::Map(Body(settings))
+            }
+            Content::List(items) => {
+                let mut list = Vec::with_capacity(items.len());
+                for item in items {
+                    list.push(self.node(item));
+                }
+                Value::List(list)
+            }
+        };
+        Node { at: self.position(node.at), value }
+    }
+
+    fn charge(&mut self, values: usize, at: Location) -> Result<(), SyntaxError> {
+        self.values += values;
         if self.values > VALUES_MAX {
-            return Err(SyntaxError::new(
-                node.at,
-                format!("there are more than {VALUES_MAX} values"),
-                "check that this is the right file",
-            ));
-        }
-        if anchor != 0 {
-            // An anchor keeps a copy of its value, and anchors may be nested.
-            self.values += count(&node.value);
-            self.anchors.push((anchor, node.clone()));
-        }
-        match self.open.last_mut() {
-            None => self.roots.extend((node.value != Value::Null).then_some(node)),
-            Some(OpenCollection::List(_, items, _)) => items.push(node),
-            Some(OpenCollection::Map(_, entries, key, _)) => match key.take() {
-                Some((name, at)) => entries.push(Setting::new(name, String::new(), at, node.value)),
-                None => match &node.value {
-                    Value::Text(name) => *key = Some((name.plain().unwrap_or_default().to_owned(), node.at)),
-                    _ => return Err(SyntaxError::new(node.at, "a key must be a string", "write `key: value`")),
-                },
-            },
+            let message = format!("there are more than {VALUES_MAX} values");
+            return Err(self.error(at, &message, "check that this is the right file"));
         }
         Ok(())
     }
 }
 
-/// Resolves `<<: *other` and `<<: [*a, *b]`. A merged key applies unless the map or an earlier merged map has it.
-fn with_merged(entries: Vec<Setting>) -> Body {
-    let (merges, mut own): (Vec<Setting>, Vec<Setting>) = entries.into_iter().partition(|entry| entry.name == "<<");
-    let mut names: BTreeSet<String> = own.iter().map(|entry| entry.name.clone()).collect();
-    for merge in merges {
-        let maps: Option<Vec<&Body>> = match &merge.value {
-            Value::List(items) => items.iter().map(|item| item.value.body()).collect(),
-            value => value.body().map(|body| vec![body]),
-        };
-        match maps {
-            Some(maps) => own.extend(
-                maps.into_iter().flat_map(|map| &map.0).filter(|entry| names.insert(entry.name.clone())).cloned(),
-            ),
-            None => own.push(merge),
-        }
+impl Dialect for Lenient {
+    type Scalar = Value;
+    type Error = SyntaxError;
+    const ALLOWS_SEVERAL_MERGES: bool = true;
+
+    fn scalar(&mut self, raw: RawScalar, _: Location) -> Result<Value, SyntaxError> {
+        Ok(match raw {
+            RawScalar { is_key: true, text, .. } => Value::Text(Text::from(text)),
+            RawScalar { is_null: true, .. } => Value::Null,
+            RawScalar { text, is_plain, .. } => (self.scalar)(&text, is_plain),
+        })
     }
-    Body(own)
+
+    fn key(&mut self, scalar: Value, _: Location) -> Result<Option<String>, SyntaxError> {
+        let Value::Text(name) = scalar else { return Ok(None) };
+        Ok(Some(name.plain().unwrap_or_default().to_owned()))
+    }
+
+    fn charge_alias(&mut self, target: &yaml_reader::Node<Value>, at: Location) -> Result<(), SyntaxError> {
+        self.charge(target.total(weight), at)
+    }
+
+    fn charge_node(&mut self, node: &yaml_reader::Node<Value>, has_anchor: bool) -> Result<(), SyntaxError> {
+        self.charge(1, node.at)?;
+        if has_anchor {
+            // An anchor keeps a copy of its value, and anchors may be nested.
+            self.values += node.total(weight);
+        }
+        Ok(())
+    }
+
+    fn error(&mut self, at: Location, message: &str, help: &str) -> SyntaxError {
+        SyntaxError::new(self.position(at), message, help)
+    }
+
+    fn syntax_error(&mut self, at: Location, message: &str) -> SyntaxError {
+        self.error(at, message, "check quotes, brackets and indentation here and above")
+    }
 }
 
-fn count(value: &Value) -> usize {
-    match value {
-        Value::Map(body) => 1 + body.0.iter().map(|entry| count(&entry.value)).sum::<usize>(),
-        Value::List(items) => 1 + items.iter().map(|item| count(&item.value)).sum::<usize>(),
-        Value::Text(text) => 1 + text.opening().len() / 256,
+/// Returns the number of values that a copy of a node is charged, without its children.
+fn weight(content: &Content<Value>) -> usize {
+    match content {
+        Content::Scalar(Value::Text(text)) => 1 + text.opening().len() / 256,
         _ => 1,
     }
 }

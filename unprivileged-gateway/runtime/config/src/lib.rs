@@ -75,6 +75,7 @@ pub mod unit;
 mod url_mask;
 mod usage;
 mod validate;
+pub mod yaml_reader;
 mod yaml_tree;
 
 pub use azure::{AzureAd, AzureApplication, AzureCloud, AzureIdentity, ManagedIdentity, WorkloadIdentity};

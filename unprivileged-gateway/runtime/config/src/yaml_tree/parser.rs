@@ -1,6 +1,4 @@
-//! Builds the tree of a YAML text, within limits on its depth, its number of values and its expanded size.
-//!
-//! Limitation: a text with a syntax error gives one finding, because nothing after it can be trusted.
+//! Reads the YAML of a configuration, within limits on its number of values and its expanded size.
 
 use super::{Entry, Node, Scalar, Value};
 use crate::finding::Finding;
@@ -8,15 +6,11 @@ use crate::mask::safe_key;
 use crate::no_break_space;
 use crate::size_limit::{NODE_BYTES, SizeLimit};
 use crate::source::Place;
-use granit_parser::{Event, Options, Parser, ScalarStyle, Span};
-use std::collections::{BTreeMap, BTreeSet};
+use crate::yaml_reader::{self, Content, Dialect, Location, RawScalar};
 
 /// The maximum number of nodes in a document, counting each use of an alias. It is far above any real file, and far
 /// below a YAML bomb.
 const NODES_MAX: usize = 100_000;
-
-/// The maximum nesting depth, which is several times what the configuration needs.
-const DEPTH_MAX: usize = 32;
 
 /// The maximum length of a key, which is repeated in the path of every value below it. YAML itself allows no more
 /// without `?`.
@@ -45,266 +39,135 @@ pub(crate) fn parse_value(
     size: &mut SizeLimit,
     findings: &mut Vec<Finding>,
 ) -> Option<Node> {
-    let mut options = Options::default();
-    options.set_emit_comments(false);
-    options.flow_nesting_limit = DEPTH_MAX;
-    options.block_nesting_limit = DEPTH_MAX;
-    let parser = Parser::new_from_str_with_options(text, options);
-    let mut builder = Builder {
-        source,
-        size,
-        findings,
-        open: Vec::new(),
-        anchors: BTreeMap::new(),
-        root: None,
-        nodes: 0,
-        documents: 0,
-    };
-    for event in parser {
-        match event {
-            Ok((event, span)) => {
-                if !builder.handle(event, &span) {
-                    return None;
-                }
-            }
-            Err(error) => {
-                let mark = *error.marker();
-                let place = builder.syntax_place(text, mark.line(), mark.col());
-                findings.push(syntax_error(text, place, &error.info()));
-                return None;
-            }
-        }
-    }
+    let mut dialect = Strict { text, size, findings, nodes: 0 };
+    let root = yaml_reader::read(text, source, &mut dialect).ok()?.pop();
     let start = Place { source, line: 1, column: 0, end_line: 1, end_column: 0 };
-    Some(builder.root.unwrap_or(Node { place: start, value: Value::Null }))
+    Some(root.map_or(Node { place: start, value: Value::Null }, to_node))
 }
 
-fn syntax_error(text: &str, place: Place, info: &str) -> Finding {
-    let line = text.lines().nth(place.line.saturating_sub(1)).unwrap_or_default();
-    let help = if line.contains('\t') {
-        "indent with spaces; YAML forbids tabs"
-    } else if line.contains("${") && line.contains('{') {
-        "${NAME} is not allowed inside { } and [ ]; write this part in block style, with one key per line"
-    } else {
-        "check quotes, brackets and indentation here and on the line above; the rest of the file was not checked"
+/// Aliases can make a tree very deep, so this recursion uses loops, which need less stack than iterator adapters.
+fn to_node(node: yaml_reader::Node<Value>) -> Node {
+    let value = match node.content {
+        Content::Scalar(value) => value,
+        Content::Map(entries) => {
+            let mut map = Vec::with_capacity(entries.len());
+            for entry in entries {
+                map.push(Entry { key: entry.key, key_place: entry.key_at.place, node: to_node(entry.node) });
+            }
+            Value::Map(map)
+        }
+        Content::List(items) => {
+            let mut list = Vec::with_capacity(items.len());
+            for item in items {
+                list.push(to_node(item));
+            }
+            Value::List(list)
+        }
     };
-    Finding::error("", Some(place), format!("this is not valid YAML: {info}")).help(help)
+    Node { place: node.at.place, value }
 }
 
-/// A collection that is still open.
-enum OpenCollection {
-    /// `lines` holds the line of the first occurrence of each key.
-    Map {
-        place: Place,
-        entries: Vec<Entry>,
-        lines: BTreeMap<String, usize>,
-        key: Option<(String, Place)>,
-        anchor: usize,
-    },
-    List {
-        place: Place,
-        items: Vec<Node>,
-        anchor: usize,
-    },
-}
+/// Parsing has stopped, and a finding gives the reason.
+struct Reported;
 
-struct Builder<'a> {
-    source: usize,
+struct Strict<'a> {
+    text: &'a str,
     size: &'a mut SizeLimit,
     findings: &'a mut Vec<Finding>,
-    open: Vec<OpenCollection>,
-    anchors: BTreeMap<usize, Node>,
-    root: Option<Node>,
     nodes: usize,
-    documents: usize,
 }
 
-impl Builder<'_> {
-    fn place(&self, span: &Span) -> Place {
-        let start = span.start;
-        let end = span.end;
-        let line = start.line();
-        let column = start.col();
-        Place { source: self.source, line, column, end_line: end.line(), end_column: end.col() }
+impl Strict<'_> {
+    fn charge(&mut self, bytes: usize, at: Location) -> Result<(), Reported> {
+        if self.size.charge(bytes, at.place, self.findings) { Ok(()) } else { Err(Reported) }
     }
+}
 
-    /// Errors at the end of the text are moved to its last line, so that there is something to show.
-    fn syntax_place(&self, text: &str, line: usize, column: usize) -> Place {
-        let last = text.lines().count().max(1);
-        let (line, column) = if line > last {
-            (last, text.lines().last().map_or(0, |line| line.chars().count()))
-        } else {
-            (line.max(1), column)
-        };
-        Place { source: self.source, line, column, end_line: line, end_column: column + 1 }
-    }
+impl Dialect for Strict<'_> {
+    type Scalar = Value;
+    type Error = Reported;
+    const ALLOWS_SEVERAL_MERGES: bool = false;
 
-    /// Handles one event. Returns false if parsing must stop, in which case a finding gives the reason.
-    fn handle(&mut self, event: Event<'_>, span: &Span) -> bool {
-        let place = self.place(span);
-        match event {
-            Event::DocumentStart(..) => return self.document(place),
-            Event::Scalar(text, style, anchor, tag) => {
-                if tag.is_some() {
-                    self.refuse_tag(place);
-                }
-                if !self.size.charge(text.len(), place, self.findings) {
-                    return false;
-                }
-                let plain = style == ScalarStyle::Plain;
-                let value = if plain && matches!(&*text, "" | "~" | "null" | "Null" | "NULL") {
-                    // The parser spells an absent value `~`.
-                    if text.is_empty() || text == "~" { Value::Null } else { Value::Removed }
-                } else {
-                    Value::Scalar(Scalar { text: text.into_owned(), plain, expanded: false })
-                };
-                return self.finish(Node { place, value }, anchor);
-            }
-            Event::MappingStart(_, anchor, tag) => {
-                if tag.is_some() {
-                    self.refuse_tag(place);
-                }
-                self.open.push(OpenCollection::Map {
-                    place,
-                    entries: Vec::new(),
-                    lines: BTreeMap::new(),
-                    key: None,
-                    anchor,
-                });
-            }
-            Event::SequenceStart(_, anchor, tag) => {
-                if tag.is_some() {
-                    self.refuse_tag(place);
-                }
-                self.open.push(OpenCollection::List { place, items: Vec::new(), anchor });
-            }
-            Event::MappingEnd | Event::SequenceEnd => return self.close(place),
-            Event::Alias(anchor) => return self.alias(anchor, place),
-            _ => {}
+    fn scalar(&mut self, raw: RawScalar, at: Location) -> Result<Value, Reported> {
+        self.charge(raw.text.len(), at)?;
+        if raw.is_null {
+            // The parser spells an absent value `~`.
+            return Ok(if raw.text.is_empty() || raw.text == "~" { Value::Null } else { Value::Removed });
         }
-        true
+        Ok(Value::Scalar(Scalar { text: raw.text, plain: raw.is_plain, expanded: false }))
     }
 
-    fn document(&mut self, place: Place) -> bool {
-        self.documents += 1;
-        if self.documents > 1 {
-            let finding = Finding::error("", Some(place), "a second YAML document begins here");
-            self.findings.push(finding.help("use one document per file, and pass several files with -c"));
+    fn key(&mut self, scalar: Value, at: Location) -> Result<Option<String>, Reported> {
+        let Value::Scalar(Scalar { text, .. }) = scalar else { return Ok(Some("null".to_owned())) };
+        if text.chars().nth(KEY_CHARS_MAX).is_some() {
+            let message = format!("this key is longer than {KEY_CHARS_MAX} characters");
+            return Err(self.error(at, &message, "choose a shorter name"));
         }
-        self.documents <= 1
+        Ok(Some(text))
     }
 
-    fn refuse_tag(&mut self, place: Place) {
-        let finding = Finding::error("", Some(place), "YAML tags are not supported");
-        self.findings.push(finding.help("remove the `!...` before the value"));
+    fn charge_alias(&mut self, target: &yaml_reader::Node<Value>, at: Location) -> Result<(), Reported> {
+        self.nodes += target.total(|_| 1);
+        self.charge(target.total(bytes), at)
     }
 
-    fn alias(&mut self, anchor: usize, place: Place) -> bool {
-        let Some(node) = self.anchors.get(&anchor) else {
-            let finding = Finding::error("", Some(place), "this alias is inside the value it refers to");
-            self.findings.push(finding.help("replace the alias with an explicit value"));
-            return false;
-        };
-        self.nodes += count(node);
-        if !self.size.charge(bytes(node), place, self.findings) {
-            return false;
-        }
-        self.finish(Node { place, value: node.value.clone() }, 0)
-    }
-
-    fn close(&mut self, end: Place) -> bool {
-        let finish = |place: Place| Place { end_line: end.end_line, end_column: end.end_column, ..place };
-        match self.open.pop() {
-            Some(OpenCollection::Map { place, entries, anchor, .. }) => {
-                self.finish(Node { place: finish(place), value: Value::Map(with_merged(entries)) }, anchor)
-            }
-            Some(OpenCollection::List { place, items, anchor }) => {
-                self.finish(Node { place: finish(place), value: Value::List(items) }, anchor)
-            }
-            None => true,
-        }
-    }
-
-    fn finish(&mut self, node: Node, anchor: usize) -> bool {
+    fn charge_node(&mut self, node: &yaml_reader::Node<Value>, has_anchor: bool) -> Result<(), Reported> {
         self.nodes += 1;
         if self.nodes > NODES_MAX {
-            let finding = Finding::error("", Some(node.place), format!("more than {NODES_MAX} values in one file"));
-            self.findings.push(finding.help("use fewer aliases, or split the file"));
-            return false;
+            let message = format!("more than {NODES_MAX} values in one file");
+            return Err(self.error(node.at, &message, "use fewer aliases, or split the file"));
         }
-        // An anchor keeps a copy of its value.
-        let copied = if anchor == 0 { 0 } else { bytes(&node) };
-        if !self.size.charge(NODE_BYTES + copied, node.place, self.findings) {
-            return false;
-        }
-        if anchor != 0 {
-            self.anchors.insert(anchor, node.clone());
-        }
-        match self.open.last_mut() {
-            None => self.root = Some(node),
-            Some(OpenCollection::List { items, .. }) => items.push(node),
-            Some(OpenCollection::Map { entries, lines, key, .. }) => match key.take() {
-                Some((key, key_place)) => {
-                    if let Some(first) = lines.get(&key) {
-                        let message = format!("duplicate key `{}`", safe_key(&key));
-                        let help = format!("it is first set on line {first}; remove one of the two");
-                        self.findings.push(Finding::error("", Some(key_place), message).help(help));
-                    } else {
-                        lines.insert(key.clone(), key_place.line);
-                    }
-                    // A duplicate is kept, because its secrets must be found and hidden.
-                    entries.push(Entry { key, key_place, node });
-                }
-                None => match node.value {
-                    Value::Scalar(scalar) if scalar.text.chars().nth(KEY_CHARS_MAX).is_some() => {
-                        let message = format!("this key is longer than {KEY_CHARS_MAX} characters");
-                        self.findings.push(Finding::error("", Some(node.place), message).help("choose a shorter name"));
-                        return false;
-                    }
-                    Value::Scalar(scalar) => *key = Some((scalar.text, node.place)),
-                    Value::Null | Value::Removed => *key = Some(("null".to_owned(), node.place)),
-                    _ => {
-                        let finding = Finding::error("", Some(node.place), "a key must be a string");
-                        self.findings.push(finding.help("write `key: value`"));
-                        return false;
-                    }
-                },
-            },
-        }
-        true
+        let copied = if has_anchor { node.total(bytes) } else { 0 };
+        self.charge(NODE_BYTES + copied, node.at)
+    }
+
+    fn error(&mut self, at: Location, message: &str, help: &str) -> Reported {
+        self.findings.push(Finding::error("", Some(at.place), message).help(help));
+        Reported
+    }
+
+    fn syntax_error(&mut self, at: Location, message: &str) -> Reported {
+        // Errors at the end of the text are moved to its last line, so that there is something to show.
+        let last = self.text.lines().count().max(1);
+        let (line, column) = if at.place.line > last {
+            (last, self.text.lines().last().map_or(0, |line| line.chars().count()))
+        } else {
+            (at.place.line.max(1), at.place.column)
+        };
+        let place = Place { line, column, end_line: line, end_column: column + 1, ..at.place };
+
+        let shown = self.text.lines().nth(line - 1).unwrap_or_default();
+        let help = if shown.contains('\t') {
+            "indent with spaces; YAML forbids tabs"
+        } else if shown.contains("${") {
+            "${NAME} is not allowed inside { } and [ ]; write this part in block style, with one key per line"
+        } else {
+            "check quotes, brackets and indentation here and on the line above; the rest of the file was not checked"
+        };
+        self.error(Location { place, ..at }, message, help)
+    }
+
+    fn on_further_document(&mut self, at: Location) -> Result<(), Reported> {
+        let help = "use one document per file, and pass several files with -c";
+        Err(self.error(at, "a second YAML document begins here", help))
+    }
+
+    fn on_tag(&mut self, at: Location) {
+        self.error(at, "YAML tags are not supported", "remove the `!...` before the value");
+    }
+
+    fn on_duplicate_key(&mut self, key: &str, at: Location, first_line: usize) {
+        let help = format!("it is first set on line {first_line}; remove one of the two");
+        self.error(at, &format!("duplicate key `{}`", safe_key(key)), &help);
     }
 }
 
-/// Resolves `<<: *other` and `<<: [*a, *b]`. A merged key applies unless the map or an earlier merged map has it.
-fn with_merged(mut entries: Vec<Entry>) -> Vec<Entry> {
-    let Some(at) = entries.iter().position(|entry| entry.key == "<<") else { return entries };
-    let map = |node: &Node| if let Value::Map(entries) = &node.value { Some(entries.clone()) } else { None };
-    let maps: Option<Vec<Vec<Entry>>> = match &entries[at].node.value {
-        Value::List(items) => items.iter().map(map).collect(),
-        _ => map(&entries[at].node).map(|one| vec![one]),
+/// Returns the number of bytes that a copy of a node is charged, without its children.
+fn bytes(content: &Content<Value>) -> usize {
+    let own: usize = match content {
+        Content::Map(entries) => entries.iter().map(|entry| NODE_BYTES + entry.key.len()).sum(),
+        Content::Scalar(Value::Scalar(scalar)) => scalar.text.len(),
+        Content::Scalar(_) | Content::List(_) => 0,
     };
-    let Some(maps) = maps else { return entries };
-    entries.remove(at);
-    let mut keys: BTreeSet<String> = entries.iter().map(|entry| entry.key.clone()).collect();
-    entries.extend(maps.into_iter().flatten().filter(|entry| keys.insert(entry.key.clone())));
-    entries
-}
-
-fn count(node: &Node) -> usize {
-    match &node.value {
-        Value::Map(entries) => entries.iter().map(|entry| count(&entry.node)).sum::<usize>() + 1,
-        Value::List(items) => items.iter().map(count).sum::<usize>() + 1,
-        _ => 1,
-    }
-}
-
-/// Returns the number of bytes that a copy of the node is charged.
-fn bytes(node: &Node) -> usize {
-    NODE_BYTES
-        + match &node.value {
-            Value::Map(entries) => entries.iter().map(|entry| NODE_BYTES + entry.key.len() + bytes(&entry.node)).sum(),
-            Value::List(items) => items.iter().map(bytes).sum(),
-            Value::Scalar(scalar) => scalar.text.len(),
-            Value::Null | Value::Removed | Value::Unusable => 0,
-        }
+    NODE_BYTES + own
 }
