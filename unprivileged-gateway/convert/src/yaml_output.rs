@@ -4,6 +4,7 @@
 //! that way. Every other text that YAML could misread gets quotes.
 
 use crate::value::{Piece, Text};
+use config::yaml_writer::{self, Block, Entry, Quoting, is_plain};
 use std::collections::BTreeMap;
 
 #[derive(Clone, Debug, PartialEq)]
@@ -181,58 +182,34 @@ impl Map {
     }
 
     pub(crate) fn write(&self, indent: usize, out: &mut String) {
-        let pad = " ".repeat(indent);
         for line in &self.lines {
             if indent == 0 && !out.is_empty() {
                 out.push('\n');
             }
-            for note in &line.notes {
-                out.push_str(&format!("{pad}# {}\n", one_line(note)));
-            }
-            out.push_str(&format!("{pad}{}:", scalar(&Text::from(line.key.as_str()))));
-            line.value.write_after_key(indent + 2, out);
+            line.entry().write(indent, out);
         }
     }
 }
 
+impl MapEntry {
+    fn entry(&self) -> Entry<'_> {
+        Entry { key: yaml_writer::scalar(&self.key, Quoting::Double), notes: &self.notes, value: self.value.block() }
+    }
+}
+
 impl Yaml {
-    /// Writes the value after `key:` or `-`; ends with a newline.
-    fn write_after_key(&self, indent: usize, out: &mut String) {
+    fn block(&self) -> Block<'_> {
         match self {
-            Yaml::Map(map) if map.is_empty() => out.push_str(" {}\n"),
-            Yaml::Map(map) => {
-                out.push('\n');
-                map.write(indent, out);
-            }
-            Yaml::List(items) if items.iter().all(|item| item.is_short()) => {
-                let items: Vec<String> = items.iter().map(Yaml::inline).collect();
-                out.push_str(&if items.is_empty() { " []\n".into() } else { format!(" [ {} ]\n", items.join(", ")) });
-            }
+            // Helm reads this word as a boolean.
+            Yaml::Word(word) if word == "off" => Block::Inline(format!("\"{word}\"")),
+            Yaml::Word(word) => Block::Inline(word.clone()),
+            Yaml::Text(text) => Block::Inline(scalar(text)),
+            Yaml::List(items) if items.is_empty() => Block::Inline("[]".to_owned()),
             Yaml::List(items) => {
-                out.push('\n');
-                let pad = " ".repeat(indent);
-                for item in items {
-                    let mut inner = String::new();
-                    match item {
-                        Yaml::Map(map) if !map.is_empty() => {
-                            // Comments on the first key are written above the item.
-                            let mut map = map.clone();
-                            for note in
-                                map.lines.first_mut().map(|line| std::mem::take(&mut line.notes)).into_iter().flatten()
-                            {
-                                out.push_str(&format!("{pad}# {}\n", one_line(&note)));
-                            }
-                            map.write(indent + 2, &mut inner);
-                            out.push_str(&format!("{pad}- {}", inner.trim_start()));
-                        }
-                        item => {
-                            out.push_str(&format!("{pad}-"));
-                            item.write_after_key(indent + 2, out);
-                        }
-                    }
-                }
+                let blocks = items.iter().map(Yaml::block).collect();
+                if items.iter().all(Yaml::is_short) { Block::compact_list(blocks) } else { Block::List(blocks) }
             }
-            scalar => out.push_str(&format!(" {}\n", scalar.inline())),
+            Yaml::Map(map) => Block::Map(map.lines.iter().map(MapEntry::entry).collect()),
         }
     }
 
@@ -244,20 +221,6 @@ impl Yaml {
             Yaml::List(_) | Yaml::Map(_) => false,
         }
     }
-
-    fn inline(&self) -> String {
-        match self {
-            // Helm reads this word as a boolean.
-            Yaml::Word(word) if word == "off" => format!("\"{word}\""),
-            Yaml::Word(word) => word.clone(),
-            Yaml::Text(text) => scalar(text),
-            Yaml::List(_) | Yaml::Map(_) => String::new(),
-        }
-    }
-}
-
-fn one_line(text: &str) -> String {
-    text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect()
 }
 
 /// Whether a text with variables can be written without quotes. The variables' values do not matter: they are expanded
@@ -277,54 +240,17 @@ pub(crate) fn can_be_unquoted(text: &Text) -> bool {
         && is_plain(&words.replace([',', ' '], "x"))
 }
 
-/// Whether it has no character that is special in YAML.
-fn is_plain(text: &str) -> bool {
-    let is_allowed = |c: char| c.is_alphanumeric() || "_./:-+@%=?&~()!;$".contains(c);
-    let first = text.chars().next();
-    first.is_some_and(|c| c.is_alphanumeric() || matches!(c, '/' | '.' | '_' | '$'))
-        && text.chars().all(is_allowed)
-        && !text.ends_with(':')
-        && !text.contains("${")
-}
-
 fn scalar(text: &Text) -> String {
-    let Some(plain) = text.plain() else {
-        let piece = |piece: &Piece| match piece {
-            Piece::Words(words) => words.clone(),
-            Piece::Variable { name, default: None } => format!("${{{name}}}"),
-            Piece::Variable { name, default: Some(default) } => format!("${{{name}:-{default}}}"),
-        };
-        return text.0.iter().map(piece).collect();
+    if let Some(plain) = text.plain() {
+        return yaml_writer::scalar(plain, Quoting::Double);
+    }
+
+    let piece = |piece: &Piece| match piece {
+        Piece::Words(words) => words.clone(),
+        Piece::Variable { name, default: None } => format!("${{{name}}}"),
+        Piece::Variable { name, default: Some(default) } => format!("${{{name}:-{default}}}"),
     };
-    let unit = plain.trim_start_matches(|c: char| c.is_ascii_digit());
-    let is_quantity = unit.len() < plain.len()
-        && !unit.is_empty()
-        && unit.chars().all(char::is_alphabetic)
-        && !unit.starts_with(['e', 'E', 'x', 'o', '_']);
-    let word = plain.starts_with(|c: char| c.is_alphabetic() || c == '/' || c == '_')
-        && !["true", "false", "null", "yes", "no", "on", "off", "y", "n"]
-            .contains(&plain.to_ascii_lowercase().as_str());
-    if is_plain(plain)
-        && (is_quantity || word)
-        && !plain.contains(['$', '?', '&', '%', '!', ';'])
-        && !plain.contains("://")
-    {
-        return plain.to_owned();
-    }
-    let mut out = String::from("\"");
-    for c in plain.chars() {
-        match c {
-            '"' | '\\' => out.extend(['\\', c]),
-            '\n' => out.push_str("\\n"),
-            '\t' => out.push_str("\\t"),
-            c if c.is_control() || matches!(c, '\u{feff}' | '\u{2028}' | '\u{2029}' | '\u{fffe}' | '\u{ffff}') => {
-                out.push_str(&format!("\\U{:08x}", u32::from(c)));
-            }
-            c => out.push(c),
-        }
-    }
-    out.push('"');
-    out
+    text.0.iter().map(piece).collect()
 }
 
 #[cfg(test)]

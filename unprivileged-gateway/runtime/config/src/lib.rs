@@ -77,6 +77,7 @@ mod usage;
 mod validate;
 pub mod yaml_reader;
 mod yaml_tree;
+pub mod yaml_writer;
 
 pub use azure::{AzureAd, AzureApplication, AzureCloud, AzureIdentity, ManagedIdentity, WorkloadIdentity};
 pub use cluster::{Advertise, CLUSTER_PORT, Cluster, HAND_OVER_PORT, Seed, SeedKind, Transport};

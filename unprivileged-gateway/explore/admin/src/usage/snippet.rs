@@ -2,11 +2,9 @@
 //!
 //! Invariant: every string is quoted unless it is a plain word, so no text can add a key or refer to a variable.
 
-use model::visible::is_hidden;
+use config::yaml_writer::{Block, Entry, Quoting, is_word, scalar};
 use std::fmt::Write;
 
-/// The words that some reader of YAML takes for something other than a string.
-const RESERVED: [&str; 9] = ["y", "n", "yes", "no", "on", "off", "true", "false", "null"];
 const NIX_KEYWORDS: [&str; 10] = ["if", "in", "or", "let", "rec", "then", "else", "with", "assert", "inherit"];
 
 #[derive(Clone, Debug)]
@@ -23,32 +21,6 @@ impl From<&str> for Node {
     fn from(text: &str) -> Node {
         Node::Text(text.to_owned())
     }
-}
-
-fn is_word(text: &str) -> bool {
-    text.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_')
-        && text.chars().all(|c| c.is_ascii_alphanumeric() || "_-./".contains(c))
-        && !RESERVED.contains(&&*text.to_ascii_lowercase())
-}
-
-fn needs_escape(c: char) -> bool {
-    is_hidden(c) || matches!(c, '\u{a0}' | '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}')
-}
-
-fn yaml_text(text: &str) -> String {
-    if is_word(text) {
-        return text.to_owned();
-    }
-    if !text.contains(needs_escape) {
-        return format!("'{}'", text.replace('\'', "''"));
-    }
-    let escape = |c: char| match c {
-        '"' | '\\' => format!("\\{c}"),
-        '\n' => "\\n".to_owned(),
-        _ if needs_escape(c) => format!("\\U{:08x}", u32::from(c)),
-        _ => c.to_string(),
-    };
-    format!("\"{}\"", text.chars().map(escape).collect::<String>())
 }
 
 /// Nix cannot escape a control character. Only regular expressions get here, which escape those themselves.
@@ -88,47 +60,26 @@ impl Node {
     }
 
     pub(super) fn yaml(&self) -> String {
-        self.yaml_lines().into_iter().map(|line| line + "\n").collect()
+        let mut text = String::new();
+        self.block().write(0, &mut text);
+        text
     }
 
-    /// Returns `None` for a node that needs lines of its own.
-    fn inline_yaml(&self) -> Option<String> {
+    fn block(&self) -> Block<'static> {
         match self {
-            Node::Text(text) => Some(yaml_text(text)),
-            Node::Flag(flag) => Some(flag.to_string()),
-            Node::Number(number) => Some(number.to_string()),
-            Node::List(items) => {
-                let items: Option<Vec<String>> = items.iter().map(Node::inline_yaml).collect();
-                Some(format!("[ {} ]", items?.join(", ")))
-            }
-            Node::Map(entries) => entries.is_empty().then(|| "{}".to_owned()),
-        }
-    }
-
-    fn yaml_lines(&self) -> Vec<String> {
-        let mut lines = Vec::new();
-        match self {
+            Node::Text(text) => Block::Inline(scalar(text, Quoting::Single)),
+            Node::Flag(flag) => Block::Inline(flag.to_string()),
+            Node::Number(number) => Block::Inline(number.to_string()),
+            Node::List(items) => Block::compact_list(items.iter().map(Node::block).collect()),
             Node::Map(entries) => {
-                for (key, value) in entries {
-                    let inline = value.inline_yaml();
-                    lines.push(format!(
-                        "{}:{}",
-                        yaml_text(key),
-                        inline.as_ref().map_or(String::new(), |it| format!(" {it}"))
-                    ));
-                    if inline.is_none() {
-                        lines.extend(value.yaml_lines().into_iter().map(|line| format!("  {line}")));
-                    }
-                }
+                let entry = |(key, value): &(String, Node)| Entry {
+                    key: scalar(key, Quoting::Single),
+                    notes: &[],
+                    value: value.block(),
+                };
+                Block::Map(entries.iter().map(entry).collect())
             }
-            Node::List(items) => {
-                for (at, line) in items.iter().flat_map(|item| item.yaml_lines().into_iter().enumerate()) {
-                    lines.push(format!("{} {line}", if at == 0 { '-' } else { ' ' }));
-                }
-            }
-            scalar => lines.extend(scalar.inline_yaml()),
         }
-        lines
     }
 
     pub(super) fn nix(&self, depth: usize) -> String {
