@@ -48,6 +48,7 @@ mod print;
 mod process;
 mod proxy_url;
 mod receiver;
+mod receiver_section;
 mod relabel;
 mod remote_write;
 pub mod restart_only;
@@ -139,6 +140,7 @@ pub use usage::{Prices, Usage};
 
 use model::signal::Signal;
 pub use parse::local_zone;
+use receiver_section::receiver_section;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -408,69 +410,38 @@ impl Receive {
     }
 }
 
-/// The OTLP listeners.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(default, deny_unknown_fields)]
-pub struct Otlp {
-    /// The address for OTLP over gRPC, or `off`. If only one of `grpc` and `http` is set, the other is off.
-    #[serde(with = "unit::address_or_off")]
-    #[schemars(with = "AddressOrOffText")]
-    pub grpc: Option<SocketAddr>,
-    /// The address for OTLP over HTTP, or `off`.
-    #[serde(with = "unit::address_or_off")]
-    #[schemars(with = "AddressOrOffText")]
-    pub http: Option<SocketAddr>,
+receiver_section! {
+    /// The OTLP listeners.
+    pub struct Otlp {
+        /// The address for OTLP over gRPC, or `off`. If only one of `grpc` and `http` is set, the other is off.
+        #[serde(with = "unit::address_or_off")]
+        #[schemars(with = "AddressOrOffText")]
+        pub grpc: Option<SocketAddr> = Some(loopback(OTLP_GRPC_PORT)),
+        /// The address for OTLP over HTTP, or `off`.
+        #[serde(with = "unit::address_or_off")]
+        #[schemars(with = "AddressOrOffText")]
+        pub http: Option<SocketAddr> = Some(loopback(OTLP_HTTP_PORT)),
+    }
     /// The maximum size of a request after decompression. Larger requests are refused. It must not exceed half of
     /// `memory.budget`.
-    #[serde(with = "unit::size")]
-    #[schemars(with = "SizeText")]
-    pub max_request: u64,
+    max_request,
     /// How long a connection is used before it is closed gracefully, at least 1s. Lower values spread senders over new
     /// replicas sooner, at the cost of more reconnects.
-    #[serde(with = "unit::duration")]
-    #[schemars(with = "DurationText")]
-    pub max_connection_age: Duration,
+    max_connection_age,
     /// The maximum number of open connections, for both listeners together. Further connections are closed after one
     /// request.
-    pub max_connections: u32,
+    max_connections,
     /// Serve both listeners over TLS with this certificate. If not set, connections are unencrypted.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub tls: Option<ServerTls>,
+    tls,
     /// Authentication of senders. It is required unless both listeners are on loopback.
-    #[serde(skip_serializing_if = "Auth::is_unset")]
-    pub auth: Auth,
-    /// The header in which a sender names its tenant, usually `X-Scope-OrgID`. If not set, the header is ignored.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub tenant_header: Option<String>,
-    /// Set this to `true` on a trusted network to suppress the warning about credentials without `tls`.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub allow_cleartext: bool,
+    auth,
     /// How long the gateway keeps serving after SIGTERM while it reports that it is not ready, at most 1m. This gives a
     /// load balancer time to remove it.
-    #[serde(with = "unit::duration")]
-    #[schemars(with = "DurationText")]
-    pub shutdown_delay: Duration,
+    shutdown_delay,
 }
 
 /// The default `receive.otlp.max_request`.
 pub const REQUEST_BYTES_DEFAULT: u64 = 16 << 20;
-
-impl Default for Otlp {
-    fn default() -> Otlp {
-        Otlp {
-            grpc: Some(loopback(OTLP_GRPC_PORT)),
-            http: Some(loopback(OTLP_HTTP_PORT)),
-            max_request: REQUEST_BYTES_DEFAULT,
-            max_connection_age: Duration::from_secs(600),
-            max_connections: 4096,
-            allow_cleartext: false,
-            shutdown_delay: Duration::ZERO,
-            tls: None,
-            auth: Auth::Unset,
-            tenant_header: None,
-        }
-    }
-}
 
 /// Keeps recent records in memory for the web UI.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
