@@ -5,7 +5,7 @@ import socket
 import threading
 import urllib.error
 import urllib.request
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from email.message import Message
@@ -18,17 +18,37 @@ Headers = Mapping[str, str] | None
 JSON_TYPE = {"Content-Type": "application/json"}
 # The environment's proxy is ignored. Cookies are needed to follow the redirect of the web UI's URL with a token.
 OPENER = urllib.request.build_opener(urllib.request.ProxyHandler({}), urllib.request.HTTPCookieProcessor())
-assigned_ports: set[int] = set()
+# These ports are below the kernel's ephemeral range, so no outgoing connection or listener on port 0 takes one. The
+# crate `testkit` uses the same blocks and claims.
+PORTS = range(20_000, 32_768)
+BLOCK_PORTS = 32
+
+
+def claimed_ports() -> Iterator[int]:
+    """Yields the ports of blocks that no other test process uses. A claim lasts until this process exits."""
+    claims = []
+    for first in PORTS[::BLOCK_PORTS]:
+        claim = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
+        try:
+            claim.bind(f"\0bulkhead-test-ports-{first}")
+        except OSError:
+            claim.close()
+            continue
+
+        claims.append(claim)
+        yield from range(first, first + BLOCK_PORTS)
+
+
+unassigned_ports, port_lock = claimed_ports(), threading.Lock()
 
 
 def free_port() -> int:
     """Never returns a port twice, because a server may bind its port long after it was chosen."""
-    while True:
-        with socket.create_server(("127.0.0.1", 0)) as listener:
-            port: int = listener.getsockname()[1]
-            if port not in assigned_ports:
-                assigned_ports.add(port)
+    with port_lock:
+        for port in unassigned_ports:
+            with suppress(OSError), socket.create_server(("127.0.0.1", port)):
                 return port
+    raise OSError(f"no port is free in {PORTS}")
 
 
 def free_address() -> str:
