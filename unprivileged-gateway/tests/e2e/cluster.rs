@@ -2,7 +2,7 @@
 //! the network is partitioned and repaired.
 //!
 //! Ownership is read from the gateways and from the targets' request log. Detection times come from each gateway's own
-//! event list, so they do not depend on when the test polls.
+//! event list, and are only printed. The simulation in the crate `cluster` checks their limits on a simulated clock.
 
 use crate::{shared, timed};
 use e2e::dns::{Dns, DnsRecord};
@@ -21,10 +21,6 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 const MEMBERS: usize = 6;
 const TARGETS: usize = 1000;
 const INTERVAL: Duration = Duration::from_secs(2);
-/// The time within which all members must detect a killed member.
-const KILLED_KNOWN: Duration = Duration::from_secs(10);
-/// The time within which all members must learn of a graceful leave. Detecting a crash takes four seconds.
-const LEFT_KNOWN: Duration = Duration::from_secs(2);
 
 pub(super) struct Member {
     pub(super) setup: Setup,
@@ -164,7 +160,6 @@ async fn join_kill_leave_each_of_a_thousand_targets_has_one_owner() {
     let at_ms = now_ms();
     killed.gateway.kill();
     let missed = known_after(&members, &name, "lost", at_ms);
-    e2e::assert_timely!(missed <= KILLED_KNOWN, "{missed:?}");
     agree(&members);
 
     let leaving_node = members.remove(1);
@@ -172,7 +167,6 @@ async fn join_kill_leave_each_of_a_thousand_targets_has_one_owner() {
     let at_ms = now_ms();
     leaving_node.gateway.signal(Signal::SIGTERM);
     let left = known_after(&members, &name, "left", at_ms);
-    e2e::assert_timely!(left <= LEFT_KNOWN, "{left:?}");
     print_line(&format!(
         "cluster of {MEMBERS}: all members detected a kill after {missed:?}, and a leave after {left:?}"
     ));

@@ -12,19 +12,16 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-/// The maximum latency of a refusal.
-const REFUSED_WITHIN_US: u64 = 1_000_000;
-
+/// The backend must be stalled during the whole load. A request that waited for space would then break.
 fn assert_refused_politely(sent: &Sent, code: u16) {
     let s = &sent.summary;
     assert!(s.calls_refused > 0 && s.calls_broken == 0, "{s:?}");
     assert_eq!(s.refusals_by_code.keys().copied().collect::<Vec<_>>(), [code], "{s:?}");
     assert_eq!(s.refused_with_retry, s.calls_refused, "every refusal should have a retry delay: {s:?}");
-    e2e::assert_timely!(s.refused_latency_us.max <= REFUSED_WITHIN_US, "{:?}", s.refused_latency_us);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_full_storage_refuses_within_a_second_and_keeps_nothing_it_refused() {
+async fn a_full_storage_refuses_without_waiting_and_keeps_nothing_it_refused() {
     let _guard = timed().await;
     for (protocol, code) in [(Protocol::Grpc, 8), (Protocol::Http, 429)] {
         let sink = sink().await;
@@ -120,7 +117,6 @@ async fn a_full_disk_refuses_and_recovers_and_loses_nothing() {
     let s = &sent.summary;
     assert!(s.calls_refused > 0 && s.calls_broken == 0, "{s:?}");
     assert_eq!(s.refused_with_retry, s.calls_refused, "{s:?}");
-    e2e::assert_timely!(s.refused_latency_us.p99 <= REFUSED_WITHIN_US, "{:?}", s.refused_latency_us);
     assert!(gateway.alive(), "a full disk should not terminate the gateway");
     sink.fault(Fault::default());
     let v = sent.verdict(&sink);

@@ -16,10 +16,6 @@ use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const MEMBERS: usize = 6;
-/// The times within which all members must detect a crash and a graceful leave. They are generous, because the machine
-/// may be busy; the measured times are printed.
-const KILLED_KNOWN: Duration = Duration::from_secs(10);
-const LEFT_KNOWN: Duration = Duration::from_secs(2);
 /// The time within which each target must have one owner, once all members know of a change.
 const HANDED_OVER: Duration = Duration::from_secs(1);
 
@@ -100,7 +96,6 @@ async fn each_target_has_one_owner_through_joins_leaves_and_crashes() {
         left.len(),
         worst(&left)
     ));
-    e2e::assert_timely!(worst(&killed) <= KILLED_KNOWN && worst(&left) <= LEFT_KNOWN, "{killed:?} {left:?}");
     assert_eq!((unowned, two), (0, 0));
 }
 

@@ -232,6 +232,16 @@ impl Gateway {
         Destination::read(found.unwrap_or_else(|| panic!("no {kind}/{name} in {status:#}")))
     }
 
+    /// Returns the CPU time that the process has used. Unlike the elapsed time, it hardly depends on other tests.
+    pub fn cpu_time(&self) -> Duration {
+        const TICK: Duration = Duration::from_millis(10);
+
+        let stat = fs::read_to_string(format!("/proc/{}/stat", self.pid)).expect("read /proc/PID/stat");
+        let (_, after_name) = stat.rsplit_once(") ").expect("the name of the process is in parentheses");
+        let user_and_system = after_name.split(' ').skip(11).take(2);
+        user_and_system.map(|ticks| TICK * ticks.parse::<u32>().expect("parse the number of ticks")).sum()
+    }
+
     /// Returns the current and peak resident memory in bytes.
     pub fn memory(&self) -> (u64, u64) {
         self.memory_fields(["VmRSS:", "VmHWM:"]).into()
