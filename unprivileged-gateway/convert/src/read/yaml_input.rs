@@ -84,7 +84,6 @@ impl Lenient {
         self.offsets.get(at.chars_before).map_or(self.end, |byte| Position { byte: *byte, ..self.end })
     }
 
-    /// Aliases can make a tree very deep, so this recursion uses loops, which need less stack than iterator adapters.
     fn node(&self, node: yaml_reader::Node<Value>) -> Node {
         let value = match node.content {
             Content::Scalar(value) => value,

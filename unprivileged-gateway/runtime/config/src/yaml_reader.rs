@@ -50,6 +50,14 @@ impl<S> Node<S> {
         };
         weight(&self.content) + below
     }
+
+    fn depth(&self) -> usize {
+        match &self.content {
+            Content::Scalar(_) => 0,
+            Content::Map(entries) => 1 + entries.iter().map(|entry| entry.node.depth()).max().unwrap_or(0),
+            Content::List(items) => 1 + items.iter().map(Node::depth).max().unwrap_or(0),
+        }
+    }
 }
 
 /// A scalar as it is written.
@@ -176,6 +184,13 @@ impl<D: Dialect> Builder<'_, D> {
             let message = "this alias is inside the value it refers to";
             return Err(self.dialect.error(at, message, "replace the alias with an explicit value"));
         };
+
+        // Trees are copied and walked recursively, and the parser limits only the nesting that is written.
+        if self.open.len() + target.depth() > 2 * DEPTH_MAX {
+            let message = "this alias nests its value too deeply";
+            return Err(self.dialect.error(at, message, "use fewer aliases within aliases"));
+        }
+
         self.dialect.charge_alias(target, at)?;
         let content = target.content.clone();
         self.finish(Node { at, content }, 0)

@@ -217,6 +217,14 @@ mod tests {
     }
 
     #[test]
+    fn aliases_cannot_nest_a_tree_without_limit() {
+        let nested = |level: usize| format!("a{level}: &a{level} [[[[*a{}]]]]\n", level - 1);
+        let chain = |levels: usize| tree(&format!("a0: &a0 x\n{}", (1..=levels).map(nested).collect::<String>()));
+        assert!(chain(10).0.is_some());
+        assert!(chain(30).1[0].message.contains("too deeply"));
+    }
+
+    #[test]
     fn excessive_nesting_is_refused_without_panic() {
         assert!(tree(&"[".repeat(100_000)).0.is_none());
         assert!(tree(&"a: ".repeat(10_000)).0.is_none());

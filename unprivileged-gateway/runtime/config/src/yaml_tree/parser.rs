@@ -45,7 +45,6 @@ pub(crate) fn parse_value(
     Some(root.map_or(Node { place: start, value: Value::Null }, to_node))
 }
 
-/// Aliases can make a tree very deep, so this recursion uses loops, which need less stack than iterator adapters.
 fn to_node(node: yaml_reader::Node<Value>) -> Node {
     let value = match node.content {
         Content::Scalar(value) => value,
