@@ -45,6 +45,7 @@ mod recipient;
 mod refused_tenants;
 mod relay;
 pub mod release;
+mod retention;
 mod sampler_cursor;
 pub mod sampling;
 pub mod spans;
@@ -70,6 +71,7 @@ use commit::CommitSettings;
 use config::Config;
 use model::signal::Signal;
 use parking_lot::Mutex;
+use retention::Retention;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -191,7 +193,7 @@ impl Store {
         let tail_bytes = wal::TAIL_BYTES.min((config.memory.budget / TAIL_DIVISOR) as usize);
         let location =
             LogLocation { directory: &directory, space: &space, telemetry: &telemetry, commits: &commits, tail_bytes };
-        let log = location.open(QUARANTINE, 0, Duration::ZERO)?;
+        let log = location.open(QUARANTINE, 0, Retention::default())?;
         log.register(&[QuarantineLog::retaining_destination()], now_ns())
             .map_err(|source| StoreError::Register { log: QUARANTINE.into(), source })?;
         let indexer = commits.has_threads.then(|| indexer::Indexer::start(directory.path().into(), vec![log.clone()]));
@@ -241,7 +243,7 @@ impl Store {
         let Inner { directory, space, logs, telemetry, commits, indexer_thread, intake_shards, .. } = &*self.0;
         let location = LogLocation { directory, space, telemetry, commits, tail_bytes: self.0.tail_bytes };
         for (signal, slot) in logs.iter().filter(|(signal, slot)| slot.get().is_none() && is_wanted(**signal)) {
-            let shards = location.signal(*signal, *intake_shards, retain(config, *signal))?;
+            let shards = location.signal(*signal, *intake_shards, Retention::of(config, *signal))?;
             if let Some(indexer) = indexer_thread {
                 for shard in &shards {
                     indexer.add(shard.log.clone());
@@ -360,14 +362,15 @@ impl LogLocation<'_> {
         self.directory.path().display().to_string()
     }
 
-    fn open(&self, signal: &'static str, shard: usize, retain: Duration) -> Result<Log, StoreError> {
+    fn open(&self, signal: &'static str, shard: usize, retain: Retention) -> Result<Log, StoreError> {
         let name = &wal::shard_name(signal, shard);
         let disk = self.directory.disk(name).map_err(|source| StoreError::Io { path: self.path(), source })?;
         let nonce = Box::new(|| fastrand::u64(..));
         let mut options =
             LogOptions::new(name, self.directory.node(), self.directory.epoch(), self.space.clone(), nonce);
         options.tail_bytes = self.tail_bytes;
-        options.retain_ns = u64::try_from(retain.as_nanos()).unwrap_or(u64::MAX);
+        options.retain_ns = retain.all_ns;
+        options.recent = retain.recent;
         let begun = std::time::Instant::now();
         let (log, recovery) = Log::open(disk, options, now_ns()).map_err(|source| StoreError::Open {
             log: name.into(),
@@ -380,7 +383,7 @@ impl LogLocation<'_> {
     }
 
     /// Opens the configured shards of a signal, and any others that exist on disk.
-    fn signal(&self, signal: Signal, intake_shards: usize, retain: Duration) -> Result<Vec<SignalLog>, StoreError> {
+    fn signal(&self, signal: Signal, intake_shards: usize, retain: Retention) -> Result<Vec<SignalLog>, StoreError> {
         let wanted = if is_sharded(signal) { intake_shards } else { 1 };
         let directories = self.directory.volume().directories("");
         let exists =
@@ -390,7 +393,7 @@ impl LogLocation<'_> {
         (0..count).map(|shard| self.shard(signal, shard, retain)).collect()
     }
 
-    fn shard(&self, signal: Signal, shard: usize, retain: Duration) -> Result<SignalLog, StoreError> {
+    fn shard(&self, signal: Signal, shard: usize, retain: Retention) -> Result<SignalLog, StoreError> {
         let log = self.open(signal.name(), shard, retain)?;
         log.check_version().map_err(|source| StoreError::Register { log: log.name().into(), source })?;
         let committer = Committer::start(signal.name(), log.clone(), self.commits.clone(), self.telemetry.clone())
@@ -556,15 +559,6 @@ fn is_sharded(signal: Signal) -> bool {
 /// Whether the signal has a destination or the local view.
 fn serves(config: &Config, signal: Signal) -> bool {
     !destinations_of(config, signal).is_empty()
-}
-
-/// Returns how long delivered records are retained. Without a destination, this is at least the local view's window.
-fn retain(config: &Config, signal: Signal) -> Duration {
-    let requested = config.storage.retain.get(&signal).copied().unwrap_or_default();
-    match &config.local_view {
-        Some(view) if destinations_of(config, signal).iter().all(|d| d.kind == VIEW.0) => requested.max(view.window),
-        _ => requested,
-    }
 }
 
 #[cfg(test)]

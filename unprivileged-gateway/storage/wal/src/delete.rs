@@ -84,7 +84,9 @@ impl Inner {
 
         let ignored_kinds: &[String] = if is_under_pressure { &self.evictable } else { &[] };
         let is_delivered = oldest.upper <= lowest_synced_cursor(&registry, ignored_kinds);
-        let is_recent = self.retain_ns > 0 && oldest.last_time.max(oldest.first_time) + self.retain_ns > now;
+        let is_within = |age_ns: u64| age_ns > 0 && oldest.last_time.max(oldest.first_time) + age_ns > now;
+        let later_bytes = visible.totals.bytes.saturating_sub(visible.segments.get(1)?.bytes_before);
+        let is_recent = is_within(self.retain_ns) || is_within(self.recent.age_ns) && later_bytes < self.recent.bytes;
         let is_retained = is_recent && !is_under_pressure && self.space.may_retain(&self.name);
         if is_delivered && !is_retained { Some(oldest.n) } else { None }
     }

@@ -45,8 +45,17 @@ pub struct LogOptions {
     pub tail_bytes: usize,
     /// How long delivered segments are kept while there is space.
     pub retain_ns: u64,
+    /// The newest delivered frames that are kept while there is space, even without `retain_ns`.
+    pub recent: RecentFrames,
     /// The kinds of destination whose unread segments are deleted under pressure.
     pub evictable: Vec<String>,
+}
+
+/// Selects the frames that are both within an age and among the newest payload bytes.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct RecentFrames {
+    pub age_ns: u64,
+    pub bytes: u64,
 }
 
 impl LogOptions {
@@ -67,6 +76,7 @@ impl LogOptions {
             nonce,
             tail_bytes: TAIL_BYTES,
             retain_ns: 0,
+            recent: RecentFrames::default(),
             evictable: vec![EVICTABLE_KIND.into()],
         }
     }
@@ -163,6 +173,7 @@ pub(crate) struct Inner {
     pub(crate) segment_bytes: u64,
     pub(crate) tail_bytes: usize,
     pub(crate) retain_ns: u64,
+    pub(crate) recent: RecentFrames,
     pub(crate) evictable: Vec<String>,
     pub(crate) payload_max: usize,
     pub(crate) committer: Mutex<Committer>,
