@@ -56,7 +56,8 @@ async fn more_dead_names_than_threads_delay_neither_another_name_nor_their_own_c
     });
     let names: Vec<String> = (0..THREADS_MAX[0] + 50).map(|number| format!("dead-{number}")).collect();
     let resolve_all = || {
-        let twice = names.iter().chain(&names);
+        // The callers of a name are adjacent, because starting all threads can take longer than a result is current.
+        let twice = names.iter().flat_map(|name| [name, name]);
         futures_util::future::try_join_all(twice.map(|name| resolver.resolve(name, None, Freshness::Current)))
     };
     resolve_all().await.expect("the slow lookups should succeed");
