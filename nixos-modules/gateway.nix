@@ -172,7 +172,7 @@ in
             default = if cfg.settings.send == null then { } else null;
             defaultText = lib.literalMD "`{ }` if `send` is null, otherwise `null`";
             example = { window = "30m"; };
-            description = "Settings of the local view, which keeps recent data in memory for the web UI.";
+            description = "Settings of the local view, which shows recent data in the web UI.";
           };
         };
       };

@@ -112,7 +112,7 @@ gateway:
     scrape: { self: {} }
     # Keeps delivered records for searches, in space that is otherwise free. Set `retain: null` to turn that off.
     storage: { retain: { logs: 6h, traces: 6h, profiles: 6h } }
-    # Keeps the last minutes of data in memory for the web UI.
+    # Shows the last minutes of data in the web UI.
     local_view: {}
   # -- An existing ConfigMap with additional `*.yaml` files, which take precedence over `config`.
   existingConfigMap: ""

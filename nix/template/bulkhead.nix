@@ -8,7 +8,7 @@
   services.bulkhead.gateway.settings = {
     # Joins stack traces, and reads the time, level and trace ID of each record.
     logs.parse = "auto";
-    # Keeps the last minutes in memory for the web UI.
+    # Shows the last minutes in the web UI.
     local_view = { };
 
     # No data leaves the machine until you add a destination.

@@ -32,7 +32,7 @@ scrape:
   host: { }
   self: { }
 
-# Keeps the last minutes in memory for the web UI. You can remove this once a destination is configured.
+# Shows the last minutes in the web UI. You can remove this once a destination is configured.
 local_view: { }
 
 # Destinations. Uncomment the lines that you need.

@@ -16,17 +16,11 @@ use serde::Serialize;
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, watch};
-use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use view::Tail;
 
 pub(super) const STREAMS_MAX: usize = 32;
-/// The maximum number of lines in one event.
-const LINES_MAX: usize = 200;
-/// How long lines are batched before they are sent.
-const BATCH_DELAY: Duration = Duration::from_millis(100);
 
 /// Responds with the event stream, or with 503 if too many are open.
 pub(super) async fn events(State(app): State<Arc<App>>, uri: Uri) -> Result<Response, ApiError> {
@@ -48,8 +42,7 @@ pub(super) async fn events(State(app): State<Arc<App>>, uri: Uri) -> Result<Resp
     let first = (!newest.is_empty()).then(|| Event::default().event("status").data(escape_string(newest.to_string())));
     let ready = first.into_iter().collect();
     let ended = app.ended.clone();
-    let listener =
-        EventStream { app, status, ended, tail, pending: PendingLines::default(), traces_seen, ready, _permit: permit };
+    let listener = EventStream { app, status, ended, tail, traces_seen, ready, _permit: permit };
     let events = stream::unfold(listener, EventStream::next);
     let mut response = Sse::new(events).into_response();
     response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
@@ -63,35 +56,9 @@ struct EventStream {
     status: watch::Receiver<Arc<str>>,
     ended: CancellationToken,
     tail: Option<Tail>,
-    pending: PendingLines,
     traces_seen: u64,
     ready: VecDeque<Event>,
     _permit: OwnedSemaphorePermit,
-}
-
-#[derive(Default)]
-struct PendingLines {
-    batch: LogsEvent,
-    /// The time at which the batch is sent.
-    due: Option<Instant>,
-}
-
-impl PendingLines {
-    /// Keeps the newest [`LINES_MAX`] lines and counts the rest as skipped.
-    fn add(&mut self, new: LogsEvent) {
-        let LogsEvent { lines, skipped } = &mut self.batch;
-        lines.extend(new.lines);
-        let excess = lines.len().saturating_sub(LINES_MAX);
-        lines.drain(..excess);
-        *skipped += new.skipped + excess as u64;
-        if self.due.is_none() && (*skipped > 0 || !lines.is_empty()) {
-            self.due = Some(Instant::now() + BATCH_DELAY);
-        }
-    }
-
-    fn take(&mut self) -> Option<Event> {
-        event("logs", &std::mem::take(self).batch)
-    }
 }
 
 fn event(name: &str, value: &impl Serialize) -> Option<Event> {
@@ -110,7 +77,6 @@ impl EventStream {
     }
 
     async fn wait(&mut self) -> Option<()> {
-        let due = self.pending.due;
         tokio::select! {
             () = self.ended.cancelled() => return None,
             changed = self.status.changed() => {
@@ -123,8 +89,7 @@ impl EventStream {
                     self.traces_seen = seen;
                 }
             }
-            tailed = next_of(&mut self.tail) => self.pending.add(tailed?),
-            () = sleep_until(due) => self.ready.extend(self.pending.take()),
+            tailed = next_of(&mut self.tail) => self.ready.extend(event("logs", &tailed?)),
         }
         Some(())
     }
@@ -133,13 +98,6 @@ impl EventStream {
 async fn next_of(tail: &mut Option<Tail>) -> Option<LogsEvent> {
     match tail {
         Some(tail) => tail.next().await,
-        None => std::future::pending().await,
-    }
-}
-
-async fn sleep_until(due: Option<Instant>) {
-    match due {
-        Some(due) => tokio::time::sleep_until(due).await,
         None => std::future::pending().await,
     }
 }

@@ -6,12 +6,15 @@
 //! only if all its runs at even offsets are, or all those at odd offsets. Limitation: a term needs five letters
 //! in a row, a long number or an ID to exclude any block.
 //!
+//! Words and numbers cost several times as much to enter as the other keys, so filters may be made without them.
+//!
 //! Services and levels occur in most blocks, so they are entered for each section of a block.
 
 mod log_record;
 mod page;
 mod tokens;
 
+pub use log_record::may_have_as_number;
 pub use page::{pack, unpack};
 pub use tokens::tokens;
 
@@ -30,6 +33,8 @@ pub const PAGE_ROWS: usize = 512;
 /// The bytes of a block for each bit of its filters. Together the filters take 3.3 % of a segment.
 const BYTES_PER_KEY_ROW: u64 = 5;
 const BYTES_PER_WORD_ROW: u64 = 16;
+/// Without the tokens of texts, there are fewer keys.
+const BYTES_PER_KEY_ROW_WITHOUT_TEXTS: u64 = 8;
 const RUN_HASHES: usize = 1 << u16::BITS;
 /// The number of bits that a key sets. All are in one page.
 const KEY_BITS: usize = 4;
@@ -73,6 +78,15 @@ impl SectionKey {
     }
 }
 
+/// What the filters of a segment hold.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Detail {
+    /// They hold services, levels, namespaces, pods and trace IDs.
+    Keys,
+    /// They also hold the words and the tokens of all texts.
+    Texts,
+}
+
 /// The numbers of pages of the two filters. Those of the keys come first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Layout {
@@ -81,6 +95,10 @@ pub struct Layout {
 }
 
 impl Layout {
+    pub fn detail(self) -> Detail {
+        if self.word_pages == 0 { Detail::Keys } else { Detail::Texts }
+    }
+
     fn key_rows(self, hash: u64) -> [usize; KEY_BITS] {
         let page = scale((hash >> 32) as u32, self.key_pages);
         std::array::from_fn(|bit| page * PAGE_ROWS + (hash >> (9 * bit)) as usize % PAGE_ROWS)
@@ -128,12 +146,17 @@ pub struct FilterWriter {
 }
 
 impl FilterWriter {
-    pub fn new(block_bytes: u64) -> FilterWriter {
+    /// With [`Detail::Keys`], no words or tokens may be added.
+    pub fn new(block_bytes: u64, detail: Detail) -> FilterWriter {
         let pages = |bytes_per_row: u64| ((block_bytes / bytes_per_row) as usize / PAGE_ROWS).max(1);
-        let layout = Layout {
-            key_pages: pages(BYTES_PER_KEY_ROW),
-            word_pages: pages(BYTES_PER_WORD_ROW).min(RUN_HASHES / PAGE_ROWS),
+        let layout = match detail {
+            Detail::Keys => Layout { key_pages: pages(BYTES_PER_KEY_ROW_WITHOUT_TEXTS), word_pages: 0 },
+            Detail::Texts => Layout {
+                key_pages: pages(BYTES_PER_KEY_ROW),
+                word_pages: pages(BYTES_PER_WORD_ROW).min(RUN_HASHES / PAGE_ROWS),
+            },
         };
+
         let rows = vec![0; (layout.key_pages + layout.word_pages) * PAGE_ROWS];
         let keys = vec![0; layout.key_pages * PAGE_ROWS / 64];
         FilterWriter { layout, rows, block: 1, keys, runs: Box::new([0; RUN_HASHES]) }
@@ -185,10 +208,13 @@ impl FilterWriter {
                 *bits &= *bits - 1;
             }
         }
-        for (hash, is_present) in self.runs.iter().enumerate() {
-            self.rows[self.layout.word_row(hash as u16)] |= self.block * Blocks::from(*is_present);
+
+        if self.layout.detail() == Detail::Texts {
+            for (hash, is_present) in self.runs.iter().enumerate() {
+                self.rows[self.layout.word_row(hash as u16)] |= self.block * Blocks::from(*is_present);
+            }
+            self.runs.fill(0);
         }
-        self.runs.fill(0);
         self.block <<= 1;
     }
 }
@@ -198,6 +224,8 @@ pub enum Wanted {
     All(Vec<Wanted>),
     Any(Vec<Wanted>),
     Key(u64),
+    /// The hash of a [`FilterKey::Token`].
+    Token(u64),
     InSection(SectionKey),
     /// The hash of a run of four letters.
     Run(u16),
@@ -205,7 +233,10 @@ pub enum Wanted {
 
 impl Wanted {
     pub fn key(key: FilterKey<'_>) -> Wanted {
-        Wanted::Key(key.hash())
+        match key {
+            FilterKey::Token(_) => Wanted::Token(key.hash()),
+            _ => Wanted::Key(key.hash()),
+        }
     }
 
     pub fn text(text: &[u8]) -> Wanted {
@@ -223,11 +254,15 @@ impl Wanted {
         Wanted::Any(vec![from(0), from(1)])
     }
 
-    pub fn is_everything(&self) -> bool {
+    /// Returns the detail with which filters exclude the most blocks, or `None` if they cannot exclude any.
+    pub fn useful_detail(&self) -> Option<Detail> {
         match self {
-            Wanted::All(parts) => parts.iter().all(Wanted::is_everything),
-            Wanted::Any(parts) => parts.iter().any(Wanted::is_everything),
-            Wanted::Key(_) | Wanted::InSection(_) | Wanted::Run(_) => false,
+            Wanted::Any(parts) if parts.iter().any(|part| part.useful_detail().is_none()) => None,
+            // No block can have one of no alternatives.
+            Wanted::Any(parts) if parts.is_empty() => Some(Detail::Keys),
+            Wanted::All(parts) | Wanted::Any(parts) => parts.iter().filter_map(Wanted::useful_detail).max(),
+            Wanted::Key(_) | Wanted::InSection(_) => Some(Detail::Keys),
+            Wanted::Token(_) | Wanted::Run(_) => Some(Detail::Texts),
         }
     }
 
@@ -247,7 +282,8 @@ impl Wanted {
             Wanted::Any(parts) => {
                 parts.iter().try_fold(0, |any, part| Some(any | part.among(blocks, section, layout, row)?))
             }
-            Wanted::Key(hash) => {
+            Wanted::Token(_) | Wanted::Run(_) if layout.detail() == Detail::Keys => Some(blocks),
+            Wanted::Key(hash) | Wanted::Token(hash) => {
                 layout.key_rows(*hash).into_iter().try_fold(blocks, |blocks, at| Some(blocks & row(at)?))
             }
             Wanted::InSection(key) => Wanted::Key(key.hash(section)).among(blocks, section, layout, row),

@@ -43,7 +43,7 @@ export function localViewOff(file: string | undefined): HTMLElement {
     h('p.big', 'The local view is disabled.'),
     h(
       'p.t2',
-      'Records are accepted, stored and delivered, but not kept in memory for the web UI. To see them here, ' +
+      'Records are accepted, stored and delivered, but this page needs the local view. To see them here, ' +
         'add this line to ',
       h('code', file ?? 'the configuration file'),
       ' and restart the gateway:',

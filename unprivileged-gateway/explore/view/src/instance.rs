@@ -1,4 +1,4 @@
-//! Says where a record comes from: its pod or its process on this host, its source, and its frame.
+//! Says where a record comes from: its pod or its process on this host, and its source.
 
 use api::Instance;
 use model::envelope::{FrameKind, IntakeMetadata};
@@ -27,22 +27,6 @@ pub(super) struct SourceNames {
 impl SourceNames {
     pub(super) fn of(intake_meta: &IntakeMetadata, kind: FrameKind) -> SourceNames {
         SourceNames { name: intake_meta.source_name(kind).into_owned(), tenant: intake_meta.tenant.clone() }
-    }
-}
-
-/// The frame that a record in memory was read from.
-#[derive(Clone, Copy, Debug)]
-pub struct FramePlace {
-    /// A number that ascends over the frames of all shards.
-    pub number: u64,
-    pub shard: usize,
-    pub seq: u64,
-}
-
-impl From<u64> for FramePlace {
-    /// Returns the place of a frame of the only shard.
-    fn from(seq: u64) -> FramePlace {
-        FramePlace { number: seq, shard: 0, seq }
     }
 }
 

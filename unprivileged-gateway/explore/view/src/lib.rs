@@ -1,15 +1,15 @@
-//! The local view: the last minutes of every signal in memory, for the web UI.
+//! The local view, which shows the last minutes of every signal, and the search of stored records.
 //!
-//! The [`reader`] feeds frames to the [`View`], which decodes them in parts. After each part it evicts the oldest
-//! records beyond `max` bytes or the `window`. No signal is evicted below a quarter of the space. Allocator overhead is
-//! estimated. [`disk`] is the reader of everything that a node holds. For it the view is a cache, and both compare
-//! records with a search in the same way.
+//! [`disk`] is the one reader of log lines and spans. The [`View`] keeps none of them: its [`reader`] counts them for
+//! their services, and notes which frames are recent (ADR 44). Samples and profiles are kept in memory, from which the
+//! oldest are evicted beyond `max` bytes or the `window`. No signal is evicted below a quarter of the space. Allocator
+//! overhead is estimated.
 //!
 //! # Where to start
 //!
 //! - `disk/scan.rs` reads the blocks that the index of `disk/catalog.rs` cannot exclude, and `disk/part.rs` merges the
 //!   results of the nodes. A filter is defined in `disk/queries.rs`, and `search/hint.rs` and `disk/table.rs` apply it
-//!   to the index.
+//!   to the index. `disk/recent/` answers the routes of the local view.
 //! - `profiles/senders.rs` matches a sender to its process (ADR 30), and `profiles/condense.rs` hides frames.
 //! - `services/baseline.rs` decides when a service is marked, `services/causes.rs` finds the service in which the
 //!   errors begin, and `services/changes.rs` compares versions.
@@ -33,16 +33,16 @@ mod search;
 mod seek;
 mod services;
 mod span;
-mod tail;
 mod text_search;
 mod traces;
 pub mod usage;
 mod value;
 
+pub use disk::recent::Tail;
 pub use expression::query::field_term;
 pub use grid::Grid;
 pub use groups::Grouping;
-pub use instance::{FramePlace, PodFilter};
+pub use instance::PodFilter;
 pub use logs::{LINES_MAX, LineId, LogFilter, LogQuery};
 pub use metrics::{BadSelector, NAMES_MAX, POINTS_MAX, RESPONSE_SERIES_MAX, RangeQuery, SelectedSeries, Selector, Sum};
 pub use patterns::{PatternFilter, Patterns, TREND_POINTS};
@@ -52,39 +52,35 @@ pub use services::changes::{Observed, compare};
 pub use services::combined::{COUNTS_VERSION, InvalidCounts, ServiceCounts};
 pub use services::evidence::{Evidence, Suspect};
 pub use services::replay::ServiceRange;
-pub use tail::Tail;
 pub use traces::{SPANS_MAX, SpanChoice, TRACES_MAX, TraceOrder, TraceQuery};
 
-use ::logs::chunk::FileLabels;
 use ::metrics::translate::{ResumePoint, TranslateOptions, Translator};
-use api::{
-    AroundResponse, CoveredRange, LogsResponse, PatternsResponse, RangeResponse, SeriesResponse, TraceResponse,
-    TracesResponse,
-};
-use log_line::Chunk;
-use logs::{CompiledFilter, Logs};
+use api::{CoveredRange, RangeResponse, SeriesResponse};
+use disk::Storage;
+use disk::recent::{OwnSpans, SeenTraces, Window};
 use metrics::Metrics;
 use model::envelope::IntakeMetadata;
 use parking_lot::{Mutex, MutexGuard};
 use profiles::Profiles;
-use search::line::LineRecord;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use tokio::sync::broadcast;
-use traces::Traces;
+use tokio::sync::watch;
 
 pub(crate) const DAY_MS: u64 = 24 * 3600 * 1000;
 /// The memory for translating OTLP metrics to series, in addition to that of the samples.
 const TRANSLATOR_BYTES: usize = 4 << 20;
-/// The number of chunks that a tail may fall behind before it misses lines.
-const TAIL_CHUNKS: usize = 1024;
+/// The recent log lines, and the recent spans, each take at most this fraction of `max` in their WAL.
+const RECENT_DIVISOR: u64 = 2;
+/// While frames arrive, entries outlast the window by up to this fraction of it, because removing a scrape is costly.
+const EXPIRY_DELAY_DIVISOR: u64 = 200;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ViewStats {
+    /// The memory of samples, profiles and the gateway's own spans.
     pub bytes: u64,
     pub max_bytes: u64,
     pub lines: u64,
-    pub traces: u64,
+    pub spans: u64,
     pub lines_evicted: u64,
     pub spans_evicted: u64,
     pub series: u64,
@@ -127,14 +123,16 @@ struct Inner {
     buffers: Mutex<SignalBuffers>,
     /// The translator sums delta metrics. It must be locked before `buffers`.
     translator: Mutex<Translator>,
-    /// The references are weak, so that a slow reader cannot keep evicted lines in memory.
-    tail: broadcast::Sender<Weak<Chunk>>,
+    /// The WALs are known once the readers have been made. Until then, no line or span is recent.
+    storage: OnceLock<Storage>,
+    new_lines: watch::Sender<()>,
 }
 
-#[derive(Default)]
 struct SignalBuffers {
-    logs: Logs,
-    traces: Traces,
+    logs: Window,
+    traces: Window,
+    seen_traces: SeenTraces,
+    own_spans: OwnSpans,
     metrics: Metrics,
     profiles: Profiles,
     services: services::Services,
@@ -143,11 +141,30 @@ struct SignalBuffers {
 impl View {
     /// Creates a view of at most `max` bytes.
     pub fn new(max: u64, window: Duration) -> View {
-        let (tail, _) = broadcast::channel(TAIL_CHUNKS);
         let window = u64::try_from(window.as_nanos()).unwrap_or(u64::MAX);
-        let max = usize::try_from(max).unwrap_or(usize::MAX);
-        let translator = Mutex::new(Translator::new(TRANSLATOR_BYTES, TranslateOptions::default()));
-        View(Arc::new(Inner { max, window, buffers: Mutex::default(), translator, tail }))
+        let buffers = SignalBuffers {
+            logs: Window::new(max / RECENT_DIVISOR, window),
+            traces: Window::new(max / RECENT_DIVISOR, window),
+            seen_traces: SeenTraces::default(),
+            own_spans: OwnSpans::default(),
+            metrics: Metrics::default(),
+            profiles: Profiles::default(),
+            services: services::Services::default(),
+        };
+
+        View(Arc::new(Inner {
+            max: usize::try_from(max).unwrap_or(usize::MAX),
+            window,
+            buffers: Mutex::new(buffers),
+            translator: Mutex::new(Translator::new(TRANSLATOR_BYTES, TranslateOptions::default())),
+            storage: OnceLock::new(),
+            new_lines: watch::Sender::default(),
+        }))
+    }
+
+    /// Sets the WALs from which recent lines and spans are read. Only the first call has an effect.
+    fn read_from(&self, storage: Storage) {
+        self.0.storage.get_or_init(|| storage);
     }
 
     /// Sets how OTLP metrics become series. Call it before the first frame of metrics.
@@ -159,143 +176,48 @@ impl View {
         self.0.buffers.lock()
     }
 
-    /// Adds one frame of OTLP logs and returns its number of lines, or 0 if it was already added. After an error,
-    /// the lines before the damage may remain.
-    pub fn logs(
-        &self,
-        place: impl Into<FramePlace>,
-        intake_meta: &IntakeMetadata,
-        raw: &[u8],
-    ) -> Result<u64, FrameError> {
-        let place = place.into();
-        let seq = place.number;
-        let seen = {
-            let logs = &self.buffers().logs;
-            if logs.last_seq.is_some_and(|last| seq <= last) {
-                return Ok(0);
-            }
-            logs.seen
-        };
-        let lines = log_line::decode(place, intake_meta, raw, seen, &mut |chunk| {
-            self.add_chunks(seq, intake_meta.received_at, [chunk], true);
-        });
-        lines.map(u64::from).map_err(|e| FrameError { seq, signal: "logs", source: e.into() })
-    }
-
-    /// Adds lines that a frame of file data has completed; `first` of its lines were added earlier. Returns their
-    /// number, or 0 if the frame was already added.
-    pub fn lines(
-        &self,
-        place: FramePlace,
-        first: u32,
-        intake_meta: &IntakeMetadata,
-        lines: &[::logs::record::Line<'_>],
-        labels: &FileLabels,
-    ) -> u64 {
-        let seq = place.number;
-        let seen = {
-            let logs = &self.buffers().logs;
-            if first == 0 && logs.last_seq.is_some_and(|last| seq <= last) {
-                return 0;
-            }
-            logs.seen
-        };
-        let chunks = log_line::of_files(place, first, intake_meta, lines, labels, seen);
-        self.add_chunks(seq, intake_meta.received_at, chunks, false);
-        lines.len() as u64
-    }
-
-    /// `is_sent` says that the service has sent the lines itself.
-    fn add_chunks(&self, seq: u64, received_at: u64, chunks: impl IntoIterator<Item = Chunk>, is_sent: bool) {
-        let mut buffers = self.buffers();
-        buffers.logs.last_seq = Some(seq);
-        for chunk in chunks.into_iter().map(Arc::new) {
-            // Sending fails only if there is no subscriber.
-            let _ = self.0.tail.send(Arc::downgrade(&chunk));
-            let service = &chunk.group.service;
-            let at_ms = received_at / 1_000_000;
-            buffers.services.add_lines(
-                service,
-                at_ms,
-                chunk.lines.iter().map(|line| (line.at / 1_000_000, line.level)),
-                is_sent,
-            );
-            if let Some(instance) = &chunk.group.instance {
-                buffers.services.add_instance(service, instance, at_ms);
-            }
-            buffers.logs.push(chunk);
-        }
-        buffers.make_space(self.0.max);
-        buffers.expire(received_at.saturating_sub(self.0.window));
-    }
-
-    /// Adds one frame of traces like [`View::logs`], and returns its number of spans.
-    pub fn traces(
-        &self,
-        place: impl Into<FramePlace>,
-        intake_meta: &IntakeMetadata,
-        raw: &[u8],
-    ) -> Result<u64, FrameError> {
-        let place = place.into();
-        let seq = place.number;
-        if self.buffers().traces.last_seq.is_some_and(|last| seq <= last) {
-            return Ok(0);
-        }
-        let mut take = |spans| self.add_spans(seq, intake_meta, spans);
-        span::decode(Some(place), intake_meta, raw, &mut take).map_err(|e| FrameError {
-            seq,
-            signal: "traces",
-            source: e.into(),
-        })
-    }
-
-    fn add_spans(&self, seq: u64, intake_meta: &IntakeMetadata, spans: Vec<span::HeldSpan>) {
-        let mut buffers = self.buffers();
-        buffers.traces.last_seq = Some(seq);
-        for spans in spans.chunk_by(|a, b| Arc::ptr_eq(&a.origin, &b.origin)) {
-            if let Some(end) = spans.iter().filter(|span| span.is_request).map(|span| span.end).min() {
-                let received_ms = intake_meta.received_at / 1_000_000;
-                buffers.services.add_sender(&spans[0].origin, (end / 1_000_000).min(received_ms), received_ms);
-            }
-        }
-        buffers.traces.push(spans, intake_meta.received_at);
-        buffers.make_space(self.0.max);
-        buffers.expire(intake_meta.received_at.saturating_sub(self.0.window));
-    }
-
-    /// Adds requests and calls to the figures of the services. [`View::traces`] only stores the spans.
+    /// Adds requests and calls to the figures of the services.
     pub fn facts(&self, facts: &::metrics::spans::Facts, now: u64) {
         self.buffers().services.add_facts(facts, now);
     }
 
-    /// Adds the gateway's own spans, which are in no WAL.
-    pub fn own_traces(&self, intake_meta: &IntakeMetadata, raw: &[u8]) -> Result<u64, FrameError> {
-        let mut take = |spans| {
-            let mut buffers = self.buffers();
-            buffers.traces.push(spans, intake_meta.received_at);
-            buffers.make_space(self.0.max);
-        };
-        span::decode(None, intake_meta, raw, &mut take).map_err(|e| FrameError {
-            seq: 0,
-            signal: "traces",
-            source: e.into(),
-        })
-    }
-
-    /// Adds one frame of series like [`View::logs`], and returns its number of samples.
+    /// Adds one frame of series, and returns its number of samples, or 0 if it was already added.
     pub fn series(&self, seq: u64, intake_meta: &IntakeMetadata, raw: &[u8]) -> Result<u64, FrameError> {
         let mut buffers = self.buffers();
         if buffers.metrics.last_seq.is_some_and(|last| seq <= last) {
             return Ok(0);
         }
         buffers.metrics.last_seq = Some(seq);
-        let samples = buffers.metrics.push(raw, intake_meta.received_at, self.0.max);
-        buffers.make_space(self.0.max);
-        buffers.expire(intake_meta.received_at.saturating_sub(self.0.window));
+        let samples = buffers.metrics.push_frame(raw, intake_meta, self.0.max);
+        self.trim(&mut buffers, intake_meta.received_at);
         samples.map_err(|e| FrameError { seq, signal: "metrics", source: e.into() })
     }
 
-    /// Adds one frame of profiles like [`View::logs`], and returns its number of samples.
+    /// Counts the samples of a frame of series as evicted if none of them can be kept, so that it need not be parsed.
+    fn skip_series(&self, intake_meta: &IntakeMetadata, samples: u32) -> bool {
+        let mut buffers = self.buffers();
+        // Old series must expire even if every frame is skipped.
+        self.trim(&mut buffers, intake_meta.received_at);
+
+        let is_skipped = buffers.metrics.has_no_room_for(intake_meta);
+        if is_skipped {
+            buffers.metrics.evicted += u64::from(samples);
+        }
+        is_skipped
+    }
+
+    /// Applies the limits of size and age after a frame has been added.
+    fn trim(&self, buffers: &mut SignalBuffers, now: u64) {
+        buffers.make_space(self.0.max);
+
+        let before = now.saturating_sub(self.0.window);
+        let overdue = before.saturating_sub(self.0.window / EXPIRY_DELAY_DIVISOR);
+        if buffers.buffers().iter().any(|buffer| buffer.oldest().is_some_and(|at| at < overdue)) {
+            buffers.expire(before);
+        }
+    }
+
+    /// Adds one frame of profiles like [`View::series`], and returns its number of samples.
     pub fn profiles(&self, seq: u64, intake_meta: &IntakeMetadata, raw: &[u8]) -> Result<u64, FrameError> {
         if self.buffers().profiles.last_seq.is_some_and(|last| seq <= last) {
             return Ok(0);
@@ -306,8 +228,7 @@ impl View {
         let mut buffers = self.buffers();
         buffers.profiles.last_seq = Some(seq);
         buffers.profiles.push(window);
-        buffers.make_space(self.0.max);
-        buffers.expire(intake_meta.received_at.saturating_sub(self.0.window));
+        self.trim(&mut buffers, intake_meta.received_at);
         Ok(samples)
     }
 
@@ -318,51 +239,8 @@ impl View {
         buffers.services.expire(now / 1_000_000);
     }
 
-    /// Scans all lines outside the lock. It takes milliseconds per MiB, so call it where blocking is allowed.
-    pub fn search(&self, query: &LogQuery) -> LogsResponse {
-        let (chunks, covers) = self.buffers().logs.snapshot();
-        logs::search(&chunks, covers, query)
-    }
-
-    /// Returns a line with up to `count` lines of its file or stream on each side, or `None` if it is not in the view.
-    pub fn around(&self, id: LineId, count: usize) -> Option<AroundResponse> {
-        let (chunks, _) = self.buffers().logs.snapshot();
-        logs::around(&chunks, id, count)
-    }
-
-    /// Groups the matching lines by pattern. It takes about twice as long as a search.
-    pub fn patterns(&self, filter: &LogFilter) -> PatternsResponse {
-        let (chunks, covers) = self.buffers().logs.snapshot();
-        let filter = CompiledFilter::new(filter);
-        let grid = Grid::parts(covers.from_ms, covers.to_ms, TREND_POINTS);
-        let mut patterns = Patterns::default();
-        for chunk in &chunks {
-            for line in chunk.lines.iter().filter(|line| filter.passes(&chunk.group, line)) {
-                patterns.add(&LineRecord::held(&chunk.group, line), line.at, &grid);
-            }
-        }
-        patterns.into_response(covers)
-    }
-
     pub fn each_series(&self, mut each: impl FnMut(model::labels::Labels)) {
         self.buffers().metrics.each_series(&mut each);
-    }
-
-    pub fn list_traces(&self, query: &TraceQuery) -> TracesResponse {
-        self.buffers().traces.list(query)
-    }
-
-    /// Returns the trace with the hexadecimal `id`, or `None` if the id is invalid or the trace is not in the view.
-    pub fn trace(&self, id: &str) -> Option<TraceResponse> {
-        let id = text_search::trace_id(id)?;
-        let (detail, chunks) = {
-            let buffers = self.buffers();
-            let link = buffers.profiles.senders.span_linker();
-            (buffers.traces.detail(&id, |span| link(span.shown(), &span.origin)), buffers.logs.chunks.clone())
-        };
-        let lines = chunks.iter().flat_map(|chunk| chunk.lines.iter());
-        let logs = lines.filter(|line| line.trace_id == id).count() as u64;
-        detail.map(|detail| TraceResponse { logs, ..detail })
     }
 
     /// Returns a span with the process that has sent it, if that is known.
@@ -370,7 +248,7 @@ impl View {
         self.buffers().profiles.senders.span_linker()(span, origin)
     }
 
-    /// Adds one frame of OTLP metrics like [`View::logs`], and returns its number of samples.
+    /// Adds one frame of OTLP metrics like [`View::series`], and returns its number of samples.
     pub fn otlp_metrics(&self, seq: u64, intake_meta: &IntakeMetadata, raw: &[u8]) -> Result<u64, FrameError> {
         if self.buffers().metrics.last_seq.is_some_and(|last| seq <= last) {
             return Ok(0);
@@ -386,8 +264,7 @@ impl View {
             let mut buffers = self.buffers();
             buffers.metrics.last_seq = Some(seq);
             samples += buffers.metrics.push(&round, intake_meta.received_at, self.0.max).map_err(frame_error)?;
-            buffers.make_space(self.0.max);
-            buffers.expire(intake_meta.received_at.saturating_sub(self.0.window));
+            self.trim(&mut buffers, intake_meta.received_at);
         }
         Ok(samples)
     }
@@ -409,15 +286,15 @@ impl View {
 
     pub fn stats(&self) -> ViewStats {
         let buffers = self.buffers();
-        let ranges =
-            [buffers.logs.covers(), buffers.traces.covers(), buffers.metrics.covers(), buffers.profiles.covers()];
+        let SignalBuffers { logs, traces, own_spans, metrics, profiles, .. } = &*buffers;
+        let ranges = [logs.covers(), traces.covers(), own_spans.covers(), metrics.covers(), profiles.covers()];
         let filled = ranges.iter().filter(|covers| covers.to_ms > 0);
         let covers = filled.copied().reduce(CoveredRange::with);
         ViewStats {
             bytes: buffers.bytes() as u64,
             max_bytes: self.0.max as u64,
-            lines: buffers.logs.lines,
-            traces: buffers.traces.len() as u64,
+            lines: buffers.logs.records,
+            spans: buffers.traces.records,
             lines_evicted: buffers.logs.evicted,
             spans_evicted: buffers.traces.evicted,
             series: buffers.metrics.series() as u64,
@@ -425,16 +302,8 @@ impl View {
             profiles: buffers.profiles.len() as u64,
             stacks_evicted: buffers.profiles.evicted,
             covers,
-            traces_seen: buffers.traces.seen(),
+            traces_seen: buffers.seen_traces.count,
         }
-    }
-
-    /// Subscribes to new lines that match `filter`.
-    pub fn tail(&self, filter: LogFilter) -> Tail {
-        let buffers = self.buffers();
-        let chunks = self.0.tail.subscribe();
-        let next = buffers.logs.seen;
-        Tail { chunks, next, filter: CompiledFilter::new(&filter) }
     }
 }
 
@@ -443,8 +312,7 @@ trait SignalBuffer {
     fn bytes(&self) -> usize;
     /// Returns the receive time of the oldest entry in Unix nanoseconds, or `None` if the buffer is empty.
     fn oldest(&self) -> Option<u64>;
-    fn drop_oldest(&mut self);
-    /// Removes the oldest entry for lack of space, and counts it as evicted.
+    /// Removes the oldest entries for lack of space, and counts them as evicted.
     fn evict_oldest(&mut self);
 }
 
@@ -457,30 +325,27 @@ macro_rules! buffer {
             fn oldest(&self) -> Option<u64> {
                 self.oldest()
             }
-            fn drop_oldest(&mut self) {
-                self.pop();
-            }
             fn evict_oldest(&mut self) {
                 self.evicted += self.pop();
             }
         }
     )*};
 }
-buffer!(Logs, Traces, Metrics, Profiles);
+buffer!(OwnSpans, Metrics, Profiles);
 
 impl SignalBuffers {
-    fn buffers(&mut self) -> [&mut dyn SignalBuffer; 4] {
-        [&mut self.logs, &mut self.traces, &mut self.metrics, &mut self.profiles]
+    fn buffers(&mut self) -> [&mut dyn SignalBuffer; 3] {
+        [&mut self.own_spans, &mut self.metrics, &mut self.profiles]
     }
 
     fn bytes(&self) -> usize {
-        self.logs.bytes + self.traces.bytes + self.metrics.bytes + self.profiles.bytes
+        self.own_spans.bytes + self.metrics.bytes + self.profiles.bytes
     }
 
     /// Evicts the oldest entries first, but only from signals that use more than a quarter of the space.
     fn make_space(&mut self, max: usize) {
         while self.bytes() > max {
-            // If the total exceeds `max`, at least one of the four signals exceeds its quarter.
+            // If the total exceeds `max`, at least one of the three signals exceeds its quarter.
             let buffers = self.buffers().into_iter().filter(|buffer| buffer.bytes() > max / 4);
             let oldest = buffers.filter_map(|buffer| Some((buffer.oldest()?, buffer))).min_by_key(|(at, _)| *at);
             match oldest {
@@ -491,10 +356,14 @@ impl SignalBuffers {
     }
 
     fn expire(&mut self, before: u64) {
-        for buffer in self.buffers() {
-            while buffer.oldest().is_some_and(|at| at < before) {
-                buffer.drop_oldest();
-            }
+        self.logs.expire(before);
+        self.traces.expire(before);
+        self.metrics.expire(before);
+        while self.own_spans.oldest().is_some_and(|at| at < before) {
+            self.own_spans.pop();
+        }
+        while self.profiles.oldest().is_some_and(|at| at < before) {
+            self.profiles.pop();
         }
     }
 }

@@ -1,7 +1,6 @@
 //! Moves the gateway's own spans into the local view once per second, bypassing the WAL.
 
 use crate::View;
-use model::envelope::IntakeMetadata;
 use std::time::Duration;
 use telemetry::{Telemetry, now_ns};
 use tokio::time::MissedTickBehavior;
@@ -20,9 +19,8 @@ pub async fn run(telemetry: Telemetry, view: View, node: String, stop: Cancellat
             () = stop.cancelled() => return,
             _ = ticks.tick() => {}
         }
-        let Some((raw, _)) = telemetry.own_spans(&node) else { continue };
-        if let Err(e) = view.own_traces(&IntakeMetadata { received_at: now_ns(), ..IntakeMetadata::default() }, &raw) {
-            tracing::error!(error = %e, "failed to add the gateway's own spans to the local view");
+        if let Some((raw, spans)) = telemetry.own_spans(&node) {
+            view.own_traces(&raw, spans, now_ns());
         }
     }
 }

@@ -2,18 +2,15 @@
 //!
 //! At startup a reader finds the beginning of its window by binary search, and reads all shards in order of receipt.
 
+use crate::View;
 use crate::disk::Storage;
+use crate::disk::recent::Pass;
 use crate::figures_reader::FiguresReader;
-use crate::log_line::SEARCHED_BYTES_MAX;
 use crate::profiles::is_time_profile;
 use crate::seek::first_since;
-use crate::{FramePlace, View};
 use component::Task;
 use config::Config;
 use futures_util::future::select_all;
-use logs::chunk::FileLabels;
-use logs::chunk::join::LineAssembler;
-use logs::record::Line;
 use model::envelope::FrameKind;
 use model::signal::Signal;
 use std::sync::Arc;
@@ -23,7 +20,7 @@ use store::frame_codec::{self, DecodedFrame};
 use store::history::is_recent_original;
 use store::reader::BATCH_BYTES;
 use store::reader::backlog::READ_RETRY_DELAY;
-use store::reader::file_lines::{self, Chunk, IdleLineTimer};
+use store::reader::file_lines::IdleLineTimer;
 use store::{CursorStep, Outcome};
 use store::{Ledger, SignalLog, Store, VIEW};
 use telemetry::now_ns;
@@ -33,8 +30,6 @@ use wal::{DestinationId, Frame, Log, MergedItem, MergedReader, SkipReason};
 
 /// The interval at which old records expire while nothing arrives.
 const EXPIRE_EVERY: Duration = Duration::from_secs(5);
-/// The maximum number of a file chunk's lines that are added to the view at a time.
-const LINES_AT_A_TIME: usize = 4096;
 
 /// Makes the readers of a view, at startup and again after a failure.
 pub struct Readers {
@@ -48,7 +43,10 @@ impl Readers {
     pub fn new(config: Arc<Config>, store: Store, view: View) -> Readers {
         // The view shows the same series that the first remote-write destination gets.
         view.translate_with(config.translate_options(config.send.remote_write.values().next()));
-        view.restore_baselines(&Storage::of(&store, &config).directory);
+
+        let storage = Storage::of(&store, &config);
+        view.restore_baselines(&storage.directory);
+        view.read_from(storage);
         Readers { config, store, view, has_started: AtomicBool::new(false) }
     }
 
@@ -90,8 +88,7 @@ impl Readers {
             number: 0,
             view: self.view.clone(),
             stop: stop.clone(),
-            labels: file_lines::labels(&self.config),
-            assembler: file_lines::assembler(file_lines::open_line_bytes(&self.config), SEARCHED_BYTES_MAX),
+            pass: matches!(signal, Signal::Logs | Signal::Traces).then(|| Pass::new(&self.view, signal)),
             idle_lines: IdleLineTimer::default(),
         })
     }
@@ -159,8 +156,8 @@ struct ViewReader {
     number: u64,
     view: View,
     stop: CancellationToken,
-    labels: Arc<FileLabels>,
-    assembler: LineAssembler,
+    /// The readers of logs and traces have one. The others copy their records into the view.
+    pass: Option<Pass>,
     idle_lines: IdleLineTimer,
 }
 
@@ -196,9 +193,15 @@ impl ViewReader {
     }
 
     fn show(&mut self, shard: usize, frame: &Frame) {
+        if let Some(pass) = &mut self.pass {
+            if !pass.add(shard, frame) {
+                tracing::warn!(seq = frame.seq, "skipped a frame in the local view, because it cannot be decoded");
+            }
+            return;
+        }
+
         // The view needs increasing numbers. Sequence numbers of shards overlap, so the time is used instead.
         self.number = if self.shards.len() == 1 { frame.seq } else { frame.appended_at.max(self.number + 1) };
-        let place = FramePlace { number: self.number, shard, seq: frame.seq };
         let DecodedFrame { kind, intake_meta, raw } = match frame_codec::open(frame) {
             Ok(decoded) => decoded,
             Err(e) => return tracing::warn!(seq = frame.seq, error = %e, "skipped a frame in the local view"),
@@ -206,37 +209,17 @@ impl ViewReader {
 
         self.view.note_sender(kind, &intake_meta, &raw);
         let shown = match kind {
-            FrameKind::OtlpLogs => self.view.logs(place, &intake_meta, &raw),
-            FrameKind::OtlpTraces => self.view.traces(place, &intake_meta, &raw),
             FrameKind::OtlpMetrics => self.view.otlp_metrics(self.number, &intake_meta, &raw),
+            FrameKind::Series if self.view.skip_series(&intake_meta, frame.items) => return,
             FrameKind::Series => self.view.series(self.number, &intake_meta, &raw),
             FrameKind::Pprof if !is_time_profile(&intake_meta) => return,
             FrameKind::Pprof => self.view.profiles(self.number, &intake_meta, &raw),
-            FrameKind::LogChunk | FrameKind::LogRecords => return self.show_lines(place, frame),
+            FrameKind::OtlpLogs | FrameKind::OtlpTraces | FrameKind::LogChunk | FrameKind::LogRecords => return,
             // Profiles pushed to `/ingest` have many formats, and most lack the data that the view needs.
             FrameKind::Quarantined | FrameKind::PyroscopeIngest => return,
         };
         if let Err(e) = shown {
             tracing::warn!(error = %e, "skipped a frame in the local view");
-        }
-    }
-
-    /// Adds the lines that a chunk completes in small batches, because empty lines expand a hundredfold when decoded.
-    fn show_lines(&mut self, place: FramePlace, frame: &Frame) {
-        let Some(chunk) = Chunk::open(frame) else { return };
-        let mut position = None;
-        let mut first = 0;
-        loop {
-            let mut shown = Vec::new();
-            let more = chunk.walk(&mut self.assembler, &mut position, &mut |line| {
-                shown.push(Line { source: line.source, record: line.record.into_owned() });
-                shown.len() < LINES_AT_A_TIME
-            });
-            self.view.lines(place, first, &chunk.decoded.intake_meta, &shown, &self.labels);
-            first += shown.len() as u32;
-            if !more {
-                return;
-            }
         }
     }
 
@@ -247,7 +230,7 @@ impl ViewReader {
 
         let log_of_files = self.shards[0].log.clone();
         let commits = select_all(self.shards.iter_mut().map(|shard| Box::pin(shard.rounds.changed())));
-        let idle_lines = self.idle_lines.due(&self.assembler);
+        let idle_lines = self.pass.as_ref().and_then(Pass::assembler).and_then(|open| self.idle_lines.due(open));
         let silence = async {
             match idle_lines {
                 Some(at) => tokio::time::sleep_until(at.into()).await,

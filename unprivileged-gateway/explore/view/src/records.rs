@@ -104,11 +104,6 @@ impl<'a> Encoded<'a> {
         decode_pruned(self.shape.child(resource_group::RESOURCE).ok_or(WireError::Type)?, parts.flatten(), SHARED_LIMIT)
     }
 
-    /// Iterates over the decoded records of a scope.
-    pub(super) fn records<M: Attributed>(self) -> impl Iterator<Item = Result<M, DecodeError>> {
-        self.encoded_records().map(|record| record?.record())
-    }
-
     pub(super) fn encoded_records(self) -> impl Iterator<Item = Result<Self, WireError>> {
         self.children(scope_group::ITEMS)
     }

@@ -48,7 +48,6 @@ mod print;
 mod process;
 mod proxy_url;
 mod receiver;
-mod receiver_section;
 mod relabel;
 mod remote_write;
 pub mod restart_only;
@@ -140,7 +139,7 @@ pub use usage::{Prices, Usage};
 
 use model::signal::Signal;
 pub use parse::local_zone;
-use receiver_section::receiver_section;
+use receiver::receiver_section;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -208,8 +207,8 @@ pub struct Config {
     /// The gateways to which this node reports its status. If not set, it reports only to those in `send.edge`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fleet: Option<Fleet>,
-    /// Keeps recent records in memory for the web UI. If a configuration file is used, it is disabled unless this
-    /// section is present.
+    /// Shows recent records and the figures of services in the web UI. If a configuration file is used, it is
+    /// disabled unless this section is present.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub local_view: Option<LocalView>,
 }
@@ -443,12 +442,13 @@ receiver_section! {
 /// The default `receive.otlp.max_request`.
 pub const REQUEST_BYTES_DEFAULT: u64 = 16 << 20;
 
-/// Keeps recent records in memory for the web UI.
+/// Shows recent records and the figures of services in the web UI.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct LocalView {
-    /// The maximum memory for the local view, at least 1MiB. It is used in addition to `memory.budget`. If it is too
-    /// low, the view covers less than `window`.
+    /// The size of the local view, at least 1MiB. Samples and profiles take up to this much memory, in addition to
+    /// `memory.budget`. Log lines and spans are read from the WAL, up to half this size of each. If it is too low, the
+    /// view covers less than `window`.
     #[serde(with = "unit::size")]
     #[schemars(with = "SizeText")]
     pub max: u64,

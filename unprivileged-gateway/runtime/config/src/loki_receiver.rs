@@ -1,6 +1,6 @@
 //! Settings of `receive.loki`: the listener for Loki's push API.
 
-use crate::receiver_section::receiver_section;
+use crate::receiver::receiver_section;
 use crate::unit::{self, AddressText};
 use crate::{LabelKeys, Receiver, Relabel, TimeSource};
 use schemars::JsonSchema;

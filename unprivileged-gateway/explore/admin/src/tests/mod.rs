@@ -4,6 +4,7 @@ mod authorization;
 mod members;
 mod profiles;
 mod responses;
+mod stored;
 mod streams;
 mod targets;
 

@@ -172,7 +172,8 @@ async fn logs_and_traces_are_searched_over_http() {
     let fixture = fixture().await;
     let empty = fixture.get("/api/v1/logs").await.json();
     assert_eq!((empty["total"].as_u64(), empty["lines"].as_array().map(Vec::len)), (Some(0), Some(0)));
-    fixture.view.logs(1, &intake_meta(), &request(&[9, 17, 13])).unwrap();
+    let stored = stored::Stored::behind(&fixture.view);
+    stored.add(Signal::Logs, 3, request(&[9, 17, 13])).await;
     let response = fixture.get("/api/v1/logs?level=error,warn&q=LINE&limit=1").await.json();
     assert_eq!((response["matched"].as_u64(), response["lines"][0]["line"].as_str()), (Some(2), Some("line 2")));
     let before = response["lines"][0]["id"].as_str().unwrap();
@@ -198,7 +199,8 @@ async fn logs_and_traces_are_searched_over_http() {
 #[tokio::test]
 async fn no_query_string_panics_or_hangs() {
     let fixture = fixture().await;
-    fixture.view.logs(1, &intake_meta(), &request(&[9, 17])).unwrap();
+    let stored = stored::Stored::behind(&fixture.view);
+    stored.add(Signal::Logs, 2, request(&[9, 17])).await;
     let mut random = fastrand::Rng::with_seed(5);
     let keys =
         ["q", "level", "limit", "from_ms", "to_ms", "before", "label.x", "trace_id", "min_ms", "sort", "window_s"];

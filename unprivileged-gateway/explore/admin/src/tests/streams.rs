@@ -1,6 +1,7 @@
 //! Tests of the event stream and the history.
 
-use super::responses::{intake_meta, request};
+use super::responses::request;
+use super::stored::Stored;
 use super::*;
 
 struct Stream {
@@ -65,11 +66,12 @@ async fn a_stream_sends_the_status_immediately_and_every_second() {
 async fn a_tail_sends_lines_that_match_and_counts_skipped_ones() {
     let fixture = fixture().await;
     let mut stream = Stream::open(&fixture, "?logs=1&level=error").await;
-    fixture.view.logs(1, &intake_meta(), &request(&[9, 17, 9])).unwrap();
+    let stored = Stored::behind(&fixture.view);
+    stored.add(Signal::Logs, 3, request(&[9, 17, 9])).await;
     let event = stream.next("logs").await;
     assert_eq!((event["lines"].as_array().unwrap().len(), event["skipped"].as_u64()), (1, Some(0)));
     assert_eq!(event["lines"][0]["level"], "error");
-    fixture.view.logs(2, &intake_meta(), &request(&[17; 700])).unwrap();
+    stored.add(Signal::Logs, 700, request(&[17; 700])).await;
     let mut lines = 0;
     let mut skipped = 0;
     while lines + skipped < 700 {
@@ -93,7 +95,8 @@ async fn new_traces_are_announced() {
     let spans = (1..4).map(|i| Span { trace_id: vec![i; 16], span_id: vec![1; 8], ..Span::default() }).collect();
     let scope_spans = vec![ScopeSpans { spans, ..ScopeSpans::default() }];
     let resource_spans = vec![ResourceSpans { scope_spans, ..ResourceSpans::default() }];
-    fixture.view.traces(1, &intake_meta(), &ExportTraceServiceRequest { resource_spans }.encode_to_vec()).unwrap();
+    let stored = Stored::behind(&fixture.view);
+    stored.add(Signal::Traces, 3, ExportTraceServiceRequest { resource_spans }.encode_to_vec()).await;
     assert_eq!(stream.next("traces").await["new"], 3);
 }
 

@@ -3,7 +3,6 @@ import type { ConfigResponse, StatusResponse } from '../api/types';
 import type { PageContext } from '../app';
 import { getJson } from '../api/client';
 import { fill, h, text } from '../dom/element';
-import * as format from '../dom/format';
 import { head, link, copyableBlock, segments, stateMark } from '../dom/parts';
 import type { Part } from './page';
 import { servedSignals } from './pipeline';
@@ -106,7 +105,7 @@ export function firstRun(context: PageContext, status: StatusResponse): Part {
     () => undefined, // the initial text is still correct
   );
   const kept = view.enabled
-    ? `Bulkhead keeps up to ${format.size(view.max_bytes)} of received data in memory for the web UI.`
+    ? 'The web UI shows what has arrived in the last minutes, without a backend.'
     : 'The local view is disabled.';
   const shown: [string, string | undefined][] = [
     ['Web UI', addresses.ui ?? location.origin],

@@ -185,7 +185,7 @@ impl Visitor for Collector<'_, '_> {
         true
     }
 
-    fn record(&mut self, sender: &Arc<Sender>, index: u64, head: Head<'_>) {
+    fn record(&mut self, sender: &Arc<Sender>, _: u64, head: Head<'_>) {
         self.records += 1;
         if !self.has_sender || !self.matcher.may_match(sender, &head) {
             return;
@@ -194,7 +194,7 @@ impl Visitor for Collector<'_, '_> {
         if !(is_match || self.request.records.has_context()) || !self.page.admits(self.seq) {
             return;
         }
-        let (candidate, _) = Candidate::new(sender, index, &head, is_match);
+        let candidate = Candidate::of(sender, &head, is_match);
         let shown = if let Content::Line(_) = head.content {
             // The shard's number keeps the IDs of lines unique.
             let id = LineId::new((self.page.shard as u64) << 56 | self.seq, self.records - 1);

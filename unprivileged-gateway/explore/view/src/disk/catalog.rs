@@ -3,12 +3,15 @@
 //! Only segments that stay on the disk get filters, so a gateway that deletes what it has delivered spends nothing on
 //! them. In a WAL that retains records they are filled while the segment grows, from the WAL's memory. A search makes
 //! the tables that are missing, and reads every block of a segment without filters.
+//!
+//! Filters begin with the keys alone. A segment is read again for its texts only after it has been searched for one
+//! (ADR 44).
 
 use super::file::{self, Filters};
 use super::table::{self, Extent, Table, TableWriter};
 use super::walk::{Visitor, Walker};
 use super::worker::{Stopped, Turn};
-use bloom::{FilterWriter, Selected, Wanted};
+use bloom::{Detail, FilterWriter, Selected, Wanted};
 use config::Config;
 use logs::chunk::FileLabels;
 use metrics::spans::CallSettings;
@@ -26,16 +29,18 @@ use wal::{Log, SegmentInfo};
 /// The directory of the files, next to those of the WALs.
 const DIRECTORY: &str = "search";
 /// Increase this number when a change of the code gives a record another time, key or word.
-const VERSION: u32 = 5;
+const VERSION: u32 = 6;
 /// A segment that is smaller than this fraction of a block is read in less time than its filters would be.
 const FILTERED_DIVISOR: u64 = 2;
-/// A WAL that retains nothing is indexed only where it has been waiting for delivery for this long.
+/// A WAL without `retain` is indexed only where it has stayed for this long, for delivery or for the local view.
 const BACKLOG_NS: u64 = 60_000_000_000;
 /// A WAL keeps this many segments although they have been delivered.
 const ALWAYS_KEPT: usize = 2;
+/// The texts of a segment are indexed this long after a search has first asked for them. Most have ended by then.
+const TEXTS_DELAY_NS: u64 = 3_000_000_000;
 
 /// The WALs that can be searched.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub struct Storage {
     pub(crate) directory: PathBuf,
     pub(crate) logs: Vec<(Signal, Log)>,
@@ -88,6 +93,10 @@ impl Entry {
     fn without_filters(table: Table, stamp: u64) -> Entry {
         Entry { table, filters: None, stamp, is_unwritable: false }
     }
+
+    fn detail(&self) -> Option<Detail> {
+        self.filters.as_ref().map(Filters::detail)
+    }
 }
 
 /// A segment with its index.
@@ -104,6 +113,8 @@ pub(super) struct Catalog {
     entries: Mutex<BTreeMap<String, Arc<Entry>>>,
     /// The unfinished index of each WAL's newest segment, by the name of the WAL.
     growing: Mutex<BTreeMap<String, Growing>>,
+    /// The time at which a search first lacked the texts of a segment, by the name of its file.
+    texts_wanted_at: Mutex<BTreeMap<String, u64>>,
 }
 
 struct Growing {
@@ -121,9 +132,9 @@ fn is_small(log: &Log, segment: &SegmentInfo) -> bool {
     segment.offsets.end.saturating_sub(segment.offsets.start) < table::block_bytes(log) / FILTERED_DIVISOR
 }
 
-fn filter_writer(log: &Log, segment: &SegmentInfo, before: Option<&Entry>) -> TableWriter {
+fn filter_writer(log: &Log, segment: &SegmentInfo, before: Option<&Entry>, detail: Detail) -> TableWriter {
     let begun = Table::begin(segment, before.map(|entry| &entry.table));
-    TableWriter::new(begun, segment, Some(FilterWriter::new(table::block_bytes(log))))
+    TableWriter::new(begun, segment, Some(FilterWriter::new(table::block_bytes(log), detail)))
 }
 
 impl Indexed {
@@ -187,11 +198,11 @@ impl Catalog {
         self.entries.lock().get(name).filter(|entry| entry.stamp == stamp).cloned()
     }
 
-    /// Keeps the entry, unless another thread has made one with filters meanwhile.
+    /// Keeps the entry, unless another thread has made one with more detail meanwhile.
     fn insert(&self, name: String, entry: Entry) -> Arc<Entry> {
         let mut entries = self.entries.lock();
         match entries.get(&name) {
-            Some(known) if known.stamp == entry.stamp && known.filters.is_some() && entry.filters.is_none() => {
+            Some(known) if known.stamp == entry.stamp && known.detail() > entry.detail() && !entry.is_unwritable => {
                 known.clone()
             }
             _ => entries.entry(name).insert_entry(Arc::new(entry)).get().clone(),
@@ -200,16 +211,23 @@ impl Catalog {
 
     /// Returns the sections of a segment that may have a match. Damaged filters are removed, to be made again.
     pub(super) fn select(&self, indexed: &Indexed, wanted: &Wanted) -> Option<Selected> {
-        let entry = indexed.entry.as_ref().filter(|_| !wanted.is_everything())?;
+        let detail = wanted.useful_detail()?;
+        let entry = indexed.entry.as_ref()?;
+        let name = file_name(&indexed.log, &indexed.segment);
+        if detail == Detail::Texts && entry.detail() < Some(Detail::Texts) {
+            self.texts_wanted_at.lock().entry(name.clone()).or_insert_with(telemetry::now_ns);
+        }
+
         let filters = entry.filters.as_ref()?;
-        filters.select(wanted).or_else(|| {
-            let entry = Entry::without_filters(entry.table.clone(), entry.stamp);
-            self.entries.lock().insert(file_name(&indexed.log, &indexed.segment), Arc::new(entry));
+        let selected = filters.select(wanted);
+        // If the entry has been replaced since the search began, the file is not damaged, but belongs to the new one.
+        if selected.is_none() && self.get(&name, entry.stamp).is_some_and(|current| Arc::ptr_eq(&current, entry)) {
+            self.entries.lock().insert(name, Arc::new(Entry::without_filters(entry.table.clone(), entry.stamp)));
             if std::fs::remove_file(&filters.path).is_ok() {
                 tracing::warn!(path = %filters.path.display(), "a search index is damaged and will be rebuilt");
             }
-            None
-        })
+        }
+        selected
     }
 
     /// Makes the filters that are missing, and removes the indexes of deleted segments. `now` is in Unix nanoseconds.
@@ -218,6 +236,7 @@ impl Catalog {
         let logs: Vec<_> = storage.logs.iter().map(|(_, log)| (log, log.segments())).collect();
         let names = logs.iter().flat_map(|(log, segments)| segments.iter().map(|segment| file_name(log, segment)));
         self.keep_only(storage, &names.collect());
+
         let mut maker = Maker::new(storage);
         for (log, segments) in &logs {
             let old = |segment: &&SegmentInfo| segment.sealed_at.is_some_and(|at| at.saturating_add(BACKLOG_NS) < now);
@@ -230,16 +249,36 @@ impl Catalog {
             let mut before = None;
             for segment in &segments[..staying] {
                 let name = file_name(log, segment);
-                let known = self.get(&name, maker.stamp).filter(|entry| entry.table.end() == segment.offsets.end);
-                before = match known {
-                    Some(entry) if is_small(log, segment) || entry.is_unwritable || entry.filters.is_some() => {
-                        Some(entry)
+                let detail = self.due_detail(&name, now);
+                let is_final =
+                    |entry: &Entry| is_small(log, segment) || entry.is_unwritable || entry.detail() >= Some(detail);
+
+                before = match self.get(&name, maker.stamp) {
+                    Some(entry) if entry.table.end() == segment.offsets.end && is_final(&entry) => Some(entry),
+                    _ => {
+                        let made = maker.filters(log, segment, before.as_deref(), detail, turn)?;
+                        // New frames leave the WAL's memory soon, so they must not wait for all segments.
+                        self.follow(storage, turn)?;
+                        made.ok().map(|entry| self.insert(name, entry))
                     }
-                    _ => maker.filters(log, segment, before.as_deref(), turn)?.ok().map(|made| self.insert(name, made)),
                 };
             }
         }
         Ok(())
+    }
+
+    fn due_detail(&self, name: &str, now: u64) -> Detail {
+        match self.texts_wanted_at.lock().get(name) {
+            Some(wanted_at) if now.saturating_sub(*wanted_at) >= TEXTS_DELAY_NS => Detail::Texts,
+            _ => Detail::Keys,
+        }
+    }
+
+    #[cfg(test)]
+    pub(super) fn want_all_texts(&self, storage: &Storage) {
+        for (_, log) in &storage.logs {
+            self.texts_wanted_at.lock().extend(log.segments().iter().map(|segment| (file_name(log, segment), 0)));
+        }
     }
 
     /// Returns the number of the segment whose index is unfinished.
@@ -285,12 +324,15 @@ impl Catalog {
             let name = file_name(log, segment);
             before = match self.get(&name, maker.stamp) {
                 Some(entry) if entry.table.end() >= segment.offsets.end => Some(entry),
-                _ => maker.filters(log, segment, before.as_deref(), turn)?.ok().map(|entry| self.insert(name, entry)),
+                _ => {
+                    let made = maker.filters(log, segment, before.as_deref(), Detail::Keys, turn)?;
+                    made.ok().map(|entry| self.insert(name, entry))
+                }
             };
         }
         Ok(Growing {
             made_for: (segment.number, segment.nonce, maker.stamp),
-            writer: filter_writer(log, segment, before.as_deref()),
+            writer: filter_writer(log, segment, before.as_deref(), Detail::Keys),
             walker: Walker::new(maker.storage.labels.clone()),
         })
     }
@@ -321,8 +363,10 @@ impl Catalog {
 
     fn keep_only(&self, storage: &Storage, names: &BTreeSet<String>) {
         self.entries.lock().retain(|name, _| names.contains(name));
+        self.texts_wanted_at.lock().retain(|name, _| names.contains(name));
+
         for file in std::fs::read_dir(&storage.directory).into_iter().flatten().flatten() {
-            if file.file_name().to_str().is_some_and(|name| name.ends_with(".index") && !names.contains(name)) {
+            if file.file_name().to_str().is_some_and(|name| name.contains(".index") && !names.contains(name)) {
                 // A file that cannot be removed is retried with the next update.
                 let _ = std::fs::remove_file(file.path());
             }
@@ -387,15 +431,23 @@ impl Maker<'_> {
         Ok(read.map(|()| self.save(log, segment, writer)))
     }
 
-    /// Returns the entry of a sealed segment, which has filters unless the segment is small.
-    fn filters(&mut self, log: &Log, segment: &SegmentInfo, before: Option<&Entry>, turn: &mut Turn<'_>) -> Made {
+    /// Returns the entry of a sealed segment, which has filters of at least this detail unless the segment is small.
+    fn filters(
+        &mut self,
+        log: &Log,
+        segment: &SegmentInfo,
+        before: Option<&Entry>,
+        detail: Detail,
+        turn: &mut Turn<'_>,
+    ) -> Made {
         if is_small(log, segment) {
             return self.table(log, segment, None, before, turn);
         }
-        if let Some(entry) = self.read(log, segment) {
+        if let Some(entry) = self.read(log, segment).filter(|entry| entry.detail() >= Some(detail)) {
             return Ok(Ok(entry));
         }
-        let mut writer = filter_writer(log, segment, before);
+
+        let mut writer = filter_writer(log, segment, before, detail);
         let read = writer.advance(log, segment, self.walker(log), turn)?;
         Ok(read.map(|()| self.save(log, segment, writer)))
     }
@@ -411,8 +463,12 @@ impl Maker<'_> {
         let _ = std::fs::DirBuilder::new().mode(0o700).create(&self.storage.directory);
         let filters = file::write(&path, stamp, &table, &filters).inspect_err(|error| {
             tracing::warn!(path = %path.display(), %error, "failed to write a search index; searches are slower");
-            let _ = std::fs::remove_file(&path);
         });
-        Entry { table, is_unwritable: filters.is_err(), filters: filters.ok(), stamp: self.stamp }
+
+        // If there is no space for the texts, the file with the keys is still valid.
+        let is_unwritable = filters.is_err();
+        let earlier = || file::read(&path, stamp).filter(|(indexed, _)| indexed.end() == table.end());
+        let filters = filters.ok().or_else(|| Some(earlier()?.1));
+        Entry { table, is_unwritable, filters, stamp: self.stamp }
     }
 }

@@ -6,7 +6,7 @@
 
 use super::Searcher;
 use super::catalog::{Catalog, Indexed, Storage};
-use super::held::{self, Held};
+use super::held::Held;
 use super::queries::{Matcher, Records, Request};
 use super::summary::MINUTE_NS;
 use super::table::{Block, Table};
@@ -157,12 +157,6 @@ pub(super) fn round(
             round.reached_ms = latest.unwrap_or(0).min(telemetry::now_ns()) / 1_000_000;
             break;
         }
-    }
-
-    let is_first_round = cursor == u64::MAX;
-    if is_first_round {
-        count.summarised = 0..0;
-        held::walk_cache(request, &segments, storage, &mut count);
     }
 
     match count.counter {

@@ -4,7 +4,7 @@
 //! that is torn, damaged or stale is recognised and built again. The layout may change with any release.
 
 use super::table::Table;
-use bloom::{Blocks, FilterWriter, Layout, PAGE_ROWS, Selected, Wanted, unpack};
+use bloom::{Blocks, Detail, FilterWriter, Layout, PAGE_ROWS, Selected, Wanted, unpack};
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 use std::fs::File;
@@ -46,6 +46,10 @@ impl Filters {
         }
     }
 
+    pub(super) fn detail(&self) -> Detail {
+        self.layout.detail()
+    }
+
     fn page_checksum(&self, number: usize, rows: &[u8]) -> [u8; CHECKSUM_BYTES] {
         xxh3_64_with_seed(rows, self.header_checksum ^ number as u64).to_le_bytes()
     }
@@ -79,16 +83,28 @@ pub(super) fn write(path: &Path, stamp: u64, table: &Table, writer: &FilterWrite
     let header = Header { layout: writer.layout, table: table.clone() };
     let encoded = rmp_serde::to_vec(&header).map_err(io::Error::other)?;
     let filters = Filters::new(path, &header, &encoded, stamp);
+
+    // An earlier index of the segment stays in use if this one cannot be written.
+    let unfinished = path.with_added_extension("new");
+    let written =
+        write_parts(&unfinished, &encoded, &filters, writer).and_then(|()| std::fs::rename(&unfinished, path));
+    if written.is_err() {
+        let _ = std::fs::remove_file(&unfinished);
+    }
+    written.map(|()| filters)
+}
+
+fn write_parts(path: &Path, encoded: &[u8], filters: &Filters, writer: &FilterWriter) -> io::Result<()> {
     let mut file = BufWriter::with_capacity(64 << 10, File::create(path)?);
     file.write_all(&[(encoded.len() as u64).to_le_bytes(), filters.header_checksum.to_le_bytes()].concat())?;
-    file.write_all(&encoded)?;
+    file.write_all(encoded)?;
     let mut page = Vec::new();
     for (number, rows) in writer.rows.chunks(PAGE_ROWS).enumerate() {
         bloom::pack(rows, filters.width, &mut page);
         file.write_all(&page)?;
         file.write_all(&filters.page_checksum(number, &page))?;
     }
-    file.flush().map(|()| filters)
+    file.flush()
 }
 
 /// Reads the header of an index. Returns `None` if it is missing or damaged, or was written with another `stamp`.

@@ -6,9 +6,10 @@
 //! | the index of a segment | `table`, `summary`, `file`, and the crate `bloom` |
 //! | keeping the indexes of all segments | `catalog` |
 //! | what matches a search | `queries` |
-//! | what a node holds, and the records that only its memory still has | `held` |
+//! | since when a node holds records | `held` |
 //! | one page in the order of the records' times, or of their arrival | `scan`, `arrival` |
 //! | counting | `count` |
+//! | the queries of the local view, which read only the newest frames | `recent` |
 //! | the frames that a release reads | `release` |
 //! | merging the pages of nodes | `part`; `traces` and [`ProfileSum`] sum up the results |
 //! | the CPU that all of it may use | `worker` |
@@ -24,6 +25,7 @@ mod file;
 mod held;
 mod part;
 mod queries;
+pub(crate) mod recent;
 mod release;
 mod scan;
 mod summary;
@@ -77,10 +79,25 @@ impl Searcher {
         self.run(move |turn| count::round(&searcher, &storage, &request, &aggregation, cursor, turn)).await
     }
 
-    /// Indexes the sealed segments that stay on the disk, and removes the indexes of deleted ones.
+    /// Indexes the sealed segments that stay on the disk, and removes the indexes of deleted ones. It adds the texts of
+    /// those that have been searched for one.
     pub async fn update_index(&self, storage: Storage) -> Result<(), Stopped> {
         let catalog = self.catalog.clone();
         self.run(move |turn| catalog.update(&storage, telemetry::now_ns(), turn)).await
+    }
+
+    /// Like [`Searcher::update_index`], as if every segment had been searched for a text long ago.
+    #[cfg(test)]
+    pub(crate) async fn index_texts(&self, storage: Storage) -> Result<(), Stopped> {
+        self.catalog.want_all_texts(&storage);
+        self.update_index(storage).await
+    }
+
+    /// Like [`Searcher::update_index`], at another time.
+    #[cfg(test)]
+    pub(crate) async fn update_index_at(&self, storage: Storage, now: u64) -> Result<(), Stopped> {
+        let catalog = self.catalog.clone();
+        self.run(move |turn| catalog.update(&storage, now, turn)).await
     }
 
     /// Indexes only the newest frames, which is cheap enough to be done many times per second.

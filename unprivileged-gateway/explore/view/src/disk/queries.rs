@@ -37,7 +37,7 @@ pub struct Request {
     pub paging: Paging,
     /// The name of this node.
     pub node: String,
-    /// The local view, which knows the processes of senders and may hold records that the WAL has deleted.
+    /// The local view, which knows the processes of senders and the addresses of services.
     pub view: Option<View>,
 }
 
@@ -93,39 +93,44 @@ pub(super) struct Candidate {
 enum Kept {
     OtlpLine(Box<[u8]>, Shape),
     FileLine(Box<Line<'static>>),
-    Line(Box<log_line::Line>),
     Span(Box<[u8]>),
     Profile(Box<DecodedFrame>),
 }
 
 impl Candidate {
-    /// Also returns the values of the record's [`SortKey`].
-    pub(super) fn new(sender: &Arc<Sender>, index: u64, head: &Head<'_>, is_match: bool) -> (Candidate, [u64; 4]) {
-        let (bytes, content) = match head.content {
-            Content::Line(OwnPart::Otlp(record, _)) => {
-                (record.bytes(), Kept::OtlpLine(record.bytes().into(), record.shape()))
-            }
+    pub(super) fn of(sender: &Arc<Sender>, head: &Head<'_>, is_match: bool) -> Candidate {
+        let content = match head.content {
+            Content::Line(OwnPart::Otlp(record, _)) => Kept::OtlpLine(record.bytes().into(), record.shape()),
             Content::Line(OwnPart::File(line)) => {
                 let owned = Line { source: line.source.clone(), record: line.record.clone().into_owned() };
-                (&*line.text, Kept::FileLine(Box::new(owned)))
+                Kept::FileLine(Box::new(owned))
             }
-            Content::Line(OwnPart::Held(line)) => (line.line.as_bytes(), Kept::Line(Box::new(line.clone()))),
-            Content::Span(span) => (span.encoded, Kept::Span(span.encoded.into())),
-            Content::Profile(_, frame) => (&*frame.raw, Kept::Profile(Box::new(frame.clone()))),
+            Content::Span(span) => Kept::Span(span.encoded.into()),
+            Content::Profile(_, frame) => Kept::Profile(Box::new(frame.clone())),
         };
-        let received_at = head.received_at;
-        let hash = xxh3_64_with_seed(bytes, sender.identity);
+        Candidate { sender: sender.clone(), received_at: head.received_at, content, is_context: !is_match }
+    }
+
+    /// Returns the values of the [`SortKey`] of the record with this time and this index in its frame.
+    pub(super) fn key(&self, at: u64, index: u64) -> [u64; 4] {
+        let bytes: &[u8] = match &self.content {
+            Kept::OtlpLine(bytes, _) | Kept::Span(bytes) => bytes,
+            Kept::FileLine(line) => &line.text,
+            Kept::Profile(frame) => &frame.raw,
+        };
+        let hash = xxh3_64_with_seed(bytes, self.sender.identity);
+
         // A program may write the same line twice at one time. Equal spans or profiles are always copies.
-        let arrival = if matches!(sender.shared, SenderDetails::Lines(_)) { [received_at, index] } else { [0, 0] };
-        let candidate = Candidate { sender: sender.clone(), received_at, content, is_context: !is_match };
-        (candidate, [head.at, arrival[0], arrival[1], hash])
+        match self.sender.shared {
+            SenderDetails::Lines(_) => [at, self.received_at, index, hash],
+            _ => [at, 0, 0, hash],
+        }
     }
 
     pub(super) fn bytes(&self) -> usize {
         let content = match &self.content {
             Kept::OtlpLine(bytes, _) | Kept::Span(bytes) => bytes.len(),
             Kept::FileLine(line) => size_of::<Line<'_>>() + line.text.len() + line.metadata.as_bytes().len(),
-            Kept::Line(line) => log_line::line_bytes(line),
             Kept::Profile(frame) => frame.raw.len(),
         };
         size_of::<(SortKey, Candidate)>() + content
@@ -136,13 +141,12 @@ impl Candidate {
         let SenderDetails::Lines(group) = &self.sender.shared else { return None };
         let line = match &self.content {
             Kept::OtlpLine(bytes, shape) => {
-                &log_line::line(&Encoded::new(bytes, *shape).record().ok()?, self.received_at)
+                log_line::line(&Encoded::new(bytes, *shape).record().ok()?, self.received_at)
             }
-            Kept::FileLine(line) => &log_line::file_line(line),
-            Kept::Line(line) => line,
+            Kept::FileLine(line) => log_line::file_line(line),
             Kept::Span(_) | Kept::Profile(_) => return None,
         };
-        Some(LogLine { is_context: self.is_context, ..logs::shown_line(group, line, id) })
+        Some(LogLine { is_context: self.is_context, ..logs::shown_line(group, &line, id) })
     }
 }
 
@@ -244,6 +248,9 @@ pub(super) struct Matcher<'a> {
     needs_text: bool,
     may_share_text: bool,
     sender_has_text: bool,
+    /// Whether a line must have some token, and whether its sender has one.
+    needs_token: bool,
+    sender_has_token: bool,
     pub(super) wanted: Wanted,
     lines: Option<CompiledFilter>,
     /// The services of the pods and processes that the local view knows.
@@ -274,6 +281,8 @@ impl<'a> Matcher<'a> {
             needs_text: search.hint.any_text(&|_, _| true),
             may_share_text: search.hint.any_text(&|_, may_be_shared| may_be_shared),
             sender_has_text: false,
+            needs_token: signal == Signal::Logs && search.hint.any_token(&|_| true),
+            sender_has_token: false,
             search,
             coarse,
             lines: if let Records::Lines { filter, .. } = &request.records {
@@ -315,6 +324,9 @@ impl<'a> Matcher<'a> {
                 .search
                 .hint
                 .any_text(&|needle, may_be_shared| may_be_shared && sender.any_text(&mut |text| needle.is_in(text)));
+        self.sender_has_token = is_wanted
+            && self.needs_token
+            && self.search.hint.any_token(&|token| sender.any_text(&mut |text| token.is_in(text)));
         is_wanted
     }
 
@@ -328,11 +340,19 @@ impl<'a> Matcher<'a> {
         {
             return false;
         }
+
+        if self.needs_token
+            && !self.sender_has_token
+            && let Content::Line(line) = head.content
+            && !self.search.hint.may_have_tokens(line)
+        {
+            return false;
+        }
+
         let parts: [&[u8]; 3] = match &head.content {
             Content::Span(span) => [span.encoded, sender.service.as_bytes(), &[]],
             Content::Line(OwnPart::Otlp(record, _)) => [record.bytes(), &[], &[]],
             Content::Line(OwnPart::File(line)) => [&line.text, line.labels.as_bytes(), line.metadata.as_bytes()],
-            Content::Line(OwnPart::Held(_)) => return levels.is_empty() || levels.contains(&head.level()),
             Content::Profile(..) => return true,
         };
         let has_terms = match parts {

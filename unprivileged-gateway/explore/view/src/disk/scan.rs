@@ -8,7 +8,7 @@
 //! the whole WAL make every page a full scan.
 
 use super::catalog::{Catalog, Indexed, Storage};
-use super::held::{self, Held};
+use super::held::Held;
 use super::part::{Part, SortKey};
 use super::queries::{Candidate, Matcher, Request};
 use super::table::{Block, Extent};
@@ -80,8 +80,6 @@ pub(super) fn page(
         scan.report_unreadable(0, segment.items.end.saturating_sub(segment.items.start));
     }
 
-    held::walk_cache(request, &segments, storage, &mut scan);
-    scan.decode_candidates();
     scan.part.align();
     Ok(scan.part)
 }
@@ -246,8 +244,8 @@ impl Visitor for Scan<'_> {
             return;
         }
 
-        let (candidate, key) = Candidate::new(sender, index, &head, is_match);
-        let key = SortKey(key.map(|value| order.rank(value)));
+        let candidate = Candidate::of(sender, &head, is_match);
+        let key = SortKey(candidate.key(head.at, index).map(|value| order.rank(value)));
         if key >= cursor && self.part.admits(key) {
             let bytes = candidate.bytes();
             self.candidates.push((key, candidate));

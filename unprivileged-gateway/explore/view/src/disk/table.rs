@@ -8,7 +8,7 @@ use super::summary::{Summary, SummaryWriter};
 use super::walk::{Content, Head, Sender, Visitor, Walker};
 use super::worker::{Stopped, Turn};
 use crate::search::line::OwnPart;
-use bloom::{BLOCKS_MAX, FilterKey, FilterWriter, SECTIONS, SectionKey, Selected};
+use bloom::{BLOCKS_MAX, Detail, FilterKey, FilterWriter, SECTIONS, SectionKey, Selected};
 use expression::Arena;
 use model::otlp::RequestKind;
 use model::signal::Signal;
@@ -324,9 +324,14 @@ impl Builder {
     }
 }
 
+/// Returns the filters if they hold texts.
+fn with_texts(filters: &mut Option<FilterWriter>) -> Option<&mut FilterWriter> {
+    filters.as_mut().filter(|filters| filters.layout.detail() == Detail::Texts)
+}
+
 impl Visitor for Builder {
     fn request(&mut self, _: RequestKind, raw: &[u8]) -> bool {
-        if let Some(filters) = &mut self.filters {
+        if let Some(filters) = with_texts(&mut self.filters) {
             filters.add_words(raw);
         }
         true
@@ -339,10 +344,15 @@ impl Visitor for Builder {
             self.service = Some(sender.service.clone());
             self.levels.clear();
         }
+
         let Some(filters) = &mut self.filters else { return true };
-        if self.senders.insert(SameSender(sender.clone())) {
-            filters.add_key(FilterKey::Namespace(&sender.namespace));
-            filters.add_key(FilterKey::Pod(&sender.pod));
+        if !self.senders.insert(SameSender(sender.clone())) {
+            return true;
+        }
+        filters.add_key(FilterKey::Namespace(&sender.namespace));
+        filters.add_key(FilterKey::Pod(&sender.pod));
+
+        if let Some(filters) = with_texts(&mut self.filters) {
             // These values may come from the metadata of a pod or from the configuration instead of the request.
             sender.any_text(&mut |text| {
                 filters.add_words(text);
@@ -357,11 +367,12 @@ impl Visitor for Builder {
     fn record(&mut self, sender: &Arc<Sender>, _: u64, head: Head<'_>) {
         self.block.add_time(head.at);
         self.block.longest_ns = self.block.longest_ns.max(head.end - head.at);
+
         let level = head.level();
-        let is_line = matches!(head.content, Content::Line(_));
-        if is_line {
+        if let Content::Line(_) = head.content {
             self.summary.add(head.at, level);
         }
+
         let Some(filters) = &mut self.filters else { return };
         if head.trace_id != [0; 16] {
             filters.add_key(FilterKey::Trace(&head.trace_id));
@@ -373,6 +384,17 @@ impl Visitor for Builder {
                 filters.add_section_key(SectionKey::new(service, level), self.block.sections.len());
             }
         }
+
+        if filters.layout.detail() == Detail::Texts {
+            self.add_texts(sender, &head);
+        }
+    }
+}
+
+impl Builder {
+    #[inline(never)]
+    fn add_texts(&mut self, sender: &Sender, head: &Head<'_>) {
+        let Some(filters) = &mut self.filters else { return };
         match head.content {
             Content::Line(OwnPart::Otlp(record, _)) if filters.add_log_record(record.bytes()).is_some() => return,
             Content::Line(OwnPart::File(line)) => {
@@ -383,13 +405,14 @@ impl Visitor for Builder {
             }
             _ => {}
         }
+
         // The bytes around a value may be digits, so numbers are taken from the texts that a search sees.
         let mut add_tokens = |text: &[u8]| {
             filters.add_tokens(text);
             false
         };
         self.arena.reset();
-        let signal = if is_line { Signal::Logs } else { Signal::Traces };
+        let signal = if let Content::Line(_) = head.content { Signal::Logs } else { Signal::Traces };
         head.with_record(sender, |record| record.any_text(signal, &self.arena, &mut add_tokens));
     }
 }

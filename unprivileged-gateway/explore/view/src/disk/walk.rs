@@ -4,6 +4,7 @@
 //! or level. A line of a file belongs to the frame that completes it. The copies that a release has
 //! appended are skipped.
 
+use crate::instance::is_loopback;
 use crate::log_line::{self, LineGroup, SEARCHED_BYTES_MAX};
 use crate::profiles::{Window, is_time_profile};
 use crate::records::{DecodeError, Encoded};
@@ -133,6 +134,8 @@ impl<'a> Head<'a> {
 }
 
 pub(super) trait Visitor {
+    /// It is called before the records of each frame.
+    fn frame(&mut self, _frame: &DecodedFrame) {}
     /// Returns whether to walk an OTLP request.
     fn request(&mut self, kind: RequestKind, raw: &[u8]) -> bool;
     /// Returns whether to walk the records that follow, up to the next sender.
@@ -181,6 +184,10 @@ impl Walker {
         Walker { labels, assembler, next_seq: 0, senders: Senders::default() }
     }
 
+    pub(super) fn assembler(&self) -> &LineAssembler {
+        &self.assembler
+    }
+
     /// Returns the frame in which the oldest unfinished line begins.
     pub(super) fn read_from(&self) -> Option<u64> {
         self.assembler.first_needed_frame()
@@ -215,6 +222,7 @@ impl Walker {
             return true;
         }
         let Some(chunk) = Chunk::open(frame) else { return false };
+        visitor.frame(&chunk.decoded);
         self.walk_lines(&chunk, visitor);
         match chunk.decoded.kind {
             FrameKind::OtlpLogs => self.walk_request(RequestKind::Logs, &chunk.decoded, visitor).is_ok(),
@@ -321,6 +329,10 @@ fn hash_resource(
         RequestKind::Logs => (&meta.promoted, &meta.labels).hash(&mut hasher),
         _ => (&meta.peer, meta.connection).hash(&mut hasher),
     }
+    // Only the PID of a sender on this host names a process.
+    if kind == RequestKind::Logs && is_loopback(&meta.peer) {
+        true.hash(&mut hasher);
+    }
     hash_header(hasher.finish(), 0, resource)
 }
 
@@ -333,10 +345,8 @@ fn otlp_sender(
     hash: u64,
 ) -> Result<Sender, DecodeError> {
     if kind == RequestKind::Logs {
-        return Ok(Sender::of_lines(
-            log_line::otlp_group(meta, number, &resource.header()?, &scope.header()?).into(),
-            hash,
-        ));
+        let group = log_line::otlp_group(meta, number, &resource.header()?, &scope.header()?);
+        return Ok(Sender::of_lines(group.with_instance(&meta.peer).into(), hash));
     }
     Ok(Sender::of_spans(span::origin(meta, number, resource.header()?).into(), span::scope_name(scope)?))
 }

@@ -1,40 +1,30 @@
 //! The last minutes of series, and queries over them.
 //!
-//! A sample takes 12 bytes: its value and the index of its timestamp. Series are sorted by name and labels. Evicting a
-//! scrape visits every series, which is fast enough for one machine but not for a cluster.
+//! A sample takes 12 bytes: its value and the index of its timestamp. Series are sorted by name and labels.
 
 mod points;
 mod select;
 mod sum;
+mod update;
 
 pub use points::POINTS_MAX;
 pub use select::{BadSelector, Selector};
 pub use sum::Sum;
 
-use crate::log_line::ALLOCATION_BYTES;
 use crate::text_search::Needle;
 use api::{CoveredRange, RangeResponse, RangeSeries, SeriesName, SeriesResponse};
-use metrics::series::{Part, Type, parts};
+use metrics::series::Type;
 use model::labels::NAME;
 use points::Window;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
-/// The maximum number of series. Samples of further series are counted as evicted.
-const SERIES_MAX: usize = 50_000;
 /// The maximum number of samples that a query takes from all nodes together.
 const MERGED_SAMPLES_MAX: usize = 4_000_000;
 /// The maximum number of names in a response.
 pub const NAMES_MAX: usize = 10_000;
 /// The maximum number of series in a response, which also reports how many were omitted.
 pub const RESPONSE_SERIES_MAX: usize = 200;
-/// The maximum number of families whose type and help are stored, and the maximum length of name and help.
-const FAMILIES_MAX: usize = 10_000;
-const HELP_BYTES_MAX: usize = 1024;
-/// The maximum number of distinct timestamps per request; a scrape has one. Further samples are counted as evicted.
-const TIMESTAMPS_MAX: usize = 1000;
-/// A series grows by at least this many samples at a time.
-const GROWTH_MIN: usize = 8;
 /// A job counts as active for this long after a sample, which is twice the default interval of OpenTelemetry's SDKs.
 const ACTIVE_MS: u64 = 120_000;
 
@@ -55,6 +45,9 @@ pub struct RangeQuery {
 
 /// Labels without the name, sorted.
 type Labels = Box<[(Box<str>, Box<str>)]>;
+
+/// The XXH3-128 hash of a name and its labels.
+type SeriesId = u128;
 
 /// Returns the value of a label, which is empty if it is missing.
 fn label_of<'a>(labels: &'a Labels, name: &str) -> &'a str {
@@ -87,12 +80,15 @@ struct FamilyMetadata {
 /// The series in the view.
 #[derive(Default)]
 pub(super) struct Metrics {
-    names: BTreeMap<Box<str>, BTreeMap<Labels, SeriesSamples>>,
+    /// Every ID in `names` is in `stored`.
+    names: BTreeMap<Box<str>, BTreeMap<Labels, SeriesId>>,
+    stored: HashMap<SeriesId, SeriesSamples>,
+    /// The scrape targets that have samples here, each with the index of its newest timestamp.
+    targets: HashMap<u64, u32>,
     families: HashMap<Box<str>, FamilyMetadata>,
     timestamps: VecDeque<SampleTime>,
     /// The index of the first entry of `timestamps`.
     first: u32,
-    series: usize,
     pub(super) bytes: usize,
     pub(super) samples: u64,
     pub(super) evicted: u64,
@@ -100,134 +96,12 @@ pub(super) struct Metrics {
 }
 
 impl Metrics {
-    /// Adds one request and returns its number of samples. If it is invalid, the samples before the error are kept.
-    /// Once the request has added half of `max` bytes, its further new series are counted as evicted.
-    pub(super) fn push(&mut self, raw: &[u8], received_at: u64, max: usize) -> Result<u64, model::Malformed> {
-        let full_at = self.bytes.saturating_add(max / 2);
-        let mut timestamps: BTreeMap<i64, u32> = BTreeMap::new();
-        let mut added = 0;
-        for part in parts(raw) {
-            match part? {
-                Part::Family(family) => self.set_metadata(family.name, family.kind, family.help),
-                Part::Series(series) => {
-                    let name = series.name();
-                    // A native histogram is shown as `_count` and `_sum`, unless it also has classic buckets.
-                    let [bucket, count, sum] = if series.histograms.is_empty() {
-                        Default::default()
-                    } else {
-                        ["bucket", "count", "sum"].map(|end| format!("{name}_{end}"))
-                    };
-                    let native = series.histograms.iter().filter(|_| !self.names.contains_key(bucket.as_str()));
-                    let native = native.flat_map(|h| [(&*count, h.at_ms, h.count), (&*sum, h.at_ms, h.sum)]);
-                    let samples = series.samples.iter().map(|(at_ms, value)| (name, *at_ms, *value));
-                    for (name, at_ms, value) in samples.chain(native).collect::<Vec<_>>() {
-                        if timestamps.len() == TIMESTAMPS_MAX && !timestamps.contains_key(&at_ms) {
-                            self.evicted += 1;
-                            continue;
-                        }
-                        let timestamp = *timestamps.entry(at_ms).or_insert_with(|| self.begin(at_ms, received_at));
-                        self.add(name, &series, timestamp, value, self.series < SERIES_MAX && self.bytes < full_at);
-                        added += 1;
-                    }
-                }
-            }
-        }
-        Ok(added)
-    }
-
-    fn set_metadata(&mut self, name: &str, kind: Type, help: &str) {
-        let help = &help[..help.floor_char_boundary(HELP_BYTES_MAX)];
-        let has_capacity = self.families.len() < FAMILIES_MAX && name.len() <= HELP_BYTES_MAX;
-        match self.families.get_mut(name) {
-            Some(known) if known.kind == kind && &*known.help == help => {}
-            Some(known) => {
-                self.bytes = self.bytes + help.len() - known.help.len();
-                *known = FamilyMetadata { kind, help: help.into() };
-            }
-            None if has_capacity => {
-                self.bytes += metadata_bytes(name, help);
-                self.families.insert(name.into(), FamilyMetadata { kind, help: help.into() });
-            }
-            None => {}
-        }
-    }
-
-    fn begin(&mut self, at_ms: i64, received_at: u64) -> u32 {
-        self.bytes += size_of::<SampleTime>();
-        self.timestamps.push_back(SampleTime { at_ms, received_at });
-        self.first.wrapping_add(self.timestamps.len() as u32 - 1)
-    }
-
-    fn add(&mut self, name: &str, series: &metrics::series::Series<'_>, timestamp: u32, value: f64, has_space: bool) {
-        let labels = series.labels.iter().filter(|(label, _)| *label != NAME);
-        let labels: Labels = labels.map(|(label, value)| ((*label).into(), (*value).into())).collect();
-        if !self.names.contains_key(name) {
-            if !has_space {
-                self.evicted += 1;
-                return;
-            }
-            self.bytes += name_bytes(name);
-            self.names.insert(name.into(), BTreeMap::new());
-        }
-        let Some(by_labels) = self.names.get_mut(name) else { return };
-        if !by_labels.contains_key(&labels) {
-            if !has_space {
-                self.evicted += 1;
-                return;
-            }
-            self.series += 1;
-            self.bytes += labels_bytes(&labels);
-            by_labels.insert(labels.clone(), SeriesSamples::default());
-        }
-        if let Some(stored) = by_labels.get_mut(&labels) {
-            self.bytes -= stored.bytes();
-            stored.push(timestamp, value);
-            self.bytes += stored.bytes();
-            self.samples += 1;
-        }
-    }
-
-    /// Removes the oldest scrape; returns its number of samples.
-    pub(super) fn pop(&mut self) -> u64 {
-        if self.timestamps.pop_front().is_none() {
-            return 0;
-        }
-        let timestamp = self.first;
-        self.first = self.first.wrapping_add(1);
-        let mut samples = 0;
-        let mut series = 0;
-        let mut bytes = size_of::<SampleTime>();
-        self.names.retain(|name, by_labels| {
-            by_labels.retain(|labels, stored| {
-                bytes += stored.bytes();
-                samples += stored.remove_front(timestamp);
-                bytes -= stored.bytes();
-                if stored.timestamps.is_empty() {
-                    series += 1;
-                    bytes += labels_bytes(labels) + stored.bytes();
-                }
-                !stored.timestamps.is_empty()
-            });
-            if by_labels.is_empty() {
-                bytes += name_bytes(name);
-            }
-            !by_labels.is_empty()
-        });
-        if self.names.is_empty() {
-            bytes += self.families.drain().map(|(name, metadata)| metadata_bytes(&name, &metadata.help)).sum::<usize>();
-        }
-        self.bytes -= bytes;
-        self.series -= series;
-        self.samples -= samples;
-        samples
-    }
-
     pub(super) fn oldest(&self) -> Option<u64> {
         self.timestamps.front().map(|timestamp| timestamp.received_at)
     }
 
     pub(super) fn series(&self) -> usize {
-        self.series
+        self.stored.len()
     }
 
     pub(super) fn covers(&self) -> CoveredRange {
@@ -282,7 +156,7 @@ impl Metrics {
                 && stored.values.back().is_some_and(|value| !value.is_nan())
         };
         let names = self.names.iter().filter(|(name, _)| &***name != "up" && !name.starts_with("scrape_"));
-        let active = names.flat_map(|(_, by_labels)| by_labels).filter(|(_, stored)| is_active(stored));
+        let active = names.flat_map(|(_, by_labels)| by_labels).filter(|(_, id)| is_active(&self.stored[id]));
         active.map(|(labels, _)| label_of(labels, "job")).collect()
     }
 
@@ -315,7 +189,7 @@ impl Metrics {
             self.names.get(name).into_iter().flatten().filter(|(labels, _)| {
                 selector.matches(|label| if label == NAME { name } else { label_of(labels, label) })
             });
-        let series = matching.map(|(labels, stored)| (labels.clone(), self.samples_of(stored))).collect();
+        let series = matching.map(|(labels, id)| (labels.clone(), self.samples_of(&self.stored[id]))).collect();
         SelectedSeries { covers: self.covers(), kind: self.metadata(name).0.to_owned(), series }
     }
 }
@@ -394,49 +268,6 @@ fn label_values<'a>(series: impl Iterator<Item = &'a Labels>, count: u64) -> BTr
         (label.to_owned(), values.into_iter().chain((seen < count).then_some("")).map(str::to_owned).collect())
     };
     labels.into_iter().map(owned).collect()
-}
-
-impl SeriesSamples {
-    fn push(&mut self, timestamp: u32, value: f64) {
-        // The capacity grows exactly, so that the accounted size is the allocated size.
-        if self.timestamps.len() == self.timestamps.capacity() {
-            let more = (self.timestamps.len() / 4).max(GROWTH_MIN);
-            self.timestamps.reserve_exact(more);
-            self.values.reserve_exact(more);
-        }
-        self.timestamps.push_back(timestamp);
-        self.values.push_back(value);
-    }
-
-    /// Removes the leading samples whose timestamp index is at most `timestamp`, and returns their number.
-    fn remove_front(&mut self, timestamp: u32) -> u64 {
-        let mut removed = 0;
-        // A request with several timestamps may number them in a different order than a series has them.
-        while self.timestamps.front().is_some_and(|front| timestamp.wrapping_sub(*front) <= u32::MAX / 2) {
-            self.timestamps.pop_front();
-            self.values.pop_front();
-            removed += 1;
-        }
-        removed
-    }
-
-    fn bytes(&self) -> usize {
-        self.timestamps.capacity() * size_of::<u32>() + self.values.capacity() * size_of::<f64>()
-    }
-}
-
-fn name_bytes(name: &str) -> usize {
-    name.len() + size_of::<Box<str>>() + size_of::<BTreeMap<Labels, SeriesSamples>>() + 2 * ALLOCATION_BYTES
-}
-
-fn labels_bytes(labels: &Labels) -> usize {
-    let texts: usize = labels.iter().map(|(name, value)| name.len() + value.len() + 2 * ALLOCATION_BYTES).sum();
-    let pairs = labels.len() * size_of::<(Box<str>, Box<str>)>();
-    texts + pairs + size_of::<Labels>() + size_of::<SeriesSamples>() + 3 * ALLOCATION_BYTES
-}
-
-fn metadata_bytes(name: &str, help: &str) -> usize {
-    name.len() + help.len() + size_of::<Box<str>>() + size_of::<FamilyMetadata>() + 2 * ALLOCATION_BYTES
 }
 
 #[cfg(test)]

@@ -1,3 +1,4 @@
+use super::update::{SERIES_MAX, TIMESTAMPS_MAX};
 use super::*;
 use crate::View;
 use metrics::series::SeriesWriter;
@@ -183,6 +184,26 @@ fn the_view_stays_within_its_size_and_counts_evictions() {
     assert!(response.covers.evicted > 0 && response.series[0].points.len() > 100, "{:?}", response.covers);
     assert_eq!(query(&view, "node_load1", 2, false).series.len(), RESPONSE_SERIES_MAX);
     view.expire(u64::MAX);
+    assert_eq!((view.stats().series, view.stats().bytes), (0, 0));
+}
+
+#[test]
+fn a_full_view_skips_only_the_scrapes_of_targets_that_it_does_not_show() {
+    let view = view();
+    let from = |peer: &str, at_ms| IntakeMetadata { peer: peer.to_owned(), ..intake_meta(at_ms) };
+    let modes: Vec<String> = (0..SERIES_MAX).map(|i| i.to_string()).collect();
+    let rows: Vec<_> = modes.iter().map(|mode| ("node_load1", mode.as_str(), 1.0)).collect();
+    assert!(!view.skip_series(&from("late", T0_MS), 7));
+
+    view.series(1, &from("shown", T0_MS), &scrape(T0_MS, &rows)).unwrap();
+    view.series(2, &from("late", T0_MS), &scrape(T0_MS, &[("other", "", 1.0)])).unwrap();
+    assert!(view.skip_series(&from("late", T0_MS), 7));
+    assert!(!view.skip_series(&from("shown", T0_MS), 7));
+    assert!(!view.skip_series(&IntakeMetadata { digest: Some([1; 16]), ..from("late", T0_MS) }, 7));
+    assert_eq!((view.stats().series, view.stats().samples_evicted), (SERIES_MAX as u64, 1 + 7));
+
+    // The series of a target that has ended make room for another.
+    assert!(!view.skip_series(&from("late", T0_MS + 1_000_000), 7));
     assert_eq!((view.stats().series, view.stats().bytes), (0, 0));
 }
 

@@ -3,7 +3,6 @@
 use super::*;
 use crate::View;
 use ipc::stacks::StringTable;
-use model::envelope::FrameKind;
 use otlp_types::common::any_value::Value;
 use otlp_types::common::{AnyValue, KeyValue, Resource};
 use otlp_types::trace::{ResourceSpans, ScopeSpans, Span, TracesData};
@@ -94,10 +93,9 @@ fn link_of_span(resources: &[&[(&str, &str)]], pids: &[u32]) -> (Option<Instance
         ResourceSpans { resource, scope_spans: vec![ScopeSpans { spans, ..Default::default() }], ..Default::default() }
     });
     let raw = TracesData { resource_spans: resource_spans.collect() }.encode_to_vec();
-    let view = view();
+    let view = crate::tests::stored_view::StoredView::new(1 << 20);
     let intake_meta = IntakeMetadata { received_at: T0_NS, connection: Some(1), ..Default::default() };
-    view.note_sender(FrameKind::OtlpTraces, &intake_meta, &raw);
-    view.traces(1, &intake_meta, &raw).unwrap();
+    view.traces(&intake_meta, &raw);
     for &pid in pids {
         let process = ProcessSamples {
             pid,

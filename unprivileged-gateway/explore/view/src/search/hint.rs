@@ -4,7 +4,8 @@
 //! Invariant: a hint never excludes a record that matches. The exception is a match within an attribute of type bytes,
 //! which is stored raw and shown in base64.
 
-use bloom::{FilterKey, Wanted, tokens};
+use super::line::OwnPart;
+use bloom::{FilterKey, Wanted, may_have_as_number, tokens};
 use expression::SHORT_NAMES;
 use expression::query::{Edge, Needle, Required};
 
@@ -21,7 +22,7 @@ pub(crate) enum Hint {
         may_be_shared: bool,
     },
     /// One of the record's texts, or of those that it shares with others, has this token. See [`tokens`].
-    Token(Vec<u8>),
+    Token(Box<Needle>),
     /// The record belongs to this trace.
     Trace([u8; 16]),
 }
@@ -58,7 +59,7 @@ impl Hint {
             let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b" _-./:".contains(byte);
             let may_follow_escape = may_be_shared && !literal[..range.start].last().is_none_or(is_plain);
             if !may_begin_earlier && !may_go_on && !may_follow_escape {
-                hints.push(Hint::Token(token.to_vec()));
+                hints.push(Hint::Token(Box::new(Needle::plain(&String::from_utf8_lossy(token)))));
             }
         });
         // JSON may escape any other character, and a list or a map gets its punctuation only when it is decoded.
@@ -74,7 +75,7 @@ impl Hint {
             Hint::All(hints) => Wanted::All(hints.iter().map(Hint::wanted).collect()),
             Hint::Any(hints) => Wanted::Any(hints.iter().map(Hint::wanted).collect()),
             Hint::Text { needle, .. } => Wanted::text(needle.literal.as_bytes()),
-            Hint::Token(token) => Wanted::key(FilterKey::Token(token)),
+            Hint::Token(token) => Wanted::key(FilterKey::Token(token.literal.as_bytes())),
             Hint::Trace(id) => Wanted::key(FilterKey::Trace(id)),
         }
     }
@@ -94,12 +95,42 @@ impl Hint {
 
     /// Whether a record within these encoded bytes can match, unless a value that it shares with others does.
     pub(crate) fn may_be_in(&self, encoded: &[u8]) -> bool {
-        // A colour code may split a word. Its first bytes also occur in IDs, so the final `m` is required.
-        let has_colour = || {
-            memchr::memmem::find_iter(encoded, b"\x1b[")
-                .any(|at| encoded[at + 2..].iter().find(|byte| !matches!(byte, b'0'..=b';')) == Some(&b'm'))
-        };
-        self.has_texts(encoded) || has_colour()
+        self.has_texts(encoded) || has_colour(encoded)
+    }
+
+    /// Whether any token in it passes the test.
+    pub(crate) fn any_token(&self, test: &dyn Fn(&Needle) -> bool) -> bool {
+        match self {
+            Hint::All(hints) | Hint::Any(hints) => hints.iter().any(|hint| hint.any_token(test)),
+            Hint::Token(token) => test(token),
+            Hint::Text { .. } | Hint::Trace(_) => false,
+        }
+    }
+
+    /// Whether a line can have the tokens of a match, unless its sender has one. This is what makes the search for a
+    /// number fast in a segment whose filters have no texts.
+    pub(crate) fn may_have_tokens(&self, line: OwnPart<'_>) -> bool {
+        match line {
+            OwnPart::Otlp(record, _) => {
+                let record = record.bytes();
+                let has = |token: &Needle| token.is_in(record) || may_have_as_number(record, &|text| token.is_in(text));
+                self.has_tokens(&has) || has_colour(record)
+            }
+            OwnPart::File(line) => {
+                let texts = [&*line.text, line.labels.as_bytes(), line.metadata.as_bytes()];
+                self.has_tokens(&|token| texts.iter().any(|text| token.is_in(text)))
+                    || texts.into_iter().any(has_colour)
+            }
+        }
+    }
+
+    fn has_tokens(&self, has: &dyn Fn(&Needle) -> bool) -> bool {
+        match self {
+            Hint::All(hints) => hints.iter().all(|hint| hint.has_tokens(has)),
+            Hint::Any(hints) => hints.iter().any(|hint| hint.has_tokens(has)),
+            Hint::Token(token) => has(token),
+            Hint::Text { .. } | Hint::Trace(_) => true,
+        }
     }
 
     fn has_texts(&self, encoded: &[u8]) -> bool {
@@ -110,6 +141,14 @@ impl Hint {
             Hint::Token(_) | Hint::Trace(_) => true,
         }
     }
+}
+
+/// A colour code may split a word. Its first bytes also occur in IDs, so the final `m` is required.
+fn has_colour(bytes: &[u8]) -> bool {
+    memchr::memchr_iter(0x1b, bytes).any(|at| match &bytes[at + 1..] {
+        [b'[', rest @ ..] => rest.iter().find(|byte| !matches!(byte, b'0'..=b';')) == Some(&b'm'),
+        _ => false,
+    })
 }
 
 fn is_computed(key: &str) -> bool {
@@ -139,7 +178,7 @@ mod tests {
     fn wanted_tokens(hint: &Hint) -> Vec<String> {
         match hint {
             Hint::All(hints) | Hint::Any(hints) => hints.iter().flat_map(wanted_tokens).collect(),
-            Hint::Token(token) => vec![String::from_utf8(token.clone()).unwrap()],
+            Hint::Token(token) => vec![token.literal.clone()],
             _ => Vec::new(),
         }
     }

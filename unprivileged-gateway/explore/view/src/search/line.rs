@@ -1,4 +1,4 @@
-//! Presents a log line to a search, as it lies in a frame or in memory.
+//! Presents a log line to a search, as it lies in a frame.
 //!
 //! A label or an attribute is found under its own name and under the one that it has in Loki.
 
@@ -22,7 +22,6 @@ pub(crate) enum OwnPart<'a> {
     /// An OTLP record with its level.
     Otlp(Encoded<'a>, &'static str),
     File(&'a record::Line<'a>),
-    Held(&'a Line),
 }
 
 impl OwnPart<'_> {
@@ -31,7 +30,6 @@ impl OwnPart<'_> {
         match self {
             OwnPart::Otlp(_, level) => level,
             OwnPart::File(line) => log_line::file_level(line),
-            OwnPart::Held(line) => line.level,
         }
     }
 
@@ -40,16 +38,11 @@ impl OwnPart<'_> {
         match self {
             OwnPart::Otlp(record, _) => Some(log_line::line(&record.record().ok()?, received_at)),
             OwnPart::File(line) => Some(log_line::file_line(line)),
-            OwnPart::Held(line) => Some(line.clone()),
         }
     }
 }
 
 impl<'r> LineRecord<'r> {
-    pub(crate) fn held(group: &'r LineGroup, line: &'r Line) -> LineRecord<'r> {
-        LineRecord { group, own: OwnPart::Held(line) }
-    }
-
     /// Passes the text without its colours.
     pub(crate) fn with_text<T>(&self, then: impl FnOnce(&str) -> T) -> T {
         let arena = Arena::default();
@@ -82,7 +75,6 @@ impl<'r> LineRecord<'r> {
         };
         let is_derived = log_line::DERIVED_METADATA.contains(&key);
         match self.own {
-            OwnPart::Held(line) => of_line(line),
             _ if is_derived => self.own.decode(0).map_or(Ok(None), |line| of_line(&line)),
             OwnPart::File(line) => {
                 let mut pairs = line.labels.pairs().chain(line.metadata.pairs());
@@ -106,13 +98,10 @@ impl Record for LineRecord<'_> {
             (Field::LogLevel, _) => Some(self.own.level()).filter(|level| *level != UNKNOWN).unwrap_or_default().into(),
             (Field::Body, OwnPart::Otlp(record, _)) => Value::decode(last(record.bytes(), log_record::BODY), arena)?,
             (Field::Body, OwnPart::File(line)) => Value::Text(&line.text),
-            (Field::Body, OwnPart::Held(line)) => line.whole_text().into(),
             (Field::LogTraceId, OwnPart::Otlp(record, _)) => id(Some(last(record.bytes(), log_record::TRACE_ID))),
             (Field::LogTraceId, OwnPart::File(line)) => id(line.trace_id.as_ref().map(|id| &id[..])),
-            (Field::LogTraceId, OwnPart::Held(line)) => id(Some(&line.trace_id)),
             (Field::LogSpanId, OwnPart::Otlp(record, _)) => id(Some(last(record.bytes(), log_record::SPAN_ID))),
             (Field::LogSpanId, OwnPart::File(line)) => id(line.span_id.as_ref().map(|id| &id[..])),
-            (Field::LogSpanId, OwnPart::Held(line)) => id(Some(&line.span_id)),
             (Field::LogAttributes, OwnPart::Otlp(record, _)) => {
                 Value::Map(Map::Encoded(record.bytes(), log_record::ATTRIBUTES))
             }
@@ -141,7 +130,6 @@ impl Record for LineRecord<'_> {
         match self.own {
             OwnPart::Otlp(..) => any_text(self, signal, arena, test),
             OwnPart::File(line) => Ok(line.any_text(test)),
-            OwnPart::Held(line) => Ok(line.texts().any(|text| test(text.as_bytes()))),
         }
     }
 

@@ -4,7 +4,7 @@
 //! histograms add up exactly. A live baseline has only its p95, so [`Track::merge`] chooses one node's. The limits of
 //! one node also apply to the sum.
 
-use super::details::{self, Details, Scope};
+use super::details::{Details, Examined, Scope};
 use super::evidence::{Evidence, Suspect};
 use super::service::Service;
 use super::track::Track;
@@ -81,12 +81,10 @@ impl View {
     }
 
     fn examine(&self, scope: &Scope) -> Details {
-        let (spans, chunks) = {
-            let buffers = self.buffers();
-            (details::sample(&buffers.traces, scope), buffers.logs.chunks.clone())
-        };
-        let chunks = chunks.iter().rev().filter(|chunk| chunk.group.service == scope.name);
-        Details::find(scope, &spans, chunks.flat_map(|chunk| chunk.lines.iter().rev()))
+        let mut examined = Examined::default();
+        self.add_recent_spans(scope, &mut examined);
+        self.add_recent_lines(&scope.name, &mut examined);
+        Details::find(scope, &examined)
     }
 }
 

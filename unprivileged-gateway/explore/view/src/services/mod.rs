@@ -60,6 +60,33 @@ enum Direction {
     Consumed,
 }
 
+/// A log line, and the number of those that follow it and count in the same way.
+#[derive(Clone, Copy)]
+pub(super) struct LineRun {
+    at_ms: u64,
+    is_error: bool,
+    repeats: u32,
+}
+
+impl From<(u64, &str)> for LineRun {
+    #[inline]
+    fn from((at_ms, level): (u64, &str)) -> LineRun {
+        LineRun { at_ms, is_error: is_error_level(level), repeats: 0 }
+    }
+}
+
+impl LineRun {
+    /// Adds a line of the same second, and returns whether it has. Errors stay apart, because their times are shown.
+    #[inline]
+    pub(super) fn extend(&mut self, line: LineRun) -> bool {
+        let is_repeat = !self.is_error && !line.is_error && self.at_ms / 1000 == line.at_ms / 1000;
+        if is_repeat {
+            self.repeats += 1;
+        }
+        is_repeat
+    }
+}
+
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Services {
     periods: Periods,
@@ -118,24 +145,21 @@ impl Services {
         }
     }
 
-    /// Adds lines by their times and levels. `is_sent` says that the service has sent them itself.
-    pub(super) fn add_lines<'a>(
+    /// `is_sent` says that the service has sent the lines itself.
+    pub(super) fn add_lines(
         &mut self,
         name: &str,
         received_ms: u64,
-        lines: impl Iterator<Item = (u64, &'a str)>,
+        lines: impl Iterator<Item = impl Into<LineRun>>,
         is_sent: bool,
     ) {
         let periods = self.periods;
         let Some(service) = self.service(name, received_ms) else { return };
-        for (at_ms, level) in lines {
+
+        for LineRun { at_ms, is_error, repeats } in lines.map(Into::into) {
             let at_ms = at_ms.min(received_ms);
-            let line = Observation {
-                at_ms,
-                delay_ms: received_ms - at_ms,
-                has_failed: is_error_level(level),
-                ..Observation::default()
-            };
+            let delay_ms = received_ms - at_ms;
+            let line = Observation { at_ms, delay_ms, has_failed: is_error, repeats, ..Observation::default() };
             if service.note(line, periods, is_sent) {
                 service.lines.add(periods.number(at_ms), line);
             }
@@ -147,7 +171,7 @@ impl Services {
         let observation = |ended_at: u64, received_at: u64, duration_ns, has_failed| {
             let at_ms = ended_at.min(now) / 1_000_000;
             let delay_ms = (received_at.min(now) / 1_000_000).saturating_sub(at_ms);
-            Observation { at_ms, delay_ms, duration_ns: Some(duration_ns), has_failed, is_client_error: false }
+            Observation { at_ms, delay_ms, duration_ns: Some(duration_ns), has_failed, ..Observation::default() }
         };
         for request in facts.requests() {
             let seen = observation(request.ended_at, request.received_at, request.duration_ns, request.has_failed);

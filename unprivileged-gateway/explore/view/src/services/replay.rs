@@ -7,13 +7,12 @@
 
 use super::Services;
 use super::combined::ServiceCounts;
-use super::details::{self, Details, Scope};
+use super::details::{Details, Examined, Scope};
 use super::periods::{BASELINE_PERIODS, MINUTE_MS, Periods};
 use crate::View;
-use crate::log_line::{self, Line, LineGroup};
+use crate::log_line::LineGroup;
 use crate::search::line::OwnPart;
 use crate::span::{HeldSpan, SpanHead, SpanResource};
-use crate::traces::Traces;
 use metrics::spans::{Analyzer, CallSettings, Input, Settings};
 use model::envelope::IntakeMetadata;
 use model::proto::otlp::{any_value, key_value, request, resource, resource_group, scope_group};
@@ -21,8 +20,6 @@ use model::wire::put_bytes;
 use std::sync::Arc;
 
 const BASELINE_MS: u64 = BASELINE_PERIODS * MINUTE_MS;
-/// The size of the spans, and of the lines, that one round keeps for the details of a service.
-const KEPT_BYTES_MAX: usize = 16 << 20;
 /// The facts are added to the figures after this many spans, long before their buffer is full.
 const FACTS_EVERY: usize = 1_000;
 const WAITING_MAX: usize = 100_000;
@@ -53,9 +50,8 @@ pub(crate) struct Replay {
     spans: usize,
     /// The resource of the latest span, and its service as a `Resource`.
     sender: Option<(Arc<SpanResource>, Vec<u8>)>,
-    kept_spans: Traces,
-    kept_lines: Vec<Line>,
-    line_bytes: usize,
+    /// The newest segment is read first, so the first records are kept.
+    examined: Examined,
 }
 
 fn nested(number: u32, content: &[u8]) -> Vec<u8> {
@@ -80,9 +76,7 @@ impl Replay {
             segments: 0,
             spans: 0,
             sender: None,
-            kept_spans: Traces::default(),
-            kept_lines: Vec::new(),
-            line_bytes: 0,
+            examined: Examined::default(),
         }
     }
 
@@ -97,13 +91,8 @@ impl Replay {
         if let Some(instance) = &group.instance {
             self.services.add_instance(&group.service, instance, at_ms);
         }
-        if self.is_examined(&group.service, at)
-            && self.line_bytes < KEPT_BYTES_MAX
-            && details::may_have_exception(line, level)
-        {
-            let decoded = line.decode(at);
-            self.line_bytes += decoded.as_ref().map_or(0, log_line::line_bytes);
-            self.kept_lines.extend(decoded);
+        if self.is_examined(&group.service, at) && self.examined.has_room_for_line() {
+            self.examined.add_line(line, at);
         }
     }
 
@@ -123,8 +112,11 @@ impl Replay {
         if self.spans.is_multiple_of(FACTS_EVERY) {
             self.add_facts();
         }
-        if self.is_examined(&origin.service, span.end) && self.kept_spans.bytes < KEPT_BYTES_MAX {
-            self.kept_spans.push(HeldSpan::new(span, span.end, scope, origin).into_iter().collect(), span.end);
+        if self.is_examined(&origin.service, span.end)
+            && self.examined.has_room_for_span()
+            && let Ok(span) = HeldSpan::new(span, span.end, scope, origin)
+        {
+            self.examined.add_span(span);
         }
     }
 
@@ -146,8 +138,7 @@ impl Replay {
         self.add_facts();
         let ServiceRange { name, route, to_ms, .. } = &self.range;
         let scope = Scope::new(&self.services, name, route, *to_ms);
-        let spans = details::sample(&self.kept_spans, &scope);
-        let details = Details::find(&scope, &spans, self.kept_lines.iter());
+        let details = Details::find(&scope, &self.examined);
         ServiceCounts::of_range(self.services, details)
     }
 }

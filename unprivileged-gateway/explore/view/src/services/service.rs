@@ -100,7 +100,7 @@ impl Service {
     pub(super) fn note(&mut self, record: Observation, periods: Periods, is_sent: bool) -> bool {
         let arrived_ms = record.at_ms + record.delay_ms;
         if is_sent {
-            self.sent = (self.sent.0 + 1, self.sent.1.max(arrived_ms));
+            self.sent = (self.sent.0 + 1 + u64::from(record.repeats), self.sent.1.max(arrived_ms));
         }
         let is_recent = record.delay_ms < POINTS * periods.length_ms;
         if is_recent {

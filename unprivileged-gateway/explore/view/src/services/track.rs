@@ -35,6 +35,8 @@ pub(super) struct Observation {
     pub(super) duration_ns: Option<u64>,
     pub(super) has_failed: bool,
     pub(super) is_client_error: bool,
+    /// The number of further log lines that it stands for. None of them is an error.
+    pub(super) repeats: u32,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -76,19 +78,25 @@ pub(super) struct Reading {
 
 impl Track {
     pub(super) fn add(&mut self, number: u64, observation: Observation) {
-        let Observation { at_ms, delay_ms, duration_ns, has_failed, is_client_error } = observation;
+        let Observation { at_ms, delay_ms, duration_ns, has_failed, is_client_error, repeats } = observation;
         let counts = self.counts_mut(number);
-        counts.client_errors += u64::from(is_client_error);
+        counts.records += u64::from(repeats);
+        if is_client_error {
+            counts.client_errors += 1;
+        }
         match duration_ns {
             Some(ns) => counts.add_timed(at_ms, ns, has_failed),
             None => counts.add(at_ms, has_failed),
         }
+
         if delay_ms > USUAL_DELAY_MS_MAX {
             self.backlog_at_ms = at_ms + delay_ms;
         } else if at_ms >= self.backlog_at_ms {
             let mean = self.delay_ms.get_or_insert(delay_ms as f64);
-            *mean += DELAY_WEIGHT * (delay_ms as f64 - *mean);
+            let weight = if repeats == 0 { DELAY_WEIGHT } else { 1.0 - (1.0 - DELAY_WEIGHT).powi(repeats as i32 + 1) };
+            *mean += weight * (delay_ms as f64 - *mean);
         }
+
         if has_failed {
             self.failures_ms = Some(match self.failures_ms {
                 Some((first, last)) if at_ms + MINUTE_MS < first => (first, last),

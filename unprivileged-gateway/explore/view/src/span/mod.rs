@@ -4,7 +4,7 @@
 
 pub(super) mod statement;
 
-use crate::instance::{FramePlace, SourceNames, instance_of, is_loopback};
+use crate::instance::{SourceNames, instance_of, is_loopback};
 use crate::log_line::ALLOCATION_BYTES;
 use crate::records::{DecodeError, Encoded};
 use crate::value::{DEPTH_MAX, VALUE_BYTES_MAX, cut, object, text};
@@ -13,7 +13,6 @@ use expression::{Arena, Map};
 use model::edit::all;
 use model::envelope::{FrameKind, IntakeMetadata};
 use model::hex;
-use model::otlp::RequestKind;
 use model::proto::otlp::{self, span_event, status};
 use model::wire::{Fields, Value, WireError};
 use otlp_types::common::{AnyValue, InstrumentationScope, KeyValue, Resource, any_value};
@@ -24,8 +23,6 @@ use std::sync::Arc;
 
 /// The maximum number of events that are shown of a span.
 const EVENTS_MAX: usize = 256;
-/// A batch ends with the span that reaches this size.
-const BATCH_BYTES_MAX: usize = 2 << 20;
 /// A larger span is shortened before it is held in memory.
 const HELD_BYTES_MAX: usize = 256 << 10;
 const _: () = assert!(DEPTH_MAX < 100, "prost limits recursion to 100 levels");
@@ -160,8 +157,6 @@ pub(super) struct HeldSpan {
     pub(super) received_at: u64,
     pub(super) has_failed: bool,
     pub(super) is_request: bool,
-    /// This is `None` for the gateway's own spans, which are in no WAL.
-    pub(super) place: Option<FramePlace>,
     pub(super) encoded: Arc<[u8]>,
     pub(super) scope: Arc<str>,
     pub(super) origin: Arc<SpanResource>,
@@ -183,7 +178,6 @@ impl HeldSpan {
             received_at,
             has_failed: head.has_failed(),
             is_request: head.is_request(),
-            place: None,
             encoded: held_bytes(head.encoded)?,
             scope: scope.clone(),
             origin: origin.clone(),
@@ -199,9 +193,9 @@ impl HeldSpan {
         cut(&String::from_utf8_lossy(self.head().name), VALUE_BYTES_MAX)
     }
 
-    /// Returns the span's bytes on the heap. Its trace counts the struct itself, and [`origin_bytes`] once per batch.
+    /// Returns the span's memory, without that of its resource.
     pub(super) fn bytes(&self) -> usize {
-        3 * ALLOCATION_BYTES + self.scope.len() + self.encoded.len()
+        size_of::<HeldSpan>() + 3 * ALLOCATION_BYTES + self.scope.len() + self.encoded.len()
     }
 
     pub(super) fn shown(&self) -> api::Span {
@@ -209,52 +203,13 @@ impl HeldSpan {
     }
 }
 
-pub(super) fn origin_bytes(origin: &SpanResource) -> usize {
+fn origin_bytes(origin: &SpanResource) -> usize {
     size_of::<SpanResource>() + 5 * ALLOCATION_BYTES + origin.service.len() + origin.encoded.len()
 }
 
 /// Returns the approximate size of a span in a response, which repeats its resource and is JSON.
 pub(super) fn shown_bytes(encoded: &[u8], origin: &SpanResource) -> usize {
     2 * (encoded.len() + origin_bytes(origin))
-}
-
-/// Reads one request and passes on its spans in batches. Returns their number. A span without a valid trace ID is
-/// skipped.
-///
-/// Fails if the request is invalid. Earlier batches have been passed on by then.
-pub(super) fn decode(
-    place: Option<FramePlace>,
-    intake_meta: &IntakeMetadata,
-    bytes: &[u8],
-    take: &mut dyn FnMut(Vec<HeldSpan>),
-) -> Result<u64, DecodeError> {
-    let mut batch = Vec::new();
-    let mut batch_bytes = 0;
-    let mut count = 0;
-    for (i, resource_spans) in Encoded::resources(RequestKind::Traces, bytes).enumerate() {
-        let resource_spans = resource_spans?;
-        let origin = Arc::new(origin(intake_meta, i, resource_spans.header()?));
-        for scope_spans in resource_spans.scopes() {
-            let scope_spans = scope_spans?;
-            let scope = scope_name(scope_spans)?;
-            for encoded in scope_spans.encoded_records() {
-                let head = SpanHead::read(encoded?.bytes())?;
-                if head.trace_id == [0; 16] {
-                    continue;
-                }
-                let span = HeldSpan { place, ..HeldSpan::new(&head, intake_meta.received_at, &scope, &origin)? };
-                batch_bytes += shown_bytes(&span.encoded, &origin);
-                count += 1;
-                batch.push(span);
-                if batch_bytes >= BATCH_BYTES_MAX {
-                    take(std::mem::take(&mut batch));
-                    batch_bytes = 0;
-                }
-            }
-        }
-    }
-    take(batch);
-    Ok(count)
 }
 
 fn held_bytes(encoded: &[u8]) -> Result<Arc<[u8]>, DecodeError> {

@@ -70,6 +70,81 @@ async fn a_block_that_the_index_excludes_is_not_read() {
 }
 
 #[tokio::test]
+async fn the_keys_stay_in_use_if_the_texts_cannot_be_written() {
+    let node = [Node::retaining()];
+    fill(&node[0]);
+    node[0].searcher.update_index_at(node[0].storage.clone(), telemetry::now_ns()).await.unwrap();
+    for file in node[0].index_files() {
+        std::fs::create_dir(file.with_added_extension("new")).unwrap();
+    }
+    node[0].index().await;
+
+    damage_first_frame(&node[0]);
+    let of_trace = all_pages(&node, lines(LogFilter { trace_id: "07".repeat(16), ..Default::default() })).await;
+    let of_text = all_pages(&node, lines(LogFilter { q: "480100".into(), ..Default::default() })).await;
+    assert_eq!([of_trace, of_text].map(|(records, unreadable)| (records.len(), unreadable)), [(10, 0), (10, 10)]);
+}
+
+#[tokio::test]
+async fn texts_are_indexed_only_some_seconds_after_a_search_for_one() {
+    let node = [Node::retaining()];
+    fill(&node[0]);
+    let update_in = |seconds: u64| {
+        node[0].searcher.update_index_at(node[0].storage.clone(), telemetry::now_ns() + seconds * SECOND)
+    };
+    let index_bytes = || node[0].index_files().iter().map(|file| file.metadata().unwrap().len()).sum::<u64>();
+    update_in(0).await.unwrap();
+    let of_keys = index_bytes();
+
+    // Keys need no texts, so neither this search nor the time adds any.
+    assert_eq!(
+        all_pages(&node, lines(LogFilter { trace_id: "07".repeat(16), ..Default::default() })).await.0.len(),
+        10
+    );
+    update_in(3600).await.unwrap();
+    assert!(of_keys > 0 && index_bytes() == of_keys);
+
+    let searched_at = telemetry::now_ns();
+    for q in ["deadlock", "480100"] {
+        assert_eq!(all_pages(&node, lines(LogFilter { q: q.into(), ..Default::default() })).await.0.len(), 10);
+    }
+    node[0].searcher.update_index_at(node[0].storage.clone(), searched_at + 2 * SECOND).await.unwrap();
+    assert_eq!(index_bytes(), of_keys);
+    update_in(3600).await.unwrap();
+
+    // The index does not know of this damage, so only a search that reads the block reports it.
+    damage_first_frame(&node[0]);
+    let (records, unreadable) = all_pages(&node, lines(LogFilter { q: "480100".into(), ..Default::default() })).await;
+    assert_eq!((records.len(), unreadable), (10, 0));
+}
+
+#[tokio::test]
+async fn a_number_is_found_in_every_form_without_an_index() {
+    let node = [Node::retaining()];
+    let with = |value| LogRecord { attributes: vec![typed("order", value)], ..record(T0, 9, "paid") };
+    let list = otlp_types::common::ArrayValue { values: vec![AnyValue { value: Some(Any::IntValue(480_100)) }] };
+    let matching = vec![
+        record(T0, 9, "order 480100"),
+        record(T0, 9, "order 480\x1b[1m100"),
+        with(Any::IntValue(480_100)),
+        with(Any::IntValue(-480_100)),
+        with(Any::DoubleValue(480_100.5)),
+        with(Any::ArrayValue(list)),
+    ];
+    node[0].store(&frame(T0, "shop", matching));
+    node[0].store(&frame(T0, "shop", vec![record(T0, 9, "order 1480100"), with(Any::IntValue(480_101))]));
+    node[0].store(&frame(T0, "480100", vec![record(T0, 9, "in its sender")]));
+
+    for (q, found) in [("480100", 6), ("pod=480100", 1)] {
+        assert_eq!(
+            all_pages(&node, lines(LogFilter { q: q.into(), ..Default::default() })).await.0.len(),
+            found,
+            "{q}"
+        );
+    }
+}
+
+#[tokio::test]
 async fn of_a_block_only_the_sections_with_the_service_and_the_level_are_read() {
     let node = [Node::retaining()];
     fill(&node[0]);
@@ -180,20 +255,20 @@ async fn an_index_that_follows_the_wal_reads_no_frame_from_the_disk_and_equals_a
             node.searcher.follow(node.storage.clone()).await.unwrap();
         }
     }
-    damaged.index().await;
+    damaged.index_keys().await;
     // A block with damage would be read by every search.
-    let absent = lines(LogFilter { q: "deadlock".into(), ..LogFilter::default() });
+    let absent = lines(LogFilter { trace_id: "07".repeat(16), ..LogFilter::default() });
     assert_eq!(all_pages(&[damaged], absent).await.1, 0);
 
     let contents = |node: &Node| -> std::collections::BTreeSet<Vec<u8>> {
         node.index_files().iter().map(|path| std::fs::read(path).unwrap()).collect()
     };
     let mut node = followed;
-    node.index().await;
+    node.index_keys().await;
     let written = contents(&node);
     std::fs::remove_dir_all(&node.storage.directory).unwrap();
     node.restart();
-    node.index().await;
+    node.index_keys().await;
     assert!(written.len() >= 3 && written == contents(&node));
 }
 
@@ -288,7 +363,7 @@ async fn a_word_is_found_beyond_the_part_of_a_text_that_is_shown() {
     let node = [Node::retaining()];
     node[0].store(&frame);
     let view = view();
-    view.logs(1, &frame.intake_meta, &frame.raw).unwrap();
+    view.logs(&frame.intake_meta, &frame.raw);
     let filter = LogFilter { q: "starvation".into(), ..LogFilter::default() };
     assert_eq!((all_pages(&node, lines(filter.clone())).await.0.len(), query(&view, filter).matched), (2, 2));
 }

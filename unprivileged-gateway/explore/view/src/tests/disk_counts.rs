@@ -3,7 +3,7 @@
 use super::disk::spans_request;
 use super::disk_nodes::{Frame, Node, first_page};
 use super::*;
-use crate::disk::{Aggregation, Order, Records, Request, Round, SpanDetail, Sums};
+use crate::disk::{Aggregation, Order, Records, Round, SpanDetail, Sums};
 use api::Searched;
 use fastrand::Rng;
 use model::envelope::{FileRef, FrameKind};
@@ -160,8 +160,8 @@ fn count(rng: &mut Rng, facts: &[Fact]) -> (Records, Grouping, Table) {
 }
 
 /// Adds all rounds of all nodes, as they would be sent.
-async fn sums(nodes: &[Node], view: Option<&View>, records: &Records, aggregation: Aggregation) -> Sums {
-    let request = Request { view: view.cloned(), ..first_page(records.clone(), Order::Newest, 0) };
+async fn sums(nodes: &[Node], records: &Records, aggregation: Aggregation) -> Sums {
+    let request = first_page(records.clone(), Order::Newest, 0);
     let mut sums = Sums::default();
     for node in nodes {
         let mut cursor = None;
@@ -184,30 +184,26 @@ struct Deployments {
     three: [Node; 3],
     restarted: [Node; 1],
     late: [Node; 1],
-    /// The WAL of this node has deleted most records, which its view still has.
-    cached: ([Node; 1], View),
+    /// No segment of this node has been searched for a text.
+    with_keys: [Node; 1],
 }
 
 impl Deployments {
     async fn of(frames: &[Frame], rng: &mut Rng) -> Deployments {
-        let [one, mut restarted, late] = [(); 3].map(|()| [Node::retaining()]);
+        let [one, mut restarted, late, with_keys] = [(); 4].map(|()| [Node::retaining()]);
         let mut three = [(); 3].map(|()| Node::retaining());
-        let cached = ([Node::new(0)], view());
         // A round of these nodes ends after each segment.
         for node in &mut three {
             node.searcher.round_time = Duration::ZERO;
         }
         let outage = frames.len() / 4..frames.len() / 2;
         for (number, frame) in frames.iter().enumerate() {
-            for node in [&one[0], &restarted[0], &three[rng.usize(..3)]] {
+            for node in [&one[0], &restarted[0], &with_keys[0], &three[rng.usize(..3)]] {
                 node.store(frame);
             }
             if !outage.contains(&number) {
                 late[0].store(frame);
             }
-            let seq = cached.0[0].store(frame);
-            let add = if frame.kind == FrameKind::OtlpLogs { View::logs } else { View::traces };
-            add(&cached.1, seq, &frame.intake_meta, &frame.raw).unwrap();
         }
         for (number, frame) in (0..).zip(&frames[outage]) {
             late[0].store(&Frame { intake_meta: intake_meta(T0 + (MINUTES * 60 + number) * SECOND), ..frame.clone() });
@@ -215,19 +211,19 @@ impl Deployments {
         for node in [&restarted[0], &late[0], &three[0]] {
             node.index().await;
         }
+        with_keys[0].index_keys().await;
         restarted[0].restart();
         assert!(restarted[0].index_files().len() >= 6, "most segments should have an index");
-        assert!(cached.0[0].storage.logs[0].1.segments()[0].items.start > 0, "the WAL should have deleted lines");
-        Deployments { one, three, restarted, late, cached }
+        Deployments { one, three, restarted, late, with_keys }
     }
 
-    fn all(&self) -> [(&str, &[Node], Option<&View>); 5] {
+    fn all(&self) -> [(&str, &[Node]); 5] {
         [
-            ("one node", &self.one, None),
-            ("three nodes", &self.three, None),
-            ("a restarted node", &self.restarted, None),
-            ("a late backlog", &self.late, None),
-            ("the view's records", &self.cached.0, Some(&self.cached.1)),
+            ("one node", &self.one),
+            ("three nodes", &self.three),
+            ("a restarted node", &self.restarted),
+            ("a late backlog", &self.late),
+            ("an index without texts", &self.with_keys),
         ]
     }
 }
@@ -240,8 +236,8 @@ async fn every_deployment_gives_the_counts_of_a_plain_reference() {
         let deployments = Deployments::of(&frames, rng).await;
         for number in 0..25 {
             let (records, grouping, expected) = count(rng, &facts);
-            for (name, nodes, view) in deployments.all() {
-                let groups = sums(nodes, view, &records, Aggregation::Groups(grouping.clone())).await.groups;
+            for (name, nodes) in deployments.all() {
+                let groups = sums(nodes, &records, Aggregation::Groups(grouping.clone())).await.groups;
                 let groups = groups.into_response(&grouping, 100, Searched::default()).groups;
                 let table: Table = groups.into_iter().map(|it| (it.values, (it.failed, it.columns))).collect();
                 assert_eq!(table, expected, "{name}, count {number} of seed {seed}: {records:?} {grouping:?}");
@@ -266,14 +262,14 @@ async fn every_deployment_gives_the_same_patterns_and_services() {
         *errors += u64::from(fact.status >= 500);
     }
     let mut first = None;
-    for (name, nodes, view) in deployments.all() {
+    for (name, nodes) in deployments.all() {
         let grid = Grid::parts(range.from_ms, range.to_ms, TREND_POINTS);
-        let patterns = sums(nodes, view, &lines, Aggregation::Patterns(grid)).await.patterns;
+        let patterns = sums(nodes, &lines, Aggregation::Patterns(grid)).await.patterns;
         let patterns = patterns.into_response(CoveredRange::default());
         assert_eq!(patterns.matched, facts.iter().filter(|fact| !fact.is_span).count() as u64, "{name}");
         let patterns = serde_json::to_value(patterns).unwrap();
         assert_eq!(first.get_or_insert_with(|| patterns.clone()), &patterns, "{name}");
-        let services = sums(nodes, view, &spans, Aggregation::Services(range.clone())).await.services;
+        let services = sums(nodes, &spans, Aggregation::Services(range.clone())).await.services;
         let rows = services.list(range.to_ms, &Evidence::default()).services;
         let found: BTreeMap<_, _> = rows.into_iter().map(|row| (row.name, (row.requests, row.errors))).collect();
         assert_eq!(found, expected, "{name}");
@@ -291,7 +287,7 @@ async fn a_summary_follows_the_labels_of_a_reloaded_configuration() {
     for job in ["shop", "store"] {
         let files = [("app".to_owned(), [("job".to_owned(), job.to_owned())].into())].into();
         nodes[0].storage.labels = Arc::new(::logs::chunk::FileLabels { files, pods: Vec::new() });
-        let groups = sums(&nodes, None, &records, Aggregation::Groups(grouping.clone())).await.groups;
+        let groups = sums(&nodes, &records, Aggregation::Groups(grouping.clone())).await.groups;
         assert_eq!(groups.into_response(&grouping, 100, Searched::default()).groups[0].values, [job]);
     }
 }

@@ -35,6 +35,10 @@ impl Node {
 
     /// Each WAL keeps up to `tail_bytes` of its newest frames in memory.
     pub(crate) fn with_memory(retain_ns: u64, tail_bytes: usize) -> Node {
+        Node::with(&|options| LogOptions { retain_ns, tail_bytes, ..options })
+    }
+
+    pub(crate) fn with(change: &dyn Fn(LogOptions) -> LogOptions) -> Node {
         let directory = tempfile::tempdir().unwrap();
         let disks = [0, 1, 2].map(|seed| Arc::new(SimulatedDisk::new(seed)));
         let space = Space::new(1 << 30, &SIGNALS.map(Signal::name));
@@ -42,7 +46,7 @@ impl Node {
             let epoch = Epoch { counter: 1, random: 1 };
             let nonce = Box::new(|| fastrand::u64(..));
             let options = LogOptions::new(signal.name(), NodeId([1; 16]), epoch, space.clone(), nonce);
-            let options = LogOptions { segment_bytes: SEGMENT_BYTES, retain_ns, tail_bytes, ..options };
+            let options = change(LogOptions { segment_bytes: SEGMENT_BYTES, tail_bytes: 0, ..options });
             let (log, _) = Log::open(disk.clone(), options, T0).unwrap();
             log.register(&[], T0).unwrap();
             (signal, log)
@@ -82,6 +86,10 @@ impl Node {
     }
 
     pub(crate) async fn index(&self) {
+        self.searcher.index_texts(self.storage.clone()).await.unwrap();
+    }
+
+    pub(crate) async fn index_keys(&self) {
         self.searcher.update_index(self.storage.clone()).await.unwrap();
     }
 

@@ -4,10 +4,9 @@ use super::*;
 use api::LogPattern;
 use std::collections::HashSet;
 
-fn add(view: &View, service: &str, severity: i32, lines: impl IntoIterator<Item = String>) {
-    let seq = view.buffers().logs.last_seq.unwrap_or(0) + 1;
+fn add(view: &StoredView, service: &str, severity: i32, lines: impl IntoIterator<Item = String>) {
     let records = lines.into_iter().map(|line| record(T0, severity, &line)).collect();
-    view.logs(seq, &intake_meta(T0), &request(&[("service.name", service)], records)).unwrap();
+    view.logs(&intake_meta(T0), &request(&[("service.name", service)], records));
 }
 
 /// Returns a word without digits that differs for each number.
@@ -109,8 +108,7 @@ fn the_lines_around_a_line_are_those_of_its_own_stream() {
         add(&view, "orders", if number == 1 { 17 } else { 9 }, [format!("own {number}")]);
         add(&view, "front", 9, ["other".to_owned()]);
         let replica = request(&[("service.name", "orders"), ("k8s.pod.name", "replica")], vec![record(T0, 9, "other")]);
-        let seq = view.buffers().logs.last_seq.unwrap() + 1;
-        view.logs(seq, &intake_meta(T0), &replica).unwrap();
+        view.logs(&intake_meta(T0), &replica);
     }
     let error = query(&view, LogFilter { levels: vec!["error".into()], ..LogFilter::default() }).lines.remove(0);
     let around = view.around(LineId::parse(&error.id).unwrap(), 2).unwrap();
@@ -120,13 +118,12 @@ fn the_lines_around_a_line_are_those_of_its_own_stream() {
     assert!(view.around(LineId::parse(&"f".repeat(24)).unwrap(), 2).is_none());
 }
 
-fn add_span(view: &View, service: &str, second: u64, span: Span) {
+fn add_span(view: &StoredView, service: &str, second: u64, span: Span) {
     let resource = Some(Resource { attributes: attributes(&[("service.name", service)]), ..Resource::default() });
     let scope_spans = vec![ScopeSpans { spans: vec![span], ..ScopeSpans::default() }];
     let resource_spans = vec![ResourceSpans { resource, scope_spans, ..ResourceSpans::default() }];
-    let seq = view.buffers().traces.last_seq.unwrap_or(0) + 1;
     let request = TracesData { resource_spans }.encode_to_vec();
-    view.traces(seq, &intake_meta(T0 + second * SECOND), &request).unwrap();
+    view.traces(&intake_meta(T0 + second * SECOND), &request);
 }
 
 #[test]

@@ -4,16 +4,19 @@ pub(crate) mod disk_nodes;
 mod disk_property;
 mod incident;
 mod limits;
+mod recent;
 mod restart;
 mod service_page;
+pub(crate) mod stored_view;
 
 use super::*;
-use api::LogLine;
+use api::{LogLine, LogsResponse, TracesResponse};
 use otlp_types::common::any_value::Value as Any;
 use otlp_types::common::{AnyValue, InstrumentationScope, KeyValue, Resource};
 use otlp_types::logs::{LogRecord, LogsData, ResourceLogs, ScopeLogs};
 use otlp_types::trace::{ResourceSpans, ScopeSpans, Span, Status, TracesData};
 use prost::Message as _;
+use stored_view::StoredView;
 
 const SECOND: u64 = 1_000_000_000;
 const T0: u64 = 1_700_000_000 * SECOND;
@@ -46,8 +49,8 @@ fn intake_meta(at: u64) -> IntakeMetadata {
     IntakeMetadata { received_at: at, ..IntakeMetadata::default() }
 }
 
-fn view() -> View {
-    View::new(64 << 20, Duration::from_secs(900))
+fn view() -> StoredView {
+    StoredView::new(64 << 20)
 }
 
 fn service_page(view: &View, name: &str, route: &str, now_ms: u64) -> Result<api::ServiceResponse, UnknownService> {
@@ -55,17 +58,17 @@ fn service_page(view: &View, name: &str, route: &str, now_ms: u64) -> Result<api
 }
 
 /// Returns a view with two services, three levels and one trace.
-fn shop() -> View {
+fn shop() -> StoredView {
     let view = view();
     let mut failed = record(T0 + SECOND, 17, "payment FAILED: Timeout");
     failed.trace_id = vec![0xab; 16];
     failed.span_id = vec![0xcd; 8];
     failed.attributes = attributes(&[("http.route", "/pay"), ("k8s.pod.uid", "record")]);
     let payment = [("service.name", "payment"), ("k8s.namespace.name", "shop"), ("k8s.pod.uid", "resource")];
-    view.logs(1, &intake_meta(T0), &request(&payment, vec![record(T0, 9, "started"), failed])).unwrap();
+    view.logs(&intake_meta(T0), &request(&payment, vec![record(T0, 9, "started"), failed]));
     let front = [("service.name", "front"), ("service.namespace", "web")];
     let lines = (2..5).map(|i| record(T0 + i * SECOND, 13, &format!("slow query {i}"))).collect();
-    view.logs(2, &intake_meta(T0 + SECOND), &request(&front, lines)).unwrap();
+    view.logs(&intake_meta(T0 + SECOND), &request(&front, lines));
     view
 }
 
@@ -98,7 +101,7 @@ fn a_frame_names_the_labels_of_its_lines() {
     let labels = [("host.name", "host"), ("service.name", "")].map(|(name, label)| (name.into(), label.into())).into();
     let view = view();
     let resource = [("host.name", "n1"), ("service.name", "cron")];
-    view.logs(1, &IntakeMetadata { labels, ..intake_meta(T0) }, &request(&resource, vec![record(T0, 9, "x")])).unwrap();
+    view.logs(&IntakeMetadata { labels, ..intake_meta(T0) }, &request(&resource, vec![record(T0, 9, "x")]));
     let line = query(&view, LogFilter::default()).lines.remove(0);
     assert_eq!((line.labels, line.service.as_str()), ([("host".into(), "n1".into())].into(), "cron"));
 }
@@ -108,7 +111,7 @@ fn severity_is_repeated_only_where_the_level_does_not_imply_it() {
     let view = view();
     let texted = |number, text: &str| LogRecord { severity_text: text.to_owned(), ..record(T0, number, "x") };
     let records = vec![texted(9, "INFO"), texted(10, "Info"), texted(17, "SEVERE"), texted(0, "Audit"), texted(0, "")];
-    view.logs(1, &intake_meta(T0), &request(&[], records)).unwrap();
+    view.logs(&intake_meta(T0), &request(&[], records));
     let response = query(&view, LogFilter::default());
     let reported = |line: &LogLine| {
         let get = |name: &str| line.metadata.get(name).cloned().unwrap_or_default();
@@ -126,7 +129,7 @@ fn enrichment_never_overwrites_what_the_sender_wrote() {
     let enrichment = [("k8s.pod.name", "from-us"), ("k8s.namespace.name", "shop")];
     let enrichment = enrichment.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
     let intake_meta = IntakeMetadata { received_at: T0, enrichment, ..IntakeMetadata::default() };
-    view.logs(1, &intake_meta, &request(&[("k8s.pod.name", "theirs")], vec![record(T0, 9, "x")])).unwrap();
+    view.logs(&intake_meta, &request(&[("k8s.pod.name", "theirs")], vec![record(T0, 9, "x")]));
     let line = query(&view, LogFilter::default()).lines.remove(0);
     assert_eq!((line.labels["pod"].as_str(), line.labels["namespace"].as_str()), ("theirs", "shop"));
 }
@@ -134,7 +137,7 @@ fn enrichment_never_overwrites_what_the_sender_wrote() {
 #[test]
 fn colour_codes_are_removed_from_the_text() {
     let view = view();
-    view.logs(1, &intake_meta(T0), &request(&[], vec![record(T0, 9, "payment \x1b[1;31mfailed\x1b[0m")])).unwrap();
+    view.logs(&intake_meta(T0), &request(&[], vec![record(T0, 9, "payment \x1b[1;31mfailed\x1b[0m")]));
     assert_eq!(texts(&query(&view, LogFilter::default())), ["payment failed"]);
 }
 
@@ -186,7 +189,7 @@ fn a_facet_ignores_its_own_filter_and_the_histogram_counts_matches() {
 fn pages_by_id_give_every_line_once_even_while_lines_arrive() {
     let view = view();
     let many = |from: u64, to: u64| (from..to).map(|i| record(T0, 9, &i.to_string())).collect::<Vec<_>>();
-    view.logs(7, &intake_meta(T0), &request(&[], many(0, 700))).unwrap();
+    view.logs(&intake_meta(T0), &request(&[], many(0, 700)));
     let mut seen = Vec::new();
     let mut before = None;
     loop {
@@ -195,92 +198,13 @@ fn pages_by_id_give_every_line_once_even_while_lines_arrive() {
         before = LineId::parse(&last.id);
         assert!(before.is_some() && seen.len() < 700);
         seen.extend(response.lines.iter().map(|line| line.line.parse::<u64>().unwrap()));
-        view.logs(8 + seen.len() as u64, &intake_meta(T0), &request(&[], many(9000, 9010))).unwrap();
+        view.logs(&intake_meta(T0), &request(&[], many(9000, 9010)));
     }
     seen.reverse();
     assert_eq!(seen, (0..700).collect::<Vec<_>>());
     for bad in ["", "7", "+00000000000000000000007", "é"] {
         assert_eq!(LineId::parse(bad), None);
     }
-}
-
-#[test]
-fn a_frame_shown_twice_counts_once() {
-    let view = shop();
-    let bytes = view.stats().bytes;
-    assert_eq!(view.logs(2, &intake_meta(T0), &request(&[], vec![record(T0, 9, "again")])).unwrap(), 0);
-    assert_eq!(view.stats().bytes, bytes);
-}
-
-#[test]
-fn the_oldest_lines_are_evicted_first_and_all_memory_is_released() {
-    let view = View::new(200_000, Duration::from_secs(900));
-    for seq in 0..200 {
-        let records = (0..10).map(|i| record(T0, 9, &format!("{seq} {i} {}", "x".repeat(100)))).collect();
-        view.logs(seq, &intake_meta(T0 + seq), &request(&[("service.name", "s")], records)).unwrap();
-        assert!(view.stats().bytes <= 200_000);
-    }
-    let stats = view.stats();
-    assert_eq!(stats.lines + stats.lines_evicted, 2000);
-    assert!(stats.bytes > 150_000 && stats.lines_evicted > 0);
-    let response = view.search(&LogQuery { limit: 1000, ..LogQuery::default() });
-    assert!(response.lines[0].line.starts_with("199 9 "));
-    assert_eq!(response.covers.evicted, stats.lines_evicted);
-    assert_eq!(response.lines.len() as u64, stats.lines);
-    view.expire(T0 + 3600 * SECOND);
-    let empty = view.stats();
-    assert_eq!((empty.bytes, empty.lines, empty.covers), (0, 0, None));
-    assert_eq!(empty.lines_evicted, stats.lines_evicted, "expiry should not count as eviction");
-}
-
-#[test]
-fn one_signal_cannot_push_the_other_out() {
-    let view = View::new(400_000, Duration::from_secs(900));
-    for i in 0..200_u64 {
-        view.traces(i, &intake_meta(T0 + i), &spans(vec![span(i as u8 + 1, 1, 0, 0, 10)])).unwrap();
-    }
-    let traces = view.stats().traces;
-    for seq in 0..300 {
-        let records = vec![record(T0, 9, &"x".repeat(10_000))];
-        view.logs(seq, &intake_meta(T0 + 1000 + seq), &request(&[], records)).unwrap();
-    }
-    let stats = view.stats();
-    assert!(stats.bytes <= 400_000 && stats.lines > 0);
-    assert!(stats.traces > traces / 4, "{} of {traces} left", stats.traces);
-}
-
-#[test]
-fn a_line_longer_than_the_whole_view_is_released_and_counted() {
-    let view = View::new(4096, Duration::from_secs(900));
-    view.logs(1, &intake_meta(T0), &request(&[], vec![record(T0, 9, &"x".repeat(10_000))])).unwrap();
-    let stats = view.stats();
-    assert_eq!((stats.bytes, stats.lines, stats.lines_evicted), (0, 0, 1));
-}
-
-#[test]
-fn an_invalid_request_changes_nothing() {
-    let view = shop();
-    let before = view.stats();
-    let error = view.logs(9, &intake_meta(T0), &[0xff; 40]).unwrap_err();
-    assert!(error.to_string().contains("frame 9 of logs"));
-    assert!(view.traces(9, &intake_meta(T0), &[0x0a, 0x7f]).is_err());
-    assert_eq!(view.stats(), before);
-}
-
-#[tokio::test]
-async fn a_tail_gets_matching_lines_and_counts_what_it_missed() {
-    let view = view();
-    let filter = LogFilter { levels: vec!["error".to_owned()], ..LogFilter::default() };
-    let mut tail = view.tail(filter);
-    let records = vec![record(T0, 9, "fine"), record(T0, 17, "bad")];
-    view.logs(0, &intake_meta(T0), &request(&[], records)).unwrap();
-    let got = tail.next().await.unwrap();
-    assert_eq!((got.lines.len(), got.lines[0].line.as_str(), got.skipped), (1, "bad", 0));
-    for seq in 1..=TAIL_CHUNKS as u64 + 5 {
-        view.logs(seq, &intake_meta(T0), &request(&[], vec![record(T0, 17, "x"), record(T0, 9, "y")])).unwrap();
-    }
-    let got = tail.next().await.unwrap();
-    assert_eq!((got.lines.len(), got.skipped), (1, 10));
 }
 
 fn span(trace: u8, id: u8, parent: u8, from_ms: u64, to_ms: u64) -> Span {
@@ -308,13 +232,13 @@ fn spans(spans: Vec<Span>) -> Vec<u8> {
 }
 
 /// Returns three traces: 1 takes 100 ms and its root arrives last, 2 takes 10 ms and fails, and 3 takes 500 ms.
-fn traced() -> View {
+fn traced() -> StoredView {
     let view = view();
-    view.traces(1, &intake_meta(T0), &spans(vec![span(1, 3, 2, 20, 30), span(2, 1, 0, 200, 210)])).unwrap();
-    view.traces(2, &intake_meta(T0), &spans(vec![span(1, 2, 1, 10, 90), span(3, 1, 0, 0, 500)])).unwrap();
+    view.traces(&intake_meta(T0), &spans(vec![span(1, 3, 2, 20, 30), span(2, 1, 0, 200, 210)]));
+    view.traces(&intake_meta(T0), &spans(vec![span(1, 2, 1, 10, 90), span(3, 1, 0, 0, 500)]));
     let mut failed = span(2, 2, 1, 202, 204);
     failed.status = Some(Status { code: 2, message: "refused".to_owned() });
-    view.traces(3, &intake_meta(T0), &spans(vec![span(1, 1, 0, 0, 100), failed])).unwrap();
+    view.traces(&intake_meta(T0), &spans(vec![span(1, 1, 0, 0, 100), failed]));
     view
 }
 
@@ -355,33 +279,19 @@ fn traces_are_listed_newest_slowest_failed_and_by_service() {
 fn a_trace_counts_the_lines_that_carry_its_id() {
     let view = traced();
     let line = LogRecord { trace_id: vec![1; 16], ..record(T0, 9, "in the trace") };
-    view.logs(1, &intake_meta(T0), &request(&[], vec![line, record(T0, 9, "not")])).unwrap();
+    view.logs(&intake_meta(T0), &request(&[], vec![line, record(T0, 9, "not")]));
     assert_eq!(view.trace(&"01".repeat(16)).unwrap().logs, 1);
-}
-
-#[test]
-fn evicted_traces_release_all_their_memory() {
-    let view = View::new(100_000, Duration::from_secs(900));
-    for i in 0..2000_u64 {
-        let mut one = span(0, 1, 0, 0, 10);
-        one.trace_id = (u128::from(i) + 1).to_be_bytes().to_vec();
-        view.traces(i, &intake_meta(T0 + i), &spans(vec![one])).unwrap();
-        assert!(view.stats().bytes <= 100_000);
-    }
-    let stats = view.stats();
-    assert_eq!(stats.traces + stats.spans_evicted, 2000);
-    view.expire(T0 + 3600 * SECOND);
-    assert_eq!((view.stats().bytes, view.stats().traces), (0, 0));
 }
 
 #[test]
 fn an_endless_trace_is_truncated_and_spans_without_an_id_are_skipped() {
     let view = view();
     let many = (0..SPANS_MAX + 7).map(|_| span(1, 1, 0, 0, 1)).collect();
-    view.traces(1, &intake_meta(T0), &spans(many)).unwrap();
-    view.traces(2, &intake_meta(T0), &spans(vec![Span { trace_id: vec![1, 2], ..span(1, 1, 0, 0, 1) }])).unwrap();
-    let stats = view.stats();
-    assert_eq!((stats.traces, stats.spans_evicted), (1, 7));
+    view.traces(&intake_meta(T0), &spans(many));
+    view.traces(&intake_meta(T0), &spans(vec![Span { trace_id: vec![1, 2], ..span(1, 1, 0, 0, 1) }]));
+    let listed = view.list_traces(&TraceQuery { limit: 9, ..TraceQuery::default() });
+    assert_eq!((listed.total, listed.traces[0].spans), (1, SPANS_MAX + 7));
+    assert_eq!(view.trace(&"01".repeat(16)).unwrap().spans.len(), SPANS_MAX);
 }
 
 /// The messages of Loki's push API, as far as this test reads them.
@@ -489,7 +399,7 @@ fn the_view_shows_the_labels_lines_and_metadata_that_loki_is_sent() {
         }
     }
     let view = view();
-    view.logs(1, &intake_meta, &raw).unwrap();
+    view.logs(&intake_meta, &raw);
     let response = view.search(&LogQuery { limit: LINES_MAX, ..LogQuery::default() });
     assert_eq!((response.lines.len(), response.lines.is_empty()), (sent.len(), false));
     for (line, (labels, text, metadata)) in response.lines.iter().rev().zip(sent) {

@@ -66,7 +66,7 @@ async fn requests_and_calls_in_the_window_are_counted_once_after_a_restart() {
 
     // The listeners may store a request before the readers start.
     let store = Store::open(&config, Telemetry::new()).unwrap();
-    let view = view();
+    let view = View::new(64 << 20, Duration::from_secs(900));
     store_trace(&store, 0, vec![request(4, "after")]).await;
     let readers = reader::Readers::new(config.into(), store.clone(), view.clone());
 

@@ -10,7 +10,7 @@ const PRODUCER: i32 = 4;
 const CONSUMER: i32 = 5;
 
 struct System {
-    view: View,
+    view: StoredView,
     analyzer: Analyzer,
     second: u64,
 }
@@ -45,7 +45,7 @@ impl System {
         let raw = TracesData { resource_spans: spans.into_iter().map(of).collect() }.encode_to_vec();
         let now = self.now();
         let intake_meta = intake_meta(self.now());
-        self.view.traces(self.second, &intake_meta, &raw).unwrap();
+        self.view.traces(&intake_meta, &raw);
         self.analyzer.read(&Input::new(&raw, &intake_meta), now);
         self.analyzer.expire(now);
         self.view.facts(&self.analyzer.take_facts(), now);
@@ -168,7 +168,7 @@ fn exceptions_are_also_found_in_attributes_and_stack_traces_of_log_records() {
     let others =
         [(17, java), (17, java), (17, python), (9, "handled KeyError: 'a'"), (17, "Internal Server Error: /x")];
     let records = others.into_iter().map(|(level, text)| record(T0, level, text)).chain([typed]).collect();
-    view.logs(1, &intake_meta(T0), &request(&[("service.name", "orders")], records)).unwrap();
+    view.logs(&intake_meta(T0), &request(&[("service.name", "orders")], records));
     let exceptions = service_page(&view, "orders", "", T0 / 1_000_000).unwrap().exceptions;
     let rows: Vec<_> = exceptions.iter().map(|row| (&*row.name, &*row.message, row.lines)).collect();
     assert_eq!(rows, [("java.io.IOException", "disk full", 2), ("Timeout", "gave up", 1), ("ValueError", "b", 1)]);

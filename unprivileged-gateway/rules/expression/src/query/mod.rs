@@ -117,14 +117,32 @@ impl Query {
 
     /// Whether the record matches. One that cannot be read does not.
     pub fn matches(&self, record: &dyn Record) -> bool {
-        self.selects_all() || self.matches_among(&[record])
+        let holds = |condition: &Condition| condition.holds(record) == Ok(true);
+        self.selects_all()
+            || holds(&self.wanted) && !self.excluded.iter().any(holds)
+            || self.pasted.as_ref().is_some_and(holds)
+    }
+}
+
+/// Compares a set of records, such as the spans of a trace, with a query, one record at a time.
+#[derive(Clone, Copy, Default)]
+pub struct SetMatch {
+    has_wanted: bool,
+    has_excluded: bool,
+    has_pasted: bool,
+}
+
+impl SetMatch {
+    pub fn add(&mut self, query: &Query, record: &dyn Record) {
+        let holds = |condition: &Condition| condition.holds(record) == Ok(true);
+        self.has_wanted = self.has_wanted || holds(&query.wanted);
+        self.has_excluded = self.has_excluded || query.excluded.iter().any(holds);
+        self.has_pasted = self.has_pasted || query.pasted.as_ref().is_some_and(holds);
     }
 
     /// Whether one record has all wanted terms, and no record has an excluded one.
-    pub fn matches_among(&self, records: &[&dyn Record]) -> bool {
-        let in_any = |condition: &Condition| records.iter().any(|record| condition.holds(*record) == Ok(true));
-        let matches_terms = in_any(&self.wanted) && !self.excluded.iter().any(in_any);
-        matches_terms || self.pasted.as_ref().is_some_and(in_any)
+    pub fn is_match(self) -> bool {
+        self.has_wanted && !self.has_excluded || self.has_pasted
     }
 }
 

@@ -31,12 +31,11 @@ static NAMED: LazyLock<Regex> = LazyLock::new(|| {
 });
 
 /// Whether it is worth decoding a line to look for its exception.
-pub(crate) fn may_have_exception(line: OwnPart<'_>, level: &str) -> bool {
+pub(super) fn may_have_exception(line: OwnPart<'_>, level: &str) -> bool {
     is_error_level(level)
         || match line {
             OwnPart::Otlp(record, _) => memchr::memmem::find(record.bytes(), EXCEPTION_FIELD.as_bytes()).is_some(),
             OwnPart::File(line) => line.metadata.pairs().any(|(name, _)| name.starts_with(b"exception")),
-            OwnPart::Held(line) => of_line(line).is_some(),
         }
 }
 

@@ -1,6 +1,6 @@
 //! Examines the stored spans and log lines of one service for its page.
 //!
-//! The newest spans are copied under the view's lock, up to [`SPANS_MAX`] and [`BYTES_MAX`], and parsed outside it.
+//! Only the newest records are examined: up to [`SPANS_MAX`] spans, and [`BYTES_MAX`] each of spans and of lines.
 
 mod differences;
 mod exceptions;
@@ -8,15 +8,15 @@ mod statements;
 
 use super::periods::{POINTS, Periods};
 use super::{OTHER_ROUTE, Services};
-use crate::log_line::Line;
+use crate::log_line::{Line, line_bytes};
+use crate::search::line::OwnPart;
 use crate::span::{HeldSpan, shown_id};
-use crate::traces::Traces;
 use api::{ExceptionGroup, ServiceResponse, SpanReference};
-pub(super) use exceptions::may_have_exception;
+use exceptions::may_have_exception;
 use expression::query::field_term;
 use model::hex;
 use serde::{Deserialize, Serialize};
-use std::collections::{HashMap, HashSet};
+use std::collections::{HashMap, HashSet, VecDeque};
 
 const SPANS_MAX: usize = 20_000;
 const BYTES_MAX: usize = 16 << 20;
@@ -39,29 +39,88 @@ impl Sampled {
     }
 }
 
-/// Copies the newest spans of a service. If the scope has a route, they must be its requests or lie below them.
-pub(super) fn sample(traces: &Traces, scope: &Scope) -> Vec<Sampled> {
-    let Scope { name, route, routes, .. } = scope;
-    let is_chosen = |name: &str| if route == OTHER_ROUTE { !routes.contains(name) } else { name == route };
-    let mut sampled = Vec::new();
-    let mut bytes = 0;
-    for (_, spans) in traces.newest_first() {
-        let own = spans.iter().filter(|span| *span.origin.service == **name);
-        let by_id: HashMap<[u8; 8], &HeldSpan> =
-            if route.is_empty() { HashMap::new() } else { own.clone().map(|span| (span.span_id, span)).collect() };
-        let is_in_route = |span: &&HeldSpan| {
-            let ancestors = std::iter::successors(Some(*span), |span| by_id.get(&span.parent_id).copied());
-            ancestors.take(DEPTH_MAX).find(|span| span.is_request).is_some_and(|request| is_chosen(&request.name()))
-        };
-        for span in own.filter(|span| route.is_empty() || is_in_route(span)) {
-            if sampled.len() >= SPANS_MAX || bytes >= BYTES_MAX {
-                return sampled;
-            }
-            bytes += span.bytes();
-            sampled.push(Sampled { at_ms: span.end.min(span.received_at) / 1_000_000, span: span.clone() });
+/// Copies of the spans of one service, and of those of its lines that may name an exception.
+#[derive(Default)]
+pub(crate) struct Examined {
+    spans: VecDeque<HeldSpan>,
+    span_bytes: usize,
+    lines: VecDeque<Line>,
+    line_bytes: usize,
+}
+
+impl Examined {
+    pub(crate) fn add_span(&mut self, span: HeldSpan) {
+        self.span_bytes += span.bytes();
+        self.spans.push_back(span);
+    }
+
+    pub(crate) fn add_line(&mut self, line: OwnPart<'_>, at: u64) {
+        if may_have_exception(line, line.level())
+            && let Some(line) = line.decode(at)
+        {
+            self.line_bytes += line_bytes(&line);
+            self.lines.push_back(line);
         }
     }
-    sampled
+
+    pub(super) fn has_room_for_span(&self) -> bool {
+        self.span_bytes < BYTES_MAX
+    }
+
+    pub(super) fn has_room_for_line(&self) -> bool {
+        self.line_bytes < BYTES_MAX
+    }
+
+    /// Removes the records that were added first, until there is room again.
+    pub(crate) fn keep_last(&mut self) {
+        while !self.has_room_for_span()
+            && let Some(span) = self.spans.pop_front()
+        {
+            self.span_bytes -= span.bytes();
+        }
+        while !self.has_room_for_line()
+            && let Some(line) = self.lines.pop_front()
+        {
+            self.line_bytes -= line_bytes(&line);
+        }
+    }
+
+    /// Returns the spans of each trace, in the order of their first spans.
+    fn traces(&self) -> Vec<Vec<&HeldSpan>> {
+        let mut traces: Vec<Vec<&HeldSpan>> = Vec::new();
+        let mut indexes = HashMap::new();
+        for span in &self.spans {
+            let index = *indexes.entry(span.trace_id).or_insert(traces.len());
+            if index == traces.len() {
+                traces.push(Vec::new());
+            }
+            traces[index].push(span);
+        }
+        traces
+    }
+
+    /// Returns the newest spans. If the scope has a route, they must be its requests or lie below them.
+    fn sample(&self, scope: &Scope) -> Vec<Sampled> {
+        let mut sampled = Vec::new();
+        for mut spans in self.traces().into_iter().rev() {
+            if scope.has_route() {
+                let by_id: HashMap<[u8; 8], &HeldSpan> = spans.iter().map(|span| (span.span_id, *span)).collect();
+                spans.retain(|span| {
+                    let ancestors = std::iter::successors(Some(*span), |span| by_id.get(&span.parent_id).copied());
+                    let request = ancestors.take(DEPTH_MAX).find(|span| span.is_request);
+                    request.is_some_and(|request| scope.is_route(&request.name()))
+                });
+            }
+
+            for span in spans {
+                if sampled.len() >= SPANS_MAX {
+                    return sampled;
+                }
+                sampled.push(Sampled { at_ms: span.end.min(span.received_at) / 1_000_000, span: span.clone() });
+            }
+        }
+        sampled
+    }
 }
 
 /// What the records of one or several nodes show about a service.
@@ -75,12 +134,15 @@ pub(super) struct Details {
 }
 
 impl Details {
-    /// `spans` are the result of [`sample`], and `lines` are those of the service.
-    pub(super) fn find<'a>(scope: &Scope, spans: &[Sampled], lines: impl Iterator<Item = &'a Line>) -> Details {
+    pub(super) fn find(scope: &Scope, examined: &Examined) -> Details {
+        let spans = &examined.sample(scope);
+
         // A log line belongs to a route only through its trace.
         let traces: Option<HashSet<[u8; 16]>> =
             (!scope.route.is_empty()).then(|| spans.iter().map(|sampled| sampled.span.trace_id).collect());
-        let lines = lines.filter(|line| traces.as_ref().is_none_or(|traces| traces.contains(&line.trace_id)));
+        let is_in_route = |line: &&Line| traces.as_ref().is_none_or(|traces| traces.contains(&line.trace_id));
+        let lines = examined.lines.iter().rev().filter(is_in_route);
+
         Details {
             spans_since_ms: spans.iter().map(|sampled| sampled.at_ms).min(),
             exceptions: exceptions::group(scope, spans, lines),
@@ -109,8 +171,8 @@ impl Details {
 }
 
 /// What the rows of one page share.
-pub(super) struct Scope {
-    pub(super) name: String,
+pub(crate) struct Scope {
+    pub(crate) name: String,
     /// This is empty for all routes.
     route: String,
     /// The routes that are counted under their own names.
@@ -122,6 +184,15 @@ pub(super) struct Scope {
 }
 
 impl Scope {
+    pub(crate) fn has_route(&self) -> bool {
+        !self.route.is_empty()
+    }
+
+    /// Whether a request with this name belongs to the page's route.
+    pub(crate) fn is_route(&self, name: &str) -> bool {
+        if self.route == OTHER_ROUTE { !self.routes.contains(name) } else { name == self.route }
+    }
+
     /// `to_ms` is the end of the curves.
     pub(super) fn new(services: &Services, name: &str, route: &str, to_ms: u64) -> Scope {
         Scope {

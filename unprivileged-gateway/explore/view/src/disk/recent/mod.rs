@@ -1,0 +1,229 @@
+//! The newest log lines and spans, which the local view reads from the WALs when it is asked (ADR 44).
+//!
+//! No record is kept in memory. The [`Pass`] notes which frames are recent, and a query walks those with the walker and
+//! the matcher of every other search. It needs no index, because the size of the recent frames is limited.
+//!
+//! Invariant: a query sees exactly the frames that the pass has seen, so it agrees with the figures of the services.
+
+mod lines;
+mod pass;
+mod tail;
+mod traces;
+mod window;
+
+pub(crate) use pass::Pass;
+pub use tail::Tail;
+pub(crate) use traces::{OwnSpans, SeenTraces};
+pub(crate) use window::Window;
+
+use super::catalog::Storage;
+use super::part::Paging;
+use super::queries::{Matcher, Records, Request};
+use super::walk::{Head, Sender, Visitor, Walker};
+use crate::View;
+use crate::logs::LineId;
+use api::CoveredRange;
+use model::otlp::RequestKind;
+use model::signal::Signal;
+use std::cell::Cell;
+use std::collections::VecDeque;
+use std::sync::Arc;
+use store::history::is_recent_original;
+use store::reader::BATCH_BYTES;
+use wal::{Frame, Log};
+use window::{Piece, Positions};
+
+/// The recent frames of one signal at one moment.
+#[derive(Default)]
+struct Frames {
+    storage: Storage,
+    /// The WAL of each shard.
+    logs: Vec<Log>,
+    pieces: Vec<Piece>,
+    /// The frames that are in no WAL.
+    unstored: Vec<Frame>,
+    covers: CoveredRange,
+    /// The number of records that the last walk could not read.
+    unreadable: Cell<u64>,
+}
+
+/// A record in the time range of a query.
+struct Found<'a, 'r> {
+    /// Only the ID of a line has a meaning.
+    id: LineId,
+    sender: &'a Arc<Sender>,
+    head: &'a Head<'r>,
+    is_match: bool,
+}
+
+impl View {
+    fn recent_frames(&self, signal: Signal) -> Frames {
+        self.recent_frames_after(signal, &Positions::default(), |_| ())
+    }
+
+    /// Returns the recent frames from `cursor` on. `observe` sees the window in the state that they are taken from.
+    fn recent_frames_after(&self, signal: Signal, cursor: &Positions, observe: impl FnOnce(&Window)) -> Frames {
+        let storage = self.0.storage.get().cloned().unwrap_or_default();
+        let logs: Vec<Log> = storage.shards(signal).cloned().collect();
+        let oldest_seqs: Vec<u64> = logs.iter().map(|log| log.stats().oldest_seq).collect();
+
+        let buffers = &mut *self.buffers();
+        let window = if signal == Signal::Logs { &mut buffers.logs } else { &mut buffers.traces };
+        window.evict_deleted(&oldest_seqs);
+        observe(window);
+
+        let pieces = window.pieces_after(cursor);
+        let mut frames = Frames { storage, logs, pieces, covers: window.covers(), ..Frames::default() };
+        if signal == Signal::Traces {
+            buffers.own_spans.add_to(&mut frames, window.evicted_until);
+        }
+        frames
+    }
+}
+
+impl Frames {
+    /// Returns the range of the frames. Records that the last walk could not read count as evicted.
+    fn covers(&self) -> CoveredRange {
+        CoveredRange { evicted: self.covers.evicted + self.unreadable.get(), ..self.covers }
+    }
+
+    /// Returns a number that identifies a frame among those of all shards.
+    ///
+    /// With several shards, it ascends with the time of arrival. Frames within 65 microseconds may be swapped.
+    fn number(&self, shard: usize, frame: &Frame) -> u64 {
+        if self.logs.len() == 1 {
+            return frame.seq;
+        }
+
+        // The sequence numbers of shards overlap. The lowest 16 bits of the time make room for one of the 64 shards,
+        // and for the lowest bits of the sequence number.
+        (frame.appended_at & !0xffff) | (shard as u64) << 10 | (frame.seq & 0x3ff)
+    }
+
+    /// Visits the records that match, in about the order of their arrival. Each shard keeps its own order.
+    fn each_match(&self, records: Records, visit: &mut dyn FnMut(Found<'_, '_>)) {
+        self.walk(records, false, &mut Vec::new(), visit);
+    }
+
+    /// Also visits the records in the time range that do not match.
+    fn each_record(&self, records: Records, visit: &mut dyn FnMut(Found<'_, '_>)) {
+        self.walk(records, true, &mut Vec::new(), visit);
+    }
+
+    /// If `walkers` has those of a walk that ended where this one begins, unfinished lines need not be read again.
+    fn walk(&self, records: Records, wants_all: bool, walkers: &mut Vec<Walker>, visit: &mut dyn FnMut(Found<'_, '_>)) {
+        let request = Request { records, paging: Paging::default(), node: String::new(), view: None };
+        let matcher = Matcher::new(&request, &self.storage);
+        let mut selector = Selector { matcher, wants_all, visit, number: 0, index: 0, has_sender: false };
+
+        let new_walker = || Walker::new(self.storage.labels.clone());
+        walkers.resize_with(self.logs.len(), new_walker);
+        let mut readers: Vec<PieceReader<'_>> = self.logs.iter().map(PieceReader::new).collect();
+
+        for piece in &self.pieces {
+            let (Some(reader), Some(walker)) = (readers.get_mut(piece.shard), walkers.get_mut(piece.shard)) else {
+                continue;
+            };
+            walker.seek(reader.log, piece.start.read_from, piece.start.seq);
+            reader.read(piece, |frame| {
+                selector.begin_frame(self.number(piece.shard, frame));
+                walker.walk(frame, &mut selector);
+            });
+        }
+        self.unreadable.set(readers.iter().map(|reader| reader.unreadable).sum());
+
+        let mut walker = new_walker();
+        for frame in &self.unstored {
+            selector.begin_frame(0);
+            walker.walk(frame, &mut selector);
+        }
+    }
+}
+
+/// Reads the pieces of one shard in their order.
+struct PieceReader<'a> {
+    log: &'a Log,
+    reader: Option<wal::Reader>,
+    /// The frames that have been read beyond the last piece.
+    ahead: VecDeque<Frame>,
+    /// The number of records that were damaged or deleted. A read error counts as one for each frame.
+    unreadable: u64,
+    has_failed: bool,
+}
+
+impl<'a> PieceReader<'a> {
+    fn new(log: &'a Log) -> PieceReader<'a> {
+        PieceReader { log, reader: None, ahead: VecDeque::new(), unreadable: 0, has_failed: false }
+    }
+
+    fn read(&mut self, piece: &Piece, mut visit: impl FnMut(&Frame)) {
+        self.reader.take_if(|reader| reader.position() < piece.start.seq);
+        let reader = self.reader.get_or_insert_with(|| self.log.search_reader(piece.start.seq));
+
+        loop {
+            while let Some(frame) = self.ahead.pop_front_if(|frame| frame.seq < piece.end_seq) {
+                if frame.seq >= piece.start.seq && is_recent_original(self.log, &frame) {
+                    visit(&frame);
+                }
+            }
+            if reader.position() >= piece.end_seq {
+                return;
+            }
+
+            match reader.read(BATCH_BYTES) {
+                Ok(batch) if batch.frames.is_empty() && batch.skipped.is_empty() => return,
+                Ok(batch) => {
+                    self.unreadable += batch.skipped.iter().map(|gap| gap.items).sum::<u64>();
+                    self.ahead.extend(batch.frames);
+                }
+                Err(error) => {
+                    if !std::mem::replace(&mut self.has_failed, true) {
+                        tracing::warn!(log = self.log.name(), %error, "failed to read some recent records");
+                    }
+                    self.unreadable += piece.end_seq - reader.position().min(piece.end_seq);
+                    return;
+                }
+            }
+        }
+    }
+}
+
+/// Numbers the records of each frame, and compares them with a query.
+struct Selector<'a, 'r> {
+    matcher: Matcher<'r>,
+    wants_all: bool,
+    visit: &'a mut dyn FnMut(Found<'_, '_>),
+    /// The number of the current frame, and the index of its next record.
+    number: u64,
+    index: u32,
+    has_sender: bool,
+}
+
+impl Selector<'_, '_> {
+    fn begin_frame(&mut self, number: u64) {
+        self.number = number;
+        self.index = 0;
+    }
+}
+
+impl Visitor for Selector<'_, '_> {
+    fn request(&mut self, kind: RequestKind, raw: &[u8]) -> bool {
+        self.wants_all || self.matcher.may_be_in_request(kind, raw)
+    }
+
+    /// The records of other senders are walked too, because an ID counts all lines of its frame.
+    fn sender(&mut self, sender: &Arc<Sender>) -> bool {
+        self.has_sender = self.matcher.has_sender(sender);
+        true
+    }
+
+    fn record(&mut self, sender: &Arc<Sender>, _: u64, head: Head<'_>) {
+        let id = LineId::new(self.number, self.index);
+        self.index = self.index.saturating_add(1);
+
+        let is_match = self.has_sender && self.matcher.may_match(sender, &head) && self.matcher.matches(sender, &head);
+        if is_match || self.wants_all && self.matcher.times.contains(&head.at) {
+            (self.visit)(Found { id, sender, head: &head, is_match });
+        }
+    }
+}
