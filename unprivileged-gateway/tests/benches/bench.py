@@ -27,6 +27,7 @@ import cores
 import lanes
 import listeners
 import log_metrics
+import pages
 import pod_files
 import prepared
 import records
@@ -49,6 +50,7 @@ DRIFT_MAX = 0.05
 FOREIGN_LOAD_MAX = 0.3
 LANES = [*lanes.LOADS, "kill", "backlog", "pod-logs", "records", "syslog", "push", "where", "spans", "ottl"]
 LANES += ["sampling", "log-metrics", "cores", "stall", "small-disk", "parse", "scrape", "hop", "far", "search"]
+LANES += ["pages"]
 
 
 class Bench:
@@ -171,6 +173,9 @@ class Bench:
                     self.once(lane, gateway, searching.measure_gateway, lines)
                     if self.victoria_logs.binary:
                         self.once(lane, self.victoria_logs, searching.measure_victoria_logs, lines)
+            case "pages":
+                with on_load_core():
+                    self.once(lane, gateway, pages.measure)
             case "hop":
                 for batch in (1000, 100):
                     self.once(lane, gateway, lanes.hop, batch)

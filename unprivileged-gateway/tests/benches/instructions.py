@@ -2,28 +2,74 @@
 """Fails if a log record takes a fifth more instructions than are recorded here.
 
 Callgrind counts them, which needs no hardware counter and does not depend on the machine's load. The counts are those
-of the `ci` profile on x86-64. Another compiler version changes them by a few per cent.
+of the `ci` profile on x86-64. Another compiler version changes them by a few per cent. The count `installed` is that of
+a whole gateway with the package's settings, so it includes the local view and the index. It varies by about a tenth,
+because timers decide how much is synced and sent at a time.
 """
 
 import platform
+import signal
 import sys
 import tempfile
 from pathlib import Path
 
+from stage import as_installed
+from testkit.checks import wait_for
+from testkit.net import free_address
 from testkit.process import output
+from testkit.programs import Gateway, Sink
 
-# These are the instructions per record of two functions in the example `transcode_bench`.
-RECORDED = {"validate": 2893, "transcode": 6303}
+# These are the instructions per record. The first two are those of functions in the example `transcode_bench`.
+RECORDED = {"validate": 2893, "transcode": 6303, "installed": 41000}
 ALLOWED = 1.2
 # The example runs two warm-up rounds and one more, each with 8 requests of 1,000 records.
 RECORDS = 3 * 8 * 1000
+# The difference between two runs of the gateway with these numbers of records omits its start and its shutdown.
+FEW_RECORDS, MANY_RECORDS = 2_000, 102_000
 
 
-def count(program: Path, function: str) -> float:
+def total(profile: Path) -> int:
+    return next(int(line.split()[1]) for line in profile.read_text().splitlines() if line.startswith("summary:"))
+
+
+def count_function(program: Path, function: str) -> float:
     with tempfile.NamedTemporaryFile("r") as profile:
         flags = f"--callgrind-out-file={profile.name}", f"--toggle-collect=transcode_bench::{function}"
         output("valgrind", "-q", "--tool=callgrind", *flags, program, 1)
-        return next(int(line.split()[1]) for line in profile if line.startswith("summary:")) / RECORDS
+        return total(Path(profile.name)) / RECORDS
+
+
+def count_gateway(bin_dir: Path, records: int) -> int:
+    """Counts the instructions of a gateway that receives OTLP logs and sends them to Loki."""
+    with tempfile.TemporaryDirectory() as name, Sink(bin_dir / "loadgen", Path(name)) as sink:
+        directory, grpc = Path(name), free_address()
+        sections = {
+            "storage": {"path": directory / "data", "max": "128MiB"},
+            "receive": {"otlp": {"grpc": grpc, "http": "off"}},
+            "send": {"loki": {"sink": {"url": sink.start().wait_ready().loki_url}}},
+        }
+
+        with Gateway(bin_dir / "gateway", directory / "gateway", **as_installed(sections)) as gateway:
+            gateway.start("valgrind", "-q", "--tool=callgrind", f"--callgrind-out-file={directory}/profile")
+            gateway.wait_ready(300)
+            load = f"run --endpoint grpc://{grpc} --batch 1000 --saturate --in-flight 1 --duration 900"
+            output(bin_dir / "loadgen", *load.split(), "--records", records, "--out", directory / "ledger")
+
+            def is_done() -> bool:
+                # The index of a segment is written when the next segment begins.
+                segments, indexes = (list(directory.glob(f"data/{files}")) for files in ("logs/*.seg", "search/logs-*"))
+                has_read_all = all(gateway.counts(reader)[0] >= records for reader in ("loki/sink", "view/local"))
+                return has_read_all and len(indexes) >= sum(path.stat().st_size > 2**20 for path in segments) - 1
+
+            wait_for("the delivery and the index", is_done, 600, interval=1)
+            gateway.stop(signal.SIGTERM)
+        return total(directory / "profile")
+
+
+def count(bin_dir: Path, name: str) -> float:
+    if name != "installed":
+        return count_function(bin_dir / "examples/transcode_bench", name)
+    return (count_gateway(bin_dir, MANY_RECORDS) - count_gateway(bin_dir, FEW_RECORDS)) / (MANY_RECORDS - FEW_RECORDS)
 
 
 def main() -> int:
@@ -32,7 +78,7 @@ def main() -> int:
         return 0
     failed = 0
     for function, recorded in RECORDED.items():
-        counted = count(Path(sys.argv[1]) / "examples/transcode_bench", function)
+        counted = count(Path(sys.argv[1]).absolute(), function)
         # A much lower count means that work has moved out of the function, or that RECORDED is out of date.
         is_ok = recorded / 2 <= counted <= recorded * ALLOWED
         failed += not is_ok

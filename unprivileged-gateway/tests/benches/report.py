@@ -267,6 +267,8 @@ def markdown(info: Row, settings: Namespace, rows: list[Row], invalid: list[Row]
     for key, (title, columns) in SEARCH_TABLES.items():
         searched = [part for row in rows_of("search") for part in row.get(key, [])]
         lines += table(title.format(**vars(settings)), columns, searched)
+    pages = [page for row in rows_of("pages") for page in row["pages"]]
+    lines += table("The web UI at 50,000 lines/s", {"page": "{page}", "seconds": "{seconds:.3f}"}, pages)
     lines += table(f"Scraping every {settings.interval} s", SCRAPING, scraping_rows(rows_of("scrape")))
     link = f"{settings.rtt:g} ms round trip, {settings.loss:.1%} packet loss and {settings.rate:g} Mbit/s"
     lines += table(f"Edge to core with {link}", FAR, far_rows(rows_of("far")))

@@ -13,7 +13,7 @@ from argparse import Namespace
 from pathlib import Path
 
 from reading import Meter, memory
-from stage import LOAD_CORE, Row, Stage, System, installed
+from stage import FORWARDING, LOAD_CORE, Row, Stage, System, installed
 from testkit.checks import expect, expect_equal, wait_for
 from testkit.net import Json, free_port
 from testkit.process import Server
@@ -26,6 +26,7 @@ REPORT_SERIES = {"ours": 5, "prometheus": 5, "vmagent": 7}
 def scrapers(bin_dir: Path) -> list[System]:
     return [
         System("bulkhead", installed(bin_dir, "gateway"), "ours", "synced"),
+        System(FORWARDING, installed(bin_dir, "gateway"), "ours", "synced"),
         System("Prometheus agent", installed(bin_dir, "BENCH_PROMETHEUS"), "prometheus", "not synced"),
         System("vmagent", installed(bin_dir, "BENCH_VMAGENT"), "vmagent", "in memory"),
     ]

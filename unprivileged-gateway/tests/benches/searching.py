@@ -218,6 +218,21 @@ def under_load(stage: Stage, settings: Namespace, query: Query, searches: int) -
     return row | {"searches": searches}
 
 
+def first_searches(stage: Stage, queries: list[Query]) -> list[Row]:
+    """Times the first search for a trace and that for an order number. Then it waits until the texts are indexed."""
+    of_keys = {path: path.stat().st_mtime_ns for path in files(stage.data, "logs-*.index")}
+
+    timings = []
+    for query in (queries[0], queries[-1]):
+        row = cold(stage.data, 1, lambda: sum(pages(stage.sut, query)))
+        timings.append(row | {"query": f"{query.title}, the first time", "system": "bulkhead"})
+
+    started = time.monotonic()
+    wait_for("the index of texts", lambda: all(path.stat().st_mtime_ns > at for path, at in of_keys.items()), 600)
+    waited = {"seconds": time.monotonic() - started, "found": 0}
+    return [*timings, waited | {"query": "from then until all texts are indexed", "system": "bulkhead"}]
+
+
 def measure_gateway(stage: Stage, settings: Namespace, lines: Lines) -> Row:
     port, queries = free_port(), lines.queries()
     sections: Json = {
@@ -234,9 +249,9 @@ def measure_gateway(stage: Stage, settings: Namespace, lines: Lines) -> Row:
 
     costs: list[Row] = [{"load": "the lines above, at saturation", "cpu": index_cost(stage, fill)}]
     wal_bytes = size(files(stage.data, "*.seg"))
-    disk = size(files(stage.data, "*.index")) / wal_bytes
     reset_peak(stage.sut)
-    timings = []
+
+    timings = first_searches(stage, queries)
     for query in queries:
         row = cold(stage.data, settings.rounds, lambda: sum(pages(stage.sut, query)))
         timings.append(row | {"query": query.title, "system": "bulkhead"})
@@ -248,6 +263,8 @@ def measure_gateway(stage: Stage, settings: Namespace, lines: Lines) -> Row:
     expect_equal("the counted lines", counted["found"], lines.batches * BATCH)
     timings.append(counted | {"query": COUNT_TITLE, "system": "bulkhead"})
     peak_mib = memory(stage.sut)["VmHWM"]
+    disk = size(files(stage.data, "*.index")) / wal_bytes
+
     scan = Query("a scan", FULL_SCAN, "")
     latencies: list[Row] = []
     quiet = index_cost(stage, lambda: latencies.append(under_load(stage, settings, scan, 0)))

@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import shutil
 import signal
 from contextlib import ExitStack
@@ -9,7 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TypeVar
 
-from testkit.checks import expect, expect_equal
+from testkit.checks import Failed, expect, expect_equal
 from testkit.net import Json, free_address, free_port
 from testkit.process import Process, Server, run
 from testkit.programs import Gateway, Sink, write_json
@@ -25,6 +26,9 @@ VARIANTS: dict[str, Json] = {
     "bulkhead, storage.compress": {"compress": True},
     "bulkhead, commit_window 80ms": {"commit_window": "80ms"},
 }
+# This system is the gateway without the settings for searches and the web UI.
+FORWARDING = "bulkhead, forwarding only"
+PACKAGE_CONFIG = Path(__file__).resolve().parents[3] / "packaging/deb/gateway.yaml"
 # This system is another build of the gateway, which shows the effect of a change within one run.
 EARLIER = "bulkhead, earlier build"
 ALLOY_CONFIG = """\
@@ -57,9 +61,24 @@ def installed(bin_dir: Path, name: str) -> Path | None:
     return Path(path) if path else None
 
 
+def package_setting(key: str) -> dict[str, str]:
+    """Returns a map of the package's configuration that is written on one line."""
+    found = re.search(rf"^ *{key}: {{(.*)}}$", PACKAGE_CONFIG.read_text(), re.MULTILINE)
+    if not found:
+        raise Failed(f"{PACKAGE_CONFIG} has no line `{key}: {{ ... }}`; adapt the benchmark to its new form")
+    return dict(re.findall(r"(\w+): (\w+)", found[1]))
+
+
+def as_installed(sections: Json) -> Json:
+    """Adds the package's settings that cost time for each record: retention with its index, and the local view."""
+    storage = {"retain": package_setting("retain"), **sections["storage"]}
+    return {"local_view": package_setting("local_view"), **sections, "storage": storage}
+
+
 def collectors(bin_dir: Path) -> list[System]:
+    ours = ("bulkhead", FORWARDING, *VARIANTS)
     return [
-        *(System(name, installed(bin_dir, "gateway"), "ours", "synced") for name in ("bulkhead", *VARIANTS)),
+        *(System(name, installed(bin_dir, "gateway"), "ours", "synced") for name in ours),
         System(EARLIER, installed(bin_dir, "BENCH_EARLIER"), "ours", "synced"),
         System("floor twin", installed(bin_dir, "floor-twin"), "twin", "synced"),
         System("Alloy", installed(bin_dir, "BENCH_ALLOY"), "alloy", "in memory"),
@@ -137,7 +156,11 @@ class Stage(ExitStack):
     def gateway(self, name: str = "gateway", storage_max: str = "16GiB", **sections: Json) -> Gateway:
         storage = {"path": self.data / name, "max": storage_max, **VARIANTS.get(self.system.name, {})}
         receive = {"otlp": {"grpc": self.grpc, "http": "off"}}
-        return Gateway(self.binary, self.directory / name, **{"storage": storage, "receive": receive, **sections})
+        sections = {"storage": storage, "receive": receive, **sections}
+
+        if self.system.name != FORWARDING:
+            sections = as_installed(sections)
+        return Gateway(self.binary, self.directory / name, **sections)
 
     def start_collector(self, otlp_compression: str | None = None, signal: str = "logs", **options: Json) -> None:
         """Starts a sink, and the system with an OTLP/gRPC receiver. With a compression, the gateway sends OTLP."""
