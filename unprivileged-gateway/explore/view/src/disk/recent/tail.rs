@@ -58,6 +58,7 @@ impl Tail {
     pub async fn next(&mut self) -> Option<LogsEvent> {
         loop {
             let Some(reading) = &mut self.reading else {
+                // The pause limits a client to ten reads a second, however often frames arrive.
                 tokio::time::sleep_until(self.read_at).await;
                 self.new_lines.changed().await.ok()?;
                 self.start_reading();
