@@ -42,6 +42,7 @@ impl DerivedMetrics {
 
     async fn next_tick(&self) {
         if self.store.may_derive() || self.is_member {
+            // Exports fall due by the clock, also while no record arrives.
             tokio::time::sleep(TICK).await;
         } else {
             self.store.schedule().next_check(2 * TICK).await;

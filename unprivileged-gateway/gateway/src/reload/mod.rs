@@ -55,6 +55,7 @@ impl Reloader {
                 }
                 _ = hang_up.recv() => ("SIGHUP", None),
                 Some(reply) = requested.recv() => ("/-/reload", Some(reply)),
+                // Network file systems send no events for a change, so the files are polled.
                 () = tokio::time::sleep_until(poll_at.into()) => (FILE_CHANGE, None),
             };
             if trigger == FILE_CHANGE {

@@ -62,6 +62,7 @@ impl Queries {
                 if cluster.is_alone() {
                     store.schedule().next_check(TICK).await;
                 } else {
+                    // Other members can change at any time, so an idle member does not check less often.
                     sleep(TICK).await;
                 }
             }

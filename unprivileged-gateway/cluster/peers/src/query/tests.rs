@@ -147,6 +147,7 @@ async fn a_slow_response_fails_only_when_nothing_arrives() {
     let [core] = nodes();
     let read = async |pause: Duration| {
         let chunk = async |_| {
+            // The clock is paused, so this only simulates a slow link.
             tokio::time::sleep(pause).await;
             Ok(Bytes::from_static(b"x"))
         };

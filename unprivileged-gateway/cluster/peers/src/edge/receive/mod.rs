@@ -68,7 +68,7 @@ const BUNDLE_SHARE: u64 = 16;
 const DRAIN: Duration = Duration::from_secs(3);
 /// The time that the connection close has to reach the peer.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(300);
-/// The pause after an error such as a lack of descriptors.
+/// The pause after an error such as a lack of descriptors, which would otherwise be repeated at once.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// The maximum number of concurrent hand-overs, and the maximum duration of one.
 const MEMBERS_MAX: usize = 64;

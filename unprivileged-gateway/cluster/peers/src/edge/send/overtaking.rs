@@ -68,8 +68,10 @@ impl Overtaking {
         loop {
             if self.is_needed(source, context, window) {
                 let is_refused = self.overtake(source, context, link, epoch, window).await.is_err();
+                // The backlog may still look old for a moment, and a core that has refused needs time.
                 sleep(if is_refused { REFUSED_PAUSE } else { CHECK_EVERY }).await;
             } else if rounds.changed().await.is_err() {
+                // The WAL has closed. The pause keeps this loop from spinning until its owner drops it.
                 sleep(REFUSED_PAUSE).await;
             }
         }

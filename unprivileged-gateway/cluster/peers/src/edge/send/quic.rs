@@ -111,7 +111,8 @@ impl QuicConnector {
         let Some(file) = &to.join_token_file else { return Ok(()) };
         let has_joined = || identity.has_joined().map_err(|error| error.to_string());
         if *shard > 0 {
-            // The first shard joins, and reports why it cannot.
+            // The first shard joins, and reports why it cannot. The file is polled, because `gateway join` may
+            // write it too.
             while !has_joined()? {
                 sleep(JOINED_CHECK).await;
             }
