@@ -28,8 +28,10 @@ edges:
 	@scripts/edges.sh $(ARGS)
 
 # Runs the scenarios of vm-tests in virtual machines. TEST=smoke selects one, and LIGHT=1 uses containers instead.
+# ARCH=arm64 cross-compiles the programs and emulates Arm machines.
+ARCH = amd64
 vm:
-	@scripts/vm.sh $(if $(LIGHT),--light) $(TEST)
+	@scripts/vm.sh --arch $(ARCH) $(if $(LIGHT),--light) $(TEST)
 
 # Tests the chart on a real Kubernetes cluster (helm/README.md). SCENARIO=scaling selects scenarios.
 cluster:
@@ -43,7 +45,7 @@ nix:
 
 sandbox: nix
 
-# Builds both programs for arm64.
+# Builds both programs for arm64, and runs some unit tests under qemu-user.
 arm64:
 	@scripts/arm64.sh
 
@@ -89,7 +91,8 @@ load-test:
 bench-probe:
 	@scripts/probe.sh bench
 
-# Tests the profiles of all languages on four kernels under qemu. SUITES=bullseye ONLY=python selects a subset.
+# Tests the profiles of all languages on four kernels under qemu. SUITES=bullseye ONLY=python selects a subset, and
+# SUITES=bookworm:arm64 cross-compiles the programs and emulates an Arm machine.
 kernels:
 	@scripts/probe.sh kernels $(SUITES)
 

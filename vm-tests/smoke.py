@@ -15,13 +15,8 @@ with subtest("all acknowledged logs and traces are delivered"):
 with subtest("host metrics are delivered by remote write"):
     machine.wait_until_succeeds("curl -sf http://127.0.0.1:9999/series | jq -e '.samples > 100'", timeout=60)
 
-if machine.succeed("uname -m").strip() == "x86_64":
-    with subtest("profiles from the probe are delivered to Pyroscope"):
-        machine.wait_until_succeeds(
-            "curl -sf http://127.0.0.1:9999/profiles | jq -e '.by_id | length > 0'", timeout=120
-        )
-else:
-    print("SKIP profiles: the probe samples stacks only on x86-64")
+with subtest("profiles from the probe are delivered to Pyroscope"):
+    machine.wait_until_succeeds("curl -sf http://127.0.0.1:9999/profiles | jq -e '.by_id | length > 0'", timeout=120)
 
 with subtest("the probe keeps one capability, and the gateway has none"):
     for unit, capabilities in {"bulkhead-probe": "0000000000080000", "bulkhead-gateway": "0000000000000000"}.items():

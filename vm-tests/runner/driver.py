@@ -8,7 +8,6 @@ about ten times slower than its host, so no script measures time.
 import base64
 import contextlib
 import json
-import os
 import pathlib
 import select
 import shlex
@@ -21,11 +20,9 @@ import time
 GREETING = b"Spawning backdoor root shell..."
 BOOT_MAX_S = 300
 TIMEOUT_S = 900
-# Set this to "kvm" if the host supports it. It is not detected, because some machines advertise KVM but cannot run it.
-ACCELERATOR = os.environ.get("BULKHEAD_VM_ACCELERATOR", "tcg")
 # no_timer_check is needed because the kernel considers the emulated timer broken if it is late on a busy machine.
 KERNEL_LINE = (
-    "root=/dev/nvme0n1 rootfstype=ext4 rw console=ttyS0 quiet panic=-1 net.ifnames=0 mitigations=off "
+    "root=/dev/nvme0n1 rootfstype=ext4 rw quiet panic=-1 net.ifnames=0 mitigations=off "
     "random.trust_cpu=on no_timer_check systemd.show_status=no"
 )
 
@@ -91,7 +88,8 @@ class Guest:
 class Machine(Guest):
     """A guest in a virtual machine, with its own disk and kernel."""
 
-    def __init__(self, name, image, kernel, directory, address, hosts, memory, network):
+    def __init__(self, name, architecture, image, kernel, directory, address, hosts, memory, network):
+        self.architecture = architecture
         self.name, self.image, self.kernel, self.directory = name, image, kernel, pathlib.Path(directory)
         self.address, self.hosts, self.memory, self.network = address, hosts, memory, network
         self.directory.mkdir(parents=True, exist_ok=True)
@@ -109,21 +107,15 @@ class Machine(Guest):
         listener = socket.socket(socket.AF_UNIX)
         listener.bind(str(endpoint))
         listener.listen(1)
-        line = f"{KERNEL_LINE} test.name={self.name} test.hosts={self.hosts}" + (
+        line = f"{KERNEL_LINE} console={self.architecture.console} test.name={self.name} test.hosts={self.hosts}" + (
             f" test.ip={self.address}" if self.network else ""
         )
         command = [
-            "qemu-system-x86_64",
+            *self.architecture.qemu.split(),
             "-nodefaults",
             "-display",
             "none",
             "-no-reboot",
-            "-machine",
-            "q35",
-            "-accel",
-            ACCELERATOR,
-            "-cpu",
-            "max",
             "-m",
             str(self.memory),
             "-kernel",

@@ -1,6 +1,6 @@
 """Builds the guests' disks from Debian 12 with its cloud kernel, Bulkhead's binaries, and each node's generated files.
 
-The base system from debootstrap is cached. The other files are copied over it and written to an ext4 image, which needs
+The base system is cached. The other files are copied over it and written to an ext4 image, which needs
 no loop device, initramfs or mount.
 """
 
@@ -10,10 +10,11 @@ import shutil
 import subprocess
 import sys
 
+from architectures import AMD64, Architecture
+
 HERE = pathlib.Path(__file__).resolve().parent
 SUITE = "bookworm"
 PACKAGES = "systemd,systemd-sysv,iproute2,curl,jq,procps,kmod"
-KERNEL = "linux-image-cloud-amd64"
 PROGRAMS = ("gateway", "probe", "loadgen")
 SIZE = "2G"  # sparse
 # A short-lived guest does not need these units, and each takes seconds under emulation. The kernel creates the devices.
@@ -55,27 +56,49 @@ def mirror():
     )
 
 
-def base(directory):
+def unpack_foreign(root: pathlib.Path, architecture: Architecture) -> None:
+    """Unpacks Debian for another CPU. The packages' scripts cannot run here, so this does what the guests need of them.
+
+    systemd creates the remaining users at boot.
+    """
+    # Debian's programs expect that these directories are the same as those in /usr.
+    merge = 'for name in bin sbin lib; do mkdir -p "$1/usr/$name" && ln -s "usr/$name" "$1/$name"; done'
+    options = [f"--architectures={architecture.name}", f"--setup-hook={merge}"]
+    options += ["--include=?essential", f"--include=mawk,{PACKAGES}"]
+    run("mmdebstrap", "--variant=extract", *options, SUITE, root, mirror(), stdin=subprocess.DEVNULL)
+    for name in ("passwd", "group"):
+        shutil.copy(root / f"usr/share/base-passwd/{name}.master", root / "etc" / name)
+    shutil.copy(root / "usr/share/libc-bin/nsswitch.conf", root / "etc")
+    link(root / "usr/bin/awk", "mawk")
+
+
+def base(directory, architecture=AMD64):
     """Returns the shared root directory and the kernel. They are rebuilt if they are incomplete or out of date."""
     root, kernel, made_of = directory / "base", directory / "vmlinuz", directory / "made-of"
-    if not made_of.exists() or made_of.read_text() != f"{SUITE} {PACKAGES} {KERNEL}":
+    kernel_package = f"linux-image-cloud-{architecture.name}"
+    recipe = f"{SUITE} {PACKAGES} {kernel_package}"
+    if not made_of.exists() or made_of.read_text() != recipe:
         shutil.rmtree(root, ignore_errors=True)
         print("installing Debian for the guests (first run only)", file=sys.stderr, flush=True)
-        run("debootstrap", "--variant=minbase", f"--include={PACKAGES}", SUITE, root, mirror())
+        if architecture == AMD64:
+            run("debootstrap", "--variant=minbase", f"--include={PACKAGES}", SUITE, root, mirror())
+        else:
+            unpack_foreign(root, architecture)
         unpacked = directory / "kernel"
         shutil.rmtree(unpacked, ignore_errors=True)
         unpacked.mkdir()
-        depends = run("apt-cache", "depends", KERNEL)
+        depends = run("apt-cache", "depends", f"{kernel_package}:{architecture.name}")
         package = next(line.split()[-1] for line in depends.splitlines() if "Depends: linux-image-" in line)
         run("apt-get", "download", "-q", package, cwd=unpacked)
         run("dpkg-deb", "-x", next(unpacked.glob("*.deb")), unpacked)
         shutil.copy(next(unpacked.glob("boot/vmlinuz-*")), kernel)
         shutil.copytree(unpacked / "lib" / "modules", root / "usr" / "lib" / "modules", dirs_exist_ok=True)
-        run("chroot", root, "depmod", next((root / "usr/lib/modules").iterdir()).name)
+        depmod = ["chroot", root, "depmod"] if architecture == AMD64 else ["depmod", "--basedir", root]
+        run(*depmod, next((root / "usr/lib/modules").iterdir()).name)
         for unneeded in ("var/cache/apt", "var/lib/apt/lists", "usr/share/doc", "usr/share/locale", "usr/share/man"):
             shutil.rmtree(root / unneeded, ignore_errors=True)
         shutil.rmtree(unpacked)
-        made_of.write_text(f"{SUITE} {PACKAGES} {KERNEL}")
+        made_of.write_text(recipe)
     return root, kernel
 
 
@@ -108,14 +131,14 @@ def link(path, target):
     path.symlink_to(target)
 
 
-def programs(directory, binaries):
+def programs(directory, binaries, architecture=AMD64):
     """Strips the binaries, which reduces them to a tenth of their size, and returns their directory."""
     for name in PROGRAMS:
         source, stripped = pathlib.Path(binaries) / name, directory / "programs" / name
         if not source.exists():
             raise SystemExit(f"error: {source} is missing; build it first (cargo build --profile ci --bins)")
         stripped.parent.mkdir(exist_ok=True)
-        run("strip", "-o", stripped, source)
+        run(architecture.strip, "-o", stripped, source)
     return directory / "programs"
 
 

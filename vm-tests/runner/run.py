@@ -12,6 +12,7 @@ import sys
 import tempfile
 import time
 
+import architectures
 import container
 import driver
 import image
@@ -21,7 +22,7 @@ SCENARIOS = image.HERE.parent
 NEEDS_VM = {"disk-full", "power-cut"}
 
 
-def scenario(name, work, kernel, stripped, light, keep):
+def scenario(name, architecture, work, kernel, stripped, light, keep):
     """Runs one scenario and returns the names of its subtests. Raises an exception at the first failure."""
     nodes = image.nodes(name)
     # The path of a Unix socket must be short.
@@ -40,8 +41,9 @@ def scenario(name, work, kernel, stripped, light, keep):
                 disk = directory / f"{node}.img"
                 image.disk(root, disk)
                 cable = network.end(node) if network else None
+                memory = described["memory"]
                 machines.append(
-                    driver.Machine(node, disk, kernel, directory / node, address, hosts, described["memory"], cable)
+                    driver.Machine(node, architecture, disk, kernel, directory / node, address, hosts, memory, cable)
                 )
         return driver.run_scenario(SCENARIOS / f"{name}.py", machines)
     except Exception:
@@ -70,6 +72,7 @@ def main():
     arguments.add_argument(
         "--binaries", required=True, type=pathlib.Path, help="directory with gateway, probe and loadgen"
     )
+    arguments.add_argument("--arch", choices=architectures.BY_NAME, default="amd64", help="the guests' architecture")
     arguments.add_argument("--light", action="store_true", help="use containers instead of virtual machines")
     arguments.add_argument("--keep", action="store_true", help="keep the disks and console logs")
     options = arguments.parse_args()
@@ -81,15 +84,16 @@ def main():
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     options.work.mkdir(parents=True, exist_ok=True)
     work, rows = options.work.resolve(), []
-    _, kernel = image.base(work)
-    stripped = image.programs(work, options.binaries)
+    architecture = architectures.BY_NAME[options.arch]
+    _, kernel = image.base(work, architecture)
+    stripped = image.programs(work, options.binaries, architecture)
     for name in options.scenarios or known:
         if options.light and name in NEEDS_VM:
             print(f"SKIP {name}: it needs a virtual machine")
             continue
         begin = time.monotonic()
         try:
-            subtests = scenario(name, work, kernel, stripped, options.light, options.keep)
+            subtests = scenario(name, architecture, work, kernel, stripped, options.light, options.keep)
             result = f"ok, subtests: {len(subtests)}"
         except (Exception, KeyboardInterrupt) as e:
             driver.report(f"FAILED: {e!r}" if not isinstance(e, driver.Failed) else f"FAILED: {e}")
