@@ -31,10 +31,13 @@ fn compile(source: &Path, object: &Path) {
     let clang = std::env::var("CLANG").unwrap_or_else(|_| "clang".into());
     let dir = source.parent().unwrap_or(Path::new("."));
     let file = source.file_name().unwrap_or_default();
+    // The probe still reads log files on other architectures, and never loads the program there.
+    let architecture = if env("CARGO_CFG_TARGET_ARCH") == "aarch64" { "aarch64" } else { "x86_64" };
     // BTF records the source path as it was passed to clang. A bare file name keeps the build reproducible.
     let run = Command::new(&clang)
         .current_dir(dir)
         .args(["-target", "bpf", "-mcpu=v3", "-g", "-fdebug-compilation-dir=.", "-O2", "-c"])
+        .arg(format!("-DARCH_{architecture}"))
         .arg(file)
         .arg("-o")
         .arg(object)

@@ -54,8 +54,10 @@ enqueue "clippy" nix/check.sh lint
 enqueue "rustfmt" nix/check.sh format
 enqueue "width of lines" python3 -B scripts/line_width.py
 enqueue "cycles between modules" python3 -B scripts/module_cycles.py
-enqueue "BPF program" "${CLANG:-clang}" -target bpf -mcpu=v3 -g -O2 -Wall -Werror \
-    -c -o /dev/null ebpf/programs/cpu.bpf.c
+for architecture in x86_64 aarch64; do
+    enqueue "BPF program for $architecture" "${CLANG:-clang}" -target bpf -mcpu=v3 -g -O2 -Wall -Werror \
+        "-DARCH_$architecture" -c -o /dev/null ebpf/programs/cpu.bpf.c
+done
 enqueue "shell scripts" shell_scripts
 enqueue "Python" python_files
 enqueue "web UI" web_ui

@@ -129,6 +129,9 @@ need git git "listing the files of the flake" || fail "git is missing: apt-get i
 need ip iproute2 "network namespaces" || true
 need npm npm "the JavaScript SDK and the web UI" || true
 need_conda go go || true
+PATH=$PATH:$CARGO_TARGET_DIR/tools/dotnet/lib/dotnet
+need_conda dotnet dotnet || true
+need /usr/aarch64-linux-gnu/lib/libc.so.6 libc6-arm64-cross "unwind rules of arm64" || true
 need strace strace "checking that fdatasync precedes the response" || true
 need ld.lld lld "test executables linked with lld" || true
 
@@ -183,7 +186,9 @@ wait
 
 if [ -n "$all" ]; then
     # This step profiles busy programs, so nothing else may use the CPUs.
-    step "languages" python3 -B privileged-probe/tests/languages/run.py "$BULKHEAD_BIN_DIR"
+    need /usr/sbin/nginx nginx-light "profiles of TLS" || true
+    BULKHEAD_RUNTIMES=${BULKHEAD_RUNTIMES:-$CARGO_TARGET_DIR/tools/dotnet/lib/dotnet} \
+        step "languages" python3 -B privileged-probe/tests/languages/run.py "$BULKHEAD_BIN_DIR"
     PLACES=2
     NICE=19 enqueue "more seeds of the simulator" make simulate
     enqueue "packages" packages

@@ -22,8 +22,8 @@
  *
  * process: address space, number of mappings, language; for each mapping, sorted: start, end, bias, first cell of its
  *          file or 0; RUNTIME_WORDS if it has a language
- * file, in 32-bit words: first 64 KiB page, number of pages, index of the first rule; for each page, and one more, the
- *          index of its first row; the rows, each `number of the rule << 16 | address within the page`; the rules
+ * file, in 32-bit words: first 64 KiB page, number of pages, cell of the first rule; for each page, and one more, the
+ *          index of its first row; the rows, each `number of the rule << 16 | address within the page`; a cell per rule
  */
 #define CELL_KEEP_ONE_OF 0         /* N keeps one sample in N, and 0 keeps none */
 #define CELL_GENERATION 1          /* a change makes the program resend all symbols */
@@ -31,34 +31,38 @@
 #define BUCKETS 4096
 #define BUCKET_CELLS 8
 
-/* Describes how to find the caller's frame. A rule applies from its row's address up to that of the next row. */
+/* Describes how to find the caller's frame. A rule applies from its row's address up to that of the next row.
+ *
+ * The canonical frame address (CFA) is the caller's stack pointer. A slot says where a register of the caller is saved:
+ * a negative one at CFA + 8 * slot, and a positive one at base + 8 * (slot - 1). */
 struct rule {
-	__s16 cfa;   /* offset of the canonical frame address (CFA) in units of 8 bytes; for ROW_PLT, the threshold */
-	__u8 kind;   /* enum row_kind */
-	__u8 rbp;    /* the caller's rbp is at CFA - 8 * rbp; 0 means unchanged; see also RBP_* below */
+	union {
+		__s32 offset;
+		struct {
+			__s16 stored_at, addend;
+		};
+	};
+	__u8 kind;           /* enum rule_kind */
+	__u8 base;           /* a register, as the index of its word in struct pt_regs */
+	__s8 frame_pointer;  /* a slot */
+	__s8 return_address; /* a slot */
 };
 
-enum row_kind {
-	ROW_GAP = 0,          /* no rule is known for this address */
-	ROW_RSP = 1,          /* CFA = rsp + 8 * cfa */
-	ROW_RBP = 2,          /* CFA = rbp + 8 * cfa */
-	ROW_PLT = 3,          /* CFA = rsp + 8, or rsp + 16 once a PLT entry has pushed its index ((rip & 15) >= cfa) */
-	ROW_UNSUPPORTED = 4,  /* the address has a rule that this table cannot express */
-	ROW_SIGNAL = 5,       /* the kernel's signal frame, with every register at a known offset from rsp */
-	ROW_RBP_DEREF = 6,    /* CFA = *(rbp + 8 * cfa), for functions that realign their stack */
-	ROW_RSP_DEREF = 8,    /* CFA = *(rsp + 8 * cfa) + 8, for ciphers and hashes that save rsp in their frame */
-	ROW_GO = 9,           /* rbp is a frame pointer that may lead to another stack, or 0 in the outermost frame */
-	/* This kind and the next 15 are for frames larger than 256 KiB. */
-	ROW_RSP_FAR = 16,     /* CFA = rsp + 8 * ((kind - ROW_RSP_FAR) * FAR_STEP + cfa) */
-	ROW_END = 7,          /* the outermost frame, whose return address is deliberately undefined */
+enum rule_kind {
+	RULE_GAP = 0,           /* no rule is known for this address */
+	RULE_OFFSET = 1,        /* CFA = base + offset */
+	RULE_STORED = 2,        /* CFA = *(base + stored_at) + addend, for functions that realign their stack */
+	RULE_INDEXED = 3,       /* CFA = *(stack pointer + 8 * base + stored_at) + addend, above an array on the stack */
+	RULE_PLT = 4,           /* CFA = base + 8, or + 16 once an x86-64 PLT entry has pushed: (ip & 15) >= offset */
+	RULE_SIGNAL = 5,        /* the kernel's signal frame, which holds every register */
+	RULE_GO = 6,            /* the frame pointer may lead to another stack, and is 0 in the outermost frame */
+	RULE_END = 7,           /* the outermost frame, whose return address is deliberately undefined */
+	RULE_UNSUPPORTED = 8,   /* the address has a rule that this table cannot express */
 };
-
-#define FAR_STEP 32768
-#define FAR_STEPS 16
 
 enum {
-	RBP_AT_RBP = 254,     /* the caller's rbp is stored at the address in rbp */
-	RBP_LOST = 255,       /* the table cannot recover the caller's rbp */
+	SLOT_UNCHANGED = 0,     /* the value is still in its register */
+	SLOT_LOST = -128,       /* the table cannot recover the value */
 };
 
 enum language {
@@ -68,6 +72,7 @@ enum language {
 	LANGUAGE_JAVASCRIPT = 3,
 	LANGUAGE_PHP = 4,
 	LANGUAGE_RUBY = 5,
+	LANGUAGE_DOTNET = 6,
 };
 
 /* A user frame is `language << LANGUAGE_SHIFT | boundary << BOUNDARY_SHIFT | value`, where the value is a native
@@ -75,6 +80,11 @@ enum language {
  * interpreter loop, and the outermost interpreted frame that each of them executes. */
 #define LANGUAGE_SHIFT 60
 #define BOUNDARY_SHIFT 59
+
+/* A .NET method that has a row in its assembly's metadata needs no symbol. Its value is `1 << METHOD_SHIFT |
+ * page << METHOD_ROW_BITS | row`, where `page` is the number of a page into which the assembly's file is mapped. */
+#define METHOD_SHIFT 58
+#define METHOD_ROW_BITS 22
 
 /* The reason why unwinding of the user stack stopped. The Rust side is ipc::stacks::UnwindEnd. */
 enum end {
@@ -104,6 +114,10 @@ struct sample {
 	__u16 gaps;      /* frames that had no row and were unwound by frame pointer */
 	__u32 sleeps;    /* the number of sleeps that an off-CPU sample represents, or 0 for a CPU sample */
 	char comm[16];   /* the name of the process (its first thread), not of the sampled thread */
+	/* A process without an entry in the table names its parent if it was forked and has not called exec. */
+	__u64 parent_space;
+	__u32 parent_tgid;
+	__u32 needs_scan; /* whether the process or one of its mappings is missing from the table */
 	__u64 frames[KERNEL_FRAMES_MAX + USER_FRAMES_MAX];
 };
 
@@ -180,12 +194,12 @@ enum counter {
 	COUNT_WAKE_LOST = 10, /* the end of a sleep was lost because the ring was full */
 };
 
-_Static_assert(sizeof(struct rule) == 4, "must match UnwindRow::rule");
+_Static_assert(sizeof(struct rule) == 8, "must match UnwindRule");
 _Static_assert(sizeof(struct connection) == 32, "must match ConnectionRecord");
 _Static_assert(sizeof(struct missing_page) == 24, "must match MissingPage");
 _Static_assert(sizeof(struct page_copy) == 16 + PAGE_BYTES + TEXT_BYTES, "must match COPY_CELLS");
 _Static_assert(sizeof(struct symbol) == 16 + TEXTS * (8 + TEXT_BYTES), "must match SymbolRecord");
-_Static_assert(__builtin_offsetof(struct sample, frames) == 64, "must match HEADER_BYTES");
+_Static_assert(__builtin_offsetof(struct sample, frames) == 80, "must match HEADER_BYTES");
 _Static_assert(__builtin_offsetof(struct sample, cpu) == 32, "must match SampleHeader");
 _Static_assert(__builtin_offsetof(struct sample, comm) == 48, "must match SampleHeader");
 

@@ -8,9 +8,11 @@
  * it stopped.
  *
  * The software clock is an interrupt, so code that runs with interrupts disabled is charged late. The first samples of
- * a process are taken before its tables exist, and use frame pointers only (END_NO_TABLE).
+ * a process are taken before its tables exist. They use the tables of the parent after a fork, and frame pointers only
+ * after an exec (END_NO_TABLE).
  */
 #include "connections.h"
+#include "dotnet.h"
 #include "hotspot.h"
 #include "native.h"
 #include "php.h"
@@ -18,10 +20,8 @@
 #include "ruby.h"
 #include "v8.h"
 
-#define KERNEL_STACK_BYTES 16384 /* THREAD_SIZE without KASAN */
+#define KERNEL_STACK_BYTES 16384 /* THREAD_SIZE without KASAN, and with pages of up to 16 KiB */
 #define PID_LEVELS_MAX 32        /* MAX_PID_NS_LEVEL */
-/* Code without rows that this many frame pointers have led through keeps them, so a zero marks its outermost frame. */
-#define FRAME_POINTER_CHAIN_MIN 2
 
 /* The loader sets and freezes these constants, so the verifier skips disabled code and nothing can enable it later. */
 const volatile __u32 with_languages = 0;
@@ -64,42 +64,53 @@ VERIFIED_ALONE int step(__u64 depth)
 	WALK(w, DONE);
 	/* A return address may be the first byte of the next function, so look up the byte before it. */
 	__u64 exact = w->exact, address = w->ip - 1 + exact, frame = w->ip & VALUE_MASK, place;
-	union {
-		__u32 bits;
-		struct rule rule;
-	} found = {};
+	struct rule rule;
 	int result;
 
 	w->exact = 0;
 	if (w->language == LANGUAGE_JAVA) {
 		__u64 blob = jvm_blob(address);
 
-		if (blob)
-			return jvm_step(blob, exact);
+		if (blob) {
+			result = jvm_step(blob, exact);
+			/* HotSpot puts the frame record at the top of a frame on every architecture. */
+			w->sp_is_guess = 0;
+			return result;
+		}
 	}
-	found.bits = place = look_up(w, address);
-	if (w->language == LANGUAGE_JAVASCRIPT && found.rule.kind == ROW_GAP) {
+
+	place = look_up(address);
+	rule = rule_of(place);
+	if (w->language == LANGUAGE_DOTNET && !(place & HAS_ROWS)) {
+		result = dotnet_step(address, exact, (place & IS_MAPPED) != 0);
+		if (result != NOT_MANAGED)
+			return result;
+	}
+	if (w->language == LANGUAGE_JAVASCRIPT && rule.kind == RULE_GAP) {
 		__u64 function = v8_frame();
 
 		/* V8 constantly maps new code, and a JavaScript frame can be unwound without a mapping. */
 		if (function)
 			return push(function) || step_by_frame_pointer(w, 1);
 	}
+
 	/* The structs of both runtimes begin with the address range of the interpreter loop. */
 	if ((w->language == LANGUAGE_PYTHON || w->language == LANGUAGE_PHP) &&
 	    w->runtime[0] <= address && address < w->runtime[1])
 		frame |= BOUNDARY;
 	if (push(frame))
 		return DONE;
-	if (!(place & IS_MAPPED))
+
+	if (!(place & IS_MAPPED)) {
+		w->sample.needs_scan = 1;
 		result = stop(w, END_NO_MAPPING);
-	else if (found.rule.kind != ROW_GAP)
-		result = step_by_rule(w, found.rule);
-	else if (!w->bp && w->gaps_in_a_row >= FRAME_POINTER_CHAIN_MIN)
-		result = stop(w, END_COMPLETE);
-	else
-		result = step_by_frame_pointer(w, (place & HAS_ROWS) != 0);
-	w->gaps_in_a_row = found.rule.kind == ROW_GAP ? w->gaps_in_a_row + 1 : 0;
+	} else if (rule.kind == RULE_GAP) {
+		result = step_over_gap(w, (place & HAS_ROWS) != 0);
+	} else {
+		result = step_by_rule(w, rule, depth);
+	}
+	w->gaps_in_a_row = rule.kind == RULE_GAP ? w->gaps_in_a_row + 1 : 0;
+
 	bounded(depth);
 	if (depth < NATIVE_FRAMES_MAX)
 		w->stack_tops[depth] = w->sp;
@@ -129,7 +140,7 @@ VERIFIED_ALONE int walk_user_stack(void)
 
 	load_runtime();
 	w->exact = 1;
-	w->gaps_in_a_row = 0;
+	w->gaps_in_a_row = w->sp_is_guess = 0;
 	w->sample.end = END_DEPTH;
 	REPEAT(i, NATIVE_FRAMES_MAX) {
 		if (step(i))
@@ -142,18 +153,20 @@ VERIFIED_ALONE int walk_user_stack(void)
 	return w->language == LANGUAGE_PHP ? walk_php() : 0;
 }
 
-/* Reads the user registers that the kernel saved at the top of its stack on entry. */
-static __always_inline void read_user_registers(struct walk *w, struct task_struct *task)
+/* Returns the address of the user registers that the kernel saved at the top of its stack on entry. */
+static __always_inline __u64 user_registers(struct task_struct *task)
 {
-	__u64 *saved;
-
 	if (has_task_pt_regs)
-		saved = (__u64 *)bpf_task_pt_regs(bpf_get_current_task_btf());
-	else
-		saved = (__u64 *)(BPF_CORE_READ(task, stack) + KERNEL_STACK_BYTES) - REGS_WORDS;
-	bpf_probe_read_kernel(&w->ip, 8, saved + REGS_IP);
-	bpf_probe_read_kernel(&w->sp, 8, saved + REGS_SP);
-	bpf_probe_read_kernel(&w->bp, 8, saved + REGS_BP);
+		return bpf_task_pt_regs(bpf_get_current_task_btf());
+	return (__u64)BPF_CORE_READ(task, stack) + KERNEL_STACK_BYTES - bpf_core_type_size(struct pt_regs);
+}
+
+static __always_inline void read_user_registers(struct walk *w)
+{
+	w->ip = saved_register(REGISTER_IP);
+	w->sp = saved_register(REGISTER_SP);
+	w->fp = saved_register(REGISTER_FP);
+	w->lr = HAS_LINK_REGISTER ? saved_register(REGISTER_LR) & address_mask : 0;
 }
 
 /* Calls the kernel's unwinder, which uses frame pointers for a user stack. Returns the number of frames. */
@@ -168,17 +181,17 @@ static __always_inline __u16 get_stack(void *ctx, struct sample *sample, __u64 f
 	return bytes > 0 ? (__u64)bytes / 8 : 0;
 }
 
-/* Returns the ID of the current process in the probe's PID namespace, or 0 if it is outside that or is the idle task.
+/* Returns the ID of a thread's process in the probe's PID namespace, or 0 if it is outside that or is the idle task.
  * bpf_get_ns_current_pid_tgid cannot be used, because it fails for processes in nested namespaces. */
-VERIFIED_ALONE __u32 process_id(void)
+VERIFIED_ALONE __u32 process_id(__u64 task_address)
 {
-	struct task_struct *task = (void *)bpf_get_current_task();
+	struct task_struct *task = (void *)task_address;
 	struct pid *pid;
 	struct upid *number;
 	__u32 level;
 
 	if (!pid_namespace)
-		return bpf_get_current_pid_tgid() >> 32;
+		return BPF_CORE_READ(task, tgid);
 	pid = BPF_CORE_READ(task, group_leader, thread_pid);
 	level = BPF_CORE_READ(pid, level);
 	number = (void *)pid + bpf_core_field_offset(pid->numbers);
@@ -190,20 +203,42 @@ VERIFIED_ALONE __u32 process_id(void)
 	return 0;
 }
 
+/* The value changes on exec and when the PID is reused. It is hashed so that no kernel address is exposed. */
+static __always_inline __u64 address_space(struct task_struct *task)
+{
+	__u64 mm = (__u64)BPF_CORE_READ(task, mm), start = BPF_CORE_READ(task, group_leader, start_boottime);
+
+	return mm ? mix(mm, start) ^ start : 0;
+}
+
+/* If the current process is a fork of its parent, names the parent in the sample and returns its first cell or 0. */
+VERIFIED_ALONE __u64 find_parent(void)
+{
+	WALK(w, 0);
+	struct task_struct *task = (void *)bpf_get_current_task(), *parent = BPF_CORE_READ(task, real_parent);
+
+	/* A fork shares the open executable, and every exec opens it anew. */
+	if (BPF_CORE_READ(task, mm, exe_file) != BPF_CORE_READ(parent, mm, exe_file))
+		return 0;
+
+	w->sample.parent_tgid = process_id((__u64)parent);
+	w->sample.parent_space = address_space(parent);
+	return w->sample.parent_tgid ? find_process(w->sample.parent_tgid, w->sample.parent_space) : 0;
+}
+
 static __always_inline void describe(struct sample *sample, struct task_struct *task)
 {
 	struct task_struct *leader = BPF_CORE_READ(task, group_leader);
-	__u64 mm = (__u64)BPF_CORE_READ(task, mm), start = BPF_CORE_READ(leader, start_boottime);
 
 	/* The thread ID only pairs a sleep with its wake-up, so the host's ID is sufficient. */
 	sample->tid = bpf_get_current_pid_tgid();
-	/* The value changes on exec and when the PID is reused. It is hashed so that no kernel address is exposed. */
-	sample->space = mm ? mix(mm, start) ^ start : 0;
+	sample->space = address_space(task);
 	sample->cgroup = bpf_get_current_cgroup_id();
 	sample->time_ns = bpf_ktime_get_ns();
 	sample->cpu = bpf_get_smp_processor_id();
 	sample->user_frames = 0;
 	sample->gaps = 0;
+	sample->parent_space = sample->parent_tgid = sample->needs_scan = 0;
 	sample->end = END_KERNEL_ONLY;
 	BPF_CORE_READ_INTO(&sample->comm, leader, comm);
 }
@@ -221,9 +256,15 @@ static __always_inline long send_stack(void *ctx, struct walk *w, int has_regist
 	sample->kernel_frames = get_stack(ctx, sample, 0, 0);
 	name_kernel_frames();
 	w->process = find_process(sample->tgid, sample->space);
+	if (!w->process && sample->space) {
+		sample->needs_scan = 1;
+		w->process = find_parent();
+	}
+
 	if (w->process) {
+		w->registers = user_registers(task);
 		if (!has_registers)
-			read_user_registers(w, task);
+			read_user_registers(w);
 		walk_user_stack();
 	} else if (sample->space) {
 		sample->end = END_NO_TABLE;
@@ -244,18 +285,19 @@ int cpu_sample(struct bpf_perf_event_data *ctx)
 {
 	WALK(w, 0);
 	volatile __u64 *registers = (void *)ctx;
-	__u64 tgid = process_id(), runs = count(COUNT_RUNS), one_of = cell(CELL_KEEP_ONE_OF);
+	__u64 tgid = process_id(bpf_get_current_task()), runs = count(COUNT_RUNS), one_of = cell(CELL_KEEP_ONE_OF);
 
 	if (!tgid || !one_of || runs % one_of) {
 		count(tgid ? COUNT_THINNED : COUNT_IDLE);
 		return 0;
 	}
-	w->ip = registers[REGS_IP];
-	w->sp = registers[REGS_SP];
-	w->bp = registers[REGS_BP];
+	w->ip = registers[REGISTER_IP];
+	w->sp = registers[REGISTER_SP];
+	w->fp = registers[REGISTER_FP];
+	w->lr = HAS_LINK_REGISTER ? registers[REGISTER_LR] & address_mask : 0;
 	w->sample.tgid = tgid;
 	w->sample.sleeps = 0;
-	count(send_stack(ctx, w, (registers[REGS_CS] & 3) == 3) ? COUNT_LOST : COUNT_SENT);
+	count(send_stack(ctx, w, is_user_mode(registers[REGISTER_MODE])) ? COUNT_LOST : COUNT_SENT);
 	report_connections();
 	return 0;
 }
@@ -308,7 +350,7 @@ int off_cpu(__u64 *arguments)
 	}
 	if (arguments[0] || is_runnable(task) || !BPF_CORE_READ(task, mm) || !cell(CELL_KEEP_ONE_OF))
 		return 0;
-	w->sample.tgid = process_id();
+	w->sample.tgid = process_id(bpf_get_current_task());
 	if (!w->sample.tgid)
 		return 0;
 	w->sample.sleeps = sample_sleep(w);

@@ -11,7 +11,6 @@
 #define SEGMENT_HOPS_MAX 64
 #define INLINED_MAX 24
 #define STUBS_MAX 1024
-#define STUB_FRAME_WORDS_MAX 256
 #define JVM_STATICS 3
 
 /* The Rust side is privileged-probe/src/parser/runtime/hotspot.rs. The JVM fills its table of offsets at startup, so
@@ -182,60 +181,22 @@ VERIFIED_ALONE int jvm_push_inlined(__u64 blob, __u64 offset)
 	return CONTINUE;
 }
 
-/* Returns whether a `sub rsp, N` begins within the last 40 bytes. */
-VERIFIED_ALONE int has_allocated_frame(__u64 ip)
-{
-	REPEAT(i, 37) {
-		if ((peek(ip - 4 - i, 3) | 0x200) == 0xec8348)
-			return 1;
-	}
-	return 0;
-}
-
-/* Returns how many bytes of its frame an interrupted method has on the stack, including the return address. */
-VERIFIED_ALONE __u64 jvm_leaf_frame_size(__u64 ip, __u64 frame_complete, __u64 size)
-{
-	enum { PUSH_RBP = 0x55, POP_RBP = 0x5d, RET = 0xc3 };
-	__u64 code = word(ip), first = code & 0xff, two = code & 0xffff, three = code & 0xffffff;
-
-	if (ip < frame_complete)
-		return has_allocated_frame(ip) ? size : peek(ip - 1, 1) == PUSH_RBP ? 16 : 8;
-	if (first == POP_RBP)
-		return 16;
-	/* The safepoint poll between `pop rbp` and `ret` is `cmp rsp, [r15+N]; ja` since JDK 16, and a `test` before. */
-	if (first == RET || three == 0xa73b49 || three == 0x673b49 || (__u32)code == 0xc3028541)
-		return 8;
-	if ((two == 0x870f || two == 0x0585) && (__u8)(code >> 48) == RET)
-		return 8;
-	return three == 0x978b4d && peek(ip + 10, 1) == RET ? 8 : size;
-}
-
-static __always_inline int jvm_pop(struct walk *w, __u64 size, int has_saved_bp)
-{
-	w->sp += size;
-	w->ip = word(w->sp - 8);
-	if (has_saved_bp)
-		w->bp = word(w->sp - 16);
-	return w->ip < PAGE_ZERO ? stop(w, END_BAD_PC) : CONTINUE;
-}
-
 static __always_inline int jvm_step_compiled(struct walk *w, __u64 blob, __u64 size, int exact, int has_scopes)
 {
 	struct jvm *jvm = JVM(w);
 	__u64 code = jvm->blob_code_begin ? word(blob + jvm->blob_code_begin) :
 					    blob + peek(blob + jvm->blob_code_offset, 4);
-	__u64 ip = w->ip, complete = code;
+	__u64 ip = w->ip;
 
-	if (exact) {
-		complete += (__s16)peek(blob + jvm->blob_frame_complete, 2);
-		size = jvm_leaf_frame_size(ip, complete, size);
-	} else if (has_scopes && ip >= blob + peek(blob + jvm->stub_offset, 4)) {
-		/* A deoptimised frame returns to a handler, and keeps its own address in a slot. */
+	/* A deoptimised frame returns to a handler, and keeps its own address in a slot. */
+	if (!exact && has_scopes && ip >= blob + peek(blob + jvm->stub_offset, 4))
 		ip = word(w->sp + peek(blob + jvm->original_pc_offset, 4));
-	}
 	if ((has_scopes && jvm_push_inlined(blob, ip - code)) || jvm_push_method(word(blob + jvm->method)))
 		return DONE;
-	return jvm_pop(w, size, size >= 16 && w->ip >= complete);
+
+	if (exact)
+		return jvm_pop_interrupted(code, code + (__s16)peek(blob + jvm->blob_frame_complete, 2), size);
+	return pop_frame(w, size, size >= 16);
 }
 
 /* Returns the name of the routine at `ip` from the JVM's list of stubs, or 0. */
@@ -259,46 +220,11 @@ VERIFIED_ALONE __u64 jvm_stub_name(void)
 	return 0;
 }
 
-/* Returns whether `address` follows a `call` whose target lies in `blob`, at or before `ip`. */
-VERIFIED_ALONE int jvm_returns_from(__u64 blob, __u64 address)
-{
-	enum { CALL = 0xe8, CALL_R10 = 0xd2ff41 };
-	WALK(w, 0);
-	__u64 target;
-
-	if (!jvm_blob(address))
-		return 0;
-	if (peek(address - 3, 3) == CALL_R10)
-		target = word(address - 11); /* the operand of the preceding `mov r10` */
-	else if (peek(address - 5, 1) == CALL)
-		target = address + (__s32)peek(address - 4, 4);
-	else
-		return 0;
-	return blob <= target && target <= w->ip;
-}
-
-/* Restores the frame pointer of an interrupted stub. Hashes and ciphers use rbp for data and realign their stack, so
- * their frame is found by its return address. */
-VERIFIED_ALONE int jvm_find_stub_frame(__u64 blob)
-{
-	WALK(w, 0);
-
-	if (w->bp - w->sp < 8 * STUB_FRAME_WORDS_MAX && jvm_blob(word(w->bp + 8)))
-		return 0;
-	REPEAT(i, STUB_FRAME_WORDS_MAX) {
-		if (jvm_returns_from(blob, word(w->sp + 8 * i + 8))) {
-			w->bp = w->sp + 8 * i;
-			break;
-		}
-	}
-	return 0;
-}
-
 /* Pushes the frames at `ip`, which is within `blob`, and steps to the caller. */
 VERIFIED_ALONE int jvm_step(__u64 blob, int exact)
 {
 	WALK(w, DONE);
-	__u64 name = word(blob + JVM(w)->blob_name), frame = w->bp, id;
+	__u64 name = word(blob + JVM(w)->blob_name), frame = w->fp, id;
 	__u64 kind = name == w->compiled_name ? LETTERS('n', 'm', 'e', 't') : peek(name, 4);
 	__s64 size = (__s64)(__s32)peek(blob + JVM(w)->blob_frame_size, 4) * 8;
 
@@ -324,16 +250,8 @@ VERIFIED_ALONE int jvm_step(__u64 blob, int exact)
 		send_symbol(copy_text(TEXT_NAME, name, 48, ENCODING_UTF8));
 	if (push(id))
 		return DONE;
-	/* Dispatch stubs have no frame, and neither do other stubs while a return address is on top of the stack. */
-	if (exact && jvm_blob(word(w->sp)))
-		return jvm_pop(w, 8, 0);
-	if (exact && size <= 0)
-		jvm_find_stub_frame(blob);
-	/* The barrier at the entry of a method pushes -1 between the return address and its frame. */
-	if (size <= 0 && w->bp >= w->sp && word(w->bp + 8) == ~0ull) {
-		w->sp = w->bp;
-		w->bp = word(w->bp);
-		return jvm_pop(w, 24, 0);
-	}
-	return size > 0 ? jvm_pop(w, size, 1) : step_by_frame_pointer(w, 1);
+
+	if (jvm_pop_irregular_stub(blob, exact, size))
+		return CONTINUE;
+	return size > 0 ? pop_frame(w, size, 1) : step_by_frame_pointer(w, 1);
 }

@@ -4,7 +4,7 @@
  *
  * Each struct declares only the fields that are read. With `preserve_access_index`, clang records the field's name and
  * the loader patches in the running kernel's offset (CO-RE, from /sys/kernel/btf/vmlinux). Types and numbers come from
- * the kernel's headers (include/linux/sched.h, include/uapi/linux/bpf.h, arch/x86/include/uapi/asm/ptrace.h).
+ * the kernel's headers (include/linux/sched.h, include/uapi/linux/bpf.h). What depends on the CPU is in arch/.
  *
  * If a kernel has renamed a field, loading fails and the probe logs the field's name.
  */
@@ -40,10 +40,13 @@ enum {
 
 #define CO_RE __attribute__((preserve_access_index))
 
-struct mm_struct;
+struct mm_struct {
+	struct file *exe_file;
+} CO_RE;
 
-struct thread_struct {
-	unsigned long fsbase;
+/* Only the size is used. Its words are read by the indices of arch/. */
+struct pt_regs {
+	unsigned long words[1];
 } CO_RE;
 
 struct ns_common {
@@ -107,11 +110,12 @@ struct files_struct {
 struct task_struct {
 	unsigned int __state;
 	int pid;
+	int tgid;
 	struct pid *thread_pid;
 	void *stack;
-	struct thread_struct thread;
 	struct mm_struct *mm;
 	struct task_struct *group_leader;
+	struct task_struct *real_parent;
 	struct files_struct *files;
 	__u64 start_boottime;
 	char comm[16];
@@ -122,16 +126,9 @@ struct task_struct___old {
 	long state;
 } CO_RE;
 
-/* The context of a perf_event program is a stable ABI (uapi/linux/bpf_perf_event.h) that begins with the x86-64
- * user_regs. It is read as 8-byte words, because BTF declares `cs` as two bytes and the verifier rejects that load. */
+/* The context of a perf_event program is a stable ABI (uapi/linux/bpf_perf_event.h) that begins with the registers. It
+ * is read as 8-byte words, because BTF declares x86's `cs` as two bytes and the verifier rejects that load. */
 struct bpf_perf_event_data;
-enum {
-	REGS_BP = 4,
-	REGS_IP = 16,
-	REGS_CS = 17,
-	REGS_SP = 19,
-	REGS_WORDS = 21,
-};
 
 #include <bpf/bpf_helpers.h>
 #include <bpf/bpf_core_read.h>

@@ -7,7 +7,7 @@
  * frame, even if the compiler has split the loop into several functions.
  */
 #pragma once
-#include "walk.h"
+#include "arch.h"
 
 #define INTERPRETERS_MAX 4
 #define THREADS_MAX 512
@@ -28,13 +28,13 @@ enum { PY_TYPE = 8, PY_LENGTH = 16, PY_TEXT_FLAGS = 32, PY_BYTES_DATA = 32 };
 enum { PY_COMPACT = 1 << 5, PY_ASCII = 1 << 6, PY_OWNED_BY_C_STACK = 3 };
 #define PYTHON(w) ((struct python *)(w)->runtime)
 
-VERIFIED_ALONE __u64 python_thread_of(__u64 interpreter, __u64 id)
+VERIFIED_ALONE __u64 python_thread_of(__u64 interpreter, __u64 pointer)
 {
 	WALK(w, 0);
 	__u64 thread = word(interpreter + PYTHON(w)->interpreter_threads);
 
 	REPEAT(i, THREADS_MAX) {
-		if (!thread || word(thread + PYTHON(w)->thread_id) == id)
+		if (!thread || pointer - word(thread + PYTHON(w)->thread_id) <= THREAD_ID_DISTANCE_MAX)
 			return thread;
 		thread = word(thread + PYTHON(w)->thread_next);
 	}
@@ -138,16 +138,16 @@ static __always_inline void mark_frame_around(__u64 address, __u64 native_frames
 		mark_boundary(frame);
 }
 
-/* The native walk is finished, so `bp` holds the Python frame and `sp` the C stack structure of 3.10 and 3.11. */
+/* The native walk is finished, so `fp` holds the Python frame and `sp` the C stack structure of 3.10 and 3.11. */
 VERIFIED_ALONE int python_step(__u64 native_frames)
 {
 	WALK(w, DONE);
 	struct python *py = PYTHON(w);
-	__u64 frame = w->bp, mark;
+	__u64 frame = w->fp, mark;
 
 	if (!frame)
 		return DONE;
-	w->bp = word(frame + py->frame_previous);
+	w->fp = word(frame + py->frame_previous);
 	mark = py->minor >= 11 ? peek(frame + py->frame_mark, 1) : 1;
 	if (py->minor >= 12) {
 		if (mark < PY_OWNED_BY_C_STACK)
@@ -170,24 +170,23 @@ VERIFIED_ALONE int python_step(__u64 native_frames)
 	return CONTINUE;
 }
 
-/* Sets `bp` and `sp` for python_step. With both glibc and musl, a thread's ID is its thread pointer. */
+/* Sets `fp` and `sp` for python_step. */
 VERIFIED_ALONE int python_begin(void)
 {
 	WALK(w, DONE);
 	struct python *py = PYTHON(w);
-	struct task_struct *task = (void *)bpf_get_current_task();
-	__u64 id = BPF_CORE_READ(task, thread.fsbase), interpreter = word(py->runtime + py->runtime_interpreters);
+	__u64 pointer = thread_pointer(), interpreter = word(py->runtime + py->runtime_interpreters);
 
 	REPEAT(i, INTERPRETERS_MAX) {
 		__u64 thread;
 
 		if (!interpreter)
 			break;
-		thread = python_thread_of(interpreter, id);
+		thread = python_thread_of(interpreter, pointer);
 		if (thread) {
 			w->sp = word(thread + py->thread_cframe);
-			w->bp = word((py->minor == 11 || py->minor == 12 ? w->sp : thread) + py->thread_frame);
-			if (w->bp)
+			w->fp = word((py->minor == 11 || py->minor == 12 ? w->sp : thread) + py->thread_frame);
+			if (w->fp)
 				return CONTINUE;
 		}
 		interpreter = word(interpreter + py->interpreter_next);

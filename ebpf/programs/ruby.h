@@ -7,7 +7,7 @@
  * Methods have no class name and no line of the call, and methods written in C appear only at the leaf.
  */
 #pragma once
-#include "walk.h"
+#include "arch.h"
 
 #define THREAD_LOCALS_MAX 64 /* words */
 
@@ -39,11 +39,10 @@ VERIFIED_ALONE int is_ruby_context(__u64 context)
 
 VERIFIED_ALONE __u64 ruby_context(void)
 {
-	struct task_struct *task = (void *)bpf_get_current_task();
-	__u64 thread = BPF_CORE_READ(task, thread.fsbase);
+	__u64 thread = thread_pointer();
 
 	REPEAT(i, THREAD_LOCALS_MAX) {
-		__u64 context = word(thread - 8 - 8 * i);
+		__u64 context = word(thread_local_word(thread, i));
 
 		if (context > 0xffff && is_ruby_context(context))
 			return context;

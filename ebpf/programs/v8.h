@@ -90,9 +90,9 @@ VERIFIED_ALONE __u64 v8_frame(void)
 	struct v8 *v8 = V8(w);
 	__u64 function, type, shared, name, script, id;
 
-	if ((word(w->bp + V8_FRAME_CONTEXT) & 3) != 1)
+	if ((word(w->fp + V8_FRAME_CONTEXT) & 3) != 1)
 		return 0;
-	function = word(w->bp + V8_FRAME_FUNCTION);
+	function = word(w->fp + V8_FRAME_FUNCTION);
 	type = v8_type(function);
 	if (type < v8->first_function || type > v8->last_function)
 		return 0;

@@ -31,6 +31,9 @@
 #define BOUNDARY (1ull << BOUNDARY_SHIFT)
 #define VALUE_MASK (BOUNDARY - 1)
 
+/* The loader sets this to the bits that a user address can have. */
+const volatile __u64 address_mask = ~0ull;
+
 /* Results of one step of a loop. */
 enum { CONTINUE, DONE };
 
@@ -44,7 +47,10 @@ struct stub {
 };
 
 struct walk {
-	__u64 ip, sp, bp;
+	__u64 ip, sp, fp;
+	__u64 lr;            /* the link register on arm64, or 0 once it is no longer known */
+	__u64 sp_is_guess;   /* whether sp is only the end of a frame record, and may lie below the caller's */
+	__u64 registers;     /* the kernel address of the thread's saved user registers */
 	__u64 process;       /* the process's first cell in the table */
 	__u64 exact;         /* whether ip is the current instruction and not a return address */
 	__u64 gaps_in_a_row;
@@ -79,7 +85,7 @@ CELLS(table, 1, BPF_F_MMAPABLE);
 CELLS(counters, 1, BPF_F_MMAPABLE);
 /* The hashes of the symbols that were sent. A collision only causes a symbol to be sent again. */
 CELLS(announced, 1 << ANNOUNCED_BITS, 0);
-/* Cached results of look_up, each with 30 bits of its key. A hit saves two binary searches. */
+/* Cached results of look_up, each with 34 bits of its key. A hit saves two binary searches. */
 CELLS(recent_rules, 1 << RECENT_RULES_BITS, 0);
 /* The hashes of recent reports. A collision only causes a report to be repeated. */
 CELLS(recent_reports, 1 << RECENT_REPORTS_BITS, 0);
@@ -194,10 +200,45 @@ static __always_inline __u64 word(__u64 address)
 	return peek(address, 8);
 }
 
+static __always_inline long read_word(__u64 *to, __u64 address)
+{
+	return bpf_probe_read_user(to, sizeof(*to), (void *)address);
+}
+
+/* Returns a register as it was when the thread entered the kernel. */
+VERIFIED_ALONE __u64 saved_register(__u64 index)
+{
+	WALK(w, 0);
+	__u64 value = 0;
+
+	if (index < bpf_core_type_size(struct pt_regs) / 8)
+		bpf_probe_read_kernel(&value, sizeof(value), (void *)(w->registers + 8 * index));
+	return value;
+}
+
 static __always_inline int stop(struct walk *w, enum end end)
 {
 	w->sample.end = end;
 	return DONE;
+}
+
+/* Continues the walk at a return address, from which the signature of pointer authentication is removed. */
+static __always_inline int return_to(struct walk *w, __u64 address)
+{
+	w->ip = address & address_mask;
+	w->lr = 0;
+	if (w->ip < PAGE_ZERO)
+		return stop(w, w->ip ? END_BAD_PC : END_COMPLETE);
+	return CONTINUE;
+}
+
+/* Steps out of a frame of known size, which ends with the return address and may have the frame pointer below that. */
+static __always_inline int pop_frame(struct walk *w, __u64 size, int has_frame_pointer)
+{
+	w->sp += size;
+	if (has_frame_pointer)
+		w->fp = word(w->sp - 16);
+	return return_to(w, word(w->sp - 8)) ? stop(w, END_BAD_PC) : CONTINUE;
 }
 
 static __always_inline int fault(enum counter why)

@@ -350,7 +350,7 @@ collector:
     # -- Unwind stacks with `.eh_frame` tables (see docs/reference/probe.md about a patent). If false, only frame
     # pointers are used.
     tables: true
-    # -- Resolve function names for Python, Java, JavaScript, PHP and Ruby (docs/reference/probe.md).
+    # -- Resolve function names for Python, Java, JavaScript, PHP, Ruby and .NET (docs/reference/probe.md).
     languages: true
     # -- The size of the unwind table in MiB. It counts towards the probe's memory limit.
     # @schema { minimum: 1, maximum: 1024 }

@@ -192,6 +192,9 @@ pub struct Stacks {
     /// TCP connections that the processes had open when they were sampled. The list is not complete.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub connections: Vec<Connection>,
+    /// The paths because of which frames of the table lack their names or callers. The list is not complete.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub closed_paths: Vec<ClosedPath>,
 }
 
 /// A TCP connection of a process.

@@ -47,7 +47,7 @@ json\t'One JSON object per line'"
 complete -c probe -n "__fish_probe_needs_command" -l no-cpu -d 'Disable CPU profiling'
 complete -c probe -n "__fish_probe_needs_command" -l no-logs -d 'Do not read log files'
 complete -c probe -n "__fish_probe_needs_command" -l no-tables -d 'Unwind stacks with frame pointers only, without .eh_frame tables'
-complete -c probe -n "__fish_probe_needs_command" -l no-languages -d 'Do not resolve Python, Java, JavaScript, PHP and Ruby function names. The probe then reads only stacks from process memory'
+complete -c probe -n "__fish_probe_needs_command" -l no-languages -d 'Do not resolve Python, Java, JavaScript, PHP, Ruby and .NET function names. The probe then reads only stacks from process memory'
 complete -c probe -n "__fish_probe_needs_command" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c probe -n "__fish_probe_needs_command" -s V -l version -d 'Print version'
 complete -c probe -n "__fish_probe_needs_command" -f -a "run" -d 'Run the probe in the foreground (the default command)'
@@ -77,7 +77,7 @@ json\t'One JSON object per line'"
 complete -c probe -n "__fish_probe_using_subcommand run" -l no-cpu -d 'Disable CPU profiling'
 complete -c probe -n "__fish_probe_using_subcommand run" -l no-logs -d 'Do not read log files'
 complete -c probe -n "__fish_probe_using_subcommand run" -l no-tables -d 'Unwind stacks with frame pointers only, without .eh_frame tables'
-complete -c probe -n "__fish_probe_using_subcommand run" -l no-languages -d 'Do not resolve Python, Java, JavaScript, PHP and Ruby function names. The probe then reads only stacks from process memory'
+complete -c probe -n "__fish_probe_using_subcommand run" -l no-languages -d 'Do not resolve Python, Java, JavaScript, PHP, Ruby and .NET function names. The probe then reads only stacks from process memory'
 complete -c probe -n "__fish_probe_using_subcommand run" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c probe -n "__fish_probe_using_subcommand doctor" -s c -l config -d 'Path of the YAML configuration file' -r -F
 complete -c probe -n "__fish_probe_using_subcommand doctor" -l socket -d 'Path of the Unix socket that the gateway connects to [default: /run/bulkhead/probe.sock]' -r -F
@@ -103,7 +103,7 @@ complete -c probe -n "__fish_probe_using_subcommand doctor" -l json -d 'Print th
 complete -c probe -n "__fish_probe_using_subcommand doctor" -l no-cpu -d 'Disable CPU profiling'
 complete -c probe -n "__fish_probe_using_subcommand doctor" -l no-logs -d 'Do not read log files'
 complete -c probe -n "__fish_probe_using_subcommand doctor" -l no-tables -d 'Unwind stacks with frame pointers only, without .eh_frame tables'
-complete -c probe -n "__fish_probe_using_subcommand doctor" -l no-languages -d 'Do not resolve Python, Java, JavaScript, PHP and Ruby function names. The probe then reads only stacks from process memory'
+complete -c probe -n "__fish_probe_using_subcommand doctor" -l no-languages -d 'Do not resolve Python, Java, JavaScript, PHP, Ruby and .NET function names. The probe then reads only stacks from process memory'
 complete -c probe -n "__fish_probe_using_subcommand doctor" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c probe -n "__fish_probe_using_subcommand prepare" -l folder -d 'Make user UID the owner of directory DIR, and create DIR if it is missing. Can be repeated' -r
 complete -c probe -n "__fish_probe_using_subcommand prepare" -l at-most -d 'Lower the kernel setting in FILE to N if it is higher, for example /proc/sys/kernel/perf_event_paranoid=2. Can be repeated' -r

@@ -95,8 +95,8 @@ pub struct Flags {
     /// Unwind stacks with frame pointers only, without .eh_frame tables.
     #[arg(long, env = "BULKHEAD_NO_TABLES")]
     pub no_tables: bool,
-    /// Do not resolve Python, Java, JavaScript, PHP and Ruby function names. The probe then reads only stacks from
-    /// process memory.
+    /// Do not resolve Python, Java, JavaScript, PHP, Ruby and .NET function names. The probe then reads only stacks
+    /// from process memory.
     #[arg(long, env = "BULKHEAD_NO_LANGUAGES")]
     pub no_languages: bool,
     /// Size of the unwind table in MiB [default: 32].

@@ -4,6 +4,7 @@
 //! command checks groups and directories as the probe's own user. It sees only the capabilities that it was started
 //! with, so run it the same way as the probe.
 
+use crate::arch::Architecture;
 use crate::config::{Logs, Options};
 use crate::container_mounts::{self, ContainerRoot};
 use crate::privilege;
@@ -125,10 +126,10 @@ fn machine() -> Vec<CheckResult> {
         ),
         CheckResult::new(
             "cpu architecture",
-            cfg!(target_arch = "x86_64"),
+            Architecture::native().is_some(),
             std::env::consts::ARCH,
-            "x86_64 for profiles",
-            "use an x86_64 machine for profiling; log files can be read on any architecture",
+            "x86_64 or aarch64 for profiles",
+            "use such a machine for profiling; log files can be read on any architecture",
         ),
         CheckResult::new(
             "kernel type information (BTF)",

@@ -15,6 +15,7 @@
 //! - `pod_log/containers.rs` finds the files of Docker and Podman, and `container_mounts/mod.rs` gives access to them
 //!   (ADR 28).
 
+mod arch;
 pub mod cli;
 pub mod config;
 pub mod container_details;

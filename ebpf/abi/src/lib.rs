@@ -1,18 +1,20 @@
 //! The data that the BPF programs and the probe exchange.
 //!
 //! `ebpf/programs/abi.h` is the C side. Both sides assert sizes and offsets at compile time, and a test compares their
-//! constants. Numbers are in native byte order and are read without casts, so a malformed record yields `None`. Only
-//! x86-64 is supported.
+//! constants. Numbers are in native byte order and are read without casts, so a malformed record yields `None`. Both
+//! supported architectures are little-endian.
 
 #![forbid(unsafe_code)]
 
 mod connection;
 pub mod page;
+mod rule;
 mod symbol;
 pub mod table;
 
 pub use connection::ConnectionRecord;
-pub use symbol::{Language, SymbolRecord, UserFrame};
+pub use rule::{RuleKind, Slot, UnwindRow, UnwindRule};
+pub use symbol::{DotNetMethod, Language, SymbolRecord, UserFrame};
 
 /// The maximum number of executable mappings per process.
 pub const MAPPINGS_MAX: usize = 1024;
@@ -21,105 +23,8 @@ pub const KERNEL_FRAMES_MAX: usize = 127;
 /// The maximum number of frames in a user stack.
 pub const USER_FRAMES_MAX: usize = 640;
 
-/// How the caller's frame is found (`enum row_kind`).
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-#[repr(u8)]
-pub enum UnwindRule {
-    /// No rule is known for this address.
-    Gap = 0,
-    /// CFA = rsp + 8 * cfa.
-    Rsp = 1,
-    /// CFA = rbp + 8 * cfa.
-    Rbp = 2,
-    /// CFA = rsp + 8, or rsp + 16 when `(rip & 15) >= cfa`.
-    Plt = 3,
-    /// The address has a rule that this table cannot express.
-    Unsupported = 4,
-    /// The kernel's signal frame.
-    Signal = 5,
-    /// CFA = *(rbp + 8 * cfa).
-    RbpDeref = 6,
-    /// The outermost frame.
-    End = 7,
-    /// CFA = *(rsp + 8 * cfa) + 8.
-    RspDeref = 8,
-    /// Like `Rbp`, but the frame may lie on another stack, and a zero rbp marks the outermost frame.
-    Go = 9,
-}
-
-impl UnwindRule {
-    /// All kinds, in the order of their numbers.
-    pub const ALL: [UnwindRule; 10] = [
-        UnwindRule::Gap,
-        UnwindRule::Rsp,
-        UnwindRule::Rbp,
-        UnwindRule::Plt,
-        UnwindRule::Unsupported,
-        UnwindRule::Signal,
-        UnwindRule::RbpDeref,
-        UnwindRule::End,
-        UnwindRule::RspDeref,
-        UnwindRule::Go,
-    ];
-}
-
-/// The first of [`FAR_STEPS`] kinds for frames larger than 256 KiB. CFA = rsp + 8 * ((kind - [`RSP_FAR`]) *
-/// [`FAR_STEP`] + cfa).
-pub const RSP_FAR: u8 = 16;
-/// The distance between two consecutive far kinds, in units of 8 bytes.
-pub const FAR_STEP: i64 = 32_768;
-/// The number of far kinds, which cover frames of up to 4 MiB.
-pub const FAR_STEPS: u8 = 16;
-
-/// The value of [`UnwindRow::rbp`] if the caller's rbp is stored at the address in rbp.
-pub const RBP_AT_RBP: u8 = 254;
-/// The value of [`UnwindRow::rbp`] if the table cannot recover the caller's rbp.
-pub const RBP_LOST: u8 = 255;
-
-/// One rule of the unwind table, valid from `pc` up to the next row's `pc`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[repr(C)]
-pub struct UnwindRow {
-    /// The first ELF virtual address to which the rule applies.
-    pub pc: u32,
-    /// The offset of the canonical frame address (CFA), in units of 8 bytes.
-    pub cfa: i16,
-    /// A [`UnwindRule`] as a number.
-    pub kind: u8,
-    /// The caller's rbp is stored at CFA - 8 * `rbp`. The value 0 means that rbp is unchanged.
-    pub rbp: u8,
-}
-
-impl UnwindRow {
-    pub const BYTES: usize = 8;
-
-    /// Returns whether the BPF unwinder supports this row's kind.
-    pub fn kind_is_known(self) -> bool {
-        usize::from(self.kind) < UnwindRule::ALL.len() || (RSP_FAR..RSP_FAR + FAR_STEPS).contains(&self.kind)
-    }
-
-    /// Returns the row without its address, encoded as `struct rule`.
-    fn rule(self) -> u32 {
-        let [_, _, _, _, rule @ ..] = self.to_bytes();
-        u32::from_ne_bytes(rule)
-    }
-
-    /// Encodes the row for a parser's reply.
-    pub fn to_bytes(self) -> [u8; Self::BYTES] {
-        let [a, b, c, d] = self.pc.to_ne_bytes();
-        let [e, f] = self.cfa.to_ne_bytes();
-        [a, b, c, d, e, f, self.kind, self.rbp]
-    }
-
-    /// The inverse of [`UnwindRow::to_bytes`].
-    pub fn from_bytes(b: [u8; Self::BYTES]) -> Self {
-        let [p, q, r, s, t, u, kind, rbp] = b;
-        Self { pc: u32::from_ne_bytes([p, q, r, s]), cfa: i16::from_ne_bytes([t, u]), kind, rbp }
-    }
-}
-
 /// The size of a sample's header, which precedes its frames.
-pub const HEADER_BYTES: usize = 64;
+pub const HEADER_BYTES: usize = 80;
 
 /// The header of a sample in the ring buffer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -147,6 +52,10 @@ pub struct SampleHeader {
     pub sleeps: u32,
     /// The process name.
     pub comm: [u8; 16],
+    /// The process ID and address space of the parent, if the process is a fork of it and has no entry in the table.
+    pub parent: Option<(u32, u64)>,
+    /// Whether the process or one of its mappings is missing from the table.
+    pub needs_scan: bool,
 }
 
 /// Reports that a thread whose sleep was sampled is running again (`struct wake_up`).
@@ -173,6 +82,7 @@ impl SampleHeader {
     /// Splits a ring record into its header and its frames, which have 8 bytes each. Returns `None` if the record is
     /// shorter than its counts require, or if a count exceeds its maximum.
     pub fn parse(record: &[u8]) -> Option<(SampleHeader, &[u8])> {
+        let parent = (u32::from_ne_bytes(word(record, 72)?), u64::from_ne_bytes(word(record, 64)?));
         let header = SampleHeader {
             tgid: u32::from_ne_bytes(word(record, 0)?),
             tid: u32::from_ne_bytes(word(record, 4)?),
@@ -186,6 +96,8 @@ impl SampleHeader {
             gaps: u16::from_ne_bytes(word(record, 42)?),
             sleeps: u32::from_ne_bytes(word(record, 44)?),
             comm: word(record, 48)?,
+            parent: (parent.0 != 0).then_some(parent),
+            needs_scan: word(record, 76)? != [0; 4],
         };
         let kernel = usize::from(header.kernel_frames);
         let user = usize::from(header.user_frames);
@@ -227,8 +139,6 @@ pub enum Counter {
 /// The number of counter cells per CPU.
 pub const COUNTERS: usize = 16;
 
-const _: () = assert!(size_of::<UnwindRow>() == UnwindRow::BYTES && align_of::<UnwindRow>() == 4);
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -242,7 +152,7 @@ mod tests {
         line.split_whitespace().nth(2).expect("the constant should have a value").to_owned()
     }
 
-    fn enumerated(name: &str) -> u64 {
+    fn enumerated(name: &str) -> i64 {
         let line = c_side().lines().find(|l| l.trim().starts_with(&format!("{name} = "))).expect(name);
         line.split('=')
             .nth(1)
@@ -265,6 +175,8 @@ mod tests {
             ("TEXT_BYTES", symbol::TEXT_BYTES),
             ("LANGUAGE_SHIFT", symbol::LANGUAGE_SHIFT),
             ("BOUNDARY_SHIFT", symbol::BOUNDARY_SHIFT),
+            ("METHOD_SHIFT", symbol::METHOD_SHIFT),
+            ("METHOD_ROW_BITS", symbol::METHOD_ROW_BITS),
             ("RUNTIME_WORDS", table::RUNTIME_WORDS),
             ("CELL_KEEP_ONE_OF", table::CELL_KEEP_ONE_OF),
             ("CELL_GENERATION", table::CELL_GENERATION),
@@ -281,19 +193,8 @@ mod tests {
 
     #[test]
     fn the_kinds_and_counters_of_both_sides_are_equal() {
-        for (name, kind) in [
-            ("ROW_GAP", UnwindRule::Gap),
-            ("ROW_RSP", UnwindRule::Rsp),
-            ("ROW_RBP", UnwindRule::Rbp),
-            ("ROW_PLT", UnwindRule::Plt),
-            ("ROW_UNSUPPORTED", UnwindRule::Unsupported),
-            ("ROW_SIGNAL", UnwindRule::Signal),
-            ("ROW_RBP_DEREF", UnwindRule::RbpDeref),
-            ("ROW_END", UnwindRule::End),
-            ("ROW_RSP_DEREF", UnwindRule::RspDeref),
-            ("ROW_GO", UnwindRule::Go),
-        ] {
-            assert_eq!(enumerated(name), kind as u64, "{name}");
+        for kind in RuleKind::ALL {
+            assert_eq!(enumerated(&format!("RULE_{kind:?}").to_uppercase()), kind as i64, "{kind:?}");
         }
         for (name, counter) in [
             ("COUNT_RUNS", Counter::Runs),
@@ -306,18 +207,10 @@ mod tests {
             ("COUNT_BAD_NAME", Counter::BadName),
             ("COUNT_TOO_DEEP", Counter::TooDeep),
         ] {
-            assert_eq!(enumerated(name), counter as u64, "{name}");
+            assert_eq!(enumerated(name), counter as i64, "{name}");
         }
-        assert_eq!(enumerated("ROW_RSP_FAR"), u64::from(RSP_FAR));
-        assert_eq!((defined("FAR_STEP"), defined("FAR_STEPS")), (FAR_STEP.to_string(), FAR_STEPS.to_string()));
-        assert_eq!(enumerated("RBP_AT_RBP"), u64::from(RBP_AT_RBP));
-        assert_eq!(enumerated("RBP_LOST"), u64::from(RBP_LOST));
-    }
-
-    #[test]
-    fn a_row_round_trips_through_its_encoding() {
-        let row = UnwindRow { pc: 0xdead_beef, cfa: -3, kind: UnwindRule::Rbp as u8, rbp: 2 };
-        assert_eq!(UnwindRow::from_bytes(row.to_bytes()), row);
+        assert_eq!(enumerated("SLOT_UNCHANGED"), Slot::UNCHANGED.0.into());
+        assert_eq!(enumerated("SLOT_LOST"), Slot::LOST.0.into());
     }
 
     #[test]

@@ -1,10 +1,13 @@
 //! User frames and the records that name them. The strings come from the sampled process and are untrusted.
 
+use crate::page::PAGE_BYTES;
 use crate::word;
 
 pub(crate) const TEXT_BYTES: usize = 256;
 pub(crate) const LANGUAGE_SHIFT: usize = 60;
 pub(crate) const BOUNDARY_SHIFT: usize = 59;
+pub(crate) const METHOD_SHIFT: usize = 58;
+pub(crate) const METHOD_ROW_BITS: usize = 22;
 
 /// The language of a frame (`enum language`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -14,11 +17,12 @@ pub enum Language {
     JavaScript = 3,
     Php = 4,
     Ruby = 5,
+    DotNet = 6,
 }
 
 impl Language {
     pub fn from_number(number: u64) -> Option<Language> {
-        [Language::Python, Language::Java, Language::JavaScript, Language::Php, Language::Ruby]
+        [Language::Python, Language::Java, Language::JavaScript, Language::Php, Language::Ruby, Language::DotNet]
             .into_iter()
             .find(|language| *language as u64 == number)
     }
@@ -34,6 +38,25 @@ pub struct UserFrame {
     /// Whether this is a native frame of an interpreter loop, or the outermost interpreted frame that such a frame
     /// executes.
     pub is_boundary: bool,
+}
+
+/// A .NET method, as a row in the metadata of its assembly.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DotNetMethod {
+    /// A run-time address at which the assembly's file is mapped.
+    pub assembly: u64,
+    /// The number of the row in the table MethodDef, from 1 on.
+    pub row: u32,
+}
+
+impl UserFrame {
+    /// Returns the method of a .NET frame, unless that has a symbol instead.
+    pub fn dotnet_method(&self) -> Option<DotNetMethod> {
+        let is_method = self.language == Some(Language::DotNet) && self.value >> METHOD_SHIFT & 1 == 1;
+        let value = self.value & ((1 << METHOD_SHIFT) - 1);
+        let assembly = (value >> METHOD_ROW_BITS) * PAGE_BYTES as u64;
+        is_method.then_some(DotNetMethod { assembly, row: value as u32 & ((1 << METHOD_ROW_BITS) - 1) })
+    }
 }
 
 impl From<u64> for UserFrame {

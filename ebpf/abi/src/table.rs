@@ -45,40 +45,45 @@ pub fn file_block(rows: &[UnwindRow]) -> Option<Vec<u64>> {
     let last_page = rows.last()?.pc >> 16;
     let pages = last_page.checked_sub(first_page)? + 1;
     let first_row = 3 + pages + 1;
-    let mut words = vec![first_page, pages, first_row + rows.len() as u32];
+    let first_rule = (first_row + rows.len() as u32).div_ceil(2);
+    let mut words = vec![first_page, pages, first_rule];
     words.extend(
         (first_page..=last_page + 1).map(|page| first_row + rows.partition_point(|row| row.pc >> 16 < page) as u32),
     );
     let mut numbers = HashMap::new();
     let mut rules = Vec::new();
     for row in rows {
-        let number = *numbers.entry(row.rule()).or_insert_with(|| {
-            rules.push(row.rule());
+        let number = *numbers.entry(row.rule).or_insert_with(|| {
+            rules.push(u64::from_le_bytes(row.rule.to_bytes()));
             rules.len() - 1
         });
         words.push(u32::from(u16::try_from(number).ok()?) << 16 | row.pc & 0xffff);
     }
-    words.extend(rules);
+
     words.resize(words.len().next_multiple_of(2), 0);
-    Some(words.as_chunks().0.iter().map(|[low, high]| u64::from(*high) << 32 | u64::from(*low)).collect())
+    let cells = words.as_chunks().0.iter().map(|[low, high]| u64::from(*high) << 32 | u64::from(*low));
+    Some(cells.chain(rules).collect())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{RuleKind, UnwindRule};
+
+    fn row(pc: u32, offset: i32) -> UnwindRow {
+        UnwindRow { pc, rule: UnwindRule { offset, ..UnwindRule::of(RuleKind::Offset) } }
+    }
 
     #[test]
     fn rows_share_rules_and_an_empty_page_has_no_rows() {
-        let row = |pc, cfa| UnwindRow { pc, cfa, kind: 1, rbp: 0 };
-        let cells = file_block(&[row(0x2_0010, 1), row(0x2_ffff, 2), row(0x4_0000, 1)]).unwrap();
+        let cells = file_block(&[row(0x2_0010, 8), row(0x2_ffff, 16), row(0x4_0000, 8)]).unwrap();
         let words: Vec<u32> = cells.iter().flat_map(|cell| [*cell as u32, (cell >> 32) as u32]).collect();
-        assert_eq!(words, [2, 3, 10, 7, 9, 9, 10, 0x10, 0x1_ffff, 0, 0x1_0001, 0x1_0002]);
+        assert_eq!(words, [2, 3, 5, 7, 9, 9, 10, 0x10, 0x1_ffff, 0, 8, 1, 16, 1]);
     }
 
     #[test]
     fn a_file_with_too_many_rules_has_no_block() {
-        let rows: Vec<_> =
-            (0..=1 << 16).map(|pc| UnwindRow { pc, cfa: pc as i16, kind: 1, rbp: (pc >> 16) as u8 }).collect();
+        let rows: Vec<_> = (0..=1 << 16).map(|pc| row(pc, pc as i32)).collect();
         assert!(file_block(&rows).is_none() && file_block(&rows[1..]).is_some());
     }
 }

@@ -3,17 +3,18 @@
 //! This code runs in a separate unprivileged process ([`crate::parser_sandbox`]), which a malicious file may crash. Its
 //! only output is a [`wire`] reply, which the probe validates. `object` parses ELF and `gimli` parses `.eh_frame`
 //! ([`rows`]). Names come from `.symtab` and `.dynsym`; without a symbol, the function's start in `.eh_frame` is used
-//! ([`names`]). Files are read with `pread` and never mapped, because their owner may truncate them at any time. DWARF
-//! line tables are not supported.
+//! ([`names`]). Go programs ([`go`]) and .NET assemblies ([`dotnet`]) have tables of their own. Files are read with
+//! `pread` and never mapped, because their owner may truncate them at any time. DWARF line tables are not supported.
 
-mod go_rows;
-mod go_symbols;
+mod dotnet;
+mod go;
 pub(crate) mod names;
 mod perf_map;
 pub(crate) mod rows;
 mod runtime;
 pub mod wire;
 
+use crate::arch::{self, Architecture};
 use ebpf_abi::page::COPY_BYTES;
 use gimli::BaseAddresses;
 use object::elf;
@@ -22,7 +23,7 @@ use object::{LittleEndian, Object, ObjectSection, ReadRef};
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::os::unix::fs::FileExt;
-pub use wire::{Function, Layout, ParseReply, Runtime, Segment};
+pub use wire::{Function, Layout, ParseReply, Runtime, Segment, SourceLine};
 
 /// The maximum size of an executable. Only the required parts are read.
 pub const FILE_BYTES_MAX: u64 = 16 << 30;
@@ -33,6 +34,11 @@ pub const SEGMENTS_MAX: usize = 64;
 pub const ADDRESSES_MAX: usize = 4096;
 /// The maximum number of pages in one request.
 pub const PAGES_MAX: usize = 256;
+/// The maximum number of source lines for one address. Functions that are inlined more deeply count as their caller.
+pub const INLINED_MAX: usize = 32;
+/// In a request for names, this number plus N stands for the method in row N of a .NET assembly's metadata. Real
+/// addresses are smaller.
+pub const METHOD_ROWS: u64 = 1 << 32;
 /// The maximum length of a function name in a reply.
 pub const NAME_BYTES_MAX: usize = 4096;
 
@@ -53,6 +59,10 @@ pub enum ParseRequest {
 /// read.
 pub fn parse_file<'d, R: ReadRef<'d>>(data: R, request: &ParseRequest) -> ParseReply {
     let got = match request {
+        ParseRequest::Layout if dotnet::is_assembly(data) => dotnet::layout(data).map(ParseReply::Layout),
+        ParseRequest::Names(addresses) if dotnet::is_assembly(data) => {
+            dotnet::functions(data, addresses).map(ParseReply::Names)
+        }
         ParseRequest::Layout => parse(data).and_then(|elf| layout(&elf)).map(ParseReply::Layout),
         ParseRequest::Names(addresses) => {
             parse(data).and_then(|elf| names::functions(&elf, addresses)).map(ParseReply::Names)
@@ -76,14 +86,27 @@ fn page<'d, R: ReadRef<'d>>(data: R, offset: u64) -> Result<Vec<u8>, String> {
 type Elf<'d, R> = ElfFile64<'d, LittleEndian, R>;
 
 fn parse<'d, R: ReadRef<'d>>(data: R) -> Result<Elf<'d, R>, String> {
-    let elf = Elf::parse(data).map_err(|e| format!("not a 64-bit little-endian ELF file: {e}"))?;
-    if elf.elf_header().e_machine.get(LittleEndian) != elf::EM_X86_64 {
-        return Err("not an x86-64 executable".into());
-    }
-    Ok(elf)
+    Elf::parse(data).map_err(|e| format!("not a 64-bit little-endian ELF file: {e}"))
+}
+
+fn architecture<'d, R: ReadRef<'d>>(elf: &Elf<'d, R>) -> Result<&'static Architecture, String> {
+    let machine = elf.elf_header().e_machine.get(LittleEndian);
+    Architecture::of_elf(machine.0).ok_or_else(|| format!("not an executable for {}", arch::NAMES))
+}
+
+/// Returns the contents of a section, unless it is missing or too large.
+fn section<'d, R: ReadRef<'d>>(elf: &Elf<'d, R>, name: &str) -> Option<&'d [u8]> {
+    elf.section_by_name(name).filter(|section| section.size() <= SECTION_BYTES_MAX)?.data().ok()
+}
+
+/// Reads a little-endian number of `N` bytes, which are at most eight.
+fn number<const N: usize>(bytes: &[u8], at: usize) -> Option<usize> {
+    let bytes: &[u8; N] = bytes.get(at..)?.first_chunk()?;
+    Some(bytes.iter().rev().fold(0, |number, byte| number << 8 | usize::from(*byte)))
 }
 
 fn layout<'d, R: ReadRef<'d>>(elf: &Elf<'d, R>) -> Result<Layout, String> {
+    let architecture = architecture(elf)?;
     let mut segments = Vec::new();
     for header in elf.elf_program_headers() {
         // Adjacent segments may share a page (lld's layout), so only the executable one counts.
@@ -104,11 +127,11 @@ fn layout<'d, R: ReadRef<'d>>(elf: &Elf<'d, R>) -> Result<Layout, String> {
     let build_id = elf.build_id().ok().flatten().unwrap_or_default();
     let build_id = build_id.get(..build_id.len().min(wire::BUILD_ID_BYTES_MAX)).unwrap_or_default().to_vec();
     let rows = match eh_frame(elf)? {
-        Some((bytes, bases)) => rows::rows(bytes, &bases),
+        Some((bytes, bases)) => rows::rows(bytes, &bases, architecture),
         None => Some(Vec::new()),
     };
-    let rows = match go_symbols::GoSymbols::of(elf) {
-        Some(go) => rows.and_then(|rows| go_rows::merged(&rows, &go)),
+    let rows = match go::Table::read_whole(elf) {
+        Some(table) => rows.and_then(|rows| go::merged_rows(&rows, &table, architecture)),
         None => rows,
     };
     let (runtime, unsupported) =

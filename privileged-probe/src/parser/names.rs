@@ -5,7 +5,7 @@
 //! stripped file has names only for its exports (15 % of python3.11), and other functions appear as `file+0xstart`.
 
 use super::rows::{self, Slice};
-use super::{ADDRESSES_MAX, Elf, Function, NAME_BYTES_MAX, SECTION_BYTES_MAX, eh_frame};
+use super::{ADDRESSES_MAX, Elf, Function, NAME_BYTES_MAX, SECTION_BYTES_MAX, eh_frame, go};
 use gimli::{EhFrame, EhFrameHdr, LittleEndian as Little, UnwindSection};
 use object::elf::{STB_GLOBAL, STB_WEAK, STT_FUNC, STT_GNU_IFUNC};
 use object::read::elf::{Sym, SymbolTable};
@@ -32,42 +32,51 @@ pub(super) fn functions<'d, R: ReadRef<'d>>(elf: &Elf<'d, R>, addresses: &[u64])
     wanted.sort_unstable();
     wanted.dedup();
     wanted.truncate(ADDRESSES_MAX);
-    let frames = indexed_ranges(elf, &wanted).unwrap_or_else(|| all_ranges(elf));
+
+    let mut found = Vec::new();
+    if let Some(lines) = go::Lines::of(elf) {
+        wanted.retain(|address| lines.at(*address).map(|function| found.push(function)).is_none());
+    }
+    if !wanted.is_empty() {
+        found.extend(from_symbols(elf, &wanted)?);
+    }
+    Ok(into_reply(found))
+}
+
+/// Sorts and deduplicates functions, and omits those that exceed [`NAMES_BYTES_MAX`].
+pub(super) fn into_reply(functions: impl IntoIterator<Item = Function>) -> Vec<Function> {
+    let mut bytes = 0;
+    let fits = |function: &Function| {
+        bytes += function.text_bytes();
+        bytes <= NAMES_BYTES_MAX
+    };
+
+    let mut reply: Vec<Function> = functions.into_iter().take_while(fits).collect();
+    reply.sort_by_key(|function| (function.start, function.end));
+    reply.dedup();
+    reply
+}
+
+fn from_symbols<'d, R: ReadRef<'d>>(elf: &Elf<'d, R>, wanted: &[u64]) -> Result<Vec<Function>, String> {
+    let frames = indexed_ranges(elf, wanted).unwrap_or_else(|| all_ranges(elf));
     let mut best = vec![None; wanted.len()];
     for name in [".symtab", ".dynsym", ".strtab", ".dynstr"] {
         if elf.section_by_name(name).is_some_and(|s| s.size() > SECTION_BYTES_MAX) {
             return Err(format!("{name} is larger than {SECTION_BYTES_MAX} bytes"));
         }
     }
-    consider(elf.elf_symbol_table(), &wanted, &frames, &mut best);
-    consider(elf.elf_dynamic_symbol_table(), &wanted, &frames, &mut best);
+    consider(elf.elf_symbol_table(), wanted, &frames, &mut best);
+    consider(elf.elf_dynamic_symbol_table(), wanted, &frames, &mut best);
     let embedded = mini_debug_info(elf).unwrap_or_default();
     if let Ok(embedded) = super::parse(&embedded[..]) {
-        consider(embedded.elf_symbol_table(), &wanted, &frames, &mut best);
+        consider(embedded.elf_symbol_table(), wanted, &frames, &mut best);
     }
-    let go = best.iter().any(Option::is_none).then(|| super::go_symbols::GoSymbols::of(elf)).flatten();
-    let mut out: Vec<Function> = Vec::new();
-    let mut bytes = 0;
-    for (address, best) in wanted.iter().zip(best) {
-        let function = match best {
-            Some(best) => Function { start: best.start, end: best.end, name: readable(&best.name) },
-            None if let Some(found) = go.as_ref().and_then(|go| go.function(*address)) => {
-                Function { start: found.start, end: found.end, name: readable(found.name) }
-            }
-            None => match around(&frames, *address) {
-                Some((start, end)) => Function { start, end, name: String::new() },
-                None => continue,
-            },
-        };
-        bytes += function.name.len();
-        if bytes > NAMES_BYTES_MAX {
-            break;
-        }
-        out.push(function);
-    }
-    out.sort_by_key(|f| (f.start, f.end));
-    out.dedup();
-    Ok(out)
+
+    let function = |(address, best): (&u64, Option<BestSymbol>)| match best {
+        Some(best) => Some(Function::new(best.start, best.end, readable(&best.name))),
+        None => around(&frames, *address).map(|(start, end)| Function::new(start, end, "")),
+    };
+    Ok(wanted.iter().zip(best).filter_map(function).collect())
 }
 
 /// Decompresses `.gnu_debugdata`, an ELF file with the symbols that Fedora and its derivatives strip. The parser's
@@ -131,6 +140,8 @@ fn consider<'d, R: ReadRef<'d>>(
             continue;
         }
         let Ok(name) = table.symbol_name(LittleEndian, symbol) else { continue };
+        // A debug file has `malloc@@GLIBC_2.2.5` where the library has `malloc`.
+        let name = name.split(|byte| *byte == b'@').next().unwrap_or_default();
         if name.is_empty() {
             continue;
         }

@@ -2,7 +2,7 @@
 //! reuse addresses, so the last line that covers an address wins.
 
 use super::Function;
-use super::names::{NAMES_BYTES_MAX, readable};
+use super::names::{into_reply, readable};
 use object::ReadRef;
 
 const BYTES_MAX: u64 = 64 << 20;
@@ -17,17 +17,20 @@ pub(super) fn functions<'d>(data: impl ReadRef<'d>, addresses: &[u64]) -> Result
         let [from, to] = [start, end].map(|bound| addresses.partition_point(|address| *address < bound));
         names[from..to].fill(Some(name));
     }
-    let found = addresses
-        .iter()
-        .zip(names)
-        .filter_map(|(&start, name)| Some(Function { name: readable(name?), start, end: start + 1 }));
-    let mut bytes = 0;
-    Ok(found
-        .take_while(|function| {
-            bytes += function.name.len();
-            bytes <= NAMES_BYTES_MAX
-        })
-        .collect())
+
+    let function = |(&start, name): (&u64, Option<&[u8]>)| {
+        let name = readable(name?);
+        Some(Function::new(start, start + 1, dotnet_method(&name).unwrap_or(name)))
+    };
+    Ok(into_reply(addresses.iter().zip(names).filter_map(function)))
+}
+
+/// Shortens `instance void [App] Shop.Cart::Add(int32)[OptimizedTier1]` to `Shop.Cart.Add`, which is the
+/// name that the method gets from its assembly. It is the same in all tiers of the compiler.
+fn dotnet_method(name: &str) -> Option<String> {
+    let (with_type, method) = name.strip_suffix(']')?.rsplit_once(")[")?.0.split_once("::")?;
+    let class = with_type.rsplit_once("] ")?.1.split('[').next()?;
+    Some(format!("{class}.{}", method.split(['(', '[']).next()?))
 }
 
 /// Parses one line. A line without a newline is skipped, because it is still being written.
@@ -50,5 +53,18 @@ mod tests {
         let found = functions(&map[..], &[0xfff, 0x1000, 0x1085, 0x1100, 0x2000, u64::MAX]).unwrap();
         let names: Vec<_> = found.iter().map(|function| (function.start, function.name.as_str())).collect();
         assert_eq!(names, [(0x1000, "old"), (0x1085, "void [App] App.Work::Run()")]);
+    }
+
+    #[test]
+    fn a_dotnet_method_has_one_name_in_all_tiers() {
+        for (written, name) in [
+            ("void [W] Cart::Total()[OptimizedTier1]", Some("Cart.Total")),
+            ("void [W] Cart::Total()[QuickJitted]", Some("Cart.Total")),
+            ("instance class [S]S.Task`1<!0> [W] A.B`1+C[S.__Canon]::.ctor(int32[])[PreJIT]", Some("A.B`1+C..ctor")),
+            ("LazyCompile:~total /app/cart.js:3", None),
+            ("std::vector<int>::operator[]", None),
+        ] {
+            assert_eq!(dotnet_method(written).as_deref(), name);
+        }
     }
 }

@@ -1,15 +1,16 @@
 //! Converts `.eh_frame` into the rows of the table that the BPF unwinder searches.
 //!
-//! Nearly all unwind rules are rsp or rbp plus an offset, so each fits into a row of 8 bytes. Other rules become
-//! `Unsupported` (4 rows in libc). Functions are processed in address order and end at the start of the next one, so
-//! rows are always ascending. A hole between functions becomes a gap row, unless it is padding, to which no return
-//! address can point. See DWARF 5 section 6.4, LSB "Exception Frames", and psABI x86-64 section 3.7.
+//! Nearly all unwind rules are a register plus an offset, so each fits into 8 bytes. Rules that do not fit become
+//! `Unsupported`. Functions are processed in address order and end at the start of the next one, so rows are always
+//! ascending. A hole between functions becomes a gap row, unless it is padding, to which no return address can point.
+//! See DWARF 5 section 6.4, and LSB "Exception Frames".
 
 use super::ROWS_PER_FILE_MAX;
-use ebpf_abi::{FAR_STEP, FAR_STEPS, RBP_AT_RBP, RBP_LOST, RSP_FAR, UnwindRow, UnwindRule};
+use crate::arch::Architecture;
+use ebpf_abi::{RuleKind, Slot, UnwindRow, UnwindRule};
 use gimli::{
     BaseAddresses, CfaRule, CieOrFde, CommonInformationEntry, EhFrame, EhFrameOffset, EndianSlice,
-    FrameDescriptionEntry, LittleEndian, RegisterRule, UnwindContext, UnwindSection, UnwindTableRow, X86_64,
+    FrameDescriptionEntry, LittleEndian, Reader, Register, RegisterRule, UnwindContext, UnwindSection, UnwindTableRow,
 };
 use std::collections::HashMap;
 
@@ -20,8 +21,8 @@ type Fde<'a> = FrameDescriptionEntry<Slice<'a>>;
 const FUNCTIONS_MAX: usize = 1 << 20;
 /// A hole between functions of up to this size is treated as padding.
 pub(crate) const PADDING_BYTES_MAX: u64 = 15;
-/// The largest offset that `UnwindRow::rbp` can hold, in units of 8 bytes. The values 254 and 255 are reserved.
-const RBP_SLOTS_MAX: i64 = 253;
+/// `DW_OP_breg0`. The operation that reads register N and adds an offset is this plus N.
+const READ_REGISTER: u8 = 0x70;
 
 /// Returns all functions in address order, or `None` if there are more than [`FUNCTIONS_MAX`]. Functions at address 0
 /// were discarded by the linker and are skipped.
@@ -55,17 +56,20 @@ pub(crate) fn functions<'a>(section: &EhFrame<Slice<'a>>, bases: &BaseAddresses)
 
 /// Returns the rows of a section in strictly ascending order, or `None` if there are more than [`ROWS_PER_FILE_MAX`].
 /// Functions with invalid entries become gaps.
-pub(crate) fn rows(bytes: &[u8], bases: &BaseAddresses) -> Option<Vec<UnwindRow>> {
-    let section = EhFrame::new(bytes, LittleEndian);
+pub(crate) fn rows(bytes: &[u8], bases: &BaseAddresses, architecture: &Architecture) -> Option<Vec<UnwindRow>> {
+    let mut section = EhFrame::new(bytes, LittleEndian);
+    section.set_vendor(architecture.vendor);
     let functions = functions(&section, bases)?;
+    let converter = Converter { section, bases, architecture };
+
     let mut context = UnwindContext::new();
     let mut out: Vec<UnwindRow> = Vec::new();
     for (i, fde) in functions.iter().enumerate() {
         let next = functions.get(i + 1).map_or(u64::MAX, |n| n.initial_address());
         let end = (fde.initial_address() + fde.len()).min(next);
-        one_function(fde, &section, bases, &mut context, end, &mut out);
+        converter.add_function(fde, &mut context, end, &mut out);
         if end < next && next - end > PADDING_BYTES_MAX {
-            push(&mut out, gap(end));
+            push(&mut out, end, UnwindRule::of(RuleKind::Gap));
         }
         if out.len() > ROWS_PER_FILE_MAX {
             return None;
@@ -74,127 +78,116 @@ pub(crate) fn rows(bytes: &[u8], bases: &BaseAddresses) -> Option<Vec<UnwindRow>
     Some(out)
 }
 
-fn gap(pc: u64) -> UnwindRow {
-    // `functions` skips addresses that do not fit into a u32.
-    UnwindRow { pc: pc as u32, cfa: 0, kind: UnwindRule::Gap as u8, rbp: 0 }
-}
-
-/// Appends a row, unless it has the same rule as the last one. A row at the same address replaces the last one.
-pub(super) fn push(out: &mut Vec<UnwindRow>, row: UnwindRow) {
-    if let Some(last) = out.last()
-        && last.pc == row.pc
-    {
-        out.pop();
-    }
-    match out.last() {
-        Some(last) if last.pc > row.pc => {}
-        Some(last) if (last.cfa, last.kind, last.rbp) == (row.cfa, row.kind, row.rbp) => {}
-        _ => out.push(row),
+/// Appends a row, unless it has the same rule as the last one. A row at the same address replaces the last one. The
+/// address must fit into a u32.
+pub(super) fn push(out: &mut Vec<UnwindRow>, address: u64, rule: UnwindRule) {
+    let pc = address as u32;
+    out.pop_if(|last| last.pc == pc);
+    if out.last().is_none_or(|last| last.pc < pc && last.rule != rule) {
+        out.push(UnwindRow { pc, rule });
     }
 }
 
-fn one_function<'a>(
-    fde: &Fde<'a>,
-    section: &EhFrame<Slice<'a>>,
-    bases: &BaseAddresses,
-    context: &mut UnwindContext<usize>,
-    end: u64,
-    out: &mut Vec<UnwindRow>,
-) {
-    let begin = fde.initial_address();
-    let signal = fde.is_signal_trampoline();
-    let Ok(mut table) = fde.rows(section, bases, context) else {
-        return push(out, gap(begin));
-    };
-    let mut at = begin;
-    while let Ok(Some(unwind)) = table.next_row() {
-        let pc = unwind.start_address();
-        if pc < at || pc >= end || out.len() > ROWS_PER_FILE_MAX {
-            break;
+struct Converter<'a> {
+    section: EhFrame<Slice<'a>>,
+    bases: &'a BaseAddresses,
+    architecture: &'a Architecture,
+}
+
+impl<'a> Converter<'a> {
+    fn add_function(&self, fde: &Fde<'a>, context: &mut UnwindContext<usize>, end: u64, out: &mut Vec<UnwindRow>) {
+        let mut at = fde.initial_address();
+        if fde.is_signal_trampoline() {
+            return push(out, at, UnwindRule::of(RuleKind::Signal));
         }
-        at = pc;
-        push(out, row(pc, unwind, section, signal));
-    }
-}
+        let Ok(mut table) = fde.rows(&self.section, self.bases, context) else {
+            return push(out, at, UnwindRule::of(RuleKind::Gap));
+        };
 
-pub(crate) fn row<'a>(
-    pc: u64,
-    unwind: &UnwindTableRow<usize>,
-    section: &EhFrame<Slice<'a>>,
-    signal: bool,
-) -> UnwindRow {
-    let mut row = UnwindRow { pc: pc as u32, cfa: 0, kind: UnwindRule::Unsupported as u8, rbp: 0 };
-    if signal {
-        row.kind = UnwindRule::Signal as u8;
-        return row;
-    }
-    match unwind.register(X86_64::RA) {
-        Some(RegisterRule::Undefined) => {
-            row.kind = UnwindRule::End as u8;
-            return row;
-        }
-        // The walker reads the return address below the frame; it does not support other locations.
-        Some(RegisterRule::Offset(-8)) => {}
-        _ => return row,
-    }
-    let Some((kind, cfa)) = cfa(unwind.cfa(), section).map(|(k, c)| (k as u8, c)).or_else(|| far(unwind.cfa())) else {
-        return row;
-    };
-    row.kind = kind;
-    row.cfa = cfa;
-    row.rbp = rbp(unwind, section);
-    row
-}
-
-fn cfa<'a>(rule: &CfaRule<usize>, section: &EhFrame<Slice<'a>>) -> Option<(UnwindRule, i16)> {
-    let eighths = |offset: i64| (offset % 8 == 0).then(|| i16::try_from(offset / 8).ok()).flatten();
-    match rule {
-        CfaRule::RegisterAndOffset { register, offset } => match *register {
-            X86_64::RSP => Some((UnwindRule::Rsp, eighths(*offset)?)),
-            X86_64::RBP => Some((UnwindRule::Rbp, eighths(*offset)?)),
-            _ => None,
-        },
-        CfaRule::Expression(expression) => match *expression.get(section).ok()?.0.slice() {
-            // rsp + 8 + ((rip & 15) >= N ? 8 : 0) is how GNU ld and lld describe PLT entries. N is 11, or less in other
-            // layouts.
-            [0x77, 8, 0x80, 0, 0x3f, 0x1a, literal @ 0x30..=0x3f, 0x2a, 0x33, 0x24, 0x22] => {
-                Some((UnwindRule::Plt, i16::from(literal - 0x30)))
+        while let Ok(Some(unwind)) = table.next_row() {
+            let pc = unwind.start_address();
+            if pc < at || pc >= end || out.len() > ROWS_PER_FILE_MAX {
+                break;
             }
-            // *(rbp + N), with N as one byte of SLEB128, is used by functions that realign their stack.
-            [0x76, offset @ 0..=0x7f, 0x06] => Some((UnwindRule::RbpDeref, eighths(sleb7(offset))?)),
-            // *(rsp + N) + 8, with N as one or two bytes, is used by assembly ciphers and hashes that save rsp in their
-            // frame.
-            [0x77, offset @ 0..=0x7f, 0x06, 0x23, 8] => Some((UnwindRule::RspDeref, eighths(sleb7(offset))?)),
-            [0x77, low @ 0x80..=0xff, high @ 0..=0x7f, 0x06, 0x23, 8] => {
-                Some((UnwindRule::RspDeref, eighths((sleb7(high) << 7) | i64::from(low & 0x7f))?))
-            }
-            _ => None,
-        },
-    }
-}
-
-/// Encodes the rule of a frame larger than 256 KiB, which occurs when a function keeps large arrays on the stack.
-fn far(rule: &CfaRule<usize>) -> Option<(u8, i16)> {
-    let CfaRule::RegisterAndOffset { register: X86_64::RSP, offset } = *rule else { return None };
-    let eighths = (offset > 0 && offset % 8 == 0).then_some(offset / 8)?;
-    let step = u8::try_from(eighths / FAR_STEP).ok().filter(|s| *s < FAR_STEPS)?;
-    Some((RSP_FAR + step, i16::try_from(eighths % FAR_STEP).ok()?))
-}
-
-fn sleb7(byte: u8) -> i64 {
-    i64::from((byte << 1) as i8 >> 1)
-}
-
-fn rbp<'a>(unwind: &UnwindTableRow<usize>, section: &EhFrame<Slice<'a>>) -> u8 {
-    match unwind.register(X86_64::RBP) {
-        None | Some(RegisterRule::SameValue) => 0,
-        Some(RegisterRule::Offset(offset)) if offset < 0 && offset % 8 == 0 && -offset / 8 <= RBP_SLOTS_MAX => {
-            (-offset / 8) as u8
+            at = pc;
+            push(out, pc, self.rule(unwind).unwrap_or(UnwindRule::of(RuleKind::Unsupported)));
         }
-        Some(RegisterRule::Expression(expression)) => match expression.get(section).map(|e| e.0.slice()) {
-            Ok([0x76, 0]) => RBP_AT_RBP,
-            _ => RBP_LOST,
-        },
-        Some(_) => RBP_LOST,
     }
+
+    /// Returns `None` if the table cannot express the rule.
+    fn rule(&self, unwind: &UnwindTableRow<usize>) -> Option<UnwindRule> {
+        let return_address = unwind.register(self.architecture.return_address);
+        if return_address == Some(RegisterRule::Undefined) {
+            return Some(UnwindRule::of(RuleKind::End));
+        }
+
+        let (kind, base, offset) = match unwind.cfa() {
+            CfaRule::RegisterAndOffset { register, offset } => {
+                (RuleKind::Offset, *register, i32::try_from(*offset).ok()?)
+            }
+            CfaRule::Expression(expression) => self.frame_address(expression.get(&self.section).ok()?.0)?,
+        };
+        let mut rule = UnwindRule { offset, base: self.architecture.index_of(base)?, ..UnwindRule::of(kind) };
+
+        let frame_pointer = unwind.register(self.architecture.frame_pointer);
+        rule.frame_pointer = self.slot(frame_pointer, &rule, base).unwrap_or(Slot::LOST);
+        rule.return_address = self.slot(return_address, &rule, base)?;
+        (rule.return_address != Slot::UNCHANGED || self.architecture.has_link_register()).then_some(rule)
+    }
+
+    /// Recognises the expressions for the CFA that linkers, compilers and OpenSSL write.
+    fn frame_address(&self, mut code: Slice<'a>) -> Option<(RuleKind, Register, i32)> {
+        const DEREFERENCE: u8 = 0x06;
+        const ADD_CONSTANT: u8 = 0x23;
+        const TIMES_8_AND_ADD: [u8; 3] = [0x38, 0x1e, 0x22];
+
+        let (mut base, stored_at) = register_and_offset(&mut code)?;
+        let is_stack_pointer = base == self.architecture.stack_pointer;
+        // rsp + 8 + ((rip & 15) >= N ? 8 : 0) is how GNU ld and lld describe the PLT entries of x86-64.
+        if let (8, [0x80, 0, 0x3f, 0x1a, literal @ 0x30..=0x3f, 0x2a, 0x33, 0x24, 0x22]) = (stored_at, code.slice()) {
+            return Some((RuleKind::Plt, base, i32::from(literal - 0x30)));
+        }
+
+        let mut kind = RuleKind::Stored;
+        if let [_, 0, rest @ ..] = code.slice()
+            && is_stack_pointer
+            && rest.starts_with(&TIMES_8_AND_ADD)
+        {
+            (kind, base) = (RuleKind::Indexed, register_and_offset(&mut code)?.0);
+            code.skip(TIMES_8_AND_ADD.len()).ok()?;
+        }
+
+        let addend = match code.slice() {
+            [DEREFERENCE] => 0,
+            [DEREFERENCE, ADD_CONSTANT, ..] => {
+                code.skip(2).ok()?;
+                code.read_uleb128().ok().filter(|_| code.is_empty())?
+            }
+            _ => return None,
+        };
+        Some((kind, base, UnwindRule::stored_offset(stored_at.try_into().ok()?, addend.try_into().ok()?)))
+    }
+
+    /// Returns where a register is saved, given the rule for the CFA and its base register.
+    fn slot(&self, saved: Option<RegisterRule<usize>>, cfa: &UnwindRule, base: Register) -> Option<Slot> {
+        match saved {
+            None | Some(RegisterRule::SameValue) => Some(Slot::UNCHANGED),
+            Some(RegisterRule::Offset(offset)) => Slot::below_cfa(offset).or_else(|| {
+                let from_base = offset.checked_add(cfa.offset.into())?;
+                Slot::above_base(from_base).filter(|_| cfa.kind == RuleKind::Offset)
+            }),
+            Some(RegisterRule::Expression(expression)) => {
+                let mut code = expression.get(&self.section).ok()?.0;
+                let (register, offset) = register_and_offset(&mut code)?;
+                Slot::above_base(offset).filter(|_| register == base && code.is_empty())
+            }
+            Some(_) => None,
+        }
+    }
+}
+
+/// Consumes a `DW_OP_bregN` and its offset.
+fn register_and_offset(code: &mut Slice<'_>) -> Option<(Register, i64)> {
+    let register = code.read_u8().ok()?.checked_sub(READ_REGISTER).filter(|number| *number < 32)?;
+    Some((Register(register.into()), code.read_sleb128().ok()?))
 }

@@ -4,7 +4,7 @@
 //! The probe applies its own limits and checks that rows and functions are ascending; any violation discards the reply.
 //! A compromised parser can only cause wrong names and stacks for its own file.
 
-use super::{ADDRESSES_MAX, NAME_BYTES_MAX, PAGES_MAX, ROWS_PER_FILE_MAX, SEGMENTS_MAX};
+use super::{ADDRESSES_MAX, INLINED_MAX, NAME_BYTES_MAX, PAGES_MAX, ROWS_PER_FILE_MAX, SEGMENTS_MAX};
 use ebpf_abi::page::COPY_BYTES;
 use ebpf_abi::table::RUNTIME_WORDS;
 use ebpf_abi::{Language, UnwindRow};
@@ -64,7 +64,8 @@ impl Runtime {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// A function, or a range of a function whose addresses have the same source line.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Function {
     /// The first ELF virtual address.
     pub start: u64,
@@ -72,6 +73,27 @@ pub struct Function {
     pub end: u64,
     /// The demangled name. Empty if the function is known only from `.eh_frame`.
     pub name: String,
+    /// The position in the source, innermost first. Each line but the last belongs to a function that was inlined into
+    /// the next one. Empty if the file has no lines.
+    pub lines: Vec<SourceLine>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SourceLine {
+    pub function: String,
+    pub file: String,
+    pub line: u32,
+}
+
+impl Function {
+    pub fn new(start: u64, end: u64, name: impl Into<String>) -> Function {
+        Function { start, end, name: name.into(), lines: Vec::new() }
+    }
+
+    /// Returns the total size of its texts.
+    pub(super) fn text_bytes(&self) -> usize {
+        self.name.len() + self.lines.iter().map(|line| line.function.len() + line.file.len()).sum::<usize>()
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -101,12 +123,14 @@ impl ParseReply {
         let mut out = Vec::new();
         out.extend_from_slice(&MAGIC);
         let count = |out: &mut Vec<u8>, n: usize| out.extend_from_slice(&(n as u32).to_le_bytes());
+        let text = |out: &mut Vec<u8>, text: &str| {
+            count(out, text.len());
+            out.extend_from_slice(text.as_bytes());
+        };
         match self {
             ParseReply::Rejected(why) => {
                 out.push(0);
-                let why = &why[..why.floor_char_boundary(REASON_BYTES_MAX)];
-                count(&mut out, why.len());
-                out.extend_from_slice(why.as_bytes());
+                text(&mut out, &why[..why.floor_char_boundary(REASON_BYTES_MAX)]);
             }
             ParseReply::Layout(layout) => {
                 out.push(1);
@@ -123,8 +147,7 @@ impl ParseReply {
                 for row in &layout.rows {
                     out.extend_from_slice(&row.to_bytes());
                 }
-                count(&mut out, layout.unsupported.len());
-                out.extend_from_slice(layout.unsupported.as_bytes());
+                text(&mut out, &layout.unsupported);
                 out.push(layout.runtime.as_ref().map_or(0, |runtime| runtime.language as u8));
                 if let Some(Runtime { addresses, numbers, .. }) = &layout.runtime {
                     count(&mut out, addresses.len());
@@ -144,8 +167,13 @@ impl ParseReply {
                 for f in functions {
                     out.extend_from_slice(&f.start.to_le_bytes());
                     out.extend_from_slice(&f.end.to_le_bytes());
-                    count(&mut out, f.name.len());
-                    out.extend_from_slice(f.name.as_bytes());
+                    text(&mut out, &f.name);
+                    count(&mut out, f.lines.len());
+                    for line in &f.lines {
+                        text(&mut out, &line.function);
+                        text(&mut out, &line.file);
+                        out.extend_from_slice(&line.line.to_le_bytes());
+                    }
                 }
             }
         }
@@ -187,10 +215,9 @@ fn layout(r: &mut Reader<'_>) -> Result<Layout, Malformed> {
     let [too_many] = r.take::<1>("rows")?;
     let count = r.count("rows", ROWS_PER_FILE_MAX)?;
     let raw = r.bytes("rows", count * UnwindRow::BYTES)?;
-    let rows: Vec<UnwindRow> =
-        raw.as_chunks::<{ UnwindRow::BYTES }>().0.iter().map(|b| UnwindRow::from_bytes(*b)).collect();
-    if rows.iter().any(|row| !row.kind_is_known()) {
-        return Err(Malformed::Rule("unknown row kind"));
+    let mut rows = Vec::with_capacity(count);
+    for bytes in raw.as_chunks().0 {
+        rows.push(UnwindRow::from_bytes(*bytes).ok_or(Malformed::Rule("unknown row kind"))?);
     }
     if !rows.is_sorted_by(|a, b| a.pc < b.pc) {
         return Err(Malformed::Rule("rows are not in ascending order"));
@@ -219,7 +246,14 @@ fn functions(r: &mut Reader<'_>) -> Result<Vec<Function>, Malformed> {
         if end <= start || out.last().is_some_and(|last| last.start > start) {
             return Err(Malformed::Rule("functions are not in ascending order"));
         }
-        out.push(Function { start, end, name });
+
+        let mut lines = Vec::new();
+        for _ in 0..r.count("lines", INLINED_MAX)? {
+            let function = r.text("name", NAME_BYTES_MAX)?;
+            let file = r.text("name", NAME_BYTES_MAX)?;
+            lines.push(SourceLine { function, file, line: r.take("lines").map(u32::from_le_bytes)? });
+        }
+        out.push(Function { start, end, name, lines });
     }
     Ok(out)
 }
@@ -260,11 +294,11 @@ impl<'a> Reader<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ebpf_abi::UnwindRule;
+    use ebpf_abi::{RuleKind, UnwindRule};
     use proptest::prelude::*;
 
     fn sample() -> Vec<ParseReply> {
-        let row = |pc| UnwindRow { pc, cfa: 1, kind: UnwindRule::Rsp as u8, rbp: 0 };
+        let row = |pc| UnwindRow { pc, rule: UnwindRule::of(RuleKind::Offset) };
         let layout = Layout {
             segments: vec![Segment { offset: 0x1000, size: 5, address: 0x2000 }],
             build_id: vec![1; 20],
@@ -273,11 +307,12 @@ mod tests {
             runtime: Some(Runtime { language: Language::Php, addresses: vec![1, 2, 3], numbers: vec![152] }),
             unsupported: "too old".into(),
         };
-        let f = |start, name: &str| Function { start, end: start + 1, name: name.into() };
+        let f = |start, name: &str| Function::new(start, start + 1, name);
+        let line = SourceLine { function: "inner".into(), file: "main.go".into(), line: 7 };
         vec![
             ParseReply::Rejected("no ELF".into()),
             ParseReply::Layout(layout),
-            ParseReply::Names(vec![f(1, "a"), f(1, ""), f(9, "ü")]),
+            ParseReply::Names(vec![f(1, "a"), f(1, ""), Function { lines: vec![line; 2], ..f(9, "ü") }]),
             ParseReply::Pages(vec![vec![1; COPY_BYTES], vec![2; COPY_BYTES]]),
         ]
     }
@@ -295,19 +330,13 @@ mod tests {
     }
 
     #[test]
-    fn rows_out_of_order_and_of_unknown_kind_are_rejected() {
-        let row = |pc, kind| UnwindRow { pc, cfa: 0, kind, rbp: 0 };
-        for rows in [
-            vec![row(2, 1), row(1, 1)],
-            vec![row(2, 1), row(2, 1)],
-            vec![row(1, 10)],
-            vec![row(1, 15)],
-            vec![row(1, 32)],
-        ] {
+    fn rows_and_functions_out_of_order_are_rejected() {
+        let row = |pc| UnwindRow { pc, rule: UnwindRule::default() };
+        for rows in [vec![row(2), row(1)], vec![row(2), row(2)]] {
             let reply = ParseReply::Layout(Layout { rows, ..Layout::default() });
             assert!(matches!(ParseReply::decode(&reply.encode()), Err(Malformed::Rule(_))));
         }
-        let f = |start, end| Function { start, end, name: String::new() };
+        let f = |start, end| Function::new(start, end, "");
         for functions in [vec![f(5, 6), f(4, 9)], vec![f(5, 5)]] {
             assert!(ParseReply::decode(&ParseReply::Names(functions).encode()).is_err());
         }

@@ -11,7 +11,6 @@ use aya::maps::{MapData, RingBuf};
 use ebpf_abi::page::MissingPage;
 use ebpf_abi::table::CELL_GENERATION;
 use ebpf_abi::{ConnectionRecord, SampleHeader, SymbolRecord, WakeUp};
-use ipc::stacks::UnwindEnd;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use std::os::fd::AsFd;
 use std::sync::atomic::Ordering;
@@ -98,8 +97,12 @@ fn drain_ring(ring: &mut RingBuf<MapData>, shared: &ProfilerState, missing_pages
             shared.count_end(header.end);
         }
 
-        if header.end == UnwindEnd::NoTable as u16 || header.end == UnwindEnd::NoMapping as u16 {
+        if header.needs_scan {
             shared.request_scan(header.tgid, ScanRequest { space: header.space, cgroup: header.cgroup });
+            // A server that only forks is rarely sampled, but its next children need its table.
+            if let Some((parent, space)) = header.parent {
+                shared.request_scan(parent, ScanRequest { space, cgroup: header.cgroup });
+            }
             are_all_known = false;
         }
     }

@@ -1,24 +1,48 @@
 //! The segments and function names of an executable or library.
 //!
-//! The descriptor is held only while a process runs the file, so that a container's file system can be unmounted. Only
-//! requested names are cached.
+//! The descriptors of the file and of its debug file are held only while a process runs the file, so that a container's
+//! file system can be unmounted. Only requested names are cached. They are discarded when a debug file is found.
 
-use super::open::FileIdentity;
+use super::open::{FileIdentity, Opener};
 use super::shared::lock;
-use crate::parser::{Function, Segment};
-use std::collections::BTreeMap;
+use crate::parser::{Function, Segment, SourceLine};
+use std::collections::{BTreeMap, HashSet};
 use std::fs::File;
 use std::sync::{Arc, Mutex};
 
 /// The maximum number of cached functions per file.
 const FUNCTIONS_MAX: usize = 32_768;
 
+/// The functions that run at one address, innermost first. All but the last one were inlined.
+pub(super) type Frames = Arc<[Frame]>;
+
+#[derive(Debug)]
+pub(super) struct Frame {
+    pub(super) function: Arc<str>,
+    /// The source file and the line, if the file has lines.
+    pub(super) source: Option<(Arc<str>, u32)>,
+}
+
 #[derive(Debug, Default)]
 struct FunctionNames {
-    /// Maps a function's start to its end and name. The addresses are ELF virtual addresses.
-    functions: BTreeMap<u64, (u64, Arc<str>)>,
+    /// Maps a function's start to its end and frames. The addresses are ELF virtual addresses.
+    functions: BTreeMap<u64, (u64, Frames)>,
+    /// The interned strings of `functions`.
+    texts: HashSet<Arc<str>>,
+    /// The debug file from which all of `functions` have come.
+    debug_file: Option<FileIdentity>,
     /// Whether parsing failed, in which case it is not retried.
     has_failed: bool,
+}
+
+impl FunctionNames {
+    fn intern(&mut self, text: &str) -> Arc<str> {
+        self.texts.get(text).cloned().unwrap_or_else(|| {
+            let text: Arc<str> = text.into();
+            self.texts.insert(text.clone());
+            text
+        })
+    }
 }
 
 /// One executable or library.
@@ -32,6 +56,7 @@ pub(super) struct Executable {
     pub(super) segments: Vec<Segment>,
     names: Mutex<FunctionNames>,
     file: Mutex<Option<Arc<File>>>,
+    debug_file: Mutex<Option<(Arc<File>, FileIdentity)>>,
 }
 
 impl Executable {
@@ -49,13 +74,14 @@ impl Executable {
             segments,
             names: Mutex::default(),
             file: Mutex::new(Some(Arc::new(file))),
+            debug_file: Mutex::default(),
         }
     }
 
     /// Creates an entry that holds only the names from a perf map.
     pub(super) fn names_only(key: FileIdentity) -> Executable {
-        let (names, file) = Default::default();
-        Executable { key, path: String::new(), build_id: String::new(), segments: Vec::new(), names, file }
+        let (names, file, debug_file) = Default::default();
+        Executable { key, path: String::new(), build_id: String::new(), segments: Vec::new(), names, file, debug_file }
     }
 
     /// Returns the last component of the path.
@@ -86,10 +112,44 @@ impl Executable {
     /// Call when no process runs the file.
     pub(super) fn close(&self) {
         *lock(&self.file) = None;
+        *lock(&self.debug_file) = None;
     }
 
-    /// Returns the start and name of the cached function that contains an ELF address.
-    pub(super) fn function(&self, address: u64) -> Option<(u64, Arc<str>)> {
+    /// Returns the number of descriptors that are held.
+    pub(super) fn open_files(&self) -> usize {
+        usize::from(lock(&self.file).is_some()) + usize::from(lock(&self.debug_file).is_some())
+    }
+
+    /// Whether the file may have a debug file, and none is held.
+    pub(super) fn lacks_debug_file(&self) -> bool {
+        // All containers share the vDSO's names, so no container may supply them.
+        !self.build_id.is_empty() && self.key != FileIdentity::VDSO && lock(&self.debug_file).is_none()
+    }
+
+    /// Looks for the debug file in the root of a process that runs the file.
+    pub(super) fn find_debug_file(&self, opener: &Opener) {
+        let Some((prefix, name)) = self.build_id.split_at_checked(2).filter(|_| self.lacks_debug_file()) else {
+            return;
+        };
+        let path = format!("/usr/lib/debug/.build-id/{prefix}/{name}.debug");
+        if let Ok((file, key)) = opener.open_path(path.as_bytes()) {
+            *lock(&self.debug_file) = Some((Arc::new(file), key));
+        }
+    }
+
+    /// Returns the file from which names are to be requested. Cached names that it may improve are discarded.
+    pub(super) fn source_of_names(&self) -> Option<Arc<File>> {
+        let (debug_file, key) = lock(&self.debug_file).clone().unzip();
+        let mut names = lock(&self.names);
+        if key.is_some() && key != names.debug_file {
+            *names = FunctionNames::default();
+        }
+        names.debug_file = key;
+        debug_file.or_else(|| self.file())
+    }
+
+    /// Returns the cached frames of an ELF address.
+    pub(super) fn frames(&self, address: u64) -> Option<Frames> {
         let names = lock(&self.names);
         // Functions may be nested (cold parts), so check the last few that start before the address. The latest start
         // wins.
@@ -99,7 +159,7 @@ impl Executable {
             .rev()
             .take(4)
             .find(|(_, (end, _))| address < *end)
-            .map(|(s, (_, n))| (*s, n.clone()))
+            .map(|(_, (_, frames))| frames.clone())
     }
 
     /// Returns whether names may still be requested for this file.
@@ -117,10 +177,20 @@ impl Executable {
         let mut names = lock(&self.names);
         if names.functions.len() + functions.len() > FUNCTIONS_MAX {
             names.functions.clear();
+            names.texts.clear();
         }
         for f in functions {
-            let name = if f.name.is_empty() { format!("{}+{:#x}", self.base(), f.start) } else { f.name };
-            names.functions.insert(f.start, (f.end, name.into()));
+            let frames: Frames = if f.lines.is_empty() {
+                let name = if f.name.is_empty() { format!("{}+{:#x}", self.base(), f.start) } else { f.name };
+                [Frame { function: names.intern(&name), source: None }].into()
+            } else {
+                let frame = |line: &SourceLine| Frame {
+                    function: names.intern(&line.function),
+                    source: Some((names.intern(&line.file), line.line)),
+                };
+                f.lines.iter().map(frame).collect()
+            };
+            names.functions.insert(f.start, (f.end, frames));
         }
     }
 }
@@ -146,9 +216,9 @@ mod tests {
     #[test]
     fn a_function_without_a_name_is_named_after_its_file_and_start() {
         let executable = executable(vec![]);
-        let f = |start, end, name: &str| Function { start, end, name: name.into() };
+        let f = Function::new;
         executable.add_functions(vec![f(0x10, 0x20, "ten"), f(0x20, 0x30, ""), f(0x12, 0x14, "cold")]);
-        let name = |a| executable.function(a).map(|(_, n)| n.to_string());
+        let name = |a| executable.frames(a).map(|frames| frames[0].function.to_string());
         assert_eq!(name(0x1f).as_deref(), Some("ten"));
         assert_eq!(name(0x13).as_deref(), Some("cold"));
         assert_eq!(name(0x15).as_deref(), Some("ten"));

@@ -5,24 +5,28 @@
 //! split.
 
 use super::cgroup::ContainerRef;
-use super::files::Executable;
-use super::naming::{self, PerfMaps};
+use super::files::{Executable, Frame, Frames};
+use super::naming::{self, PerfMaps, Place};
 use super::shared::{MappedRange, ProfilerState, Program};
 use super::window::{ProcessInfo, ProcessKey, RawStack, Window};
+use crate::parser::INLINED_MAX;
 use crate::parser_sandbox::ParserSandbox;
-use ebpf_abi::Language;
-use ipc::stacks::{Location, LocationKind, Mapping, Stack, StringTable, Table, UnwindEnd};
+use ebpf_abi::{Language, UserFrame};
+use ipc::stacks::{DEPTH_MAX, Location, LocationKind, Mapping, Stack, StringTable, Table, UnwindEnd};
 use ipc::{Process, Stacks};
+use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 /// The maximum number of stacks per table. Pyroscope accepts 16,000 samples per profile.
 const STACKS_MAX: usize = 16_000;
+/// The maximum number of closed paths per table.
+const CLOSED_PATHS_MAX: usize = 2;
 /// The maximum size of a table, slightly below the socket's limit.
 const TABLE_BYTES_MAX: usize = ipc::STACKS_BULK_BYTES_MAX - (512 << 10);
 /// Upper limits for the encoded size of a process or a connection, and for the other fields of a [`Stacks`] message.
 const ENTRY_BYTES_MAX: usize = 80;
-const OTHER_FIELDS_BYTES_MAX: usize = 8 << 10;
+const OTHER_FIELDS_BYTES_MAX: usize = (8 << 10) + CLOSED_PATHS_MAX * (3 << 10);
 const ENTRIES_MAX: usize = (ipc::CONTROL_BYTES_MAX - OTHER_FIELDS_BYTES_MAX) / ENTRY_BYTES_MAX;
 /// The encoded sizes of the entries of a table. A stack is followed by its indexes, and a string header by its text.
 const MAPPING_BYTES: usize = 32;
@@ -30,6 +34,10 @@ const LOCATION_BYTES: usize = 25;
 const STACK_HEADER_BYTES: usize = 11;
 const LOCATION_INDEX_BYTES: usize = 4;
 const STRING_HEADER_BYTES: usize = 4;
+
+/// The names of frames in JIT-compiled code that has no name.
+const JIT: &str = "[jit]";
+const DOTNET: &str = "[dotnet]";
 
 /// The time range of a window in Unix nanoseconds, and its sampling rate.
 #[derive(Clone, Copy, Debug)]
@@ -50,7 +58,7 @@ pub(super) fn fold(
 ) -> Vec<(Stacks, Vec<u8>)> {
     let raw_stacks: Vec<RawStack> = window.stacks().collect();
     let programs: HashMap<ProcessKey, Arc<Program>> =
-        window.seen.keys().filter_map(|process_key| Some((*process_key, shared.program(*process_key)?))).collect();
+        window.seen.iter().filter_map(|(key, info)| Some((*key, shared.program_or_parents(*key, info)?))).collect();
     naming::resolve(&raw_stacks, &programs, perf_maps, shared, sandbox);
 
     let mut builders: BTreeMap<(String, String), TableBuilder> = BTreeMap::new();
@@ -93,19 +101,36 @@ fn resident_kib(tgid: u32) -> Option<u32> {
     u32::try_from(pages.saturating_mul(page_bytes as u64) / 1024).ok().filter(|kib| *kib > 0)
 }
 
-/// Returns the name of the native function at `address`, or else its file and offset.
-fn function_name(address: u64, range: &MappedRange, perf_map: Option<&Executable>) -> Arc<str> {
-    match &range.code {
-        Some((executable, bias)) => {
-            let file_address = address.wrapping_sub(*bias);
-            match executable.function(file_address) {
-                Some((_, name)) => name,
-                None => format!("{}+{file_address:#x}", executable.base()).into(),
-            }
-        }
-        None if let Some((_, name)) = perf_map.and_then(|names| names.function(address)) => name,
+/// Returns the frames of a place from its file, or else from the perf map.
+fn named_frames(place: &Place<'_>, perf_map: Option<&Executable>) -> Option<Frames> {
+    let from_file = place.in_file.and_then(|(executable, address)| executable.frames(address));
+    from_file.or_else(|| perf_map?.frames(place.in_perf_map?))
+}
+
+/// Whether a frame is one of V8's built-in functions that call the code of a regular expression, which has no name.
+fn runs_regular_expressions(frame: &UserFrame, program: &Program, shared: &ProfilerState) -> bool {
+    const METHODS: [&str; 7] = ["test", "exec", "match", "matchAll", "replace", "search", "split"];
+    if frame.language == Some(Language::JavaScript) {
+        let is_method = |name: &str| METHODS.contains(&name.trim_start_matches("[Symbol.").trim_end_matches(']'));
+        return shared
+            .symbols()
+            .get(frame.value)
+            .is_some_and(|symbol| symbol.file.is_empty() && is_method(&symbol.name));
+    }
+
+    let frames = Place::of(frame, program).and_then(|place| named_frames(&place, None));
+    let is_of_v8 = |name: &str| name.starts_with("Builtins_") || name.starts_with("v8::");
+    frames.is_some_and(|frames| frames.iter().any(|it| is_of_v8(&it.function) && it.function.contains("RegExp")))
+}
+
+/// Returns what stands for the name of a function that has none.
+fn placeholder(place: &Place<'_>, address: u64, program: &Program) -> Cow<'static, str> {
+    let range = place.range;
+    match place.in_file {
+        _ if range.is_assembly() || range.is_generated() && program.is_dotnet => DOTNET.into(),
+        Some((executable, file_address)) => format!("{}+{file_address:#x}", executable.base()).into(),
         // The address of JIT-compiled code is meaningless once the process has exited.
-        None if range.path.is_empty() => "[jit]".into(),
+        None if range.is_generated() => JIT.into(),
         None => {
             let file_name = range.path.rsplit('/').next().unwrap_or_default();
             format!("{file_name}+{:#x}", address - range.start + range.offset).into()
@@ -119,7 +144,8 @@ struct TableBuilder {
     strings: StringTable,
     table: Table,
     processes: HashMap<u32, u32>,
-    mappings: HashMap<(ProcessKey, usize), u32>,
+    /// The mappings by process and index. The key of [`TableBuilder::dotnet_mapping`] is `None`.
+    mappings: HashMap<Option<(ProcessKey, usize)>, u32>,
     locations: HashMap<Location, u32>,
     /// The size that the entries so far will have when they are encoded.
     bytes: usize,
@@ -176,13 +202,33 @@ impl TableBuilder {
             locations.push(self.intern_location(location));
         }
 
-        for frame in &raw.user {
-            let location = match frame.language {
-                Some(language) => self.runtime_location(language, frame.value, shared),
-                None => self.native_location(raw.process_key, frame.value, program, perf_map),
-            };
-            locations.push(self.intern_location(location));
+        for (depth, frame) in raw.user.iter().enumerate() {
+            match program.and_then(|program| Some((program, Place::of(frame, program)?))) {
+                Some((program, place))
+                    if place.range.is_generated()
+                        && named_frames(&place, perf_map).is_none()
+                        && raw
+                            .user
+                            .get(depth + 1)
+                            .is_some_and(|caller| runs_regular_expressions(caller, program, shared)) =>
+                {
+                    let location = self.named_location(0, 0, "(regular expression)", LocationKind::JavaScript);
+                    locations.push(self.intern_location(location));
+                }
+                Some((program, place)) => {
+                    // The end of a deep stack has no room for inlined functions.
+                    let has_room = locations.len() + raw.user.len() + INLINED_MAX < DEPTH_MAX;
+                    let found = self.mapped_locations(raw.process_key, frame, &place, program, perf_map);
+                    let skipped = if has_room { 0 } else { found.len() - 1 };
+                    locations.extend(found.into_iter().skip(skipped).map(|location| self.intern_location(location)));
+                }
+                None => {
+                    let location = self.unmapped_location(frame, shared);
+                    locations.push(self.intern_location(location));
+                }
+            }
         }
+        self.add_closed_paths(program);
 
         if !matches!(raw.end, UnwindEnd::Complete | UnwindEnd::KernelOnly) {
             let name = format!("[truncated: {}]", raw.end.name());
@@ -195,34 +241,66 @@ impl TableBuilder {
         self.table.stacks.push(Stack { process, count: raw.count, end: raw.end, locations });
     }
 
-    fn runtime_location(&mut self, language: Language, frame: u64, shared: &ProfilerState) -> Location {
-        let (kind, placeholder) = match language {
-            Language::Python => (LocationKind::Python, "[python]"),
-            Language::Java => (LocationKind::Java, "[java]"),
-            Language::JavaScript => (LocationKind::JavaScript, "[javascript]"),
-            Language::Php => (LocationKind::Php, "[php]"),
-            Language::Ruby => (LocationKind::Ruby, "[ruby]"),
+    /// Returns the location of a frame that the BPF program has named, or that lies in no known mapping.
+    fn unmapped_location(&mut self, frame: &UserFrame, shared: &ProfilerState) -> Location {
+        let (kind, placeholder) = match frame.language {
+            None => return self.named_location(frame.value, 0, "[unknown]", LocationKind::User),
+            Some(Language::Python) => (LocationKind::Python, "[python]"),
+            Some(Language::Java) => (LocationKind::Java, "[java]"),
+            Some(Language::JavaScript) => (LocationKind::JavaScript, "[javascript]"),
+            Some(Language::Php) => (LocationKind::Php, "[php]"),
+            Some(Language::Ruby) => (LocationKind::Ruby, "[ruby]"),
+            Some(Language::DotNet) => (LocationKind::User, DOTNET),
         };
 
-        let Some(symbol) = shared.symbols().get(frame) else { return self.named_location(0, 0, placeholder, kind) };
+        let mapping = if placeholder == DOTNET { self.dotnet_mapping() } else { 0 };
+        let Some(symbol) = shared.symbols().get(frame.value) else {
+            return self.named_location(0, mapping, placeholder, kind);
+        };
         let file = self.intern_string(&symbol.file);
-        Location { file, line: symbol.line, ..self.named_location(0, 0, &symbol.name, kind) }
+        Location { file, line: symbol.line, ..self.named_location(0, mapping, &symbol.name, kind) }
     }
 
-    fn native_location(
+    /// Returns at least one location, beginning with the innermost inlined function.
+    fn mapped_locations(
         &mut self,
         process_key: ProcessKey,
-        address: u64,
-        program: Option<&Program>,
+        frame: &UserFrame,
+        place: &Place<'_>,
+        program: &Program,
         perf_map: Option<&Executable>,
-    ) -> Location {
-        let Some((range_index, range)) = program.and_then(|program| program.part(address)) else {
-            return self.named_location(address, 0, "[unknown]", LocationKind::User);
+    ) -> Vec<Location> {
+        let address = if frame.language.is_none() { frame.value } else { 0 };
+        let mapping = if place.range.is_generated() && program.is_dotnet {
+            self.dotnet_mapping()
+        } else {
+            self.intern_mapping(Some((process_key, place.range_index)), place.range)
         };
 
-        let mapping = self.intern_mapping(process_key, range_index, range);
-        let name = function_name(address, range, perf_map);
-        self.named_location(address, mapping, &name, LocationKind::User)
+        let Some(frames) = named_frames(place, perf_map) else {
+            let name = placeholder(place, address, program);
+            return vec![self.named_location(address, mapping, &name, LocationKind::User)];
+        };
+        let location = |frame: &Frame| {
+            let (file, line) = frame.source.as_ref().map_or((0, 0), |(file, line)| (self.intern_string(file), *line));
+            Location { file, line, ..self.named_location(address, mapping, &frame.function, LocationKind::User) }
+        };
+        frames.iter().map(location).collect()
+    }
+
+    /// Returns the mapping by which the gateway recognises .NET code that belongs to no assembly.
+    fn dotnet_mapping(&mut self) -> u32 {
+        self.intern_mapping(None, &MappedRange { path: DOTNET.into(), ..MappedRange::default() })
+    }
+
+    /// Lets the profile say why names are missing, on whichever gateway it is read.
+    fn add_closed_paths(&mut self, program: Option<&Program>) {
+        let listed = &mut self.stacks.closed_paths;
+        for closed in program.iter().flat_map(|program| &program.closed) {
+            if listed.len() < CLOSED_PATHS_MAX && !listed.contains(closed) {
+                listed.push(closed.clone());
+            }
+        }
     }
 
     fn named_location(&mut self, address: u64, mapping: u32, name: &str, kind: LocationKind) -> Location {
@@ -240,12 +318,14 @@ impl TableBuilder {
     }
 
     /// Returns the index of the mapping plus 1, as [`Location::mapping`] needs it.
-    fn intern_mapping(&mut self, process_key: ProcessKey, range_index: usize, range: &MappedRange) -> u32 {
-        if let Some(&mapping) = self.mappings.get(&(process_key, range_index)) {
+    fn intern_mapping(&mut self, key: Option<(ProcessKey, usize)>, range: &MappedRange) -> u32 {
+        if let Some(&mapping) = self.mappings.get(&key) {
             return mapping;
         }
 
-        let file = self.intern_string(&range.path);
+        // The suffix is that of /proc/PID/maps. The gateway explains it.
+        let suffix = if range.is_lost { " (deleted)" } else { "" };
+        let file = self.intern_string(&format!("{}{suffix}", range.path));
         let build_id = range.code.as_ref().map_or(0, |(executable, _)| self.intern_string(&executable.build_id));
         self.table.mappings.push(Mapping {
             start: range.start,
@@ -257,7 +337,7 @@ impl TableBuilder {
         self.bytes += MAPPING_BYTES;
 
         let mapping = self.table.mappings.len() as u32;
-        self.mappings.insert((process_key, range_index), mapping);
+        self.mappings.insert(key, mapping);
         mapping
     }
 
@@ -308,14 +388,11 @@ mod tests {
             tid: tgid,
             space: 9,
             cgroup: 77,
-            time_ns: 0,
-            cpu: 0,
             kernel_frames: kernel,
             user_frames: user,
             end: end as u16,
-            gaps: 0,
-            sleeps: 0,
             comm,
+            ..SampleHeader::default()
         }
     }
 
@@ -328,17 +405,18 @@ mod tests {
         let file = File::open("/dev/null").expect("open the file");
         let executable =
             Executable::new(super::super::open::FileIdentity::VDSO, "/bin/work".into(), &[7], vec![], file);
-        let f = |start, end, name: &str| Function { start, end, name: name.into() };
+        let f = Function::new;
         executable.add_functions(vec![f(0x100, 0x200, "main"), f(0x200, 0x300, "")]);
         executable.disable_names();
-        let part = |start, end, path: &str, code| MappedRange { start, end, offset: 0, path: path.into(), code };
+        let part =
+            |start, end, path: &str, code| MappedRange { start, end, path: path.into(), code, ..Default::default() };
         let parts = vec![
             part(0x1000, 0x2000, "/bin/work", Some((Arc::new(executable), 0x1000))),
             part(0x5000, 0x6000, "", None),
             part(0x7000, 0x8000, "/lib/gone.so", None),
         ];
         let owner = ContainerRef { container: container.into(), ..ContainerRef::default() };
-        Arc::new(Program { parts, owner, closed: Vec::new() })
+        Arc::new(Program { parts: parts.into(), owner, ..Program::default() })
     }
 
     fn run(window: &Window, shared: &ProfilerState) -> Vec<(Stacks, Table)> {

@@ -6,6 +6,7 @@
 use super::cells::Cells;
 use super::table::Table;
 use super::{Options, Unavailable};
+use crate::arch::{self, Architecture};
 use aya::maps::{Map, MapData, RingBuf};
 use aya::programs::perf_event::{PerfEvent, PerfEventConfig, PerfEventScope, SamplePolicy, SoftwareEvent};
 use aya::programs::{ProgramError, RawTracePoint};
@@ -67,8 +68,9 @@ pub(crate) fn kernel_version(release: &str) -> Option<(u32, u32)> {
 
 /// Creates maps, loads the program and attaches it to every online CPU.
 pub(super) fn load(options: &Options, kernel: (u32, u32)) -> Result<Loaded, Unavailable> {
-    if !cfg!(target_arch = "x86_64") {
-        return Err(off("profiling is supported only on x86-64", "run the probe on an x86-64 machine"));
+    if Architecture::native().is_none() {
+        let reason = format!("profiling is not supported on {}", std::env::consts::ARCH);
+        return Err(off(reason, format!("run the probe on {}", arch::NAMES)));
     }
     if kernel < KERNEL_MIN {
         return Err(off(
@@ -112,6 +114,7 @@ pub(super) fn load(options: &Options, kernel: (u32, u32)) -> Result<Loaded, Unav
         .override_global("has_snprintf", &snprintf, true)
         .override_global("has_task_pt_regs", &task_regs, true)
         .override_global("pid_namespace", &pid_namespace, true)
+        .override_global("address_mask", &arch::address_mask(), true)
         .load(OBJECT)
         .map_err(|e| refused("create the BPF maps", &e, needs))?;
     let table = Table::new(cells(&ebpf, "table", table_cells)?);

@@ -9,7 +9,9 @@ use std::io::{self, BufRead, Read};
 const LINE_BYTES_MAX: u64 = 32 * 1024;
 const LINES_MAX: usize = 100_000;
 /// The end of the user address space. The kernel's vsyscall page lies above it.
-const USER_END: u64 = 1 << 47;
+const USER_END: u64 = 1 << 56;
+/// The path of the memory into which .NET compiles code, unless its W^X protection is turned off.
+pub(super) const DOTNET_CODE: &str = "/memfd:doublemapper";
 
 /// One mapping.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,18 +31,23 @@ pub(super) struct Mapped {
     pub(super) deleted: bool,
 }
 
-/// Returns the executable mappings in address order.
+/// Returns the executable mappings in address order. It adds the beginning of each .NET assembly, because those without
+/// precompiled code are not executable, but hold the names of methods.
 pub(super) fn executable(text: impl BufRead) -> io::Result<Vec<Mapped>> {
-    read(text, |flags, _| flags.contains('x'))
+    read(text, |flags, offset, path| flags.contains('x') || offset == 0 && is_assembly(path))
+}
+
+pub(super) fn is_assembly(path: &[u8]) -> bool {
+    path.ends_with(b".dll")
 }
 
 /// Returns the readable, private mappings of files in address order.
 pub(super) fn private_files(text: impl BufRead) -> io::Result<Vec<Mapped>> {
-    read(text, |flags, path| flags.starts_with('r') && flags.ends_with('p') && path.starts_with(b"/"))
+    read(text, |flags, _, path| flags.starts_with('r') && flags.ends_with('p') && path.starts_with(b"/"))
 }
 
-/// Decides by a mapping's flags and path whether it is returned.
-type Filter = fn(&str, &[u8]) -> bool;
+/// Decides by a mapping's flags, offset and path whether it is returned.
+type Filter = fn(&str, u64, &[u8]) -> bool;
 
 fn read(mut text: impl BufRead, is_wanted: Filter) -> io::Result<Vec<Mapped>> {
     let mut out = Vec::new();
@@ -81,13 +88,14 @@ fn parse(line: &[u8], is_wanted: Filter) -> Option<Mapped> {
     let start = u64::from_str_radix(start, 16).ok()?;
     let end = u64::from_str_radix(end, 16).ok()?;
     let path = rest.trim_ascii_start();
-    if !is_wanted(flags, path) || start >= end || end > USER_END {
-        return None;
-    }
     let (path, deleted) = match path.strip_suffix(b" (deleted)") {
         Some(path) => (path, true),
         None => (path, false),
     };
+    if !is_wanted(flags, offset, path) || start >= end || end > USER_END {
+        return None;
+    }
+
     let device = (u32::from_str_radix(major, 16).ok()?, u32::from_str_radix(minor, 16).ok()?);
     Some(Mapped { start, end, offset, inode, device, path: unescape(path), deleted })
 }

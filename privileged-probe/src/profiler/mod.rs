@@ -4,7 +4,7 @@
 //! [`scan`] finds the executables of sampled processes and fills the unwind table. [`pages`] supplies evicted pages.
 //! [`WindowExporter`] closes a window every 15 s, symbolises it ([`fold`]) and passes it to the outbox. As the outbox
 //! fills, one sample in five is kept and then none, and the skipped samples are counted. After privileges are dropped,
-//! the profiler needs only its open descriptors, and SYS_PTRACE to open executables. Only x86-64 is supported.
+//! the profiler needs only its open descriptors, and SYS_PTRACE to open executables.
 
 mod cells;
 mod cgroup;
@@ -93,7 +93,7 @@ pub struct Options {
     pub hz: u32,
     /// Whether to unwind with `.eh_frame` tables instead of frame pointers only.
     pub tables: bool,
-    /// Whether to name Python, Java, JavaScript, PHP and Ruby frames. Requires `tables`.
+    /// Whether to name Python, Java, JavaScript, PHP, Ruby and .NET frames. Requires `tables`.
     pub languages: bool,
     /// The size of the unwind table.
     pub rows_mib: u32,

@@ -1,14 +1,15 @@
-//! Resolves the native addresses of a window to names, with one parser request per file.
+//! Resolves the native addresses and the .NET methods of a window to names, with one parser request per file.
 //!
 //! Names come from the file, or from its debug file if the process's root has one. Names of JIT-compiled code come from
 //! the process's `/tmp/perf-PID.map`.
 
 use super::files::Executable;
 use super::open::{FileIdentity, Opener};
-use super::shared::{ProfilerState, Program};
+use super::shared::{MappedRange, ProfilerState, Program};
 use super::window::{ProcessKey, RawStack};
-use crate::parser::{ADDRESSES_MAX, ParseReply, ParseRequest};
+use crate::parser::{ADDRESSES_MAX, METHOD_ROWS, ParseReply, ParseRequest};
 use crate::parser_sandbox::{ParseFailure, ParserSandbox};
+use ebpf_abi::UserFrame;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs::File;
 use std::os::unix::fs::MetadataExt;
@@ -26,6 +27,47 @@ pub(super) type PerfMaps = HashMap<ProcessKey, Arc<Executable>>;
 
 type Job = (Arc<Executable>, Arc<File>, ParseRequest);
 
+/// Where the name of a frame is found.
+pub(super) struct Place<'a> {
+    /// The mapping, and its index among those of the program.
+    pub(super) range: &'a MappedRange,
+    pub(super) range_index: usize,
+    /// The file, and what a parser is asked for.
+    pub(super) in_file: Option<(&'a Arc<Executable>, u64)>,
+    /// The run-time address, if a perf map may name it.
+    pub(super) in_perf_map: Option<u64>,
+}
+
+impl<'a> Place<'a> {
+    /// Returns `None` if the frame lies in no mapping, or if the BPF program has sent its name.
+    pub(super) fn of(frame: &UserFrame, program: &'a Program) -> Option<Place<'a>> {
+        if let Some(method) = frame.dotnet_method() {
+            let (range_index, range) = program.part(method.assembly)?;
+            let in_file = range.code.as_ref().map(|(assembly, _)| (assembly, METHOD_ROWS + u64::from(method.row)));
+            return Some(Place { range, range_index, in_file, in_perf_map: None });
+        }
+
+        let address = frame.language.is_none().then_some(frame.value)?;
+        let (range_index, range) = program.part(address)?;
+        let in_file = range.code.as_ref().map(|(executable, bias)| (executable, address.wrapping_sub(*bias)));
+        let in_perf_map = (in_file.is_none() || range.is_assembly()).then_some(address);
+        Some(Place { range, range_index, in_file, in_perf_map })
+    }
+}
+
+/// The addresses of a window in one file, and the processes that run it.
+struct Wanted<'a> {
+    executable: &'a Arc<Executable>,
+    addresses: BTreeSet<u64>,
+    processes: BTreeSet<u32>,
+}
+
+impl<'a> Wanted<'a> {
+    fn new(executable: &'a Arc<Executable>) -> Wanted<'a> {
+        Wanted { executable, addresses: BTreeSet::new(), processes: BTreeSet::new() }
+    }
+}
+
 pub(super) fn resolve(
     raws: &[RawStack],
     programs: &HashMap<ProcessKey, Arc<Program>>,
@@ -33,28 +75,33 @@ pub(super) fn resolve(
     shared: &ProfilerState,
     sandbox: &ParserSandbox,
 ) {
-    let mut in_files: BTreeMap<FileIdentity, (&Arc<Executable>, u32, BTreeSet<u64>)> = BTreeMap::new();
+    let mut in_files: BTreeMap<FileIdentity, Wanted<'_>> = BTreeMap::new();
     let mut generated: BTreeMap<ProcessKey, BTreeSet<u64>> = BTreeMap::new();
     for raw in raws {
         let Some(program) = programs.get(&raw.process_key) else { continue };
-        for address in raw.user.iter().filter(|frame| frame.language.is_none()).map(|frame| frame.value) {
-            match program.part(address).map(|(_, part)| &part.code) {
-                Some(Some((executable, bias))) => {
-                    in_files
-                        .entry(executable.key)
-                        .or_insert((executable, raw.process_key.0, BTreeSet::new()))
-                        .2
-                        .insert(address.wrapping_sub(*bias));
-                }
-                Some(None) => drop(generated.entry(raw.process_key).or_default().insert(address)),
-                None => {}
+        for place in raw.user.iter().filter_map(|frame| Place::of(frame, program)) {
+            if let Some((executable, address)) = place.in_file {
+                let wanted = in_files.entry(executable.key).or_insert_with(|| Wanted::new(executable));
+                wanted.addresses.insert(address);
+                wanted.processes.insert(raw.process_key.0);
+            }
+            if let Some(address) = place.in_perf_map {
+                generated.entry(raw.process_key).or_default().insert(address);
             }
         }
     }
+
     perf_maps.retain(|process_key, _| generated.contains_key(process_key));
-    let files = in_files.into_values().filter_map(|(executable, tgid, addresses)| {
-        let request = ParseRequest::Names(unnamed(executable, addresses)?);
-        Some((executable.clone(), debug_file(tgid, executable).or_else(|| executable.file())?, request))
+    let files = in_files.into_values().filter_map(|Wanted { executable, addresses, processes }| {
+        // The debug file may have been installed since the scan. Any process that still runs leads to it.
+        if executable.lacks_debug_file()
+            && let Some(opener) = processes.iter().find_map(|tgid| Opener::new(&proc(*tgid)).ok())
+        {
+            executable.find_debug_file(&opener);
+        }
+
+        let file = executable.source_of_names()?;
+        Some((executable.clone(), file, ParseRequest::Names(unnamed(executable, addresses)?)))
     });
     let maps = generated.into_iter().filter_map(|(process_key, addresses)| {
         let (file, key) = perf_map(process_key.0, shared)?;
@@ -73,19 +120,12 @@ pub(super) fn resolve(
 /// Returns the addresses that still need a name, or `None` if there is nothing to request.
 fn unnamed(executable: &Executable, addresses: BTreeSet<u64>) -> Option<Vec<u64>> {
     let unnamed: Vec<u64> =
-        addresses.into_iter().filter(|address| executable.function(*address).is_none()).take(ADDRESSES_MAX).collect();
+        addresses.into_iter().filter(|address| executable.frames(*address).is_none()).take(ADDRESSES_MAX).collect();
     (!unnamed.is_empty() && executable.can_take_request()).then_some(unnamed)
 }
 
 fn proc(tgid: u32) -> PathBuf {
     format!("/proc/{tgid}").into()
-}
-
-fn debug_file(tgid: u32, executable: &Executable) -> Option<Arc<File>> {
-    // All containers share the vDSO's names, so no container may supply them.
-    let (prefix, name) = executable.build_id.split_at_checked(2).filter(|_| executable.key != FileIdentity::VDSO)?;
-    let path = format!("/usr/lib/debug/.build-id/{prefix}/{name}.debug");
-    Some(Arc::new(Opener::new(&proc(tgid)).ok()?.open_path(path.as_bytes()).ok()?.0))
 }
 
 /// Opens a process's perf map, which is named after the PID in the process's own namespace. It must be owned by the

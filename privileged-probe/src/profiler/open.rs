@@ -42,6 +42,8 @@ impl FileIdentity {
 /// The reason why a file was not opened, as a metric label value.
 pub(super) type Refused = &'static str;
 pub(super) const NO_PERMISSION: Refused = "no_permission";
+pub(super) const DELETED: Refused = "deleted";
+pub(super) const REPLACED: Refused = "replaced";
 
 /// Opens files within the root directory of one process.
 #[derive(Debug)]
@@ -67,7 +69,7 @@ impl Opener {
             let flags = (OFlag::O_NONBLOCK | OFlag::O_NOCTTY).bits();
             OpenOptions::new().read(true).custom_flags(flags).open(self.proc.join("exe")).map_err(|e| reason(&e))?
         } else if mapped.deleted {
-            return Err("deleted");
+            return Err(DELETED);
         } else {
             return match self.open_path(&mapped.path) {
                 Err(NO_PERMISSION) => self.open_near_cwd(mapped).ok_or(NO_PERMISSION),
@@ -129,7 +131,7 @@ fn same_file(mapped: &Mapped, file: File, key: FileIdentity) -> Result<(File, Fi
     // A different inode on the same device means that the mapped file was replaced. A different device proves nothing,
     // because overlayfs and btrfs report other device numbers in `stat` than in `/proc/PID/maps`.
     let device = nix::sys::stat::makedev(u64::from(mapped.device.0), u64::from(mapped.device.1));
-    if key.device == device && key.inode != mapped.inode { Err("replaced") } else { Ok((file, key)) }
+    if key.device == device && key.inode != mapped.inode { Err(REPLACED) } else { Ok((file, key)) }
 }
 
 fn reason(e: &std::io::Error) -> Refused {

@@ -5,9 +5,10 @@
 
 use super::cgroup::ContainerRef;
 use super::files::Executable;
+use super::maps;
 use super::sleeps::Sleeps;
 use super::symbols::Symbols;
-use super::window::{ProcessKey, Window};
+use super::window::{ProcessInfo, ProcessKey, Window};
 use ipc::ClosedPath;
 use ipc::stacks::UnwindEnd;
 use std::collections::{BTreeSet, HashMap};
@@ -24,7 +25,7 @@ pub(super) const CLOSED_PATHS_MAX: usize = 12;
 const ROOT_CGROUP: u64 = 1;
 
 /// One executable mapping of a program.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct MappedRange {
     pub(super) start: u64,
     pub(super) end: u64,
@@ -33,16 +34,31 @@ pub(super) struct MappedRange {
     pub(super) path: String,
     /// The mapped file and its load bias, if both are known.
     pub(super) code: Option<(Arc<Executable>, u64)>,
+    /// Whether the file was deleted or replaced before the probe could read it.
+    pub(super) is_lost: bool,
+}
+
+impl MappedRange {
+    pub(super) fn is_assembly(&self) -> bool {
+        maps::is_assembly(self.path.as_bytes())
+    }
+
+    /// Whether this is memory into which a runtime compiles code.
+    pub(super) fn is_generated(&self) -> bool {
+        self.path.is_empty() || self.path == maps::DOTNET_CODE
+    }
 }
 
 /// The state of a process until it exits or calls exec.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Program {
-    /// The executable mappings in address order.
-    pub(super) parts: Vec<MappedRange>,
+    /// The mappings of code and of .NET assemblies, in address order.
+    pub(super) parts: Arc<[MappedRange]>,
     pub(super) owner: ContainerRef,
     /// The paths because of which files of this process were not opened.
     pub(super) closed: Vec<ClosedPath>,
+    /// Whether the process runs .NET.
+    pub(super) is_dotnet: bool,
 }
 
 impl Program {
@@ -190,6 +206,17 @@ impl ProfilerState {
         lock(&self.programs).get(&process_key).map(|k| k.program.clone())
     }
 
+    /// Returns the program of a sampled process. A fork that has exited before its scan has that of its parent.
+    pub(super) fn program_or_parents(&self, process_key: ProcessKey, info: &ProcessInfo) -> Option<Arc<Program>> {
+        self.program(process_key).or_else(|| {
+            let parent = self.program(info.parent?)?;
+            // A runtime's fork is moved into a container before it calls exec.
+            let is_same = lock(&self.containers).get(&info.cgroup).is_some_and(|known| known.container == parent.owner);
+            let owner = if is_same { parent.owner.clone() } else { ContainerRef::default() };
+            Some(Arc::new(Program { owner, ..Program::clone(&parent) }))
+        })
+    }
+
     /// Returns the container of a cgroup, for a process that exited before it could be scanned.
     pub(super) fn owner(&self, cgroup: u64) -> Option<ContainerRef> {
         lock(&self.containers).get(&cgroup).filter(|known| known.is_confirmed).map(|known| known.container.clone())
@@ -224,7 +251,7 @@ mod tests {
         let shared = ProfilerState::default();
         let scanned = |pid, cgroup, container: &str| {
             let owner = ContainerRef { container: container.into(), ..ContainerRef::default() };
-            shared.put_program((pid, 0), cgroup, Arc::new(Program { parts: Vec::new(), owner, closed: Vec::new() }));
+            shared.put_program((pid, 0), cgroup, Arc::new(Program { owner, ..Program::default() }));
             shared.owner(cgroup).map(|owner| owner.container)
         };
         assert_eq!([scanned(1, 7, "moved"), scanned(1, 7, "moved"), scanned(2, 7, "a")], [None, None, None]);

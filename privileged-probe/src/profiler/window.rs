@@ -28,6 +28,8 @@ pub(super) struct ProcessInfo {
     pub(super) comm: String,
     /// The inode of the process's cgroup.
     pub(super) cgroup: u64,
+    /// The process of which this one is a fork, if it was sampled before its own scan.
+    pub(super) parent: Option<ProcessKey>,
     /// One connection for each local address.
     pub(super) connections: Vec<Connection>,
 }
@@ -108,7 +110,10 @@ impl Window {
         }
         let end = header.comm.iter().position(|b| *b == 0).unwrap_or(header.comm.len());
         let comm = String::from_utf8_lossy(header.comm.get(..end).unwrap_or_default()).into_owned();
-        self.seen.insert(process_key, ProcessInfo { comm, cgroup: header.cgroup, connections: Vec::new() });
+        self.seen.insert(
+            process_key,
+            ProcessInfo { comm, cgroup: header.cgroup, parent: header.parent, connections: Vec::new() },
+        );
         true
     }
 
@@ -144,14 +149,11 @@ mod tests {
             tid: tgid,
             space: 5,
             cgroup: 6,
-            time_ns: 0,
-            cpu: 0,
             kernel_frames: kernel,
             user_frames: user,
             end: UnwindEnd::Gap as u16,
-            gaps: 0,
-            sleeps: 0,
             comm: *b"name\0rubbish....",
+            ..SampleHeader::default()
         }
     }
 
@@ -177,7 +179,10 @@ mod tests {
             count: 2,
         };
         assert_eq!(got[0], first);
-        assert_eq!(window.seen[&(1, 5)], ProcessInfo { comm: "name".into(), cgroup: 6, connections: vec![] });
+        assert_eq!(
+            window.seen[&(1, 5)],
+            ProcessInfo { comm: "name".into(), cgroup: 6, parent: None, connections: vec![] }
+        );
         assert_eq!((window.samples, window.dropped), (4, 0));
     }
 

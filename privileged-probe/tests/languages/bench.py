@@ -15,7 +15,7 @@ from pathlib import Path
 from node import Node, until
 from pods import attribution, two_pods
 from programs import HERE, build, programs
-from run import INCOMPLETE, count
+from stacks import INCOMPLETE, count
 
 BPF_STATS = Path("/proc/sys/kernel/bpf_stats_enabled")
 MEMORY_INTERVAL_S = 20
@@ -77,7 +77,7 @@ def off_cpu(node: Node, _: Path, seconds: int) -> None:
 
 
 LANES: dict[str, Callable[[Node, Path, int], None]] = {
-    "runtimes": partial(mixed, names=r"^Go|^/usr/bin/(python3|java|node)$"),
+    "runtimes": partial(mixed, names=r"^Go(,| with C)|^/usr/bin/(python3|java|node)$"),
     "native": partial(mixed, names=r"^(C|C\+\+|Rust)$"),
     "off-cpu": off_cpu,
     "churn": churn,

@@ -48,8 +48,15 @@ class Node(ExitStack):
     def process_groups(self) -> Json:
         return self.gateway.get("/api/v1/processes").json()["groups"]
 
-    def stacks(self, pid: int, since: float = 0, kind: str = "cpu") -> Stacks:
-        query = f"format=folded&lines=1&pid={pid}&from_ms={int(since * 1000)}&kind={kind}"
+    def explanations(self, pid: int, reason: str) -> str:
+        """Returns what the profile of a process says about one reason for which it is incomplete."""
+        parts = self.gateway.get(f"/api/v1/profile?pid={pid}").json().get("incomplete", [])
+        return " ".join(f"{part['cause']} {part['remedy']}" for part in parts if part["reason"] == reason)
+
+    def stacks(self, process: int | str, since: float = 0, kind: str = "cpu") -> Stacks:
+        """Returns the stacks of the process with a PID, or of all processes with a name."""
+        selection = f"pid={process}" if isinstance(process, int) else f"service={process}"
+        query = f"format=folded&lines=1&{selection}&from_ms={int(since * 1000)}&kind={kind}"
         response = request(self.gateway.url(f"/api/v1/profile?{query}"))
         expect(response.status in (200, 404), response.text())
         lines = response.text().splitlines() if response.status == 200 else []

@@ -15,6 +15,8 @@ JAVA = r"Chain.main;Chain.top;Chain\$\$Lambda.run;Chain.lambda\$top\$0;Chain.mid
 # Without AVX2 the JVM has no intrinsic for SHA-512.
 INTRINSIC = ";sha512_implCompress" if "avx2" in Path("/proc/cpuinfo").read_text() else ""
 DIGEST = f"Digest.main;Digest.hash;.*MessageDigest.digest.*{INTRINSIC}"
+REGULAR_EXPRESSION = "function check(text) { return /(a+b+)*c/.test(text) }; for (;;) check('ab'.repeat(999))"
+GO_INLINED = r"main.main \S+/inlined.go:16\);main.outer \S+:12\);main.inner \S+:[67]\)"
 # Each build has an output file, the tool that it requires, and a shell command.
 BUILDS = [
     ("c", "gcc", "gcc -O2 -fomit-frame-pointer -o c $SOURCE/chain.c"),
@@ -25,9 +27,18 @@ BUILDS = [
     (
         "chain.dll",
         "dotnet",
-        "DOTNET_CLI_TELEMETRY_OPTOUT=1 DOTNET_GENERATE_ASPNET_CERTIFICATE=0 DOTNET_NOLOGO=1"
-        " dotnet build -v quiet -c Release --disable-build-servers --source . -o . $SOURCE/chain.cs",
+        "cp -r $SOURCE/dotnet project &&"
+        " DOTNET_CLI_TELEMETRY_OPTOUT=1 DOTNET_GENERATE_ASPNET_CERTIFICATE=0 DOTNET_NOLOGO=1"
+        " dotnet build -v quiet -c Release --disable-build-servers --source . -o out project && cp out/chain.* .",
     ),
+    ("situations", "gcc", "gcc -O2 -fomit-frame-pointer -o situations $SOURCE/situations.c"),
+    (
+        "protected",
+        "gcc",
+        "gcc -O2 -mbranch-protection=standard -o protected $SOURCE/chain.c 2>/dev/null ||"
+        " gcc -O2 -fcf-protection -o protected $SOURCE/chain.c",
+    ),
+    ("inlined", "go", "go build -ldflags=-s -o inlined $SOURCE/inlined.go"),
     ("jit", "gcc", "gcc -o jit $SOURCE/jit.c"),
     (
         "debugdata",
@@ -47,6 +58,11 @@ BUILDS = [
     ("Digest.class", "javac", "javac -nowarn -Xlint:-options --release 8 -d . $SOURCE/Digest.java"),
     ("Chain.class", "javac", "javac -nowarn -Xlint:-options --release 8 -d . $SOURCE/Chain.java"),
 ]
+
+
+def calls(*functions: str) -> str:
+    """Returns the pattern of direct calls, each of which may have a source line."""
+    return r"( \S+)?;".join(functions)
 
 
 def build(directory: Path) -> None:
@@ -77,11 +93,14 @@ def programs(directory: Path) -> Iterator[tuple[str, list[Any], Path, str]]:
     for name, command, pattern in [
         ("C", ["c"], NATIVE),
         ("C in system calls", ["c", "1"], NATIVE),
+        ("C with protected returns", ["protected"], NATIVE),
         ("C++", ["c++"], NATIVE),
         ("Rust", ["rust"], "^_start;.*;chain::main;chain::middle;chain::leaf"),
         ("C with .gnu_debugdata", ["debugdata"], NATIVE),
-        ("Go, stripped", ["go"], "runtime.main;main.main;main.middle;main.leaf"),
-        ("Go with C and assembly", ["mixed"], "^runtime.goexit;runtime.main;main.main;main.hash;.*sha512"),
+        ("C in a signal handler", ["situations", "signal"], "^_start;.*;main;.*;handler;middle;leaf"),
+        ("Go, stripped", ["go"], calls("runtime.main", "main.main", "main.middle", "main.leaf")),
+        ("Go with C and assembly", ["mixed"], "^" + calls("runtime.goexit", "runtime.main", "main.main", ".*sha512")),
+        ("Go with inlined functions", ["inlined"], GO_INLINED),
     ]:
         yield name, [directory / command[0], *command[1:]], directory / command[0], pattern
     root = directory / "root"
@@ -93,17 +112,22 @@ def programs(directory: Path) -> Iterator[tuple[str, list[Any], Path, str]]:
         # Inlined functions count as their caller.
         ("node", [], "chain.js", r"_compile;.*\(anonymous\)"),
         ("node", ["--jitless"], "chain.js", r"\(anonymous\);top;.*\(anonymous\);middle;leaf"),
+        ("node", ["-e", REGULAR_EXPRESSION], "chain.js", r";test;\(regular expression\)"),
         ("php", ["-n"], "chain.php", r"{main} \S+:17\);top \S+:14\);array_map;.*middle \S+:10\);Work::leaf"),
         ("ruby", ["--disable-gems"], "chain.rb", r"^<main>.*;top \S+/chain.rb:9\);.*block in top .*;middle .*;leaf"),
     ]:
         for path in runtimes(runtime):
             arguments = [HERE / script] if script else [*java_8_flags(path), "-cp", directory, "Chain"]
             required = Path(path) if script else directory / "Chain.class"
-            yield " ".join([path, *flags]), [path, *flags, *arguments], required, pattern
+            yield " ".join([path, *flags[:1]]), [path, *flags, *arguments], required, pattern
     for path in runtimes("java"):
         command = [path, "-cp", str(directory), "Digest"]
         yield f"{path} in an intrinsic", command, directory / "Digest.class", DIGEST
-    dotnet = ["env", "DOTNET_PerfMapEnabled=3", "dotnet", directory / "chain.dll"]
-    yield ".NET with a map file", dotnet, directory / "chain.dll", "Chain::Main.*;.*Chain::Middle.*;.*Chain::Leaf"
+    assembly = directory / "chain.dll"
+    for path in runtimes("dotnet"):
+        yield path, [path, assembly], assembly, "Chain.Main;(Chain.Main;)?Chain.Middle;Chain.Leaf"
+    for cipher in ("aes-256-gcm", "chacha20-poly1305"):
+        speed = ["/usr/bin/openssl", "speed", "-seconds", "9999", "-bytes", "16384", "-evp", cipher]
+        yield f"OpenSSL with {cipher}", speed, Path(speed[0]), "__libc_start_main;.*;EVP_"
     erlang = ["env", "ERL_FLAGS=+JPperf true +S 1", "escript", HERE / "chain.erl"]
     yield "Erlang with a map file", erlang, Path("/usr/bin/escript"), ":main/1;.*:middle/1;.*:leaf/2"

@@ -16,36 +16,14 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from node import Node, Stacks, until
+import situations
+from node import Node, until
 from pods import attribution, cgroup_root, two_pods
 from programs import HERE, JAVA, NATIVE, build, programs, runtimes
 from reclaim import evict_files
-from testkit.checks import Failed, Skipped, Test, run_tests
+from stacks import INCOMPLETE, SHARE_MIN, check, count, measure
+from testkit.checks import Skipped, Test, run_tests
 from testkit.process import Process
-
-INCOMPLETE = r"\[(truncated|python|java|javascript|php|ruby|unknown)"
-# A few hundred samples cannot distinguish 99 % from 100 %; `make bench-probe` takes more.
-SHARE_MIN = 0.9
-
-
-def count(stacks: Stacks, pattern: str = "") -> int:
-    return sum(samples for stack, samples in stacks if re.search(pattern, stack))
-
-
-def measure(node: Node, process: Process, pattern: str, samples: int, kind: str = "cpu") -> Stacks:
-    """Returns stacks from the windows after the first one in which the pattern appears."""
-    # On an emulated machine, a parser needs a whole CPU to stay within its time limit.
-    os.setpriority(os.PRIO_PROCESS, process.child.pid, 19)
-
-    def has(minimum: int, since: float) -> Stacks:
-        stacks = node.stacks(process.expect_running().child.pid, since, kind)
-        if kind == "cpu" and not count(stacks, pattern) and count(stacks) >= 2000:
-            raise Failed(f"no stack matches {pattern}; the most frequent is {max(stacks, key=lambda one: one[1])}")
-        return stacks if count(stacks, pattern) >= minimum else []
-
-    until(pattern, lambda: has(1, 0))
-    since = time.time() + 1
-    return until(f"{samples} samples of {pattern}", lambda: has(samples, since))
 
 
 def language(node: Node, command: list[Any], pattern: str, samples: int) -> str:
@@ -53,16 +31,7 @@ def language(node: Node, command: list[Any], pattern: str, samples: int) -> str:
         stacks = measure(node, process, pattern, samples)
     for leftover in (f"/tmp/perf-{process.child.pid}.map", f"/tmp/jit-{process.child.pid}.dump"):
         Path(leftover).unlink(missing_ok=True)
-    complete = 1 - count(stacks, INCOMPLETE) / count(stacks)
-    # Compilers and garbage collectors run in their own threads, which do not have the program's calls.
-    own = [
-        one for one in stacks if not re.search(r"Thread::call_run|PlatformWorkerThread|runtime\.m(start|call)", one[0])
-    ]
-    right = count(own, pattern) / count(own)
-    figures = f"{count(stacks)} samples, {complete:.2%} complete and symbolised, {right:.2%} with the expected calls"
-    wrong = [(n, stack) for stack, n in stacks if re.search(INCOMPLETE, stack) or not re.search(pattern, stack)]
-    assert min(complete, right) >= SHARE_MIN, f"{figures}: {sorted(wrong)[-2:]}"
-    return figures
+    return check(stacks, pattern)
 
 
 def liar(node: Node, directory: Path) -> str:
@@ -144,6 +113,7 @@ def closed_directory(node: Node, directory: Path) -> str:
     with start("far", home) as process:
         assert until("the closed directory", closed) == [str(home)]
         assert str(home) in node.probe.log.read_text()
+        until("the profile to explain it", lambda: str(home) in node.explanations(process.child.pid, "no_access"))
         home.chmod(0o711)
         until("the names", lambda: count(node.stacks(process.child.pid), NATIVE))
         until("the directory to be no longer reported", lambda: not closed())
@@ -233,6 +203,7 @@ def main() -> int:
             "a closed directory": partial(closed_directory, node, directory),
             "a node in a PID namespace": partial(pid_namespace, options.binaries, directory),
         }
+        tests |= situations.tests(node, directory, options.samples)
         if (directory / "Chain.class").exists():
             tests["java with evicted pages"] = partial(evicted_jvm, node, directory, options.samples)
         else:
@@ -242,7 +213,7 @@ def main() -> int:
         else:
             print("SKIP languages, pods: no writable cgroup2 is mounted")
         for name, command, required, pattern in programs(directory):
-            if required.is_absolute() and required.exists() and command[0] != "java":
+            if required.is_absolute() and required.exists() and command[0] not in ("java", "dotnet"):
                 tests[name] = partial(language, node, command, pattern, options.samples)
             else:
                 print(f"SKIP languages, {name}: it is not installed")

@@ -2,21 +2,22 @@
 //!
 //! Each runtime has a file here and a header in `ebpf/programs`, whose struct has the same fields in the same order.
 
+mod dotnet;
 mod hotspot;
 mod php;
 mod python;
 mod ruby;
 mod v8;
 
-use super::{Elf, Runtime, SECTION_BYTES_MAX};
+use super::{Elf, Runtime, section};
 use object::elf::PT_LOAD;
 use object::read::elf::{ProgramHeader, Sym};
-use object::{LittleEndian, Object, ObjectSection, ReadRef};
+use object::{LittleEndian, ReadRef};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
 /// The prefixes of the symbols that identify a runtime or describe its structures.
-const SYMBOL_PREFIXES: [&str; 9] = [
+const SYMBOL_PREFIXES: [&str; 10] = [
     "_PyRuntime",
     "_PyEval_EvalFrameDefault",
     "Py",
@@ -26,6 +27,7 @@ const SYMBOL_PREFIXES: [&str; 9] = [
     "execut",
     "zend_execute",
     "ruby_version",
+    dotnet::DEBUGGER_TABLE,
 ];
 
 /// The memory image of a file before relocation.
@@ -48,6 +50,8 @@ pub(super) fn recognise<'d, R: ReadRef<'d>>(elf: &Elf<'d, R>) -> Result<Option<R
         (php::describe(&image), "PHP 8.0 to 8.5 without thread safety")
     } else if image.has("ruby_version") {
         (ruby::describe(&image), "CRuby 3.1 to 4.0")
+    } else if image.has(dotnet::DEBUGGER_TABLE) {
+        (dotnet::describe(&image), ".NET 8 to 10")
     } else {
         return Ok(None);
     };
@@ -61,7 +65,7 @@ impl<'a, 'd, R: ReadRef<'d>> Image<'a, 'd, R> {
 
         let tables = [(elf.elf_dynamic_symbol_table(), ".dynstr"), (elf.elf_symbol_table(), ".strtab")];
         for (table, string_section) in tables {
-            let strings = image.section(string_section).unwrap_or_default();
+            let strings = section(elf, string_section).unwrap_or_default();
             for symbol in table.iter().filter(|symbol| !symbol.is_undefined(LittleEndian)) {
                 let name = strings.get(symbol.st_name(LittleEndian) as usize..).unwrap_or_default();
                 if SYMBOL_PREFIXES.iter().any(|prefix| name.starts_with(prefix.as_bytes()))
@@ -73,14 +77,6 @@ impl<'a, 'd, R: ReadRef<'d>> Image<'a, 'd, R> {
             }
         }
         image
-    }
-
-    fn section(&self, name: &str) -> Option<&'d [u8]> {
-        let section = self.elf.section_by_name(name)?;
-        if section.size() > SECTION_BYTES_MAX {
-            return None;
-        }
-        section.data().ok()
     }
 
     fn has(&self, symbol: &str) -> bool {

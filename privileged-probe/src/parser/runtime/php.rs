@@ -1,5 +1,6 @@
 //! Describes PHP for `struct php`.
 
+use super::super::section;
 use super::{Image, Runtime, narrow};
 use ebpf_abi::Language;
 use object::ReadRef;
@@ -8,7 +9,7 @@ use object::ReadRef;
 const BEFORE_VERSION: &[u8] = b"X-Powered-By: PHP/";
 
 pub(super) fn describe<'d, R: ReadRef<'d>>(image: &Image<'_, 'd, R>) -> Option<Runtime> {
-    let constants = image.section(".rodata")?;
+    let constants = section(image.elf, ".rodata")?;
     let version = constants[memchr::memmem::find(constants, BEFORE_VERSION)? + BEFORE_VERSION.len()..].first_chunk()?;
     let (current_frame, function_file) = match version {
         b"8.0." | b"8.1." | b"8.3." => (488, 144),

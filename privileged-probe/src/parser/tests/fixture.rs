@@ -1,6 +1,6 @@
 //! Writes a small x86-64 executable, which is the same on every machine. Addresses equal the offsets in the file.
 
-use ebpf_abi::UnwindRule;
+use ebpf_abi::RuleKind;
 
 pub(super) const BUILD_ID: &[u8] = b"12345678";
 pub(super) const TEXT: u64 = 0x1000;
@@ -12,23 +12,23 @@ pub(super) struct Function {
     pub(super) symbol: &'static str,
     /// DWARF call frame instructions.
     instructions: &'static [u8],
-    pub(super) last_rule: UnwindRule,
+    pub(super) last_rule: RuleKind,
 }
 
 pub(super) const FUNCTIONS: [Function; 5] = [
     // The return address is undefined.
-    Function { symbol: "_start", instructions: &[0x07, 16], last_rule: UnwindRule::End },
+    Function { symbol: "_start", instructions: &[0x07, 16], last_rule: RuleKind::End },
     // push rbp; mov rbp, rsp
-    Function { symbol: "main", instructions: &[0x41, 0x0e, 16, 0x86, 2, 0x43, 0x0d, 6], last_rule: UnwindRule::Rbp },
+    Function { symbol: "main", instructions: &[0x41, 0x0e, 16, 0x86, 2, 0x43, 0x0d, 6], last_rule: RuleKind::Offset },
     // sub rsp, 40
-    Function { symbol: "", instructions: &[0x44, 0x0e, 48], last_rule: UnwindRule::Rsp },
+    Function { symbol: "", instructions: &[0x44, 0x0e, 48], last_rule: RuleKind::Offset },
     // The frame address is rsp + 8 + (((rip & 15) >= 11) << 3).
     Function {
         symbol: "",
         instructions: &[0x0f, 11, 0x77, 8, 0x80, 0, 0x3f, 0x1a, 0x3b, 0x2a, 0x33, 0x24, 0x22],
-        last_rule: UnwindRule::Plt,
+        last_rule: RuleKind::Plt,
     },
-    Function { symbol: "__restore_rt", instructions: &[], last_rule: UnwindRule::Signal },
+    Function { symbol: "__restore_rt", instructions: &[], last_rule: RuleKind::Signal },
 ];
 
 pub(super) fn address(function: usize) -> u64 {
@@ -52,7 +52,7 @@ fn eh_frame() -> Vec<u8> {
     let entry = |parts: &[&[u8]]| [fields(&[(4, parts.concat().len() as u64)]), parts.concat()].concat();
     let mut section = Vec::new();
     for (index, function) in FUNCTIONS.iter().enumerate() {
-        let augmentation: &[u8] = if function.last_rule == UnwindRule::Signal { b"zRS\0" } else { b"zR\0" };
+        let augmentation: &[u8] = if function.last_rule == RuleKind::Signal { b"zRS\0" } else { b"zR\0" };
         // Addresses have four bytes. At a function's start, rsp points to the return address.
         let common = entry(&[&[0, 0, 0, 0, 1], augmentation, &[1, 0x78, 16, 1, 0x03], &[0x0c, 7, 8, 0x90, 1]]);
         let range = fields(&[(4, common.len() as u64 + 4), (4, address(index)), (4, FUNCTION_BYTES), (1, 0)]);

@@ -3,13 +3,12 @@
 mod fixture;
 #[path = "../../../../unprivileged-gateway/tests/fuzz/bodies/elf.rs"]
 mod fuzz;
-#[cfg(target_arch = "x86_64")]
 mod this_machine;
 
 use super::*;
-use ebpf_abi::{RBP_AT_RBP, RBP_LOST, UnwindRow, UnwindRule};
+use ebpf_abi::{RuleKind, Slot, UnwindRow, UnwindRule};
 use fixture::{FUNCTIONS, TEXT, TEXT_BYTES};
-use gimli::{CfaRule, EhFrame, EndianSlice, Reader, RegisterRule, UnwindContext, X86_64};
+use gimli::{CfaRule, EhFrame, EvaluationResult, Location, Register, RegisterRule, UnwindContext, Value};
 
 fn layout_of(bytes: &[u8]) -> Layout {
     match parse_file(bytes, &ParseRequest::Layout) {
@@ -28,7 +27,9 @@ fn compare_with_gimli(bytes: &[u8]) -> (usize, usize) {
     let rows = layout_of(bytes).rows;
     let elf = parse(bytes).expect("parse the ELF file");
     let (section, bases) = eh_frame(&elf).expect("read .eh_frame").expect("the file should have .eh_frame");
-    let frames = EhFrame::new(section, gimli::LittleEndian);
+    let architecture = architecture(&elf).expect("the architecture should be supported");
+    let mut frames = EhFrame::new(section, gimli::LittleEndian);
+    frames.set_vendor(architecture.vendor);
     let functions = rows::functions(&frames, &bases).expect("list the functions");
     let mut context = UnwindContext::new();
     let mut compared = 0;
@@ -41,62 +42,100 @@ fn compare_with_gimli(bytes: &[u8]) -> (usize, usize) {
         while let Some(theirs) = table.next_row().expect("read the next row") {
             let last = theirs.end_address().min(end);
             for pc in theirs.start_address()..last {
-                let ours = rule_at(&rows, pc).unwrap_or_else(|| panic!("no row for {pc:#x}"));
+                let ours = rule_at(&rows, pc).unwrap_or_else(|| panic!("no row for {pc:#x}")).rule;
                 compared += 1;
-                unsupported += usize::from(ours.kind == UnwindRule::Unsupported as u8);
-                same(ours, theirs, &frames, signal, pc);
+                unsupported += usize::from(ours.kind == RuleKind::Unsupported);
+                if signal {
+                    assert_eq!(ours.kind, RuleKind::Signal, "{pc:#x}");
+                } else {
+                    Machine { architecture, frames: &frames, pc }.assert_same(ours, theirs);
+                }
             }
         }
     }
     (compared, unsupported)
 }
 
-/// Asserts that a row matches gimli's rule, without using `rows::row`.
-fn same(
-    ours: UnwindRow,
-    theirs: &gimli::UnwindTableRow<usize>,
-    frames: &EhFrame<EndianSlice<'_, gimli::LittleEndian>>,
-    signal: bool,
+/// A machine with arbitrary registers and memory, on which a rule and gimli's evaluation must find the same addresses.
+struct Machine<'a> {
+    architecture: &'a Architecture,
+    frames: &'a EhFrame<rows::Slice<'a>>,
     pc: u64,
-) {
-    let cfa = theirs.cfa();
-    if let Some(step) = ours.kind.checked_sub(ebpf_abi::RSP_FAR) {
-        let offset = 8 * (i64::from(step) * ebpf_abi::FAR_STEP + i64::from(ours.cfa));
-        return assert_eq!(*cfa, CfaRule::RegisterAndOffset { register: X86_64::RSP, offset }, "{pc:#x}");
+}
+
+impl Machine<'_> {
+    fn by_index(index: u8) -> u64 {
+        (u64::from(index) + 1) * 0x1_0101_0000
     }
-    let kind = UnwindRule::ALL[usize::from(ours.kind)];
-    let offset = i64::from(ours.cfa) * 8;
-    match kind {
-        UnwindRule::Signal => assert!(signal, "{pc:#x}"),
-        UnwindRule::End => assert_eq!(theirs.register(X86_64::RA), Some(RegisterRule::Undefined), "{pc:#x}"),
-        UnwindRule::Rsp => assert_eq!(*cfa, CfaRule::RegisterAndOffset { register: X86_64::RSP, offset }, "{pc:#x}"),
-        UnwindRule::Rbp => assert_eq!(*cfa, CfaRule::RegisterAndOffset { register: X86_64::RBP, offset }, "{pc:#x}"),
-        UnwindRule::Plt | UnwindRule::RbpDeref | UnwindRule::RspDeref => {
-            let CfaRule::Expression(e) = cfa else { panic!("{pc:#x}: {cfa:?}") };
-            let code = e.get(frames).expect("read the expression").0.slice();
-            let first = if kind == UnwindRule::RbpDeref { 0x76 } else { 0x77 };
-            assert_eq!(code[0], first, "{pc:#x}");
-            if kind != UnwindRule::Plt {
-                let mut operand = EndianSlice::new(&code[1..], gimli::LittleEndian);
-                assert_eq!(operand.read_sleb128().expect("read the operand"), offset, "{pc:#x}");
+
+    /// The only register without an index in a real expression is the program counter.
+    fn register(&self, register: Register) -> u64 {
+        self.architecture.index_of(register).map_or(self.pc, Machine::by_index)
+    }
+
+    fn memory(address: u64) -> u64 {
+        address.wrapping_mul(3) >> 1
+    }
+
+    fn evaluate(&self, expression: &gimli::UnwindExpression<usize>) -> u64 {
+        let encoding = gimli::Encoding { address_size: 8, format: gimli::Format::Dwarf32, version: 4 };
+        let mut evaluation = expression.get(self.frames).unwrap().evaluation(encoding);
+        let mut state = evaluation.evaluate();
+        loop {
+            state = match state.unwrap() {
+                EvaluationResult::RequiresRegister { register, .. } => {
+                    evaluation.resume_with_register(Value::Generic(self.register(register)))
+                }
+                EvaluationResult::RequiresMemory { address, .. } => {
+                    evaluation.resume_with_memory(Value::Generic(Machine::memory(address)))
+                }
+                _ => break,
+            };
+        }
+        let Location::Address { address } = evaluation.result()[0].location else { panic!("{:#x}", self.pc) };
+        address
+    }
+
+    fn assert_same(&self, ours: UnwindRule, theirs: &gimli::UnwindTableRow<usize>) {
+        let (pc, architecture) = (self.pc, self.architecture);
+        let return_address = theirs.register(architecture.return_address);
+        let base = Machine::by_index(ours.base);
+        let stored = |base: u64| {
+            let at = base.wrapping_add_signed((ours.offset as i16).into());
+            Machine::memory(at).wrapping_add_signed((ours.offset >> 16).into())
+        };
+
+        let cfa = match ours.kind {
+            RuleKind::Offset => base.wrapping_add_signed(ours.offset.into()),
+            RuleKind::Stored => stored(base),
+            RuleKind::Indexed => stored(self.register(architecture.stack_pointer) + 8 * base),
+            RuleKind::Plt => base + if pc & 15 >= ours.offset as u64 { 16 } else { 8 },
+            RuleKind::End => return assert_eq!(return_address, Some(RegisterRule::Undefined), "{pc:#x}"),
+            RuleKind::Unsupported => {
+                let is_plain = matches!(theirs.cfa(), CfaRule::RegisterAndOffset { .. })
+                    && return_address == Some(RegisterRule::Offset(-8));
+                return assert!(!is_plain, "{pc:#x}: {theirs:?} should be supported");
             }
-        }
-        UnwindRule::Unsupported => {
-            let plain = matches!(cfa, CfaRule::RegisterAndOffset { register, offset }
-                if (*register == X86_64::RSP || *register == X86_64::RBP)
-                    && offset % 8 == 0 && offset.unsigned_abs() < 4 << 20);
-            let ra = theirs.register(X86_64::RA) == Some(RegisterRule::Offset(-8));
-            assert!(!(plain && ra), "{pc:#x}: {cfa:?} should be supported");
-        }
-        UnwindRule::Go => panic!("{pc:#x} is not Go code"),
-        UnwindRule::Gap => panic!("{pc:#x} has a rule but is marked as a gap"),
-    }
-    if !matches!(kind, UnwindRule::Signal | UnwindRule::End | UnwindRule::Unsupported) {
-        match (ours.rbp, theirs.register(X86_64::RBP)) {
-            (0, None | Some(RegisterRule::SameValue)) => {}
-            (RBP_AT_RBP, Some(RegisterRule::Expression(_))) | (RBP_LOST, Some(_)) => {}
-            (n, Some(RegisterRule::Offset(o))) => assert_eq!(i64::from(n) * 8, -o, "{pc:#x}"),
-            other => panic!("{pc:#x}: rbp {other:?}"),
+            RuleKind::Gap | RuleKind::Signal | RuleKind::Go => panic!("{pc:#x} has {ours:?} instead of {theirs:?}"),
+        };
+        let expected = match theirs.cfa() {
+            CfaRule::RegisterAndOffset { register, offset } => self.register(*register).wrapping_add_signed(*offset),
+            CfaRule::Expression(expression) => self.evaluate(expression),
+        };
+        assert_eq!(cfa, expected, "{pc:#x}: {ours:?}");
+
+        let frame_pointer = (ours.frame_pointer, theirs.register(architecture.frame_pointer));
+        for (slot, saved) in [(ours.return_address, return_address), frame_pointer] {
+            let address = match i64::from(slot.0) {
+                slot @ ..0 => cfa.wrapping_add_signed(8 * slot),
+                slot => base.wrapping_add_signed(8 * (slot - 1)),
+            };
+            match (slot, saved) {
+                (Slot::UNCHANGED, None | Some(RegisterRule::SameValue)) | (Slot::LOST, Some(_)) => {}
+                (_, Some(RegisterRule::Offset(offset))) => assert_eq!(address, cfa.wrapping_add_signed(offset)),
+                (_, Some(RegisterRule::Expression(expression))) => assert_eq!(address, self.evaluate(&expression)),
+                other => panic!("{pc:#x}: {other:?}"),
+            }
         }
     }
 }
@@ -111,7 +150,7 @@ fn the_layout_has_the_code_segment_the_build_id_and_a_row_for_each_rule() {
     assert!(layout.rows.is_sorted_by(|a, b| a.pc < b.pc));
     for (index, function) in FUNCTIONS.iter().enumerate() {
         let row = rule_at(&layout.rows, fixture::address(index + 1) - 1).expect("the function should have a row");
-        assert_eq!(row.kind, function.last_rule as u8, "function {index}");
+        assert_eq!(row.rule.kind, function.last_rule, "function {index}");
     }
     assert_eq!(compare_with_gimli(&bytes), (TEXT_BYTES as usize, 0));
 }

@@ -8,26 +8,27 @@
 //! short-lived programs tend to run again. If the table is full they are freed earlier, as are the rows of processes
 //! without a recent sample.
 
+mod mapped_files;
+
 use super::cgroup::{self, ContainerRef};
 use super::closed::ClosedPaths;
 use super::files::Executable;
 use super::maps::{self, Mapped};
-use super::open::{FileIdentity, NO_PERMISSION, Opener};
-use super::shared::{CLOSED_PATHS_MAX, MappedRange, ProfilerState, Program, ScanRequest};
+use super::open::FileIdentity;
+use super::shared::{MappedRange, ProfilerState, Program, ScanRequest};
 use super::table::{Block, Published, Table};
 use super::vdso;
 use super::window::ProcessKey;
 use crate::outbox::Outbox;
 use crate::parser::{Layout, ParseReply, ParseRequest, Runtime};
 use crate::parser_sandbox::{ParseFailure, ParserRequests, ParserSandbox};
-use ebpf_abi::MAPPINGS_MAX;
 use ebpf_abi::table::{Mapping, file_block, process_block};
+use ebpf_abi::{Language, MAPPINGS_MAX};
 use ipc::ClosedPath;
+use mapped_files::{MappedFile, MappedInode};
 use std::collections::{HashMap, HashSet};
-use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{BufReader, Read};
-use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -77,6 +78,8 @@ struct CachedExecutable {
     /// When to parse the file again, if the table was full or the parser crashed.
     retry: Option<Instant>,
     last_used: Instant,
+    /// The earliest time at which a scan looks for the debug file again.
+    debug_file_due: Instant,
 }
 
 /// A process whose files have not all been parsed yet.
@@ -84,7 +87,7 @@ struct PendingProcess {
     process_key: ProcessKey,
     cgroup: u64,
     owner: ContainerRef,
-    files: Vec<(Mapped, Option<FileIdentity>)>,
+    files: Vec<(Mapped, MappedFile)>,
     /// The paths that the probe has no permission to open.
     closed: Vec<ClosedPath>,
 }
@@ -105,6 +108,8 @@ pub(super) struct ProcessScanner {
     files_open_max: usize,
     live: HashMap<u32, KnownProcess>,
     executables: HashMap<FileIdentity, CachedExecutable>,
+    /// The files of `executables` and `unknown`, by how processes map them.
+    by_inode: HashMap<MappedInode, FileIdentity>,
     pending: Vec<PendingProcess>,
     /// The files that wait for a parser.
     unknown: HashMap<FileIdentity, UnparsedFile>,
@@ -131,6 +136,7 @@ impl ProcessScanner {
             files_open_max,
             live: HashMap::new(),
             executables: HashMap::new(),
+            by_inode: HashMap::new(),
             pending: Vec::new(),
             unknown: HashMap::new(),
             parsers: ParserRequests::default(),
@@ -212,7 +218,7 @@ impl ProcessScanner {
         }
 
         let owner = read_container(&proc);
-        let (keys, closed) = self.open_mapped_files(&proc, &mapped, &owner.container);
+        let (keys, closed) = self.open_mapped_files(process_key.0, &mapped, &owner.container);
         let files = mapped.into_iter().zip(keys).collect();
         self.pending.push(PendingProcess { process_key, cgroup, owner, files, closed });
         Ok(())
@@ -222,7 +228,7 @@ impl ProcessScanner {
     fn finish_ready(&mut self) {
         let unparsed = &self.unknown;
         let is_ready = |process: &mut PendingProcess| {
-            !process.files.iter().any(|(_, key)| key.is_some_and(|key| unparsed.contains_key(&key)))
+            !process.files.iter().any(|(_, key)| key.is_ok_and(|key| unparsed.contains_key(&key)))
         };
         let ready: Vec<PendingProcess> = self.pending.extract_if(.., is_ready).collect();
 
@@ -236,9 +242,11 @@ impl ProcessScanner {
         let process_key = pending.process_key;
         self.reset_delay_if_changed(&pending);
 
-        let files = pending.files.iter().filter_map(|(_, key)| *key).collect();
-        let ranges = pending.files.into_iter().map(|(mapped, key)| self.mapped_range(&mapped, key)).collect();
-        let program = Arc::new(Program { parts: ranges, owner: pending.owner, closed: pending.closed });
+        let files = pending.files.iter().filter_map(|(_, key)| key.ok()).collect();
+        let parts: Arc<[_]> = pending.files.iter().map(|(mapped, file)| self.mapped_range(mapped, *file)).collect();
+        let is_dotnet = parts.iter().any(|part| part.path == maps::DOTNET_CODE)
+            || self.runtime_of(&parts).is_some_and(|(runtime, _)| runtime.language == Language::DotNet);
+        let program = Arc::new(Program { parts, owner: pending.owner, closed: pending.closed, is_dotnet });
         self.shared.put_program(process_key, pending.cgroup, program.clone());
 
         // The process may have exited while its files were parsed. Its samples still need the names, and nothing else
@@ -256,10 +264,12 @@ impl ProcessScanner {
     }
 
     /// Combines a mapping with its parsed file, if it has one.
-    fn mapped_range(&self, mapped: &Mapped, key: Option<FileIdentity>) -> MappedRange {
-        let cached = key.and_then(|key| self.executables.get(&key));
+    fn mapped_range(&self, mapped: &Mapped, file: MappedFile) -> MappedRange {
+        let cached = file.ok().and_then(|key| self.executables.get(&key));
         let code = cached.and_then(|cached| {
-            let bias = cached.executable.bias(mapped.start, mapped.end, mapped.offset)?;
+            // The headers of an assembly contain no code, but lead to the names of its methods.
+            let headers = maps::is_assembly(&mapped.path).then_some(mapped.start);
+            let bias = cached.executable.bias(mapped.start, mapped.end, mapped.offset).or(headers)?;
             Some((cached.executable.clone(), bias))
         });
 
@@ -269,6 +279,7 @@ impl ProcessScanner {
             offset: mapped.offset,
             path: String::from_utf8_lossy(&mapped.path).into_owned(),
             code,
+            is_lost: mapped_files::is_lost(mapped, file),
         }
     }
 
@@ -278,14 +289,18 @@ impl ProcessScanner {
         Some((self.executables.get(&executable.key)?, *bias))
     }
 
+    /// Returns the language runtime among the mapped files, and its load bias.
+    fn runtime_of(&self, ranges: &[MappedRange]) -> Option<(&Runtime, u64)> {
+        let mut files = ranges.iter().filter_map(|range| self.cached_file(range));
+        files.find_map(|(file, bias)| Some((file.runtime.as_ref()?, bias)))
+    }
+
     /// Writes the block of a process to the unwind table. Returns `None` if there is no table or no space.
     fn publish(&self, process_key: ProcessKey, ranges: &[MappedRange]) -> Option<Published> {
         let table = self.table.as_ref()?;
 
-        let cached_files = || ranges.iter().filter_map(|range| self.cached_file(range));
-        let runtime = cached_files()
-            .find_map(|(file, bias)| file.runtime.as_ref().map(|runtime| (runtime.language, runtime.words(bias))));
-        let file_blocks = cached_files().filter_map(|(file, _)| file.rows.clone()).collect();
+        let runtime = self.runtime_of(ranges).map(|(runtime, bias)| (runtime.language, runtime.words(bias)));
+        let file_blocks = ranges.iter().filter_map(|range| self.cached_file(range)?.0.rows.clone()).collect();
 
         let block = table.store(&process_block(process_key.1, &self.unwinder_mappings(ranges), runtime));
         let published = block.and_then(|block| table.publish(process_key.0, block, file_blocks));
@@ -327,73 +342,6 @@ impl ProcessScanner {
             Mapping { start: range.start, end: range.end, bias, file }
         };
         chosen.iter().copied().map(to_mapping).collect()
-    }
-
-    /// Opens the file of each mapping and returns its key. New files are queued for a parser. Also returns the paths
-    /// that the probe has no permission to open.
-    fn open_mapped_files(
-        &mut self,
-        proc: &Path,
-        mappings: &[Mapped],
-        container: &str,
-    ) -> (Vec<Option<FileIdentity>>, Vec<ClosedPath>) {
-        let opener = Opener::new(proc).inspect_err(|reason| self.shared.refuse(reason)).ok();
-        let mut inaccessible = Vec::new();
-        let mut key_by_path: HashMap<&[u8], Option<FileIdentity>> = HashMap::new();
-
-        for mapped in mappings {
-            if mapped.path.is_empty() || key_by_path.contains_key(&mapped.path[..]) {
-                continue;
-            }
-
-            let opened = self.open_mapped_file(mapped, opener.as_ref());
-            if let (Err(NO_PERMISSION), Some(opener)) = (&opened, &opener) {
-                let path = Path::new(OsStr::from_bytes(&mapped.path));
-                let closed = self.closed.report(opener.closed_part(path), path, container);
-                if inaccessible.len() < CLOSED_PATHS_MAX && !inaccessible.contains(&closed) {
-                    inaccessible.push(closed);
-                }
-            }
-
-            let key = match opened {
-                Ok((file, key)) => Some(self.known(key, file, &mapped.path)),
-                Err(reason) => {
-                    self.shared.refuse(reason);
-                    None
-                }
-            };
-            key_by_path.insert(&mapped.path, key);
-        }
-
-        let keys = mappings.iter().map(|mapped| key_by_path.get(&mapped.path[..]).copied().flatten()).collect();
-        (keys, inaccessible)
-    }
-
-    fn open_mapped_file(&self, mapped: &Mapped, opener: Option<&Opener>) -> Result<(File, FileIdentity), &'static str> {
-        if mapped.path == vdso::PATH {
-            let file = self.vdso.as_ref().and_then(|file| file.try_clone().ok()).ok_or("error")?;
-            return Ok((file, FileIdentity::VDSO));
-        }
-
-        match opener {
-            Some(opener) if mapped.path.starts_with(b"/") => opener.open(mapped),
-            _ => Err("no_file"),
-        }
-    }
-
-    /// Marks a cached file as used, or queues a new one for a parser. Returns `key`.
-    fn known(&mut self, key: FileIdentity, file: File, path: &[u8]) -> FileIdentity {
-        match self.executables.get_mut(&key) {
-            Some(cached) => {
-                cached.last_used = Instant::now();
-                cached.executable.reopen(file);
-            }
-            None => {
-                let path = String::from_utf8_lossy(path).into_owned();
-                self.unknown.entry(key).or_insert(UnparsedFile { file, path, is_requested: false });
-            }
-        }
-        key
     }
 
     /// Sends a few files to parsers, the smallest first, so that a 200 MiB compiler does not delay the others.
@@ -472,7 +420,7 @@ impl ProcessScanner {
             }
         }
 
-        let open_files = self.executables.values().filter(|cached| cached.executable.file().is_some()).count();
+        let open_files: usize = self.executables.values().map(|cached| cached.executable.open_files()).sum();
         let has_segments = !layout.segments.is_empty();
         let executable = Executable::new(key, path, &layout.build_id, layout.segments, file);
         if !has_segments {
@@ -487,7 +435,8 @@ impl ProcessScanner {
             self.evict_one();
         }
         let executable = Arc::new(executable);
-        let cached = CachedExecutable { executable, runtime: layout.runtime, rows, retry, last_used: now };
+        let cached =
+            CachedExecutable { executable, runtime: layout.runtime, rows, retry, last_used: now, debug_file_due: now };
         self.executables.insert(key, cached);
     }
 
@@ -519,7 +468,7 @@ impl ProcessScanner {
     }
 
     fn files_in_use(&self) -> HashSet<FileIdentity> {
-        let pending = self.pending.iter().flat_map(|process| &process.files).filter_map(|(_, key)| *key);
+        let pending = self.pending.iter().flat_map(|process| &process.files).filter_map(|(_, key)| key.ok());
         self.live.values().flat_map(|live| &live.files).copied().chain(pending).collect()
     }
 
@@ -563,6 +512,7 @@ impl ProcessScanner {
             }
             now < cached.retry.unwrap_or(cached.last_used + IDLE_AFTER)
         });
+        self.by_inode.retain(|_, key| self.executables.contains_key(key) || self.unknown.contains_key(key));
 
         // The next sample of an unpublished process triggers a scan, which parses the removed file again.
         for live in self.live.values_mut() {

@@ -3,8 +3,9 @@
 use super::*;
 use crate::parser::Segment;
 use crate::profiler::cells::Cells;
-use ebpf_abi::UnwindRow;
+use crate::profiler::open::Opener;
 use ebpf_abi::table::CELL_BLOCKS;
+use ebpf_abi::{UnwindRow, UnwindRule};
 
 /// A PID above the kernel's maximum, so the next sweep treats the process as exited.
 const ENDED: u32 = 5_000_000;
@@ -26,7 +27,7 @@ fn sampled(scanner: &mut ProcessScanner, tgid: u32) -> FileIdentity {
         Opener::new(Path::new("/proc/self")).unwrap().open_path(file.path().as_os_str().as_encoded_bytes()).unwrap();
     let mapped = maps::executable(&b"1000-2000 r-xp 00000000 08:01 7 /bin/work\n"[..]).unwrap().remove(0);
     let process_key = (tgid, 1);
-    let files = vec![(mapped, Some(scanner.known(key, file, b"/bin/work")))];
+    let files = vec![(mapped.clone(), Ok(scanner.known(key, file, &mapped, None)))];
     scanner.live.insert(
         tgid,
         KnownProcess {
@@ -50,16 +51,17 @@ fn sampled(scanner: &mut ProcessScanner, tgid: u32) -> FileIdentity {
 
 /// Completes the parsing of a file, and returns whether its rows are in the table. Files with the same `content` have
 /// the same rows.
-fn parsed(scanner: &mut ProcessScanner, key: FileIdentity, content: i16, now: Instant) -> bool {
+fn parsed(scanner: &mut ProcessScanner, key: FileIdentity, content: i32, now: Instant) -> bool {
     let UnparsedFile { file, path, .. } = scanner.unknown.remove(&key).unwrap();
-    let rows = (0..1_000).map(|pc| UnwindRow { pc, cfa: content, kind: 1, rbp: 0 }).collect();
+    let rows =
+        (0..1_000).map(|pc| UnwindRow { pc, rule: UnwindRule { offset: content, ..UnwindRule::default() } }).collect();
     let layout = Layout { segments: vec![Segment { offset: 0, size: 0x1000, address: 0 }], rows, ..Layout::default() };
     scanner.cache_executable(key, file, path, layout, now);
     scanner.finish_ready();
     scanner.executables[&key].rows.is_some()
 }
 
-fn started(scanner: &mut ProcessScanner, tgid: u32, content: i16, now: Instant) -> bool {
+fn started(scanner: &mut ProcessScanner, tgid: u32, content: i32, now: Instant) -> bool {
     let key = sampled(scanner, tgid);
     parsed(scanner, key, content, now)
 }

@@ -5,6 +5,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 serializable!(
+    /// Where a profile comes from.
+    #[derive(Copy, Default, PartialEq, Eq, PartialOrd, Ord, serde::Deserialize)]
+    #[serde(rename_all = "snake_case")]
+    pub enum ProfileSource {
+        #[default]
+        Probe,
+        Pull,
+        Push,
+    }
+
     pub struct ProcessesResponse {
         pub covers: CoveredRange,
         pub total_samples: u64,
@@ -56,12 +66,37 @@ deserializable!(
         pub cores: Vec<f64>,
     }
 
+    pub struct SourceSamples {
+        pub source: ProfileSource,
+        pub samples: u64,
+    }
+
+    /// The samples that lack callers or names for one reason.
+    pub struct IncompleteSamples {
+        /// `no_access`, `deleted_file`, `no_symbols`, `dotnet`, `jit`, `unread_name`, or a key of `ends`.
+        pub reason: String,
+        pub samples: u64,
+        /// A sentence that says what has happened.
+        pub cause: String,
+        /// A sentence that says what helps.
+        pub remedy: String,
+    }
+
     /// One flame graph.
     pub struct ProfileResponse {
         pub covers: CoveredRange,
         pub samples: u64,
         /// The samples of threads that wait for work, which a condensed profile of time asleep omits.
         pub idle_samples: u64,
+        /// The samples by where they come from.
+        pub sources: Vec<SourceSamples>,
+        /// The samples of pulled and pushed profiles that are omitted, because the probe has sampled the same processes
+        /// at the same time.
+        pub replaced_samples: u64,
+        /// The samples that lack callers or names.
+        pub incomplete_samples: u64,
+        /// The largest parts of `incomplete_samples`, in descending order.
+        pub incomplete: Vec<IncompleteSamples>,
         pub period_ns: u64,
         /// Samples by the reason for which unwinding stopped.
         pub ends: BTreeMap<String, u64>,
@@ -69,7 +104,7 @@ deserializable!(
         pub files: Vec<String>,
         /// Each node is parent, name, file, kind, self and total; the first three are indices. Node 0 is the root, and
         /// parents precede their children. The kinds are 0 for native user code, 1 for the kernel, 2 for Python, 3 for
-        /// the marker of a truncated stack, 4 for Java, 5 for JavaScript, 6 for PHP and 7 for Ruby.
+        /// the marker of a truncated stack, 4 for Java, 5 for JavaScript, 6 for PHP, 7 for Ruby and 8 for .NET.
         pub nodes: Vec<[u64; 6]>,
         /// The number of omitted nodes. The smallest are omitted first.
         pub cut: usize,

@@ -5,6 +5,8 @@ import { noise } from './scenario.mjs';
 const STEP_MS = 15_000;
 const HZ = 97;
 const PERIOD_NS = Math.round(1e9 / HZ);
+/** The fields of a profile that lacks nothing. */
+const WHOLE = { sources: [], replaced_samples: 0, incomplete_samples: 0, incomplete: [] };
 export const MARKUP = '<img src=x onerror=alert(1)>';
 const LONG = `core::ops::function::FnOnce::call_once<${'very::long::path::'.repeat(120)}T>`;
 const RTL = '\u05e9\u05dc\u05d5\u05dd\u202ecipher\u202c';
@@ -261,6 +263,7 @@ export class Four {
         samples: 0,
         period_ns: 0,
         ends: {},
+        ...WHOLE,
         names: [''],
         files: [''],
         nodes: [[0, 0, 0, 0, 0, 0]],
@@ -272,7 +275,8 @@ export class Four {
         : this.name === 'hostile'
           ? hostile()
           : shop(params.get('service') ?? '', share(now, params));
-    return { covers: this.covers(now), period_ns: PERIOD_NS, timeline: this.processes(now, params).timeline, ...tree };
+    const { timeline } = this.processes(now, params);
+    return { covers: this.covers(now), period_ns: PERIOD_NS, timeline, ...WHOLE, ...tree };
   }
 
   probe(now) {

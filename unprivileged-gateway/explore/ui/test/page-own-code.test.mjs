@@ -1,4 +1,4 @@
-// Tests that the Profiles page leads to the application's own code, and that it names a directory without access.
+// Tests that the Profiles page leads to the application's own code, and that it says what a profile lacks.
 import assert from 'node:assert/strict';
 import test from 'node:test';
 import { id, on, until } from './stage.mjs';
@@ -49,14 +49,27 @@ test('the trunk is one frame until it is searched or clicked', () =>
     await until('the trunk is open', async () => Number(await graph.getAttribute('data-drawn')) > 10);
   }));
 
-test('a closed directory is named on Probe, and above the graphs that it affects', () =>
+test('a closed directory is named on Probe', () =>
   on('well', 'probe', {}, async (page) => {
-    const closed_paths = [CLOSED, { ...CLOSED, path: '/home/ap' }];
-    await change(page, 'probe', (probe) => ({ ...probe, status: { ...probe.status, closed_paths } }));
-    const notices = page.locator(id('closed-path'));
-    await until('two notices', async () => (await notices.count()) === 2);
-    await page.evaluate(() => (location.hash = '#/profiles'));
-    await change(page, 'profile', deep);
-    await page.locator(id('function-row')).first().waitFor();
-    assert.match(await notices.innerText(), /cannot enter \/home\/app, .* setfacl -m u:474:x \/home\/app$/);
+    await change(page, 'probe', (probe) => ({ ...probe, status: { ...probe.status, closed_paths: [CLOSED] } }));
+    const notice = await page.locator(id('closed-path')).innerText();
+    assert.match(notice, /cannot enter \/home\/app, .* setfacl -m u:474:x \/home\/app$/);
+  }));
+
+test('a profile says what it lacks, and which sources it has', () =>
+  on('well', 'profiles', {}, async (page) => {
+    await change(page, 'profile', (profile) => ({
+      ...deep(profile),
+      period_ns: 1e9,
+      sources: [{ source: 'probe', samples: 9 }],
+      replaced_samples: 8,
+      incomplete_samples: 3,
+      incomplete: [{ reason: 'deleted_file', samples: 3, cause: '<b>.so was deleted.', remedy: 'Restart it.' }],
+    }));
+    const reasons = await page.locator(id('incomplete')).innerText();
+    assert.match(
+      reasons,
+      /^33\.3\s% of the samples lack callers or names\s+33\.3\s% <b>\.so was deleted\. Restart it\.$/,
+    );
+    assert.match(await page.locator(id('sources')).innerText(), /^9\S*\ss from the probe\. 8\S*\ss of other profiles/);
   }));

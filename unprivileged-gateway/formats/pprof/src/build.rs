@@ -1,6 +1,6 @@
 //! Encodes folded stacks as pprof.
 
-use crate::{END, LocationKind, OFF_CPU, PID, PROCESS, TRUNCATED, UNKNOWN};
+use crate::{ClosedPath, END, LocationKind, NO_ACCESS, OFF_CPU, PID, PROCESS, TRUNCATED, UNKNOWN};
 use model::Malformed;
 use model::proto::pprof::{function, label, line, location, mapping, profile, sample, value_type};
 use model::wire::{put_bytes, put_varint, varint_key, varint_len};
@@ -63,6 +63,7 @@ pub struct ProfileHeader<'a> {
     pub off_cpu: bool,
     /// The PID and name of each process.
     pub processes: Vec<(u32, &'a str)>,
+    pub closed_paths: Vec<ClosedPath<'a>>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -197,8 +198,12 @@ impl<'a> ProfileBuilder<'a> {
         number(&mut builder.head, profile::DURATION_NANOS, header.duration_ns);
         put_bytes(&mut builder.head, profile::PERIOD_TYPE, &value_type);
         number(&mut builder.head, profile::PERIOD, header.period_ns);
-        for (pid, comm) in &header.processes {
-            let comment = builder.put_string(&format!("{PROCESS}{pid} {comm}"));
+
+        let processes = header.processes.iter().map(|(pid, comm)| format!("{PROCESS}{pid} {comm}"));
+        let closed =
+            header.closed_paths.iter().map(|ClosedPath { path, remedy }| format!("{NO_ACCESS}{path}\t{remedy}"));
+        for comment in processes.chain(closed) {
+            let comment = builder.put_string(&comment);
             number(&mut builder.head, profile::COMMENT, comment);
         }
         builder

@@ -7,9 +7,10 @@
 //!
 //! Data that has no pprof field is stored where readers look anyway. The kind of a frame is in its mapping (`[kernel]`,
 //! `[python]`), the process and the unwind result are in numeric labels (`pid`, `end`), and process names are in
-//! comments (`process 4242 python3`). String labels are avoided because Pyroscope creates a series for each value.
+//! comments (`process 4242 python3`), as are the paths that the probe cannot read. String labels are avoided because
+//! Pyroscope creates a series for each value. A frame in a `.dll` file is one of .NET, and keeps that mapping.
 //!
-//! Limitation: the reader skips inlined lines beyond the first and further value types, which the writer never writes.
+//! Limitation: the reader skips further value types, which the writer never writes.
 
 mod build;
 mod cumulative;
@@ -33,18 +34,29 @@ pub enum LocationKind {
     JavaScript,
     Php,
     Ruby,
+    DotNet,
     /// A placeholder for the point at which unwinding stopped. It is the outermost frame.
     Truncated,
 }
 
+/// A directory or file to which the probe has no access.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ClosedPath<'a> {
+    /// The path must not contain a tab.
+    pub path: &'a str,
+    /// A sentence that says how to give access.
+    pub remedy: &'a str,
+}
+
 /// The mapping that marks each kind of frame.
-const MAPPINGS: [(LocationKind, &str); 6] = [
+const MAPPINGS: [(LocationKind, &str); 7] = [
     (LocationKind::Kernel, "[kernel]"),
     (LocationKind::Python, "[python]"),
     (LocationKind::Java, "[java]"),
     (LocationKind::JavaScript, "[javascript]"),
     (LocationKind::Php, "[php]"),
     (LocationKind::Ruby, "[ruby]"),
+    (LocationKind::DotNet, "[dotnet]"),
 ];
 
 impl LocationKind {
@@ -67,6 +79,8 @@ const PID: &str = "pid";
 const END: &str = "end";
 /// The prefix of a comment that names a process. The PID, a space and the name follow.
 const PROCESS: &str = "process ";
+/// The prefix of a comment that names a [`ClosedPath`]. The path, a tab and the remedy follow.
+const NO_ACCESS: &str = "no access to ";
 
 /// Returns the sampling period in whole nanoseconds, rounded down as readers expect, or `None` for 0 Hz.
 pub fn period_ns(hz: u32) -> Option<u64> {

@@ -1,10 +1,13 @@
 //! Parses a pprof into frames and counts, for display.
 
-use crate::{END, LocationKind, MAPPINGS, PID, PROCESS, TRUNCATED, malformed, repeated_up_to, wire_error};
+use crate::{
+    ClosedPath, END, LocationKind, MAPPINGS, NO_ACCESS, PID, PROCESS, TRUNCATED, malformed, repeated_up_to, wire_error,
+};
 use model::Malformed;
 use model::proto::pprof::{function, label, line, location, mapping, profile, sample, value_type};
 use model::wire::{Fields, Value};
 use std::collections::HashMap;
+use std::ops::Range;
 
 /// The maximum uncompressed size of a profile that is parsed.
 pub const PROFILE_BYTES_MAX: usize = 16 << 20;
@@ -12,6 +15,9 @@ pub const PROFILE_BYTES_MAX: usize = 16 << 20;
 const ENTRIES_MAX: usize = 1 << 18;
 /// The maximum stack depth. Frames further out are omitted.
 const DEPTH_MAX: usize = 2_048;
+/// The maximum number of frames that inlining adds to all stacks. After that, a location has only its innermost line.
+const INLINED_FRAMES_MAX: usize = 1 << 20;
+const CLOSED_PATHS_MAX: usize = 16;
 /// The maximum length of a name that is read. Many frames and processes may refer to one name and copy it.
 const NAME_BYTES_MAX: usize = 4 << 10;
 
@@ -48,6 +54,8 @@ pub struct Profile<'a> {
     pub period_ns: u64,
     /// The PID and name of each process.
     pub processes: Vec<(u32, &'a str)>,
+    pub closed_paths: Vec<ClosedPath<'a>>,
+    /// One frame for each line of each location, so an inlined function has its own.
     pub frames: Vec<Frame<'a>>,
     pub samples: Vec<Sample>,
 }
@@ -69,20 +77,27 @@ pub fn read(bytes: &[u8]) -> Result<Profile<'_>, Malformed> {
         duration_ns: raw.duration,
         period_ns: raw.period,
         processes: raw.comments.iter().filter_map(|i| process(raw.text(*i).ok()?)).collect(),
-        frames: Vec::with_capacity(raw.locations.len()),
+        closed_paths: raw
+            .comments
+            .iter()
+            .filter_map(|i| closed_path(raw.text(*i).ok()?))
+            .take(CLOSED_PATHS_MAX)
+            .collect(),
+        frames: Vec::with_capacity(raw.lines.len()),
         samples: Vec::with_capacity(raw.samples.len()),
     };
-    let mut frame_indices = HashMap::with_capacity(raw.locations.len());
-    for location in &raw.locations {
-        frame_indices.insert(location.id, out.frames.len() as u32);
-        out.frames.push(raw.frame(location)?);
+    for line in &raw.lines {
+        out.frames.push(raw.frame(line)?);
     }
+
     let key = |name: &str| raw.strings.iter().position(|s| *s == name.as_bytes()).map(|i| i as u64);
     let keys = (key(PID), key(END));
     // Go writes the sample count first, then the time.
     let value = raw.types.iter().position(|name| *name == raw.period_type).unwrap_or(0);
+    // One byte of a stack can stand for many inlined functions.
+    let mut inlined_left = INLINED_FRAMES_MAX;
     for sample in raw.samples {
-        out.samples.push(read_sample(sample, &frame_indices, keys, value, raw.period)?);
+        out.samples.push(read_sample(sample, &raw.locations, &mut inlined_left, keys, value, raw.period)?);
     }
     Ok(out)
 }
@@ -90,6 +105,11 @@ pub fn read(bytes: &[u8]) -> Result<Profile<'_>, Malformed> {
 fn process(comment: &str) -> Option<(u32, &str)> {
     let (pid, name) = comment.strip_prefix(PROCESS)?.split_once(' ')?;
     Some((pid.parse().ok()?, name))
+}
+
+fn closed_path(comment: &str) -> Option<ClosedPath<'_>> {
+    let (path, remedy) = comment.strip_prefix(NO_ACCESS)?.split_once('\t')?;
+    Some(ClosedPath { path, remedy })
 }
 
 /// The unresolved sections. The string table comes last, so references can only be resolved at the end.
@@ -105,16 +125,16 @@ struct Raw<'a> {
     comments: Vec<u64>,
     samples: Vec<&'a [u8]>,
     strings: Vec<&'a [u8]>,
-    locations: Vec<RawLocation>,
+    /// The indices into `lines` of each location, innermost first, by ID.
+    locations: HashMap<u64, Range<u32>>,
+    lines: Vec<RawLine>,
     /// The string indices of each function's name and file, by ID.
     functions: HashMap<u64, (u64, u64)>,
     /// The string index of each mapping's file, by ID.
     mappings: HashMap<u64, u64>,
 }
 
-#[derive(Default)]
-struct RawLocation {
-    id: u64,
+struct RawLine {
     mapping: u64,
     function: u64,
     line: u64,
@@ -131,7 +151,7 @@ impl<'a> Raw<'a> {
                     let [id, file] = numbers(b, [mapping::ID, mapping::FILENAME])?;
                     raw.mappings.insert(id, file);
                 }
-                (profile::LOCATION, Value::Bytes(b)) => raw.locations.push(location(b)?),
+                (profile::LOCATION, Value::Bytes(b)) => raw.add_location(b)?,
                 (profile::FUNCTION, Value::Bytes(b)) => {
                     let [id, name, file] = numbers(b, [function::ID, function::NAME, function::FILENAME])?;
                     raw.functions.insert(id, (name, file));
@@ -144,7 +164,7 @@ impl<'a> Raw<'a> {
                 (profile::COMMENT, value) => repeated_up_to(ENTRIES_MAX + 1, value, &mut raw.comments)?,
                 _ => {}
             }
-            let counts = [raw.samples.len(), raw.strings.len(), raw.locations.len(), raw.functions.len()];
+            let counts = [raw.samples.len(), raw.strings.len(), raw.lines.len(), raw.functions.len()];
             if counts
                 .into_iter()
                 .chain([raw.mappings.len(), raw.comments.len(), raw.types.len()])
@@ -154,6 +174,23 @@ impl<'a> Raw<'a> {
             }
         }
         Ok(raw)
+    }
+
+    fn add_location(&mut self, bytes: &[u8]) -> Result<(), Malformed> {
+        let [id, mapping] = numbers(bytes, [location::ID, location::MAPPING_ID])?;
+        let first = self.lines.len();
+        for field in Fields(bytes).take(DEPTH_MAX) {
+            if let (location::LINE, Value::Bytes(line)) = field.map_err(wire_error)? {
+                let [function, line] = numbers(line, [line::FUNCTION_ID, line::LINE])?;
+                self.lines.push(RawLine { mapping, function, line });
+            }
+        }
+
+        if self.lines.len() == first {
+            self.lines.push(RawLine { mapping, function: 0, line: 0 });
+        }
+        self.locations.insert(id, first as u32..self.lines.len() as u32);
+        Ok(())
     }
 
     fn text(&self, i: u64) -> Result<&'a str, Malformed> {
@@ -169,7 +206,7 @@ impl<'a> Raw<'a> {
         Ok(std::str::from_utf8(bytes).unwrap_or("[not UTF-8]"))
     }
 
-    fn frame(&self, location: &RawLocation) -> Result<Frame<'a>, Malformed> {
+    fn frame(&self, location: &RawLine) -> Result<Frame<'a>, Malformed> {
         let mapped = match self.mappings.get(&location.mapping) {
             Some(file) => self.text(*file)?,
             None => "",
@@ -180,6 +217,7 @@ impl<'a> Raw<'a> {
         };
         let kind = match mapped {
             "" if name.starts_with(TRUNCATED) => LocationKind::Truncated,
+            _ if mapped.ends_with(".dll") => LocationKind::DotNet,
             _ => MAPPINGS.iter().find(|(_, name)| *name == mapped).map_or(LocationKind::User, |(kind, _)| *kind),
         };
         Ok(Frame {
@@ -191,28 +229,13 @@ impl<'a> Raw<'a> {
     }
 }
 
-fn location(b: &[u8]) -> Result<RawLocation, Malformed> {
-    let mut out = RawLocation::default();
-    for field in Fields(b) {
-        match field.map_err(wire_error)? {
-            (location::ID, Value::Varint(v)) => out.id = v,
-            (location::MAPPING_ID, Value::Varint(v)) => out.mapping = v,
-            // The first of several lines is the innermost one.
-            (location::LINE, Value::Bytes(line)) if out.function == 0 => {
-                [out.function, out.line] = numbers(line, [line::FUNCTION_ID, line::LINE])?
-            }
-            _ => {}
-        }
-    }
-    Ok(out)
-}
-
 /// The string indices of `pid` and `end`.
 type Keys = (Option<u64>, Option<u64>);
 
 fn read_sample(
     b: &[u8],
-    frame_indices: &HashMap<u64, u32>,
+    locations: &HashMap<u64, Range<u32>>,
+    inlined_left: &mut usize,
     keys: Keys,
     value: usize,
     period: u64,
@@ -237,9 +260,15 @@ fn read_sample(
             _ => {}
         }
     }
-    let frame = |id| frame_indices.get(&id).copied().ok_or(malformed("a sample refers to a missing location"));
-    // Collecting from `into_iter` would keep the larger allocation of the ids.
-    out.frames = ids.iter().copied().map(frame).collect::<Result<_, _>>()?;
+
+    out.frames.reserve_exact(ids.len());
+    for id in ids {
+        let lines = locations.get(&id).ok_or(malformed("a sample refers to a missing location"))?;
+        let inlined = (lines.len() - 1).min(*inlined_left);
+        *inlined_left -= inlined;
+        out.frames.extend(lines.clone().take(1 + inlined));
+    }
+    out.frames.truncate(DEPTH_MAX);
     out.count = values.get(value).map_or(0, |v| v / period);
     Ok(out)
 }

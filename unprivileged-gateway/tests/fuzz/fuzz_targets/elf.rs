@@ -4,7 +4,7 @@
 #[path = "../bodies/elf.rs"]
 mod elf;
 
-use probe::parser::{ParseReply, ParseRequest, parse_file};
+use probe::parser::{METHOD_ROWS, ParseReply, ParseRequest, parse_file};
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {
     elf::executable(data);

@@ -13,6 +13,7 @@ fn add_profile(view: &View, at_ms: u64) {
         duration_ns: 15_000_000_000,
         period_ns: period_ns(97).unwrap(),
         processes: vec![(1, "init")],
+        closed_paths: Vec::new(),
     };
     let locations = [1, 2].map(|function| Location {
         address: 1,

@@ -34,6 +34,8 @@ export type NodeState = 'ok' | 'behind' | 'silent' | 'failing';
 export type Instance = { namespace: string; pod: string } | { pid: number };
 /** How a service differs from its usual state. Services are listed in the order of these values. */
 export type ServiceChange = 'more_errors' | 'slower' | 'silent' | 'less_traffic' | 'new' | 'none';
+/** Where a profile comes from. */
+export type ProfileSource = 'probe' | 'pull' | 'push';
 export type TraceState = ('sent' | 'undecided' | 'not_chosen') | 'unknown';
 
 export interface Schema {
@@ -1110,6 +1112,16 @@ export interface HistoryResponse {
   /** The time of the first value of each series. */
   t0_ms: number;
 }
+/** The samples that lack callers or names for one reason. */
+export interface IncompleteSamples {
+  /** A sentence that says what has happened. */
+  cause: string;
+  /** `no_access`, `deleted_file`, `no_symbols`, `dotnet`, `jit`, `unread_name`, or a key of `ends`. */
+  reason: string;
+  /** A sentence that says what helps. */
+  remedy: string;
+  samples: number;
+}
 export interface LeaveResponse {
   /** Always true. */
   leaves: boolean;
@@ -1458,15 +1470,27 @@ export interface ProfileResponse {
   files: string[];
   /** The samples of threads that wait for work, which a condensed profile of time asleep omits. */
   idle_samples: number;
+  /** The largest parts of `incomplete_samples`, in descending order. */
+  incomplete: IncompleteSamples[];
+  /** The samples that lack callers or names. */
+  incomplete_samples: number;
   names: string[];
   /**
    * Each node is parent, name, file, kind, self and total; the first three are indices. Node 0 is the root,
    * and parents precede their children. The kinds are 0 for native user code, 1 for the kernel, 2 for Python,
-   * 3 for the marker of a truncated stack, 4 for Java, 5 for JavaScript, 6 for PHP and 7 for Ruby.
+   * 3 for the marker of a truncated stack, 4 for Java, 5 for JavaScript, 6 for PHP, 7 for Ruby and 8 for
+   * .NET.
    */
   nodes: [number, number, number, number, number, number][];
   period_ns: number;
+  /**
+   * The samples of pulled and pushed profiles that are omitted, because the probe has sampled the same
+   * processes at the same time.
+   */
+  replaced_samples: number;
   samples: number;
+  /** The samples by where they come from. */
+  sources: SourceSamples[];
   /**
    * With `timeline=1`, the usage of the selected processes in the whole local view, whatever the time range
    * is.
@@ -1474,6 +1498,10 @@ export interface ProfileResponse {
   timeline?: CpuTimeline | null;
   /** With `condensed=1`, the nodes of libraries that only pass their samples on to one callee. */
   trunk?: number[];
+}
+export interface SourceSamples {
+  samples: number;
+  source: ProfileSource;
 }
 export interface ProfileSearch {
   profile: ProfileResponse;

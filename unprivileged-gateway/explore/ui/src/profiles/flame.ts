@@ -19,7 +19,17 @@ const LABEL_MIN_WIDTH_PX = 34;
 const LABEL_PX = 11.5;
 const NARROWEST_LETTER_PX = 3;
 const TIP_NAME_MAX = 400;
-const COLORS = ['--f-user', '--f-kernel', '--f-python', '--f-cut', '--f-java', '--f-javascript', '--f-php', '--f-ruby'];
+const COLORS = [
+  '--f-user',
+  '--f-kernel',
+  '--f-python',
+  '--f-cut',
+  '--f-java',
+  '--f-javascript',
+  '--f-php',
+  '--f-ruby',
+  '--f-dotnet',
+];
 
 export interface FlameOptions {
   scope: PageLifecycle;

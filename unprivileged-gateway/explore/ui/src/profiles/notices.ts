@@ -1,15 +1,59 @@
 // The explanations above the flame graph of why samples or names are missing.
-import type { ProbeResponse, ProfileResponse } from '../api/types';
+import type { ProbeResponse, ProfileResponse, ProfileSource } from '../api/types';
 import { h, type Child } from '../dom/element';
+import * as format from '../dom/format';
 import { link } from '../dom/parts';
-import { closedPathNotice, probeMissingNotice } from '../probe/state';
+import { probeMissingNotice } from '../probe/state';
 
 export const NO_PROCESS =
   "No process of this service is known. The probe must run on the sender's machine, and the sender must connect " +
   'directly. Behind a proxy or a collector, send the resource attribute process.pid; in Python, set ' +
   'OTEL_EXPERIMENTAL_RESOURCE_DETECTORS=process.';
 
-export function notices(probe: ProbeResponse | null, profile: ProfileResponse, service: string): Child {
+/** From this share of incomplete samples on, the reasons are shown without a click. */
+const OPEN_SHARE = 0.2;
+const SOURCES: Record<ProfileSource, string> = { probe: 'the probe', pull: 'pulled profiles', push: 'pushed profiles' };
+
+function incomplete({ samples, incomplete_samples, incomplete: parts }: ProfileResponse, isOpen?: boolean): Child {
+  if (!incomplete_samples) return null;
+
+  const share = incomplete_samples / samples;
+  const reason = (part: (typeof parts)[number]) =>
+    h(
+      'li',
+      h('b', format.percent(part.samples / samples)),
+      ' ',
+      h('bdi', format.shown(`${part.cause} ${part.remedy}`)),
+    );
+  return h(
+    'details.incomplete.t2',
+    { testid: 'incomplete', open: isOpen ?? share >= OPEN_SHARE },
+    h('summary', `${format.percent(share)} of the samples lack callers or names`),
+    h('ul', parts.map(reason)),
+  );
+}
+
+/** Says where the samples come from, if more than one source has had some. */
+function sources({ sources: parts, replaced_samples, period_ns }: ProfileResponse): Child {
+  if (parts.length < 2 && !replaced_samples) return null;
+
+  const time = (samples: number) => format.dur((samples * period_ns) / 1e9);
+  return h(
+    'p.incomplete.t2',
+    { testid: 'sources' },
+    `${parts.map(({ source, samples }) => `${time(samples)} from ${SOURCES[source]}`).join(', ')}.`,
+    replaced_samples > 0 &&
+      ` ${time(replaced_samples)} of other profiles are omitted, because the probe has sampled that time.`,
+  );
+}
+
+/** `isOpen` is whether the reasons for incomplete samples were shown before this refresh. */
+export function notices(
+  probe: ProbeResponse | null,
+  profile: ProfileResponse,
+  service: string,
+  isOpen?: boolean,
+): Child {
   const missing = probe && probeMissingNotice(probe);
   const isUnmatched = service && !profile.samples && !profile.timeline?.cores.some(Boolean);
   return [
@@ -21,8 +65,7 @@ export function notices(probe: ProbeResponse | null, profile: ProfileResponse, s
         h('span', `${missing} The profiles below were received earlier. `, link('How to start the probe', '#/probe')),
       ),
     isUnmatched && !missing && h('div.banner', { testid: 'no-process' }, h('span', NO_PROCESS)),
-    probe?.status?.closed_paths
-      ?.filter(({ path }) => profile.files.some((file) => `${file}/`.startsWith(`${path}/`)))
-      .map(closedPathNotice),
+    sources(profile),
+    incomplete(profile, isOpen),
   ];
 }

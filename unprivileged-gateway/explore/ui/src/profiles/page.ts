@@ -377,7 +377,8 @@ class ProfilesPage {
     this.#strip.update();
     const latest = this.#coresAt(this.#newest_ms - (this.#timeline?.step_ms ?? 0));
     this.#strip.relabel(`${this.#unit.textContent}: ${format.num(latest)} in the latest profile`);
-    fill(this.#notice, notices(this.#probe, profile, searched ? '' : this.#picked.service));
+    const isOpen = this.#notice.querySelector('details')?.open;
+    fill(this.#notice, notices(this.#probe, profile, searched ? '' : this.#picked.service, isOpen));
     this.#drawCovers(profile);
     this.#drawGraph(true);
   }

@@ -9,7 +9,7 @@ export const USER = 0;
 export const KERNEL = 1;
 export const PYTHON = 2;
 export const TRUNCATED = 3;
-export const KINDS = ['program', 'kernel', 'Python', 'truncated', 'Java', 'JavaScript', 'PHP', 'Ruby'] as const;
+export const KINDS = ['program', 'kernel', 'Python', 'truncated', 'Java', 'JavaScript', 'PHP', 'Ruby', '.NET'] as const;
 const KIND_COUNT = KINDS.length;
 /** The maximum number of nodes in a derived tree. It equals the gateway's limit. */
 const NODES_MAX = 50_000;

@@ -14,7 +14,7 @@ const NAMED_MAX = 3;
 const SHARE_MIN = 0.05;
 /** A sleep in a library is attributed to the function of the application that has called it. */
 const LIBRARY =
-  /\/lib(64)?\/(python|ruby)|node_modules\/|\/gems\/|\/vendor\/|\.so\b|^(java|jdk|sun|runtime|sync|std)[.:]/;
+  /\/lib(64)?\/(python|ruby)|node_modules\/|\/gems\/|\/vendor\/|\.so\b|^(java|jdk|sun|runtime|sync|std|System|Microsoft)[.:]/;
 
 export const rangeOf = (span: Span): Range => [format.nanosToMs(span.start_ns), format.nanosToMs(span.end_ns) + 1];
 

@@ -9,6 +9,7 @@ use super::part::SortKey;
 use super::queries::{Candidate, Matcher, Request};
 use super::walk::{Content, Head, Sender, Visitor, Walker};
 use crate::logs::LineId;
+use crate::profiles::ProfileMerger;
 use crate::seek::first_since;
 use crate::{MergedProfile, ProfileQuery};
 use api::StoredPage;
@@ -233,12 +234,12 @@ pub fn page(
 }
 
 /// Adds the matching windows of profiles.
-struct Merger<'a> {
+struct Matches<'a> {
     query: &'a ProfileQuery,
-    merged: MergedProfile,
+    merger: ProfileMerger,
 }
 
-impl Visitor for Merger<'_> {
+impl Visitor for Matches<'_> {
     fn request(&mut self, _: RequestKind, _: &[u8]) -> bool {
         false
     }
@@ -251,7 +252,7 @@ impl Visitor for Merger<'_> {
         if let Content::Profile(window, _) = head.content
             && window.is_within(self.query)
         {
-            self.merged.add(window, self.query);
+            self.merger.add(window, self.query);
         }
     }
 }
@@ -259,13 +260,13 @@ impl Visitor for Merger<'_> {
 pub fn profile(storage: &Storage, query: &ProfileQuery) -> Result<MergedProfile, ReadError> {
     let shards: Vec<Log> = storage.shards(Signal::Profiles).cloned().collect();
     let mut walker = Walker::new(storage.labels.clone());
-    let mut merger = Merger { query, merged: MergedProfile::default() };
+    let mut matches = Matches { query, merger: ProfileMerger::default() };
     let mut cursor = None;
     loop {
-        let visit = |frame: &Frame, _: &mut Page| walker.walk(frame, &mut merger).then_some(None);
+        let visit = |frame: &Frame, _: &mut Page| walker.walk(frame, &mut matches).then_some(None);
         let page = Page::read(&shards, query.from_ms, query.to_ms, cursor, visit)?;
         if !page.has_more {
-            return Ok(merger.merged);
+            return Ok(matches.merger.finish(query));
         }
         cursor = Some(page.next);
     }

@@ -9,19 +9,21 @@ use api::ProfileResponse;
 use pprof::{Frame, LocationKind, Profile};
 
 /// The beginnings of the file names of interpreters and virtual machines, without `lib`.
-const INTERPRETERS: [&str; 7] = ["python", "node", "php", "ruby", "java", "jvm", "jli"];
+const INTERPRETERS: [&str; 12] =
+    ["python", "node", "php", "ruby", "java", "jvm", "jli", "dotnet", "coreclr", "clrjit", "hostfxr", "hostpolicy"];
 /// The beginnings of the names of the JVM's generated code that only connects methods.
 const JVM_GLUE: [&str; 3] = ["StubRoutines", "vtable chunks", "I2C/C2I"];
 const C_LIBRARIES: [&str; 5] = ["libc.so", "libc-", "libpthread", "ld-linux", "ld-musl"];
 /// Parts of the paths of scripts that belong to a runtime or to an installed package.
 pub(super) const LIBRARY_PATHS: [&str; 9] =
     ["node:", "<", "[", "/lib/python", "/lib64/python", "/lib/ruby/", "node_modules/", "/gems/", "/vendor/"];
-/// The beginnings of the names of common libraries in Java, Go and Rust, whose files have no telling paths.
+/// The beginnings of the names of common libraries in Java, .NET, Go and Rust, whose files have no telling paths.
 #[rustfmt::skip]
-const LIBRARY_NAMES: [&str; 31] = [
+const LIBRARY_NAMES: [&str; 35] = [
     "java.", "javax.", "jakarta.", "jdk.", "sun.", "com.sun.", "kotlin", "scala.", "org.springframework.",
     "org.apache.", "org.eclipse.", "org.hibernate.", "org.jboss.", "io.netty.", "io.undertow.", "io.vertx.",
     "io.quarkus.", "io.grpc.", "io.micrometer.", "io.opentelemetry.", "reactor.", "com.fasterxml.",
+    "System.", "Microsoft.", "Interop", "IL_STUB_",
     "runtime.", "net/http.", "google.golang.org/", "go.opentelemetry.io/",
     "std::", "core::", "alloc::", "tokio::", "hyper::",
 ];
@@ -38,7 +40,7 @@ const NATIVE_CALLERS_KEPT: usize = 8;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Role {
-    /// A function of Python, Java, JavaScript, PHP or Ruby.
+    /// A function of Python, Java, JavaScript, PHP, Ruby or .NET.
     Managed,
     /// Such a function of a runtime or a library, or the top level of a script.
     ManagedLibrary,
@@ -65,8 +67,8 @@ fn role(frame: &Frame<'_>) -> Role {
         LocationKind::User => Role::Other,
         LocationKind::Truncated => Role::Marker,
         LocationKind::Java if begins_with(frame.name, &JVM_GLUE) => Role::Interpreter,
-        LocationKind::Java if begins_with(frame.name, &LIBRARY_NAMES) => Role::ManagedLibrary,
-        LocationKind::Java => Role::Managed,
+        LocationKind::Java | LocationKind::DotNet if begins_with(frame.name, &LIBRARY_NAMES) => Role::ManagedLibrary,
+        LocationKind::Java | LocationKind::DotNet => Role::Managed,
         LocationKind::Python | LocationKind::JavaScript | LocationKind::Php | LocationKind::Ruby => {
             let is_library = frame.name == "<module>" || LIBRARY_PATHS.iter().any(|part| frame.file.contains(part));
             if is_library { Role::ManagedLibrary } else { Role::Managed }
@@ -128,7 +130,7 @@ pub(super) fn trunk(ProfileResponse { nodes, names, files, .. }: &ProfileRespons
         let name = &names[name as usize];
         let file = &files[file as usize];
         let is = |wanted| kind == u64::from(super::tree::number(wanted));
-        let is_library = if is(LocationKind::User) || is(LocationKind::Java) {
+        let is_library = if is(LocationKind::User) || is(LocationKind::Java) || is(LocationKind::DotNet) {
             begins_with(name, &LIBRARY_NAMES) || file.contains(".so")
         } else {
             !is(LocationKind::Kernel) && LIBRARY_PATHS.iter().any(|part| file.contains(part))

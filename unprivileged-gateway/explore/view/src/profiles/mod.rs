@@ -5,28 +5,32 @@
 
 mod condense;
 mod export;
+mod incomplete;
+mod merged;
 mod queries;
 mod replicas;
 mod senders;
+mod sources;
 pub(super) mod transfer;
 mod tree;
 
 use crate::log_line::ALLOCATION_BYTES;
 use crate::value::head;
-use api::{CoveredRange, CpuTimeline, Instance, ProcessGroup, ProcessSamples, ProcessesResponse, ProfileResponse};
-use condense::{Condenser, LIBRARY_PATHS};
-use ipc::stacks::UnwindEnd;
+use api::{CoveredRange, CpuTimeline, Instance, ProcessGroup, ProcessSamples, ProcessesResponse};
+use condense::LIBRARY_PATHS;
 use model::Malformed;
 use model::envelope::IntakeMetadata;
 use model::sort::CompactSort;
 use pprof::{LocationKind, Profile};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use sources::{Provenance, counted_once};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use store::profiles::inflate;
 
 pub use export::ExportError;
+pub use merged::MergedProfile;
+pub(crate) use merged::ProfileMerger;
 pub use tree::NODES_MAX;
-use tree::Tree;
 
 /// The maximum number of groups in a response, and of processes in a group.
 pub const GROUPS_MAX: usize = 1_000;
@@ -90,6 +94,7 @@ impl ProfileLabels {
 }
 
 /// One profile from the WAL.
+#[derive(Clone)]
 pub(super) struct Window {
     received_at: u64,
     from_ns: u64,
@@ -97,6 +102,7 @@ pub(super) struct Window {
     period_ns: u64,
     off_cpu: bool,
     labels: ProfileLabels,
+    provenance: Provenance,
     /// The machine, within which a PID is unique.
     node: Arc<str>,
     processes: Box<[ProcessSamples]>,
@@ -149,6 +155,7 @@ impl Window {
             period_ns: profile.period_ns,
             off_cpu: *label("__name__") == *pprof::OFF_CPU,
             labels,
+            provenance: Provenance::of(intake_meta),
             node: label("node"),
             senders: intake_meta.senders.clone(),
             samples: processes.iter().map(|process| process.samples).sum(),
@@ -214,6 +221,7 @@ fn script_name<'a>(profile: &Profile<'a>, sample: &pprof::Sample) -> Option<&'a 
     let mut frames = sample.frames.iter().rev().filter_map(|frame| profile.frames.get(*frame as usize));
     let is_application_code = |frame: &&pprof::Frame<'_>| match frame.kind {
         LocationKind::User | LocationKind::Kernel | LocationKind::Truncated => false,
+        LocationKind::DotNet => frame.name.ends_with(".Main") || frame.name.ends_with(".<Main>$"),
         LocationKind::Java => frame.name.ends_with(".main") && !frame.file.starts_with('['),
         LocationKind::Python | LocationKind::JavaScript | LocationKind::Php | LocationKind::Ruby => {
             !LIBRARY_PATHS.iter().any(|part| frame.file.contains(part))
@@ -356,6 +364,7 @@ fn processes(
     covers: CoveredRange,
     services: &BTreeMap<Instance, String>,
 ) -> ProcessesResponse {
+    let windows = &counted_once(windows, query);
     let mut totals_by_labels: BTreeMap<&ProfileLabels, GroupTotals> = BTreeMap::new();
     for window in windows {
         totals_by_labels.entry(&window.labels).or_default().add(window);
@@ -373,12 +382,16 @@ fn processes(
         period_ns: windows.last().map_or(0, |window| window.period_ns),
         groups,
         cut: omitted,
-        timeline: timeline(windows, query),
+        timeline: timeline_of_all(windows, query),
     }
 }
 
-/// Spreads the selected processes' time in each window evenly over the time that the window covers.
 fn timeline(windows: &[Arc<Window>], query: &ProfileQuery) -> CpuTimeline {
+    timeline_of_all(&counted_once(windows, query), query)
+}
+
+/// Spreads the selected processes' time in each window evenly over the time that the window covers.
+fn timeline_of_all(windows: &[Arc<Window>], query: &ProfileQuery) -> CpuTimeline {
     let Some(first_ns) = windows.iter().map(|window| window.from_ns).min() else { return CpuTimeline::default() };
     let last_ns = windows.iter().map(|window| window.to_ns).max().unwrap_or(first_ns);
 
@@ -416,91 +429,14 @@ fn timeline(windows: &[Arc<Window>], query: &ProfileQuery) -> CpuTimeline {
 fn cores(windows: &[Arc<Window>], query: &ProfileQuery) -> Option<f64> {
     let first_ns = windows.iter().map(|window| window.from_ns).min()?;
     let last_ns = windows.iter().map(|window| window.to_ns).max()?;
-    let used_ns = windows.iter().filter_map(|window| window.used_ns(query)).reduce(|a, b| a + b)?;
+    let used_ns =
+        counted_once(windows, query).iter().filter_map(|window| window.used_ns(query)).reduce(|a, b| a + b)?;
     Some(used_ns / (last_ns - first_ns).max(1) as f64)
-}
-
-/// The merged stacks of many windows. Counts are converted to the sampling period of the first window.
-#[derive(Default)]
-pub struct MergedProfile {
-    covers: CoveredRange,
-    timeline: Option<CpuTimeline>,
-    is_condensed: bool,
-    tree: Tree,
-    ends: BTreeMap<&'static str, u64>,
-    header: pprof::ProfileHeader<'static>,
-    idle_samples: u64,
-}
-
-impl MergedProfile {
-    pub(super) fn add(&mut self, window: &Window, query: &ProfileQuery) {
-        // This cannot fail, because the window was decoded before.
-        let Ok(inflated) = inflate(&window.gzip) else { return };
-        let Ok(mut profile) = pprof::read(&inflated) else { return };
-
-        self.extend_header(window);
-        self.is_condensed = query.is_condensed;
-
-        let period_ns = self.header.period_ns;
-        let steps = self.tree.steps(&profile, query.with_lines);
-        let condenser = if query.is_condensed { Some(Condenser::new(&profile, window.off_cpu)) } else { None };
-        let pids: BTreeSet<u32> = window.selected(query).map(|process| process.pid).collect();
-
-        for sample in profile.samples.iter_mut().filter(|sample| pids.contains(&sample.pid)) {
-            sample.count = (sample.count as f64 * window.period_ns as f64 / period_ns as f64).round() as u64;
-            if let Some(condenser) = &condenser {
-                if condenser.is_idle(&sample.frames) {
-                    self.idle_samples = self.idle_samples.saturating_add(sample.count);
-                    continue;
-                }
-                condenser.shorten(&mut sample.frames);
-            }
-
-            let end = u8::try_from(sample.end).ok().and_then(UnwindEnd::from_number).map_or("unknown", UnwindEnd::name);
-            let end_samples = self.ends.entry(end).or_default();
-            *end_samples = end_samples.saturating_add(sample.count);
-            self.tree.add(&steps, sample);
-        }
-    }
-
-    /// Extends the header's time range to cover `window`. The first window also sets the period and the profile type.
-    fn extend_header(&mut self, window: &Window) {
-        let header = &mut self.header;
-        if header.period_ns == 0 {
-            header.time_ns = window.from_ns;
-            header.period_ns = window.period_ns;
-            header.off_cpu = window.off_cpu;
-        }
-
-        let end_ns = window.to_ns.max(header.time_ns.saturating_add(header.duration_ns));
-        header.time_ns = header.time_ns.min(window.from_ns);
-        header.duration_ns = end_ns - header.time_ns;
-    }
-
-    pub fn flame_graph(self) -> ProfileResponse {
-        let tree::FlameGraph { samples, names, files, nodes, cut } = self.tree.prune(NODES_MAX);
-        let mut response = ProfileResponse {
-            covers: self.covers,
-            samples,
-            idle_samples: self.idle_samples,
-            period_ns: self.header.period_ns,
-            ends: self.ends.into_iter().map(|(end, samples)| (end.to_owned(), samples)).collect(),
-            names,
-            files,
-            nodes,
-            cut,
-            trunk: Vec::new(),
-            timeline: self.timeline,
-        };
-
-        if self.is_condensed {
-            response.trunk = condense::trunk(&response);
-        }
-        response
-    }
 }
 
 #[cfg(test)]
 mod own_code_tests;
+#[cfg(test)]
+mod source_tests;
 #[cfg(test)]
 mod tests;

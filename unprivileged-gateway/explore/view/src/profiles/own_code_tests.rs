@@ -48,6 +48,7 @@ fn add(view: &View, at: u64, name: &str, stacks: &[(u32, u64, &str)]) {
         period_ns: WINDOW_NS / 100,
         off_cpu: name == pprof::OFF_CPU,
         processes: vec![(7, "gunicorn"), (8, "celery")],
+        closed_paths: Vec::new(),
     };
     let stacks =
         stacks.iter().zip(&frames).map(|(&(pid, count, _), locations)| Stack { pid, count, end: 0, locations });

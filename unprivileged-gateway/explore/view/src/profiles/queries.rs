@@ -1,6 +1,6 @@
 //! The queries of the local view that concern profiles, and their link to the services.
 
-use super::{MergedProfile, ProfileQuery, Window, cores, processes, timeline};
+use super::{MergedProfile, ProfileMerger, ProfileQuery, Window, cores, processes, timeline};
 use crate::View;
 use api::{CoveredRange, Instance, ProcessesResponse, ServiceSummary};
 use model::envelope::{FrameKind, IntakeMetadata};
@@ -78,10 +78,14 @@ impl View {
             let (all, _) = self.windows(&ProfileQuery { off_cpu: query.off_cpu, ..ProfileQuery::default() });
             timeline(&all, query)
         });
-        let mut merged = MergedProfile { covers, timeline, ..MergedProfile::default() };
+
+        let mut merger = ProfileMerger::default();
         for window in &windows {
-            merged.add(window, query);
+            merger.add(window, query);
         }
+        let mut merged = merger.finish(query);
+        merged.covers = covers;
+        merged.timeline = timeline;
         merged
     }
 

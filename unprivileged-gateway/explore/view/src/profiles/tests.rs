@@ -1,5 +1,8 @@
+use super::tree::Tree;
 use super::*;
 use crate::View;
+use api::ProfileResponse;
+use ipc::stacks::UnwindEnd;
 use pprof::{Limits, Location, ProfileHeader, Stack, Tables, build, period_ns};
 use std::io::Write;
 use std::time::Duration;
@@ -27,6 +30,7 @@ fn record(at_s: u64, stacks: &[(u32, u64, UnwindEnd, &[u32])]) -> Vec<u8> {
         duration_ns: 15 * SECOND_NS,
         period_ns: period_ns(97).unwrap(),
         processes: vec![(7, "app"), (8, "helper")],
+        closed_paths: Vec::new(),
     };
     let locations = locations();
     let tables = Tables { strings: &STRINGS, mappings: &[], locations: &locations };

@@ -3,7 +3,8 @@
 //! Windows travel instead of sums, so that one that lies on two nodes is counted once. The holder selects the
 //! processes, because only it knows their services.
 
-use super::{MergedProfile, ProfileLabels, ProfileQuery, Window, processes, timeline};
+use super::sources::{Provenance, counted_once};
+use super::{MergedProfile, ProfileLabels, ProfileMerger, ProfileQuery, Window, processes, timeline};
 use api::{CoveredRange, Instance, ProcessSamples, ProcessesResponse, Replica};
 use model::sort::CompactSort;
 use serde::{Deserialize, Serialize};
@@ -24,6 +25,8 @@ pub(crate) struct ShownWindow {
     labels: ProfileLabels,
     #[serde(default)]
     node: Arc<str>,
+    #[serde(default)]
+    provenance: Provenance,
     processes: Vec<ProcessSamples>,
     /// The gzipped pprof in base64, or an empty string.
     stacks: String,
@@ -43,8 +46,8 @@ impl ShownWindow {
         };
         let processes = window.selected(query).map(named).collect();
         let stacks = if with_stacks { model::base64::encode(&window.gzip) } else { String::new() };
-        let Window { from_ns, to_ns, period_ns, labels, node, .. } = window;
-        Some(ShownWindow { from_ns, to_ns, period_ns, labels, node, processes, stacks })
+        let Window { from_ns, to_ns, period_ns, labels, node, provenance, .. } = window;
+        Some(ShownWindow { from_ns, to_ns, period_ns, labels, node, provenance, processes, stacks })
     }
 }
 
@@ -52,7 +55,8 @@ impl ShownWindow {
 pub struct ProfileSum {
     /// The query without its selection, which the holders have applied.
     query: ProfileQuery,
-    merged: MergedProfile,
+    merger: ProfileMerger,
+    covers: CoveredRange,
     /// The windows without their stacks, and their size.
     summaries: Vec<Arc<Window>>,
     bytes: usize,
@@ -61,7 +65,13 @@ pub struct ProfileSum {
 impl ProfileSum {
     pub fn new(query: &ProfileQuery) -> ProfileSum {
         let query = ProfileQuery { service: String::new(), pid: None, pod: String::new(), ..query.clone() };
-        ProfileSum { query, merged: MergedProfile::default(), summaries: Vec::new(), bytes: 0 }
+        ProfileSum {
+            query,
+            merger: ProfileMerger::default(),
+            covers: CoveredRange::default(),
+            summaries: Vec::new(),
+            bytes: 0,
+        }
     }
 
     /// Adds a record of a page. `with_summary` must be set if processes or a timeline are wanted.
@@ -75,19 +85,20 @@ impl ProfileSum {
             off_cpu: self.query.off_cpu,
             labels: shown.labels,
             node: shown.node,
+            provenance: shown.provenance,
             samples: shown.processes.iter().fold(0, |sum, process| process.samples.saturating_add(sum)),
             processes: shown.processes.into(),
             senders: Vec::new(),
             gzip: model::base64::decode(&shown.stacks).unwrap_or_default().into(),
             bytes: size_of::<Window>() + 2 * (record.get().len() - shown.stacks.len()),
         };
-        let covers = &mut self.merged.covers;
+        let covers = &mut self.covers;
         let from_ms = window.from_ns / 1_000_000;
         let to_ms = window.to_ns / 1_000_000;
         let from_ms = if covers.to_ms == 0 { from_ms } else { from_ms.min(covers.from_ms) };
         *covers = CoveredRange { from_ms, to_ms: to_ms.max(covers.to_ms), evicted: 0 };
         if !window.gzip.is_empty() {
-            self.merged.add(&window, &self.query);
+            self.merger.add(&window, &self.query);
         }
         if with_summary {
             self.bytes += window.bytes;
@@ -101,20 +112,20 @@ impl ProfileSum {
     }
 
     pub fn profile(self) -> MergedProfile {
-        MergedProfile {
-            timeline: self.query.with_timeline.then(|| timeline(&self.summaries, &self.query)),
-            ..self.merged
-        }
+        let mut merged = self.merger.finish(&self.query);
+        merged.covers = self.covers;
+        merged.timeline = self.query.with_timeline.then(|| timeline(&self.summaries, &self.query));
+        merged
     }
 
     /// Returns the pods and processes that have run in a time range, which the query must have selected.
     pub fn replicas(&mut self, from_ms: u64, to_ms: u64) -> Vec<Replica> {
         self.summaries.compact_sort_by_key(|window| window.from_ns);
-        super::replicas::of(&self.summaries, from_ms..to_ms)
+        super::replicas::of(&counted_once(&self.summaries, &self.query), from_ms..to_ms)
     }
 
     pub fn processes(mut self) -> ProcessesResponse {
         self.summaries.compact_sort_by_key(|window| window.from_ns);
-        processes(&self.summaries, &self.query, self.merged.covers, &BTreeMap::new())
+        processes(&self.summaries, &self.query, self.covers, &BTreeMap::new())
     }
 }

@@ -186,6 +186,7 @@ pub(super) fn number(kind: LocationKind) -> u8 {
         LocationKind::JavaScript => 5,
         LocationKind::Php => 6,
         LocationKind::Ruby => 7,
+        LocationKind::DotNet => 8,
     }
 }
 

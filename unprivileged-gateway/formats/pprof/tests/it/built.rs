@@ -42,6 +42,7 @@ fn header() -> ProfileHeader<'static> {
         duration_ns: 15_000_000_000,
         period_ns: period_ns(97).unwrap(),
         processes: vec![(42, "app"), (43, "app worker")],
+        closed_paths: Vec::new(),
     }
 }
 

@@ -6,7 +6,7 @@ use crate::cli::query::{ProfileFormat, ProfileOrder, ProfileQuery};
 use crate::commands::client::{Client, ClientError};
 use crate::commands::text::Alignment::{Left, Right};
 use crate::commands::text::{counted, printable, table};
-use api::{ProfileResponse, Searched, ServicesResponse};
+use api::{ProfileResponse, ProfileSource, Searched, ServicesResponse};
 use bytes::Bytes;
 use model::sort::CompactSort;
 use serde_json::Value;
@@ -17,6 +17,8 @@ use std::time::Duration;
 
 const ROWS: usize = 30;
 const TEXT_CHARACTERS: usize = 80;
+/// A reason for incomplete samples is mentioned from this share on.
+const MENTIONED_SHARE: f64 = 0.01;
 const NO_PROCESS: &str = "no process of this service is known. The probe must run on the sender's machine, and the \
     sender must connect directly. Behind a proxy or a collector, send the resource attribute process.pid; in Python, \
     set OTEL_EXPERIMENTAL_RESOURCE_DETECTORS=process";
@@ -61,7 +63,7 @@ pub(super) fn show(
             return Err(no_samples(client, query));
         }
         bytes = functions(&tree, query)?.into();
-        warn_of_closed_paths(&probe(client), &tree, err)?;
+        warn_of_incomplete_samples(&tree, err)?;
     }
     match &query.output {
         Some(file) => {
@@ -135,15 +137,45 @@ fn unmatched_service(client: &Client, name: &str) -> Option<String> {
     unknown_service(client, name)
 }
 
-fn warn_of_closed_paths(probe: &Value, tree: &ProfileResponse, err: &mut dyn Write) -> io::Result<()> {
-    for closed in probe["status"]["closed_paths"].as_array().into_iter().flatten() {
-        let [path, fix] = ["path", "fix"].map(|key| closed[key].as_str().unwrap_or_default());
-        if tree.files.iter().any(|file| std::path::Path::new(file).starts_with(path)) {
-            let [path, fix] = [path, fix].map(|text| printable(text, usize::MAX));
-            writeln!(err, "warning: names are missing because the probe has no access to {path}; run `{fix}`")?;
-        }
+fn percent(samples: u64, tree: &ProfileResponse) -> String {
+    format!("{:.1} %", 100.0 * samples as f64 / tree.samples as f64)
+}
+
+fn warn_of_incomplete_samples(tree: &ProfileResponse, err: &mut dyn Write) -> io::Result<()> {
+    let is_mentioned = |samples: u64| samples > 0 && samples as f64 >= MENTIONED_SHARE * tree.samples as f64;
+    if !is_mentioned(tree.incomplete_samples) {
+        return Ok(());
+    }
+
+    writeln!(err, "warning: {} of the samples lack callers or names", percent(tree.incomplete_samples, tree))?;
+    for part in tree.incomplete.iter().filter(|part| is_mentioned(part.samples)) {
+        let explanation = printable(&format!("{} {}", part.cause, part.remedy), usize::MAX);
+        writeln!(err, "{:>9}  {explanation}", percent(part.samples, tree))?;
     }
     Ok(())
+}
+
+/// Returns a line that says where the samples come from, if more than one source has had some.
+fn sources(tree: &ProfileResponse) -> String {
+    if tree.sources.len() < 2 && tree.replaced_samples == 0 {
+        return String::new();
+    }
+
+    let time = |samples: u64| duration(samples as f64 * tree.period_ns as f64);
+    let name = |source| match source {
+        ProfileSource::Probe => "the probe",
+        ProfileSource::Pull => "pulled profiles",
+        ProfileSource::Push => "pushed profiles",
+    };
+    let parts: Vec<_> =
+        tree.sources.iter().map(|part| format!("{} from {}", time(part.samples), name(part.source))).collect();
+    let replaced = match tree.replaced_samples {
+        0 => String::new(),
+        samples => {
+            format!("; {} of other profiles are omitted, because the probe has sampled that time", time(samples))
+        }
+    };
+    format!("{}{replaced}\n", parts.join(", "))
 }
 
 #[derive(Default)]
@@ -180,7 +212,7 @@ fn functions(tree: &ProfileResponse, query: &ProfileQuery) -> io::Result<Vec<u8>
     sums.compact_sort_by_key(|(_, sum)| {
         std::cmp::Reverse(if query.sort == ProfileOrder::Total { (sum.total, sum.own) } else { (sum.own, sum.total) })
     });
-    let share = |count| format!("{:.1} %", 100.0 * count as f64 / tree.samples as f64);
+    let share = |count| percent(count, tree);
     let time = |count| duration(count as f64 * tree.period_ns as f64);
     let text =
         |texts: &[String], at: u64| printable(texts.get(at as usize).map_or("-", String::as_str), TEXT_CHARACTERS);
@@ -197,7 +229,8 @@ fn functions(tree: &ProfileResponse, query: &ProfileQuery) -> io::Result<Vec<u8>
         samples => format!(", without {} of waiting for work", time(samples)),
     };
     let mut out =
-        format!("{} {kind} in {}{omitted}{idle}\n\n", time(tree.samples), counted(all, "function")).into_bytes();
+        format!("{} {kind} in {}{omitted}{idle}\n{}\n", time(tree.samples), counted(all, "function"), sources(tree))
+            .into_bytes();
     table(
         &[("SELF", Right), ("TOTAL", Right), ("TIME", Right), ("FUNCTION", Left), ("FILE", Left)],
         &sums.iter().take(ROWS).map(row).collect::<Vec<_>>(),

@@ -81,12 +81,15 @@ pub(super) fn window(
     }
 
     let period_ns = pprof::period_ns(head.hz).ok_or("the window's sampling rate is 0")?;
+    let remedies: Vec<String> = head.closed_paths.iter().map(remedy).collect();
+    let closed_paths = head.closed_paths.iter().zip(&remedies);
     let header = ProfileHeader {
         time_ns: head.from_ns,
         duration_ns: head.to_ns.saturating_sub(head.from_ns),
         period_ns,
         off_cpu: head.off_cpu,
         processes: head.processes.iter().map(|process| (process.tgid, process.comm.as_str())).collect(),
+        closed_paths: closed_paths.map(|(closed, remedy)| pprof::ClosedPath { path: &closed.path, remedy }).collect(),
     };
     let pieces = gzipped_profiles(&header, head, &table, limits)?;
 
@@ -115,6 +118,14 @@ pub(super) fn window(
         origin: Some(FrameOrigin::Stack { start: stream_of(context.start, last - index), seq: context.seq }),
     };
     Ok(Window { pieces: pieces.into_iter().enumerate().map(to_frame).collect() })
+}
+
+/// A change inside a running container would be gone with its next start.
+fn remedy(closed: &ipc::ClosedPath) -> String {
+    match closed.container.as_str() {
+        "" => format!("Run `{}`.", closed.fix),
+        _ => format!("Add `RUN {}` to the Dockerfile of the image.", closed.fix),
+    }
 }
 
 /// Returns the stream in which a piece of a window is numbered. Piece 0, which is appended last, uses the probe's start

@@ -1,5 +1,3 @@
-#:property PublishAot=false
-#:property UseAppHost=false
 using System.Runtime.CompilerServices;
 
 static class Chain {
@@ -12,7 +10,9 @@ static class Chain {
     [MethodImpl(MethodImplOptions.NoInlining)]
     static long Middle(long seed) => Leaf(Leaf(Leaf(seed))) + 1;
 
-    static void Main() {
-        for (long seed = 0;;) seed = Middle(seed);
+    static void Main(string[] arguments) {
+        if (arguments is ["methods"]) Methods.Print();
+        else if (arguments is ["shop"]) Shop.Server.Run().Wait();
+        else for (long seed = 0;;) seed = Middle(seed);
     }
 }

@@ -1,5 +1,7 @@
 //! Parses this machine's own libraries, and what its compiler and linkers produce. The flake does not run these tests.
 
+mod languages;
+
 use super::*;
 use std::path::PathBuf;
 use testkit::skip;
@@ -43,18 +45,23 @@ fn rows_of_python_match_gimli_at_every_address() {
 }
 
 #[test]
-fn rows_of_hand_written_ciphers_match_gimli_at_every_address() {
-    let Some(path) = ["/usr/lib/x86_64-linux-gnu/libcrypto.so.3", "/usr/lib64/libcrypto.so.3"]
-        .into_iter()
-        .find(|p| PathBuf::from(p).exists())
-    else {
+fn every_rule_of_hand_written_ciphers_is_supported_and_matches_gimli() {
+    let multiarch = format!("/usr/lib/{}-linux-gnu/libcrypto.so.3", std::env::consts::ARCH);
+    let Some(path) = [&multiarch, "/usr/lib64/libcrypto.so.3"].into_iter().find(|p| PathBuf::from(p).exists()) else {
         return skip("rows of ciphers", "libcrypto.so.3 is missing; apt-get install libssl3");
     };
-    let bytes = read(path);
-    let (compared, _) = compare_with_gimli(&bytes);
-    assert!(compared > 100_000, "{compared} addresses");
-    let deref = layout_of(&bytes).rows.iter().filter(|r| r.kind == UnwindRule::RspDeref as u8).count();
-    assert!(deref > 20, "only {deref} rows are of kind RspDeref");
+    let (compared, unsupported) = compare_with_gimli(&read(path));
+    assert!(compared > 100_000 && unsupported == 0, "{unsupported} of {compared} addresses are unsupported");
+}
+
+#[test]
+fn rows_of_the_c_library_for_arm64_match_gimli_at_every_address() {
+    let paths = ["/usr/aarch64-linux-gnu/lib/libc.so.6", "/usr/lib/aarch64-linux-gnu/libc.so.6"];
+    let Some(path) = paths.into_iter().find(|p| PathBuf::from(p).exists()) else {
+        return skip("rows for arm64", "its C library is missing; apt-get install libc6-arm64-cross");
+    };
+    let (compared, unsupported) = compare_with_gimli(&read(path));
+    assert!(compared > 500_000 && unsupported * 1000 < compared, "{unsupported} of {compared} unsupported");
 }
 
 #[test]
@@ -72,19 +79,20 @@ fn frames_of_half_a_megabyte_have_rows_too() {
     assert!(status.success(), "the program does not compile");
 
     let bytes = std::fs::read(&out).expect("read the file");
-    let far = layout_of(&bytes).rows.iter().filter(|r| r.kind >= ebpf_abi::RSP_FAR).count();
+    let far = layout_of(&bytes).rows.iter().filter(|r| r.rule.offset > 500_000).count();
     assert!(far > 0, "no row has a frame above 256 KiB");
     compare_with_gimli(&bytes);
 }
 
 #[test]
+#[cfg(target_arch = "x86_64")]
 fn rows_are_ascending_and_include_end_signal_and_plt_rules() {
     let layout = layout_of(&read("/proc/self/exe"));
     assert!(layout.rows.is_sorted_by(|a, b| a.pc < b.pc));
-    assert!(layout.rows.iter().any(|r| r.kind == UnwindRule::End as u8), "_start should have an End row");
+    assert!(layout.rows.iter().any(|r| r.rule.kind == RuleKind::End), "_start should have an End row");
     let libc = layout_of(&read(&libc_path()));
-    assert!(libc.rows.iter().any(|r| r.kind == UnwindRule::Signal as u8), "__restore_rt should have a Signal row");
-    assert!(libc.rows.iter().any(|r| r.kind == UnwindRule::Plt as u8), "libc should have Plt rows");
+    assert!(libc.rows.iter().any(|r| r.rule.kind == RuleKind::Signal), "__restore_rt should have a Signal row");
+    assert!(libc.rows.iter().any(|r| r.rule.kind == RuleKind::Plt), "libc should have Plt rows");
 }
 
 #[test]
