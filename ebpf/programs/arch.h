@@ -15,7 +15,7 @@
  *   read_signal_frame         loads the interrupted registers from the signal frame at sp, and returns 0 on success
  *   leaf_return_address       the return address of a sampled function that has no frame
  *   pop_leaf                  steps out of such a function
- *   dotnet_lacks_frame        whether a sampled .NET method, whose start may be unknown (0), has no frame at `ip`
+ *   dotnet_frameless_bytes    the stack that a .NET method without a frame record uses at `ip`, or -1 if it has one
  *   jvm_pop_interrupted       steps out of a sampled HotSpot method, which may be building or removing its frame
  *   jvm_pop_irregular_stub    steps out of a HotSpot stub that lacks a regular frame, and returns 1 if it has done so
  */

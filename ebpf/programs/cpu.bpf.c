@@ -81,8 +81,8 @@ VERIFIED_ALONE int step(__u64 depth)
 
 	place = look_up(address);
 	rule = rule_of(place);
-	if (w->language == LANGUAGE_DOTNET && !(place & HAS_ROWS)) {
-		result = dotnet_step(address, exact, (place & IS_MAPPED) != 0);
+	if (w->language == LANGUAGE_DOTNET && rule.kind == RULE_GAP) {
+		result = dotnet_step(address, exact, place);
 		if (result != NOT_MANAGED)
 			return result;
 	}

@@ -7,7 +7,8 @@
  * before it. This file reads no metadata: it reports the method's assembly and row, or the address of precompiled code,
  * and a parser finds the name in the assembly's file. Only methods that were generated at run time have a symbol.
  *
- * Managed code keeps frame pointers. Inlined methods and stubs are attributed to their caller.
+ * Managed code keeps frame pointers, except in small methods on x86-64. Inlined methods and stubs are attributed to
+ * their caller. A method that was optimised during a call (on-stack replacement) has two frames.
  *
  * Source: the runtime's data contracts ExecutionManager and RuntimeTypeSystem (docs/design/datacontracts).
  */
@@ -36,9 +37,9 @@ enum { CHUNK_BYTES = 24, CHUNK_HIGH_ROW = 18, TYPE_MODULE = 24 };
 /* These results of dotnet_code cannot be frames. */
 enum { CODE_FOREIGN = 0, CODE_STUB = 1, CODE_BY_ADDRESS = 2 };
 
-/* CPUs share the entries without a lock. `check` is the key XOR the frame, so a torn entry does not match. */
+/* CPUs share the entries without a lock. `check` is the XOR of the key and the values, which detects a torn entry. */
 struct recent_method {
-	__u64 check, frame;
+	__u64 check, frame, frameless_bytes;
 };
 
 /* Cached results of dotnet_code. A hit saves about twenty reads of the process. */
@@ -157,8 +158,17 @@ VERIFIED_ALONE __u64 dotnet_code(__u64 address)
 	return header <= STUB_KIND_MAX ? CODE_STUB : dotnet_method(word(header + HEADER_METHOD));
 }
 
-/* Returns what dotnet_code returns for a call, which most samples of a process share. */
-static __always_inline __u64 dotnet_caller(struct walk *w, __u64 address)
+/* Returns what dotnet_code returns, and sets `cursor` to what dotnet_frameless_bytes returns. */
+static __always_inline __u64 dotnet_describe(struct walk *w, __u64 address)
+{
+	__u64 frame = dotnet_code(address);
+
+	w->cursor = frame <= CODE_STUB ? 0 : dotnet_frameless_bytes(w->ip, w->cursor);
+	return frame;
+}
+
+/* Does the same for a call, which most samples of a process share. */
+static __always_inline __u64 dotnet_describe_caller(struct walk *w, __u64 address)
 {
 	__u64 key = cache_key(w, address), frame;
 	volatile struct recent_method *recent = element(&recent_methods, key % (1 << RECENT_METHODS_BITS));
@@ -167,34 +177,39 @@ static __always_inline __u64 dotnet_caller(struct walk *w, __u64 address)
 		return CODE_FOREIGN;
 
 	frame = recent->frame;
-	if (recent->check != (key ^ frame)) {
-		frame = dotnet_code(address);
+	w->cursor = recent->frameless_bytes;
+	if (recent->check != (key ^ frame ^ w->cursor)) {
+		frame = dotnet_describe(w, address);
 		recent->frame = frame;
-		recent->check = key ^ frame;
+		recent->frameless_bytes = w->cursor;
+		recent->check = key ^ frame ^ w->cursor;
 	}
 	return frame;
 }
 
-/* Pushes the frame at `ip` and steps to its caller, or returns NOT_MANAGED. */
-VERIFIED_ALONE int dotnet_step(__u64 address, int exact, int is_mapped)
+/* Pushes the frame at `ip` and steps to its caller, or returns NOT_MANAGED. `place` is the result of look_up. */
+VERIFIED_ALONE int dotnet_step(__u64 address, int exact, __u64 place)
 {
 	WALK(w, DONE);
-	__u64 frame = exact ? dotnet_code(address) : dotnet_caller(w, address);
-	int is_frameless = 0;
+	__u64 frame = exact ? dotnet_describe(w, address) : dotnet_describe_caller(w, address);
+	__s64 bytes = w->cursor;
+	/* Code that seems to use no stack may have a prologue of another form, so its return address is checked. */
+	int is_frameless = bytes > 0 || (exact && bytes == 0 && dotnet_section(leaf_return_address(w)));
 
-	if (exact && (frame <= CODE_STUB || dotnet_lacks_frame(w->ip, w->cursor)))
-		is_frameless = dotnet_section(leaf_return_address(w)) != 0;
-
-	/* The write barrier is a stub that lies in no section. */
-	if (frame == CODE_FOREIGN && !is_frameless)
+	/* The write barrier is a stub that lies in no section and in no file. */
+	if (frame == CODE_FOREIGN && (!is_frameless || place & HAS_ROWS))
 		return NOT_MANAGED;
 
 	if (frame == CODE_BY_ADDRESS) {
-		w->sample.needs_scan |= !is_mapped;
+		w->sample.needs_scan |= !(place & IS_MAPPED);
 		/* User space takes all but the first native frame for return addresses. */
 		frame = (address + (w->sample.user_frames != 0)) & VALUE_MASK;
 	}
 	if (frame > CODE_STUB && push(frame))
 		return DONE;
-	return is_frameless ? pop_leaf(w) : step_by_frame_pointer(w, 1);
+
+	if (!is_frameless)
+		return step_by_frame_pointer(w, 1);
+	w->sp += bytes;
+	return pop_leaf(w);
 }

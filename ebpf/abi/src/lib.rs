@@ -172,7 +172,7 @@ mod tests {
             ("KERNEL_FRAMES_MAX", KERNEL_FRAMES_MAX),
             ("USER_FRAMES_MAX", USER_FRAMES_MAX),
             ("COUNTERS", COUNTERS),
-            ("TEXT_BYTES", symbol::TEXT_BYTES),
+            ("TEXT_BYTES", page::TEXT_BYTES),
             ("LANGUAGE_SHIFT", symbol::LANGUAGE_SHIFT),
             ("BOUNDARY_SHIFT", symbol::BOUNDARY_SHIFT),
             ("METHOD_SHIFT", symbol::METHOD_SHIFT),

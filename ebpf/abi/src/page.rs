@@ -1,8 +1,8 @@
 //! Copies of pages that are not resident in a sampled process, and the record that requests one.
 
-use crate::symbol::TEXT_BYTES;
-
 pub const PAGE_BYTES: usize = 4096;
+/// The maximum length of a name that is read from a process.
+pub(crate) const TEXT_BYTES: usize = 256;
 /// A copy includes the beginning of the next page.
 pub const COPY_BYTES: usize = PAGE_BYTES + TEXT_BYTES;
 /// The size of a `struct page_copy` in cells of 64 bits, which are its key, the time of its last use and its bytes.

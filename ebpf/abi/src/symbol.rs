@@ -1,9 +1,8 @@
 //! User frames and the records that name them. The strings come from the sampled process and are untrusted.
 
-use crate::page::PAGE_BYTES;
+use crate::page::{PAGE_BYTES, TEXT_BYTES};
 use crate::word;
 
-pub(crate) const TEXT_BYTES: usize = 256;
 pub(crate) const LANGUAGE_SHIFT: usize = 60;
 pub(crate) const BOUNDARY_SHIFT: usize = 59;
 pub(crate) const METHOD_SHIFT: usize = 58;

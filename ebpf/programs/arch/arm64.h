@@ -79,9 +79,9 @@ static __always_inline int pop_leaf(struct walk *w)
 }
 
 /* Every method saves a frame record. */
-static __always_inline int dotnet_lacks_frame(__u64 ip, __u64 start)
+static __always_inline __s64 dotnet_frameless_bytes(__u64 ip, __u64 start)
 {
-	return ip == start || peek(ip, 4) == RET;
+	return ip == start || peek(ip, 4) == RET ? 0 : -1;
 }
 
 /* Returns what an instruction adds to sp. */

@@ -11,6 +11,7 @@ enum { HAS_LINK_REGISTER = 0, FRAME_RECORD_IS_AT_TOP = 1, THREAD_ID_DISTANCE_MAX
 enum { PUSH_RBP = 0x55, POP_RBP = 0x5d, RET = 0xc3, CALL = 0xe8, CALL_R10 = 0xd2ff41 };
 
 #define STUB_FRAME_WORDS_MAX 256
+#define PUSHES_MAX 8
 
 struct task_struct___x86 {
 	struct thread_struct {
@@ -66,12 +67,32 @@ static __always_inline int pop_leaf(struct walk *w)
 	return pop_frame(w, 8, 0);
 }
 
-/* A method with a frame begins by pushing rbp. */
-static __always_inline int dotnet_lacks_frame(__u64 ip, __u64 start)
+/* A method with a frame record begins by pushing rbp. A small one may only push other registers and allocate its frame,
+ * even if it makes calls. The start of precompiled code is unknown (0), but its small methods have rules. */
+VERIFIED_ALONE __s64 dotnet_frameless_bytes(__u64 ip, __u64 start)
 {
-	__u64 next = peek(ip, 1);
+	__u64 next = peek(ip, 1), bytes = 0;
 
-	return next == RET || (start ? ip == start || peek(start, 1) != PUSH_RBP : next == PUSH_RBP);
+	if (next == RET || (start ? ip == start : next == PUSH_RBP))
+		return 0;
+	if (!start || peek(start, 1) == PUSH_RBP)
+		return -1;
+
+	REPEAT(i, PUSHES_MAX) {
+		__u64 code = word(start), has_prefix = (__u8)code == 0x41;
+
+		if (start >= ip)
+			break;
+		if ((code & 0xffffff) == 0xec8348) /* sub rsp, N */
+			return bytes + (__u8)(code >> 24);
+		if ((code & 0xffffff) == 0xec8148)
+			return bytes + (__u32)(code >> 24);
+		if ((code >> 8 * has_prefix & 0xf8) != 0x50) /* push */
+			break;
+		start += 1 + has_prefix;
+		bytes += 8;
+	}
+	return bytes;
 }
 
 /* Returns whether a `sub rsp, N` begins within the last 40 bytes. */

@@ -1,7 +1,8 @@
 //! The segments and function names of an executable or library.
 //!
-//! The descriptors of the file and of its debug file are held only while a process runs the file, so that a container's
-//! file system can be unmounted. Only requested names are cached. They are discarded when a debug file is found.
+//! The descriptor is held only while a process runs the file, and that of a debug file only until its next use, so that
+//! a container's file system can be unmounted. Only requested names are cached. They are discarded when a debug file is
+//! found.
 
 use super::open::{FileIdentity, Opener};
 use super::shared::lock;
@@ -19,6 +20,7 @@ pub(super) type Frames = Arc<[Frame]>;
 #[derive(Debug)]
 pub(super) struct Frame {
     pub(super) function: Arc<str>,
+    pub(super) has_symbol: bool,
     /// The source file and the line, if the file has lines.
     pub(super) source: Option<(Arc<str>, u32)>,
 }
@@ -29,7 +31,7 @@ struct FunctionNames {
     functions: BTreeMap<u64, (u64, Frames)>,
     /// The interned strings of `functions`.
     texts: HashSet<Arc<str>>,
-    /// The debug file from which all of `functions` have come.
+    /// The debug file that was asked for all of `functions` that have no symbol.
     debug_file: Option<FileIdentity>,
     /// Whether parsing failed, in which case it is not retried.
     has_failed: bool,
@@ -112,6 +114,10 @@ impl Executable {
     /// Call when no process runs the file.
     pub(super) fn close(&self) {
         *lock(&self.file) = None;
+        self.close_debug_file();
+    }
+
+    pub(super) fn close_debug_file(&self) {
         *lock(&self.debug_file) = None;
     }
 
@@ -137,15 +143,15 @@ impl Executable {
         }
     }
 
-    /// Returns the file from which names are to be requested. Cached names that it may improve are discarded.
-    pub(super) fn source_of_names(&self) -> Option<Arc<File>> {
-        let (debug_file, key) = lock(&self.debug_file).clone().unzip();
+    /// Takes the debug file for one use. Cached names that it may improve are discarded.
+    pub(super) fn take_debug_file(&self) -> Option<Arc<File>> {
+        let (debug_file, key) = lock(&self.debug_file).take().unzip();
         let mut names = lock(&self.names);
         if key.is_some() && key != names.debug_file {
-            *names = FunctionNames::default();
+            names.functions.clear();
         }
         names.debug_file = key;
-        debug_file.or_else(|| self.file())
+        debug_file
     }
 
     /// Returns the cached frames of an ELF address.
@@ -181,11 +187,13 @@ impl Executable {
         }
         for f in functions {
             let frames: Frames = if f.lines.is_empty() {
+                let has_symbol = !f.name.is_empty();
                 let name = if f.name.is_empty() { format!("{}+{:#x}", self.base(), f.start) } else { f.name };
-                [Frame { function: names.intern(&name), source: None }].into()
+                [Frame { function: names.intern(&name), has_symbol, source: None }].into()
             } else {
                 let frame = |line: &SourceLine| Frame {
                     function: names.intern(&line.function),
+                    has_symbol: true,
                     source: Some((names.intern(&line.file), line.line)),
                 };
                 f.lines.iter().map(frame).collect()

@@ -1,7 +1,7 @@
 //! Resolves the native addresses and the .NET methods of a window to names, with one parser request per file.
 //!
-//! Names come from the file, or from its debug file if the process's root has one. Names of JIT-compiled code come from
-//! the process's `/tmp/perf-PID.map`.
+//! Names come from the file, and those that it lacks from its debug file if the process's root has one. Names of
+//! JIT-compiled code come from the process's `/tmp/perf-PID.map`.
 
 use super::files::Executable;
 use super::open::{FileIdentity, Opener};
@@ -92,6 +92,7 @@ pub(super) fn resolve(
     }
 
     perf_maps.retain(|process_key, _| generated.contains_key(process_key));
+    let mut with_debug_file = Vec::new();
     let files = in_files.into_values().filter_map(|Wanted { executable, addresses, processes }| {
         // The debug file may have been installed since the scan. Any process that still runs leads to it.
         if executable.lacks_debug_file()
@@ -100,8 +101,10 @@ pub(super) fn resolve(
             executable.find_debug_file(&opener);
         }
 
-        let file = executable.source_of_names()?;
-        Some((executable.clone(), file, ParseRequest::Names(unnamed(executable, addresses)?)))
+        let debug_file = executable.take_debug_file();
+        let addresses = unnamed(executable, addresses)?;
+        with_debug_file.extend(debug_file.map(|file| (executable, file, addresses.clone())));
+        Some((executable.clone(), executable.file()?, ParseRequest::Names(addresses)))
     });
     let maps = generated.into_iter().filter_map(|(process_key, addresses)| {
         let (file, key) = perf_map(process_key.0, shared)?;
@@ -114,7 +117,15 @@ pub(super) fn resolve(
         let request = ParseRequest::PerfMap(unnamed(&names, addresses)?);
         Some((names, Arc::new(file), request))
     });
-    run(files.chain(maps), shared, sandbox);
+    let deadline = Instant::now() + NAMING_TIMEOUT;
+    run(files.chain(maps), deadline, shared, sandbox, Executable::disable_names);
+
+    let debug_files = with_debug_file.into_iter().filter_map(|(executable, file, mut addresses)| {
+        addresses.retain(|address| executable.frames(*address).is_none_or(|frames| !frames[0].has_symbol));
+        (!addresses.is_empty()).then(|| (executable.clone(), file, ParseRequest::Names(addresses)))
+    });
+    // A debug file that cannot be read may still be being copied, and costs the file none of its own names.
+    run(debug_files, deadline, shared, sandbox, |_| {});
 }
 
 /// Returns the addresses that still need a name, or `None` if there is nothing to request.
@@ -146,9 +157,14 @@ fn perf_map(tgid: u32, shared: &ProfilerState) -> Option<(File, FileIdentity)> {
     None
 }
 
-fn run(mut jobs: impl Iterator<Item = Job>, shared: &ProfilerState, sandbox: &ParserSandbox) {
-    let begun = Instant::now();
-    while begun.elapsed() < NAMING_TIMEOUT {
+fn run(
+    mut jobs: impl Iterator<Item = Job>,
+    deadline: Instant,
+    shared: &ProfilerState,
+    sandbox: &ParserSandbox,
+    on_failure: fn(&Executable),
+) {
+    while Instant::now() < deadline {
         let batch: Vec<Job> = jobs.by_ref().take(FILES_PER_BATCH).collect();
         if batch.is_empty() {
             return;
@@ -161,7 +177,7 @@ fn run(mut jobs: impl Iterator<Item = Job>, shared: &ProfilerState, sandbox: &Pa
                 Err(ParseFailure::SandboxGone) => return,
                 Ok(_) | Err(ParseFailure::ParserDied | ParseFailure::Rejected(_)) => {
                     shared.refuse(if matches!(request, ParseRequest::PerfMap(_)) { "perf_map" } else { "no_names" });
-                    executable.disable_names();
+                    on_failure(executable);
                 }
             }
         }

@@ -112,7 +112,7 @@ def programs(directory: Path) -> Iterator[tuple[str, list[Any], Path, str]]:
         # Inlined functions count as their caller.
         ("node", [], "chain.js", r"_compile;.*\(anonymous\)"),
         ("node", ["--jitless"], "chain.js", r"\(anonymous\);top;.*\(anonymous\);middle;leaf"),
-        ("node", ["-e", REGULAR_EXPRESSION], "chain.js", r";test;\(regular expression\)"),
+        ("node", ["-e", REGULAR_EXPRESSION], "chain.js", r";check;test;.*\(regular expression\)"),
         ("php", ["-n"], "chain.php", r"{main} \S+:17\);top \S+:14\);array_map;.*middle \S+:10\);Work::leaf"),
         ("ruby", ["--disable-gems"], "chain.rb", r"^<main>.*;top \S+/chain.rb:9\);.*block in top .*;middle .*;leaf"),
     ]:
@@ -125,7 +125,7 @@ def programs(directory: Path) -> Iterator[tuple[str, list[Any], Path, str]]:
         yield f"{path} in an intrinsic", command, directory / "Digest.class", DIGEST
     assembly = directory / "chain.dll"
     for path in runtimes("dotnet"):
-        yield path, [path, assembly], assembly, "Chain.Main;(Chain.Main;)?Chain.Middle;Chain.Leaf"
+        yield path, [path, assembly], assembly, "Chain.Main;Chain.Top;Chain.Middle;Chain.Leaf"
     for cipher in ("aes-256-gcm", "chacha20-poly1305"):
         speed = ["/usr/bin/openssl", "speed", "-seconds", "9999", "-bytes", "16384", "-evp", cipher]
         yield f"OpenSSL with {cipher}", speed, Path(speed[0]), "__libc_start_main;.*;EVP_"

@@ -86,6 +86,13 @@ def debug_file(node: Node, directory: Path) -> str:
     with node.run("/usr/sbin/chroot", root, "/stripped") as first:
         assert not count(measure(node, first, r"\[stripped]|stripped\+0x", 10), "middle")
     with node.run("/usr/sbin/chroot", root, "/stripped") as second:
+        # The first copy is incomplete.
+        partial_copy = Path(shutil.copytree(root / "not-installed", root / "copy"))
+        os.truncate(next(partial_copy.rglob("*.debug")), 300)
+        refused = node.counts("files_refused").get("executable_no_names", 0)
+        partial_copy.rename(root / "usr/lib/debug")
+        until("the probe to try it", lambda: node.counts("files_refused").get("executable_no_names", 0) > refused)
+        shutil.rmtree(root / "usr/lib/debug")
         (root / "not-installed").rename(root / "usr/lib/debug")
         return check(measure(node, second, NATIVE, 10), NATIVE)
 

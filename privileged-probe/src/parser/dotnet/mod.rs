@@ -8,6 +8,7 @@
 
 mod metadata;
 mod ready_to_run;
+mod rows;
 
 use super::names::into_reply;
 use super::{Function, Layout, METHOD_ROWS, SECTION_BYTES_MAX, SEGMENTS_MAX, Segment, number};
@@ -47,7 +48,7 @@ pub(super) fn layout<'d>(data: impl ReadRef<'d>) -> Result<Layout, String> {
     };
 
     let segments = assembly.sections.iter().filter(is_code).take(SEGMENTS_MAX).map(segment).collect();
-    Ok(Layout { segments, ..Layout::default() })
+    Ok(Layout { segments, rows: rows::rows(&assembly), ..Layout::default() })
 }
 
 /// Returns the methods at addresses of precompiled code, and in rows from [`METHOD_ROWS`] on.

@@ -27,26 +27,47 @@ pub(super) struct Methods<'d> {
     rows: BTreeMap<usize, Option<usize>>,
 }
 
+/// The sections of the precompiled part of an assembly.
+pub(super) struct Image<'a, 'd, R> {
+    assembly: &'a Assembly<'d, R>,
+    /// The header, after its signature.
+    header: &'d [u8],
+}
+
+impl<'a, 'd, R: ReadRef<'d>> Image<'a, 'd, R> {
+    /// Returns `None` if the assembly has no precompiled code.
+    pub(super) fn of(assembly: &'a Assembly<'d, R>) -> Option<Self> {
+        let header = assembly.directory(assembly.cli_header, NATIVE_HEADER_AT)?.strip_prefix(b"RTR\0")?;
+        Some(Image { assembly, header })
+    }
+
+    /// Returns the entries of the functions, in the order of their addresses.
+    pub(super) fn functions(&self) -> Option<Vec<&'d [u8]>> {
+        Some(self.read(FUNCTIONS)?.chunks_exact(self.assembly.architecture?.ready_to_run_function_bytes).collect())
+    }
+
+    fn section(&self, kind: usize) -> Option<Range<usize>> {
+        let mut entries = self.header.get(12..)?.chunks(SECTION_ENTRY_BYTES).take(number::<4>(self.header, 8)?);
+        let entry = entries.find(|entry| number::<4>(entry, 0) == Some(kind))?;
+        let start = number::<4>(entry, 4)?;
+        Some(start..start + number::<4>(entry, 8)?)
+    }
+
+    fn read(&self, kind: usize) -> Option<&'d [u8]> {
+        self.section(kind).and_then(|range| self.assembly.bytes(range.start, range.len()))
+    }
+}
+
 impl<'d> Methods<'d> {
     /// Returns `None` if the assembly has no precompiled code.
     pub(super) fn of<R: ReadRef<'d>>(assembly: &Assembly<'d, R>) -> Option<Methods<'d>> {
-        let header = assembly.directory(assembly.cli_header, NATIVE_HEADER_AT)?.strip_prefix(b"RTR\0")?;
-        let section = |kind: usize| {
-            let mut entries = header.get(12..)?.chunks(SECTION_ENTRY_BYTES).take(number::<4>(header, 8)?);
-            let entry = entries.find(|entry| number::<4>(entry, 0) == Some(kind))?;
-            let start = number::<4>(entry, 4)?;
-            Some(start..start + number::<4>(entry, 8)?)
-        };
-        let read = |kind| section(kind).and_then(|range| assembly.bytes(range.start, range.len()));
+        let image = Image::of(assembly)?;
+        let thunks = image.section(CALL_THUNKS).unwrap_or_default();
+        let mut methods = Methods { functions: image.functions()?, thunks, rows: BTreeMap::new() };
 
-        let mut methods = Methods {
-            functions: read(FUNCTIONS)?.chunks_exact(assembly.architecture?.ready_to_run_function_bytes).collect(),
-            thunks: section(CALL_THUNKS).unwrap_or_default(),
-            rows: BTreeMap::new(),
-        };
         // If a table is invalid, the functions of the missing methods would be attributed to their neighbours.
-        methods.add_plain(read(PLAIN_METHODS)?)?;
-        if let Some(table) = read(GENERIC_METHODS) {
+        methods.add_plain(image.read(PLAIN_METHODS)?)?;
+        if let Some(table) = image.read(GENERIC_METHODS) {
             methods.add_generic(table)?;
         }
         Some(methods)

@@ -505,6 +505,9 @@ impl ProcessScanner {
 
         let in_use = self.files_in_use();
         self.executables.retain(|key, cached| {
+            if now >= cached.debug_file_due + IDLE_AFTER {
+                cached.executable.close_debug_file();
+            }
             if in_use.contains(key) {
                 cached.last_used = now;
             } else if Arc::strong_count(&cached.executable) == 1 {

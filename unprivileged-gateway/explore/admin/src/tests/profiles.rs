@@ -53,7 +53,8 @@ async fn processes_and_flame_graphs_have_the_format_that_the_web_ui_expects() {
     let graph = fixture.get("/api/v1/profile?service=ebpf/init&pid=1").await.json();
     let expected = json!({
         "covers": covers, "samples": 5, "period_ns": 10_309_278, "ends": { "complete": 5 }, "cut": 0,
-        "idle_samples": 0,
+        "idle_samples": 0, "incomplete": [], "incomplete_samples": 0, "replaced_samples": 0,
+        "sources": [{ "source": "push", "samples": 5 }],
         "names": ["", "main", "work"], "files": [""],
         "nodes": [[0, 0, 0, 0, 0, 5], [0, 1, 0, 0, 0, 5], [1, 2, 0, 0, 5, 5]],
     });

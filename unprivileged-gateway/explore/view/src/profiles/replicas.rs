@@ -13,6 +13,8 @@ const POINTS: u64 = 15;
 const REPLICAS_MAX: usize = 100;
 /// A process without a sample is assumed to be idle for this long, and then to have exited.
 const IDLE_MS_MAX: u64 = 60_000;
+/// A process that has samples for no longer than this, and that another one outlives, is taken for a child of that one.
+const CHILD_MS_MAX: u64 = 20_000;
 
 #[derive(Default)]
 struct Process {
@@ -47,6 +49,11 @@ pub(super) fn of(windows: &[Arc<Window>], range: Range<u64>) -> Vec<Replica> {
         replica(node, &instance, &processes.into_values().collect::<Vec<_>>(), &range)
     };
     let mut rows: Vec<Replica> = replicas.into_iter().filter_map(shown).collect();
+    let is_brief = |row: &Replica| row.pid.is_some() && row.last_ms - row.first_ms <= CHILD_MS_MAX;
+    let lasting: Vec<_> = rows.iter().filter(|row| !is_brief(row)).map(|row| row.first_ms..=row.last_ms).collect();
+    let is_outlived = |row: &Replica| lasting.iter().any(|it| it.contains(&row.first_ms) && it.contains(&row.last_ms));
+    rows.retain(|row| !(is_brief(row) && is_outlived(row)));
+
     rows.compact_sort_by_key(|row| std::cmp::Reverse(row.resident_bytes));
     rows.truncate(REPLICAS_MAX);
     rows

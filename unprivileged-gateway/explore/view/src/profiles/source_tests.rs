@@ -124,6 +124,7 @@ fn only_a_profile_of_the_same_process_is_replaced() {
         ("node=a", "10.0.0.7", "service_name=prices node=a", true),
         ("node=a", "10.0.0.7", "service_name=pricer", true),
         ("node=a", "10.0.0.7", "service_name=pricer node=b", false),
+        ("node=a", "127.0.0.1", "service_name=pricer node=b", false),
         ("node=a", TARGET, "service_name=prices", false),
     ] {
         let graph = summed(&[busy(0, peer, labels), busy(0, "probe", sampled)], &ProfileQuery::default());

@@ -106,10 +106,9 @@ impl Coverage {
         match self.nodes.first() {
             _ if !window.labels.pod.is_empty() => container(window, window.labels.container.clone()),
             // The probe samples every process of its node.
-            _ if self.nodes.contains(&window.node) => Subject::Node(window.node.clone()),
+            _ if !window.node.is_empty() => Subject::Node(window.node.clone()),
             Some(only) if window.provenance.is_local && self.nodes.len() == 1 => Subject::Node(only.clone()),
-            _ if window.node.is_empty() || window.provenance.is_local => Subject::Named(window.labels.service.clone()),
-            _ => Subject::Node(window.node.clone()),
+            _ => Subject::Named(window.labels.service.clone()),
         }
     }
 

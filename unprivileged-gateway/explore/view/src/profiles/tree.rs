@@ -93,8 +93,11 @@ impl Tree {
     pub(super) fn steps(&mut self, profile: &Profile<'_>, with_lines: bool) -> Vec<Step> {
         let step = |frame: &Frame<'_>| {
             // Addresses without a symbol are summed by library.
-            let library =
-                frame.name.rsplit_once("+0x").filter(|_| !with_lines).map(|(library, _)| format!("[{library}]"));
+            let library = frame.name.rsplit_once("+0x").filter(|_| !with_lines).map(|(library, _)| match library {
+                // `[dotnet]` stands for a method without a name.
+                "dotnet" => "[dotnet executable]".to_owned(),
+                _ => format!("[{library}]"),
+            });
             let name = self.texts.number(library.as_deref().unwrap_or(frame.name));
             let file = self.texts.number(frame.file);
             Step { name, file, line: if with_lines { frame.line } else { 0 }, kind: frame.kind }
