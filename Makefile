@@ -1,6 +1,6 @@
 # `make run` shows this machine's telemetry, and `make test` runs the tests. Both install missing tools.
 .PHONY: run test test-all simulate real cluster kube sandbox arm64 static chart-archive deb dist dist-check images vm
-.PHONY: nix nodes kernels edges bench load-test bench-probe ui chart fmt lint
+.PHONY: nix nodes kernels edges incidents pictures bench load-test bench-probe ui chart fmt lint
 
 run:
 	@scripts/run.sh
@@ -82,6 +82,10 @@ nodes:
 bench:
 	@scripts/bench.sh
 
+# Scores the search for the cause of an incident on 1,200 generated systems. BULKHEAD_VERBOSE=1 lists the misses.
+incidents:
+	@cargo test --locked --release -p view --lib incidents:: -- --ignored --nocapture --test-threads 1
+
 # Loads one gateway with 5,000 to 1,000,000 logs/s, and writes an HTML report. ARGS=--help lists the options.
 load-test:
 	@cargo build --locked --release -p gateway -p loadgen
@@ -98,6 +102,11 @@ kernels:
 
 ui:
 	@cd unprivileged-gateway/explore/ui && npm ci --no-audit --no-fund && npm run build
+
+# Makes the pictures of the web UI in docs/img from `gateway demo`. Needs Chromium.
+pictures: ui
+	@cargo build --locked --profile quick --bin gateway
+	@node unprivileged-gateway/explore/ui/test/pictures.mjs "$${CARGO_TARGET_DIR:-target}/quick/gateway" docs/img
 
 # Regenerates the chart's values.schema.json, README table and golden files.
 chart:

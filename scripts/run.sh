@@ -27,7 +27,9 @@ link() {
 if [ "$(id -u)" -ne 0 ]; then
     build gateway
     link "$CARGO_TARGET_DIR/$profile/gateway" "${CARGO_HOME:-$HOME/.cargo}/bin" || true
-    echo "not running as root, so only the gateway is started; for profiles and log files, use: sudo make run"
+    echo "not running as root, so only the gateway is started"
+    # sudo changes HOME, below which rustup has installed cargo.
+    echo "for profiles and log files, use: sudo env \"HOME=\$HOME\" make run"
     exec "$CARGO_TARGET_DIR/$profile/gateway" "$@"
 fi
 

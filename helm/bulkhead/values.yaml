@@ -31,7 +31,7 @@ images:
     # @schema { enum: [ Always, IfNotPresent, Never ] }
     pullPolicy: IfNotPresent
   probe:
-    # -- The probe image, which the collector uses.
+    # -- The probe image, which the node agent uses.
     repository: bulkhead-probe
     # -- The tag of the probe image. Defaults to the chart's `appVersion`.
     tag: ""
@@ -282,10 +282,10 @@ gateway:
   priorityClassName: ""
 
 collector:
-  # -- Deploy the collector, which reads pod logs and profiles CPU usage on every node. It needs a namespace with the
+  # -- Deploy the node agent, which reads pod logs and profiles CPU usage on every node. It needs a namespace with the
   # Pod Security level `privileged`.
   enabled: true
-  # -- The configuration of the collector's gateway. The chart adds `node`, `storage`, `probe`, `kubernetes.node` and
+  # -- The configuration of the node agent's gateway. The chart adds `node`, `storage`, `probe`, `kubernetes.node` and
   # `http.auth`. Set `logs.pods.parse: auto` to join stack traces and read each line's time and level
   # (docs/reference/log-records.md).
   # @schema { $ref: "#/definitions/Config" }
@@ -303,7 +303,7 @@ collector:
   # @schema { items: { type: string, minLength: 1 } }
   secrets: []
   # -- Report each node's state to the gateway replicas, which show it on the web UI's Cluster page. `auto` does so if
-  # the chart has a token, unless you set the gateway's `http.auth` or `http.tls`, or the collector's `fleet`.
+  # the chart has a token, unless you set the gateway's `http.auth` or `http.tls`, or the node agent's `fleet`.
   # @schema { type: [ string, boolean ], enum: [ auto, true, false ] }
   reportToGateway: auto
   # -- Let the users of the gateway replicas search and release each node's records. Requires `reportToGateway`.
@@ -316,11 +316,11 @@ collector:
   # the cluster.
   edgeSecret: ""
   service:
-    # -- The name of the Service, which exists if the collector has listeners. Defaults to the DaemonSet's name, which
+    # -- The name of the Service, which exists if the node agent has listeners. Defaults to the DaemonSet's name, which
     # is also used while Helm finds a Service of this name that does not belong to the release.
     # @schema { maxLength: 63, pattern: "^([a-z]([-a-z0-9]*[a-z0-9])?)?$" }
     name: ""
-    # -- With `Local`, a sender reaches the collector of its own node. With `Cluster`, it reaches any collector.
+    # -- With `Local`, a sender reaches the node agent of its own node. With `Cluster`, it reaches any node agent.
     # @schema { enum: [ Local, Cluster ] }
     internalTrafficPolicy: Local
     # -- Also open the ports that receive data as `hostPort` on each node, for senders that use their node's address.
@@ -395,12 +395,12 @@ collector:
     # -- Annotations of the service account.
     annotations: {}
   rbac:
-    # -- Create the roles and bindings that the configuration needs. The collector lists pods to label logs and
+    # -- Create the roles and bindings that the configuration needs. The node agent lists pods to label logs and
     # profiles.
     create: true
-    # -- Grant `get` on `nodes/metrics` and `/metrics` if a job of the collector presents the pod's token.
+    # -- Grant `get` on `nodes/metrics` and `/metrics` if a job of the node agent presents the pod's token.
     controlPlane: true
-    # -- Additional rules for the collector's ClusterRole.
+    # -- Additional rules for the node agent's ClusterRole.
     # @schema { items: { type: object, required: [ verbs ] } }
     extraRules: []
   networkPolicy:
@@ -434,7 +434,7 @@ collector:
   # -- Additional volume mounts of the gateway container.
   # @schema { items: { type: object, required: [ name, mountPath ] } }
   extraVolumeMounts: []
-  # -- The number or percentage of collectors that may be unavailable during an upgrade.
+  # -- The number or percentage of node agents that may be unavailable during an upgrade.
   # @schema { type: [ integer, string ] }
   maxUnavailable: 10%
   # -- The node selector of the pods.

@@ -32,7 +32,7 @@ scrape:
   host: { }
   self: { }
 
-# Shows the last minutes in the web UI. You can remove this once a destination is configured.
+# Turns on Services and Metrics in the web UI. Delivery works without it.
 local_view: { }
 
 # Destinations. Uncomment the lines that you need.

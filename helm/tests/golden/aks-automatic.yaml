@@ -11,7 +11,7 @@ page-token, and set existingSecret to its name.
 
 Clustering is disabled. Each replica scrapes all targets, and a replica that leaves does not hand over its backlog.
 
-The collectors read the nodes' logs and processes, which requires the Pod Security level `privileged`:
+The node agents read the nodes' logs and processes, which requires the Pod Security level `privileged`:
     kubectl label namespace telemetry pod-security.kubernetes.io/enforce=privileged --overwrite
 If a node cannot be profiled, its probe logs the reason:
     kubectl -n telemetry logs -l app.kubernetes.io/instance=bulkhead,app.kubernetes.io/component=collector -c probe --prefix --tail=-1
@@ -19,7 +19,7 @@ Ubuntu nodes deliver no profiles until you set collector.perfEventParanoid=2.
 
 No destination is configured in `send`. Received data is shown in the web UI for a few minutes, but is not forwarded.
 
-global.imageRegistry is not set, so the nodes must already have bulkhead-gateway:0.4.0 and bulkhead-probe:0.4.0.
+global.imageRegistry is not set, so the nodes must already have bulkhead-gateway:0.5.0 and bulkhead-probe:0.5.0.
 ---
 # templates/check.yaml
 apiVersion: v1
@@ -31,9 +31,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: check
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.4.0
+    helm.sh/chart: bulkhead-0.5.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade
     helm.sh/hook-weight: "-1"
@@ -106,9 +106,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: check
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.4.0
+    helm.sh/chart: bulkhead-0.5.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
@@ -121,9 +121,9 @@ spec:
         app.kubernetes.io/name: bulkhead
         app.kubernetes.io/instance: bulkhead
         app.kubernetes.io/component: check
-        app.kubernetes.io/version: "0.4.0"
+        app.kubernetes.io/version: "0.5.0"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: bulkhead-0.4.0
+        helm.sh/chart: bulkhead-0.5.0
     spec:
       restartPolicy: Never
       automountServiceAccountToken: false
@@ -135,7 +135,7 @@ spec:
         kubernetes.io/os: linux
       containers:
         - name: gateway
-          image: bulkhead-gateway:0.4.0
+          image: bulkhead-gateway:0.5.0
           imagePullPolicy: IfNotPresent
           args: [ check, --offline, -c, /etc/bulkhead/config ]
           env:
@@ -160,7 +160,7 @@ spec:
           volumeMounts:
             - { name: gateway, mountPath: /etc/bulkhead/config, readOnly: true }
         - name: collector
-          image: bulkhead-gateway:0.4.0
+          image: bulkhead-gateway:0.5.0
           imagePullPolicy: IfNotPresent
           args: [ check, --offline, -c, /etc/bulkhead/config ]
           env:
@@ -204,9 +204,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: collector
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.4.0
+    helm.sh/chart: bulkhead-0.5.0
 data:
   10-chart.yaml: |
     http:
@@ -245,9 +245,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: collector
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.4.0
+    helm.sh/chart: bulkhead-0.5.0
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -257,9 +257,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: collector
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.4.0
+    helm.sh/chart: bulkhead-0.5.0
 rules:
   - { apiGroups: [ "" ], resources: [ pods ], verbs: [ list, watch ] }
 ---
@@ -271,9 +271,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: collector
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.4.0
+    helm.sh/chart: bulkhead-0.5.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "telemetry:bulkhead-collector" }
 subjects: [ { kind: ServiceAccount, name: bulkhead-collector, namespace: telemetry } ]
 ---
@@ -286,9 +286,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: collector
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.4.0
+    helm.sh/chart: bulkhead-0.5.0
 spec:
   podSelector:
     matchLabels:
@@ -309,9 +309,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: collector
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.4.0
+    helm.sh/chart: bulkhead-0.5.0
 spec:
   selector:
     matchLabels:
@@ -326,9 +326,9 @@ spec:
         app.kubernetes.io/name: bulkhead
         app.kubernetes.io/instance: bulkhead
         app.kubernetes.io/component: collector
-        app.kubernetes.io/version: "0.4.0"
+        app.kubernetes.io/version: "0.5.0"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: bulkhead-0.4.0
+        helm.sh/chart: bulkhead-0.5.0
       annotations:
         checksum/config: 46fbcb37a36e630c1bf5acc05efc58d4f51ce45290fe706fe1ef3403d28a3f67
     spec:
@@ -369,7 +369,7 @@ spec:
       initContainers:
         # Host directories belong to root, so this container gives the probe and the gateway one directory each.
         - name: prepare
-          image: bulkhead-probe:0.4.0
+          image: bulkhead-probe:0.5.0
           imagePullPolicy: IfNotPresent
           args:
             - prepare
@@ -386,7 +386,7 @@ spec:
             - { name: state, mountPath: /state }
       containers:
         - name: probe
-          image: bulkhead-probe:0.4.0
+          image: bulkhead-probe:0.5.0
           imagePullPolicy: IfNotPresent
           args:
             - run
@@ -421,7 +421,7 @@ spec:
             - { name: state, mountPath: /var/lib/bulkhead-probe, subPath: probe }
             - { name: pod-logs, mountPath: /var/log/pods, readOnly: true }
         - name: gateway
-          image: bulkhead-gateway:0.4.0
+          image: bulkhead-gateway:0.5.0
           imagePullPolicy: IfNotPresent
           args: [ run, -c, /etc/bulkhead/config ]
           env:
@@ -497,9 +497,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.4.0
+    helm.sh/chart: bulkhead-0.5.0
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -509,9 +509,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.4.0
+    helm.sh/chart: bulkhead-0.5.0
 rules:
   - { apiGroups: [ "" ], resources: [ pods ], verbs: [ list, watch ] }
 ---
@@ -523,9 +523,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.4.0
+    helm.sh/chart: bulkhead-0.5.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "telemetry:bulkhead" }
 subjects: [ { kind: ServiceAccount, name: bulkhead, namespace: telemetry } ]
 ---
@@ -539,9 +539,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.4.0
+    helm.sh/chart: bulkhead-0.5.0
 data:
   10-chart.yaml: |
     http:
@@ -584,9 +584,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.4.0
+    helm.sh/chart: bulkhead-0.5.0
 spec:
   podSelector:
     matchLabels:
@@ -614,9 +614,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.4.0
+    helm.sh/chart: bulkhead-0.5.0
 spec:
   scaleTargetRef: { apiVersion: apps/v1, kind: StatefulSet, name: bulkhead }
   minReplicas: 2
@@ -641,9 +641,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.4.0
+    helm.sh/chart: bulkhead-0.5.0
 spec:
   maxUnavailable: 1
   # A replica that is not ready must not block the upgrade of its node.
@@ -664,9 +664,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.4.0
+    helm.sh/chart: bulkhead-0.5.0
 spec:
   type: ClusterIP
   selector:
@@ -688,9 +688,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.4.0
+    helm.sh/chart: bulkhead-0.5.0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -709,9 +709,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.4.0
+    helm.sh/chart: bulkhead-0.5.0
 spec:
   selector:
     matchLabels:
@@ -734,9 +734,9 @@ spec:
         app.kubernetes.io/name: bulkhead
         app.kubernetes.io/instance: bulkhead
         app.kubernetes.io/component: gateway
-        app.kubernetes.io/version: "0.4.0"
+        app.kubernetes.io/version: "0.5.0"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: bulkhead-0.4.0
+        helm.sh/chart: bulkhead-0.5.0
       annotations:
         checksum/config: cfb5d272a48587d17575394eb4182cc0d449a3709f9fa002576ab0dacfc16fd5
     spec:
@@ -771,7 +771,7 @@ spec:
               app.kubernetes.io/component: gateway
       containers:
         - name: gateway
-          image: bulkhead-gateway:0.4.0
+          image: bulkhead-gateway:0.5.0
           imagePullPolicy: IfNotPresent
           args: [ run, -c, /etc/bulkhead/config ]
           env:

@@ -1,6 +1,6 @@
 ---
 # templates/NOTES.txt
-The collectors read the nodes' logs and processes, which requires the Pod Security level `privileged`:
+The node agents read the nodes' logs and processes, which requires the Pod Security level `privileged`:
     kubectl label namespace telemetry pod-security.kubernetes.io/enforce=privileged --overwrite
 If a node cannot be profiled, its probe logs the reason:
     kubectl -n telemetry logs -l app.kubernetes.io/instance=bulkhead,app.kubernetes.io/component=collector -c probe --prefix --tail=-1
@@ -15,9 +15,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: check
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.4.0
+    helm.sh/chart: bulkhead-0.5.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade
     helm.sh/hook-weight: "-1"
@@ -69,9 +69,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: check
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.4.0
+    helm.sh/chart: bulkhead-0.5.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
@@ -84,9 +84,9 @@ spec:
         app.kubernetes.io/name: bulkhead
         app.kubernetes.io/instance: bulkhead
         app.kubernetes.io/component: check
-        app.kubernetes.io/version: "0.4.0"
+        app.kubernetes.io/version: "0.5.0"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: bulkhead-0.4.0
+        helm.sh/chart: bulkhead-0.5.0
     spec:
       restartPolicy: Never
       automountServiceAccountToken: false
@@ -109,7 +109,7 @@ spec:
                 - virtual-kubelet
       containers:
         - name: collector
-          image: example.azurecr.io/bulkhead-gateway:0.4.0
+          image: example.azurecr.io/bulkhead-gateway:0.5.0
           imagePullPolicy: IfNotPresent
           args: [ check, --offline, -c, /etc/bulkhead/config ]
           env:
@@ -149,9 +149,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: collector
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.4.0
+    helm.sh/chart: bulkhead-0.5.0
 data:
   10-chart.yaml: |
     http:
@@ -199,9 +199,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: collector
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.4.0
+    helm.sh/chart: bulkhead-0.5.0
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -211,9 +211,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: collector
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.4.0
+    helm.sh/chart: bulkhead-0.5.0
 rules:
   - { apiGroups: [ "" ], resources: [ pods ], verbs: [ list, watch ] }
 ---
@@ -225,9 +225,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: collector
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.4.0
+    helm.sh/chart: bulkhead-0.5.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "telemetry:bulkhead-collector" }
 subjects: [ { kind: ServiceAccount, name: bulkhead-collector, namespace: telemetry } ]
 ---
@@ -240,9 +240,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: collector
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.4.0
+    helm.sh/chart: bulkhead-0.5.0
 spec:
   podSelector:
     matchLabels:
@@ -263,9 +263,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: collector
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.4.0
+    helm.sh/chart: bulkhead-0.5.0
 spec:
   selector:
     matchLabels:
@@ -280,9 +280,9 @@ spec:
         app.kubernetes.io/name: bulkhead
         app.kubernetes.io/instance: bulkhead
         app.kubernetes.io/component: collector
-        app.kubernetes.io/version: "0.4.0"
+        app.kubernetes.io/version: "0.5.0"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: bulkhead-0.4.0
+        helm.sh/chart: bulkhead-0.5.0
       annotations:
         checksum/config: fcc476c69b165923b1fedb6b7577adaa219fd5149bfe4eceed7cf7282a4216d0
     spec:
@@ -313,7 +313,7 @@ spec:
       initContainers:
         # Host directories belong to root, so this container gives the probe and the gateway one directory each.
         - name: prepare
-          image: example.azurecr.io/bulkhead-probe:0.4.0
+          image: example.azurecr.io/bulkhead-probe:0.5.0
           imagePullPolicy: IfNotPresent
           args:
             - prepare
@@ -333,7 +333,7 @@ spec:
             - { name: perf-event-paranoid, mountPath: /node/perf_event_paranoid }
       containers:
         - name: probe
-          image: example.azurecr.io/bulkhead-probe:0.4.0
+          image: example.azurecr.io/bulkhead-probe:0.5.0
           imagePullPolicy: IfNotPresent
           args:
             - run
@@ -368,7 +368,7 @@ spec:
             - { name: state, mountPath: /var/lib/bulkhead-probe, subPath: probe }
             - { name: pod-logs, mountPath: /var/log/pods, readOnly: true }
         - name: gateway
-          image: example.azurecr.io/bulkhead-gateway:0.4.0
+          image: example.azurecr.io/bulkhead-gateway:0.5.0
           imagePullPolicy: IfNotPresent
           args: [ run, -c, /etc/bulkhead/config ]
           env:
@@ -454,9 +454,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: monitoring
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.4.0
+    helm.sh/chart: bulkhead-0.5.0
 spec:
   selector:
     matchLabels:

@@ -12,7 +12,7 @@ Within the cluster, this token is sent without TLS until you set gateway.config.
 To list the cluster's members through the same port-forward:
     curl -s http://localhost:12345/api/v0/web/peers
 
-The collectors read the nodes' logs and processes, which requires the Pod Security level `privileged`:
+The node agents read the nodes' logs and processes, which requires the Pod Security level `privileged`:
     kubectl label namespace telemetry pod-security.kubernetes.io/enforce=privileged --overwrite
 If a node cannot be profiled, its probe logs the reason:
     kubectl -n telemetry logs -l app.kubernetes.io/instance=bulkhead,app.kubernetes.io/component=collector -c probe --prefix --tail=-1
@@ -31,9 +31,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: check
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.4.0
+    helm.sh/chart: bulkhead-0.5.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade
     helm.sh/hook-weight: "-1"
@@ -205,9 +205,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: check
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.4.0
+    helm.sh/chart: bulkhead-0.5.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
@@ -220,9 +220,9 @@ spec:
         app.kubernetes.io/name: bulkhead
         app.kubernetes.io/instance: bulkhead
         app.kubernetes.io/component: check
-        app.kubernetes.io/version: "0.4.0"
+        app.kubernetes.io/version: "0.5.0"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: bulkhead-0.4.0
+        helm.sh/chart: bulkhead-0.5.0
     spec:
       restartPolicy: Never
       automountServiceAccountToken: false
@@ -234,7 +234,7 @@ spec:
         kubernetes.io/os: linux
       containers:
         - name: gateway
-          image: example.azurecr.io/bulkhead-gateway:0.4.0
+          image: example.azurecr.io/bulkhead-gateway:0.5.0
           imagePullPolicy: IfNotPresent
           args: [ check, --offline, -c, /etc/bulkhead/config ]
           env:
@@ -259,7 +259,7 @@ spec:
           volumeMounts:
             - { name: gateway, mountPath: /etc/bulkhead/config, readOnly: true }
         - name: collector
-          image: example.azurecr.io/bulkhead-gateway:0.4.0
+          image: example.azurecr.io/bulkhead-gateway:0.5.0
           imagePullPolicy: IfNotPresent
           args: [ check, --offline, -c, /etc/bulkhead/config ]
           env:
@@ -303,9 +303,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: collector
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.4.0
+    helm.sh/chart: bulkhead-0.5.0
 data:
   10-chart.yaml: |
     fleet:
@@ -363,9 +363,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: collector
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.4.0
+    helm.sh/chart: bulkhead-0.5.0
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -375,9 +375,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: collector
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.4.0
+    helm.sh/chart: bulkhead-0.5.0
 rules:
   - { apiGroups: [ "" ], resources: [ pods ], verbs: [ list, watch ] }
 ---
@@ -389,9 +389,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: collector
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.4.0
+    helm.sh/chart: bulkhead-0.5.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "telemetry:bulkhead-collector" }
 subjects: [ { kind: ServiceAccount, name: bulkhead-collector, namespace: telemetry } ]
 ---
@@ -404,9 +404,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: collector
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.4.0
+    helm.sh/chart: bulkhead-0.5.0
 spec:
   podSelector:
     matchLabels:
@@ -427,9 +427,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: collector
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.4.0
+    helm.sh/chart: bulkhead-0.5.0
 spec:
   selector:
     matchLabels:
@@ -444,9 +444,9 @@ spec:
         app.kubernetes.io/name: bulkhead
         app.kubernetes.io/instance: bulkhead
         app.kubernetes.io/component: collector
-        app.kubernetes.io/version: "0.4.0"
+        app.kubernetes.io/version: "0.5.0"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: bulkhead-0.4.0
+        helm.sh/chart: bulkhead-0.5.0
       annotations:
         checksum/config: b58a93f0bd6fde950e2231218890d51203b2982f8dbc15758b0d37a349e48a13
     spec:
@@ -477,7 +477,7 @@ spec:
       initContainers:
         # Host directories belong to root, so this container gives the probe and the gateway one directory each.
         - name: prepare
-          image: example.azurecr.io/bulkhead-probe:0.4.0
+          image: example.azurecr.io/bulkhead-probe:0.5.0
           imagePullPolicy: IfNotPresent
           args:
             - prepare
@@ -497,7 +497,7 @@ spec:
             - { name: perf-event-paranoid, mountPath: /node/perf_event_paranoid }
       containers:
         - name: probe
-          image: example.azurecr.io/bulkhead-probe:0.4.0
+          image: example.azurecr.io/bulkhead-probe:0.5.0
           imagePullPolicy: IfNotPresent
           args:
             - run
@@ -532,7 +532,7 @@ spec:
             - { name: state, mountPath: /var/lib/bulkhead-probe, subPath: probe }
             - { name: pod-logs, mountPath: /var/log/pods, readOnly: true }
         - name: gateway
-          image: example.azurecr.io/bulkhead-gateway:0.4.0
+          image: example.azurecr.io/bulkhead-gateway:0.5.0
           imagePullPolicy: IfNotPresent
           args: [ run, -c, /etc/bulkhead/config ]
           env:
@@ -621,9 +621,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.4.0
+    helm.sh/chart: bulkhead-0.5.0
 spec:
   podSelector:
     matchLabels:
@@ -650,9 +650,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: collector
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.4.0
+    helm.sh/chart: bulkhead-0.5.0
 spec:
   podSelector:
     matchLabels:
@@ -675,9 +675,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.4.0
+    helm.sh/chart: bulkhead-0.5.0
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -687,9 +687,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.4.0
+    helm.sh/chart: bulkhead-0.5.0
 rules:
   - { apiGroups: [ "" ], resources: [ events, nodes, pods ], verbs: [ list, watch ] }
   - { apiGroups: [ "" ], resources: [ nodes/metrics ], verbs: [ get ] }
@@ -703,9 +703,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.4.0
+    helm.sh/chart: bulkhead-0.5.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "telemetry:bulkhead" }
 subjects: [ { kind: ServiceAccount, name: bulkhead, namespace: telemetry } ]
 ---
@@ -718,9 +718,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.4.0
+    helm.sh/chart: bulkhead-0.5.0
 rules:
   # Replicas find each other through the API, which knows a new address before the DNS cache does.
   - { apiGroups: [ "" ], resources: [ pods ], verbs: [ list ] }
@@ -736,9 +736,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.4.0
+    helm.sh/chart: bulkhead-0.5.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: bulkhead }
 subjects: [ { kind: ServiceAccount, name: bulkhead, namespace: telemetry } ]
 ---
@@ -751,9 +751,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.4.0
+    helm.sh/chart: bulkhead-0.5.0
 rules:
   # The replica that holds this Lease reads the events. RBAC cannot limit `create` to a name.
   - { apiGroups: [ coordination.k8s.io ], resources: [ leases ], verbs: [ create ] }
@@ -768,9 +768,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.4.0
+    helm.sh/chart: bulkhead-0.5.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: bulkhead-events }
 subjects: [ { kind: ServiceAccount, name: bulkhead, namespace: telemetry } ]
 ---
@@ -784,9 +784,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.4.0
+    helm.sh/chart: bulkhead-0.5.0
 data:
   10-chart.yaml: |
     cluster:
@@ -909,9 +909,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.4.0
+    helm.sh/chart: bulkhead-0.5.0
 spec:
   podSelector:
     matchLabels:
@@ -966,9 +966,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.4.0
+    helm.sh/chart: bulkhead-0.5.0
 spec:
   scaleTargetRef: { apiVersion: apps/v1, kind: StatefulSet, name: bulkhead }
   minReplicas: 2
@@ -993,9 +993,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.4.0
+    helm.sh/chart: bulkhead-0.5.0
 spec:
   maxUnavailable: 1
   # A replica that is not ready must not block the upgrade of its node.
@@ -1016,9 +1016,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.4.0
+    helm.sh/chart: bulkhead-0.5.0
 spec:
   type: ClusterIP
   selector:
@@ -1040,9 +1040,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.4.0
+    helm.sh/chart: bulkhead-0.5.0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -1066,9 +1066,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.4.0
+    helm.sh/chart: bulkhead-0.5.0
 spec:
   selector:
     matchLabels:
@@ -1091,9 +1091,9 @@ spec:
         app.kubernetes.io/name: bulkhead
         app.kubernetes.io/instance: bulkhead
         app.kubernetes.io/component: gateway
-        app.kubernetes.io/version: "0.4.0"
+        app.kubernetes.io/version: "0.5.0"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: bulkhead-0.4.0
+        helm.sh/chart: bulkhead-0.5.0
       annotations:
         checksum/config: 0b2369f5c4fd4b0cfce54537d92d28032a70e618a7e1a3a8053a029fc1dfa6c1
     spec:
@@ -1128,7 +1128,7 @@ spec:
               app.kubernetes.io/component: gateway
       containers:
         - name: gateway
-          image: example.azurecr.io/bulkhead-gateway:0.4.0
+          image: example.azurecr.io/bulkhead-gateway:0.5.0
           imagePullPolicy: IfNotPresent
           args: [ run, -c, /etc/bulkhead/config ]
           env:

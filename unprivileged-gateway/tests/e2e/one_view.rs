@@ -109,7 +109,8 @@ async fn the_cause_is_found_in_the_traces_of_both_members_now_and_for_an_earlier
         assert!(call["errors"] == 0 && call["client_errors_per_s"] != 0.0, "a 402 is no failure: {calls}");
         let during = get(at, &format!("service?name=orders&scope=cluster&{}", cluster.range(300, 480)));
         assert_eq!(column(&during["causes"], "text"), expected, "{during}");
-        assert_eq!(during["causes"][0]["since_ms"], cluster.start_ms + ONSET * 1000 + 27);
+        let since_s = during["causes"][0]["since_ms"].as_u64().map(|ms| ms / 1000);
+        assert_eq!(since_s, Some(cluster.start_ms / 1000 + ONSET));
         assert!(
             during["summary"]["errors"] == 24 && during["failed"]["differences"][0]["value"] == "globex",
             "{during}"

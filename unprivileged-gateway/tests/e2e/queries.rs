@@ -77,7 +77,8 @@ async fn a_member_covers_the_other_members_and_their_collectors_and_edges() {
     let asked = member("a", first, first, "k");
     let mut core = member("b", free_address(), first, "k");
     let certificates = Certificates::new(&core);
-    core.receive = format!("edge: {{ listen: '{edges_at}', {} }}", certificates.tls("core"));
+    // The label makes the core's copy of a line differ from the one on the edge.
+    core.receive = format!("edge: {{ listen: '{edges_at}', name_label: box, {} }}", certificates.tls("core"));
     let edge = |name: &str, more: &str| {
         let send = format!("edge: {{ core: {{ endpoint: '{edges_at}', {}, {more} }} }}", certificates.tls(name));
         Setup { send, shards: 2, ..node(name, "") }

@@ -338,7 +338,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "The collector of {{ $labels.node }} does not report, so its logs and profiles are not collected."
+          summary: "The node agent of {{ $labels.node }} does not report, so its logs and profiles are not collected."
           runbook: docs/runbook/CollectorDown.md
       - alert: EdgeSilent
         expr: min by (cluster, namespace, job, edge) (bulkhead_edge_silent) == 1

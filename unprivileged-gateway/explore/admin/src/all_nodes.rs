@@ -5,6 +5,7 @@
 
 use crate::api_error::{ApiError, json};
 use crate::nodes::{Gathering, Scope, from_json};
+use crate::outages::{OUTAGES_MAX, keep_latest};
 use crate::query_string::Query;
 use crate::{App, snapshot, status};
 use api::{AllNodes, DestinationStatus, FleetNode, NodeHealth, NodeProblem, NodeState, StatusResponse};
@@ -43,7 +44,7 @@ impl OtherNodes {
     /// Returns this node together with the others, or `None` if there are none or they have not been asked lately.
     pub(super) fn with(&self, own: &StatusResponse) -> Option<AllNodes> {
         let mut all = self.within(SHOWN_FOR).filter(|others| others.count > 0)?;
-        add(&mut all, NodeHealth { problem: None, ..health(own, None) });
+        add(&mut all, NodeHealth { problem: None, outages: Vec::new(), ..health(own, None) });
         all.count += 1;
         Some(all)
     }
@@ -105,7 +106,7 @@ pub(super) async fn refresh(app: &App) {
 pub(super) async fn part(State(app): State<Arc<App>>) -> Result<Response, ApiError> {
     let snapshot = snapshot(&app).await?;
     let condition = crate::fleet::lasting_error(&app.parts, &snapshot);
-    Ok(json(StatusCode::OK, &health(&status::status(&app.parts, &snapshot), condition)))
+    Ok(json(StatusCode::OK, &health(&status::status(&app, &snapshot), condition)))
 }
 
 fn waiting(mut text: String) -> NodeProblem {
@@ -142,6 +143,7 @@ fn health(status: &StatusResponse, condition: Option<String>) -> NodeHealth {
         problem: problem(status, condition),
         destinations: status.destinations.iter().map(brief).collect(),
         refused: refused.collect(),
+        outages: status.outages.clone(),
     }
 }
 
@@ -177,7 +179,10 @@ fn problem(status: &StatusResponse, condition: Option<String>) -> Option<NodePro
     }
 }
 
-fn add(all: &mut AllNodes, NodeHealth { destinations, refused, .. }: NodeHealth) {
+fn add(all: &mut AllNodes, NodeHealth { destinations, refused, outages, .. }: NodeHealth) {
+    all.outages.extend(outages.into_iter().take(OUTAGES_MAX));
+    keep_latest(&mut all.outages);
+
     for (signal, records) in refused {
         let sum = all.refused.entry(signal).or_default();
         *sum = sum.saturating_add(records);

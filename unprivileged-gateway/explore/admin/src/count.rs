@@ -46,7 +46,8 @@ fn records(query: &Query) -> Result<Records, ApiError> {
         }
         "spans" => spans(SpanChoice::All),
         "requests" => spans(SpanChoice::Requests),
-        _ => Err(ApiError::bad("records must be lines, spans or requests")),
+        "listed" => spans(SpanChoice::Listed),
+        _ => Err(ApiError::bad("records must be lines, spans, requests or listed")),
     }
 }
 

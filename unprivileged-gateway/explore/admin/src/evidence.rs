@@ -1,7 +1,8 @@
 //! Fetches the traces from which the cause of an incident is found, from all nodes in the scope.
 //!
-//! The web UI polls every few seconds, so the latest result is cached for [`CACHE_TTL`]. If the traces cannot be read
-//! in time, there is no evidence, and so no cause is stated.
+//! The web UI polls every few seconds, so the latest result for each time range is cached, and for longer if it was
+//! slow to fetch. One fetch runs at a time, and goes on if its request stops waiting, so that a busy gateway still
+//! finds the cause for a later request. Until then the earlier traces are used, and a new incident has no cause.
 
 use crate::App;
 use crate::api_error::ApiError;
@@ -12,59 +13,102 @@ use futures_util::future::try_join_all;
 use serde_json::value::RawValue;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::sync::Mutex;
+use tokio::time::timeout;
 use view::disk::PAGE_RECORDS_MAX;
-use view::{Evidence, Suspect};
+use view::{Draw, Evidence, Suspect, WantedTraces};
 
-/// The number of the newest requests of each suspect that are examined.
-const REQUESTS_PER_SUSPECT: usize = 20;
-const CACHE_TTL: Duration = Duration::from_secs(3);
-const TIMEOUT: Duration = Duration::from_secs(8);
+const REUSED_FOR_MIN: Duration = Duration::from_secs(3);
+const REUSED_FOR_MAX: Duration = Duration::from_secs(40);
+const REUSED_FOR_FACTOR: u32 = 10;
+const FETCH_TIMEOUT: Duration = Duration::from_secs(40);
+/// A request for the live figures waits this long for a fetch. The web UI waits 10 s for its response.
+const LIVE_WAIT: Duration = Duration::from_secs(6);
+const ENTRIES_MAX: usize = 3;
 
 #[derive(Default)]
-pub(super) struct EvidenceCache(Mutex<Option<CacheEntry>>);
+pub(super) struct EvidenceCache {
+    /// The entries in the order in which they were fetched.
+    entries: parking_lot::Mutex<Vec<CacheEntry>>,
+    /// It is held during a fetch, so that concurrent requests can use its result.
+    turn: Arc<tokio::sync::Mutex<()>>,
+}
 
+#[derive(Clone)]
 struct CacheEntry {
-    /// The scope, the time range and the suspects.
-    key: String,
-    fetched_at: Instant,
+    /// The scope and the time range.
+    range: String,
+    suspects: Vec<String>,
+    expires: Instant,
+    /// Whether the fetch has failed, so that not even a new suspect is a reason to try again at once.
+    has_failed: bool,
     evidence: Arc<Evidence>,
 }
 
 impl EvidenceCache {
     /// Returns the evidence about the suspects. `query` has the `scope`, and also the time range unless the request is
-    /// for live statistics. `now_ms` is the time at which the statistics end.
-    pub(super) async fn get(&self, app: &App, query: &Query, suspects: Vec<Suspect>, now_ms: u64) -> Arc<Evidence> {
+    /// for live statistics.
+    pub(super) async fn get(&self, app: &Arc<App>, query: &Query, suspects: Vec<Suspect>) -> Arc<Evidence> {
         if suspects.is_empty() {
             return Arc::default();
         }
 
-        let mut keys: Vec<_> = suspects.iter().map(Suspect::key).collect();
-        keys.sort_unstable();
-        let key = format!("{:?} {keys:?}", ["scope", "from_ms", "to_ms"].map(|name| query.text(name)));
+        let range = format!("{:?}", ["scope", "from_ms", "to_ms", "minutes"].map(|name| query.text(name)));
+        let keys = keys_of(&suspects);
+        let is_fresh = |it: CacheEntry| Instant::now() < it.expires && (it.has_failed || it.suspects == keys);
+        let is_cached = || self.entry(&range).is_some_and(is_fresh);
 
-        // The lock is held during the fetch, so that concurrent requests can use its result.
-        let fetch_once = async {
-            let mut cached = self.0.lock().await;
-            if let Some(entry) = cached.as_ref()
-                && entry.key == key
-                && entry.fetched_at.elapsed() < CACHE_TTL
-            {
-                return Some(entry.evidence.clone());
+        let refresh = || async {
+            let turn = self.turn.clone().lock_owned().await;
+            if is_cached() {
+                return;
             }
-
-            let evidence = match fetch(app, query.text("scope"), suspects, now_ms).await {
-                Ok(evidence) => Arc::new(evidence),
-                Err(error) => {
-                    tracing::debug!(%error, "failed to read the traces of an incident");
-                    return None;
-                }
-            };
-            *cached = Some(CacheEntry { key, fetched_at: Instant::now(), evidence: evidence.clone() });
-            Some(evidence)
+            let (app, range, suspects) = (app.clone(), range.clone(), suspects.clone());
+            let scope = query.text("scope").to_owned();
+            let task = tokio::spawn(async move {
+                app.ended.run_until_cancelled(app.evidence.refresh(&app, &scope, range, suspects)).await;
+                drop(turn);
+            });
+            task.await.ok();
         };
-        tokio::time::timeout(TIMEOUT, fetch_once).await.ok().flatten().unwrap_or_default()
+        if !is_cached() {
+            // The next request for stored records has another range, so this one must wait for its own fetch.
+            let wait = if query.text("from_ms").is_empty() { LIVE_WAIT } else { FETCH_TIMEOUT };
+            timeout(wait, refresh()).await.ok();
+        }
+
+        // The suspects have newer times and counts than those in the cache.
+        let cached = self.entry(&range).map(|entry| entry.evidence).unwrap_or_default();
+        Arc::new(Evidence::clone(&cached).reused_for(suspects))
     }
+
+    fn entry(&self, range: &str) -> Option<CacheEntry> {
+        self.entries.lock().iter().find(|entry| entry.range == range).cloned()
+    }
+
+    async fn refresh(&self, app: &App, scope: &str, range: String, suspects: Vec<Suspect>) {
+        let (begun, keys) = (Instant::now(), keys_of(&suspects));
+        let fetched = timeout(FETCH_TIMEOUT, fetch(app, scope, suspects)).await;
+        let fetched = fetched.unwrap_or_else(|_| Err(ApiError::busy("it took too long")));
+        let has_failed = fetched.is_err();
+        let evidence = fetched.map(Arc::new).unwrap_or_else(|error| {
+            tracing::debug!(%error, "failed to read the traces of an incident");
+            self.entry(&range).map(|entry| entry.evidence).unwrap_or_default()
+        });
+
+        let expires = Instant::now() + (begun.elapsed() * REUSED_FOR_FACTOR).clamp(REUSED_FOR_MIN, REUSED_FOR_MAX);
+        let mut entries = self.entries.lock();
+        entries.retain(|entry| entry.range != range);
+        if entries.len() == ENTRIES_MAX {
+            entries.remove(0);
+        }
+        entries.push(CacheEntry { range, suspects: keys, expires, has_failed, evidence });
+    }
+}
+
+fn keys_of(suspects: &[Suspect]) -> Vec<String> {
+    let mut keys: Vec<_> = suspects.iter().map(Suspect::key).collect();
+    keys.sort_unstable();
+    keys
 }
 
 fn outlines_query(scope: &str, from_ms: u64, to_ms: u64) -> Query {
@@ -72,22 +116,23 @@ fn outlines_query(scope: &str, from_ms: u64, to_ms: u64) -> Query {
     query.with("from_ms", &from_ms.to_string()).with("to_ms", &to_ms.to_string())
 }
 
-/// Returns the newest requests of a suspect.
+/// Returns the newest requests of one draw.
 async fn fetch_requests(
     app: &App,
     scope: &str,
     suspect: &Suspect,
-    now_ms: u64,
+    draw: &Draw,
 ) -> Result<Vec<Box<RawValue>>, ApiError> {
-    let query = outlines_query(scope, suspect.from_ms, suspect.to_ms(now_ms));
-    let mut query = query.with("service", &suspect.service).with("q", &suspect.search());
+    let query = outlines_query(scope, draw.from_ms, draw.to_ms);
+    let query = if suspect.is_selected() { query.with("records", "span_outlines") } else { query };
+    let mut query = query.with("service", &suspect.service).with("q", &suspect.search(draw.is_bad));
 
     let mut found = Vec::new();
     loop {
-        query = query.with("limit", &(REQUESTS_PER_SUSPECT - found.len()).to_string());
+        query = query.with("limit", &(draw.count - found.len()).to_string());
         let page = page(app, &query).await?;
         found.extend(page.records);
-        if found.len() >= REQUESTS_PER_SUSPECT || !page.searched.has_more {
+        if found.len() >= draw.count || !page.searched.has_more {
             return Ok(found);
         }
         query = query.with("cursor", &page.next);
@@ -98,21 +143,33 @@ fn is_incomplete(searched: &Searched) -> bool {
     searched.unreadable > 0 || searched.nodes.iter().any(|node| node.error.is_some())
 }
 
-async fn fetch(app: &App, scope: &str, suspects: Vec<Suspect>, now_ms: u64) -> Result<Evidence, ApiError> {
+pub(super) async fn fetch(app: &App, scope: &str, suspects: Vec<Suspect>) -> Result<Evidence, ApiError> {
     let mut evidence = Evidence::default();
     evidence.lacks_spans = ["node", "edges"].contains(&scope) && app.parts.cluster.has_other_participant();
 
-    let found = try_join_all(suspects.iter().map(|suspect| fetch_requests(app, scope, suspect, now_ms))).await?;
+    let draws_of =
+        |suspect| try_join_all(Suspect::draws(suspect).map(move |draw| fetch_requests(app, scope, suspect, draw)));
+    let found = try_join_all(suspects.iter().map(draws_of)).await?;
     for (suspect, records) in suspects.into_iter().zip(found) {
         evidence.add_requests(suspect, &records);
     }
 
-    let (ids, [from_ms, to_ms]) = evidence.wanted_traces();
-    if ids.is_empty() {
-        return Ok(evidence);
+    for wanted in evidence.wanted_traces() {
+        if !fetch_traces(app, scope, &wanted, &mut evidence).await? {
+            break;
+        }
     }
+    Ok(evidence)
+}
 
-    let query = outlines_query(scope, from_ms, to_ms).with("trace_id", &ids.join(","));
+/// Adds the spans of some traces. Returns false if there is no room for more.
+async fn fetch_traces(
+    app: &App,
+    scope: &str,
+    wanted: &WantedTraces,
+    evidence: &mut Evidence,
+) -> Result<bool, ApiError> {
+    let query = outlines_query(scope, wanted.from_ms, wanted.to_ms).with("trace_id", &wanted.ids.join(","));
     let mut query = query.with("order", "oldest").with("limit", &PAGE_RECORDS_MAX.to_string());
     loop {
         let page = page(app, &query).await?;
@@ -122,11 +179,11 @@ async fn fetch(app: &App, scope: &str, suspects: Vec<Suspect>, now_ms: u64) -> R
         let has_room = evidence.add_spans(&page.records);
 
         if !page.searched.has_more {
-            return Ok(evidence);
+            return Ok(has_room);
         }
         if !has_room {
-            evidence.end_before(page.searched.reached_ms);
-            return Ok(evidence);
+            evidence.end_before(wanted, page.searched.reached_ms);
+            return Ok(false);
         }
         query = query.with("cursor", &page.next);
     }

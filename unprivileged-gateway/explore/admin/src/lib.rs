@@ -7,7 +7,7 @@
 //! # Where to start
 //!
 //! - `search.rs` and `count.rs` ask all nodes through `nodes.rs`, and `parameters.rs` lists the filters. `evidence.rs`
-//!   finds the traces of an incident.
+//!   finds the traces of an incident, and `incident_times.rs` its start and end.
 //! - `release.rs` sends held-back records on all nodes (ADR 33), `usage/offer.rs` suggests rules (ADR 42), and
 //!   `service_changes.rs` selects the records of two versions.
 
@@ -21,12 +21,15 @@ mod count;
 mod events;
 mod evidence;
 mod explore;
+mod fields;
 mod fleet;
 mod forget;
 mod health;
 mod history;
+mod incident_times;
 mod indexing;
 mod nodes;
+mod outages;
 mod parameters;
 mod preview;
 mod query_string;
@@ -34,6 +37,7 @@ mod release;
 pub mod reloads;
 mod sampling;
 mod search;
+mod selection;
 mod series;
 mod serve;
 mod service_changes;
@@ -141,6 +145,8 @@ struct App {
     /// WAL searches have their own limit, so that a long query does not block the web UI.
     wal_searches: Arc<Semaphore>,
     evidence: evidence::EvidenceCache,
+    incident_times: incident_times::IncidentTimes,
+    outages: outages::Outages,
     other_nodes: all_nodes::OtherNodes,
     streams: Arc<Semaphore>,
     /// The latest status as JSON. It is empty until the first tick.
@@ -168,6 +174,8 @@ impl Admin {
             searches: Semaphore::new(SEARCHES_MAX),
             wal_searches: Arc::new(Semaphore::new(SEARCHES_MAX)),
             evidence: evidence::EvidenceCache::default(),
+            incident_times: incident_times::IncidentTimes::default(),
+            outages: outages::Outages::default(),
             other_nodes: all_nodes::OtherNodes::default(),
             streams: Arc::new(Semaphore::new(events::STREAMS_MAX)),
             latest_status: watch::channel("".into()).0,
@@ -242,6 +250,8 @@ fn routes() -> Vec<(&'static str, MethodRouter<Arc<App>>)> {
         ("/api/v1/search/count", get(count::count)),
         ("/api/v1/search/patterns", get(count::patterns)),
         ("/api/v1/search/terms", get(count::terms)),
+        ("/api/v1/search/fields", get(fields::fields)),
+        ("/api/v1/search/selection", get(selection::compare)),
         (count::ROUND_PATH, get(count::round)),
         (search::PART_PATH, get(search::part)),
         ("/api/v1/sampling/trace", get(sampling::decisions)),
@@ -334,12 +344,13 @@ async fn tick(app: Arc<App>) {
             view.expire(now_ms.saturating_mul(1_000_000));
         }
         fleet::update(&app.parts, &snapshot, now_ms);
+        app.outages.note(&app.parts.node.name, &snapshot.destinations, now_ms);
 
         if app.latest_status.receiver_count() > 0 {
             app.schedule.note_activity();
             all_nodes::refresh_soon(&app);
         }
-        let mut status = status::status(&app.parts, &snapshot);
+        let mut status = status::status(&app, &snapshot);
         status.nodes = app.other_nodes.with(&status);
         status.is_asking_nodes = all_nodes::are_unknown(&app);
         if let Ok(status) = serde_json::to_string(&status) {
@@ -354,7 +365,7 @@ async fn current_status(State(app): State<Arc<App>>, uri: Uri) -> Result<Respons
         all_nodes::refresh(&app).await;
     }
 
-    let mut status = status::status(&app.parts, &snapshot(&app).await?);
+    let mut status = status::status(&app, &snapshot(&app).await?);
     status.nodes = app.other_nodes.with(&status).filter(|_| is_of_all);
     Ok(json(StatusCode::OK, &status))
 }

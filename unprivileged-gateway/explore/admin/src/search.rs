@@ -59,8 +59,9 @@ pub(super) fn records(app: &App, query: &Query) -> Result<Records, ApiError> {
         "lines" => Ok(Records::Lines { filter: filter(query)?, with_context: query.text("context") == "1" }),
         "spans" => spans(SpanDetail::Whole),
         "brief_spans" => spans(SpanDetail::Brief),
-        "outlines" => {
-            let requests = TraceQuery { spans: SpanChoice::Requests, ..trace_query(query)? };
+        kind @ ("outlines" | "span_outlines") => {
+            let spans = if kind == "outlines" { SpanChoice::Requests } else { SpanChoice::All };
+            let requests = TraceQuery { spans, ..trace_query(query)? };
             Ok(Records::Spans { query: requests, trace_ids: query.list("trace_id"), detail: SpanDetail::Outline })
         }
         "profiles" => profile_records(app, query, true),

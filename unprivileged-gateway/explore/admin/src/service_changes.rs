@@ -15,7 +15,7 @@ use model::sort::CompactSort;
 use std::ops::Range;
 use std::sync::Arc;
 use telemetry::unix_ms;
-use view::{Evidence, Observed, field_term};
+use view::{Evidence, Observed, STATUS_KEYS, field_term};
 
 const DEFAULT_RANGE_MS: u64 = 15 * 60_000;
 const VERSION: &str = "service.version";
@@ -150,11 +150,15 @@ async fn observe(app: &App, query: &Query, side: &Side, searched: &mut Searched)
         searched.nodes.clone_from(&of_services.nodes);
     }
     searched.add(&of_services);
+    let by_status = records.clone().with("records", "requests").with("by", &STATUS_KEYS.join(","));
+    let statuses = count::groups(app, by_status).await?.groups.into_iter();
+    let statuses = statuses.filter_map(|it| Some((it.values.into_iter().find(|value| !value.is_empty())?, it.count)));
     let (lines, of_lines) = count::total(app, &records.with("sums", "patterns")).await?;
     searched.has_more |= of_lines.has_more;
     let mut observed = Observed {
         seconds: period.to_ms.saturating_sub(period.from_ms) as f64 / 1e3,
         patterns: lines.patterns,
+        statuses: statuses.collect(),
         ..Observed::default()
     };
     let mut profiles = None;

@@ -14,10 +14,13 @@ use axum::response::Response;
 use http::{StatusCode, Uri};
 use model::signal::Signal;
 use peers::query::Signals;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use telemetry::unix_ms;
-use view::{COUNTS_VERSION, Evidence, ServiceCounts, ServiceRange, UnknownService};
+use view::{COUNTS_VERSION, Evidence, LiveQuery, ServiceCounts, ServiceRange, UnknownService};
 
+/// The numbers of minutes that the live figures can cover.
+const MINUTES: RangeInclusive<u64> = 2..=15;
 /// An error repeats at most this many characters of a parameter.
 const QUOTED_CHARS_MAX: usize = 100;
 /// An error names at most this many nodes.
@@ -31,17 +34,31 @@ pub(super) struct Combined {
     nodes: Vec<NodeAnswer>,
 }
 
-async fn own_counts(app: &App, query: &Query, curves_to_ms: u64) -> Result<ServiceCounts, ApiError> {
-    let view = view(app)?;
-    let query = query.clone();
-    let _permit = search_permit(app).await?;
-    blocking(move || view.service_counts(query.text("name"), query.text("route"), unix_ms(), curves_to_ms)).await
+/// Version 0.4.0 would ignore `minutes` and send too few counts, so it gets a version that it refuses.
+fn counts_version(query: &Query) -> String {
+    if query.text("minutes").is_empty() { COUNTS_VERSION.to_owned() } else { format!("{COUNTS_VERSION}.1") }
 }
 
-async fn live(app: &App, query: &Query) -> Result<Combined, ApiError> {
+async fn own_counts(app: &App, query: &Query, curves_to_ms: u64) -> Result<ServiceCounts, ApiError> {
+    let view = view(app)?;
+    let minutes = query.number("minutes")?;
+    if minutes.is_some_and(|minutes| !MINUTES.contains(&minutes)) {
+        return Err(ApiError::bad("minutes must be from 2 to 15; from_ms selects a longer range"));
+    }
+
+    let query = query.clone();
+    let _permit = search_permit(app).await?;
+    blocking(move || {
+        let [name, route] = ["name", "route"].map(|key| query.text(key));
+        view.service_counts(&LiveQuery { name, route, minutes, to_ms: curves_to_ms }, unix_ms())
+    })
+    .await
+}
+
+pub(super) async fn live(app: &App, query: &Query) -> Result<Combined, ApiError> {
     view(app)?;
     let now_ms = unix_ms();
-    let asked = query.clone().with("counts", COUNTS_VERSION).with("now_ms", &now_ms.to_string());
+    let asked = query.clone().with("counts", &counts_version(query)).with("now_ms", &now_ms.to_string());
     let counted = Some(Signals::of(&[Signal::Logs, Signal::Traces]));
     let others = Gathering::begin(app, Scope::of(query, Scope::Node)?, counted, "/api/v1/services", &asked).await;
     let mut counts = own_counts(app, query, now_ms).await?;
@@ -92,26 +109,34 @@ pub(super) async fn of_range(app: &App, query: &Query, wanted_ms: u64) -> Result
 
 /// Combines the counts of the nodes, fetches the traces of what is marked, and builds the response from both.
 async fn respond(
-    app: &App,
+    app: &Arc<App>,
     query: Query,
     build: impl FnOnce(Combined, &Evidence) -> Result<Response, ApiError> + Send + 'static,
 ) -> Result<Response, ApiError> {
     // The searches that follow would cover the cluster by default.
     let query = if query.text("scope").is_empty() { query.with("scope", "node") } else { query };
     let mut combined = match (query.number("from_ms")?, query.text("to_ms")) {
-        (Some(from_ms), _) => of_range(app, &query, from_ms).await?,
+        (Some(from_ms), _) => {
+            query.refuse(&["minutes"], "cannot be combined with from_ms")?;
+            of_range(app, &query, from_ms).await?
+        }
         (None, "") => live(app, &query).await?,
         (None, _) => return Err(ApiError::bad("to_ms needs from_ms; omit both for the live figures")),
     };
     let now_ms = combined.period.to_ms;
-    let (suspects, combined) = blocking(move || (combined.counts.suspects(now_ms), combined)).await?;
-    let evidence = app.evidence.get(app, &query, suspects, now_ms).await;
+    let (suspects, mut combined) = blocking(move || (combined.counts.suspects(now_ms), combined)).await?;
+    let evidence = app.evidence.get(app, &query, suspects).await;
+
+    let known = evidence.clone();
+    let (searches, mut combined) = blocking(move || (combined.counts.time_searches(now_ms, &known), combined)).await?;
+    combined.counts.set_times(app.incident_times.get(app, query.text("scope"), searches).await);
+
     let _permit = search_permit(app).await?;
     blocking(move || build(combined, &evidence)).await?
 }
 
 async fn counts(app: &App, query: &Query) -> Result<Response, ApiError> {
-    if query.text("counts") != COUNTS_VERSION {
+    if query.text("counts") != counts_version(query) {
         return Err(ApiError::bad("it counts services in another format; run the same release on all nodes"));
     }
     let counts = own_counts(app, query, query.number("now_ms")?.unwrap_or_else(unix_ms)).await?;

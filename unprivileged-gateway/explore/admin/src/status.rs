@@ -2,8 +2,8 @@
 //!
 //! A test compares its numbers with those of `/metrics`.
 
-use crate::AdminContext;
 use crate::summary::{dropped_by, given_up, summary};
+use crate::{AdminContext, App};
 use api::{
     Addresses, CommitStatus, ComponentStatus, DestinationStatus, MemoryPart, MemoryStatus, NodeStatus,
     QuarantineStatus, Readiness, Refusal, Rejection, ReloadStatus, RuleStatus, SignalDetails, SignalStatus,
@@ -15,7 +15,8 @@ use telemetry::source::Source;
 use telemetry::{LogStatus, StatusSnapshot, THRESHOLDS, Telemetry, memory_bytes, unix_ms};
 use view::View;
 
-pub(super) fn status(parts: &AdminContext, snapshot: &StatusSnapshot) -> StatusResponse {
+pub(super) fn status(app: &App, snapshot: &StatusSnapshot) -> StatusResponse {
+    let parts = &app.parts;
     let AdminContext { telemetry, node, .. } = parts;
     let reloads = parts.reloads.status();
     let now_ms = unix_ms();
@@ -55,6 +56,7 @@ pub(super) fn status(parts: &AdminContext, snapshot: &StatusSnapshot) -> StatusR
         },
         components,
         rules: telemetry.rules().into_iter().map(rule).collect(),
+        outages: app.outages.list(),
         nodes: None,
         is_asking_nodes: false,
     }
@@ -132,7 +134,11 @@ fn sources(parts: &AdminContext, snapshot: &StatusSnapshot, components: &[Compon
             Source::Probe => parts.probe.is_some(),
             Source::Edge => !parts.telemetry.edges().peers().is_empty(),
             Source::Scrape => !parts.targets.loop_status.watched().is_empty(),
-            Source::OtlpGrpc | Source::OtlpHttp | Source::Host => true,
+            Source::OtlpGrpc | Source::OtlpHttp => {
+                components.iter().flat_map(|component| &component.listeners).any(|it| it.source == row.source.name())
+            }
+            // Its first samples arrive soon after the start.
+            Source::Host => false,
             other => components.iter().flat_map(|component| &component.sources).any(|name| name == other.name()),
         };
         let listener = is_configured && row.source.can_carry(row.signal) && log_of(snapshot, row.signal).is_some();

@@ -7,6 +7,8 @@ serializable!(
     #[derive(Copy, Default, PartialEq, Eq, PartialOrd, Ord, serde::Deserialize)]
     #[serde(rename_all = "snake_case")]
     pub enum ChangeKind {
+        /// The share of the responses that have an HTTP status.
+        Status,
         Exception,
         Pattern,
         Call,

@@ -10,7 +10,7 @@ deserializable!(
         pub logs: u64,
         /// The number of newly released spans, counted in the same way.
         pub spans: u64,
-        /// The number of matching records that an earlier release has covered.
+        /// The number of matching records that an earlier release or tail sampling has sent.
         pub released_earlier: u64,
         /// The number of damaged records in the searched part of the WALs.
         pub unreadable: u64,

@@ -85,6 +85,34 @@ deserializable!(
         pub respelled: Option<String>,
     }
 
+    /// The fields of some of the matching records, which are drawn from the whole time range.
+    pub struct FieldsResponse {
+        /// The number of those records.
+        pub examined: u64,
+        /// The fields that tell records apart come first. If no record matches, they are those without the search.
+        pub fields: Vec<FieldValues>,
+        /// If no record matches, a sentence about a field of the search that no record in the range has, or null.
+        pub unknown: Option<String>,
+        /// The search with the field that was probably meant, or null.
+        pub respelled: Option<String>,
+    }
+
+    pub struct FieldValues {
+        pub name: String,
+        /// The number of the examined records that have the field, and that of its different values.
+        pub records: u64,
+        pub distinct: u64,
+        /// The most frequent values, up to 20.
+        pub values: Vec<FieldValue>,
+    }
+
+    pub struct FieldValue {
+        pub value: String,
+        pub records: u64,
+        /// The term that selects the records with this value.
+        pub term: String,
+    }
+
     pub struct ProfileSearch {
         pub profile: ProfileResponse,
         pub searched: Searched,

@@ -60,6 +60,8 @@ deserializable!(
         /// The time range of the figures, and the length of a period of the curves.
         pub period: FiguresPeriod,
         pub causes: Vec<Cause>,
+        /// The incidents that cannot be laid at one node. Their `origin` only has the symptom, and is not to blame.
+        pub unexplained: Vec<Cause>,
         /// Whether services were omitted because there are too many or a name is too long.
         pub is_cut: bool,
         /// The nodes that were asked. It is omitted if no other node was.
@@ -67,7 +69,7 @@ deserializable!(
         pub nodes: Vec<NodeAnswer>,
     }
 
-    /// Without a time range, figures cover the current and the previous minute, and curves the last 15 minutes.
+    /// By default, figures cover the current and the previous minute, and curves the last 15 minutes.
     pub struct FiguresPeriod {
         pub from_ms: u64,
         pub to_ms: u64,
@@ -109,6 +111,8 @@ deserializable!(
         pub usual_requests_per_s: Option<f64>,
         /// The age of the records that arrive now, if they are too old for the curves.
         pub late_by_ms: Option<u64>,
+        /// The time for which its messages wait in a queue, if it is behind.
+        pub behind_by_ms: Option<f64>,
         /// The deploys and restarts in the time of the curves, and an earlier deploy at the start of an incident.
         pub starts: Vec<Start>,
         pub lines_per_s: f64,
@@ -118,6 +122,9 @@ deserializable!(
         pub errors_since_ms: Option<u64>,
         /// The start of the minute since which the p95 or the share of slow requests has been unusual.
         pub slower_since_ms: Option<u64>,
+        /// The ends of the unusual errors and of the slowdown. Each is null while it goes on.
+        pub errors_until_ms: Option<u64>,
+        pub slower_until_ms: Option<u64>,
         /// The p95 of the last minutes in which the service was not slower.
         pub usual_p95_ms: Option<f64>,
         /// The route that has slowed down the most, or null if none has. It may be too rare to change `p95_ms`.
@@ -160,6 +167,9 @@ deserializable!(
         pub errors_since_ms: Option<u64>,
         /// The start of the minute since which the p95 or the share of slow requests has been unusual.
         pub slower_since_ms: Option<u64>,
+        /// The ends of the unusual errors and of the slowdown. Each is null while it goes on.
+        pub errors_until_ms: Option<u64>,
+        pub slower_until_ms: Option<u64>,
     }
 
     /// One value for each of 15 periods, oldest first. An unknown value is null.
@@ -194,7 +204,7 @@ deserializable!(
         pub route: String,
     }
 
-    /// A place where errors or a delay begin, as the failed or the slow traces show.
+    /// A place where errors or a delay begin, as the comparison of failed or slow traces with normal ones shows.
     pub struct Cause {
         pub symptom: Symptom,
         pub origin: NodeName,
@@ -206,14 +216,37 @@ deserializable!(
         /// The routes through which the traces lead to it.
         pub routes: Vec<RouteName>,
         pub since_ms: Option<u64>,
-        /// The version of `service` that was deployed just before, or null.
+        /// The end, or null if it goes on.
+        pub until_ms: Option<u64>,
+        /// The failed or slow requests that it explains in the time of the figures, estimated from the examined ones.
+        pub requests: u64,
+        /// The `q` that finds the failed or slow requests of one route that has it.
+        pub search: String,
+        /// The time for which messages wait, if the origin is a queue whose consumer is behind.
+        pub wait_ms: Option<f64>,
+        /// The version of `origin` or `service` that was deployed just before, or null.
         pub version: Option<String>,
         /// The number of traces that show it, out of those that were examined, and the deepest span of one.
         pub traces: u64,
         pub examined: u64,
         pub example: SpanReference,
+        /// A normal request of the same route, or null if none is stored.
+        pub normal_example: Option<SpanReference>,
+        /// What differs from the normal traces, such as `rooms responds with 404 in 100 % of the failed traces, usually
+        /// in 0 %`.
+        pub differences: Vec<String>,
         /// A sentence such as `front and orders fail because billing fails`.
         pub text: String,
+    }
+
+    /// How the spans of a selection differ from the normal ones of the same names.
+    pub struct SelectionResponse {
+        /// The number of the selected spans, and of those that have the names which were compared.
+        pub selected: u64,
+        pub compared: u64,
+        /// This is empty if the spans have not failed, and are no slower than the others.
+        pub differences: Vec<Cause>,
+        pub searched: Searched,
     }
 
     pub struct ServiceMapResponse {
@@ -222,6 +255,8 @@ deserializable!(
         pub period: FiguresPeriod,
         pub calls: Vec<Call>,
         pub causes: Vec<Cause>,
+        /// The incidents that cannot be laid at one node.
+        pub unexplained: Vec<Cause>,
         /// Whether services or calls were omitted because there are too many or a name is too long.
         pub is_cut: bool,
         /// The nodes that were asked. It is omitted if no other node was.
@@ -264,6 +299,8 @@ deserializable!(
         pub calls: Vec<Call>,
         /// The causes that involve the service.
         pub causes: Vec<Cause>,
+        /// Its incidents that cannot be laid at one node.
+        pub unexplained: Vec<Cause>,
         /// The end of the oldest span that was examined, or null if the service has none.
         pub spans_since_ms: Option<u64>,
         /// The most frequent types, up to 50.

@@ -34,6 +34,9 @@ deserializable!(
         /// The destinations that have `tail_sampling`.
         #[serde(default)]
         pub sampling: Vec<crate::SamplerStatus>,
+        /// The latest times since the start in which a destination has accepted nothing, oldest first.
+        #[serde(default)]
+        pub outages: Vec<Outage>,
         /// It is there in the stream of events and with `scope=cluster`, if there are other nodes.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         #[cfg_attr(test, schemars(with = "AllNodes"))]
@@ -53,6 +56,21 @@ deserializable!(
         pub destinations: Vec<DestinationStatus>,
         /// The refused records of those nodes, by signal.
         pub refused: BTreeMap<String, u64>,
+        /// The latest outages of the other nodes.
+        pub outages: Vec<Outage>,
+    }
+
+    /// A time of at least ten seconds in which one node could not deliver to one destination.
+    #[derive(PartialEq, Eq)]
+    pub struct Outage {
+        pub node: String,
+        /// The destination as `KIND/NAME`.
+        pub destination: String,
+        pub since_ms: u64,
+        /// The end, or null if it goes on.
+        pub until_ms: Option<u64>,
+        /// The last error.
+        pub text: String,
     }
 
     pub struct NodeProblem {
@@ -67,6 +85,7 @@ deserializable!(
         pub problem: Option<NodeProblem>,
         pub destinations: Vec<DestinationStatus>,
         pub refused: BTreeMap<String, u64>,
+        pub outages: Vec<Outage>,
     }
 
     /// The numbers of records that a stage has worked on.

@@ -16,6 +16,8 @@ deserializable!(
         pub overflows: Vec<SeriesOverflow>,
         /// Whether the figures were scaled up from a part of the records.
         pub is_estimate: bool,
+        /// The value of `usage.currency`, or an empty string.
+        pub currency: String,
         pub nodes: Vec<NodeAnswer>,
     }
 

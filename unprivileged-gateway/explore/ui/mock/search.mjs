@@ -78,11 +78,28 @@ export class Disks {
     return this.lines.filter((line) => msOf(line) >= from && msOf(line) <= to).filter(matcher(params));
   }
 
+  /** Returns the traces of the local view as the heat map counts them. */
+  listed(params) {
+    return this.scenario
+      .traces(Date.now(), params)
+      .traces.map(({ start_ms, duration_ms, errors }) => ({
+        start_ms,
+        'span.band': String(Math.floor(2 * Math.log2(1000 * duration_ms))),
+        'span.failed': errors ? '1' : '0',
+      }));
+  }
+
+  fields() {
+    const values = ['<b>eu', 'us'].map((value, at) => ({ value, records: 7 - 4 * at, term: `region="${value}"` }));
+    return { examined: 10, fields: [{ name: 'region', records: 10, distinct: 2, values }], unknown: null };
+  }
+
   count(params, t0_ms, to) {
     const by = params.get('by').split(',');
     const length = Number(params.get('columns') ?? 1);
     const step_ms = Math.floor((to - t0_ms) / length) + 1;
-    const lines = this.counted(params, t0_ms, to);
+    const records = { listed: () => this.listed(params), requests: () => [] }[params.get('records')];
+    const lines = records?.() ?? this.counted(params, t0_ms, to);
     const groups = new Map();
     for (const line of lines) {
       const values = by.map((name) => line[name] ?? line.labels[name] ?? '');
@@ -95,7 +112,7 @@ export class Disks {
       by,
       t0_ms,
       step_ms,
-      total: { count: lines.length },
+      total: { count: lines.length, failed: 0, columns: Array(length).fill(lines.length / length) },
       groups: [...groups.values()],
       other: 0,
       is_cut: false,
@@ -129,6 +146,8 @@ export class Disks {
     }
     if (kind === 'terms')
       return { description: `contains ${params.get('q')}`, highlights: [params.get('q')], literal: null };
+    if (kind === 'fields') return this.fields();
+    if (kind === 'selection') return { selected: 0, compared: 0, differences: [], searched };
     if (kind === 'count') return { ...this.count(params, from, to), searched };
     if (kind === 'patterns') {
       const count = this.counted(params, from, to).length;

@@ -55,8 +55,10 @@ export class Services {
     this.loads = isEmpty ? {} : { ...SHOP, ...more };
     this.edges = isEmpty ? [] : [...CALLS, ...calls];
     this.since = (Math.floor(now / MINUTE_MS) - 3) * MINUTE_MS;
-    this.period = { from_ms: now - 90_000, to_ms: now, step_ms: MINUTE_MS };
+    this.period = { from_ms: (Math.floor(now / MINUTE_MS) - 14) * MINUTE_MS, to_ms: now, step_ms: MINUTE_MS };
     const evidence = { routes: [], version: null, traces: 18, examined: 20, example: EXAMPLE };
+    Object.assign(evidence, { until_ms: null, wait_ms: null, requests: 864, search: 'status=error' });
+    Object.assign(evidence, { normal_example: EXAMPLE, differences: ['<b>a</b> takes 880 ms, usually 12 ms'] });
     const cause = (symptom, origin, service, text) => {
       return { symptom, origin, service, affected: ['front', 'orders'], since_ms: this.since, text, ...evidence };
     };
@@ -76,6 +78,7 @@ export class Services {
       usual_p95_ms: usual,
       errors_since_ms: failed ? this.since : null,
       slower_since_ms: p95 > usual ? this.since : null,
+      ...{ errors_until_ms: null, slower_until_ms: null },
     };
   }
 
@@ -102,7 +105,7 @@ export class Services {
       ...this.figures(load),
       client_errors_per_s: undefined,
       slower_route: null,
-      ...{ silent_since_ms: null, less_traffic_since_ms: null, late_by_ms: null },
+      ...{ silent_since_ms: null, less_traffic_since_ms: null, late_by_ms: null, behind_by_ms: null },
       starts: name === 'mailer' ? [{ at_ms: this.since, version: '1.5.0', is_deploy: true, instances: 1 }] : [],
       lines_per_s: 2 * load[0],
       error_lines_per_s: load[0] * load[1],
@@ -124,6 +127,7 @@ export class Services {
     return {
       services: Object.keys(this.loads).map((name) => this.summary(name)),
       causes: this.causes,
+      unexplained: [],
       is_cut: false,
       period: this.period,
     };
@@ -136,7 +140,14 @@ export class Services {
       const { change, requests_per_s, errors_per_s, p95_ms } = this.figures(load);
       return { node: one, change, requests_per_s, errors_per_s, p95_ms };
     });
-    return { nodes: described, calls: this.calls(), causes: this.causes, is_cut: false, period: this.period };
+    return {
+      nodes: described,
+      calls: this.calls(),
+      causes: this.causes,
+      unexplained: [],
+      is_cut: false,
+      period: this.period,
+    };
   }
 
   /** Returns the details of a service, or null. All services have the routes, exceptions and statements of orders. */
@@ -175,6 +186,7 @@ export class Services {
       routes,
       calls: this.calls().filter((call) => call.from.name === name || call.to.name === name),
       causes: this.causes.filter((cause) => [cause.service, ...cause.affected].includes(name)),
+      unexplained: [],
       spans_since_ms: now - 14 * MINUTE_MS,
       exceptions: [exception],
       statements: [

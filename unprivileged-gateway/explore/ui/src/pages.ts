@@ -2,7 +2,7 @@
 import type { Page, PageName } from './app';
 
 export const pages: Record<PageName, Page> = {
-  services: { title: 'Services', key: 's', load: () => import('./services/page') },
+  services: { title: 'Services', key: 's', shares: ['service'], load: () => import('./services/page') },
   map: { title: 'Map', key: 'w', partOf: 'services', load: () => import('./map/page') },
   logs: { title: 'Logs', key: 'l', fill: true, shares: ['service', 'q'], load: () => import('./logs/page') },
   traces: { title: 'Traces', key: 't', fill: true, shares: ['service', 'q'], load: () => import('./traces/page') },
@@ -18,7 +18,12 @@ export const pages: Record<PageName, Page> = {
 
 /** Returns the filters of one page that another one keeps when the user goes there. */
 export function sharedArgs(from: PageName, args: Record<string, string>, to: PageName): Record<string, string> {
-  const names = from === to ? [] : (pages[from].shares ?? []).filter((name) => pages[to].shares?.includes(name));
+  // The page of one service has it as `name`, and `g s` leads to the list of all.
+  if (from === 'services') args = { service: args['name'] ?? '' };
+  const names =
+    from === to || to === 'services'
+      ? []
+      : (pages[from].shares ?? []).filter((name) => pages[to].shares?.includes(name));
   // Only Logs can select several services.
   const isKept = (name: string) => name !== 'service' || !args[name]?.includes(',');
   return Object.fromEntries(names.filter(isKept).map((name) => [name, args[name] ?? '']));

@@ -47,7 +47,7 @@ test('each filter finds the error line', { skip }, async () => {
     [1, 'logs', '--until=10m'],
     [1, 'profile'],
     [2, 'logs', '--since=yesterday'],
-    [2, 'traces', 'abc'],
+    [2, 'traces', 'abc'.repeat(10)],
   ]) {
     assert.equal((await incident.run(...args)).code, code, String(args));
   }

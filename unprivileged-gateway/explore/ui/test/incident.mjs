@@ -47,7 +47,7 @@ export async function until(what, condition) {
 }
 
 /** Without a local view, the records wait in the WALs for a backend that is down. */
-export async function startIncident({ hasView = true } = {}) {
+export async function startGateway({ hasView = true } = {}) {
   const directory = await mkdtemp('/var/tmp/bulkhead-');
   const target = createServer((request, response) =>
     request.method === 'POST'
@@ -104,8 +104,6 @@ export async function startIncident({ hasView = true } = {}) {
         scopeLogs: [{ logRecords }],
       })),
     });
-  const spans = (name, list) =>
-    send('traces', { resourceSpans: [{ resource: resource(name), scopeSpans: [{ spans: list }] }] });
   const flags = ['--storage', config.storage.path, '--http', new URL(url).host];
   const run = (...args) =>
     new Promise((resolve) =>
@@ -113,6 +111,21 @@ export async function startIncident({ hasView = true } = {}) {
         resolve({ code: error?.code ?? 0, out, err }),
       ),
     );
+  const headers = { authorization: `Bearer ${new URL(url).searchParams.get('token')}` };
+  const get = async (route) => (await fetch(`${new URL(url).origin}/api/v1/${route}`, { headers })).json();
+  const stop = async () => {
+    child.kill();
+    await once(child, 'exit');
+    await rm(directory, { recursive: true });
+  };
+  return { url, directory, file, config, flags, run, get, send, logs, stop };
+}
+
+export async function startIncident({ hasView = true } = {}) {
+  const started = await startGateway({ hasView });
+  const { run, send, logs } = started;
+  const spans = (name, list) =>
+    send('traces', { resourceSpans: [{ resource: resource(name), scopeSpans: [{ spans: list }] }] });
 
   const exception = pairs({
     'exception.message': 'card expired',
@@ -148,10 +161,5 @@ export async function startIncident({ hasView = true } = {}) {
         (s) => s.errors_per_s && s.error_lines_per_s,
       ),
     );
-  const stop = async () => {
-    child.kill();
-    await once(child, 'exit');
-    await rm(directory, { recursive: true });
-  };
-  return { url, directory, file, config, flags, run, send, logs, stop };
+  return started;
 }

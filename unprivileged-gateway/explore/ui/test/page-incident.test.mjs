@@ -94,7 +94,7 @@ test('the lines around a match are those of its own stream, and Back returns to 
   });
 });
 
-test('an empty list names the time that is not held', { skip }, () =>
+test('an empty list names the time that is not stored', { skip }, () =>
   visit('#/logs?q=refund&range=3600', (page, _, see) => see(/The time before \d\d:\d\d was not searched/)),
 );
 

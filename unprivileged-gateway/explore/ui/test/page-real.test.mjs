@@ -1,5 +1,4 @@
 // Tests the first run of the web UI against the real gateway in BULKHEAD_BIN_DIR.
-// If BULKHEAD_SCREENSHOTS is set, the README's screenshots are written to that directory.
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { access, appendFile, chmod, mkdir, mkdtemp, rm } from 'node:fs/promises';
@@ -11,7 +10,6 @@ import { findChromium, openPage, startBrowser } from './browser.mjs';
 
 const root = path.resolve(path.dirname(fileURLToPath(import.meta.url)), '../../../..');
 const bin = process.env.BULKHEAD_BIN_DIR && path.join(process.env.BULKHEAD_BIN_DIR, 'gateway');
-const shots = process.env.BULKHEAD_SCREENSHOTS;
 const skip = bin ? false : 'BULKHEAD_BIN_DIR is not set';
 if (skip) console.log(`SKIP web UI against the real gateway: ${skip}`);
 
@@ -144,87 +142,64 @@ function need(t, why) {
   return !why;
 }
 
-async function visit(hash, check, name) {
+async function visit(hash, check) {
   const { page, errors } = await openPage(browser.context);
   await page.request.get(at.page);
   await page.goto(`${new URL(at.page).origin}/${hash}`);
   await check(page);
-  if (shots && name) await page.screenshot({ path: path.join(shots, `${name}.png`) });
   assert.deepEqual(errors, [], 'unexpected console error, script error or request to another host');
   assert.deepEqual(await page.evaluate(() => globalThis.violations), [], 'the content security policy was violated');
   await page.close();
 }
 
 test('the overview shows a ledger that adds up', { skip }, () =>
-  visit(
-    '#/overview',
-    async (page) => {
-      const row = page.getByTestId('ledger-row').first();
-      await row.waitFor();
-      await page.waitForFunction(() =>
-        /[1-9]/.test(document.querySelector('[data-testid=ledger-row]')?.textContent ?? ''),
-      );
-      assert.match(await row.textContent(), /yes/);
-      // Wait until the screenshot has some throughput to show.
-      if (shots) await page.waitForTimeout(12_000);
-    },
-    'overview',
-  ),
+  visit('#/overview', async (page) => {
+    const row = page.getByTestId('ledger-row').first();
+    await row.waitFor();
+    await page.waitForFunction(() =>
+      /[1-9]/.test(document.querySelector('[data-testid=ledger-row]')?.textContent ?? ''),
+    );
+    assert.match(await row.textContent(), /yes/);
+  }),
 );
 
 test('log lines of the demo are shown', { skip }, () =>
-  visit(
-    '#/logs',
-    async (page) => {
-      await page.getByTestId('log-line').first().waitFor();
-      await page
-        .getByText(/charged in|checkout of order/)
-        .first()
-        .waitFor();
-    },
-    'logs',
-  ),
+  visit('#/logs', async (page) => {
+    await page.getByTestId('log-line').first().waitFor();
+    await page
+      .getByText(/charged in|checkout of order/)
+      .first()
+      .waitFor();
+  }),
 );
 
 test('a trace opens as a waterfall', { skip }, () =>
-  visit(
-    '#/traces',
-    async (page) => {
-      await page.getByTestId('trace-row').filter({ hasText: 'POST /checkout' }).first().click();
-      await page.getByTestId('waterfall').waitFor();
-      await page.getByText('POST /charge').first().waitFor();
-    },
-    'traces',
-  ),
+  visit('#/traces', async (page) => {
+    await page.getByTestId('trace-row').filter({ hasText: 'POST /checkout' }).first().click();
+    await page.getByTestId('waterfall').waitFor();
+    await page.getByText('POST /charge').first().waitFor();
+  }),
 );
 
 test('metrics of the host and the gateway are charted without an exporter', { skip }, () =>
-  visit(
-    '#/metrics',
-    async (page) => {
-      const chart = (title) =>
-        page.locator('.mini', { has: page.getByRole('heading', { name: title, exact: true }) }).first();
-      await page.getByRole('heading', { name: 'This host' }).waitFor();
-      for (const title of ['CPU', 'Load', 'Memory', 'Accepted']) await chart(title).waitFor();
-      // Rates need two scrapes, 15 s apart.
-      await chart('CPU').locator('.legend').getByText('user').waitFor();
-      await chart('Memory').locator('.legend').getByText('available').waitFor();
-      assert.match(await chart('Memory').locator('.v').innerText(), /iB$/);
-    },
-    'metrics',
-  ),
+  visit('#/metrics', async (page) => {
+    const chart = (title) =>
+      page.locator('.mini', { has: page.getByRole('heading', { name: title, exact: true }) }).first();
+    await page.getByRole('heading', { name: 'This host' }).waitFor();
+    for (const title of ['CPU', 'Load', 'Memory', 'Accepted']) await chart(title).waitFor();
+    // Rates need two scrapes, 15 s apart.
+    await chart('CPU').locator('.legend').getByText('user').waitFor();
+    await chart('Memory').locator('.legend').getByText('available').waitFor();
+    assert.match(await chart('Memory').locator('.v').innerText(), /iB$/);
+  }),
 );
 
 test('the detail view of a metric can be split by a label', { skip }, () =>
-  visit(
-    '#/metrics?name=node_cpu_seconds_total',
-    async (page) => {
-      const full = page.getByTestId('metric-detail');
-      await full.getByRole('combobox', { name: 'Split by' }).selectOption('mode');
-      await full.locator('tbody tr', { hasText: 'idle' }).waitFor();
-    },
-    'metric',
-  ),
+  visit('#/metrics?name=node_cpu_seconds_total', async (page) => {
+    const full = page.getByTestId('metric-detail');
+    await full.getByRole('combobox', { name: 'Split by' }).selectOption('mode');
+    await full.locator('tbody tr', { hasText: 'idle' }).waitFor();
+  }),
 );
 
 test('commits and pushes of the gateway appear as traces', { skip }, () =>
@@ -352,30 +327,19 @@ test('programs of this machine appear in a flame graph', { skip }, async (t) => 
     await visit('#/profiles', (page) => page.getByTestId('no-cpu').getByText(off.reason).waitFor());
     return void need(t, `the probe does not sample: ${off.reason}`);
   }
-  await visit(
-    '#/profiles',
-    async (page) => {
-      // The probe sends a profile every 15 s.
-      await page.getByTestId('function-row').first().waitFor();
-      assert.ok(Number(await page.getByTestId('flamegraph').getAttribute('data-drawn')) > 10);
-      assert.ok((await page.getByTestId('process').count()) > 2);
-    },
-    'profiles',
-  );
+  await visit('#/profiles', async (page) => {
+    // The probe sends a profile every 15 s.
+    await page.getByTestId('function-row').first().waitFor();
+    assert.ok(Number(await page.getByTestId('flamegraph').getAttribute('data-drawn')) > 10);
+    assert.ok((await page.getByTestId('process').count()) > 2);
+  });
 });
 
 test('the active configuration is shown with the layer of each value', { skip }, () =>
-  visit(
-    '#/config',
-    async (page) => {
-      await page.getByTestId('config').waitFor();
-      await page.getByRole('button', { name: 'All', exact: true }).click();
-      await page.locator('.cfg .ln', { hasText: 'scrape' }).first().waitFor();
-      assert.doesNotMatch(
-        await page.locator('main').innerText(),
-        new RegExp(new URL(at.page).searchParams.get('token')),
-      );
-    },
-    'config',
-  ),
+  visit('#/config', async (page) => {
+    await page.getByTestId('config').waitFor();
+    await page.getByRole('button', { name: 'All', exact: true }).click();
+    await page.locator('.cfg .ln', { hasText: 'scrape' }).first().waitFor();
+    assert.doesNotMatch(await page.locator('main').innerText(), new RegExp(new URL(at.page).searchParams.get('token')));
+  }),
 );

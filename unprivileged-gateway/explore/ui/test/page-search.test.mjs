@@ -32,7 +32,7 @@ test('a typed range is searched on disk and fills in, newest first, and a change
     assert.deepEqual(asked(mock, 'search/logs'), [], 'the default range of a single gateway is not searched');
     mock.disks.holds = (params) => params.has('cursor');
     await typeRange(page, '2d');
-    await says(page, /Searching back to .*Found 285 lines\. Held on 1 node since/);
+    await says(page, /Searching back to .*Found 285 lines\. Stored on 1 node since/);
     assert.match(page.url(), /range=172800/);
     assert.equal((await texts(page)).at(-1), 'order 15 minutes ago');
     await page.locator('#log-filter').fill('order 2');
@@ -134,7 +134,7 @@ test('collectors, which the status does not list, also make a page search', () =
     disks.deleted_before_ms = disks.now;
   };
   return on('well', 'logs', { prepare }, (page) =>
-    says(page, /Found 10 lines\. Held on 2 nodes since .*, but completely only since/),
+    says(page, /Found 10 lines\. Stored on 2 nodes since .*, but completely only since/),
   );
 });
 
@@ -208,22 +208,22 @@ test('a profile shows its newest part while the rest is read', () => {
 
 test('a release is explained before it is sent, and its result afterwards', () =>
   on('well', `traces?id=${OLD_TRACE}`, { prepare: inCluster, expect: /404/ }, async (page, mock) => {
-    const dialog = page.getByRole('dialog', { name: 'Send to backends' });
-    await press(page, 'Send to backends…');
+    const dialog = page.getByRole('dialog', { name: 'Release to backends' });
+    await press(page, 'Release to backends…');
     await dialog.getByText('This sends the spans and log lines of this trace').waitFor();
     await page.keyboard.press('Enter');
     await dialog.waitFor({ state: 'detached' });
     assert.deepEqual(asked(mock, 'release'), [], 'the first button cancels');
-    await press(page, 'Send to backends…');
+    await press(page, 'Release to backends…');
     await press(page, 'Send');
     await dialog.getByText('Queued 12 log lines and 1 span for otlp/tempo.').waitFor();
     await dialog.getByText(/n3: timed out.*not sent/).waitFor();
     await page.keyboard.press('Escape');
     await press(page, 'Pod logs at this time', 'link');
     await page.locator('.chip').getByText('cart-0').waitFor();
-    await press(page, 'Send to backends…');
+    await press(page, 'Release to backends…');
     await press(page, 'Send');
-    await dialog.getByText('An earlier release has covered 13 records.').waitFor();
+    await dialog.getByText('The destination has got 13 records already.').waitFor();
     const [ofTrace, { namespace, pod, from_ms, to_ms }] = asked(mock, 'release');
     assert.deepEqual([ofTrace, namespace, pod], [{ trace_id: OLD_TRACE }, 'shop', 'cart-0']);
     assert.ok(to_ms - from_ms > 60_000 && to_ms - from_ms < 65_000);
@@ -249,7 +249,7 @@ function sampled(mock) {
 
 test('a trace says what tail sampling has done with it, and the Overview has its ledger', () =>
   on('well', `traces?id=${OLD_TRACE}`, { prepare: sampled, expect: /404/ }, async (page) => {
-    await page.getByText('Sent to otlp/tempo by the policy <b>errors. No policy has chosen this trace for').waitFor();
+    await page.getByText('Sent to otlp/tempo by the policy <b>errors. No policy has chosen this trace, so').waitFor();
     await press(page, 'Overview', 'link');
     const section = page.getByTestId('sampling');
     await section.getByText('3 because a member could not be reached, 41 by the policy <b>errors.').waitFor();
@@ -293,7 +293,7 @@ for (const look of [
       await check(id('function-row'));
       await page.goto(`${mock.url}/#/traces?id=${OLD_TRACE}`);
       await check('button.wf');
-      await press(page, 'Send to backends…');
+      await press(page, 'Release to backends…');
       await press(page, 'Send');
       await check(`dialog ${id('missing-nodes')}`);
     }));

@@ -53,7 +53,8 @@ before(async () => {
 after(() => incident?.stop());
 
 test('the list and the calls say where the errors begin', { skip }, async () => {
-  const cause = /\nfront and orders fail because billing fails, since \d\d:.*\n *20 of 20 failed traces show it/;
+  const cause =
+    /\nfront and orders fail because billing fails, since \d\d:.*\n.*\n about 20 failed requests; 20 of 20 /;
   assert.match(await output(), cause);
   assert.match(await output(), /`gateway services billing` shows the details/);
   assert.match(await output('--calls'), /\norders billing .* more errors since [^]*\nbilling shop \(database\) /);

@@ -22,6 +22,11 @@ const GROUP_BYTES: usize = 400;
 /// Separates the values in a key. It is replaced within them.
 const SEPARATOR: &str = "\0";
 
+/// The names by which spans are counted for a heat map. The first is the number `n` of the band of durations from
+/// 2^(n/2) to 2^((n+1)/2) microseconds, and the second is `1` for a failed span.
+const BAND: &str = "span.band";
+const FAILED: &str = "span.failed";
+
 #[derive(Clone, Debug, Default)]
 pub struct Grouping {
     /// The names of the fields, as a search has them.
@@ -97,6 +102,8 @@ impl Group {
 enum Dimension {
     Service,
     Level,
+    Band,
+    Failed,
     Field(Lookup),
 }
 
@@ -118,6 +125,8 @@ impl GroupCounter {
         let dimension = |name: &String| match name.as_str() {
             "service" => Dimension::Service,
             "level" if signal == Signal::Logs => Dimension::Level,
+            BAND if signal == Signal::Traces => Dimension::Band,
+            FAILED if signal == Signal::Traces => Dimension::Failed,
             name => Dimension::Field(Lookup::new(name, signal)),
         };
         let dimensions = grouping.by.iter().map(dimension).collect();
@@ -137,6 +146,12 @@ impl GroupCounter {
         let draft = Draft::new(record, &self.arena);
         for dimension in &self.dimensions {
             let value = match dimension {
+                Dimension::Band => {
+                    let micros = span.map_or(0, |span| u128::from(span.end - span.start) / 1000).max(1);
+                    add_value(&mut self.key, &(micros * micros).ilog2().to_string());
+                    continue;
+                }
+                Dimension::Failed => Ok(if span.is_some_and(SpanHead::has_failed) { "1" } else { "0" }.into()),
                 Dimension::Service => Ok(service.into()),
                 Dimension::Level => {
                     draft.get(Field::LogLevel).map(|level| if level.is_blank() { UNKNOWN.into() } else { level })

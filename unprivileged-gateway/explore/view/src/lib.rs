@@ -11,12 +11,13 @@
 //!   results of the nodes. A filter is defined in `disk/queries.rs`, and `search/hint.rs` and `disk/table.rs` apply it
 //!   to the index. `disk/recent/` answers the routes of the local view.
 //! - `profiles/senders.rs` matches a sender to its process (ADR 30), and `profiles/condense.rs` hides frames.
-//! - `services/baseline.rs` decides when a service is marked, `services/causes.rs` finds the service in which the
-//!   errors begin, and `services/changes.rs` compares versions.
+//! - `services/baseline.rs` decides when a service is marked, `services/causes/mod.rs` finds where an incident
+//!   begins (ADR 52), and `services/changes.rs` compares versions.
 //! - `usage/mod.rs` computes the cost breakdown and the preview of a rule.
 
 mod counts;
 pub mod disk;
+pub mod fields;
 mod figures_reader;
 mod grid;
 mod groups;
@@ -48,10 +49,12 @@ pub use metrics::{BadSelector, NAMES_MAX, POINTS_MAX, RESPONSE_SERIES_MAX, Range
 pub use patterns::{PatternFilter, Patterns, TREND_POINTS};
 pub use profiles::{ExportError, GROUPS_MAX, MergedProfile, NODES_MAX, PROCESSES_MAX, ProfileQuery};
 pub use search::{explain, has_operators, level_named};
-pub use services::changes::{Observed, compare};
-pub use services::combined::{COUNTS_VERSION, InvalidCounts, ServiceCounts};
-pub use services::evidence::{Evidence, Suspect};
+pub use services::changes::{Observed, STATUS_KEYS, compare};
+pub use services::combined::{COUNTS_VERSION, InvalidCounts, LiveQuery, ServiceCounts};
+pub use services::evidence::{Evidence, WantedTraces};
 pub use services::replay::ServiceRange;
+pub use services::suspects::{Draw, Selection, Suspect};
+pub use services::times::{Columns, TimeSearch, Times};
 pub use traces::{SPANS_MAX, SpanChoice, TRACES_MAX, TraceOrder, TraceQuery};
 
 use ::metrics::translate::{ResumePoint, TranslateOptions, Translator};

@@ -114,7 +114,11 @@ impl<'a> SpanHead<'a> {
 
     /// Whether the span is an entry point into its service.
     pub(super) fn is_request(&self) -> bool {
-        self.is_root() || matches!(self.kind(), "server" | "consumer")
+        match self.kind() {
+            "server" | "consumer" => true,
+            "client" => self.is_root() && !std::str::from_utf8(self.name).is_ok_and(is_waiting_for_work),
+            _ => self.is_root(),
+        }
     }
 
     pub(super) fn attributes(&self) -> Map<'a> {
@@ -268,6 +272,28 @@ pub(super) fn origin(meta: &IntakeMetadata, number: usize, service: &str, mut re
 /// Returns hexadecimal digits, or an empty text for an ID that is not set.
 pub(super) fn shown_id(id: [u8; 8]) -> Box<str> {
     if id == [0; 8] { "".into() } else { hex::encode(&id).into() }
+}
+
+/// Whether a root span of a client only waits for a message, as the blocking commands of Redis and the polls of
+/// consumers do.
+pub(crate) fn is_waiting_for_work(name: &str) -> bool {
+    const OPERATIONS: [&str; 13] = [
+        "BLPOP",
+        "BRPOP",
+        "BLMPOP",
+        "BLMOVE",
+        "BRPOPLPUSH",
+        "BZPOPMIN",
+        "BZPOPMAX",
+        "BZMPOP",
+        "XREAD",
+        "XREADGROUP",
+        "receive",
+        "poll",
+        "ReceiveMessage",
+    ];
+    let is_waiting = |word: &str| OPERATIONS.iter().any(|operation| operation.eq_ignore_ascii_case(word));
+    name.split([' ', '.']).any(is_waiting)
 }
 
 /// Returns a span without its attributes, events and resource.

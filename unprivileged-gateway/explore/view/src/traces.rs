@@ -60,7 +60,7 @@ impl TraceQuery {
         let is_chosen = match self.spans {
             SpanChoice::All => true,
             SpanChoice::Listed if self.failed || search.query.has_wanted_term() => true,
-            SpanChoice::Listed if self.service.is_empty() => head.is_root(),
+            SpanChoice::Listed if self.service.is_empty() => head.is_root() && head.is_request(),
             SpanChoice::Listed | SpanChoice::Requests => head.is_request(),
         };
         is_chosen

@@ -8,7 +8,7 @@ use crate::{ansi, formats, parse};
 use std::borrow::Cow;
 
 /// The keys of a message, in order of preference.
-const MESSAGE_KEYS: [&str; 7] = ["msg", "message", "Message", "@m", "@mt", "event", "body"];
+pub const MESSAGE_KEYS: [&str; 7] = ["msg", "message", "Message", "@m", "@mt", "event", "body"];
 /// The objects in which the parts of a request may lie.
 const REQUEST_OBJECTS: [&str; 5] = ["req", "res", "request", "response", "http"];
 const METHOD_KEYS: [&str; 3] = ["method", "request_method", "RequestMethod"];

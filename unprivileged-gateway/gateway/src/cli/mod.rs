@@ -9,6 +9,7 @@ mod config_flags;
 mod convert;
 mod edges;
 mod exit;
+mod help;
 mod man_pages;
 pub mod query;
 pub mod release;
@@ -151,7 +152,7 @@ pub fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Invocation, cla
     }
     let is_run = args.get(1).is_some_and(|verb| verb == "run");
     let alloy_flags = if is_run { alloy::take(&mut args) } else { alloy::TranslatedFlags::default() };
-    let matches = Cli::command().try_get_matches_from(args)?;
+    let matches = help::with_groups(Cli::command()).try_get_matches_from(args)?;
     let cli = Cli::from_arg_matches(&matches)?;
     let mut deepest = &matches;
     let mut with_config = &matches;

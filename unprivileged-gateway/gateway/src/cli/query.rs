@@ -71,7 +71,7 @@ pub struct Selection {
     pub service: Option<String>,
     #[command(flatten)]
     pub range: TimeRange,
-    /// Search only this gateway, and not the other members, collectors and edges.
+    /// Search only this gateway, and not the other members, node agents and edges.
     #[arg(long, env = "BULKHEAD_LOCAL", hide_env_values = true, value_parser = FalseyValueParser::new())]
     pub local: bool,
 }
@@ -117,6 +117,18 @@ pub struct Listing {
     pub format: Format,
 }
 
+impl Listing {
+    /// Adds the words that follow the command to the search.
+    pub fn with_words(&self, words: &[String]) -> Listing {
+        let words = (!words.is_empty()).then(|| words.join(" "));
+        let grep = match (&self.grep, words) {
+            (Some(grep), Some(words)) => Some(format!("({grep}) ({words})")),
+            (grep, words) => words.or(grep.clone()),
+        };
+        Listing { grep, ..self.clone() }
+    }
+}
+
 const SERVICES_SINCE: &str = "Count the stored records from this time on, instead of showing the live figures: a \
     duration before now (2h), a time of day (14:05), a timestamp (2026-03-01T03:10Z) or `all`";
 
@@ -157,6 +169,9 @@ pub struct LogsQuery {
         conflicts_with_all = ["patterns", "count_by"]
     )]
     pub context: Option<u16>,
+    /// Print a line of JSON as it is stored, and not as its message followed by its other fields.
+    #[arg(long, env = "BULKHEAD_RAW", hide_env_values = true, value_parser = FalseyValueParser::new())]
+    pub raw: bool,
     /// Count the lines by pattern.
     #[arg(
         long,
@@ -170,9 +185,9 @@ pub struct LogsQuery {
 
 #[derive(Args, Clone, Debug)]
 pub struct TracesQuery {
-    /// Print this trace as a tree.
-    #[arg(value_name = "ID", value_parser = trace_id, conflicts_with_all = ["follow", "slowest", "count_by"])]
-    pub id: Option<String>,
+    /// The ID of a trace to print as a tree, or a search, as with --grep.
+    #[arg(value_name = "ID | SEARCH", value_parser = search_word)]
+    pub words: Vec<String>,
     #[command(flatten)]
     pub listing: Listing,
     /// Show only the last N spans of the time range. With --follow, new spans follow them.
@@ -183,7 +198,7 @@ pub struct TracesQuery {
         env = "BULKHEAD_TAIL",
         hide_env_values = true,
         value_parser = clap::value_parser!(u32).range(1..=100_000),
-        conflicts_with_all = ["id", "slowest", "count_by"]
+        conflicts_with_all = ["slowest", "count_by"]
     )]
     pub tail: Option<u32>,
     /// Show only failed spans.
@@ -373,7 +388,16 @@ fn level(text: &str) -> Result<&'static str, &'static str> {
     level.ok_or("expected trace, debug, info, warn, error, critical or fatal")
 }
 
-pub(super) fn trace_id(text: &str) -> Result<String, &'static str> {
+/// A long hexadecimal word is a trace ID that was not copied whole, since a span ID has 16 digits.
+fn search_word(text: &str) -> Result<String, &'static str> {
+    if text.len() > 16 && text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        trace_id(text)
+    } else {
+        Ok(text.to_owned())
+    }
+}
+
+pub fn trace_id(text: &str) -> Result<String, &'static str> {
     (text.len() == 32 && text.bytes().all(|byte| byte.is_ascii_hexdigit()))
         .then(|| text.to_owned())
         .ok_or("expected a trace ID of 32 hexadecimal digits")

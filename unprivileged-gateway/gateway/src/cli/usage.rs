@@ -16,9 +16,9 @@ pub enum RuleForm {
 #[derive(Args, Clone, Debug)]
 #[command(mut_arg("since", |since| since.help("Start of the time range, such as 6h, 14:05 or all [default: 1h]")))]
 pub struct UsageQuery {
-    /// Show the cause with this ID, and what can be done about it.
+    /// Show the log pattern, span name or metric with this ID, and what can be done about it.
     pub id: Option<String>,
-    /// Try an action on that cause, and print its effect and its rule.
+    /// Try an action on those records, and print its effect and its rule.
     #[arg(long = "try", value_name = "ACTION", env = "BULKHEAD_TRY", hide_env_values = true, requires = "id")]
     #[arg(value_parser = ["hold", "sample", "count", "merge", "sum", "drop", "delete"])]
     pub action: Option<String>,
@@ -45,7 +45,7 @@ pub struct UsageQuery {
     /// End of the range that the growth refers to [default: the start of the time range].
     #[arg(long, value_name = "TIME", env = "BULKHEAD_COMPARE", hide_env_values = true, value_parser = unix_ms)]
     pub compare: Option<u64>,
-    /// The number of senders and of causes that are shown for each destination.
+    /// The number of senders, and of patterns, span names or metrics, that are shown for each destination.
     #[arg(long, value_name = "N", env = "BULKHEAD_LIMIT", hide_env_values = true, default_value_t = 10)]
     pub limit: usize,
     /// Output format.

@@ -41,7 +41,7 @@ pub(super) struct Cli {
 pub(super) enum CliCommand {
     /// Run the gateway (the default command).
     Run(RunArgs),
-    /// List services with their rate, errors and latency and find an incident, or show one.
+    /// List the services and their incidents, or show one service.
     Services(QueryArgs<query::ServicesQuery>),
     /// Print, search or count the stored log lines.
     Logs(QueryArgs<query::LogsQuery>),
@@ -51,7 +51,7 @@ pub(super) enum CliCommand {
     Metrics(QueryArgs<query::MetricsQuery>),
     /// Show the functions that use the most CPU, or save a profile in pprof format.
     Profile(QueryArgs<query::ProfileQuery>),
-    /// Send the held-back debug lines and spans of a trace, a pod, a service, a search or a rule.
+    /// Send the held-back records of a trace, a pod, a service, a search or a rule.
     ///
     /// Every node sends the stored records that a destination has held back with `hold_back`, or with `where` and
     /// `release_ignores`. No record is sent twice, so the command can be repeated. Exits with 69 if a node fails.

@@ -191,7 +191,8 @@ impl Client {
         let reported = self.parse::<ErrorResponse>(&body).map_or_else(|_| text(), |response| response.error);
         let reported = if reported.is_empty() { "no error message" } else { &reported };
         let help = if status == 401 {
-            "; pass its configuration with -c, or its storage directory, such as --storage /var/lib/bulkhead"
+            "; pass its configuration with -c, or its storage directory, such as --storage /var/lib/bulkhead; on \
+             another machine, set BULKHEAD_SET=http.auth.bearer_file=FILE to a file with its token"
         } else {
             ""
         };

@@ -37,7 +37,7 @@ fn peers(response: &ClusterResponse, out: &mut dyn Write) -> io::Result<()> {
         vec![
             if member.peer.is_self { format!("{name} (queried)") } else { name },
             printable(&member.peer.addr, 60),
-            printable(&member.peer.state, 20),
+            printable(if member.peer.state == "participant" { "up" } else { &member.peer.state }, 20),
             member.rtt_ms.map_or_else(|| "-".to_owned(), |ms| format!("{ms:.1} ms")),
             format!("{:.1} %", member.share * 100.0),
             member.owned_targets.to_string(),

@@ -77,7 +77,7 @@ fn summary(response: &ReleaseResponse, is_dry_run: bool, out: &mut dyn Write) ->
         writeln!(out, "{verb} {} to {}", records.join(" and "), printable(destination, 200))?;
     }
     if response.released_earlier > 0 {
-        writeln!(out, "skipped {} that an earlier release has covered", counted(response.released_earlier, "record"))?;
+        writeln!(out, "skipped {} that the destination has got already", counted(response.released_earlier, "record"))?;
     } else if response.logs + response.spans == 0 {
         writeln!(
             out,

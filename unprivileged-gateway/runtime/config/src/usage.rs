@@ -10,6 +10,9 @@ use std::collections::BTreeMap;
 pub struct Usage {
     #[serde(flatten)]
     pub prices: Prices,
+    /// The currency of the prices, such as `EUR`, which Usage and `gateway usage` name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub currency: Option<String>,
     /// The prices of the destinations that have others, by `KIND/NAME`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub destinations: BTreeMap<String, Prices>,
@@ -18,7 +21,7 @@ pub struct Usage {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Prices {
-    /// The price of 10^9 bytes, in any currency.
+    /// The price of 10^9 bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0))]
     pub price_per_gb: Option<f64>,

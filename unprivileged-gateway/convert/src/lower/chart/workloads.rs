@@ -10,17 +10,15 @@ use crate::yaml_output::{Map, Yaml};
 
 /// Returns the signal of a source that its old workload cannot run, and the sentence that reports its move.
 fn must_move(source: &Source, was_daemon_set: bool, is_clustered: bool) -> Option<(Signal, &'static str)> {
-    const DIVIDED: &str = "clustered targets are scraped by the gateway, because collectors do not divide targets";
+    const DIVIDED: &str = "clustered targets are scraped by the replicas, because node agents do not divide targets";
     let keys = &source.section.keys;
     let is_divided = |job: &Map| is_clustered && job.get("clustered") != Some(&Yaml::word(false));
 
     match (source.id.kind, was_daemon_set) {
         (SourceKind::Pods, false) => {
-            Some((Signal::Logs, "the logs of pods are read from their files, by the collector on each node"))
+            Some((Signal::Logs, "the logs of pods are read from their files, by the node agents"))
         }
-        (SourceKind::CpuProfiles, false) => {
-            Some((Signal::Profiles, "profiles are taken by the collector on each node"))
-        }
+        (SourceKind::CpuProfiles, false) => Some((Signal::Profiles, "profiles are taken by the node agents")),
         (_, false) | (SourceKind::Host | SourceKind::Containers | SourceKind::Own, _) => None,
         (SourceKind::Events, _) => {
             Some((Signal::Logs, "the events are read by the gateway, in which one replica reads them"))
@@ -100,7 +98,7 @@ impl Workloads {
         for id in ids.filter(|id| matches!(id.kind, SourceKind::Files | SourceKind::Journal)) {
             let section = id.path()[..2].join(".");
             let what = format!("the gateway has no access to the files of a node, so `{section}` reads nothing");
-            conversion.lost(whole, whole.at, what, "move it to `collector.config`, and enable the collector");
+            conversion.lost(whole, whole.at, what, "move it to `collector.config`, and set `collector.enabled`");
         }
     }
 }

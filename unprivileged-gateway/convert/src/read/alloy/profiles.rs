@@ -217,8 +217,8 @@ fn put_containers(alloy: &mut AlloyConversion<'_>, at: usize, out: &mut Map) {
 }
 
 /// The runtimes whose functions the probe names, and those whose functions it does not.
-const NAMED_RUNTIMES: [&str; 5] = ["python", "php", "hotspot", "ruby", "v8"];
-const UNNAMED_RUNTIMES: [&str; 2] = ["perl", "dotnet"];
+const NAMED_RUNTIMES: [&str; 6] = ["python", "php", "hotspot", "ruby", "v8", "dotnet"];
+const UNNAMED_RUNTIMES: [&str; 1] = ["perl"];
 
 pub(super) fn ebpf(alloy: &mut AlloyConversion<'_>, at: usize) {
     let part = alloy.part(at);

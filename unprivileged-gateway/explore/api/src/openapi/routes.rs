@@ -43,11 +43,16 @@ const NAMESPACE: Parameter = ("namespace", "string", "A Kubernetes namespace.");
 const POD: Parameter = ("pod", "string", "The name of a pod.");
 const STATUS: Parameter = ("status", "string", "`error` selects failed spans.");
 const DURATION: Parameter = ("min_ms", "number", "The minimum duration of a span.");
-const RECORDS: Parameter =
-    ("records", "string", "`lines` (the default), `spans`, or `requests` for the root, server and consumer spans.");
+const RECORDS: Parameter = (
+    "records",
+    "string",
+    "`lines` (the default), `spans`, `requests` for the root, server and consumer spans, or \
+    `listed` for the spans by which a search lists traces.",
+);
 const SERVICE_RANGE: &[Parameter] = &[
     ("from_ms", "integer", "The start of a time range, whose stored records are counted instead of the live figures."),
     TIME_RANGE[1],
+    ("minutes", "integer", "The number of the last minutes that the live figures cover, from 2 to 15."),
     WAIT,
     WIDER_SCOPE,
 ];
@@ -418,6 +423,19 @@ fn counts(api: &mut Document) {
     api.route("GET /api/v1/search/terms", "Explains how the text of a search is understood.")
         .parameters(&[SEARCH, RECORDS])
         .json::<SearchTerms>();
+    api.route("GET /api/v1/search/fields", "Lists the fields of the matching lines or spans with their top values.")
+        .parameters(&[("records", "string", "`lines` (the default) or `spans`.")])
+        .parameters(LOG_FILTER)
+        .parameters(&[STATUS, DURATION])
+        .parameters(TIME_RANGE)
+        .parameters(&[SCOPE])
+        .json::<FieldsResponse>();
+    api.route("GET /api/v1/search/selection", "Compares the matching spans with the normal ones of the same names.")
+        .parameters(TRACE_FILTER)
+        .parameters(&[("max_ms", "number", "The duration that a span must stay below.")])
+        .parameters(TIME_RANGE)
+        .parameters(&[WAIT, SCOPE])
+        .json::<SelectionResponse>();
     api.route("GET /api/v1/search/round", "Internal: returns what a node has counted in one round.")
         .status(200, "The sums, in MessagePack.");
 }

@@ -5,7 +5,7 @@ export type SignalName = 'logs' | 'traces' | 'metrics' | 'profiles';
 export type NodeKind = 'service' | 'database' | 'queue' | 'external';
 export type Symptom = 'errors' | 'delay';
 /** Changes are listed in the order of these values. */
-export type ChangeKind = ('exception' | 'pattern' | 'call' | 'statement' | 'function' | 'memory') | 'figure';
+export type ChangeKind = ('exception' | 'pattern' | 'call' | 'statement' | 'function' | 'memory') | 'status' | 'figure';
 export type ChangeUnit = ('per_request' | 'per_second' | 'ms_per_request' | 'ms_per_second' | 'ms' | 'bytes') | 'share';
 /** The data of an event named `status`, `logs` or `traces`. */
 export type EventData = StatusResponse | LogsEvent | TracesEvent;
@@ -78,7 +78,7 @@ export interface ReleaseResponse {
   logs: number;
   /** The nodes that were asked, beginning with the one that responds. */
   nodes: NodeAnswer[];
-  /** The number of matching records that an earlier release has covered. */
+  /** The number of matching records that an earlier release or tail sampling has sent. */
   released_earlier: number;
   /** The number of newly released spans, counted in the same way. */
   spans: number;
@@ -107,6 +107,8 @@ export interface AllNodes {
   count: number;
   /** The sums over the nodes that accept queries. Only the names, the state and the counts are set. */
   destinations: DestinationStatus[];
+  /** The latest outages of the other nodes. */
+  outages: Outage[];
   problems: NodeProblem[];
   /** The refused records of those nodes, by signal. */
   refused: { [k: string]: number };
@@ -220,6 +222,17 @@ export interface Waiting {
   oldest_age_s: number;
   records: number;
 }
+/** A time of at least ten seconds in which one node could not deliver to one destination. */
+export interface Outage {
+  /** The destination as `KIND/NAME`. */
+  destination: string;
+  node: string;
+  since_ms: number;
+  /** The last error. */
+  text: string;
+  /** The end, or null if it goes on. */
+  until_ms: number | null;
+}
 export interface NodeProblem {
   /** Whether records are lost or refused, or soon will be. */
   is_at_risk: boolean;
@@ -278,6 +291,8 @@ export interface Figures {
   errors_per_s: number;
   /** The time since which more have failed than usual. */
   errors_since_ms: number | null;
+  /** The ends of the unusual errors and of the slowdown. Each is null while it goes on. */
+  errors_until_ms: number | null;
   p50_ms: number | null;
   p95_ms: number | null;
   p99_ms: number | null;
@@ -288,6 +303,7 @@ export interface Figures {
   slow_share: number | null;
   /** The start of the minute since which the p95 or the share of slow requests has been unusual. */
   slower_since_ms: number | null;
+  slower_until_ms: number | null;
   /** The p95 of the last minutes that were not slower. */
   usual_p95_ms: number | null;
 }
@@ -308,15 +324,29 @@ export interface CapabilitySets {
   /** The capabilities that the process may make effective. */
   permitted: number;
 }
-/** A place where errors or a delay begin, as the failed or the slow traces show. */
+/** A place where errors or a delay begin, as the comparison of failed or slow traces with normal ones shows. */
 export interface Cause {
   /** The services that fail or are slower as a result, the most distant caller first. */
   affected: string[];
+  /**
+   * What differs from the normal traces, such as `rooms responds with 404 in 100 % of the failed traces,
+   * usually in 0 %`.
+   */
+  differences: string[];
   examined: number;
   example: SpanReference;
+  /** A normal request of the same route, or null if none is stored. */
+  normal_example: SpanReference | null;
   origin: NodeName;
+  /**
+   * The failed or slow requests that it explains in the time of the figures, estimated from the examined
+   * ones.
+   */
+  requests: number;
   /** The routes through which the traces lead to it. */
   routes: RouteName[];
+  /** The `q` that finds the failed or slow requests of one route that has it. */
+  search: string;
   /**
    * The service whose spans show the details. It is the origin, or its caller if only the calls to the origin
    * have changed.
@@ -328,8 +358,12 @@ export interface Cause {
   text: string;
   /** The number of traces that show it, out of those that were examined, and the deepest span of one. */
   traces: number;
-  /** The version of `service` that was deployed just before, or null. */
+  /** The end, or null if it goes on. */
+  until_ms: number | null;
+  /** The version of `origin` or `service` that was deployed just before, or null. */
   version: string | null;
+  /** The time for which messages wait, if the origin is a queue whose consumer is behind. */
+  wait_ms: number | null;
 }
 export interface SpanReference {
   span_id: string;
@@ -784,6 +818,8 @@ export interface StatusResponse {
   node: NodeStatus;
   nodes?: AllNodes1;
   now_ms: number;
+  /** The latest times since the start in which a destination has accepted nothing, oldest first. */
+  outages: Outage[];
   quarantine: QuarantineStatus;
   ready: Readiness;
   /** The stages of `process`, in their order. Each group of statements counts for itself. */
@@ -847,6 +883,8 @@ export interface AllNodes1 {
   count: number;
   /** The sums over the nodes that accept queries. Only the names, the state and the counts are set. */
   destinations: DestinationStatus[];
+  /** The latest outages of the other nodes. */
+  outages: Outage[];
   problems: NodeProblem[];
   /** The refused records of those nodes, by signal. */
   refused: { [k: string]: number };
@@ -1042,7 +1080,32 @@ export interface UnreadableRange {
   was_synced: boolean;
   why: string;
 }
-/** Without a time range, figures cover the current and the previous minute, and curves the last 15 minutes. */
+export interface FieldValue {
+  records: number;
+  /** The term that selects the records with this value. */
+  term: string;
+  value: string;
+}
+export interface FieldValues {
+  distinct: number;
+  name: string;
+  /** The number of the examined records that have the field, and that of its different values. */
+  records: number;
+  /** The most frequent values, up to 20. */
+  values: FieldValue[];
+}
+/** The fields of some of the matching records, which are drawn from the whole time range. */
+export interface FieldsResponse {
+  /** The number of those records. */
+  examined: number;
+  /** The fields that tell records apart come first. If no record matches, they are those without the search. */
+  fields: FieldValues[];
+  /** The search with the field that was probably meant, or null. */
+  respelled: string | null;
+  /** If no record matches, a sentence about a field of the search that no record in the range has, or null. */
+  unknown: string | null;
+}
+/** By default, figures cover the current and the previous minute, and curves the last 15 minutes. */
 export interface FiguresPeriod {
   from_ms: number;
   /** What the stored records cover. It is omitted for the live figures. */
@@ -1218,6 +1281,7 @@ export interface MapNode {
 /** One node's part of [`AllNodes`]. */
 export interface NodeHealth {
   destinations: DestinationStatus[];
+  outages: Outage[];
   problem: NodeProblem | null;
   refused: { [k: string]: number };
 }
@@ -1611,7 +1675,7 @@ export interface ReleaseResponse1 {
   logs: number;
   /** The nodes that were asked, beginning with the one that responds. */
   nodes: NodeAnswer[];
-  /** The number of matching records that an earlier release has covered. */
+  /** The number of matching records that an earlier release or tail sampling has sent. */
   released_earlier: number;
   /** The number of newly released spans, counted in the same way. */
   spans: number;
@@ -1798,6 +1862,15 @@ export interface Segment {
   /** The last offset that the segment records as synced. */
   synced: number;
 }
+/** How the spans of a selection differ from the normal ones of the same names. */
+export interface SelectionResponse {
+  compared: number;
+  /** This is empty if the spans have not failed, and are no slower than the others. */
+  differences: Cause[];
+  searched: Searched2;
+  /** The number of the selected spans, and of those that have the names which were compared. */
+  selected: number;
+}
 export interface SenderUsage {
   /** The size after `process` and before compression. */
   bytes: number;
@@ -1852,6 +1925,8 @@ export interface ServiceMapResponse {
   is_cut: boolean;
   nodes: MapNode[];
   period: FiguresPeriod1;
+  /** The incidents that cannot be laid at one node. */
+  unexplained: Cause[];
 }
 /** The time range of the figures, and the length of a period of the curves. */
 export interface FiguresPeriod1 {
@@ -1890,6 +1965,8 @@ export interface ServiceResponse {
   /** The statements that have added the most time, and then those that take the most, up to 20. */
   statements: Statement[];
   summary: ServiceSummary;
+  /** Its incidents that cannot be laid at one node. */
+  unexplained: Cause[];
 }
 /** The time range of the figures, and the length of a period of the curves. */
 export interface FiguresPeriod2 {
@@ -1942,6 +2019,8 @@ export interface Statement {
  * consumer span.
  */
 export interface ServiceSummary {
+  /** The time for which its messages wait in a queue, if it is behind. */
+  behind_by_ms: number | null;
   change: ServiceChange;
   /** The CPU cores in use, or null if no instance is profiled. */
   cores: number | null;
@@ -1955,6 +2034,8 @@ export interface ServiceSummary {
    * the first error since the last usual minute.
    */
   errors_since_ms: number | null;
+  /** The ends of the unusual errors and of the slowdown. Each is null while it goes on. */
+  errors_until_ms: number | null;
   instances: Instance[];
   /** The age of the records that arrive now, if they are too old for the curves. */
   late_by_ms: number | null;
@@ -1981,6 +2062,7 @@ export interface ServiceSummary {
   slower_route: Route | null;
   /** The start of the minute since which the p95 or the share of slow requests has been unusual. */
   slower_since_ms: number | null;
+  slower_until_ms: number | null;
   /** The deploys and restarts in the time of the curves, and an earlier deploy at the start of an incident. */
   starts: Start[];
   /** The p95 of the last minutes in which the service was not slower. */
@@ -2004,6 +2086,8 @@ export interface ServicesResponse {
   nodes?: NodeAnswer[];
   period: FiguresPeriod3;
   services: ServiceSummary[];
+  /** The incidents that cannot be laid at one node. Their `origin` only has the symptom, and is not to blame. */
+  unexplained: Cause[];
 }
 /** The time range of the figures, and the length of a period of the curves. */
 export interface FiguresPeriod3 {
@@ -2220,6 +2304,8 @@ export interface UsageLabel {
 }
 /** What was sent of the records that have arrived in a time range, by the rules of their time. */
 export interface UsageCauses {
+  /** The value of `usage.currency`, or an empty string. */
+  currency: string;
   /** One entry for each destination and signal, the largest first. */
   flows: UsageFlow[];
   from_ms: number;

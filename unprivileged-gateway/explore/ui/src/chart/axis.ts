@@ -1,13 +1,14 @@
-// Tick positions for the two axes of a chart, and the shading of the time for which there is no data.
+// Tick positions for the two axes of a chart, its marks, and the shading of the time for which there is no data.
 import { day, hourMinute, time } from '../dom/format';
 import { alpha, token } from '../theme';
-import { setText } from './canvas';
+import { rule, setText } from './canvas';
 
 const STEPS_S = [1, 2, 5, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 14_400, 21_600, 43_200];
 const DAY_S = 86_400;
 const TICK_PX = 90;
 const TICK_NARROW_PX = 62;
 const NARROW_CHART_PX = 420;
+const MARK_LABEL_PX = 90;
 
 /** Rounds up to 1, 2, 2.5, 5 or 10 times a power of ten. */
 export function roundUp(max: number): number {
@@ -52,6 +53,34 @@ export function drawTimeAxis(
     if (x < left + 16 || x > width - 18) continue;
     const label = step_s < 60 ? time(t) : hourMinute(t);
     g.fillText(label === '00:00' ? day(t) : label, x, height - 2);
+  }
+}
+
+/** A moment, such as that of a deploy, with its label. */
+export type Mark = readonly [at_ms: number, label: string];
+
+/** `marks` must be in the order of their times. A label that would cover the previous one is omitted. */
+export function drawMarks(
+  g: CanvasRenderingContext2D,
+  marks: readonly Mark[],
+  X: (ms: number) => number,
+  floor: number,
+  width: number,
+): void {
+  let free_x = 0;
+  for (const [at_ms, label] of marks) {
+    const x = Math.round(X(at_ms)) + 0.5;
+    rule(g, '--t3', x, 0, x, floor);
+
+    setText(g, 'left');
+    const length = Math.min(MARK_LABEL_PX, g.measureText(label).width);
+    const left = x + 4 + length > width ? x - 4 - length : x + 4;
+    if (left < free_x) continue;
+    free_x = left + length;
+    g.fillStyle = alpha(token('--bg'), 0.8);
+    g.fillRect(left - 2, 1, length + 4, 14);
+    g.fillStyle = token('--t2');
+    g.fillText(label, left, 8, MARK_LABEL_PX);
   }
 }
 

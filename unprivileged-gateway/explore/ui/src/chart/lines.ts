@@ -9,8 +9,8 @@ import { hideTip, showTip } from '../dom/tip';
 import type { PageLifecycle } from '../page_lifecycle';
 import { alpha, token } from '../theme';
 import type { TimeWindow } from '../timewindow';
-import { drawTimeAxis, roundUp, shadeUnheld } from './axis';
-import { canvas, rule, setText, type Canvas } from './canvas';
+import { drawMarks, drawTimeAxis, roundUp, shadeUnheld, type Mark } from './axis';
+import { canvas, setText, type Canvas } from './canvas';
 
 export type Point = readonly [t_ms: number, value: number | null];
 
@@ -41,7 +41,7 @@ export interface LinesOptions {
   /** The time from which the gateway holds data. */
   held_ms?: () => number;
   /** The times at which a vertical line is drawn, each with its label. */
-  marks?: readonly (readonly [number, string])[];
+  marks?: (() => readonly Mark[]) | undefined;
 }
 
 const AXIS_PX = 15;
@@ -49,7 +49,6 @@ const TOP_PX = 3;
 const LEFT_PX = 46;
 /** A gap of more than this many steps breaks the line. */
 const GAP_STEPS = 3;
-const MARK_LABEL_PX = 90;
 const TIP_ROWS = 10;
 const KIB = 1024;
 
@@ -143,22 +142,11 @@ export class Lines {
       ]);
       g.setLineDash([]);
     }
-    this.#drawMarks(g, X, floor, w);
+    drawMarks(g, this.o.marks?.() ?? [], X, floor, w);
     if (this.#stacked) this.#drawStack(g, X, Y);
     else this.#drawLines(g, X, Y, floor);
     this.#drawCross(g, floor, X, Y);
     g.restore();
-  }
-
-  #drawMarks(g: CanvasRenderingContext2D, X: (t: number) => number, floor: number, w: number): void {
-    for (const [t, label] of this.o.marks ?? []) {
-      const x = Math.round(X(t)) + 0.5;
-      rule(g, '--t3', x, 0, x, floor);
-      const isAtEnd = x > w - MARK_LABEL_PX;
-      setText(g, isAtEnd ? 'right' : 'left');
-      g.fillStyle = token('--t2');
-      g.fillText(label, x + (isAtEnd ? -4 : 4), TOP_PX + 7, MARK_LABEL_PX);
-    }
   }
 
   #drawGrid(

@@ -6,7 +6,7 @@ import { hideTip, showTip } from '../dom/tip';
 import type { PageLifecycle } from '../page_lifecycle';
 import { alpha, token } from '../theme';
 import type { TimeWindow } from '../timewindow';
-import { drawTimeAxis, roundUp, shadeUnheld, type Shade } from './axis';
+import { drawMarks, drawTimeAxis, roundUp, shadeUnheld, type Mark, type Shade } from './axis';
 import { canvas, rule, setText, type Canvas } from './canvas';
 
 export interface Series {
@@ -37,6 +37,7 @@ export interface StripOptions {
   /** The start time of any column, which aligns the bars with the gateway's buckets. */
   phase_ms?: () => number;
   shade?: () => Shade;
+  marks?: () => readonly Mark[];
 }
 
 const AXIS_PX = 15;
@@ -108,7 +109,9 @@ export class Strip {
       const known = values.filter(Number.isFinite);
       max = Math.max(max, this.o.mode === 'bars' ? known.reduce((a, b) => a + b, 0) : Math.max(0, ...known));
     }
-    return roundUp(max * 1.04);
+    // Bars show counts, so the tick at half of the top must be a whole number.
+    const top = roundUp(max * 1.04);
+    return this.o.mode === 'bars' && top % 2 ? 2 * Math.ceil(0.6 * top) : top;
   }
 
   #draw(g: CanvasRenderingContext2D, w: number, hgt: number): void {
@@ -127,7 +130,8 @@ export class Strip {
     shadeUnheld(g, this.#left, X(until_ms), floor, why);
     if (this.o.mode === 'bars') this.#drawBars(g, X, Y);
     else this.#drawLines(g, X, Y);
-    this.#drawMarks(g, w, floor, X);
+    drawMarks(g, this.o.marks?.() ?? [], X, floor, w);
+    this.#drawPointer(g, w, floor, X);
     g.restore();
   }
 
@@ -186,7 +190,7 @@ export class Strip {
     }
   }
 
-  #drawMarks(g: CanvasRenderingContext2D, w: number, floor: number, X: (t: number) => number): void {
+  #drawPointer(g: CanvasRenderingContext2D, w: number, floor: number, X: (t: number) => number): void {
     const picked = this.o.brush?.get();
     if (picked) {
       g.fillStyle = alpha(token('--bg'), 0.62);

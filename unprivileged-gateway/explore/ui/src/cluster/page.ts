@@ -188,7 +188,7 @@ function row(peer: ClusterMember, colour: string): HTMLElement {
       h('b', format.shown(peer.name)),
       peer.isSelf ? h('span.dim', ' this member') : null,
     ),
-    h('td', stateMark(STATES[peer.state]), peer.state),
+    h('td', stateMark(STATES[peer.state]), peer.state === 'participant' ? 'up' : peer.state),
     h('td.mono', peer.addr),
     h('td.r', peer.rtt_ms === null ? (peer.isSelf ? '' : 'not measured') : format.dur(peer.rtt_ms / 1000)),
     h('td.r', format.percent(peer.share)),

@@ -6,7 +6,7 @@ import { link } from '../dom/parts';
 export const noLines = (): HTMLElement =>
   h(
     'div.empty',
-    h('p', 'No log lines are held. New ones will appear here automatically.'),
+    h('p', 'No log lines are stored. New ones will appear here automatically.'),
     h('p.dim', 'See ', link('Overview', '#/overview'), ' for how to send data.'),
   );
 
@@ -19,7 +19,7 @@ export const noMatch = (held_ms: number, clear: () => void): HTMLElement =>
       h(
         'p',
         h('b', `The time before ${format.stamp(held_ms).slice(0, -3)} was not searched, `),
-        'because it is no longer held. ',
+        'because it is no longer stored. ',
         h('code', 'storage.retain'),
         ' keeps delivered lines on disk for longer.',
       ),

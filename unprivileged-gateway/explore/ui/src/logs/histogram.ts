@@ -2,6 +2,7 @@
 import type { LogHistogram } from '../api/types';
 import type { PageContext } from '../app';
 import type { Shade } from '../chart/axis';
+import { followDeploys } from '../chart/deploys';
 import { Strip } from '../chart/strip';
 import * as format from '../dom/format';
 import { LEVELS, levelClass } from './facets';
@@ -24,6 +25,7 @@ export function histogram(
   context: PageContext,
   range: () => [number, number] | null,
   brush: (range: [number, number] | null, done: boolean) => void,
+  services: () => ReadonlySet<string>,
 ): Histogram {
   let response: LogHistogram = { t0_ms: 0, step_ms: 1000, levels: {} };
   let shade: Shade = [0];
@@ -35,7 +37,8 @@ export function histogram(
       color: `--lv-${level}`,
       at: (ms: number) => sums.get(level)?.[Math.floor((ms - response.t0_ms) / response.step_ms)] ?? 0,
     }));
-  const strip = new Strip(host, {
+  const deploys = followDeploys(context, () => strip.update());
+  const strip: Strip = new Strip(host, {
     scope: context.scope,
     time: context.app.time,
     mode: 'bars',
@@ -46,6 +49,7 @@ export function histogram(
     column_ms: () => Math.max(1000, response.step_ms),
     phase_ms: () => response.t0_ms,
     shade: () => shade,
+    marks: () => deploys(services()),
   });
   context.scope.add(context.app.time.changed.on(() => strip.update()));
   return {

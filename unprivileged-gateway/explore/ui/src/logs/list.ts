@@ -122,14 +122,20 @@ export class LogList {
   prepend(lines: LogLine[]): number {
     const shown = this.lines;
     const known = new Set([...shown, ...identifier()(shown)].map((line) => line.id));
-    const rows = ordered(lines.filter((line) => !known.has(line.id))).map((line) => this.#row(line));
-    if (!rows.length) return 0;
+    const added = ordered(lines.filter((line) => !known.has(line.id)));
+    if (!added.length) return 0;
     if (!shown.length) fill(this.el, this.#more);
     const height = this.el.scrollHeight;
-    this.#more.after(...rows);
+    // A line that has arrived during the search may be newer than some that are shown.
+    let previous: Element = this.#more;
+    for (const line of added) {
+      const isEarlier = (row: Element | null) => row && byTime(this.#lines.get(row) ?? line, line) < 0;
+      while (isEarlier(previous.nextElementSibling)) previous = previous.nextElementSibling ?? previous;
+      previous = this.el.insertBefore(this.#row(line), previous.nextSibling);
+    }
     this.#place(this.el.scrollTop + this.el.scrollHeight - height);
     this.#trim('last');
-    return rows.length;
+    return added.length;
   }
 
   /** Removes the button for older lines, and keeps the keyboard's focus in the list. */

@@ -15,6 +15,7 @@ import { icon } from '../dom/icon';
 import { chip, segments, debounce, field, setMark, sidePanel, stateMark, toast } from '../dom/parts';
 import { dimmed, errorNotice } from '../placeholders';
 import { releaseButton } from '../search/release';
+import { FieldList } from '../search/fields';
 import { Pace } from '../search/pace';
 import { Search, continued } from '../search/search';
 import { Split } from '../search/split';
@@ -85,6 +86,7 @@ class LogsPage {
   #isFlushDue = false;
   readonly #list: LogList;
   readonly #facets: Facets;
+  readonly #fields: FieldList;
   readonly #chart: Histogram;
   readonly #input: ReturnType<typeof field>;
   readonly #status = new SearchStatus();
@@ -155,6 +157,13 @@ class LogsPage {
     );
     this.#input = field(SEARCH_HINT, this.#choice.q, () => typed(), 'log-filter');
     const typed = debounce(TYPING_MS, () => this.#choose({ q: this.#input.input.value }));
+    this.#fields = new FieldList({
+      records: 'lines',
+      input: this.#input.input,
+      omitted: ['service', 'level'],
+      narrow: (term) => this.#type(withTerm(this.#choice.q, term)),
+      loaded: (response) => this.#terms.showUnknown(response),
+    });
     const chartHost = h('div.chart', { testid: 'chart' });
     main.append(this.#layout(chartHost));
     this.#chart = histogram(
@@ -162,6 +171,7 @@ class LogsPage {
       context,
       () => this.#range,
       (range, done) => this.#brush(range, done),
+      () => this.#choice.service,
     );
     context.filter(this.#input.input);
     scope.add(app.stream.logs.on((event) => this.#onLines(event)));
@@ -190,7 +200,7 @@ class LogsPage {
     const bar = h('div.toolbar', h('div.grow', this.#input.el), this.#chips, views.el, this.#release, saves);
     const tail = h('div.tailbar', h('span.state', this.#mark, this.#state), this.#count, h('span.push'), this.#resume);
     const pane = h('div.pane', bar, this.#terms.el, h('div.hist', chartHost), this.#status.el, this.#list.el, tail);
-    return h('div.split', sidePanel('Facets', this.#facets.el), pane);
+    return h('div.split', sidePanel('Fields', this.#facets.el, this.#fields.el), pane);
   }
 
   #keep(): void {
@@ -273,6 +283,7 @@ class LogsPage {
       stream.follow(this.#isSearched ? null : this.#query());
       this.#drawState();
       void this.#reloadCounts();
+      void this.#fields.load({ ...this.#query(), ...this.#bounds() }, signal);
       if (this.#around) await this.#loadAround();
       else if (this.#view !== 'lines') await this.#loadTable();
       else await (this.#isSearched ? this.#search() : this.#loadFromMemory());
@@ -426,7 +437,7 @@ class LogsPage {
     this.#facets.setData(facets);
     this.#chart.setData(histogram, shadeOf(searched, firstColumn(histogram)), this.#choice.level);
     const held_ms = heldSince(searched);
-    this.#context.summary(held_ms < Infinity ? `held since ${format.stamp(held_ms)}` : 'no data yet');
+    this.#context.summary(held_ms < Infinity ? `stored since ${format.stamp(held_ms)}` : 'no data yet');
     text(this.#count, `${this.#matchedText(counts)} matched`);
     if (this.#found) this.#showFound(this.#found);
   }

@@ -56,9 +56,11 @@ function figuresOf({ node, change, requests_per_s, errors_per_s, p95_ms }: MapNo
 }
 
 function originOf(key: string, causes: readonly Cause[]): string {
-  const has = (symptom: string) => causes.some((c) => c.symptom === symptom && keyOfNode(c.origin) === key);
-  if (has('errors')) return has('delay') ? 'errors and delay begin here' : 'errors begin here';
-  return has('delay') ? 'delay begins here' : '';
+  // The incidents that go on come first.
+  const cause = causes.find(({ origin }) => keyOfNode(origin) === key);
+  if (!cause) return '';
+  const [noun, verb] = cause.symptom === 'errors' ? ['errors', 'begin'] : ['delay', 'begins'];
+  return `${noun} ${cause.until_ms === null ? verb : 'began'} here`;
 }
 
 export class Drawing {

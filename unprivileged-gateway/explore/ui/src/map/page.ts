@@ -8,7 +8,8 @@ import * as format from '../dom/format';
 import { button, field, head, link, segments, stateMark } from '../dom/parts';
 import { withView } from '../local_view_guard';
 import { errorNotice } from '../placeholders';
-import { banners, callTable, keyOfNode, named, openCause, refresh } from '../services/figures';
+import { callTable, keyOfNode, named, refresh } from '../services/figures';
+import { banners, openCause } from '../services/incidents';
 import { serviceRoute, stateOf, to } from '../services/figures';
 import { Drawing, edgeOf } from './drawing';
 import { around } from './graph';
@@ -32,6 +33,7 @@ class MapPage {
     nodes: [],
     calls: [],
     causes: [],
+    unexplained: [],
     is_cut: false,
     period: { from_ms: 0, to_ms: 0, step_ms: 0 },
   };
@@ -168,7 +170,7 @@ class MapPage {
     const shown = nodes.filter((node) => isShown(keyOf(node)));
     const between = calls.filter((call) => edgeOf(call).every(isShown));
     const drawn = between.length > CALLS_DRAWN ? this.limited(between) : between;
-    refresh(this.causes, banners(causes, openCause));
+    refresh(this.causes, banners(this.response, openCause));
     this.drawing.show({
       nodes: shown,
       calls: drawn,

@@ -4,6 +4,10 @@
 import { missingOf, namesOf } from '../shell/nodes';
 import { getJson, type Query } from '../api/client';
 import type { RangeResponse, SeriesName } from '../api/types';
+import type { Mark } from '../chart/axis';
+import { followDeploys } from '../chart/deploys';
+import { EventEmitter } from '../event_emitter';
+import { readRoute } from '../shell/router';
 import { Lines, last, type Line } from '../chart/lines';
 import { fill, h, text, type Child } from '../dom/element';
 import * as format from '../dom/format';
@@ -23,6 +27,21 @@ export interface View {
   where: Labels;
   /** If set, only the series of this service's jobs are shown. */
   service: string;
+}
+
+/** The charts of one page share one count of the deploys. */
+const deploysOfPages = new WeakMap<object, { changed: EventEmitter; marks: () => Mark[] }>();
+
+function deployMarks(context: PageContext, redraw: () => void): () => Mark[] {
+  let shared = deploysOfPages.get(context.scope.signal);
+  if (!shared) {
+    const changed = new EventEmitter();
+    const deploys = followDeploys(context, () => changed.emit());
+    shared = { changed, marks: () => deploys(new Set(readRoute().args.getAll('service'))) };
+    deploysOfPages.set(context.scope.signal, shared);
+  }
+  context.scope.add(shared.changed.on(redraw));
+  return shared.marks;
 }
 
 export class MetricChart {
@@ -78,6 +97,7 @@ export class MetricChart {
       tick: this.#unit.tick,
       binary: this.#unit.binary,
       held_ms: () => this.#held_ms,
+      marks: deployMarks(context, () => this.redraw()),
     });
     context.scope.add(context.app.time.crossed.on(() => this.#drawValue()));
   }

@@ -31,7 +31,7 @@ const COLUMNS: { title: string; cell: (d: DestinationStatus, refused: number | n
   { title: 'Quarantined', cell: (d) => count(d.quarantined) },
   { title: 'Dropped', cell: (d) => count(d.dropped, d.given_up ? 'bad' : '') },
   { title: 'Damaged', cell: (d) => count(d.damaged, 'bad') },
-  { title: 'Unwanted', cell: (d) => count(d.unwanted) },
+  { title: 'Filtered', cell: (d) => count(d.unwanted) },
   { title: 'Balanced', cell: balance },
   { title: 'Refused (kept by sender)', cell: (_, refused) => count(refused, 'bad') },
 ];
@@ -59,7 +59,7 @@ export function ledger(): Part {
       'section.sec',
       head(
         'Ledger since startup',
-        'accepted = sent + waiting + quarantined + dropped + damaged + unwanted, per destination, as in /metrics',
+        'accepted = sent + waiting + quarantined + dropped + damaged + filtered, held back or sampled out',
       ),
       h('div.tw', region('Ledger'), table),
       scope,

@@ -33,9 +33,9 @@ function incomplete({ samples, incomplete_samples, incomplete: parts }: ProfileR
   );
 }
 
-/** Says where the samples come from, if more than one source has had some. */
+/** Says where the samples come from, unless only the probe has had any. */
 function sources({ sources: parts, replaced_samples, period_ns }: ProfileResponse): Child {
-  if (parts.length < 2 && !replaced_samples) return null;
+  if (parts.every(({ source }) => source === 'probe') && !replaced_samples) return null;
 
   const time = (samples: number) => format.dur((samples * period_ns) / 1e9);
   return h(

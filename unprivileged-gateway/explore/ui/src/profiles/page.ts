@@ -399,7 +399,7 @@ class ProfilesPage {
     return h(
       'div.empty',
       { testid: 'no-profile' },
-      h('p.big', this.#progress ? 'No profiles are held.' : 'No profiles have been received yet.'),
+      h('p.big', this.#progress ? 'No profiles are stored.' : 'No profiles have been received yet.'),
       h('p.t2', 'The probe sends a profile every 15 s. The first one will appear here automatically.'),
     );
   }

@@ -8,7 +8,7 @@ import * as format from '../dom/format';
 import { button, head } from '../dom/parts';
 import { nodesNotice } from '../shell/nodes';
 
-const TITLE = 'Send to backends';
+const TITLE = 'Release to backends';
 
 /**
  * `select` returns the description of the records and their query, and `onRelease` is called when the dialog closes
@@ -65,7 +65,7 @@ function outcome(response: ReleaseResponse): Child {
     ),
     !released.length && 'Nothing new was sent.',
     !destinations.length && 'No destination holds records back.',
-    released_earlier > 0 && `An earlier release has covered ${format.counted(released_earlier, 'record')}.`,
+    released_earlier > 0 && `The destination has got ${format.counted(released_earlier, 'record')} already.`,
     response.unreadable > 0 && `Skipped ${format.counted(response.unreadable, 'damaged record')}.`,
     response.is_running && 'A node is still searching, and sends what else it finds.',
     response.is_cut && 'A node has reached its limit. Send again for the rest.',

@@ -21,14 +21,14 @@ export const heldSince = (searched: Searched): number => Math.min(...startsOf(se
 export const shadeOf = (searched: Searched, oldest_ms: number): Shade =>
   searched.has_more
     ? [searched.reached_ms || Infinity, 'not searched yet']
-    : [Math.min(heldSince(searched), oldest_ms), 'not held'];
+    : [Math.min(heldSince(searched), oldest_ms), 'not stored'];
 
 /** Says what a count lacks, or returns nothing if it is complete. */
 export function coverageNotice({ nodes, has_more, reached_ms, deleted_before_ms, unreadable }: Searched): Child {
   const sentences = [
     has_more && `The counts before ${format.stamp(reached_ms)} are too low, because counting took too long. `,
     deleted_before_ms !== null &&
-      `The records before ${format.stamp(deleted_before_ms)} are no longer held completely. `,
+      `The records before ${format.stamp(deleted_before_ms)} are no longer stored completely. `,
     unreadable > 0 && `Skipped ${format.counted(unreadable, 'damaged record')}.`,
   ].filter(Boolean);
   return [
@@ -81,8 +81,8 @@ export class SearchStatus {
 
 function heldText(searched: Searched): string {
   const starts = startsOf(searched);
-  if (!starts.length) return 'Nothing is held on disk.';
+  if (!starts.length) return 'Nothing is stored on disk.';
   const [first, whole] = [heldSince(searched), searched.deleted_before_ms ?? 0];
   const onAll = whole > first ? `, but completely only since ${format.stamp(whole)}` : '';
-  return `Held on ${format.counted(starts.length, 'node')} since ${format.stamp(first)}${onAll}.`;
+  return `Stored on ${format.counted(starts.length, 'node')} since ${format.stamp(first)}${onAll}.`;
 }

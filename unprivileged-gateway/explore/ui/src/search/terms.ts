@@ -1,7 +1,7 @@
 // Writes terms of a search, and shows how the gateway has understood one.
 import { getJson } from '../api/client';
-import type { SearchTerms } from '../api/types';
-import { fill, h } from '../dom/element';
+import type { FieldsResponse, SearchTerms } from '../api/types';
+import { fill, h, type Child } from '../dom/element';
 import * as format from '../dom/format';
 
 export const SEARCH_HINT = 'timeout OR refused, status>=500, "a phrase", -health';
@@ -30,6 +30,7 @@ export class TermsLine {
   /** The texts to highlight in the results. */
   highlights: string[] = [];
   #q = '';
+  readonly #unknown = h('span');
 
   /** `choose` replaces the search. */
   constructor(
@@ -40,6 +41,7 @@ export class TermsLine {
   /** A failure only hides the line, because the search itself reports it. */
   async show(q: string, signal: AbortSignal): Promise<void> {
     if (q === this.#q) return;
+    fill(this.#unknown);
     const request = () => getJson<SearchTerms>('search/terms', { q, records: this.records }, signal);
     const terms = q.trim() ? await request().catch(() => null) : null;
     if (signal.aborted) return;
@@ -47,18 +49,30 @@ export class TermsLine {
     this.highlights = terms?.highlights ?? [];
     this.el.hidden = !terms?.description;
     const literal = terms?.literal;
-    const respelled = terms?.respelled;
     fill(
       this.el,
       `A ${this.records === 'lines' ? 'line' : 'span'} matches if: `,
       h('bdi.t2', format.shown(terms?.description ?? '')),
       literal && [' ', h('button.linklike', { onclick: () => this.choose(literal) }, 'Search for the text as it is')],
       terms?.mistake && [h('br'), h('bdi', format.shown(terms.mistake.replaceAll('`', '')))],
-      respelled && [
-        ' Did you mean ',
-        h('button.linklike', { testid: 'respelled', onclick: () => this.choose(respelled) }, format.shown(respelled)),
-        '?',
-      ],
+      this.#suggestion(terms?.respelled),
+      !terms?.mistake && this.#unknown,
     );
+  }
+
+  /** Names a field of the search that no record has. */
+  showUnknown({ unknown, respelled }: FieldsResponse): void {
+    const sentence = unknown && h('bdi.wait', format.shown(unknown.replaceAll('`', '')));
+    fill(this.#unknown, sentence && [h('br'), sentence, this.#suggestion(respelled)]);
+  }
+
+  #suggestion(search: string | null | undefined): Child {
+    if (!search) return null;
+    const choose = () => this.choose(search);
+    return [
+      ' Did you mean ',
+      h('button.linklike', { testid: 'respelled', onclick: choose }, format.shown(search)),
+      '?',
+    ];
   }
 }

@@ -1,11 +1,11 @@
 // Compares two versions of a service, or the time range with an earlier one. It reads the stored records of both, so it
-// loads only on request.
+// loads only on request, or if the range has a deploy.
 import { ApiError, getJson, type Query } from '../api/client';
 import type { Change, ChangeKind, ChangesResponse, ComparedSide } from '../api/types';
 import type { PageContext } from '../app';
 import { fill, h, type Child } from '../dom/element';
 import * as format from '../dom/format';
-import { head, segments } from '../dom/parts';
+import { head, segments, type Segments } from '../dom/parts';
 import { refill, table, type Column } from '../dom/table';
 import { dimmed, errorNotice } from '../placeholders';
 import { coverageNotice } from '../search/status';
@@ -22,6 +22,7 @@ const CHOICES = [
 ] as const;
 const KINDS: Record<ChangeKind, string> = {
   figure: 'requests',
+  status: 'status',
   exception: 'exception',
   pattern: 'log pattern',
   call: 'calls to',
@@ -85,6 +86,7 @@ function result(service: string, { before, after, figures, changes, notes, searc
 export class Changes {
   readonly el: HTMLElement;
   readonly #result = h('div.tw');
+  readonly #choices: Segments<string>;
   readonly #nextSignal: () => AbortSignal;
   /** The chosen comparison, or an empty string. */
   choice: string;
@@ -96,20 +98,31 @@ export class Changes {
   ) {
     this.choice = context.args.get('compare') ?? '';
     this.#nextSignal = context.scope.successiveSignals();
-    const choices = segments<string>('Compare with', CHOICES, this.choice, (choice) => {
+    this.#choices = segments<string>('Compare with', CHOICES, this.choice, (choice) => {
       this.choice = choice;
       changed();
       void this.#load();
     });
-    const heading = head('What changed', 'exceptions, patterns, calls, statements, functions and memory', choices.el);
+    const heading = head(
+      'What changed',
+      'statuses, exceptions, patterns, calls, statements, functions and memory',
+      this.#choices.el,
+    );
     this.el = h('section.sec', { 'aria-label': 'What changed' }, heading, this.#result);
     context.scope.add(context.app.time.changed.on(() => void this.#load()));
     void this.#load();
   }
 
+  /** Compares the last two versions, unless the user has chosen a comparison. */
+  showDeploy(): void {
+    if (this.choice) return;
+    this.#choices.set((this.choice = 'versions'));
+    void this.#load();
+  }
+
   async #load(): Promise<void> {
     const signal = this.#nextSignal();
-    if (!this.choice) return;
+    if (!this.choice) return fill(this.#result, h('p.dim', 'This range has no deploy. Choose a time to compare with.'));
     const [from_ms = 0, to_ms = 0] = this.context.app.time.bounds().map(Math.round);
     const earlier = (by_ms: number): Query => ({ before_from_ms: Math.max(0, from_ms - by_ms) });
     const compared = this.choice === 'versions' ? {} : earlier(this.choice === 'day' ? DAY_MS : to_ms - from_ms + 1);

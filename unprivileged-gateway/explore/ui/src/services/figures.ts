@@ -1,5 +1,5 @@
 // What the pages of services and the map share: links, notes on changes, small curves, and the table of calls.
-import type { Call, Cause, Figures, NodeName, ServiceChange, ServiceSummary, Start } from '../api/types';
+import type { Call, Figures, NodeName, ServiceChange, ServiceSummary, Start } from '../api/types';
 import { h, type Child } from '../dom/element';
 import * as format from '../dom/format';
 import { stateMark, type State } from '../dom/parts';
@@ -8,7 +8,6 @@ import { fieldTerm } from '../search/terms';
 import { routeOf } from '../shell/router';
 
 export const ERROR_LEVELS = 'error,critical,fatal';
-const CAUSES_SHOWN = 4;
 /** The gateway marks a p95 above this multiple of the usual one. */
 const SLOW_ABOVE = 2;
 
@@ -24,10 +23,17 @@ export const mapRoute = (node: NodeName): string => routeOf('map', { focus: keyO
 export const stateOf = (change: ServiceChange): State =>
   change === 'more_errors' ? 'risk' : ['slower', 'silent', 'less_traffic'].includes(change) ? 'wait' : 'ok';
 
-type Slowdown = Pick<Figures, 'slower_since_ms' | 'usual_p95_ms' | 'p95_ms' | 'slow_above_ms' | 'slow_share'>;
+export const during = (since_ms: number, until_ms: number | null, show: (ms: number) => string): string =>
+  until_ms === null ? `since ${show(since_ms)}` : `from ${show(since_ms)} to ${show(until_ms)}`;
+
+type Slowdown = Pick<
+  Figures,
+  'slower_since_ms' | 'slower_until_ms' | 'usual_p95_ms' | 'p95_ms' | 'slow_above_ms' | 'slow_share'
+>;
 
 function slowdown({
   slower_since_ms: since,
+  slower_until_ms: until,
   usual_p95_ms: usual,
   p95_ms: now,
   slow_share,
@@ -37,17 +43,18 @@ function slowdown({
   const hasDoubled = usual !== null && now !== null && now > SLOW_ABOVE * usual;
   const share = slow_share && slow_above_ms ? `, ${format.percent(slow_share)} take over ${ms(slow_above_ms)}` : '';
   const change = hasDoubled ? `, ${ms(usual)} to ${ms(now)}` : share;
-  return `slower since ${format.hourMinute(since)}${change}`;
+  return `slower ${during(since, until, format.hourMinute)}${change}`;
 }
 
 const joined = (...notes: (string | false | null)[]): string => notes.filter(Boolean).join('; ');
 
 export const noteOf = (figures: Figures): string =>
   joined(
-    figures.errors_since_ms !== null && `more errors since ${format.time(figures.errors_since_ms)}`,
+    figures.errors_since_ms !== null &&
+      `more errors ${during(figures.errors_since_ms, figures.errors_until_ms, format.time)}`,
     slowdown(figures),
     figures.client_errors_per_s > 0 &&
-      `${format.percent(figures.client_errors_per_s / figures.requests_per_s)} refused with 4xx`,
+      `${format.percent(figures.client_errors_per_s / figures.requests_per_s)} with 4xx`,
   );
 
 export const labelOfStart = ({ is_deploy, version }: Start): string =>
@@ -55,12 +62,13 @@ export const labelOfStart = ({ is_deploy, version }: Start): string =>
 
 export function noteOfService(row: ServiceSummary): string {
   const route = row.slower_route;
+  const errors = row.change === 'more_errors' ? 'more errors' : 'errors';
   const start = row.starts.findLast((one) => one.is_deploy) ?? row.starts.at(-1);
   return joined(
     row.change === 'new' && 'new',
-    row.errors_since_ms !== null &&
-      `${row.change === 'more_errors' ? 'more ' : ''}errors since ${format.time(row.errors_since_ms)}`,
+    row.errors_since_ms !== null && `${errors} ${during(row.errors_since_ms, row.errors_until_ms, format.time)}`,
     slowdown(row) || (route && `${format.shown(route.name)} is ${slowdown(route.figures)}`),
+    row.behind_by_ms !== null && `its messages wait ${ms(row.behind_by_ms)}`,
     row.silent_since_ms !== null && `stopped sending at ${format.time(row.silent_since_ms)}`,
     row.less_traffic_since_ms !== null &&
       `less traffic since ${format.hourMinute(row.less_traffic_since_ms)}, ` +
@@ -70,8 +78,14 @@ export function noteOfService(row: ServiceSummary): string {
   );
 }
 
-export const stateOfService = (row: ServiceSummary): State =>
-  row.change !== 'more_errors' && row.errors_since_ms !== null ? 'wait' : stateOf(row.change);
+type Changed = Pick<Figures, 'change' | 'errors_until_ms' | 'slower_since_ms' | 'slower_until_ms'>;
+
+/** What has recovered gets a ring, so that a colour always means now. */
+export function stateNow({ change, errors_until_ms, slower_since_ms, slower_until_ms }: Changed): State {
+  if (change === 'more_errors' && errors_until_ms !== null)
+    return slower_since_ms !== null && slower_until_ms === null ? 'wait' : 'off';
+  return change === 'slower' && slower_until_ms !== null ? 'off' : stateOf(change);
+}
 
 export const title = (state: State, label: Child, note: string): Child => [
   stateMark(state),
@@ -106,8 +120,7 @@ const callLinks = (call: Call) => links(call.figures, call.service, call.search)
 const CALL_COLUMNS: Column<Call>[] = [
   [
     'Caller and callee',
-    (call) =>
-      title(stateOf(call.figures.change), [nodeLink(call.from), ' → ', nodeLink(call.to)], noteOf(call.figures)),
+    (call) => title(stateNow(call.figures), [nodeLink(call.from), ' → ', nodeLink(call.to)], noteOf(call.figures)),
     'lead',
   ],
   ['Calls/s', (call) => callLinks(call)[0], 'r'],
@@ -117,38 +130,9 @@ const CALL_COLUMNS: Column<Call>[] = [
 
 export const callTable = (calls: readonly Call[]): HTMLElement => table('Calls', CALL_COLUMNS, calls);
 
-/** Returns a banner for each of the first causes. `actions` makes its links. */
-export function banners(causes: readonly Cause[], actions: (cause: Cause) => Child): Child {
-  const banner = (cause: Cause) =>
-    h(
-      'div.banner.cause',
-      { class: cause.symptom === 'errors' && 'risk', 'data-testid': 'cause' },
-      h('span', null, h('b', null, named(cause.text)), cause.since_ms !== null && `, since ${sinceOf(cause)}`),
-      evidenceOf(cause),
-      actions(cause),
-    );
-  const rest = causes.slice(CAUSES_SHOWN);
-  const origin = (cause: Cause, at: number) => [at > 0 && ', ', nodeLink(cause.origin)];
-  return [
-    causes.slice(0, CAUSES_SHOWN).map(banner),
-    rest.length > 0 && h('p.t2.cause', null, 'Other errors or delays begin at ', rest.map(origin), '.'),
-  ];
-}
-
-function evidenceOf({ traces, examined, symptom, example }: Cause): Child {
-  const href = routeOf('traces', { id: example.trace_id, span: example.span_id });
-  return to(href, `${traces} of ${examined} ${symptom === 'errors' ? 'failed' : 'slow'} traces show it`);
-}
-
 /** Returns a duration as a link to the slowest traces that `q` finds. */
 export const duration = (value: number | null, service: string, q: string): Child =>
   value === null ? none() : to(routeOf('traces', { service, q, order: 'slow' }), ms(value));
-
-/** A delay is known only to the minute. */
-const sinceOf = (cause: Cause) => (cause.symptom === 'errors' ? format.time : format.hourMinute)(cause.since_ms ?? 0);
-
-export const openCause = (cause: Cause): Child => to(serviceRoute(cause.service), ['Open ', named(cause.service)]);
-export const showCause = (cause: Cause): Child => to(mapRoute(cause.origin), 'Show on the map');
 
 /** Replaces content with newer figures. It waits while a link is hovered or text is selected, and keeps the focus. */
 export function refresh(host: HTMLElement, ...content: Child[]): void {

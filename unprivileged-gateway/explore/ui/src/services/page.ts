@@ -1,5 +1,5 @@
-// The Services page lists request rates, errors and latency by service. Each number links to the records behind it.
-// With `name` in the URL it shows one service.
+// The Services page has a timeline of the incidents, and lists request rates, errors and latency by service. Each
+// number links to the records behind it. With `name` in the URL it shows one service.
 import type { PageContext } from '../app';
 import { getJson, type Query } from '../api/client';
 import type { ServiceSummary, ServicesResponse } from '../api/types';
@@ -12,10 +12,13 @@ import { dimmed, errorNotice } from '../placeholders';
 import { routeOf } from '../shell/router';
 import { NO_PROCESS } from '../profiles/notices';
 import { cores, errorLines, lines } from './cells';
-import { banners, duration, links, named, none, noteOfService, openCause, p95Bars, refresh } from './figures';
-import { serviceRoute, serviceTerm, showCause, stateOfService, title, to } from './figures';
+import { duration, links, named, none, noteOfService, p95Bars, refresh } from './figures';
+import { serviceRoute, serviceTerm, stateNow, title, to } from './figures';
+import { banners, openCause, showCause } from './incidents';
+import { pair } from './pair';
 import { showService } from './service';
 import { keepLoading, periodNotice, periodText, views, whenOf } from './period';
+import { timeline } from './timeline';
 
 export const mount = (context: PageContext): void =>
   withView(context, [45, 400], () => (context.args.get('name') ? showService : start)(context));
@@ -35,7 +38,7 @@ const requests = (row: ServiceSummary) => links(row, row.name, serviceTerm(row.n
 const nameOf = (row: ServiceSummary) => to(serviceRoute(row.name), h('b', null, named(row.name)));
 
 const COLUMNS: Column<ServiceSummary>[] = [
-  ['Service', (r) => title(stateOfService(r), nameOf(r), noteOfService(r)), 'lead'],
+  ['Service', (r) => title(stateNow(r), nameOf(r), noteOfService(r)), 'lead'],
   ['Requests/s', (r) => requests(r)[0], 'r'],
   ['Failed', (r) => requests(r)[1], 'r'],
   ['p50', (r) => duration(r.p50_ms, r.name, serviceTerm(r.name)), 'r'],
@@ -53,12 +56,18 @@ const COLUMNS: Column<ServiceSummary>[] = [
 function start(context: PageContext): void {
   const [causes, body] = [h('div'), h('div.tw.gap')];
   const cure = h('details.gap.dim', { hidden: true }, h('summary', null, 'Why are some cores missing?'), NO_PROCESS);
+  const [bad, normal] = [context.args.get('bad') ?? '', context.args.get('normal') ?? ''];
   let response: ServicesResponse | undefined;
   const draw = () => {
     if (!response) return;
     const q = filter.input.value.toLowerCase();
-    const rows = response.services.filter((row) => row.name.toLowerCase().includes(q));
-    context.keep({ q });
+    const { from_ms, to_ms, step_ms } = response.period;
+    // The trends have 15 periods, of which a shorter range covers only the last.
+    const covered = -Math.ceil((to_ms - from_ms + 1) / step_ms);
+    const rows = response.services
+      .filter((row) => row.name.toLowerCase().includes(q))
+      .map((row) => ({ ...row, p95_trend: row.p95_trend.slice(covered), error_trend: row.error_trend.slice(covered) }));
+    context.keep({ q, bad, normal });
     context.summary(
       `${format.counted(response.services.length, 'service')}, ` +
         `${response.services.filter((row) => row.errors_since_ms).length} with errors; ` +
@@ -78,7 +87,8 @@ function start(context: PageContext): void {
     refresh(
       causes,
       periodNotice(response.period, response.nodes),
-      banners(response.causes, (cause) => [openCause(cause), showCause(cause)]),
+      response.services.length > 0 && timeline(response, context.app.status(), context.app.time.bounds()),
+      banners(response, (cause) => [openCause(cause), showCause(cause)]),
     );
     refresh(
       body,
@@ -104,6 +114,12 @@ function start(context: PageContext): void {
   };
   const filter = field('Service', context.args.get('q') ?? '', search, 'service-filter');
   context.filter(filter.input);
-  context.main.append(causes, h('div.row', null, views('services'), filter.el), body, cure);
+  context.main.append(
+    causes,
+    ...(bad ? [pair(context, bad, normal)] : []),
+    h('div.row', null, views('services'), filter.el),
+    body,
+    cure,
+  );
   const reload = keepLoading(context, load);
 }

@@ -1,5 +1,5 @@
-// Loads the figures of services for the chosen time. They are live for the last 15 minutes, and are counted from the
-// stored records for any other range.
+// Loads the figures of services for the chosen time. They are live for up to the last 15 minutes, and are counted from
+// the stored records for any other range.
 import type { Query } from '../api/client';
 import type { FiguresPeriod, NodeAnswer } from '../api/types';
 import type { PageContext } from '../app';
@@ -9,12 +9,17 @@ import { Pace } from '../search/pace';
 import { coverageNotice } from '../search/status';
 import { nodesNotice } from '../shell/nodes';
 import { routeOf } from '../shell/router';
+import type { TimeWindow } from '../timewindow';
 import { isUserActive } from '../user_activity';
 
+const MINUTES_MAX = 15;
 const REFRESH_MS = 3_000;
 const IDLE_REFRESH_FACTOR = 5;
 const RANGE_REFRESH_MS = 30_000;
 const RANGE_WAIT_MS = 60_000;
+
+/** The live figures have whole minutes, of which the current one is not over yet. */
+const minutesOf = ({ range_s }: TimeWindow): number => Math.min(MINUTES_MAX, Math.ceil(range_s / 60) + 1);
 
 /** Calls `load` now, when the time window changes, and regularly while it is live. Returns a function that reloads. */
 export function keepLoading(
@@ -32,7 +37,7 @@ export function keepLoading(
       return void pace.run(() => load(query, signal), RANGE_REFRESH_MS);
     }
     isLoading = true;
-    void load({ scope: 'cluster' }, signal).finally(() => (isLoading &&= signal.aborted));
+    void load({ scope: 'cluster', minutes: minutesOf(time) }, signal).finally(() => (isLoading &&= signal.aborted));
   };
   let ticks = 0;
   scope.add(time.changed.on(reload));
@@ -48,7 +53,7 @@ export function keepLoading(
 export const periodText = ({ from_ms, to_ms, searched }: FiguresPeriod): string =>
   searched
     ? `stored records from ${format.interval([from_ms, to_ms])}`
-    : 'rates cover the last one to two minutes, and curves the last 15';
+    : `figures from ${format.hourMinute(from_ms)} to now`;
 
 export const whenOf = ({ searched }: FiguresPeriod): string =>
   searched ? 'in this time range' : 'in the last 15 minutes';

@@ -15,7 +15,7 @@ import {
   p95Bars,
   duration,
   serviceRoute,
-  stateOf,
+  stateNow,
   title,
   to,
 } from './figures';
@@ -32,7 +32,7 @@ function routes(service: string, rows: readonly Route[]): HTMLElement {
   const cells = (route: Route) => links(route.figures, service, route.search);
   const label = (route: Route) => to(serviceRoute(service, route.name), named(route.name));
   const columns: Column<Route>[] = [
-    ['Route', (r) => title(stateOf(r.figures.change), label(r), noteOf(r.figures)), 'lead'],
+    ['Route', (r) => title(stateNow(r.figures), label(r), noteOf(r.figures)), 'lead'],
     ['Requests/s', (r) => cells(r)[0], 'r'],
     ['Failed', (r) => cells(r)[1], 'r'],
     ['p50', (r) => duration(r.figures.p50_ms, service, r.search), 'r'],

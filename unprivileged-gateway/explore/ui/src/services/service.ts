@@ -6,15 +6,16 @@ import { Lines, type LinesOptions, type Point } from '../chart/lines';
 import { fill, h, type Child } from '../dom/element';
 import * as format from '../dom/format';
 import { head, link } from '../dom/parts';
-import { errorNotice } from '../placeholders';
+import { errorNotice, skeleton } from '../placeholders';
 import { routeOf } from '../shell/router';
 import { Split } from '../search/split';
 import { NO_PROCESS } from '../profiles/notices';
 import { cores, errorLines, lines } from './cells';
 import { Changes } from './changes';
 import { replicas } from './replicas';
-import { banners, labelOfStart, links, mapRoute, ms, named, noteOf, noteOfService, openCause } from './figures';
-import { refresh, serviceRoute, showCause, stateOf, stateOfService, title, to } from './figures';
+import { labelOfStart, links, mapRoute, ms, named, noteOf, noteOfService } from './figures';
+import { refresh, serviceRoute, stateNow, title, to } from './figures';
+import { banners, openCause, serviceOf, showCause } from './incidents';
 import { sections } from './sections';
 import { keepLoading, periodNotice, periodText } from './period';
 
@@ -24,15 +25,29 @@ const CHARTS: readonly { curve: keyof Curves; label: string; figure: string; col
   { curve: 'p95_ms', label: 'p50, p95 and p99', figure: 'p95 ', color: '--logs' },
 ];
 
+const PERCENTILES = [
+  ['p95', 'p95_ms', '--logs'],
+  ['p50', 'p50_ms', '--traces'],
+  ['p99', 'p99_ms', '--t3'],
+] as const;
+
+const legend = (): Child =>
+  h(
+    'span.legend',
+    [...PERCENTILES]
+      .sort()
+      .map(([name, , color]) => h('span', h('span.sw', { style: { '--sig': `var(${color})` } }), name)),
+  );
+
 function heading({ summary, requests }: ServiceResponse): Child {
   const { name } = summary;
   const [state, label, note] = requests.name
     ? [
-        stateOf(requests.figures.change),
+        stateNow(requests.figures),
         [to(serviceRoute(name), named(name)), ' › ', named(requests.name)],
         noteOf(requests.figures),
       ]
-    : [stateOfService(summary), named(name), noteOfService(summary)];
+    : [stateNow(summary), named(name), noteOfService(summary)];
   const fact = (what: string, value: Child) => h('span', null, h('span.dim', null, what), ' ', value);
   return [
     h('div.subject', null, title(state, h('h2', null, label), note)),
@@ -52,13 +67,18 @@ function heading({ summary, requests }: ServiceResponse): Child {
 export function showService(context: PageContext): void {
   const { app, args, main, scope } = context;
   const [name, route] = [args.get('name') ?? '', args.get('route') ?? ''];
-  const [top, failure, below] = [h('div'), h('div'), h('div.sec')];
+  const [top, failure, below] = [h('div', skeleton([45, 160])), h('div'), h('div.sec')];
   let bounds: [number, number] = [0, 1];
   const charts = CHARTS.map((chart) => {
     const [host, figure] = [h('div.chart'), h('span')];
     const options: LinesOptions = { scope, time: app.time, label: chart.label, bounds: () => bounds };
     if (chart.curve === 'p95_ms') Object.assign(options, { format: ms, tick: tickOfMs, left: 52 });
-    const el = h('div.strip', null, h('div.lbl', null, chart.label, figure), host);
+    const el = h(
+      'div.strip',
+      null,
+      h('div.lbl', null, chart.curve === 'p95_ms' ? legend() : chart.label, figure),
+      host,
+    );
     return { ...chart, el, host: figure, options, lines: new Lines(host, options) };
   });
   const strips = h('div.strips.curves.sec', { hidden: true }, ...charts.map((chart) => chart.el));
@@ -73,7 +93,7 @@ export function showService(context: PageContext): void {
     changed: keep,
   });
   const changes = new Changes(context, name, keep);
-  const ofWhole = h('div', { hidden: true }, !route && [changes.el, replicas(context, name)]);
+  const ofWhole = h('div.sec', { hidden: true }, !route && [changes.el, replicas(context, name)]);
   const splitting = h(
     'section.sec',
     { hidden: true, 'aria-label': 'Split' },
@@ -84,9 +104,9 @@ export function showService(context: PageContext): void {
   const draw = (page: ServiceResponse) => {
     const { figures, curves, search } = page.requests;
     const { from_ms, to_ms, step_ms, searched } = page.period;
-    bounds = [searched ? from_ms : page.curves_from_ms, to_ms];
+    bounds = [from_ms, to_ms];
     context.summary(periodText(page.period));
-    const actions = banners(page.causes, (cause) => [cause.service !== name && openCause(cause), showCause(cause)]);
+    const actions = banners(page, (cause) => [serviceOf(cause) !== name && openCause(cause), showCause(cause)]);
     refresh(top, heading(page), periodNotice(page.period, page.nodes), actions);
     const values = links(figures, name, search);
     strips.hidden = page.routes.length === 0;
@@ -104,16 +124,16 @@ export function showService(context: PageContext): void {
         color,
         points: values.map(point),
       });
-      const others =
-        chart.curve === 'p95_ms' ? [line('p50', '--traces', curves.p50_ms), line('p99', '--t3', curves.p99_ms)] : [];
-      chart.options.marks = page.summary.starts.map((start) => [start.at_ms, labelOfStart(start)]);
+      const percentiles = PERCENTILES.map(([name, curve, color]) => line(name, color, curves[curve]));
+      chart.options.marks = () => page.summary.starts.map((start) => [start.at_ms, labelOfStart(start)]);
       chart.lines.show(
-        [line(others.length ? 'p95' : chart.label, chart.color, curves[chart.curve]), ...others],
+        chart.curve === 'p95_ms' ? percentiles : [line(chart.label, chart.color, curves[chart.curve])],
         step_ms,
       );
     });
     splitting.hidden = strips.hidden;
     ofWhole.hidden = false;
+    if (!route && page.summary.starts.some((start) => start.is_deploy)) changes.showDeploy();
     if (search !== requestsSearch || searched) {
       requestsSearch = search;
       void split.load();

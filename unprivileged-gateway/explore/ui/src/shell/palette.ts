@@ -98,8 +98,17 @@ export class Palette {
       this.#draw();
     } else if (event.key === 'Enter') {
       event.preventDefault();
-      this.#run(this.#at);
+      void this.#enter();
     }
+  }
+
+  /** Enter may come before the results for the typed text. */
+  async #enter(): Promise<void> {
+    const typed = this.#input.value;
+    const entry = this.#found[this.#at] ?? (typed.trim() ? (await this.lookUp(typed.trim()))[0] : undefined);
+    if (!entry || !this.el.open || typed !== this.#input.value) return;
+    this.el.close();
+    entry.run();
   }
 
   #run(index: number): void {

@@ -17,7 +17,7 @@ export class RangePicker {
     title: `Type a time range, such as ${RANGE_EXAMPLES}, and press Enter (r)`,
     spellcheck: 'false',
     autocomplete: 'off',
-    onkeydown: (e: KeyboardEvent) => e.key === 'Escape' && this.draw(),
+    onkeydown: (e: KeyboardEvent) => this.#key(e),
     onchange: () => this.#apply(),
   });
   readonly elements = [this.#lengths.el, this.#input];
@@ -49,6 +49,14 @@ export class RangePicker {
     const lengths = RANGES.map(([s]) => s).filter((s) => by * (s - this.#time.range_s) > 0);
     const next = lengths.at(by > 0 ? 0 : -1);
     if (next) this.#time.setRange(next);
+  }
+
+  /** Enter gives up the focus, so that the next key is a shortcut again. Losing the focus applies a changed text. */
+  #key({ key }: KeyboardEvent): void {
+    if (key === 'Escape') this.draw();
+    if (key !== 'Enter') return;
+    this.#input.blur();
+    if (this.#input.hasAttribute('aria-invalid')) this.#input.focus();
   }
 
   #apply(): void {

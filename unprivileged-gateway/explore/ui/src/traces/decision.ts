@@ -20,7 +20,7 @@ function sentence({ destination, state, policy }: TraceDecision): string {
     case 'undecided':
       return `Tail sampling for ${to} has not decided yet.`;
     case 'not_chosen':
-      return `No policy has chosen this trace for ${to}.`;
+      return `No policy has chosen this trace, so ${to} gets it only by a release.`;
     case 'unknown':
       return `This node does not have the decision for ${to}.`;
   }

@@ -22,7 +22,7 @@ export class TraceList {
   }
 
   /** `why` explains an empty list. */
-  show(rows: TraceSummary[], selected: string, why: 'searching' | 'nothing held' | 'no match'): void {
+  show(rows: TraceSummary[], selected: string, why: 'searching' | 'nothing stored' | 'no match'): void {
     const top = this.el.scrollTop;
     const longest = Math.max(0.001, ...rows.map(durationOf));
     this.#ids = rows.map((t) => t.trace_id);
@@ -43,7 +43,7 @@ export class TraceList {
       this.showMessage(
         why === 'no match'
           ? h('p.dim.pad', 'No traces match in this time range. Clear the filter, or select All.')
-          : why === 'nothing held' && empty(),
+          : why === 'nothing stored' && empty(),
       );
     this.mark(selected);
     this.el.scrollTop = top;
@@ -102,6 +102,6 @@ function row(t: TraceSummary): HTMLElement {
 const empty = () =>
   h(
     'div.empty',
-    h('p', 'No spans are held. New traces will appear here automatically.'),
+    h('p', 'No spans are stored. New traces will appear here automatically.'),
     h('p.dim', 'See ', h('a.linklike', { href: '#/overview' }, 'Overview'), ' for how to send data.'),
   );

@@ -7,18 +7,21 @@ import { getJson, type Query } from '../api/client';
 import { saved } from '../api/saved';
 import { isUserActive } from '../user_activity';
 import type { TraceSummary, TracesResponse } from '../api/types';
-import type { Shade } from '../chart/axis';
+import { followDeploys } from '../chart/deploys';
 import { fill, h } from '../dom/element';
 import * as format from '../dom/format';
-import { button, debounce, field, segments, toast } from '../dom/parts';
+import { button, debounce, field, segments, sidePanel, toast } from '../dom/parts';
 import { dimmed, errorNotice } from '../placeholders';
+import { FieldList } from '../search/fields';
+import { Pace } from '../search/pace';
 import { Sources } from '../search/sources';
-import { SearchStatus, heldSince, shadeOf } from '../search/status';
-import { SEARCH_HINT, TermsLine } from '../search/terms';
+import { SearchStatus, heldSince } from '../search/status';
+import { SEARCH_HINT, TermsLine, withTerm } from '../search/terms';
 import { TraceDetail } from './detail';
 import { FoundTraces, addTraces, newestFirst, slowestFirst } from './found';
-import { scatter } from './scatter';
-import { TraceList } from './list';
+import { HeatMap, type Selection } from './heat_map';
+import { TraceList, durationOf } from './list';
+import { SelectionDifferences } from './selection';
 import { withStatus } from '../local_view_guard';
 import { rangeFromArg, rangeToArg, type Range } from '../timewindow';
 
@@ -28,6 +31,7 @@ const TYPING_MS = 200;
 const SCROLLED_PX = 40;
 const REFRESH_MS = 2_000;
 const IDLE_REFRESH_FACTOR = 5;
+const HEAT_MAP_MS = 5_000;
 
 type Show = 'all' | 'error' | 'slow';
 type Order = 'new' | 'slow';
@@ -37,6 +41,12 @@ export const mount = (context: PageContext): void =>
 
 class TracesPage {
   #range: Range | null;
+  /** The durations that were selected in the heat map together with the range, in milliseconds. */
+  #durations: [number, number] | null;
+  readonly #narrowed = h('span.chips');
+  readonly #differences = new SelectionDifferences();
+  readonly #fields: FieldList;
+  readonly #pace = new Pace();
   #arrived = 0;
   readonly #showNewButton = button('Show new', () => void this.#update(), 'away');
   #q: string;
@@ -47,9 +57,6 @@ class TracesPage {
   #local: TracesResponse | null = null;
   #found: FoundTraces | null = null;
   #rows: TraceSummary[] = [];
-  /** The listed traces and a sample of the others, so that the chart covers its whole range. */
-  #plotted: TraceSummary[] = [];
-  #shade: Shade = [0];
   readonly #sources: Sources;
   readonly #nextSignal: () => AbortSignal;
   /** The signal of the current query. */
@@ -64,7 +71,7 @@ class TracesPage {
   readonly #detail: TraceDetail;
   /** The services that have occurred in any result, so that a filter does not remove them from the choice. */
   readonly #serviceNames = new Set<string>();
-  readonly #dots: { update(): void };
+  readonly #heatMap: HeatMap;
   readonly #services = h('select', {
     'aria-label': 'Service',
     onchange: () => this.#request({ service: this.#services.value }),
@@ -90,10 +97,23 @@ class TracesPage {
     this.#detail.span = args.get('span') ?? '';
     this.#order = args.get('order') === 'slow' ? 'slow' : 'new';
     this.#range = rangeFromArg(args.get('time'));
+    const [, min_ms, max_ms] = /^([\d.]+)-([\d.]+)$/.exec(args.get('ms') ?? '') ?? [];
+    this.#durations = this.#range && Number(max_ms) > Number(min_ms) ? [Number(min_ms), Number(max_ms)] : null;
     this.#list = new TraceList((id) => this.#select(id));
     const input = field(`Trace ID, duration>1s, ${SEARCH_HINT}`, this.#q, () => typed(), 'trace-filter');
     const typed = debounce(TYPING_MS, () => this.#request({ q: input.input.value }));
-    this.#terms = new TermsLine('spans', (q) => this.#request({ q: (input.input.value = q) }));
+    const search = (q: string) => this.#request({ q: (input.input.value = q) });
+    this.#terms = new TermsLine('spans', search);
+    this.#fields = new FieldList({
+      records: 'spans',
+      input: input.input,
+      omitted: [],
+      narrow: (term) => search(withTerm(this.#q, term)),
+      loaded: (response) => {
+        this.#terms.showUnknown(response);
+        this.#drawServices(response.fields.find((field) => field.name === 'service')?.values.map((it) => it.value));
+      },
+    });
     context.filter(input.input);
     const host = h('div.chart', { testid: 'chart' });
     const shows = segments<Show>(
@@ -118,39 +138,28 @@ class TracesPage {
         this.#request({});
       },
     );
-    const widen = () => {
-      this.#range = null;
-      narrowed?.remove();
-      this.#request({});
-    };
-    const narrowed = this.#range && button(`${format.interval(this.#range)} ×`, widen);
-    main.append(
-      h(
-        'div.toolbar',
-        h('div.grow', input.el),
-        h('div.choose', this.#services),
-        shows.el,
-        orders.el,
-        narrowed,
-        this.#showNewButton,
-      ),
+    const tools = [h('div.grow', input.el), h('div.choose', this.#services), shows.el, orders.el];
+    const pane = h(
+      'div.pane',
+      h('div.toolbar', tools, this.#showNewButton, this.#narrowed),
       this.#terms.el,
       h('div.hist.tall', host),
+      this.#differences.el,
       this.#status.el,
       h('div.two', this.#list.el, this.#detail.el),
     );
-    this.#dots = scatter(
-      host,
-      context,
-      () => this.#plotted,
-      () => this.#shade,
-      () => this.#selected,
-      (id) => this.#select(id),
-    );
+    main.append(h('div.split.of-traces', sidePanel('Fields', this.#fields.el), pane));
+    const deploys = followDeploys(context, () => this.#heatMap.redraw());
+    this.#heatMap = new HeatMap(host, context, {
+      selection: () => this.#selection(),
+      select: (selection) => this.#narrow(selection),
+      opened: () => this.#rows.find((t) => t.trace_id === this.#selected),
+      marks: () => deploys(new Set(this.#service ? [this.#service] : [])),
+    });
     let { choices } = app.time;
     scope.add(
       app.time.changed.on(() => {
-        if (choices !== app.time.choices) widen();
+        if (choices !== app.time.choices) this.#narrow(null);
         else void this.#load();
         choices = app.time.choices;
       }),
@@ -168,6 +177,7 @@ class TracesPage {
       // Rows must not move under the pointer, or while the user reads further down.
       const isHeld = this.#list.el.scrollTop > SCROLLED_PX || this.#list.el.querySelector('.tl:hover');
       if (isHeld) this.#drawShowNewButton();
+      if (app.time.live && app.stream.link === 'live' && this.#pace.isDue && !saved) this.#loadHeatMap();
       if (isDue && (this.#isPolled() || (this.#arrived && !isHeld))) void this.#update(!isHeld);
     });
     this.#drawServices();
@@ -196,13 +206,54 @@ class TracesPage {
       show: this.#show === 'all' ? '' : this.#show,
       order: this.#order === 'new' ? '' : this.#order,
       time: rangeToArg(this.#range),
+      ms: this.#durations?.map((ms) => ms.toFixed(3)).join('-') ?? '',
     });
   }
 
+  #narrow(selection: Selection | null): void {
+    this.#range = selection?.range ?? null;
+    this.#durations = selection && [selection.min_ms, selection.max_ms];
+    if (selection) this.#selected = '';
+    this.#request({});
+  }
+
+  #selection(): Selection | null {
+    const [min_ms, max_ms] = this.#durations ?? [0, Infinity];
+    return this.#range && { range: this.#range, min_ms, max_ms };
+  }
+
+  /** Offers to remove the selection, or to compare what the filters select without one. */
+  #drawNarrowed(): void {
+    const durations = this.#durations?.map((ms) => format.dur(ms / 1000)).join(' to ');
+    const label = this.#range && [format.interval(this.#range), durations].filter(Boolean).join(', ');
+    const compare = () => this.#compare(this.#signal);
+    fill(
+      this.#narrowed,
+      label && button(`${label} ×`, () => this.#narrow(null)),
+      !this.#durations && (this.#range || this.#show !== 'all') && !saved && button('What differs?', compare),
+    );
+  }
+
+  #compare(signal: AbortSignal): void {
+    void this.#differences.show({ ...this.#query(), max_ms: this.#durations?.[1] }, signal);
+  }
+
+  #loadHeatMap(): void {
+    const signal = this.#signal;
+    const report = (cause: unknown) =>
+      signal.aborted || toast(`The traces were not counted: ${format.messageOf(cause)}`);
+    void this.#pace.run(() => this.#heatMap.load(this.#filter(), signal).catch(report), HEAT_MAP_MS);
+  }
+
   #query(): Query {
-    const { time } = this.#context.app;
+    const filter = this.#filter();
+    const min_ms = Math.max(Number(filter['min_ms'] ?? 0), this.#durations?.[0] ?? 0);
+    return { ...filter, ...this.#context.app.time.toQuery(this.#range), min_ms: min_ms || undefined };
+  }
+
+  /** Returns the filters without the selection, which the heat map shows a part of. */
+  #filter(): Query {
     return {
-      ...time.toQuery(this.#range),
       q: this.#q,
       service: this.#service,
       status: this.#show === 'error' ? 'error' : '',
@@ -223,7 +274,11 @@ class TracesPage {
     this.#found = null;
     this.#status.hide();
     this.#isLoading = true;
-    void this.#terms.show(this.#q, signal);
+    this.#drawNarrowed();
+    this.#loadHeatMap();
+    if (this.#durations) this.#compare(signal);
+    else void this.#differences.show(null, signal);
+    void this.#terms.show(this.#q, signal).then(() => this.#fields.load(this.#query(), signal));
     await this.#guarded(async () => {
       const local = await this.#loadLocal();
       if (local && !sources.hasOthers) {
@@ -251,7 +306,6 @@ class TracesPage {
       own: this.#service || this.#q.replace(/(^|\s)(-|NOT +)("[^"]*"|\S+)/g, '').trim() ? '' : 0,
       sort: this.#order === 'slow' ? 'slowest' : '',
       limit: TRACES_MAX,
-      overview: 1,
     };
     this.#local = await dimmed(this.#list.el, getJson<TracesResponse>('traces', query, this.#signal));
     // These stay in the list when the local view evicts them.
@@ -299,24 +353,19 @@ class TracesPage {
       [...(found?.traces.values() ?? [])].filter((t) => t.start_ms + t.duration_ms >= from_ms),
     );
     addTraces(all, local?.traces ?? []);
-    const total = all.size;
+    const max_ms = this.#durations?.[1] ?? Infinity;
+    const selected = [...all.values()].filter((t) => durationOf(t) < max_ms);
+    const total = selected.length;
     // There is room for the traces of the local view, and for a last page that has more traces than were wanted.
     const listed = found && this.#order === 'new' ? found.wanted + 2 * TRACES_MAX : TRACES_MAX;
-    this.#rows = [...all.values()].sort(this.#order === 'new' ? newestFirst : slowestFirst).slice(0, listed);
-    // The sample favours failed traces, so it is omitted for the time that a search has not reached.
-    addTraces(all, searched?.has_more && this.#sources.isAlwaysSearched ? [] : (local?.overview ?? []));
-    this.#plotted = [...all.values()];
-    const oldest_ms = this.#plotted.reduce((oldest, t) => Math.min(oldest, t.start_ms), Infinity);
-    const local_ms = Math.min(local?.covers.from_ms ?? 0, oldest_ms);
-    const isSearchShown = searched && (this.#sources.isAlwaysSearched || searched.nodes.length > 0);
-    this.#shade = isSearchShown ? shadeOf(searched, oldest_ms) : [local_ms];
+    this.#rows = selected.sort(this.#order === 'new' ? newestFirst : slowestFirst).slice(0, listed);
     const isEmpty = !local?.total && (!searched || heldSince(searched) === Infinity);
     this.#list.show(
       this.#rows,
       this.#selected,
-      searched?.has_more ? 'searching' : isEmpty ? 'nothing held' : 'no match',
+      searched?.has_more ? 'searching' : isEmpty ? 'nothing stored' : 'no match',
     );
-    this.#dots.update();
+    this.#heatMap.redraw();
     this.#drawServices();
     this.#drawSummary(total, isEmpty);
     // The slowest trace may change until the search has ended.
@@ -370,7 +419,7 @@ class TracesPage {
     this.#isChosen = byUser;
     if (byUser) this.#keep();
     this.#list.mark(id);
-    this.#dots.update();
+    this.#heatMap.redraw();
     this.#open();
   }
 
@@ -382,10 +431,15 @@ class TracesPage {
     void this.#detail.open(this.#selected, this.#spansOfSelected());
   }
 
-  #drawServices(): void {
+  #drawServices(more: readonly string[] = []): void {
     const names = this.#serviceNames;
     const before = names.size;
-    for (const name of [this.#service, ...(this.#local?.services ?? []), ...this.#rows.flatMap((t) => t.services)])
+    for (const name of [
+      this.#service,
+      ...more,
+      ...(this.#local?.services ?? []),
+      ...this.#rows.flatMap((t) => t.services),
+    ])
       if (name) names.add(name);
     if (names.size === before && this.#services.options.length) return;
     fill(

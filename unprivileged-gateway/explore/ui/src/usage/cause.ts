@@ -7,7 +7,7 @@ import { copyableBlock, head, segments } from '../dom/parts';
 import { table, type Column } from '../dom/table';
 import { errorNotice, skeleton } from '../placeholders';
 import { showEffect } from './effect';
-import { causeName, figureColumns, userText } from './figures';
+import { causeName, figureColumns, nounOf, userText } from './figures';
 
 const ACTIONS: Record<string, string> = {
   hold: 'Keep on disk only',
@@ -38,15 +38,15 @@ const LABEL_COLUMNS: Column<UsageLabel>[] = [
 
 export function showCause(usage: UsageCauses, flow: UsageFlow, cause: UsageCause, signal: AbortSignal): Child {
   const columns: Column<UsageCause>[] = [
-    [cause.is_attribute ? 'Attribute' : 'Cause', causeName, 'lead'],
+    [nounOf([flow], cause.is_attribute), causeName, 'lead'],
     ...figureColumns<UsageCause>([flow]),
   ];
   return [
-    h('div.tw', table('Cause', columns, [cause])),
+    h('div.tw', table('Selected row', columns, [cause])),
     cause.labels.length > 0 && h('div.tw.gap', table('Labels', LABEL_COLUMNS, cause.labels)),
     cause.actions.length > 0
       ? chooser(usage, flow, cause, signal)
-      : h('p.dim.gap', 'No rule can be offered for this cause.'),
+      : h('p.dim.gap', 'No rule can be offered for these records.'),
   ];
 }
 

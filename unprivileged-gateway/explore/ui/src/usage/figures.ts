@@ -10,6 +10,14 @@ const NOTABLE_GROWTH = 0.5;
 /** The size by which a backend charges: series for metrics, and otherwise bytes. */
 export const sizeOf = (figures: UsageFigures): number => figures.series ?? figures.bytes;
 
+const NOUNS: Record<string, string> = { logs: 'Pattern', traces: 'Span name', metrics: 'Metric' };
+
+/** Returns what the rows of some flows are. */
+export function nounOf(flows: readonly UsageFlow[], isAttribute = false): string {
+  const [only, ...others] = new Set(flows.map((flow) => NOUNS[flow.signal] ?? 'Profile'));
+  return isAttribute ? 'Attribute' : only && !others.length ? only : 'Pattern, span or metric';
+}
+
 export const money = (amount: number): string => amount.toFixed(2);
 
 export const signed = (share: number): string =>

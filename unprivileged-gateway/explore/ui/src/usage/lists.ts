@@ -6,7 +6,7 @@ import { head, link } from '../dom/parts';
 import { table, type Column } from '../dom/table';
 import { nodesNotice } from '../shell/nodes';
 import { routeOf } from '../shell/router';
-import { causeName, figureColumns, signalMark, sizeOf, userText } from './figures';
+import { causeName, figureColumns, nounOf, signalMark, sizeOf, userText } from './figures';
 
 const PLACE_KEYS = ['destination', 'signal', 'namespace', 'service', 'cause', 'compare'] as const;
 const LARGEST_SHOWN = 10;
@@ -78,7 +78,7 @@ function causeTable(rows: CauseRow[], flows: UsageFlow[], compare: string): Chil
     return [link(causeName(row), route), labels.length > 0 && h('div.dim', labels.join(', '))];
   };
   const destination: Column<CauseRow> = ['Destination', (row) => userText(row.flow.destination)];
-  const noun = rows[0]?.is_attribute ? 'Attribute' : 'Cause';
+  const noun = nounOf(flows, rows[0]?.is_attribute);
   const columns: Column<CauseRow>[] = [
     [noun, lead, 'lead'],
     ['Service', (row) => userText(row.service)],
@@ -86,7 +86,7 @@ function causeTable(rows: CauseRow[], flows: UsageFlow[], compare: string): Chil
     ['Share', (row) => format.percent(shareOf(row.figures, row.flow)), 'r'],
     ...figureColumns<CauseRow>(flows),
   ];
-  return h('div.tw', table(`${noun}s`, columns, rows));
+  return h('div.tw', table(noun, columns, rows));
 }
 
 const causesOf = (flow: UsageFlow): CauseRow[] => flow.causes.map((cause) => ({ ...cause, flow }));
@@ -96,7 +96,12 @@ export function showFlows({ flows }: UsageCauses, { compare }: Place): Child {
     return h(
       'div.empty',
       h('p', 'No records of this time range are stored for a destination.'),
-      h('p.dim', 'To see the causes of usage, keep delivered records with ', h('code', 'storage.retain'), '.'),
+      h(
+        'p.dim',
+        'Usage needs a destination, and the delivered records that are kept by ',
+        h('code', 'storage.retain'),
+        '.',
+      ),
     );
   const columns: Column<UsageFlow>[] = [
     ['Destination', (flow) => link(h('b', userText(flow.destination)), routeOfFlow(flow, compare)), 'lead'],
@@ -114,7 +119,7 @@ export function showFlows({ flows }: UsageCauses, { compare }: Place): Child {
     causes.length > 0 &&
       h(
         'section.sec',
-        head('Largest causes', 'select one to see what can be done'),
+        head('The largest', 'select one to see what can be done'),
         causeTable(causes.slice(0, LARGEST_SHOWN), flows, compare),
       ),
   ];
@@ -142,14 +147,14 @@ export function showFlow(flow: UsageFlow, { namespace, service, compare }: Place
     causes.length > 0 &&
       h(
         'section.sec',
-        head('Causes', 'select one to see what can be done'),
+        head(`${nounOf([flow])}s`, 'select one to see what can be done'),
         causeTable(causes.slice(0, CAUSES_SHOWN), [flow], compare),
-        rest(causes.length - CAUSES_SHOWN, 'smaller cause'),
+        rest(causes.length - CAUSES_SHOWN, 'smaller row'),
       ),
     attributes.length > 0 &&
       h(
         'section.sec',
-        head('Attributes', 'their bytes are a part of those of the causes'),
+        head('Attributes', 'their bytes are a part of those above'),
         causeTable(attributes.slice(0, ATTRIBUTES_SHOWN), [flow], compare),
         rest(attributes.length - ATTRIBUTES_SHOWN, 'smaller attribute'),
       ),

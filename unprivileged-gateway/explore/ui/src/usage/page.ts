@@ -33,7 +33,8 @@ export function mount(context: PageContext): void {
   const draw = (usage: UsageCauses, signal: AbortSignal): void => {
     const flow = usage.flows.find((it) => it.destination === place.destination && it.signal === place.signal);
     const cause = flow && causeOf(flow, place);
-    context.summary(`records received from ${format.interval([usage.from_ms, usage.to_ms])}`);
+    const costs = usage.currency ? `; costs are in ${format.shown(usage.currency)}` : '';
+    context.summary(`records received from ${format.interval([usage.from_ms, usage.to_ms])}${costs}`);
     const content = !flow
       ? showFlows(usage, place)
       : cause

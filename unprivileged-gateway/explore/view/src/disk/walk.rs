@@ -43,6 +43,11 @@ const SENDER_BYTES_MIN: usize = 512;
 /// The lines of a file are compared with at most this many of its senders.
 const FILE_SENDERS_MAX: usize = 16;
 
+/// The attributes of OTLP lines, and the labels of profiles, that tell their senders apart. The others are no part of
+/// [`Sender::identity`], because a core may have added one to its copy (`receive.edge.name_label`).
+const INSTANCE_NAMES: [&str; 5] = ["service_instance_id", "host_name", "container", "container_id", "process_pid"];
+const PROFILE_NAMES: [&str; 7] = ["__name__", "service_name", "node", "namespace", "pod", "container", "container_id"];
+
 /// What the records of one resource and scope, file or profile have in common.
 pub(super) struct Sender {
     pub(super) service: Arc<str>,
@@ -322,7 +327,7 @@ impl Walker {
                 let Header { hash, bytes, last } = Header::of(scope, of_resource.hash, of_resource.bytes)?;
                 let group = GroupContext::of_parts(signal, fields, [of_resource.last, &enrichment, last]);
 
-                let decode = || otlp_sender(kind, meta, number, [resource, scope], service_of(group), hash);
+                let decode = || otlp_sender(kind, meta, number, [resource, scope], service_of(group));
                 let sender = self.senders.get(hash, bytes, decode)?;
                 scopes += 1;
                 if !visitor.sender(&sender) {
@@ -405,11 +410,12 @@ fn otlp_sender(
     number: usize,
     [resource, scope]: [Encoded<'_>; 2],
     service: String,
-    hash: u64,
 ) -> Result<Sender, DecodeError> {
     if kind == RequestKind::Logs {
         let group = log_line::otlp_group(meta, number, service, &resource.header()?, &scope.header()?);
-        return Ok(Sender::of_lines(group.with_instance(&meta.peer).into(), hash));
+        let instance = INSTANCE_NAMES.map(|name| group.labels.get(name).or_else(|| group.metadata.get(name)));
+        let identity = hash_of((&group.service, group.pod(), instance, &meta.tenant));
+        return Ok(Sender::of_lines(group.with_instance(&meta.peer).into(), identity));
     }
     Ok(Sender::of_spans(span::origin(meta, number, &service, resource.header()?).into(), span::scope_name(scope)?))
 }
@@ -482,7 +488,8 @@ fn walk_profile(frame: &DecodedFrame, visitor: &mut impl Visitor) -> bool {
     let Ok(window) = Window::read(&frame.intake_meta, &frame.raw) else { return false };
     let (namespace, pod) = window.pod();
     let (at, end) = window.times();
-    let identity = hash_of(&frame.intake_meta.enrichment);
+    let label = |name| frame.intake_meta.enrichment.iter().find(|(key, _)| key == name);
+    let identity = hash_of(PROFILE_NAMES.map(label));
     let sender = Arc::new(Sender {
         service: "".into(),
         namespace: namespace.into(),

@@ -162,7 +162,7 @@ impl LatencyBaseline {
     }
 
     /// Returns `None` if there are too few requests to tell.
-    fn is_slow(&self, counts: &Counts) -> Option<bool> {
+    pub(super) fn is_slow(&self, counts: &Counts) -> Option<bool> {
         (counts.records >= RECORDS_MIN).then_some(())?;
         if self.has_high_p95(counts) { Some(true) } else { self.has_slow_share(counts) }
     }

@@ -5,9 +5,12 @@
 
 use crate::patterns::Patterns;
 use api::{Change, ChangeKind, ChangeUnit, ProfileResponse, Replica, ServiceResponse};
+use expression::query::field_term;
 use model::sort::CompactSort;
 use std::collections::BTreeMap;
 
+/// OpenTelemetry has renamed the attribute of an HTTP status.
+pub const STATUS_KEYS: [&str; 2] = ["http.response.status_code", "http.status_code"];
 const LISTED_MAX: usize = 10;
 /// A smaller factor is the usual variation.
 const FACTOR_MIN: f64 = 1.5;
@@ -23,6 +26,8 @@ pub struct Observed {
     pub seconds: f64,
     pub page: ServiceResponse,
     pub patterns: Patterns,
+    /// The number of responses with each HTTP status.
+    pub statuses: Vec<(String, u64)>,
     /// These may cover only a part of the side's time, of this many seconds.
     pub profile: ProfileResponse,
     pub replicas: Vec<Replica>,
@@ -106,7 +111,8 @@ pub fn compare(mut sides: [Observed; 2]) -> (Vec<Change>, Vec<Change>) {
             patterns.add(side, &name, *lines as f64).pattern.clone_from(&pattern.filter);
         }
     }
-    let mut changes = exceptions(&sides, unit, divisors);
+    let mut changes = statuses(&sides);
+    changes.extend(exceptions(&sides, unit, divisors));
     changes.extend(patterns.changes(differ_or_new));
     changes.extend(calls(&sides, unit, divisors));
     changes.extend(statements(&sides));
@@ -131,6 +137,19 @@ fn figures([before, after]: &[Observed; 2]) -> Vec<Change> {
         figure("p99", ChangeUnit::Ms, |side| side.page.summary.p99_ms),
     ];
     figures.into_iter().flatten().collect()
+}
+
+/// A status below 400 is omitted, since its share only mirrors that of the others.
+fn statuses(sides: &[Observed; 2]) -> Vec<Change> {
+    let responses = sides.each_ref().map(|side| side.statuses.iter().map(|(_, count)| *count as f64).sum());
+    let mut tallies = Tallies::new(ChangeKind::Status, ChangeUnit::Share, responses);
+    for (at, side) in sides.iter().enumerate() {
+        for (status, count) in side.statuses.iter().filter(|(status, _)| status.starts_with(['4', '5'])) {
+            let either = STATUS_KEYS.map(|key| field_term(key, status)).join(" OR ");
+            tallies.add(at, status, *count as f64).traces_search = format!("kind=server ({either})");
+        }
+    }
+    tallies.changes(differ)
 }
 
 /// The exceptions and statements of a page come from only some of its requests.

@@ -4,16 +4,20 @@
 //! histograms add up exactly. A live baseline has only its p95, so [`Track::merge`] chooses one node's. The limits of
 //! one node also apply to the sum.
 
+use super::causes::{self, Incidents};
 use super::details::{Details, Examined, Scope};
-use super::evidence::{Evidence, Suspect};
+use super::evidence::Evidence;
 use super::service::Service;
+use super::suspects::Suspect;
+use super::times::{TimeSearch, Times};
 use super::track::Track;
 use super::{
     CALLEES_MAX, INSTANCES_MAX, NAME_BYTES_MAX, OTHER_ROUTE, PARTS_MAX, ROUTES_MAX, SERVICES_MAX, Services, Snapshot,
 };
 use crate::{UnknownService, View, metrics};
 use api::{
-    FiguresPeriod, Instance, NodeKind, NodeName, ServiceMapResponse, ServiceResponse, ServiceSummary, ServicesResponse,
+    Cause, FiguresPeriod, Instance, NodeKind, NodeName, ServiceMapResponse, ServiceResponse, ServiceSummary,
+    ServicesResponse,
 };
 use model::signal::Signal;
 use serde::{Deserialize, Serialize};
@@ -55,15 +59,26 @@ mod as_json {
     }
 }
 
+#[derive(Clone, Copy, Default)]
+pub struct LiveQuery<'a> {
+    /// The service and its route whose records are examined. Either may be empty.
+    pub name: &'a str,
+    pub route: &'a str,
+    /// The number of the last minutes that the figures cover, including the current one.
+    pub minutes: Option<u64>,
+    /// The end of the curves, which is the time of the asking node.
+    pub to_ms: u64,
+}
+
 impl View {
-    /// Copies the counts of all services. If `name` is not empty, it also examines the records of that service or its
-    /// `route`, for curves that end at `curves_to_ms`. Call it where blocking is allowed.
-    pub fn service_counts(&self, name: &str, route: &str, now_ms: u64, curves_to_ms: u64) -> ServiceCounts {
+    /// Copies the counts of all services. Call it where blocking is allowed.
+    pub fn service_counts(&self, query: &LiveQuery<'_>, now_ms: u64) -> ServiceCounts {
+        let LiveQuery { name, route, minutes, to_ms: curves_to_ms } = *query;
         let mut counts = {
             let buffers = &mut *self.buffers();
             buffers.services.expire(now_ms);
             let jobs = buffers.metrics.active_jobs(now_ms).into_iter().map(str::to_owned).collect();
-            ServiceCounts { jobs, ..ServiceCounts::of(&buffers.services, name) }
+            ServiceCounts { jobs, ..ServiceCounts::of(&buffers.services, name, minutes) }
         };
         if !name.is_empty() {
             counts.details = self.examine(&Scope::new(&counts.services, name, route, curves_to_ms));
@@ -98,17 +113,24 @@ impl ServiceCounts {
         ServiceCounts { services, details, ..ServiceCounts::default() }
     }
 
-    /// Only the service `name` keeps the curves of its routes.
-    pub(super) fn of(services: &Services, name: &str) -> ServiceCounts {
+    /// Without `minutes`, only the service `name` keeps the curves of its routes.
+    pub(super) fn of(services: &Services, name: &str, minutes: Option<u64>) -> ServiceCounts {
         let mut by_name = services.by_name.clone();
-        for (own_name, service) in &mut by_name {
+        for (own_name, service) in by_name.iter_mut().filter(|_| minutes.is_none()) {
+            for track in service.tracks() {
+                track.forget_runs();
+            }
+
             // The list shows the curves of a slower route.
             let routes = service.routes.values_mut().filter(|route| own_name != name && !route.was_slower());
-            for track in service.calls.values_mut().chain(service.messages.values_mut()).chain(routes) {
+            // The backlog of a queue is found in the curves of its calls.
+            let calls = service.calls.iter_mut().filter(|(callee, _)| callee.kind != NodeKind::Queue);
+            for track in calls.map(|(_, track)| track).chain(routes) {
                 track.forget_curves();
             }
         }
-        let services = Services { by_name, addresses: services.addresses.clone(), ..*services };
+        let mut services = Services { by_name, addresses: services.addresses.clone(), times: Vec::new(), ..*services };
+        services.periods.minutes = minutes;
         ServiceCounts { services, ..ServiceCounts::default() }
     }
 
@@ -123,6 +145,7 @@ impl ServiceCounts {
     /// Adds another node's counts, except those of the signals that it has forwarded to a node of this sum.
     pub fn merge(&mut self, mut other: ServiceCounts, is_forwarded: impl Fn(Signal) -> bool) {
         if self.services.by_name.is_empty() {
+            other.services.periods.minutes = self.services.periods.minutes;
             self.services.periods = other.services.periods;
         }
         let has_lines = !is_forwarded(Signal::Logs);
@@ -185,6 +208,21 @@ impl ServiceCounts {
     /// Returns the requests whose traces [`Evidence`] needs.
     pub fn suspects(&mut self, now_ms: u64) -> Vec<Suspect> {
         self.query(now_ms, |services, _| services.suspects())
+    }
+
+    /// Returns the counts that tell when the incidents have begun and ended, the largest incident first.
+    pub fn time_searches(&mut self, now_ms: u64, evidence: &Evidence) -> Vec<TimeSearch> {
+        self.query(now_ms, |services, _| causes::find(services, evidence).time_searches)
+    }
+
+    pub fn set_times(&mut self, times: Vec<(TimeSearch, Times)>) {
+        self.services.times = times;
+    }
+
+    /// Returns the differences that the evidence shows, whether or not they can be laid at one node.
+    pub fn differences(mut self, now_ms: u64, evidence: &Evidence) -> Vec<Cause> {
+        let Incidents { causes, unexplained, .. } = self.query(now_ms, |services, _| causes::find(services, evidence));
+        [causes, unexplained].concat()
     }
 
     pub fn period(&self, now_ms: u64) -> FiguresPeriod {

@@ -1,64 +1,30 @@
 //! The traces from which a cause is found.
 //!
-//! The figures say which requests fail or are slow. The asking node searches all nodes for the newest of those, and
-//! then for all spans of their traces, of which it needs only an [`Outline`].
+//! The figures say which requests fail or are slow ([`Suspect`]). The asking node searches all nodes for some of those
+//! and for some normal ones, and then for all spans of their traces, of which it needs only an [`Outline`].
 
+use super::changes::STATUS_KEYS;
+use super::suspects::Suspect;
+use crate::instance::NAME_BYTES_MAX;
 use crate::span::{SpanHead, SpanResource, first_text};
 use crate::value::head;
-use api::{NodeKind, NodeName, Symptom};
-use expression::REQUEST_NAME;
-use expression::query::field_term;
+use api::{NodeKind, NodeName};
 use metrics::spans::Analyzer;
 use model::hex;
+use model::sort::CompactSort;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// The spans of a trace may arrive this long after each other.
 pub(super) const SETTLED_MS: u64 = 10_000;
-/// The maximum number of spans that are kept. A trace with further ones is not used.
-const SPANS_MAX: usize = 50_000;
-
-/// Requests that are marked.
-#[derive(Clone, Debug)]
-pub struct Suspect {
-    pub service: String,
-    /// This is empty for all routes.
-    pub(super) route: String,
-    pub(super) symptom: Symptom,
-    pub(super) since_ms: u64,
-    /// The start of the time in which its requests are searched for.
-    pub from_ms: u64,
-    /// The end of the incident, or of the figures if it goes on.
-    pub(super) until_ms: u64,
-    pub(super) slow_above_ms: f64,
-    /// The failures, or the milliseconds, per second beyond the usual.
-    pub(super) excess: f64,
-    /// The share of the failures that would have happened anyway.
-    pub(super) usual_share: f64,
-}
-
-impl Suspect {
-    /// Returns the search for its failed or slow requests.
-    pub fn search(&self) -> String {
-        let route = if self.route.is_empty() { String::new() } else { field_term(REQUEST_NAME, &self.route) };
-        match self.symptom {
-            Symptom::Errors => format!("{route} status=error"),
-            Symptom::Delay => format!("{route} duration>{:.3}ms", self.slow_above_ms),
-        }
-    }
-
-    /// Returns the end of the time in which its requests are searched for. The latest traces may lack spans.
-    pub fn to_ms(&self, now_ms: u64) -> u64 {
-        let settled_ms = if now_ms >= self.from_ms + 2 * SETTLED_MS { now_ms - SETTLED_MS } else { now_ms };
-        settled_ms.min(self.until_ms)
-    }
-
-    /// Returns what identifies it from one query to the next.
-    pub fn key(&self) -> (String, String, Symptom) {
-        (self.service.clone(), self.route.clone(), self.symptom)
-    }
-}
+/// The producer of a message is searched for up to this long before its consumer.
+const WAIT_MS_MAX: u64 = 3_600_000;
+/// The maximum number of spans that are kept. The traces beyond that are not used.
+const SPANS_MAX: usize = 80_000;
+/// The maximum number of traces in one search.
+const SEARCHED_TRACES_MAX: usize = 400;
 
 /// What the search for a cause needs of a span.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -68,8 +34,12 @@ pub(crate) struct Outline {
     pub(super) id: u64,
     pub(super) parent: u64,
     pub(super) service: String,
-    /// The name of a request. Other spans have none.
+    /// The name of a request. Other spans have none, and neither a version nor an instance.
     pub(super) route: Option<String>,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub(super) version: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub(super) instance: String,
     /// The start and the end, in Unix nanoseconds.
     pub(super) start: u64,
     pub(super) end: u64,
@@ -78,7 +48,9 @@ pub(crate) struct Outline {
     pub(super) is_consumer: bool,
     /// What a client or producer span calls, as it names it.
     pub(super) callee: Option<NodeName>,
-    /// Whether the callee has responded with an HTTP status of 4xx.
+    /// The status of an HTTP response, or 0.
+    pub(super) status: u16,
+    /// Whether a client has marked a status of 4xx as a failure. Earlier versions send only this, and no `status`.
     pub(super) is_client_error: bool,
 }
 
@@ -93,34 +65,63 @@ impl Outline {
             };
             NodeName { kind, name }
         });
-        let status = || first_text(span.attributes(), &["http.response.status_code", "http.status_code"]);
-        let name = || head(&String::from_utf8_lossy(span.name), crate::instance::NAME_BYTES_MAX).to_owned();
+        let status = first_text(span.attributes(), &STATUS_KEYS);
+        let status = status.and_then(|code| code.parse().ok()).unwrap_or(0);
+        let of_resource = |keys: &[&str]| {
+            let text = span.is_request().then(|| first_text(origin.attributes(), keys)).flatten();
+            head(&text.unwrap_or_default(), NAME_BYTES_MAX).to_owned()
+        };
+
         Outline {
             trace_id: hex::encode(&span.trace_id),
             id: u64::from_be_bytes(span.span_id),
             parent: u64::from_be_bytes(span.parent_id),
             service: origin.service.to_string(),
-            route: span.is_request().then(name),
+            route: span.is_request().then(|| head(&String::from_utf8_lossy(span.name), NAME_BYTES_MAX).to_owned()),
+            version: of_resource(&["service.version"]),
+            instance: of_resource(&["k8s.pod.name", "service.instance.id", "host.name"]),
             start: span.start,
             end: span.end,
             has_failed: span.has_failed(),
             is_consumer: span.kind() == "consumer",
-            is_client_error: callee.is_some()
-                && span.has_failed()
-                && status().is_some_and(|code| code.starts_with('4')),
+            is_client_error: callee.is_some() && span.has_failed() && status / 100 == 4,
+            status,
             callee,
         }
     }
+
+    pub(super) fn duration(&self) -> u64 {
+        self.end.saturating_sub(self.start)
+    }
+
+    /// Returns the status of the response if it is one of 4xx.
+    pub(super) fn client_error(&self) -> Option<u16> {
+        (self.status / 100 == 4).then_some(self.status).or(self.is_client_error.then_some(400))
+    }
+}
+
+/// The requests that were drawn for one suspect.
+#[derive(Clone, Default)]
+pub(super) struct Requests {
+    pub(super) bad: Vec<Outline>,
+    pub(super) normal: Vec<Outline>,
 }
 
 /// The requests of each suspect, and the spans of their traces. The default has none.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Evidence {
-    pub(super) requests: Vec<(Suspect, Vec<Outline>)>,
-    pub(super) traces: BTreeMap<String, Vec<Outline>>,
+    pub(super) requests: Vec<(Suspect, Requests)>,
+    pub(super) traces: Arc<BTreeMap<String, Vec<Outline>>>,
     spans: usize,
     /// Whether a node has not responded, so that a span without children may have some.
     pub lacks_spans: bool,
+}
+
+/// The traces of one search.
+pub struct WantedTraces {
+    pub ids: Vec<String>,
+    pub from_ms: u64,
+    pub to_ms: u64,
 }
 
 fn outlines(records: &[Box<RawValue>]) -> impl Iterator<Item = Outline> {
@@ -128,35 +129,76 @@ fn outlines(records: &[Box<RawValue>]) -> impl Iterator<Item = Outline> {
 }
 
 impl Evidence {
-    /// Adds the outlines that the search of a suspect has found.
-    pub fn add_requests(&mut self, suspect: Suspect, records: &[Box<RawValue>]) {
-        self.requests.push((suspect, outlines(records).collect()));
+    /// Adds what the searches of a suspect have found, in the order of [`Suspect::draws`].
+    pub fn add_requests(&mut self, suspect: Suspect, found: &[Vec<Box<RawValue>>]) {
+        self.add_outlines(suspect, found.iter().map(|records| outlines(records).collect()));
     }
 
-    /// Returns the IDs of the traces of all requests, and the time range of those requests in Unix milliseconds.
-    pub fn wanted_traces(&self) -> (Vec<String>, [u64; 2]) {
-        let requests = self.requests.iter().flat_map(|(_, requests)| requests);
-        let ids: BTreeSet<&String> = requests.clone().map(|request| &request.trace_id).collect();
-        let from = requests.clone().map(|request| request.start).min().unwrap_or(0);
-        let to = requests.map(|request| request.end).max().unwrap_or(0);
-        // The clocks of the services may differ.
-        let range = [(from / 1_000_000).saturating_sub(SETTLED_MS), to / 1_000_000 + SETTLED_MS];
-        (ids.into_iter().cloned().collect(), range)
+    pub(super) fn add_outlines(&mut self, suspect: Suspect, found: impl Iterator<Item = Vec<Outline>>) {
+        let mut requests = Requests::default();
+        for (draw, found) in suspect.draws.iter().zip(found) {
+            if draw.is_bad {
+                let is_known =
+                    |span: &Outline| requests.bad.iter().any(|it| (&it.trace_id, it.id) == (&span.trace_id, span.id));
+                let new: Vec<Outline> = found.into_iter().filter(|span| !is_known(span)).collect();
+                requests.bad.extend(new);
+            } else if !draw.is_substitute || requests.normal.len() < draw.count / 2 {
+                requests.normal.extend(found);
+            }
+        }
+        self.requests.push((suspect, requests));
+    }
+
+    /// Returns this evidence for other suspects. Those that it does not have get no requests.
+    pub fn reused_for(mut self, suspects: Vec<Suspect>) -> Evidence {
+        let mut known: BTreeMap<String, Requests> = self.requests.drain(..).map(|it| (it.0.key(), it.1)).collect();
+        for suspect in suspects {
+            let requests = known.remove(&suspect.key()).unwrap_or_default();
+            self.requests.push((suspect, requests));
+        }
+        self
+    }
+
+    /// Returns the searches for the traces of all requests. Each has traces of about the same time.
+    pub fn wanted_traces(&self) -> Vec<WantedTraces> {
+        let mut ranges: BTreeMap<&str, (u64, u64)> = BTreeMap::new();
+        for (suspect, Requests { bad, normal }) in &self.requests {
+            for request in bad.iter().chain(normal) {
+                // The clocks of the services may differ.
+                let before_ms = if suspect.queue.is_some() { WAIT_MS_MAX } else { SETTLED_MS };
+                let from_ms = (request.start / 1_000_000).saturating_sub(before_ms);
+                let range = ranges.entry(&request.trace_id).or_insert((u64::MAX, 0));
+                *range = (range.0.min(from_ms), range.1.max(request.end / 1_000_000 + SETTLED_MS));
+            }
+        }
+
+        let mut traces: Vec<_> = ranges.into_iter().collect();
+        traces.compact_sort_by_key(|(_, range)| std::cmp::Reverse(*range));
+        let search = |traces: &[(&str, (u64, u64))]| WantedTraces {
+            ids: traces.iter().map(|(id, _)| (*id).to_owned()).collect(),
+            from_ms: traces.iter().map(|(_, range)| range.0).min().unwrap_or(0),
+            to_ms: traces.iter().map(|(_, range)| range.1).max().unwrap_or(0),
+        };
+        traces.chunks(SEARCHED_TRACES_MAX).map(search).collect()
     }
 
     /// Adds spans of those traces. Returns false if there is no room for more.
     pub fn add_spans(&mut self, records: &[Box<RawValue>]) -> bool {
         for span in outlines(records) {
             self.spans += 1;
-            self.traces.entry(span.trace_id.clone()).or_default().push(span);
+            Arc::make_mut(&mut self.traces).entry(span.trace_id.clone()).or_default().push(span);
         }
         self.spans < SPANS_MAX
     }
 
-    /// Forgets the requests that ended at `from_ms` or later, because their traces were not read to the end.
-    pub fn end_before(&mut self, from_ms: u64) {
-        for (_, requests) in &mut self.requests {
-            requests.retain(|request| request.end / 1_000_000 < from_ms);
+    /// Forgets the traces of a search that have spans near `reached_ms`, because they were not read to their end.
+    pub fn end_before(&mut self, search: &WantedTraces, reached_ms: u64) {
+        for id in &search.ids {
+            let is_cut =
+                |spans: &Vec<Outline>| spans.iter().any(|span| span.end / 1_000_000 + SETTLED_MS >= reached_ms);
+            if self.traces.get(id).is_some_and(is_cut) {
+                Arc::make_mut(&mut self.traces).remove(id);
+            }
         }
     }
 }

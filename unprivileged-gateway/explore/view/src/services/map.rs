@@ -1,6 +1,6 @@
 //! Lists the nodes of the service map and the calls between them.
 
-use super::causes;
+use super::causes::{self, Incidents, service_node};
 use super::evidence::Evidence;
 use super::service::Readings;
 use super::track::Reading;
@@ -15,10 +15,6 @@ use std::collections::BTreeMap;
 /// Puts those that have changed first, and then the busiest.
 pub(super) fn by_urgency(a: &Figures, b: &Figures) -> Ordering {
     a.change.cmp(&b.change).then(b.requests_per_s.total_cmp(&a.requests_per_s))
-}
-
-fn service_node(name: &str) -> NodeName {
-    NodeName { kind: NodeKind::Service, name: name.to_owned() }
 }
 
 /// Returns the search for the spans of one kind that mention a node. An address is split over two attributes, so only
@@ -98,14 +94,19 @@ impl Snapshot<'_> {
             errors_per_s: calls.iter().fold(0.0, |sum, call| sum + call.figures.errors_per_s),
             p95_ms: calls.iter().fold(Counts::default(), |sum, call| sum.merge(&call.counts)).p95_ms(),
         }));
-        let calls = self.calls(|_, _| true);
-        let is_cut = self.is_cut || self.are_calls_cut;
-        ServiceMapResponse {
-            nodes,
-            calls,
-            causes: causes::find(self, evidence),
-            is_cut,
-            ..ServiceMapResponse::default()
+        let mut calls = self.calls(|_, _| true);
+        let Incidents { causes, unexplained, .. } = causes::find(self, evidence);
+
+        // Only the traces show that the messages of a queue wait.
+        for cause in causes.iter().filter(|cause| cause.wait_ms.is_some()) {
+            let queue = nodes.iter_mut().filter(|it| it.node == cause.origin).map(|it| &mut it.change);
+            let consumed = calls.iter_mut().filter(|it| it.from == cause.origin && it.service == cause.service);
+            for change in queue.chain(consumed.map(|it| &mut it.figures.change)) {
+                *change = ServiceChange::Slower.min(*change);
+            }
         }
+
+        let is_cut = self.is_cut || self.are_calls_cut;
+        ServiceMapResponse { nodes, calls, causes, unexplained, is_cut, ..ServiceMapResponse::default() }
     }
 }

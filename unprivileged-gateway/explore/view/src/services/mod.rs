@@ -3,7 +3,8 @@
 //! Requests and calls come from the analysis that also makes the span metrics, so sampling does not change them.
 //! A record is counted on arrival, in the period of its own time, so the rates stay correct after it is evicted and a
 //! backlog fills its hole. The figures of another time range are counted from the stored records ([`replay`]). A
-//! request is a root, server or consumer span. The number of [`track::Track`]s is limited, and each takes about 4 KiB.
+//! request is a root, server or consumer span, unless it only waits for work. The number of [`track::Track`]s is
+//! limited, and each takes about 4 KiB.
 
 mod baseline;
 mod causes;
@@ -18,19 +19,23 @@ pub(super) mod replay;
 pub(super) mod saved;
 mod service;
 mod starts;
+pub(super) mod suspects;
+pub(super) mod times;
 mod track;
 
 use crate::UnknownService;
 use crate::instance::NAME_BYTES_MAX;
-use crate::span::SpanResource;
-use api::{Instance, NodeKind, NodeName, ServiceResponse, ServiceSummary, ServicesResponse, Symptom};
-use evidence::{Evidence, Suspect};
-use metrics::spans::{Call, Connection, Facts};
+use crate::span::{SpanHead, SpanResource, is_waiting_for_work};
+use api::{Instance, NodeKind, NodeName, ServiceChange, ServiceResponse, ServiceSummary, ServicesResponse};
+use causes::Incidents;
+use evidence::Evidence;
+use metrics::spans::{Call, Connection, Facts, Kind};
 use model::sort::CompactSort;
 use periods::{MINUTE_MS, POINTS, Periods};
 use serde::{Deserialize, Serialize};
 use service::{Readings, Service};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
+use times::{TimeSearch, Times};
 use track::Observation;
 
 const SERVICES_MAX: usize = 500;
@@ -40,8 +45,6 @@ const ROUTES_MAX: usize = 100;
 const CALLEES_MAX: usize = 256;
 /// The maximum number of routes and calls of all services. Routes may take only half, so that the map stays whole.
 const PARTS_MAX: usize = 8000;
-/// The traces of at most this many services or routes are examined for each symptom.
-const SUSPECTS_MAX: usize = 12;
 const ADDRESSES_MAX: usize = 2000;
 /// The name under which the requests beyond [`ROUTES_MAX`] are counted.
 const OTHER_ROUTE: &str = "(other)";
@@ -98,6 +101,9 @@ pub(super) struct Services {
     is_cut: bool,
     /// The last period in which a call was omitted.
     calls_cut_in: Option<u64>,
+    /// The exact times of incidents, which only the sum for one query has.
+    #[serde(skip)]
+    times: Vec<(TimeSearch, Times)>,
 }
 
 impl Services {
@@ -173,11 +179,18 @@ impl Services {
             let delay_ms = (received_at.min(now) / 1_000_000).saturating_sub(at_ms);
             Observation { at_ms, delay_ms, duration_ns: Some(duration_ns), has_failed, ..Observation::default() }
         };
+        let mut waits = HashSet::new();
         for request in facts.requests() {
+            if request.kind == Kind::Client && is_waiting_for_work(request.name) {
+                waits.insert((request.service, request.ended_at));
+                continue;
+            }
             let seen = observation(request.ended_at, request.received_at, request.duration_ns, request.has_failed);
             self.add_request(request.service, request.name, seen);
         }
-        for call in facts.calls() {
+        for call in
+            facts.calls().iter().filter(|call| waits.is_empty() || !waits.contains(&(call.client(), call.ended_at)))
+        {
             let has_failed = call.has_failed && !call.is_client_error;
             let seen = observation(call.ended_at, call.received_at, call.client_ns(), has_failed);
             self.add_fact_of_call(call, Observation { is_client_error: call.is_client_error, ..seen });
@@ -230,7 +243,8 @@ impl Services {
 
     fn add_message(&mut self, call: &Call, of_client: Observation) {
         let queue = NodeName { kind: NodeKind::Queue, name: call.peer().to_owned() };
-        if !call.is_client_virtual() && !call.is_repeat() {
+        // A pair has only the time of its consumer, which may be much later in a time range. See `add_published`.
+        if !call.is_client_virtual() && !call.is_repeat() && self.periods.is_live() {
             // A message that has reached a consumer was published, so the failure is the consumer's.
             let published = Observation { has_failed: call.has_failed && call.is_server_virtual(), ..of_client };
             self.add_call(call.client(), Direction::Outgoing, queue.clone(), published);
@@ -239,6 +253,13 @@ impl Services {
             let consumed = Observation { duration_ns: Some(call.server_ns()), ..of_client };
             self.add_call(call.server(), Direction::Consumed, queue, consumed);
         }
+    }
+
+    /// Counts a stored span of a producer.
+    fn add_published(&mut self, name: &str, queue: String, span: &SpanHead<'_>) {
+        let (at_ms, duration_ns) = (span.end / 1_000_000, Some(span.end - span.start));
+        let published = Observation { at_ms, duration_ns, has_failed: span.has_failed(), ..Observation::default() };
+        self.add_call(name, Direction::Outgoing, NodeName { kind: NodeKind::Queue, name: queue }, published);
     }
 
     fn learn_address(&mut self, address: &str, service: &str) {
@@ -293,10 +314,19 @@ impl Services {
     }
 
     /// Returns the state of all services now.
-    pub(super) fn snapshot(&mut self, now_ms: u64) -> Snapshot<'_> {
+    pub(super) fn snapshot<'a>(&'a mut self, now_ms: u64) -> Snapshot<'a> {
         self.expire(now_ms);
+        let read = |(name, service): (&'a String, &'a Service)| {
+            let mut readings = service.read(name, self.periods, now_ms);
+            for (search, times) in &self.times {
+                readings.set_times(search, *times);
+            }
+            readings
+        };
         Snapshot {
-            services: self.by_name.iter().map(|(name, service)| service.read(name, self.periods, now_ms)).collect(),
+            services: self.by_name.iter().map(read).collect(),
+            now_ms,
+            times: &self.times,
             oldest_ms: self.by_name.values().map(|service| service.first_ms).min().unwrap_or(0),
             addresses: &self.addresses,
             is_cut: self.is_cut,
@@ -312,6 +342,8 @@ fn is_error_level(level: &str) -> bool {
 /// Serves the queries. Their `has_metrics` returns whether a service has recent samples, which show that it runs.
 pub(super) struct Snapshot<'a> {
     services: Vec<Readings<'a>>,
+    now_ms: u64,
+    times: &'a [(TimeSearch, Times)],
     oldest_ms: u64,
     addresses: &'a BTreeMap<String, Option<String>>,
     is_cut: bool,
@@ -319,29 +351,26 @@ pub(super) struct Snapshot<'a> {
 }
 
 impl Snapshot<'_> {
-    /// Returns what is marked, the largest changes first.
-    pub(super) fn suspects(&self) -> Vec<Suspect> {
-        let of = |symptom| {
-            let mut suspects: Vec<_> = self.services.iter().flat_map(|service| service.suspects(symptom)).collect();
-            suspects.compact_sort_by(|a, b| b.excess.total_cmp(&a.excess));
-            suspects.into_iter().take(SUSPECTS_MAX)
-        };
-        [Symptom::Errors, Symptom::Delay].into_iter().flat_map(of).collect()
-    }
-
     fn service(&self, name: &str) -> Option<&Readings<'_>> {
         self.services.binary_search_by_key(&name, |service| service.name).ok().map(|at| &self.services[at])
     }
 
     pub(super) fn list(&self, evidence: &Evidence, has_metrics: impl Fn(&str) -> bool) -> ServicesResponse {
-        let causes = causes::find(self, evidence);
+        let Incidents { causes, unexplained, .. } = causes::find(self, evidence);
         let mut services: Vec<ServiceSummary> =
             self.services.iter().map(|service| service.summary(self.oldest_ms, &has_metrics)).collect();
+        for row in services.iter_mut().filter(|row| row.change > ServiceChange::Slower) {
+            // The requests of a consumer that is behind are as fast as ever.
+            if let Some(cause) = causes.iter().find(|cause| cause.wait_ms.is_some() && cause.service == row.name) {
+                (row.change, row.behind_by_ms) = (ServiceChange::Slower, cause.wait_ms);
+                row.slower_until_ms = cause.until_ms;
+            }
+        }
         services.compact_sort_by_key(|row| {
             let is_origin = causes.iter().any(|cause| cause.service == row.name);
             (row.change, !is_origin, row.errors_since_ms.is_none(), row.p95_ms.is_none())
         });
-        ServicesResponse { services, causes, is_cut: self.is_cut, ..ServicesResponse::default() }
+        ServicesResponse { services, causes, unexplained, is_cut: self.is_cut, ..ServicesResponse::default() }
     }
 
     /// Returns the figures of a service, to which [`details`] adds the rest. `route` may be empty.
@@ -356,10 +385,11 @@ impl Snapshot<'_> {
         let mut routes: Vec<_> = service.routes.iter().filter_map(|(name, _)| service.route(name)).collect();
         routes.compact_sort_by(|a, b| map::by_urgency(&a.figures, &b.figures));
         let node = NodeName { kind: NodeKind::Service, name: name.to_owned() };
-        let mut causes = causes::find(self, evidence);
-        causes.retain(|cause| cause.origin == node || cause.service == name || cause.affected.contains(&node.name));
-        causes
-            .retain(|cause| route.is_empty() || cause.routes.iter().any(|it| it.service == name && it.route == route));
+        let Incidents { mut causes, mut unexplained, .. } = causes::find(self, evidence);
+        for list in [&mut causes, &mut unexplained] {
+            list.retain(|it| it.origin == node || it.service == name || it.affected.contains(&node.name));
+            list.retain(|it| route.is_empty() || it.routes.iter().any(|it| it.service == name && it.route == route));
+        }
         let periods = service.clock.periods;
         Some(ServiceResponse {
             summary: service.summary(self.oldest_ms, has_metrics),
@@ -368,6 +398,7 @@ impl Snapshot<'_> {
             routes,
             calls: self.calls(|from, to| *from == node || *to == node),
             causes,
+            unexplained,
             ..ServiceResponse::default()
         })
     }

@@ -1,7 +1,8 @@
 //! Divides time into the periods in which the records of services are counted.
 //!
-//! The live figures have periods of a minute, and cover the current and the previous one. The figures of a time range
-//! cover all of it, and its periods are as long as they must be to make one curve.
+//! The live figures have periods of a minute, and cover the current and the previous one, or as many of the last ones
+//! as are asked for. The figures of a time range cover all of it, and its periods are as long as they must be to make
+//! one curve.
 
 use serde::{Deserialize, Serialize};
 
@@ -19,11 +20,14 @@ pub(super) struct Periods {
     pub(super) length_ms: u64,
     /// The first period of the time range, or `None` for the live figures.
     first: Option<u64>,
+    /// The number of minutes that the live figures cover, if a query has chosen it.
+    #[serde(skip)]
+    pub(super) minutes: Option<u64>,
 }
 
 impl Default for Periods {
     fn default() -> Periods {
-        Periods { origin_ms: 0, length_ms: MINUTE_MS, first: None }
+        Periods { origin_ms: 0, length_ms: MINUTE_MS, first: None, minutes: None }
     }
 }
 
@@ -32,7 +36,7 @@ impl Periods {
     pub(super) fn of_range(from_ms: u64, to_ms: u64) -> Periods {
         let length_ms = (to_ms.saturating_sub(from_ms) / POINTS + 1).max(MINUTE_MS);
         let first = (from_ms / length_ms).min(BASELINE_PERIODS);
-        Periods { origin_ms: from_ms - first * length_ms, length_ms, first: Some(first) }
+        Periods { origin_ms: from_ms - first * length_ms, length_ms, first: Some(first), minutes: None }
     }
 
     pub(super) fn is_live(self) -> bool {
@@ -47,9 +51,14 @@ impl Periods {
         self.origin_ms.saturating_add(number.saturating_mul(self.length_ms))
     }
 
-    /// Returns the first period that the figures cover at `now_ms`. Earlier ones make the baselines.
-    pub(super) fn first_covered(self, now_ms: u64) -> u64 {
+    /// Returns the first period that is not settled at `now_ms`. Earlier ones make the baselines.
+    pub(super) fn first_open(self, now_ms: u64) -> u64 {
         self.first.unwrap_or(self.number(now_ms).saturating_sub(1))
+    }
+
+    pub(super) fn first_covered(self, now_ms: u64) -> u64 {
+        let chosen = self.minutes.map(|minutes| (self.number(now_ms) + 1).saturating_sub(minutes.clamp(2, POINTS)));
+        self.first.or(chosen).unwrap_or(self.first_open(now_ms))
     }
 
     pub(super) fn first_of_curves(self, now_ms: u64) -> u64 {

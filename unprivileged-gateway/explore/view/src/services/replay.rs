@@ -108,6 +108,9 @@ impl Replay {
         put_bytes(&mut group, resource_group::SCOPE_GROUPS, &nested(scope_group::ITEMS, span.encoded));
         let intake_meta = IntakeMetadata { received_at: span.end, ..IntakeMetadata::default() };
         self.analyzer.read(&Input::new(&nested(request::RESOURCE_GROUPS, &group), &intake_meta), self.segments);
+        if span.kind() == "producer" {
+            self.services.add_published(&origin.service, self.analyzer.callee(span.encoded).0, span);
+        }
         self.spans += 1;
         if self.spans.is_multiple_of(FACTS_EVERY) {
             self.add_facts();

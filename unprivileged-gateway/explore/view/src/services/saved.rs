@@ -23,7 +23,7 @@ impl Services {
         for service in by_name.values_mut() {
             service.keep_baselines();
         }
-        Services { by_name, addresses: self.addresses.clone(), ..*self }
+        Services { by_name, addresses: self.addresses.clone(), times: Vec::new(), ..*self }
     }
 }
 

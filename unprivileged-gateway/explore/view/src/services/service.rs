@@ -1,15 +1,14 @@
 //! The tracks of one service: its requests, routes, calls and log lines.
 
 use super::baseline::FAILURES_MIN;
-use super::evidence::Suspect;
 use super::periods::{Clock, MINUTE_MS, POINTS, Periods};
 use super::starts::Starts;
+use super::times::{TimeSearch, Times};
 use super::track::{Observation, Reading, Track};
 use super::{OTHER_ROUTE, RECORDS_MIN};
 use api::{Instance, NodeName, Route, ServiceChange, ServiceSummary, Symptom};
 use expression::REQUEST_NAME;
 use expression::query::field_term;
-use model::sort::CompactSort;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -17,8 +16,8 @@ use std::collections::BTreeMap;
 const ACTIVE_MS_MIN: u64 = 2 * MINUTE_MS;
 /// A deploy this long before a symptom is named with it.
 const DEPLOY_BEFORE_MS: u64 = 2 * MINUTE_MS;
-/// If more routes of a service are marked, those with the largest changes are examined.
-const SUSPECTED_ROUTES_MAX: usize = 5;
+/// A new version may end its first request this long after the first bad request of its callers.
+const DEPLOY_AFTER_MS: u64 = 15_000;
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct Service {
@@ -70,18 +69,23 @@ pub(super) struct Readings<'a> {
     pub(super) requests: Reading,
     pub(super) routes: Vec<(&'a str, Reading)>,
     pub(super) calls: Vec<(&'a NodeName, Reading)>,
+    /// The starts of its symptoms that are known to the second.
+    exact_starts_ms: Vec<u64>,
 }
 
 impl Service {
+    pub(super) fn tracks(&mut self) -> impl Iterator<Item = &mut Track> {
+        let parts = self.routes.values_mut().chain(self.calls.values_mut()).chain(self.messages.values_mut());
+        [&mut self.requests, &mut self.lines].into_iter().chain(parts)
+    }
+
     fn parts(&mut self) -> impl Iterator<Item = &mut Track> {
         self.routes.values_mut().chain(self.calls.values_mut()).chain(self.messages.values_mut())
     }
 
     /// Removes all that is counted again after a restart.
     pub(super) fn keep_baselines(&mut self) {
-        self.requests.keep_baselines();
-        self.lines.keep_baselines();
-        for track in self.parts() {
+        for track in self.tracks() {
             track.keep_baselines();
         }
         self.latest_period = 0;
@@ -111,21 +115,20 @@ impl Service {
         is_recent
     }
 
-    /// Settles the periods that the figures no longer cover at `now_ms`, and removes those that no curve shows.
+    /// Settles the periods that are no longer open at `now_ms`, and removes those that no curve shows.
     pub(super) fn advance(&mut self, periods: Periods, now_ms: u64) {
         loop {
-            let own = [self.requests.first_open(), self.lines.first_open()];
-            let open = self.parts().map(|track| track.first_open()).chain(own).flatten().min();
-            let Some(open) = open.filter(|open| *open < periods.first_covered(now_ms)) else { break };
+            let open = self.tracks().filter_map(|track| track.first_open()).min();
+            let Some(open) = open.filter(|open| *open < periods.first_open(now_ms)) else { break };
             for track in self.routes.values_mut() {
-                track.settle(open, false);
+                track.settle(periods, open, false);
             }
             let has_slow_route = self.routes.values().any(Track::was_slower);
-            self.requests.settle(open, has_slow_route);
-            self.lines.settle(open, false);
+            self.requests.settle(periods, open, has_slow_route);
+            self.lines.settle(periods, open, false);
             let is_incident = has_slow_route || self.requests.was_slower();
             for track in self.parts() {
-                track.settle(open, is_incident);
+                track.settle(periods, open, is_incident);
             }
         }
         let first = periods.first_of_curves(now_ms);
@@ -154,6 +157,7 @@ impl Service {
             requests: self.requests.read(clock),
             routes: self.routes.iter().map(|(name, track)| (&**name, track.read(clock))).collect(),
             calls: self.calls.iter().map(|(callee, track)| (callee, track.read(clock))).collect(),
+            exact_starts_ms: Vec::new(),
         }
     }
 }
@@ -162,13 +166,6 @@ pub(super) fn since_ms(reading: &Reading, symptom: Symptom) -> Option<u64> {
     match symptom {
         Symptom::Errors => reading.figures.errors_since_ms,
         Symptom::Delay => reading.figures.slower_since_ms,
-    }
-}
-
-fn excess(reading: &Reading, symptom: Symptom) -> f64 {
-    match symptom {
-        Symptom::Errors => reading.extra_errors,
-        Symptom::Delay => reading.extra_ms,
     }
 }
 
@@ -196,40 +193,37 @@ impl<'a> Readings<'a> {
         }
     }
 
-    /// Returns the requests whose traces show where a symptom of this service begins.
-    pub(super) fn suspects(&self, symptom: Symptom) -> Vec<Suspect> {
-        let Some(service_since_ms) = self.since_ms(symptom) else { return Vec::new() };
-        let suspect = |route: &str, reading: &Reading| {
-            let since_ms = since_ms(reading, symptom).unwrap_or(service_since_ms);
-            let until_ms = if symptom == Symptom::Errors { reading.errors_until_ms } else { reading.slower_until_ms };
-            Suspect {
-                service: self.name.to_owned(),
-                route: route.to_owned(),
-                symptom,
-                since_ms,
-                from_ms: since_ms.max(self.clock.covered_from_ms()),
-                until_ms: if until_ms == 0 { self.clock.now_ms } else { until_ms },
-                slow_above_ms: reading.figures.slow_above_ms.filter(|_| symptom == Symptom::Delay).unwrap_or(0.0),
-                excess: excess(reading, symptom),
-                usual_share: reading.usual_errors_share,
-            }
-        };
-        // Each route is slow above a duration of its own, and the usual failures of one may outnumber those of another.
-        let routes = self.marked_routes(symptom).filter(|(name, _)| *name != OTHER_ROUTE);
-        let routes = routes.filter(|(_, reading)| symptom == Symptom::Delay || reading.counts.failures >= FAILURES_MIN);
-        let mut routes: Vec<Suspect> = routes.map(|(name, reading)| suspect(name, reading)).collect();
-        if routes.is_empty() {
-            return vec![suspect("", &self.requests)];
-        }
-        routes.compact_sort_by(|a, b| b.excess.total_cmp(&a.excess));
-        routes.truncate(SUSPECTED_ROUTES_MAX);
-        routes
-    }
-
     /// Returns the last deploy that may have caused a symptom which begins in the period at `since_ms`.
     pub(super) fn deploy_at(&self, since_ms: u64) -> Option<api::Start> {
         let starts = self.service.starts.since(since_ms.saturating_sub(DEPLOY_BEFORE_MS), self.clock.first_ms);
-        starts.into_iter().rfind(|start| start.is_deploy && start.at_ms < since_ms + self.clock.periods.length_ms)
+        let is_exact = self.exact_starts_ms.contains(&since_ms);
+        let latest_ms = since_ms + if is_exact { DEPLOY_AFTER_MS } else { self.clock.periods.length_ms };
+        starts.into_iter().rfind(|start| start.is_deploy && start.at_ms < latest_ms)
+    }
+
+    /// Replaces the times of the marks that belong to an incident with its exact ones.
+    pub(super) fn set_times(&mut self, search: &TimeSearch, times: Times) {
+        let parts = self.routes.iter_mut().map(|it| &mut it.1).chain(self.calls.iter_mut().map(|it| &mut it.1));
+        for Reading { figures, .. } in parts.chain([&mut self.requests]) {
+            let (since_ms, until_ms) = match search.suspect.symptom {
+                Symptom::Errors => (&mut figures.errors_since_ms, &mut figures.errors_until_ms),
+                Symptom::Delay => (&mut figures.slower_since_ms, &mut figures.slower_until_ms),
+            };
+            if since_ms.is_some_and(|ms| search.concerns(self.name, ms)) {
+                (*since_ms, *until_ms) = (Some(times.since_ms), times.ended_ms);
+            }
+        }
+        self.exact_starts_ms.push(times.since_ms);
+    }
+
+    /// Returns the end of a symptom, unless the service or one of its routes still has it.
+    fn until_ms(&self, symptom: Symptom) -> Option<u64> {
+        let readings = self.marked_routes(symptom).map(|(_, reading)| reading).chain([&self.requests]);
+        let ends = readings.filter(|reading| since_ms(reading, symptom).is_some()).map(|reading| match symptom {
+            Symptom::Errors => reading.figures.errors_until_ms,
+            Symptom::Delay => reading.figures.slower_until_ms,
+        });
+        ends.collect::<Option<Vec<u64>>>()?.into_iter().max()
     }
 
     /// Returns the starts in the time of the curves, after an earlier deploy with which a marked incident has begun.
@@ -260,16 +254,24 @@ impl<'a> Readings<'a> {
         let Readings { name, service, clock, .. } = *self;
         let requests = &self.requests.figures;
         let lines = service.lines.read(clock).figures;
-        let recent_ms = clock.covered_from_ms();
+        let first_open = clock.periods.first_open(clock.now_ms);
+        let recent_ms = clock.periods.start_ms(first_open);
         let last_ms = service.sent.1.max(clock.periods.start_ms(service.latest_period));
         let is_quiet = clock.periods.number(last_ms) + 1 < clock.periods.number(clock.now_ms);
         let silent_since_ms = service.last_sent_ms().filter(|_| is_quiet && !has_metrics(name));
-        let more_errors_ms = self.since_ms(Symptom::Errors).into_iter().chain(lines.errors_since_ms).min();
+        let more_errors_ms = self.since_ms(Symptom::Errors).or(lines.errors_since_ms);
         let any_errors = [(&service.requests, requests), (&service.lines, &lines)].into_iter();
         let any_errors = any_errors.filter(|(_, figures)| figures.errors_per_s > 0.0);
         let slower_since_ms = requests.slower_since_ms.filter(|_| silent_since_ms.is_none());
         // A slowdown is known only to the period, which may begin before the deploy.
-        let slower_since_ms = slower_since_ms.map(|ms| self.deploy_at(ms).map_or(ms, |deploy| deploy.at_ms.max(ms)));
+        let slower_since_ms = slower_since_ms.map(|ms| match self.deploy_at(ms) {
+            Some(deploy) if !self.exact_starts_ms.contains(&ms) => deploy.at_ms.max(ms),
+            _ => ms,
+        });
+        let errors_until_ms = match self.since_ms(Symptom::Errors) {
+            Some(_) => self.until_ms(Symptom::Errors),
+            None => lines.errors_until_ms,
+        };
         let slower_route = self.marked_routes(Symptom::Delay).max_by(|a, b| a.1.extra_ms.total_cmp(&b.1.extra_ms));
         let lost = service.requests.lost_traffic(clock).filter(|_| silent_since_ms.is_none());
         let is_new =
@@ -282,7 +284,7 @@ impl<'a> Readings<'a> {
             () if is_new => ServiceChange::New,
             () => ServiceChange::None,
         };
-        let instances = service.instances.iter().filter(|(_, period)| **period >= clock.first_covered());
+        let instances = service.instances.iter().filter(|(_, period)| **period >= first_open);
         let failures = service.requests.failure_trend(clock).into_iter().zip(service.lines.failure_trend(clock));
         ServiceSummary {
             name: name.to_owned(),
@@ -299,11 +301,14 @@ impl<'a> Readings<'a> {
             less_traffic_since_ms: lost.map(|(since_ms, _)| since_ms),
             usual_requests_per_s: lost.map(|(_, usual)| usual),
             late_by_ms: service.late.filter(|(arrived_ms, _)| *arrived_ms >= recent_ms).map(|(_, age_ms)| age_ms),
+            behind_by_ms: None,
             starts: self.starts(),
             lines_per_s: lines.requests_per_s,
             error_lines_per_s: lines.errors_per_s,
             errors_since_ms: more_errors_ms.or(any_errors.filter_map(|(track, _)| track.failures_since_ms()).min()),
+            errors_until_ms,
             slower_since_ms,
+            slower_until_ms: self.until_ms(Symptom::Delay),
             usual_p95_ms: requests.usual_p95_ms,
             slower_route: slower_route.and_then(|(name, _)| self.route(name)),
             silent_since_ms,

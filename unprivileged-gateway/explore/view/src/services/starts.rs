@@ -27,7 +27,7 @@ impl Starts {
         self.note((version, xxhash_rust::xxh3::xxh3_64(identity.as_bytes())), (at_ms, seen_ms));
     }
 
-    fn note(&mut self, key: (String, u64), times: (u64, u64)) {
+    pub(super) fn note(&mut self, key: (String, u64), times: (u64, u64)) {
         if self.0.len() < INSTANCES_MAX || self.0.contains_key(&key) {
             let known = self.0.entry(key).or_insert(times);
             *known = (known.0.min(times.0), known.1.max(times.1));

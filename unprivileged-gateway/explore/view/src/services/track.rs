@@ -1,13 +1,13 @@
 //! The last periods of one stream of records, such as the requests of a route, together with their baselines.
 //!
-//! A record counts in the period of its own time. A period before those that the figures cover is settled, which adds
-//! it to the baselines. A record that arrives for a settled period changes only the curves.
+//! A record counts in the period of its own time. A period before the last two, or before a time range, is settled,
+//! which adds it to the baselines. A record that arrives for a settled period changes only the curves.
 
 use super::baseline::{FailureBaseline, LatencyBaseline};
-use super::marks::Marks;
-use super::periods::{BASELINE_PERIODS, Clock, MINUTE_MS, POINTS};
+use super::marks::{Baselines, Mark, Run};
+use super::periods::{BASELINE_PERIODS, Clock, MINUTE_MS, POINTS, Periods};
 use crate::counts::Counts;
-use api::{Curves, Figures, ServiceChange};
+use api::{Curves, Figures, ServiceChange, Symptom};
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
@@ -22,6 +22,8 @@ const DELAY_WEIGHT: f64 = 0.02;
 const LOST_BELOW: f64 = 0.25;
 const LOST_RATE_MIN: f64 = 0.5;
 const USUAL_PERIODS_MIN: usize = 3;
+/// The maximum number of runs of all nodes.
+const RUNS_MAX: usize = 64;
 /// A change that has lasted this long becomes usual.
 const INCIDENT_MINUTES_MAX: u64 = 24 * 60;
 
@@ -59,6 +61,9 @@ pub(super) struct Track {
     /// When a backlog last arrived. The newer records that come with it say nothing about the usual delay either.
     #[serde(skip)]
     backlog_at_ms: u64,
+    /// The symptoms of the settled periods. Version 0.4.0 cannot read them, and never asks for them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    runs: Vec<Run>,
 }
 
 /// The state of a track in the periods that the figures cover.
@@ -69,11 +74,8 @@ pub(super) struct Reading {
     pub(super) extra_errors: f64,
     /// The milliseconds per second that the records take beyond their usual mean.
     pub(super) extra_ms: f64,
-    /// The ends of the failures and of the slowdown that are marked. In a time range they may be over.
-    pub(super) errors_until_ms: u64,
-    pub(super) slower_until_ms: u64,
-    /// The share of the marked failures that would have happened anyway.
-    pub(super) usual_errors_share: f64,
+    /// Every time with a symptom. The figures have the one that goes on, or else the largest.
+    pub(super) marks: Vec<Mark>,
 }
 
 impl Track {
@@ -132,6 +134,7 @@ impl Track {
         self.open_from = self.open_from.max(other.open_from);
         self.latency.merge(records, other.latency, other_records);
         self.failures.merge(&other.failures);
+        self.runs.extend(other.runs.iter().rev().take(RUNS_MAX.saturating_sub(self.runs.len())));
         self.failures_ms = match (self.failures_ms, other.failures_ms) {
             (Some(a), Some(b)) if a.0.max(b.0) <= a.1.min(b.1).saturating_add(MINUTE_MS) => {
                 Some((a.0.min(b.0), a.1.max(b.1)))
@@ -144,6 +147,10 @@ impl Track {
     pub(super) fn forget_curves(&mut self) {
         let settled = self.periods.partition_point(|period| period.number < self.open_from);
         self.periods.drain(..settled.saturating_sub(1));
+    }
+
+    pub(super) fn forget_runs(&mut self) {
+        self.runs = Vec::new();
     }
 
     /// Removes all counts, which are counted again after a restart, and keeps the baselines.
@@ -159,7 +166,7 @@ impl Track {
     }
 
     /// Settles a period if it is the first open one. [`LatencyBaseline::add`] explains `is_incident`.
-    pub(super) fn settle(&mut self, number: u64, is_incident: bool) {
+    pub(super) fn settle(&mut self, periods: Periods, number: u64, is_incident: bool) {
         let open = self.periods.iter().find(|period| period.number >= self.open_from);
         let Some(Period { counts, .. }) = open.filter(|period| period.number == number) else { return };
         if self.latency.slower_since.is_some_and(|first| first + INCIDENT_MINUTES_MAX <= number) {
@@ -174,6 +181,17 @@ impl Track {
         }
         self.failures.add(counts, are_requests);
         self.open_from = number + 1;
+
+        for (symptom, since_ms) in self.baselines().since_ms(periods) {
+            if let Some(since_ms) = since_ms.filter(|_| periods.is_live()) {
+                self.runs.retain(|run| (run.symptom, run.since_ms) != (symptom, since_ms));
+                self.runs.push(Run { symptom, since_ms, until_ms: periods.start_ms(number + 1) });
+            }
+        }
+    }
+
+    fn baselines(&self) -> Baselines<'_> {
+        Baselines { failures: &self.failures, latency: &self.latency }
     }
 
     /// Whether the last settled period was part of a slowdown.
@@ -184,6 +202,7 @@ impl Track {
     /// Removes the periods before `first`, and returns whether any remain.
     pub(super) fn keep_from(&mut self, first: u64) -> bool {
         self.periods.retain(|period| period.number >= first);
+        self.runs.retain(|run| run.until_ms > first * MINUTE_MS);
         !self.is_empty()
     }
 
@@ -200,15 +219,23 @@ impl Track {
         clock.known_after(self.delay_ms.unwrap_or(0.0))
     }
 
-    /// The periods before those that the figures cover must have been settled.
+    /// The periods before the open ones must have been settled.
     pub(super) fn read(&self, clock: Clock) -> Reading {
         let covered = self.periods.iter().filter(|period| period.number >= clock.first_covered());
         let counts = covered.clone().fold(Counts::default(), |sum, period| sum.merge(&period.counts));
-        let periods = covered.map(|period| (period.number, &period.counts));
-        let find = if clock.periods.is_live() { Marks::current } else { Marks::worst };
-        let Marks { failing, slowdown, usual_p95_ms } = find(&self.failures, &self.latency, periods.collect(), clock);
-        let errors_since_ms = failing.as_ref().map(|failing| failing.since_ms);
-        let slower_since_ms = slowdown.as_ref().map(|slowdown| slowdown.since_ms);
+        let periods: Vec<_> = covered.map(|period| (period.number, &period.counts)).collect();
+        let (marks, usual_p95_ms) = match clock.periods.minutes {
+            _ if !clock.periods.is_live() => self.baselines().of_range(&periods, clock),
+            Some(_) => (self.baselines().recent(&self.runs, &periods, clock), self.latency.usual_p95_ms()),
+            None => (self.baselines().current(&periods, clock), self.latency.usual_p95_ms()),
+        };
+
+        let [failing, slowdown] = [Symptom::Errors, Symptom::Delay].map(|symptom| {
+            let rank = |mark: &&Mark| (mark.ended_ms(clock).is_none(), mark.extra as u64, mark.since_ms);
+            marks.iter().filter(|mark| mark.symptom == symptom).max_by_key(rank).copied()
+        });
+        let errors_since_ms = failing.map(|mark| mark.since_ms);
+        let slower_since_ms = slowdown.map(|mark| mark.since_ms);
         // A live rate begins with its service, and that of a range covers all of it.
         let first_ms = if clock.periods.is_live() { clock.first_ms } else { 0 };
         let rate = |amount: f64| self.known(Clock { first_ms, ..clock }).rate(amount);
@@ -229,18 +256,13 @@ impl Track {
             usual_p95_ms,
             errors_since_ms,
             slower_since_ms,
-            slow_above_ms: slowdown.as_ref().and_then(|slowdown| slowdown.slow_above_ms),
-            slow_share: slowdown.as_ref().and_then(|slowdown| slowdown.slow_share),
+            errors_until_ms: failing.and_then(|mark| mark.ended_ms(clock)),
+            slower_until_ms: slowdown.and_then(|mark| mark.ended_ms(clock)),
+            slow_above_ms: slowdown.and_then(|mark| mark.slow_above_ms),
+            slow_share: slowdown.and_then(|mark| mark.slow_share),
         };
-        Reading {
-            counts,
-            figures,
-            extra_errors: failing.as_ref().map_or(0.0, |failing| rate(failing.extra)),
-            extra_ms: slowdown.as_ref().map_or(0.0, |slowdown| rate(slowdown.extra_ms)),
-            errors_until_ms: failing.as_ref().map_or(0, |failing| failing.until_ms),
-            slower_until_ms: slowdown.map_or(0, |slowdown| slowdown.until_ms),
-            usual_errors_share: failing.map_or(0.0, |failing| failing.usual_share),
-        }
+        let [extra_errors, extra_ms] = [failing, slowdown].map(|mark| mark.map_or(0.0, |mark| rate(mark.extra)));
+        Reading { counts, figures, extra_errors, extra_ms, marks }
     }
 
     /// Returns the start of the period since which the rate has been far below that of the earlier periods of the
@@ -257,7 +279,11 @@ impl Track {
         })
     }
 
-    fn counts(&self, number: u64) -> Option<&Counts> {
+    pub(super) fn first_period(&self) -> Option<u64> {
+        self.periods.iter().find(|period| period.counts.records > 0).map(|period| period.number)
+    }
+
+    pub(super) fn counts(&self, number: u64) -> Option<&Counts> {
         self.periods.iter().find(|period| period.number == number).map(|period| &period.counts)
     }
 

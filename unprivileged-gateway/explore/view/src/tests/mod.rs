@@ -55,7 +55,8 @@ fn view() -> StoredView {
 }
 
 fn service_page(view: &View, name: &str, route: &str, now_ms: u64) -> Result<api::ServiceResponse, UnknownService> {
-    view.service_counts(name, route, now_ms, now_ms).page(name, route, now_ms, &Evidence::default())
+    let query = crate::LiveQuery { name, route, minutes: None, to_ms: now_ms };
+    view.service_counts(&query, now_ms).page(name, route, now_ms, &Evidence::default())
 }
 
 /// Returns a view with two services, three levels and one trace.

@@ -210,7 +210,7 @@ fn the_map_has_databases_and_queues_and_names_a_callee_that_is_down() {
         system.add(spans);
     }
     let now_ms = system.now() / 1_000_000;
-    let map = system.view.service_counts("", "", now_ms, now_ms).map(now_ms, &Evidence::default());
+    let map = system.view.service_counts(&crate::LiveQuery::default(), now_ms).map(now_ms, &Evidence::default());
     let mut calls: Vec<_> = map.calls.iter().map(|call| (&*call.from.name, &*call.to.name, call.to.kind)).collect();
     calls.sort();
     let service = NodeKind::Service;

@@ -331,6 +331,7 @@ impl Sums {
             stages,
             overflows: self.overflows.into_iter().collect(),
             is_estimate: self.is_estimate,
+            currency: config.usage.as_ref().and_then(|usage| usage.currency.clone()).unwrap_or_default(),
             nodes: Vec::new(),
         }
     }

@@ -4,7 +4,7 @@ use super::context::Context;
 use super::pages::{Warnings, each_page, filters};
 use super::{Failure, TIMEOUT, WAIT, counts, detail, nanoseconds, parameters, time};
 use crate::cli::Format;
-use crate::cli::query::{LEVELS, Listing, LogsQuery};
+use crate::cli::query::{LEVELS, LogsQuery};
 use crate::commands::client::{Client, WithJson};
 use crate::commands::text::Alignment::{Left, Right};
 use crate::commands::text::{counted, printable, table};
@@ -17,12 +17,7 @@ pub(super) fn show(
     out: &mut dyn Write,
     err: &mut dyn Write,
 ) -> Result<(), Failure> {
-    let words = (!query.words.is_empty()).then(|| query.words.join(" "));
-    let grep = match (&query.listing.grep, words) {
-        (Some(grep), Some(words)) => Some(format!("({grep}) ({words})")),
-        (grep, words) => words.or(grep.clone()),
-    };
-    let listing = &Listing { grep, ..query.listing.clone() };
+    let listing = &query.listing.with_words(&query.words);
     let levels: Vec<&str> = LEVELS.into_iter().skip_while(|level| Some(*level) != query.level).collect();
     let filter = format!("{}&level={}", parameters(&listing.selection, &query.trace), levels.join(","));
     if !listing.count_by.is_empty() {
@@ -43,7 +38,7 @@ pub(super) fn show(
         }
         let mark = query.context.map_or("", |_| if body.is_context { "  " } else { "> " });
         let mut out = mark.as_bytes().to_vec();
-        text(body, &mut out)?;
+        text(body, query.raw, &mut out)?;
         let details = body.metadata.iter().filter(|(name, _)| listing.details && *name != "detected_level");
         details.into_iter().try_for_each(|(name, value)| writeln!(out, "{}", detail(name, value)))?;
         Ok::<_, io::Error>(out)
@@ -68,8 +63,34 @@ pub(super) fn show(
     })
 }
 
-fn text(line: &LogLine, out: &mut dyn Write) -> io::Result<()> {
-    let body = line.line.trim_end().replace(|c: char| model::visible::is_hidden(c) && !matches!(c, '\n' | '\t'), " ");
+/// Returns the message of a line of JSON, followed by those of its other fields that the output does not have
+/// elsewhere.
+fn message_first(line: &str) -> Option<String> {
+    const REPEATED: [&str; 9] =
+        ["time", "ts", "timestamp", "@timestamp", "level", "lvl", "severity", "trace_id", "span_id"];
+
+    let mut fields: Vec<[String; 2]> = Vec::new();
+    let is_json = ::logs::parse::visit_json(line.as_bytes(), &mut |path, value| {
+        if !value.is_object() && !value.is_array() {
+            fields.push([path, &value.text()].map(|bytes| String::from_utf8_lossy(bytes).into_owned()));
+        }
+    });
+    let position = |key: &&str| fields.iter().position(|[name, value]| name == key && !value.is_empty());
+    let [_, message] = fields.remove(::logs::message::MESSAGE_KEYS.iter().filter(|_| is_json).find_map(position)?);
+
+    let others = fields.iter().filter(|[name, _]| !REPEATED.contains(&&**name)).map(|[name, value]| {
+        if value.contains(char::is_whitespace) { format!(" {name}=\"{value}\"") } else { format!(" {name}={value}") }
+    });
+    Some([message].into_iter().chain(others).collect())
+}
+
+fn text(line: &LogLine, is_raw: bool, out: &mut dyn Write) -> io::Result<()> {
+    let shown = if is_raw { None } else { message_first(&line.line) };
+    let body = shown
+        .as_ref()
+        .unwrap_or(&line.line)
+        .trim_end()
+        .replace(|c: char| model::visible::is_hidden(c) && !matches!(c, '\n' | '\t'), " ");
     let level = if line.level == "unknown" { "-".to_owned() } else { printable(&line.level, 8) };
     write!(out, "{} {level:5} ", time(nanoseconds(&line.ts_ns) / 1_000_000))?;
     if !line.service.is_empty() {
@@ -103,6 +124,14 @@ mod tests {
     use serde_json::json;
 
     #[test]
+    fn the_message_of_json_comes_first() {
+        let line = r#"{"level":30,"time":1,"res":{"statusCode":404},"msg":"not found","tags":["a"],"by":"a b"}"#;
+        assert_eq!(message_first(line).as_deref(), Some(r#"not found res.statusCode=404 tags.0=a by="a b""#));
+        assert_eq!(message_first(r#"{"user":7}"#), None);
+        assert_eq!(message_first("msg=plain"), None);
+    }
+
+    #[test]
     fn a_missing_level_or_service_is_not_printed_as_a_name() {
         for (level, service, expected) in [
             ("info", "cart", "info  cart: hello"),
@@ -111,7 +140,7 @@ mod tests {
         ] {
             let mut out = Vec::new();
             let line = json!({ "ts_ns": "0", "level": level, "service": service, "line": "hello" });
-            text(&serde_json::from_value(line).unwrap(), &mut out).unwrap();
+            text(&serde_json::from_value(line).unwrap(), false, &mut out).unwrap();
             assert_eq!(String::from_utf8(out).unwrap(), format!("1970-01-01T00:00:00.000Z {expected}\n"));
         }
     }

@@ -19,11 +19,25 @@ pub(super) fn show(client: &Client, query: &MetricsQuery, out: &mut dyn Write) -
         let path = format!("series?q={}&service={}&scope={scope}", parameter(&query.grep), parameter(&query.service));
         return Ok(print(&client.get(&path, TIMEOUT)?, format, print_names, out)?);
     };
+    let selector = &stored_name(client, selector, scope).unwrap_or_else(|| selector.clone());
     let [rate, sum] = [query.rate, query.sum].map(u8::from);
     let by = encode(&query.sum_by.join(","));
     let form = format!("rate={rate}&sum={sum}&by={by}&max_points={CURVE_POINTS}");
     let path = format!("query_range?query={}&{form}&{}&scope={scope}", encode(selector), query.range.parameters(None));
     Ok(print(&client.get(&path, TIMEOUT)?, format, print_series, out)?)
+}
+
+/// Returns a selector in which a name of OpenTelemetry, such as `bookings.made`, is replaced by the one that it has in
+/// Prometheus. That may end in a unit and a type, so the shortest one that begins with it is chosen.
+fn stored_name(client: &Client, selector: &str, scope: &str) -> Option<String> {
+    let (name, labels) = selector.split_at(selector.find('{').unwrap_or(selector.len()));
+    let name = Some(name.trim()).filter(|name| name.contains(['.', '-', '/']))?.replace(['.', '-', '/'], "_");
+    let known: SeriesResponse = client.get(&format!("series?q={}&scope={scope}", encode(&name)), TIMEOUT).ok()?;
+
+    let is_same =
+        |known: &&String| known.strip_prefix(&name).is_some_and(|rest| rest.is_empty() || rest.starts_with('_'));
+    let shortest = known.names.iter().map(|row| &row.name).filter(is_same).min_by_key(|known| known.len());
+    Some(format!("{}{labels}", shortest.unwrap_or(&name)))
 }
 
 fn print_names(response: &SeriesResponse, out: &mut dyn Write) -> io::Result<()> {

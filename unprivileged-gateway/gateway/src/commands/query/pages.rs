@@ -3,11 +3,11 @@
 //! A search covers all nodes, oldest record first. `--follow` reads their WALs in order of arrival instead, so
 //! that it misses no late record. So does a query of a gateway that is too old to have the search.
 
-use super::{Failure, TIMEOUT, parameter, time, unknown_service};
+use super::{Failure, TIMEOUT, parameter, parameters, time, unknown_service};
 use crate::cli::query::Listing;
 use crate::commands::client::{Client, ClientError, WithJson, encode};
 use crate::commands::text::{counted, printable};
-use api::{SearchPage, SearchTerms, Searched, StoredPage};
+use api::{FieldsResponse, SearchPage, SearchTerms, Searched, StoredPage};
 use serde::de::DeserializeOwned;
 use std::collections::BTreeSet;
 use std::io::{self, Write};
@@ -80,10 +80,16 @@ pub(super) fn filters(listing: &Listing) -> String {
 
 /// Says how a search was understood, since a sign in pasted text may have a meaning.
 pub(super) fn understood(client: &Client, records: &str, listing: &Listing) -> Option<String> {
-    let path = format!("search/terms?records={records}&q={}", encode(listing.grep.as_ref()?));
-    let terms: SearchTerms = client.get(&path, TIMEOUT).ok()?;
-    if let Some(mistake) = terms.mistake {
-        let meant = terms.respelled.map(|search| format!(" Did you mean: {search}")).unwrap_or_default();
+    let search = encode(listing.grep.as_ref()?);
+    let terms: SearchTerms = client.get(&format!("search/terms?records={records}&q={search}"), TIMEOUT).ok()?;
+    let unknown_field = || {
+        let records = if records == "lines" { records } else { "spans" };
+        let path = format!("search/fields?records={records}&q={search}&{}", parameters(&listing.selection, &None));
+        let fields: FieldsResponse = client.get(&path, TIMEOUT).ok()?;
+        Some((fields.unknown?, fields.respelled))
+    };
+    if let Some((mistake, respelled)) = terms.mistake.map(|it| (it, terms.respelled)).or_else(unknown_field) {
+        let meant = respelled.map(|search| format!(" Did you mean: {search}")).unwrap_or_default();
         return Some(printable(&format!("{mistake}{meant}"), 1000));
     }
 

@@ -148,16 +148,17 @@ fn warn_of_incomplete_samples(tree: &ProfileResponse, err: &mut dyn Write) -> io
     }
 
     writeln!(err, "warning: {} of the samples lack callers or names", percent(tree.incomplete_samples, tree))?;
-    for part in tree.incomplete.iter().filter(|part| is_mentioned(part.samples)) {
+    let mentioned = tree.incomplete.iter().filter(|part| is_mentioned(part.samples)).count();
+    for part in tree.incomplete.iter().take(mentioned.max(1)) {
         let explanation = printable(&format!("{} {}", part.cause, part.remedy), usize::MAX);
         writeln!(err, "{:>9}  {explanation}", percent(part.samples, tree))?;
     }
     Ok(())
 }
 
-/// Returns a line that says where the samples come from, if more than one source has had some.
+/// Returns a line that says where the samples come from, unless only the probe has had any.
 fn sources(tree: &ProfileResponse) -> String {
-    if tree.sources.len() < 2 && tree.replaced_samples == 0 {
+    if tree.sources.iter().all(|part| part.source == ProfileSource::Probe) && tree.replaced_samples == 0 {
         return String::new();
     }
 

@@ -32,6 +32,7 @@ fn amount(value: f64, unit: ChangeUnit) -> String {
 fn row(change: &Change) -> Vec<String> {
     let kind = match change.kind {
         ChangeKind::Figure => "requests",
+        ChangeKind::Status => "status",
         ChangeKind::Exception => "exception",
         ChangeKind::Pattern => "log pattern",
         ChangeKind::Call => "calls to",

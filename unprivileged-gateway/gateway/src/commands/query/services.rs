@@ -49,29 +49,39 @@ pub(super) fn print_period(period: &FiguresPeriod, out: &mut dyn Write) -> io::R
     Warnings::print_for_count(&Searched { nodes: Vec::new(), ..searched.clone() }, out)
 }
 
-fn slowdown(since_ms: Option<u64>) -> Option<String> {
-    since_ms.map(|since| format!("slower since {}", short_time(since, false)))
+/// Returns a text such as `since 10:00Z` or `from 10:00Z to 10:03Z`.
+fn during(since_ms: u64, until_ms: Option<u64>, with_seconds: bool) -> String {
+    let since = short_time(since_ms, with_seconds);
+    until_ms.map_or(format!("since {since}"), |ms| format!("from {since} to {}", short_time(ms, with_seconds)))
 }
 
-fn errors(since_ms: Option<u64>, are_more: bool) -> Option<String> {
-    since_ms.map(|since| format!("{}errors since {}", if are_more { "more " } else { "" }, short_time(since, true)))
+fn slowdown(since_ms: Option<u64>, until_ms: Option<u64>) -> Option<String> {
+    Some(format!("slower {}", during(since_ms?, until_ms, false)))
+}
+
+fn errors(since_ms: Option<u64>, until_ms: Option<u64>, are_more: bool) -> Option<String> {
+    Some(format!("{}errors {}", if are_more { "more " } else { "" }, during(since_ms?, until_ms, true)))
 }
 
 /// Describes how a service differs from its usual state, the most urgent change first.
 pub(super) fn notes(row: &ServiceSummary) -> impl Iterator<Item = String> {
-    let of_route = row
-        .slower_route
-        .as_ref()
-        .and_then(|route| Some(format!("{} {}", printable(&route.name, 40), slowdown(route.figures.slower_since_ms)?)));
+    let of_route = row.slower_route.as_ref().and_then(|route| {
+        Some(format!(
+            "{} {}",
+            printable(&route.name, 40),
+            slowdown(route.figures.slower_since_ms, route.figures.slower_until_ms)?
+        ))
+    });
     let start = row
         .starts
         .iter()
         .rfind(|start| start.is_deploy)
-        .map(|start| format!("version {} since {}", printable(&start.version, 40), short_time(start.at_ms, false)));
+        .map(|start| format!("deploy of {} at {}", printable(&start.version, 40), short_time(start.at_ms, false)));
     let notes = [
-        errors(row.errors_since_ms, row.change == ServiceChange::MoreErrors),
-        slowdown(row.slower_since_ms).or(of_route),
-        row.silent_since_ms.map(|since| format!("silent since {}", short_time(since, true))),
+        errors(row.errors_since_ms, row.errors_until_ms, row.change == ServiceChange::MoreErrors),
+        slowdown(row.slower_since_ms, row.slower_until_ms).or(of_route),
+        row.behind_by_ms.map(|ms| format!("its messages wait {}", milliseconds(ms))),
+        row.silent_since_ms.map(|since| format!("stopped sending at {}", short_time(since, true))),
         row.less_traffic_since_ms.map(|since| format!("less traffic since {}", short_time(since, false))),
         row.late_by_ms.map(|ms| format!("its records arrive {} min late", ms / 60_000)),
         (row.change == ServiceChange::New).then(|| "new".to_owned()),
@@ -85,29 +95,39 @@ pub(super) fn cells(figures: &Figures) -> [String; 4] {
     let Figures { requests_per_s, errors_per_s, client_errors_per_s, .. } = *figures;
     let slow = figures.slow_share.zip(figures.slow_above_ms);
     let notes = [
-        errors(figures.errors_since_ms, true),
-        slowdown(figures.slower_since_ms),
+        errors(figures.errors_since_ms, figures.errors_until_ms, true),
+        slowdown(figures.slower_since_ms, figures.slower_until_ms),
         slow.map(|(part, ms)| format!("{} over {}", share(part, 1.0), milliseconds(ms))),
-        (client_errors_per_s > 0.0).then(|| format!("{} refused (4xx)", share(client_errors_per_s, requests_per_s))),
+        (client_errors_per_s > 0.0).then(|| format!("{} with 4xx", share(client_errors_per_s, requests_per_s))),
     ];
     let notes: Vec<String> = notes.into_iter().flatten().collect();
     [decimal(requests_per_s), share(errors_per_s, requests_per_s), milliseconds(figures.p95_ms), notes.join(", ")]
 }
 
-/// Prints one sentence for each cause with its evidence, after an empty line.
-pub(super) fn print_causes(causes: &[Cause], out: &mut dyn Write) -> io::Result<()> {
-    for (index, cause) in causes.iter().enumerate() {
-        let is_errors = cause.symptom == Symptom::Errors;
-        let since = cause.since_ms.map(|since| format!(", since {}", short_time(since, is_errors))).unwrap_or_default();
-        writeln!(out, "{}{}{since}", if index == 0 { "\n" } else { "" }, printable(&cause.text, 1000))?;
-        let Cause { traces, examined, example, .. } = cause;
-        let kind = if is_errors { "failed" } else { "slow" };
-        if *traces > 0 {
-            writeln!(
-                out,
-                "  {traces} of {examined} {kind} traces show it, such as {}",
-                printable(&example.trace_id, 32)
-            )?;
+/// Prints each incident with its evidence, after an empty line.
+pub(super) fn print_incidents(causes: &[Cause], unexplained: &[Cause], out: &mut dyn Write) -> io::Result<()> {
+    for cause in causes.iter().chain(unexplained) {
+        let Cause { traces, examined, requests, .. } = *cause;
+        let times = cause.since_ms.map(|ms| format!(", {}", during(ms, cause.until_ms, cause.wait_ms.is_none())));
+        writeln!(out, "\n{}{}", printable(&cause.text, 1000), times.unwrap_or_default())?;
+        for difference in &cause.differences {
+            writeln!(out, "  {}", printable(difference, 1000))?;
+        }
+
+        let kind = if cause.symptom == Symptom::Errors { "failed" } else { "slow" };
+        let noun = if cause.wait_ms.is_some() { "message".to_owned() } else { format!("{kind} request") };
+        let hit = if requests > 0 { format!("about {}; ", counted(requests, &noun)) } else { String::new() };
+        let shown = if traces > 0 {
+            format!("{traces} of {examined} {kind} traces show it")
+        } else {
+            format!("{examined} {kind} traces were examined")
+        };
+        match examined {
+            0 => writeln!(out, "  {hit}no trace was examined")?,
+            _ => writeln!(out, "  {hit}{shown}, such as {}", printable(&cause.example.trace_id, 32))?,
+        }
+        if let Some(normal) = &cause.normal_example {
+            writeln!(out, "  a normal trace is {}", printable(&normal.trace_id, 32))?;
         }
     }
     Ok(())
@@ -137,7 +157,7 @@ pub(super) fn print_calls(calls: &[Call], out: &mut dyn Write) -> io::Result<()>
 
 fn print_map(response: &ServiceMapResponse, out: &mut dyn Write) -> io::Result<()> {
     print_calls(&response.calls, out)?;
-    print_causes(&response.causes, out)?;
+    print_incidents(&response.causes, &response.unexplained, out)?;
     if response.is_cut {
         writeln!(out, "\nsome services or calls are omitted, because there are too many")?;
     }
@@ -171,7 +191,7 @@ fn print_list(response: &ServicesResponse, out: &mut dyn Write) -> io::Result<()
         ("CHANGE", Left),
     ];
     table(&headers, &response.services.iter().map(row).collect::<Vec<_>>(), out)?;
-    print_causes(&response.causes, out)?;
+    print_incidents(&response.causes, &response.unexplained, out)?;
     if let Some(cause) = response.causes.first() {
         writeln!(out, "`gateway services {}` shows the details", printable(&cause.service, 256))?;
     }

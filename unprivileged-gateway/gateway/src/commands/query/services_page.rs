@@ -1,7 +1,7 @@
 //! `gateway services NAME`: the details of one service as text.
 
 use super::figures::{curve, decimal, milliseconds};
-use super::services::{cells, notes, print_calls, print_causes, print_period, replicas_of_cores};
+use super::services::{cells, notes, print_calls, print_incidents, print_period, replicas_of_cores};
 use super::short_time;
 use crate::commands::missing_nodes::print_missing;
 use crate::commands::text::Alignment::{self, Left, Right};
@@ -25,7 +25,7 @@ fn section<T>(
 
 pub(super) fn print(page: &ServiceResponse, out: &mut dyn Write) -> io::Result<()> {
     print_heading(page, out)?;
-    print_causes(&page.causes, out)?;
+    print_incidents(&page.causes, &page.unexplained, out)?;
     let routes = if page.requests.name.is_empty() { &page.routes[..] } else { std::slice::from_ref(&page.requests) };
     print_routes(routes, out)?;
     if !page.calls.is_empty() {
@@ -40,7 +40,7 @@ pub(super) fn print(page: &ServiceResponse, out: &mut dyn Write) -> io::Result<(
         Some(since) => {
             writeln!(out, "\nexceptions, statements and differences cover the spans since {}", short_time(since, true))
         }
-        None => writeln!(out, "\nno spans of this service are held for this time"),
+        None => writeln!(out, "\nno spans of this service are stored for this time"),
     }?;
     print_period(&page.period, out)?;
     print_missing(&page.nodes, out)

@@ -1,12 +1,13 @@
 //! `gateway traces`: a list of spans, or one trace as a tree.
 
 use super::pages::each_page;
-use super::{Failure, counts, detail, duration, nanoseconds, parameter, parameters, time};
+use super::{Failure, TIMEOUT, counts, detail, duration, nanoseconds, parameter, parameters, time};
 use crate::cli::Format;
-use crate::cli::query::TracesQuery;
+use crate::cli::query::{TracesQuery, trace_id};
 use crate::commands::client::{Client, WithJson};
 use crate::commands::text::Alignment::{Left, Right};
 use crate::commands::text::{printable, table};
+use api::{TraceDecision, TraceDecisions, TraceState};
 use model::sort::CompactSort;
 use serde_json::{Map, Value};
 use std::collections::{HashMap, HashSet};
@@ -83,16 +84,16 @@ pub(super) fn show(
     out: &mut dyn Write,
     err: &mut dyn Write,
 ) -> Result<(), Failure> {
-    let filter = format!("{}&status={}", parameters(&query.listing.selection, &query.id), parameter(&query.level));
+    let is_list =
+        query.listing.follow || query.slowest.is_some() || query.tail.is_some() || !query.listing.count_by.is_empty();
+    let id = match &query.words[..] {
+        [word] if !is_list => trace_id(word).ok(),
+        _ => None,
+    };
+    let listing = &query.listing.with_words(if id.is_some() { &[] } else { &query.words });
+    let filter = format!("{}&status={}", parameters(&listing.selection, &id), parameter(&query.level));
     if !query.listing.count_by.is_empty() {
-        return counts::show(
-            client,
-            if query.all_spans { "span" } else { "request" },
-            &filter,
-            &query.listing,
-            out,
-            err,
-        );
+        return counts::show(client, if query.all_spans { "span" } else { "request" }, &filter, listing, out, err);
     }
     let path = format!("spans?{filter}");
     let is_json = query.listing.format == Format::Json;
@@ -112,12 +113,12 @@ pub(super) fn show(
     };
     let mut slowest = Vec::new();
     let mut trace = Vec::new();
-    each_page(client, &path, &query.listing, query.tail, err, |spans| {
+    each_page(client, &path, listing, query.tail, err, |spans| {
         if let Some(count) = query.slowest {
             slowest.extend(spans.iter().map(line));
             slowest.compact_sort_by(Ord::cmp);
             slowest.truncate(count.into());
-        } else if query.id.is_none() || is_json {
+        } else if id.is_none() || is_json {
             spans.iter().try_for_each(|span| writeln!(out, "{}", line(span).1))?;
         } else if trace.len() < TREE_SPANS_MAX {
             trace.extend(spans.iter().map(|span| Span::new(&span.body, query.listing.details)));
@@ -130,7 +131,28 @@ pub(super) fn show(
         Ok(!spans.is_empty())
     })?;
     slowest.iter().try_for_each(|(_, line)| writeln!(out, "{line}"))?;
-    Ok(tree(trace, out)?)
+
+    let ended_ms = trace.iter().map(|span| span.end / 1_000_000).min();
+    tree(trace, out)?;
+    if let Some((id, ended_ms)) = id.zip(ended_ms) {
+        // An older gateway does not have the route.
+        let path = format!("sampling/trace?trace_id={id}&ended_ms={ended_ms}");
+        for decision in client.get::<TraceDecisions>(&path, TIMEOUT).unwrap_or_default().destinations {
+            writeln!(out, "\n{}", printable(&sampling(&decision), 500))?;
+        }
+    }
+    Ok(())
+}
+
+fn sampling(TraceDecision { destination: to, state, policy }: &TraceDecision) -> String {
+    match (state, policy.as_deref().unwrap_or_default()) {
+        (TraceState::Sent, "_unreachable") => format!("Sent to {to} because a member could not be reached."),
+        (TraceState::Sent, "_memory") => format!("Sent to {to} because memory was short."),
+        (TraceState::Sent, policy) => format!("Sent to {to} by the policy {policy}."),
+        (TraceState::Undecided, _) => format!("Tail sampling for {to} has not decided yet."),
+        (TraceState::NotChosen, _) => format!("No policy has chosen this trace, so {to} gets it only by a release."),
+        (TraceState::Unknown, _) => format!("This node does not have the decision for {to}."),
+    }
 }
 
 /// Prints each span once, even if it was stored twice, has no parent or is its own ancestor.

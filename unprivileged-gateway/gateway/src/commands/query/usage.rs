@@ -51,9 +51,7 @@ pub(super) fn show(
     match (&query.id, cause, &query.action) {
         (Some(id), None, _) => {
             let id = printable(id, NAME_CHARS_MAX);
-            Err(Failure::Other(format!(
-                "no cause of that time has the ID {id}; `gateway usage` lists the current ones"
-            )))
+            Err(Failure::Other(format!("no row of that time has the ID {id}; `gateway usage` lists the current ones")))
         }
         (_, Some((flow, cause)), Some(action)) => {
             offer(client, query, &usage, &Choice { flow, cause, action }, out, err)
@@ -100,7 +98,7 @@ fn offer(
     if !cause.actions.iter().any(|offered| offered == action) && (cause.is_attribute || action == "delete") {
         let id = shown(&cause.id);
         return Err(Failure::Other(format!(
-            "`{action}` does not apply to this cause; `gateway usage {id}` lists what does"
+            "`{action}` does not apply to these records; `gateway usage {id}` lists what does"
         )));
     }
 
@@ -184,7 +182,13 @@ fn print_causes<'a>(
     out: &mut dyn Write,
 ) -> io::Result<()> {
     let mut causes = causes.peekable();
-    let title = if causes.peek().is_some_and(|cause| cause.is_attribute) { "ATTRIBUTE" } else { "CAUSE" };
+    let title = match flow.signal.as_str() {
+        _ if causes.peek().is_some_and(|cause| cause.is_attribute) => "ATTRIBUTE",
+        "logs" => "PATTERN",
+        "traces" => "SPAN NAME",
+        "metrics" => "METRIC",
+        _ => "PROFILE",
+    };
     let row =
         |cause: &'a UsageCause| (vec![shown(&cause.id), shown(&cause.service), description(cause)], &cause.figures);
     print_rows(flow, [&["ID", "SERVICE"], &[title]], causes.map(row), out)
@@ -223,8 +227,12 @@ fn print_savings(usage: &UsageCauses, out: &mut dyn Write) -> io::Result<()> {
 }
 
 fn print_usage(usage: &UsageCauses, limit: usize, out: &mut dyn Write) -> io::Result<()> {
+    if !usage.currency.is_empty() {
+        writeln!(out, "costs are in {}\n", shown(&usage.currency))?;
+    }
     if usage.flows.is_empty() && usage.rules.iter().all(|rule| rule.records == 0) {
-        writeln!(out, "no such records of that time are stored for a destination; `storage.retain` keeps them")?;
+        let needs = "usage needs one below `send`, and `storage.retain` keeps its delivered records";
+        writeln!(out, "no such records of that time are stored for a destination; {needs}")?;
     }
     for flow in &usage.flows {
         let [from, to] = [flow.from_ms, usage.to_ms].map(|ms| short_time(ms, true));
@@ -248,7 +256,7 @@ fn print_usage(usage: &UsageCauses, limit: usize, out: &mut dyn Write) -> io::Re
         writeln!(out, "note: the figures are estimated from a part of the records")?;
     }
     if usage.flows.iter().any(|flow| !flow.causes.is_empty()) {
-        writeln!(out, "`gateway usage ID` shows what can be done about a cause")?;
+        writeln!(out, "`gateway usage ID` shows what can be done about a row")?;
     }
     if usage.rules.iter().any(|rule| rule.held > 0) {
         writeln!(out, "`gateway release --rule NAME` sends what a rule holds")?;
@@ -268,7 +276,7 @@ fn print_cause(flow: &UsageFlow, cause: &UsageCause, out: &mut dyn Write) -> io:
     }
     writeln!(out)?;
     if cause.actions.is_empty() {
-        writeln!(out, "no rule can be offered for this cause")?;
+        writeln!(out, "no rule can be offered for these records")?;
     }
     for action in &cause.actions {
         let effect = match action.as_str() {

@@ -52,6 +52,7 @@ pub(super) fn stats(response: &WalStatsResponse, out: &mut dyn Write) -> io::Res
             log.fill.map_or("-".to_owned(), |fill| format!("{:.0} %", fill * 100.0)),
             match &log.closed {
                 Some(why) => format!("closed: {}", printable(why, TEXT_CHARS_MAX)),
+                None if log.state == "whole" => "ok".to_owned(),
                 None => printable(&log.state, TEXT_CHARS_MAX),
             },
         ]
@@ -62,7 +63,7 @@ pub(super) fn stats(response: &WalStatsResponse, out: &mut dyn Write) -> io::Res
     table(&headers, &rows, out)?;
     let row = |log: &WalStats, to: &WalDestination| {
         vec![
-            printable(&to.destination, TEXT_CHARS_MAX),
+            printable(if to.destination == "operator/keep" { "quarantine" } else { &to.destination }, TEXT_CHARS_MAX),
             printable(&log.name, 16),
             to.waiting.records.to_string(),
             size(to.waiting.bytes),

@@ -42,6 +42,18 @@ const OUTCOMES: [&str; 8] = [
 
 /// These attributes differ between any two connections or processes, and so explain nothing.
 const EPHEMERAL: [&str; 5] = ["net.peer.port", "net.sock.peer.port", "network.peer.port", "client.port", "thread.id"];
+/// These attributes name an instance, which sets requests apart only if another one runs at the same time.
+const INSTANCES: [&str; 7] = [
+    "service.instance.id",
+    "process.pid",
+    "process.parent_pid",
+    "k8s.pod.name",
+    "k8s.pod.uid",
+    "container.id",
+    "host.name",
+];
+/// The instance that a new one replaces may end requests for this long.
+const HANDOVER_MS: u64 = 10_000;
 /// Of two attributes that set the same requests apart, the one that comes first here is shown.
 const PREFERRED: [&str; 2] = ["service.version", REQUEST_NAME];
 /// The maximum number of requests of all nodes, and the size of the values that one node sends.
@@ -53,6 +65,9 @@ const VALUES_BYTES_MAX: usize = 2 << 20;
 pub(super) struct Requests {
     /// The duration of each in milliseconds, and whether it has failed.
     outcomes: Vec<(f32, bool)>,
+    /// The end of each. Version 0.4.0 does not send them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    ends_ms: Vec<u64>,
     /// Each key and value with the indexes of the requests that have it, in ascending order.
     values: Vec<((String, String), Vec<u32>)>,
     /// The number of requests in each period.
@@ -75,6 +90,7 @@ impl Requests {
         for (index, sampled) in (0..).zip(spans.iter().filter(|sampled| sampled.span.is_request)) {
             let span = &sampled.span;
             requests.outcomes.push((sampled.duration_ms() as f32, span.has_failed));
+            requests.ends_ms.push(sampled.at_ms);
             if let Some(column) = scope.column(sampled.at_ms) {
                 requests.trend[column] += 1;
             }
@@ -111,6 +127,8 @@ impl Requests {
         if self.outcomes.len() + count > REQUESTS_MAX {
             return;
         }
+        self.ends_ms.resize(self.outcomes.len(), u64::MAX);
+        self.ends_ms.extend(other.ends_ms.into_iter().take(count));
         self.outcomes.extend(other.outcomes);
         add_columns(&mut self.trend, &other.trend);
         let mut values: HashMap<_, _> = std::mem::take(&mut self.values).into_iter().collect();
@@ -129,9 +147,30 @@ impl Requests {
         let p95_ms = durations.get((95 * durations.len()).div_ceil(100).saturating_sub(1)).copied();
         // During a slowdown the p95 may itself be slow, and would leave most slow requests among the others.
         let slow_above_ms = route.figures.slow_above_ms.or(p95_ms);
-        let has_failed: Vec<bool> = self.outcomes.iter().map(|(_, has_failed)| *has_failed).collect();
-        let is_slow: Vec<bool> = self.outcomes.iter().map(|(ms, _)| Some(f64::from(*ms)) > slow_above_ms).collect();
+
+        // The bad requests before an incident belong to another one, and are on neither side.
+        let choose = |since_ms: Option<u64>, is_bad: &dyn Fn(f32, bool) -> bool| -> Vec<Option<bool>> {
+            let side = |(index, (ms, has_failed)): (usize, &(f32, bool))| {
+                Some(is_bad(*ms, *has_failed)).filter(|is_bad| !is_bad || Some(self.end_ms(index)) >= since_ms)
+            };
+            self.outcomes.iter().enumerate().map(side).collect()
+        };
+        let has_failed = choose(route.figures.errors_since_ms, &|_, has_failed| has_failed);
+        let is_slow = choose(route.figures.slower_since_ms, &|ms, _| Some(f64::from(ms)) > slow_above_ms);
         (comparison(route, self, &has_failed, &OUTCOMES), comparison(route, self, &is_slow, &[]), slow_above_ms)
+    }
+
+    fn end_ms(&self, index: usize) -> u64 {
+        self.ends_ms.get(index).copied().unwrap_or(u64::MAX)
+    }
+
+    /// Whether no other requests have ended in the time of these.
+    fn are_alone(&self, indexes: &[u32]) -> bool {
+        let ends = indexes.iter().map(|index| self.end_ms(*index as usize));
+        let first_ms = ends.clone().min().unwrap_or(0).saturating_add(HANDOVER_MS);
+        let time = first_ms..=ends.clone().max().unwrap_or(0).saturating_sub(HANDOVER_MS);
+        let own = ends.filter(|ms| time.contains(ms)).count();
+        own > 0 && self.ends_ms.iter().filter(|ms| time.contains(ms)).count() < own + REQUESTS_MIN
     }
 }
 
@@ -151,12 +190,11 @@ fn gap(chosen: Frequency, others: Frequency) -> Option<f64> {
     (chosen.with >= REQUESTS_MIN && gap >= GAP_MIN && gap >= ERRORS_MIN * standard_error).then_some(gap)
 }
 
-fn comparison(route: &Route, requests: &Requests, is_chosen: &[bool], skipped: &[&str]) -> Comparison {
-    let chosen = is_chosen.iter().filter(|is_chosen| **is_chosen).count();
-    let others = is_chosen.len() - chosen;
+fn comparison(route: &Route, requests: &Requests, is_chosen: &[Option<bool>], skipped: &[&str]) -> Comparison {
+    let [chosen, others] = [true, false].map(|side| is_chosen.iter().filter(|it| **it == Some(side)).count());
     let split = |indexes: &[u32]| {
-        let with = indexes.iter().filter(|index| is_chosen[**index as usize]).count();
-        (with, indexes.len() - with)
+        let on = |side| indexes.iter().filter(|index| is_chosen[**index as usize] == Some(side)).count();
+        (on(true), on(false))
     };
     let mut candidates: Vec<_> = requests
         .values
@@ -165,7 +203,8 @@ fn comparison(route: &Route, requests: &Requests, is_chosen: &[bool], skipped: &
         .filter_map(|(pair, indexes)| {
             let (with, others_with) = split(indexes);
             let gap = gap(Frequency { with, all: chosen }, Frequency { with: others_with, all: others })?;
-            Some((gap, pair, indexes))
+            let is_only_instance = INSTANCES.contains(&&*pair.0) && requests.are_alone(indexes);
+            (!is_only_instance).then_some((gap, pair, indexes))
         })
         .collect();
     let rank = |key: &str| PREFERRED.iter().position(|preferred| *preferred == key).unwrap_or(PREFERRED.len());

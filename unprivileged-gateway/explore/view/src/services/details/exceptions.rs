@@ -122,26 +122,78 @@ fn sort(rows: &mut [ExceptionGroup]) {
 
 /// Adds the groups of another node.
 pub(super) fn merge(rows: &mut Vec<ExceptionGroup>, others: Vec<ExceptionGroup>) {
-    for mut other in others.into_iter().take(TYPES_MAX) {
-        let Some(row) = rows.iter_mut().find(|row| row.name == other.name) else {
-            rows.push(other);
-            continue;
-        };
-        if other.last_ms > row.last_ms {
-            std::mem::swap(row, &mut other);
+    for other in others.into_iter().take(TYPES_MAX) {
+        match rows.iter_mut().find(|row| row.name == other.name) {
+            Some(row) => add(row, other),
+            None => rows.push(other),
         }
-        if other.lines > row.lines {
-            row.lines_search = other.lines_search;
-        }
-        // One node may have the spans of the exceptions, and another one their log lines.
-        let are_the_same = (row.traces, other.lines) == (0, 0) || (row.lines, other.traces) == (0, 0);
-        for (count, more) in row.trend.iter_mut().zip(other.trend) {
-            *count = if are_the_same { more.max(*count) } else { count.saturating_add(more) };
-        }
-        row.traces = row.traces.saturating_add(other.traces);
-        row.lines = row.lines.saturating_add(other.lines);
-        row.example = row.example.take().or(other.example);
     }
     sort(rows);
     rows.truncate(TYPES_MAX);
+}
+
+/// Adds a type such as `HTTPError` to the only one that is named like `requests.exceptions.HTTPError`, because Python
+/// names one exception in both ways.
+pub(super) fn join_short_names(rows: &mut Vec<ExceptionGroup>) {
+    let short: Vec<ExceptionGroup> = rows.extract_if(.., |row| !row.name.contains('.')).collect();
+    for other in short {
+        let suffix = format!(".{}", other.name);
+        let mut qualified = rows.iter_mut().filter(|row| row.name.ends_with(&suffix));
+        match (qualified.next(), qualified.next()) {
+            (Some(row), None) => add(row, ExceptionGroup { name: row.name.clone(), ..other }),
+            _ => rows.push(other),
+        }
+    }
+    sort(rows);
+}
+
+fn add(row: &mut ExceptionGroup, mut other: ExceptionGroup) {
+    if other.last_ms > row.last_ms {
+        std::mem::swap(row, &mut other);
+    }
+    if other.lines > row.lines {
+        row.lines_search = other.lines_search;
+    }
+    if other.traces > row.traces {
+        row.traces_search = other.traces_search;
+    }
+
+    // One group may have the spans of the exceptions, and the other one their log lines.
+    let are_the_same = (row.traces, other.lines) == (0, 0) || (row.lines, other.traces) == (0, 0);
+    for (count, more) in row.trend.iter_mut().zip(other.trend) {
+        *count = if are_the_same { more.max(*count) } else { count.saturating_add(more) };
+    }
+    row.traces = row.traces.saturating_add(other.traces);
+    row.lines = row.lines.saturating_add(other.lines);
+    row.example = row.example.take().or(other.example);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_short_name_joins_the_only_qualified_one() {
+        let group = |name: &str, traces, lines| ExceptionGroup {
+            name: name.into(),
+            traces,
+            lines,
+            traces_search: name.into(),
+            lines_search: name.into(),
+            ..ExceptionGroup::default()
+        };
+        let mut rows = vec![
+            group("HTTPError", 0, 9),
+            group("requests.HTTPError", 8, 0),
+            group("Timeout", 3, 0),
+            group("a.Timeout", 2, 0),
+            group("b.Timeout", 1, 0),
+        ];
+        join_short_names(&mut rows);
+
+        let names: Vec<&str> = rows.iter().map(|row| &*row.name).collect();
+        assert_eq!(names, ["requests.HTTPError", "Timeout", "a.Timeout", "b.Timeout"]);
+        let ExceptionGroup { traces, lines, traces_search, lines_search, .. } = &rows[0];
+        assert_eq!((*traces, *lines, &**traces_search, &**lines_search), (8, 9, "requests.HTTPError", "HTTPError"));
+    }
 }

@@ -112,7 +112,7 @@ impl Examined {
                 });
             }
 
-            for span in spans {
+            for span in spans.into_iter().filter(|span| span.end / 1_000_000 >= scope.from_ms) {
                 if sampled.len() >= SPANS_MAX {
                     return sampled;
                 }
@@ -141,7 +141,7 @@ impl Details {
         let traces: Option<HashSet<[u8; 16]>> =
             (!scope.route.is_empty()).then(|| spans.iter().map(|sampled| sampled.span.trace_id).collect());
         let is_in_route = |line: &&Line| traces.as_ref().is_none_or(|traces| traces.contains(&line.trace_id));
-        let lines = examined.lines.iter().rev().filter(is_in_route);
+        let lines = examined.lines.iter().rev().filter(|line| line.at / 1_000_000 >= scope.from_ms).filter(is_in_route);
 
         Details {
             spans_since_ms: spans.iter().map(|sampled| sampled.at_ms).min(),
@@ -162,6 +162,7 @@ impl Details {
     }
 
     pub(super) fn add_to(mut self, page: &mut ServiceResponse) {
+        exceptions::join_short_names(&mut self.exceptions);
         self.exceptions.truncate(exceptions::SHOWN_MAX);
         page.exceptions = self.exceptions;
         page.statements = statements::slowest(self.statements, &self.requests.trend);
@@ -181,6 +182,8 @@ pub(crate) struct Scope {
     service: String,
     periods: Periods,
     first_period: u64,
+    /// The start of the minutes that a query has chosen, or 0.
+    from_ms: u64,
 }
 
 impl Scope {
@@ -202,6 +205,10 @@ impl Scope {
             service: field_term("service", name),
             periods: services.periods,
             first_period: services.periods.first_of_curves(to_ms),
+            from_ms: services
+                .periods
+                .minutes
+                .map_or(0, |_| services.periods.start_ms(services.periods.first_covered(to_ms))),
         }
     }
 

@@ -1,5 +1,6 @@
 mod causes;
 mod combined;
+mod incidents;
 
 use super::*;
 use api::ServiceChange;
@@ -294,7 +295,7 @@ fn a_backlog_fills_its_hole_and_does_not_mark_the_present() {
     assert_eq!((&page.requests.curves.requests[6..14], page.summary.error_trend[11]), (&[60; 8][..], 19));
 }
 
-fn row_of_range(minutes: Range<u64>, request: impl Fn(u64) -> (u64, bool)) -> (ServiceSummary, Vec<Suspect>) {
+fn row_of_range(minutes: Range<u64>, request: impl Fn(u64) -> (u64, bool)) -> (ServiceSummary, Vec<suspects::Suspect>) {
     let to_ms = minutes.end * MINUTE_MS - 1;
     let mut services = Services { periods: Periods::of_range(minutes.start * MINUTE_MS, to_ms), ..Services::default() };
     for second in 60 * 60..minutes.end * 60 {
@@ -315,7 +316,10 @@ fn a_time_range_is_marked_for_its_worst_incident_wherever_it_begins() {
         assert_eq!(row.slower_since_ms.map(|ms| ms.div_ceil(2 * MINUTE_MS)), Some(45), "{minutes:?}");
         let errors_since = if minutes.start == 30 { 78 } else { 84 };
         assert_eq!(row.errors_since_ms, Some(errors_since * MINUTE_MS), "{minutes:?}");
-        assert!(suspects.iter().all(|suspect| suspect.to_ms(u64::MAX) <= 97 * MINUTE_MS), "{suspects:?}");
+        assert!(
+            suspects.iter().flat_map(|suspect| suspect.draws()).all(|draw| draw.to_ms <= 97 * MINUTE_MS),
+            "{suspects:?}"
+        );
     }
     let (row, _) = row_of_range(110..115, |minute| (if minute >= 90 { 900 } else { 20 }, false));
     assert_eq!(row.slower_since_ms, Some(90 * MINUTE_MS));

@@ -1,0 +1,182 @@
+//! Scores the search for causes on generated incidents. `make incidents` prints the score of each kind.
+//!
+//! A run plays seven normal minutes and then three with one or two faults. It is *wrong* if a node is named that has no
+//! fault, *right* if all faults are found, and otherwise *silent*. A healthy run is right if it has no incident at all.
+
+mod faults;
+mod player;
+mod set_aside;
+mod system;
+
+use super::super::causes::{self, Incidents};
+use super::super::evidence::Outline;
+use super::super::suspects::{Draw, Suspect};
+use super::*;
+use api::Symptom;
+use fastrand::Rng;
+use faults::{Fault, KINDS, Kind};
+use player::{Player, START_MS};
+use system::System;
+
+const HEALTHY: &str = "healthy";
+const TWO_FAULTS: &str = "two faults";
+
+/// Returns what the search of a draw finds among the stored spans, newest first.
+pub(super) fn drawn(spans: &[Outline], suspect: &Suspect, draw: &Draw) -> Vec<Outline> {
+    let is_wanted = |span: &&Outline| {
+        let is_slow = span.duration() as f64 > suspect.slow_above_ms * 1e6;
+        let has_state = match (&suspect.queue, suspect.symptom, draw.is_bad) {
+            (Some(_), ..) => span.is_consumer,
+            (None, Symptom::Errors, is_bad) => span.has_failed == is_bad,
+            (None, Symptom::Delay, true) => is_slow,
+            (None, Symptom::Delay, false) => !is_slow && !span.has_failed,
+        };
+        let has_route = span.route.as_ref().is_some_and(|route| suspect.route.is_empty() || *route == suspect.route);
+        has_state
+            && has_route
+            && span.service == suspect.service
+            && (draw.from_ms..=draw.to_ms).contains(&(span.end / 1_000_000))
+    };
+    let mut found: Vec<&Outline> = spans.iter().filter(is_wanted).collect();
+    found.sort_by_key(|span| std::cmp::Reverse(span.end));
+    found.into_iter().take(draw.count).cloned().collect()
+}
+
+/// Finds the incidents as the gateway does.
+pub(super) fn incidents(services: &mut Services, spans: &[Outline], now_ms: u64, lacks_spans: bool) -> Incidents {
+    let snapshot = services.snapshot(now_ms);
+    let mut evidence = Evidence::default();
+    evidence.lacks_spans = lacks_spans;
+    for suspect in snapshot.suspects() {
+        let found: Vec<_> = suspect.draws.iter().map(|draw| drawn(spans, &suspect, draw)).collect();
+        evidence.add_outlines(suspect, found.into_iter());
+    }
+
+    let wanted: std::collections::HashSet<String> =
+        evidence.wanted_traces().into_iter().flat_map(|it| it.ids).collect();
+    for span in spans.iter().filter(|span| wanted.contains(&span.trace_id)) {
+        std::sync::Arc::make_mut(&mut evidence.traces).entry(span.trace_id.clone()).or_default().push(span.clone());
+    }
+    causes::find(&snapshot, &evidence)
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Score {
+    right: u64,
+    silent: u64,
+    wrong: u64,
+}
+
+impl Score {
+    fn runs(self) -> u64 {
+        self.right + self.silent + self.wrong
+    }
+
+    fn plus(self, other: Score) -> Score {
+        Score { right: self.right + other.right, silent: self.silent + other.silent, wrong: self.wrong + other.wrong }
+    }
+}
+
+/// Generates systems until one has room for a fault of each kind. The second is omitted if both have the same origin.
+fn planted(rng: &mut Rng, kinds: &[Kind]) -> (System, Vec<Fault>) {
+    loop {
+        let system = System::new(rng);
+        if let Some(mut faults) = kinds.iter().map(|(_, plant)| plant(rng, &system)).collect::<Option<Vec<Fault>>>() {
+            faults.dedup_by(|a, b| a.origin == b.origin);
+            return (system, faults);
+        }
+    }
+}
+
+fn run(seed: u64, kinds: &[Kind]) -> Score {
+    let mut rng = Rng::with_seed(seed);
+    let (system, faults) = planted(&mut rng, kinds);
+    let onset_ms = START_MS + 7 * MINUTE_MS + rng.u64(..MINUTE_MS);
+    let now_ms = onset_ms + 3 * MINUTE_MS;
+    let mut player = Player::play(&system, &faults, onset_ms, now_ms, rng);
+    let Incidents { causes, unexplained, .. } = incidents(&mut player.services, &player.stored, now_ms, false);
+
+    let is_planted = |cause: &api::Cause| faults.iter().any(|fault| fault.origin.as_ref() == Some(&cause.origin));
+    let is_found = |fault: &Fault| match &fault.origin {
+        Some(origin) => causes.iter().any(|cause| cause.origin == *origin),
+        None => unexplained.iter().any(|incident| !incident.differences.is_empty()),
+    };
+    let is_wrong = !causes.iter().all(is_planted) || faults.is_empty() && !unexplained.is_empty();
+    let is_right = !is_wrong && faults.iter().all(is_found);
+
+    if !is_right && std::env::var_os("BULKHEAD_VERBOSE").is_some() {
+        let names: Vec<_> = kinds.iter().map(|(name, _)| name).collect();
+        let origins: Vec<_> = faults.iter().map(|fault| fault.origin.as_ref().map(|node| &node.name)).collect();
+        let said: Vec<_> = causes.iter().chain(&unexplained).map(|it| (&it.text, it.traces, it.examined)).collect();
+        let verdict = if is_wrong { "wrong" } else { "silent" };
+        println!("{verdict} {seed}: {names:?} in {origins:?}, sampling {:?}: {said:?}", system.sampling);
+    }
+    Score { right: is_right.into(), silent: (!is_right && !is_wrong).into(), wrong: is_wrong.into() }
+}
+
+/// Of every six seeds, one is healthy and one has two faults.
+fn scores(seeds: Range<u64>, kinds: &[Kind]) -> BTreeMap<&'static str, Score> {
+    let scored = |seed: u64| {
+        let mut rng = Rng::with_seed(!seed);
+        let chosen = [(); 2].map(|()| kinds[rng.usize(..kinds.len())]);
+        let (name, count) = match seed % 6 {
+            0 => (HEALTHY, 0),
+            1 => (TWO_FAULTS, 2),
+            _ => (chosen[0].0, 1),
+        };
+        (name, run(seed, &chosen[..count]))
+    };
+
+    let threads = std::thread::available_parallelism().map_or(1, usize::from);
+    let part = &|first| seeds.clone().skip(first).step_by(threads).map(scored).collect::<Vec<_>>();
+    let runs: Vec<_> = std::thread::scope(|scope| {
+        let parts: Vec<_> = (0..threads).map(|first| scope.spawn(move || part(first))).collect();
+        parts.into_iter().flat_map(|part| part.join().unwrap()).collect()
+    });
+
+    let mut scores: BTreeMap<&str, Score> = BTreeMap::new();
+    for (name, score) in runs {
+        let sum = scores.entry(name).or_default();
+        *sum = sum.plus(score);
+    }
+    scores
+}
+
+/// Prints the scores, and returns that of the healthy runs and the sum of the others.
+fn report(mut scores: BTreeMap<&str, Score>) -> (Score, Score) {
+    let print = |name: &str, score: Score| println!("{:6} {:6} {:6}  {name}", score.right, score.silent, score.wrong);
+    let healthy = scores.remove(HEALTHY).unwrap_or_default();
+    let all = scores.values().copied().fold(Score::default(), Score::plus);
+
+    println!(" RIGHT SILENT  WRONG  KIND");
+    for (name, score) in scores.into_iter().chain([("all incidents", all), (HEALTHY, healthy)]) {
+        print(name, score);
+    }
+    (healthy, all)
+}
+
+fn assert_good((healthy, all): (Score, Score)) {
+    assert!(all.right * 100 >= 85 * all.runs() && all.wrong * 100 <= all.runs(), "{all:?}");
+    assert_eq!(healthy.wrong, 0, "incidents in healthy runs");
+}
+
+#[test]
+fn most_generated_incidents_are_named_and_hardly_any_wrongly() {
+    assert_good(report(scores(0..12, &KINDS)));
+}
+
+#[test]
+#[ignore = "takes minutes; run `make incidents`"]
+fn a_thousand_incidents() {
+    let seeds = std::env::var("BULKHEAD_SEEDS").unwrap_or_else(|_| "0..1200".into());
+    let (from, to) = seeds.split_once("..").expect("BULKHEAD_SEEDS should be FROM..TO");
+    assert_good(report(scores(from.parse().unwrap()..to.parse().unwrap(), &KINDS)));
+}
+
+/// These kinds were written without knowledge of the method. docs/reference/services.md has their first score.
+#[test]
+#[ignore = "takes a minute; run `make incidents`"]
+fn the_kinds_that_were_set_aside() {
+    let (healthy, all) = report(scores(2_000..2_300, &set_aside::SET_ASIDE));
+    assert!(healthy.wrong == 0 && 2 * all.right > all.runs() && 10 * all.wrong < all.runs(), "{all:?}");
+}
