@@ -137,14 +137,14 @@ impl Evidence {
     pub(super) fn add_outlines(&mut self, suspect: Suspect, found: impl Iterator<Item = Vec<Outline>>) {
         let mut requests = Requests::default();
         for (draw, found) in suspect.draws.iter().zip(found) {
-            if draw.is_bad {
-                let is_known =
-                    |span: &Outline| requests.bad.iter().any(|it| (&it.trace_id, it.id) == (&span.trace_id, span.id));
-                let new: Vec<Outline> = found.into_iter().filter(|span| !is_known(span)).collect();
-                requests.bad.extend(new);
-            } else if !draw.is_substitute || requests.normal.len() < draw.count / 2 {
-                requests.normal.extend(found);
+            let drawn = if draw.is_bad { &mut requests.bad } else { &mut requests.normal };
+            if draw.is_substitute && drawn.len() >= draw.count / 2 {
+                continue;
             }
+
+            let is_known = |span: &Outline| drawn.iter().any(|it| (&it.trace_id, it.id) == (&span.trace_id, span.id));
+            let new: Vec<Outline> = found.into_iter().filter(|span| !is_known(span)).collect();
+            drawn.extend(new);
         }
         self.requests.push((suspect, requests));
     }

@@ -333,15 +333,25 @@ fn parts(whole: Draw, periods: &[(u64, u64)], clock: Clock) -> Vec<Draw> {
         return vec![whole];
     }
 
-    // Each part is drawn from the period that has the request in its middle.
+    // Each part is drawn from the period that has the request in its middle. The parts of one period divide its time,
+    // because a draw finds the newest requests, and another fault may have followed.
     let mut middles = (0..PARTS as u64).map(|part| (2 * part + 1) * total / (2 * PARTS as u64)).peekable();
     let mut passed = 0;
     let of_period = |(number, bad): &(u64, u64)| {
         passed += bad;
-        let count = std::iter::from_fn(|| middles.next_if(|middle| *middle < passed)).count() * BAD_REQUESTS / PARTS;
+        let parts = std::iter::from_fn(|| middles.next_if(|middle| *middle < passed)).count() as u64;
         let from_ms = clock.periods.start_ms(*number).max(whole.from_ms);
-        let to_ms = (clock.periods.start_ms(number + 1) - 1).min(whole.to_ms);
-        (count > 0).then_some(Draw { from_ms, to_ms, count, ..whole })
+        let length_ms = (clock.periods.start_ms(number + 1) - 1).min(whole.to_ms).saturating_sub(from_ms);
+        let at = move |part: u64| from_ms + length_ms * part / parts;
+        (0..parts).map(move |part| Draw {
+            from_ms: at(part),
+            to_ms: at(part + 1),
+            count: BAD_REQUESTS / PARTS,
+            ..whole
+        })
     };
-    periods.into_iter().filter_map(of_period).collect()
+
+    // A short burst leaves most parts empty.
+    let substitute = Draw { count: BAD_REQUESTS * 2 / 3, is_substitute: true, ..whole };
+    periods.into_iter().flat_map(of_period).chain([substitute]).collect()
 }

@@ -10,8 +10,6 @@ use api::{NodeName, Symptom};
 const EXPECTED_FAILURES_MIN: f64 = 8.0;
 /// A time that the figures do not mark must be this multiple of the usual one.
 const GROWN_FROM: f64 = 2.0;
-/// A busy machine makes all its processes stall for shorter times.
-const STALL_NS_MIN: f64 = 200e6;
 
 impl Snapshot<'_> {
     fn calls_of(&self, caller: &str, callee: &NodeName) -> Option<&Reading> {
@@ -48,7 +46,7 @@ impl Snapshot<'_> {
             }
             Change::CallTime(callee) => is_in_most && has_grown || self.has_mark(service, callee, Symptom::Delay),
             Change::OwnTime => has_grown || is_marked(Symptom::Delay),
-            Change::Stall => is_in_most && finding.value - finding.usual >= STALL_NS_MIN,
+            Change::Stall => is_in_most,
             _ => true,
         }
     }

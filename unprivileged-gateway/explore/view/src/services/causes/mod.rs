@@ -40,6 +40,10 @@ const UNEXPLAINED_FROM: f64 = 10.0;
 const STALLED_SHARE_MIN: f64 = 0.25;
 /// A stall is about as long wherever it falls, so a place must lose this share of the time that the largest one does.
 const STALLED_LENGTH_MIN: f64 = 0.3;
+/// A busy machine makes all its processes stall for shorter times.
+const STALL_NS_MIN: f64 = 200e6;
+/// A caller that loses this multiple of the time that a service below it loses may have made that service slower.
+const BURST_FROM: f64 = 3.0;
 /// Selected spans are slow from this multiple of the normal duration on.
 const SELECTED_SLOW_FROM: f64 = 1.5;
 
@@ -95,7 +99,7 @@ pub(super) fn find(snapshot: &Snapshot<'_>, evidence: &Evidence) -> Incidents {
     }
 
     let proofs: Vec<&Proof<'_, '_>> = proofs.values().flatten().collect();
-    let own = proofs.iter().filter(|proof| !proofs.iter().any(|other| overloads(other, proof)));
+    let own = proofs.iter().filter(|proof| !proofs.iter().any(|it| overloads(it, proof) || bursts(it, proof)));
     let mut stated: Vec<Stated<'_>> = own.filter_map(|proof| cause(snapshot, proof)).collect();
 
     // Timeouts make requests slow and failed, and the traces may explain only one of the two.
@@ -144,6 +148,33 @@ fn overloads(calls: &Proof<'_, '_>, delay: &Proof<'_, '_>) -> bool {
         _ => false,
     };
     is_callee && delay.suspects.iter().any(|(one, _)| overlaps(&calls.suspects, one.suspect))
+}
+
+/// Whether one difference is a caller's stall, and the other one a much smaller delay of a service below it that has
+/// begun with it. After each stall, a caller sends the requests that have waited all at once.
+fn bursts(stall: &Proof<'_, '_>, delay: &Proof<'_, '_>) -> bool {
+    let [Some(caller), Some(below)] = [stall, delay].map(|proof| proof.findings.first().map(|it| &it.place)) else {
+        return false;
+    };
+    let leads_there = |one: &Examined<'_>| one.versions.iter().any(|(service, _)| *service == below.service);
+    let has_begun_with_it = |(one, _): &(&Examined<'_>, f64)| {
+        let is_earlier = |other: &Suspect| other.since_ms <= one.suspect.since_ms + one.suspect.period_ms;
+        overlaps(&stall.suspects, one.suspect) && stall.suspects.iter().any(|(it, _)| is_earlier(it.suspect))
+    };
+    let is_above = |one: &Examined<'_>| one.suspect.service == caller.service && leads_there(one);
+
+    matches!(caller.change, Change::Stall | Change::TimeBetween(_))
+        && matches!(below.change, Change::OwnTime | Change::CallTime(_) | Change::TimeBetween(_) | Change::Stall)
+        && caller.service != below.service
+        && lost_ns(&stall.findings) >= STALL_NS_MIN.max(BURST_FROM * lost_ns(&delay.findings))
+        && stall.suspects.iter().any(|(one, _)| is_above(one))
+        && delay.suspects.iter().all(has_begun_with_it)
+}
+
+/// Returns by how much the times of some findings exceed the usual ones.
+fn lost_ns(findings: &[&Finding<'_>]) -> f64 {
+    let (value, usual) = text::figures(findings);
+    value - usual
 }
 
 /// Whether the time of a suspect touches that of any of some others.
@@ -286,11 +317,12 @@ fn proven<'e, 'a>(snapshot: &Snapshot<'_>, one: &'e Examined<'a>) -> BTreeMap<Pl
     }
 
     let needed = TRACES_MIN.max(((SHARE_MIN + one.suspect.usual_share) * one.bad.len() as f64).ceil() as usize);
-    let is_credible = |findings: &[&Finding<'_>]| {
-        one.suspect.is_selected()
-            || findings.iter().any(|it| snapshot.confirms(it, one.suspect.symptom, 2 * findings.len() > one.bad.len()))
+    let is_credible = |key: &Place, findings: &[&Finding<'_>]| {
+        let is_in_most = 2 * findings.len() > one.bad.len();
+        let is_confirmed = findings.iter().any(|it| snapshot.confirms(it, one.suspect.symptom, is_in_most));
+        one.suspect.is_selected() || is_confirmed && (key.change != Change::Stall || lost_ns(findings) >= STALL_NS_MIN)
     };
-    by_key.retain(|_, findings| findings.len() >= needed && is_credible(findings));
+    by_key.retain(|key, findings| findings.len() >= needed && is_credible(key, findings));
     by_key
 }
 
@@ -390,6 +422,10 @@ fn extent<'a>(
     for (one, share) in suspects {
         *requests.entry(&one.suspect.service).or_default() += share * one.suspect.requests as f64;
     }
+    // The failures of the service with the difference are known better than their share of its callers' failures.
+    let own =
+        requests.get(service).copied().filter(|_| suspects.iter().all(|it| it.0.suspect.symptom == Symptom::Errors));
+    let requests = own.unwrap_or_else(|| requests.into_values().fold(0.0, f64::max));
     let examined: BTreeSet<&str> = suspects.iter().flat_map(|(one, _)| one.bad).map(|it| &*it.trace_id).collect();
 
     let rank = |(one, share): &&(&Examined<'_>, f64)| {
@@ -405,7 +441,7 @@ fn extent<'a>(
         symptom,
         since_ms: Some(times.since_ms),
         until_ms: times.ended_ms,
-        requests: (scale * requests.into_values().fold(0.0, f64::max)).round() as u64,
+        requests: (scale * requests).round() as u64,
         examined: examined.len() as u64,
         example: leading.bad.first().map(reference).unwrap_or_default(),
         normal_example: leading.normal.first().map(|tree| reference(tree.root.span)),

@@ -138,7 +138,9 @@ pub(super) fn differences(symptom: Symptom, findings: &[&Finding<'_>], normal: &
         Change::Wait(_) => format!("a message waits {}", times()),
     };
 
-    let bad_requests: Vec<&Outline> = findings.iter().filter_map(|it| it.path.last().copied()).collect();
+    // The findings of one callee may be those of several callers.
+    let bad_requests = findings.iter().filter_map(|it| it.path.last().copied());
+    let bad_requests: Vec<&Outline> = bad_requests.filter(|span| span.service == *service).collect();
     let requests = normal.iter().flat_map(|tree| tree.root.all()).map(|request| request.span);
     let normal_requests: Vec<&Outline> = requests.filter(|span| span.service == *service).collect();
     let attribute = |name: &str, value_of: fn(&Outline) -> &str| {
