@@ -60,7 +60,7 @@ const PICTURES = {
   services: ['services', 680, (page) => page.getByTestId('cause').nth(1).waitFor()],
   map: ['map', 860, (page) => page.getByText('errors begin here').waitFor()],
   traces: ['traces', 820, selectSlowTraces],
-  usage: ['usage?destination=loki/main&signal=logs', 940, holdBackPattern],
+  usage: ['usage?destination=loki/main&signal=logs', 1120, holdBackPattern],
   overview: ['overview', 820, (page) => page.getByTestId('ledger-row').first().waitFor()],
 };
 
