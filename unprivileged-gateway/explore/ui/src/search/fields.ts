@@ -30,7 +30,7 @@ export function completions(text: string, fields: readonly FieldValues[]): strin
 export interface FieldListOptions {
   records: 'lines' | 'spans';
   input: HTMLInputElement;
-  /** The fields that the page lists by itself. */
+  /** These fields are omitted, because the page shows them in a list of its own. */
   omitted: readonly string[];
   /** Adds a term to the search. */
   narrow(term: string): void;
