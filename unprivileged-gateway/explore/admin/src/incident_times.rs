@@ -25,15 +25,15 @@ impl IncidentTimes {
         self.0.lock().retain(|_, (expires, _)| Instant::now() < *expires);
 
         let one = |search: TimeSearch| async move {
-            let key = format!("{scope} {}", search.suspect.key());
+            let key = format!("{scope} {}", search.key());
             if let Some((_, times)) = self.0.lock().get(&key) {
-                return Some((search, (*times)?));
+                return Some((search, times.clone()?));
             }
 
             let begun = Instant::now();
             let times = fetch(app, scope, &search).await;
             let reused_for = REUSED_FOR_MIN.max(begun.elapsed() * REUSED_FOR_FACTOR);
-            self.0.lock().insert(key, (Instant::now() + reused_for, times));
+            self.0.lock().insert(key, (Instant::now() + reused_for, times.clone()));
             Some((search, times?))
         };
         join_all(searches.into_iter().take(INCIDENTS_MAX).map(one)).await.into_iter().flatten().collect()
@@ -42,9 +42,13 @@ impl IncidentTimes {
 
 async fn fetch(app: &App, scope: &str, search: &TimeSearch) -> Option<Times> {
     let [start, end] = search.grids(telemetry::unix_ms());
-    let count = |grid, is_bad| columns(app, scope, &search.suspect, is_bad, grid);
-    let (start, end, good) = tokio::join!(count(start, true), count(end, true), count(end, false));
-    Some(search.times(&[start?, end?], &good?))
+    let count = |is_bad| async move {
+        let count = |grid| columns(app, scope, &search.suspect, is_bad, grid);
+        let (start, end) = tokio::join!(count(start), count(end));
+        Some([start?, end?])
+    };
+    let (bad, good) = tokio::join!(count(true), count(false));
+    Some(search.times(&bad?, &good?))
 }
 
 async fn columns(app: &App, scope: &str, suspect: &Suspect, is_bad: bool, grid: Grid) -> Option<Columns> {

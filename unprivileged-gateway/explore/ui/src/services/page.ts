@@ -8,7 +8,7 @@ import * as format from '../dom/format';
 import { field, link } from '../dom/parts';
 import { table, trend, type Column } from '../dom/table';
 import { withView } from '../local_view_guard';
-import { dimmed, errorNotice } from '../placeholders';
+import { dimmed, errorNotice, skeleton } from '../placeholders';
 import { routeOf } from '../shell/router';
 import { NO_PROCESS } from '../profiles/notices';
 import { cores, errorLines, lines } from './cells';
@@ -54,7 +54,7 @@ const COLUMNS: Column<ServiceSummary>[] = [
 ];
 
 function start(context: PageContext): void {
-  const [causes, body] = [h('div'), h('div.tw.gap')];
+  const [causes, body] = [h('div'), h('div.tw.gap', skeleton([400]))];
   const cure = h('details.gap.dim', { hidden: true }, h('summary', null, 'Why are some cores missing?'), NO_PROCESS);
   const [bad, normal] = [context.args.get('bad') ?? '', context.args.get('normal') ?? ''];
   let response: ServicesResponse | undefined;

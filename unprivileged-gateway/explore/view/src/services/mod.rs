@@ -319,7 +319,7 @@ impl Services {
         let read = |(name, service): (&'a String, &'a Service)| {
             let mut readings = service.read(name, self.periods, now_ms);
             for (search, times) in &self.times {
-                readings.set_times(search, *times);
+                readings.set_times(search, times);
             }
             readings
         };

@@ -202,7 +202,7 @@ impl<'a> Readings<'a> {
     }
 
     /// Replaces the times of the marks that belong to an incident with its exact ones.
-    pub(super) fn set_times(&mut self, search: &TimeSearch, times: Times) {
+    pub(super) fn set_times(&mut self, search: &TimeSearch, times: &Times) {
         let parts = self.routes.iter_mut().map(|it| &mut it.1).chain(self.calls.iter_mut().map(|it| &mut it.1));
         for Reading { figures, .. } in parts.chain([&mut self.requests]) {
             let (since_ms, until_ms) = match search.suspect.symptom {

@@ -152,6 +152,21 @@ impl Suspect {
         }
     }
 
+    pub(super) fn has_same_requests(&self, other: &Suspect) -> bool {
+        (&self.service, &self.route, &self.queue) == (&other.service, &other.route, &other.queue)
+    }
+
+    /// Returns the suspect that reaches from this one to the end of a later one with the same requests.
+    pub(super) fn followed_by(self, later: Suspect) -> Suspect {
+        Suspect {
+            until_ms: later.until_ms,
+            ended_ms: later.ended_ms,
+            requests: self.requests + later.requests,
+            bad_per_s: self.bad_per_s.min(later.bad_per_s),
+            ..self
+        }
+    }
+
     /// Returns what identifies it from one query to the next.
     pub fn key(&self) -> String {
         format!("{:?}", (&self.service, &self.route, &self.queue, self.symptom, self.since_ms))
@@ -247,7 +262,8 @@ impl Readings<'_> {
     /// Returns one suspect for each time in which a track has had a symptom, the largest first.
     fn suspects_of(&self, symptom: Symptom, route: &str, track: &Track, reading: &Reading) -> Vec<Suspect> {
         let marks = reading.marks.iter().filter(|mark| mark.symptom == symptom);
-        let mut suspects: Vec<Suspect> = marks.filter_map(|mark| self.suspect(route, track, mark)).collect();
+        let marks = marks.flat_map(|mark| mark.without_calm_periods(track, self.clock));
+        let mut suspects: Vec<Suspect> = marks.filter_map(|mark| self.suspect(route, track, &mark)).collect();
         suspects.compact_sort_by(|a, b| b.excess.total_cmp(&a.excess));
         suspects.truncate(MARKS_MAX);
         suspects

@@ -19,6 +19,8 @@ const SLOW_REST_SHARE: f64 = 0.05;
 /// A time of this length without more bad requests than usual ends an incident.
 const QUIET_MS: u64 = 45_000;
 const RECOVERED_REQUESTS_MIN: u64 = 5;
+/// A pause divides an incident only between runs of this many failures.
+const PART_REQUESTS_MIN: u64 = 10;
 /// The usual rate is taken to be at least this share of that in the incident.
 const USUAL_SHARE_MIN: f64 = 0.001;
 /// The logarithm of the odds from which a run of bad requests is not taken for chance.
@@ -32,13 +34,30 @@ pub struct TimeSearch {
     pub(super) services: Vec<String>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Times {
     pub(super) since_ms: u64,
     /// This is `None` while the incident goes on.
     pub(super) ended_ms: Option<u64>,
     /// The bad requests from the start to the end, unless the incident is too long to count them.
     pub(super) requests: Option<u64>,
+    /// The times in which the requests had stopped failing, each with the failures since the previous one.
+    pub(super) pauses: Vec<(Range<u64>, u64)>,
+}
+
+impl Times {
+    /// Returns the times between the pauses with their bad requests. One that goes on ends at `u64::MAX`. `estimate` is
+    /// used for the sum of the requests if they were not all counted.
+    pub(super) fn parts(&self, estimate: u64) -> Vec<(Range<u64>, u64)> {
+        let (mut since_ms, mut rest) = (self.since_ms, self.requests.unwrap_or(estimate));
+        let mut parts = Vec::new();
+        for (pause, requests) in &self.pauses {
+            parts.push((since_ms..pause.start, *requests));
+            (since_ms, rest) = (pause.end, rest.saturating_sub(*requests));
+        }
+        parts.push((since_ms..self.ended_ms.unwrap_or(u64::MAX), rest.max(PART_REQUESTS_MIN)));
+        parts
+    }
 }
 
 /// The requests in each column of a time range.
@@ -59,6 +78,11 @@ impl Columns {
 }
 
 impl TimeSearch {
+    /// Returns what identifies the search from one query to the next.
+    pub fn key(&self) -> String {
+        format!("{} {:?}", self.suspect.key(), self.suspect.ended_ms)
+    }
+
     /// Returns the columns around the start and those around the end. `now_ms` is the time of the clock.
     pub fn grids(&self, now_ms: u64) -> [Grid; 2] {
         let Suspect { since_ms, until_ms, ref range, period_ms, .. } = self.suspect;
@@ -76,18 +100,19 @@ impl TimeSearch {
     }
 
     /// Returns the times that the counts of [`TimeSearch::grids`] show. The others are those of the figures.
-    /// `good` has the normal requests around the end.
-    pub fn times(&self, [around_start, around_end]: &[Columns; 2], good: &Columns) -> Times {
+    pub fn times(&self, bad: &[Columns; 2], good: &[Columns; 2]) -> Times {
+        let [around_start, around_end] = bad;
         let suspect = &self.suspect;
         let is_part = |run: &Range<u64>| run.end > suspect.since_ms && run.start < suspect.until_ms;
         let runs = |columns, bad_per_s, usual_per_s| {
             TimeSearch::runs(columns, bad_per_s, usual_per_s).into_iter().filter(is_part).collect::<Vec<_>>()
         };
-        let first = runs(around_start, suspect.bad_per_s, suspect.usual_per_s).into_iter().next();
+        let first_runs = runs(around_start, suspect.bad_per_s, suspect.usual_per_s);
+        let first = first_runs.first();
 
         // The figures may stay marked long after a slowdown, which lowers their rate. The first minute has the true
         // one.
-        let first_minute = first.as_ref().map_or(0, |run| around_start.sum(run.start..run.start + MINUTE_MS));
+        let first_minute = first.map_or(0, |run| around_start.sum(run.start..run.start + MINUTE_MS));
         let (bad_per_s, usual_per_s) = match suspect.symptom {
             Symptom::Errors => (suspect.bad_per_s, suspect.usual_per_s),
             Symptom::Delay => {
@@ -102,16 +127,30 @@ impl TimeSearch {
         let ended_ms = last.map_or(suspect.ended_ms, |run| {
             // If no requests arrive at all, nothing shows a recovery.
             let is_quiet = run.end + QUIET_MS <= around_end.end_ms();
-            let has_recovered = is_quiet && good.sum(run.end..u64::MAX) >= RECOVERED_REQUESTS_MIN;
+            let has_recovered = is_quiet && good[1].sum(run.end..u64::MAX) >= RECOVERED_REQUESTS_MIN;
             (has_recovered || suspect.ended_ms.is_some()).then_some(run.end)
         });
         let until_ms = ended_ms.unwrap_or(around_end.end_ms());
-        let counted = first.as_ref().filter(|_| until_ms <= around_start.end_ms() + around_end.grid.step_ms);
+        let counted = first.filter(|_| until_ms <= around_start.end_ms() + around_end.grid.step_ms);
         Times {
-            since_ms: first.as_ref().map_or(suspect.since_ms, |run| run.start),
+            since_ms: first.map_or(suspect.since_ms, |run| run.start),
             ended_ms,
             requests: counted.map(|run| around_start.sum(run.start..until_ms)),
+            pauses: self.pauses(&first_runs, around_start, &good[0]),
         }
+    }
+
+    /// Returns the recoveries between some runs of failures. Slow requests come too unevenly to tell one.
+    fn pauses(&self, runs: &[Range<u64>], bad: &Columns, good: &Columns) -> Vec<(Range<u64>, u64)> {
+        let (Symptom::Errors, Some(first)) = (self.suspect.symptom, runs.first()) else { return Vec::new() };
+        let large: Vec<_> = runs.iter().filter(|run| bad.sum(run.start..run.end) >= PART_REQUESTS_MIN).collect();
+        let is_recovery = |gap: &Range<u64>| {
+            gap.start + QUIET_MS <= gap.end && good.sum(gap.clone()) >= RECOVERED_REQUESTS_MIN.max(bad.sum(gap.clone()))
+        };
+
+        let mut since_ms = first.start;
+        let gaps = large.windows(2).map(|pair| pair[0].end..pair[1].start).filter(is_recovery);
+        gaps.map(|gap| (gap.clone(), bad.sum(std::mem::replace(&mut since_ms, gap.end)..gap.start))).collect()
     }
 
     /// Returns the times in which the bad requests have the rate of the incident, by their cumulative excess over a
@@ -173,7 +212,8 @@ mod tests {
 
         let grids = search.grids(now_s * 1000);
         let bad = grids.map(|grid| columns(grid, &|second| (1_000..1_200).contains(&second) || second % 60 == 20));
-        let Times { since_ms, ended_ms, .. } = search.times(&bad, &columns(grids[1], &|second| second < good_until_s));
+        let good = grids.map(|grid| columns(grid, &|second| second < good_until_s));
+        let Times { since_ms, ended_ms, .. } = search.times(&bad, &good);
         (since_ms / 1000, ended_ms.map(|ms| ms / 1000))
     }
 

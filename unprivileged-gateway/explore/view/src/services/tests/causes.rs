@@ -1,7 +1,9 @@
 //! Plays requests through systems of services, and checks where their errors and delays are said to begin.
 
 use super::super::evidence::Outline;
+use super::super::times::Columns;
 use super::*;
+use crate::grid::Grid;
 
 /// The minute in which the faults begin.
 const ONSET: u64 = 5;
@@ -13,6 +15,8 @@ struct Step {
     children: Vec<Step>,
     /// From [`ONSET`] on, the step fails in each second that this divides.
     fails_every: Option<u64>,
+    /// The step fails in all these seconds.
+    fails_in: Vec<Range<u64>>,
     /// The step responds with a status of 4xx once in this many seconds, also before the onset.
     refuses_every: Option<u64>,
     extra_ms: u64,
@@ -27,6 +31,7 @@ fn step<const N: usize>(name: &'static str, children: [Step; N]) -> Step {
         name,
         children: children.into(),
         fails_every: None,
+        fails_in: Vec::new(),
         refuses_every: None,
         extra_ms: 0,
         repeats: 1,
@@ -37,6 +42,10 @@ fn step<const N: usize>(name: &'static str, children: [Step; N]) -> Step {
 impl Step {
     fn failing(self, every: u64) -> Step {
         Step { fails_every: Some(every), ..self }
+    }
+
+    fn failing_in(self, seconds: Range<u64>) -> Step {
+        Step { fails_in: [self.fails_in, vec![seconds]].concat(), ..self }
     }
 
     fn slow(self, extra_ms: u64) -> Step {
@@ -84,7 +93,8 @@ impl Step {
             world.spans.push(Outline { callee, has_failed: result != Outcome::Done, is_client_error, ..span });
             outcome = outcome.max(if child.is_optional { Outcome::Done } else { result });
         }
-        if is_incident && self.fails_every.is_some_and(|every| world.second.is_multiple_of(every)) {
+        let is_due = is_incident && self.fails_every.is_some_and(|every| world.second.is_multiple_of(every));
+        if is_due || self.fails_in.iter().any(|seconds| seconds.contains(&world.second)) {
             outcome = Outcome::Failed;
         } else if self.refuses_every.is_some_and(|every| world.second % every == 1) {
             outcome = outcome.max(Outcome::Refused);
@@ -139,8 +149,41 @@ impl World {
         }
     }
 
+    /// Plays each request once in each second.
+    fn play(&mut self, seconds: Range<u64>, requests: &[Step]) {
+        for (second, request) in seconds.flat_map(|at| requests.iter().map(move |request| (at, request))) {
+            self.second = second;
+            self.now = second * 1000;
+            self.trace_id = self.last_id.to_string();
+            request.play(self, 0);
+        }
+    }
+
     fn causes(&mut self, now_ms: u64) -> Vec<api::Cause> {
         super::incidents::incidents(&mut self.services, &self.spans, now_ms, self.lacks_node).causes
+    }
+
+    /// Returns the origin, the seconds and the requests of each incident of the last 15 minutes, with exact times.
+    fn timeline(&mut self, now_s: u64) -> Vec<(String, Range<u64>, u64)> {
+        let now_ms = now_s * 1000;
+        self.services.periods.minutes = Some(15);
+        for search in super::incidents::incidents(&mut self.services, &self.spans, now_ms, false).time_searches {
+            let columns = |grid: Grid, has_failed| {
+                let is_counted = |span: &&Outline| span.route.is_some() && span.has_failed == has_failed;
+                let spans = self.spans.iter().filter(is_counted).filter(|span| span.service == search.suspect.service);
+                let ends: Vec<_> = spans.filter_map(|span| (span.end / 1_000_000).checked_sub(grid.t0_ms)).collect();
+                let count = |column| ends.iter().filter(|ms| *ms / grid.step_ms == column).count() as u64;
+                Columns { grid, counts: (0..grid.columns as u64).map(count).collect() }
+            };
+            let [bad, good] = [true, false].map(|has_failed| search.grids(now_ms).map(|it| columns(it, has_failed)));
+            self.services.times.push((search.clone(), search.times(&bad, &good)));
+        }
+
+        let seconds = |cause: &api::Cause| cause.since_ms.unwrap() / 1000..cause.until_ms.unwrap_or(now_ms) / 1000;
+        let causes = self.causes(now_ms);
+        let mut all: Vec<_> = causes.iter().map(|it| (it.origin.name.clone(), seconds(it), it.requests)).collect();
+        all.sort_by_key(|(_, seconds, _)| seconds.start);
+        all
     }
 }
 
@@ -155,12 +198,7 @@ fn check_in(mut world: World, requests: &[Step], expected: &[&str]) {
     for minute in 0..ONSET + 20 {
         // The spans of the last normal minute and of the two newest ones are stored.
         world.spans.retain(|span| [ONSET - 1, minute.saturating_sub(1)].contains(&(span.end / 1_000_000 / MINUTE_MS)));
-        for (second, request) in (minute * 60..(minute + 1) * 60).flat_map(|at| requests.iter().map(move |r| (at, r))) {
-            world.second = second;
-            world.now = second * 1000;
-            world.trace_id = world.last_id.to_string();
-            request.play(&mut world, 0);
-        }
+        world.play(minute * 60..(minute + 1) * 60, requests);
         let causes = world.causes((minute + 1) * MINUTE_MS - 1);
         let texts: Vec<&str> = causes.iter().map(|cause| &*cause.text).collect();
         assert_eq!(texts, if minute < ONSET { &[] } else { expected }, "minute {minute}");
@@ -186,6 +224,61 @@ fn a_repeated_statement_is_a_delay_of_its_caller() {
 fn a_delay_that_is_spread_over_all_calls_is_one_of_the_caller() {
     let front = step("front", ["db:a", "db:b", "db:c"].map(|name| step(name, []).slow(200)));
     check(&[front], &["front is slower because it stalls"]);
+}
+
+#[test]
+fn the_short_stalls_of_a_busy_machine_are_no_cause() {
+    check(&[step("front", ["db:a", "db:b", "db:c"].map(|name| step(name, []).slow(50)))], &[]);
+}
+
+#[test]
+fn a_small_delay_is_no_cause_below_a_stalled_service() {
+    let [a, b, c] = ["db:a", "db:b", "db:c"].map(|name| step(name, []).slow(200));
+    let [below, elsewhere] = ["rooms", "search"].map(|name| step(name, []).slow(60));
+    let expected = ["front is slower because it stalls", "search is slower, and the delay begins there"];
+    check(&[step("front", [a, b, c, below]), elsewhere], &expected);
+}
+
+#[test]
+fn everyday_failures_of_a_caller_do_not_join_two_incidents() {
+    let pay = step("pay", []).failing_in(361..419).failing_in(661..719);
+    let mut world = World::default();
+    world.play(0..850, &[step("front", [pay]).failing(30)]);
+    assert_eq!(world.timeline(850), [("pay".into(), 361..419, 58), ("pay".into(), 661..719, 58)]);
+}
+
+#[test]
+fn a_recovery_that_is_shorter_than_a_period_divides_an_incident() {
+    let timeline = |second_from_s| {
+        let pay = step("pay", []).failing_in(360..400).failing_in(second_from_s..480);
+        let mut world = World::default();
+        world.play(0..700, &[step("front", [pay])]);
+        world.timeline(700)
+    };
+    assert_eq!(timeline(455), [("pay".into(), 360..400, 40), ("pay".into(), 455..480, 25)]);
+    assert_eq!(timeline(430), [("pay".into(), 360..480, 90)]);
+}
+
+#[test]
+fn a_mark_of_the_caller_that_spans_two_of_the_origin_leaves_them_apart() {
+    let pay = step("pay", []).failing_in(361..419).failing_in(601..659);
+    let mut world = World::default();
+    world.play(0..850, &[step("front", [pay]).failing(10)]);
+
+    let of_pay: Vec<_> = world.timeline(850).into_iter().filter(|(origin, ..)| origin == "pay").collect();
+    assert_eq!(of_pay, [("pay".into(), 361..419, 58), ("pay".into(), 601..659, 58)]);
+}
+
+#[test]
+fn a_short_fault_does_not_get_the_failures_of_a_long_one_before_it() {
+    let request = step("front", [step("pay", []).failing_in(360..405), step("stock", []).failing_in(405..414)]);
+    let mut world = World::default();
+    world.play(0..440, &[request.clone(), request.clone(), request]);
+
+    let causes = world.causes(440_000);
+    let counts: Vec<_> = causes.iter().map(|cause| (&*cause.text, cause.requests)).collect();
+    assert_eq!(counts[0], ("front fails because pay fails", 135), "{counts:?}");
+    assert_eq!((&*causes[1].origin.name, causes[1].requests, causes.len()), ("stock", 27, 2), "{counts:?}");
 }
 
 #[test]
