@@ -121,6 +121,14 @@ async fn finish(app: &App, query: &Query, deadline: Instant) -> Result<ReleaseRe
     Ok(response)
 }
 
+/// Whether releases have sent all stored spans of a trace to a destination. Only their copies in the WALs tell, so
+/// this is a dry run on all nodes. The result is false if that does not finish in one round.
+pub(super) async fn has_sent(app: &App, trace_id: &str, destination: &str) -> bool {
+    let query = Query::default().with("trace_id", trace_id).with("destination", destination).with("dry_run", "true");
+    let response = round(app, release::new_job(), &query).await;
+    response.is_ok_and(|it| !it.is_running && it.spans == 0 && it.released_earlier > 0)
+}
+
 /// The release of a rule is repeated while a node reaches its limit, so that one request sends all that it holds.
 async fn complete(app: &App, query: &Query, deadline: Instant) -> Result<ReleaseResponse, ApiError> {
     let ReleaseRequest { rule, is_dry_run, .. } = request_of(query)?;

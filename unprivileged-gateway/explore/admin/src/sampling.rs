@@ -3,7 +3,7 @@
 use crate::api_error::{ApiError, json};
 use crate::nodes::{Gathering, Scope};
 use crate::query_string::Query;
-use crate::{App, blocking};
+use crate::{App, blocking, release};
 use ::sampling::message::Survey;
 use ::sampling::{Judge, Rules, Summary};
 use api::{NodeAnswer, SamplingPreview, TraceDecision, TraceDecisions, TraceState, TraceTotals};
@@ -27,6 +27,8 @@ const DEFAULT_RANGE_MS: u64 = 3_600_000;
 const READ_TIME: Duration = Duration::from_secs(6);
 /// The clock of a span may be ahead of the gateway's by this much.
 const SKEW_MS: u64 = 600_000;
+/// The policy of a trace that only a release has sent.
+const RELEASE_POLICY: &str = "_release";
 
 /// Lets the samplers find the earlier records of a trace in the search index.
 pub(super) fn offer_index(app: &Arc<App>) {
@@ -73,9 +75,17 @@ pub(super) async fn decisions(State(app): State<Arc<App>>, uri: Uri) -> Result<R
             };
             destinations.push(TraceDecision { destination: status.destination, state, policy });
         }
-        Ok::<_, ApiError>(TraceDecisions { destinations })
+        Ok::<_, ApiError>(destinations)
     };
-    Ok(json(StatusCode::OK, &blocking(find).await??))
+
+    let mut destinations = blocking(find).await??;
+    for decision in destinations.iter_mut().filter(|it| it.state == TraceState::NotChosen) {
+        if release::has_sent(&app, query.text("trace_id"), &decision.destination).await {
+            decision.state = TraceState::Sent;
+            decision.policy = Some(RELEASE_POLICY.to_owned());
+        }
+    }
+    Ok(json(StatusCode::OK, &TraceDecisions { destinations }))
 }
 
 pub(super) async fn preview(State(app): State<Arc<App>>, uri: Uri) -> Result<Response, ApiError> {

@@ -81,6 +81,8 @@ async fn a_cluster_sends_whole_traces_once_through_a_kill_a_late_error_and_a_mem
         // The release has sent the spans of trace 4 that its late error would send.
         assert_eq!(release(&a, &format!("--trace {}", trace(1))), (0, 0));
         assert_eq!(release(&a, &format!("--trace {}", trace(4))), (0, 2));
+        assert_eq!(decision(&b, 4, sent_ms - 1_000), json!(["sent", "_release"]));
+        assert_eq!(decision(&b, 3, sent_ms - 1_000), json!(["not_chosen", null]));
         spans(&b, &[(1, "1late"), (4, "4late!")]);
         let all = ["- 1a", "- 1b!", "- 1late", "- 2a", "- 2b", "- 2c", "- 4a", "- 4b", "- 4late!"];
         receives(&tempo, SPANS, &all);

@@ -4,13 +4,16 @@ import type { TraceDecision, TraceDecisions, TraceResponse } from '../api/types'
 import { fill, h } from '../dom/element';
 import * as format from '../dom/format';
 
-const DOUBTS = new Map([
+/** The reasons for which a trace is sent although no policy has chosen it. */
+const OTHER_REASONS = new Map([
   ['_unreachable', 'because a member could not be reached'],
   ['_memory', 'because memory was short'],
+  ['_release', 'by a release'],
 ]);
 
 /** Returns the words that follow "kept" or "sent". */
-export const policyName = (policy: string): string => DOUBTS.get(policy) ?? `by the policy ${format.shown(policy)}`;
+export const policyName = (policy: string): string =>
+  OTHER_REASONS.get(policy) ?? `by the policy ${format.shown(policy)}`;
 
 function sentence({ destination, state, policy }: TraceDecision): string {
   const to = format.shown(destination);

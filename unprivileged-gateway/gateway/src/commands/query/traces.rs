@@ -148,6 +148,7 @@ fn sampling(TraceDecision { destination: to, state, policy }: &TraceDecision) ->
     match (state, policy.as_deref().unwrap_or_default()) {
         (TraceState::Sent, "_unreachable") => format!("Sent to {to} because a member could not be reached."),
         (TraceState::Sent, "_memory") => format!("Sent to {to} because memory was short."),
+        (TraceState::Sent, "_release") => format!("Sent to {to} by a release."),
         (TraceState::Sent, policy) => format!("Sent to {to} by the policy {policy}."),
         (TraceState::Undecided, _) => format!("Tail sampling for {to} has not decided yet."),
         (TraceState::NotChosen, _) => format!("No policy has chosen this trace, so {to} gets it only by a release."),
