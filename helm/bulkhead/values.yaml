@@ -115,7 +115,8 @@ gateway:
     kubernetes: {}
     scrape: { self: {} }
     # Keeps delivered records for searches, in space that is otherwise free. Set `retain: null` to turn that off.
-    storage: { retain: { logs: 6h, traces: 6h, profiles: 6h } }
+    # Usage reads the retained metrics, to compare the series with those of an hour ago.
+    storage: { retain: { logs: 6h, traces: 6h, profiles: 6h, metrics: 90m } }
     # Shows the last minutes of data in the web UI.
     local_view: {}
   # -- An existing ConfigMap with additional `*.yaml` files, which take precedence over `config`.
@@ -295,7 +296,7 @@ collector:
     profiles: { cpu: {} }
     kubernetes: {}
     scrape: { self: {} }
-    storage: { retain: { logs: 6h, traces: 6h, profiles: 6h } }
+    storage: { retain: { logs: 6h, traces: 6h, profiles: 6h, metrics: 90m } }
     local_view: {}
   # -- An existing ConfigMap with additional `*.yaml` files, which take precedence over `config`.
   existingConfigMap: ""
