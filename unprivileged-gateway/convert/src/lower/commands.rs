@@ -27,6 +27,7 @@ pub(super) fn write(conversion: &mut Conversion) {
         conversion.report.command(about, variables.iter().map(|name| format!("{name}=...")));
     }
     probe(conversion);
+    web_ui(conversion);
     let report = &mut conversion.report;
     if is_in_chart {
         let install = "helm install bulkhead helm/bulkhead -f values.yaml";
@@ -37,6 +38,23 @@ pub(super) fn write(conversion: &mut Conversion) {
         "Start the gateway, after the old program has released any ports that both use:",
         ["gateway run -c gateway.yaml"],
     );
+}
+
+/// The result does only what the old program did, so it lacks the settings that most pages of the web UI need.
+fn web_ui(conversion: &mut Conversion) {
+    let has_view = conversion.graph.local_view.is_some();
+    if conversion.is_in_chart() {
+        if !has_view {
+            let about = "To have Services and Metrics in the web UI, delete these lines from the result:";
+            conversion.report.command(about, ["local_view: null"]);
+        }
+        return;
+    }
+
+    let retain = ["storage:", "  retain: { logs: 6h, traces: 6h, profiles: 6h }"];
+    let view = (!has_view).then_some("local_view: {}");
+    let about = "To have all pages of the web UI, and to search delivered records, merge this into the result:";
+    conversion.report.command(about, view.into_iter().chain(retain));
 }
 
 /// Collects the variables that have no default.

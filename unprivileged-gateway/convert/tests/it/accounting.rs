@@ -141,6 +141,7 @@ fn the_report_has_the_checks_then_the_commands_then_the_table() {
         "`/etc/bulkhead/secrets/loki-write-l-bearer_token`",
         "    LOKI=...\n",
         "    probe --peer-uid GATEWAY_UID --no-cpu --group adm --files 'a=/a' --files 'b=/b'\n",
+        "    local_view: {}\n    storage:\n      retain: {",
         "    gateway check -c gateway.yaml\n",
         "    gateway run -c gateway.yaml\n",
         "## All parts",
