@@ -16,8 +16,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// A sink that receives nothing new for this long is assumed to be complete.
-const TIMEOUT: Duration = Duration::from_secs(10);
+/// A sink that receives nothing new for this long is assumed to be complete. On a busy machine a push can time out
+/// after 10 s, so this leaves time for its retry.
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Starts a sink with all listeners on free ports. It keeps the last 20,000 records.
 pub async fn sink() -> Sink {

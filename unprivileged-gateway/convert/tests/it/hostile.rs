@@ -4,7 +4,7 @@ use super::meaning::LOKI;
 use super::{alloy, tests_dir};
 use convert::{Input, SourceFormat, convert};
 use proptest::prelude::*;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// The value of every secret.
 const MARKER: &str = "hunter2";
@@ -14,6 +14,13 @@ fn any(text: String) -> String {
         Ok(done) => format!("{}{}{}", done.yaml, done.report, done.losses.join("\n")),
         Err(unreadable) => unreadable.to_string(),
     }
+}
+
+/// Returns the CPU time of this thread, which does not grow while other programs take the CPUs.
+fn cpu_time() -> Duration {
+    let stat = std::fs::read_to_string("/proc/thread-self/stat").unwrap();
+    let user_ticks = stat.rsplit(") ").next().unwrap().split(' ').nth(11).unwrap();
+    Duration::from_millis(10 * user_ticks.parse::<u64>().unwrap())
 }
 
 #[test]
@@ -65,7 +72,7 @@ fn a_secret_is_never_copied_nor_quoted() {
 
 #[test]
 fn expanding_references_take_bounded_time() {
-    let start = Instant::now();
+    let start = cpu_time();
     let mut doubling = "prometheus.remote_write \"w\" {\nendpoint {\nurl = \"http://a/\"\n}\n}\n\
         prometheus.scrape \"s\" {\ntargets = discovery.relabel.r0.output\n\
         forward_to = [prometheus.remote_write.w.receiver]\n}\n"
@@ -127,7 +134,8 @@ fn expanding_references_take_bounded_time() {
     );
     assert!(any(parsing).contains("more than 100 parsers"));
     // The limit is far above the actual time, and far below the time to follow every path.
-    assert!(start.elapsed() < Duration::from_secs(60), "{:?}", start.elapsed());
+    let used = cpu_time() - start;
+    assert!(used < Duration::from_secs(60), "{used:?}");
 }
 
 /// Every format other than Alloy's.
