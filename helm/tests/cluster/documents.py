@@ -12,15 +12,17 @@ from pathlib import Path
 from kube import ROOT
 from testkit.checks import expect
 
+GUIDE = "docs/guides/kubernetes.md"
 TOOL = re.compile(r"(?:^|[\s(])(?:kubectl|helm) ")
 FENCED = re.compile(r"^ *```(\w*)\n(.*?)^ *```$", re.M | re.S)
 INDENTED = re.compile(r"(?:^ {4}.*\n)+", re.M)
 
 
 def manual() -> list[Path]:
-    """Returns the pages with commands for users. The changelog and the design records describe the past."""
+    """Returns the pages with single commands. The changelog and the design records describe the past."""
     pages = [*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), *ROOT.glob("helm/**/*.md")]
-    return sorted(page for page in pages if page.name != "CHANGELOG.md" and page.parent.name != "adr")
+    others = ROOT / "CHANGELOG.md", ROOT / GUIDE
+    return sorted(page for page in pages if page not in others and page.parent.name != "adr")
 
 
 def code_blocks(text: str) -> list[str]:

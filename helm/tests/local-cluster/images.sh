@@ -38,12 +38,15 @@ load_image() {
     done
 }
 
-# `localhost/pause:1` holds a pod's namespaces. `localhost/python:1` runs the scenarios' pods.
+# `localhost/pause:1` holds a pod's namespaces. `localhost/python:1` runs the scenarios' pods, and `busybox` the
+# pod of the guide.
 base_images() {
     local system=$CACHE/root modules
     new_image
     cp "$system/usr/bin/busybox" "$IMAGE_ROOT/usr/bin/"
     load_image '{"User":"65535:65535","Entrypoint":["/usr/bin/busybox","sleep","inf"]}' localhost/pause:1
+    ln -s busybox "$IMAGE_ROOT/usr/bin/echo"
+    load_image '{"Env":["PATH=/usr/bin"]}' docker.io/library/busybox:1.37
     cp -a "$system"/usr/lib/python3* "$IMAGE_ROOT/usr/lib/"
     cp -L "$system/usr/bin/python3" "$IMAGE_ROOT/usr/bin/"
     mapfile -t modules < <(cd "$system" && find usr/lib/python3* -name '*.so' -type f -printf '/%p\n')

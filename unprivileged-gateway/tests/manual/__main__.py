@@ -1,4 +1,4 @@
-"""Follows the tutorial and the recipes, and checks the command reference and the index of the manual.
+"""Follows three guides and the recipes, and checks the command reference and the index of the manual.
 
 Usage: PYTHONPATH=scripts python3 -B unprivileged-gateway/tests/manual BIN_DIR
 
@@ -18,9 +18,10 @@ from functools import partial
 from pathlib import Path
 
 import commands
+import nixos_cluster
 from backends import DELIVERY_CHECKS
 from page import DOCS, Command, sections, steps
-from shell import Shell, has_namespaces
+from shell import Shell, has_namespaces, with_logs
 from testkit.checks import Failed, Test, run_tests
 
 
@@ -30,16 +31,11 @@ def follow(text: str, programs: list[Path], then: Callable[[Shell], None] | None
         raise Failed("there is no command with output to compare")
     # The gateway refuses storage on tmpfs, which /tmp often is.
     with tempfile.TemporaryDirectory(prefix="bulkhead-manual-", dir="/var/tmp") as home:
-        with Shell(Path(home), programs) as shell:
-            try:
-                for step in found:
-                    shell.follow(step)
-                if then:
-                    then(shell)
-            except Failed as failure:
-                logs = [*Path(home).glob("*.log"), *Path(home).glob("*/*.log")]
-                tails = [f"\n-- the end of {log.name}:\n{log.read_text(errors='replace')[-1000:]}" for log in logs]
-                raise Failed(f"{failure}{''.join(tails)}") from None
+        with Shell(Path(home), programs) as shell, with_logs(Path(home)):
+            for step in found:
+                shell.follow(step)
+            if then:
+                then(shell)
 
 
 def check_commands(bin_dir: Path) -> None:
@@ -77,6 +73,7 @@ def page_tests(bin_dir: Path) -> dict[str, Test]:
     else:
         print("SKIP tutorial: BULKHEAD_PROMETHEUS does not name a Prometheus")
     tests["edges"] = partial(follow, (DOCS / "guides/edge.md").read_text(), [bin_dir])
+    tests["a cluster on NixOS"] = partial(nixos_cluster.follow_guide, bin_dir)
     recipes = sections((DOCS / "guides/recipes.md").read_text())
     # A renamed recipe leaves its delivery check without text, which then fails.
     for title in dict.fromkeys([*recipes, *DELIVERY_CHECKS]):

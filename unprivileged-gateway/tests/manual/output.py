@@ -11,6 +11,7 @@ VARIABLE = [
     (r"\b\d\d:\d\d(:\d\d)?Z", "TIME"),
     (r"token=[0-9a-f]{48}", "token=TOKEN"),
     (r"node [0-9a-f]{32}", "node ID"),
+    (r" up \d+(\.\d)? ms ", " up RTT "),
     (r"^gateway \d+\.\d+\.\d+", "gateway VERSION"),
     (r"^\S+, version \S+,", "HOST, version VERSION,"),
     (r" ok \d+ s ago \d+ s [\d.]+ \w*B [+-]\d+ s \d+\.\d+\.\d+$", " ok FIGURES"),

@@ -9,7 +9,8 @@ import re
 import select
 import shlex
 import subprocess
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Self
 
@@ -19,7 +20,9 @@ from testkit.checks import Failed, wait_for
 
 # Only a failing test waits this long.
 TIMEOUT_SECONDS = float(os.environ.get("BULKHEAD_MANUAL_SECONDS", "120"))
-SYSTEM_DIRECTORY = re.compile(r"(?<![\w/])(?=/(?:etc/bulkhead|run/bulkhead|var/lib/bulkhead|var/log)\b)")
+SYSTEM_DIRECTORY = re.compile(
+    r"(?<![\w/])(?=/(?:etc/bulkhead|run/(?:bulkhead|credentials)|var/lib/(?:bulkhead|secrets)|var/log)\b)"
+)
 NAMESPACES = ["unshare", "--map-root-user", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"]
 # As on a real machine, process 1 stays more privileged than the user. The probe does not start otherwise.
 LOGIN = ["sh", "-c", 'ip link set lo up && unshare --map-user=1000 --map-group=1000 "$@"; exit', "init"]
@@ -32,15 +35,26 @@ def has_namespaces() -> bool:
         return False
 
 
+@contextmanager
+def with_logs(home: Path) -> Iterator[None]:
+    """Adds the ends of the logs in a directory to a failure."""
+    try:
+        yield
+    except Failed as failure:
+        logs = [*home.glob("*.log"), *home.glob("*/*.log")]
+        tails = [f"\n-- the end of {log.relative_to(home)}:\n{log.read_text(errors='replace')[-1000:]}" for log in logs]
+        raise Failed(f"{failure}{''.join(tails)}") from None
+
+
 class Shell:
-    def __init__(self, home: Path, programs: Iterable[Path]) -> None:
+    def __init__(self, home: Path, programs: Iterable[Path], launcher: Iterable[str] = NAMESPACES) -> None:
         self.home = home
         self.commands_run = 0
         (home / "output").mkdir()
         environment = {"HOME": str(home), "PATH": os.pathsep.join([*map(str, programs), os.environ["PATH"]])}
         pipe = subprocess.PIPE
         self.bash = subprocess.Popen(
-            [*NAMESPACES, *LOGIN, "bash"], cwd=home, env=environment, stdin=pipe, stdout=pipe, bufsize=0
+            [*launcher, *LOGIN, "bash"], cwd=home, env=environment, stdin=pipe, stdout=pipe, bufsize=0
         )
 
     def __enter__(self) -> Self:

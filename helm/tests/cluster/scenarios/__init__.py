@@ -18,5 +18,6 @@ from . import (  # noqa: F401
     monitors,
     converted,
     manual,
+    guide,
     chaos,
 )

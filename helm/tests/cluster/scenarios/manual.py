@@ -1,7 +1,8 @@
 """Runs every `kubectl` and `helm` command of the manual, the chart's notes and its refusals, as written.
 
 The commands are taken from the files, so a new one is run without a change here. It has to work against the release
-`bulkhead` in the namespace `telemetry`, and exit with 0. The scenario `storage-class` runs its own procedure.
+`bulkhead` in the namespace `telemetry`, and exit with 0. The scenarios `storage-class` and `guide` run their own
+procedures.
 """
 
 import re
@@ -55,8 +56,6 @@ def check_effect(trial: Trial, command: str, output: str) -> None:
         expect(b"<html" in fetch(output.strip()).body.lower(), "the printed URL does not open the web UI")
     elif "logs job/" in command:
         expect("memory.budget" in output, f"the check's log does not name the wrong key: {output}")
-    elif "patch service alloy" in command:
-        wait_for("the Service alloy to have endpoints", lambda: trial.get("Endpoints", "alloy").get("subsets"), 60)
     elif found := re.search(r"gateway support.*> *(\S+)", command):
         expect(tarfile.is_tarfile(trial.directory / found[1]), f"{found[1]} is not an archive")
 
@@ -80,8 +79,6 @@ def manual(trial: Trial) -> None:
     # These are the situations that some commands are for: an enforced level, a failed check, and other objects.
     trial.kubectl("label", "namespace", "telemetry", "pod-security.kubernetes.io/enforce=restricted")
     release.refusal("gateway.config.memory.budget=1B")
-    selector = {"app.kubernetes.io/name": "alloy", "app.kubernetes.io/instance": "alloy"}
-    trial.create("Service", "alloy", spec={"selector": selector, "ports": [{"port": 4317}]})
     trial.create("ConfigMap", "k8s-monitoring-alloy-metrics", data={"config.alloy": ""})
     wait_for("the lease for events", lambda: "bulkhead-events" in trial.kubectl("get", "leases"))
 
