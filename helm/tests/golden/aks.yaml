@@ -139,6 +139,7 @@ data:
       path: /var/lib/bulkhead
       retain:
         logs: 6h
+        metrics: 90m
         profiles: 6h
         traces: 6h
   collector.yaml: |
@@ -189,6 +190,7 @@ data:
       reroute_backlog: true
       retain:
         logs: 6h
+        metrics: 90m
         profiles: 6h
         traces: 6h
 ---
@@ -356,6 +358,7 @@ data:
       reroute_backlog: true
       retain:
         logs: 6h
+        metrics: 90m
         profiles: 6h
         traces: 6h
 ---
@@ -456,7 +459,7 @@ spec:
         helm.sh/chart: bulkhead-0.5.0
         azure.workload.identity/use: "true"
       annotations:
-        checksum/config: 6aa4e2e04906780a4b2aea0ce4999d62e150c6c1634960a711ccf77ab1a5f869
+        checksum/config: b84a851ee2a8321bd98361b2a1af4fde71132091247d065e4f5c1f1566edf6d3
         azure.workload.identity/skip-containers: prepare;probe
     spec:
       serviceAccountName: bulkhead-collector
@@ -806,6 +809,7 @@ data:
       path: /var/lib/bulkhead
       retain:
         logs: 6h
+        metrics: 90m
         profiles: 6h
         traces: 6h
 ---
@@ -1073,7 +1077,7 @@ spec:
         helm.sh/chart: bulkhead-0.5.0
         azure.workload.identity/use: "true"
       annotations:
-        checksum/config: 143315aae1582f994cfa0bb7257ce5ec817aa72e5b4c27fd1d9e8b45d400befb
+        checksum/config: dfd4878a259eb064af53762a4a15820585ae225dbd0aa52f7417198be147dbd2
     spec:
       serviceAccountName: bulkhead
       # The environment variables of a Service named bulkhead would be mistaken for settings.

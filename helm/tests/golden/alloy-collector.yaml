@@ -57,6 +57,7 @@ data:
       reroute_backlog: true
       retain:
         logs: 6h
+        metrics: 90m
         profiles: 6h
         traces: 6h
 ---
@@ -187,6 +188,7 @@ data:
       reroute_backlog: true
       retain:
         logs: 6h
+        metrics: 90m
         profiles: 6h
         traces: 6h
 ---
@@ -284,7 +286,7 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.5.0
       annotations:
-        checksum/config: fcc476c69b165923b1fedb6b7577adaa219fd5149bfe4eceed7cf7282a4216d0
+        checksum/config: 12ef5fa250da43cb230ecddb630992dd034c462dea24d6b70b088290d6027ee9
     spec:
       serviceAccountName: bulkhead-collector
       # Only the gateway gets a token, through a volume below. The privileged probe gets none.

@@ -102,6 +102,7 @@ data:
       path: /var/lib/bulkhead
       retain:
         logs: 6h
+        metrics: 90m
         profiles: 6h
         traces: 6h
 ---
@@ -365,6 +366,7 @@ data:
       path: /var/lib/bulkhead
       retain:
         logs: 6h
+        metrics: 90m
         profiles: 6h
         traces: 6h
 ---
@@ -550,7 +552,7 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.5.0
       annotations:
-        checksum/config: 956ae59ad7d3611fe7872db51f952dad40acd47cc356018e5d43ee0bf4dab82a
+        checksum/config: ca5fb7c24ac99d22079490d244a893edf8bd61eb0064ed76ede4fe4326bc2378
     spec:
       serviceAccountName: bulkhead
       # The environment variables of a Service named bulkhead would be mistaken for settings.

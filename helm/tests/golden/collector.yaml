@@ -52,6 +52,7 @@ data:
       reroute_backlog: true
       retain:
         logs: 6h
+        metrics: 90m
         profiles: 6h
         traces: 6h
 ---
@@ -173,6 +174,7 @@ data:
       reroute_backlog: true
       retain:
         logs: 6h
+        metrics: 90m
         profiles: 6h
         traces: 6h
 ---
@@ -270,7 +272,7 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.5.0
       annotations:
-        checksum/config: 26c8f5653b13a187eec11b72a74d52ade41c498fb77ca335eb6cba10e0fbb42d
+        checksum/config: 4f200fdf24a29c4ce14640a1fa6c159b535aacb0bbe100d28171374100b631fb
     spec:
       serviceAccountName: bulkhead-collector
       # Only the gateway gets a token, through a volume below. The privileged probe gets none.

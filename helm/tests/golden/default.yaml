@@ -67,6 +67,7 @@ data:
       path: /var/lib/bulkhead
       retain:
         logs: 6h
+        metrics: 90m
         profiles: 6h
         traces: 6h
   collector.yaml: |
@@ -94,6 +95,7 @@ data:
       reroute_backlog: true
       retain:
         logs: 6h
+        metrics: 90m
         profiles: 6h
         traces: 6h
 ---
@@ -233,6 +235,7 @@ data:
       reroute_backlog: true
       retain:
         logs: 6h
+        metrics: 90m
         profiles: 6h
         traces: 6h
 ---
@@ -330,7 +333,7 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.5.0
       annotations:
-        checksum/config: 46fbcb37a36e630c1bf5acc05efc58d4f51ce45290fe706fe1ef3403d28a3f67
+        checksum/config: 3b62123b25e5c881a8ce5ebe57cd971ed1f262058b1dbd5e90cb19f03f43d6f0
     spec:
       serviceAccountName: bulkhead-collector
       # Only the gateway gets a token, through a volume below. The privileged probe gets none.
@@ -561,6 +564,7 @@ data:
       path: /var/lib/bulkhead
       retain:
         logs: 6h
+        metrics: 90m
         profiles: 6h
         traces: 6h
 ---
@@ -728,7 +732,7 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.5.0
       annotations:
-        checksum/config: cfb5d272a48587d17575394eb4182cc0d449a3709f9fa002576ab0dacfc16fd5
+        checksum/config: 692e2a9d4a359bf4d430b11f7e3dee1d97cf5bf6eab3c825703f130c138cdce5
     spec:
       serviceAccountName: bulkhead
       # The environment variables of a Service named bulkhead would be mistaken for settings.

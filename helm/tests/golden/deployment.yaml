@@ -70,6 +70,7 @@ data:
       path: /var/lib/bulkhead
       retain:
         logs: 6h
+        metrics: 90m
         profiles: 6h
         traces: 6h
 ---
@@ -268,6 +269,7 @@ data:
       path: /var/lib/bulkhead
       retain:
         logs: 6h
+        metrics: 90m
         profiles: 6h
         traces: 6h
 ---
@@ -484,7 +486,7 @@ spec:
         helm.sh/chart: bulkhead-0.5.0
         azure.workload.identity/use: "true"
       annotations:
-        checksum/config: caf4d916ff0279c2c1f59a2dfcaeea836e93a57968ce8b7cb8228017c5df1828
+        checksum/config: 0f81a9622ae2da2930f1b778af1dc465482080485e11c7d83bd057095256b969
     spec:
       serviceAccountName: bulkhead
       # The environment variables of a Service named bulkhead would be mistaken for settings.

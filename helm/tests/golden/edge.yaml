@@ -88,6 +88,7 @@ data:
       path: /var/lib/bulkhead
       retain:
         logs: 6h
+        metrics: 90m
         profiles: 6h
         traces: 6h
 ---
@@ -307,6 +308,7 @@ data:
       path: /var/lib/bulkhead
       retain:
         logs: 6h
+        metrics: 90m
         profiles: 6h
         traces: 6h
 ---
@@ -495,7 +497,7 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.5.0
       annotations:
-        checksum/config: cfbaa7d88ff785da194d4e5cd4a8bbbe4be8437be9ddbfd508e2e093f9d87bc4
+        checksum/config: 70dcb25510682b8197943d6ba77039f0980962b819a3815b774685fea4439889
     spec:
       serviceAccountName: bulkhead
       # The environment variables of a Service named bulkhead would be mistaken for settings.

@@ -65,6 +65,7 @@ data:
       path: /var/lib/bulkhead
       retain:
         logs: 6h
+        metrics: 90m
         profiles: 6h
         traces: 6h
 ---
@@ -241,6 +242,7 @@ data:
       path: /var/lib/bulkhead
       retain:
         logs: 6h
+        metrics: 90m
         profiles: 6h
         traces: 6h
 ---
@@ -322,7 +324,7 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.5.0
       annotations:
-        checksum/config: 3b06d9a517139dc983b7c724c0380e19206ca86eb48b95ea9d7f39f190de4ddd
+        checksum/config: 037dbb08e0bebecb7a1e75edef56896f841c98d4ef55d02c758fd40d3111261b
     spec:
       serviceAccountName: bulkhead
       # The environment variables of a Service named bulkhead would be mistaken for settings.

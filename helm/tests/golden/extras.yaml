@@ -80,6 +80,7 @@ data:
       path: /var/lib/bulkhead
       retain:
         logs: 6h
+        metrics: 90m
         profiles: 6h
         traces: 6h
   collector.yaml: |
@@ -116,6 +117,7 @@ data:
       reroute_backlog: true
       retain:
         logs: 6h
+        metrics: 90m
         profiles: 6h
         traces: 6h
 ---
@@ -267,6 +269,7 @@ data:
       reroute_backlog: true
       retain:
         logs: 6h
+        metrics: 90m
         profiles: 6h
         traces: 6h
 ---
@@ -394,7 +397,7 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.5.0
       annotations:
-        checksum/config: d3309eb5f12c2a01ec2492164386bf38c24603501771e25692ac1221ca37f563
+        checksum/config: 8a40518b5c82fa187886f0f9761dff4a3bf5815425894359b417ccee7734410a
     spec:
       serviceAccountName: bulkhead-collector
       # Only the gateway gets a token, through a volume below. The privileged probe gets none.
@@ -711,6 +714,7 @@ data:
       path: /var/lib/bulkhead
       retain:
         logs: 6h
+        metrics: 90m
         profiles: 6h
         traces: 6h
 ---
@@ -901,7 +905,7 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.5.0
       annotations:
-        checksum/config: 5fea976e7cc3e5183c698e4e850f3c26c923fd0b45a75fff9632f21eee731559
+        checksum/config: 15a535666cea38f2327917aa11c9ac4b721a0a12aa49c32b6aac36bf899a10f1
     spec:
       serviceAccountName: bulkhead
       # The environment variables of a Service named bulkhead would be mistaken for settings.

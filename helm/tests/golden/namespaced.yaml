@@ -83,6 +83,7 @@ data:
       path: /var/lib/bulkhead
       retain:
         logs: 6h
+        metrics: 90m
         profiles: 6h
         traces: 6h
 ---
@@ -327,6 +328,7 @@ data:
       path: /var/lib/bulkhead
       retain:
         logs: 6h
+        metrics: 90m
         profiles: 6h
         traces: 6h
 ---
@@ -511,7 +513,7 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.5.0
       annotations:
-        checksum/config: bb1055e60bcafd29ccabfb5dffa88124ab96d52b9f75b4d042f3027613c1ecee
+        checksum/config: a538a6b1f239d34cb8172c170657d44c75a47f4bb62419d19610a891f4536de1
     spec:
       serviceAccountName: bulkhead
       # The environment variables of a Service named bulkhead would be mistaken for settings.

@@ -147,6 +147,7 @@ data:
       path: /var/lib/bulkhead
       retain:
         logs: 6h
+        metrics: 90m
         profiles: 6h
         traces: 6h
   collector.yaml: |
@@ -193,6 +194,7 @@ data:
       reroute_backlog: true
       retain:
         logs: 6h
+        metrics: 90m
         profiles: 6h
         traces: 6h
 ---
@@ -351,6 +353,7 @@ data:
       reroute_backlog: true
       retain:
         logs: 6h
+        metrics: 90m
         profiles: 6h
         traces: 6h
 ---
@@ -448,7 +451,7 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.5.0
       annotations:
-        checksum/config: b58a93f0bd6fde950e2231218890d51203b2982f8dbc15758b0d37a349e48a13
+        checksum/config: 3963dfbeba96cd6a7bae33a700d53bd8a5d098822b8ea8d6ff28d4e4f2b99a93
     spec:
       serviceAccountName: bulkhead-collector
       # Only the gateway gets a token, through a volume below. The privileged probe gets none.
@@ -896,6 +899,7 @@ data:
       path: /var/lib/bulkhead
       retain:
         logs: 6h
+        metrics: 90m
         profiles: 6h
         traces: 6h
 ---
@@ -1095,7 +1099,7 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.5.0
       annotations:
-        checksum/config: 0b2369f5c4fd4b0cfce54537d92d28032a70e618a7e1a3a8053a029fc1dfa6c1
+        checksum/config: 0df5a2bda8758a9ffe0ee773be521628f050d69e23ce1ffa9994d1b9278f82da
     spec:
       serviceAccountName: bulkhead
       # The environment variables of a Service named bulkhead would be mistaken for settings.

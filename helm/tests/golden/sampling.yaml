@@ -96,6 +96,7 @@ data:
       path: /var/lib/bulkhead
       retain:
         logs: 6h
+        metrics: 90m
         profiles: 6h
         traces: 6h
   collector.yaml: |
@@ -152,6 +153,7 @@ data:
       reroute_backlog: true
       retain:
         logs: 6h
+        metrics: 90m
         profiles: 6h
         traces: 6h
 ---
@@ -320,6 +322,7 @@ data:
       reroute_backlog: true
       retain:
         logs: 6h
+        metrics: 90m
         profiles: 6h
         traces: 6h
 ---
@@ -417,7 +420,7 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.5.0
       annotations:
-        checksum/config: 1f84b91791b088ee76f4180eb8ab27415d5b445f7b1dacd5284e13bdd650821b
+        checksum/config: c351e816daedcac471332277d14b9e68889f8555791121fca42d7eb6581903e0
     spec:
       serviceAccountName: bulkhead-collector
       # Only the gateway gets a token, through a volume below. The privileged probe gets none.
@@ -718,6 +721,7 @@ data:
       path: /var/lib/bulkhead
       retain:
         logs: 6h
+        metrics: 90m
         profiles: 6h
         traces: 6h
 ---
@@ -902,7 +906,7 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.5.0
       annotations:
-        checksum/config: b4f8193318ae6ecd92f32466bcd40fb3c6abb0d5596dd691a9f26f43bfbaab04
+        checksum/config: 9ee5448be3ee84b9c989c2a7fbdd75f31f85f770d52e1c48a98a1a1d31b0c013
     spec:
       serviceAccountName: bulkhead
       # The environment variables of a Service named bulkhead would be mistaken for settings.

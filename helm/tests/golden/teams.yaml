@@ -110,6 +110,7 @@ data:
       path: /var/lib/bulkhead
       retain:
         logs: 6h
+        metrics: 90m
         profiles: 6h
         traces: 6h
   collector.yaml: |
@@ -166,6 +167,7 @@ data:
       reroute_backlog: true
       retain:
         logs: 6h
+        metrics: 90m
         profiles: 6h
         traces: 6h
 ---
@@ -334,6 +336,7 @@ data:
       reroute_backlog: true
       retain:
         logs: 6h
+        metrics: 90m
         profiles: 6h
         traces: 6h
 ---
@@ -431,7 +434,7 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.5.0
       annotations:
-        checksum/config: e4cd033fd687dbbca8506fc36f214233491fba13efa4d39e76360c631751b233
+        checksum/config: c43d8c4af9055cdc6e7057ca0ebd433420ac259328f4731a8ebf4887d9c38cf3
     spec:
       serviceAccountName: bulkhead-collector
       # Only the gateway gets a token, through a volume below. The privileged probe gets none.
@@ -777,6 +780,7 @@ data:
       path: /var/lib/bulkhead
       retain:
         logs: 6h
+        metrics: 90m
         profiles: 6h
         traces: 6h
 ---
@@ -998,7 +1002,7 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.5.0
       annotations:
-        checksum/config: ac4c763afe81ea7d94745ebb11e265b1e37f666ed33bc9a3c4c577142416c460
+        checksum/config: 9122bad687fe48f0e3a5a207f4815e7dcd6814e9b612272049e88f19c87930f3
     spec:
       serviceAccountName: bulkhead
       # The environment variables of a Service named bulkhead would be mistaken for settings.

@@ -45,7 +45,7 @@ class Reader:
 
     def run(self, block: str) -> str:
         self.note(block)
-        script = f'PATH={os.environ["BULKHEAD_BIN_DIR"]}:$PATH TMPDIR=$PWD; export TMPDIR\n{block}'
+        script = f"PATH={os.environ['BULKHEAD_BIN_DIR']}:$PATH TMPDIR=$PWD; export TMPDIR\n{block}"
         return self.trial.cluster.run("bash", "-euo", "pipefail", "-c", script, cwd=self.trial.directory)
 
 
