@@ -55,6 +55,11 @@ pub(crate) struct Outline {
 }
 
 impl Outline {
+    pub(super) fn reference(&self) -> api::SpanReference {
+        let span_id = crate::span::shown_id(self.id.to_be_bytes()).into();
+        api::SpanReference { trace_id: self.trace_id.clone(), span_id }
+    }
+
     pub(crate) fn of(span: &SpanHead<'_>, origin: &SpanResource, analyzer: &mut Analyzer) -> Outline {
         let callee = matches!(span.kind(), "client" | "producer").then(|| {
             let (name, is_database) = analyzer.callee(span.encoded);

@@ -6,13 +6,13 @@
 
 use super::baseline::{FAILURES_MIN, FailureBaseline, LatencyBaseline};
 use super::periods::{Clock, MINUTE_MS, Periods};
-use super::track::Track;
 use crate::counts::Counts;
 use api::Symptom;
 use model::sort::CompactSort;
 use serde::{Deserialize, Serialize};
 
-/// A period of a mark is calm if it has few failures, and less than this share of those in the worst one.
+/// A period within a mark is calm if it has few failures, and less than this share of those that the share of the worst
+/// period predicts.
 const CALM_SHARE_MAX: f64 = 0.1;
 
 /// Successive settled periods that had a symptom.
@@ -44,30 +44,28 @@ impl Mark {
 
     /// Divides a mark of errors at its calm periods. Marked periods never enter the baseline, so everyday failures can
     /// keep a mark from one incident to the next.
-    pub(super) fn without_calm_periods(self, track: &Track, clock: Clock) -> Vec<Mark> {
-        let periods = clock.periods;
-        let first = periods.number(self.since_ms.max(clock.covered_from_ms()));
-        let last = periods.number(self.until_ms.saturating_sub(1));
-        let mut failing: Vec<(u64, u64)> =
-            (first..=last).filter_map(|at| Some((at, track.counts(at)?.failures))).collect();
-        let worst = failing.iter().map(|(_, failures)| *failures).max().unwrap_or(0);
-        failing.retain(|(_, failures)| *failures >= FAILURES_MIN || *failures as f64 >= CALM_SHARE_MAX * worst as f64);
-        if self.symptom != Symptom::Errors || worst == 0 {
-            return vec![self];
-        }
+    pub(super) fn without_calm_periods(self, covered: &Covered<'_>, periods: Periods) -> Vec<Mark> {
+        let numbers = periods.number(self.since_ms)..=periods.number(self.until_ms.saturating_sub(1));
+        let own: Vec<_> = covered.iter().copied().filter(|(number, _)| numbers.contains(number)).collect();
+        let worst = own.iter().max_by_key(|(_, counts)| counts.failures).filter(|it| it.1.failures >= FAILURES_MIN);
+        let (Symptom::Errors, Some((_, worst))) = (self.symptom, worst) else { return vec![self] };
 
-        let sum = |part: &[(u64, u64)]| part.iter().map(|(_, failures)| *failures as f64).sum::<f64>();
-        let mark = |part: &[(u64, u64)]| {
-            let (from, to) = (part[0], part[part.len() - 1]);
+        let is_calm = |(_, counts): &(u64, &Counts)| {
+            let limit = CALM_SHARE_MAX * worst.failed_share() * counts.records as f64;
+            limit >= 1.0 && counts.failures < FAILURES_MIN && (counts.failures as f64) < limit
+        };
+        let failures = |part: &Covered<'_>| part.iter().map(|(_, counts)| counts.failures).sum::<u64>();
+        let mark = |part: &Covered<'_>| {
+            let (from, to) = (part[0].0, part[part.len() - 1].0);
             // The first and the last period of the mark may be calm because the incident covers little of them.
             Mark {
-                since_ms: if from.0 <= first + 1 { self.since_ms } else { periods.start_ms(from.0) },
-                until_ms: if to.0 + 1 >= last { self.until_ms } else { periods.start_ms(to.0 + 1) },
-                extra: self.extra * sum(part) / sum(&failing),
+                since_ms: if from <= own[0].0 + 1 { self.since_ms } else { periods.start_ms(from) },
+                until_ms: if to + 1 >= own[own.len() - 1].0 { self.until_ms } else { periods.start_ms(to + 1) },
+                extra: self.extra * failures(part) as f64 / failures(&own) as f64,
                 ..self
             }
         };
-        failing.chunk_by(|earlier, later| earlier.0 + 1 == later.0).map(mark).collect()
+        own.split(is_calm).filter(|part| failures(part) >= FAILURES_MIN).map(mark).collect()
     }
 }
 

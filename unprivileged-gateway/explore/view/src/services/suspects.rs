@@ -66,6 +66,8 @@ pub struct Suspect {
     /// The time that the figures cover, and the length of their periods.
     pub(super) range: Range<u64>,
     pub(super) period_ms: u64,
+    /// The times between the marks that it consists of, each with the bad requests of the mark before it.
+    pub(super) gaps: Vec<(Range<u64>, u64)>,
     pub(super) draws: Vec<Draw>,
 }
 
@@ -157,7 +159,11 @@ impl Suspect {
     }
 
     /// Returns the suspect that reaches from this one to the end of a later one with the same requests.
-    pub(super) fn followed_by(self, later: Suspect) -> Suspect {
+    pub(super) fn followed_by(mut self, later: Suspect) -> Suspect {
+        let before_gaps: u64 = self.gaps.iter().map(|(_, requests)| requests).sum();
+        if self.until_ms < later.since_ms {
+            self.gaps.push((self.until_ms..later.since_ms, self.requests - before_gaps));
+        }
         Suspect {
             until_ms: later.until_ms,
             ended_ms: later.ended_ms,
@@ -262,8 +268,7 @@ impl Readings<'_> {
     /// Returns one suspect for each time in which a track has had a symptom, the largest first.
     fn suspects_of(&self, symptom: Symptom, route: &str, track: &Track, reading: &Reading) -> Vec<Suspect> {
         let marks = reading.marks.iter().filter(|mark| mark.symptom == symptom);
-        let marks = marks.flat_map(|mark| mark.without_calm_periods(track, self.clock));
-        let mut suspects: Vec<Suspect> = marks.filter_map(|mark| self.suspect(route, track, &mark)).collect();
+        let mut suspects: Vec<Suspect> = marks.filter_map(|mark| self.suspect(route, track, mark)).collect();
         suspects.compact_sort_by(|a, b| b.excess.total_cmp(&a.excess));
         suspects.truncate(MARKS_MAX);
         suspects
@@ -322,6 +327,7 @@ impl Readings<'_> {
             usual_per_s: usual / seconds,
             range: clock.covered_from_ms()..clock.now_ms,
             period_ms: clock.periods.length_ms,
+            gaps: Vec::new(),
             draws,
         })
     }

@@ -140,9 +140,12 @@ impl TimeSearch {
         }
     }
 
-    /// Returns the recoveries between some runs of failures. Slow requests come too unevenly to tell one.
+    /// Returns the recoveries between some runs of failures, and the gaps of the marks where those were not counted.
+    /// Slow requests come too unevenly to tell a recovery.
     fn pauses(&self, runs: &[Range<u64>], bad: &Columns, good: &Columns) -> Vec<(Range<u64>, u64)> {
-        let (Symptom::Errors, Some(first)) = (self.suspect.symptom, runs.first()) else { return Vec::new() };
+        let (Symptom::Errors, Some(first)) = (self.suspect.symptom, runs.first()) else {
+            return self.suspect.gaps.clone();
+        };
         let large: Vec<_> = runs.iter().filter(|run| bad.sum(run.start..run.end) >= PART_REQUESTS_MIN).collect();
         let is_recovery = |gap: &Range<u64>| {
             gap.start + QUIET_MS <= gap.end && good.sum(gap.clone()) >= RECOVERED_REQUESTS_MIN.max(bad.sum(gap.clone()))
@@ -150,7 +153,18 @@ impl TimeSearch {
 
         let mut since_ms = first.start;
         let gaps = large.windows(2).map(|pair| pair[0].end..pair[1].start).filter(is_recovery);
-        gaps.map(|gap| (gap.clone(), bad.sum(std::mem::replace(&mut since_ms, gap.end)..gap.start))).collect()
+        let mut pauses: Vec<_> =
+            gaps.map(|gap| (gap.clone(), bad.sum(std::mem::replace(&mut since_ms, gap.end)..gap.start))).collect();
+
+        let mut before_gap = 0;
+        for (gap, requests) in &self.suspect.gaps {
+            before_gap += requests;
+            if gap.end > bad.end_ms() && gap.start > since_ms {
+                let in_earlier_parts: u64 = pauses.iter().map(|(_, requests)| requests).sum();
+                pauses.push((gap.clone(), before_gap.saturating_sub(in_earlier_parts).max(1)));
+            }
+        }
+        pauses
     }
 
     /// Returns the times in which the bad requests have the rate of the incident, by their cumulative excess over a

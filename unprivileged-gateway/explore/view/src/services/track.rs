@@ -229,6 +229,7 @@ impl Track {
             Some(_) => (self.baselines().recent(&self.runs, &periods, clock), self.latency.usual_p95_ms()),
             None => (self.baselines().current(&periods, clock), self.latency.usual_p95_ms()),
         };
+        let marks: Vec<Mark> = marks.iter().flat_map(|it| it.without_calm_periods(&periods, clock.periods)).collect();
 
         let [failing, slowdown] = [Symptom::Errors, Symptom::Delay].map(|symptom| {
             let rank = |mark: &&Mark| (mark.ended_ms(clock).is_none(), mark.extra as u64, mark.since_ms);

@@ -6,9 +6,8 @@ use super::super::suspects::Suspect;
 use super::super::times::Times;
 use super::compare::{Change, Place};
 use super::tree::{Tree, service_node};
-use super::{Examined, Proof, TRACES_MIN, overlaps, text};
-use crate::span::shown_id;
-use api::{Cause, NodeName, RouteName, SpanReference, Symptom};
+use super::{Examined, Proof, TRACES_MIN, overlaps, pauses, text};
+use api::{Cause, NodeName, RouteName, Symptom};
 use expression::query::field_term;
 use model::sort::CompactSort;
 use std::cmp::Reverse;
@@ -18,31 +17,28 @@ use std::collections::{BTreeMap, BTreeSet};
 const UNEXPLAINED_MIN: u64 = 20;
 const UNEXPLAINED_FROM: f64 = 10.0;
 
-/// An incident with what it was found from.
-pub(super) struct Stated<'a> {
+/// An incident with the suspect that has its times.
+pub(super) struct Stated {
     pub(super) cause: Cause,
     /// Whether it can be laid at its origin.
     pub(super) is_located: bool,
-    pub(super) leading: Leading<'a>,
-    /// A span of each trace that shows the incident.
-    pub(super) shown: Vec<&'a Outline>,
+    pub(super) leading: Suspect,
 }
 
-/// The requests of the route that gives an incident its times, and those of them whose traces were examined.
-#[derive(Clone)]
-pub(super) struct Leading<'a> {
-    pub(super) suspect: Suspect,
-    pub(super) bad: Vec<&'a Outline>,
-}
-
-/// Describes a proven difference.
-pub(super) fn cause<'a>(snapshot: &Snapshot<'_>, proof: &Proof<'_, 'a>) -> Option<Stated<'a>> {
-    let example = *proof.findings.first()?;
-    let Place { service, change } = &example.place;
-    let suspects = || proof.suspects.iter().map(|(one, _)| one.suspect);
+/// Describes a proven difference, once for each time in which it has shown.
+pub(super) fn causes(snapshot: &Snapshot<'_>, proof: &Proof<'_, '_>) -> Vec<Stated> {
     // The calls to one callee may be those of several services.
-    let only_service = if proof.findings.iter().all(|it| it.place.service == *service) { service.as_str() } else { "" };
-    let (extent, leading) = extent(snapshot, &proof.suspects, only_service)?;
+    let services: BTreeSet<&str> = proof.findings.iter().map(|finding| &*finding.place.service).collect();
+    let only_service = services.first().copied().filter(|_| services.len() == 1).unwrap_or_default();
+    let shown: Vec<&Outline> = proof.findings.iter().map(|finding| finding.span).collect();
+
+    let (extents, leading) = extents(snapshot, &proof.suspects, only_service, Some(&shown)).unwrap_or_default();
+    extents.into_iter().filter_map(|extent| cause(snapshot, proof, extent, &leading)).collect()
+}
+
+fn cause(snapshot: &Snapshot<'_>, proof: &Proof<'_, '_>, extent: Cause, leading: &Suspect) -> Option<Stated> {
+    let Place { service, change } = &proof.findings.first()?.place;
+    let suspects = || proof.suspects.iter().map(|(one, _)| one.suspect);
     let (symptom, since_ms) = (extent.symptom, extent.since_ms?);
     let deploy_of = |name: &str| {
         let deploy = snapshot.service(name)?.deploy_at(since_ms)?;
@@ -72,12 +68,9 @@ pub(super) fn cause<'a>(snapshot: &Snapshot<'_>, proof: &Proof<'_, 'a>) -> Optio
     let mut sentence = text::sentence(symptom, &origin, &proof.findings, only_route, &affected);
     sentence.extend(deploy.iter().map(|(name, deploy)| format!(", after the deploy of {name} {}", deploy.version)));
     let normal: Vec<&Tree<'_>> = proof.suspects.iter().flat_map(|(one, _)| &one.normal).collect();
-    let traces: BTreeSet<&str> = proof.findings.iter().map(|finding| &*finding.span.trace_id).collect();
 
     // Without exact times, a delay is known only to the period, which may begin before the deploy.
-    let is_rough = symptom == Symptom::Delay
-        && exact_times(snapshot, &leading.suspect).is_none()
-        && !leading.suspect.is_selected();
+    let is_rough = symptom == Symptom::Delay && exact_times(snapshot, leading).is_none() && !leading.is_selected();
     let cause = Cause {
         origin,
         service: service.clone(),
@@ -86,14 +79,12 @@ pub(super) fn cause<'a>(snapshot: &Snapshot<'_>, proof: &Proof<'_, 'a>) -> Optio
         since_ms: Some(deploy.iter().filter(|_| is_rough).fold(since_ms, |ms, it| ms.max(it.1.at_ms))),
         wait_ms: matches!(change, Change::Wait(_)).then(|| text::figures(&proof.findings).0 / 1e6),
         version: deploy.map(|(_, deploy)| deploy.version),
-        traces: traces.len() as u64,
-        example: reference(example.span),
         differences: text::differences(symptom, &proof.findings, &normal),
         text: sentence,
         ..extent
     };
     let is_located = !matches!(change, Change::TimeBetween(_) | Change::CallsLost(_));
-    Some(Stated { cause, is_located, leading, shown: proof.findings.iter().map(|it| it.span).collect() })
+    Some(Stated { cause, is_located, leading: leading.clone() })
 }
 
 /// Returns the marked services on the way to a difference, the most distant caller first, and the routes on that way.
@@ -119,18 +110,19 @@ fn affected<'a>(
     (affected, routes.into_iter().collect())
 }
 
-pub(super) fn exact_times<'a>(snapshot: &Snapshot<'a>, suspect: &Suspect) -> Option<&'a Times> {
+fn exact_times<'a>(snapshot: &Snapshot<'a>, suspect: &Suspect) -> Option<&'a Times> {
     snapshot.times.iter().find(|(search, _)| search.suspect.key() == suspect.key()).map(|(_, times)| times)
 }
 
-/// Returns the times, the number of requests and the examples of an incident that has a share of each suspect. Also
-/// returns the route that has those times, which is one of `service` if possible, since its callers have other
-/// incidents too.
-fn extent<'a>(
+/// Returns the times, the number of requests and the examples of each part of an incident that has a share of each
+/// suspect. `shown` has the spans that show its difference, if it has one. Also returns the suspect that has those
+/// times, which is one of `service` if possible, since its callers have other incidents too.
+fn extents(
     snapshot: &Snapshot<'_>,
-    suspects: &[(&Examined<'a>, f64)],
+    suspects: &[(&Examined<'_>, f64)],
     service: &str,
-) -> Option<(Cause, Leading<'a>)> {
+    shown: Option<&[&Outline]>,
+) -> Option<(Vec<Cause>, Suspect)> {
     // A request passes several services, so it is counted in the one that has the most.
     let mut requests: BTreeMap<&str, f64> = BTreeMap::new();
     for (one, share) in suspects {
@@ -148,32 +140,35 @@ fn extent<'a>(
     let largest = suspects.iter().max_by_key(rank)?.0;
     // The mark of another route may span several marks of this one.
     let of_route = || suspects.iter().map(|(one, _)| one).filter(|one| one.suspect.has_same_requests(largest.suspect));
-    let suspect = of_route().map(|one| one.suspect.clone()).reduce(Suspect::followed_by)?;
-    let leading = Leading { suspect, bad: of_route().flat_map(|one| one.bad).collect() };
+    let leading = of_route().map(|one| one.suspect.clone()).reduce(Suspect::followed_by)?;
+    let bad: Vec<&Outline> = of_route().flat_map(|one| one.bad).collect();
 
-    let Suspect { symptom, since_ms, ended_ms, .. } = leading.suspect;
-    let of_periods = Times { since_ms, ended_ms, ..Times::default() };
-    let times = exact_times(snapshot, &leading.suspect).unwrap_or(&of_periods);
+    let Suspect { symptom, since_ms, ended_ms, .. } = leading;
+    let of_periods = Times { since_ms, ended_ms, requests: None, pauses: leading.gaps.clone() };
+    let times = exact_times(snapshot, &leading).unwrap_or(&of_periods);
     // The figures may cover only a part of the incident.
-    let scale = times.requests.map_or(1.0, |all| all as f64 / leading.suspect.requests.max(1) as f64);
+    let scale = times.requests.map_or(1.0, |all| all as f64 / leading.requests.max(1) as f64);
+    let traces: BTreeSet<&str> = shown.unwrap_or_default().iter().map(|span| &*span.trace_id).collect();
+    let shown = shown.unwrap_or(&bad);
 
-    let cause = Cause {
+    let whole = Cause {
         symptom,
         since_ms: Some(times.since_ms),
         until_ms: times.ended_ms,
         requests: (scale * requests).round() as u64,
+        traces: traces.len() as u64,
         examined: examined.len() as u64,
-        example: largest.bad.first().map(reference).unwrap_or_default(),
-        normal_example: largest.normal.first().map(|tree| reference(tree.root.span)),
-        search: format!("{} {}", field_term("service", &leading.suspect.service), leading.suspect.search(true)),
+        example: shown.first().map(|span| span.reference()).unwrap_or_default(),
+        normal_example: largest.normal.first().map(|tree| tree.root.span.reference()),
+        search: format!("{} {}", field_term("service", &leading.service), leading.search(true)),
         ..Cause::default()
     };
-    Some((cause, leading))
+    Some((pauses::divide(whole, &leading, times, &bad, shown), leading))
 }
 
 /// Returns one incident for each time and symptom of the suspects that no difference explains. They must be in the
 /// order of their starts.
-pub(super) fn without_difference<'a>(snapshot: &Snapshot<'_>, suspects: &[&Examined<'a>]) -> Vec<Stated<'a>> {
+pub(super) fn without_difference<'a>(snapshot: &Snapshot<'_>, suspects: &[&Examined<'a>]) -> Vec<Stated> {
     let is_clear = |it: &Suspect| it.requests >= UNEXPLAINED_MIN && it.bad_per_s >= UNEXPLAINED_FROM * it.usual_per_s;
     let mut groups: Vec<Vec<(&Examined<'a>, f64)>> = Vec::new();
     for one in suspects.iter().filter(|one| is_clear(one.suspect)) {
@@ -187,29 +182,26 @@ pub(super) fn without_difference<'a>(snapshot: &Snapshot<'_>, suspects: &[&Exami
     }
 
     let stated = |group: Vec<(&Examined<'a>, f64)>| {
-        let (extent, leading) = extent(snapshot, &group, "")?;
+        let (extents, leading) = extents(snapshot, &group, "", None).unwrap_or_default();
         let services: BTreeSet<&str> = group.iter().map(|(one, _)| &*one.suspect.service).collect();
         let route = |(one, _): &(&Examined<'_>, f64)| RouteName {
             service: one.suspect.service.clone(),
             route: one.suspect.route.clone(),
         };
-        let cause = Cause {
-            origin: service_node(&leading.suspect.service),
-            service: leading.suspect.service.clone(),
+        let cause = |extent: Cause| Cause {
+            origin: service_node(&leading.service),
+            service: leading.service.clone(),
             text: text::without_difference(
-                leading.suspect.symptom,
+                leading.symptom,
                 extent.examined >= TRACES_MIN as u64,
                 &services.iter().copied().collect::<Vec<_>>(),
             ),
-            affected: services.into_iter().map(str::to_owned).collect(),
+            affected: services.iter().copied().map(str::to_owned).collect(),
             routes: group.iter().map(route).filter(|it| !it.route.is_empty()).collect(),
             ..extent
         };
-        Some(Stated { cause, is_located: false, shown: leading.bad.clone(), leading })
+        let stated = |extent| Stated { cause: cause(extent), is_located: false, leading: leading.clone() };
+        extents.into_iter().map(stated).collect::<Vec<_>>()
     };
-    groups.into_iter().filter_map(stated).collect()
-}
-
-pub(super) fn reference(span: &Outline) -> SpanReference {
-    SpanReference { trace_id: span.trace_id.clone(), span_id: shown_id(span.id.to_be_bytes()).into() }
+    groups.into_iter().flat_map(stated).collect()
 }

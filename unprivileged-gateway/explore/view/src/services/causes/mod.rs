@@ -21,7 +21,7 @@ use super::suspects::Suspect;
 use super::times::TimeSearch;
 use api::{Cause, Symptom};
 use compare::{Change, Comparison, Finding, Place};
-use describe::{Leading, Stated, cause, exact_times, without_difference};
+use describe::{Stated, without_difference};
 use model::sort::CompactSort;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -64,7 +64,7 @@ struct Proof<'e, 'a> {
     suspects: Vec<(&'e Examined<'a>, f64)>,
 }
 
-pub(super) fn find<'a>(snapshot: &'a Snapshot<'a>, evidence: &'a Evidence) -> Incidents {
+pub(super) fn find(snapshot: &Snapshot<'_>, evidence: &Evidence) -> Incidents {
     let mut examined = examine(snapshot, evidence);
     stalls::merge(&mut examined);
     examined.compact_sort_by_key(|one| one.suspect.since_ms);
@@ -83,7 +83,7 @@ pub(super) fn find<'a>(snapshot: &'a Snapshot<'a>, evidence: &'a Evidence) -> In
 
     let proofs: Vec<&Proof<'_, '_>> = proofs.values().flatten().collect();
     let own = proofs.iter().filter(|proof| !proofs.iter().any(|it| overloads(it, proof) || stalls::bursts(it, proof)));
-    let mut stated: Vec<Stated<'_>> = own.filter_map(|proof| cause(snapshot, proof)).collect();
+    let mut stated: Vec<Stated> = own.flat_map(|proof| describe::causes(snapshot, proof)).collect();
 
     // Timeouts make requests slow and failed, and the traces may explain only one of the two.
     let is_explained = |one: &&Examined<'_>| {
@@ -92,11 +92,6 @@ pub(super) fn find<'a>(snapshot: &'a Snapshot<'a>, evidence: &'a Evidence) -> In
     };
     let rest: Vec<_> = examined.iter().filter(|one| one.suspect.queue.is_none() && !is_explained(one)).collect();
     stated.extend(without_difference(snapshot, &rest));
-    let divide = |it: Stated<'a>| {
-        let times = exact_times(snapshot, &it.leading.suspect);
-        pauses::divide(it, times)
-    };
-    let mut stated: Vec<Stated<'_>> = stated.into_iter().flat_map(divide).collect();
 
     stated.compact_sort_by_key(|it| {
         (!it.is_located, it.cause.symptom, Reverse((it.cause.requests, it.cause.affected.len())))
@@ -105,7 +100,7 @@ pub(super) fn find<'a>(snapshot: &'a Snapshot<'a>, evidence: &'a Evidence) -> In
     stated.retain(|it| !causes.iter().any(|larger| is_side_effect(&it.cause, larger)));
 
     let mut incidents = Incidents::default();
-    for Stated { cause, is_located, leading: Leading { suspect: leading, .. }, .. } in stated {
+    for Stated { cause, is_located, leading } in stated {
         let list = if is_located { &mut incidents.causes } else { &mut incidents.unexplained };
         if let Some(same) = list.iter_mut().find(|known| known.origin == cause.origin && are_at_once(known, &cause)) {
             join(same, cause);

@@ -4,44 +4,60 @@
 //! short range have two.
 
 use super::super::evidence::Outline;
+use super::super::suspects::Suspect;
 use super::super::times::Times;
-use super::describe::{Stated, reference};
 use api::Cause;
 use std::ops::Range;
 
-/// Returns one incident for each part in whose traces it shows. It stays whole unless every part has examined traces.
-pub(super) fn divide<'a>(whole: Stated<'a>, times: Option<&Times>) -> Vec<Stated<'a>> {
-    let Some(times) = times.filter(|times| !times.pauses.is_empty()) else { return vec![whole] };
-    let is_in = |span: &Outline, time: &Range<u64>| time.contains(&(span.end / 1_000_000));
+/// One part of an incident, with a span of each examined trace that shows the incident.
+struct Part<'a> {
+    time: Range<u64>,
+    shown: Vec<&'a Outline>,
+    examined: usize,
+    /// The bad requests that the incident explains.
+    requests: f64,
+}
 
-    let mut parts = Vec::new();
-    for (time, requests) in times.parts(whole.leading.suspect.requests) {
-        let examined: Vec<&Outline> = whole.leading.bad.iter().copied().filter(|span| is_in(span, &time)).collect();
-        if examined.is_empty() {
-            return vec![whole];
+/// Returns the parts of the time range in whose traces an incident shows. `bad` has the examined requests of the
+/// suspect, and `shown` a span of each trace that shows it. It stays whole unless every part has examined requests.
+pub(super) fn divide(
+    whole: Cause,
+    suspect: &Suspect,
+    times: &Times,
+    bad: &[&Outline],
+    shown: &[&Outline],
+) -> Vec<Cause> {
+    let (mut parts, mut earlier_requests) = (Vec::new(), 0.0);
+    for (time, requests) in times.parts(suspect.requests) {
+        if time.end <= suspect.range.start {
+            earlier_requests += requests as f64;
+            continue;
         }
 
-        let of_trace = |bad: &&Outline| whole.shown.iter().copied().find(|span| span.trace_id == bad.trace_id);
+        let examined: Vec<_> = bad.iter().filter(|span| time.contains(&(span.end / 1_000_000))).collect();
+        if examined.is_empty() || times.pauses.is_empty() {
+            return vec![whole];
+        }
+        let of_trace = |bad: &&&Outline| shown.iter().copied().find(|span| span.trace_id == bad.trace_id);
         let shown: Vec<&Outline> = examined.iter().filter_map(of_trace).collect();
-        let explained = requests as f64 * shown.len() as f64 / examined.len() as f64;
-        parts.extend(shown.first().map(|example| (time, explained, reference(example), shown.len(), examined.len())));
+        let requests = requests as f64 * shown.len() as f64 / examined.len() as f64;
+        parts.push(Part { time, shown, examined: examined.len(), requests });
     }
+
+    parts.retain(|part| !part.shown.is_empty());
     if parts.is_empty() {
         return vec![whole];
     }
 
-    let all: f64 = parts.iter().map(|(_, explained, ..)| explained).sum();
-    let stated = |(time, explained, example, traces, examined): (Range<u64>, f64, _, usize, usize)| {
-        let cause = Cause {
-            since_ms: Some(time.start),
-            until_ms: Some(time.end).filter(|end| *end < u64::MAX),
-            requests: (whole.cause.requests as f64 * explained / all).round() as u64,
-            traces: whole.cause.traces.min(traces as u64),
-            examined: examined as u64,
-            example,
-            ..whole.cause.clone()
-        };
-        Stated { cause, leading: whole.leading.clone(), shown: Vec::new(), ..whole }
+    let all = earlier_requests + parts.iter().map(|part| part.requests).sum::<f64>();
+    let cause = |Part { time, shown, examined, requests }| Cause {
+        since_ms: Some(time.start),
+        until_ms: Some(time.end).filter(|end| *end < u64::MAX),
+        requests: (whole.requests as f64 * requests / all).round() as u64,
+        traces: whole.traces.min(shown.len() as u64),
+        examined: examined as u64,
+        example: shown[0].reference(),
+        ..whole.clone()
     };
-    parts.into_iter().map(stated).collect()
+    parts.into_iter().map(cause).collect()
 }

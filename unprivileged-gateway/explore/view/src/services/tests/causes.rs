@@ -165,8 +165,13 @@ impl World {
 
     /// Returns the origin, the seconds and the requests of each incident of the last 15 minutes, with exact times.
     fn timeline(&mut self, now_s: u64) -> Vec<(String, Range<u64>, u64)> {
+        self.timeline_of(Some(15), now_s)
+    }
+
+    fn timeline_of(&mut self, minutes: Option<u64>, now_s: u64) -> Vec<(String, Range<u64>, u64)> {
         let now_ms = now_s * 1000;
-        self.services.periods.minutes = Some(15);
+        self.services.periods.minutes = minutes;
+        self.services.times.clear();
         for search in super::incidents::incidents(&mut self.services, &self.spans, now_ms, false).time_searches {
             let columns = |grid: Grid, has_failed| {
                 let is_counted = |span: &&Outline| span.route.is_some() && span.has_failed == has_failed;
@@ -267,6 +272,32 @@ fn a_mark_of_the_caller_that_spans_two_of_the_origin_leaves_them_apart() {
 
     let of_pay: Vec<_> = world.timeline(850).into_iter().filter(|(origin, ..)| origin == "pay").collect();
     assert_eq!(of_pay, [("pay".into(), 361..419, 58), ("pay".into(), 601..659, 58)]);
+}
+
+#[test]
+fn a_second_outage_that_goes_on_has_its_own_start_in_every_range() {
+    let pay = step("pay", []).failing_in(361..419).failing_in(661..900);
+    let mut world = World::default();
+    world.play(0..745, &[step("front", [pay.failing(30)])]);
+
+    let times = |all: Vec<(String, Range<u64>, u64)>| all.into_iter().map(|it| it.1).collect::<Vec<_>>();
+    assert_eq!(times(world.timeline_of(None, 745)).as_slice(), std::slice::from_ref(&(660..745)));
+    assert_eq!(times(world.timeline(745)), [360..421, 660..745]);
+    let snapshot = world.services.snapshot(745_000);
+    let figures = &snapshot.service("pay").unwrap().requests.figures;
+    assert_eq!((figures.errors_since_ms, figures.errors_until_ms), (Some(660_000), None));
+}
+
+#[test]
+fn an_outage_with_minutes_without_requests_is_one_incident() {
+    let request = [step("front", [step("pay", []).failing_in(360..900)])];
+    let mut world = World::default();
+    world.play(0..360, &request);
+    for second in [360, 480, 600, 720] {
+        world.play(second..second + 6, &request);
+    }
+    let starts: Vec<_> = world.timeline(730).into_iter().map(|(origin, seconds, _)| (origin, seconds.start)).collect();
+    assert_eq!(starts, [("pay".into(), 360)]);
 }
 
 #[test]
