@@ -147,6 +147,7 @@ struct App {
     evidence: evidence::EvidenceCache,
     incident_times: incident_times::IncidentTimes,
     outages: outages::Outages,
+    released_traces: release::ReleasedTraces,
     other_nodes: all_nodes::OtherNodes,
     streams: Arc<Semaphore>,
     /// The latest status as JSON. It is empty until the first tick.
@@ -176,6 +177,7 @@ impl Admin {
             evidence: evidence::EvidenceCache::default(),
             incident_times: incident_times::IncidentTimes::default(),
             outages: outages::Outages::default(),
+            released_traces: release::ReleasedTraces::default(),
             other_nodes: all_nodes::OtherNodes::default(),
             streams: Arc::new(Semaphore::new(events::STREAMS_MAX)),
             latest_status: watch::channel("".into()).0,

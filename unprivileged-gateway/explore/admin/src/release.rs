@@ -15,6 +15,7 @@ use futures_util::StreamExt;
 use http::{Method, StatusCode, Uri};
 use model::quantity::parse_duration;
 use model::sort::CompactSort;
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 use store::release::{self, ReleaseRequest, Selection};
@@ -38,6 +39,20 @@ const RETRY_FOR_MS: u64 = 15 * 60_000;
 const SELECTIONS_MAX: usize = 20;
 /// The maximum length of a name in a selection, which is that of a pod's name in Kubernetes.
 const NAME_BYTES_MAX: usize = 253;
+const TRACES_REMEMBERED_MAX: usize = 1024;
+
+/// The traces of the latest releases by ID, since the start of this node.
+#[derive(Default)]
+pub(super) struct ReleasedTraces(parking_lot::Mutex<VecDeque<[u8; 16]>>);
+
+impl ReleasedTraces {
+    fn add(&self, id: [u8; 16]) {
+        let mut ids = self.0.lock();
+        ids.retain(|known| *known != id);
+        ids.push_front(id);
+        ids.truncate(TRACES_REMEMBERED_MAX);
+    }
+}
 
 pub(super) async fn release(State(app): State<Arc<App>>, uri: Uri) -> Result<Response, ApiError> {
     let query = Query::parse(uri.query());
@@ -91,6 +106,9 @@ async fn round(app: &App, job: u64, query: &Query) -> Result<ReleaseResponse, Ap
     let scope = Scope::of(query, Scope::Cluster)?;
     let (store, config) = app.parts.wal.store()?;
     let frames = app.parts.searcher.for_release(Storage::of(&store, &config), request.selection.clone());
+    if let Some(id) = request.selection.trace_id.filter(|_| !request.is_dry_run) {
+        app.released_traces.add(id);
+    }
     let mut progress = store.release(job, config, request, frames);
     // Only these parameters are passed on, because the query may also have the client's token.
     let keys = ["trace_id", "namespace", "pod", "service", "q", "from_ms", "to_ms", "destination", "rule", "dry_run"];
@@ -121,12 +139,17 @@ async fn finish(app: &App, query: &Query, deadline: Instant) -> Result<ReleaseRe
     Ok(response)
 }
 
-/// Whether releases have sent all stored spans of a trace to a destination. Only their copies in the WALs tell, so
-/// this is a dry run on all nodes. The result is false if that does not finish in one round.
+/// Whether a recent release of a trace has sent all its stored spans to a destination. Only the copies in the WALs
+/// tell, so this is a dry run on all nodes. That takes a turn among the releases, which other traces must not.
 pub(super) async fn has_sent(app: &App, trace_id: &str, destination: &str) -> bool {
+    if !release::trace_id(trace_id).is_some_and(|id| app.released_traces.0.lock().contains(&id)) {
+        return false;
+    }
+
     let query = Query::default().with("trace_id", trace_id).with("destination", destination).with("dry_run", "true");
-    let response = round(app, release::new_job(), &query).await;
-    response.is_ok_and(|it| !it.is_running && it.spans == 0 && it.released_earlier > 0)
+    let Ok(response) = round(app, release::new_job(), &query).await else { return false };
+    let is_complete = !response.is_running && response.unreadable == 0 && failure(&response).is_none();
+    is_complete && response.spans == 0 && response.released_earlier > 0
 }
 
 /// The release of a rule is repeated while a node reaches its limit, so that one request sends all that it holds.
