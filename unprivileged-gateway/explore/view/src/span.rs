@@ -116,7 +116,7 @@ impl<'a> SpanHead<'a> {
     pub(super) fn is_request(&self) -> bool {
         match self.kind() {
             "server" | "consumer" => true,
-            "client" => self.is_root() && !std::str::from_utf8(self.name).is_ok_and(is_waiting_for_work),
+            "client" => self.is_root() && !is_waiting_for_work(self.name),
             _ => self.is_root(),
         }
     }
@@ -276,7 +276,7 @@ pub(super) fn shown_id(id: [u8; 8]) -> Box<str> {
 
 /// Whether a root span of a client only waits for a message, as the blocking commands of Redis and the polls of
 /// consumers do.
-pub(crate) fn is_waiting_for_work(name: &str) -> bool {
+pub(crate) fn is_waiting_for_work(name: &[u8]) -> bool {
     const OPERATIONS: [&str; 13] = [
         "BLPOP",
         "BRPOP",
@@ -292,8 +292,12 @@ pub(crate) fn is_waiting_for_work(name: &str) -> bool {
         "poll",
         "ReceiveMessage",
     ];
-    let is_waiting = |word: &str| OPERATIONS.iter().any(|operation| operation.eq_ignore_ascii_case(word));
-    name.split([' ', '.']).any(is_waiting)
+    // This runs for each root span of a client, and the first letter rules out most words.
+    let is_waiting = |word: &[u8]| {
+        matches!(word.first().map(u8::to_ascii_lowercase), Some(b'b' | b'x' | b'r' | b'p'))
+            && OPERATIONS.iter().any(|operation| operation.as_bytes().eq_ignore_ascii_case(word))
+    };
+    name.split(|byte| matches!(byte, b' ' | b'.')).any(is_waiting)
 }
 
 /// Returns a span without its attributes, events and resource.

@@ -181,7 +181,7 @@ impl Services {
         };
         let mut waits = HashSet::new();
         for request in facts.requests() {
-            if request.kind == Kind::Client && is_waiting_for_work(request.name) {
+            if request.kind == Kind::Client && is_waiting_for_work(request.name.as_bytes()) {
                 waits.insert((request.service, request.ended_at));
                 continue;
             }
