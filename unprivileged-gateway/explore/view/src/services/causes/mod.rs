@@ -234,10 +234,12 @@ fn proven<'e, 'a>(snapshot: &Snapshot<'_>, one: &'e Examined<'a>) -> BTreeMap<Pl
     }
 
     let needed = TRACES_MIN.max(((SHARE_MIN + one.suspect.usual_share) * one.bad.len() as f64).ceil() as usize);
+    let has_bursts = stalls::arrive_in_bursts(one.suspect, one.bad, &one.normal);
     let is_credible = |key: &Place, findings: &[&Finding<'_>]| {
         let is_in_most = 2 * findings.len() > one.bad.len();
         let is_confirmed = findings.iter().any(|it| snapshot.confirms(it, one.suspect.symptom, is_in_most));
-        one.suspect.is_selected() || is_confirmed && (key.change != Change::Stall || stalls::is_long(findings))
+        let must_be_long = has_bursts || key.change == Change::Stall;
+        one.suspect.is_selected() || is_confirmed && (!must_be_long || stalls::is_long(findings))
     };
     by_key.retain(|key, findings| findings.len() >= needed && is_credible(key, findings));
     by_key

@@ -1,8 +1,11 @@
 //! Recognises a service that stands still, and the delays that this causes in other places.
 
+use super::super::evidence::Outline;
 use super::super::suspects::Suspect;
 use super::compare::{Change, Finding, Place};
+use super::tree::Tree;
 use super::{Examined, Proof, overlaps, text, usual};
+use api::Symptom;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A place of a service takes part in a stall if it explains this share of at least two traces.
@@ -13,6 +16,13 @@ const STALLED_LENGTH_MIN: f64 = 0.3;
 const STALL_NS_MIN: f64 = 200e6;
 /// A caller that loses this multiple of the time that a service below it loses may have made that service slower.
 const BURST_FROM: f64 = 3.0;
+/// Two requests arrive together if they begin within this time.
+const TOGETHER_NS: u64 = 25_000_000;
+/// Slow requests arrive in bursts if this share of at least six arrives together with another one.
+const TOGETHER_SHARE_MIN: f64 = 0.5;
+const TOGETHER_REQUESTS_MIN: usize = 6;
+/// More requests per second often arrive together by chance.
+const TOGETHER_PER_S_MAX: f64 = 6.0;
 
 /// A process that stalls, as one with a blocked event loop or long pauses does, seems to lose its time in whatever it
 /// is waiting for. So if a service loses time in three places, or in two that include the way to a callee or are all
@@ -54,6 +64,23 @@ pub(super) fn merge(examined: &mut [Examined<'_>]) {
         }
         findings.extend(merged.into_values());
     }
+}
+
+/// Whether the slow requests of a suspect arrive in bursts, and the normal ones did not. They then wait for each other,
+/// which makes a healthy service or database slower. This shows a stall before its own service is marked.
+pub(super) fn arrive_in_bursts(suspect: &Suspect, bad: &[Outline], normal: &[Tree<'_>]) -> bool {
+    let together = |spans: Vec<&Outline>| {
+        let is_near = |a: &Outline, b: &Outline| a.trace_id != b.trace_id && a.start.abs_diff(b.start) < TOGETHER_NS;
+        spans.iter().filter(|a| spans.iter().any(|b| is_near(a, b))).count() as f64 / spans.len().max(1) as f64
+    };
+    let usual = || together(normal.iter().map(|tree| tree.root.span).collect());
+
+    suspect.symptom == Symptom::Delay
+        && suspect.queue.is_none()
+        && !suspect.is_selected()
+        && suspect.bad_per_s <= TOGETHER_PER_S_MAX
+        && bad.len() >= TOGETHER_REQUESTS_MIN
+        && together(bad.iter().collect()) >= TOGETHER_SHARE_MIN.max(2.0 * usual())
 }
 
 /// Whether a stall is longer than those that a busy machine causes.

@@ -127,6 +127,8 @@ struct World {
     trace_id: String,
     spans: Vec<Outline>,
     lacks_node: bool,
+    /// The time between the starts of the requests of one second.
+    apart_ms: u64,
 }
 
 impl World {
@@ -151,9 +153,9 @@ impl World {
 
     /// Plays each request once in each second.
     fn play(&mut self, seconds: Range<u64>, requests: &[Step]) {
-        for (second, request) in seconds.flat_map(|at| requests.iter().map(move |request| (at, request))) {
+        for (second, (number, request)) in seconds.flat_map(|at| (0..).zip(requests).map(move |it| (at, it))) {
             self.second = second;
-            self.now = second * 1000;
+            self.now = second * 1000 + number * self.apart_ms;
             self.trace_id = self.last_id.to_string();
             request.play(self, 0);
         }
@@ -298,6 +300,20 @@ fn an_outage_with_minutes_without_requests_is_one_incident() {
     }
     let starts: Vec<_> = world.timeline(730).into_iter().map(|(origin, seconds, _)| (origin, seconds.start)).collect();
     assert_eq!(starts, [("pay".into(), 360)]);
+}
+
+#[test]
+fn requests_that_wait_for_each_other_in_bursts_do_not_blame_their_database() {
+    let causes = |apart_ms| {
+        let requests = [(); 3].map(|()| step("rooms", [step("db:hotel", []).slow(60)]));
+        let mut world = World { apart_ms: 300, ..World::default() };
+        world.play(0..300, &requests);
+        world.apart_ms = apart_ms;
+        world.play(300..410, &requests);
+        world.causes(410_000).into_iter().map(|cause| cause.origin.name).collect::<Vec<_>>()
+    };
+    assert_eq!(causes(300), ["hotel"]);
+    assert_eq!(causes(2), [""; 0]);
 }
 
 #[test]
