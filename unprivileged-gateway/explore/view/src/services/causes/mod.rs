@@ -238,7 +238,8 @@ fn proven<'e, 'a>(snapshot: &Snapshot<'_>, one: &'e Examined<'a>) -> BTreeMap<Pl
     let is_credible = |key: &Place, findings: &[&Finding<'_>]| {
         let is_in_most = 2 * findings.len() > one.bad.len();
         let is_confirmed = findings.iter().any(|it| snapshot.confirms(it, one.suspect.symptom, is_in_most));
-        let must_be_long = has_bursts || key.change == Change::Stall;
+        let is_time = matches!(key.change, Change::OwnTime | Change::CallTime(_) | Change::TimeBetween(_));
+        let must_be_long = key.change == Change::Stall || has_bursts && is_time;
         one.suspect.is_selected() || is_confirmed && (!must_be_long || stalls::is_long(findings))
     };
     by_key.retain(|key, findings| findings.len() >= needed && is_credible(key, findings));

@@ -302,18 +302,27 @@ fn an_outage_with_minutes_without_requests_is_one_incident() {
     assert_eq!(starts, [("pay".into(), 360)]);
 }
 
+/// Returns the origins of the causes, if three requests a second arrive `apart_ms` apart from the onset on.
+fn origins_with_arrivals(apart_ms: u64, request: impl Fn() -> Step) -> Vec<String> {
+    let requests = [request(), request(), request()];
+    let mut world = World { apart_ms: 300, ..World::default() };
+    world.play(0..300, &requests);
+    world.apart_ms = apart_ms;
+    world.play(300..410, &requests);
+    world.causes(410_000).into_iter().map(|cause| cause.origin.name).collect()
+}
+
 #[test]
 fn requests_that_wait_for_each_other_in_bursts_do_not_blame_their_database() {
-    let causes = |apart_ms| {
-        let requests = [(); 3].map(|()| step("rooms", [step("db:hotel", []).slow(60)]));
-        let mut world = World { apart_ms: 300, ..World::default() };
-        world.play(0..300, &requests);
-        world.apart_ms = apart_ms;
-        world.play(300..410, &requests);
-        world.causes(410_000).into_iter().map(|cause| cause.origin.name).collect::<Vec<_>>()
-    };
-    assert_eq!(causes(300), ["hotel"]);
-    assert_eq!(causes(2), [""; 0]);
+    let request = || step("rooms", [step("db:hotel", []).slow(60)]);
+    assert_eq!(origins_with_arrivals(300, request), ["hotel"]);
+    assert_eq!(origins_with_arrivals(2, request), [""; 0]);
+}
+
+#[test]
+fn bursts_do_not_hide_a_repeated_statement() {
+    let request = || Step { repeats: 30, ..step("rooms", [step("db:hotel", [])]) };
+    assert_eq!(origins_with_arrivals(2, request), ["rooms"]);
 }
 
 #[test]
