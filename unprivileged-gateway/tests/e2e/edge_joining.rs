@@ -4,11 +4,13 @@ use crate::leave::sees_both;
 use crate::shared;
 use e2e::gateway::Setup;
 use e2e::load::{Load, sink};
-use e2e::{eventually, free_address};
+use e2e::{binary, eventually, free_address};
 use loadgen::{Protocol, Signal};
 use serde_json::Value;
 use std::fs;
+use std::io::Write;
 use std::net::SocketAddr;
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -35,6 +37,17 @@ pub(crate) fn joined_edge(core: &Setup, at: SocketAddr, name: &str, more: &str) 
 
 fn invite(core: &Setup, name: &str) -> String {
     core.run_ok(&["edges", "invite", name]).trim().to_owned()
+}
+
+/// Runs `gateway join -` as a user at a terminal does, who does not end the input.
+fn paste_token(edge: &Setup, token: &str) {
+    let mut command = Command::new(binary("gateway"));
+    let mut join = command.args(["join", "-", "-c"]).arg(edge.write()).stdin(Stdio::piped()).spawn().expect("start it");
+    let mut input = join.stdin.take().expect("the input is a pipe");
+    writeln!(input, "\n{token}").expect("write the token");
+
+    eventually("`gateway join -` ends", TIMEOUT, || join.try_wait().is_ok_and(|status| status.is_some()));
+    assert!(join.wait().expect("get the exit status").success());
 }
 
 /// Returns the exit code and the error of a command.
@@ -172,8 +185,8 @@ async fn all_members_know_a_used_token_and_a_revoked_edge() {
     assert_eq!(edge.destination("edge", "core").waiting, 100);
     assert!(north.run_ok(&["join", &token]).contains("needs a new token"));
 
-    edge.terminate();
-    north.run_ok(&["join", &invite(&second, "north")]);
-    let _edge = north.start();
+    // The core has told the edge to wait for five minutes, but its new certificate ends that pause.
+    paste_token(&north, &invite(&second, "north"));
+    wait_for_list(&second, &["north"]);
     sent.assert_complete_and_once(&sink);
 }

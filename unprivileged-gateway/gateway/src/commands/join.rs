@@ -5,12 +5,17 @@ use config::{Config, EdgeDestination};
 use peers::edge::send::{JoinError, join};
 use peers::join::{Identity, Token};
 use std::fs::DirBuilder;
-use std::io::{self, Read, Write};
+use std::io::{self, BufRead, IsTerminal, Read, Write};
 use std::os::unix::fs::DirBuilderExt;
 
 const TOKEN_BYTES_MAX: u64 = 4_096;
 
 pub fn run(config: &Config, request: &JoinRequest, out: &mut dyn Write, err: &mut dyn Write) -> io::Result<Exit> {
+    if request.token.expose() == "-" && io::stdin().is_terminal() {
+        write!(err, "token: ")?;
+        err.flush()?;
+    }
+
     match try_join(config, request) {
         Ok(message) => writeln!(out, "{message}").map(|()| Exit::Success),
         Err((exit, why)) => writeln!(err, "error: {why}").map(|()| exit),
@@ -23,12 +28,10 @@ fn try_join(config: &Config, request: &JoinRequest) -> Result<String, (Exit, Str
     }
 
     let (name, to) = choose(config, request.destination.as_deref()).map_err(|why| (Exit::Config, why))?;
-    let mut text = request.token.expose().to_owned();
-    if text == "-" {
-        text.clear();
-        let read = io::stdin().take(TOKEN_BYTES_MAX).read_to_string(&mut text);
-        read.map_err(|error| (Exit::Usage, format!("cannot read the token from standard input: {error}")))?;
-    }
+    let text = match request.token.expose() {
+        "-" => read_line().map_err(|why| (Exit::Usage, format!("cannot read the token from standard input: {why}")))?,
+        text => text.to_owned(),
+    };
     let token = text.parse::<Token>().map_err(|error| (Exit::Usage, error.to_string()))?;
 
     let storage = &config.storage.path;
@@ -56,6 +59,17 @@ fn try_join(config: &Config, request: &JoinRequest) -> Result<String, (Exit, Str
         (exit, error.to_string())
     })?;
     Ok(format!("joined {} as {}", to.endpoint, token.name))
+}
+
+/// Returns the first line of standard input that is not blank. A user who pastes the token does not end the input.
+fn read_line() -> io::Result<String> {
+    for line in io::stdin().lock().take(TOKEN_BYTES_MAX).lines() {
+        let line = line?;
+        if !line.trim().is_empty() {
+            return Ok(line);
+        }
+    }
+    Ok(String::new())
 }
 
 fn choose<'a>(config: &'a Config, wanted: Option<&str>) -> Result<(&'a String, &'a EdgeDestination), String> {

@@ -80,8 +80,13 @@ impl Identity {
         private_file::replace(&self.path, &bytes).map_err(|error| self.error(error))
     }
 
+    /// Returns the certificate in base64, which is empty until the edge has joined.
+    pub(crate) fn certificate(&self) -> Result<String, IdentityError> {
+        Ok(self.read()?.certificate)
+    }
+
     pub fn has_joined(&self) -> Result<bool, IdentityError> {
-        Ok(!self.read()?.certificate.is_empty())
+        Ok(!self.certificate()?.is_empty())
     }
 
     /// Returns the name under which the edge has joined the core of this token, if it has.

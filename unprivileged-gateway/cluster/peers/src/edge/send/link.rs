@@ -34,6 +34,11 @@ pub trait Transport: Send + Sync {
 
 pub trait Connector: Send {
     fn connect(&mut self) -> LocalBoxFuture<'_, Result<Connected<'_>, ConnectFailure>>;
+
+    /// Completes when the edge has another certificate than at its last attempt to connect.
+    fn joined_anew(&self) -> LocalBoxFuture<'_, ()> {
+        Box::pin(std::future::pending())
+    }
 }
 
 /// A connection that the core has accepted.

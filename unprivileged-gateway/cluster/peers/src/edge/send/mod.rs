@@ -185,20 +185,21 @@ struct EdgeSender {
 impl EdgeSender {
     async fn run(mut self, mut connector: Box<dyn Connector>, longest_pause: Duration, stop: &CancellationToken) {
         let mut backoff = Backoff::new(Duration::from_secs(1), longest_pause);
-        while let Some(connected) = stop.run_until_cancelled(self.while_dropping(connector.connect())).await {
-            let pause = match connected {
-                Ok(connected) => {
+        loop {
+            let pause = match stop.run_until_cancelled(self.while_dropping(connector.connect())).await {
+                None => return,
+                Some(Ok(connected)) => {
                     backoff.reset();
                     self.send(connected).await;
                     RECONNECT_PAUSE.mul_f64(1.0 + fastrand::f64())
                 }
-                Err(ConnectFailure { why, retry_after }) => {
+                Some(Err(ConnectFailure { why, retry_after })) => {
                     let pause = backoff.jittered(fastrand::f64(), retry_after);
                     self.report_failure(&why, pause);
                     pause
                 }
             };
-            stop.run_until_cancelled(self.while_dropping(tokio::time::sleep(pause))).await;
+            stop.run_until_cancelled(self.while_dropping(tokio::time::timeout(pause, connector.joined_anew()))).await;
         }
     }
 

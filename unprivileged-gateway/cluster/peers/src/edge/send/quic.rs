@@ -51,7 +51,15 @@ impl Transport for Quic {
         }
 
         let dialer = Dialer::new(destination, ends.to.clone(), ends.node, self.telemetry.clone());
-        Ok(Box::new(QuicConnector { ends, dialer, services: self.clone(), has_old_core: false, replacement: None }))
+        let services = self.clone();
+        Ok(Box::new(QuicConnector {
+            ends,
+            dialer,
+            services,
+            has_old_core: false,
+            replacement: None,
+            certificate: None,
+        }))
     }
 }
 
@@ -63,6 +71,8 @@ struct QuicConnector {
     has_old_core: bool,
     /// The connection over UDP that has replaced one over TCP.
     replacement: Option<CoreConnection>,
+    /// The certificate that joining had given the edge at its last attempt to connect.
+    certificate: Option<String>,
 }
 
 /// A connection that the core has accepted.
@@ -75,6 +85,7 @@ struct CoreConnection {
 impl Connector for QuicConnector {
     fn connect(&mut self) -> LocalBoxFuture<'_, Result<Connected<'_>, ConnectFailure>> {
         Box::pin(async move {
+            self.certificate = self.ends.identity.certificate().ok();
             let accepted = match self.replacement.take() {
                 Some(replacement) => replacement,
                 None => self.connect_anew().await.inspect_err(|_| self.dialer.cores.failed(Instant::now()))?,
@@ -85,6 +96,20 @@ impl Connector for QuicConnector {
             let link = Box::new(accepted.dialed.connection.clone());
             let is_tunnel = accepted.dialed.path == Path::Tcp;
             Ok(Connected { core, link, is_tunnel, control: Box::pin(self.serve(accepted)) })
+        })
+    }
+
+    fn joined_anew(&self) -> LocalBoxFuture<'_, ()> {
+        if self.ends.to.tls.is_some() {
+            return Box::pin(std::future::pending());
+        }
+
+        // `gateway join` is another process, so the file is polled.
+        Box::pin(async {
+            sleep(JOINED_CHECK).await;
+            while self.ends.identity.certificate().ok() == self.certificate {
+                sleep(JOINED_CHECK).await;
+            }
         })
     }
 }
