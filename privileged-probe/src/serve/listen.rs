@@ -5,7 +5,7 @@
 
 use crate::sys;
 use ipc::peer::PeerPolicy;
-use nix::unistd::{Gid, chown};
+use nix::unistd::{Gid, chown, geteuid};
 use std::fs::{self, DirBuilder, Permissions};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, FileTypeExt, PermissionsExt};
@@ -27,7 +27,10 @@ pub enum ListenError {
     Taken(PathBuf),
     #[error("{0} exists and is not a socket; remove it, or choose another path with --socket")]
     Foreign(PathBuf),
-    #[error("{path}: {what}: {why}; make the directory writable for this user, or choose another path with --socket")]
+    #[error(
+        "{path}: {what}: {why}; make the directory writable for the user {}, or choose another path with --socket",
+        geteuid()
+    )]
     Io {
         path: PathBuf,
         /// The step that failed.
