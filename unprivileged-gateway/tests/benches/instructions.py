@@ -7,6 +7,7 @@ a whole gateway with the package's settings, so it includes the local view and t
 because timers decide how much is synced and sent at a time.
 """
 
+import json
 import platform
 import signal
 import sys
@@ -20,7 +21,7 @@ from testkit.process import output
 from testkit.programs import Gateway, Sink
 
 # These are the instructions per record. The first two are those of functions in the example `transcode_bench`.
-RECORDED = {"validate": 2893, "transcode": 6303, "installed": 41000}
+RECORDED = {"validate": 2893, "transcode": 6708, "installed": 26000}
 ALLOWED = 1.2
 # The example runs two warm-up rounds and one more, each with 8 requests of 1,000 records.
 RECORDS = 3 * 8 * 1000
@@ -39,8 +40,8 @@ def count_function(program: Path, function: str) -> float:
         return total(Path(profile.name)) / RECORDS
 
 
-def count_gateway(bin_dir: Path, records: int) -> int:
-    """Counts the instructions of a gateway that receives OTLP logs and sends them to Loki."""
+def count_gateway(bin_dir: Path, offered: int) -> tuple[int, int]:
+    """Returns the instructions and the accepted records of a gateway that receives OTLP logs for Loki."""
     with tempfile.TemporaryDirectory() as name, Sink(bin_dir / "loadgen", Path(name)) as sink:
         directory, grpc = Path(name), free_address()
         sections = {
@@ -53,7 +54,9 @@ def count_gateway(bin_dir: Path, records: int) -> int:
             gateway.start("valgrind", "-q", "--tool=callgrind", f"--callgrind-out-file={directory}/profile")
             gateway.wait_ready(300)
             load = f"run --endpoint grpc://{grpc} --batch 1000 --saturate --in-flight 1 --duration 900"
-            output(bin_dir / "loadgen", *load.split(), "--records", records, "--out", directory / "ledger")
+            result = output(bin_dir / "loadgen", *load.split(), "--records", offered, "--out", directory / "ledger")
+            # Under Callgrind delivery can lack CPU time, and the gateway then refuses a request.
+            records = int(json.loads(result)["acked"])
 
             def is_done() -> bool:
                 # The index of a segment is written when the next segment begins.
@@ -63,13 +66,15 @@ def count_gateway(bin_dir: Path, records: int) -> int:
 
             wait_for("the delivery and the index", is_done, 600, interval=1)
             gateway.stop(signal.SIGTERM)
-        return total(directory / "profile")
+        return total(directory / "profile"), records
 
 
 def count(bin_dir: Path, name: str) -> float:
     if name != "installed":
         return count_function(bin_dir / "examples/transcode_bench", name)
-    return (count_gateway(bin_dir, MANY_RECORDS) - count_gateway(bin_dir, FEW_RECORDS)) / (MANY_RECORDS - FEW_RECORDS)
+
+    (many, many_records), (few, few_records) = count_gateway(bin_dir, MANY_RECORDS), count_gateway(bin_dir, FEW_RECORDS)
+    return (many - few) / (many_records - few_records)
 
 
 def main() -> int:

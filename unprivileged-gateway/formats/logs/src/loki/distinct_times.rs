@@ -7,13 +7,23 @@
 
 use super::entry::patch_timestamp;
 use super::resource::ByHash;
-use model::proto::loki::entry_adapter;
 use model::wire::{Fields, Value};
-use xxhash_rust::xxh3::xxh3_64_with_seed;
+use xxhash_rust::xxh3::xxh3_64;
 
 const LINES_MAX: usize = 1 << 16;
 /// A larger table is freed after its frame, because clearing it takes time in proportion to its size.
 const KEPT_LINES_MAX: usize = 1 << 12;
+
+/// Identifies the text of a line. The default is that of an empty or missing line.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(super) struct LineHash(u64);
+
+impl LineHash {
+    #[inline(always)]
+    pub(super) fn of(line: &[u8]) -> LineHash {
+        if line.is_empty() { LineHash::default() } else { LineHash(xxh3_64(line)) }
+    }
+}
 
 /// The number of entries so far, by a hash of their stream, their text and their time.
 #[derive(Default)]
@@ -28,19 +38,12 @@ impl DistinctTimes {
 
     /// Moves the time of an entry that was just written if an earlier one equals it, and returns its time.
     #[inline]
-    pub(super) fn place(&mut self, entry: &mut [u8], stream: u64, own: u64) -> u64 {
-        let Some(Ok((_, Value::Bytes(fields)))) = Fields(entry).next() else { return own };
-        let line = Fields(fields).find_map(|field| match field {
-            Ok((entry_adapter::LINE, Value::Bytes(line))) => Some(line),
-            _ => None,
-        });
-        let text = xxh3_64_with_seed(line.unwrap_or_default(), stream);
-        // Every entry begins with its time.
-        let time_offset = entry.len() - fields.len();
-
+    pub(super) fn place(&mut self, entry: &mut [u8], stream: u64, line: LineHash, own: u64) -> u64 {
         if self.0.len() >= LINES_MAX {
             self.0.clear();
         }
+
+        let text = line.0 ^ stream.rotate_left(32);
         let mut at = own;
         loop {
             let count = self.0.entry(text ^ at.wrapping_mul(0x9e37_79b9_7f4a_7c15)).or_default();
@@ -52,8 +55,16 @@ impl DistinctTimes {
         }
 
         if at != own {
-            patch_timestamp(entry, time_offset, at);
+            set_time(entry, at);
         }
         at
+    }
+}
+
+#[cold]
+fn set_time(entry: &mut [u8], at: u64) {
+    // The fields of every entry begin with its time.
+    if let Some(Ok((_, Value::Bytes(fields)))) = Fields(entry).next() {
+        patch_timestamp(entry, entry.len() - fields.len(), at);
     }
 }

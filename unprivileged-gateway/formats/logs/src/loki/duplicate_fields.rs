@@ -6,6 +6,7 @@
 //! wins, and the record's fields override its attributes.
 
 use super::Limits;
+use super::distinct_times::LineHash;
 use super::entry::{
     EncoderCaches, EntrySize, Record, ScopeContext, cut, id_pair, is_set, patch_timestamp, reserve_timestamp,
 };
@@ -60,6 +61,7 @@ pub(super) fn entry(
         text(out, Any::parse(any)?, limits.line_bytes)?;
         totals.cut = cut(out, line, limits.line_bytes);
         totals.line_bytes = out.len() - line;
+        totals.line_hash = LineHash::of(&out[line..]);
         close(out, line);
     }
     out.extend_from_slice(&pairs.rendered);

@@ -7,6 +7,7 @@
 //! the slower [`super::duplicate_fields`] encodes it again.
 
 use super::Limits;
+use super::distinct_times::LineHash;
 use super::metadata::{Bits, MetadataLevel, NameCache, Pair, lone_string, plain_pair};
 use super::severity::{FieldNames, Severities};
 use model::any_value::{Any, EncodeError, text};
@@ -59,6 +60,7 @@ pub(super) struct EntrySize {
     /// The part of `size` that is the level, which Loki's rate limits do not count.
     pub(super) level_bytes: usize,
     pub(super) line_bytes: usize,
+    pub(super) line_hash: LineHash,
     pub(super) cut: bool,
     /// The entry's time in Unix nanoseconds.
     pub(super) at: u64,
@@ -149,6 +151,7 @@ pub(super) fn entry(
                     return Err(EncodeError::DuplicateField);
                 }
                 (totals.line_bytes, totals.cut) = line(out, any, limits.line_bytes)?;
+                totals.line_hash = LineHash::of(&out[out.len() - totals.line_bytes..]);
             }
             (log_record::ATTRIBUTES, Value::Bytes(kv)) => {
                 let Pair { hash, size } = caches.names.attribute(out, kv, limits.metadata_bytes)?;

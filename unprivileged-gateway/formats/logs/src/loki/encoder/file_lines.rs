@@ -6,6 +6,7 @@ use super::Encoder;
 use super::line_metadata::SharedMetadata;
 use crate::cri::Stream;
 use crate::file::LogFileInfo;
+use crate::loki::distinct_times::LineHash;
 use crate::loki::entry::{cut, patch_timestamp, reserve_timestamp};
 use crate::loki::label::Labels;
 use crate::loki::metadata::MetadataLevel;
@@ -68,9 +69,10 @@ impl Encoder {
             return LineAdded::Entry { cut: false };
         };
         let before = stream.entries.len();
-        let (counted_bytes, cut) = entry(&mut stream.entries, line, &mut header.metadata, &options.limits);
+        let WrittenLine { counted_bytes, hash, cut } =
+            entry(&mut stream.entries, line, &mut header.metadata, &options.limits);
         *bytes += stream.entries.len() - before;
-        let at = times.place(&mut stream.entries[before..], header.hash, line.at);
+        let at = times.place(&mut stream.entries[before..], header.hash, hash, line.at);
         stream.added(at, counted_bytes, self.block_bytes, snappy);
         LineAdded::Entry { cut }
     }
@@ -140,28 +142,39 @@ fn render_header(line: &Line<'_>, options: &Options) -> FileStreamHeader {
 /// The maximum size of the name and value of a line's level.
 const LEVEL_BYTES: usize = 24;
 
-/// Appends the entry, and returns its [`crate::loki::Amount::counted_bytes`] and whether the line was truncated.
-fn entry(out: &mut Vec<u8>, line: &Line<'_>, metadata: &mut SharedMetadata, limits: &Limits) -> (usize, bool) {
+struct WrittenLine {
+    /// See [`crate::loki::Amount::counted_bytes`].
+    counted_bytes: usize,
+    hash: LineHash,
+    /// Whether the line was truncated.
+    cut: bool,
+}
+
+/// Appends the entry of a line.
+fn entry(out: &mut Vec<u8>, line: &Line<'_>, metadata: &mut SharedMetadata, limits: &Limits) -> WrittenLine {
     let before = out.len();
     let max = limits.line_bytes;
     let start = open(out, stream_adapter::ENTRIES);
     let time = reserve_timestamp(out);
     let mut was_cut = line.cut;
-    if line.text.len() <= max && is_text(&line.text) {
+    let hash = if line.text.len() <= max && is_text(&line.text) {
         put_bytes(out, entry_adapter::LINE, &line.text);
+        LineHash::of(&line.text)
     } else {
         let at = open(out, entry_adapter::LINE);
         out.extend_from_slice(String::from_utf8_lossy(&line.text).as_bytes());
         was_cut |= cut(out, at, max);
+        let hash = LineHash::of(&out[at..]);
         close(out, at);
-    }
+        hash
+    };
     let counted = metadata.append(out, line);
     patch_timestamp(out, time, line.at);
     close(out, start);
     if counted.is_some_and(|(entries, size)| entries > limits.metadata_entries || size > limits.metadata_bytes) {
         fit::fit(out, before, limits);
     }
-    (line.text.len().min(max) + metadata.counted_bytes(line, counted), was_cut)
+    WrittenLine { counted_bytes: line.text.len().min(max) + metadata.counted_bytes(line, counted), hash, cut: was_cut }
 }
 
 #[cfg(test)]

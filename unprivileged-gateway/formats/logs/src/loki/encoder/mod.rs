@@ -3,6 +3,7 @@
 //! Three nested loops iterate over resources, scopes and records. Each passes down what it computed once
 //! ([`EncodedResource`], then [`ScopeContext`]). Encoding can stop between two records and resume there.
 
+use super::distinct_times::LineHash;
 use super::entry::{self, EncoderCaches, EntrySize, ScopeContext};
 use super::metadata::MetadataLevel;
 use super::resource::{self, ByHash, Cache, EncodedResource, ResourceEnrichment};
@@ -294,7 +295,7 @@ impl Encoder {
         }
         match totals {
             Ok(mut totals) if encoded.violation.is_none() => {
-                totals.at = times.place(&mut out[before..], encoded.labels_hash, totals.at);
+                totals.at = times.place(&mut out[before..], encoded.labels_hash, totals.line_hash, totals.at);
                 if !totals.fits(limits) {
                     fit::fit(out, before, limits);
                     totals.cut = true;
@@ -336,7 +337,8 @@ impl Encoder {
         let before = stream.entries.len();
         entry::line_entry(&mut stream.entries, &converted.line, converted.timestamp);
         self.bytes += stream.entries.len() - before;
-        let at = self.times.place(&mut stream.entries[before..], hash, converted.timestamp);
+        let line = LineHash::of(&converted.line);
+        let at = self.times.place(&mut stream.entries[before..], hash, line, converted.timestamp);
         stream.added(at, converted.line.len(), self.block_bytes, &mut self.snappy);
         context.added.entries += 1;
         context.added.cut += u32::from(converted.cut);
