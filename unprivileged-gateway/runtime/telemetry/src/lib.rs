@@ -467,7 +467,8 @@ impl Telemetry {
     pub fn sources(&self) -> Vec<SourceTotals> {
         let refused = self.0.refused.lock();
         let refused_of = |source, signal| {
-            refused.iter().filter(|((s, g, _), _)| (*s, *g) == (source, signal)).map(|(_, count)| count).sum()
+            let following = refused.range((source, signal, "")..);
+            following.take_while(|((s, g, _), _)| (*s, *g) == (source, signal)).map(|(_, count)| count).sum()
         };
         let mut rows = Vec::new();
         for &source in Source::ALL {
