@@ -56,6 +56,7 @@ test('lines of any format are split by a field, and a value leads to its lines',
     await page.getByRole('row', { name: /^gold 2 / }).waitFor();
     await follow(page, 'gold');
     await see('Found 2 lines.');
+    await page.getByTestId('log-line').nth(1).waitFor();
     assert.deepEqual(await texts(page), ['paid plan=gold', 'refunded plan=gold']);
   });
 });
@@ -80,6 +81,7 @@ test('new lines are followed, and none is shown twice', { skip }, async () => {
     await see('Found 1 line.');
     await incident.logs({ tail: [line(age_ms + 1, 'second')] });
     await see('Found 2 lines.');
+    await page.getByTestId('log-line').nth(1).waitFor();
     assert.deepEqual(await texts(page), ['first', 'second']);
   });
 });

@@ -524,7 +524,7 @@ test('the focus is always visible, and the first stop skips to the content', () 
     }
   }));
 
-test('on a narrow window the rail is a drawer and the facets are collapsed', () =>
+test('on a narrow window the rail is a drawer and the fields are collapsed', () =>
   on('well', 'logs', { width: 360, height: 780 }, async (page) => {
     await page.locator(id('log-line')).first().waitFor();
     assert.equal(await page.locator('.rail').isVisible(), false);
@@ -532,7 +532,7 @@ test('on a narrow window the rail is a drawer and the facets are collapsed', () 
     await page.locator('.rail').getByRole('link', { name: 'Logs' }).waitFor();
     await page.keyboard.press('Escape');
     assert.equal(await page.locator('.rail').isVisible(), false);
-    const facets = page.getByRole('button', { name: 'Facets' });
+    const facets = page.getByRole('button', { name: 'Fields' });
     assert.equal(await page.locator('.facet').isVisible(), false);
     await facets.click();
     await page.locator('.facet').getByText('orders-db').waitFor();
