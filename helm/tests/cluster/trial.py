@@ -98,6 +98,11 @@ class Trial:
 
     def create_namespace(self, name: str = "", level: str = "restricted") -> None:
         """Creates the scenario's namespace with that Pod Security level. It fails if the name exists."""
+        if name and self.settings.is_local:
+            # The collectors of an earlier scenario in this namespace have left their WALs on the nodes.
+            for node in self.cluster.get("Node")["items"]:
+                self.on_node(node["metadata"]["name"], f"rm -rf /var/lib/bulkhead/{name}.*")
+
         name = name or f"bulkhead-{self.name}-{secrets.token_hex(2)}"
         labels = {"pod-security.kubernetes.io/enforce": level, "app.kubernetes.io/created-by": "bulkhead-tests"}
         self.cluster.request("POST", path_of("Namespace"), {"metadata": {"name": name, "labels": labels}})
