@@ -29,7 +29,7 @@ class Work:
         return f"log-metrics, {self.title}"
 
 
-PLAIN = Work("forwarding only", False)
+PLAIN = Work("no rules", False)
 WORKS = [PLAIN, Work("a counter and a histogram", True)]
 
 

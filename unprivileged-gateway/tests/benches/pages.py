@@ -25,6 +25,8 @@ def requests_of_pages(stage: Stage) -> dict[str, tuple[str, Json]]:
     recent = {"from_ms": time.time_ns() // 10**6 - 15 * 60_000}
     newest = stage.sut.get("/api/v1/traces", {"limit": 1, "own": 0}).json()["traces"][0]
     return {
+        # This is first, because under this load the trace soon leaves the local view.
+        "one trace": (f"traces/{newest['trace_id']}", {}),
         "Overview": ("status", {}),
         "Services": ("services", {}),
         "one service": ("service", {"name": newest["service"]}),
@@ -32,7 +34,6 @@ def requests_of_pages(stage: Stage) -> dict[str, tuple[str, Json]]:
         "Logs, the chart and the facets": ("search/count", recent | {"by": "service,level", "columns": 90}),
         "Logs, the patterns": ("search/patterns", recent),
         "Traces": ("traces", {"limit": 100, "overview": 1}),
-        "one trace": (f"traces/{newest['trace_id']}", {}),
     }
 
 

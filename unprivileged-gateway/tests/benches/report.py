@@ -67,12 +67,12 @@ ARRIVAL = {
 }
 LISTENERS = {"system": "{system}", "queue": "{durability}", **ARRIVAL, "bulkhead / system": "{ratio}"}
 WHERE = {"input": "{input}", "destination": "{work}", **ARRIVAL, "CPU relative to no `where`": "{ratio}"}
-LOG_METRICS = {"work": "{work}", **ARRIVAL, "CPU relative to forwarding only": "{ratio}"}
+LOG_METRICS = {"work": "{work}", **ARRIVAL, "CPU relative to no rules": "{ratio}"}
 SPANS = {
     "system": "{system}",
     "work": "{work}",
     "CPU-s/M": "{cpu_s_per_m:.3f} ({min_cost:.3f}-{max_cost:.3f})",
-    "CPU relative to bulkhead forwarding only": "{ratio}",
+    "CPU relative to bulkhead without rules": "{ratio}",
     "peak MiB": "{VmHWM:.0f}",
 }
 SAMPLING = {**SPANS, "spans sent": "{share:.1%}"}

@@ -32,7 +32,7 @@ class Work:
         return f"spans, {self.title}"
 
 
-PLAIN, SPAN_METRICS = Work("forwarding only"), Work("span metrics", ("span_metrics",))
+PLAIN, SPAN_METRICS = Work("no rules"), Work("span metrics", ("span_metrics",))
 WORKS = [PLAIN, SPAN_METRICS, Work("span metrics and service graph", tuple(METRICS))]
 
 
