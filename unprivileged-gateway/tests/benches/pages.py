@@ -68,5 +68,10 @@ def measure(stage: Stage, settings: Namespace) -> Row:
 
     timers = {page: partial(time_request, stage, *asked) for page, asked in requests_of_pages(stage).items()}
     timers["a followed line"] = partial(time_following, stage, otlp_http)
-    timings = [{"page": page, "seconds": median(timer() for _ in range(REPEATS))} for page, timer in timers.items()]
+    timings = []
+    for page, timer in timers.items():
+        if page == "Services":
+            # Each service of the load has failures, whose causes the first request waits for.
+            timings.append({"page": "Services, the first time", "seconds": timer()})
+        timings.append({"page": page, "seconds": median(timer() for _ in range(REPEATS))})
     return {"pages": timings} | memory(stage.sut)

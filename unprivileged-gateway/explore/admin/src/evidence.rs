@@ -3,6 +3,7 @@
 //! The web UI polls every few seconds, so the latest result for each time range is cached, and for longer if it was
 //! slow to fetch. One fetch runs at a time, and goes on if its request stops waiting, so that a busy gateway still
 //! finds the cause for a later request. Until then the earlier traces are used, and a new incident has no cause.
+//! A request hardly waits if those traces are recent and concern the same suspects.
 
 use crate::App;
 use crate::api_error::ApiError;
@@ -12,8 +13,8 @@ use api::Searched;
 use futures_util::future::try_join_all;
 use serde_json::value::RawValue;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
-use tokio::time::timeout;
+use std::time::Duration;
+use tokio::time::{Instant, timeout};
 use view::disk::PAGE_RECORDS_MAX;
 use view::{Draw, Evidence, Suspect, WantedTraces};
 
@@ -23,6 +24,9 @@ const REUSED_FOR_FACTOR: u32 = 10;
 const FETCH_TIMEOUT: Duration = Duration::from_secs(40);
 /// A request for the live figures waits this long for a fetch. The web UI waits 10 s for its response.
 const LIVE_WAIT: Duration = Duration::from_secs(6);
+/// A request waits only this long for a new result if it has one that expired less than [`RECENT_FOR`] ago.
+pub(super) const RENEWAL_WAIT: Duration = Duration::from_millis(100);
+pub(super) const RECENT_FOR: Duration = Duration::from_secs(20);
 const ENTRIES_MAX: usize = 3;
 
 #[derive(Default)]
@@ -71,8 +75,16 @@ impl EvidenceCache {
             task.await.ok();
         };
         if !is_cached() {
-            // The next request for stored records has another range, so this one must wait for its own fetch.
-            let wait = if query.text("from_ms").is_empty() { LIVE_WAIT } else { FETCH_TIMEOUT };
+            let is_recent =
+                |it: CacheEntry| !it.has_failed && it.suspects == keys && Instant::now() < it.expires + RECENT_FOR;
+            let wait = if !query.text("from_ms").is_empty() {
+                // The next request for stored records has another range, so this one must wait for its own fetch.
+                FETCH_TIMEOUT
+            } else if self.entry(&range).is_some_and(is_recent) {
+                RENEWAL_WAIT
+            } else {
+                LIVE_WAIT
+            };
             timeout(wait, refresh()).await.ok();
         }
 
@@ -186,5 +198,37 @@ async fn fetch_traces(
             return Ok(false);
         }
         query = query.with("cursor", &page.next);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_request_waits_for_a_slow_fetch_only_without_recent_traces_of_its_suspects() {
+        let admin = crate::tests::fixture().await;
+        let app = &admin.app;
+        let suspects = |service: &str| {
+            let mut suspect = Suspect::default();
+            suspect.service = service.to_owned();
+            vec![suspect]
+        };
+        let is_prompt = async |service| {
+            let (query, begun) = (Query::default(), Instant::now());
+            app.evidence.get(app, &query, suspects(service)).await;
+            begun.elapsed() < LIVE_WAIT
+        };
+        app.evidence.get(app, &Query::default(), suspects("cart")).await;
+
+        tokio::time::pause();
+        let _slow_fetch = app.evidence.turn.lock().await;
+        let expires = app.evidence.entries.lock()[0].expires;
+        tokio::time::sleep_until(expires).await;
+        assert!(is_prompt("cart").await);
+        assert!(!is_prompt("payment").await);
+
+        tokio::time::sleep_until(expires + RECENT_FOR).await;
+        assert!(!is_prompt("cart").await);
     }
 }

@@ -1,14 +1,18 @@
 //! Counts the bad requests around the start and the end of each incident, on all nodes in the scope.
 //!
-//! A result is reused for a multiple of the time that it took, so an open page costs a small share of a core. An
-//! incident whose counts are incomplete keeps the times of its figures.
+//! A result is reused for a multiple of the time that it took, so an open page costs a small share of a core. After
+//! that it is still returned while a slow count renews it. An incident whose counts are incomplete keeps the times of
+//! its figures.
 
+use crate::evidence::{RECENT_FOR, RENEWAL_WAIT};
 use crate::query_string::Query;
 use crate::{App, count};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use std::collections::HashMap;
-use std::time::{Duration, Instant};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, timeout};
 use view::{Columns, Grid, Suspect, TimeSearch, Times};
 
 const INCIDENTS_MAX: usize = 8;
@@ -16,27 +20,57 @@ const WAIT_MS: &str = "2000";
 const REUSED_FOR_MIN: Duration = Duration::from_secs(10);
 const REUSED_FOR_FACTOR: u32 = 20;
 
-/// The times of each incident, and until when they are reused.
+/// The times of each incident.
 #[derive(Default)]
-pub(super) struct IncidentTimes(Mutex<HashMap<String, (Instant, Option<Times>)>>);
+pub(super) struct IncidentTimes(Arc<Mutex<HashMap<String, CacheEntry>>>);
+
+struct CacheEntry {
+    expires: Instant,
+    times: Option<Times>,
+}
 
 impl IncidentTimes {
-    pub(super) async fn get(&self, app: &App, scope: &str, searches: Vec<TimeSearch>) -> Vec<(TimeSearch, Times)> {
-        self.0.lock().retain(|_, (expires, _)| Instant::now() < *expires);
-
+    pub(super) async fn get(&self, app: &Arc<App>, scope: &str, searches: Vec<TimeSearch>) -> Vec<(TimeSearch, Times)> {
         let one = |search: TimeSearch| async move {
             let key = format!("{scope} {}", search.key());
-            if let Some((_, times)) = self.0.lock().get(&key) {
-                return Some((search, times.clone()?));
-            }
-
-            let begun = Instant::now();
-            let times = fetch(app, scope, &search).await;
-            let reused_for = REUSED_FOR_MIN.max(begun.elapsed() * REUSED_FOR_FACTOR);
-            self.0.lock().insert(key, (Instant::now() + reused_for, times.clone()));
-            Some((search, times?))
+            let (app, scope, wanted) = (app.clone(), scope.to_owned(), search.clone());
+            let count = async move { app.ended.run_until_cancelled(fetch(&app, &scope, &wanted)).await? };
+            Some((search, self.cached_or(key, count).await?))
         };
         join_all(searches.into_iter().take(INCIDENTS_MAX).map(one)).await.into_iter().flatten().collect()
+    }
+
+    async fn cached_or(
+        &self,
+        key: String,
+        count: impl Future<Output = Option<Times>> + Send + 'static,
+    ) -> Option<Times> {
+        let begun = Instant::now();
+        let earlier = {
+            let mut entries = self.0.lock();
+            entries.retain(|_, entry| begun < entry.expires + RECENT_FOR);
+            match entries.get_mut(&key) {
+                Some(entry) if begun < entry.expires => return entry.times.clone(),
+                Some(entry) => {
+                    // Other requests must not start the same count meanwhile.
+                    entry.expires = begun + REUSED_FOR_MIN;
+                    entry.times.clone()
+                }
+                None => None,
+            }
+        };
+
+        let entries = self.0.clone();
+        let renewal = tokio::spawn(async move {
+            let times = count.await;
+            let expires = Instant::now() + REUSED_FOR_MIN.max(begun.elapsed() * REUSED_FOR_FACTOR);
+            entries.lock().insert(key, CacheEntry { expires, times: times.clone() });
+            times
+        });
+        if earlier.is_none() {
+            return renewal.await.ok()?;
+        }
+        timeout(RENEWAL_WAIT, renewal).await.ok().and_then(Result::ok).unwrap_or(earlier)
     }
 }
 
@@ -61,4 +95,35 @@ async fn columns(app: &App, scope: &str, suspect: &Suspect, is_bad: bool, grid: 
     let counted =
         count::groups(app, query.with("service", &suspect.service).with("q", &suspect.search(is_bad))).await.ok()?;
     (!counted.searched.has_more).then_some(Columns { grid, counts: counted.total.columns })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::time::sleep;
+
+    #[tokio::test(start_paused = true)]
+    async fn recent_times_are_returned_while_a_slow_count_renews_them() {
+        const COUNT_TIME: Duration = Duration::from_secs(2);
+        let (cache, known) = (IncidentTimes::default(), Some(Times::default()));
+        let get = |result: Option<Times>| {
+            cache.cached_or("cart".to_owned(), async move {
+                sleep(COUNT_TIME).await;
+                result
+            })
+        };
+        let reused_for = COUNT_TIME * REUSED_FOR_FACTOR;
+        assert_eq!(get(known.clone()).await, known);
+
+        sleep(reused_for).await;
+        assert_eq!(get(None).await, known, "the request has waited for the renewal");
+        assert_eq!(get(known.clone()).await, known);
+        sleep(2 * COUNT_TIME).await;
+        assert_eq!(get(known.clone()).await, None, "the first renewal is lost, or a second one was started");
+
+        sleep(reused_for).await;
+        assert_eq!(get(known.clone()).await, known);
+        sleep(reused_for + RECENT_FOR).await;
+        assert_eq!(get(None).await, None, "times that expired long ago are returned");
+    }
 }

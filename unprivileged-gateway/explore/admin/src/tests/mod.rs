@@ -56,7 +56,8 @@ impl StatusSource for FakeStatus {
     }
 }
 
-struct TestAdmin {
+pub(super) struct TestAdmin {
+    pub(super) app: Arc<App>,
     address: SocketAddr,
     telemetry: Telemetry,
     view: View,
@@ -71,7 +72,7 @@ fn config_status() -> crate::reloads::ConfigStatus {
     ConfigStatus { active, ..Default::default() }
 }
 
-async fn fixture() -> TestAdmin {
+pub(super) async fn fixture() -> TestAdmin {
     fixture_with(Http::default(), Arc::new(NoWalAdmin)).await
 }
 
@@ -127,10 +128,11 @@ fn fixture_of(
     });
     let address = listener.local_addr().unwrap();
     let (open, closing) = oneshot::channel::<()>();
+    let app = admin.app.clone();
     let closed = tokio::spawn(admin.serve(listener, tls, async {
         let _ = closing.await;
     }));
-    TestAdmin { address, telemetry, view, fake, _open: open, closed }
+    TestAdmin { app, address, telemetry, view, fake, _open: open, closed }
 }
 
 #[derive(Debug)]
