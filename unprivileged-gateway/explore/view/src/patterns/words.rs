@@ -9,7 +9,6 @@ const WORDS_MAX: usize = 48;
 const LINE_BYTES_MAX: usize = 1024;
 pub(super) const VARIABLE: &str = "<*>";
 pub(super) const CUT: &str = "…";
-const DELIMITERS: [char; 5] = [' ', '\t', '=', '"', ','];
 const METHODS: [&str; 7] = ["GET", "POST", "PUT", "DELETE", "PATCH", "HEAD", "OPTIONS"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -57,7 +56,7 @@ pub(super) fn words(message: &str) -> impl Iterator<Item = Word<'_>> {
         let mut has_digit = false;
         let end = rest.bytes().position(|byte| {
             has_digit |= byte.is_ascii_digit();
-            DELIMITERS.iter().any(|delimiter| *delimiter as u8 == byte) || is_in_path && matches!(byte, b'/' | b'?')
+            matches!(byte, b' ' | b'\t' | b'=' | b'"' | b',') || is_in_path && matches!(byte, b'/' | b'?')
         });
         let (text, after) = rest.split_at(end.unwrap_or(rest.len()));
         let delimiter;
@@ -84,12 +83,16 @@ pub(super) fn words(message: &str) -> impl Iterator<Item = Word<'_>> {
 
 /// Writes the words by which a message is counted. They end in [`CUT`] unless they are all of it.
 pub(crate) fn start_of(message: &str, out: &mut String) {
-    let count = words(message).count();
-    let is_cut = count == WORDS_MAX || message.len() > LINE_BYTES_MAX;
-
     out.clear();
-    out.extend(words(message).take(count - usize::from(is_cut)).flat_map(Word::parts));
-    out.extend(is_cut.then_some(CUT));
+    let (mut count, mut last_begins) = (0, 0);
+    for word in words(message) {
+        (count, last_begins) = (count + 1, out.len());
+        out.extend(word.parts());
+    }
+
+    if count == WORDS_MAX || message.len() > LINE_BYTES_MAX {
+        out.replace_range(last_begins.., CUT);
+    }
 }
 
 /// Returns a regular expression for the whole messages whose words [`start_of`] writes as a pattern.
