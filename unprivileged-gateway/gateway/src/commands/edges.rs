@@ -65,7 +65,7 @@ fn edges(config: &Config) -> Result<WithJson<FleetResponse>, ClientError> {
 
 fn list(response: &FleetResponse, out: &mut dyn Write) -> io::Result<()> {
     if response.nodes.is_empty() {
-        return writeln!(out, "no edge has connected; `gateway edges invite NAME` prints a token for one");
+        return writeln!(out, "no edge has reported yet; `gateway edges invite NAME` prints a token for a new one");
     }
 
     let headers = [

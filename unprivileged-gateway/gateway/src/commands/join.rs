@@ -11,25 +11,21 @@ use std::os::unix::fs::DirBuilderExt;
 const TOKEN_BYTES_MAX: u64 = 4_096;
 
 pub fn run(config: &Config, request: &JoinRequest, out: &mut dyn Write, err: &mut dyn Write) -> io::Result<Exit> {
-    if request.token.expose() == "-" && io::stdin().is_terminal() {
-        write!(err, "token: ")?;
-        err.flush()?;
-    }
-
-    match try_join(config, request) {
+    match try_join(config, request, err) {
         Ok(message) => writeln!(out, "{message}").map(|()| Exit::Success),
         Err((exit, why)) => writeln!(err, "error: {why}").map(|()| exit),
     }
 }
 
-fn try_join(config: &Config, request: &JoinRequest) -> Result<String, (Exit, String)> {
+fn try_join(config: &Config, request: &JoinRequest, prompt: &mut dyn Write) -> Result<String, (Exit, String)> {
     if request.has_surplus {
         return Err((Exit::Usage, "the only argument is the token, which contains the name".to_owned()));
     }
 
     let (name, to) = choose(config, request.destination.as_deref()).map_err(|why| (Exit::Config, why))?;
     let text = match request.token.expose() {
-        "-" => read_line().map_err(|why| (Exit::Usage, format!("cannot read the token from standard input: {why}")))?,
+        "-" => read_line(prompt)
+            .map_err(|why| (Exit::Usage, format!("cannot read the token from standard input: {why}")))?,
         text => text.to_owned(),
     };
     let token = text.parse::<Token>().map_err(|error| (Exit::Usage, error.to_string()))?;
@@ -62,7 +58,12 @@ fn try_join(config: &Config, request: &JoinRequest) -> Result<String, (Exit, Str
 }
 
 /// Returns the first line of standard input that is not blank. A user who pastes the token does not end the input.
-fn read_line() -> io::Result<String> {
+fn read_line(prompt: &mut dyn Write) -> io::Result<String> {
+    if io::stdin().is_terminal() {
+        write!(prompt, "token: ")?;
+        prompt.flush()?;
+    }
+
     for line in io::stdin().lock().take(TOKEN_BYTES_MAX).lines() {
         let line = line?;
         if !line.trim().is_empty() {
