@@ -71,6 +71,15 @@ fn no_mix_of_faults_and_power_cuts_breaks_a_rule_with_rare_syncs() {
     assert!(total.confirmed > 0);
 }
 
+/// These seeds have a refused frame with an unwanted record, an outage that looks like a refusal of exemplars, and
+/// members that return from a hand-over while their successors are down.
+#[test]
+fn rare_sequences_of_faults_break_no_rule() {
+    for seed in [520, 593, 961, 2_854] {
+        assert_eq!(world::run(&Scenario::with_rare_syncs(seed)).err(), None, "seed {seed}");
+    }
+}
+
 #[test]
 fn a_seed_always_gives_the_same_run() {
     for seed in 0..5 {

@@ -30,6 +30,8 @@ pub(crate) struct Member {
     pub(crate) returns_at: u64,
     /// The member to which it has begun to hand over, until it has asked that member what it has got.
     pub(crate) successor: Option<usize>,
+    /// If that hand-over was interrupted, the number of the records that had been offered until then.
+    pub(crate) interrupted_at: Option<usize>,
 }
 
 pub(crate) struct Process {
@@ -50,7 +52,17 @@ impl Member {
     pub(crate) fn new(number: usize, settings: Settings) -> Member {
         let volume = SimulatedVolume::new(fastrand::u64(..));
         let node = NodeId(fastrand::u128(..).to_le_bytes());
-        Member { number, volume, node, starts: 0, settings, process: None, returns_at: 0, successor: None }
+        Member {
+            number,
+            volume,
+            node,
+            starts: 0,
+            settings,
+            process: None,
+            returns_at: 0,
+            successor: None,
+            interrupted_at: None,
+        }
     }
 
     /// Opens the store. No destination runs before the first reload.

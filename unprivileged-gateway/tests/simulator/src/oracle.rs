@@ -7,12 +7,12 @@
 //!   some time since it was sent. Nothing of a tenant that has never failed is quarantined.
 //! - **Little is repeated.** A tenant that has never failed gets a record again only after a crash or a hand-over
 //!   within [`UNSAVED_FOR`] of its confirmation, or after a power cut or a hand-over while its destination had a
-//!   backlog.
+//!   backlog. A member that returns from an interrupted hand-over while its successor is down sends that backlog too.
 //! - **Tenants that work make progress**, whatever happens to the others.
 //! - **The ledger tells the truth.** It adds up, has nothing unaccounted, and `sent` has only confirmed records.
 
 use crate::executor::START_NS;
-use crate::records::{Form, Record};
+use crate::records::{Form, Record, find_markers, unmarked_sums};
 use crate::scenario::{Behaviour, Fault, Scenario};
 use crate::settings::{Destination, Protocol, Settings, Target};
 use fastrand::Rng;
@@ -93,6 +93,8 @@ pub(crate) struct Oracle {
     backends: Vec<Backend>,
     processes: Vec<ProcessAccount>,
     setbacks: Vec<(Duration, Setback)>,
+    /// The records before this one may be in the backlogs of two members.
+    doubled_before: usize,
     /// Delays count from this time on, because a member was down or a thread hung before it.
     excused_until: Duration,
     has_tenant_limit: bool,
@@ -129,6 +131,7 @@ impl Oracle {
             backends: scenario.settings.destinations.iter().map(backend).collect(),
             processes: Vec::new(),
             setbacks: Vec::new(),
+            doubled_before: 0,
             excused_until: Duration::ZERO,
             has_tenant_limit,
             allowed_delay: 2 * Duration::from_secs(scenario.settings.max_delay_s - 1),
@@ -207,6 +210,17 @@ impl Oracle {
         self.records[id].record
     }
 
+    /// Returns the records in a request. The marker of a delta is in its exemplar, which delivery omits if it may be
+    /// the cause of an error, so remote write is also searched for the times of deltas.
+    pub(crate) fn records_in(&self, request: &[u8], is_remote_write: bool) -> Vec<usize> {
+        let mut ids = find_markers(request);
+        for (series, time) in if is_remote_write { unmarked_sums(request) } else { Vec::new() } {
+            let id = self.records.binary_search_by_key(&time, |it| it.record.at_ms).ok();
+            ids.extend(id.filter(|id| self.record(*id).is_delta_of(series) && !ids.contains(id)));
+        }
+        ids
+    }
+
     pub(crate) fn is_poison(&self, id: usize) -> bool {
         self.records[id].record.is_poison
     }
@@ -222,6 +236,10 @@ impl Oracle {
 
     pub(crate) fn setback(&mut self, setback: Setback) {
         self.setbacks.push((now(), setback));
+    }
+
+    pub(crate) fn allow_repeats_before(&mut self, id: usize) {
+        self.doubled_before = self.doubled_before.max(id);
     }
 
     pub(crate) fn excuse_delays_for(&mut self, period: Duration) {
@@ -319,7 +337,8 @@ impl Oracle {
             let explains = |(since, setback): &(Duration, Setback)| {
                 *since >= at && (*since < at + unsaved_for || *setback == Setback::ToCursor && had_backlog)
             };
-            if self.has_working_tenant(id, backend) && !self.setbacks.iter().any(explains) {
+            let is_explained = id < self.doubled_before || self.setbacks.iter().any(explains);
+            if self.has_working_tenant(id, backend) && !is_explained {
                 self.violate(format!("repeated: {:?} at backend {backend}, first at {at:?}", self.record(id)));
             }
         }
@@ -340,9 +359,15 @@ impl Oracle {
     }
 
     pub(crate) fn quarantined(&mut self, backend: usize, reason: &str, ids: &[usize]) {
+        let is_wanted = |id: &usize| self.targets(*id, backend).any(|target| target != Target::Unwanted);
+        let (wanted, unwanted): (Vec<usize>, Vec<usize>) = ids.iter().copied().partition(is_wanted);
+        // An edge quarantines the whole frame that its core has refused, and a replay applies `where` again.
+        let is_whole_frame = self.protocol(backend) == Protocol::Edge && !wanted.is_empty();
+
         for &id in ids {
             self.records[id].deliveries[backend].is_quarantined = true;
-            let is_excused = self.has_tenant_limit && reason == "too_many_tenants";
+            let is_excused =
+                self.has_tenant_limit && reason == "too_many_tenants" || is_whole_frame && unwanted.contains(&id);
             if self.has_working_tenant(id, backend) && !is_excused {
                 self.violate(format!(
                     "quarantined without cause: {:?} at backend {backend}, {reason}",

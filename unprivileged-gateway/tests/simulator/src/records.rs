@@ -57,6 +57,16 @@ pub(crate) struct Record {
     pub(crate) at_ms: u64,
 }
 
+impl Record {
+    fn service(&self) -> String {
+        format!("{}-s{}-p{}", namespace(self.team), self.sender, self.program)
+    }
+
+    pub(crate) fn is_delta_of(&self, series: &[u8]) -> bool {
+        self.form == Form::Deltas && fields(series, 1).iter().any(|label| label.ends_with(self.service().as_bytes()))
+    }
+}
+
 pub(crate) fn namespace(team: u32) -> String {
     if team == INVALID_TEAM { "no tenant".to_owned() } else { format!("t{team}") }
 }
@@ -96,14 +106,28 @@ fn fixed(number: u8, value: impl AsRef<[u8]>) -> Vec<u8> {
     [&[number << 3 | 1], value.as_ref()].concat()
 }
 
+fn read_varint(message: &mut &[u8]) -> u64 {
+    let end = message.iter().position(|byte| *byte < 128).unwrap() + 1;
+    let value = message[..end].iter().rev().fold(0, |value, byte| value << 7 | u64::from(byte & 127));
+    *message = &message[end..];
+    value
+}
+
+/// Returns the series and the time of each running sum in a remote-write request that has no exemplar and is not zero.
+pub(crate) fn unmarked_sums(request: &[u8]) -> Vec<(&[u8], u64)> {
+    let is_sum = |series: &&[u8]| fields(series, 1).iter().any(|label| label.ends_with(b"calls_total"));
+    let time = |sample: &[u8]| {
+        let value = fields(sample, 1).into_iter().find(|value| **value != [0; 8])?;
+        let mut time = sample.strip_prefix(&*fixed(1, value))?.strip_prefix(&[2 << 3])?;
+        Some(read_varint(&mut time))
+    };
+
+    let unmarked = fields(request, 1).into_iter().filter(is_sum).filter(|series| fields(series, 3).is_empty());
+    unmarked.flat_map(|series| fields(series, 2).into_iter().filter_map(time).map(move |at| (series, at))).collect()
+}
+
 /// Returns the contents of the fields of a protobuf message that have this number and are not variable integers.
 pub(crate) fn fields(mut message: &[u8], wanted: u64) -> Vec<&[u8]> {
-    let read_varint = |message: &mut &[u8]| {
-        let end = message.iter().position(|byte| *byte < 128).unwrap() + 1;
-        let value = message[..end].iter().rev().fold(0, |value, byte| value << 7 | u64::from(byte & 127));
-        *message = &message[end..];
-        value
-    };
     let mut found = Vec::new();
     while !message.is_empty() {
         let key = read_varint(&mut message);
@@ -143,8 +167,8 @@ fn otlp(record: &Record, padding: &str) -> Vec<u8> {
             [field(1, "calls"), field(7, [field(1, point), number(2, 1), number(3, 1)].concat())].concat()
         }
     };
-    let service = format!("{}-s{}-p{}", namespace(record.team), record.sender, record.program);
-    let resource = [attribute("service.name", &service), attribute("k8s.namespace.name", &namespace(record.team))];
+    let resource =
+        [attribute("service.name", &record.service()), attribute("k8s.namespace.name", &namespace(record.team))];
     field(1, [field(1, resource.concat()), field(2, field(2, item))].concat())
 }
 

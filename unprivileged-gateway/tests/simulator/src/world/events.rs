@@ -143,10 +143,13 @@ impl World<'_> {
         self.oracle.lock().trace(|| format!("member {member} starts"));
         // A disk that fails can prevent the first start.
         let Ok(process) = self.members[member].open(&self.tasks, &self.oracle) else { return };
+        let interrupted_at = self.members[member].interrupted_at.take();
         let successor = self.members[member].successor.take().and_then(|it| self.members[it].process.as_ref());
         if let Some(successor) = successor {
             hand_over::reconcile(&process.store, &successor.store);
             self.oracle.lock().handed_over(process.number, &process.ledgers());
+        } else if let Some(id) = interrupted_at {
+            self.oracle.lock().allow_repeats_before(id);
         }
         self.members[member].process = Some(process);
         self.reload(member).await;
@@ -200,7 +203,9 @@ impl World<'_> {
         oracle.handed_over(leaving.number, &leaving.ledgers());
         oracle.setback(Setback::ToCursor);
         oracle.may_reset_sums = true;
+        let interrupted_at = (!is_complete).then(|| oracle.next_id());
         drop(oracle);
+        self.members[member].interrupted_at = interrupted_at;
         self.commit(successor);
         self.members[member].successor = Some(successor);
         is_complete.then_some(successor)

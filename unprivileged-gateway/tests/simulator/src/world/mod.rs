@@ -6,7 +6,6 @@ mod load;
 use crate::executor::Tasks;
 use crate::member::{Member, commit_quarantine};
 use crate::oracle::Oracle;
-use crate::records::find_markers;
 use crate::scenario::Scenario;
 use crate::settings::{Destination, Protocol, Settings};
 use fastrand::Rng;
@@ -213,8 +212,8 @@ impl World<'_> {
             let plain =
                 if is_snappy { snap::raw::Decoder::new().decompress_vec(bytes).unwrap() } else { bytes.to_vec() };
             let backend = Destination::backend_of(&header.destination).unwrap();
-            let ids = find_markers(&plain);
             let mut oracle = self.oracle.lock();
+            let ids = oracle.records_in(&plain, header.format == "remote_write");
             oracle.trace(|| format!("the quarantine has {ids:?} of {}: {}", header.destination, header.reason));
             oracle.quarantined(backend, &header.reason, &ids);
             let _ = resolver.note(&item, true);
