@@ -138,20 +138,20 @@ fn explained((reason, samples): (Reason, u64)) -> IncompleteSamples {
 /// Returns the cause of a truncated stack, and its remedy.
 fn truncation(end: UnwindEnd) -> (&'static str, &'static str) {
     const KEEP_TABLES: &str = "Build it with -fasynchronous-unwind-tables or -fno-omit-frame-pointer.";
+    const WAIT: &str = "This ends by itself, unless the processes exit within a fraction of a second.";
+    const OUTER_ONLY: &str = "Only the outer callers are missing.";
     match end {
-        UnwindEnd::NoTable | UnwindEnd::NoMapping => (
-            "A process or library was sampled before the probe had read its files.",
-            "This ends by itself, unless the processes exit within a fraction of a second.",
-        ),
+        UnwindEnd::NoMapping => ("A process or library was sampled before the probe had noticed it.", WAIT),
+        UnwindEnd::NoTable => ("A program or library was sampled before the probe had read its file.", WAIT),
         UnwindEnd::Gap => ("A function has neither an unwind rule nor a frame pointer.", KEEP_TABLES),
         UnwindEnd::FramePointer => ("A file has neither an unwind table nor frame pointers.", KEEP_TABLES),
         UnwindEnd::Depth => ("The stack is deeper than the probe follows.", "Only its outermost callers are missing."),
         UnwindEnd::Unsupported => {
             ("A function has an unwind rule that the probe cannot apply.", "Only its callers are missing.")
         }
-        UnwindEnd::ReadFault | UnwindEnd::BadPc | UnwindEnd::Complete | UnwindEnd::KernelOnly => (
-            "The stack was unreadable, as happens while a process starts, exits or switches stacks.",
-            "Only the outer callers are missing.",
-        ),
+        UnwindEnd::BadPc => ("A return address was invalid, as happens while a process switches stacks.", OUTER_ONLY),
+        UnwindEnd::ReadFault | UnwindEnd::Complete | UnwindEnd::KernelOnly => {
+            ("The stack was unreadable, as happens while a process starts, exits or switches stacks.", OUTER_ONLY)
+        }
     }
 }
