@@ -11,7 +11,7 @@ export CARGO_TARGET_DIR
 profile=${PROFILE:-quick}
 
 build() { # build PROGRAM...
-    say "building $* (the first build takes a few minutes)"
+    say "building $* (the first build takes 10 to 20 CPU-minutes)"
     # shellcheck disable=SC2046 # one --bin each
     cargo build --locked --profile "$profile" $(printf -- '--bin %s ' "$@")
     if [ "$profile" = quick ]; then

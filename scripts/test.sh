@@ -120,7 +120,7 @@ instructions() {
 if [ -n "$all" ]; then
     say "on two cores, all tests take several hours"
 else
-    say "on two cores, the tests take about 10 minutes, and the first build adds about 31 CPU-minutes"
+    say "on two cores, the tests take 10 to 20 minutes, and the first build adds 30 CPU-minutes or more"
 fi
 need_bpf_tools || fail "the probe's BPF program cannot be compiled: apt-get install clang libbpf-dev"
 need python3 python3 "running the tests" || fail "python3 is missing: apt-get install python3"
