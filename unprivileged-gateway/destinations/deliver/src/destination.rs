@@ -10,6 +10,7 @@ use crate::settings::DeliverySettings;
 use crate::transport::Transport;
 use config::DestinationRef;
 use logs::chunk::join::LineAssembler;
+use model::envelope::FrameKind;
 use model::signal::Signal;
 use net::http::SetupError;
 use retry::Order;
@@ -89,8 +90,9 @@ pub(crate) type OpenEncoder = Box<dyn Fn(StatePlace, &Arc<Ledger>) -> Box<dyn En
 pub(crate) enum Encoders {
     /// The requests depend only on their own frames, so one encoder serves all tenants.
     Shared(Box<dyn Encoder>),
-    /// The requests depend on earlier frames, so each tenant has an encoder with checkpoints below `directory`.
-    PerTenant { directory: &'static str, open: OpenEncoder },
+    /// The requests depend on the earlier frames of the kind `changed_by`, so each tenant has an encoder with
+    /// checkpoints below `directory`.
+    PerTenant { directory: &'static str, changed_by: FrameKind, open: OpenEncoder },
 }
 
 pub(crate) struct Replay {

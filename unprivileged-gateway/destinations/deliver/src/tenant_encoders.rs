@@ -5,10 +5,12 @@ use crate::checkpoints::StatePlace;
 use crate::destination::{Encoders, OpenEncoder};
 use crate::encoder::Encoder;
 use crate::settings::DeliverySettings;
+use model::envelope::FrameKind;
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
-use store::{Ledger, SignalLog, Store};
+use store::{Ledger, SignalLog, Store, frame_codec};
+use wal::Frame;
 
 /// The directory, within that of the destination, that has one for each tenant but the default one.
 const TENANTS: &str = "tenants";
@@ -17,7 +19,7 @@ pub(crate) type EncoderHandle = Rc<RefCell<Box<dyn Encoder>>>;
 
 enum Sharing {
     Shared(EncoderHandle),
-    PerTenant(OpenEncoder, Arc<Ledger>),
+    PerTenant(OpenEncoder, FrameKind, Arc<Ledger>),
 }
 
 pub(crate) struct TenantEncoders {
@@ -39,7 +41,9 @@ impl TenantEncoders {
         let id = settings.id();
         let (sharing, parent) = match encoders {
             Encoders::Shared(encoder) => (Sharing::Shared(Rc::new(encoder.into())), ""),
-            Encoders::PerTenant { directory, open } => (Sharing::PerTenant(open, shard.ledger(id)?), directory),
+            Encoders::PerTenant { directory, changed_by, open } => {
+                (Sharing::PerTenant(open, changed_by, shard.ledger(id)?), directory)
+            }
         };
         let place = StatePlace {
             volume: store.directory().volume().clone(),
@@ -75,6 +79,11 @@ impl TenantEncoders {
         matches!(self.sharing, Sharing::PerTenant(..))
     }
 
+    pub(crate) fn are_changed_by(&self, frame: &Frame) -> bool {
+        let Sharing::PerTenant(_, changed_by, _) = self.sharing else { return false };
+        frame_codec::open(frame).is_ok_and(|decoded| decoded.kind == changed_by)
+    }
+
     /// Returns the tenants that have checkpoints.
     pub(crate) fn tenants_with_state(&self) -> Vec<String> {
         let has_tenants = self.have_state() && !self.default_tenant.is_empty();
@@ -100,7 +109,7 @@ impl TenantEncoders {
 
         match &self.sharing {
             Sharing::Shared(encoder) => encoder.clone(),
-            Sharing::PerTenant(open, ledger) => Rc::new(open(place, ledger).into()),
+            Sharing::PerTenant(open, _, ledger) => Rc::new(open(place, ledger).into()),
         }
     }
 }

@@ -24,6 +24,8 @@ use telemetry::LedgerSnapshot;
 const UNSAVED_FOR: Duration = Duration::from_secs(8);
 /// The maximum delay of a tenant that works. Requests of others that hang may occupy its memory for their timeout.
 const DELAY_MAX: Duration = Duration::from_secs(15);
+/// Concurrent requests do not change the order of records that are further apart than this.
+const OVERTAKEN_BY_MS: u64 = 10_000;
 
 /// What is known about one record at one backend.
 #[derive(Clone, Default)]
@@ -59,6 +61,8 @@ struct Backend {
     damaged: u64,
     /// If the backend is a core, the number after the last frame that it has of each origin.
     relayed_upto: BTreeMap<String, u64>,
+    /// The time of the newest record that it has stored.
+    newest_ms: u64,
 }
 
 #[derive(Default)]
@@ -83,6 +87,8 @@ pub(crate) struct Oracle {
     pub(crate) violation: Option<String>,
     pub(crate) requests: u64,
     pub(crate) repeats: u64,
+    /// The number of records that were first stored after one that is more than [`OVERTAKEN_BY_MS`] newer.
+    pub(crate) overtaken: u64,
     /// The longest time that a record of a tenant without faults has waited.
     pub(crate) longest_delay: Duration,
     is_tracing: bool,
@@ -123,6 +129,7 @@ impl Oracle {
             violation: None,
             requests: 0,
             repeats: 0,
+            overtaken: 0,
             longest_delay: Duration::ZERO,
             is_tracing: std::env::var_os("BULKHEAD_TRACE").is_some(),
             faults: scenario.faults.clone(),
@@ -291,7 +298,11 @@ impl Oracle {
             }
         }
         for &id in stored {
-            let Offered { acknowledged_at, deliveries, .. } = &mut self.records[id];
+            let Offered { record, acknowledged_at, deliveries, .. } = &mut self.records[id];
+            let newest_ms = &mut self.backends[backend].newest_ms;
+            self.overtaken += u64::from(!deliveries[backend].is_stored && record.at_ms + OVERTAKEN_BY_MS < *newest_ms);
+            *newest_ms = record.at_ms.max(*newest_ms);
+
             deliveries[backend].is_stored = true;
             let is_foreign = acknowledged_at.is_some() && !deliveries[backend].is_owed;
             if is_foreign && self.backends[backend].versions.iter().all(|(it, _)| it.is_configured) {

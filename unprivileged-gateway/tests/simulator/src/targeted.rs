@@ -232,3 +232,31 @@ fn half_the_rate_takes_twice_as_long() {
     let ratio = seconds(2 << 10) / seconds(4 << 10);
     assert!((1.8..2.2).contains(&ratio), "{ratio}");
 }
+
+#[test]
+fn new_records_overtake_only_those_that_change_no_state_of_the_encoder() {
+    for (protocol, form, is_overtaken) in [
+        (Protocol::RemoteWrite, Form::Scrape, true),
+        (Protocol::RemoteWrite, Form::Gauges, false),
+        (Protocol::OtlpWithSeries, Form::Scrape, false),
+        (Protocol::OtlpWithSeries, Form::Gauges, true),
+    ] {
+        let mut scenario = with_fault(Scenario::plain(protocol, form, 1, 100), None, 2..50, Behaviour::Unreachable);
+        scenario.faults.push(Fault { backend: 0, teams: None, seconds: 50..100, behaviour: Behaviour::Slow(500) });
+        scenario.load = Load { requests_per_s: 10.0, padding_max: 2_000, ..scenario.load };
+        scenario.settings.destinations[0].fresh_first_s = Some(3_600);
+        assert_eq!(run(&scenario).overtaken > 0, is_overtaken, "{protocol:?}, {form:?}");
+    }
+}
+
+/// In this seed, a scrape overtakes the backlog, and a failing record then makes the tenant give its memory back.
+#[test]
+fn restoring_the_state_of_an_encoder_skips_no_overtaken_record() {
+    let mut scenario = Scenario::plain(Protocol::OtlpWithSeries, Form::Scrape, 1, 20);
+    scenario.load.forms.extend([Form::Gauges; 9]);
+    scenario.load = Load { requests_per_s: 5.0, records_max: 5, poison_per_mille: 30, ..scenario.load };
+    scenario.settings.budget_bytes = 32 << 10;
+    scenario.settings.destinations[0].fresh_first_s = Some(3_600);
+    scenario.events.push((8, 0, Event::Restart(0, Change::Timeout)));
+    run(&Scenario { seed: 229, ..scenario });
+}

@@ -267,10 +267,12 @@ fn first_returnable(tenant: &Tenant) -> Option<u64> {
         let is_awaited = **id == oldest && (portion.attempts < Attempts::Answered || !is_stalled);
         // What is finished would be repeated, which is worth it only if nothing else helps.
         let is_partly_finished = portion.finished > 0 && !is_stalled;
+        // Restoring a state passes over all earlier frames, so those in a gap would never be sent.
+        let would_pass_gap = tenant.first_gap().is_some() && tenant.needs_other_state_at(portion.start.seq);
         **id > tenant.last_finished_portion
             && tenant.overtaking.as_ref().is_none_or(|overtaking| portion.start.seq >= overtaking.gaps_end)
             && portion.busy_parts == 0
-            && !(portion.is_of_streams || is_awaited || is_partly_finished)
+            && !(portion.is_of_streams || is_awaited || is_partly_finished || would_pass_gap)
     };
     tenant.portions.iter().rev().take_while(is_returnable).last().map(|(id, _)| *id)
 }

@@ -8,12 +8,11 @@ use super::roster::Roster;
 use super::slice::{Position, Slice};
 use super::tenant::{Amount, MayWait, Tenant, TenantName};
 use super::tenants::Tenants;
-use model::envelope::FrameKind;
 use process::route::{Recipients, Target};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use store::reader::backlog::READ_RETRY_DELAY;
-use store::{Outcome, QuarantineItem, frame_codec};
+use store::{Outcome, QuarantineItem};
 use wal::{Frame, ReadBatch, Skipped};
 
 /// How long new records wait for a fuller batch. A destination that is kept busy gets fewer and fuller pushes.
@@ -140,11 +139,6 @@ impl Recipients for Admission<'_> {
     fn note_copy(&mut self, bytes: usize) {
         self.copies.note_copy(bytes);
     }
-}
-
-/// Only OTLP metrics have running sums and start times.
-fn changes_state(frame: &Frame) -> bool {
-    frame_codec::open(frame).is_ok_and(|decoded| decoded.kind == FrameKind::OtlpMetrics)
 }
 
 pub(super) fn stored_bytes(frames: &[Frame]) -> usize {
@@ -277,7 +271,7 @@ impl DestinationLoop {
         let stateless_from = self.main.stateless_from;
         if self.roster.fresh_first.is_some() {
             self.main.recent.note_batch(&start, frames[frames.len() - 1].appended_at);
-            if self.slicer.is_stateful && frames.iter().any(changes_state) {
+            if frames.iter().any(|frame| self.roster.encoders.are_changed_by(frame)) {
                 self.main.stateless_from = last + 1;
             }
         }

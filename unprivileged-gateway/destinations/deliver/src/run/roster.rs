@@ -56,10 +56,7 @@ impl Roster {
 
     /// Leaves a tenant behind at a position that it has already passed.
     pub(super) fn rewind(&self, name: &str, tenant: &mut Tenant, mut position: Position) {
-        let has_changed =
-            tenant.encoder.borrow_mut().checkpoints().is_some_and(|it| it.has_changed_since(position.seq));
-        // A state that is still being restored lacks changes instead.
-        if has_changed || position.seq < tenant.restores_upto {
+        if tenant.needs_other_state_at(position.seq) {
             tenant.encoder = self.encoders.at(name, position.seq);
             tenant.restores_upto = position.seq;
             position.seq = tenant.encoder.borrow_mut().checkpoints().map_or(position.seq, |it| it.resumes_at());

@@ -232,6 +232,12 @@ impl Tenant {
         streams.or(backlog.map(|start| (start, None))).filter(|_| self.has_room())
     }
 
+    /// Whether its encoder's state must be restored before the frames from `seq` on can be encoded again.
+    pub(super) fn needs_other_state_at(&self, seq: u64) -> bool {
+        // A state that is still being restored lacks changes.
+        seq < self.restores_upto || self.encoder.borrow_mut().checkpoints().is_some_and(|it| it.has_changed_since(seq))
+    }
+
     pub(super) fn next_gap(&self) -> Option<&Gap> {
         self.overtaking.as_ref()?.next_gap()
     }

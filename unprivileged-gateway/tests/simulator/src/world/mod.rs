@@ -27,6 +27,7 @@ pub(crate) struct Totals {
     pub(crate) requests: u64,
     pub(crate) confirmed: u64,
     pub(crate) repeated: u64,
+    pub(crate) overtaken: u64,
     pub(crate) quarantined: u64,
     pub(crate) damaged: u64,
     pub(crate) refused: u64,
@@ -44,6 +45,7 @@ impl Totals {
         self.requests += run.requests;
         self.confirmed += run.confirmed;
         self.repeated += run.repeated;
+        self.overtaken += run.overtaken;
         self.quarantined += run.quarantined;
         self.damaged += run.damaged;
         self.refused += run.refused;
@@ -238,6 +240,7 @@ impl World<'_> {
             requests: oracle.requests,
             damaged: oracle.damaged(),
             repeated: oracle.repeats,
+            overtaken: oracle.overtaken,
             delay: oracle.longest_delay,
             seconds,
             ..self.totals

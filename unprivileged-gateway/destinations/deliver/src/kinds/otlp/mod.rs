@@ -13,6 +13,7 @@ use crate::http_connection;
 use crate::transform::{EncodePosition, PushBatch, RecipientFilter, SpecialStreams};
 use config::{Compression, OtlpDestination, Protocol};
 use grpc::GrpcMethod;
+use model::envelope::FrameKind;
 use model::signal::Signal;
 use net::http::SetupError;
 use protocol::OtlpHttp;
@@ -41,7 +42,7 @@ impl Destination for OtlpDestination {
 
         let open: OpenEncoder =
             Box::new(move |place, _| Box::new(OtlpEncoder { series: Some(SeriesAsOtlp::open(place)), compression }));
-        Ok(Encoders::PerTenant { directory: "starts", open })
+        Ok(Encoders::PerTenant { directory: "starts", changed_by: FrameKind::Series, open })
     }
 
     fn connect(&self, context: ConnectContext<'_>) -> Result<Arc<dyn Connection>, SetupError> {

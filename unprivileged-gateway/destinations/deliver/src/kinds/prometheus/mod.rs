@@ -11,6 +11,7 @@ use futures_util::future::BoxFuture;
 use metrics::offer::{Limits, Skipped};
 use metrics::remote_write::Protocol;
 use metrics::remote_write::incoming::{Decoded, Request};
+use model::envelope::FrameKind;
 use model::signal::Signal;
 use net::http::SetupError;
 use retry::Failure;
@@ -39,7 +40,8 @@ impl Destination for config::Offer {
     }
 
     fn encoders(&self, context: EncoderContext<'_>) -> Result<Encoders, SetupError> {
-        Ok(Encoders::PerTenant { directory: "offered-sums", open: remote_write::open_encoder(&self.writer, context)? })
+        let open = remote_write::open_encoder(&self.writer, context)?;
+        Ok(Encoders::PerTenant { directory: "offered-sums", changed_by: FrameKind::OtlpMetrics, open })
     }
 
     fn connect(&self, context: ConnectContext<'_>) -> Result<Arc<dyn Connection>, SetupError> {

@@ -22,6 +22,7 @@ use config::RemoteWrite;
 use http::HeaderMap;
 use http::header::CONTENT_ENCODING;
 use metrics::remote_write::Protocol;
+use model::envelope::FrameKind;
 use model::signal::Signal;
 use net::http::{NoReply, Reply, SetupError};
 use replay::ReplayEncoder;
@@ -44,7 +45,8 @@ impl Destination for RemoteWrite {
     }
 
     fn encoders(&self, context: EncoderContext<'_>) -> Result<Encoders, SetupError> {
-        Ok(Encoders::PerTenant { directory: "sums", open: open_encoder(self, context)? })
+        let open = open_encoder(self, context)?;
+        Ok(Encoders::PerTenant { directory: "sums", changed_by: FrameKind::OtlpMetrics, open })
     }
 
     fn connect(&self, context: ConnectContext<'_>) -> Result<Arc<dyn Connection>, SetupError> {
