@@ -17,6 +17,8 @@ const READY_AFTER_KILL: Duration = Duration::from_secs(2);
 /// After a crash, the records of this last period may be resent, plus the slack of two pushes.
 const RESEND_WINDOW_S: f64 = 1.0;
 const RESEND_SLACK: u64 = 20_000;
+/// A request that the stalled backend holds must first time out, and its source is then paused.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(90);
 /// The records per second of each signal.
 const RATE: f64 = 4_000.0;
 
@@ -145,7 +147,7 @@ fn settle(sent: &[Sent], sink: &Sink, gateway: &Gateway) -> u64 {
     }
     assert!(acked > 0, "no record was acknowledged");
     for (kind, name) in [("loki", "logs"), ("otlp", "tempo")] {
-        let ledger = eventually("the backlog is empty", Duration::from_secs(10), || {
+        let ledger = eventually("the backlog is empty", DRAIN_TIMEOUT, || {
             Some(gateway.destination(kind, name)).filter(|d| d.waiting == 0)
         });
         assert!(ledger.adds_up() && ledger.damaged == 0 && ledger.dropped == 0, "{ledger:?}");
