@@ -52,7 +52,7 @@ impl Transport for Network {
         let is_snappy = matches!(protocol, Protocol::Loki | Protocol::RemoteWrite);
         let plain = if is_snappy { snap::raw::Decoder::new().decompress_vec(&body).unwrap() } else { body.to_vec() };
         let tenant = headers.get("x-scope-orgid").map_or("", |name| name.to_str().unwrap()).to_owned();
-        let ids = oracle.records_in(&plain, protocol == Protocol::RemoteWrite);
+        let ids = oracle.records_in(backend, &plain, protocol == Protocol::RemoteWrite);
         let request = Request { backend, protocol, tenant, ids, plain };
         let answer = answer(&mut oracle, &request, url.contains("/wrong"));
         oracle.trace(|| {

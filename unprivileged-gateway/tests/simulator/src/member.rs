@@ -12,6 +12,7 @@ use peers::edge::send::{EdgeServices, EdgeSettings};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::time::Duration;
 use store::budget::Budget;
 use store::{Receipt, Store, StoreError};
 use telemetry::{LedgerSnapshot, Telemetry};
@@ -30,8 +31,8 @@ pub(crate) struct Member {
     pub(crate) returns_at: u64,
     /// The member to which it has begun to hand over, until it has asked that member what it has got.
     pub(crate) successor: Option<usize>,
-    /// If that hand-over was interrupted, the number of the records that had been offered until then.
-    pub(crate) interrupted_at: Option<usize>,
+    /// The time of that hand-over, if it was interrupted.
+    pub(crate) interrupted_at: Option<Duration>,
 }
 
 pub(crate) struct Process {

@@ -99,8 +99,8 @@ pub(crate) struct Oracle {
     backends: Vec<Backend>,
     processes: Vec<ProcessAccount>,
     setbacks: Vec<(Duration, Setback)>,
-    /// The records before this one may be in the backlogs of two members.
-    doubled_before: usize,
+    /// The times of the interrupted hand-overs whose members have returned without asking their successors.
+    unreconciled: Vec<Duration>,
     /// Delays count from this time on, because a member was down or a thread hung before it.
     excused_until: Duration,
     has_tenant_limit: bool,
@@ -112,7 +112,7 @@ pub(crate) struct Oracle {
     pub(crate) may_reset_sums: bool,
 }
 
-fn now() -> Duration {
+pub(crate) fn now() -> Duration {
     Duration::from_nanos(telemetry::now_ns() - START_NS)
 }
 
@@ -138,7 +138,7 @@ impl Oracle {
             backends: scenario.settings.destinations.iter().map(backend).collect(),
             processes: Vec::new(),
             setbacks: Vec::new(),
-            doubled_before: 0,
+            unreconciled: Vec::new(),
             excused_until: Duration::ZERO,
             has_tenant_limit,
             allowed_delay: 2 * Duration::from_secs(scenario.settings.max_delay_s - 1),
@@ -217,13 +217,15 @@ impl Oracle {
         self.records[id].record
     }
 
-    /// Returns the records in a request. The marker of a delta is in its exemplar, which delivery omits if it may be
-    /// the cause of an error, so remote write is also searched for the times of deltas.
-    pub(crate) fn records_in(&self, request: &[u8], is_remote_write: bool) -> Vec<usize> {
+    /// Returns the records in a request. The marker of a delta is in its exemplar, which delivery may omit after an
+    /// error. So if its tenant has failed, remote write is also searched for its time.
+    pub(crate) fn records_in(&self, backend: usize, request: &[u8], is_remote_write: bool) -> Vec<usize> {
         let mut ids = find_markers(request);
         for (series, time) in if is_remote_write { unmarked_sums(request) } else { Vec::new() } {
-            let id = self.records.binary_search_by_key(&time, |it| it.record.at_ms).ok();
-            ids.extend(id.filter(|id| self.record(*id).is_delta_of(series) && !ids.contains(id)));
+            let Ok(id) = self.records.binary_search_by_key(&time, |it| it.record.at_ms) else { continue };
+            if self.record(id).is_delta_of(series) && !self.has_working_tenant(id, backend) && !ids.contains(&id) {
+                ids.push(id);
+            }
         }
         ids
     }
@@ -245,8 +247,8 @@ impl Oracle {
         self.setbacks.push((now(), setback));
     }
 
-    pub(crate) fn allow_repeats_before(&mut self, id: usize) {
-        self.doubled_before = self.doubled_before.max(id);
+    pub(crate) fn note_unreconciled(&mut self, handed_over_at: Duration) {
+        self.unreconciled.push(handed_over_at);
     }
 
     pub(crate) fn excuse_delays_for(&mut self, period: Duration) {
@@ -334,7 +336,7 @@ impl Oracle {
     fn check_repeats(&mut self, process: usize, backend: usize, tenant: &str, ids: &[usize]) {
         for &id in ids {
             let earlier = self.records[id].deliveries[backend].confirmed.replace((now(), tenant.to_owned(), process));
-            let Some((at, ..)) = earlier else {
+            let Some((at, _, earlier_process)) = earlier else {
                 if self.has_working_tenant(id, backend) {
                     let since = self.records[id].at.max(self.excused_until);
                     self.longest_delay = self.longest_delay.max(now().saturating_sub(since));
@@ -348,7 +350,9 @@ impl Oracle {
             let explains = |(since, setback): &(Duration, Setback)| {
                 *since >= at && (*since < at + unsaved_for || *setback == Setback::ToCursor && had_backlog)
             };
-            let is_explained = id < self.doubled_before || self.setbacks.iter().any(explains);
+            let was_waiting = |handed_over_at: &Duration| (self.records[id].at..=at).contains(handed_over_at);
+            let is_doubled = earlier_process != process && self.unreconciled.iter().any(was_waiting);
+            let is_explained = is_doubled || self.setbacks.iter().any(explains);
             if self.has_working_tenant(id, backend) && !is_explained {
                 self.violate(format!("repeated: {:?} at backend {backend}, first at {at:?}", self.record(id)));
             }

@@ -3,7 +3,7 @@
 use super::World;
 use crate::hand_over::{self, Interruption};
 use crate::member::{Member, Process};
-use crate::oracle::Setback;
+use crate::oracle::{self, Setback};
 use crate::records::{Form, find_markers};
 use crate::scenario::{Change, Event};
 use crate::settings::{Destination, Protocol, Settings};
@@ -148,8 +148,8 @@ impl World<'_> {
         if let Some(successor) = successor {
             hand_over::reconcile(&process.store, &successor.store);
             self.oracle.lock().handed_over(process.number, &process.ledgers());
-        } else if let Some(id) = interrupted_at {
-            self.oracle.lock().allow_repeats_before(id);
+        } else if let Some(at) = interrupted_at {
+            self.oracle.lock().note_unreconciled(at);
         }
         self.members[member].process = Some(process);
         self.reload(member).await;
@@ -203,9 +203,8 @@ impl World<'_> {
         oracle.handed_over(leaving.number, &leaving.ledgers());
         oracle.setback(Setback::ToCursor);
         oracle.may_reset_sums = true;
-        let interrupted_at = (!is_complete).then(|| oracle.next_id());
         drop(oracle);
-        self.members[member].interrupted_at = interrupted_at;
+        self.members[member].interrupted_at = (!is_complete).then(oracle::now);
         self.commit(successor);
         self.members[member].successor = Some(successor);
         is_complete.then_some(successor)

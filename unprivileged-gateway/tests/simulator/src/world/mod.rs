@@ -215,7 +215,7 @@ impl World<'_> {
                 if is_snappy { snap::raw::Decoder::new().decompress_vec(bytes).unwrap() } else { bytes.to_vec() };
             let backend = Destination::backend_of(&header.destination).unwrap();
             let mut oracle = self.oracle.lock();
-            let ids = oracle.records_in(&plain, header.format == "remote_write");
+            let ids = oracle.records_in(backend, &plain, header.format == "remote_write");
             oracle.trace(|| format!("the quarantine has {ids:?} of {}: {}", header.destination, header.reason));
             oracle.quarantined(backend, &header.reason, &ids);
             let _ = resolver.note(&item, true);
