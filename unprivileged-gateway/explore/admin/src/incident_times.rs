@@ -54,7 +54,7 @@ impl IncidentTimes {
                 Some(entry) => {
                     // Other requests must not start the same count meanwhile.
                     entry.expires = begun + REUSED_FOR_MIN;
-                    entry.times.clone()
+                    Some(entry.times.clone())
                 }
                 None => None,
             }
@@ -67,9 +67,7 @@ impl IncidentTimes {
             entries.lock().insert(key, CacheEntry { expires, times: times.clone() });
             times
         });
-        if earlier.is_none() {
-            return renewal.await.ok()?;
-        }
+        let Some(earlier) = earlier else { return renewal.await.ok()? };
         timeout(RENEWAL_WAIT, renewal).await.ok().and_then(Result::ok).unwrap_or(earlier)
     }
 }
@@ -122,8 +120,8 @@ mod tests {
         assert_eq!(get(known.clone()).await, None, "the first renewal is lost, or a second one was started");
 
         sleep(reused_for).await;
-        assert_eq!(get(known.clone()).await, known);
-        sleep(reused_for + RECENT_FOR).await;
+        assert_eq!(get(known.clone()).await, None, "the request has waited because the last count was incomplete");
+        sleep(COUNT_TIME + reused_for + RECENT_FOR).await;
         assert_eq!(get(None).await, None, "times that expired long ago are returned");
     }
 }
