@@ -221,6 +221,7 @@ mod tests {
         };
         app.evidence.get(app, &Query::default(), suspects("cart")).await;
 
+        // The clock is simulated from here on, so the sleeps and timeouts take no real time.
         tokio::time::pause();
         let _slow_fetch = app.evidence.turn.lock().await;
         let expires = app.evidence.entries.lock()[0].expires;

@@ -100,6 +100,7 @@ mod tests {
     use super::*;
     use tokio::time::sleep;
 
+    /// The clock is simulated, so the sleeps take no real time.
     #[tokio::test(start_paused = true)]
     async fn recent_times_are_returned_while_a_slow_count_renews_them() {
         const COUNT_TIME: Duration = Duration::from_secs(2);
