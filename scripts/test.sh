@@ -110,6 +110,25 @@ manual() {
     python3 -B unprivileged-gateway/tests/manual "$BULKHEAD_BIN_DIR"
 }
 
+# Profiles a program in each language. The probe's user cannot enter a directory such as /root, so the test gets a copy
+# of the .NET runtime from the target directory.
+languages() {
+    need /usr/sbin/nginx nginx-light "profiles of TLS" || true
+    need /usr/bin/escript erlang-base "profiles of Erlang" || true
+    need /usr/bin/javac default-jdk-headless "profiles of Java" || true
+    need /usr/bin/php php-cli "profiles of PHP" || true
+    need /usr/bin/ruby ruby "profiles of Ruby" || true
+
+    local dotnet=$CARGO_TARGET_DIR/tools/dotnet/lib/dotnet
+    copy=$(mktemp -d -p /var/tmp) || return 1
+    # A step runs in a subshell, which ends with it.
+    trap 'rm -rf "$copy"' EXIT
+    [ ! -d "$dotnet" ] || cp -r "$dotnet"/{dotnet,host,shared} "$copy"
+    chmod -R a+rX "$copy"
+
+    BULKHEAD_RUNTIMES=${BULKHEAD_RUNTIMES:-$copy} python3 -B privileged-probe/tests/languages/run.py "$BULKHEAD_BIN_DIR"
+}
+
 sabotage() { need patch patch "the sabotage tests" && scripts/sabotage.sh; }
 
 instructions() {
@@ -186,9 +205,7 @@ wait
 
 if [ -n "$all" ]; then
     # This step profiles busy programs, so nothing else may use the CPUs.
-    need /usr/sbin/nginx nginx-light "profiles of TLS" || true
-    BULKHEAD_RUNTIMES=${BULKHEAD_RUNTIMES:-$CARGO_TARGET_DIR/tools/dotnet/lib/dotnet} \
-        step "languages" python3 -B privileged-probe/tests/languages/run.py "$BULKHEAD_BIN_DIR"
+    step "languages" languages
     PLACES=2
     NICE=19 enqueue "more seeds of the simulator" make simulate
     enqueue "packages" packages
