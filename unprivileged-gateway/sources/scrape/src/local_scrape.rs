@@ -55,7 +55,7 @@ impl<I: Intake> LocalScrape<I> {
     pub(super) async fn run(self, interval: Duration, stop: CancellationToken) {
         let mut ticks = tokio::time::interval(interval);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
-        let mut last = PreviousScrape::default();
+        let mut last = Arc::<PreviousScrape>::default();
         let unsynced = Unsynced::default();
         loop {
             tokio::select! {
@@ -64,8 +64,8 @@ impl<I: Intake> LocalScrape<I> {
             }
             // A sync that never returns must not keep the process from exiting.
             tokio::select! {
-                () = stop.cancelled() => return,
-                next = self.once(last, &unsynced, interval) => last = next,
+                () = stop.cancelled() => break,
+                () = self.once(&mut last, &unsynced, interval) => {}
             }
         }
 
@@ -105,15 +105,19 @@ impl<I: Intake> LocalScrape<I> {
         }
     }
 
-    async fn once(&self, last: PreviousScrape, unsynced: &Unsynced, interval: Duration) -> PreviousScrape {
+    /// Scrapes the target. If this is cancelled, `last` has the series of the last frame that was appended.
+    async fn once(&self, last: &mut Arc<PreviousScrape>, unsynced: &Unsynced, interval: Duration) {
         let deadline = unsynced::deadline(tokio::time::Instant::now(), interval);
         let target = self.target.clone();
         let instance = self.instance.clone();
-        let read = tokio::task::spawn_blocking(move || scrape(&*target, &instance, last, now_ns())).await;
+        let before = last.clone();
+        let read = tokio::task::spawn_blocking(move || scrape(&*target, &instance, &before, now_ns())).await;
         let Ok(scraped) = read else {
             tracing::error!(job = self.target.job(), "a scrape panicked; resetting the target's state");
-            return PreviousScrape::default();
+            *last = Arc::default();
+            return;
         };
+
         let source = self.target.source();
         let items = scraped.items;
         let length = scraped.last.raw.len() as u64;
@@ -132,10 +136,11 @@ impl<I: Intake> LocalScrape<I> {
             telemetry.accepted(source, Signal::Metrics, u64::from(items), length);
             Ok(())
         };
-        match unsynced.wait(deadline, append).await {
-            Ok(()) => scraped.last,
+
+        let before = std::mem::replace(last, Arc::new(scraped.last));
+        if unsynced.wait(deadline, append).await.is_err() {
             // The record was not appended, so no series began or ended.
-            Err(_) => PreviousScrape::default(),
+            *last = before;
         }
     }
 }
@@ -148,7 +153,7 @@ struct Scraped {
 }
 
 /// Reads a target once and encodes its samples as a request.
-fn scrape(target: &dyn LocalTarget, instance: &str, before: PreviousScrape, at_ns: u64) -> Scraped {
+fn scrape(target: &dyn LocalTarget, instance: &str, before: &PreviousScrape, at_ns: u64) -> Scraped {
     let at_ms = i64::try_from(at_ns / 1_000_000).unwrap_or(i64::MAX);
     let begun = Instant::now();
     let new = || SeriesWriter::new(&[("job", target.job()), ("instance", instance)]);
@@ -163,7 +168,7 @@ fn scrape(target: &dyn LocalTarget, instance: &str, before: PreviousScrape, at_n
     let cut = writer.cut();
     let hashes = hashes_of(&writer);
     let added = hashes.difference(&before.hashes).count();
-    stale(&mut writer, &before, &hashes, at_ms);
+    stale(&mut writer, before, &hashes, at_ms);
     let report = [
         ("up", f64::from(u8::from(read.is_ok()))),
         ("scrape_duration_seconds", begun.elapsed().as_secs_f64()),
@@ -254,10 +259,20 @@ mod tests {
 
     type Kept = Arc<Mutex<Vec<(u32, Vec<u8>)>>>;
 
+    #[derive(Clone, Copy, PartialEq)]
+    enum Wal {
+        Working,
+        Full,
+        /// It refuses only the second frame.
+        FullOnce,
+        /// It appends, but no sync returns.
+        Stalled,
+    }
+
     #[derive(Clone)]
     struct FakeIntake {
         kept: Kept,
-        full: Arc<Mutex<bool>>,
+        wal: Wal,
         written: watch::Sender<usize>,
     }
 
@@ -267,7 +282,7 @@ mod tests {
         }
         async fn accept(&self, frame: IncomingFrame) -> Result<(), Refusal> {
             self.written.send_modify(|n| *n += 1);
-            if *self.full.lock().unwrap() {
+            if self.wal == Wal::Full || (self.wal == Wal::FullOnce && *self.written.borrow() == 2) {
                 let message = "full".to_owned();
                 return Err(Refusal {
                     class: RefusalClass::Exhausted,
@@ -278,6 +293,9 @@ mod tests {
             }
             assert_eq!((frame.signal, frame.kind), (Signal::Metrics, FrameKind::Series));
             self.kept.lock().unwrap().push((frame.items, frame.body.concat()));
+            if self.wal == Wal::Stalled {
+                std::future::pending::<()>().await;
+            }
             Ok(())
         }
     }
@@ -300,15 +318,16 @@ mod tests {
             .collect()
     }
 
-    async fn rounds(script: Vec<Vec<(&'static str, f64)>>, full: bool, until: usize) -> (Kept, Telemetry) {
+    /// Stops the scrapes after `until` appends. Only with a stalled WAL do the series end then.
+    async fn rounds(script: Vec<Vec<(&'static str, f64)>>, wal: Wal, until: usize) -> (Kept, Telemetry) {
         let (written, mut seen) = watch::channel(0);
-        let fake_intake = FakeIntake { kept: Kept::default(), full: Arc::new(Mutex::new(full)), written };
+        let fake_intake = FakeIntake { kept: Kept::default(), wal, written };
         let stopped = CancellationToken::new();
         let stop = stopped.clone().drop_guard();
         let telemetry = Telemetry::new();
         let target = Arc::new(Script(AtomicUsize::new(0), script));
         let round = LocalScrape {
-            ends_series: false,
+            ends_series: wal == Wal::Stalled,
             target,
             instance: "n1".to_owned(),
             intake: fake_intake.clone(),
@@ -324,7 +343,7 @@ mod tests {
     #[tokio::test]
     async fn first_scrape_is_immediate_and_vanished_series_are_marked_stale() {
         let script = vec![vec![("a", 1.0), ("b", 2.0)], vec![("a", 3.0)], vec![("a", 4.0), ("c", 5.0)]];
-        let (kept, telemetry) = rounds(script, false, 4).await;
+        let (kept, telemetry) = rounds(script, Wal::Working, 4).await;
         let kept = kept.lock().unwrap();
         let report = |samples: u32, added: u32| {
             [
@@ -347,15 +366,33 @@ mod tests {
 
     #[tokio::test]
     async fn failing_target_is_down_and_all_its_series_are_marked_stale() {
-        let (kept, _) = rounds(vec![vec![("a", 1.0)], vec![]], false, 3).await;
+        let (kept, _) = rounds(vec![vec![("a", 1.0)], vec![]], Wal::Working, 3).await;
         let kept = kept.lock().unwrap();
         assert_eq!(shown(&kept[1].1)[..2], ["m{a} stale", "up{} 0"]);
         assert_eq!(shown(&kept[2].1)[0], "up{} 0", "the staleness marker is written only once");
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn a_stop_while_a_scrape_waits_for_its_sync_ends_the_series_of_that_scrape() {
+        let (kept, _) = rounds(vec![vec![("a", 1.0)], vec![("b", 2.0)]], Wal::Stalled, 2).await;
+
+        let kept = kept.lock().unwrap();
+        assert_eq!(kept.len(), 3, "two scrapes and the markers");
+        let markers = shown(&kept[2].1);
+        assert_eq!(markers[..3], ["m{b} stale", "m{a} stale", "up{} stale"]);
+        assert!(markers.iter().all(|sample| sample.ends_with(" stale")), "{markers:?}");
+    }
+
+    #[tokio::test]
+    async fn a_staleness_marker_that_the_wal_refuses_is_written_with_the_next_scrape() {
+        let (kept, _) = rounds(vec![vec![("a", 1.0), ("b", 2.0)], vec![("a", 3.0)]], Wal::FullOnce, 3).await;
+
+        assert_eq!(shown(&kept.lock().unwrap()[1].1)[..2], ["m{a} 3", "m{b} stale"]);
+    }
+
     #[tokio::test]
     async fn scrape_that_the_wal_refuses_is_dropped_with_the_reason() {
-        let (kept, telemetry) = rounds(vec![vec![("a", 1.0)]], true, 3).await;
+        let (kept, telemetry) = rounds(vec![vec![("a", 1.0)]], Wal::Full, 3).await;
         assert!(kept.lock().unwrap().is_empty());
         let dropped = telemetry.dropped_by_rule(Signal::Metrics, &telemetry::StatusSnapshot::default());
         assert!(dropped["scrape_full"] >= 12, "{dropped:?}");
