@@ -12,7 +12,7 @@ test:
 test-all:
 	@scripts/lint.sh; lint=$$?; scripts/test.sh --all && exit $$lint
 
-# Runs many seeds of the simulator of the data path, and its long scenarios. The default seeds take about 40 CPU-minutes.
+# Runs many seeds of the simulator of the data path, and its long scenarios. The default seeds take about 50 CPU-minutes.
 SEEDS ?= 0..5000
 SAMPLING_SEEDS ?= 0..500
 simulate:

@@ -203,6 +203,11 @@ impl Node {
         outboxes().map(|outbox| outbox.to[shard]).min().filter(|_| !is_full && is_agreed)
     }
 
+    /// Returns the time up to which others have decided traces without the spans that have arrived here.
+    pub fn missed_ms(&self) -> u64 {
+        self.missed_ms
+    }
+
     /// Whether a trace may have been decided without these spans. They were received here, or by a member that
     /// has handed them over.
     pub fn is_missed(&self, received_ms: u64, appended_ms: u64, is_handed_over: bool) -> bool {

@@ -71,6 +71,14 @@ impl State {
     fn newest_first(&self) -> impl Iterator<Item = &Period> {
         std::iter::once(&self.current).chain(self.earlier.iter().rev())
     }
+
+    /// Yields each time at which the wall clock has shown `wall_ns`, the newest first.
+    fn times_of(&self, wall_ns: u64) -> impl Iterator<Item = u64> {
+        self.newest_first().filter_map(move |period| {
+            let steady = wall_ns.saturating_add_signed(period.offset);
+            (period.from..=period.until).contains(&steady).then_some(steady)
+        })
+    }
 }
 
 impl SteadyClock {
@@ -95,11 +103,15 @@ impl SteadyClock {
         let is_past = wall_ns.saturating_add_signed(state.current.offset) <= state.current.until;
         let now = if is_past && state.earlier.is_empty() { state.current.until } else { state.advance() };
 
-        let within = |period: &Period| {
-            let steady = wall_ns.saturating_add_signed(period.offset);
-            (period.from..=period.until).contains(&steady).then_some(steady)
-        };
-        state.newest_first().find_map(within).unwrap_or(now)
+        state.times_of(wall_ns).next().unwrap_or(now)
+    }
+
+    /// Returns what this clock has shown when the wall clock has first shown `wall_ns`, or now if it never has. It
+    /// differs from [`SteadyClock::time_of`] for the times that the wall clock has repeated after a step back.
+    pub fn first_time_of(&self, wall_ns: u64) -> u64 {
+        let mut state = self.0.lock();
+        let now = state.advance();
+        state.times_of(wall_ns).last().unwrap_or(now)
     }
 
     /// Returns the time that has passed since the wall clock has shown `wall_ns`.

@@ -34,6 +34,9 @@ pub(super) fn summarise(summariser: &Summariser, frame: &Frame, add: &mut dyn Fn
 #[derive(Default)]
 pub(super) struct Reporter {
     reader: Option<Reader>,
+    /// The node's [`Node::missed_ms`], and the end of the WAL when it was learnt. No later frame can have been missed.
+    missed_ms: u64,
+    missed_before: u64,
 }
 
 impl Reporter {
@@ -50,16 +53,23 @@ impl Reporter {
         let Some(from) = node.unreported(shard.shard) else { return Ok(0) };
         self.reader.take_if(|reader| reader.position() != from);
         let reader = self.reader.get_or_insert_with(|| shard.log.search_reader(from));
-        let synced_seq = shard.log.stats().synced_seq;
+        let stats = shard.log.stats();
+        if node.missed_ms() > self.missed_ms {
+            (self.missed_ms, self.missed_before) = (node.missed_ms(), stats.next_seq);
+        }
+
         let mut frames = reader.read(BATCH_BYTES)?.frames;
         for frame in &mut frames {
+            // After a step back of the wall clock, a frame may be older than `receive` says.
+            let may_be_missed = frame.seq < self.missed_before
+                && copier.clock().first_time_of(frame.appended_at) / 1_000_000 <= self.missed_ms;
             if receive(copier, frame) != FrameRole::Undecided {
                 continue;
             }
             // A hand-over does not count as a hop.
             let is_handed_over = matches!(frame.origin, Some(FrameOrigin::Gateway { .. })) && frame.hops == 0;
             let arrived_ms = arrived_ms(frame);
-            let mut is_missed = None;
+            let mut is_missed = may_be_missed.then_some(true);
             summarise(summariser, frame, &mut |received_ms, id, summary| {
                 if id == 0 || kept.traces.get(key(id)).is_some() {
                     return;
@@ -74,7 +84,8 @@ impl Reporter {
                 }
             });
         }
-        let through_ms = if reader.position() >= synced_seq { now_ms } else { frames.last().map_or(0, arrived_ms) };
+        let through_ms =
+            if reader.position() >= stats.synced_seq { now_ms } else { frames.last().map_or(0, arrived_ms) };
         node.reported(shard.shard, reader.position(), through_ms.min(now_ms));
         Ok(frames.iter().map(|frame| frame.payload.len()).sum())
     }

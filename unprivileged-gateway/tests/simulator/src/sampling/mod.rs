@@ -29,3 +29,9 @@ fn no_selected_trace_is_missing_or_partial() {
     println!("{total:?}");
     assert!(total.selected > 0);
 }
+
+/// In this seed, the clock steps back while a member is cut off, and the others decide a slow trace without its span.
+#[test]
+fn a_step_back_of_the_clock_does_not_hide_that_spans_were_missed() {
+    assert_eq!(run(390).map(drop), Ok(()));
+}
