@@ -81,8 +81,12 @@ async fn targets_that_never_respond_are_down_with_their_reason_and_delay_no_othe
     assert_eq!(first["owner"], "e2e");
     // The local view holds 50,000 series.
     if all <= 1000 {
-        let up = get(setup.http, "/api/v1/query_range?query=up%7Binstance=%22silent-7%22%7D");
-        assert_eq!(up["series"][0]["points"][0][1], 0.0, "{up}");
+        // The view reads the WAL, so it has a scrape later than the list of targets does.
+        let up = eventually("`up` of a silent target in the local view", TIMEOUT, || {
+            let response = get(setup.http, "/api/v1/query_range?query=up%7Binstance=%22silent-7%22%7D");
+            response["series"][0]["points"][0][1].as_f64()
+        });
+        assert_eq!(up, 0.0);
     }
 
     let scrapes = || fixture.report(Duration::from_secs(interval)).remove("Bulkhead").unwrap_or_default();
