@@ -197,6 +197,27 @@ mod tests {
     }
 
     #[test]
+    fn a_time_that_the_wall_clock_has_repeated_has_a_first_and_a_last_moment() {
+        let origin = Instant::now();
+        let set = |elapsed: u64, wall: u64| simulate(origin + Duration::from_secs(elapsed), START + wall * SECOND);
+        set(0, 0);
+        let clock = SteadyClock::new();
+        set(30, 30);
+        clock.now_ns();
+
+        // The wall clock steps back by 20 s.
+        set(31, 11);
+        clock.now_ns();
+        set(60, 40);
+
+        let moments = |wall: u64| {
+            let wall_ns = START + wall * SECOND;
+            [clock.first_time_of(wall_ns), clock.time_of(wall_ns)].map(|steady_ns| (steady_ns - START) / SECOND)
+        };
+        assert_eq!([5, 15, 35, 99].map(moments), [[5, 5], [15, 35], [55, 55], [60, 60]]);
+    }
+
+    #[test]
     fn a_machine_that_boots_in_the_past_continues_where_it_has_stopped() {
         let origin = Instant::now();
         simulate(origin, START);

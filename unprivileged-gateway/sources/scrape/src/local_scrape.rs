@@ -318,8 +318,17 @@ mod tests {
             .collect()
     }
 
-    /// Stops the scrapes after `until` appends. Only with a stalled WAL do the series end then.
     async fn rounds(script: Vec<Vec<(&'static str, f64)>>, wal: Wal, until: usize) -> (Kept, Telemetry) {
+        scrape_and_stop(script, wal, until, false).await
+    }
+
+    /// Stops the scrapes after `until` appends.
+    async fn scrape_and_stop(
+        script: Vec<Vec<(&'static str, f64)>>,
+        wal: Wal,
+        until: usize,
+        ends_series: bool,
+    ) -> (Kept, Telemetry) {
         let (written, mut seen) = watch::channel(0);
         let fake_intake = FakeIntake { kept: Kept::default(), wal, written };
         let stopped = CancellationToken::new();
@@ -327,7 +336,7 @@ mod tests {
         let telemetry = Telemetry::new();
         let target = Arc::new(Script(AtomicUsize::new(0), script));
         let round = LocalScrape {
-            ends_series: wal == Wal::Stalled,
+            ends_series,
             target,
             instance: "n1".to_owned(),
             intake: fake_intake.clone(),
@@ -374,7 +383,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_stop_while_a_scrape_waits_for_its_sync_ends_the_series_of_that_scrape() {
-        let (kept, _) = rounds(vec![vec![("a", 1.0)], vec![("b", 2.0)]], Wal::Stalled, 2).await;
+        let (kept, _) = scrape_and_stop(vec![vec![("a", 1.0)], vec![("b", 2.0)]], Wal::Stalled, 2, true).await;
 
         let kept = kept.lock().unwrap();
         assert_eq!(kept.len(), 3, "two scrapes and the markers");
