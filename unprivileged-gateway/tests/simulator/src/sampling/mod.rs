@@ -2,8 +2,8 @@
 //!
 //! The spans of a trace go to random members, and some policies select it only if the summaries of several meet. The
 //! oracle applies the policies to the acknowledged spans by itself. Every trace that it selects must arrive whole, and
-//! so must any other of which a span arrives. Where no fault outlasts the patience, no other trace may arrive.
-//! In a roll-out without a failure, no span may arrive twice either.
+//! so must any other of which a span arrives. Where no fault outlasts the patience, no other trace may arrive,
+//! unless repeated hand-overs have made a span overdue. In a roll-out without a failure, no span may arrive twice.
 
 mod network;
 mod traces;
@@ -34,4 +34,10 @@ fn no_selected_trace_is_missing_or_partial() {
 #[test]
 fn a_step_back_of_the_clock_does_not_hide_that_spans_were_missed() {
     assert_eq!(run(390).map(drop), Ok(()));
+}
+
+/// In this seed, three members in a row leave before they have decided the spans that they have taken over.
+#[test]
+fn spans_that_go_from_one_leaving_member_to_the_next_are_sent_once_they_are_overdue() {
+    assert!(run(875).unwrap().unjudged > 0);
 }

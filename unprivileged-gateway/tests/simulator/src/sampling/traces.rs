@@ -9,6 +9,10 @@ use store::intake::IncomingFrame;
 use telemetry::source::Source;
 
 pub(super) const WAIT_MS: u64 = 6_000;
+/// With these settings, a span that is still undecided at this age is sent without a policy.
+const OVERDUE_MS: u64 = 21_250;
+/// A member has decided a span this long after it has got it, unless a fault delays the decision.
+const DECIDED_MS: u64 = WAIT_MS * 3 / 2;
 const SLOW_MS: u64 = 2_000;
 const MANY_SPANS: usize = 5;
 
@@ -33,11 +37,32 @@ pub(super) struct Span {
     pub(super) sent_ms: u64,
     /// A late span is sent long after the decision.
     pub(super) is_late: bool,
-    pub(super) is_acknowledged: bool,
+    /// The member that has acknowledged it, or has taken it over before its decision.
+    pub(super) holder: Option<Holder>,
     /// Each span takes a millisecond from this time on, so only several together are slow.
     start_ms: u64,
     is_error: bool,
     attribute: Option<&'static str>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Holder {
+    pub(super) member: usize,
+    pub(super) since_ms: u64,
+}
+
+impl Span {
+    /// Gives the span to the successor if the leaving member may not have decided it. Its wait then begins again.
+    pub(super) fn hand_over(&mut self, leaving: usize, successor: Holder) {
+        if self.holder.is_some_and(|it| it.member == leaving && successor.since_ms < it.since_ms + DECIDED_MS) {
+            self.holder = Some(successor);
+        }
+    }
+
+    /// Whether it has gone from one leaving member to the next for so long that it is sent without a policy.
+    pub(super) fn is_overdue(&self) -> bool {
+        self.holder.is_some_and(|holder| holder.since_ms > self.sent_ms + OVERDUE_MS)
+    }
 }
 
 pub(super) fn random_trace(rng: &mut Rng, trace: usize, now_ms: u64) -> Vec<Span> {
@@ -46,7 +71,7 @@ pub(super) fn random_trace(rng: &mut Rng, trace: usize, now_ms: u64) -> Vec<Span
         trace,
         sent_ms: now_ms + if at < late { rng.u64(4 * WAIT_MS..9 * WAIT_MS) } else { rng.u64(..WAIT_MS / 3) },
         is_late: at < late,
-        is_acknowledged: false,
+        holder: None,
         start_ms: 1_000 + rng.u64(..SLOW_MS * 5 / 4),
         is_error: rng.u8(..100) < if at < late { 50 } else { 3 },
         attribute: [Some("a"), Some("b")].get(rng.usize(..8)).copied().flatten(),

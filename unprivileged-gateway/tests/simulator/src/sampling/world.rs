@@ -1,7 +1,7 @@
 //! Plays one seed: sends the spans, causes the faults, and compares what has arrived with the oracle.
 
 use super::network::{Network, Shared};
-use super::traces::{self, Span, WAIT_MS};
+use super::traces::{self, Holder, Span, WAIT_MS};
 use crate::executor::Tasks;
 use crate::hand_over::{self, Interruption};
 use component::{Components, STOP_TIMEOUT, Supervisor};
@@ -34,7 +34,7 @@ pub(super) struct Totals {
     pub(super) selected: u64,
     not_selected: u64,
     /// The traces that have arrived although no policy selects them.
-    unjudged: u64,
+    pub(super) unjudged: u64,
     repeated_spans: u64,
     faults: u64,
 }
@@ -208,7 +208,7 @@ impl World {
                 assert!(matches!(store.append(&traces::frame(&spans, now_ns()), None), Ok(AppendResult::New(_))));
             }
             for id in ids {
-                self.spans[id].is_acknowledged = true;
+                self.spans[id].holder = Some(Holder { member: *number, since_ms: now_ms });
             }
         }
         self.commit();
@@ -289,6 +289,11 @@ impl World {
 
         self.trace(format_args!("m{number} leaves to m{successor}"));
         self.stop(number).await;
+        let holder = Holder { member: successor, since_ms: self.now_ms() };
+        for span in &mut self.spans {
+            span.hand_over(number, holder);
+        }
+
         let [leaving, successor] = [number, successor].map(|it| self.members[it].process.as_ref().unwrap().0.clone());
         let histories = History::of(&leaving);
         assert!(hand_over::transfer(&leaving, &successor, &mut Interruption { after_frames: usize::MAX }));
@@ -307,16 +312,17 @@ impl World {
     fn check(mut self) -> Result<Totals, String> {
         let arrived = std::mem::take(&mut self.shared.lock().arrived);
         let mut spans: Vec<(usize, &Span)> =
-            self.spans.iter().enumerate().filter(|(_, it)| it.is_acknowledged).collect();
+            self.spans.iter().enumerate().filter(|(_, it)| it.holder.is_some()).collect();
         spans.sort_by_key(|(_, span)| span.trace);
         for trace in spans.chunk_by(|(_, a), (_, b)| a.trace == b.trace) {
             let count = trace.iter().filter(|(id, _)| arrived.contains_key(id)).count();
             let is_selected = traces::is_selected(&trace.iter().map(|(_, span)| *span).collect::<Vec<_>>());
+            let is_overdue = trace.iter().any(|(_, span)| span.is_overdue());
             let fault = match count {
                 0 if is_selected => "is missing",
                 0 => "",
                 _ if count < trace.len() => "is partial",
-                _ if self.is_gentle && !is_selected => "has arrived without a policy",
+                _ if self.is_gentle && !is_selected && !is_overdue => "has arrived without a policy",
                 _ if self.is_roll_out && trace.iter().any(|(id, _)| arrived[id] > 1) => "has arrived twice",
                 _ => "",
             };
