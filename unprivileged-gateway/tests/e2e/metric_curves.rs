@@ -69,11 +69,12 @@ async fn sums_and_quantiles_of_workers_that_export_at_different_moments_equal_th
         ("latency_bucket&rate=1&quantiles=0.99", format!("histogram_quantile(0.99, {buckets})")),
     ] {
         let points = eventually("the local view has all samples", TIMEOUT, || {
-            let path = format!("/api/v1/query_range?query={query}&{range}&max_points=60");
-            let response = http::get(setup.http, &path).ok()?.json();
             let series = http::get(setup.http, "/api/v1/query_range?query=queued").ok()?.json();
             let samples = series["series"].as_array()?.iter().filter_map(|series| series["points"].as_array());
             let is_complete = samples.map(Vec::len).sum::<usize>() as u64 == EXPORTS * WORKERS;
+
+            let path = format!("/api/v1/query_range?query={query}&{range}&max_points=60");
+            let response = http::get(setup.http, &path).ok()?.json();
             response["series"][0]["points"].as_array().filter(|_| is_complete).cloned()
         });
         assert!(points.len() > 40, "{query} has only {} points", points.len());

@@ -127,6 +127,8 @@ async fn metrics_sent_as_otlp_are_charted_under_the_names_that_prometheus_gives_
         response["series"][0]["points"].as_array().unwrap().iter().filter_map(|point| point[1].as_f64()).collect();
     // The counter starts from zero after the reset.
     assert_eq!(rates, [6.0, 4.0]);
-    let view = gateway.destination("view", "local");
+    // The view shows a frame before it counts it.
+    let counted = || Some(gateway.destination("view", "local")).filter(|view| view.sent >= 3);
+    let view = eventually("the view has counted the points", TIMEOUT, counted);
     assert!(view.adds_up() && view.sent == 3, "{view:?}");
 }
