@@ -14,6 +14,7 @@ use crate::roll::Roll;
 use crate::summary::{ByKey, Summary, TraceId, key};
 use cluster::Ring;
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use xxhash_rust::xxh3::Xxh3;
 
 /// A report is sent as soon as it has this many traces.
@@ -209,13 +210,15 @@ impl Node {
     }
 
     /// Whether a trace may have been decided without these spans. They were received here, or by a member that
-    /// has handed them over.
-    pub fn is_missed(&self, received_ms: u64, appended_ms: u64, is_handed_over: bool) -> bool {
+    /// has handed them over. `received_ms` is more than one moment only if the wall clock has stepped back since.
+    pub fn is_missed(&self, received_ms: RangeInclusive<u64>, appended_ms: u64, is_handed_over: bool) -> bool {
+        let (earliest_ms, latest_ms) = received_ms.into_inner();
         let handed_over_ms = appended_ms + 3 * self.rules.round_ms();
-        let covers = |missed: Missed| received_ms <= missed.received_ms && missed.held_ms <= handed_over_ms;
+        let covers = |missed: Missed| earliest_ms <= missed.received_ms && missed.held_ms <= handed_over_ms;
         let elsewhere = self.links.values().flat_map(|link| link.missed_others.iter().copied());
-        // The member that has decided without spans so old may be away, and unable to say so.
-        let is_overdue = appended_ms > received_ms + self.rules.give_up_ms();
+        // The member that has decided without spans so old may be away, and unable to say so. By the earliest moment,
+        // every hand-over would be overdue for as long as the step back was.
+        let is_overdue = appended_ms > latest_ms + self.rules.give_up_ms();
         appended_ms <= self.missed_ms
             || is_handed_over && (is_overdue || self.roll.missed(&self.name).chain(elsewhere).any(covers))
     }
@@ -463,5 +466,29 @@ impl Node {
         let message = self.message(&name, true, now_ms);
         let ack = self.receive(message, now_ms);
         self.acknowledged(&name, &ack, cursors, now_ms);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn handed_over_spans_are_missed_if_they_may_have_been_received_while_a_member_was_absent() {
+        const NOW_MS: u64 = 10_000_000;
+        let (wait_ms, patience_ms, late_ms, memory_bytes) = (6_000, 8_000, 60_000, 1 << 20);
+        let rules = Rules { policies: Vec::new(), wait_ms, patience_ms, late_ms, memory_bytes, fingerprint: 0 };
+        let mut node = Node::new("a".into(), 1, rules, Roll::default(), NOW_MS);
+        let (hour_ago_ms, recent_ms) = (NOW_MS - 3_600_000, NOW_MS - 100);
+        assert!(!node.is_missed(hour_ago_ms..=recent_ms, NOW_MS, true));
+        assert!(node.is_missed(hour_ago_ms..=hour_ago_ms, NOW_MS, true));
+
+        let missed_ms = BTreeMap::from([("c".into(), NOW_MS - 5_000)]);
+        let last = Message { sender: "b".into(), life: 2, now_ms: NOW_MS, is_last: true, ..Message::default() };
+        node.receive(Message { missed_ms, ..last }, NOW_MS);
+
+        assert!(node.is_missed(NOW_MS - 6_000..=recent_ms, NOW_MS, true));
+        assert!(!node.is_missed(NOW_MS - 4_000..=recent_ms, NOW_MS, true));
+        assert!(!node.is_missed(NOW_MS - 6_000..=recent_ms, NOW_MS, false));
     }
 }

@@ -5,6 +5,7 @@ use model::envelope::FrameKind;
 use process::FrameFields;
 use process::sampling::Summariser;
 use sampling::{Doubt, Node, Summary, TraceId, key};
+use std::ops::RangeInclusive;
 use store::frame_codec;
 use store::reader::BATCH_BYTES;
 use store::sampling::{Copier, FrameRole};
@@ -19,6 +20,12 @@ pub(super) fn receive(copier: &Copier, frame: &mut Frame) -> FrameRole {
 /// The frame must have passed [`receive`].
 pub(super) fn arrived_ms(frame: &Frame) -> u64 {
     frame.appended_at / 1_000_000
+}
+
+/// Returns the first and the last moment at which the wall clock has shown a time.
+fn moments_ms(copier: &Copier, wall_ms: u64) -> RangeInclusive<u64> {
+    let (clock, wall_ns) = (copier.clock(), wall_ms * 1_000_000);
+    clock.first_time_of(wall_ns) / 1_000_000..=clock.time_of(wall_ns) / 1_000_000
 }
 
 /// Calls `add` with the time at which a gateway has first received the frame, and with its traces.
@@ -74,7 +81,7 @@ impl Reporter {
                 if id == 0 || kept.traces.get(key(id)).is_some() {
                     return;
                 }
-                let received_ms = || copier.clock().time_of(received_ms * 1_000_000) / 1_000_000;
+                let received_ms = || moments_ms(copier, received_ms);
                 if *is_missed.get_or_insert_with(|| node.is_missed(received_ms(), arrived_ms, is_handed_over)) {
                     node.keep(id, Doubt::Unreachable);
                 } else if kept.may_have_forgotten(key(id)) {

@@ -33,7 +33,7 @@ fn no_selected_trace_is_missing_or_partial() {
 /// In this seed, the clock steps back while a member is cut off, and the others decide a slow trace without its span.
 #[test]
 fn a_step_back_of_the_clock_does_not_hide_that_spans_were_missed() {
-    assert_eq!(run(390).map(drop), Ok(()));
+    assert!(run(390).unwrap().unjudged > 0);
 }
 
 /// In this seed, three members in a row leave before they have decided the spans that they have taken over.
