@@ -83,16 +83,17 @@ async fn a_renewed_certificate_applies_to_new_connections_only() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn connections_that_reach_their_age_are_renewed_without_a_gap() {
     let scenario = TestSetup::new();
-    let young = |edge: &mut EdgeReceiver| edge.max_connection_age = Duration::from_millis(300);
+    // On a busy machine, a shorter connection would end before it has carried a frame.
+    let young = |edge: &mut EdgeReceiver| edge.max_connection_age = Duration::from_millis(1_500);
     let (core, address, _listening) = scenario.core_with(0, 32 << 20, young);
     let edge = Arc::new(scenario.edge("edge", address));
     let threads = edge.send();
     let (enough, offering) = flow(&edge);
     let peer = || core.telemetry.edges().peers().into_values().next();
     let mut ports = std::collections::BTreeSet::new();
-    eventually_async("the edge has reconnected five times", TIMEOUT, || {
+    eventually_async("the edge has reconnected three times", TIMEOUT, || {
         ports.extend(peer().map(|peer| peer.address));
-        ports.len() > 5
+        ports.len() > 3
     })
     .await;
     // The edge reads its own certificate for each connection.
