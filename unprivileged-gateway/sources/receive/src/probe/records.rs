@@ -25,6 +25,9 @@ use store::process::Stages;
 const HELD_BYTES_MAX: u64 = KEPT_BYTES_MAX as u64 / 2;
 /// A container whose file was rotated is forgotten if no successor comes within this time.
 const SUCCESSOR_NS: u64 = 60_000_000_000;
+/// The probe reads files in turns, so the next chunk of a backlog may come later than `multiline.wait`. Open records
+/// wait this long for it.
+const TURN_NS: u64 = 30_000_000_000;
 
 /// A frame that waits for its append.
 pub(super) struct BuiltFrame {
@@ -71,6 +74,8 @@ struct Source {
     rotated_at: Option<u64>,
     /// The number of the last chunk of this source, which shows how recently it was active.
     last_chunk: u64,
+    /// The value of [`OpenRecords::clock`] when that chunk arrived.
+    last_chunk_at: u64,
 }
 
 /// Consecutive bytes of one file.
@@ -160,10 +165,12 @@ impl OpenRecords {
             names: names.clone(),
             rotated_at: None,
             last_chunk: 0,
+            last_chunk_at: 0,
         });
 
         self.chunk_count += 1;
         source.last_chunk = self.chunk_count;
+        source.last_chunk_at = self.clock;
         source.context = context.clone();
         source.names = names.clone();
         source.rotated_at = None;
@@ -219,7 +226,7 @@ impl OpenRecords {
         let mut due = Vec::new();
         for key in &self.waiting {
             if let Some(source) = self.sources.get(key)
-                && (source.stream.is_due(clock) || is_abandoned(source))
+                && (source.stream.is_due(clock) && !source.awaits_turn(clock) || is_abandoned(source))
             {
                 due.push((key.clone(), is_abandoned(source)));
             }
@@ -308,6 +315,12 @@ impl Default for Content {
 impl Source {
     fn held_bytes(&self) -> u64 {
         self.stream.position() - self.position
+    }
+
+    /// Whether further lines may exist, which the probe has not read yet.
+    fn awaits_turn(&self, clock: u64) -> bool {
+        clock - self.last_chunk_at < TURN_NS
+            && self.ranges.back().is_some_and(|range| range.file.has_backlog_after(range.offset + range.len))
     }
 
     /// Whether a chunk follows the last bytes of the current file, or begins the successor of a rotated file.

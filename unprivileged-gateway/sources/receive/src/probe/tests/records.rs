@@ -170,6 +170,44 @@ fn the_last_record_arrives_after_its_wait_and_when_its_file_is_deleted() {
 }
 
 #[test]
+fn a_record_of_a_backlog_waits_for_the_next_turn_of_its_file() {
+    let (start, rest) = (["ERROR a"], ["\tat b", "INFO c"]);
+    for is_rotated in [false, true] {
+        // A record is cut at ten times this wait, which must be far more than a sync takes.
+        let (_fixture, mut probe, gateway) = setup_with(&RULES.replace("1m", "2s"));
+        let mut connection = probe.greet(1);
+        let path = format!("shop_cart_{UID}/web/0.log").into_bytes();
+        let length = len(&start) + if is_rotated { 0 } else { len(&rest) };
+        connection.emit(0, &Message::Opened(Opened { path, length, rotated: is_rotated, ..opened(1, 7, 0) }), b"");
+        connection.bytes(1, 1, 0, &cri(&start));
+        if is_rotated {
+            connection.rotate(1, len(&start));
+        }
+
+        // The later record of a quiet file shows that the wait has passed.
+        connection.emit(0, &Message::Opened(opened(2, 8, 0)), b"");
+        connection.bytes(2, 2, 0, &cri(&["ERROR quiet"]));
+        let wait_for = |connection: &mut FakeConnection<'_>, last: &str| {
+            eventually(last, TIMEOUT, || {
+                connection.emit(0, &Message::Status(Box::default()), b"");
+                gateway.records().iter().any(|record| record == last)
+            });
+        };
+        wait_for(&mut connection, "ERROR quiet");
+
+        if is_rotated {
+            connection.open_log(3, 9, 0);
+            connection.bytes(3, 3, 0, &cri(&rest));
+        } else {
+            connection.bytes(3, 1, len(&start), &cri(&rest));
+        }
+        wait_for(&mut connection, "INFO c");
+        assert_eq!(gateway.records(), ["ERROR quiet", "ERROR a\n\tat b", "INFO c"]);
+        gateway.end();
+    }
+}
+
+#[test]
 fn offsets_are_those_of_the_file_when_decoding_changes_the_length() {
     let (_fixture, mut probe, gateway) = setup_with(RULES);
     let utf16 = |text: &str| text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>();
