@@ -19,10 +19,6 @@ impl History {
         History { bytes: Vec::new(), max }
     }
 
-    pub(super) fn len(&self) -> usize {
-        self.bytes.len()
-    }
-
     /// Returns `None` if zstd has no memory. The history is then unchanged.
     pub(super) fn compress(&mut self, content: &[u8], level: i32) -> Option<Vec<u8>> {
         let mut compressed = Vec::with_capacity(zstd_safe::compress_bound(content.len()));

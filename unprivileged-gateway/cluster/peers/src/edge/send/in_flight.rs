@@ -179,14 +179,21 @@ impl InFlight {
     }
 
     /// Queues a frame. `unwanted` is the number of records that have been removed from it.
-    pub(super) fn frame(&mut self, frame: Frame, unwanted: u64) {
+    ///
+    /// It yields after each full pack, so that the connection's task can run. If it is cancelled, a part of the frame
+    /// may be queued, and the stream must be dropped.
+    pub(super) async fn frame(&mut self, frame: Frame, unwanted: u64) {
         self.next = frame.seq + 1;
         if let Some(packer) = &mut self.packer
             && (self.is_metered || self.width.is_narrow || packer.can_afford(&frame))
             && let Some(messages) = packer.messages(&frame, frame_header(&frame))
         {
             for (message, payload) in messages {
+                let queued = self.queued;
                 self.pack(&message, &payload);
+                if self.queued > queued {
+                    tokio::task::yield_now().await;
+                }
             }
             self.bundled += u64::from(frame.items);
             let records = Records { unwanted, ..Records::new(Outcome::Sent, frame.items.into()) };
@@ -349,6 +356,8 @@ fn frame_header(frame: &Frame) -> FrameMessage {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::wire::{PACK_BYTES_MAX, Partial, Ready};
+    use futures_util::FutureExt;
 
     fn path(cwnd: u64, rtt_ms: u64) -> PathStats {
         let mut path = PathStats::default();
@@ -371,6 +380,39 @@ mod tests {
         assert!(is_narrow(&long, true, 400) && is_narrow(&long, false, 9_000), "a pause does not reset the estimate");
         assert!(!is_narrow(&path(1 << 20, 50), true, 9_001), "a large window is not narrow despite the latency");
         assert!(!is_narrow(&long, true, 10_000) && !is_narrow(&long, false, 10_300) && !is_narrow(&long, true, 10_500));
+    }
+
+    #[test]
+    fn other_tasks_can_run_after_each_pack_of_a_large_frame() {
+        let mut in_flight = InFlight::new(&Begin { signal: 0, epoch: Epoch::default(), first: 1, next: 1, last: 2 });
+        let ready = Ready { history: 0, partial: Partial::default(), held: Vec::new() };
+        in_flight.pack_with(Packer::new(&ready, usize::MAX), true);
+        let payload = Bytes::from(vec![7; 5 * PACK_BYTES_MAX]);
+        let frame = Frame {
+            seq: 1,
+            epoch: Epoch::default(),
+            items: 1,
+            codec: wal::Codec::Raw,
+            raw_len: payload.len() as u32,
+            hops: 0,
+            appended_at: 0,
+            origin: None,
+            done: Vec::new(),
+            items_before: 0,
+            hash: 0,
+            payload,
+            original: None,
+            location: None,
+        };
+
+        let mut pauses = 0;
+        let mut queueing = Box::pin(in_flight.frame(frame, 0));
+        while queueing.as_mut().now_or_never().is_none() {
+            pauses += 1;
+        }
+        drop(queueing);
+
+        assert_eq!((pauses, in_flight.queue.len()), (5, 5));
     }
 
     #[test]

@@ -103,7 +103,8 @@ impl Overtaking {
                     let is_reached = cursor >= first || self.backlog_end.get() > stream.in_flight.next;
                     let batch = source.read(&mut reader)?;
                     stream.note_read(batch.frames.is_empty());
-                    if is_reached || backlog_age(source, context) > window || !enqueue(source, &mut stream, batch) {
+                    let is_too_old = backlog_age(source, context) > window;
+                    if is_reached || is_too_old || !enqueue(source, &mut stream, batch).await {
                         stream.in_flight.ends = true;
                     }
                 }
@@ -125,7 +126,7 @@ fn backlog_age(source: &FrameSource, context: &StreamContext) -> Duration {
 }
 
 /// Returns false at a frame that is damaged or must be quarantined, which is left to the backlog's stream.
-fn enqueue(source: &FrameSource, stream: &mut OpenStream<'_>, batch: ReadBatch) -> bool {
+async fn enqueue(source: &FrameSource, stream: &mut OpenStream<'_>, batch: ReadBatch) -> bool {
     let in_flight = &mut stream.in_flight;
     let has_problem =
         !batch.skipped.is_empty() || batch.frames.iter().any(|frame| source.hop_rejection(frame).is_some());
@@ -139,7 +140,7 @@ fn enqueue(source: &FrameSource, stream: &mut OpenStream<'_>, batch: ReadBatch) 
 
         let is_excluded = source.exclusion(&mut frame).is_some();
         match source.wanted(frame) {
-            Ok((wanted, unwanted)) if !is_excluded => in_flight.frame(wanted, unwanted),
+            Ok((wanted, unwanted)) if !is_excluded => in_flight.frame(wanted, unwanted).await,
             _ => in_flight.gap(end, Cause::Excluded, Records::new(Outcome::Unwanted, 0)),
         }
     }

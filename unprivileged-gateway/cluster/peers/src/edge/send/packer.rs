@@ -13,42 +13,13 @@ use wal::Frame;
 /// The bytes per second up to which a stream is packed on any link, and the bytes that may be packed at once.
 const PACKED_RATE: f64 = 1e6;
 const PACKED_BURST: f64 = 16e6;
-/// Up to this rate a slow level of zstd is affordable.
-const THOROUGH_RATE: f64 = 20e3;
-const THOROUGH_BURST: f64 = 300e3;
-const THOROUGH_LEVEL: i32 = 19;
-const QUICK_LEVEL: i32 = 3;
+/// Packing runs on the thread that keeps the connection alive, so a pack must be quick even with a fraction of a core.
+const ZSTD_LEVEL: i32 = 3;
 /// The size of a message in a pack, excluding its payload.
 const MESSAGE_BYTES: usize = 64;
 const PAYLOAD_BYTES_MAX: usize = PACK_BYTES_MAX - MESSAGE_BYTES;
 /// The history that an edge keeps at most. A core cannot make it keep more.
 pub(super) const HISTORY_BYTES_MAX: u32 = 1 << 20;
-
-/// Allows work at a limited rate. It may go into debt for one item of any size.
-struct Allowance {
-    bytes: f64,
-    rate: f64,
-    burst: f64,
-    at: Instant,
-}
-
-impl Allowance {
-    fn new(rate: f64, burst: f64) -> Allowance {
-        Allowance { bytes: burst, rate, burst, at: telemetry::now() }
-    }
-
-    fn take(&mut self, bytes: usize) -> bool {
-        let now = telemetry::now();
-        let elapsed = now.saturating_duration_since(std::mem::replace(&mut self.at, now));
-        self.bytes = (self.bytes + elapsed.as_secs_f64() * self.rate).min(self.burst);
-
-        let is_allowed = self.bytes > 0.0;
-        if is_allowed {
-            self.bytes -= bytes as f64;
-        }
-        is_allowed
-    }
-}
 
 pub(super) struct Packer {
     history: History,
@@ -58,8 +29,9 @@ pub(super) struct Packer {
     partial: Partial,
     /// A larger frame stays compressed as it is stored, so that the core needs no more memory for it.
     raw_bytes_max: usize,
-    packed: Allowance,
-    thorough: Allowance,
+    /// The bytes that may still be packed on a fast link. One frame of any size may make this negative.
+    allowed_bytes: f64,
+    refilled_at: Instant,
 }
 
 impl Packer {
@@ -69,17 +41,23 @@ impl Packer {
             content: Vec::new(),
             partial: ready.partial,
             raw_bytes_max,
-            packed: Allowance::new(PACKED_RATE, PACKED_BURST),
-            thorough: Allowance::new(THOROUGH_RATE, THOROUGH_BURST),
+            allowed_bytes: PACKED_BURST,
+            refilled_at: telemetry::now(),
         }
     }
 
     /// Returns whether a frame is worth packing on a fast link. The others count too, because packing a small share of
     /// a busy stream would cost CPU time and save little.
     pub(super) fn can_afford(&mut self, frame: &Frame) -> bool {
-        let is_allowed = self.packed.take(frame.raw_len as usize);
+        let now = telemetry::now();
+        let elapsed = now.saturating_duration_since(self.refilled_at);
+        self.allowed_bytes = (self.allowed_bytes + elapsed.as_secs_f64() * PACKED_RATE).min(PACKED_BURST);
+        self.refilled_at = now;
+
+        let is_allowed = self.allowed_bytes > 0.0;
+        self.allowed_bytes -= f64::from(frame.raw_len);
         if !is_allowed {
-            self.packed.bytes = (self.packed.bytes - f64::from(frame.raw_len)).max(-PACKED_RATE);
+            self.allowed_bytes = self.allowed_bytes.max(-PACKED_RATE);
         }
         is_allowed
     }
@@ -118,10 +96,7 @@ impl Packer {
     /// Returns the open pack with its header, or `None` if it is empty.
     pub(super) fn finish(&mut self) -> Option<Bytes> {
         let content = Some(std::mem::take(&mut self.content)).filter(|content| !content.is_empty())?;
-        // Each pack makes zstd read the history again, which costs more than a small pack itself.
-        let is_thorough = self.thorough.take(content.len() + self.history.len() / 4);
-        let compressed = self.history.compress(&content, if is_thorough { THOROUGH_LEVEL } else { QUICK_LEVEL });
-        let compressed = compressed.expect("zstd fails only without memory");
+        let compressed = self.history.compress(&content, ZSTD_LEVEL).expect("zstd fails only without memory");
 
         let header = Message::Pack(Bundle { content: content.len() as u32 }).bytes(compressed.len());
         Some([header, compressed].concat().into())

@@ -399,7 +399,7 @@ impl SignalSender {
             in_flight.gap(end, cause, Records { bytes: item.bytes(), ..records });
         } else {
             match self.source.wanted(frame) {
-                Ok((wanted, unwanted)) => in_flight.frame(wanted, unwanted),
+                Ok((wanted, unwanted)) => in_flight.frame(wanted, unwanted).await,
                 Err(records) => in_flight.gap(end, Cause::Excluded, records),
             }
         }
