@@ -180,8 +180,9 @@ fn move_needed(
 ) -> Result<(), Box<dyn Error>> {
     let Backlog { shard, ledger } = backlog;
     let log = &shard.log;
-    if log.cursor(&ledger.id).is_none_or(|cursor| cursor.seq < ledger.floor()) {
-        // The frames below a floor are about to be deleted anyway.
+    // This must not wait until the cursor has reached the previous floor. A cursor passes only whole batches, so it
+    // stays below a floor within a batch for as long as the backend is down.
+    if log.cursor(&ledger.id).is_none() {
         return Ok(());
     }
 

@@ -255,3 +255,26 @@ fn the_lines_that_one_frame_closes_go_to_the_tenants_of_their_own_files() {
     let parts = router.split(&frames, &mut LineAssembler::new(1 << 20, 1 << 20));
     assert!(parts.into_keys().eq(["bank", "late", "shop"].map(|name| Target::Tenant(name.to_owned()))));
 }
+
+#[test]
+fn unwanted_spans_are_passed_over_although_the_cursor_is_below_the_previous_floor() {
+    let mut config = config(&["a"], json!({ "signals": ["traces"], "where": { "service": "wanted" } }));
+    config.storage.max = 32 << 20;
+    let store = open(&config);
+    // These are the fields from the name of a span up to the request.
+    let mut body = vec![b'x'; 200_000];
+    for field in [5, 2, 2, 1] {
+        let inner = std::mem::take(&mut body);
+        put_bytes(&mut body, field, &inner);
+    }
+
+    for fill_level in [0.6, 0.8] {
+        while store.space().pressure("traces").fraction < fill_level {
+            store_frame(&store, &request(Signal::Traces, body.clone()));
+        }
+        crate::watch::check_destinations(&store, &config);
+
+        let end = shard(&store, Signal::Traces).log.stats().synced_seq;
+        assert_eq!(ledger(&store, Signal::Traces).floor(), end, "at the fill level {fill_level}");
+    }
+}
