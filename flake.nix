@@ -26,6 +26,7 @@
           default = pkgs.bulkhead-gateway;
           gateway = pkgs.bulkhead-gateway;
           gateway-lean = pkgs.bulkhead-gateway-lean;
+          gateway-quick = pkgs.bulkhead-gateway-quick;
           gateway-pgo = pkgs.bulkhead-gateway-pgo;
           probe = pkgs.bulkhead-probe;
           loadgen = pkgs.bulkhead-loadgen;

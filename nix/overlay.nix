@@ -6,6 +6,11 @@ final: _: {
   };
   # This build needs half the memory.
   bulkhead-gateway-lean = final.bulkhead-gateway.overrideAttrs { cargoBuildType = "lean"; };
+  # This build is hardly optimised, like that of `make run`. The C library can fortify only optimised code.
+  bulkhead-gateway-quick = final.bulkhead-gateway.overrideAttrs {
+    cargoBuildType = "quick";
+    hardeningDisable = [ "fortify" ];
+  };
   bulkhead-gateway-pgo = final.callPackage ./pgo.nix { inherit (final) bulkhead-gateway; };
   bulkhead-probe = final.callPackage ./program.nix {
     package = "privileged-probe";

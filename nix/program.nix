@@ -1,11 +1,11 @@
 # Builds one program of the workspace.
 {
   lib,
+  buildPackages,
   rustPlatform,
   rustc,
   stdenv,
   installShellFiles,
-  llvmPackages,
   libbpf,
   openssl,
   pkg-config,
@@ -19,6 +19,8 @@
 }:
 let
   workspace = (lib.importTOML ../Cargo.toml).workspace.package;
+  # These tools run during the build. nixpkgs selects the builder's package by itself only in `nativeBuildInputs`.
+  inherit (buildPackages) llvmPackages;
   # The wrapped clang adds flags that the bpf target rejects. The unwrapped one finds only its own headers, so libbpf's
   # are added.
   bpfVariables = {

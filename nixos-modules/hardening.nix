@@ -6,6 +6,8 @@
   Restart = "on-failure";
   RestartSec = 1;
   UMask = "0077";
+  # A core dump would write tokens and unredacted records to the disk, and can take more than a gigabyte.
+  LimitCORE = 0;
 
   LockPersonality = true;
   MemoryDenyWriteExecute = true;

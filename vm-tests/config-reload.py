@@ -1,4 +1,5 @@
 start_all()
+machine.wait_for_unit("bulkhead-gateway.service")
 machine.wait_until_succeeds("curl -sf http://127.0.0.1:12345/-/ready", timeout=120)
 file = "/etc/bulkhead/gateway.yaml"
 

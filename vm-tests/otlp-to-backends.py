@@ -1,9 +1,9 @@
 import json
 
 start_all()
-gateway.wait_until_succeeds("curl -sf http://127.0.0.1:12345/-/ready", timeout=120)
 for machine in machines:
     machine.wait_for_unit("multi-user.target")
+gateway.wait_until_succeeds("curl -sf http://127.0.0.1:12345/-/ready", timeout=120)
 now = shop.succeed("date +%s").strip() + "000000000"
 resource = {"attributes": [{"key": "service.name", "value": {"stringValue": "shop"}}]}
 line = {"timeUnixNano": now, "body": {"stringValue": "bh:0000002a:000000000000 sold"}}

@@ -1,6 +1,7 @@
 import base64
 
 start_all()
+machine.wait_for_unit("bulkhead-gateway.service")
 machine.wait_until_succeeds("curl -sf http://127.0.0.1:12345/-/ready", timeout=120)
 # The files that the system has created at its first boot must survive.
 machine.succeed("sync")
@@ -17,6 +18,7 @@ with subtest("records are acknowledged while the backends are down"):
 with subtest("after the power cut the gateway is ready, and all records are delivered"):
     machine.crash()
     machine.start()
+    machine.wait_for_unit("bulkhead-gateway.service")
     machine.wait_until_succeeds("curl -sf http://127.0.0.1:12345/-/ready", timeout=120)
     machine.succeed(f"echo {ledger} | base64 -d >/run/ledger")
     output = machine.succeed(

@@ -1,4 +1,6 @@
 start_all()
+for machine in machines:
+    machine.wait_for_unit("multi-user.target")
 
 
 def sees(machine, names, own=None):

@@ -56,6 +56,15 @@ class Source(unittest.TestCase):
         (lines,) = re.findall(r"`(imports = .*?)`", (ROOT / "README.md").read_text())
         self.assertIn(f"{{ {lines} }}", " ".join((ROOT / "vm-tests/first-boot.nix").read_text().split()))
 
+    def test_no_scenario_counts_a_boot_towards_a_short_timeout(self):
+        """An emulated boot can take four minutes. `wait_for_unit` and `succeed` allow for that."""
+        scripts = [ROOT / file.replace(".nix", ".py") for file in sources.tracked(":(glob)vm-tests/*.nix")]
+        for script in scripts:
+            first_calls = re.findall(r"\bstart(?:_all)?\(\).*?\.(succeed|wait_\w+)\(", script.read_text(), re.S)
+            self.assertTrue(first_calls, script)
+            self.assertLessEqual(set(first_calls), {"succeed", "wait_for_unit"}, script)
+        self.assertGreater(len(scripts), 10)
+
 
 @with_nix
 class Files(unittest.TestCase):
@@ -112,6 +121,12 @@ class Units(unittest.TestCase):
             errors = [line for line in output.splitlines() if unit.name in line and "is not executable" not in line]
             self.assertEqual(errors, [], unit)
 
+    def test_no_service_writes_a_core_dump(self):
+        services = {(unit.name, "LimitCORE=0" in lines) for unit, lines in self.units.items()}
+        for name in EXPOSURE_MAX:
+            self.assertIn((name, True), services)
+            self.assertNotIn((name, False), services)
+
     def test_exposure_scores_are_within_their_limits(self):
         verified = {}
         for unit in self.units:
@@ -141,6 +156,16 @@ class Flake(unittest.TestCase):
             found = NIX.value(f"lib.mapAttrs (_: lib.attrNames) bulkhead.{output}")
             for system in ("x86_64-linux", "aarch64-linux"):
                 self.assertLessEqual(set(names.split()), set(found[system]))
+
+    def test_the_quick_gateway_has_the_profile_of_make_run(self):
+        self.assertEqual(NIX.value("bulkhead.packages.x86_64-linux.gateway-quick.cargoBuildType"), "quick")
+
+    def test_a_cross_compiled_probe_uses_the_clang_of_the_builder(self):
+        found, expected = NIX.value("""let
+            builder = nixpkgs.legacyPackages.x86_64-linux;
+            probe = bulkhead.packages.aarch64-linux.probe.override { buildPackages = builder; };
+          in [ probe.bpfVariables.CLANG "${builder.llvmPackages.clang-unwrapped}/bin/clang" ]""")
+        self.assertEqual(found, expected)
 
     def test_nix_builds_from_the_listed_files(self):
         for attribute, purpose in {"bulkhead-gateway": "programs", "tests": "checks"}.items():

@@ -82,6 +82,7 @@ lib.genAttrs [
 // {
   inherit lib runCommand writeText;
   pkgs = self;
+  buildPackages = self;
   callPackage = lib.callPackageWith self;
   stdenv = rec {
     hostPlatform = lib.systems.elaborate system;
