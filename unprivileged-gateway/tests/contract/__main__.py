@@ -65,10 +65,7 @@ def main() -> int:
             for name, manifest in json.loads(manifests.read_text()).items():
                 title = f"{manifests.parents[1].name}-{name}"
                 archive = manifests.with_name(f"{name}.tar.zst")
-                if "probe" in manifest and os.geteuid():
-                    print(f"SKIP compatibility, {title}: the probe needs root")
-                else:
-                    tests[title] = partial(check_archive, archive, manifest, options.bin_dir, Path(scratch, title))
+                tests[title] = partial(check_archive, archive, manifest, options.bin_dir, Path(scratch, title))
         return run_tests({name: test for name, test in tests.items() if re.search(options.pattern, name)}, jobs=4)
 
 

@@ -1,14 +1,17 @@
 """Starts the current programs on a directory that an earlier release has stored. manifest.py checks the results."""
 
 import json
+import os
 import re
 import signal
+import time
 from contextlib import ExitStack
+from datetime import datetime
 from pathlib import Path
 
 from backends import Backends
 from manifest import check_received, check_stored
-from testkit.checks import expect, expect_equal, wait_equal
+from testkit.checks import Skipped, expect, expect_equal, wait_equal
 from testkit.net import Json, free_address
 from testkit.process import Process, certificate, output
 from testkit.programs import Gateway
@@ -34,6 +37,17 @@ def fill_in(manifest: Json, directory: Path, backends: Backends) -> Json:
     values |= {"{folder}": str(directory), "{backends}": backends.address, "{receive}": free_address()}
     pattern = "|".join(map(re.escape, values))
     return json.loads(re.sub(pattern, lambda match: values[match[0]], text))
+
+
+def clock_wrapper(manifest: Json) -> list[str]:
+    """Returns the command that starts a program at the manifest's `clock`, if it has one."""
+    if "clock" not in manifest:
+        return []
+    library = os.environ.get("BULKHEAD_LIBFAKETIME")
+    if not library:
+        raise Skipped("BULKHEAD_LIBFAKETIME is not set; `make test-slow` unpacks Debian's libfaketime")
+    offset = datetime.fromisoformat(manifest["clock"]).timestamp() - time.time()
+    return ["env", f"LD_PRELOAD={library}", f"FAKETIME={offset:+.0f}", "FAKETIME_DONT_FAKE_MONOTONIC=1"]
 
 
 def start_probe(program: Path, directory: Path, arguments: list[str]) -> Process:
@@ -68,6 +82,9 @@ def check_log(process: Process) -> None:
 
 
 def check_archive(archive: Path, manifest: Json, bin_dir: Path, directory: Path) -> None:
+    if "probe" in manifest and os.geteuid():
+        raise Skipped("the probe needs root")
+    wrapper = clock_wrapper(manifest)
     unpack(archive, manifest, directory)
     probes: list[Process] = []
     gateways: list[Gateway] = []
@@ -79,7 +96,7 @@ def check_archive(archive: Path, manifest: Json, bin_dir: Path, directory: Path)
             manifest["waiting"]["loki"] += append_lines(directory / "files/0.log")
         for name, config in manifest["configurations"].items():
             gateway = Gateway(bin_dir / "gateway", directory / f"{name}-logs", **{"receive": None, **config})
-            gateways.append(stack.enter_context(gateway).start().wait_ready())
+            gateways.append(stack.enter_context(gateway).start(*wrapper).wait_ready())
         check_stored(gateways[-1], backends, manifest)
         # An edge is listed after its core, and has to drain first.
         for gateway in reversed(gateways):
