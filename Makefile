@@ -1,6 +1,6 @@
-# `make run` shows this machine's telemetry, and `make test` runs the tests. Both install missing tools.
-.PHONY: run test test-all simulate real cluster kube sandbox arm64 static chart-archive deb dist dist-check images vm
-.PHONY: nix nodes kernels edges incidents pictures bench load-test bench-probe ui chart fmt lint
+# `make run` shows this machine's telemetry, and `make test` runs the quick tests. Both install missing tools.
+.PHONY: run test test-slow test-all simulate real cluster kube sandbox arm64 static chart-archive deb dist dist-check
+.PHONY: images vm nix nodes kernels edges incidents pictures bench load-test bench-probe ui chart fmt lint
 
 run:
 	@scripts/run.sh
@@ -8,16 +8,20 @@ run:
 test:
 	@scripts/test.sh
 
-# Adds the lints, the slow tests, and those on containers, clusters and real backends.
+# Runs the other tests of CI. STEP=chart selects steps, and STEP=--list prints their names.
+test-slow:
+	@scripts/test-slow.sh $(STEP)
+
+# Runs every check that has not passed on this commit yet, also those on clusters and real backends. It takes STEP too.
 test-all:
-	@scripts/lint.sh; lint=$$?; scripts/test.sh --all && exit $$lint
+	@scripts/test-all.sh $(STEP)
 
 # Runs many seeds of the simulator of the data path, and its long scenarios. The default seeds take about 50 CPU-minutes.
 SEEDS ?= 0..5000
 SAMPLING_SEEDS ?= 0..500
 simulate:
 	@BULKHEAD_SEEDS=$(SEEDS) cargo test --locked --profile simulator -p simulator -- --include-ignored --skip sampling
-	@BULKHEAD_SEEDS=$(SAMPLING_SEEDS) cargo test --locked --profile simulator -p simulator sampling
+	@BULKHEAD_SEEDS=$(SAMPLING_SEEDS) cargo test --locked --profile simulator -p simulator -- --include-ignored sampling
 
 # Tests against real servers, most of which it installs (docs/reference/backends.md). SCENARIO=nginx selects scenarios.
 real:
@@ -105,7 +109,7 @@ ui:
 
 # Makes the pictures of the web UI in docs/img from `gateway demo`. Needs Chromium.
 pictures: ui
-	@cargo build --locked --profile quick --bin gateway
+	@cargo build --locked --workspace --profile quick --example test_features --bin gateway
 	@node unprivileged-gateway/explore/ui/test/pictures.mjs "$${CARGO_TARGET_DIR:-target}/quick/gateway" docs/img
 
 # Regenerates the chart's values.schema.json, README table and golden files.

@@ -6,7 +6,7 @@ set -euo pipefail
 # tests that examine the machine are in modules named `this_machine`.
 PURE_CRATES=(api bloom cluster ebpf-abi expression ipc logs metrics model otlp-types pprof process retry sampling wal)
 
-unit_tests() { cargo test --offline --lib --profile ci --no-fail-fast "$@" -- --skip this_machine; }
+unit_tests() { cargo test --offline --lib --profile ci --no-fail-fast "$@" -- --include-ignored --skip this_machine; }
 
 # contents PROGRAM PACKAGE NOTICES
 contents() {

@@ -231,6 +231,7 @@ def main():
         print(f"error: {message}")
     subject = "the .deb, the SBOM and the Dockerfile"
     print(f"errors in {subject}: {len(errors)}" if errors else f"{subject} passed all checks")
+    print(f"test result: {'FAILED' if errors else 'ok'}. {0 if errors else 1} passed; {len(errors)} failed")
     sys.exit(bool(errors))
 
 

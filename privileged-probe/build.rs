@@ -3,6 +3,9 @@
 //! The build requires clang and libbpf's headers. If `llvm-strip` is installed, it removes the debug information and
 //! keeps the BTF, which the loader needs. Only `make lint` checks for warnings, so that those of a newer clang cannot
 //! fail the build.
+//!
+//! With `BULKHEAD_WITHOUT_BPF=1` the objects are empty, and the probe cannot sample stacks. `make test` sets it for a
+//! user who can neither install clang nor load a BPF program.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -14,8 +17,14 @@ fn main() {
     let out = PathBuf::from(env("OUT_DIR"));
     println!("cargo:rerun-if-changed={}", root.display());
     println!("cargo:rerun-if-env-changed=CLANG");
+    println!("cargo:rerun-if-env-changed=BULKHEAD_WITHOUT_BPF");
     for name in PROGRAMS {
         let object = out.join(format!("{name}.bpf.o"));
+        if std::env::var("BULKHEAD_WITHOUT_BPF").is_ok_and(|value| value == "1") {
+            std::fs::write(&object, []).unwrap_or_else(|e| fail(&format!("cannot write {}: {e}", object.display())));
+            continue;
+        }
+
         compile(&root.join(format!("{name}.bpf.c")), &object);
         // Stripping is optional: it only makes the object smaller.
         let strip = std::env::var("LLVM_STRIP").unwrap_or_else(|_| "llvm-strip".into());

@@ -15,5 +15,5 @@ export CARGO_TARGET_DIR CARGO_PROFILE_DEV_DEBUG=false QEMU_LD_PREFIX=/usr/aarch6
 export CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_RUNNER=qemu-aarch64
 cargo build --locked --target "$ARM64" --bin gateway --bin probe
 for program in gateway probe; do qemu-aarch64 "$CARGO_TARGET_DIR/$ARM64/debug/$program" --version; done
-[ $# -gt 0 ] || set -- -p ipc -p wal -p model -p logs -p metrics -p process -p pprof -p cluster
+[ $# -gt 0 ] || set -- -p ipc -p wal -p model -p logs -p metrics -p process -p pprof -p cluster -- --include-ignored
 cargo test --locked --target "$ARM64" --lib --no-fail-fast "$@"

@@ -16,22 +16,17 @@ local_cluster=helm/tests/local-cluster/cluster.sh
 case " $* " in *" --list "* | *" --help "* | *" -h "*) exec "${runner[@]}" ;; esac
 selected=$("${runner[@]}" --list)
 
-# provide SCENARIO VARIABLE COMMAND...: if the scenario runs, sets an unset variable to the path that the command
-# prints.
-provide() {
-    if [[ " $selected " == *" $1 "* ]] && [ -z "${!2+set}" ]; then
-        export "$2=$("${@:3}" || true)"
-    fi
-}
+# provide_for SCENARIO VARIABLE COMMAND...: calls `provide` if the scenario runs.
+provide_for() { [[ " $selected " != *" $1 "* ]] || provide "${@:2}"; }
 # Every scenario has a Prometheus that evaluates the chart's alerts.
 BULKHEAD_PROMETHEUS=${BULKHEAD_PROMETHEUS:-$(unpacked prometheus usr/bin/prometheus || command -v prometheus)} ||
     fail "Prometheus is missing: put it on the PATH, or set BULKHEAD_PROMETHEUS to its program"
 export BULKHEAD_PROMETHEUS
-provide roles BULKHEAD_PROMETHEUS_BIN prometheus_3 prometheus
+provide_for roles BULKHEAD_PROMETHEUS_BIN prometheus_3 prometheus
 if [ -z "$kubeconfig_path" ]; then
-    provide tail-sampling BULKHEAD_JAEGER_BIN jaeger
-    provide collector-tiers BULKHEAD_JAEGER_BIN jaeger
-    provide collector-tiers BULKHEAD_OTELCOL_TAILSAMPLING_BIN otelcol otelcol-tailsampling
+    provide_for tail-sampling BULKHEAD_JAEGER_BIN jaeger
+    provide_for collector-tiers BULKHEAD_JAEGER_BIN jaeger
+    provide_for collector-tiers BULKHEAD_OTELCOL_TAILSAMPLING_BIN otelcol otelcol-tailsampling
 fi
 
 if [ -n "$kubeconfig_path" ]; then
@@ -52,7 +47,6 @@ if [ -z "${KEEP:-}" ] || ! cluster run true 2>/dev/null; then
     cluster up
 fi
 need_programs
-export BULKHEAD_BIN_DIR
 need_journal_remote || true
 cluster images "$BULKHEAD_BIN_DIR/gateway" "$BULKHEAD_BIN_DIR/probe"
 cluster run "${runner[@]}" --local --kubeconfig "$CLUSTER_DIR/live/admin.kubeconfig"

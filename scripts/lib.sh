@@ -201,6 +201,13 @@ prometheus_3() {
         -ldflags='-s -X github.com/prometheus/common/version.Version=3.16.0'
 }
 
+# build_programs PROFILE PROGRAM...: builds with the features of the tests, so that both share their compiled crates.
+# The example's header explains how it selects those features.
+build_programs() {
+    local binaries=("${@:2}")
+    cargo build --locked --workspace --profile "$1" --example test_features "${binaries[@]/#/--bin=}"
+}
+
 # Builds the programs and sets BULKHEAD_BIN_DIR, unless it is set already.
 need_programs() {
     [ -z "${BULKHEAD_BIN_DIR:-}" ] || return 0
@@ -208,9 +215,28 @@ need_programs() {
     need_bpf_tools || fail "the probe's BPF program cannot be compiled: apt-get install clang libbpf-dev"
     CARGO_TARGET_DIR=$(target_dir)
     export CARGO_TARGET_DIR
-    # Use the same command as `make test`, so that both share their build artifacts.
-    cargo test --locked --workspace --profile ci --no-run --tests
-    BULKHEAD_BIN_DIR=$CARGO_TARGET_DIR/ci
+    build_programs ci gateway probe loadgen || fail "the programs cannot be built; the compiler's output is above"
+    export BULKHEAD_BIN_DIR=$CARGO_TARGET_DIR/ci
+}
+
+# provide VARIABLE COMMAND...: sets VARIABLE to the path that COMMAND prints, unless the user has set it. A test that
+# needs an unset variable is reported as skipped.
+provide() {
+    local variable=$1 path
+    shift
+    if [ -z "${!variable+set}" ] && path=$("$@"); then export "$variable=$path"; fi
+}
+
+# Exports the path of a Python with OpenTelemetry's SDK. The scenarios in Rust use the same environment.
+need_python_sdk() {
+    python_tools "$ROOT/target/tools/venv" "$ROOT/unprivileged-gateway/tests/senders/python/requirements.txt" &&
+        export BULKHEAD_SDK_PYTHON=$ROOT/target/tools/venv/bin/python
+}
+
+# conda-forge's package keeps the program in a directory of its own.
+need_dotnet() {
+    PATH=$PATH:$(target_dir)/tools/dotnet/lib/dotnet
+    need_conda dotnet dotnet
 }
 
 # Exports the paths of systemd-journal-remote, with which tests write journals, and of its library.

@@ -14,7 +14,5 @@ pkg-config libzstd || need zstd.h libzstd-dev "linking zstd as nixpkgs does" || 
 pkg-config libzstd || fail "the headers of zstd are missing: apt-get install libzstd-dev"
 need_conda helm kubernetes-helm || true
 
-venv=$ROOT/target/tools/venv
-python_tools "$venv" unprivileged-gateway/tests/senders/python/requirements.txt ||
-    fail "OpenTelemetry's SDK cannot be installed; the output of pip is above"
-exec python3 -B nix/tests/build.py "$venv/bin/python" "$@"
+need_python_sdk || fail "OpenTelemetry's SDK cannot be installed; the output of pip is above"
+exec python3 -B nix/tests/build.py "$BULKHEAD_SDK_PYTHON" "$@"

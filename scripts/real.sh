@@ -11,14 +11,6 @@ need python3 python3 "running the scenarios" || fail "python3 is missing: apt-ge
 
 need_programs
 
-# provide VARIABLE COMMAND...: sets VARIABLE to the path that COMMAND prints, unless the user has set it.
-# Scenarios that need an empty variable are reported as skipped.
-provide() {
-    local variable=$1 path
-    shift
-    if [ -z "${!variable+set}" ] && path=$("$@"); then export "$variable=$path"; fi
-}
-
 # The scenarios create nginx's certificates with openssl.
 find_nginx() {
     need openssl openssl "nginx's certificates" >&2 || return 1
@@ -58,10 +50,10 @@ need_runtimes() {
     /usr/bin/python3 -c 'import flask' 2>/dev/null || need flask python3-flask "logs of Flask" || true
     need_conda redis-server redis-server || true
     need_conda go go || true
-    # These two packages keep their programs in other directories. Installing Debian's PostgreSQL would start a service.
-    for directory in /usr/lib/postgresql/*/bin "$(target_dir)/tools/dotnet/lib/dotnet"; do PATH=$PATH:$directory; done
+    # Debian keeps PostgreSQL's programs in this directory. Installing its package would start a service.
+    for directory in /usr/lib/postgresql/*/bin; do PATH=$PATH:$directory; done
     need_conda initdb postgresql || true
-    need_conda dotnet dotnet || true
+    need_dotnet || true
 }
 case " $* " in *" --short "*) ;; "  " | *" loggers "* | *" secrets_"*) need_runtimes ;; esac
 
@@ -74,12 +66,6 @@ need npm npm "logs of Node.js, and libraries that push to Loki" || true
 # The measurements write Loki's own format, which is compressed with snappy.
 need_snappy || true
 
-# The end-to-end tests of `make test` share this environment with OpenTelemetry's SDK.
-venv=$ROOT/target/tools/venv
-if python_tools "$venv" unprivileged-gateway/tests/senders/python/requirements.txt; then
-    export BULKHEAD_SDK_PYTHON=$venv/bin/python
-else
-    echo "OpenTelemetry's SDK cannot be installed; scenarios that need it are skipped"
-fi
+need_python_sdk || echo "OpenTelemetry's SDK cannot be installed; scenarios that need it are skipped"
 
 exec python3 -B unprivileged-gateway/tests/real --gateway "$BULKHEAD_BIN_DIR/gateway" "$@"

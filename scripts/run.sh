@@ -12,11 +12,21 @@ profile=${PROFILE:-quick}
 
 build() { # build PROGRAM...
     say "building $* (the first build takes 10 to 20 CPU-minutes)"
-    # shellcheck disable=SC2046 # one --bin each
-    cargo build --locked --profile "$profile" $(printf -- '--bin %s ' "$@")
     if [ "$profile" = quick ]; then
+        build_programs quick "$@"
         echo "this build is only partly optimised; for high load or measurements, use: make run PROFILE=release"
+    else
+        cargo build --locked --profile "$profile" "${@/#/--bin=}"
     fi
+}
+
+# Under sudo, gives the new files of the build to the owner of the clone, so that `make test` can use them without root.
+return_build_files() {
+    local cargo_home=${CARGO_HOME:-$HOME/.cargo} owner=${SUDO_UID:-}:${SUDO_GID:-}
+    [ "$(stat -c %u "$ROOT")" = "${SUDO_UID:-}" ] && [ "$CARGO_TARGET_DIR" = "$ROOT/target" ] || return 0
+    chown --from=0 --no-dereference "$owner" "$CARGO_TARGET_DIR"
+    chown --from=0 -R "$owner" "$CARGO_TARGET_DIR/$profile"
+    [ "$(stat -c %u "$cargo_home")" != "$SUDO_UID" ] || chown --from=0 -R "$owner" "$cargo_home"
 }
 
 # link PROGRAM DIRECTORY: puts the gateway on the PATH for commands such as `gateway top`, unless one is installed.
@@ -35,7 +45,10 @@ fi
 
 need_bpf_tools || fail "the probe's BPF program cannot be compiled: apt-get install clang libbpf-dev"
 need setpriv util-linux "running each process as its own user" || fail "setpriv is missing: apt-get install util-linux"
-build gateway probe
+(
+    trap return_build_files EXIT
+    build gateway probe
+)
 
 # Other users cannot read a clone under /root, and /run is often mounted noexec, so the binaries are copied here.
 bin=/var/cache/bulkhead/bin

@@ -17,7 +17,7 @@ failed=0
 
 fresh_copy() {
     rm -rf "$copy" && mkdir -p "$copy"
-    # Other steps of `make test-all` write to the tree meanwhile, so only the files that git knows of are copied.
+    # Only the files that git knows of are copied, which omits the builds.
     git -C "$root" ls-files -z --cached --others --exclude-standard |
         tar -C "$root" --null --ignore-failed-read -T - -cf - | tar -C "$copy" -xf -
 }
@@ -33,7 +33,8 @@ for patch in "${patches[@]}"; do
     if ! (cd "$copy" && cargo test -q -p "$crate" --test it --no-run) > "$base/$name.build" 2>&1; then
         echo "BROKEN  $name: does not compile, see $base/$name.build"; failed=1; continue
     fi
-    if (cd "$copy" && timeout 300 cargo test -q -p "$crate" --test it "$test") > "$base/$name.log" 2>&1; then
+    if (cd "$copy" && timeout 300 cargo test -q -p "$crate" --test it "$test" -- --include-ignored) \
+        > "$base/$name.log" 2>&1; then
         echo "MISSED  $name: $test still passes"; failed=1; continue
     fi
     if ! grep -q "^test result: FAILED\|panicked at" "$base/$name.log"; then

@@ -1,7 +1,8 @@
 #!/usr/bin/env python3
 """Reports the results that steps.sh has written: failures, the slowest tests, skips, and the totals.
 
-A test that prints `SKIP name: reason` counts as skipped and not as passed, even if only a part of it did not run.
+A test that prints `SKIP name: reason` counts as skipped and not as passed, even if only a part of it did not run. A
+Rust test with `#[ignore = "slow"]` is not a skip, because `make test-slow` runs it.
 """
 
 import re
@@ -14,7 +15,8 @@ from pathlib import Path
 SLOWEST_SHOWN = 10
 FAILURE_LINES_SHOWN = 150
 # These lines say nothing about a failure. A scenario may wait for minutes in the queue.
-PROGRESS = r"\.\.\. ok\b|^TIME |has been running for over 60 seconds$"
+PROGRESS = r"\.\.\. (ok|ignored)\b|^TIME |has been running for over 60 seconds$"
+SLOW = "slow"
 
 
 @dataclass(frozen=True, order=True)
@@ -33,9 +35,16 @@ class Step:
 
         lines = re.findall(r"^ *SKIP (.+?)(?:: (.*?))?(?: \[in (\S*)\])?$", self.output, re.M)
         ignored = re.findall(r"^test (\S+) \.\.\. ignored,? ?(.*)$", self.output, re.M)
-        self.skips = {Skip(*parts) for parts in lines} | {Skip(name, reason, "") for name, reason in ignored}
+        self.skips = {Skip(*parts) for parts in lines}
+        self.skips |= {Skip(name, reason, "") for name, reason in ignored if reason != SLOW}
+        self.slow_tests = [name for name, reason in ignored if reason == SLOW]
+        # A step may be a whole suite, which ends with its own totals.
+        totals = re.findall(r"^(\d+) passed, (\d+) failed(?:, \d+ skipped)?$", self.output, re.M)
+        self.totals = totals[-1] if totals else None
 
     def passed(self) -> int:
+        if self.totals:
+            return int(self.totals[0])
         # Rust's runner counts a test as passed if it returns early.
         skipping = {skip.test for skip in self.skips} & set(re.findall(r"test (\S+) \.\.\. (?!FAILED)", self.output))
         # A runner with a single thread prints the result of a test directly after its skip.
@@ -44,6 +53,8 @@ class Step:
 
     def failed(self) -> int:
         reported = self._sum(r"^test result: .*?(\d+) failed") + self._sum(r"^ℹ fail (\d+)")
+        if self.totals:
+            reported = int(self.totals[1])
         return reported if self.is_ok else max(reported, 1)
 
     def test_times(self) -> list[tuple[float, str]]:
@@ -75,6 +86,7 @@ def main() -> int:
     parser = ArgumentParser(description=__doc__)
     parser.add_argument("results", type=Path, nargs="+", help="a directory with the files of the steps")
     parser.add_argument("--allowed-skips", type=Path, help="fail on a skip that this file does not list")
+    parser.add_argument("--left-out", nargs="+", metavar="STEP", help="name these steps, and count the slow tests")
     options = parser.parse_args()
     for directory in options.results:
         if not any(directory.glob("*.step")):
@@ -88,6 +100,11 @@ def main() -> int:
     section("skipped", sorted({f"SKIP {skip.name}: {skip.reason}" for skip in skips}))
     refused = unlisted(skips, options.allowed_skips) if options.allowed_skips else set()
     section(f"FAILED: let these run, or list them in {options.allowed_skips}", sorted({it.name for it in refused}))
+
+    if options.left_out:
+        count = sum(len(step.slow_tests) for step in steps)
+        advice = f"`make test-slow` runs {count} slow Rust tests, and the tests that need further tools."
+        section("left out", [advice, f"STEP=NAME selects one of: {' '.join(options.left_out)}"])
 
     for step in steps:
         if step.failed():

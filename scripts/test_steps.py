@@ -1,4 +1,4 @@
-"""Tests that steps.sh and summary.py let no failure and no unlisted skip pass."""
+"""Tests that steps.sh and summary.py let no failure and no unlisted skip pass, and that a run can be continued."""
 
 import sys
 from functools import partial
@@ -6,7 +6,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from testkit.checks import expect_equal, run_tests
-from testkit.process import run
+from testkit.process import output, run
 
 ROOT = Path(__file__).resolve().parent.parent
 TWO_TESTS = "echo 'test a::one ... ok'; echo 'test a::two ... ok'; echo 'test result: ok. 2 passed; 0 failed'"
@@ -21,6 +21,8 @@ CASES = {
     "a skip in one thread": (f"echo 'SKIP known: why [in main]'; {TWO_TESTS}", 0, "1 passed, 0 failed, 1 skipped"),
     "a skip in Python": (SKIPPING_SCRIPT, 0, "1 passed, 0 failed, 1 skipped"),
     "an ignored test": (f"echo 'test a::slow ... ignored, why'; {TWO_TESTS}", 1, "2 passed, 1 failed, 0 skipped"),
+    "a slow test": (f"echo 'test a::slow ... ignored, slow'; {TWO_TESTS}", 0, "2 passed, 0 failed, 0 skipped"),
+    "a whole suite": (f"{TWO_TESTS}; echo '7 passed, 2 failed, 0 skipped'", 1, "7 passed, 2 failed, 0 skipped"),
     "a step that exits": ("exit 3", 1, "0 passed, 1 failed, 0 skipped"),
     "a step that is killed": ("kill -9 $BASHPID", 1, "0 passed, 1 failed, 0 skipped"),
 }
@@ -39,4 +41,32 @@ def check(command, code, closing_line):
     expect_equal("the result", (result.returncode, result.stdout.splitlines()[-1]), (code, closing_line))
 
 
-sys.exit(run_tests({name: partial(check, *case) for name, case in CASES.items()}, jobs=1))
+def check_continuation():
+    script = """
+        set -o pipefail
+        ROOT=$0 CARGO_TARGET_DIR=$PWD/target
+        . "$ROOT/scripts/lib.sh" && . "$ROOT/scripts/steps.sh"
+        commit() { git -c user.name=test -c user.email=test@example.com commit -q --no-gpg-sign --allow-empty -m test; }
+        list() { echo "$1:" $(for name in good bad skipped killed; do has_passed $name && echo $name; done); }
+        git init -q && echo target >.gitignore && git add . && commit
+        {
+            recorded_step good true
+            recorded_step bad true && recorded_step bad false
+            recorded_step skipped echo "SKIP all: why"
+            recorded_step killed eval 'kill -9 $BASHPID'
+        } >/dev/null
+        list same
+        echo >>.gitignore && list edited && git checkout -q .
+        touch new && list added && rm new
+        list restored
+        commit && list committed
+    """
+    with TemporaryDirectory() as directory:
+        # A hook of git sets variables that would point these commands at the project's repository.
+        unset = [f"--unset={name}" for name in output("git", "rev-parse", "--local-env-vars").split()]
+        passed = output("env", *unset, "bash", "-c", script, ROOT, cwd=Path(directory)).splitlines()
+    expect_equal("the passed steps", passed, ["same: good", "edited:", "added:", "restored: good", "committed:"])
+
+
+tests = {name: partial(check, *case) for name, case in CASES.items()}
+sys.exit(run_tests({**tests, "a step has passed only on its own tree": check_continuation}, jobs=1))

@@ -22,6 +22,7 @@ if [ "$arch" = arm64 ]; then
     need depmod kmod "indexing the guests' kernel modules" || unavailable "kmod cannot be installed"
 elif [ "${1:-}" = --light ]; then
     need systemd-nspawn systemd-container "guests in containers" || unavailable "systemd-container cannot be installed"
+    need ip iproute2 "the guests' network" || unavailable "iproute2 cannot be installed"
     unshare --mount --pid --fork true 2>/dev/null || unavailable "this process may not create namespaces"
 else
     need qemu-system-x86_64 qemu-system-x86 "virtual machines" || unavailable "qemu-system-x86 cannot be installed"

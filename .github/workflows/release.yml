@@ -8,16 +8,28 @@ env:
   RUSTUP_TOOLCHAIN: "1.95"
 
 jobs:
+  plan:
+    runs-on: ubuntu-24.04
+    outputs: { steps: "${{ steps.list.outputs.steps }}" }
+    steps:
+      - uses: actions/checkout@v4
+      - run: make chart-archive TAG="$GITHUB_REF_NAME"
+      - id: list
+        run: echo "steps=$(scripts/test-all.sh --list | jq -cRn '[inputs]')" >>"$GITHUB_OUTPUT"
+
   test:
+    needs: plan
+    strategy:
+      fail-fast: false
+      matrix: { step: "${{ fromJSON(needs.plan.outputs.steps) }}" }
     runs-on: ubuntu-24.04
     steps:
       - uses: actions/checkout@v4
         # The chart's upgrade test reads the chart of an earlier release from the history.
         with: { fetch-depth: 0 }
-      - run: make chart-archive TAG="$GITHUB_REF_NAME"
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --component clippy,rustfmt
       - uses: cachix/install-nix-action@v31
-      - run: sudo --preserve-env env PATH="$PATH" make test-all
+      - run: sudo --preserve-env env PATH="$PATH" make test-all STEP=${{ matrix.step }}
 
   flake:
     uses: ./.github/workflows/nix.yml

@@ -1,4 +1,4 @@
-# Runs `make test` and `make lint` for every pull request. The tests of the probe need root.
+# Runs both suites of tests and the lints for every pull request. The tests of the probe need root.
 name: test
 on: pull_request
 permissions: { contents: read }
@@ -8,6 +8,9 @@ env:
 
 jobs:
   test:
+    strategy:
+      fail-fast: false
+      matrix: { target: [ test, test-slow, lint ] }
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     steps:
@@ -16,4 +19,5 @@ jobs:
         with: { fetch-depth: 0, persist-credentials: false }
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --component clippy,rustfmt
       - uses: cachix/install-nix-action@v31
-      - run: sudo --preserve-env env PATH="$PATH" .ci/run
+      # The jobs share no build, so `make test` keeps its own profile.
+      - run: sudo --preserve-env env PATH="$PATH" PROFILE=quick .ci/run ${{ matrix.target }}

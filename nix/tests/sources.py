@@ -10,7 +10,7 @@ from host import ROOT
 from testkit.process import output
 
 LISTS: dict[str, list[str]] = tomllib.loads((ROOT / "nix/source.toml").read_text())
-# `make test` has run this build, so cargo only prints its results.
+# `make test-slow` has run this build, so cargo only prints its results.
 BUILD = "cargo test --locked --workspace --profile ci --no-run --tests --message-format json"
 
 

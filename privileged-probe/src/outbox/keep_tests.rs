@@ -219,6 +219,7 @@ impl Model {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_byte_is_durable_while_it_is_kept_and_every_byte_is_sent_again_in_order() {
     for seed in 0..500 {
         println!("seed {seed}");

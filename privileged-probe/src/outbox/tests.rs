@@ -243,6 +243,7 @@ impl Reader {
 
 proptest! {
     #[test]
+    #[ignore = "slow"]
     fn every_byte_arrives_in_order_across_disconnects(steps in proptest::collection::vec(step(), 1..120)) {
         let outbox = Outbox::new().expect("create the outbox");
         outbox.connected();

@@ -465,6 +465,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn the_least_recently_seen_positions_are_evicted() {
         let dir = tempfile::tempdir().expect("create a temporary directory");
         let (mut positions, _) = Positions::load(dir.path(), 0);

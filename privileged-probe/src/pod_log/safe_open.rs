@@ -260,6 +260,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn a_swap_between_check_and_open_is_caught_by_the_second_check() {
         let dir = tempfile::tempdir().expect("create the directory");
         let pods = dir.path().join("pods");

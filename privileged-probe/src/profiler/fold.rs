@@ -503,6 +503,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn a_window_too_large_for_one_frame_becomes_several_and_loses_nothing() {
         let shared = ProfilerState::default();
         let mut window = Window::default();

@@ -105,6 +105,7 @@ fn a_directory_swapped_for_a_symlink_is_not_followed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn directories_beyond_the_limit_are_refused_and_counted() {
     let node = Node::new();
     let gateway = FakeGateway::new();

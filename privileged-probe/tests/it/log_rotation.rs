@@ -99,6 +99,7 @@ fn assert_all_lines_arrive(gateway: &FakeGateway, options: &Options, written: &W
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_line_of_a_busy_node_comes_once_whole_and_in_order() {
     let node = Node::new();
     let gateway = FakeGateway::new();
@@ -121,6 +122,7 @@ fn every_line_of_a_busy_node_comes_once_whole_and_in_order() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn kills_and_lost_positions_neither_lose_nor_duplicate_lines() {
     let node = Node::new();
     let mut gateway = FakeGateway::new();

@@ -94,6 +94,7 @@ fn alloy_command_line(setup: &Setup, file: &Path) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn alloys_gateway_is_converted_and_passes_logs_traces_and_series() {
     let _guard = shared().await;
     let sink = sink().await;
@@ -179,6 +180,7 @@ const SERIES: usize = 10;
 const REPORT_SERIES: usize = 5;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn alloys_gateway_is_converted_and_two_replicas_share_the_targets() {
     let _guard = shared().await;
     let sink = sink().await;
@@ -229,6 +231,7 @@ async fn alloys_gateway_is_converted_and_two_replicas_share_the_targets() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn alloys_collector_is_converted_and_passes_pod_logs_and_profiles() {
     if let Some(why) = missing() {
         return skip("a converted collector", &why);

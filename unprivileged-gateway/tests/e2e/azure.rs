@@ -118,6 +118,7 @@ fn identities() -> [(&'static str, Value); 3] {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn every_kind_of_destination_sends_the_token_of_every_identity() {
     let _guard = shared().await;
     for (name, azuread) in identities() {

@@ -55,6 +55,7 @@ async fn a_backend_that_is_out_of_quota_is_retried() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn an_invalid_response_does_not_count_as_success() {
     let _guard = shared().await;
     waits_and_delivers(Fault { invalid: Some(InvalidResponse::OddStatus), ..Fault::default() }).await;
@@ -87,6 +88,7 @@ async fn a_backend_that_starts_late_gets_everything() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_400_with_a_known_reason_sets_the_batch_aside_until_an_operator_sends_it_again() {
     let _guard = shared().await;
     let (setup, gateway, sink, sent) = send_under_fault(Fault { status: Some(400), ..Fault::default() }).await;
@@ -134,6 +136,7 @@ async fn a_stream_over_its_limit_does_not_hold_up_the_others() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_stalled_backend_does_not_block_senders() {
     let _guard = timed().await;
     let sink = sink().await;

@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 const MEMBERS: usize = 6;
@@ -116,15 +116,20 @@ fn agree(members: &[Member]) {
 
 /// Checks in the targets' request log that, over three intervals, each target was scraped by exactly one member.
 fn each_scraped_by_one(fixture: &Targets) {
+    let begun = Instant::now();
     fixture.forget();
-    let job_report = || fixture.report(INTERVAL).remove("Bulkhead").unwrap_or_default();
-    eventually("three scrapes of every target", TIMEOUT, || job_report().requests >= 3 * TARGETS as u64);
-    let job_report = job_report();
-    assert_eq!(job_report.targets as usize, TARGETS, "{job_report:?}");
-    assert!(job_report.fewest >= 2 && job_report.most <= 4, "{job_report:?}");
+    let report = eventually("three scrapes of every target", TIMEOUT, || {
+        let report = fixture.report(INTERVAL).remove("Bulkhead").unwrap_or_default();
+        if report.targets as usize == TARGETS && report.fewest >= 3 { Ok(report) } else { Err(report) }
+    });
+
+    // One owner scrapes once in each interval that has begun, and one earlier scrape may have arrived late.
+    let scrapes_max = begun.elapsed().as_secs() / INTERVAL.as_secs() + 2;
+    assert!(report.most <= scrapes_max, "more than {scrapes_max} scrapes of one target: {report:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn join_kill_leave_each_of_a_thousand_targets_has_one_owner() {
     let _guard = timed().await;
     let options = targets::Options { count: TARGETS, series: 1, ..targets::Options::default() };
@@ -291,13 +296,16 @@ fn ip(words: &str) -> Result<(), String> {
 /// them.
 struct NetworkNamespaces {
     id: String,
+    /// It differs between runs, because the bridge of a killed run keeps its route.
+    subnet: u8,
 }
 
 impl NetworkNamespaces {
-    /// Creates the namespaces, or returns why that is impossible. Namespace N (from 0) gossips at 10.77.0.N+1 and is
-    /// queried at 10.78.0.N+1.
+    /// Creates the namespaces, or returns why that is impossible. Namespace N (from 0) gossips at 10.77.S.N+1 and is
+    /// queried at 10.78.S.N+1, where S is the subnet.
     fn build(count: usize) -> Result<NetworkNamespaces, String> {
-        let network = NetworkNamespaces { id: format!("bh{}", std::process::id() % 10_000) };
+        let subnet = std::process::id() as u8;
+        let network = NetworkNamespaces { id: format!("bh{}", std::process::id() % 10_000), subnet };
         let id = &network.id;
         ip(&format!("netns add {id}x"))?;
         for bridge in ["left", "right"] {
@@ -310,7 +318,7 @@ impl NetworkNamespaces {
             ip(&format!("-n {id}x link set {end} up"))?;
         }
         ip(&format!("link add name {id}w type bridge"))?;
-        ip(&format!("addr add 10.78.0.254/24 dev {id}w"))?;
+        ip(&format!("addr add 10.78.{subnet}.254/24 dev {id}w"))?;
         ip(&format!("link set {id}w up"))?;
         for n in 0..count {
             let namespace = format!("{id}r{n}");
@@ -324,7 +332,7 @@ impl NetworkNamespaces {
             ip(&format!("link set {id}v{n} master {id}w"))?;
             ip(&format!("link set {id}v{n} up"))?;
             for (device, net) in [("gossip", 77), ("view", 78)] {
-                ip(&format!("-n {namespace} addr add 10.{net}.0.{}/24 dev {device}", n + 1))?;
+                ip(&format!("-n {namespace} addr add 10.{net}.{subnet}.{}/24 dev {device}", n + 1))?;
                 ip(&format!("-n {namespace} link set {device} up"))?;
             }
         }
@@ -348,6 +356,7 @@ impl Drop for NetworkNamespaces {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn partition_heal_each_side_works_alone_and_both_sides_merge_again() {
     let _guard = shared().await;
     let network = match NetworkNamespaces::build(MEMBERS) {
@@ -361,7 +370,8 @@ async fn partition_heal_each_side_works_alone_and_both_sides_merge_again() {
     // Nothing listens on these ports, because only ownership is tested.
     let list: Vec<String> = (1..=TARGETS).map(|port| format!("\"127.0.0.1:{port}\"")).collect();
     std::fs::write(&file, format!("[ {{ \"targets\": [ {} ] }} ]", list.join(", "))).expect("write the file");
-    let address_of = |net: u8, n: usize, port: u16| SocketAddr::new(IpAddr::from([10, net, 0, n as u8 + 1]), port);
+    let address_of =
+        |net: u8, n: usize, port: u16| SocketAddr::new(IpAddr::from([10, net, network.subnet, n as u8 + 1]), port);
     let start = |n: usize| {
         let seeds = [address_of(77, 0, 7946), address_of(77, MEMBERS - 1, 7946)];
         let mut setup = setup(&format!("n{}", n + 1), address_of(77, n, 7946), &seeds, &key, &file);

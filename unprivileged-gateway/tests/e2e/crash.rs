@@ -86,6 +86,7 @@ fn backend_faults(round: u32) -> (&'static str, Fault) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn kill_9_loses_nothing_that_was_acknowledged() {
     let _guard = timed().await;
     let sink = Arc::new(sink().await);
@@ -135,6 +136,30 @@ async fn kill_9_loses_nothing_that_was_acknowledged() {
     );
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_kill_during_an_outage_loses_nothing() {
+    let _guard = crate::shared().await;
+    let sink = sink().await;
+    sink.fault(Fault { status: Some(503), ..Fault::default() });
+    let setup = Setup::default().loki("logs", sink.loki, "").otlp(
+        "tempo",
+        sink.otlp_grpc,
+        "protocol: grpc, signals: [ traces ]",
+    );
+    let gateway = setup.start();
+
+    let logs = Load::new(&setup, Protocol::Grpc, Signal::Logs).records(1_000).send().await;
+    let spans = Load::new(&setup, Protocol::Http, Signal::Traces).records(1_000).send().await;
+    for (kind, name) in [("loki", "logs"), ("otlp", "tempo")] {
+        eventually("a request has failed", DRAIN_TIMEOUT, || !gateway.destination(kind, name).last_error.is_empty());
+        assert_eq!(gateway.destination(kind, name).waiting, 1_000);
+    }
+    gateway.kill();
+
+    sink.fault(Fault::default());
+    settle(&[logs, spans], &sink, &setup.start());
+}
+
 /// Verifies every load, and returns the number of duplicates.
 fn settle(sent: &[Sent], sink: &Sink, gateway: &Gateway) -> u64 {
     let mut duplicates = 0;
@@ -156,6 +181,7 @@ fn settle(sent: &[Sent], sink: &Sink, gateway: &Gateway) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_backlog_neither_delays_the_start_nor_fills_the_memory() {
     let _guard = timed().await;
     let sink = sink().await;
@@ -181,6 +207,7 @@ async fn a_backlog_neither_delays_the_start_nor_fills_the_memory() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn sigterm_exits_with_0_within_five_seconds_and_keeps_the_backlog() {
     let _guard = timed().await;
     let sink = sink().await;

@@ -10,6 +10,7 @@ use std::time::Duration;
 const COMPRESSIONS: [Compression; 3] = [Compression::None, Compression::Gzip, Compression::Zstd];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn logs_reach_loki_complete_and_once() {
     let _guard = shared().await;
     let sink = sink().await;
@@ -31,6 +32,7 @@ async fn logs_reach_loki_complete_and_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn traces_reach_an_otlp_backend_complete_and_once() {
     let _guard = shared().await;
     for (out, more) in [(Protocol::Grpc, "protocol: grpc"), (Protocol::Http, "protocol: http")] {
@@ -57,6 +59,7 @@ async fn traces_reach_an_otlp_backend_complete_and_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn every_destination_gets_every_record_of_its_signals() {
     let _guard = shared().await;
     let one = sink().await;

@@ -49,6 +49,7 @@ fn send_all(to: SocketAddr, begin_ms: u64, acked: &AtomicU64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn deltas_add_up_to_the_same_sums_through_kills_of_the_gateway() {
     let _guard = shared().await;
     let sink = sink().await;
@@ -99,6 +100,7 @@ fn with_prometheus(scenario: &str, config: &str) -> Option<(Setup, Prometheus)> 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn metrics_of_the_python_sdk_are_in_prometheus_under_the_names_that_queries_use() {
     let _guard = shared().await;
     let scenario = "metrics_of_the_python_sdk_are_in_prometheus_under_the_names_that_queries_use";
@@ -123,6 +125,7 @@ async fn metrics_of_the_python_sdk_are_in_prometheus_under_the_names_that_querie
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn prometheus_accepts_late_samples_in_its_window_and_older_ones_block_no_others() {
     let _guard = shared().await;
     let scenario = "prometheus_accepts_late_samples_in_its_window_and_older_ones_block_no_others";

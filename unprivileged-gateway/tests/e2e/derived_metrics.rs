@@ -36,6 +36,7 @@ fn send_requests(to: &Setup, count: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn lines_are_measured_before_they_are_dropped_and_through_a_reload() {
     let _guard = shared().await;
     let Some((prometheus, mut setup)) = prometheus("lines_are_measured_before_they_are_dropped") else { return };
@@ -84,6 +85,7 @@ fn send_totals(to: &Setup, since_ms: u64, totals: &[(&str, u64)]) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_sum_continues_through_a_reset_a_scale_down_and_a_restart() {
     let _guard = shared().await;
     let Some((prometheus, first)) = prometheus("a_sum_continues") else { return };
@@ -134,6 +136,7 @@ async fn a_sum_continues_through_a_reset_a_scale_down_and_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn the_series_beyond_a_budget_become_one_and_usage_names_the_label() {
     let _guard = shared().await;
     let Some((prometheus, mut setup)) = prometheus("the_series_beyond_a_budget") else { return };

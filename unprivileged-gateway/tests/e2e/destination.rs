@@ -9,6 +9,7 @@ use loadgen::{Protocol, Signal};
 use std::time::Duration;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_destination_commented_out_with_a_backlog_gets_it_when_put_back() {
     let _guard = shared().await;
     let a = sink().await;
@@ -65,6 +66,7 @@ async fn a_renamed_destination_continues_where_the_old_one_stopped() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_new_destination_starts_now_or_at_the_oldest_record_as_configured() {
     let _guard = shared().await;
     let old = sink().await;

@@ -21,6 +21,7 @@ fn assert_refused_politely(sent: &Sent, code: u16) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_full_storage_refuses_without_waiting_and_keeps_nothing_it_refused() {
     let _guard = timed().await;
     for (protocol, code) in [(Protocol::Grpc, 8), (Protocol::Http, 429)] {
@@ -94,6 +95,7 @@ impl Drop for SmallDisk {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_full_disk_refuses_and_recovers_and_loses_nothing() {
     let _guard = timed().await;
     let sink = sink().await;
@@ -138,6 +140,7 @@ fn fill(file: &Path) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_gateway_starts_without_a_free_block_delivers_and_opens_its_intake_later() {
     let _guard = timed().await;
     let sink = sink().await;

@@ -111,6 +111,7 @@ async fn all_four_signals_go_from_an_edge_through_a_core_to_their_backends() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_backlog_takes_the_new_way_when_an_edge_replaces_the_backends_and_back() {
     let _guard = shared().await;
     let sink = sink().await;
@@ -193,6 +194,7 @@ fn restart(setup: &Setup, process: Gateway, kill: bool) -> Gateway {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn interruptions_between_edge_and_core_neither_lose_nor_duplicate_records() {
     let _guard = timed().await;
     let sink = sink().await;
@@ -268,6 +270,7 @@ async fn interruptions_between_edge_and_core_neither_lose_nor_duplicate_records(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn an_edge_goes_to_another_core_when_its_own_drains() {
     let _guard = shared().await;
     let sink = sink().await;

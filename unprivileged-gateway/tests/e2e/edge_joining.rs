@@ -74,6 +74,7 @@ pub(crate) fn wait_for_log(setup: &Setup, text: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_token_lets_one_edge_in_and_every_other_use_gets_the_same_refusal() {
     let _guard = shared().await;
     let sink = sink().await;
@@ -113,6 +114,7 @@ async fn a_token_lets_one_edge_in_and_every_other_use_gets_the_same_refusal() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_dead_edge_stays_listed_through_a_kill_of_the_core_until_it_is_removed() {
     let _guard = shared().await;
     let (mut core, at) = open_core("");
@@ -144,6 +146,7 @@ async fn a_dead_edge_stays_listed_through_a_kill_of_the_core_until_it_is_removed
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn all_members_know_a_used_token_and_a_revoked_edge() {
     let _guard = shared().await;
     let sink = sink().await;

@@ -190,6 +190,7 @@ scrape:
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn every_source_delivers_the_same_through_a_core_which_can_add_the_verified_name() {
     if let Some(why) = missing() {
         return skip("sources through a core", &why);

@@ -31,6 +31,7 @@ fn sent_over(edge: &Setup, transport: &str) -> f64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn an_edge_joins_and_sends_through_a_proxy_while_udp_is_blocked_and_then_returns() {
     let _guard = shared().await;
     let sink = sink().await;
@@ -57,6 +58,7 @@ async fn an_edge_joins_and_sends_through_a_proxy_while_udp_is_blocked_and_then_r
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_connection_survives_new_addresses_and_no_tcp_port_is_open_by_default() {
     let _guard = shared().await;
     let sink = sink().await;
@@ -92,6 +94,7 @@ async fn silent_tcp_connections_keep_out_no_edge_over_udp() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn at_most_drops_the_oldest_records_while_the_core_is_away() {
     let _guard = shared().await;
     let sink = sink().await;
@@ -115,6 +118,7 @@ async fn at_most_drops_the_oldest_records_while_the_core_is_away() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn lines_of_a_file_wait_for_the_sync_of_a_request_or_a_stop_and_survive_kills() {
     if let Some(why) = missing() {
         return skip("node.max_delay", &why);

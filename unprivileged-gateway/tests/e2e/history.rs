@@ -48,6 +48,7 @@ fn leave(setup: &Setup, mut gateway: Gateway) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn history_follows_the_backlog_and_is_neither_delivered_nor_counted_twice() {
     let _guard = shared().await;
     let sink = sink().await;
@@ -78,6 +79,7 @@ async fn history_follows_the_backlog_and_is_neither_delivered_nor_counted_twice(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn the_period_that_does_not_fit_is_named_also_by_a_member_that_joins_later() {
     let _guard = shared().await;
     let sink = sink().await;
@@ -108,6 +110,7 @@ async fn the_period_that_does_not_fit_is_named_also_by_a_member_that_joins_later
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_member_that_returns_releases_the_records_that_it_has_handed_over() {
     let _guard = shared().await;
     let sink = sink().await;

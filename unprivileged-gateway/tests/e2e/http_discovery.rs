@@ -52,6 +52,7 @@ impl Server {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn the_last_good_list_survives_errors_and_a_reload() {
     let _guard = shared().await;
     let open = Server::start(200, "x 1\n").await;

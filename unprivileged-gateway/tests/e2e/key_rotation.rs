@@ -73,6 +73,7 @@ async fn a_search_names_a_replica_that_has_another_key() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_healthy_member_names_the_one_that_cannot_deliver() {
     let _guard = shared().await;
     let listeners = [free_address(), free_address()];

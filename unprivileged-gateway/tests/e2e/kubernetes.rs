@@ -18,6 +18,7 @@ fn setup(api: &str) -> Setup {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn ten_thousand_pods_need_less_than_100_mib() {
     let _guard = timed().await;
     let api = Api::start(Options::default()).await.expect("start the test server");
@@ -40,6 +41,7 @@ async fn ten_thousand_pods_need_less_than_100_mib() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn an_unreachable_api_only_delays_readiness_by_ten_seconds() {
     let _guard = shared().await;
     let listen = free_address();

@@ -57,6 +57,7 @@ pub(super) fn sees_both(at: &Setup) -> Option<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_gateway_that_leaves_hands_over_its_backlog() {
     let _guard = timed().await;
     let sink = sink().await;
@@ -119,6 +120,7 @@ async fn a_successor_with_a_corrected_url_takes_the_backlog() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn one_command_forgets_a_removed_destination_on_all_members() {
     let _guard = shared().await;
     let sink = sink().await;
@@ -146,6 +148,7 @@ async fn one_command_forgets_a_removed_destination_on_all_members() {
 
 /// Only the StatefulSet shows whether SIGTERM means a restart or a scale-down.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_restarting_replica_keeps_its_wal_and_a_surplus_one_hands_it_over() {
     let _guard = shared().await;
     let sink = sink().await;

@@ -19,6 +19,7 @@ fn report(arguments: &str) -> (Option<i32>, [String; 4]) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn every_tier_has_a_row_and_all_records_arrive() {
     let _guard = crate::shared().await;
     let (code, [json, rounds, samples, page]) = report("--tiers=500,1k --compression=zstd");

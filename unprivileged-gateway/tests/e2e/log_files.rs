@@ -99,6 +99,7 @@ fn campaign(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn rotation_with_compression_loses_no_line_and_repeats_lines_only_after_a_kill() {
     if let Some(why) = missing() {
         return skip("rotation with compression", &why);
@@ -135,6 +136,7 @@ fn is_stored(directory: &Path, texts: &[&str]) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn stack_traces_stay_whole_and_redacted_through_rotations_and_kills() {
     if let Some(why) = missing() {
         return skip("rotation with stack traces", &why);
@@ -163,6 +165,7 @@ async fn stack_traces_stay_whole_and_redacted_through_rotations_and_kills() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn text_arrives_as_utf8_and_read_errors_are_counted_by_file() {
     if let Some(why) = missing() {
         return skip("encodings of log files", &why);

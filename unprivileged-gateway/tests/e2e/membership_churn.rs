@@ -47,6 +47,7 @@ fn misassigned(members: &[Member], targets: usize) -> (usize, usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn each_target_has_one_owner_through_joins_leaves_and_crashes() {
     const TARGETS: usize = 1000;
     let _guard = timed().await;
@@ -148,6 +149,7 @@ impl Tally {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn two_become_six_and_two_again_and_the_receiver_lacks_nothing() {
     const INTERVAL: Duration = Duration::from_secs(2);
     let _guard = timed().await;

@@ -37,6 +37,7 @@ fn export(begin_ms: u64, worker: u64, n: u64) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn sums_and_quantiles_of_workers_that_export_at_different_moments_equal_those_of_prometheus() {
     let Some(binary) = binary("metric curves of the web UI") else { return };
     let _guard = shared().await;

@@ -58,6 +58,7 @@ fn missing_for_mounts() -> Option<String> {
 
 /// The scenario `late-containers` of vm-tests covers the systemd units, in which the probe is never root.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_probe_that_starts_as_root_reads_every_kind_of_root_when_it_appears() {
     if let Some(why) = missing_for_mounts() {
         return skip("roots of logs that appear late", &why);

@@ -91,6 +91,7 @@ impl Cluster {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_cause_is_found_in_the_traces_of_both_members_now_and_for_an_earlier_range() {
     let _guard = shared().await;
     let cluster = Cluster::start();
@@ -130,6 +131,7 @@ async fn the_cause_is_found_in_the_traces_of_both_members_now_and_for_an_earlier
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn counts_and_patterns_cover_both_members_and_name_one_that_is_missing() {
     let _guard = shared().await;
     let mut cluster = Cluster::start();
@@ -202,6 +204,7 @@ async fn a_sum_of_series_covers_both_members() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn two_versions_or_two_ranges_are_compared_across_the_members() {
     let _guard = shared().await;
     let cluster = Cluster::start();

@@ -66,6 +66,7 @@ fn gateway(setup: &Setup, words: &[&str]) -> Output {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_support_archive_lists_its_files_and_holds_no_secret_from_any_source() {
     let _guard = shared().await;
     let sink = sink().await;

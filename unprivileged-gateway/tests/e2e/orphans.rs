@@ -44,6 +44,7 @@ async fn send(to: &Setup, records: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_backlog_is_reported_as_orphaned_until_its_member_returns() {
     let _guard = shared().await;
     let (_sink, [stays, stopped, killed, newcomer]) = cluster(["stays", "stopped", "killed", "newcomer"]).await;
@@ -80,6 +81,7 @@ async fn a_backlog_is_reported_as_orphaned_until_its_member_returns() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_member_that_has_handed_over_is_not_reported_by_one_that_was_down_meanwhile() {
     let _guard = shared().await;
     let (_sink, [stays, away, leaves]) = cluster(["stays", "away", "leaves"]).await;

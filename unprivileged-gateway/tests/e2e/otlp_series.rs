@@ -60,6 +60,7 @@ fn comparable(labels: &Labels) -> Labels {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn series_that_travel_as_otlp_equal_those_that_prometheus_scrapes() {
     let _guard = shared().await;
     let (program, target) = match prometheus_3().and_then(|program| Ok((program, tool::go_target()?))) {
@@ -224,6 +225,7 @@ fn points(request: &[u8], name: &str, data: u32) -> Vec<(u64, u64)> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn translated_series_keep_their_start_times_through_kills_and_can_be_quarantined_and_replayed() {
     let _guard = shared().await;
     let backend = Backend::start();
@@ -285,6 +287,7 @@ fn settled(gateway: &Gateway, kind: &str, name: &str) -> e2e::gateway::Destinati
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_first_increase_is_visible_and_a_rejected_zero_costs_no_sample() {
     let _guard = shared().await;
     let program = match prometheus_3() {

@@ -88,6 +88,7 @@ impl ProbeScenario {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn kill_9_of_gateway_probe_and_sandbox_loses_no_log_byte_and_no_acknowledged_profile() {
     if let Some(why) = missing() {
         return skip("kill -9 of gateway, probe and sandbox", &why);
@@ -180,6 +181,7 @@ async fn the_three_processes_have_only_the_privileges_they_need() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_node_whose_probe_cannot_sample_is_listed_with_the_reason() {
     let _guard = crate::shared().await;
     if !nix::unistd::geteuid().is_root() {

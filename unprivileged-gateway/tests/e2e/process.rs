@@ -184,6 +184,7 @@ fn series(setup: &Setup, name: &str) -> Vec<Value> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn drops_are_counted_and_secrets_reach_no_disk() {
     let _guard = shared().await;
     let sink = sink().await;
@@ -288,6 +289,7 @@ async fn drops_are_counted_and_secrets_reach_no_disk() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_changed_hash_key_takes_effect_automatically() {
     let _guard = shared().await;
     let sink = sink().await;

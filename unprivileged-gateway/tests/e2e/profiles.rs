@@ -227,6 +227,7 @@ analytics: {{ reporting_enabled: false }}
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_real_pyroscope_returns_every_sample() {
     let _guard = shared().await;
     let scenario = "a_real_pyroscope_returns_every_sample";

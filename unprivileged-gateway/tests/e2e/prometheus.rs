@@ -28,6 +28,7 @@ fn shown(setup: &Setup, name: &str, job: &str) -> Vec<(i64, f64)> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_real_prometheus_has_every_sample_after_outages_and_kills_on_both_sides() {
     let _guard = shared().await;
     let scenario = "a_real_prometheus_has_every_sample_after_outages_and_kills_on_both_sides";

@@ -22,6 +22,7 @@ fn program(setup: &Setup, at: SocketAddr) -> Option<Process> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn five_types_of_profiles_come_from_a_go_program_under_the_names_that_queries_use() {
     let _guard = shared().await;
     let scenario = "five_types_of_profiles_come_from_a_go_program_under_the_names_that_queries_use";

@@ -70,6 +70,7 @@ pub(crate) fn expect_nodes(at: &Setup, expected: &[(&str, &str)]) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_member_covers_the_other_members_and_their_collectors_and_edges() {
     let _guard = shared().await;
     let first = free_address();
@@ -144,6 +145,7 @@ async fn a_member_covers_the_other_members_and_their_collectors_and_edges() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_killed_member_is_named_without_delay_and_one_that_has_left_is_not() {
     let _guard = shared().await;
     let first = free_address();

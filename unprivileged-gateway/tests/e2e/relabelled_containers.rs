@@ -70,6 +70,7 @@ async fn lines_get_the_labels_of_the_rules_and_dropped_ones_are_counted() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn cpu_profiles_get_the_labels_of_the_rules_and_one_of_an_unknown_pod_is_kept() {
     let _guard = shared().await;
     let (api, sink) = (api().await, sink().await);

@@ -40,6 +40,7 @@ fn more_at(sink: &Sink) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
+#[ignore = "slow"]
 async fn twenty_reloads_good_and_bad_lose_no_record_and_repeat_none_of_an_unchanged_destination() {
     let _guard = shared().await;
     let steady = sink().await;
@@ -119,6 +120,7 @@ async fn twenty_reloads_good_and_bad_lose_no_record_and_repeat_none_of_an_unchan
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_reload_serves_a_new_signal_and_restart_only_settings_wait_for_a_restart() {
     let _guard = shared().await;
     let sink = sink().await;

@@ -104,6 +104,7 @@ fn agent_queue(to: SocketAddr, protocol: u32, way: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_prometheus_agent_loses_no_sample_when_the_gateway_is_killed() {
     let _guard = shared().await;
     let Some(prometheus) = std::env::var_os("BULKHEAD_PROMETHEUS_3").map(PathBuf::from) else {
@@ -170,6 +171,7 @@ async fn a_prometheus_agent_loses_no_sample_when_the_gateway_is_killed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_request_that_is_repeated_after_a_kill_is_delivered_once() {
     let _guard = shared().await;
     let sink = sink().await;
@@ -190,6 +192,7 @@ async fn a_request_that_is_repeated_after_a_kill_is_delivered_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn parallel_shards_stay_in_order_over_the_edge_hop_while_its_listener_is_reloaded() {
     let _guard = shared().await;
     let sink = sink().await;

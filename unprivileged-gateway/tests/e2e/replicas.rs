@@ -150,6 +150,7 @@ async fn the_only_running_replica_is_ready_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn without_the_right_to_list_pods_the_other_entries_and_the_timeout_apply() {
     let _guard = shared().await;
     let replicas = Replicas::new().await;
@@ -170,6 +171,7 @@ async fn without_the_right_to_list_pods_the_other_entries_and_the_timeout_apply(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_backlog_goes_to_a_replica_that_starts_after_the_signal() {
     let _guard = shared().await;
     // In each case only one of the two is listed, so only the other can make contact.

@@ -64,6 +64,7 @@ fn check(what: &str, signal: &str, body: &[u8], pages: &[&str]) -> (Setup, Gatew
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn logs_are_decoded_in_parts() {
     let _guard = shared().await;
     let empty = |number, count| field(number, &[]).repeat(count);
@@ -88,6 +89,7 @@ async fn logs_are_decoded_in_parts() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn spans_are_decoded_in_parts() {
     let _guard = shared().await;
     let ids = |trace: u128| [field(1, &trace.to_be_bytes()), field(2, &[1; 8])].concat();
@@ -102,6 +104,7 @@ async fn spans_are_decoded_in_parts() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn metrics_are_decoded_in_parts() {
     let _guard = shared().await;
     let summary = [field(1, b"m"), field(11, &field(1, &field(6, &[]).repeat(7_000_000)))].concat();
@@ -109,6 +112,7 @@ async fn metrics_are_decoded_in_parts() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_configuration_is_limited_after_its_expansion() {
     let _guard = shared().await;
     let (setup, gateway) = start();

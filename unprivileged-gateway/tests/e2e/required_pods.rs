@@ -55,6 +55,7 @@ fn lines(records: &[Value]) -> Vec<&str> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn lines_wait_in_their_files_for_the_first_list_and_for_a_watch_that_has_died_silently() {
     if let Some(why) = missing() {
         return skip("pod logs that wait for their pods", &why);
@@ -112,6 +113,7 @@ async fn a_sender_is_refused_until_the_api_has_said_whether_it_is_a_pod() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn one_absent_pod_of_a_forwarder_says_nothing_about_its_next_one() {
     let _guard = shared().await;
     let sink = sink().await;
@@ -154,6 +156,7 @@ async fn spans_wait_if_the_tenant_of_their_metrics_depends_on_the_pod() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn nothing_waits_without_such_a_rule_or_after_the_limit() {
     let _guard = shared().await;
     let unrelated = "process: [ { name: all, signal: logs, where: { level: info }, redact: { line: x, with: y } } ]\n";

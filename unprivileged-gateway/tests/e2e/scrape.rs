@@ -51,6 +51,7 @@ fn health(setup: &Setup) -> (usize, usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn targets_that_never_respond_are_down_with_their_reason_and_delay_no_other() {
     let _guard = timed().await;
     let all = rounds("BULKHEAD_TARGETS", TARGETS) as usize;
@@ -116,6 +117,7 @@ async fn targets_that_never_respond_are_down_with_their_reason_and_delay_no_othe
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_restart_scrapes_at_the_same_moments_and_ends_no_series() {
     let _guard = shared().await;
     let one = fixture(1).await;

@@ -47,6 +47,7 @@ async fn the_python_sdk_is_delivered_value_by_value() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn the_javascript_sdk_is_delivered_value_by_value() {
     let _guard = shared().await;
     for form in ["json", "proto"] {

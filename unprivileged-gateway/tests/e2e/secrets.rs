@@ -84,6 +84,7 @@ fn assert_no_secret(setup: &Setup) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_credentials_of_scrape_jobs_are_shown_nowhere() {
     let _guard = shared().await;
     let mut setup = Setup::default();
@@ -132,6 +133,7 @@ async fn the_credentials_of_scrape_jobs_are_shown_nowhere() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_credentials_of_destinations_are_shown_nowhere() {
     let _guard = shared().await;
     let mut setup = Setup::default();
@@ -167,6 +169,7 @@ async fn the_credentials_of_destinations_are_shown_nowhere() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_control_characters_of_a_sender_reach_no_terminal() {
     let _guard = shared().await;
     let setup = Setup { extra: "local_view: {}\n".into(), ..Setup::default() };

@@ -34,6 +34,7 @@ fn scraping() -> Setup {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn the_host_and_the_gateway_are_charted_and_a_kill_loses_no_earlier_point() {
     let _guard = shared().await;
     let setup = scraping();

@@ -41,6 +41,7 @@ fn exported(setup: &Setup) -> (u64, u64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_backlog_outlives_a_kill_and_every_change_of_the_number_of_shards() {
     let _guard = shared().await;
     let a = sink().await;
@@ -85,6 +86,7 @@ async fn a_backlog_outlives_a_kill_and_every_change_of_the_number_of_shards() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn the_local_view_searches_and_a_replay_find_the_records_of_all_shards() {
     let _guard = shared().await;
     let sink = sink().await;

@@ -61,6 +61,7 @@ pub(crate) fn reaches(prometheus: &Prometheus, expression: &str, expected: u64) 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn the_halves_of_calls_are_paired_across_members() {
     let _guard = shared().await;
     let Some((prometheus, first)) = prometheus("the_halves_of_calls_are_paired_across_members") else { return };
@@ -103,6 +104,7 @@ async fn the_halves_of_calls_are_paired_across_members() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn spans_are_counted_before_sampling_and_once_through_reloads_and_restarts() {
     let _guard = shared().await;
     let Some((prometheus, mut setup)) = prometheus("spans_are_counted_before_sampling") else { return };
@@ -143,6 +145,7 @@ async fn spans_are_counted_before_sampling_and_once_through_reloads_and_restarts
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn each_gateway_of_a_chain_counts_only_what_the_earlier_ones_have_not() {
     let _guard = shared().await;
     let Some((prometheus, mut core)) = prometheus("each_gateway_of_a_chain_counts") else { return };
@@ -174,6 +177,7 @@ async fn each_gateway_of_a_chain_counts_only_what_the_earlier_ones_have_not() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn spans_that_are_replayed_from_the_quarantine_are_not_counted_again() {
     let _guard = shared().await;
     let Some((prometheus, setup)) = prometheus("spans_that_are_replayed_from_the_quarantine") else { return };

@@ -49,6 +49,7 @@ fn accepted(setup: &Setup) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn messages_arrive_over_udp_and_tcp_also_across_a_reload_and_a_stop() {
     let _guard = shared().await;
     let sink = sink().await;
@@ -108,6 +109,7 @@ async fn messages_arrive_over_udp_and_tcp_also_across_a_reload_and_a_stop() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn with_a_full_wal_tcp_waits_and_every_datagram_is_stored_or_counted() {
     const DATAGRAMS: u64 = 1_000;
     let _guard = shared().await;

@@ -281,6 +281,7 @@ fn behind_proxy(proxy: &str, command: &[String]) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn grpc_and_a_kubeconfig_use_the_proxy_of_the_environment_and_scrapes_do_not() {
     let _guard = shared().await;
     let sink = e2e::load::sink().await;
@@ -345,6 +346,7 @@ async fn grpc_and_a_kubeconfig_use_the_proxy_of_the_environment_and_scrapes_do_n
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn check_and_a_run_report_the_same_errors_without_the_password_of_the_proxy() {
     let _guard = shared().await;
     let sink = e2e::load::sink().await;

@@ -37,7 +37,7 @@ pub fn binary(scenario: &str) -> Option<PathBuf> {
     let named = ["BULKHEAD_PROMETHEUS_BIN", "BULKHEAD_PROMETHEUS"].into_iter().filter_map(std::env::var_os);
     let path = named.map(PathBuf::from).find(|path| path != Path::new(""));
     if path.is_none() {
-        skip(scenario, "BULKHEAD_PROMETHEUS is not set; `make test` unpacks Debian's");
+        skip(scenario, "BULKHEAD_PROMETHEUS is not set; `make test-slow` unpacks Debian's");
     }
     path
 }

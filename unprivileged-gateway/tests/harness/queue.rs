@@ -5,6 +5,7 @@
 //! report their [`assert_timely`](crate::assert_timely) conditions as skipped.
 
 use std::time::Instant;
+use testkit::is_alone;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// Most scenarios wait for events, so there are more places than cores.
@@ -26,10 +27,6 @@ impl Drop for Place {
         let seconds = self.begun.elapsed().as_secs_f64();
         testkit::print_line(&format!("TIME {} {seconds:.1}", testkit::test_name()));
     }
-}
-
-pub fn is_alone() -> bool {
-    std::env::var_os("BULKHEAD_ALONE").is_some_and(|value| !value.is_empty())
 }
 
 pub async fn shared() -> Place {
@@ -54,7 +51,7 @@ async fn acquire(places: &'static Semaphore, count: u32) -> SemaphorePermit<'sta
 #[macro_export]
 macro_rules! assert_timely {
     ($($arguments:tt)*) => {
-        if $crate::queue::is_alone() {
+        if $crate::is_alone() {
             assert!($($arguments)*);
         } else {
             $crate::skip("limits on response times", "they need an idle machine; `make test-all` checks them");

@@ -119,6 +119,9 @@ def show(results: list[Result]) -> None:
     reasons |= {f"{server}: {VARIABLES[server][0]} is not set" for result in results for server in result.missing}
     for reason in sorted(reasons):
         print(f"SKIP real backends, {reason}")
+    failed = sum(bool(result.error) for result in results)
+    passed = sum(not result.error and not result.skipped for result in results)
+    print(f"{passed} passed, {failed} failed")
 
 
 def main() -> int:

@@ -170,6 +170,7 @@ fn a_function_has_the_name_of_its_symbol_and_otherwise_only_its_range() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn ten_thousand_mutations_never_cause_a_panic() {
     parse_mutations_of(&fixture::executable());
 }

@@ -63,6 +63,7 @@ fn a_file_that_was_read_is_not_read_again_once_it_is_compressed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_truncated_archive_gives_its_readable_part_and_is_reported() {
     let node = Node::new();
     let gateway = FakeGateway::new();

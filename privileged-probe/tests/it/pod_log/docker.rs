@@ -36,6 +36,7 @@ pub(crate) fn rotate(live: &Path, suffix: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn rotated_files_behind_a_link_are_read_once_and_in_order() {
     for suffix in ["", ".gz"] {
         let node = Node::new();

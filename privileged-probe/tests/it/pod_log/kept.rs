@@ -57,6 +57,7 @@ fn the_kept_end_of_a_truncated_file_is_read_again_from_its_copy() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_position_follows_the_oldest_kept_bytes_and_remembers_a_line_without_a_newline() {
     // File 1 has "one\ntwo". File 2 continues the same stream after that text was sent as a line.
     for (first, second, position) in [(4, KEEP_NOTHING, 4), (KEEP_NOTHING, 7, 7)] {

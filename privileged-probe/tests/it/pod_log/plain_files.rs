@@ -136,6 +136,7 @@ fn two_programs_that_write_the_same_lines_are_both_read() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn more_files_than_descriptors_among_many_other_names_are_all_followed() {
     const FILES: usize = 4_500;
     let node = Node::new();

@@ -5,6 +5,7 @@ use crate::common::{FakeGateway, Node, Reader, append};
 use probe::pod_log::{SetOptions, StartAt};
 
 #[test]
+#[ignore = "slow"]
 fn a_share_that_hangs_stops_neither_other_files_nor_the_shutdown() {
     let node = Node::new();
     let gateway = FakeGateway::new();
@@ -34,6 +35,7 @@ fn a_share_that_hangs_stops_neither_other_files_nor_the_shutdown() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn starting_at_the_end_waits_for_a_share_without_skipping_new_files_beside_it() {
     let node = Node::new();
     let gateway = FakeGateway::new();

@@ -22,6 +22,7 @@ fn is_closed(held: &Received, name: &str, reason: &str) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn half_a_line_waits_while_its_writer_may_continue_it() {
     let node = Node::new();
     let gateway = FakeGateway::new();
@@ -50,6 +51,7 @@ fn half_a_line_waits_while_its_writer_may_continue_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_renamed_file_is_followed_while_its_writer_keeps_it() {
     let node = Node::new();
     let gateway = FakeGateway::new();
@@ -77,6 +79,7 @@ fn a_renamed_file_is_followed_while_its_writer_keeps_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn carriage_returns_end_lines_only_in_a_file_without_line_feeds() {
     let node = Node::new();
     let gateway = FakeGateway::new();

@@ -33,6 +33,7 @@ fn with_unknown_setting(text: &str, is_alloy: bool) -> Vec<(&str, String)> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_unknown_setting_in_any_block_is_copied_or_reported() {
     let files = "alloy/gateway.alloy alloy/collector.alloy alloy/stages.alloy alloy/kubernetes.alloy alloy/site.alloy \
         others/prometheus.yml others/promtail.yml others/parsing.yml others/filelog.yml others/otelcol.yml \

@@ -71,6 +71,7 @@ fn a_secret_is_never_copied_nor_quoted() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn expanding_references_take_bounded_time() {
     let start = cpu_time();
     let mut doubling = "prometheus.remote_write \"w\" {\nendpoint {\nurl = \"http://a/\"\n}\n}\n\
@@ -170,6 +171,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn damaged_yaml_does_not_panic(from in 0_usize..2_000, length in 0_usize..100, which in 0..OTHERS.len()) {
         let (kind, name) = OTHERS[which];
         let mut text = std::fs::read_to_string(tests_dir().join(name)).expect("failed to read the test file");
@@ -181,6 +183,7 @@ proptest! {
 
     /// The inputs are valid files with a piece cut out, doubled or moved.
     #[test]
+    #[ignore = "slow"]
     fn damaged_alloy_file_does_not_panic(
         from in 0_usize..8_000, length in 0_usize..400, to in 0_usize..8_000, which in 0_usize..3
     ) {

@@ -206,6 +206,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
+    #[ignore = "slow"]
     async fn a_request_waits_for_a_slow_fetch_only_without_recent_traces_of_its_suspects() {
         let admin = crate::tests::fixture().await;
         let app = &admin.app;

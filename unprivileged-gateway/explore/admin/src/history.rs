@@ -178,6 +178,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn the_history_is_bounded_and_handles_a_clock_that_steps_back() {
         let history = History::default();
         let telemetry = Telemetry::new();

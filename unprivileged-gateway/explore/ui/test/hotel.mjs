@@ -66,10 +66,16 @@ function traces(now_ms, first) {
 export async function startHotel() {
   const gateway = await startGateway();
   const now_ms = Math.floor(Date.now() / 1000) * 1000;
-  for (let first = 0; first < BOOKINGS; first += PER_REQUEST) await gateway.send('traces', traces(now_ms, first));
-  await until('the figures have both incidents', async () => {
-    const { causes } = await gateway.get('services?minutes=15');
-    return causes.length === 2 && causes.some((cause) => cause.version);
-  });
+  try {
+    for (let first = 0; first < BOOKINGS; first += PER_REQUEST) await gateway.send('traces', traces(now_ms, first));
+    await until('the figures have both incidents', async () => {
+      const { causes } = await gateway.get('services?minutes=15');
+      return causes.length === 2 && causes.some((cause) => cause.version);
+    });
+  } catch (error) {
+    // A gateway that still runs would keep the failed test from exiting.
+    await gateway.stop();
+    throw error;
+  }
   return { ...gateway, now_ms };
 }

@@ -202,6 +202,7 @@ mod tests {
             }
 
             #[test]
+            #[ignore = "slow"]
             fn malformed_records_never_panic(line in "[0-9TZ:.+-]{0,40} ?(stdout|stderr|x)? ?[PF:]{0,3} ?.{0,10}") {
                 let _ = (parse(line.as_bytes()), time_ns(line.as_bytes()));
             }

@@ -531,6 +531,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(1024))]
 
         #[test]
+        #[ignore = "slow"]
         fn envelope_round_trips(
             intake_meta in intake_metas(),
             raw in prop::collection::vec(any::<u8>(), 0..100),
@@ -557,6 +558,7 @@ mod tests {
         }
 
         #[test]
+        #[ignore = "slow"]
         fn decoding_a_damaged_header_never_panics(
             intake_meta in intake_metas(), at in any::<prop::sample::Index>(), bit in 0..8u32,
         ) {

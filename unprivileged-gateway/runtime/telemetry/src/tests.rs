@@ -466,6 +466,7 @@ fn doc_row(family: &exposition::Family) -> String {
 
 /// Runs `promtool check metrics` if promtool is in `PATH` or is set in `BULKHEAD_PROMTOOL`.
 #[test]
+#[ignore = "slow"]
 fn promtool_accepts_the_classic_text() {
     use std::io::Write as _;
     use std::process::{Command, Stdio};

@@ -239,6 +239,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn a_long_yaml_list_with_aliases_is_read() {
         let more: String = (0..60_000).map(|n| format!("- {{ targets: [ h{n} ], labels: *a }}\n")).collect();
         let listed = read(&format!("- labels: &a {{ b: c }}\n{more}"), Yaml, ("", "")).expect("the list is valid");

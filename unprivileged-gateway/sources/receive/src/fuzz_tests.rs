@@ -4,6 +4,7 @@
 pub(crate) mod smoke;
 
 #[test]
+#[ignore = "slow"]
 fn arbitrary_syslog_connections() {
     smoke::run_case(&smoke::seeds("syslog"), crate::syslog::fuzzing::connection);
 }

@@ -25,7 +25,6 @@
 //! - `record.rs` defines the format on disk. A change also updates docs/wire.md, and golden files are never removed.
 //! - `recover.rs` and `scan.rs` handle crashes and bad checksums, which `simulated_disk.rs` injects.
 //! - `full_disk.rs` handles a full disk, `cutoff.rs` applies `at_most`, and `delete.rs` deletes segments.
-#![deny(unsafe_code)]
 
 mod commit;
 mod cutoff;

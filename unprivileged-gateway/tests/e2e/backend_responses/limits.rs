@@ -44,6 +44,7 @@ fn counters(count: u32) -> impl Iterator<Item = String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_limit_of_series_adds_few_requests_and_is_named() {
     let _guard = shared().await;
     let requests = Arc::new(AtomicUsize::new(0));
@@ -161,6 +162,7 @@ async fn equal_lines_get_distinct_times_and_the_same_ones_after_a_crash() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn new_lines_overtake_a_backlog_only_with_fresh_first_and_a_crash_loses_none() {
     const BACKLOG: u64 = 600;
     let _guard = shared().await;

@@ -72,6 +72,7 @@ async fn a_record_that_makes_loki_fail_is_isolated_and_quarantined() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_request_larger_than_lokis_internal_message_limit_is_split() {
     let _guard = shared().await;
     let (setup, gateway, sink) = scenario(unlimited()).await;
@@ -126,6 +127,7 @@ async fn busy_streams_that_share_a_push_lose_nothing_at_their_limit() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_backlog_is_sent_in_full_pushes_whatever_the_number_of_streams() {
     const MIB: u64 = 1 << 20;
     let _guard = shared().await;

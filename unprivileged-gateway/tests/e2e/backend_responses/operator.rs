@@ -12,6 +12,7 @@ fn run_command(setup: &Setup, words: &[&str]) -> Option<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_record_that_times_out_is_named_set_aside_and_sent_again() {
     let _guard = shared().await;
     let sink = sink().await;
@@ -32,6 +33,7 @@ async fn a_record_that_times_out_is_named_set_aside_and_sent_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_dead_destination_with_a_limit_loses_its_oldest_records_and_the_healthy_one_none() {
     const REQUESTS: u32 = 64;
     const LINES: u64 = 250;

@@ -70,6 +70,7 @@ fn command(setup: &Setup, words: &[&str]) -> (Option<i32>, String) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_backend_that_refuses_everything_is_reported_and_waited_for() {
     let _guard = shared().await;
     let sink = sink().await;
@@ -118,6 +119,7 @@ async fn check_finds_a_wrong_scheme_and_a_doubled_path() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_backend_that_fails_every_second_request_gets_everything() {
     let _guard = shared().await;
     let sink = sink().await;
@@ -134,6 +136,7 @@ async fn a_backend_that_fails_every_second_request_gets_everything() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_program_whose_lines_all_fail_is_named_and_delays_no_other() {
     let _guard = shared().await;
     let sink = sink().await;
@@ -166,6 +169,7 @@ async fn a_refused_record_is_quarantined_although_nothing_is_sent_after_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn every_sample_of_a_backlog_that_is_too_old_can_be_replayed() {
     let _guard = shared().await;
     let sink = sink().await;
@@ -216,6 +220,7 @@ fn flood(setup: &Setup, is_full: impl Fn() -> bool) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_full_quarantine_stops_the_destination_and_loses_nothing() {
     let _guard = shared().await;
     let sink = sink().await;
@@ -233,6 +238,7 @@ async fn a_full_quarantine_stops_the_destination_and_loses_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn with_the_rule_to_drop_a_full_quarantine_keeps_its_records_and_stops_nothing() {
     let _guard = shared().await;
     let sink = sink().await;
@@ -275,6 +281,7 @@ fn stale_balancer(backend: SocketAddr) -> SocketAddr {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_connection_that_only_fails_is_replaced() {
     let _guard = shared().await;
     let sink = sink().await;

@@ -20,6 +20,7 @@ pub(super) fn good(sender: u32, seq: u64) -> Vec<u8> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn spans_arrive_once_at_a_server_that_compresses_its_responses() {
     let _guard = shared().await;
     for compression in ["", ", compression: gzip", ", compression: zstd", ", compression: none"] {

@@ -85,6 +85,7 @@ fn alerts() -> Vec<(String, String, Vec<String>)> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn alloys_dashboards_have_values_for_their_variables_and_its_alerts_do_not_fire() {
     let _guard = shared().await;
     let Some(binary) = binary("alloys_dashboards_have_values_for_their_variables_and_its_alerts_do_not_fire") else {

@@ -197,6 +197,7 @@ impl ComparisonSetup {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn misbehaving_targets_end_up_as_prometheus_stores_them() {
     let _guard = shared().await;
     let scenario = "misbehaving_targets_end_up_as_prometheus_stores_them";
@@ -245,6 +246,7 @@ async fn misbehaving_targets_end_up_as_prometheus_stores_them() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn live_exporters_end_up_as_prometheus_stores_them() {
     let _guard = shared().await;
     let scenario = "live_exporters_end_up_as_prometheus_stores_them";

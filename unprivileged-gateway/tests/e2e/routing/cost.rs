@@ -50,6 +50,7 @@ pub(super) fn save(setup: &Setup, name: &str, text: &Value) -> PathBuf {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_generated_rule_saves_what_its_preview_said_and_a_release_undoes_it() {
     let _guard = shared().await;
     let backend = Backend::start();
@@ -127,6 +128,7 @@ async fn the_diff_of_a_file_warns_about_a_rule_that_hides_all_errors_of_a_servic
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn usage_adds_up_the_members_and_names_one_that_is_missing() {
     let _guard = shared().await;
     let backend = Backend::start();
@@ -164,6 +166,7 @@ fn represented(backend: &Backend, text: &str) -> (u64, usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn repeats_become_a_count_that_survives_a_stop_and_a_kill() {
     let _guard = shared().await;
     let [merged, whole] = [(); 2].map(|()| Backend::start());
@@ -271,6 +274,7 @@ async fn a_count_survives_two_changes_while_another_tenant_fails() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_rule_takes_no_line_of_another_cause() {
     let _guard = shared().await;
     let backend = Backend::start();

@@ -21,6 +21,7 @@ fn large_request() -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_tenant_that_has_used_up_its_share_of_the_disk_is_refused_alone() {
     let _guard = shared().await;
     let backend = Backend::start();
@@ -45,6 +46,7 @@ async fn a_tenant_that_has_used_up_its_share_of_the_disk_is_refused_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn the_tenants_of_one_request_do_not_multiply_its_labels() {
     let _guard = shared().await;
     let backend = Backend::start();
@@ -66,6 +68,7 @@ async fn the_tenants_of_one_request_do_not_multiply_its_labels() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn destinations_that_are_down_hold_only_their_share_of_the_budget() {
     let _guard = shared().await;
     let nobody = Some(free_address());
@@ -84,6 +87,7 @@ async fn destinations_that_are_down_hold_only_their_share_of_the_budget() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn many_tenants_with_metric_metadata_share_a_few_connections() {
     let _guard = shared().await;
     let backend = Backend::start();
@@ -101,6 +105,7 @@ async fn many_tenants_with_metric_metadata_share_a_few_connections() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_secret_file_that_hangs_blocks_neither_delivery_nor_a_reload_nor_a_stop() {
     let _guard = shared().await;
     let backend = Backend::start();

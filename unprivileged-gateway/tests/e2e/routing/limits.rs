@@ -44,6 +44,7 @@ fn receives_failed_spans(backend: &Backend, requests: u32) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn spans_that_are_sampled_out_use_up_neither_at_most_nor_the_storage() {
     let _guard = shared().await;
     for (storage_max, more) in [("256MiB", ", at_most: 4MiB"), ("32MiB", "")] {
@@ -65,6 +66,7 @@ async fn spans_that_are_sampled_out_use_up_neither_at_most_nor_the_storage() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_disk_that_undecided_spans_have_filled_recovers() {
     let _guard = shared().await;
     let backend = Backend::start();

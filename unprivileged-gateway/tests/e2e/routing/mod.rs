@@ -182,6 +182,7 @@ async fn the_lines_of_pods_go_to_the_destinations_that_want_them_under_their_nam
 
 /// `BULKHEAD_TENANT_OUTAGE_S` makes the outage last at least that long.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn one_of_200_tenants_gets_429_and_delays_no_other_even_across_a_restart() {
     const TENANTS: usize = 200;
     let large_lines = |round: usize| if round < 4 { 12 } else { 1 };

@@ -76,6 +76,7 @@ pub(super) fn receives(backend: &Backend, path: &str, expected: &[&str]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_release_survives_an_outage_and_a_kill_and_reaches_only_its_own_team_once() {
     let _guard = shared().await;
     let [shop, errors, archive] = [(); 3].map(|()| Backend::start());
@@ -134,6 +135,7 @@ async fn a_release_survives_an_outage_and_a_kill_and_reaches_only_its_own_team_o
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_share_of_the_traces_is_sent_whole_and_a_release_adds_another_without_counting_it_again() {
     let _guard = shared().await;
     let sampled = Backend::start();
@@ -173,6 +175,7 @@ async fn a_share_of_the_traces_is_sent_whole_and_a_release_adds_another_without_
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn what_an_edge_releases_passes_the_where_of_its_core_and_skips_its_other_core() {
     let _guard = shared().await;
     let backend = Backend::start();
@@ -279,6 +282,7 @@ async fn the_successor_of_a_leaving_member_delivers_its_release_and_does_not_rep
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn firing_alerts_release_the_records_of_all_members() {
     let _guard = shared().await;
     let backend = Backend::start();

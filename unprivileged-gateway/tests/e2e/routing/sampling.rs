@@ -56,6 +56,7 @@ fn decision(at: &Setup, number: u32, ended_ms: u64) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_cluster_sends_whole_traces_once_through_a_kill_a_late_error_and_a_member_that_leaves() {
     let _guard = shared().await;
     let [tempo, archive] = [(); 2].map(|()| Backend::start());
@@ -102,6 +103,7 @@ async fn a_cluster_sends_whole_traces_once_through_a_kill_a_late_error_and_a_mem
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn debug_lines_follow_their_traces_also_from_the_files_of_a_collector() {
     if let Some(why) = missing() {
         return skip("log lines that follow their traces", &why);
@@ -177,6 +179,7 @@ async fn a_preview_reads_the_stored_spans_and_no_span_is_lost_when_a_reload_turn
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn traces_that_do_not_fit_into_the_memory_are_sent_and_counted() {
     let _guard = shared().await;
     let backend = Backend::start();
@@ -192,6 +195,7 @@ async fn traces_that_do_not_fit_into_the_memory_are_sent_and_counted() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_late_span_follows_a_decision_that_no_longer_fits_into_the_memory() {
     let _guard = shared().await;
     let backend = Backend::start();

@@ -31,6 +31,7 @@ fn list<'a>(rows: &'a Value, [text, number]: [&str; 2]) -> Vec<(&'a str, u64)> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_rule_is_made_of_the_message_and_its_preview_lists_the_rarest_one() {
     let _guard = shared().await;
     let backend = Backend::start();
@@ -106,6 +107,7 @@ async fn bytes_are_those_that_loki_gets_and_deleting_an_attribute_saves_its_shar
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn usage_keeps_the_past_and_a_removed_rule_is_released_once() {
     let _guard = shared().await;
     let [backend, later] = [(); 2].map(|()| Backend::start());
@@ -159,6 +161,7 @@ async fn usage_keeps_the_past_and_a_removed_rule_is_released_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_successor_that_never_had_a_rule_releases_what_it_still_holds() {
     let _guard = shared().await;
     let backend = Backend::start();
@@ -189,6 +192,7 @@ async fn a_successor_that_never_had_a_rule_releases_what_it_still_holds() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_preview_counts_the_spans_that_would_lose_their_parent() {
     let _guard = shared().await;
     let backend = Backend::start();

@@ -1,4 +1,4 @@
-//! Runs the fuzz bodies in `make test` on valid inputs with a few bytes changed, the same in every run.
+//! Runs the fuzz bodies as tests, on valid inputs with a few bytes changed, the same in every run.
 //!
 //! It finds less than coverage-guided fuzzing, but keeps the bodies compiling and finds shallow bugs.
 

@@ -40,6 +40,18 @@ fn for_each_seed(usual: &str, mut run: impl FnMut(u64) -> Result<(), String>) {
 }
 
 #[test]
+fn a_few_seeds_of_each_mix_break_no_rule() {
+    let mut total = world::Totals::default();
+    for mix in [Scenario::random, Scenario::with_core, Scenario::with_fresh_first, Scenario::with_rare_syncs] {
+        for seed in 0..4 {
+            total.add(&world::run(&mix(seed)).unwrap_or_else(|violation| panic!("seed {seed}: {violation}")));
+        }
+    }
+    assert!(total.confirmed > 0);
+}
+
+#[test]
+#[ignore = "slow"]
 fn no_mix_of_faults_breaks_a_rule() {
     let mut total = world::Totals::default();
     for_each_seed("0..300", |seed| world::run(&Scenario::random(seed)).map(|run| total.add(&run)));
@@ -48,6 +60,7 @@ fn no_mix_of_faults_breaks_a_rule() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_mix_of_faults_breaks_a_rule_of_an_edge() {
     let mut total = world::Totals::default();
     for_each_seed("0..80", |seed| world::run(&Scenario::with_core(seed)).map(|run| total.add(&run)));
@@ -56,6 +69,7 @@ fn no_mix_of_faults_breaks_a_rule_of_an_edge() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_mix_of_faults_breaks_a_rule_with_fresh_first() {
     let mut total = world::Totals::default();
     for_each_seed("0..100", |seed| world::run(&Scenario::with_fresh_first(seed)).map(|run| total.add(&run)));
@@ -64,6 +78,7 @@ fn no_mix_of_faults_breaks_a_rule_with_fresh_first() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_mix_of_faults_and_power_cuts_breaks_a_rule_with_rare_syncs() {
     let mut total = world::Totals::default();
     for_each_seed("0..80", |seed| world::run(&Scenario::with_rare_syncs(seed)).map(|run| total.add(&run)));
@@ -74,6 +89,7 @@ fn no_mix_of_faults_and_power_cuts_breaks_a_rule_with_rare_syncs() {
 /// These seeds have a refused frame with an unwanted record, an outage that looks like a refusal of exemplars, and
 /// members that return from a hand-over while their successors are down.
 #[test]
+#[ignore = "slow"]
 fn rare_sequences_of_faults_break_no_rule() {
     for seed in [520, 593, 961, 2_854] {
         assert_eq!(world::run(&Scenario::with_rare_syncs(seed)).err(), None, "seed {seed}");
@@ -81,6 +97,7 @@ fn rare_sequences_of_faults_break_no_rule() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_seed_always_gives_the_same_run() {
     for seed in 0..5 {
         for scenario in [Scenario::random(seed), Scenario::with_core(seed)] {

@@ -42,6 +42,7 @@ fn a_restart_loses_nothing_of_a_failing_tenant_after_more_tenants_than_the_maxim
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_change_of_the_settings_repeats_the_records_of_the_tenants_that_work() {
     let changes =
         [Change::Timeout, Change::Rule(Some(2)), Change::Rename, Change::Exclude(Some(3)), Change::Rule(None)];
@@ -59,6 +60,7 @@ fn no_change_of_the_settings_repeats_the_records_of_the_tenants_that_work() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn reloads_do_not_let_a_small_failing_tenant_fill_the_wal() {
     let plain = Scenario::plain(Protocol::Loki, Form::OtlpLogs, 2, 150);
     let mut scenario = with_fault(plain, Some(1..2), 0..150, LIMITED);
@@ -70,6 +72,7 @@ fn reloads_do_not_let_a_small_failing_tenant_fill_the_wal() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backlog_follows_its_destination_to_a_member_with_other_settings() {
     for change in [Change::TogglePath, Change::Rename, Change::Tenancy(Tenancy::Single)] {
         let plain = Scenario { members: 2, ..Scenario::plain(Protocol::Loki, Form::OtlpLogs, 3, 20) };
@@ -100,6 +103,7 @@ fn a_stream_that_waits_counts_its_damaged_records() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn tenants_that_fail_one_after_another_give_their_memory_back() {
     for (protocol, form) in [(Protocol::Otlp, Form::Spans), (Protocol::RemoteWrite, Form::Deltas)] {
         let mut scenario = Scenario::plain(protocol, form, 40, 90);
@@ -114,6 +118,7 @@ fn tenants_that_fail_one_after_another_give_their_memory_back() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_slow_tenant_with_a_backlog_delays_no_other() {
     let plain = Scenario::plain(Protocol::Otlp, Form::Spans, 3, 60);
     let mut scenario = with_fault(plain, Some(0..1), 0..60, Behaviour::Slow(700));
@@ -158,6 +163,7 @@ fn records_that_wait_for_a_full_quarantine_are_dropped_only_when_they_have_expir
 }
 
 #[test]
+#[ignore = "slow"]
 fn running_sums_survive_restarts_and_failures_over_many_segments() {
     let mut scenario = Scenario::plain(Protocol::RemoteWrite, Form::Deltas, 6, 150);
     scenario.settings.storage_bytes = 1 << 20;
@@ -171,6 +177,7 @@ fn running_sums_survive_restarts_and_failures_over_many_segments() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_destination_that_is_no_longer_configured_stops_no_other() {
     let mut scenario = Scenario::plain(Protocol::Otlp, Form::Spans, 3, 200);
     scenario.settings.destinations.push(Destination::new(1, Protocol::Otlp, Tenancy::Single));
@@ -181,6 +188,7 @@ fn a_destination_that_is_no_longer_configured_stops_no_other() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_thread_that_hangs_or_panics_is_replaced() {
     for event in [Event::Hang { seconds: 100_000 }, Event::Panic] {
         let mut scenario = Scenario::plain(Protocol::Loki, Form::OtlpLogs, 2, 150);
@@ -190,6 +198,7 @@ fn a_thread_that_hangs_or_panics_is_replaced() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_tenant_is_given_up_for_an_outage() {
     let mut scenario = with_fault(Scenario::plain(Protocol::Otlp, Form::Spans, 8, 200), None, 10..190, LIMITED);
     scenario.settings.destinations[0].patience_s = 60;
@@ -197,6 +206,7 @@ fn no_tenant_is_given_up_for_an_outage() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_tenant_is_given_up_after_its_patience_and_only_until_it_recovers() {
     let mut scenario = with_fault(Scenario::plain(Protocol::Otlp, Form::Spans, 2, 200), Some(0..1), 10..100, LIMITED);
     scenario.settings.destinations[0].patience_s = 60;
@@ -220,6 +230,7 @@ fn of_5000_tenants_1000_fail_for_an_hour_and_delay_no_other() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn half_the_rate_takes_twice_as_long() {
     let seconds = |bytes_per_s| {
         // The fault excuses the delays.
@@ -234,6 +245,7 @@ fn half_the_rate_takes_twice_as_long() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn new_records_overtake_only_those_that_change_no_state_of_the_encoder() {
     for (protocol, form, is_overtaken) in [
         (Protocol::RemoteWrite, Form::Scrape, true),

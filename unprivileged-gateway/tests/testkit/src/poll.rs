@@ -1,10 +1,14 @@
 //! Polls for a condition that no event signals.
+//!
+//! A limit is written for an idle machine, and grows with the number of threads that compete for each CPU.
+//! With `BULKHEAD_ALONE=1`, it applies as written.
 
 use std::fmt::Debug;
 use std::time::{Duration, Instant};
 
 const INTERVAL_MIN: Duration = Duration::from_millis(1);
 const INTERVAL_MAX: Duration = Duration::from_millis(20);
+const SLOWDOWN_MAX: f64 = 8.0;
 
 /// The result of one check. `true`, `Some` and `Ok` end the wait. The last `Err` is shown after a timeout.
 pub trait Check {
@@ -67,8 +71,30 @@ pub async fn eventually_async<C: Check>(what: &str, limit: Duration, mut check: 
 #[track_caller]
 fn next_interval(what: &str, limit: Duration, begun: Instant, state: &str) -> Duration {
     let waited = begun.elapsed();
-    assert!(waited < limit, "timed out after {limit:?} waiting for: {what}{state}");
+    if waited >= limit {
+        let load_average = std::fs::read_to_string("/proc/loadavg").unwrap_or_default();
+        let cpus = std::thread::available_parallelism().map_or(1, usize::from);
+        let limit = if is_alone() { limit } else { limit.mul_f64(slowdown(&load_average, cpus)) };
+        assert!(waited < limit, "timed out after {waited:.1?} waiting for: {what}{state}");
+    }
     waited.clamp(INTERVAL_MIN, INTERVAL_MAX)
+}
+
+/// Returns whether the tests may assume an idle machine.
+pub fn is_alone() -> bool {
+    std::env::var_os("BULKHEAD_ALONE").is_some_and(|value| !value.is_empty())
+}
+
+/// Returns how many times longer work takes than on an idle machine, given the text of `/proc/loadavg`.
+fn slowdown(load_average: &str, cpus: usize) -> f64 {
+    let last_minute = load_average.split(' ').next().unwrap_or_default();
+    (1.0 + last_minute.parse().unwrap_or(0.0) / cpus as f64).min(SLOWDOWN_MAX)
+}
+
+#[test]
+fn a_limit_grows_with_the_load_up_to_a_maximum() {
+    let loads = ["", "0.00 9.00 9.00 1/90 7", "6.00 0.00 0.00 7/90 7", "99.00 0.00 0.00 99/200 7"];
+    assert_eq!(loads.map(|load| slowdown(load, 2)), [1.0, 1.0, 4.0, SLOWDOWN_MAX]);
 }
 
 #[test]

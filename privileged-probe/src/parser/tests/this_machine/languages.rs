@@ -23,6 +23,7 @@ fn names(file: &[u8], addresses: &[u64]) -> Vec<Function> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn lines_of_a_stripped_go_program_match_its_debug_information() {
     let directory = tempfile::tempdir().unwrap();
     let [whole, stripped] = ["whole", "stripped"].map(|name| directory.path().join(name));
@@ -91,6 +92,7 @@ fn methods_of_dotnet() -> Option<Vec<(String, u64, String)>> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn methods_of_dotnet_assemblies_have_the_names_that_its_own_reader_finds() {
     let Some(methods) = methods_of_dotnet() else {
         return skip("names of .NET", "dotnet is missing; micromamba install dotnet");

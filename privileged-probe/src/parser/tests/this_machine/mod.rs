@@ -21,6 +21,7 @@ fn libc_path() -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn rows_of_the_c_library_match_gimli_at_every_address() {
     let bytes = read(&libc_path());
     let (compared, unsupported) = compare_with_gimli(&bytes);
@@ -29,12 +30,14 @@ fn rows_of_the_c_library_match_gimli_at_every_address() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn rows_of_this_program_match_gimli_at_every_address() {
     let (compared, _) = compare_with_gimli(&read("/proc/self/exe"));
     assert!(compared > 500_000, "{compared} addresses");
 }
 
 #[test]
+#[ignore = "slow"]
 fn rows_of_python_match_gimli_at_every_address() {
     let Some(path) = ["/usr/bin/python3", "/usr/local/bin/python3"].into_iter().find(|p| PathBuf::from(p).exists())
     else {
@@ -45,6 +48,7 @@ fn rows_of_python_match_gimli_at_every_address() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_rule_of_hand_written_ciphers_is_supported_and_matches_gimli() {
     let multiarch = format!("/usr/lib/{}-linux-gnu/libcrypto.so.3", std::env::consts::ARCH);
     let Some(path) = [&multiarch, "/usr/lib64/libcrypto.so.3"].into_iter().find(|p| PathBuf::from(p).exists()) else {
@@ -55,6 +59,7 @@ fn every_rule_of_hand_written_ciphers_is_supported_and_matches_gimli() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn rows_of_the_c_library_for_arm64_match_gimli_at_every_address() {
     let paths = ["/usr/aarch64-linux-gnu/lib/libc.so.6", "/usr/lib/aarch64-linux-gnu/libc.so.6"];
     let Some(path) = paths.into_iter().find(|p| PathBuf::from(p).exists()) else {
@@ -135,11 +140,13 @@ fn small_binary() -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn ten_thousand_mutations_of_a_system_binary_never_cause_a_panic() {
     parse_mutations_of(&small_binary());
 }
 
 #[test]
+#[ignore = "slow"]
 fn only_the_executable_segment_is_reported_for_gnu_ld_and_lld_alike() {
     let dir = tempfile::tempdir().expect("create a temporary directory");
     let source = dir.path().join("a.c");

@@ -76,6 +76,7 @@ fn bodies(a: &Node, b: &Node) -> Vec<(MessageKind, Vec<u8>)> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn invalid_messages_from_a_member_break_nothing() {
     let mut a = node(1);
     let mut b = node(2);

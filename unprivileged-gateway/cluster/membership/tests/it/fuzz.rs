@@ -21,6 +21,7 @@ fn entry(n: u8, session: u64) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn arbitrary_packets() {
     let swim = |message: &[u8]| [&[0xe8, 3, 0, 0, 0, 0, 0xe8, 0, 0][..], message, &member(3, 33)].concat();
     let messages = [&[1, 1][..], &[2, 1], &[8], &[9], &[11]].map(|message| gossip::piece(1, &swim(message)));
@@ -29,6 +30,7 @@ fn arbitrary_packets() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn arbitrary_streams() {
     let push = [vec![0; 16], entry(1, 0xfedc_ba98_7654_3210), entry(5, 55)].concat();
     let requests = [gossip::piece(16, &[]), gossip::piece(17, &[0; 8]), gossip::piece(18, &push)].concat();

@@ -49,6 +49,7 @@ fn some_names() -> impl Strategy<Value = BTreeSet<String>> {
 
 proptest! {
     #[test]
+    #[ignore = "slow"]
     fn every_node_computes_the_same_owner(
         names in some_names(),
         seed in any::<u64>(),
@@ -66,6 +67,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn only_the_newcomers_keys_move(names in some_names(), keys in prop::collection::vec(any::<u64>(), 200)) {
         let before = ring(names.iter().map(String::as_str));
         let after = ring(names.iter().map(String::as_str).chain(["newcomer"]));

@@ -222,6 +222,7 @@ fn streams_on(cores: usize, frames: &[Frame]) -> (BTreeMap<String, Vec<u8>>, usi
 }
 
 #[test]
+#[ignore = "slow"]
 fn several_cores_give_each_stream_the_same_entries_as_one() {
     // With the padding, the first or the last section expands beyond its limit.
     for (padded, padding) in [(0, 10), (1, 4000), (58, 4000)] {

@@ -118,6 +118,7 @@ fn every_fifth(series: usize, _: u32) -> Option<bool> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_limit_of_series_costs_at_most_twice_the_requests_and_delays_nothing() {
     for scrapes in [NINE_MINUTES, HOUR] {
         let outcome = Case { is_refused: every_fifth, refusal: LIMIT, stores_rest: true, scrapes }.run();
@@ -127,6 +128,7 @@ fn a_limit_of_series_costs_at_most_twice_the_requests_and_delays_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn new_series_are_sent_apart_once_the_backend_has_refused_one() {
     let is_refused = |series: usize, scrape: u32| match (series, scrape) {
         (1, _) => Some(true),
@@ -139,6 +141,7 @@ fn new_series_are_sent_apart_once_the_backend_has_refused_one() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_search_continues_with_the_next_scrape() {
     let is_refused = |series: usize, _| Some(series % 400 == 7 && series < 4_000);
     let run = |scrapes| Case { is_refused, refusal: LIMIT, stores_rest: true, scrapes }.run();
@@ -148,6 +151,7 @@ fn a_search_continues_with_the_next_scrape() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_few_bad_series_cost_no_valid_sample_at_a_backend_that_stores_all_or_nothing() {
     let refusal = Verdict::Invalid(Invalid::default());
     let ten: fn(usize, u32) -> _ = |series, _| Some(series % 1_000 == 7);
@@ -170,6 +174,7 @@ fn a_few_bad_series_cost_no_valid_sample_at_a_backend_that_stores_all_or_nothing
 }
 
 #[test]
+#[ignore = "slow"]
 fn samples_that_are_too_old_are_separated_by_their_time() {
     let refusal = Verdict::Invalid(Invalid { cause: Cause::Time, is_rest_stored: false });
     let outcome = Case { is_refused: every_fifth, refusal, stores_rest: false, scrapes: HOUR }.run();
@@ -178,6 +183,7 @@ fn samples_that_are_too_old_are_separated_by_their_time() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_unknown_response_costs_a_bounded_share_too() {
     let refusal = failed(Failure::Refused, false);
     let run = |scrapes| Case { is_refused: every_fifth, refusal: refusal.clone(), stores_rest: true, scrapes }.run();

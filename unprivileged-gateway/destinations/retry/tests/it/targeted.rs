@@ -15,6 +15,7 @@ fn seconds(seconds: u64) -> Duration {
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_status_for_everything_costs_only_time() {
     for status in 200..600 {
         let status = if status < 300 { Status::WebPage(status) } else { Status::Http(status) };
@@ -29,6 +30,7 @@ fn one_status_for_everything_costs_only_time() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_outage_of_an_hour_costs_a_request_every_few_seconds() {
     let faults = vec![(seconds(3_600), Fault::Everything(Status::Http(503)))];
     let scenario =
@@ -39,6 +41,7 @@ fn an_outage_of_an_hour_costs_a_request_every_few_seconds() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_outage_does_not_use_up_the_patience_of_a_throttled_stream() {
     let limit = Fault::StreamLimit { source: 2, bytes_per_s: 10_000.0 };
     let faults = vec![(seconds(200), Fault::Everything(Status::NotSent)), (seconds(260), limit)];
@@ -46,6 +49,7 @@ fn an_outage_does_not_use_up_the_patience_of_a_throttled_stream() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_thousand_failing_records_per_second_do_not_delay_the_others() {
     for protocol in [Protocol::Loki, Protocol::Otlp, Protocol::RemoteWrite] {
         for status in [400, 403, 413, 429, 500, 503] {
@@ -63,6 +67,7 @@ fn a_thousand_failing_records_per_second_do_not_delay_the_others() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_flood_while_the_others_are_silent_does_not_block_them() {
     for protocol in Protocol::ALL {
         let bad_source_only = (Duration::from_millis(300), seconds(25));
@@ -74,6 +79,7 @@ fn a_flood_while_the_others_are_silent_does_not_block_them() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backend_that_fails_half_of_the_requests_gets_everything_at_about_twice_the_requests() {
     for protocol in Protocol::ALL {
         let healthy = run(Scenario { faults: vec![(seconds(120), Fault::None)], ..Scenario::healthy(protocol) });

@@ -172,6 +172,7 @@ fn eviction_frees_every_counted_byte() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_view_stays_within_its_size_and_counts_evictions() {
     let view = View::new(1 << 20, Duration::from_secs(900));
     for second in 0..600_i64 {
@@ -188,6 +189,7 @@ fn the_view_stays_within_its_size_and_counts_evictions() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_full_view_skips_only_the_scrapes_of_targets_that_it_does_not_show() {
     let view = view();
     let from = |peer: &str, at_ms| IntakeMetadata { peer: peer.to_owned(), ..intake_meta(at_ms) };

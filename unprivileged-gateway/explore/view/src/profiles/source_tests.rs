@@ -94,6 +94,7 @@ fn summed(frames: &[DecodedFrame], query: &ProfileQuery) -> ProfileResponse {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_pulled_profile_counts_only_for_the_time_in_which_the_probe_has_not_sampled_its_container() {
     let sampled = format!("node=a service_name=ebpf/shop/main {PRICER}");
     let pulled = format!("service_name=pricer {PRICER}");
@@ -112,6 +113,7 @@ fn a_pulled_profile_counts_only_for_the_time_in_which_the_probe_has_not_sampled_
 }
 
 #[test]
+#[ignore = "slow"]
 fn only_a_profile_of_the_same_process_is_replaced() {
     let in_pod = format!("node=a {PRICER}");
     for (sampled, peer, labels, is_replaced) in [

@@ -229,6 +229,7 @@ impl Deployments {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn every_deployment_gives_the_counts_of_a_plain_reference() {
     for seed in 0..1 {
         let rng = &mut Rng::with_seed(seed);
@@ -247,6 +248,7 @@ async fn every_deployment_gives_the_counts_of_a_plain_reference() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn every_deployment_gives_the_same_patterns_and_services() {
     let rng = &mut Rng::with_seed(7);
     let (facts, frames) = world(rng);

@@ -205,6 +205,7 @@ async fn found(nodes: &[Node], request: &Request) -> Vec<(u64, String)> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_query_returns_the_same_records_with_any_index_and_on_any_number_of_nodes() {
     for seed in 0..3 {
         let mut world = World::new(seed);

@@ -19,6 +19,7 @@ fn selected(view: &View, row: &LogPattern) -> u64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_pattern_is_one_row_whose_filter_selects_the_lines_that_it_counts() {
     for seed in 0..20 {
         let view = view();
@@ -108,6 +109,7 @@ fn lines_without_a_constant_word_take_one_place_among_the_patterns() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn patterns_are_counted_exactly_until_the_texts_are_too_many() {
     let view = view();
     add(&view, "orders", 17, vec!["card expired".to_owned(); 7]);

@@ -179,6 +179,7 @@ fn by_rules(node: &Node, signal: Signal, q: &str) -> [BTreeSet<usize>; 2] {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_condition_selects_the_same_records_as_a_search_a_count_a_stage_and_a_route() {
     for (seed, signal) in [(1, Signal::Logs), (2, Signal::Logs), (3, Signal::Traces)] {
         let random = &mut Rng::with_seed(seed);

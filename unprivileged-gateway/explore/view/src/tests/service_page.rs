@@ -113,6 +113,7 @@ fn orders(seconds: u64) -> System {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_page_names_the_statement_the_exception_and_what_differs() {
     for seconds in [420, 1500] {
         let system = orders(seconds);
@@ -178,6 +179,7 @@ fn exceptions_are_also_found_in_attributes_and_stack_traces_of_log_records() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_map_has_databases_and_queues_and_names_a_callee_that_is_down() {
     let mut system = System::new();
     let address = [("server.address", "10.0.0.7"), ("server.port", "8081")];

@@ -71,6 +71,7 @@ fn orphans_are_counted_across_nodes_and_estimated_among_many_spans() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn endless_names_and_label_values_fit_into_a_response_and_keep_their_totals() {
     let mut flow = Flow::default();
     flow.sender("shop\u{1f}cart")[0] += Amount { records: 1, bytes: 1, errors: 0 };

@@ -291,6 +291,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(2048))]
 
         #[test]
+        #[ignore = "slow"]
         fn any_path_yields_only_valid_labels(path in ".{0,300}", root in "(pods|sys|.{0,9})") {
             let source = LogFileInfo::new(&file(&root, &path), &[]);
             let (labels, _) = FileLabels::default().of(&source, None);
@@ -306,6 +307,7 @@ mod tests {
         }
 
         #[test]
+        #[ignore = "slow"]
         fn a_path_that_kubernetes_writes_is_read_back(
             namespace in "[a-z0-9]([a-z0-9-]{0,20}[a-z0-9])?",
             pod in "[a-z0-9]([a-z0-9-]{0,20}[a-z0-9])?(\\.[a-z0-9]{1,9})?",

@@ -231,6 +231,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(4000))]
         #[test]
+        #[ignore = "slow"]
         fn a_line_that_skips_the_scan_has_no_level(line in PARTS) {
             prop_assert_eq!(guess(line.as_bytes()), scan(line.as_bytes()));
         }

@@ -396,6 +396,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(2048))]
 
         #[test]
+        #[ignore = "slow"]
         fn invalid_response_is_classified_without_panic(
             text in "([a-z{}=\",\\\\ '\u{e9}]|stream \\{a=\"|Per stream rate limit exceeded|too far behind){0,60}",
         ) {

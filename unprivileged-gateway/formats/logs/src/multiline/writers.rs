@@ -444,6 +444,7 @@ mod tests {
 
     proptest! {
         #[test]
+        #[ignore = "slow"]
         fn resuming_at_any_boundary_gives_the_same_records(
             lines in prop::collection::vec(ANY_LINE, 0..30),
         ) {

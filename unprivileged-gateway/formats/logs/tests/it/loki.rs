@@ -78,6 +78,7 @@ proptest! {
 
     /// This covers valid requests, and damaged ones that prost still decodes (duplicate, reordered or unknown fields).
     #[test]
+    #[ignore = "slow"]
     fn pushes_match_the_reference(seed in any::<u64>()) {
         let rng = &mut Prng(seed);
         let options = options(rng);
@@ -106,6 +107,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn the_same_input_gives_the_same_bytes_whatever_came_before(seed in any::<u64>()) {
         let rng = &mut Prng(seed);
         let options = Options { line: rng.pick(&[LineFormat::Body, LineFormat::AlloyJson]), ..options(rng) };
@@ -142,6 +144,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn request_can_be_added_in_parts(seed in any::<u64>(), until in 1usize..2_000) {
         let rng = &mut Prng(seed);
         let options = options(rng);
@@ -164,6 +167,7 @@ let mut pushes = vec![];
     }
 
     #[test]
+    #[ignore = "slow"]
     fn arbitrary_bytes_never_panic_and_every_push_is_valid(seed in any::<u64>()) {
         let rng = &mut Prng(seed);
         let options = Options { line: rng.pick(&[LineFormat::Body, LineFormat::AlloyJson]), ..options(rng) };

@@ -195,6 +195,7 @@ fn bits(series: &[Series]) -> Vec<Vec<u8>> {
 
 proptest! {
     #[test]
+    #[ignore = "slow"]
     fn series_round_trip_bit_exactly_with_any_protocol_and_part_size(
         all in prop::collection::vec(series(), 0..20),
         samples_max in 1..20u32,

@@ -308,6 +308,7 @@ mod tests {
 
     proptest! {
             #[test]
+            #[ignore = "slow"]
             fn placeholders_change_only_the_size(
                 target in prop::collection::vec(("[a-dA]{1,2}", "(x{120,130})?[xy]{1,2}"), 0..6),
                 series in prop::collection::btree_map("[a-dA]{1,2}", "(x{120,130}|x{16380,16383})?[xy]{0,2}", 0..6),

@@ -152,6 +152,7 @@ mod tests {
 
     proptest! {
         #[test]
+        #[ignore = "slow"]
         fn every_entry_reads_back_from_any_cursor_position(
             slots in prop::collection::vec("[ab]{0,6}(x{250,300})?[ab]{0,3}", 1..60),
             path in prop::collection::vec(any::<prop::sample::Index>(), 1..40),

@@ -407,6 +407,7 @@ fn in_frames(target: &mut Target, series: &str) -> (ScrapeCounts, usize, usize) 
 }
 
 #[test]
+#[ignore = "slow"]
 fn scrape_larger_than_a_wal_record_is_split_into_frames_with_their_metadata() {
     let series: String = (0..32_000).map(|n| format!("a{{n=\"{n}\",pad=\"{}\"}} 1\n", "x".repeat(2_000))).collect();
     let (counts, _, bytes) = in_frames(&mut Target::new(ScrapeOptions::default()), &series);

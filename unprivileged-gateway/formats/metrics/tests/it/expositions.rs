@@ -158,6 +158,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn every_sample_of_a_body_is_in_its_record(
         rows in prop::collection::btree_map(
             prop::collection::btree_map("[a-c][a-z0-9_]{0,3}", "[ -~é\n]{1,6}", 0..4), any::<f64>(), 0..20

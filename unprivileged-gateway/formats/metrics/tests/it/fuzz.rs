@@ -6,6 +6,7 @@ mod scrape;
 mod smoke;
 
 #[test]
+#[ignore = "slow"]
 fn arbitrary_responses_of_a_target() {
     smoke::run_case(&smoke::seeds("scrape"), scrape::responses);
 }

@@ -190,6 +190,7 @@ fn normalised(mut series: TimeSeries) -> TimeSeries {
 
 proptest! {
     #[test]
+    #[ignore = "slow"]
     fn series_of_either_protocol_reach_a_destination_of_either(
         sent in prop::collection::vec(any_series(), 0..12), from in any_protocol(), to in any_protocol(),
     ) {
@@ -212,6 +213,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(4096))]
 
     #[test]
+    #[ignore = "slow"]
     fn a_damaged_request_gives_a_readable_frame_within_its_capacity(
         sent in prop::collection::vec(any_series(), 1..4),
         protocol in any_protocol(),

@@ -162,6 +162,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(512))]
 
     #[test]
+    #[ignore = "slow"]
     fn histograms_and_exemplars_are_the_official_ones(
         (count, zero_count, sum, schema) in (count(), count(), any::<f64>(), any::<i32>()),
         (negative, positive, at_ms) in (buckets(), buckets(), any::<i64>()),
@@ -199,6 +200,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn prost_reads_what_is_written_and_so_do_we(
         rows in prop::collection::vec((prop::collection::vec(pair(), 0..6), any::<f64>(), any::<i64>()), 0..8)
     ) {

@@ -249,6 +249,7 @@ const CALLS_OF_TRACE: [&str; 10] = [
 
 proptest! {
     #[test]
+    #[ignore = "slow"]
     fn calls_do_not_depend_on_the_order_or_the_member_of_their_spans(
         spans in Just(trace()).prop_shuffle(),
         steps in prop::collection::vec((0..3usize, any::<bool>()), 13),

@@ -314,6 +314,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn oversized_expression_is_rejected_before_it_uses_much_memory() {
         let mut budget = Budget::default();
         for bomb in [r"\pL{1000}".to_owned(), r"(\pL{30}){30}".to_owned(), "(".repeat(1000), "a?".repeat(50_000)] {

@@ -66,6 +66,7 @@ proptest! {
     })]
 
     #[test]
+    #[ignore = "slow"]
     fn a_spliced_request_is_the_request_with_more_attributes(seed in any::<u64>(), max in 1usize..3_000) {
         let rng = &mut Prng(seed);
         let kind = rng.pick(&[RequestKind::Logs, RequestKind::Traces, RequestKind::Metrics]);

@@ -59,6 +59,7 @@ proptest! {
 
     /// 4,000 seeds, 3 kinds and 4 variants (valid, damaged twice, read as another kind) give 48,000 requests.
     #[test]
+    #[ignore = "slow"]
     fn result_and_count_match_prost(seed in any::<u64>()) {
         for kind in KINDS {
             let rng = &mut Prng(seed ^ kind as u64);

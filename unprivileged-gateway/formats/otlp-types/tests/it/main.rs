@@ -24,6 +24,7 @@ where
 }
 
 #[test]
+#[ignore = "slow"]
 fn random_requests_have_the_official_encodings() {
     for seed in 0..ROUNDS {
         let rng = &mut Prng(seed);

@@ -223,6 +223,7 @@ proptest! {
 }
 
 #[test]
+#[ignore = "slow"]
 fn go_tool_pprof_reads_it() {
     let Ok(go) = Command::new("go").arg("version").output() else {
         return testkit::skip("go_tool_pprof_reads_it", "no `go` in PATH; install Debian's golang-go");

@@ -123,6 +123,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
 
     #[test]
+    #[ignore = "slow"]
     fn cumulative_types_become_differences_and_others_are_unchanged(
         first in test_samples(), more in test_samples(), bytes in 700..9_000usize, samples in 1..50usize,
     ) {
@@ -158,6 +159,7 @@ now.2 = [then.2[0], then.2[1], 0, 0];
     }
 
     #[test]
+    #[ignore = "slow"]
     fn damaged_profile_never_panics(
         all in test_samples(),
         hits in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..8),

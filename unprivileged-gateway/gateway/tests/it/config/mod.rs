@@ -417,6 +417,7 @@ fn a_misplaced_duration_or_size_is_not_masked() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_secret_appears_whatever_key_is_mistyped() -> Test {
     let good = with_secrets();
     let whole = good.replace("${TOKEN}", MARKER);

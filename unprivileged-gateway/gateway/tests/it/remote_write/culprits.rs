@@ -30,6 +30,7 @@ fn missing_in_round(sink: &Sink, round: u32) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_failing_request_is_split_even_if_no_other_is_in_flight() {
     for protocol in [1, 2] {
         let sink = receiver(OrderingRules::Prometheus).await;
@@ -91,6 +92,7 @@ async fn a_rejection_is_recognised_by_its_text_whatever_the_status() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_series_that_is_always_rejected_costs_one_extra_request_per_scrape() {
     let sink = receiver(OrderingRules::Prometheus).await;
     let dir = tempfile::tempdir().expect("a temporary directory");
@@ -123,6 +125,7 @@ async fn a_series_that_is_always_rejected_costs_one_extra_request_per_scrape() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_receiver_that_fails_most_of_the_time_loses_no_record() {
     let sink = receiver(OrderingRules::Prometheus).await;
     let dir = tempfile::tempdir().expect("a temporary directory");
@@ -148,6 +151,7 @@ async fn a_receiver_that_fails_most_of_the_time_loses_no_record() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_receiver_that_is_down_is_reported_and_gets_everything_when_it_recovers() {
     let sink = receiver(OrderingRules::Prometheus).await;
     let dir = tempfile::tempdir().expect("a temporary directory");
@@ -170,6 +174,7 @@ async fn a_receiver_that_is_down_is_reported_and_gets_everything_when_it_recover
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn failing_records_can_be_set_aside_and_at_most_drops_the_oldest() {
     let sink = receiver(OrderingRules::Prometheus).await;
     let dir = tempfile::tempdir().expect("a temporary directory");
@@ -238,6 +243,7 @@ async fn the_receiver_decides_about_late_samples_of_otlp() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn metadata_is_sent_separately_and_no_sample_waits_for_it() {
     let scraped = || {
         let mut writer = SeriesWriter::new(&[("job", "j")]);

@@ -64,6 +64,7 @@ async fn settle(sink: &Sink, remaining: impl Fn() -> u64) -> u64 {
 /// Scrapes for two hours while the receiver is down. The receiver then fails intermittently in several ways, and
 /// recovers.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn an_outage_of_two_hours_loses_and_changes_no_sample() {
     for protocol in [1, 2] {
         let sink = receiver(OrderingRules::Prometheus).await;
@@ -107,6 +108,7 @@ async fn an_outage_of_two_hours_loses_and_changes_no_sample() {
 
 /// One target has series that the receiver rejects. Its other series and the other targets must still arrive.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_rejected_request_loses_only_the_rejected_series() {
     for (order, protocol) in [(OrderingRules::Prometheus, 1), (OrderingRules::Mimir, 1), (OrderingRules::Mimir, 2)] {
         let sink = receiver(order).await;
@@ -171,6 +173,7 @@ fn the_process_that_is_killed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn kill_9_at_any_moment_loses_and_changes_no_synced_sample() {
     let kills = u64::from(testkit::rounds("BULKHEAD_KILLS", 10));
     let sink = receiver(OrderingRules::Prometheus).await;

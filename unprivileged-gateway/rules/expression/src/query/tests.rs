@@ -78,6 +78,7 @@ fn words_are_combined_as_in_other_tools() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_field_has_the_same_value_in_every_format() {
     let lines = [
         r#"{"level":"error","customer":"globex","product":1,"status":502,"msg":"upstream failed","took":"1.5s"}"#,
@@ -151,6 +152,7 @@ fn a_long_number_is_whole_and_a_long_id_matches_from_its_beginning() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn any_pasted_text_of_several_words_finds_itself() {
     const PARTS: [&str; 24] = [
         "a", "b", " ", " ", " ", "-", "(", ")", "\"", "'", "\\", "*", "/", "=", ":", ">", "!=", "OR", "NOT", "AND",
@@ -285,6 +287,7 @@ fn a_search_gets_the_spelling_that_was_probably_meant() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_arrangement_of_operators_is_an_error() {
     let parts: Vec<&str> = r#"{ } a level = =~ != !~ |= |~ | || && , ; : " ` \ ( ) [ ] / in not or - ! <> é 4xx json"#
         .split(' ')

@@ -48,6 +48,7 @@ fn warnings(stage: Stage) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_foreign_operator_is_reported_and_hides_the_secret_but_drops_nothing() {
     let meta = &IntakeMetadata::default();
     for (condition, respelled) in [

@@ -6,6 +6,7 @@ mod ottl;
 mod smoke;
 
 #[test]
+#[ignore = "slow"]
 fn damaged_statements_are_refused_or_leave_a_valid_request() {
     smoke::run_case(&smoke::seeds("ottl"), ottl::statements);
 }

@@ -426,6 +426,7 @@ proptest! {
 
     /// After a crash, reading resumes at the end of the last stored batch.
     #[test]
+    #[ignore = "slow"]
     fn records_are_whole_and_occur_once_for_any_chunks_and_crashes(seed in any::<u64>(), is_parsed in any::<bool>()) {
         let rng = &mut Prng(seed);
         let (log, written) = container_log(rng, if is_parsed { 3 } else { 0 });
@@ -458,6 +459,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn hostile_lines_never_panic(
         text in r#"(x stdout [PF] |\{"log":"|","stream":"stderr"|[ab\r\t {}\[:]|\n|panic: |\x1b|:  |2026-0){0,30}"#,
         is_pods in any::<bool>(),

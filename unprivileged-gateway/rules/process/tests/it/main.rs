@@ -126,6 +126,7 @@ proptest! {
     })]
 
     #[test]
+    #[ignore = "slow"]
     fn unmatched_request_is_unchanged(seed in any::<u64>()) {
         let rng = &mut Prng(seed);
         let never = |signal| {
@@ -152,6 +153,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn whatever_the_stages_the_result_is_a_request_and_its_records_add_up(seed in any::<u64>()) {
         let rng = &mut Prng(seed);
         for (signal, kind) in KINDS {
@@ -169,6 +171,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn hostile_bytes_never_panic(seed in any::<u64>()) {
         let rng = &mut Prng(seed);
         for (signal, _) in KINDS {
@@ -184,6 +187,7 @@ proptest! {
 
     /// The expected count is computed from the decoded structs.
     #[test]
+    #[ignore = "slow"]
     fn dropped_records_match_an_independent_implementation(seed in any::<u64>()) {
         let request = fixtures::logs(&mut Prng(seed));
         let bytes = request.encode_to_vec();

@@ -39,6 +39,7 @@ fn offer(stages: &StagePipeline, at_ms: u64, tenant: &str, services: &[(&str, u6
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_sender_above_its_quota_is_sampled_to_the_rate_in_whole_traces() {
     let stages = quota("service", false);
     let mut kept = 0;

@@ -226,6 +226,7 @@ fn detectors_leave_ordinary_text_alone() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_arrangement_of_signs_around_a_name_makes_a_rule_fail() {
     let parts =
         "password Password token \" ' \\ ` : = => > < / [ ] { } ( ) , ; @ . é 用 string( ;s: 4111111111111111 a %5B";

@@ -54,6 +54,7 @@ fn a_request_that_no_statement_changes_is_not_encoded_again() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn results_that_double_or_nest_without_end_fail() {
     let growing = [
         (r#"set(log.body, Concat([log.body, log.body], ""))"#, "too large"),

@@ -123,6 +123,7 @@ fn a_new_list_removes_pods_that_are_not_on_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn pod_churn_does_not_grow_the_index() {
     let mut index = Index::default();
     let now = Instant::now();

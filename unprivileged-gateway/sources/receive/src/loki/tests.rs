@@ -202,6 +202,7 @@ fn tiny_entries_and_many_streams_cannot_exceed_the_capacity() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn damaged_pushes_never_panic_and_yield_only_valid_records() {
     let entries = [protobuf_entry(1, b"x", &[("user", "ann"), ("span_id", "1f1f1f1f1f1f1f1f")]), Vec::new()];
     let json = r#"{"stream":{"a":"1"},"values":[["5","x\n",{"u":"a"}]]},{"labels":"{a=\"1\"}","entries":[{"line":1}]}"#;

@@ -340,6 +340,7 @@ mod unit {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn the_total_size_of_paths_is_bounded() {
         let mut files = no_files();
         let error = (0..10_000).find_map(|n| files.open(&opened(n, 1, &[0xff; 4096])).err());

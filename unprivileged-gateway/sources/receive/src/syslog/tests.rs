@@ -400,6 +400,7 @@ fn streams_are_limited_and_unused_ones_are_forgotten() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn damaged_messages_never_panic_and_each_is_one_record() {
     let seeds = [
         r#"<165>1 2025-12-31T23:59:15.003+01:00 h a 812 ID47 [r@1 ip="a\"" é="é"][m n=""] é"#,

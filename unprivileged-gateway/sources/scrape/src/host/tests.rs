@@ -217,6 +217,7 @@ fn compared(exporter: &Exporter, host: &Host) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn names_labels_types_and_values_are_those_of_debians_node_exporter() {
     let Some(exporter) = Exporter::start() else { return };
     let host = Host::new(Default::default(), Telemetry::new());

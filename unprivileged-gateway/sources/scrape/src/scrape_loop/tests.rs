@@ -387,6 +387,7 @@ async fn every_tick_of_a_stall_is_counted_and_the_last_one_is_scraped() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_daily_target_is_scraped_after_a_start_just_after_its_tick_and_ends_soon_after_its_next_one() {
     const DAY: Duration = Duration::from_secs(86_400);
     let loop_test = LoopTest::new(FakeTargets::default(), Arc::new(SingleNode));

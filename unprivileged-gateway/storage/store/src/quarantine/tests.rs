@@ -76,6 +76,7 @@ async fn many_items_share_few_syncs_and_none_is_stored_twice() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn listing_a_few_of_many_items_reads_little() {
     let fixture = Fixture::new();
     let quarantine = fixture.store.quarantine();
@@ -189,6 +190,7 @@ async fn an_item_that_is_larger_than_the_quarantine_fits_once_that_is_empty() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_small_item_with_very_many_records_is_shown_as_base64() {
     let dir = tempfile::tempdir().unwrap();
     let storage = config::Storage { path: dir.path().join("storage"), ..Default::default() };

@@ -191,6 +191,7 @@ async fn releases_at_the_same_time_share_the_records_and_a_job_runs_once() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_release_that_is_cut_continues_when_it_is_repeated() {
     let dir = tempfile::tempdir().unwrap();
     let mut node = Node::open(dir.path(), "main", HOLDS_DEBUG);

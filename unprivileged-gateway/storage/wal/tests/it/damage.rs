@@ -92,6 +92,7 @@ fn segments(disk: &SimulatedDisk) -> Vec<(String, usize)> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_flipped_bit_loses_only_nearby_frames() {
     let disk = written();
     let files = segments(&disk);

@@ -80,6 +80,7 @@ fn an_index_overwritten_with_garbage_is_discarded() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_index_of_another_wal_is_not_used() {
     let dir = tempfile::tempdir().unwrap();
     let a = tempfile::tempdir().unwrap();

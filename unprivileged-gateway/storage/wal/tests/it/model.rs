@@ -1,7 +1,7 @@
 //! Scenario: seeded sequences of crashes, failed writes and syncs, full disks, renames and discards.
 //! Guarantee: the invariants of `sim` hold; a failing sequence is shrunk and printed.
 //!
-//! `BULKHEAD_RUNS=5000` runs more sequences; `BULKHEAD_SEED=n` repeats one.
+//! With `--ignored`, `BULKHEAD_RUNS=5000` runs more sequences; `BULKHEAD_SEED=n` repeats one.
 
 use crate::sim::*;
 
@@ -28,10 +28,19 @@ fn number(name: &str, default: u64) -> u64 {
 }
 
 #[test]
+fn a_few_simulated_runs_keep_the_invariants() {
+    run_seeds(1..21);
+}
+
+#[test]
+#[ignore = "slow"]
 fn every_simulated_run_keeps_the_invariants() {
     let first = number("BULKHEAD_SEED", 1);
-    let runs = number("BULKHEAD_RUNS", 400);
-    for seed in first..first + runs {
+    run_seeds(first..first + number("BULKHEAD_RUNS", 400));
+}
+
+fn run_seeds(seeds: std::ops::Range<u64>) {
+    for seed in seeds {
         let mut rng = Prng(seed.wrapping_mul(77));
         let weights = match seed % 4 {
             0 => MIXED,

@@ -89,6 +89,7 @@ fn acknowledged_frames_stay_acknowledged_after_power_loss() {
 /// Cuts the power at every disk operation of the critical phases: before the first cursor, during a roll, during and
 /// after a failed sync, during deletions, and with a destination that never acknowledges.
 #[test]
+#[ignore = "slow"]
 fn a_cut_at_any_disk_operation_loses_nothing() {
     use wal::simulated_disk::Fault;
     let put = || Op::Append { source: Source::Plain, bytes: 300 };

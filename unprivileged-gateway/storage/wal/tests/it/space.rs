@@ -90,6 +90,7 @@ fn delivered_segments_are_retained_only_while_there_is_space() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn retained_segments_give_way_to_the_backlog_of_another_wal_but_not_to_its_retained_ones() {
     let space = Space::new(4 << 20, &["logs", "traces"]);
     let [logs, traces] = ["logs", "traces"].map(|name| open(&SimulatedDisk::new(1), name, &space, 10 * MINUTE));

@@ -82,6 +82,7 @@ async fn a_sink_that_loses_exactly_137_records_is_detected() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn every_listener_signal_and_compression_arrives_whole_and_once() {
     let listeners = [(Protocol::Grpc, 1), (Protocol::Http, 3)];
     for (protocol, connections) in listeners {

@@ -8,8 +8,17 @@ mod scenarios;
 
 use std::time::Duration;
 
+#[test]
+fn a_few_seeds_of_network_faults_and_hand_overs_break_no_rule() {
+    for seed in 0..3 {
+        scenarios::run(seed, false).unwrap_or_else(|broken| panic!("{broken}"));
+        hand_over::run(seed, hand_over::InjectedBug::None, false).unwrap_or_else(|broken| panic!("{broken}"));
+    }
+}
+
 /// To try more seeds, run `cargo run --profile ci -p cluster --example simulate -- --seeds 10000`.
 #[test]
+#[ignore = "slow"]
 fn clusters_converge_after_network_faults() {
     for seed in 0..1000 {
         if let Err(broken) = scenarios::run(seed, false) {
@@ -19,6 +28,7 @@ fn clusters_converge_after_network_faults() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn six_nodes_know_of_a_crash_within_ten_seconds() {
     for seed in 0..100 {
         let known = scenarios::crash_in(seed, 6, 0).unwrap_or_else(|broken| panic!("{broken}"));
@@ -28,6 +38,7 @@ fn six_nodes_know_of_a_crash_within_ten_seconds() {
 
 /// Apart from these brief periods every target has one owner, because all nodes see the same members.
 #[test]
+#[ignore = "slow"]
 fn a_target_is_unowned_or_shared_only_briefly() {
     let moment = std::time::Duration::from_millis(250);
     for seed in 0..20 {
@@ -42,6 +53,7 @@ fn a_target_is_unowned_or_shared_only_briefly() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_idle_node_is_quiet() {
     for size in [2, 6, 30] {
         let bytes = scenarios::idle(1, size).unwrap_or_else(|broken| panic!("{broken}"));
@@ -51,6 +63,7 @@ fn an_idle_node_is_quiet() {
 
 /// To try more seeds, run `cargo run --profile ci -p cluster --example simulate -- --hand-overs 10000`.
 #[test]
+#[ignore = "slow"]
 fn the_backlog_of_leaving_members_is_delivered() {
     let mut sum = hand_over::Report::default();
     for seed in 0..100 {
@@ -66,6 +79,7 @@ fn the_backlog_of_leaving_members_is_delivered() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_broken_hand_over_rule_is_detected() {
     for rule in hand_over::InjectedBug::ALL {
         let noticed = (0..1000).find_map(|seed| hand_over::run(seed, rule, false).err());

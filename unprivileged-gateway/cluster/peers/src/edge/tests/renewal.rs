@@ -43,6 +43,7 @@ fn der(path: &Path) -> Vec<u8> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_renewed_certificate_applies_to_new_connections_only() {
     let scenario = TestSetup::new();
     let (core, address, _listening) = scenario.core(0);
@@ -81,6 +82,7 @@ async fn a_renewed_certificate_applies_to_new_connections_only() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn connections_that_reach_their_age_are_renewed_without_a_gap() {
     let scenario = TestSetup::new();
     // On a busy machine, a shorter connection would end before it has carried a frame.

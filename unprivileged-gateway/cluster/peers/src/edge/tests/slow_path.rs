@@ -138,6 +138,7 @@ async fn an_arbitrary_bundle_is_accepted_up_to_its_first_error() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_core_that_cannot_read_a_bundle_gets_frames_one_by_one() {
     let scenario = TestSetup::new();
     let fake = scenario.fake("old");

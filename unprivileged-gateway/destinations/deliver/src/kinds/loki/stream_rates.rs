@@ -280,6 +280,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn equally_busy_streams_need_few_additional_pushes() {
         for (streams, per_second) in [4, 20, 1_000].into_iter().flat_map(|n| [(n, 1.0), (n, 12.0), (n, 400.0)]) {
             let mut pushes = 0;
@@ -292,6 +293,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn loki_reports_its_limit_no_later_than_it_drops_an_entry() {
         let mut limited = 0;
         for seed in 0..500 {

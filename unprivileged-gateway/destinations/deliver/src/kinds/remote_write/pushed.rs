@@ -114,6 +114,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn a_request_is_sent_only_after_all_earlier_ones_with_one_of_its_series() {
         for seed in 0..40 {
             let mut rng = fastrand::Rng::with_seed(seed);

@@ -361,6 +361,7 @@ fn nothing_begins_within_a_service_while_a_node_is_missing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_fan_has_one_cause() {
     let out = step("front", [step("a", []), step("b", []).slow(400), step("c", [])]);
     check(&[out], &["front is slower because b is slower"]);
@@ -369,6 +370,7 @@ fn a_fan_has_one_cause() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cycle_has_one_cause() {
     let callback = |inner: Step| [step("front", [step("a", [step("b", [inner])])])];
     check(&callback(step("a", []).failing(3)), &["front and b fail because a fails"]);
@@ -387,6 +389,7 @@ fn a_failing_consumer_does_not_explain_its_producer_but_a_failing_queue_does() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_slow_database_is_the_cause_even_if_one_statement_in_thirty_is_slow() {
     let database = || step("db:shop", []);
     let shared = step("front", [step("orders", [database().slow(900)]), step("stock", [database().slow(900)])]);

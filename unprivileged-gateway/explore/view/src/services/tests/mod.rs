@@ -75,6 +75,7 @@ fn a_service_is_slower_until_it_recovers_and_the_next_incident_has_the_same_base
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_change_that_has_lasted_for_a_day_becomes_usual() {
     let mut services = Services::default();
     let mut changes = Vec::new();

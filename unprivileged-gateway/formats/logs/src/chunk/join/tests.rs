@@ -248,6 +248,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(1024))]
 
     #[test]
+    #[ignore = "slow"]
     fn every_line_is_emitted_once_and_complete_for_any_chunking(
         a in lines(), b in lines(), cuts in prop::collection::vec((any::<bool>(), 1usize..90), 0..200),
     ) {
@@ -272,6 +273,7 @@ let mut out = [Vec::new(), Vec::new()];
     }
 
     #[test]
+    #[ignore = "slow"]
     fn arbitrary_bytes_are_split_deterministically_without_loss(
         chunks in prop::collection::vec((0u8..3, "[PF\n ]{0,9}|(x stdout P |x stderr F )[a\n]{0,5}", 0u64..3), 0..30),
     ) {
@@ -300,6 +302,7 @@ let mut offsets = [0; 3];
     }
 
     #[test]
+    #[ignore = "slow"]
     fn resuming_at_the_first_needed_frame_gives_the_same_lines(
         lines in lines(), cuts in prop::collection::vec(1usize..60, 1..60), stop in any::<prop::sample::Index>(),
     ) {

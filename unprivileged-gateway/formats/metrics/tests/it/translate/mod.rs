@@ -216,6 +216,7 @@ fn a_request(rng: &mut Prng) -> ExportMetricsServiceRequest {
 }
 
 #[test]
+#[ignore = "slow"]
 fn output_matches_the_naive_translation() {
     let mut rows = 0;
     let mut restarts = 0;
@@ -247,6 +248,7 @@ fn output_matches_the_naive_translation() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn damaged_request_is_rejected_or_gives_valid_output() {
     let mut read = 0;
     let mut rejected = 0;

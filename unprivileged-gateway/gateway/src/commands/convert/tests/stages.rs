@@ -69,6 +69,7 @@ fn converted_stages_process_lines_as_alloy_does() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn sampling_applies_only_to_lines_that_match_the_selector() {
     let pipeline = stages(true);
     let processed =

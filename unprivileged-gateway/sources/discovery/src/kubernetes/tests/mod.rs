@@ -108,6 +108,7 @@ fn with_pod_a(api: &Api) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn pods_are_listed_in_pages_and_followed() {
     let scenario = WatchSetup::new(Options::default(), "", |api| {
         for at in 0..600 {
@@ -277,6 +278,7 @@ async fn watches_that_end_immediately_are_reopened_after_a_pause() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_stalled_watch_is_reported_and_replaced() {
     assert!(RetryDelays::default().silence_max() < Duration::from_secs(60));
     let api = Api::start(Options::default()).await.unwrap();

@@ -95,6 +95,7 @@ fn ours(jobs: &Jobs) -> BTreeMap<String, BTreeSet<String>> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_real_prometheus_with_the_generated_rules_keeps_the_same_targets_with_the_same_labels() {
     let Some(program) = program() else {
         return skip("comparing monitors with a real Prometheus", "set BULKHEAD_PROMETHEUS_BIN to run it");

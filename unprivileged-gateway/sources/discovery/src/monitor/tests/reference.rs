@@ -64,6 +64,7 @@ fn labels() -> impl Strategy<Value = Vec<(&'static str, &'static str)>> {
 
 proptest! {
     #[test]
+    #[ignore = "slow"]
     fn preselection_finds_the_same_targets_as_the_generated_rules(
         expressions in prop::collection::vec(requirement(), 0..3),
         exact in labels(),

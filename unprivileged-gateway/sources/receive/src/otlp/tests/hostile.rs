@@ -74,6 +74,7 @@ fn items_of(bytes: &[u8]) -> Option<u32> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn two_thousand_mutated_requests_get_the_verdict_that_prost_gives() -> Outcome {
     let listeners = open_listeners();
     let mut random = fastrand::Rng::with_seed(20);

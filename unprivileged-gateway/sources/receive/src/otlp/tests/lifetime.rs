@@ -27,6 +27,7 @@ fn aged(age: Duration) -> TestReceiver {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn an_old_grpc_connection_finishes_its_requests_and_accepts_no_more() -> Outcome {
     let listeners = aged(Duration::from_millis(200));
     listeners.intake.open(false);

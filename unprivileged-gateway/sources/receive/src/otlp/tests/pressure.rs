@@ -216,6 +216,7 @@ async fn the_permits_of_a_disconnected_client_are_released() -> Outcome {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_stalled_body_times_out() -> Outcome {
     let listeners = open_listeners();
     let mut socket = dial(listeners.http).await?;
@@ -243,6 +244,7 @@ fn dense(bytes: usize) -> Vec<u8> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn decompressed_and_translated_bytes_are_charged_too() -> Outcome {
     let config = config::Otlp { max_request: 3 << 20, ..config() };
     let listeners = open_with(config, &[], 24 * MIB, FakeIntake::new());

@@ -78,6 +78,7 @@ fn a_restarted_probe_has_its_own_sequence_numbers() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_crash_between_append_and_acknowledgement_loses_nothing_and_stores_nothing_twice() {
     let fixture = TestStorage::new();
     let line_of = |n: u64| format!("line {n:06}\n");

@@ -170,6 +170,7 @@ fn the_last_record_arrives_after_its_wait_and_when_its_file_is_deleted() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_record_of_a_backlog_waits_for_the_next_turn_of_its_file() {
     let (start, rest) = (["ERROR a"], ["\tat b", "INFO c"]);
     for is_rotated in [false, true] {
@@ -266,6 +267,7 @@ fn an_older_probe_is_never_asked_to_keep_bytes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_pod_chooses_its_parser_by_an_annotation_and_stages_match_its_labels() {
     let cases = [
         (&[("bulkhead/parse", "{ format: logfmt, line: msg }")][..], "a"),

@@ -161,6 +161,7 @@ fn assert_good((healthy, all): (Score, Score)) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn most_generated_incidents_are_named_and_hardly_any_wrongly() {
     assert_good(report(scores(0..12, &KINDS)));
 }

@@ -1,0 +1,157 @@
+#!/usr/bin/env bash
+# `make test-all [STEP=NAME]` runs every check, one step at a time. Without STEP it omits the steps that have passed on
+# this commit with the same uncommitted changes, so an interrupted run continues where it has stopped.
+set -uo pipefail
+ROOT=$(cd "$(dirname "$0")/.." && pwd)
+. "$ROOT/scripts/lib.sh"
+. "$ROOT/scripts/steps.sh"
+. "$ROOT/scripts/suites.sh"
+cd "$ROOT" || exit 1
+
+SIMULATOR_PARTS=5 CLUSTER_PARTS=3
+mapfile -t STEPS < <(
+    printf '%s\n' lint test
+    scripts/test-slow.sh --list
+    printf '%s\n' alerts advisories packages manual instructions response-times helm-3 prometheus-3 differential \
+        browser languages machine real sabotage edges
+    seq -f simulator-%g "$SIMULATOR_PARTS"
+    seq -f cluster-%g "$CLUSTER_PARTS"
+    echo nix
+)
+
+# skip_if_unavailable NAME COMMAND...: runs a command whose exit code 69 means that this machine cannot run it.
+skip_if_unavailable() {
+    local code=0
+    "${@:2}" || code=$?
+    [ "$code" -eq 69 ] || return "$code"
+    echo "SKIP $1: this machine cannot run it; the step's output has the reason"
+}
+
+# provide_or_skip VARIABLE COMMAND...: calls `provide`, and ends the step if the program cannot be had.
+provide_or_skip() {
+    provide "$@"
+    [ -n "${!1:-}" ] || { echo "SKIP tests with $1: it is not set, and the program cannot be installed" && exit; }
+}
+
+# Checks the .deb of the programs, the SBOM, and the Dockerfile without building it.
+packages() {
+    need systemd-analyze systemd "checking the units" && need /bin/kill procps "checking the units" || return 1
+    python3 packaging/check.py "$BULKHEAD_BIN_DIR" || return 1
+    echo "SKIP images: the Dockerfile was checked but not built; \`make images\` builds it in about 15 minutes"
+}
+
+# Runs the tutorial and the recipes as written, and checks the command reference and the manual's index.
+manual() {
+    need curl curl "following the tutorial"
+    need openssl openssl "the recipes' certificates"
+    need ip iproute2 "a network namespace"
+    need_prometheus
+    python3 -B unprivileged-gateway/tests/manual "$BULKHEAD_BIN_DIR"
+}
+
+instructions() {
+    need valgrind valgrind "counting instructions" || { echo "SKIP instructions: valgrind is missing" && return; }
+    cargo build --locked --workspace --profile ci --example transcode_bench &&
+        python3 -B unprivileged-gateway/tests/benches/instructions.py "$BULKHEAD_BIN_DIR"
+}
+
+# scenarios_with WORD: runs the scenarios of the files that contain the word.
+scenarios_with() {
+    local modules
+    mapfile -t modules < <(cd unprivileged-gateway/tests/e2e && grep -rlw "$1" | sed -E 's#(/|\.rs$).*#::#')
+    [ ${#modules[@]} -gt 0 ] || fail "no scenario uses $1"
+    need_tools_of_slow_tests
+    cargo test --locked --workspace --profile ci --test e2e -- --include-ignored --test-threads "$SCENARIO_THREADS" \
+        "${modules[@]}"
+}
+
+# Compares the gateway with Prometheus 3 on the same certificates, names, responses, metrics pages and OTLP requests.
+differential() {
+    provide_or_skip BULKHEAD_PROMETHEUS_3 prometheus_3 prometheus
+    need openssl openssl "certificates of targets" && need ip iproute2 "a network namespace" || return 1
+    cd unprivileged-gateway/tests/real &&
+        python3 -B -m differential "$BULKHEAD_BIN_DIR/gateway" "$BULKHEAD_PROMETHEUS_3"
+}
+
+# Profiles a program in each language. The probe's user cannot enter a directory such as /root, so the test gets a copy
+# of the .NET runtime from the target directory.
+languages() {
+    need /usr/sbin/nginx nginx-light "profiles of TLS"
+    need /usr/bin/escript erlang-base "profiles of Erlang"
+    need /usr/bin/javac default-jdk-headless "profiles of Java"
+    need /usr/bin/php php-cli "profiles of PHP"
+    need /usr/bin/ruby ruby "profiles of Ruby"
+    need_node
+    need_conda go go
+    need_dotnet
+
+    local dotnet=$CARGO_TARGET_DIR/tools/dotnet/lib/dotnet
+    copy=$(mktemp -d -p /var/tmp) || return 1
+    # A step runs in a subshell, which ends with it.
+    trap 'rm -rf "$copy"' EXIT
+    [ ! -d "$dotnet" ] || cp -r "$dotnet"/{dotnet,host,shared} "$copy"
+    chmod -R a+rX "$copy"
+
+    BULKHEAD_RUNTIMES=${BULKHEAD_RUNTIMES:-$copy} python3 -B privileged-probe/tests/languages/run.py "$BULKHEAD_BIN_DIR"
+}
+
+# Tests the modules' units and the package on Debian in a container. `make vm` runs all scenarios in virtual machines.
+machine() {
+    scripts/vm.sh --light smoke first-boot late-containers && python3 -B packaging/installed.py "$CARGO_TARGET_DIR/vm"
+}
+
+# seeds_of PART TOTAL: prints this part's share of the seeds.
+seeds_of() { echo "$(($2 * ($1 - 1) / SIMULATOR_PARTS))..$(($2 * $1 / SIMULATOR_PARTS))"; }
+
+# cluster PART: runs this part's share of the chart's scenarios on a local cluster, ignoring any in the environment.
+cluster() {
+    local names
+    unset BULKHEAD_CLUSTER_KUBECONFIG KEEP
+    mapfile -t names < <(scripts/cluster.sh --list | tr ' ' '\n' | sed -n "$1~${CLUSTER_PARTS}p")
+    scripts/cluster.sh "${names[@]}"
+}
+
+run_check() {
+    case $1 in
+    lint | test | advisories | nix) "scripts/$1.sh" ;;
+    alerts) need_prometheus && python3 -B helm/monitoring/check.py "${BULKHEAD_PROMTOOL:-}" ;;
+    sabotage) need patch patch "the sabotage tests" && scripts/sabotage.sh ;;
+    simulator-*) make simulate SEEDS="$(seeds_of "${1#*-}" 5000)" SAMPLING_SEEDS="$(seeds_of "${1#*-}" 500)" ;;
+    *) build_programs ci gateway probe loadgen && run_check_of_programs "$1" ;;
+    esac
+}
+
+run_check_of_programs() {
+    case $1 in
+    packages | manual | instructions | differential | languages) "$1" ;;
+    response-times) BULKHEAD_ALONE=1 scenarios_with timed ;;
+    helm-3) provide_or_skip BULKHEAD_HELM_3 helm_3 && helm/tests/run.sh ;;
+    prometheus-3)
+        provide_or_skip BULKHEAD_PROMETHEUS_3 prometheus_3 prometheus
+        scenarios_with BULKHEAD_PROMETHEUS_3
+        ;;
+    browser) need_python_sdk; web_ui ;;
+    machine) skip_if_unavailable "whole machine" machine ;;
+    real) scripts/real.sh --short ;;
+    edges) scripts/edges.sh ;;
+    cluster-*) skip_if_unavailable cluster cluster "${1#*-}" ;;
+    *) RESULTS_NAME=all/$1/steps scripts/test-slow.sh "$1" ;;
+    esac
+}
+
+select_steps "$@"
+prepare_suite ci
+need git git "recording the steps that have passed"
+results=$CARGO_TARGET_DIR/results/all
+say "the output of each step goes to $results"
+# A step may handle Ctrl-C itself, and bash would then begin the next one.
+trap 'exit 130' INT
+
+for name in "${SELECTED[@]}"; do
+    if [ $# -eq 0 ] && has_passed "$name"; then
+        printf '%-15s %s\n' "passed before" "$name"
+    else
+        recorded_step "$name" run_check "$name"
+    fi
+done
+python3 -B scripts/summary.py "${SELECTED[@]/#/"$results"/}"
