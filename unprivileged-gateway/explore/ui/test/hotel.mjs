@@ -5,7 +5,7 @@ import { startGateway, until } from './incident.mjs';
 
 export const [DEPLOY_S, ROLLBACK_S, SLOW_S] = [500, 370, 140];
 const [LENGTH_S, PER_SECOND, STATEMENTS] = [780, 2, 7];
-const [BOOKINGS, PER_REQUEST] = [LENGTH_S * PER_SECOND - 2, 20];
+export const [BOOKINGS, PER_REQUEST] = [LENGTH_S * PER_SECOND - 2, 20];
 export const FAILED_BOOKINGS = (DEPLOY_S - ROLLBACK_S) * PER_SECOND;
 
 const pairs = (values) =>
@@ -50,7 +50,7 @@ function booking(now_ms, number) {
 }
 
 /** Returns the request of OTLP with the bookings from `first` on. */
-function traces(now_ms, first) {
+export function traces(now_ms, first) {
   const length = Math.min(PER_REQUEST, BOOKINGS - first);
   const spans = Array.from({ length }, (_, at) => booking(now_ms, first + at)).flat();
   const resources = new Map();

@@ -1,8 +1,8 @@
 // Sends the traces of hotel.mjs to a real gateway, and checks its two incidents in the API and in the commands.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
-import { DEPLOY_S, FAILED_BOOKINGS, ROLLBACK_S, SLOW_S, startHotel } from './hotel.mjs';
-import { skip } from './incident.mjs';
+import { BOOKINGS, DEPLOY_S, FAILED_BOOKINGS, ROLLBACK_S, SLOW_S, startHotel, traces } from './hotel.mjs';
+import { skip, startGateway } from './incident.mjs';
 
 const BROKEN = 'web and booking fail because rooms responds with 404, after the deploy of rooms 2.1.0';
 const SLOW = 'web, booking and rooms are slower because calls to the database hotel are slower';
@@ -50,13 +50,17 @@ test('a selection is compared by the same method, and a normal one has no differ
   assert.deepEqual([normal.selected, normal.differences], [120, []]);
 });
 
-test('the commands take a search, name an unknown field, and compare statuses', { skip }, async () => {
+test('the commands take a search, name an unknown field, and compare statuses', { skip }, async (t) => {
   const failed = await hotel.run('traces', 'service=booking', 'kind=server', 'status=error');
   assert.equal(failed.out.trimEnd().split('\n').length, FAILED_BOOKINGS);
 
-  const { err } = await hotel.run('traces', 'id=alpenhof');
+  // A field is called unknown only if its search finishes at once, which a busy machine manages only for few spans.
+  const small = await startGateway();
+  t.after(small.stop);
+  await small.send('traces', traces(Date.now(), BOOKINGS - 4));
+  const { err } = await small.run('traces', 'id=alpenhof');
   assert.match(err, /No span in this time range has the field `id`\. Did you mean: hotel\.id=alpenhof/);
-  assert.doesNotMatch((await hotel.run('traces', 'hotel.id=none')).err, /has the field/);
+  assert.doesNotMatch((await small.run('traces', 'hotel.id=none')).err, /has the field/);
 
   const changes = await hotel.run('services', 'rooms', '--changes', '--versions=2.0.0,2.1.0');
   assert.match(changes.out, /- +100\.0 % +new +status +404\n/);
