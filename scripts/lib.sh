@@ -204,8 +204,8 @@ prometheus_3() {
 # build_programs PROFILE PROGRAM...: builds with the features of the tests, so that both share their compiled crates.
 # The example's header explains how it selects those features.
 build_programs() {
-    local binaries=("${@:2}")
-    cargo build --locked --workspace --profile "$1" --example test_features "${binaries[@]/#/--bin=}"
+    local program_names=("${@:2}")
+    cargo build --locked --workspace --profile "$1" --example test_features "${program_names[@]/#/--bin=}"
 }
 
 # Builds the programs and sets BULKHEAD_BIN_DIR, unless it is set already.

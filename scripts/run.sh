@@ -21,6 +21,7 @@ build() { # build PROGRAM...
 }
 
 # Under sudo, gives the new files of the build to the owner of the clone, so that `make test` can use them without root.
+# shellcheck disable=SC2317 # a trap calls it
 return_build_files() {
     local cargo_home=${CARGO_HOME:-$HOME/.cargo} owner=${SUDO_UID:-}:${SUDO_GID:-}
     [ "$(stat -c %u "$ROOT")" = "${SUDO_UID:-}" ] && [ "$CARGO_TARGET_DIR" = "$ROOT/target" ] || return 0
