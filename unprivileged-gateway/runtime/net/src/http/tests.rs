@@ -153,10 +153,11 @@ async fn requests_follow_a_name_within_a_minute_and_at_once_after_an_error() {
 
 #[tokio::test]
 async fn a_silent_and_a_closed_address_fail_no_request() {
-    let good = server(3, 0, Alpn::Http1, None).await;
     // The kernel drops new connections to a listener whose queue is full.
     let silent = TcpSocket::new_v4().unwrap();
-    silent.bind(at(1, good.port)).unwrap();
+    // The port is chosen on the first address, where the connections of other tests take ports too.
+    silent.bind(at(1, 0)).unwrap();
+    let good = server(3, silent.local_addr().unwrap().port(), Alpn::Http1, None).await;
     let _silent = (silent.listen(0).unwrap(), TcpStream::connect(at(1, good.port)).await.unwrap());
     let connector = Connector::new(ConnectSettings::default(), DnsResolver::system());
     let origin = crate::connect::ServerOrigin { https: false, address: "backend.example:1".into() };

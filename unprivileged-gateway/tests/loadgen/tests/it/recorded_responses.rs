@@ -227,12 +227,13 @@ async fn loki_stores_nothing_of_a_push_over_the_rate_of_its_tenant_or_the_size_o
             998,
             "(limit: 524288 bytes/sec) while attempting to ingest '2500' lines totaling '2495000' bytes",
         ),
+        // The recording had a rate of 0.3, at which a busy machine refills the burst between the two pushes.
         (
-            0.3,
+            0.001,
             0.6,
             2_000,
             198,
-            "(limit: 314572 bytes/sec) while attempting to ingest '2000' lines totaling '396000' bytes",
+            "(limit: 1048 bytes/sec) while attempting to ingest '2000' lines totaling '396000' bytes",
         ),
     ] {
         let limits =
