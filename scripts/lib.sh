@@ -121,7 +121,8 @@ need_venv() {
 
 # python_tools DIRECTORY LIST: creates a virtual environment with the packages in the file LIST. Returns 1 on failure.
 python_tools() {
-    cmp -s "$2" "$1/installed" && return 0
+    # The interpreter is a link, whose target may be gone or belong to another user.
+    [ -x "$1/bin/python" ] && cmp -s "$2" "$1/installed" && return 0
     need_venv
     python3 -m venv --clear "$1" && "$1/bin/pip" install -q --disable-pip-version-check -r "$2" &&
         cp "$2" "$1/installed"
