@@ -5,8 +5,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The layers in ARCHITECTURE.md, from top to bottom.
-const LAYERS: [&[&str]; 11] = [
+const LAYERS: [&[&str]; 12] = [
     &["gateway"],
+    &["gateway-library"],
     &["admin"],
     &["receive", "scrape", "deliver", "view", "peers"],
     &["store", "render", "discovery"],
@@ -19,7 +20,7 @@ const LAYERS: [&[&str]; 11] = [
     &["ipc", "ebpf-abi"],
 ];
 /// This layer and those below it have no runtime, network or clock.
-const FIRST_PURE_LAYER: usize = 6;
+const FIRST_PURE_LAYER: usize = 7;
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").canonicalize().expect("the workspace is two directories up")

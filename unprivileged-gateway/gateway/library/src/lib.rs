@@ -5,13 +5,15 @@
 //!
 //! # Where to start
 //!
-//! A command is declared in `cli/verbs.rs` and `cli/mod.rs`, and has a file beside `commands/mod.rs`.
+//! A command is declared in `cli/verbs.rs` and `cli/mod.rs`, has a file beside `commands/mod.rs`, and is called from
+//! `dispatch.rs`.
 
 mod background;
 mod banner;
 pub mod certificates;
 pub mod cli;
 pub mod commands;
+pub mod dispatch;
 mod events;
 pub mod reload;
 pub mod run;

@@ -20,7 +20,7 @@ const MAX: usize = 1 << 20;
 
 /// Returns the stages of the converted test file, with or without the sampling stages.
 fn stages(with_sampling: bool) -> StagePipeline {
-    converted(include_str!("../../../../../convert/tests/alloy/stages.alloy"), with_sampling)
+    converted(include_str!("../../../../../../convert/tests/alloy/stages.alloy"), with_sampling)
 }
 
 fn converted(text: &str, with_sampling: bool) -> StagePipeline {
@@ -184,7 +184,7 @@ fn converted_stages_process_spans_as_alloy_does() {
 /// Covers all golden results except chart values, which the Helm tests check.
 #[test]
 fn every_converted_file_is_accepted_without_a_warning() {
-    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../convert/tests");
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../convert/tests");
     let files = ["alloy", "others"]
         .iter()
         .flat_map(|name| std::fs::read_dir(dir.join(name)).expect("the test directory exists"));

@@ -3,7 +3,7 @@
 use super::*;
 use config::FakeEnvironment;
 
-const EXAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/examples");
+const EXAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/examples");
 
 fn run_command(config: &Path, tests: &Path, format: Format) -> (Exit, String, String) {
     let request = Request { files: vec![config.to_owned()], ..Request::default() };
