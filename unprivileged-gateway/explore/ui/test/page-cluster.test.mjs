@@ -2,7 +2,8 @@
 import assert from 'node:assert/strict';
 import test from 'node:test';
 import { node } from '../mock/cluster.mjs';
-import { axe, id, on, plain } from './stage.mjs';
+import { axe } from './accessibility.mjs';
+import { id, on, plain } from './stage.mjs';
 
 test('each member has a row, and all are compared', () =>
   on('well', 'cluster', {}, async (page, mock) => {

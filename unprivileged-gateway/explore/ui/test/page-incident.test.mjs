@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { readFile, writeFile } from 'node:fs/promises';
 import { after, before, test } from 'node:test';
-import axe from 'axe-core';
+import { axe } from './accessibility.mjs';
 import { findChromium, openPage, startBrowser } from './browser.mjs';
 import { FAILED, LARGE, line, skip, startIncident } from './incident.mjs';
 
@@ -216,12 +216,7 @@ for (const options of [
         `#/${hash}`,
         async (page) => {
           await page.locator(ready).first().waitFor();
-          await page.evaluate(axe.source);
-          const { violations } = await page.evaluate(() => globalThis.axe.run());
-          assert.deepEqual(
-            violations.map((v) => `${hash}: ${v.id} ${v.nodes[0].html}`),
-            [],
-          );
+          assert.deepEqual({ hash, findings: await axe(page) }, { hash, findings: [] });
           assert.ok(await page.evaluate(() => document.querySelector('main').scrollWidth <= innerWidth), hash);
         },
         options,

@@ -3,7 +3,8 @@ import assert from 'node:assert/strict';
 import { readFile } from 'node:fs/promises';
 import test from 'node:test';
 import { MARKUP } from '../mock/four.mjs';
-import { axe, id, on, until } from './stage.mjs';
+import { axe } from './accessibility.mjs';
+import { id, on, until } from './stage.mjs';
 
 const HOUR_MS = 3_600_000;
 const OLD_TRACE = 'd150'.padEnd(32, 'f');

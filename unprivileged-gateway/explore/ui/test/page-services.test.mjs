@@ -4,7 +4,7 @@ import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import test from 'node:test';
-import axe from 'axe-core';
+import { axe } from './accessibility.mjs';
 import { id, on, plain, until } from './stage.mjs';
 
 const argsOf = (href) => Object.fromEntries(new URLSearchParams(href.split('?')[1]));
@@ -25,12 +25,7 @@ for (const [theme, width] of [
       ]) {
         await page.goto(`${mock.url}/#/${route}`);
         await page.locator(ready).first().waitFor();
-        await page.evaluate(axe.source);
-        const { violations } = await page.evaluate(() => globalThis.axe.run({ resultTypes: ['violations'] }));
-        assert.deepEqual(
-          violations.map((v) => `${route}: ${v.id} ${v.nodes[0].html}`),
-          [],
-        );
+        assert.deepEqual({ route, findings: await axe(page) }, { route, findings: [] });
         assert.equal(await page.locator('main').evaluate((main) => main.scrollWidth - main.clientWidth), 0, route);
       }
     }));

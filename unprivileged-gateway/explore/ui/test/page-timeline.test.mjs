@@ -1,10 +1,11 @@
 // Follows the incidents of hotel.mjs through the timeline, the heat map and the list of fields of a real gateway.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
+import { axe } from './accessibility.mjs';
 import { openPage } from './browser.mjs';
 import { DEPLOY_S, ROLLBACK_S, startHotel } from './hotel.mjs';
 import { skip } from './incident.mjs';
-import { axe, browser, id } from './stage.mjs';
+import { browser, id } from './stage.mjs';
 
 let hotel;
 before(async () => (hotel = !skip && (await startHotel())));
@@ -15,7 +16,7 @@ async function visit(route, run) {
   const { page, errors } = await openPage(browser.context);
   await page.goto(`${new URL(hotel.url).origin}/#/${route}`);
   await run(page, (text) => page.getByText(text).first().waitFor());
-  await page.waitForFunction(() => !document.querySelector('.dimmed') && !document.getAnimations().length);
+  await page.waitForFunction(() => !document.getAnimations().length);
   assert.deepEqual([...(await axe(page)), ...errors], []);
   await page.close();
 }

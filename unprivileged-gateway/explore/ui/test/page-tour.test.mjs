@@ -1,7 +1,8 @@
 // Opens every page in a browser against the mock. This is the browser's part of `make test-slow`.
 import assert from 'node:assert/strict';
 import test from 'node:test';
-import { axe, on } from './stage.mjs';
+import { axe } from './accessibility.mjs';
+import { on } from './stage.mjs';
 
 const PAGES = ['overview', 'profiles', 'logs', 'traces', 'metrics', 'targets', 'cluster', 'probe', 'config'];
 const READY = {

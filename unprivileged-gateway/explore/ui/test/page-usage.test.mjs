@@ -1,7 +1,7 @@
 // Checks that the Usage page leads from a destination to a cause, its effect and its rule.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
-import axe from 'axe-core';
+import { axe } from './accessibility.mjs';
 import { findChromium, openPage, startBrowser } from './browser.mjs';
 import { line, skip, startIncident } from './incident.mjs';
 
@@ -74,12 +74,7 @@ test('the preview of a rule passes axe-core and fits a phone', { skip }, () =>
       await page.getByRole('link', { name: /cache miss/ }).click();
       await press(page, 'Sample');
       await page.getByTestId('effect').waitFor();
-      await page.evaluate(axe.source);
-      const { violations } = await page.evaluate(() => globalThis.axe.run());
-      assert.deepEqual(
-        violations.map((violation) => `${violation.id} ${violation.nodes[0].html}`),
-        [],
-      );
+      assert.deepEqual(await axe(page), []);
       assert.ok(await page.evaluate(() => document.querySelector('main').scrollWidth <= innerWidth));
     },
     { width: 360, theme: 'dark' },

@@ -2,8 +2,9 @@
 import assert from 'node:assert/strict';
 import test from 'node:test';
 import { CSP, Mock } from '../mock/server.mjs';
+import { axe } from './accessibility.mjs';
 import { openPage } from './browser.mjs';
-import { axe, browser, id, on, until } from './stage.mjs';
+import { browser, id, on, until } from './stage.mjs';
 
 const tailing = (mock) => until('the tail is open', () => [...mock.streams].some((s) => s.tail));
 const number = (text) => Number(text.replace(/\u2009/g, ''));

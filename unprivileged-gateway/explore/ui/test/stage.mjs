@@ -1,7 +1,6 @@
 // Shared setup for tests against the mock: one browser per file, and one mock and tab per scenario.
 import assert from 'node:assert/strict';
 import { after, before } from 'node:test';
-import axeCore from 'axe-core';
 import { Mock } from '../mock/server.mjs';
 import { findChromium, openPage, startBrowser, WAIT_MAX_MS } from './browser.mjs';
 
@@ -35,14 +34,6 @@ export async function until(what, condition) {
     if (Date.now() > end) throw new Error(`timed out waiting for: ${what}`);
     await new Promise((go) => setTimeout(go, 20));
   }
-}
-
-/** Returns the findings of axe-core in a tab. */
-export async function axe(page) {
-  await page.evaluate(axeCore.source);
-  const { violations } = await page.evaluate(() => globalThis.axe.run(document, { resultTypes: ['violations'] }));
-  const targets = (v) => v.nodes.slice(0, 3).map((n) => n.target.join(' '));
-  return violations.map((v) => `${v.id}: ${targets(v).join(', ')} (${v.help})`);
 }
 
 export const id = (name) => `[data-testid=${name}]`;
