@@ -21,3 +21,4 @@ fi
 need_conda cargo-audit cargo-audit || cargo install --locked --quiet cargo-audit ||
     skip "cargo-audit cannot be installed"
 cargo audit --db "$database" --no-fetch --stale
+echo "1 passed, 0 failed"

@@ -13,7 +13,7 @@ export CARGO_TARGET_DIR=$base/build RUST_BACKTRACE=0
 mkdir -p "$copy"
 patches=("$@")
 [ ${#patches[@]} -gt 0 ] || patches=("$root"/unprivileged-gateway/*/*/tests/sabotage/*.patch)
-failed=0
+caught=0
 
 fresh_copy() {
     rm -rf "$copy" && mkdir -p "$copy"
@@ -28,18 +28,20 @@ for patch in "${patches[@]}"; do
     read -r _ test < <(head -n 1 "$patch")
     fresh_copy
     if ! patch -s -d "$copy" -p1 < "$patch"; then
-        echo "BROKEN  $name: the patch does not apply"; failed=1; continue
+        echo "BROKEN  $name: the patch does not apply"; continue
     fi
     if ! (cd "$copy" && cargo test -q -p "$crate" --test it --no-run) > "$base/$name.build" 2>&1; then
-        echo "BROKEN  $name: does not compile, see $base/$name.build"; failed=1; continue
+        echo "BROKEN  $name: does not compile, see $base/$name.build"; continue
     fi
     if (cd "$copy" && timeout 300 cargo test -q -p "$crate" --test it "$test" -- --include-ignored) \
         > "$base/$name.log" 2>&1; then
-        echo "MISSED  $name: $test still passes"; failed=1; continue
+        echo "MISSED  $name: $test still passes"; continue
     fi
     if ! grep -q "^test result: FAILED\|panicked at" "$base/$name.log"; then
-        echo "BROKEN  $name: the test did not run, see $base/$name.log"; failed=1; continue
+        echo "BROKEN  $name: the test did not run, see $base/$name.log"; continue
     fi
     echo "caught  $name by $test: $(grep -m1 -A1 'panicked at' "$base/$name.log" | tail -1 | cut -c1-160)"
+    caught=$((caught + 1))
 done
-exit $failed
+echo "$caught passed, $((${#patches[@]} - caught)) failed"
+[ "$caught" -eq ${#patches[@]} ]

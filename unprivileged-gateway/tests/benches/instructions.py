@@ -89,6 +89,7 @@ def main() -> int:
         failed += not is_ok
         advice = "ok" if is_ok else f"FAILED; if that is intended, change RECORDED in {__file__}"
         print(f"{function}: {counted:.0f} instructions per record, recorded {recorded} ... {advice}")
+    print(f"{len(RECORDED) - failed} passed, {failed} failed")
     return failed
 
 

@@ -300,7 +300,7 @@ def main() -> None:
         print(f"UDP packets on bad and blocked links: {relay.passed:,} passed, {relay.dropped:,} dropped")
     expect(not problems, "\n".join([f"{len(problems)} checks failed; the logs are in {directory}", *problems]))
     shutil.rmtree(directory)
-    print("ok")
+    print("1 passed, 0 failed")
 
 
 if __name__ == "__main__":
