@@ -45,7 +45,9 @@ impl Certificates {
 
 /// Configures a core that listens on `at` and sends logs and traces to the sink.
 fn core(sink: &Sink, certificates: Option<&Certificates>, name: &str, at: SocketAddr) -> (Setup, Option<Certificates>) {
-    let mut setup = Setup::default().loki("logs", sink.loki, "").otlp("tempo", sink.otlp_grpc, "signals: [ traces ]");
+    // On a busy machine the sink can exceed the default timeout, and the retry would count as duplicates.
+    let setup = Setup::default().loki("logs", sink.loki, "timeout: 2m");
+    let mut setup = setup.otlp("tempo", sink.otlp_grpc, "signals: [ traces ], timeout: 2m");
     let own = certificates.is_none().then(|| Certificates::new(&setup));
     let certificates = certificates.or(own.as_ref()).expect("a CA should be given or created");
     setup.receive = format!("edge: {{ listen: \"{at}\", {} }}", certificates.tls(name));

@@ -2,22 +2,20 @@
 
 use super::*;
 use config::{FakeEnvironment, Request, load};
-use discovery::TargetOwnership;
 use loadgen::certificates::{CertificateAuthority, Pair};
-use tokio::time::timeout;
+use testkit::eventually_async;
 use tokio_util::sync::CancellationToken;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Waits until `cluster` has this many members, including itself.
 async fn wait_for_members(cluster: &Cluster, members: usize) {
-    let mut changes = cluster.changes();
-    let seen = async {
-        while cluster.peers().len() != members {
-            changes.changed().await.unwrap();
-        }
-    };
-    timeout(TIMEOUT, seen).await.unwrap_or_else(|_| panic!("{:?}, {:?}", cluster.peers(), cluster.notice()));
+    // `TargetOwnership::changes` does not report that a terminating member has gone, because it owned no targets.
+    eventually_async(&format!("{members} members"), TIMEOUT, || {
+        let peers = cluster.peers();
+        if peers.len() == members { Ok(()) } else { Err((peers, cluster.notice())) }
+    })
+    .await;
 }
 
 #[tokio::test]
