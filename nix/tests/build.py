@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Lets Nix build the flake in its sandbox, with this machine's compiler. Usage: build.py SDK_PYTHON [NAME...]
 
-A NAME is a check of the flake, or `run`, which sends records to `nix run .#gateway`. By default these are all that need
-no virtual machine.
+A NAME is a check of the flake, or `run` or `run-quick`, which send records to `nix run .#gateway` and to
+`nix run .#gateway-quick`. By default these are all that need no virtual machine.
 """
 
 import json
@@ -18,24 +18,30 @@ from pathlib import Path
 from evaluator import Evaluator, Unavailable
 from host import ROOT
 from testkit.checks import Skipped, Test, expect, run_tests, wait_equal
+from testkit.net import Json
 from testkit.process import output, run
 from testkit.programs import Gateway, Sink
 
 CHECKS = f".#checks.{platform.machine()}-linux"
+PACKAGES = f".#packages.{platform.machine()}-linux"
+SENDER = ROOT / "unprivileged-gateway/tests/senders/python/send.py"
 RECORDS = 40
 
 
 class GatewayOfFlake(Gateway):
-    nix: Evaluator
+    def __init__(self, nix: Evaluator, package: str, directory: Path, **sections: Json) -> None:
+        super().__init__(Path("/usr/bin/env"), directory, **sections)
+        self.nix = nix
+        self.installable = f"{ROOT}#{package}"
 
     def arguments(self) -> Sequence[object]:
-        return self.nix.command("run", *self.nix.with_stub(), f"{ROOT}#gateway", "--", *super().arguments())
+        return self.nix.command("run", *self.nix.with_stub(), self.installable, "--", *super().arguments())
 
 
-def build(nix: Evaluator, check: str) -> Path:
-    """Builds a check while printing its log. The link keeps the result for the next run."""
-    link = nix.work / "results" / check
-    command = nix.command("build", *nix.with_stub(), "--print-build-logs", "--out-link", link, f"{CHECKS}.{check}")
+def build(nix: Evaluator, name: str, outputs: str = CHECKS) -> Path:
+    """Builds an output while printing its log. The link keeps the result for the next run."""
+    link = nix.work / "results" / name
+    command = nix.command("build", *nix.with_stub(), "--print-build-logs", "--out-link", link, f"{outputs}.{name}")
     expect(subprocess.run(command, cwd=ROOT).returncode == 0, "the build failed; its log is above")
     return link
 
@@ -57,16 +63,30 @@ def delivers_what_an_sdk_sends(nix: Evaluator, python: str) -> None:
         traces = {"endpoint": f"http://{sink.otlp_grpc}", "signals": ["traces"], "compression": "zstd"}
         send = {"loki": {"logs": {"url": sink.loki_url}}, "otlp": {"traces": traces}}
 
-        with GatewayOfFlake(Path("/usr/bin/env"), Path(directory), send=send) as gateway:
-            gateway.nix = nix
+        with GatewayOfFlake(nix, "gateway", Path(directory), send=send) as gateway:
             gateway.start().wait_ready()
-            sender = ROOT / "unprivileged-gateway/tests/senders/python/send.py"
-            sent = json.loads(output(python, sender, "http", gateway.otlp_url, RECORDS))
+            sent = json.loads(output(python, SENDER, "http", gateway.otlp_url, RECORDS))
 
             def received() -> dict[str, int]:
                 return {name: door["records"] for name, door in sink.get("/report").json()["doors"].items()}
 
             wait_equal("all records", received, {"loki": len(sent["logs"]), "otlp/grpc": len(sent["spans"])})
+
+
+def quick_build_shows_what_an_sdk_sends(nix: Evaluator, python: str) -> None:
+    build(nix, "gateway-quick", PACKAGES)
+
+    with (
+        tempfile.TemporaryDirectory(dir=nix.work) as directory,
+        GatewayOfFlake(nix, "gateway-quick", Path(directory), local_view={}) as gateway,
+    ):
+        gateway.start().wait_ready()
+        sent = json.loads(output(python, SENDER, "http", gateway.otlp_url, RECORDS))
+
+        def shown() -> int:
+            return len(gateway.get("/api/v1/logs", {"limit": 1000, "service": "python-http"}).json()["lines"])
+
+        wait_equal("the lines in the local view", shown, len(sent["logs"]))
 
 
 def main(python: str, *selected: str) -> int:
@@ -82,6 +102,7 @@ def main(python: str, *selected: str) -> int:
     checks = json.loads(nix.run("eval", *nix.with_stub(), "--json", CHECKS, "--apply", "builtins.attrNames"))
     tests: dict[str, Test] = {name: partial(passes, nix, name) for name in checks if not name.startswith("vm-")}
     tests["run"] = partial(delivers_what_an_sdk_sends, nix, python)
+    tests["run-quick"] = partial(quick_build_shows_what_an_sdk_sends, nix, python)
     if unknown := set(selected) - set(tests):
         raise SystemExit(f"error: there is no check named {', '.join(sorted(unknown))}; use {', '.join(tests)}")
 
