@@ -7,12 +7,14 @@ ROOT=$(cd "$(dirname "$0")/.." && pwd)
 cd "$ROOT"
 skip() { printf 'SKIP advisories: %s\n' "$*"; exit 0; }
 
+is_current=true
 database=${ADVISORY_DB:-$(target_dir)/tools/advisory-db}
 if [ -z "${ADVISORY_DB:-}" ]; then
     rm -rf "$database.new"
     if timeout 60 git clone --quiet --depth 1 https://github.com/RustSec/advisory-db "$database.new" 2>/dev/null; then
         rm -rf "$database" && mv "$database.new" "$database"
     elif [ -d "$database" ]; then
+        is_current=false
         echo "SKIP advisories after $(git -C "$database" log -1 --format=%cs): RustSec's database cannot be updated"
     else
         skip "RustSec's database cannot be fetched, and ADVISORY_DB is not set"
@@ -21,4 +23,4 @@ fi
 need_conda cargo-audit cargo-audit || cargo install --locked --quiet cargo-audit ||
     skip "cargo-audit cannot be installed"
 cargo audit --db "$database" --no-fetch --stale
-echo "1 passed, 0 failed"
+if $is_current; then echo "1 passed, 0 failed"; fi

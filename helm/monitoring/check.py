@@ -123,7 +123,7 @@ if __name__ == "__main__":
             ):
                 if subprocess.run([sys.argv[1], *arguments], check=False).returncode:
                     errors.append("promtool")
+        print("0 passed, 1 failed" if errors else "1 passed, 0 failed")
     else:
         print("SKIP monitoring: promtool is missing (Debian package prometheus); the rules were not run")
-    print("0 passed, 1 failed" if errors else "1 passed, 0 failed")
     sys.exit(1 if errors else 0)
