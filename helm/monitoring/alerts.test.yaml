@@ -68,8 +68,8 @@ tests:
       - { series: 'bulkhead_probe_samples_total{instance="a", job="gw", cpu="0"}', values: "0+1000x60" }
       - { series: 'bulkhead_probe_samples_lost_total{instance="a", job="gw", cause="ring"}', values: "0+50x60" }
       - { series: 'bulkhead_probe_gaps_total{instance="a", job="gw", stream="stacks"}', values: "0x29 1x30" }
-      - { series: 'bulkhead_probe_log_bytes_total{instance="a", job="gw", state="read"}', values: "100000000x60" }
-      - { series: 'bulkhead_probe_log_bytes_total{instance="a", job="gw", state="durable"}', values: "0x60" }
+      - { series: 'bulkhead_probe_log_backlog_bytes{instance="a", job="gw", place="files"}', values: "50000000x60" }
+      - { series: 'bulkhead_probe_log_backlog_bytes{instance="a", job="gw", place="deleted_files"}', values: "50000000x60" }
     promql_expr_test:
       # check.py compares this number with the rules.
       - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing"}))', eval_time: 32m, exp_samples: [ { labels: "{}", value: 47 } ] }
@@ -127,8 +127,8 @@ tests:
       - { series: 'bulkhead_probe_sampling_unavailable{instance="a", job="gw"}', values: "0x60" }
       - { series: 'bulkhead_probe_samples_total{instance="a", job="gw", cpu="0"}', values: "0+1000x60" }
       - { series: 'bulkhead_probe_samples_lost_total{instance="a", job="gw", cause="ring"}', values: "0+5x60" }
-      - { series: 'bulkhead_probe_log_bytes_total{instance="a", job="gw", state="read"}', values: "100000000x60" }
-      - { series: 'bulkhead_probe_log_bytes_total{instance="a", job="gw", state="durable"}', values: "99000000x60" }
+      - { series: 'bulkhead_probe_log_backlog_bytes{instance="a", job="gw", place="files"}', values: "50000000x60" }
+      - { series: 'bulkhead_probe_log_backlog_bytes{instance="a", job="gw", place="memory"}', values: "4000000x60" }
       - { series: 'bulkhead_edge_silent{instance="a", job="gw", edge="box-1"}', values: "0x60" }
     promql_expr_test:
       - { expr: 'count by (alertname) (ALERTS)', eval_time: 32m, exp_samples: [] }

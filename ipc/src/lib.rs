@@ -20,8 +20,9 @@ pub use frame::{
 };
 pub use intervals::Intervals;
 pub use message::{
-    CapabilitySets, Closed, ClosedPath, Connection, Container, ContainerDetails, Count, CpuCount, DAMAGED, Feature,
-    Hello, LogBytes, LogCounts, Message, Opened, ParserSandboxStatus, Process, Root, Stacks, Status, UNREADABLE,
+    CapabilitySets, Closed, ClosedPath, Connection, Container, ContainerDetails, Count, CpuCount, DAMAGED, DROPPED,
+    EVICTED, Feature, Hello, LogBytes, LogCounts, Message, Opened, ParserSandboxStatus, Process, Root, Stacks, Status,
+    UNREADABLE,
 };
 
 pub use text::{ByteOrder, Mark, Text, container_log_base, whole_cr_lines, whole_lines};

@@ -146,8 +146,16 @@ pub struct LogBytes {
     /// The number that [`Opened`] announced.
     pub file: u32,
     pub offset: u64,
+    /// Whether further text waits to be read, in this file or in a later one of its container. If that changes between
+    /// two chunks, the probe says so with a chunk that has no bytes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_more: bool,
 }
 
+/// The reason in [`Closed`] if the probe only frees a descriptor. Another announcement may continue at `end`.
+pub const EVICTED: &str = "evicted";
+/// The reason in [`Closed`] if the file is deleted, and the probe has given up the text after `end`.
+pub const DROPPED: &str = "dropped";
 /// The reason in [`Closed`] if a compressed file is truncated or corrupt after `end`.
 pub const DAMAGED: &str = "damaged";
 /// The reason in [`Closed`] if reading failed at `end`.
@@ -160,8 +168,9 @@ pub struct Closed {
     pub file: u32,
     /// The file offset after the last byte sent.
     pub end: u64,
-    /// `deleted`, `rotated`, `truncated`, `evicted`, `quiet` (the text before `end` is a line), `hole` (NUL bytes
-    /// follow and are skipped), `renamed` (the container's details have changed), [`DAMAGED`], [`UNREADABLE`].
+    /// `deleted`, `rotated`, `truncated`, [`EVICTED`], `quiet` (the text before `end` is a line), `hole` (NUL bytes
+    /// follow and are skipped), `renamed` (the container's details have changed), [`DAMAGED`], [`UNREADABLE`],
+    /// [`DROPPED`].
     pub reason: String,
 }
 
@@ -248,8 +257,7 @@ pub struct CpuCount {
     pub samples: u64,
 }
 
-/// Statistics of log reading. `waiting`, `files_open` and `files_known` are gauges; the others count since the probe's
-/// start.
+/// Statistics of log reading. `read`, `sent` and `durable` count since the probe's start, and the others are gauges.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct LogCounts {
@@ -261,6 +269,12 @@ pub struct LogCounts {
     pub durable: u64,
     /// Bytes that were read and are not yet acknowledged, or are kept for a record that is not complete.
     pub waiting: u64,
+    /// Bytes of text that are not yet read, in files that still have a name.
+    #[serde(default)]
+    pub unread: u64,
+    /// Bytes of text that are not yet read, in deleted files that the probe keeps open.
+    #[serde(default)]
+    pub unread_deleted: u64,
     pub files_open: u64,
     /// The number of files with a stored position.
     pub files_known: u64,

@@ -6,9 +6,6 @@ use ipc::{CapabilitySets, Status};
 use nix::time::{ClockId, clock_gettime};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// The page size of all supported targets.
-const PAGE_BYTES: u64 = 4096;
-
 pub(crate) fn unix_ns() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |d| u64::try_from(d.as_nanos()).unwrap_or(u64::MAX))
 }
@@ -16,12 +13,7 @@ pub(crate) fn unix_ns() -> u64 {
 /// Updates the fields that describe the process. A field that cannot be read keeps its previous value.
 pub fn update(status: &mut Status) {
     if let Ok(text) = std::fs::read_to_string("/proc/self/status") {
-        privileges(&text, status);
-    }
-    if let Ok(text) = std::fs::read_to_string("/proc/self/statm")
-        && let Some(pages) = text.split(' ').nth(1).and_then(|p| p.parse::<u64>().ok())
-    {
-        status.rss_bytes = pages * PAGE_BYTES;
+        read_status(&text, status);
     }
     if let Ok(t) = clock_gettime(ClockId::CLOCK_PROCESS_CPUTIME_ID) {
         status.cpu_ns =
@@ -29,7 +21,7 @@ pub fn update(status: &mut Status) {
     }
 }
 
-fn privileges(text: &str, status: &mut Status) {
+fn read_status(text: &str, status: &mut Status) {
     let field = |name: &str| text.lines().find_map(|l| l.strip_prefix(name)?.strip_prefix(':')).unwrap_or("").trim();
     let mask = |name: &str| u64::from_str_radix(field(name), 16).unwrap_or(u64::MAX);
     // The line lists the real, effective, saved and file system IDs. Report the effective one.
@@ -41,6 +33,9 @@ fn privileges(text: &str, status: &mut Status) {
         ambient: mask("CapAmb"),
         bounding: mask("CapBnd"),
     };
+    if let Ok(kib) = field("VmRSS").trim_end_matches(" kB").parse::<u64>() {
+        status.rss_bytes = kib << 10;
+    }
     status.no_new_privs = field("NoNewPrivs") == "1";
     status.seccomp = field("Seccomp").parse().unwrap_or(0);
     status.uid = id("Uid");
@@ -59,7 +54,7 @@ mod tests {
             CapPrm:\t0000000000080000\n\
                     CapEff:\t0000000000080000\nCapBnd:\t000000c000080000\nCapAmb:\t0\nNoNewPrivs:\t1\nSeccomp:\t2\n\
             Seccomp_filters:\t1\n";
-        privileges(text, &mut status);
+        read_status(text, &mut status);
         assert_eq!((status.uid, status.gid, status.groups.as_slice()), (62_474, 0, &[0, 4][..]));
         assert_eq!((status.caps.effective, status.caps.bounding), (1 << 19, 0xc0_0008_0000));
         assert!(status.no_new_privs);
@@ -69,7 +64,7 @@ mod tests {
     #[test]
     fn a_capability_set_that_cannot_be_read_counts_as_full() {
         let mut status = Status::default();
-        privileges("nothing of the kind", &mut status);
+        read_status("nothing of the kind", &mut status);
         assert_eq!(status.caps.effective, u64::MAX);
         assert!(!status.no_new_privs);
     }

@@ -76,6 +76,7 @@ pub const CALLS: &[AllowedCall] = calls! {
     SYS_openat2 Any, "log files, beneath their root only";
     SYS_newfstatat Any, "log files";
     SYS_fstat Any, "log files, executables";
+    SYS_fstatfs Any, "log files: the free space beside deleted ones";
     SYS_statx Any, "log files: birth time";
     SYS_readlinkat Any, "/proc/PID/exe, ns";
     SYS_faccessat Any, "/proc/PID";

@@ -40,7 +40,7 @@ fn samples() -> Vec<(u64, Message, Vec<u8>)> {
         (0, Message::Hello(hello), vec![]),
         (0, Message::Opened(opened.clone()), vec![]),
         (0, Message::Opened(Opened { root: Root::Pods, ..opened }), vec![]),
-        (1, Message::LogBytes(LogBytes { file: 3, offset: 4 }), b"one\ntwo\n".to_vec()),
+        (1, Message::LogBytes(LogBytes { file: 3, offset: 4, has_more: false }), b"one\ntwo\n".to_vec()),
         (0, Message::Closed(Closed { file: 3, end: 12, reason: "deleted".into() }), vec![]),
         (1, Message::Stacks(Stacks { samples: 2, ..Stacks::default() }), table().encode()),
         (0, Message::Status(Box::new(status)), vec![]),
@@ -99,7 +99,7 @@ fn every_message_round_trips_at_any_chunk_size() {
 
 #[test]
 fn the_header_has_the_documented_layout() {
-    let head = encode_head(0x0102, &Message::LogBytes(LogBytes { file: 1, offset: 2 }), 5)
+    let head = encode_head(0x0102, &Message::LogBytes(LogBytes { file: 1, offset: 2, has_more: false }), 5)
         .expect("the frame is within the limits");
     assert_eq!(&head[..8], b"BKD1\x03\x01\0\0");
     assert_eq!(head[8..12], (head.len() as u32 - 24).to_le_bytes());
@@ -110,20 +110,20 @@ fn the_header_has_the_documented_layout() {
 #[test]
 fn an_unknown_field_is_skipped() {
     let control = b"\x83\xa4file\x01\xa3new\x93\x01\xc0\xa1x\xa6offset\x02";
-    let mut frame =
-        encode_head(9, &Message::LogBytes(LogBytes { file: 0, offset: 0 }), 0).expect("the frame is within the limits");
+    let mut frame = encode_head(9, &Message::LogBytes(LogBytes { file: 0, offset: 0, has_more: false }), 0)
+        .expect("the frame is within the limits");
     frame.truncate(24);
     frame[8..12].copy_from_slice(&(control.len() as u32).to_le_bytes());
     frame.extend_from_slice(control);
     let (frames, error, _) = read(&frame, 3);
     assert_eq!(error, None);
-    assert_eq!(frames[0].message, Message::LogBytes(LogBytes { file: 1, offset: 2 }));
+    assert_eq!(frames[0].message, Message::LogBytes(LogBytes { file: 1, offset: 2, has_more: false }));
 }
 
 /// Decodes only a header, after applying `change` to it.
 fn header(change: impl FnOnce(&mut Vec<u8>)) -> Option<Malformed> {
-    let mut h =
-        encode_head(1, &Message::LogBytes(LogBytes { file: 1, offset: 2 }), 5).expect("the frame is within the limits");
+    let mut h = encode_head(1, &Message::LogBytes(LogBytes { file: 1, offset: 2, has_more: false }), 5)
+        .expect("the frame is within the limits");
     h.truncate(24);
     change(&mut h);
     read(&h, 24).1
@@ -149,7 +149,7 @@ fn an_invalid_header_is_rejected_before_allocation() {
 
 #[test]
 fn a_frame_above_the_limits_is_not_written() {
-    let bytes = Message::LogBytes(LogBytes { file: 1, offset: 0 });
+    let bytes = Message::LogBytes(LogBytes { file: 1, offset: 0, has_more: false });
     assert_eq!(encode_head(1, &bytes, 1 << 20).map(|_| ()), Ok(()));
     assert_eq!(encode_head(1, &bytes, (1 << 20) + 1), Err(TooLarge { what: "bulk", len: (1 << 20) + 1, max: 1 << 20 }));
     let closed = Message::Closed(Closed { file: 1, end: 0, reason: "x".repeat(70_000) });

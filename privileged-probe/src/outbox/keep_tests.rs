@@ -16,11 +16,11 @@ fn connected_outbox() -> Outbox {
 fn a_record_that_spans_a_rotation_is_sent_again_in_order() {
     let outbox = connected_outbox();
     outbox.opened(opened(1));
-    outbox.log_bytes(1, 0, vec![0; 10]);
+    outbox.log_bytes(1, 0, vec![0; 10], false);
     outbox.closed(closed(1, 10));
     outbox.opened(opened(2));
-    outbox.log_bytes(2, 0, vec![0; 5]);
-    outbox.log_bytes(2, 5, vec![0; 5]);
+    outbox.log_bytes(2, 0, vec![0; 5], false);
+    outbox.log_bytes(2, 5, vec![0; 5], false);
     drain(&outbox);
     assert_eq!((outbox.keep(1, 7), outbox.keep(2, 0), outbox.durable(StreamId::Logs, 2)), (Ok(()), Ok(()), Ok(())));
     assert_eq!(outbox.take_durable(), [(1, 7)]);
@@ -37,7 +37,7 @@ fn a_record_that_spans_a_rotation_is_sent_again_in_order() {
 fn a_later_keep_releases_bytes_without_an_acknowledgement() {
     let outbox = connected_outbox();
     outbox.opened(opened(1));
-    outbox.log_bytes(1, 0, vec![0; 10]);
+    outbox.log_bytes(1, 0, vec![0; 10], false);
     drain(&outbox);
     assert_eq!((outbox.keep(1, 0), outbox.durable(StreamId::Logs, 1)), (Ok(()), Ok(())));
     assert!(readable(outbox.durable_fd()), "the reader should learn that the window has space");
@@ -56,12 +56,12 @@ fn kept_bytes_leave_the_window_up_to_their_own_limit() {
     outbox.opened(opened(1));
     let frames = (KEPT_BYTES_MAX / LOG_BULK_BYTES_MAX) as u64;
     for seq in 1..=frames {
-        outbox.log_bytes(1, (seq - 1) * LOG_BULK_BYTES_MAX as u64, vec![0; LOG_BULK_BYTES_MAX]);
+        outbox.log_bytes(1, (seq - 1) * LOG_BULK_BYTES_MAX as u64, vec![0; LOG_BULK_BYTES_MAX], false);
         drain(&outbox);
         assert_eq!((outbox.keep(1, 0), outbox.durable(StreamId::Logs, seq)), (Ok(()), Ok(())));
         assert!(outbox.has_log_space(LOG_BYTES_MAX));
     }
-    outbox.log_bytes(1, KEPT_BYTES_MAX as u64, vec![0]);
+    outbox.log_bytes(1, KEPT_BYTES_MAX as u64, vec![0], false);
     drain(&outbox);
     assert_eq!(outbox.durable(StreamId::Logs, frames + 1), Err(InvalidKeep::TooLarge(KEPT_BYTES_MAX + 1)));
     outbox.disconnected();
@@ -75,7 +75,7 @@ fn keeps_need_an_announced_file_and_are_limited_by_the_frames_sent() {
     assert_eq!(outbox.keep(1, 0), Err(InvalidKeep::UnknownFile(1)));
     outbox.closed(closed(1, 0));
     outbox.opened(opened(2));
-    outbox.log_bytes(2, 0, vec![0]);
+    outbox.log_bytes(2, 0, vec![0], false);
     drain(&outbox);
     outbox.durable(StreamId::Logs, 1).expect("nothing is kept");
     assert_eq!(outbox.keep(3, 0), Err(InvalidKeep::UnknownFile(3)));
@@ -198,7 +198,7 @@ impl Model {
             }
             (2..=7, Some(file)) if file.closed_in.is_none() => {
                 let bytes = vec![step; rng.usize(1..20)];
-                outbox.log_bytes(number, file.steps.len() as u64, bytes.clone());
+                outbox.log_bytes(number, file.steps.len() as u64, bytes.clone(), false);
                 file.steps.extend(bytes);
             }
             (8..=11, Some(file)) if self.keeps_left > 0 => {

@@ -38,6 +38,7 @@ struct Chunk {
     file: u32,
     offset: u64,
     bytes: Arc<Vec<u8>>,
+    has_more: bool,
 }
 
 impl Chunk {
@@ -140,15 +141,15 @@ impl LogQueue {
         self.queued_bytes + len <= LOG_BYTES_MAX && self.kept_bytes <= KEPT_BYTES_MAX
     }
 
-    pub(super) fn bytes(&mut self, file: u32, mut offset: u64, mut bytes: Vec<u8>) {
+    pub(super) fn bytes(&mut self, file: u32, mut offset: u64, mut bytes: Vec<u8>, has_more: bool) {
         self.queued_bytes += bytes.len();
         while bytes.len() > LOG_BULK_BYTES_MAX {
             let remainder = bytes.split_off(LOG_BULK_BYTES_MAX);
-            self.push(QueuedMessage::Bytes(Chunk { file, offset, bytes: Arc::new(bytes) }));
+            self.push(QueuedMessage::Bytes(Chunk { file, offset, bytes: Arc::new(bytes), has_more: true }));
             offset += LOG_BULK_BYTES_MAX as u64;
             bytes = remainder;
         }
-        self.push(QueuedMessage::Bytes(Chunk { file, offset, bytes: Arc::new(bytes) }));
+        self.push(QueuedMessage::Bytes(Chunk { file, offset, bytes: Arc::new(bytes), has_more }));
     }
 
     fn queued_chunks(&self) -> u64 {
@@ -215,11 +216,11 @@ impl LogQueue {
                         connection.keeps_left += KEEPS_PER_FRAME;
                         return Some((0, Message::Closed(closed.clone()), Arc::default()));
                     }
-                    QueuedMessage::Bytes(Chunk { file, offset, bytes }) => {
+                    QueuedMessage::Bytes(Chunk { file, offset, bytes, has_more }) => {
                         connection.keeps_left += KEEPS_PER_FRAME;
                         connection.sent_chunks += 1;
                         self.sent += bytes.len() as u64;
-                        let message = Message::LogBytes(LogBytes { file: *file, offset: *offset });
+                        let message = Message::LogBytes(LogBytes { file: *file, offset: *offset, has_more: *has_more });
                         return Some((self.seq_before_front + connection.sent_chunks, message, bytes.clone()));
                     }
                 }
@@ -279,7 +280,10 @@ impl LogQueue {
                 let len = chunk.bytes.len();
                 self.queued_bytes -= len;
                 let Some(known) = self.files.get_mut(&file) else { return };
-                known.kept.push_back((order, chunk));
+                match known.kept.back_mut() {
+                    Some((_, last)) if len == 0 => last.has_more = chunk.has_more,
+                    _ => known.kept.push_back((order, chunk)),
+                }
                 self.kept_bytes += len;
                 self.release(file);
             }

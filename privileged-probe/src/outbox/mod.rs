@@ -100,11 +100,11 @@ impl Outbox {
 
     /// Queues the bytes at `offset` of an announced file, split into frames. It never blocks, so the caller must ask
     /// [`Outbox::has_log_space`] first. Returns `false` without queueing them if the outbox is stopping.
-    pub fn log_bytes(&self, file: u32, offset: u64, bytes: Vec<u8>) -> bool {
+    pub fn log_bytes(&self, file: u32, offset: u64, bytes: Vec<u8>, has_more: bool) -> bool {
         if self.stopping() {
             return false;
         }
-        self.lock().logs.bytes(file, offset, bytes);
+        self.lock().logs.bytes(file, offset, bytes, has_more);
         self.wake_sender();
         true
     }

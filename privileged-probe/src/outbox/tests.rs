@@ -69,8 +69,8 @@ fn unacknowledged_bytes_are_resent_after_their_files_are_announced() {
     let outbox = Outbox::new().expect("create the outbox");
     outbox.connected();
     outbox.opened(opened(1));
-    assert!(outbox.log_bytes(1, 0, vec![b'a'; 10]));
-    assert!(outbox.log_bytes(1, 10, vec![b'b'; 5]));
+    assert!(outbox.log_bytes(1, 0, vec![b'a'; 10], false));
+    assert!(outbox.log_bytes(1, 10, vec![b'b'; 5], false));
     outbox.closed(closed(1, 15));
     assert_eq!(drain(&outbox), ["open 1 at 0", "1: 0+10 of 1", "2: 10+5 of 1", "close 1 at 15"]);
     outbox.durable(StreamId::Logs, 1).expect("nothing is kept");
@@ -88,7 +88,7 @@ fn unacknowledged_bytes_are_resent_after_their_files_are_announced() {
         "Closed should be kept until later bytes are acknowledged"
     );
     outbox.opened(opened(2));
-    assert!(outbox.log_bytes(2, 0, vec![b'c']));
+    assert!(outbox.log_bytes(2, 0, vec![b'c'], false));
     assert_eq!(drain(&outbox), ["open 2 at 0", "3: 0+1 of 2"]);
     outbox.durable(StreamId::Logs, 3).expect("nothing is kept");
     outbox.connected();
@@ -100,8 +100,8 @@ fn durable_offsets_are_returned_once_and_signalled_by_a_descriptor() {
     let outbox = Outbox::new().expect("create the outbox");
     outbox.connected();
     outbox.opened(opened(1));
-    outbox.log_bytes(1, 0, vec![0; 10]);
-    outbox.log_bytes(1, 10, vec![0; 10]);
+    outbox.log_bytes(1, 0, vec![0; 10], false);
+    outbox.log_bytes(1, 10, vec![0; 10], false);
     drain(&outbox);
     assert!(!readable(outbox.durable_fd()));
     outbox.durable(StreamId::Logs, 0).expect("nothing is kept");
@@ -121,7 +121,10 @@ fn a_full_log_queue_has_no_space_until_an_acknowledgement() {
     outbox.connected();
     outbox.opened(opened(1));
     assert!(outbox.has_log_space(LOG_BYTES_MAX));
-    assert!(outbox.log_bytes(1, 0, vec![0; LOG_BYTES_MAX]), "bytes that exceed a frame should be split, not refused");
+    assert!(
+        outbox.log_bytes(1, 0, vec![0; LOG_BYTES_MAX], false),
+        "bytes that exceed a frame should be split, not refused"
+    );
     assert_eq!(drain(&outbox).len(), 1 + LOG_BYTES_MAX / ipc::LOG_BULK_BYTES_MAX);
     assert!(!outbox.has_log_space(1));
     outbox.durable(StreamId::Logs, 1).expect("nothing is kept");
@@ -134,7 +137,7 @@ fn stopping_wakes_the_reader_and_refuses_further_bytes() {
     assert!(!readable(outbox.stop_fd()));
     outbox.stop();
     assert!(outbox.stopping() && readable(outbox.stop_fd()));
-    assert!(!outbox.log_bytes(1, 0, vec![]));
+    assert!(!outbox.log_bytes(1, 0, vec![], false));
 }
 
 #[test]
@@ -175,7 +178,7 @@ fn logs_and_stacks_are_sent_alternately() {
     let outbox = Outbox::new().expect("create the outbox");
     outbox.connected();
     for i in 0..3 {
-        outbox.log_bytes(1, i, vec![0]);
+        outbox.log_bytes(1, i, vec![0], false);
         outbox.stacks(Stacks { samples: 1, ..Stacks::default() }, vec![]);
     }
     let kinds: Vec<_> = std::iter::from_fn(|| outbox.next()).filter_map(|p| p.number.map(|n| n.0)).collect();
@@ -265,7 +268,7 @@ let mut value = 0u8;
                     let file = live[pick % live.len()];
                     let all = wrote.entry(file).or_default();
                     let bytes: Vec<u8> = (0..len).map(|_| { value = value.wrapping_add(1); value }).collect();
-                    outbox.log_bytes(file, all.len() as u64, bytes.clone());
+                    outbox.log_bytes(file, all.len() as u64, bytes.clone(), false);
                     all.extend(bytes);
                 }
                 Step::Close { pick } if !live.is_empty() => {

@@ -19,6 +19,7 @@ mod names;
 mod open_files;
 mod positions;
 mod safe_open;
+mod sent_tails;
 mod shares;
 mod tailed;
 mod watch;
@@ -120,8 +121,8 @@ pub trait LogSink {
     fn closed(&self, closed: Closed);
     /// Returns whether `len` more bytes may be queued.
     fn has_log_space(&self, len: usize) -> bool;
-    /// Queues the bytes at `offset` of a file. Returns `false` if the sink is stopping.
-    fn log_bytes(&self, file: u32, offset: u64, bytes: Vec<u8>) -> bool;
+    /// Queues the bytes at `offset` of a file; see [`ipc::LogBytes`]. Returns `false` if the sink is stopping.
+    fn log_bytes(&self, file: u32, offset: u64, bytes: Vec<u8>, has_more: bool) -> bool;
     /// Returns the file numbers and end offsets that became durable since the last call.
     fn take_durable(&self) -> Vec<(u32, u64)>;
     /// Returns a descriptor that is readable when there is a new acknowledgement.
@@ -145,8 +146,8 @@ impl LogSink for Outbox {
     fn has_log_space(&self, len: usize) -> bool {
         Outbox::has_log_space(self, len)
     }
-    fn log_bytes(&self, file: u32, offset: u64, bytes: Vec<u8>) -> bool {
-        Outbox::log_bytes(self, file, offset, bytes)
+    fn log_bytes(&self, file: u32, offset: u64, bytes: Vec<u8>, has_more: bool) -> bool {
+        Outbox::log_bytes(self, file, offset, bytes, has_more)
     }
     fn take_durable(&self) -> Vec<(u32, u64)> {
         Outbox::take_durable(self)
@@ -204,9 +205,12 @@ impl LogTailer {
         let shares = Shares::start().map_err(LogsError::Threads)?;
         let roots = open_configured_roots(options, &shares)?;
 
-        let (positions, warning) = Positions::load(&options.state, unix_seconds());
+        let (mut positions, warning) = Positions::load(&options.state, unix_seconds());
         if let Some(warning) = warning {
             tracing::warn!("{warning}");
+        }
+        if !options.files.is_empty() {
+            positions.track_tails(&sent_tails::boot_id());
         }
 
         let files = OpenFiles::new(roots, positions, sandbox, files_max());
@@ -224,7 +228,7 @@ impl LogTailer {
         }
 
         self.files.apply_acks(sink);
-        if let Err(e) = self.files.positions.save() {
+        if let Err(e) = self.files.positions.save_at_stop() {
             tracing::error!(
                 error = %e,
                 "failed to save the read positions at shutdown; recent lines will be read again after a restart"
@@ -321,10 +325,13 @@ impl LogTailer {
             counts.iter().map(|(name, value)| Count { name: (*name).to_owned(), value: *value }).collect()
         };
         let files = &self.files;
+        let unread = files.unread_bytes();
         let watches_refused = self.watch.refused;
 
         sink.status(&mut |status| {
             status.log.read = files.read_bytes;
+            status.log.unread = unread.named;
+            status.log.unread_deleted = unread.deleted;
             status.log.files_open = files.len() as u64;
             status.log.files_known = files.positions.len() as u64;
 

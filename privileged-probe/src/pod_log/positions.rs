@@ -1,15 +1,16 @@
-//! Stores how far each log file has been acknowledged. This is the probe's only persistent state.
+//! Stores how far each log file has been acknowledged. With [`sent_tails`], this is the probe's persistent state.
 //!
 //! [`Positions::save`] replaces the file atomically (write, sync, rename). If the file is lost, log files are read
 //! again and the gateway discards duplicates by their IDs. Only copies and compressed forms of plain files are then
 //! delivered twice, and the generation of a file that was rewritten with the same first line cannot be recovered.
 //!
-//! The file holds a MessagePack map `{version, entries, contents, gzip_since, flushes, sets, first_sizes}`, followed by
-//! its little-endian CRC32C. `contents` has one item for each of `entries`. Storage format 1 has only the first two
-//! keys. A release ignores the keys that it does not know.
+//! The file holds a MessagePack map `{version, entries, contents, gzip_since, flushes, sets, first_sizes, in_doubt}`,
+//! followed by its little-endian CRC32C. `contents` has one item for each of `entries`. Storage format 1 has only the
+//! first two keys. A release ignores the keys that it does not know.
 
 use super::find::FOUND_MAX;
 use super::identity::Id;
+use super::sent_tails::{self, SentTail, SentTails};
 use crate::gzip::Survey;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeSet, HashMap};
@@ -32,9 +33,6 @@ const SEEN_EVERY_S: u64 = 600;
 const TOMBSTONE: u64 = u64::MAX;
 /// The maximum length of [`FilePosition::flushes`].
 const FLUSHES_MAX: usize = 8;
-/// After a crash, a file counts as the same if it has the saved beginning. A short one may be a banner with which the
-/// file is written anew, and the gateway would then discard the new lines as repeated. So small offsets are saved soon.
-const TELLING_BYTES: u64 = 16 << 10;
 const VERSION: u32 = 1;
 const NAME: &str = "positions";
 
@@ -133,6 +131,8 @@ struct Stored {
     sets: BTreeSet<String>,
     #[serde(default)]
     first_sizes: Vec<(Id, u64)>,
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    in_doubt: BTreeSet<Id>,
 }
 
 /// The fields are key, generation, end, highest read, ended, seen and path.
@@ -156,6 +156,9 @@ pub(super) struct Positions {
     pub(super) sets: BTreeSet<String>,
     /// The sizes at which `--start-at` found the files that have no position yet, by the ID of their location.
     pub(super) first_sizes: HashMap<Id, u64>,
+    /// The keys of the positions beyond which unknown bytes may have been sent before a power cut.
+    in_doubt: BTreeSet<Id>,
+    sent_tails: Option<SentTails>,
     unsaved: Unsaved,
 }
 
@@ -178,6 +181,8 @@ impl Positions {
             gzip_since: 0,
             sets: BTreeSet::new(),
             first_sizes: HashMap::new(),
+            in_doubt: BTreeSet::new(),
+            sent_tails: None,
             unsaved: Unsaved::Nothing,
         };
         let path = dir.join(NAME);
@@ -196,6 +201,7 @@ impl Positions {
         };
         positions.gzip_since = stored.gzip_since.unwrap_or_else(|| fs::metadata(&path).map_or(0, |meta| meta.mtime()));
         positions.sets = stored.sets;
+        positions.in_doubt = stored.in_doubt;
         positions.first_sizes = stored.first_sizes.into_iter().collect();
         let mut contents = stored.contents.into_iter();
         let mut flushes: HashMap<Id, Vec<u64>> = stored.flushes.into_iter().collect();
@@ -308,11 +314,10 @@ impl Positions {
             return;
         };
         let (ended, flushes) = (position.ended, position.flushes.clone());
-        let is_near_start = position.highest_read < TELLING_BYTES;
         change(position);
 
         let has_more = position.ended != ended || position.flushes.iter().any(|flush| !flushes.contains(flush));
-        self.unsaved = self.unsaved.max(if has_more || is_near_start { Unsaved::More } else { Unsaved::Offsets });
+        self.unsaved = self.unsaved.max(if has_more { Unsaved::More } else { Unsaved::Offsets });
     }
 
     /// Records that a position's file exists under this path.
@@ -363,6 +368,7 @@ impl Positions {
             gzip_since: Some(self.gzip_since),
             flushes,
             sets: self.sets.clone(),
+            in_doubt: self.in_doubt.iter().copied().filter(|key| self.current(key).is_some()).collect(),
             first_sizes: self.first_sizes.iter().map(|(id, size)| (*id, *size)).collect(),
         };
         let mut bytes = rmp_serde::to_vec_named(&stored).map_err(io::Error::other)?;
@@ -375,7 +381,60 @@ impl Positions {
         fs::rename(&temporary, self.dir.join(NAME))?;
         File::open(&self.dir)?.sync_all()?;
         self.unsaved = Unsaved::Nothing;
+        if let Some(sent_tails) = &mut self.sent_tails {
+            sent_tails.clear();
+        }
         Ok(())
+    }
+
+    /// Saves the positions, and records that nothing is sent after them.
+    pub(super) fn save_at_stop(&mut self) -> io::Result<()> {
+        self.save()?;
+        if self.sent_tails.take().is_some() { sent_tails::remove(&self.dir) } else { Ok(()) }
+    }
+
+    /// Adds what the last run has sent after it had saved the positions, and begins to record that for this run.
+    pub(super) fn track_tails(&mut self, boot_id: &str) {
+        let is_complete = sent_tails::read(&self.dir, boot_id, |sent| {
+            if let Some(position) = self.entries.get_mut(&sent.key)
+                && position.generation == sent.generation
+                && position.highest_read < sent.offset
+            {
+                position.highest_read = sent.offset;
+                position.tail = Some(sent.tail);
+            }
+        });
+        if !is_complete {
+            self.in_doubt.extend(self.entries.keys());
+        }
+
+        let begun = SentTails::open(&self.dir, boot_id).and_then(|sent_tails| {
+            self.sent_tails = Some(sent_tails);
+            self.save()
+        });
+        if let Err(error) = begun {
+            tracing::error!(%error, directory = ?self.dir, "cannot write the read positions; check the state directory");
+        }
+    }
+
+    /// Records that the bytes of a plain file before `offset` are about to be sent.
+    pub(super) fn note_tail(&mut self, key: &Id, offset: u64, tail: u64) {
+        if let (Some(sent_tails), Some(position)) = (&mut self.sent_tails, self.entries.get(key)) {
+            sent_tails.add(&SentTail { key: *key, generation: position.generation, offset, tail });
+        }
+    }
+
+    /// Gives a position that is in doubt a new generation, so that the gateway discards none of the bytes after it.
+    /// Returns whether it has. The positions must then be saved before those bytes are sent.
+    pub(super) fn renew_if_in_doubt(&mut self, key: &Id) -> bool {
+        if !self.in_doubt.remove(key) {
+            return false;
+        }
+        let Some(mut position) = self.current(key).cloned() else { return false };
+        position.generation = self.next_generation(key).max(self.next_generation(&position.id));
+        position.skipped(position.end);
+        self.put(*key, position);
+        true
     }
 }
 
@@ -418,17 +477,30 @@ mod tests {
     }
 
     #[test]
-    fn offsets_may_wait_only_once_the_saved_one_is_far_into_the_file() {
-        let dir = tempfile::tempdir().expect("create a temporary directory");
-        let (mut positions, _) = Positions::load(dir.path(), 0);
-        positions.put([1; 16], FilePosition::default());
+    fn what_was_sent_is_known_after_a_kill_and_in_doubt_after_a_power_cut() {
+        const KEY: Id = [1; 16];
+        for (is_orderly, boot_id, expected) in [(false, "a", (90, 0)), (false, "b", (0, 1)), (true, "b", (90, 0))] {
+            let dir = tempfile::tempdir().expect("create a temporary directory");
+            let start = |boot_id| {
+                let (mut positions, _) = Positions::load(dir.path(), 0);
+                positions.track_tails(boot_id);
+                positions
+            };
+            let mut first = start("a");
+            first.put(KEY, FilePosition::default());
+            first.save().expect("save the positions");
+            first.note_tail(&KEY, 90, 7);
+            first.advance(&KEY, |position| position.sent(90, 7, false));
+            if is_orderly {
+                first.save_at_stop().expect("save the positions");
+            }
 
-        let unsaved = [20, TELLING_BYTES, 2 * TELLING_BYTES].map(|offset| {
-            positions.save().expect("save the positions");
-            positions.advance(&[1; 16], |position| position.sent(offset, 0, false));
-            positions.unsaved()
-        });
-        assert_eq!(unsaved, [Unsaved::More, Unsaved::More, Unsaved::Offsets]);
+            // A start that does not get as far as the file must not lose the result.
+            drop(start(boot_id));
+            let mut last = start(boot_id);
+            last.renew_if_in_doubt(&KEY);
+            assert_eq!(last.get(&KEY).map(|position| (position.highest_read, position.generation)), Some(expected));
+        }
     }
 
     #[test]

@@ -13,7 +13,9 @@ use super::watch::Writer;
 use crate::fingerprint::{HEAD_BYTES, TAIL_BYTES, leading_nuls, tail_hash};
 use crate::gzip::Survey;
 use nix::errno::Errno;
+use nix::sys::statfs::fstatfs;
 use nix::unistd::{Whence, lseek};
+use std::cell::OnceCell;
 use std::fs::{File, Metadata};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{FileExt, MetadataExt};
@@ -27,6 +29,8 @@ const NULS_AT_ONCE: usize = 16 << 20;
 const HOLE_BYTES_MIN: usize = 4096;
 /// The usual sizes of output buffers are multiples of this.
 const BLOCK_BYTES: u64 = 1024;
+/// The unit of `st_blocks`.
+const STAT_BLOCK_BYTES: u64 = 512;
 
 /// The read state of an announced file.
 #[derive(Clone, Debug)]
@@ -63,6 +67,10 @@ pub(super) struct TailedFile {
     pub(super) len: u64,
     pub(super) modified: i128,
     links: u64,
+    /// The disk space that the file takes.
+    pub(super) allocated_bytes: u64,
+    /// The cached result of [`TailedFile::stated_size`].
+    stated_size: OnceCell<Option<u32>>,
     /// The number of leading NUL bytes.
     start: u64,
     /// The stream offset at which a run of NUL bytes was found, and the offset on disk up to which it was searched.
@@ -74,6 +82,8 @@ pub(super) struct TailedFile {
     pub(super) has_changed: bool,
     /// Whether the unread bytes contain no complete line.
     pub(super) is_in_line: bool,
+    /// What the gateway was last told about further text. It is `None` if that was said of an earlier file.
+    pub(super) announced_more: Option<bool>,
     /// When the file lost its name, and when its successor appeared, in monotonic milliseconds.
     pub(super) gone_since: Option<u64>,
     pub(super) next_since: Option<u64>,
@@ -121,12 +131,15 @@ impl TailedFile {
             len: meta.len(),
             modified: modified_ns(meta),
             links: meta.nlink(),
+            allocated_bytes: meta.blocks() * STAT_BLOCK_BYTES,
+            stated_size: OnceCell::new(),
             start: 0,
             hole: (0, 0),
             writer: Writer::Unknown,
             ends_at_block: meta.len().is_multiple_of(BLOCK_BYTES),
             has_changed: false,
             is_in_line: false,
+            announced_more: Some(false),
             gone_since: None,
             next_since: None,
             new_since: None,
@@ -153,6 +166,8 @@ impl TailedFile {
             self.ends_at_block = sizes.iter().any(|size| *size > 0 && size.is_multiple_of(BLOCK_BYTES));
         }
         self.len = meta.len();
+        self.allocated_bytes = meta.blocks() * STAT_BLOCK_BYTES;
+        self.stated_size.take();
         self.modified = modified;
         self.changed_at = now;
         self.is_in_line = false;
@@ -196,7 +211,31 @@ impl TailedFile {
 
     /// Returns whether the gzip trailer records `size` as the uncompressed size.
     pub(super) fn states_size(&self, size: u64) -> bool {
-        pread(&self.file, self.len.saturating_sub(4), 4).is_ok_and(|stated| stated == (size as u32).to_le_bytes())
+        self.stated_size() == Some(size as u32)
+    }
+
+    /// Returns the uncompressed size in the trailer of an archive, which is modulo 4 GiB.
+    pub(super) fn stated_size(&self) -> Option<u32> {
+        self.compressed.as_ref()?;
+        let read = || pread(&self.file, self.len.saturating_sub(4), 4).ok()?.try_into().ok().map(u32::from_le_bytes);
+        *self.stated_size.get_or_init(read)
+    }
+
+    /// Like [`TailedFile::unread`], but also for an archive that has not been surveyed.
+    pub(super) fn unread_text(&self) -> u64 {
+        match &self.compressed {
+            Some(compressed) if compressed.surveyed().is_none() => self.stated_size().map_or(self.len, u64::from),
+            _ => self.unread(),
+        }
+    }
+
+    /// Returns the free space and the size of the file system.
+    pub(super) fn disk_space(&self) -> io::Result<(u64, u64)> {
+        self.file.call(|file| {
+            let disk = fstatfs(file)?;
+            let block_bytes = disk.block_size() as u64;
+            Ok((disk.blocks_available().saturating_mul(block_bytes), disk.blocks().saturating_mul(block_bytes)))
+        })
     }
 
     /// Returns the beginning of the content. `counts_nuls` returns whether the position with a given key includes

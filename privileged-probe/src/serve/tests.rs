@@ -150,8 +150,8 @@ fn bytes(frame: Option<Frame>) -> (u64, LogBytes, Vec<u8>) {
 fn hello_comes_first_and_the_first_acknowledgements_decide_what_follows() {
     let fixture = TestServer::new(quick(), own());
     fixture.outbox.opened(opened(1));
-    fixture.outbox.log_bytes(1, 0, b"one\n".to_vec());
-    fixture.outbox.log_bytes(1, 4, b"two\n".to_vec());
+    fixture.outbox.log_bytes(1, 0, b"one\n".to_vec(), false);
+    fixture.outbox.log_bytes(1, 4, b"two\n".to_vec(), false);
     let mut client = fixture.connect();
     let Some(Frame { message: Message::Hello(hello), seq: 0, .. }) = client.next() else { panic!("expected Hello") };
     assert_eq!(hello.start, [3; 16]);
@@ -160,8 +160,14 @@ fn hello_comes_first_and_the_first_acknowledgements_decide_what_follows() {
     assert_eq!(status.uid, nix::unistd::geteuid().as_raw());
     assert_eq!(status.log.waiting, 8);
     assert!(matches!(client.next_but_status(), Some(Frame { message: Message::Opened(o), .. }) if o.file == 1));
-    assert_eq!(bytes(client.next_but_status()), (1, LogBytes { file: 1, offset: 0 }, b"one\n".to_vec()));
-    assert_eq!(bytes(client.next_but_status()), (2, LogBytes { file: 1, offset: 4 }, b"two\n".to_vec()));
+    assert_eq!(
+        bytes(client.next_but_status()),
+        (1, LogBytes { file: 1, offset: 0, has_more: false }, b"one\n".to_vec())
+    );
+    assert_eq!(
+        bytes(client.next_but_status()),
+        (2, LogBytes { file: 1, offset: 4, has_more: false }, b"two\n".to_vec())
+    );
     assert!(client.sends(&Ack::new(StreamId::Logs, 1).to_bytes()));
     let mut fds = [PollFd::new(fixture.outbox.durable_fd(), PollFlags::POLLIN)];
     wait(&mut fds, TIMEOUT).expect("poll the descriptor");
@@ -183,7 +189,7 @@ fn hello_comes_first_and_the_first_acknowledgements_decide_what_follows() {
 fn random_bytes_move_no_position_and_the_next_client_is_served() {
     let fixture = TestServer::new(quick(), own());
     fixture.outbox.opened(opened(1));
-    fixture.outbox.log_bytes(1, 0, b"one\n".to_vec());
+    fixture.outbox.log_bytes(1, 0, b"one\n".to_vec(), false);
     let mut rng = fastrand::Rng::with_seed(99);
     for round in 0..500 {
         let mut client = fixture.connect();
@@ -270,7 +276,7 @@ fn the_wrong_user_receives_nothing() {
 fn a_slow_client_is_disconnected_after_the_send_timeout() {
     let fixture = TestServer::new(Limits { send: Duration::from_millis(300), ..quick() }, own());
     fixture.outbox.opened(opened(1));
-    fixture.outbox.log_bytes(1, 0, vec![b'x'; 2 * 1024 * 1024]);
+    fixture.outbox.log_bytes(1, 0, vec![b'x'; 2 * 1024 * 1024], false);
     let mut client = fixture.connect();
     client.next().expect("the probe should send Hello");
     assert!(client.reports(0, 0));
@@ -321,13 +327,13 @@ fn a_flood_of_valid_acknowledgements_ends_the_connection() {
 fn keeps_do_not_count_as_acknowledgements_and_an_invalid_one_ends_the_connection() {
     let fixture = TestServer::new(Limits { records_per_second: 3, ..quick() }, own());
     fixture.outbox.opened(opened(1));
-    fixture.outbox.log_bytes(1, 0, b"one\ntwo\n".to_vec());
+    fixture.outbox.log_bytes(1, 0, b"one\ntwo\n".to_vec(), false);
     for (seq, offset, text) in [(1, 0, "one\ntwo\n"), (2, 4, "two\n")] {
         let mut client = fixture.connect();
         client.next().expect("the probe should send Hello");
         assert!(client.reports(0, 0));
         client.next_but_status().expect("the probe should announce the file");
-        assert_eq!(bytes(client.next_but_status()), (seq, LogBytes { file: 1, offset }, text.into()));
+        assert_eq!(bytes(client.next_but_status()), (seq, LogBytes { file: 1, offset, has_more: false }, text.into()));
         for ack in [Ack::keep(1, 4), Ack::keep(1, 4), Ack::new(StreamId::Logs, seq), Ack::keep(2, 0)] {
             assert!(client.sends(&ack.to_bytes()));
         }

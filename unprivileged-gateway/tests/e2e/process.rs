@@ -95,7 +95,7 @@ impl Container {
     fn lines(&mut self, offset: u64, lines: &[&str]) -> u64 {
         let text: String = lines.iter().map(|line| format!("2026-01-01T00:00:00Z stdout F {line}\n")).collect();
         self.seq += 1;
-        self.send_message(self.seq, &Message::LogBytes(LogBytes { file: 1, offset }), text.as_bytes());
+        self.send_message(self.seq, &Message::LogBytes(LogBytes { file: 1, offset, has_more: false }), text.as_bytes());
         while self.durable() != (StreamId::Logs as u32, self.seq) {}
         offset + text.len() as u64
     }

@@ -393,11 +393,9 @@ groups:
           summary: "The API server does not report pods to {{ $labels.instance }}, whose records wait or lack their pods."
           runbook: docs/runbook/PodsUnknown.md
       - alert: LogTailBehind
-        expr: >-
-          sum without (state) (bulkhead_probe_log_bytes_total{state="read"})
-          - sum without (state) (bulkhead_probe_log_bytes_total{state="durable"}) > 64 * 1024 * 1024
+        expr: sum without (place) (bulkhead_probe_log_backlog_bytes) > 64 * 1024 * 1024
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $value | humanize1024 }}B of log data has been read by the probe but not yet synced by {{ $labels.instance }}."
+          summary: "{{ $value | humanize1024 }}B of the log files have not yet been synced by {{ $labels.instance }}."
           runbook: docs/runbook/LogTailBehind.md

@@ -190,7 +190,7 @@ impl OpenFiles {
         idle.truncate(self.files_max.div_ceil(EVICT_ONE_IN));
         for (_, inode) in &idle {
             *self.dropped.entry("files_evicted").or_default() += 1;
-            self.close_file(*inode, "evicted", false, sink, now);
+            self.close_file(*inode, ipc::EVICTED, false, sink, now);
         }
         !idle.is_empty()
     }

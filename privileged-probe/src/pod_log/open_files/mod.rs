@@ -2,12 +2,13 @@
 //!
 //! [`discover`] opens the files that a scan found, [`resume`] decides where to start reading each, and [`send`] queues
 //! their chunks round-robin. [`unacked`] advances the positions. [`skip`] skips old content, [`rest`] holds back a
-//! line that is not finished, and [`moved`] follows renamed files. This module tracks changes to open files and closes
-//! them.
+//! line that is not finished, [`moved`] follows renamed files, and [`deleted`] limits the space of deleted ones. This
+//! module tracks changes to open files and closes them.
 //!
 //! A container's file is announced only after all its earlier files are closed. A position belongs to at most one open
 //! file, and at most [`FILES_MAX`] files are open. The work per chunk does not depend on the number of files.
 
+mod deleted;
 mod discover;
 mod moved;
 mod rest;
@@ -23,7 +24,7 @@ use super::identity::Id;
 use super::names::container_log;
 use super::positions::Positions;
 use super::shares::is_hang;
-use super::tailed::TailedFile;
+use super::tailed::{PIECE_BYTES, TailedFile};
 use super::{LogSink, Now};
 use crate::parser_sandbox::Sandbox;
 use send::Turns;
@@ -85,6 +86,8 @@ pub(super) struct OpenFiles {
     /// Whether the positions should be saved without the usual delay.
     pub(super) needs_save: bool,
     turns: Turns,
+    /// The files that may have got or lost unread text in this round.
+    woken: HashSet<Inode>,
     pub(super) unacked: Unacked,
     next_number: u32,
     scans: u64,
@@ -125,6 +128,7 @@ impl OpenFiles {
             unsaved: HashSet::new(),
             needs_save: false,
             turns: Turns::default(),
+            woken: HashSet::new(),
             unacked: Unacked::default(),
             next_number: 1,
             scans: 0,
@@ -173,7 +177,13 @@ impl OpenFiles {
         if sink.stopping() {
             return false;
         }
-        self.close_finished(sink, now) || has_resolved || has_more
+
+        let has_closed = self.close_finished(sink, now);
+        if has_more || !sink.has_log_space(PIECE_BYTES) {
+            self.limit_deleted(sink, now);
+        }
+        self.announce_more(sink);
+        has_closed || has_resolved || has_more
     }
 
     /// Checks all open files for changes.
@@ -357,6 +367,12 @@ impl OpenFiles {
             self.by_key.extend(key.map(|key| (key, inode)));
         }
         self.sort_group(&file.group, now);
+
+        if file.announced_more != Some(false)
+            && let Some(next) = self.groups.get(&file.group).and_then(|group| self.open.get_mut(group.first()?))
+        {
+            next.announced_more = None;
+        }
     }
 
     /// Returns the open or closed file that holds the content of a position.

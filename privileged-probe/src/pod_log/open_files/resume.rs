@@ -392,9 +392,14 @@ impl OpenFiles {
         self.positions.put(key, position);
         if is_over {
             self.release(inode, Some(key), now);
-        } else {
-            self.open_stream(inode, key, head, tail, sink);
+            return;
         }
+
+        if self.places[file.place].is_plain() && self.positions.renew_if_in_doubt(&key) {
+            self.unsaved.insert(inode);
+            self.needs_save = true;
+        }
+        self.open_stream(inode, key, head, tail, sink);
     }
 
     /// Moves a position to another key because its file has new content. See [`FilePosition::truncated`] for

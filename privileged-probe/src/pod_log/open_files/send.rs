@@ -55,6 +55,7 @@ impl Turns {
 impl OpenFiles {
     /// Schedules a file if it has something to read.
     pub(super) fn wake(&mut self, inode: Inode) {
+        self.woken.insert(inode);
         if let Some(file) = self.open.get(&inode).filter(|file| file.is_ready() && !self.stalled.contains(&inode)) {
             self.turns.push(inode, file);
         }
@@ -145,6 +146,32 @@ impl OpenFiles {
         true
     }
 
+    /// Whether text waits to be read in a file, or in a later one of its container.
+    fn has_more_text(&self, inode: Inode) -> bool {
+        let Some(file) = self.open.get(&inode).filter(|file| !file.is_hung()) else { return false };
+        let group = self.groups.get(&file.group).into_iter().flatten();
+        let mut later = group.skip_while(|other| **other != inode).skip(1).filter_map(|other| self.open.get(other));
+        // The file's own archive has no further text.
+        file.is_ready() || self.is_of_container(file) && later.any(|it| it.len > 0 && !it.states_size(file.len))
+    }
+
+    /// Tells the gateway about the files whose text has to wait for its turn, and about those that had no further line
+    /// after all. The gateway keeps the last record of a file open while more text waits.
+    pub(super) fn announce_more(&mut self, sink: &dyn LogSink) {
+        for woken in std::mem::take(&mut self.woken) {
+            let Some(file) = self.open.get(&woken) else { continue };
+            let first = self.groups.get(&file.group).and_then(|group| group.first());
+            let inode = first.copied().filter(|_| self.is_of_container(file)).unwrap_or(woken);
+
+            let has_more = self.has_more_text(inode);
+            if let Some(TailedFile { stream: Some(stream), announced_more, .. }) = self.open.get_mut(&inode)
+                && announced_more.replace(has_more) != Some(has_more)
+            {
+                sink.log_bytes(stream.number, stream.at - stream.skipped, Vec::new(), has_more);
+            }
+        }
+    }
+
     /// Sends text without a newline. Closing the stream makes the gateway treat it as a line, and a new stream
     /// continues after it.
     fn flush(&mut self, inode: Inode, bytes: Vec<u8>, sink: &dyn LogSink) {
@@ -185,9 +212,15 @@ impl OpenFiles {
         let len = bytes.len() as u64;
         self.announce_after_hole(inode, len, sink);
         self.update_content(inode);
-        let Some(stream) = self.open.get(&inode).and_then(|file| file.stream.as_ref()) else { return };
+        let has_more = self.has_more_text(inode);
+        let Some(file) = self.open.get_mut(&inode) else { return };
+        let Some(stream) = &file.stream else { return };
+        file.announced_more = Some(has_more);
+        if self.places[file.place].is_plain() {
+            self.positions.note_tail(&stream.key, stream.at, stream.tail);
+        }
         // A stopping outbox refuses the bytes. They stay unacknowledged and are read again after a restart.
-        sink.log_bytes(stream.number, stream.at - len, bytes);
+        sink.log_bytes(stream.number, stream.at - len, bytes, has_more);
         self.read_bytes += len;
         self.unacked.sent(stream.number, stream.at);
         self.positions.advance(&stream.key, |position| position.sent(stream.at, stream.tail, is_flushed));

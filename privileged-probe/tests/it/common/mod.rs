@@ -34,6 +34,8 @@ pub(crate) enum Event {
 
 #[derive(Default)]
 pub(crate) struct Received {
+    /// What the probe has last said about further text, by the number of the file.
+    pub(crate) has_more: std::collections::BTreeMap<u32, bool>,
     /// The received messages in order, with duplicate bytes trimmed.
     pub(crate) events: Vec<Event>,
     pub(crate) open: BTreeMap<u32, Opened>,
@@ -251,17 +253,22 @@ impl LogSink for FakeGateway {
         waiting as usize + len <= probe::outbox::LOG_BYTES_MAX
     }
 
-    fn log_bytes(&self, file: u32, offset: u64, bytes: Vec<u8>) -> bool {
+    fn log_bytes(&self, file: u32, offset: u64, bytes: Vec<u8>, has_more: bool) -> bool {
         if self.0.stopping.load(Ordering::SeqCst) {
             return false;
         }
         let mut held = self.0.held.lock().unwrap();
+        held.has_more.insert(file, has_more);
+        if bytes.is_empty() {
+            self.0.changed.notify_all();
+            return true;
+        }
         if let Some((from, to)) = held.copy_at_first_bytes.take() {
             // The test notices a missing file when it uses the copy.
             let _ = std::fs::copy(from, to);
         }
         assert!(held.open.contains_key(&file), "received bytes of a file that is not open");
-        assert!(!bytes.is_empty() && bytes.len() <= 1 << 20, "{} bytes", bytes.len());
+        assert!(bytes.len() <= 1 << 20, "{} bytes", bytes.len());
         let key = held.numbers[&file];
         let end = offset + bytes.len() as u64;
         let stream = held.streams.get_mut(&key).expect("the file should be announced on this connection");

@@ -1,5 +1,6 @@
 //! Tests log files that are rotated, truncated, deleted and replaced while the reader is running or stopped.
 
+mod backlog;
 mod compressed;
 mod containers;
 mod docker;

@@ -138,6 +138,17 @@ pub(crate) fn days(year: i64, month: i64, day: i64) -> i64 {
     era * 146_097 + of_era * 365 + of_era / 4 - of_era / 100 + of_year - 719_468
 }
 
+/// Whether the last record of either stream in some lines is partial.
+pub fn ends_in_piece(lines: &[u8]) -> bool {
+    // Few logs have any partial record, and this search is much faster than parsing.
+    if memchr::memmem::find(lines, b" P ").is_none() {
+        return false;
+    }
+    let mut records = lines.rsplit(|byte| *byte == b'\n').filter_map(parse);
+    let Some(last) = records.next() else { return false };
+    last.partial || records.find(|record| record.stream != last.stream).is_some_and(|record| record.partial)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -88,6 +88,7 @@ struct ProbeCounters {
     file_faults: BTreeMap<(String, FileFault), u64>,
     caps: CapabilitySets,
     rss_bytes: u64,
+    log: ipc::LogCounts,
     hz_now: u32,
 }
 
@@ -174,6 +175,7 @@ impl Probe {
         state.update(CounterKind::BpfNs, "", status.bpf_ns);
         state.caps = status.caps;
         state.rss_bytes = status.rss_bytes;
+        state.log = status.log;
         state.hz_now = status.hz_now;
     }
 
@@ -237,7 +239,15 @@ impl Probe {
         for ((path, fault), count) in &state.file_faults {
             faults.count(vec![("filename", path.clone()), ("reason", fault.label_and_message().0.to_owned())], *count);
         }
-        let mut families = vec![connected, unavailable, rate, caps, resident, seconds, gaps, faults];
+        let mut backlog = Family::gauge(
+            "bulkhead_probe_log_backlog_bytes",
+            "Bytes of log files that are not yet durable: unread in files, unread in deleted files, or in memory.",
+        );
+        let log = &state.log;
+        for (place, bytes) in [("files", log.unread), ("deleted_files", log.unread_deleted), ("memory", log.waiting)] {
+            backlog.count(vec![("place", place.to_owned())], bytes);
+        }
+        let mut families = vec![connected, unavailable, rate, caps, resident, seconds, gaps, faults, backlog];
         families.extend(state.counters());
         families
     }

@@ -16,6 +16,7 @@ pub mod loki;
 mod offer;
 pub mod otlp;
 pub mod probe;
+mod reading_clock;
 pub mod remote_write;
 pub mod syslog;
 

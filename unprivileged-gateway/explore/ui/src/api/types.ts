@@ -1190,8 +1190,8 @@ export interface LeaveResponse {
   leaves: boolean;
 }
 /**
- * Statistics of log reading. `waiting`, `files_open` and `files_known` are gauges; the others count since
- * the probe's start.
+ * Statistics of log reading. `read`, `sent` and `durable` count since the probe's start, and the others are
+ * gauges.
  */
 export interface LogCounts {
   /** Bytes that were acknowledged. */
@@ -1203,6 +1203,10 @@ export interface LogCounts {
   read: number;
   /** Bytes written to the socket, including retransmissions. */
   sent: number;
+  /** Bytes of text that are not yet read, in files that still have a name. */
+  unread: number;
+  /** Bytes of text that are not yet read, in deleted files that the probe keeps open. */
+  unread_deleted: number;
   /** Bytes that were read and are not yet acknowledged, or are kept for a record that is not complete. */
   waiting: number;
 }

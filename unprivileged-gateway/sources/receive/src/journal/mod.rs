@@ -11,6 +11,7 @@ mod entry;
 mod export;
 mod labels;
 
+use crate::reading_clock::ReadingClock;
 use component::{Component, PrepareError, Prepared, Role, Task};
 use config::{Config, Journal, JournalSource};
 use entry::Entry;
@@ -237,21 +238,21 @@ impl JournalReader {
         let mut first: Option<Instant> = None;
         let mut writers = Writers::new(true);
         let mut cursor = String::new();
-        // The clock of the writers stands still while nothing is read.
-        let mut began = Instant::now();
-        let mut last_entry = began;
+        let mut last_entry = Instant::now();
+        let mut reading_clock = ReadingClock::new(last_entry);
         loop {
             let known = batch.len();
             let due_at = |first: Instant| self.store.schedule().deadline(first);
             let poll = if last_entry.elapsed() < QUIET_AFTER { POLL_INTERVAL } else { QUIET_POLL_INTERVAL };
             let wait = first.map_or(poll, |at| due_at(at).saturating_duration_since(Instant::now()).min(poll));
-            let ended = match received.recv_timeout(wait) {
+            let next = received.recv_timeout(wait);
+            let clock = reading_clock.tick(Instant::now(), wait);
+            let ended = match next {
                 Ok(fields) => {
                     last_entry = Instant::now();
                     match Entry::parse(&fields, labels) {
                         Ok(mut entry) => {
                             let cursor = std::mem::take(&mut entry.cursor);
-                            let clock = began.elapsed().as_nanos() as u64;
                             writers.add(Entry::writer, entry, cursor, self.multiline.as_ref(), clock);
                         }
                         Err(why) => self.unreadable(why),
@@ -261,7 +262,7 @@ impl JournalReader {
                 Err(RecvTimeoutError::Timeout) => false,
                 Err(RecvTimeoutError::Disconnected) => true,
             };
-            writers.expire(began.elapsed().as_nanos() as u64);
+            writers.expire(clock);
             cursor = writers.take(&mut batch).unwrap_or(cursor);
             for entry in &batch[known..] {
                 bytes += entry.estimated_size();
@@ -269,12 +270,10 @@ impl JournalReader {
             }
             let due = first.is_some_and(|at| Instant::now() >= due_at(at));
             if !batch.is_empty() && (ended || due || bytes >= BATCH_BYTES || batch.len() >= BATCH_ENTRIES) {
-                let storing = Instant::now();
                 self.store(&batch, &cursor)?;
                 batch.clear();
                 bytes = 0;
                 first = None;
-                began += storing.elapsed();
             }
             if ended || self.stop.is_cancelled() {
                 return Ok(());

@@ -54,8 +54,12 @@ impl AppendAttempt<'_> {
         self.built_frames()?;
         match item {
             QueuedFrame::Expired => Ok(()),
-            QueuedFrame::Bytes { file, offset, bytes, chunk_context, .. } => {
-                self.bytes(file, offset, bytes, chunk_context)
+            QueuedFrame::Bytes { file, offset, bytes, has_more, chunk_context, .. } => {
+                if !bytes.is_empty() {
+                    self.bytes(file, offset, bytes, chunk_context)?;
+                }
+                self.records.note_more(file, *has_more);
+                Ok(())
             }
             QueuedFrame::Close { file, closed, chunk_context } => self.close(file, closed, chunk_context),
             QueuedFrame::Window { origin, .. } if origin.must_wait(self.names.pods()) => {
@@ -92,10 +96,10 @@ impl AppendAttempt<'_> {
         let stages = self.store.stages();
         let (names, dropped_by) = self.names_of(&stages, file, context);
         let chosen = stages.for_file(&file.info(context, &names));
-        if chosen.has_invalid_annotation && !bytes.is_empty() {
+        if chosen.has_invalid_annotation {
             self.telemetry.parse_failed(ANNOTATION, "annotation", memchr::memchr_iter(b'\n', bytes).count() as u64);
         }
-        if !chosen.has_rules() && dropped_by.is_none() {
+        if !chosen.has_rules() && dropped_by.is_none() && !self.has_piece_of_line(file, bytes) {
             self.records.end(&stages, &file.join_key);
             self.built_frames()?;
             return self.unchanged_bytes(file, offset, bytes, context, &names);
@@ -130,6 +134,12 @@ impl AppendAttempt<'_> {
             self.built_frames()?;
         }
         Ok(())
+    }
+
+    /// Whether a line of a pod begins before a chunk or ends after it. Such a chunk is assembled here even without
+    /// rules, because a reader of the WAL cannot tell a delay from a line that never ends.
+    fn has_piece_of_line(&self, file: &LogFile, bytes: &[u8]) -> bool {
+        self.can_keep && file.pod.is_some() && (self.records.holds_bytes_of(file) || logs::cri::ends_in_piece(bytes))
     }
 
     /// Returns the length of the first bytes at `offset` that are all stored or all new, and whether they are stored.

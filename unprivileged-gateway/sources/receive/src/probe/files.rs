@@ -47,9 +47,6 @@ pub(super) struct LogFile {
     pub(super) container: Option<ContainerLabels>,
     /// The offset at which the probe begins on purpose, or after a line that had no line end.
     pub(super) flushed_at: Option<u64>,
-    /// The file's size when it was announced, and whether it had been rotated by then.
-    announced_len: u64,
-    was_rotated: bool,
     /// Containers' logs have no decoder, because a runtime may split a long line within a character.
     decoder: Option<Decoder>,
 }
@@ -62,12 +59,6 @@ impl LogFile {
     /// Whether a successor continues the file's lines after a rotation.
     pub(super) fn has_successors(&self) -> bool {
         self.pod.is_some() || self.container.is_some()
-    }
-
-    /// Whether a container may have written text after this offset, here or in a successor, before the announcement.
-    /// The size of another file does not tell, because its writer may have reserved space.
-    pub(super) fn has_backlog_after(&self, offset: u64) -> bool {
-        self.has_successors() && (self.was_rotated || offset < self.announced_len)
     }
 
     /// Returns the source under which its records are counted.
@@ -245,8 +236,6 @@ impl AnnouncedFiles {
         let file = Arc::new(LogFile {
             number: opened.file,
             flushed_at: opened.text.flushed_at,
-            announced_len: opened.length,
-            was_rotated: opened.rotated,
             join_key,
             root,
             path,

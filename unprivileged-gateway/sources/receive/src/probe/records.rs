@@ -25,9 +25,6 @@ use store::process::Stages;
 const HELD_BYTES_MAX: u64 = KEPT_BYTES_MAX as u64 / 2;
 /// A container whose file was rotated is forgotten if no successor comes within this time.
 const SUCCESSOR_NS: u64 = 60_000_000_000;
-/// The probe reads files in turns, so the next chunk of a backlog may come later than `multiline.wait`. Open records
-/// wait this long for it.
-const TURN_NS: u64 = 30_000_000_000;
 
 /// A frame that waits for its append.
 pub(super) struct BuiltFrame {
@@ -70,12 +67,15 @@ struct Source {
     position: u64,
     context: ChunkContext,
     names: FileMetadata,
-    /// The value of [`OpenRecords::clock`] when the current file was rotated.
-    rotated_at: Option<u64>,
+    is_rotated: bool,
+    /// The value of [`OpenRecords::clock`] since which the source waits for another file to continue it.
+    closed_at: Option<u64>,
     /// The number of the last chunk of this source, which shows how recently it was active.
     last_chunk: u64,
-    /// The value of [`OpenRecords::clock`] when that chunk arrived.
-    last_chunk_at: u64,
+    /// Whether the probe has said that more text waits to be read.
+    has_more: bool,
+    /// The clock for the timeouts of its records. It stands still while more text waits, however long that takes.
+    clock: u64,
 }
 
 /// Consecutive bytes of one file.
@@ -100,6 +100,19 @@ impl OpenRecords {
         !self.waiting.is_empty()
     }
 
+    pub(super) fn holds_bytes_of(&self, file: &LogFile) -> bool {
+        self.sources.get(&file.join_key).is_some_and(|source| source.held_bytes() > 0)
+    }
+
+    /// Records whether more text of a file's source waits to be read.
+    pub(super) fn note_more(&mut self, file: &LogFile, has_more: bool) {
+        let Some(source) = self.sources.get_mut(&file.join_key) else { return };
+        source.has_more = has_more;
+        if has_more {
+            source.closed_at = None;
+        }
+    }
+
     /// Completes the records of a file's source unless the chunk continues them. Returns whether there were any.
     pub(super) fn end_unless_continued(&mut self, stages: &Stages, chunk: &Chunk<'_>) -> bool {
         let is_interrupted =
@@ -122,7 +135,7 @@ impl OpenRecords {
     pub(super) fn skip_stored(&mut self, stages: &Stages, chunk: &Chunk<'_>, len: u64) {
         let key = &chunk.file.join_key;
         if let Some(source) = self.sources.get_mut(key)
-            && source.rotated_at.is_some()
+            && source.is_rotated
         {
             // The frame with the start of this file also holds the records that began in the earlier one.
             self.held_bytes -= source.held_bytes();
@@ -163,20 +176,22 @@ impl OpenRecords {
             position: offset,
             context: context.clone(),
             names: names.clone(),
-            rotated_at: None,
+            is_rotated: false,
+            closed_at: None,
             last_chunk: 0,
-            last_chunk_at: 0,
+            has_more: false,
+            clock: 0,
         });
 
         self.chunk_count += 1;
         source.last_chunk = self.chunk_count;
-        source.last_chunk_at = self.clock;
         source.context = context.clone();
         source.names = names.clone();
-        source.rotated_at = None;
+        source.is_rotated = false;
+        source.closed_at = None;
 
         let held_before = source.held_bytes();
-        let times = Times { received_at: context.received_at, clock: self.clock };
+        let times = Times { received_at: context.received_at, clock: source.clock };
         let (consumed, has_other_encoding) = file.decode_lines(offset, bytes, |text, source_len| {
             let consumed = source.stream.push(rules, text, source_len as u64, times) as usize;
             (consumed, !source.stream.is_full())
@@ -198,18 +213,23 @@ impl OpenRecords {
     /// Handles the end of a file.
     pub(super) fn closed(&mut self, stages: &Stages, file: &LogFile, reason: &str) {
         let key = &file.join_key;
-        let clock = self.clock;
-        let Some(current) = self.sources.get(key).and_then(|source| source.ranges.back()) else { return };
+        let Some(source) = self.sources.get_mut(key) else { return };
+        let is_current = source.ranges.back().is_some_and(|current| current.file.key == file.key);
+        if source.is_rotated || is_current && reason != "quiet" {
+            source.closed_at = Some(self.clock);
+        }
         // A restarted probe may announce and close an earlier file of the container once more.
-        if current.file.key != file.key {
+        if !is_current && reason != ipc::DROPPED {
             return;
         }
 
         match reason {
             "rotated" if file.has_successors() => self.update_source(stages, key, |source, rules| {
-                source.stream.end_file(rules, clock);
-                source.rotated_at = Some(clock);
+                source.stream.end_file(rules, source.clock);
+                source.is_rotated = true;
             }),
+            // The file's archive continues it.
+            ipc::EVICTED if source.has_more => _ = self.waiting.insert(key.clone()),
             "quiet" => self.flush(stages, key),
             _ => {
                 self.end(stages, key);
@@ -220,15 +240,15 @@ impl OpenRecords {
     /// Advances the clock, and completes the records that have waited long enough.
     pub(super) fn advance(&mut self, stages: &Stages, nanoseconds: u64) {
         self.clock += nanoseconds;
-        let clock = self.clock;
-
-        let is_abandoned = |source: &Source| source.rotated_at.is_some_and(|at| clock - at >= SUCCESSOR_NS);
         let mut due = Vec::new();
         for key in &self.waiting {
-            if let Some(source) = self.sources.get(key)
-                && (source.stream.is_due(clock) && !source.awaits_turn(clock) || is_abandoned(source))
-            {
-                due.push((key.clone(), is_abandoned(source)));
+            let Some(source) = self.sources.get_mut(key) else { continue };
+            if !source.has_more {
+                source.clock += nanoseconds;
+            }
+            let is_abandoned = source.closed_at.is_some_and(|at| self.clock - at >= SUCCESSOR_NS);
+            if is_abandoned || !source.has_more && source.stream.is_due(source.clock) {
+                due.push((key.clone(), is_abandoned));
             }
         }
 
@@ -236,7 +256,7 @@ impl OpenRecords {
             if is_abandoned {
                 self.end(stages, &key);
             } else {
-                self.update_source(stages, &key, |source, rules| source.stream.expire(rules, clock));
+                self.update_source(stages, &key, |source, rules| source.stream.expire(rules, source.clock));
             }
         }
     }
@@ -290,7 +310,7 @@ impl OpenRecords {
         source.build_frames(end, content, rules.labels_over(&source.names.labels), &mut self.pending);
 
         self.held_bytes = self.held_bytes - held_before + source.held_bytes();
-        if source.held_bytes() > 0 || source.rotated_at.is_some() {
+        if source.held_bytes() > 0 || source.closed_at.is_some() {
             self.waiting.insert(key.clone());
         } else {
             self.waiting.remove(key);
@@ -317,17 +337,14 @@ impl Source {
         self.stream.position() - self.position
     }
 
-    /// Whether further lines may exist, which the probe has not read yet.
-    fn awaits_turn(&self, clock: u64) -> bool {
-        clock - self.last_chunk_at < TURN_NS
-            && self.ranges.back().is_some_and(|range| range.file.has_backlog_after(range.offset + range.len))
-    }
-
     /// Whether a chunk follows the last bytes of the current file, or begins the successor of a rotated file.
     fn is_continued_by(&self, chunk: &Chunk<'_>) -> bool {
-        self.ranges.back().is_none_or(|range| match self.rotated_at {
-            Some(_) => range.file.key != chunk.file.key && chunk.offset == 0,
-            None => range.file.key == chunk.file.key && chunk.offset == range.offset + range.len,
+        self.ranges.back().is_none_or(|range| {
+            if self.is_rotated {
+                range.file.key != chunk.file.key && chunk.offset == 0
+            } else {
+                range.file.key == chunk.file.key && chunk.offset == range.offset + range.len
+            }
         })
     }
 

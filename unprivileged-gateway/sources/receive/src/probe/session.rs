@@ -336,7 +336,8 @@ impl<S: AsyncRead + AsyncWrite> Session<'_, S> {
         if self.is_served(Signal::Logs) {
             let bytes = Bytes::from(bulk);
             let chunk_context = self.chunk_context();
-            self.logs.push(QueuedFrame::Bytes { seq, file, offset: head.offset, bytes, chunk_context }, permit);
+            let LogBytes { offset, has_more, .. } = head;
+            self.logs.push(QueuedFrame::Bytes { seq, file, offset, bytes, has_more, chunk_context }, permit);
         }
         Ok(())
     }

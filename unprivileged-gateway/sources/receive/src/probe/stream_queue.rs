@@ -38,6 +38,7 @@ pub(super) enum QueuedFrame {
         file: Arc<LogFile>,
         offset: u64,
         bytes: Bytes,
+        has_more: bool,
         chunk_context: ChunkContext,
     },
     /// The end of a file. It has no sequence number.

@@ -6,6 +6,7 @@ use super::SOURCE;
 use super::batch::{Batch, StreamRecords};
 use super::collector::{Collector, Room};
 use super::join::Joining;
+use crate::reading_clock::ReadingClock;
 use model::envelope::IntakeMetadata;
 use model::signal::Signal;
 use process::Pairs;
@@ -59,8 +60,7 @@ impl Appender {
     pub(super) async fn run(self, is_read: &CancellationToken, give_up: impl Future<Output = ()> + Clone) {
         let mut syncs = JoinSet::new();
         let mut joining = Joining::new();
-        // The clock for joining stands still while a batch is retried, because nothing is read then.
-        let mut began = Instant::now();
+        let mut reading_clock = ReadingClock::new(Instant::now().into_std());
         loop {
             let room = self.wal_room();
             self.collector.set_wal_room(room);
@@ -73,12 +73,12 @@ impl Appender {
             };
             let is_last = is_read.run_until_cancelled(gathered).await.is_none();
             let mut batch = self.collector.take_batch();
-            let appending = Instant::now();
-            let clock = (appending - began).as_nanos() as u64;
+            // Connections are not read while the WAL is short of room.
+            let clock = reading_clock
+                .tick(Instant::now().into_std(), if room == Room::Ample { GATHER } else { Duration::ZERO });
             self.join(&mut batch, &mut joining, clock);
             batch.groups.extend(joining.take((!is_last).then_some(clock)));
             let appended = self.append(batch, &give_up).await;
-            began += appending.elapsed();
             if !appended.is_empty() {
                 syncs.spawn(count_when_synced(appended, self.store.clone(), self.telemetry.clone()));
             }

@@ -43,10 +43,10 @@ fn script() -> Vec<u8> {
     let messages: [(u64, Message, Vec<u8>); 7] = [
         (0, Message::Hello(hello(1)), vec![]),
         (0, Message::Opened(opened(3, 1, 0)), vec![]),
-        (1, Message::LogBytes(LogBytes { file: 3, offset: 0 }), b"one\ntwo\n".to_vec()),
+        (1, Message::LogBytes(LogBytes { file: 3, offset: 0, has_more: false }), b"one\ntwo\n".to_vec()),
         (1, Message::Stacks(head), table.encode()),
         (0, Message::Status(Box::default()), vec![]),
-        (2, Message::LogBytes(LogBytes { file: 3, offset: 8 }), b"three\n".to_vec()),
+        (2, Message::LogBytes(LogBytes { file: 3, offset: 8, has_more: false }), b"three\n".to_vec()),
         (0, Message::Closed(Closed { file: 3, end: 14, reason: "deleted".into() }), vec![]),
     ];
     for (seq, message, bulk) in messages {
@@ -105,8 +105,8 @@ fn frames_out_of_order_and_files_never_announced_are_rejected() {
         out
     };
     let open = |file, id| Message::Opened(opened(file, id, 0));
-    let piece = |file| Message::LogBytes(LogBytes { file, offset: 0 });
-    let wild = Message::LogBytes(LogBytes { file: 1, offset: u64::MAX });
+    let piece = |file| Message::LogBytes(LogBytes { file, offset: 0, has_more: false });
+    let wild = Message::LogBytes(LogBytes { file: 1, offset: u64::MAX, has_more: false });
     let cases: [(&str, Vec<(u64, Message)>); 5] = [
         ("was not announced", vec![(1, piece(7))]),
         ("after frame 1", vec![(0, open(1, 1)), (1, piece(1)), (3, piece(1))]),

@@ -211,7 +211,7 @@ impl FakeConnection<'_> {
     }
 
     pub(super) fn bytes(&mut self, seq: u64, file: u32, offset: u64, text: &str) {
-        self.emit(seq, &Message::LogBytes(LogBytes { file, offset }), text.as_bytes());
+        self.emit(seq, &Message::LogBytes(LogBytes { file, offset, has_more: false }), text.as_bytes());
     }
 
     pub(super) fn close(&mut self, file: u32, end: u64) {

@@ -174,13 +174,10 @@ fn the_last_record_arrives_after_its_wait_and_when_its_file_is_deleted() {
 fn a_record_of_a_backlog_waits_for_the_next_turn_of_its_file() {
     let (start, rest) = (["ERROR a"], ["\tat b", "INFO c"]);
     for is_rotated in [false, true] {
-        // A record is cut at ten times this wait, which must be far more than a sync takes.
-        let (_fixture, mut probe, gateway) = setup_with(&RULES.replace("1m", "2s"));
+        let (_fixture, mut probe, gateway) = setup_with(&RULES.replace("1m", "200ms"));
         let mut connection = probe.greet(1);
-        let path = format!("shop_cart_{UID}/web/0.log").into_bytes();
-        let length = len(&start) + if is_rotated { 0 } else { len(&rest) };
-        connection.emit(0, &Message::Opened(Opened { path, length, rotated: is_rotated, ..opened(1, 7, 0) }), b"");
-        connection.bytes(1, 1, 0, &cri(&start));
+        connection.open_log(1, 7, 0);
+        connection.emit(1, &Message::LogBytes(LogBytes { file: 1, offset: 0, has_more: true }), cri(&start).as_bytes());
         if is_rotated {
             connection.rotate(1, len(&start));
         }
@@ -221,7 +218,11 @@ fn offsets_are_those_of_the_file_when_decoding_changes_the_length() {
     );
     let stored = utf16("\u{feff}ERROR ä\r\n\tat 上\r\n");
     let open = utf16("INFO b\r\n");
-    connection.emit(1, &Message::LogBytes(LogBytes { file: 1, offset: 0 }), &[&stored[..], &open].concat());
+    connection.emit(
+        1,
+        &Message::LogBytes(LogBytes { file: 1, offset: 0, has_more: false }),
+        &[&stored[..], &open].concat(),
+    );
     assert_eq!(connection.next_ack(), Ack::keep(1, stored.len() as u64));
     assert_eq!(gateway.records(), ["ERROR ä\n\tat 上"]);
     gateway.end();
@@ -297,4 +298,36 @@ process: [ { name: team, signal: logs, where: { tier: backend }, set: { team: bl
         assert_eq!(file.labels, [("team".to_owned(), "blue".to_owned())]);
         gateway.end();
     }
+}
+
+#[test]
+fn a_record_times_out_once_the_probe_has_found_no_further_line() {
+    let (_fixture, mut probe, gateway) = setup_with(&RULES.replace("1m", "200ms"));
+    let mut connection = probe.greet(1);
+    connection.open_log(1, 7, 0);
+    connection.emit(
+        1,
+        &Message::LogBytes(LogBytes { file: 1, offset: 0, has_more: true }),
+        cri(&["ERROR a"]).as_bytes(),
+    );
+    connection.bytes(2, 1, len(&["ERROR a"]), "");
+    eventually("the record", TIMEOUT, || {
+        connection.emit(0, &Message::Status(Box::default()), b"");
+        gateway.records() == ["ERROR a"]
+    });
+    gateway.end();
+}
+
+#[test]
+fn without_rules_the_probe_keeps_the_first_piece_of_a_line_until_the_line_is_whole() {
+    let (_fixture, mut probe, gateway) = setup();
+    let mut connection = probe.greet(1);
+    connection.open_log(1, 7, 0);
+    let start = cri(&["hello"]) + &cri(&["begin-"]).replace(" F ", " P ");
+    connection.emit(1, &Message::LogBytes(LogBytes { file: 1, offset: 0, has_more: true }), start.as_bytes());
+    assert_eq!(connection.next_ack(), Ack::keep(1, len(&["hello"])));
+
+    connection.bytes(2, 1, start.len() as u64, &cri(&["end"]));
+    eventually("the whole line", TIMEOUT, || gateway.records() == ["hello", "begin-end"]);
+    gateway.end();
 }

@@ -1,0 +1,179 @@
+//! Limits the disk space of the deleted files that stay open because the probe is behind.
+//!
+//! Nobody else can free that space, and `du` does not show it. So a deleted file is closed if its archive is open, and
+//! the oldest ones are given up when their file system becomes short of space. Their unread bytes are counted.
+
+use super::{Inode, OpenFiles};
+use crate::pod_log::compressed::Compressed;
+use crate::pod_log::tailed::TailedFile;
+use crate::pod_log::{LogSink, Now};
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::io::{self, ErrorKind};
+
+/// Deleted files leave the size of their file system divided by this free. A kubelet evicts pods below 10 to 15 %.
+const FREE_DIVISOR: u64 = 5;
+/// If others have used that space, deleted files may still take what is left divided by this.
+const REMAINDER_DIVISOR: u64 = 20;
+/// The time after its deletion during which a file may wait for the comparison with an archive.
+const COMPARING_MS: u64 = 3_000;
+
+/// The bytes of text that have not been read.
+#[derive(Default)]
+pub(in crate::pod_log) struct Unread {
+    pub(in crate::pod_log) named: u64,
+    pub(in crate::pod_log) deleted: u64,
+}
+
+/// `available` is the space that would be free without the deleted files.
+fn allowed_bytes(available: u64, size: u64) -> u64 {
+    available.saturating_sub(size / FREE_DIVISOR).max(available / REMAINDER_DIVISOR)
+}
+
+impl OpenFiles {
+    pub(in crate::pod_log) fn unread_bytes(&self) -> Unread {
+        let mut unread = Unread::default();
+        for (inode, file) in self.open.iter().filter(|(_, file)| !file.is_in_line) {
+            let total = if file.is_deleted() { &mut unread.deleted } else { &mut unread.named };
+            *total += if self.is_read(*inode, file) { 0 } else { file.unread_text() };
+        }
+        let unopened = self.queued.iter().filter(|found| !self.closed.contains_key(&found.location.inode()));
+        unread.named += unopened.map(|found| found.size).sum::<u64>();
+        unread
+    }
+
+    /// Call it when a round has not sent all that could be read.
+    pub(super) fn limit_deleted(&mut self, sink: &dyn LogSink, now: Now) {
+        let comparing = self.close_archived(sink, now);
+        let held = self.held_files();
+
+        // New files need descriptors too.
+        let excess = if self.queued.is_empty() { 0 } else { held.len().saturating_sub(self.files_max.div_ceil(2)) };
+        for inode in &held[..excess] {
+            self.give_up(*inode, "open_files", sink, now);
+        }
+
+        let mut by_device = BTreeMap::<u64, Vec<Inode>>::new();
+        for inode in &held[excess..] {
+            by_device.entry(inode.0).or_default().push(*inode);
+        }
+        for inodes in by_device.into_values() {
+            // Some network and FUSE file systems report no size.
+            let Ok((free, size @ 1..)) = self.open[&inodes[0]].disk_space() else { continue };
+            let mut held_bytes: u64 = inodes.iter().map(|inode| self.open[inode].allocated_bytes).sum();
+            let allowed = allowed_bytes(free.saturating_add(held_bytes), size);
+            for inode in inodes {
+                if held_bytes <= allowed || comparing.contains(&inode) {
+                    break;
+                }
+                held_bytes -= self.open[&inode].allocated_bytes;
+                self.give_up(inode, "disk_space", sink, now);
+            }
+        }
+    }
+
+    /// Returns the deleted files that have unread text, oldest first.
+    fn held_files(&self) -> Vec<Inode> {
+        let is_held = |inode: &Inode| {
+            self.open.get(inode).is_some_and(|file| file.is_deleted() && !file.is_hung() && !self.is_read(*inode, file))
+        };
+        let mut held: Vec<Inode> = self.ending.iter().copied().filter(is_held).collect();
+        held.sort_by_cached_key(|inode| (self.open[inode].gone_since, self.open[inode].order));
+        held
+    }
+
+    fn give_up(&mut self, inode: Inode, reason: &'static str, sink: &dyn LogSink, now: Now) {
+        let file = &self.open[&inode];
+        let bytes = file.unread_text();
+        let path = self.places[file.place].absolute(&file.path);
+        tracing::warn!(
+            ?path,
+            bytes,
+            reason,
+            "dropping the unread text of a deleted log file, because the node needs its resources; check that the \
+             gateway runs and accepts logs"
+        );
+        *self.dropped.entry(reason).or_default() += bytes;
+        self.close_file(inode, ipc::DROPPED, false, sink, now);
+    }
+
+    /// Closes the deleted files whose archives are open. Returns those for which that is not known yet.
+    fn close_archived(&mut self, sink: &dyn LogSink, now: Now) -> HashSet<Inode> {
+        let mut by_size = HashMap::<u32, Vec<Inode>>::new();
+        for inode in &self.ending {
+            if let Some(size) = self.open.get(inode).and_then(TailedFile::stated_size) {
+                by_size.entry(size).or_default().push(*inode);
+            }
+        }
+
+        let mut comparing = HashSet::new();
+        for inode in self.held_files() {
+            let file = &self.open[&inode];
+            let is_recent = file.gone_since.is_some_and(|since| now.mono < since + COMPARING_MS);
+            let Some(archives) = by_size.get(&(file.len as u32)).filter(|_| file.compressed.is_none()) else {
+                continue;
+            };
+            for archive in archives {
+                match self.is_archive_of(*archive, inode) {
+                    Ok(true) => {
+                        self.continue_with(*archive, inode, sink, now);
+                        break;
+                    }
+                    Err(error) if is_recent && error.kind() == ErrorKind::WouldBlock => _ = comparing.insert(inode),
+                    Ok(false) | Err(_) => {}
+                }
+            }
+        }
+        comparing
+    }
+
+    /// Compares a file with an archive that states its size. Fails with `WouldBlock` until the sandbox has replied.
+    fn is_archive_of(&mut self, archive: Inode, inode: Inode) -> io::Result<bool> {
+        let [Some(archive), Some(file)] = self.open.get_disjoint_mut([&archive, &inode]) else { return Ok(false) };
+        if archive.stream.is_some() || archive.place != file.place || archive.order < file.order {
+            return Ok(false);
+        }
+
+        if self.places[file.place].has_containers() {
+            // The first line has a time in nanoseconds, so no other file of the container has the same.
+            if archive.group != file.group {
+                return Ok(false);
+            }
+        } else {
+            // The archive is surveyed when it is resolved.
+            let survey = archive.compressed.as_ref().and_then(Compressed::surveyed).ok_or(ErrorKind::WouldBlock)?;
+            if survey.is_damaged || survey.tails.get(&file.size()) != Some(&file.tail_at(file.size())?) {
+                return Ok(false);
+            }
+        }
+
+        let first_line = match &file.stream {
+            Some(stream) => stream.head.line.clone(),
+            None => file.head(|_| false)?.line,
+        };
+        Ok(archive.head(|_| false)?.line == first_line)
+    }
+
+    /// Closes a file, and gives its place in the reading order to its archive, which continues at its position.
+    fn continue_with(&mut self, archive: Inode, inode: Inode, sink: &dyn LogSink, now: Now) {
+        let [Some(successor), Some(file)] = self.open.get_disjoint_mut([&archive, &inode]) else { return };
+        successor.order = file.order;
+        let own_group = std::mem::replace(&mut successor.group, file.group.clone());
+        self.groups.entry(own_group.clone()).or_default().retain(|other| *other != archive);
+
+        let group = self.groups.entry(file.group.clone()).or_default();
+        group.insert(group.iter().position(|other| *other == inode).unwrap_or(0), archive);
+        self.unresolved.insert(archive, 0);
+        self.close_file(inode, ipc::EVICTED, false, sink, now);
+        self.sort_group(&own_group, now);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn deleted_files_leave_a_fifth_of_the_disk_free_or_most_of_what_is_left() {
+        assert_eq!([1_000, 300, 200, 100, 0].map(|available| allowed_bytes(available, 1_000)), [800, 100, 10, 5, 0]);
+    }
+}
