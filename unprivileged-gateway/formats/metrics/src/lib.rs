@@ -17,6 +17,7 @@ pub mod offer;
 pub mod page;
 pub mod relabel;
 pub mod remote_write;
+pub mod retried;
 pub mod scrape;
 pub mod series;
 pub mod spans;

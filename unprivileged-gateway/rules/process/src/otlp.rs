@@ -55,6 +55,9 @@ impl StagePipeline {
         let mut result = ProcessedRequest::default();
         let enrichment = &intake_meta.resources;
         result.tally = Tally::of(intake_meta);
+        if signal == StageSignal::Metrics {
+            result.tally.request_id = metrics::retried::request_id(request, intake_meta);
+        }
         let source = intake_meta.source_name(FrameKind::OtlpLogs);
         let frame = FrameFields::of(&source, intake_meta);
         let mut fields = Fields(request);

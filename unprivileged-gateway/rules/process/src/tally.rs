@@ -34,6 +34,9 @@ pub struct Tally {
     /// The samples that the stages `sum` have taken, and their size.
     pub summed: Vec<Part>,
     pub(crate) summed_bytes: usize,
+    /// The [`metrics::retried::request_id`] of OTLP metrics, and the number of points that stages `sum` have seen.
+    pub(crate) request_id: u128,
+    pub(crate) points_seen: u64,
     /// The quotas that refuse senders, and that some record was within.
     admitted: Vec<Arc<str>>,
     /// The receive time of the records in Unix nanoseconds.

@@ -6,8 +6,11 @@ use super::{AHEAD_MAX_MS, DELAY_MS, LOOKBACK_MS, YOUNG_MS, heap_bytes};
 use crate::derived::mix;
 use std::collections::HashMap;
 
-/// The number of an input's deltas that are remembered.
-const PERIODS_MAX: usize = 8;
+/// An input remembers its deltas for at least [`LOOKBACK_MS`], within these numbers.
+const DELTAS_MIN: usize = 8;
+const DELTAS_MAX: usize = 1_024;
+/// A large first value counts if it is at most this many times the increase up to the next sample.
+const FIRST_VALUE_FACTOR: f64 = 2.0;
 /// Up to this number of inputs are kept in a list, which is smaller than a table.
 const LISTED_MAX: usize = 16;
 
@@ -22,8 +25,10 @@ pub(super) struct Input {
     /// The first sample, while another member may have the samples before it.
     pub(super) first: Option<Box<Increase>>,
     reset: Option<Box<RecentReset>>,
-    /// Hashes of the periods of its last deltas, by which a sender's retry is recognised.
-    periods: Box<[u64]>,
+    /// See the fields of [`Sample`].
+    delta_ids: Box<[u64]>,
+    older_deltas: u32,
+    may_be_new: bool,
 }
 
 /// What a sum gains between two times. For a gauge it may be negative.
@@ -39,22 +44,29 @@ impl Gain {
     }
 }
 
+fn delta_id(sample: &Sample) -> u64 {
+    if sample.delta_id == 0 { mix(sample.at_ms, sample.start_ms) } else { sample.delta_id }
+}
+
 impl Input {
     /// Returns the input that begins with a sample, and its first gain. A stale marker begins none.
     pub(super) fn begin(sample: Sample, kind: Kind, is_clustered: bool, now_ms: u64) -> Option<(Input, Gain)> {
-        let Sample { at_ms, start_ms, reading, is_new, .. } = sample;
-        let reading = reading?;
+        let Sample { at_ms, is_new, .. } = sample;
+        let reading = sample.reading.as_ref()?;
 
         let is_whole = kind != Kind::Counter || is_new;
         let gain = Gain::at(at_ms, if is_whole { reading.clone() } else { Reading::default() });
         let may_continue = is_clustered && (kind == Kind::Gauge || !is_whole);
-        let first = may_continue.then(|| Box::new(Increase { at_ms, reading: reading.clone(), due_ms: now_ms }));
-        let periods = (kind == Kind::Delta).then(|| mix(at_ms, start_ms)).into_iter().collect();
-        Some((Input { at_ms, start_ms, reading, seen_ms: now_ms, has_ended: false, first, reset: None, periods }, gain))
+        let first = may_continue.then(|| Increase { at_ms, reading: reading.clone(), due_ms: now_ms });
+        let delta_ids = if kind == Kind::Delta { vec![delta_id(&sample)] } else { Vec::new() };
+        Some((Input::of_sample(Sample { seen_ms: now_ms, first, delta_ids, ..sample }), gain))
     }
 
     /// Returns `None` for a repeat, and for a sample that a later one already includes.
     pub(super) fn follow(&mut self, sample: Sample, kind: Kind, received_ms: u64, now_ms: u64) -> Option<Gain> {
+        if kind == Kind::Delta && sample.reading.is_some() && !self.note_delta(delta_id(&sample), now_ms) {
+            return None;
+        }
         let Sample { at_ms, start_ms, reading, is_new, .. } = sample;
         let Some(reading) = reading else { return if kind == Kind::Gauge { self.end(at_ms) } else { None } };
 
@@ -64,6 +76,7 @@ impl Input {
             && let Some(first) = self.first.take_if(is_after)
         {
             let increase = if is_new { first.reading.clone() } else { first.reading.increase_since(&reading) };
+            self.may_be_new = false;
             self.first = (!is_new).then(|| Box::new(Increase { at_ms, reading, due_ms: now_ms }));
             return Some(Gain { since_ms: at_ms, at_ms: first.at_ms, reading: increase });
         }
@@ -78,15 +91,19 @@ impl Input {
         }
 
         let gain = match kind {
-            Kind::Delta => Gain::at(at_ms, self.note_period(mix(at_ms, start_ms)).then(|| reading.clone())?),
+            Kind::Delta => Gain::at(at_ms, reading.clone()),
             _ if !self.is_followed_by(at_ms, &reading, kind, received_ms) => return None,
             Kind::Gauge if self.has_ended => Gain::at(at_ms, reading.clone()),
             Kind::Gauge => Gain::at(at_ms, reading.minus(&self.reading)),
             Kind::Counter => {
                 self.reset.take_if(|reset| reset.until_ms + LOOKBACK_MS < at_ms || at_ms < reset.until_ms);
                 self.reset = self.reset_by(at_ms, &reading).or(self.reset.take());
-                let has_restarted = self.start_ms != 0 && self.at_ms < start_ms && start_ms <= at_ms;
-                let increase = if has_restarted { reading.clone() } else { reading.increase_since(&self.reading) };
+                let has_restarted = self.start_ms != 0 && self.at_ms < start_ms && start_ms < at_ms;
+                let mut increase = if has_restarted { reading.clone() } else { reading.increase_since(&self.reading) };
+                if std::mem::take(&mut self.may_be_new) && self.has_risen_as_fast(&reading) {
+                    increase.add(&self.reading);
+                    self.first = None;
+                }
                 Gain { since_ms: self.at_ms.min(at_ms), at_ms, reading: increase }
             }
         };
@@ -97,6 +114,11 @@ impl Input {
         self.seen_ms = now_ms;
         self.has_ended = false;
         Some(gain)
+    }
+
+    /// Whether the second sample of a counter shows that the first value could have risen in one interval.
+    fn has_risen_as_fast(&self, second: &Reading) -> bool {
+        self.reading.value <= FIRST_VALUE_FACTOR * (second.value - self.reading.value)
     }
 
     /// Returns the reset of a counter, if the next known sample shows one.
@@ -125,12 +147,19 @@ impl Input {
     }
 
     /// Returns false if the delta is a repeat.
-    fn note_period(&mut self, period: u64) -> bool {
-        if self.periods.contains(&period) {
+    fn note_delta(&mut self, id: u64, now_ms: u64) -> bool {
+        if self.delta_ids.contains(&id) {
             return false;
         }
-        let kept = &self.periods[self.periods.len().saturating_sub(PERIODS_MAX - 1)..];
-        self.periods = kept.iter().copied().chain([period]).collect();
+
+        let known = self.delta_ids.len();
+        let mut forgotten = known.saturating_sub(DELTAS_MAX - 1);
+        if now_ms / LOOKBACK_MS != self.seen_ms / LOOKBACK_MS {
+            forgotten = forgotten.max(known.saturating_sub(DELTAS_MIN).min(self.older_deltas as usize));
+            self.older_deltas = known as u32;
+        }
+        self.older_deltas = self.older_deltas.saturating_sub(forgotten as u32);
+        self.delta_ids = self.delta_ids[forgotten..].iter().copied().chain([id]).collect();
         true
     }
 
@@ -140,9 +169,11 @@ impl Input {
             std::mem::swap(self, &mut other);
         }
         self.reset = self.reset.take().or(other.reset.take());
-        let own = std::mem::replace(&mut self.periods, std::mem::take(&mut other.periods));
-        for period in own {
-            self.note_period(period);
+        self.may_be_new = false;
+        self.older_deltas = 0;
+        let own = std::mem::replace(&mut self.delta_ids, std::mem::take(&mut other.delta_ids));
+        for id in own {
+            self.note_delta(id, self.seen_ms);
         }
 
         let first =
@@ -169,14 +200,17 @@ impl Input {
             first: self.first.as_deref().cloned(),
             seen_ms: self.seen_ms,
             has_ended: self.has_ended,
-            periods: self.periods.to_vec(),
+            delta_ids: self.delta_ids.to_vec(),
+            older_deltas: self.older_deltas,
+            delta_id: 0,
+            may_be_new: self.may_be_new,
             reset: self.reset.as_deref().cloned(),
         }
     }
 
     /// Reverses [`Input::to_sample`].
     pub(super) fn of_sample(sample: Sample) -> Input {
-        let Sample { at_ms, start_ms, reading, first, seen_ms, has_ended, periods, reset, .. } = sample;
+        let Sample { at_ms, start_ms, reading, first, seen_ms, has_ended, delta_ids, reset, .. } = sample;
         let reading = reading.unwrap_or_default();
         Input {
             at_ms,
@@ -186,14 +220,16 @@ impl Input {
             has_ended,
             first: first.map(Box::new),
             reset: reset.map(Box::new),
-            periods: periods.into(),
+            delta_ids: delta_ids.into(),
+            older_deltas: sample.older_deltas,
+            may_be_new: sample.may_be_new,
         }
     }
 
     pub(super) fn heap_bytes(&self) -> usize {
         let first = self.first.as_ref().map_or(0, |first| heap_bytes(size_of::<Increase>()) + first.reading.bytes());
         let reset = self.reset.as_ref().map_or(0, |it| heap_bytes(size_of::<RecentReset>()) + it.reading.bytes());
-        heap_bytes(self.reading.bytes()) + first + reset + heap_bytes(size_of_val(&*self.periods))
+        heap_bytes(self.reading.bytes()) + first + reset + heap_bytes(size_of_val(&*self.delta_ids))
     }
 }
 

@@ -1,8 +1,12 @@
 //! What a stage passes to a [`super::Summer`], and what members send to each other. The tags must not change.
 
 use super::reading::Reading;
+use crate::derived::mix;
 use prost::Message;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+/// A counter that appears with at most this value has begun at zero. If that is wrong, the error is as small.
+const FIRST_VALUE_MAX: f64 = 1_000.0;
 
 /// How the samples of a series relate to each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
@@ -102,7 +106,7 @@ pub(super) struct Sample {
     /// It is `None` for a stale marker.
     #[prost(message, optional, tag = "4")]
     pub(super) reading: Option<Reading>,
-    /// Whether it is the last sample that a saved or moved sum has added. Only such a one has the fields from 7 on.
+    /// Whether it is the last sample that a saved or moved sum has added. Only such a one has the fields 7 to 12.
     #[prost(bool, tag = "5")]
     pub(super) is_counted: bool,
     /// Whether its series has just begun at zero.
@@ -115,11 +119,20 @@ pub(super) struct Sample {
     pub(super) seen_ms: u64,
     #[prost(bool, tag = "9")]
     pub(super) has_ended: bool,
-    /// Hashes of the periods of the last deltas.
+    /// The IDs of the last deltas.
     #[prost(fixed64, repeated, tag = "10")]
-    pub(super) periods: Vec<u64>,
+    pub(super) delta_ids: Vec<u64>,
     #[prost(message, optional, tag = "11")]
     pub(super) reset: Option<RecentReset>,
+    /// The number of `delta_ids` that are forgotten next.
+    #[prost(uint32, tag = "12")]
+    pub(super) older_deltas: u32,
+    /// What a delta has in common only with its retries. It is 0 in the samples of versions up to 0.5.
+    #[prost(fixed64, tag = "13")]
+    pub(super) delta_id: u64,
+    /// Whether its series has just appeared, and the next sample has to show that it has begun at zero.
+    #[prost(bool, tag = "14")]
+    pub(super) may_be_new: bool,
 }
 
 /// The last known sample before a reset. A later one from before the reset may still be on its way.
@@ -207,12 +220,28 @@ impl Part {
         self
     }
 
-    /// Makes an input that no member has seen count from zero, if it has begun recently. `is_known_new` says that its
-    /// target did not have it before. `start_ms` applies if the sample states no start.
-    pub fn begin_input(&mut self, is_known_new: bool, start_ms: u64) {
-        if let Some(first) = self.samples.first_mut() {
-            let start_ms = if first.start_ms > 0 { first.start_ms } else { start_ms };
-            first.is_new = is_known_new || start_ms > 0 && first.at_ms.abs_diff(start_ms) < super::YOUNG_MS;
+    /// Makes an input that no member has seen count from zero, if there is evidence that it has just begun there.
+    /// `has_appeared` says that its target did not have it before. `start_ms` applies if the sample states no start.
+    pub fn begin_input(&mut self, has_appeared: bool, start_ms: u64) {
+        let Some(first) = self.samples.first_mut() else { return };
+        let start_ms = if first.start_ms > 0 { first.start_ms } else { start_ms };
+        let is_young = start_ms > 0 && first.at_ms.abs_diff(start_ms) < super::YOUNG_MS;
+
+        // In OTLP, a start at the time of the point says only that the sender has not seen the series before.
+        if is_young && start_ms != first.at_ms {
+            first.is_new = true;
+        } else if is_young || has_appeared {
+            first.is_new = first.reading.as_ref().is_none_or(|reading| reading.value <= FIRST_VALUE_MAX);
+            first.may_be_new = !first.is_new;
+        }
+    }
+
+    /// Identifies a delta by its [`crate::retried::request_id`] and its number in that request.
+    pub fn identify_delta(&mut self, request_id: u128, number: u64, received_ns: u64) {
+        for sample in &mut self.samples {
+            // Without a time, the next request may have the same bytes.
+            let receipt = if sample.at_ms == 0 { received_ns } else { 0 };
+            sample.delta_id = mix(mix(request_id as u64, number), receipt);
         }
     }
 

@@ -1,6 +1,7 @@
 //! Finds the times at which the series of a `WriteRequest` have begun, from the series that state them.
 //!
-//! Those are `NAME_created` for one counter or histogram, and `process_start_time_seconds` for a whole target.
+//! Those are the series `NAME_created`. The start of the target's process is not used, because an exporter shows the
+//! counters of another system.
 
 use super::COUNTER_SUFFIXES;
 use crate::series;
@@ -12,7 +13,6 @@ use std::collections::HashMap;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 const CREATED: &str = "_created";
-const PROCESS: &str = "process_start_time_seconds";
 
 #[derive(Debug, Default)]
 pub struct Starts<'r> {
@@ -27,8 +27,7 @@ pub fn hash_labels<'a>(labels: impl Iterator<Item = (&'a str, &'a str)>) -> u64 
 }
 
 fn key(stem: &str, labels: &[(&str, &str)]) -> u64 {
-    let is_part =
-        |name: &str| if stem == PROCESS { ["job", "instance"].contains(&name) } else { ![NAME, "le"].contains(&name) };
+    let is_part = |name: &str| ![NAME, "le"].contains(&name);
     xxh3_64_with_seed(stem.as_bytes(), hash_labels(labels.iter().copied().filter(|(name, _)| is_part(name))))
 }
 
@@ -51,17 +50,17 @@ impl<'r> Starts<'r> {
         let Ok(series) = series::read_series(encoded) else { return 0 };
         let name = name_of(&series.labels);
         let stem = COUNTER_SUFFIXES.iter().find_map(|suffix| name.strip_suffix(suffix)).unwrap_or(name);
-        [stem, PROCESS].iter().find_map(|stem| by_key.get(&key(stem, &series.labels))).copied().unwrap_or(0)
+        by_key.get(&key(stem, &series.labels)).copied().unwrap_or(0)
     }
 
     fn read(&self) -> HashMap<u64, u64> {
-        let finders = [CREATED, PROCESS].map(memmem::Finder::new);
-        let may_state = |encoded: &&[u8]| finders.iter().any(|finder| finder.find(encoded).is_some());
+        let finder = memmem::Finder::new(CREATED);
+        let may_state = |encoded: &&[u8]| finder.find(encoded).is_some();
 
         let start = |encoded: &[u8]| {
             let series = series::read_series(encoded).ok()?;
             let name = name_of(&series.labels);
-            let stem = if name == PROCESS { name } else { name.strip_suffix(CREATED)? };
+            let stem = name.strip_suffix(CREATED)?;
             let (_, seconds) = series.samples.first().filter(|(_, seconds)| *seconds > 0.0)?;
             Some((key(stem, &series.labels), (seconds * 1e3) as u64))
         };

@@ -18,7 +18,7 @@ const REMEMBERED_MS: u64 = 3_600_000;
 const TOLERANCE_MS: u64 = 15_000;
 /// The maximum number of series that a sum begins.
 const TOTALS_MAX: usize = 8;
-/// The number of inputs in one part of a sum that moves, unless they are histograms.
+/// The number of inputs in one part of a sum that moves, unless they are histograms or deltas.
 const PART_INPUTS: usize = 500;
 /// The number of unwritten points that a series has while its senders are on time.
 const USUAL_POINTS: usize = 2;
@@ -436,9 +436,10 @@ impl Sum {
                 parts.push(Part::of(shape.clone(), Vec::new()));
                 size = 0;
             }
-            size += 1 + input.reading.buckets.len();
+            let sample = input.to_sample(id);
+            size += 1 + input.reading.buckets.len() + sample.delta_ids.len();
             let last = parts.len() - 1;
-            parts[last].samples.push(input.to_sample(id));
+            parts[last].samples.push(sample);
         }
         parts
     }

@@ -184,19 +184,19 @@ fn a_saved_sum_continues_exactly() {
 
 #[test]
 fn only_an_input_that_has_just_begun_counts_from_zero() {
-    for (is_known_new, start_second, expected) in
+    for (has_appeared, start_second, expected) in
         [(true, None, 7.0), (false, Some(190), 7.0), (false, Some(1), 0.0), (false, None, 0.0)]
     {
         let summer = &mut summer("a");
         let mut first = part(Kind::Counter, 1, 205, Some(7.0));
-        first.begin_input(is_known_new, start_second.map_or(0, ms));
+        first.begin_input(has_appeared, start_second.map_or(0, ms));
         receive(summer, first, 205);
         assert_eq!(values(summer, 215), [0.0, expected]);
     }
 }
 
 #[test]
-fn the_start_of_a_series_is_its_created_time_or_that_of_its_process() {
+fn the_start_of_a_series_is_its_created_time_and_never_that_of_its_process() {
     let mut writer = SeriesWriter::new(&[("job", "a")]);
     writer.sample("x_bucket", &[("le", "1"), ("k", "1")], 1.0, 0);
     writer.sample("x_bucket", &[("le", "1"), ("k", "2")], 1.0, 0);
@@ -206,7 +206,7 @@ fn the_start_of_a_series_is_its_created_time_or_that_of_its_process() {
 
     let starts = Starts::of(&request);
     let series = model::edit::all(&request, model::proto::remote_write::write_request::TIMESERIES);
-    assert_eq!(series.take(2).map(|it| starts.of_series(it)).collect::<Vec<_>>(), [9_000, 5_000]);
+    assert_eq!(series.take(2).map(|it| starts.of_series(it)).collect::<Vec<_>>(), [9_000, 0]);
 }
 
 #[test]
@@ -341,4 +341,31 @@ fn a_series_with_a_value_that_is_not_finite_is_not_taken() {
         stored::put_sample(&mut series, 1_000, value);
         assert_eq!(read_series(&series, Shape::default(), 1).is_some(), is_taken, "{value}");
     }
+}
+
+#[test]
+fn a_large_first_value_counts_only_with_a_start_or_if_the_counter_goes_on_as_fast() {
+    for (start_second, increase, expected) in
+        [(None, 1e3, 1e3), (Some(205), 1e3, 1e3), (Some(190), 1e3, 5e6 + 1e3), (None, 4e6, 9e6)]
+    {
+        let summer = &mut summer("a");
+        let mut first = part(Kind::Counter, 1, 205, Some(5e6));
+        first.begin_input(true, start_second.map_or(0, ms));
+        receive(summer, first, 205);
+        add(summer, Kind::Counter, 1, 208, Some(5e6 + increase));
+        assert_eq!(values(summer, 215), [0.0, expected], "{start_second:?}");
+    }
+}
+
+#[test]
+fn equal_deltas_all_count_and_only_a_repeated_request_does_not() {
+    let summer = &mut summer("a");
+    for request_id in [1, 2, 3, 1, 3] {
+        for number in 0..20 {
+            let mut delta = part(Kind::Delta, 1, 205, Some(1.0));
+            delta.identify_delta(request_id, number, 0);
+            receive(summer, delta, 205);
+        }
+    }
+    assert_eq!(values(summer, 215), [0.0, 60.0]);
 }

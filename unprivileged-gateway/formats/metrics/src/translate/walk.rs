@@ -12,6 +12,7 @@ use super::series_state::{Order, SeriesState};
 use super::series_writer::{TimeSeriesWriter, milliseconds};
 use super::writers::PointTimes;
 use super::{Collision, ROUND_BYTES, ResumePoint, TranslateCounts, TranslateOptions, Translator};
+use crate::retried;
 use crate::series::Type;
 use model::Malformed;
 use model::any_value::EncodeError;
@@ -22,7 +23,6 @@ use model::proto::otlp::{
 };
 use model::wire::{Fields, Value, WireError};
 use std::borrow::Cow;
-use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 
 /// The values of `AggregationTemporality`.
 const DELTA: u64 = 1;
@@ -156,14 +156,11 @@ pub(super) fn head(message: &[u8]) -> Result<Cow<'_, [u8]>, WireError> {
 }
 
 impl Walk<'_, '_> {
-    /// Whether the same request was seen before, because its sender missed the response. Timestamps cannot show this,
-    /// since those of different workers interleave.
+    /// Whether the same request was seen before, because its sender missed the response.
     pub(super) fn is_retry(&mut self) -> bool {
         let (raw, intake_meta) = self.request;
         *self.state.is_retry.get_or_insert_with(|| {
-            let pod =
-                intake_meta.enrichment_of(0).fold(0, |hash, (_, value)| xxh3_64(value.as_bytes()).wrapping_add(hash));
-            self.series_state.observe(xxh3_128_with_seed(raw, pod).into(), 0).0 == Order::Repeated
+            self.series_state.observe(retried::request_id(raw, intake_meta).into(), 0).0 == Order::Repeated
         })
     }
 

@@ -14,7 +14,7 @@ use crate::lines::LineView;
 use crate::otlp::GroupPass;
 use crate::point_identity::{point_identity, texts};
 use crate::series::{self, SeriesView};
-use crate::tally::RuleTally;
+use crate::tally::{RuleTally, Tally};
 use expression::{Arena, Fault, Field, Name, Reads};
 use metrics::derived::OVERFLOW;
 use metrics::series::Type;
@@ -207,8 +207,8 @@ impl Sum {
         match (admission, parts.first_mut()) {
             (Admission::Refused, _) => return Err(Fault::Invalid(MEMORY_IS_FULL)),
             (Admission::New, Some(first)) if first.kind() == Kind::Counter => {
-                let (is_known_new, start_ms) = (input.start)();
-                first.begin_input(is_known_new, start_ms);
+                let (has_appeared, start_ms) = (input.start)();
+                first.begin_input(has_appeared, start_ms);
             }
             _ => {}
         }
@@ -268,6 +268,8 @@ impl Sum {
         let loses_label = all.clone().any(|(name, _)| self.is_removed(name));
         let identity = of_tenant(point_identity(point, || Some(hash_labels(all)))?, point.shared.frame);
 
+        tally.all.points_seen += 1;
+        let Tally { request_id, points_seen, now, .. } = *tally.all;
         let stage = &tally.rule.name;
         let read = &|is_overflow, group| {
             let mut shape = self.complete(metric.clone(), group, point.shared.frame, stage);
@@ -276,7 +278,11 @@ impl Sum {
             if is_overflow {
                 attributes::put(&mut shape.labels, OVERFLOW, "true");
             }
-            sum::read_point(point.content, shape, identity).map(|part| vec![part])
+            let mut part = sum::read_point(point.content, shape, identity)?;
+            if part.kind() == Kind::Delta {
+                part.identify_delta(request_id, points_seen, now);
+            }
+            Some(vec![part])
         };
         let input = Input { metric: &metric.name, identity, records: 1, loses_label, read, start: &|| (false, 0) };
         Some(self.take(&input, labels.clone().chain(of_resource.clone()), tally))
