@@ -69,8 +69,16 @@ unsafe impl GlobalAlloc for BySize {
     }
 }
 
-/// Starts a thread that returns free memory to the kernel.
+/// Starts a thread that returns free memory to the kernel. Call it before other threads allocate.
 pub(crate) fn keep_returning_memory() {
+    // glibc gives each new thread the next of many arenas, and `malloc_trim` shrinks only the first. The threads that
+    // reloads start would leave their free buffers in all the others.
+    // SAFETY: the function takes no pointers, and only sets a number that later allocations read.
+    #[cfg(target_env = "gnu")]
+    unsafe {
+        nix::libc::mallopt(nix::libc::M_ARENA_MAX, 1);
+    }
+
     let started = std::thread::Builder::new().name("allocator".into()).spawn(|| {
         loop {
             std::thread::sleep(RELEASE_INTERVAL);
