@@ -10,6 +10,8 @@ use crate::transport;
 use crate::tunnel::Tunnel;
 use crate::wire::Message;
 use config::{EdgeDestination, EdgeTransport, ProxyChoice};
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use net::client_tls::{Alpn, TlsClient, TlsSettings};
 use net::connect::{ConnectSettings, Connector, ServerOrigin};
 use net::dns::{DnsResolver, Freshness};
@@ -28,6 +30,8 @@ use wal::NodeId;
 /// The timeout for a core to accept the connection, and then for its response to the first message.
 const RESPONSE_MAX: Duration = Duration::from_secs(10);
 const LOOK_UP_MAX: Duration = Duration::from_secs(5);
+/// The delay between the attempts at the addresses of one name, which then run concurrently.
+const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 /// The time that the connection close has to reach the core.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(200);
 /// The sizes of the headers of IPv4 and IPv6, of UDP, and of TCP with a TLS record and the datagram's length.
@@ -65,6 +69,14 @@ pub(super) struct Control {
     pub(super) inbox: MessageReader<RecvStream>,
 }
 
+/// Which addresses of the core's name are tried.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Addresses {
+    /// Only the one that the [`CoreSelector`] chooses, which moves on after a failure.
+    Selected,
+    All,
+}
+
 enum DialFailure {
     /// Nothing has come from a core, so the other path may work.
     Unreachable(String),
@@ -86,6 +98,11 @@ fn host_of(endpoint: &str) -> &str {
 
 fn unreachable(error: impl Display) -> DialFailure {
     DialFailure::Unreachable(error.to_string())
+}
+
+/// Names the proxy in an error, if there is one.
+fn described(dialer: &net::connect::Dialer<'_>, error: &dyn Display) -> String {
+    dialer.proxy().map_or(error.to_string(), |proxy| proxy.describe(&error.to_string()))
 }
 
 impl Dialer {
@@ -113,10 +130,16 @@ impl Dialer {
     }
 
     /// `name` is sent in the handshake.
-    pub(super) async fn dial(&self, paths: &[Path], config: &ClientConfig, name: &str) -> Result<Dialed, String> {
+    pub(super) async fn dial(
+        &self,
+        paths: &[Path],
+        addresses: Addresses,
+        config: &ClientConfig,
+        name: &str,
+    ) -> Result<Dialed, String> {
         let mut failures = Vec::new();
         for path in paths {
-            match self.dial_over(*path, config, name).await {
+            match self.dial_over(*path, addresses, config, name).await {
                 Ok(dialed) => return Ok(dialed),
                 Err(DialFailure::Rejected(why)) => return Err(format!("core {}: {why}", self.host())),
                 Err(DialFailure::Unreachable(why)) => {
@@ -133,17 +156,51 @@ impl Dialer {
         Err(format!("cannot reach the core {} {}; {advice}", self.host(), failures.join("; ")))
     }
 
-    async fn dial_over(&self, path: Path, config: &ClientConfig, name: &str) -> Result<Dialed, DialFailure> {
+    /// Returns the first connection that succeeds.
+    async fn dial_over(
+        &self,
+        path: Path,
+        addresses: Addresses,
+        config: &ClientConfig,
+        name: &str,
+    ) -> Result<Dialed, DialFailure> {
+        let mut attempts = FuturesUnordered::new();
+        for (index, address) in (0..).zip(self.candidates(path, addresses).await.map_err(unreachable)?) {
+            attempts.push(async move {
+                tokio::time::sleep(ATTEMPT_DELAY * index).await;
+                self.dial_address(path, address, config, name).await
+            });
+        }
+
+        let mut rejection = None;
+        let mut failures = Vec::new();
+        while let Some(attempt) = attempts.next().await {
+            match attempt {
+                Ok(dialed) => return Ok(dialed),
+                Err(DialFailure::Unreachable(why)) => failures.push(why),
+                Err(rejected) => rejection = Some(rejected),
+            }
+        }
+        Err(rejection.unwrap_or_else(|| unreachable(failures.join(", "))))
+    }
+
+    /// `address` is that of the proxy if the tunnel has one.
+    async fn dial_address(
+        &self,
+        path: Path,
+        address: SocketAddr,
+        config: &ClientConfig,
+        name: &str,
+    ) -> Result<Dialed, DialFailure> {
         let silence =
             |at: &dyn Display| unreachable(format!("no response from {at} within {} s", RESPONSE_MAX.as_secs()));
         let (address, endpoint, tunnel) = match path {
             Path::Udp => {
-                let address = self.select_core().await.map_err(unreachable)?;
                 let socket = transport::socket_for(address).and_then(|socket| TokioRuntime.wrap_udp_socket(socket));
                 (address, socket.and_then(|socket| self.endpoint(socket, path, address)).map_err(unreachable)?, None)
             }
             Path::Tcp => {
-                let opened = timeout(RESPONSE_MAX, self.open_tunnel()).await;
+                let opened = timeout(RESPONSE_MAX, self.open_tunnel(address)).await;
                 let (address, tunnel, endpoint) =
                     opened.map_err(|_| silence(&self.tcp_endpoint()))?.map_err(unreachable)?;
                 (address, endpoint, Some(tunnel))
@@ -168,40 +225,51 @@ impl Dialer {
         Endpoint::new_with_abstract_socket(EndpointConfig::default(), None, socket, Arc::new(TokioRuntime))
     }
 
-    async fn select_core(&self) -> Result<SocketAddr, String> {
-        let host = self.host();
-        let found = match timeout(LOOK_UP_MAX, tokio::net::lookup_host(&self.to.endpoint)).await {
-            Ok(Ok(found)) => found.collect::<Vec<_>>(),
-            Ok(Err(error)) => return Err(format!("cannot look up {host}: {error}")),
-            Err(_) => return Err(format!("looking up {host} took longer than {} s", LOOK_UP_MAX.as_secs())),
-        };
-        self.cores.select(&found, Instant::now()).ok_or_else(|| format!("{host} has no address"))
+    /// Returns at least one address.
+    async fn candidates(&self, path: Path, addresses: Addresses) -> Result<Vec<SocketAddr>, String> {
+        let host = if path == Path::Udp { self.host() } else { host_of(self.tcp_endpoint()) };
+        let found = timeout(LOOK_UP_MAX, self.look_up(path)).await;
+        let (found, is_proxy) =
+            found.map_err(|_| format!("looking up {host} took longer than {} s", LOOK_UP_MAX.as_secs()))??;
+
+        let selected = self.cores.select(&found, Instant::now()).ok_or_else(|| format!("{host} has no address"))?;
+        Ok(if is_proxy || addresses == Addresses::All { found } else { vec![selected] })
+    }
+
+    /// Returns the addresses of a path, and whether they are those of a proxy.
+    async fn look_up(&self, path: Path) -> Result<(Vec<SocketAddr>, bool), String> {
+        if path == Path::Udp {
+            let found = tokio::net::lookup_host(&self.to.endpoint).await;
+            return Ok((found.map_err(|error| format!("cannot look up {}: {error}", self.host()))?.collect(), false));
+        }
+
+        let (connector, origin) = self.tcp_route();
+        let dialer = connector.dialer(&origin, Alpn::Http2).map_err(|error| error.to_string())?;
+        let found = dialer.resolve(Freshness::Current).await.map_err(|error| described(&dialer, &error))?;
+        Ok((found, dialer.proxy().is_some()))
     }
 
     fn tcp_endpoint(&self) -> &str {
         self.to.tcp_endpoint.as_ref().unwrap_or(&self.to.endpoint)
     }
 
-    async fn open_tunnel(&self) -> Result<(SocketAddr, Tunnel, Endpoint), String> {
+    fn tcp_route(&self) -> (Connector, ServerOrigin) {
         let settings = ConnectSettings::new(None, &self.to.common.route, ProxyChoice::Environment);
-        let connector = Connector::new(settings, DnsResolver::system());
         // As for gRPC without TLS, a proxy is asked for a tunnel, and the connector starts no handshake in it.
         let origin = ServerOrigin { https: false, address: self.tcp_endpoint().into() };
-        let dialer = connector.dialer(&origin, Alpn::Http2).map_err(|error| error.to_string())?;
-        let described =
-            |error: &dyn Display| dialer.proxy().map_or(error.to_string(), |it| it.describe(&error.to_string()));
+        (Connector::new(settings, DnsResolver::system()), origin)
+    }
 
-        let mut addresses = dialer.resolve(Freshness::Current).await.map_err(|error| described(&error))?;
-        if dialer.proxy().is_none() {
-            addresses = self.cores.select(&addresses, Instant::now()).into_iter().collect();
-        }
-        let connection = dialer.connect(&addresses, &mut |_| {}).await.map_err(|error| described(&error))?;
+    async fn open_tunnel(&self, address: SocketAddr) -> Result<(SocketAddr, Tunnel, Endpoint), String> {
+        let (connector, origin) = self.tcp_route();
+        let dialer = connector.dialer(&origin, Alpn::Http2).map_err(|error| error.to_string())?;
+        let connection = dialer.connect(&[address], &mut |_| {}).await.map_err(|error| described(&dialer, &error))?;
 
         // This TLS only lets the connection pass firewalls. QUIC inside it verifies the core.
         let tls =
             TlsClient::new(TlsSettings { insecure: true, ..TlsSettings::default() }).map_err(|e| e.to_string())?;
         let stream = tls.connect(connection.stream, host_of(self.tcp_endpoint()), Alpn::Http1).await;
-        let stream = stream.map_err(|error| described(&format!("the TLS handshake failed: {error}")))?;
+        let stream = stream.map_err(|error| described(&dialer, &format!("the TLS handshake failed: {error}")))?;
 
         let peer = connection.peer;
         let started = Tunnel::start(stream, peer, |socket| self.endpoint(socket, Path::Tcp, peer));

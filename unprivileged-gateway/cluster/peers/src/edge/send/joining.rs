@@ -1,6 +1,6 @@
 //! Gets the first certificate from the core, in exchange for a token.
 
-use super::dial::Dialer;
+use super::dial::{Addresses, Dialer};
 use crate::join::{CORE_NAME, Identity, Token};
 use crate::transport;
 use crate::wire::{Message, Refused};
@@ -37,7 +37,7 @@ pub(super) async fn join_unless_used(dialer: &Dialer, identity: &Identity, token
     let key = identity.new_key(Some(token))?;
     let tls = Identity::tls_for_joining(token).map_err(unreachable)?;
     let config = transport::client(tls, Congestion::default()).map_err(unreachable)?;
-    let dialed = dialer.dial(dialer.paths(), &config, CORE_NAME).await.map_err(unreachable)?;
+    let dialed = dialer.dial(dialer.paths(), Addresses::All, &config, CORE_NAME).await.map_err(unreachable)?;
     let response = dialed.greet(&Message::CertificateRequest(key.request.clone())).await;
     dialed.finish().await;
 

@@ -3,7 +3,7 @@
 //! The certificates are read again for each connection. While a connection runs over TCP, one over UDP is tried from
 //! time to time, and replaces it.
 
-use super::dial::{Control, Dialed, Dialer, Path, explained};
+use super::dial::{Addresses, Control, Dialed, Dialer, Path, explained};
 use super::joining::{JoinError, join_unless_used};
 use super::link::{ConnectFailure, Connected, Connector, Ends, Link, Stream, Transport, WriteChunks};
 use crate::edge::message_reader::MessageReader;
@@ -177,7 +177,7 @@ impl QuicConnector {
         };
         let config =
             transport::client_with(tls, to.congestion, self.keep_alive()).map_err(|error| error.to_string())?;
-        let dialed = self.dialer.dial(paths, &config, name).await?;
+        let dialed = self.dialer.dial(paths, Addresses::Selected, &config, name).await?;
 
         let queries = Some(QueryOffer { permission: self.permission(), forwards: Signals::of(&to.signals) });
         let hello = Hello { version: VERSION, node: *node, epoch: *epoch, name: node_name.clone(), queries };
