@@ -90,7 +90,8 @@ pub(crate) struct Named {
 pub(crate) enum Remedy {
     /// The records are quarantined.
     None,
-    OtherStream,
+    /// The records are sent again at once, in a request of their own.
+    Again,
     /// The records are sent again without a part that the backend does not support.
     Reduced,
     Slower(Throttle),

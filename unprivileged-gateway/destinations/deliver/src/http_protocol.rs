@@ -75,7 +75,7 @@ pub(crate) trait HttpProtocol: Send + Sync {
         let is_success = (200..300).contains(&reply.status);
         let message = if is_success { None } else { self.error_message(&reply.body) };
         let mut response = Response::http(reply, message.as_deref().map(str::as_bytes), self.backends());
-        if response.known.is_some_and(|known| known.effect == Effect::Confirmed) {
+        if response.is_truncated || response.known.is_some_and(|known| known.effect == Effect::Confirmed) {
             return response;
         }
         response.invalid.is_rest_stored |= !is_success && self.has_stored_some(reply);

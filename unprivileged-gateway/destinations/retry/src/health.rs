@@ -13,7 +13,7 @@ pub(crate) const QUICK_PAUSE: Duration = Duration::from_millis(4);
 pub(crate) const FIRST_PAUSE: Duration = Duration::from_millis(100);
 /// The maximum backoff. A destination that recovers is noticed within this time.
 const PAUSE_MAX: Duration = Duration::from_secs(5);
-/// The minimum learnt size limit. A failure that looks like a smaller limit may have another cause.
+/// The minimum learnt size limit, unless the destination names its limit. Other failures may have another cause.
 pub(crate) const LEARNT_BYTES_MIN: usize = 32 << 10;
 /// A learnt size limit is doubled after this many accepted requests, in case the destination's limit was raised.
 const RAISE_AFTER: u32 = 64;
@@ -133,9 +133,9 @@ impl Health {
         }
     }
 
-    /// Records that a request of this size was too large.
+    /// Limits the next requests to this size.
     pub(crate) fn learn_limit(&mut self, bytes: usize) {
-        self.learnt_bytes = (self.learnt_bytes.0.min(bytes / 2).max(LEARNT_BYTES_MIN), 0);
+        self.learnt_bytes = (self.learnt_bytes.0.min(bytes), 0);
     }
 
     pub(crate) fn request_bytes(&self, options: &Options) -> usize {

@@ -248,6 +248,10 @@ impl<R: Request> Engine<R> {
     fn failed(&mut self, key: BacklogKey, mut entry: Entry<R>, response: Response, now: Instant) -> Option<(R, Fate)> {
         entry.failed_at = entry.failed_at.or((!response.is_general()).then_some(now));
         let failure = response.failure();
+        if failure == Some(Failure::TooLarge) && response.is_general() && !entry.is_single() {
+            self.health.learn_limit(entry.request.bytes().div_ceil(2));
+            return self.put_back(key, entry, response);
+        }
         if self.health.is_down || failure == Some(Failure::Unreachable) || response.is_withdrawn {
             entry.failures.count += 1;
             entry.state = self.pause(&entry, response, now).unwrap_or(EntryState::Ready);
@@ -258,7 +262,7 @@ impl<R: Request> Engine<R> {
         let is_large = !entry.is_single() && !entry.is_explained() && bytes > LEARNT_BYTES_MIN;
         let is_above_burst = failure == Some(Failure::Limited) && entry.failures.count >= ABOVE_BURST_AFTER;
         if is_large && (failure == Some(Failure::TooLarge) || is_above_burst) {
-            self.health.learn_limit(bytes);
+            self.health.learn_limit(LEARNT_BYTES_MIN.max(bytes / 2));
             return self.put_back(key, entry, response);
         }
         if response.is_general() {

@@ -137,6 +137,8 @@ pub(super) const KNOWN: &[Known] = {
         known(Mimir, ERRORS, &["too-far-in-future"], skipped("out_of_bounds", Time),
             "correct the sender's clock, or raise `creation_grace_period`"),
         known(Mimir, ERRORS, &["too-far-in-past"], skipped("out_of_bounds", Time), "raise `past_grace_period`"),
+        known(Mimir, ERRORS, &["exceeded the ingestion burst size limit"], Effect::Waits(Failure::TooLarge),
+            "raise `ingestion_burst_size`, or lower the destination's `limits.samples`"),
         known(Mimir, ERRORS, &["err-mimir-tenant-max-ingestion-rate"], RATE_LIMIT,
             "raise `ingestion_rate` and `ingestion_burst_size`"),
         known(Mimir, ERRORS, &["err-mimir-tenant-max-request-rate"], RATE_LIMIT,
@@ -210,8 +212,10 @@ pub(super) const KNOWN: &[Known] = {
         known(Tempo, ERRORS, &["invalid traceid length", "invalid spanid length", "trace ids must be 128 bit"],
             REFUSED, "correct the sender"),
         known(Tempo, ERRORS, &["rate_limited"], RATE_LIMIT, "raise `rate_limit_bytes` and `burst_size_bytes`"),
-        known(Tempo, ERRORS, &["live_traces_exceeded"], RATE_LIMIT, "raise `max_traces_per_user`"),
-        known(Tempo, ERRORS, &["trace_too_large"], refused("trace_too_large", Content), "raise `max_bytes_per_trace`"),
+        known(Tempo, ERRORS, &["live_traces_exceeded"], RATE_LIMIT,
+            "raise `max_traces_per_user`; only old versions of Tempo report this limit"),
+        known(Tempo, ERRORS, &["trace_too_large"], refused("trace_too_large", Content),
+            "raise `max_bytes_per_trace`; only old versions of Tempo report this limit"),
 
         known(Pyroscope, ERRORS, &["larger than configured max"], TOO_LARGE, "raise `grpc_server_max_recv_msg_size`"),
         // `/ingest` responds with 422 to every error, and has the cause only in its text.

@@ -8,15 +8,16 @@ pub(crate) mod known;
 use config::SecretMask;
 use http::HeaderMap;
 use known::{Backend, Effect, Known};
-use net::http::{NoReply, Reply, Stage, one_line};
+use net::http::{NoReply, RESPONSE_BYTES_MAX, Reply, Stage, one_line};
 use retry::{Failed, Failure, Invalid, Meaning, Status};
 use std::time::{Duration, SystemTime};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// How much of a body is searched for phrases.
-const SEARCHED_BYTES: usize = logs::loki::push_response::TEXT_BYTES_MAX;
+const SEARCHED_BYTES: usize = 64 << 10;
 /// A body up to this size, such as `OK`, is not a web page, although some frameworks label it as HTML.
 const WORD_BYTES_MAX: usize = 16;
+pub(crate) const TOO_LONG: &str = "the response is longer than 4 MiB";
 
 #[derive(Clone, Debug)]
 pub(crate) struct Response {
@@ -29,6 +30,8 @@ pub(crate) struct Response {
     pub(crate) retry_after: Option<Duration>,
     /// The backend's own text. It is not masked, so it must not be shown.
     pub(crate) message: String,
+    /// Whether the body was too long to be read to its end. Such a response confirms no record.
+    pub(crate) is_truncated: bool,
     /// The description for users: the status, the URL and the message. It is empty for a plain success.
     pub(crate) text: String,
     /// The number of records that an OTLP backend rejected in a partial success.
@@ -39,8 +42,8 @@ pub(crate) struct Response {
 
 impl Response {
     pub(crate) fn new(status: Status, message: &[u8], backends: &[Backend]) -> Response {
-        let message = String::from_utf8_lossy(&message[..message.len().min(SEARCHED_BYTES)]).into_owned();
-        let searched = if is_binary(&message) { "" } else { &message };
+        let message = String::from_utf8_lossy(message).into_owned();
+        let searched = if is_binary(&message) { "" } else { &message[..message.floor_char_boundary(SEARCHED_BYTES)] };
         let known = Known::find(backends, status, searched);
         let meaning = known.and_then(Known::meaning).unwrap_or_else(|| status.meaning(searched));
         let invalid = match known.map(|known| known.effect) {
@@ -54,6 +57,7 @@ impl Response {
             invalid,
             retry_after: None,
             message,
+            is_truncated: false,
             text: String::new(),
             rejected: 0,
             stage: Stage::Sent,
@@ -90,7 +94,20 @@ impl Response {
         } else if is_page && reply.status < 300 {
             response.message = format!("received a web page instead of a backend response: {}", response.message);
         }
+        if reply.body.len() >= RESPONSE_BYTES_MAX {
+            response.mark_truncated();
+        }
         Response { retry_after: retry_after(&reply.headers, SystemTime::now()), ..response }
+    }
+
+    fn mark_truncated(&mut self) {
+        self.is_truncated = true;
+        if self.meaning == Meaning::Success {
+            self.refuse(TOO_LONG);
+        } else if self.known.is_some_and(|known| known.effect == Effect::Named) {
+            // A smaller request gets a shorter list of rejected entries.
+            self.meaning = Meaning::Failed(Failure::TooLarge);
+        }
     }
 
     /// Turns a success into a refusal, because the response shows that nothing was stored.

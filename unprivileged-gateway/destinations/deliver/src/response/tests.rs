@@ -243,7 +243,9 @@ fn in_words(effect: Effect) -> (&'static str, String) {
             if is_rest_stored { "stored" } else { "may be lost" },
             format!("quarantines as `{reason}` or `unconfirmed`"),
         ),
-        Effect::Fails(Failure::TooLarge) => ("not stored", "sends smaller requests".into()),
+        Effect::Fails(Failure::TooLarge) | Effect::Waits(Failure::TooLarge) => {
+            ("not stored", "sends smaller requests".into())
+        }
         Effect::Usual | Effect::Fails(_) => ("not stored", "retries".into()),
         Effect::Waits(_) => ("not stored", "retries, and suspects no record".into()),
     }

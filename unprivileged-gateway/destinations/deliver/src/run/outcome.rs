@@ -157,7 +157,7 @@ impl DestinationLoop {
 
             match remedy {
                 Remedy::None => self.reject(name, &push, reason, &described.text, push.items),
-                Remedy::OtherStream => again.push((push, None)),
+                Remedy::Again => again.push((push, None)),
                 Remedy::Reduced => {
                     if let Some(warning) = encoder.borrow_mut().reduce() {
                         tracing::warn!(destination = %self.setup.id, answer = described.text, "{warning}");

@@ -1,8 +1,7 @@
 //! Finds the entries that Loki's response to a push refers to, so that only they are sent again or quarantined.
 //!
-//! The response is untrusted. It is truncated to [`TEXT_BYTES_MAX`] and searched for known phrases and label sets,
-//! without assuming a structure. A response with neither a known phrase nor a stream of the push refers to no entry,
-//! because it may come from a proxy.
+//! The response is untrusted. It is searched for known phrases and label sets, without assuming a structure. A response
+//! with neither a known phrase nor a stream of the push refers to no entry, because it may come from a proxy.
 //!
 //! Limitation: Loki reports only the result of the last stream that each ingester stored. A stream that may be
 //! rate-limited therefore needs a separate push.
@@ -10,14 +9,8 @@
 use super::pushed::{Entry, Pushed};
 use std::collections::BTreeSet;
 
-/// The maximum number of bytes of a response that are searched and kept.
-pub const TEXT_BYTES_MAX: usize = 64 << 10;
-/// The maximum number of streams that are extracted from one response.
+/// The maximum number of streams that are extracted from one message.
 pub const STREAMS_MAX: usize = 1_024;
-
-fn bounded(body: &str) -> &str {
-    body.get(..body.floor_char_boundary(TEXT_BYTES_MAX)).unwrap_or_default().trim()
-}
 
 /// Entries of a push that were not stored, for one reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -83,9 +76,10 @@ const PHRASES: [(&str, &str, Selector); 16] = [
 /// The words with which Loki's messages name a stream.
 const INTRODUCTIONS: [&str; 5] = ["stream '{", "stream {", "stream: {", "stream: '{", "labels '{"];
 
-/// Returns the entries that Loki reports it did not store, by reason. If there are any, the others are stored.
+/// Returns the entries that Loki reports it did not store, by reason. If there are any, the others are stored, so
+/// `reported` must be the whole response.
 pub fn rejected(push: &Pushed, reported: &str) -> Vec<Rejected> {
-    let reported = bounded(reported);
+    let reported = reported.trim();
     // A proxy that repeats the request has its label sets too, but does not introduce them as Loki does.
     let is_introduced = INTRODUCTIONS.iter().any(|words| reported.contains(words));
     let named = if is_introduced { streams(reported) } else { Vec::new() };
@@ -96,6 +90,9 @@ pub fn rejected(push: &Pushed, reported: &str) -> Vec<Rejected> {
     let mut all: Vec<Rejected> = Vec::new();
     let mut assigned: BTreeSet<usize> = BTreeSet::new();
     for (count, text) in statements(reported) {
+        if assigned.len() == push.entries() {
+            break;
+        }
         let (_, reason, selector) =
             PHRASES.into_iter().find(|(phrase, ..)| text.contains(phrase)).unwrap_or(("", "refused", Selector::Stream));
         // A message without a count refers to the whole stream.
@@ -127,13 +124,17 @@ pub fn rejected(push: &Pushed, reported: &str) -> Vec<Rejected> {
 }
 
 /// Returns the streams that a message names, each with the index of its first entry. Returns all streams if it names
-/// none that is in the push.
+/// none that is in the push, or more than are extracted.
 fn affected_streams<'a>(push: &'a Pushed, text: &str) -> Vec<(usize, &'a [Entry])> {
     let named = streams(text);
     let all = || push.streams().map(|(labels, first, entries)| (labels, (first, entries)));
     let affected_streams: Vec<_> =
         all().filter(|(labels, _)| named.iter().any(|name| name == labels)).map(|(_, s)| s).collect();
-    if affected_streams.is_empty() { all().map(|(_, stream)| stream).collect() } else { affected_streams }
+    if affected_streams.is_empty() || named.len() >= STREAMS_MAX {
+        all().map(|(_, stream)| stream).collect()
+    } else {
+        affected_streams
+    }
 }
 
 /// Returns the stream's entries that a message refers to, by index. Some selectors stop after `count`.
@@ -189,8 +190,8 @@ fn select_entries(
 fn statements(text: &str) -> Vec<(usize, &str)> {
     const LIKE: &str = " errors like: ";
     let counted = |part: &str| {
-        let (count, _) = part.split_once(LIKE)?;
-        count.parse::<usize>().ok()
+        let (count, rest) = part.split_at(part.bytes().take_while(u8::is_ascii_digit).count());
+        if rest.starts_with(LIKE) { count.parse::<usize>().ok() } else { None }
     };
     let mut starts: Vec<usize> = text.match_indices("; ").map(|(at, _)| at + 2).collect();
     starts.retain(|start| counted(&text[*start..]).is_some());
@@ -323,10 +324,10 @@ mod tests {
     }
 
     #[test]
-    fn huge_text_is_cut_and_its_streams_are_bounded() {
+    fn the_streams_of_a_huge_text_are_bounded() {
         let many: String = (0..20_000).map(|n| format!("for stream '{{n=\"{n}\"}}'")).collect();
-        assert!(bounded(&many).len() <= TEXT_BYTES_MAX && streams(&many).len() == STREAMS_MAX);
-        assert!(streams(bounded(&"é{".repeat(TEXT_BYTES_MAX))).is_empty());
+        assert_eq!(streams(&many).len(), STREAMS_MAX);
+        assert!(streams(&"é{".repeat(64 << 10)).is_empty());
     }
 
     const SECOND: u64 = 1_798_020_791; // 2026-12-23T10:13:11Z

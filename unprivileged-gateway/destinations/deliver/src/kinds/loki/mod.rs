@@ -29,6 +29,7 @@ use logs::loki::push_response::STREAM_RATE;
 use model::signal::Signal;
 use net::http::{NoReply, SetupError};
 use retry::Order;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use store::quarantine::Header;
@@ -56,6 +57,7 @@ impl Destination for config::Loki {
             encoders: LokiEncoders::new(encoder(self, settings.files.clone()), cores),
             rates: StreamRates::new(store.shards(signal).len() * settings.gateways),
             node: settings.node.clone(),
+            blocked_tenants: BTreeSet::new(),
         })))
     }
 
@@ -88,6 +90,8 @@ struct PushEncoder {
     encoders: LokiEncoders,
     rates: StreamRates,
     node: String,
+    /// The tenants whose ingestion Loki has reported as blocked, and for which no push has succeeded since.
+    blocked_tenants: BTreeSet<String>,
 }
 
 impl Encoder for PushEncoder {
@@ -102,9 +106,19 @@ impl Encoder for PushEncoder {
     }
 
     fn partial_result(&mut self, tenant: &str, push: &Push, response: &Response) -> Option<PartialResult> {
+        if rejections::is_blocked(response) {
+            self.blocked_tenants.insert(tenant.to_owned());
+        } else if response.is_plain_success() {
+            self.blocked_tenants.remove(tenant);
+        }
+
         let mut named = named_entries(push, response, &self.node).unwrap_or_default();
         if named.is_empty() && !response.is_plain_success() {
             return None;
+        }
+        // If a push of a blocked tenant has an invalid entry, Loki reports only that one, although it stores none.
+        if self.blocked_tenants.contains(tenant) {
+            named.extend(rejections::other_entries(push, &named));
         }
 
         let is_any_stored = named.iter().map(|named| named.push.items).sum::<u64>() < push.items;

@@ -16,7 +16,11 @@ pub(crate) fn named_entries(push: &Push, response: &Response, node: &str) -> Opt
     let (Form::Loki { is_late }, Status::Http(status @ (400 | 429))) = (&push.form, response.status) else {
         return None;
     };
-    let pushed = Pushed::read(&push.body).filter(|_| !is_binary(&response.message))?;
+    if response.is_truncated || is_binary(&response.message) {
+        return None;
+    }
+
+    let pushed = Pushed::read(&push.body)?;
     let mut named = Vec::new();
     for push_response::Rejected { reason, text, entries: numbers } in
         push_response::rejected(&pushed, &response.message)
@@ -33,7 +37,7 @@ pub(crate) fn named_entries(push: &Push, response: &Response, node: &str) -> Opt
             _ if status == 429 => return None,
             TOO_FAR_BEHIND if !is_late => {
                 entries = select(Change { label: Some((LATE, node)), ..Change::default() })?;
-                remedy = Remedy::OtherStream;
+                remedy = Remedy::Again;
             }
             NO_METADATA => {
                 let without = select(Change { without_metadata: true, ..Change::default() })?;
@@ -44,11 +48,27 @@ pub(crate) fn named_entries(push: &Push, response: &Response, node: &str) -> Opt
             }
             _ => {}
         }
-        let push = push.with_entries(entries, *is_late || matches!(remedy, Remedy::OtherStream));
+        let push = push.with_entries(entries, *is_late || matches!(remedy, Remedy::Again));
         // Loki writes a line for each entry.
         named.push(Named { push, numbers, remedy, reason, text: text.lines().next().unwrap_or_default().to_owned() });
     }
     Some(named).filter(|named| !named.is_empty())
+}
+
+/// Whether a response says that Loki stores nothing of the tenant, because of `block_ingestion_until`.
+pub(super) fn is_blocked(response: &Response) -> bool {
+    response.status == Status::Http(260) || response.message.contains("ingestion blocked")
+}
+
+/// Returns the entries that are not in `named`, so that they are sent again.
+pub(super) fn other_entries(push: &Push, named: &[Named]) -> Option<Named> {
+    let pushed = Pushed::read(&push.body)?;
+    let is_other = |number: &usize| named.iter().all(|named| !named.numbers.contains(number));
+    let numbers: BTreeSet<usize> = (0..pushed.entries()).filter(is_other).collect();
+    let entries = pushed.select(Change::default(), |number| numbers.contains(&number))?;
+
+    let push = push.with_entries(entries, matches!(push.form, Form::Loki { is_late: true }));
+    Some(Named { push, numbers, remedy: Remedy::Again, reason: "refused", text: String::new() })
 }
 
 /// Returns the entries of [`Push::unconfirmed`] streams that Loki may have dropped, other than those in `named`.

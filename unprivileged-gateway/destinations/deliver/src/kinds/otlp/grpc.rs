@@ -7,8 +7,8 @@ use super::protocol::{self, OtlpHttp};
 use crate::body::Body;
 use crate::connection::Attempt;
 use crate::http_protocol::{HttpProtocol, HttpRequest};
-use crate::response::Response;
 use crate::response::known::Backend;
+use crate::response::{Response, TOO_LONG};
 use http::HeaderValue;
 use http::header::{CONTENT_TYPE, TE};
 use net::http::{NoReply, RESPONSE_BYTES_MAX, Reply};
@@ -97,8 +97,6 @@ fn interpret(reply: &Reply, backend: &OtlpHttp) -> Response {
         }
     }
 }
-
-const TOO_LONG: &str = "the response is longer than 4 MiB";
 
 fn read_message(reply: &Reply) -> Result<Vec<u8>, &'static str> {
     let missing = "the response contains no message";
