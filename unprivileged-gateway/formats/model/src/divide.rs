@@ -31,9 +31,9 @@ pub struct RecordId {
 
 const PROGRAM: [&str; 5] = ["service.name", "service.instance.id", "k8s.namespace.name", "k8s.pod.name", "host.name"];
 /// The path from the request to a record, with the possible field numbers at each level.
-const LOGS_OR_SPANS: [&[u32]; 3] =
+pub(crate) const LOGS_OR_SPANS: [&[u32]; 3] =
     [&[request::RESOURCE_GROUPS], &[resource_group::SCOPE_GROUPS], &[scope_group::ITEMS]];
-const POINTS: [&[u32]; 5] = [
+pub(crate) const POINTS: [&[u32]; 5] = [
     &[request::RESOURCE_GROUPS],
     &[resource_group::SCOPE_GROUPS],
     &[scope_group::ITEMS],
@@ -42,7 +42,7 @@ const POINTS: [&[u32]; 5] = [
 ];
 
 /// Returns the nested messages that have one of these field numbers.
-fn messages<'a>(message: &'a [u8], numbers: &'a [u32]) -> impl Iterator<Item = (u32, &'a [u8])> {
+pub(crate) fn messages<'a>(message: &'a [u8], numbers: &'a [u32]) -> impl Iterator<Item = (u32, &'a [u8])> {
     Fields(message).readable().filter_map(|field| match field {
         (number, Value::Bytes(content)) if numbers.contains(&number) => Some((number, content)),
         _ => None,

@@ -19,6 +19,7 @@ use crate::Malformed;
 use crate::attributes::{self, ResourceAttributes, TABLE_BYTES_MAX};
 use crate::counted::Counted;
 use crate::pod_metadata::{MissingMetadata, RULES_MAX};
+use crate::record_limit::{self, TOO_MANY_RECORDS};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 
@@ -439,6 +440,9 @@ pub fn decode(payload: &[u8]) -> Result<(FrameKind, IntakeMetadata, &[u8]), Malf
         .map_err(|_| malformed("the intake metadata is not a MessagePack map", fixed))?;
     if !reader.is_empty() {
         return Err(malformed("unexpected bytes after the intake metadata", fixed + len - reader.len()));
+    }
+    if record_limit::is_exceeded(kind, raw) {
+        return Err(malformed(TOO_MANY_RECORDS, fixed + len));
     }
     Ok((kind, metadata, raw))
 }

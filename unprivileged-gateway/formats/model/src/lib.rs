@@ -33,6 +33,7 @@ pub mod pattern;
 pub mod pod_metadata;
 pub mod proto;
 pub mod quantity;
+pub mod record_limit;
 pub mod signal;
 pub mod snappy;
 pub mod sort;

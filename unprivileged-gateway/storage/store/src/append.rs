@@ -11,6 +11,7 @@ use crate::process::refusal_by_rules;
 use crate::{SignalLog, Store, frame_codec, is_sharded};
 use bytes::Bytes;
 use model::envelope::IntakeMetadata;
+use model::record_limit::{self, TOO_MANY_RECORDS};
 use model::signal::Signal;
 use process::Tally;
 use std::sync::atomic::Ordering;
@@ -28,6 +29,8 @@ pub const SCRAPE_SKIPPED_FROM: f64 = 0.95;
 pub(crate) const SUM_PEER: &str = "sum/";
 /// The rule under which records are counted as dropped if a stage `metric` is their only use.
 const ONLY_MEASURED: &str = "only_measured";
+/// The rule for spans whose only use is span metrics or the service graph.
+const ONLY_SPAN_METRICS: &str = "span_metrics";
 
 /// An appended frame whose sync can be awaited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,6 +43,11 @@ pub struct Receipt {
 impl Receipt {
     pub(crate) fn new(signal_log: &SignalLog, seq: u64) -> Receipt {
         Receipt { signal: signal_log.signal, shard: signal_log.shard, seq }
+    }
+
+    /// Returns the number of the frame if it is in this WAL.
+    pub(crate) fn seq_in(self, signal_log: &SignalLog) -> Option<u64> {
+        (self.signal == signal_log.signal && self.shard == signal_log.shard).then_some(self.seq)
     }
 }
 
@@ -54,9 +62,19 @@ pub enum AppendResult {
     Trim { from: u64, to: u64 },
     /// Earlier data is missing. Nothing was stored; resend from position `to`, or declare a gap.
     Rewind { to: u64 },
-    /// Nothing is to be stored, because `process` dropped the records or only span metrics need them, and the source
-    /// has no position to record.
+    /// Nothing is to be stored, because `process` dropped the records, and the source has no position to record.
     Dropped,
+}
+
+impl AppendResult {
+    pub(crate) fn of(signal_log: &SignalLog, appended: Appended) -> AppendResult {
+        match appended {
+            Appended::New { seq } => AppendResult::New(Receipt::new(signal_log, seq)),
+            Appended::Duplicate { seq } => AppendResult::Duplicate(Receipt::new(signal_log, seq)),
+            Appended::Trim { from, to } => AppendResult::Trim { from, to },
+            Appended::Rewind { to } => AppendResult::Rewind { to },
+        }
+    }
 }
 
 /// The result of [`Store::append_and_sync`].
@@ -137,7 +155,7 @@ impl Store {
         if let Some(refusal) = refusal_by_rules(&processed.tally, incoming.source, incoming.items, &self.0.telemetry) {
             return Err(refusal);
         }
-        let spans = self.0.spans.of_received(incoming, &processed, &stages);
+        let spans = self.0.derived.spans.of_received(incoming, &processed, &stages);
         let incoming = processed.modified.as_ref().unwrap_or(incoming);
         let original = if processed.modified.is_none() { original } else { None };
 
@@ -148,33 +166,23 @@ impl Store {
         let signal_log = match signal_log {
             Some(signal_log) if has_content => signal_log,
             _ => {
-                let appended = self.contribute_alone(contribution, signal_log, incoming.source)?;
+                let rule = if spans.is_some() { ONLY_SPAN_METRICS } else { ONLY_MEASURED };
+                let appended = self.contribute_alone(contribution, spans, signal_log, incoming.source)?;
                 self.count_intake(&processed.tally, incoming);
-                if let Some(spans) = spans {
-                    self.count_without_storing(spans, incoming.items);
-                } else if !processed.is_all_dropped && incoming.items > 0 {
-                    self.telemetry().processed(incoming.signal, ONLY_MEASURED, incoming.items.into());
+                if !processed.is_all_dropped && incoming.items > 0 {
+                    self.telemetry().processed(incoming.signal, rule, incoming.items.into());
                 }
                 return Ok(appended);
             }
         };
 
         let header = self.encode_header(incoming, spans.is_some());
-        let extras = Extras { original, after, companion: None };
-        let appended = if !self.0.derived.needs(&contribution) {
-            self.append_frame(signal_log, incoming, &header, extras)?
-        } else {
-            let append = |companion: &[u8]| {
-                self.append_frame(signal_log, incoming, &header, Extras { companion: Some(companion), ..extras })
-            };
-            self.contribute(contribution, append)?
-        };
+        let appended = self.contribute(contribution, spans, true, |companion| {
+            self.append_frame(signal_log, incoming, &header, Extras { original, after, companion })
+        })?;
 
         // Any other result is a repeat, or will be sent again, and must not be counted twice.
-        if let AppendResult::New(Receipt { shard, seq, .. }) = appended {
-            if let Some(spans) = spans {
-                self.0.spans.hold(spans, shard, seq);
-            }
+        if let AppendResult::New(_) = appended {
             crate::usage::count(incoming, self.0.telemetry.usage());
             self.count_intake(&processed.tally, incoming);
         }
@@ -198,7 +206,7 @@ impl Store {
     /// The header marks spans that are counted here, so that a gateway which receives them does not count them again.
     fn encode_header(&self, incoming: &IncomingFrame, are_spans_counted: bool) -> Vec<u8> {
         if are_spans_counted {
-            let marked = IntakeMetadata { counted: self.0.spans.counts(), ..incoming.intake_meta.clone() };
+            let marked = IntakeMetadata { counted: self.0.derived.spans.counts(), ..incoming.intake_meta.clone() };
             model::envelope::header(incoming.kind, &marked)
         } else {
             model::envelope::header(incoming.kind, &incoming.intake_meta)
@@ -213,6 +221,11 @@ impl Store {
         header: &[u8],
         Extras { original, after, companion }: Extras<'_>,
     ) -> Result<AppendResult, Refusal> {
+        // Stages may have made the records smaller, and readers must accept every frame that is acknowledged.
+        if incoming.body.iter().any(|part| record_limit::is_exceeded(incoming.kind, part)) {
+            return Err(too_large(TOO_MANY_RECORDS.to_owned()));
+        }
+
         let mut parts: Vec<&[u8]> = Vec::with_capacity(incoming.body.len() + 1);
         parts.push(header);
         parts.extend(incoming.body.iter().map(|part| &part[..]));
@@ -225,10 +238,7 @@ impl Store {
             parts.push(block);
         }
 
-        let previous_seq = match after {
-            Some(receipt) if receipt.signal == signal_log.signal && receipt.shard == signal_log.shard => receipt.seq,
-            _ => 0,
-        };
+        let previous_seq = after.and_then(|receipt| receipt.seq_in(signal_log)).unwrap_or(0);
         let draining = signal_log.draining.load();
         let frame = NewFrame {
             parts: &parts,
@@ -251,12 +261,11 @@ impl Store {
         let appended = appended.map_err(|refused| self.refusal(signal_log, &refused))?;
         signal_log.committer.wake(signal_log.log.pending().bytes, incoming.source.is_urgent());
 
-        Ok(match appended {
-            Appended::New { seq } => AppendResult::New(Receipt::new(signal_log, seq)),
-            Appended::Duplicate { seq } => AppendResult::Duplicate(Receipt::new(signal_log, seq)),
-            Appended::Trim { from, to } => AppendResult::Trim { from, to },
-            Appended::Rewind { to } => AppendResult::Rewind { to },
-        })
+        Ok(AppendResult::of(signal_log, appended))
+    }
+
+    pub(crate) fn outcome(&self, receipt: Receipt) -> Outcome {
+        self.shards(receipt.signal)[receipt.shard].log.outcome(receipt.seq)
     }
 
     /// Waits for the sync that covers a frame. This is cancel safe.
@@ -348,7 +357,7 @@ impl Store {
     }
 
     fn counts_spans(&self, signal: Signal) -> bool {
-        signal == Signal::Traces && !self.0.spans.counts().is_empty()
+        signal == Signal::Traces && !self.0.derived.spans.counts().is_empty()
     }
 
     /// Returns the synced ranges from which a source resumes after a restart, or `None` if the source is unknown.
@@ -403,12 +412,7 @@ impl Store {
     pub(super) fn refusal(&self, signal_log: &SignalLog, refused: &Refused) -> Refusal {
         match refused {
             Refused::Full { fraction, .. } => self.full(signal_log, *fraction),
-            Refused::TooLarge { .. } => Refusal {
-                class: RefusalClass::Invalid,
-                reason: RefusalReason::TooLarge,
-                message: refused.to_string(),
-                retry_after: None,
-            },
+            Refused::TooLarge { .. } => too_large(refused.to_string()),
             Refused::Overtakes { .. } => unavailable(RefusalReason::Order, refused.to_string()),
             Refused::Closed { .. } => unavailable(RefusalReason::Closed, refused.to_string()),
         }
@@ -455,6 +459,10 @@ impl Intake for Store {
             }
         }
     }
+}
+
+pub(crate) fn too_large(message: String) -> Refusal {
+    Refusal { class: RefusalClass::Invalid, reason: RefusalReason::TooLarge, message, retry_after: None }
 }
 
 fn refused_from(source: Source) -> f64 {

@@ -3,8 +3,7 @@
 //! Invariant: [`Store::append_and_sync`] succeeds only after the [`commit`] thread has synced the frame. Before that,
 //! the frame passes [`enrich`] and [`process`], and [`budget`] bounds its memory. A [`Ledger`] counts its outcome for
 //! each destination, [`QuarantineLog`] keeps rejected records, and [`reader`] supports the delivery loops.
-//! [`spans`] and [`derived`] make metrics of the accepted records, and [`release`] sends records that a `where` has
-//! held back.
+//! [`derived`] makes metrics of the accepted records, and [`release`] sends records that a `where` has held back.
 //!
 //! Logs and traces have `storage.shards` WALs, the other signals one. Non-OTLP data goes to the first shard (ADR 23).
 //!
@@ -17,8 +16,8 @@
 //! - `ledger/mod.rs` counts the records of each destination, and `quarantine/resolve.rs` purges rejected ones.
 //! - `reader/router.rs` splits frames by tenant, `reader/repeats.rs` merges repeated lines, and `release/search.rs`
 //!   finds held-back records.
-//! - `enrich/sender.rs` finds the pod of a sender. `spans.rs` and `derived/mod.rs` count records for the metrics that
-//!   are derived from them.
+//! - `enrich/sender.rs` finds the pod of a sender. `derived/mod.rs` counts records for the metrics that are derived
+//!   from them.
 
 mod append;
 pub mod budget;
@@ -56,13 +55,13 @@ mod retention;
 mod sampler_cursor;
 pub mod sampling;
 pub mod schedule;
-pub mod spans;
 mod unconfigured;
 mod usage;
 pub mod watch;
 
 pub use append::{AppendResult, PUSH_REFUSED_FROM, Receipt, SCRAPE_SKIPPED_FROM, SubmitResult};
 pub use commit::Committer;
+pub use derived::spans;
 pub use destination_config::{VIEW, destinations_of};
 pub use frames::frame_codec;
 pub use ledger::{AT_MOST, INTAKE_OFF, MAX_AGE, NOT_CONFIGURED, QUARANTINE_FULL};
@@ -150,7 +149,6 @@ struct Inner {
     telemetry: Telemetry,
     /// The stages that frames pass before they are appended.
     stages: ArcSwap<Stages>,
-    spans: Arc<spans::Spans>,
     derived: derived::Derived,
     clock_file: Mutex<clock_file::ClockFile>,
     offers: offers::Offers,
@@ -231,7 +229,6 @@ impl Store {
             path: path.clone(),
             telemetry,
             stages: ArcSwap::default(),
-            spans: Arc::new(spans::Spans::new(config)),
             derived,
             clock_file: Mutex::default(),
             offers: offers::Offers::default(),
@@ -363,6 +360,11 @@ impl Store {
 
     pub fn space(&self) -> &Space {
         &self.0.space
+    }
+
+    /// Whether the WAL of a signal has reached its first warning level, which retained records alone never cause.
+    pub fn is_filling(&self, signal: Signal) -> bool {
+        self.space().pressure(signal.name()).fraction >= telemetry::THRESHOLDS[0]
     }
 
     pub fn quarantine(&self) -> &QuarantineLog {

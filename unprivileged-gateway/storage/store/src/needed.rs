@@ -1,7 +1,8 @@
 //! Measures how much of a backlog its destination still has to get, and frees the space of the rest.
 //!
-//! A backlog is a range of a WAL, so it includes the records that a sampler or a condition keeps from its destination.
-//! The range is read only when its whole size would be a problem, and each frame only once.
+//! A backlog is a range of a WAL, so it includes the records that a sampler or a condition keeps from its destination,
+//! and those that were delivered ahead of the cursor. The range is read only when its whole size would be a problem,
+//! and each frame only once.
 //!
 //! Invariant: a frame that has not been measured counts as empty, so nothing is dropped because of it.
 //!
@@ -10,6 +11,7 @@
 use crate::reader::BATCH_BYTES;
 use crate::reader::backlog::exclusion;
 use crate::reader::file_lines::{self, OTLP_LINE_BYTES};
+use crate::reader::progress::{Generation, ProgressFiles};
 use crate::reader::whole::WholeRecords;
 use crate::recipient::{Recipient, is_copy};
 use crate::sampler_cursor::SAMPLER;
@@ -29,17 +31,49 @@ const READ_BYTES_MAX: u64 = 256 << 20;
 /// A stretch ends at this size, or when its needed part is `at_most` divided by the other number.
 const STRETCH_BYTES: u64 = 1 << 20;
 const STRETCHES_IN_LIMIT: u64 = 256;
+/// A stretch knows the shares of this many tenants. The rest of it is needed as long as any tenant lacks it.
+const TENANTS_MAX: usize = 32;
 /// From this fill level on, the needed spans are moved if they are at most their range divided by the other number.
 const MOVED_FROM: f64 = 0.6;
 const MOVED_DIVISOR: u64 = 4;
 
 /// Consecutive frames.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Default)]
 struct Stretch {
+    start_seq: u64,
     end_seq: u64,
     appended_at: u64,
     bytes: u64,
     needed_bytes: u64,
+    /// The parts of `needed_bytes` whose tenant is known.
+    by_tenant: BTreeMap<String, u64>,
+}
+
+impl Stretch {
+    fn add_tenants(&mut self, by_tenant: BTreeMap<String, u64>) {
+        for (tenant, bytes) in by_tenant {
+            self.needed_bytes += bytes;
+            if self.by_tenant.len() < TENANTS_MAX || self.by_tenant.contains_key(&tenant) {
+                *self.by_tenant.entry(tenant).or_default() += bytes;
+            }
+        }
+    }
+
+    /// Returns the needed bytes that a run of the delivery loop has not delivered. `routing` has chosen the tenants.
+    fn undelivered_bytes(&self, run: &Generation, routing: &Routing) -> u64 {
+        let seqs = self.start_seq..self.end_seq;
+        let share = |bytes: u64, frames: u64| bytes * frames / (seqs.end - seqs.start);
+
+        let mut undelivered = 0;
+        let mut unattributed = self.needed_bytes;
+        if run.routing == *routing {
+            for (tenant, bytes) in &self.by_tenant {
+                undelivered += share(*bytes, run.unfinished_frames(tenant, &seqs));
+                unattributed -= bytes;
+            }
+        }
+        undelivered + share(unattributed, run.most_unfinished_frames(&seqs))
+    }
 }
 
 /// The measured part of one backlog.
@@ -61,6 +95,30 @@ impl Backlog<'_> {
     /// Returns the first record that is neither finished nor due to be dropped.
     pub(crate) fn start(&self) -> u64 {
         self.shard.log.cursor(&self.ledger.id).map_or(u64::MAX, |cursor| cursor.seq.max(self.ledger.floor()))
+    }
+
+    /// Returns how far delivery has got beyond the cursor. The saved state is used because it also applies at a start.
+    pub(crate) fn progress(&self, store: &Store) -> Vec<Generation> {
+        let mut runs = ProgressFiles::new(store, &self.shard.log, &self.ledger.id).read().generations;
+        runs.retain(|run| run.upto > self.start());
+        runs
+    }
+
+    /// Like [`Backlog::measure`], but what has been delivered does not count as needed.
+    fn undelivered(
+        &self,
+        store: &Store,
+        config: &Config,
+        to: DestinationRef<'_>,
+    ) -> Result<VecDeque<Stretch>, ReadError> {
+        let mut stretches = self.measure(store, config, to)?;
+        let runs = self.progress(store);
+        let routing = to.routing();
+        for stretch in &mut stretches {
+            let undelivered = runs.iter().map(|run| stretch.undelivered_bytes(run, &routing));
+            stretch.needed_bytes = undelivered.fold(stretch.needed_bytes, u64::min);
+        }
+        Ok(stretches)
     }
 
     /// Measures the frames that are new, and returns the stretches from the start of the backlog on.
@@ -88,21 +146,21 @@ impl Backlog<'_> {
             }
             for mut frame in batch.frames {
                 let bytes = frame.payload.len() as u64;
-                let needed_bytes = match &route {
-                    _ if exclusion(&recipient, &mut frame).is_some() => 0,
-                    Some(route) if !is_copy(&frame) => wanted_bytes(&whole, route, &frame),
-                    _ => bytes,
-                };
-
                 let open = stretches.pop_back_if(|last| last.bytes < STRETCH_BYTES && last.needed_bytes < needed_max);
-                let before = open.unwrap_or(Stretch { appended_at: frame.appended_at, ..Stretch::default() });
-                let needed_bytes = before.needed_bytes + needed_bytes;
-                stretches.push_back(Stretch {
-                    end_seq: frame.seq + 1,
-                    bytes: before.bytes + bytes,
-                    needed_bytes,
-                    ..before
-                });
+                let new = Stretch { start_seq: frame.seq, appended_at: frame.appended_at, ..Stretch::default() };
+                let mut stretch = open.unwrap_or(new);
+                stretch.end_seq = frame.seq + 1;
+                stretch.bytes += bytes;
+
+                match &route {
+                    _ if exclusion(&recipient, &mut frame).is_some() => {}
+                    Some(route) if !is_copy(&frame) => match wanted_bytes(&whole, route, &frame) {
+                        Some(by_tenant) => stretch.add_tenants(by_tenant),
+                        None => stretch.needed_bytes += bytes,
+                    },
+                    _ => stretch.needed_bytes += bytes,
+                }
+                stretches.push_back(stretch);
                 read_bytes += bytes;
             }
         }
@@ -110,19 +168,23 @@ impl Backlog<'_> {
     }
 }
 
-/// Returns the part of a frame's size that belongs to the records which a route wants.
-fn wanted_bytes(whole: &WholeRecords, route: &Route, frame: &Frame) -> u64 {
+/// Returns the part of a frame's size that a route wants for each tenant, or `None` if no record can be read.
+fn wanted_bytes(whole: &WholeRecords, route: &Route, frame: &Frame) -> Option<BTreeMap<String, u64>> {
     let mut all = 0;
-    let mut wanted = 0;
+    let mut wanted = BTreeMap::<String, u64>::new();
     for part in whole.assemble(frame, &mut file_lines::assembler(0, OTLP_LINE_BYTES)).0 {
         let Some(part) = whole.open(&part) else { continue };
         part.stored().visit(&mut |record| {
             all += record.bytes() as u64 + 1;
-            wanted += if route.wants(record.record()) { record.bytes() as u64 + 1 } else { 0 };
+            if let Some(tenant) = route.wanted_by(record.record()) {
+                *wanted.entry(tenant).or_default() += record.bytes() as u64 + 1;
+            }
         });
     }
-    let bytes = frame.payload.len() as u64;
-    (bytes * wanted).checked_div(all).unwrap_or(bytes)
+    for bytes in wanted.values_mut() {
+        *bytes = *bytes * frame.payload.len() as u64 / all;
+    }
+    (all > 0).then_some(wanted)
 }
 
 /// Whether the WALs may have much that a destination does not get.
@@ -139,7 +201,7 @@ pub(crate) fn keep_newest(
     backlogs: &[Backlog<'_>],
     at_most: u64,
 ) -> Result<Vec<u64>, ReadError> {
-    let mut measured = backlogs.iter().map(|it| it.measure(store, config, to)).collect::<Result<Vec<_>, _>>()?;
+    let mut measured = backlogs.iter().map(|it| it.undelivered(store, config, to)).collect::<Result<Vec<_>, _>>()?;
     let mut floors: Vec<u64> = backlogs.iter().map(Backlog::start).collect();
 
     let mut needed: u64 = measured.iter().flatten().map(|stretch| stretch.needed_bytes).sum();

@@ -158,7 +158,7 @@ impl ReceivedLogs {
         }
 
         let alone = Contribution { measured: [&self.tally.measured, &[]], ..Contribution::default() };
-        if let AppendResult::New(receipt) = store.contribute_alone(alone, None, self.source)? {
+        if let AppendResult::New(receipt) = store.contribute_alone(alone, None, None, self.source)? {
             self.last = Some(receipt);
         }
         store.count_processed(&self.tally.take(), Signal::Logs);

@@ -1,15 +1,20 @@
 //! Appends the frames of other gateways unchanged, with one more hop and their node, epoch and sequence number.
 //!
-//! Duplicates are recognised by that origin. The payload is not validated again; a reader that cannot decode it
+//! Duplicates are recognised by that origin. Only the number of records is checked; a reader that cannot decode a frame
 //! quarantines it. Only the mark of [`crate::spans`] and a [`crate::name_label`] may be added to it.
 
+use crate::append::too_large;
+use crate::contribution::Contribution;
 use crate::intake::{Refusal, RefusalReason, unavailable};
-use crate::{Store, history, recipient};
+use crate::{AppendResult, Store, frame_codec, history, recipient};
+use bytes::Bytes;
+use model::Malformed;
+use model::record_limit::{RECORDS_MAX, TOO_MANY_RECORDS};
 use model::signal::Signal;
 use std::sync::atomic::Ordering;
 use telemetry::now_ns;
 use telemetry::source::Source;
-use wal::{Appended, Codec, DestinationId, Epoch, FrameOrigin, NewFrame, NodeId, Stream, StreamProgress};
+use wal::{Codec, DestinationId, Epoch, FrameOrigin, NewFrame, NodeId, Stream, StreamProgress};
 
 /// A frame from another gateway's WAL.
 #[derive(Clone, Copy, Debug)]
@@ -29,11 +34,27 @@ pub struct Relayed<'a> {
     pub is_ahead: bool,
 }
 
+impl Relayed<'_> {
+    pub(crate) fn decode(&self) -> Result<frame_codec::DecodedFrame, Malformed> {
+        frame_codec::decode(&frame_codec::payload(self.codec, self.raw_len, &Bytes::copy_from_slice(self.payload))?)
+    }
+
+    /// The records are counted, because `items` is only what the sender says.
+    fn has_too_many_records(&self) -> bool {
+        let is_large = self.payload.len().max(self.raw_len as usize) > RECORDS_MAX;
+        is_large && self.decode().is_err_and(|error| error.what == TOO_MANY_RECORDS)
+    }
+}
+
 impl Store {
     /// Appends a sender's next frame, and returns `false` for a duplicate. After an error the sender still has it.
     pub fn relay(&self, signal: Signal, source: Source, frame: &Relayed<'_>) -> Result<bool, Refusal> {
         let signal_log = self.log_for(signal)?;
         self.check_capacity(signal_log, source)?;
+        // A leaving member could not keep a refused frame, so its frames are left to the quarantine here.
+        if source == Source::Edge && frame.has_too_many_records() {
+            return Err(too_large(TOO_MANY_RECORDS.to_owned()));
+        }
         // A backlog that is handed over is what `intake: false` lets a destination finish.
         let draining = if source == Source::HandOver { Default::default() } else { signal_log.draining.load_full() };
         let both: Vec<DestinationId>;
@@ -49,7 +70,7 @@ impl Store {
         let is_copy = recipient::addressee(frame.codec, frame.payload).is_some();
         let is_old = !frame.done.is_empty() && frame.done.contains(&history::destination().delivered());
         let spans = (signal == Signal::Traces && !is_copy && !is_old)
-            .then(|| self.0.spans.of_relayed(frame, source, is_forwarded));
+            .then(|| self.0.derived.spans.of_relayed(frame, source, is_forwarded));
         let (spans, marked) = spans.flatten().unzip();
         let marked = marked.flatten();
         let (payload, codec, raw_len) = match &marked {
@@ -68,21 +89,23 @@ impl Store {
             may_overtake: frame.is_ahead,
             ..NewFrame::default()
         };
-        let append = || signal_log.log.append(new);
-        let appended = if is_copy { self.0.releases.notes.cover(&signal_log.log, append) } else { Ok(append()) };
-        let appended = appended.map_err(|error| unavailable(RefusalReason::DiskFailed, error.to_string()))?;
-        match appended.map_err(|e| self.refusal(signal_log, &e))? {
-            Appended::New { seq } => {
-                if let Some(spans) = spans {
-                    self.count_synced_spans();
-                    self.0.spans.hold(spans, signal_log.shard, seq);
-                }
+        let appended = self.contribute(Contribution::default(), spans, true, |companion| {
+            let append = || match companion {
+                Some(companion) => signal_log.log.append_with(new, companion),
+                None => signal_log.log.append(new),
+            };
+            let appended = if is_copy { self.0.releases.notes.cover(&signal_log.log, append) } else { Ok(append()) };
+            let appended = appended.map_err(|error| unavailable(RefusalReason::DiskFailed, error.to_string()))?;
+            Ok(AppendResult::of(signal_log, appended.map_err(|refused| self.refusal(signal_log, &refused))?))
+        });
+        match appended? {
+            AppendResult::New(_) => {
                 signal_log.committer.wake(signal_log.log.pending().bytes, true);
                 Ok(true)
             }
-            Appended::Duplicate { .. } => Ok(false),
+            AppendResult::Duplicate(_) | AppendResult::Dropped => Ok(false),
             // An earlier frame was refused after its append, because the disk failed.
-            Appended::Rewind { to } | Appended::Trim { from: to, .. } => Err(unavailable(
+            AppendResult::Rewind { to } | AppendResult::Trim { from: to, .. } => Err(unavailable(
                 RefusalReason::Order,
                 format!("the {signal} WAL needs frame {to} before frame {}", frame.seq),
             )),

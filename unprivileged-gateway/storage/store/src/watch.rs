@@ -161,7 +161,8 @@ fn limit_size(store: &Store, config: &Config, id: &DestinationId, to: Destinatio
     }
 
     let starts: Vec<(&Log, u64)> = backlogs.iter().map(|backlog| (&backlog.shard.log, backlog.start())).collect();
-    let floors = if needed::is_selective(config, to) {
+    let is_overtaken = || backlogs.iter().any(|backlog| !backlog.progress(store).is_empty());
+    let floors = if needed::is_selective(config, to) || is_overtaken() {
         needed::keep_newest(store, config, to, &backlogs, at_most)
     } else {
         wal::keep_newest(&starts, at_most)
@@ -187,6 +188,7 @@ fn backlogs_of<'a>(store: &'a Store, id: &DestinationId) -> impl Iterator<Item =
 mod tests {
     use super::*;
     use crate::intake::{IncomingFrame, Intake};
+    use crate::reader::progress::{Generation, Progress, ProgressFiles};
     use crate::{DISCARDED, Ledger};
     use config::{FakeEnvironment, Request, load};
     use model::envelope::{FrameKind, IntakeMetadata};
@@ -246,6 +248,28 @@ mod tests {
             assert_eq!(floors("limited"), expected);
         }
         assert_eq!(floors("unlimited"), [0, 0]);
+        store.close();
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn at_most_does_not_count_what_has_overtaken_the_backlog() {
+        let dir = tempfile::tempdir().expect("failed to create a temporary directory");
+        let config = configured(dir.path(), Some("at_most: 4MiB, fresh_first: 1h"));
+        let store = Store::open(&config, Telemetry::new()).expect("failed to open the store");
+        let limited = ledger(&store, "limited", Signal::Logs);
+        let progress =
+            Progress { generations: vec![Generation::of_overtaken(vec![5..15, 16..26])], ..Progress::default() };
+        let files = ProgressFiles::new(&store, &store.shards(Signal::Logs)[0].log, &limited.id);
+        files.write(&progress).expect("failed to write the progress");
+
+        // Ten of these frames fit, and twenty have been delivered.
+        for (frames, floor) in [(30, 0), (2, 3)] {
+            for _ in 0..frames {
+                append(&store, Signal::Logs, 400 << 10, 0).await;
+            }
+            check_destinations(&store, &config);
+            assert_eq!(limited.floor(), floor);
+        }
         store.close();
     }
 

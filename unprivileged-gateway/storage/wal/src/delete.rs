@@ -83,14 +83,19 @@ impl Inner {
         }
 
         let ignored_kinds: &[String] = if is_under_pressure { &self.evictable } else { &[] };
-        let is_delivered =
-            oldest.upper <= lowest_synced_cursor(&registry, ignored_kinds).min(self.pinned_seq.load(Acquire));
+        let is_delivered = oldest.upper <= lowest_synced_cursor(&registry, ignored_kinds);
         let is_within =
             |age_ns: u64| age_ns > 0 && oldest.last_time.max(oldest.first_time) >= self.aged_until(age_ns, now + 1);
         let later_bytes = visible.totals.bytes.saturating_sub(visible.segments.get(1)?.bytes_before);
         let is_recent = is_within(self.retain_ns) || is_within(self.recent.age_ns) && later_bytes < self.recent.bytes;
         let is_retained = is_recent && !is_under_pressure && self.space.may_retain(&self.name);
-        if is_delivered && !is_retained { Some(oldest.n) } else { None }
+        if !is_delivered || is_retained {
+            return None;
+        }
+
+        let is_pinned = oldest.upper > self.pinned_seq.load(Acquire);
+        self.is_held_by_pin.store(is_pinned, Release);
+        if is_pinned { None } else { Some(oldest.n) }
     }
 
     fn is_under_pressure(&self) -> bool {

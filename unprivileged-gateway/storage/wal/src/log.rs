@@ -199,6 +199,7 @@ pub(crate) struct Inner {
     pub(crate) recent: RecentFrames,
     pub(crate) evictable: Vec<String>,
     pub(crate) pinned_seq: AtomicU64,
+    pub(crate) is_held_by_pin: AtomicBool,
     pub(crate) earliest_time: Option<EarliestTime>,
     pub(crate) payload_max: usize,
     pub(crate) committer: Mutex<Committer>,
@@ -305,6 +306,12 @@ impl Log {
     /// Keeps the frames from `seq` on, whatever the destinations have passed. This is not saved.
     pub fn pin(&self, seq: u64) {
         self.0.pinned_seq.store(seq, Release);
+        self.0.is_held_by_pin.store(false, Release);
+    }
+
+    /// Whether the last call of [`Log::pin`] is all that keeps a segment from being deleted.
+    pub fn is_held_by_pin(&self) -> bool {
+        self.0.is_held_by_pin.load(Acquire)
     }
 
     /// Returns the sequence number of the next frame, and the payload bytes of all earlier ones.

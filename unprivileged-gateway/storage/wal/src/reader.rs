@@ -410,7 +410,9 @@ impl Reader {
     }
 
     fn take(&mut self, h: &Header, frame: Frame, batch: &mut ReadBatch, bytes_left: &mut usize) {
-        *bytes_left = bytes_left.saturating_sub(frame.payload.len().max(1));
+        /// A frame counts as if it were compressed by at most this factor, which bounds a decompressed batch.
+        const RATIO_MAX: usize = 32;
+        *bytes_left = bytes_left.saturating_sub(frame.payload.len().max(frame.raw_len as usize / RATIO_MAX).max(1));
         self.next = h.seq + 1;
         self.bytes = h.bytes_before + frame.payload.len() as u64;
         self.tried.clear();

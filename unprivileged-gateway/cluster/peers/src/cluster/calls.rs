@@ -40,14 +40,21 @@ impl CallForwarder {
         if cluster.is_alone() || !store.pairs_calls() || !of_traces.update(cluster).await {
             return;
         }
-        let batches = store.take_foreign_halves(of_traces.numbers(), CALLS_BYTES_MAX);
+        let batches = store.take_foreign_halves(of_traces.numbers(), CALLS_BYTES_MAX).await;
+        let refused = parking_lot::Mutex::new(Vec::new());
         let settle = |at: usize, fate| match fate {
             Fate::Accepted => telemetry.span_metrics().sent(batches[at].halves),
-            Fate::Refused if store.receive_halves(&batches[at].bytes) => {}
+            Fate::Refused => refused.lock().push(&batches[at]),
             _ => telemetry.span_metrics().lost(batches[at].halves),
         };
         let addressed: Vec<_> = batches.iter().map(|batch| (batch.member, &batch.bytes[..])).collect();
         of_traces.send(cluster, &addressed, &settle).await;
+
+        for batch in refused.into_inner() {
+            if !store.receive_halves(&batch.bytes).await {
+                telemetry.span_metrics().lost(batch.halves);
+            }
+        }
     }
 
     async fn forward_sums(&mut self) {
@@ -77,14 +84,14 @@ impl CallForwarder {
 }
 
 impl Cluster {
-    /// Hands a received batch to the store. Returns whether it was accepted, which for sums means that it is synced.
+    /// Hands a received batch to the store. Returns whether it was accepted, which means that it is synced.
     pub(super) async fn receive_calls(&self, batch: &[u8]) -> bool {
         let store = self.0.membership.as_ref().and_then(|membership| membership.store.get());
         match store {
             Some(store) if !self.is_terminating() && batch.starts_with(sum::EMPTY_BATCH) => {
                 store.receive_sums(batch).await
             }
-            Some(store) if !self.is_terminating() => store.receive_halves(batch),
+            Some(store) if !self.is_terminating() => store.receive_halves(batch).await,
             _ => false,
         }
     }

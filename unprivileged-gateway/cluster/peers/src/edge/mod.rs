@@ -8,6 +8,7 @@
 //! which may receive the frames in flight again. These are counted.
 
 mod bundle;
+mod frame_work;
 pub mod hand_over;
 pub(crate) mod history;
 mod message_reader;

@@ -9,7 +9,6 @@ use crate::push::Push;
 use retry::{Engine, Request, Settled};
 use std::time::{Duration, Instant};
 use store::Outcome;
-use telemetry::THRESHOLDS;
 
 /// The reason of records whose tenant failed for too long.
 const TENANT_FAILED: &str = "tenant_failed";
@@ -60,8 +59,7 @@ impl DestinationLoop {
 
     fn patience(&self, name: &TenantName) -> Option<Duration> {
         let patience = self.roster.patience?;
-        let is_wal_filling = self.setup.store.space().pressure(self.setup.signal.name()).fraction >= THRESHOLDS[0];
-        if !is_wal_filling {
+        if !self.setup.store.is_filling(self.setup.signal) {
             return Some(patience);
         }
         let has_worked = self.tenants.get(name)?.health.accepted_at.is_some();

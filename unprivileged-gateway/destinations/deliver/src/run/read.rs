@@ -277,7 +277,8 @@ impl DestinationLoop {
         }
         let is_recent = |seq: u64| {
             let age = self.setup.log.time_at(seq).map(|at| self.setup.store.telemetry().clock().age_of(at));
-            age <= self.roster.fresh_first
+            // Only the delivery of the oldest frames frees space.
+            age <= self.roster.fresh_first && !self.setup.store.is_filling(self.setup.signal)
         };
         let unread = self.main.reader.unread_bytes();
 

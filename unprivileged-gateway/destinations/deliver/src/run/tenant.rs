@@ -103,7 +103,7 @@ impl LimitedStreams {
 /// The conditions under which a backlog may be overtaken.
 #[derive(Clone, Copy)]
 pub(super) struct MayWait<'a> {
-    /// Whether a frame is within the destination's `fresh_first`.
+    /// Whether a frame is within the destination's `fresh_first`, and the WAL has space for it to wait.
     pub(super) is_recent: &'a dyn Fn(u64) -> bool,
     /// No frame from this one on has changed the state of an encoder.
     pub(super) stateless_from: u64,

@@ -236,9 +236,22 @@ pub(super) struct Half {
     pub(super) is_exported: bool,
     /// Whether this producer has had a consumer, and only waits for further ones.
     pub(super) is_paired: bool,
+    /// Whether an earlier process has received the span. The local view reads such spans from the WAL.
+    pub(super) is_restored: bool,
+}
+
+/// What counts a call.
+#[derive(Clone, Copy)]
+pub(super) struct Uses {
+    pub(super) graph: bool,
+    pub(super) view: bool,
 }
 
 impl Half {
+    pub(super) fn uses(&self) -> Uses {
+        Uses { graph: self.is_exported, view: !self.is_restored }
+    }
+
     pub(super) fn new(
         span: &Span<'_>,
         party: Arc<Party>,
@@ -265,6 +278,7 @@ impl Half {
             is_example,
             is_exported,
             is_paired: false,
+            is_restored: false,
         }
     }
 }
@@ -350,6 +364,7 @@ pub(super) fn read_batch(batch: &[u8], parties: &mut Parties, wait_ns: u64, now:
             is_example,
             is_exported,
             is_paired,
+            is_restored: false,
         });
     }
     Some(halves)

@@ -2,7 +2,8 @@
 //!
 //! An [`Analyzer`] walks a request once and in place ([`read`]). It counts each span ([`span_metrics`]), pairs the two
 //! halves of each call ([`half`], [`pairing`]) and counts the calls ([`call`], [`graph`]). Series live in the
-//! tables of [`crate::derived`]. The local view gets the same requests and calls as [`Facts`].
+//! tables of [`crate::derived`]. The local view gets the same requests and calls as [`Facts`]. [`saved`] has what
+//! is stored in order to continue after a crash.
 //!
 //! Invariants: every span is counted in exactly one series, and every call at most once. The caller supplies the time,
 //! and must pass each request once.
@@ -15,6 +16,7 @@ mod graph;
 mod half;
 mod pairing;
 mod read;
+mod saved;
 mod settings;
 mod span_metrics;
 
@@ -27,7 +29,7 @@ pub use settings::*;
 
 use crate::derived::{ByHash, mix};
 use graph::Graph;
-use half::{Half, Parties};
+use half::{Half, Parties, Uses};
 use model::counted::Counted;
 use model::envelope::IntakeMetadata;
 use model::passthrough_hasher::PassthroughHasher;
@@ -84,11 +86,11 @@ struct Outputs {
 }
 
 impl Outputs {
-    fn call(&mut self, call: Call, is_exported: bool, now: u64) {
-        if let Some(graph) = self.graph.as_mut().filter(|_| is_exported) {
+    fn call(&mut self, call: Call, uses: Uses, now: u64) {
+        if let Some(graph) = self.graph.as_mut().filter(|_| uses.graph) {
             self.statistics.overflowed[1] += u64::from(graph.count(&call, now));
         }
-        if let Some(facts) = &mut self.facts {
+        if let Some(facts) = self.facts.as_mut().filter(|_| uses.view) {
             facts.add_call(call);
         }
     }

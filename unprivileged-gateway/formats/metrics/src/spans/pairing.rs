@@ -43,6 +43,10 @@ impl Pairing {
         self.by_link.len() + self.others
     }
 
+    pub(super) fn halves(&mut self) -> impl Iterator<Item = &mut Half> {
+        self.by_link.values_mut().flat_map(|waiting| std::iter::once(&mut waiting.first).chain(&mut waiting.others))
+    }
+
     pub(super) fn add(&mut self, mut half: Half, settings: &CallSettings, outputs: &mut Outputs, now: u64) {
         if half.is_database || half.link == [0; 8] {
             return alone(half, outputs, now);
@@ -109,7 +113,7 @@ impl Pairing {
 }
 
 fn pair(client: &mut Half, server: Half, outputs: &mut Outputs, now: u64) {
-    outputs.call(Call::paired(client, server), client.is_exported, now);
+    outputs.call(Call::paired(client, server), client.uses(), now);
     client.is_paired = true;
 }
 
@@ -117,7 +121,7 @@ fn alone(half: Half, outputs: &mut Outputs, now: u64) {
     if half.kind == Kind::Server && half.link != [0; 8] {
         outputs.lost(&half, Loss::Unpaired, now);
     } else if !half.is_paired {
-        let is_exported = half.is_exported;
-        outputs.call(Call::alone(half), is_exported, now);
+        let uses = half.uses();
+        outputs.call(Call::alone(half), uses, now);
     }
 }

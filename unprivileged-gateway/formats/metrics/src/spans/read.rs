@@ -189,7 +189,7 @@ impl Names {
     }
 
     #[inline]
-    fn find(&self, name: &[u8]) -> Option<Slot> {
+    pub(super) fn find(&self, name: &[u8]) -> Option<Slot> {
         let mut candidates = self.by_length[name.len() % 32];
         while candidates != 0 {
             let slot = candidates.trailing_zeros() as usize;

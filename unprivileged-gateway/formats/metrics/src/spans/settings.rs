@@ -2,6 +2,7 @@
 
 use crate::derived::{INSTANCE, SeriesSettings};
 use model::counted::Counted;
+use serde::{Deserialize, Serialize};
 
 /// The maximum length of each list of attribute names in the settings.
 pub const NAMES_MAX: usize = 20;
@@ -9,14 +10,14 @@ pub const NAMES_MAX: usize = 20;
 pub const DEFAULT_DIMENSIONS: [&str; 6] =
     ["service.name", "span.name", "span.kind", "status.code", "service.instance.id", INSTANCE];
 
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Settings {
     pub span_metrics: Option<SpanMetricsSettings>,
     pub graph: Option<GraphSettings>,
     pub calls: CallSettings,
 }
 
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct SpanMetricsSettings {
     pub series: SeriesSettings,
     pub series_per_resource_max: usize,
@@ -33,7 +34,7 @@ pub struct SpanMetricsSettings {
     pub tenant_attributes: Vec<String>,
 }
 
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct GraphSettings {
     pub series: SeriesSettings,
     /// Whether the label `virtual_node` names the side that has no span.
@@ -41,7 +42,7 @@ pub struct GraphSettings {
 }
 
 /// How calls are recognised, for the service graph and the local view.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct CallSettings {
     /// How long a half waits for the other one.
     pub wait_ns: u64,

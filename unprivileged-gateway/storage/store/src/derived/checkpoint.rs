@@ -1,4 +1,4 @@
-//! Saves the sums and the metrics of records with their positions in the WALs, and continues from there at the start.
+//! Saves all derived metrics with their positions in the WALs, and continues from there at the start.
 //!
 //! Invariant: the WALs keep every frame after the saved positions, and all frames before them are synced.
 //!
@@ -28,6 +28,8 @@ const GROWTH_FACTOR: u64 = 8;
 const URGENT_FROM: f64 = 0.5;
 /// From this level on, it waits only for one segment, because it may have no room for the size of the file.
 const NEARLY_FULL_FROM: f64 = 0.7;
+/// The state is also saved when it keeps a segment that is due for deletion, at no more than this many bytes a second.
+const RELEASE_RATE: u64 = 100 << 10;
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 
 /// One block of the file. The tags must not change.
@@ -42,6 +44,11 @@ struct Block {
     /// The labels that each stage `sum` removes, separated by commas.
     #[prost(btree_map = "string, string", tag = "4")]
     stages: BTreeMap<String, String>,
+    /// A part of the state of span metrics and of the service graph.
+    #[prost(bytes = "vec", optional, tag = "5")]
+    spans: Option<Vec<u8>>,
+    #[prost(btree_map = "string, uint64", tag = "6")]
+    span_positions: Positions,
 }
 
 /// What the file has now.
@@ -49,10 +56,20 @@ struct Block {
 pub(super) struct Saved {
     /// It is `None` if there is no file.
     positions: Option<Positions>,
+    /// Spans are counted after their sync, so their positions may be lower. It is empty without span metrics.
+    span_positions: Positions,
     file_bytes: u64,
     /// The payload bytes of each WAL before its position.
     passed_bytes: BTreeMap<String, u64>,
+    written_at: Option<Instant>,
     failed_at: Option<Instant>,
+}
+
+impl Saved {
+    fn pinned_seq(&self, log: &str) -> u64 {
+        let position = self.span_positions.get(log).or_else(|| self.positions.as_ref()?.get(log));
+        position.copied().unwrap_or(u64::MAX)
+    }
 }
 
 fn blocks(file: &Bytes) -> Option<impl Iterator<Item = Bytes>> {
@@ -85,14 +102,19 @@ impl Derived {
             result => Bytes::from(result?),
         };
         let Some(blocks) = blocks(&file) else {
-            tracing::error!("{FILE} is damaged; the sums and the metrics of `process` begin at zero");
+            tracing::error!("{FILE} is damaged; all derived metrics begin at zero");
             return Ok(());
         };
 
         let mut positions = Positions::new();
+        let mut span_positions = Positions::new();
         for mut block in blocks.filter_map(|block| unpack::<Block>(&block)) {
             positions.append(&mut block.positions);
             stages.append(&mut block.stages);
+            span_positions.append(&mut block.span_positions);
+            if block.spans.is_some_and(|part| self.spans.state.lock().analyzer.restore(&part).is_none()) {
+                tracing::error!("a part of {FILE} is unreadable; some span metrics begin at zero");
+            }
             if let Some(change) = block.sums {
                 self.apply(summer, change);
             }
@@ -100,14 +122,15 @@ impl Derived {
                 tracing::error!("a part of {FILE} is unreadable; some series of `process` begin at zero");
             }
         }
-        *self.saved.lock() = Saved { positions: Some(positions), file_bytes: file.len() as u64, ..Saved::default() };
+        *self.saved.lock() =
+            Saved { positions: Some(positions), span_positions, file_bytes: file.len() as u64, ..Saved::default() };
         self.is_saved.store(true, Relaxed);
         Ok(())
     }
 
     /// Returns the first frame of a WAL that must be kept.
     pub(crate) fn pinned_seq(&self, log: &str) -> u64 {
-        self.saved.lock().positions.as_ref().and_then(|positions| positions.get(log).copied()).unwrap_or(u64::MAX)
+        self.saved.lock().pinned_seq(log)
     }
 }
 
@@ -116,6 +139,11 @@ impl Store {
     pub(crate) fn replay_derived(&self) {
         let derived = &self.0.derived;
         let Some(positions) = derived.saved.lock().positions.clone() else { return };
+        let span_positions = derived.saved.lock().span_positions.clone();
+        if !span_positions.is_empty() {
+            self.replay_spans(&span_positions, &positions);
+        }
+
         let entries = |log: &wal::Log| Some(Entries::new(log, *positions.get(log.name())?));
         let mut of_values: Vec<Entries> = self.logs().filter_map(|shard| entries(&shard.log)).collect();
 
@@ -152,9 +180,11 @@ impl Store {
         self.logs().map(|shard| (shard.log.name().to_owned(), shard.log.end().0)).collect()
     }
 
-    /// Saves the state if the WALs would otherwise keep too much, or if the last attempt has failed. It may block.
+    /// Saves the state if the WALs would otherwise keep too much or too long, or if the last attempt has failed.
+    /// It may block.
     pub fn save_derived_if_due(&self) {
         let saved = self.0.derived.saved.lock();
+        let may_release = saved.written_at.is_none_or(|at| (now() - at).as_secs() > saved.file_bytes / RELEASE_RATE);
         let is_due = |shard: &crate::SignalLog| {
             let name = shard.log.name();
             let grown = shard.log.end().1.saturating_sub(saved.passed_bytes.get(name).copied().unwrap_or(0));
@@ -164,7 +194,8 @@ impl Store {
                 _ => GROWTH_FACTOR,
             };
             let is_closed = grown > 0 && shard.log.stats().closed.is_some();
-            is_closed || grown >= self.space().segment_bytes(name).max(factor * saved.file_bytes)
+            let is_overdue = may_release && shard.log.is_held_by_pin();
+            is_closed || is_overdue || grown >= self.space().segment_bytes(name).max(factor * saved.file_bytes)
         };
 
         let is_retry = saved.failed_at.map(|at| now() - at >= RETRY_AFTER);
@@ -183,7 +214,7 @@ impl Store {
         match result {
             Ok(new) => {
                 for shard in self.logs() {
-                    shard.log.pin(new.positions.as_ref().map_or(u64::MAX, |positions| positions[shard.log.name()]));
+                    shard.log.pin(new.pinned_seq(shard.log.name()));
                 }
                 derived.is_saved.store(new.positions.is_some(), Relaxed);
                 *saved = new;
@@ -214,10 +245,19 @@ impl Store {
             file.extend(packed);
         };
 
-        // No frame with derived values is appended while both are locked.
+        let mut spans = derived.spans.state.lock();
+        let mut span_positions = Positions::new();
+        if !derived.spans.counts().is_empty() {
+            span_positions = self.counted_positions(&spans);
+            write(Block { span_positions: span_positions.clone(), ..Block::default() });
+            spans.analyzer.save(now_ns(), |part| write(Block { spans: Some(part), ..Block::default() }));
+        }
+
+        // No frame with derived values or steps is appended while all three are locked.
         let sums = derived.sums.lock();
         let measured = derived.measured.lock();
         let positions = self.positions();
+        drop(spans);
         let passed_bytes = self.logs().map(|shard| (shard.log.name().to_owned(), shard.log.end().1)).collect();
         write(Block { positions: positions.clone(), stages: sums.stages.clone(), ..Block::default() });
         for part in measured.instruments.save() {
@@ -244,6 +284,13 @@ impl Store {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             result => result.and_then(|()| derived.disk.sync_dir())?,
         }
-        Ok(Saved { positions: Some(positions), file_bytes: file.len() as u64, passed_bytes, failed_at: None })
+        Ok(Saved {
+            positions: Some(positions),
+            span_positions,
+            file_bytes: file.len() as u64,
+            passed_bytes,
+            written_at: Some(now()),
+            failed_at: None,
+        })
     }
 }

@@ -1,4 +1,4 @@
-//! The frames in which a WAL holds what the stages `sum` and `metric` have derived, and how they are read again.
+//! The frames in which a WAL holds the input and the steps of derived metrics, and how they are read again.
 //!
 //! Such a frame has no records. It is marked like a copy for a destination that does not exist, so every other reader
 //! skips it.
@@ -34,6 +34,50 @@ pub(super) struct Entry {
     /// The time of the wall clock in nanoseconds.
     #[prost(uint64, tag = "5")]
     pub(super) at: u64,
+    #[prost(message, optional, tag = "6")]
+    pub(super) spans: Option<SpanInput>,
+    /// A step of span metrics. `positions` has the frames whose spans were counted before it.
+    #[prost(message, optional, tag = "7")]
+    pub(super) span_step: Option<SpanStep>,
+}
+
+/// A request that span metrics or the service graph count.
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct SpanInput {
+    /// The payload of a frame with the spans. It is stored empty if the preceding frame has all of them.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub(super) payload: Bytes,
+    /// Whether another gateway has counted the spans in span metrics, and in the service graph.
+    #[prost(bool, tag = "2")]
+    pub(super) is_in_span_metrics: bool,
+    #[prost(bool, tag = "3")]
+    pub(super) is_in_graph: bool,
+    /// Whether the WAL lacks some of the spans, so that none can be an exemplar.
+    #[prost(bool, tag = "4")]
+    pub(super) has_dropped: bool,
+}
+
+/// What has happened to span metrics and the service graph, other than a request.
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct SpanStep {
+    /// A batch of halves from another member.
+    #[prost(bytes = "vec", tag = "1")]
+    pub(super) received: Vec<u8>,
+    /// The hashes of the traces whose halves have gone to other members, in ascending order.
+    #[prost(fixed64, repeated, tag = "2")]
+    pub(super) sent_traces: Vec<u64>,
+    /// Whether the halves whose time is up are resolved, and whether all are.
+    #[prost(bool, tag = "3")]
+    pub(super) expires: bool,
+    #[prost(bool, tag = "4")]
+    pub(super) expires_all: bool,
+    #[prost(bool, tag = "5")]
+    pub(super) exports_span_metrics: bool,
+    #[prost(bool, tag = "6")]
+    pub(super) exports_graph: bool,
+    /// Whether the points of the earlier exports precede this frame.
+    #[prost(bool, tag = "7")]
+    pub(super) has_written: bool,
 }
 
 /// Appends a message as its length and one LZ4 block. A length of 0 says that it is not compressed.
@@ -77,17 +121,35 @@ impl Entry {
 pub(super) struct Entries {
     pub(super) name: String,
     reader: Reader,
-    /// The entries that have been read, with the next one last.
-    ahead: Vec<(u64, Entry)>,
+    /// The frames that have been read, with the next one last.
+    ahead: Vec<Frame>,
+    previous: Option<Frame>,
 }
 
 impl Entries {
     pub(super) fn new(log: &Log, from: u64) -> Entries {
-        Entries { name: log.name().to_owned(), reader: log.search_reader(from), ahead: Vec::new() }
+        Entries { name: log.name().to_owned(), reader: log.search_reader(from), ahead: Vec::new(), previous: None }
     }
 
     /// Returns the next entry if its sequence number is below `until`.
     pub(super) fn next_before(&mut self, until: u64) -> Option<Entry> {
+        loop {
+            let frame = self.next_frame(until)?;
+            let entry = Entry::of_frame(&frame);
+            let seq = frame.seq;
+            let previous = self.previous.replace(frame).filter(|previous| previous.seq + 1 == seq);
+            let Some(mut entry) = entry else { continue };
+
+            if let (Some(spans), Some(previous)) = (&mut entry.spans, previous)
+                && spans.payload.is_empty()
+            {
+                spans.payload = frame_codec::raw_payload(&previous);
+            }
+            return Some(entry);
+        }
+    }
+
+    fn next_frame(&mut self, until: u64) -> Option<Frame> {
         while self.ahead.is_empty() {
             let log = &self.name;
             let failed =
@@ -96,8 +158,8 @@ impl Entries {
             if batch.frames.is_empty() && batch.skipped.is_empty() {
                 return None;
             }
-            self.ahead.extend(batch.frames.iter().rev().filter_map(|frame| Some((frame.seq, Entry::of_frame(frame)?))));
+            self.ahead.extend(batch.frames.into_iter().rev());
         }
-        self.ahead.pop_if(|(seq, _)| *seq < until).map(|(_, entry)| entry)
+        self.ahead.pop_if(|frame| frame.seq < until)
     }
 }

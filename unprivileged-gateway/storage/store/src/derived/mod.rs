@@ -1,4 +1,4 @@
-//! Holds the series of the stages `metric` and `sum`, and appends all metrics that the gateway derives (ADR 45).
+//! Holds the series of the stages `metric` and `sum` and those of [`spans`], and appends their points (ADR 45).
 //!
 //! The series live here and not in the stages, so they survive a reload.
 //!
@@ -9,6 +9,8 @@
 
 mod checkpoint;
 mod journal;
+mod span_state;
+pub mod spans;
 mod sums;
 
 use crate::append::{PENDING_BYTES_MAX, SUM_PEER};
@@ -23,6 +25,7 @@ use model::envelope::{FrameKind, IntakeMetadata};
 use model::signal::Signal;
 use parking_lot::Mutex;
 use process::Tally;
+use spans::{SpanRequest, Spans};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -94,6 +97,7 @@ impl Sums {
 /// The locks are taken in the order of the fields.
 pub(crate) struct Derived {
     saved: Mutex<checkpoint::Saved>,
+    pub(crate) spans: Arc<Spans>,
     sums: Mutex<Sums>,
     measured: Mutex<Measured>,
     pub(crate) registry: Arc<Mutex<Registry>>,
@@ -142,6 +146,7 @@ impl Derived {
         };
         let derived = Derived {
             saved: Mutex::default(),
+            spans: Arc::new(Spans::new(config)),
             sums: Mutex::new(sums),
             measured: Mutex::new(measured),
             registry: Arc::default(),
@@ -179,14 +184,17 @@ impl Derived {
     }
 
     /// Whether a contribution must be stored. Values are of no use if a reload has just removed all stages.
-    pub(crate) fn needs(&self, Contribution { measured, summed }: &Contribution<'_>) -> bool {
+    fn needs(&self, Contribution { measured, summed }: &Contribution<'_>) -> bool {
         !summed.is_empty()
             || measured.iter().any(|values| !values.is_empty()) && !self.measured.lock().instruments.is_empty()
     }
 
     fn is_empty(&self) -> bool {
         let sums = self.sums.lock();
-        sums.stages.is_empty() && sums.summer.is_empty() && self.measured.lock().instruments.is_empty()
+        self.spans.counts().is_empty()
+            && sums.stages.is_empty()
+            && sums.summer.is_empty()
+            && self.measured.lock().instruments.is_empty()
     }
 
     fn apply(&self, summer: &mut Summer, mut change: Change) {
@@ -261,13 +269,37 @@ impl Store {
         crate::process::count(tally, signal, self.telemetry());
     }
 
-    /// Calls `append` with the payload of a contribution's frame, and adds the contribution if that frame is new.
+    /// Calls `append` with the payload of the journal's frame for a request, if it needs one, and counts the request
+    /// if it is new. `has_frame` says that `append` stores its records too.
     pub(crate) fn contribute(
         &self,
-        Contribution { measured, summed }: Contribution<'_>,
-        append: impl FnOnce(&[u8]) -> Result<AppendResult, Refusal>,
+        contribution: Contribution<'_>,
+        spans: Option<SpanRequest>,
+        has_frame: bool,
+        append: impl FnOnce(Option<&[u8]>) -> Result<AppendResult, Refusal>,
+    ) -> Result<AppendResult, Refusal> {
+        let Some(spans) = spans else { return self.add_to_stages(contribution, Entry::default(), append) };
+
+        let at = now_ns();
+        let entry = Entry { spans: self.0.derived.spans.input_of(&spans, has_frame), at, ..Entry::default() };
+        let result = self.0.derived.spans.hold(spans, at, || self.add_to_stages(contribution, entry, append));
+        self.count_synced_spans();
+        result
+    }
+
+    /// `entry` has what span metrics need of the same request.
+    fn add_to_stages(
+        &self,
+        contribution: Contribution<'_>,
+        entry: Entry,
+        append: impl FnOnce(Option<&[u8]>) -> Result<AppendResult, Refusal>,
     ) -> Result<AppendResult, Refusal> {
         let derived = &self.0.derived;
+        if !derived.needs(&contribution) {
+            return append(entry.spans.is_some().then(|| entry.payload()).as_deref());
+        }
+
+        let Contribution { measured, summed } = contribution;
         if !derived.is_saved.load(Relaxed) {
             let message = format!("cannot save the sums and metrics of `process` in {}; see the log", self.0.path);
             return Err(unavailable(RefusalReason::DiskFailed, message));
@@ -276,11 +308,12 @@ impl Store {
         // A stage `sum` applies only to metrics, and a stage `metric` only to other signals.
         if summed.is_empty() {
             let values = measured.into_iter().flatten().map(|(stage, it)| (stage.to_string(), it.stored().clone()));
-            let entry = Entry { measured: values.collect(), at: now_ns(), ..Entry::default() };
+            let at = if entry.spans.is_some() { entry.at } else { now_ns() };
+            let entry = Entry { measured: values.collect(), at, ..entry };
             let payload = entry.payload();
 
             let mut state = derived.measured.lock();
-            let result = append(&payload)?;
+            let result = append(Some(&payload))?;
             if let AppendResult::New(_) = result {
                 state.has_changed = true;
                 for (stage, values) in &entry.measured {
@@ -297,7 +330,7 @@ impl Store {
             sums.summer.hold_all(&mut change);
         }
         let entry = Entry::of_sums(change);
-        let result = append(&entry.payload())?;
+        let result = append(Some(&entry.payload()))?;
         if let AppendResult::New(_) = result {
             sums.summer.apply(entry.sums.unwrap_or_default());
             self.note_memory(sums);
@@ -309,15 +342,16 @@ impl Store {
     pub(crate) fn contribute_alone(
         &self,
         contribution: Contribution<'_>,
+        spans: Option<SpanRequest>,
         log: Option<&SignalLog>,
         source: Source,
     ) -> Result<AppendResult, Refusal> {
-        if !self.0.derived.needs(&contribution) {
-            return Ok(AppendResult::Dropped);
+        let log = log.or_else(|| self.log_for(Signal::Metrics).ok());
+        if let Some(log) = log.filter(|_| spans.is_some() || self.0.derived.needs(&contribution)) {
+            self.check_capacity(log, source)?;
         }
-        let Some(log) = log.or_else(|| self.log_for(Signal::Metrics).ok()) else { return Ok(AppendResult::Dropped) };
-        self.check_capacity(log, source)?;
-        self.contribute(contribution, |payload| {
+        self.contribute(contribution, spans, false, |payload| {
+            let (Some(log), Some(payload)) = (log, payload) else { return Ok(AppendResult::Dropped) };
             self.append_entry(log, payload, source.is_urgent()).map(AppendResult::New)
         })
     }
@@ -340,15 +374,18 @@ impl Store {
         self.export_sums().await;
     }
 
+    /// The deltas of an interval would be lost with a frame that is refused, so exports wait for space.
+    fn is_export_blocked(&self) -> bool {
+        let Ok(shard) = self.log_for(Signal::Metrics) else { return false };
+        self.check_capacity(shard, Source::Process).is_err() || shard.log.stats().closed.is_some()
+    }
+
     async fn export_measured(&self, is_last: bool) {
         let mut entry = Entry { at: now_ns(), ..Entry::default() };
         let (exports, receipts) = {
             let Measured { instruments, schedules, ended, has_changed, .. } = &mut *self.0.derived.measured.lock();
             let is_forced = is_last && std::mem::take(has_changed);
-            // The deltas of an interval would be lost with a frame that is refused, so they wait for space.
-            let log = self.log_for(Signal::Metrics).ok();
-            let is_blocked = log
-                .is_some_and(|it| self.check_capacity(it, Source::Process).is_err() || it.log.stats().closed.is_some());
+            let is_blocked = self.is_export_blocked();
 
             let mut exports = std::mem::take(ended);
             for (stage, schedule) in schedules {
@@ -382,11 +419,7 @@ impl Store {
     }
 
     /// Appends frames and waits for their syncs. A frame that is refused is dropped and counted.
-    pub(crate) async fn append_derived(&self, frames: Vec<IncomingFrame>) {
-        self.append_derived_then(frames, || {}).await;
-    }
-
-    /// Calls `after_last` before it waits for the last sync.
+    /// It calls `after_last` before it waits for the last sync.
     async fn append_derived_then(&self, frames: Vec<IncomingFrame>, after_last: impl Fn()) {
         let mut frames = frames.into_iter().peekable();
         while frames.peek().is_some() {

@@ -50,6 +50,13 @@ pub struct Generation {
 }
 
 impl Generation {
+    /// Returns the progress of a destination without tenants that has these frames beyond its cursor.
+    pub fn of_overtaken(ranges: Vec<Range<u64>>) -> Generation {
+        let upto = ranges.iter().map(|seqs| seqs.end).max().unwrap_or(0);
+        let behind = [(String::new(), 0)].into();
+        Generation { upto, behind, overtaken: [(String::new(), ranges)].into(), ..Generation::default() }
+    }
+
     /// Returns the position below which the records of a tenant are finished.
     pub fn position(&self, tenant: &str) -> u64 {
         self.behind.get(tenant).copied().unwrap_or(self.upto)
@@ -57,6 +64,19 @@ impl Generation {
 
     pub fn is_finished(&self, tenant: &str, seq: u64) -> bool {
         seq < self.position(tenant) || self.overtaken.get(tenant).into_iter().flatten().any(|seqs| seqs.contains(&seq))
+    }
+
+    /// Returns how many of these frames are not finished for a tenant.
+    pub(crate) fn unfinished_frames(&self, tenant: &str, seqs: &Range<u64>) -> u64 {
+        let start = self.position(tenant).clamp(seqs.start, seqs.end);
+        let overlap = |other: &Range<u64>| other.end.min(seqs.end).saturating_sub(other.start.max(start));
+        (seqs.end - start).saturating_sub(self.overtaken.get(tenant).into_iter().flatten().map(overlap).sum())
+    }
+
+    /// Returns the highest number of these frames that are not finished for any one tenant.
+    pub(crate) fn most_unfinished_frames(&self, seqs: &Range<u64>) -> u64 {
+        let of_others = seqs.end - self.upto.clamp(seqs.start, seqs.end);
+        self.behind.keys().map(|tenant| self.unfinished_frames(tenant, seqs)).fold(of_others, u64::max)
     }
 
     pub fn has_same_rules(&self, other: &Generation) -> bool {

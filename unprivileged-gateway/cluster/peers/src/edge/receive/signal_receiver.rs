@@ -4,8 +4,8 @@
 //! ([`store::Store::reach`]). Packs are appended frame by frame. A refused frame ends the stream, and the edge
 //! resumes at the last acknowledgement.
 
-use super::super::hop_limit_message;
 use super::super::message_reader::{MessageReader, ReadFailure, ReceivedMessage};
+use super::super::{frame_work, hop_limit_message};
 use super::unpacker::{UnpackFailure, Unpacker};
 use super::{PeerAuth, SessionContext, quarantine, session};
 use crate::wire::{
@@ -232,9 +232,9 @@ impl SignalReceiver {
     /// Receives until the edge finishes the stream. Any other ending is returned as the error.
     async fn serve(&mut self, leaving: &CancellationToken) -> Result<(), End> {
         loop {
-            self.append_pending()?;
+            self.append_pending().await?;
             while self.front.is_none() && self.unsynced < UNSYNCED_MAX && self.unpack().await? {
-                self.append_pending()?;
+                self.append_pending().await?;
                 tokio::task::yield_now().await;
             }
             let can_read = self.front.is_none() && self.unpacker.is_empty() && self.unsynced < UNSYNCED_MAX;
@@ -248,7 +248,7 @@ impl SignalReceiver {
                     return Err(End::Refused(refused(Reason::Unavailable, RETRY_AFTER, why)));
                 }
                 arrived = self.inbox.next(), if can_read => match arrived {
-                    Ok(Some(arrived)) => self.take(arrived)?,
+                    Ok(Some(arrived)) => self.take(arrived).await?,
                     Ok(None) => return Ok(()),
                     Err(fault) => return Err(self.fault(fault)),
                 },
@@ -272,9 +272,9 @@ impl SignalReceiver {
         }
     }
 
-    fn take(&mut self, arrived: ReceivedMessage) -> Result<(), End> {
+    async fn take(&mut self, arrived: ReceivedMessage) -> Result<(), End> {
         match self.unpacker.take(arrived).map_err(|error| malformed(&error))? {
-            Some(arrived) => self.make_pending(arrived),
+            Some(arrived) => self.make_pending(arrived).await,
             None => Ok(()),
         }
     }
@@ -282,27 +282,27 @@ impl SignalReceiver {
     /// Makes the next message of a bundle or a pack the pending one. Returns false if there is none.
     async fn unpack(&mut self) -> Result<bool, End> {
         match self.unpacker.next().await {
-            Ok(Some(unpacked)) => self.make_pending(unpacked).map(|()| true),
+            Ok(Some(unpacked)) => self.make_pending(unpacked).await.map(|()| true),
             Ok(None) => Ok(false),
             Err(UnpackFailure::Read(fault)) => Err(self.fault(fault)),
             Err(UnpackFailure::Unavailable(why)) => Err(End::Refused(refused(Reason::Unavailable, RETRY_AFTER, why))),
         }
     }
 
-    fn make_pending(
+    async fn make_pending(
         &mut self,
         ReceivedMessage { mut message, mut payload, permit }: ReceivedMessage,
     ) -> Result<(), End> {
-        if let (Some(label), Message::Frame(frame)) = (&self.name_label, &mut message) {
-            let labelled = label.add_to_stored(frame.codec, frame.raw_len, &payload, self.context.budget.limit());
-            let labelled = labelled.map_err(|error| {
-                End::Refused(Refused {
-                    at: frame.seq,
-                    ..refused(Reason::UnacceptableFrame, Duration::ZERO, error.to_string())
-                })
+        if let (Some(label), Message::Frame(frame)) = (self.name_label.clone(), &mut message) {
+            let Frame { codec, raw_len, seq, .. } = *frame;
+            let budget = self.context.budget.limit();
+            let labelled = frame_work::run(raw_len, move || {
+                let raw = label.add_to_stored(codec, raw_len, &payload, budget).map_err(|error| error.to_string())?;
+                Ok((raw.len() as u32, frame_codec::recompress(codec, raw)))
+            });
+            (frame.raw_len, (frame.codec, payload)) = labelled.await.map_err(|why| {
+                End::Refused(Refused { at: seq, ..refused(Reason::UnacceptableFrame, Duration::ZERO, why) })
             })?;
-            frame.raw_len = labelled.len() as u32;
-            (frame.codec, payload) = frame_codec::recompress(frame.codec, labelled);
         }
 
         self.front = Some(PendingFrame { message, payload, since: Instant::now(), _permit: permit });
@@ -310,7 +310,7 @@ impl SignalReceiver {
     }
 
     /// Appends the frame at the front of the queue. It stays there while the disk is slow.
-    fn append_pending(&mut self) -> Result<(), End> {
+    async fn append_pending(&mut self) -> Result<(), End> {
         let Some(front) = self.front.take() else { return Ok(()) };
         match &front.message {
             Message::Frame(frame) => {
@@ -324,7 +324,7 @@ impl SignalReceiver {
                     }));
                 }
                 self.check_space_for_history(frame, front.payload.len() as u64)?;
-                match self.relay(frame, &front.payload) {
+                match self.relay(*frame, front.payload.clone()).await {
                     Ok(new) => {
                         let bytes = front.payload.len() as u64;
                         let items = if new { frame.items.into() } else { 0 };
@@ -359,21 +359,19 @@ impl SignalReceiver {
         })
     }
 
-    fn relay(&self, frame: &Frame, payload: &[u8]) -> Result<bool, Refusal> {
+    async fn relay(&mut self, frame: Frame, payload: Bytes) -> Result<bool, Refusal> {
+        let SignalReceiver { signal, source, node, is_ahead, begin: Begin { epoch, .. }, .. } = *self;
+        let Frame { seq, items, codec, raw_len, .. } = frame;
+        let hops = frame.hops + u8::from(source == Source::Edge);
         let done = self.waiting.done(frame.done);
-        let relayed = Relayed {
-            node: self.node,
-            epoch: self.begin.epoch,
-            seq: frame.seq,
-            items: frame.items,
-            codec: frame.codec,
-            raw_len: frame.raw_len,
-            hops: frame.hops + u8::from(self.source == Source::Edge),
-            done: &done,
-            payload,
-            is_ahead: self.is_ahead,
+        let store = self.context.store.clone();
+
+        let relay = move || {
+            let relayed =
+                Relayed { node, epoch, seq, items, codec, raw_len, hops, done: &done, payload: &payload, is_ahead };
+            store.relay(signal, source, &relayed)
         };
-        self.context.store.relay(self.signal, self.source, &relayed)
+        frame_work::run(raw_len, relay).await
     }
 
     fn gap(&mut self, gap: &Gap) -> Result<(), End> {

@@ -1,6 +1,6 @@
 //! Reads one signal of the WAL for a core, and decides which part of each frame the core gets.
 
-use super::super::hop_limit_message;
+use super::super::{frame_work, hop_limit_message};
 use super::in_flight::Records;
 use super::open_stream::Interruption;
 use crate::wire::{Cause, HOPS_MAX};
@@ -52,7 +52,7 @@ impl FrameSource {
 
     /// Returns the part of a frame that the route selects, and the number of the other records. If it selects nothing,
     /// the error says how the frame is counted.
-    pub(super) fn wanted(&self, frame: Frame) -> Result<(Frame, u64), Records> {
+    pub(super) fn select(&self, frame: Frame) -> Result<(Frame, u64), Records> {
         let items = u64::from(frame.items);
         let frame = release::forwarded(frame);
         let frame = match &self.router {
@@ -62,6 +62,15 @@ impl FrameSource {
 
         let unwanted = items.saturating_sub(frame.items.into());
         Ok((self.with_labels(frame), unwanted))
+    }
+
+    /// Like [`FrameSource::select`], but the connection stays alive meanwhile.
+    pub(super) async fn wanted(self: &Arc<Self>, frame: Frame) -> Result<(Frame, u64), Records> {
+        if self.router.is_none() && !self.has_labels() {
+            return self.select(frame);
+        }
+        let source = self.clone();
+        frame_work::run(frame.raw_len, move || source.select(frame)).await
     }
 
     /// Whether the lines of files get labels here that the core does not know.

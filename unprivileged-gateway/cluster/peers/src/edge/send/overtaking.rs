@@ -1,7 +1,7 @@
 //! Sends new frames on a stream of their own while an older backlog is on its way, for `fresh_first`.
 //!
-//! The core stores these frames under their own numbers, and reports them when a stream opens. The edge therefore saves
-//! nothing, and the cursor stays with the backlog, which later passes them without sending them again.
+//! The core stores these frames under their own numbers, and reports them when a stream opens. The cursor stays with the
+//! backlog, which later passes them without sending them again. The edge saves their numbers only for `at_most`.
 //!
 //! Limitation: their records count as waiting until the cursor has passed them.
 
@@ -12,9 +12,11 @@ use super::open_stream::{Interruption, OpenStream, Step, StreamContext};
 use crate::wire::{Begin, Cause, Open, RANGES_MAX};
 use std::cell::{Cell, RefCell};
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
-use store::Outcome;
-use tokio::time::sleep;
+use store::reader::progress::{Generation, Progress, ProgressFiles};
+use store::{Outcome, Store};
+use tokio::time::{Instant, sleep};
 use wal::{Epoch, ReadBatch};
 
 /// A backlog is overtaken if it has at least this size, and is older than the allowed delay by this time.
@@ -24,8 +26,8 @@ const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// The pause after the core has refused a stream.
 const REFUSED_PAUSE: Duration = Duration::from_secs(30);
 
-#[derive(Default)]
 pub(super) struct Overtaking {
+    store: Store,
     /// The value of `fresh_first`.
     window: Option<Duration>,
     /// The frames ahead of the cursor that a core has acknowledged, or that it does not need.
@@ -35,8 +37,8 @@ pub(super) struct Overtaking {
 }
 
 impl Overtaking {
-    pub(super) fn new(window: Option<Duration>) -> Overtaking {
-        Overtaking { window, ..Overtaking::default() }
+    pub(super) fn new(store: &Store, window: Option<Duration>) -> Overtaking {
+        Overtaking { store: store.clone(), window, held: RefCell::default(), backlog_end: Cell::default() }
     }
 
     pub(super) fn is_held(&self, seq: u64) -> bool {
@@ -59,7 +61,7 @@ impl Overtaking {
     }
 
     /// Never returns. A lost connection is noticed by the backlog's stream, whose owner then drops this future.
-    pub(super) async fn run(&self, source: &FrameSource, context: &StreamContext, link: &dyn Link, epoch: Epoch) {
+    pub(super) async fn run(&self, source: &Arc<FrameSource>, context: &StreamContext, link: &dyn Link, epoch: Epoch) {
         let Some(window) = self.window.filter(|_| context.core.takes_packs) else {
             return std::future::pending().await;
         };
@@ -79,13 +81,22 @@ impl Overtaking {
 
     fn is_needed(&self, source: &FrameSource, context: &StreamContext, window: Duration) -> bool {
         context.log.waiting(&source.id).bytes >= BACKLOG_BYTES_MIN
+            && !self.store.is_filling(source.signal)
             && (context.schedule.max_delay() + LATE_AFTER..=window).contains(&backlog_age(source, context))
     }
 
-    /// Sends the new frames until the backlog's stream has reached them, or the backlog has become too old.
+    fn save_held(&self, source: &FrameSource, context: &StreamContext) {
+        let generations = vec![Generation::of_overtaken(self.held.borrow().clone())];
+        let files = ProgressFiles::new(&self.store, &context.log, &source.id);
+        if let Err(error) = files.write(&Progress { generations, ..Progress::default() }) {
+            tracing::debug!(destination = %source.id, %error, "failed to save the progress");
+        }
+    }
+
+    /// Sends the new frames until the backlog's stream has reached them, or the backlog is too old or too large.
     async fn overtake(
         &self,
-        source: &FrameSource,
+        source: &Arc<FrameSource>,
         context: &StreamContext,
         link: &dyn Link,
         epoch: Epoch,
@@ -95,6 +106,7 @@ impl Overtaking {
         let begin = Begin { signal: source.signal as u8, epoch, first, next: first, last: first };
         let (mut stream, _) = OpenStream::open(context, link, Open { begin, is_ahead: true }).await?;
         let mut reader = context.log.reader(first);
+        let mut save_at = Instant::now();
 
         loop {
             match stream.next().await? {
@@ -103,14 +115,18 @@ impl Overtaking {
                     let is_reached = cursor >= first || self.backlog_end.get() > stream.in_flight.next;
                     let batch = source.read(&mut reader)?;
                     stream.note_read(batch.frames.is_empty());
-                    let is_too_old = backlog_age(source, context) > window;
-                    if is_reached || is_too_old || !enqueue(source, &mut stream, batch).await {
+                    let must_end = backlog_age(source, context) > window || self.store.is_filling(source.signal);
+                    if is_reached || must_end || !enqueue(source, &mut stream, batch).await {
                         stream.in_flight.ends = true;
                     }
                 }
                 Step::Acknowledged(ack) => {
                     stream.in_flight.settle(ack.upto, &mut no_request(source.signal));
                     self.add_held(first..ack.upto);
+                    if save_at <= Instant::now() {
+                        save_at = Instant::now() + CHECK_EVERY;
+                        self.save_held(source, context);
+                    }
                 }
                 Step::Idle => {}
                 Step::Finished => return Ok(()),
@@ -126,7 +142,7 @@ fn backlog_age(source: &FrameSource, context: &StreamContext) -> Duration {
 }
 
 /// Returns false at a frame that is damaged or must be quarantined, which is left to the backlog's stream.
-async fn enqueue(source: &FrameSource, stream: &mut OpenStream<'_>, batch: ReadBatch) -> bool {
+async fn enqueue(source: &Arc<FrameSource>, stream: &mut OpenStream<'_>, batch: ReadBatch) -> bool {
     let in_flight = &mut stream.in_flight;
     let has_problem =
         !batch.skipped.is_empty() || batch.frames.iter().any(|frame| source.hop_rejection(frame).is_some());
@@ -139,7 +155,7 @@ async fn enqueue(source: &FrameSource, stream: &mut OpenStream<'_>, batch: ReadB
         in_flight.gap(frame.seq, Cause::Unused, Records::new(Outcome::Unwanted, 0));
 
         let is_excluded = source.exclusion(&mut frame).is_some();
-        match source.wanted(frame) {
+        match source.wanted(frame).await {
             Ok((wanted, unwanted)) if !is_excluded => in_flight.frame(wanted, unwanted).await,
             _ => in_flight.gap(end, Cause::Excluded, Records::new(Outcome::Unwanted, 0)),
         }

@@ -34,7 +34,7 @@ const DROP_EVERY: Duration = Duration::from_secs(1);
 const MALFORMED_MAX: u32 = 4;
 
 pub(super) struct SignalSender {
-    source: FrameSource,
+    source: Arc<FrameSource>,
     context: StreamContext,
     overtaking: Overtaking,
     ledger: Arc<Ledger>,
@@ -83,7 +83,14 @@ impl SignalSender {
         let backlog = Backlog::new(store, ledger.clone(), on_quarantine_full, stop.clone());
 
         Some(SignalSender {
-            source: FrameSource { id: recipient.id().clone(), signal: log.signal, backlog, recipient, router, files },
+            source: Arc::new(FrameSource {
+                id: recipient.id().clone(),
+                signal: log.signal,
+                backlog,
+                recipient,
+                router,
+                files,
+            }),
             context: StreamContext {
                 log: log.log.clone(),
                 rounds: log.committer.rounds(),
@@ -93,7 +100,7 @@ impl SignalSender {
                 core: CoreAbilities::default(),
             },
             // A backend rejects the older samples of a series, and deltas must be added up in order.
-            overtaking: Overtaking::new(fresh_first.filter(|_| log.signal != Signal::Metrics)),
+            overtaking: Overtaking::new(store, fresh_first.filter(|_| log.signal != Signal::Metrics)),
             reading: ledger.begin_reading(),
             ledger,
             epoch: store.directory().epoch(),
@@ -225,7 +232,7 @@ impl SignalSender {
 
         let sent =
             |(wanted, unwanted): (Frame, u64)| Records { unwanted, ..Records::new(Outcome::Sent, wanted.items.into()) };
-        Some((self.source.wanted(frame.clone()).map_or_else(|unwanted| unwanted, sent), Cause::Delivered))
+        Some((self.source.select(frame.clone()).map_or_else(|unwanted| unwanted, sent), Cause::Delivered))
     }
 
     async fn send_streams(&self, link: &dyn Link) -> Interruption {
@@ -398,7 +405,7 @@ impl SignalSender {
             let records = Records::new(backlog.outcome_of(&item, frame.seq), frame.items.into());
             in_flight.gap(end, cause, Records { bytes: item.bytes(), ..records });
         } else {
-            match self.source.wanted(frame) {
+            match self.source.wanted(frame).await {
                 Ok((wanted, unwanted)) => in_flight.frame(wanted, unwanted).await,
                 Err(records) => in_flight.gap(end, Cause::Excluded, records),
             }

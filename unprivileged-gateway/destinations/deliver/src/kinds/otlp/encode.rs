@@ -13,6 +13,7 @@ use model::attributes::{self, splice};
 use model::envelope::{FrameKind, IntakeMetadata};
 use model::labels::Labels;
 use model::otlp;
+use model::record_limit::RECORDS_MAX;
 use model::signal::Signal;
 use store::frame_codec::{self, DecodedFrame};
 use store::reader::file_lines::{Chunk, OTLP_LINE_BYTES};
@@ -235,21 +236,24 @@ impl RecipientFilter<'_> {
 struct Joined {
     kind: otlp::RequestKind,
     content: Content,
-    /// Each request with its number of records and its frame.
-    parts: Vec<(Bytes, u64, u64)>,
+    /// Each request with its frame.
+    parts: Vec<(Bytes, u64)>,
     bytes: usize,
+    items: u64,
 }
 
 impl Joined {
     fn new(kind: otlp::RequestKind, content: Content) -> Joined {
-        Joined { kind, content, parts: Vec::new(), bytes: 0 }
+        Joined { kind, content, parts: Vec::new(), bytes: 0, items: 0 }
     }
 
     /// Adds a request. If it does not fit, the earlier requests are returned as one push.
     fn add(&mut self, body: Bytes, items: u64, seq: u64) -> Option<Push> {
-        let full = if self.bytes + body.len() > REQUEST_BYTES { self.take() } else { None };
+        let fits = self.bytes + body.len() <= REQUEST_BYTES && self.items + items <= RECORDS_MAX as u64;
+        let full = if fits { None } else { self.take() };
+        self.items += items;
         self.bytes += body.len();
-        self.parts.push((body, items, seq));
+        self.parts.push((body, seq));
         full
     }
 
@@ -263,13 +267,14 @@ impl Joined {
 
     fn take(&mut self) -> Option<Push> {
         let parts = std::mem::take(&mut self.parts);
+        let items = std::mem::take(&mut self.items);
         self.bytes = 0;
-        let seqs = parts.first()?.2..parts.last()?.2 + 1;
+        let seqs = parts.first()?.1..parts.last()?.1 + 1;
         let body = match &parts[..] {
             [(only, ..)] => only.clone(),
             _ => parts.iter().map(|(body, ..)| &body[..]).collect::<Vec<_>>().concat().into(),
         };
-        Some(Push::otlp(self.kind, body, parts.iter().map(|(_, items, _)| items).sum(), seqs).holding(self.content))
+        Some(Push::otlp(self.kind, body, items, seqs).holding(self.content))
     }
 }
 

@@ -1,0 +1,104 @@
+//! The state of span metrics and of the service graph, and how the journal restores it.
+//!
+//! Invariant: the same requests and steps in the same order give the same series. A step that exports precedes its
+//! points in the WAL, so after a crash between the two, those points are written again.
+
+use super::Schedule;
+use super::journal::{Entries, Entry, Positions, SpanInput, SpanStep};
+use crate::{Store, frame_codec};
+use metrics::spans::{Analyzer, CallSettings, Export, Input};
+use model::counted::Counted;
+use model::signal::Signal;
+use telemetry::now_ns;
+
+pub(super) struct SpanState {
+    pub(super) analyzer: Analyzer,
+    /// How `analyzer` recognises calls.
+    pub(super) calls: CallSettings,
+    /// The schedules of span metrics and of the service graph.
+    pub(super) schedules: [Option<Schedule>; 2],
+    /// The exported points that are not in the WAL yet.
+    pub(super) unwritten: Vec<Export>,
+    /// Whether anything may have been counted since the last forced export.
+    pub(super) has_changed: bool,
+}
+
+impl SpanState {
+    pub(super) fn new(has_view: bool) -> SpanState {
+        let (calls, schedules, unwritten) = Default::default();
+        SpanState {
+            analyzer: Analyzer::new(fastrand::u64(..), has_view),
+            calls,
+            schedules,
+            unwritten,
+            has_changed: false,
+        }
+    }
+
+    pub(super) fn apply(&mut self, step: &SpanStep, at: u64) {
+        let SpanState { analyzer, unwritten, .. } = self;
+        if !step.received.is_empty() {
+            analyzer.receive(&step.received, at);
+        }
+        if !step.sent_traces.is_empty() {
+            analyzer.take_foreign(|trace| step.sent_traces.binary_search(&trace).ok().and(Some(0)), usize::MAX, at);
+        }
+
+        if step.expires_all {
+            analyzer.expire_all(at);
+        } else if step.expires {
+            analyzer.expire(at);
+        }
+
+        if step.exports_span_metrics {
+            analyzer.export_span_metrics(at, unwritten);
+        }
+        if step.exports_graph {
+            analyzer.export_graph(at, unwritten);
+        }
+        if step.has_written {
+            unwritten.clear();
+        }
+    }
+
+    fn count_again(&mut self, input: &SpanInput, at: u64) {
+        let Ok(frame) = frame_codec::decode(&input.payload) else { return };
+        let marks = [(input.is_in_span_metrics, Counted::SPAN_METRICS), (input.is_in_graph, Counted::SERVICE_GRAPH)];
+        let counted =
+            marks.into_iter().filter(|(is_set, _)| *is_set).fold(Counted::default(), |all, (_, it)| all.with(it));
+        let stored = input.has_dropped.then_some(&[][..]);
+        self.analyzer.read(&Input { request: &frame.raw, intake_meta: &frame.intake_meta, stored, counted }, at);
+    }
+
+    /// Counts the requests before these positions, or all that are left.
+    fn count_until(&mut self, inputs: &mut [Entries], until: Option<&Positions>) {
+        for entries in inputs {
+            let until = until.map_or(u64::MAX, |until| until.get(&entries.name).copied().unwrap_or(0));
+            while let Some(entry) = entries.next_before(until) {
+                if let Some(input) = &entry.spans {
+                    self.count_again(input, entry.at);
+                }
+            }
+        }
+    }
+}
+
+impl Store {
+    /// Applies the requests from the positions `counted` on, and the steps from `positions` on.
+    pub(super) fn replay_spans(&self, counted: &Positions, positions: &Positions) {
+        let entries = |log: &wal::Log, from: &Positions| Some(Entries::new(log, *from.get(log.name())?));
+        let mut inputs: Vec<Entries> = self.logs().filter_map(|shard| entries(&shard.log, counted)).collect();
+        let mut steps = self.log(Signal::Metrics).and_then(|shard| entries(&shard.log, positions));
+
+        let state = &mut *self.0.derived.spans.state.lock();
+        while let Some(entry) = steps.as_mut().and_then(|steps| steps.next_before(u64::MAX)) {
+            if let Entry { span_step: Some(step), positions, at, .. } = &entry {
+                state.count_until(&mut inputs, Some(positions));
+                state.apply(step, *at);
+            }
+        }
+        state.count_until(&mut inputs, None);
+        state.analyzer.resume(now_ns());
+        state.has_changed = true;
+    }
+}
