@@ -94,3 +94,10 @@ web_ui() {
     need chromium chromium "the web UI's browser tests"
     cd unprivileged-gateway/explore/ui && npm ci --no-audit --no-fund --loglevel=error && npm test -- "$@"
 }
+
+# endurance [OPTION...]: runs a node, a box and its core for weeks of a fast clock.
+# shellcheck disable=SC2120 # the options are optional
+endurance() {
+    need mkfs.ext4 e2fsprogs "the small disk of the test of endurance"
+    python3 -B unprivileged-gateway/tests/endurance "$BULKHEAD_BIN_DIR" "$@"
+}

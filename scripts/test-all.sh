@@ -13,7 +13,7 @@ mapfile -t STEPS < <(
     printf '%s\n' lint test
     scripts/test-slow.sh --list
     printf '%s\n' alerts advisories packages manual instructions response-times helm-3 prometheus-3 differential \
-        browser languages machine real sabotage edges
+        browser languages machine real sabotage edges weeks
     seq -f simulator-%g "$SIMULATOR_PARTS"
     seq -f cluster-%g "$CLUSTER_PARTS"
     echo nix
@@ -134,6 +134,7 @@ run_check_of_programs() {
     machine) skip_if_unavailable "whole machine" machine ;;
     real) scripts/real.sh --short ;;
     edges) scripts/edges.sh ;;
+    weeks) endurance ;;
     cluster-*) skip_if_unavailable cluster cluster "${1#*-}" ;;
     *) RESULTS_NAME=all/$1/steps scripts/test-slow.sh "$1" ;;
     esac

@@ -8,7 +8,7 @@ ROOT=$(cd "$(dirname "$0")/.." && pwd)
 . "$ROOT/scripts/suites.sh"
 cd "$ROOT" || exit 1
 
-STEPS=(scenarios chart flake crates web-ui compatibility rules destinations stacks)
+STEPS=(scenarios chart flake crates web-ui endurance compatibility rules destinations confirmations stacks)
 # `--ignored` would also select these, which `make simulate` and `make incidents` run.
 LONG_TESTS=(of_5000_tenants_1000_fail a_thousand_incidents the_kinds_that_were_set_aside)
 
@@ -57,7 +57,10 @@ for name in "${SELECTED[@]}"; do
     # From here on, the steps mostly wait.
     web-ui) PLACES=3 && enqueue "$name" web_ui --short ;;
     rules) enqueue "$name" python3 -B unprivileged-gateway/tests/rules "$BULKHEAD_BIN_DIR" ;;
-    destinations) enqueue "$name" python3 -B unprivileged-gateway/tests/destinations.py "$BULKHEAD_BIN_DIR" ;;
+    destinations | confirmations)
+        enqueue "$name" python3 -B "unprivileged-gateway/tests/$name.py" "$BULKHEAD_BIN_DIR"
+        ;;
+    endurance) enqueue "$name" endurance --days 5 --backlog-minutes 5 ;;
     chart) enqueue "$name" helm/tests/run.sh ;;
     # These tests need samples of busy programs, so they run alone.
     stacks) wait && enqueue_programs "$STACKS" ;;
