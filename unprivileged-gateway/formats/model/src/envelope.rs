@@ -18,6 +18,7 @@
 use crate::Malformed;
 use crate::attributes::{self, ResourceAttributes, TABLE_BYTES_MAX};
 use crate::counted::Counted;
+use crate::otlp::RequestKind;
 use crate::pod_metadata::{MissingMetadata, RULES_MAX};
 use crate::record_limit::{self, TOO_MANY_RECORDS};
 use serde::{Deserialize, Serialize};
@@ -43,6 +44,20 @@ pub enum FrameKind {
 }
 
 impl FrameKind {
+    /// Whether data of this kind exceeds the [`record_limit`].
+    pub fn has_too_many_records(self, data: &[u8]) -> bool {
+        match self {
+            FrameKind::OtlpLogs => !record_limit::otlp_fits(RequestKind::Logs, data),
+            FrameKind::OtlpTraces => !record_limit::otlp_fits(RequestKind::Traces, data),
+            FrameKind::OtlpMetrics => !record_limit::otlp_fits(RequestKind::Metrics, data),
+            FrameKind::Series => !record_limit::series_fit(data),
+            FrameKind::LogChunk => !record_limit::lines_fit(data),
+            // A stored log record has a header of its own, and a profile is one record.
+            FrameKind::LogRecords | FrameKind::Pprof | FrameKind::PyroscopeIngest => false,
+            FrameKind::Quarantined | FrameKind::Derived => false,
+        }
+    }
+
     const ALL: [FrameKind; 10] = [
         FrameKind::OtlpLogs,
         FrameKind::OtlpTraces,
@@ -441,7 +456,7 @@ pub fn decode(payload: &[u8]) -> Result<(FrameKind, IntakeMetadata, &[u8]), Malf
     if !reader.is_empty() {
         return Err(malformed("unexpected bytes after the intake metadata", fixed + len - reader.len()));
     }
-    if record_limit::is_exceeded(kind, raw) {
+    if kind.has_too_many_records(raw) {
         return Err(malformed(TOO_MANY_RECORDS, fixed + len));
     }
     Ok((kind, metadata, raw))

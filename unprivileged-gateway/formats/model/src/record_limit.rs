@@ -1,55 +1,96 @@
-//! Limits the number of records in a request or a frame.
+//! Limits the number of records in a request or a frame, and the number of values in a record.
 //!
 //! Readers need some memory for each record, however small it is. With this limit that memory is proportional to the
 //! size of the data. Real records never reach the limit, because a time and one character take [`RECORD_BYTES_MIN`].
 
 use crate::divide::{LOGS_OR_SPANS, POINTS, messages};
-use crate::envelope::FrameKind;
+use crate::otlp::RequestKind;
+use crate::otlp::schema::{FieldType, MessageSchema};
 use crate::proto::remote_write::write_request;
+use crate::wire::{Fields, NESTING_MAX, Value};
 
-/// This many records are allowed whatever their size.
+/// This many records are allowed whatever their size, and this many values in each.
 pub const RECORDS_MAX: usize = 1 << 20;
 /// More records are allowed if they have this size on average.
 const RECORD_BYTES_MIN: usize = 16;
 /// The size of an empty message within another one.
 const MESSAGE_BYTES_MIN: usize = 2;
+/// A message of up to this size cannot exceed a limit, so it is not read.
+const SMALL_BYTES: usize = RECORDS_MAX * MESSAGE_BYTES_MIN;
 
-pub const TOO_MANY_RECORDS: &str =
-    "there are more than 1048576 records of less than 16 bytes on average; send fewer records at a time";
+pub const TOO_MANY_RECORDS: &str = "there are more than 1048576 records of less than 16 bytes on average, or as many \
+    values in one record; send fewer at a time";
 
-/// Whether data has too many records, or too many of the resources, scopes or metrics that enclose them.
-pub fn is_exceeded(kind: FrameKind, data: &[u8]) -> bool {
-    let max = RECORDS_MAX.max(data.len() / RECORD_BYTES_MIN);
-    let path: &[&[u32]] = match kind {
-        FrameKind::OtlpLogs | FrameKind::OtlpTraces => &LOGS_OR_SPANS,
-        FrameKind::OtlpMetrics => &POINTS,
-        FrameKind::Series => &[&[write_request::TIMESERIES, write_request::METADATA]],
-        FrameKind::LogChunk => return data.len() > max && data.iter().filter(|byte| **byte == b'\n').count() > max,
-        // A stored log record has a header of its own, and a profile is one record.
-        FrameKind::LogRecords
-        | FrameKind::Pprof
-        | FrameKind::PyroscopeIngest
-        | FrameKind::Quarantined
-        | FrameKind::Derived => return false,
-    };
-    data.len() > max * MESSAGE_BYTES_MIN && !fits(data, path, &mut [max; POINTS.len()])
+fn records_max(data: &[u8]) -> usize {
+    RECORDS_MAX.max(data.len() / RECORD_BYTES_MIN)
 }
 
-/// `remaining` has the number of messages that each level of `path` may still have.
-fn fits(message: &[u8], path: &[&[u32]], remaining: &mut [usize]) -> bool {
-    let ([numbers, path_below @ ..], [remaining, remaining_below @ ..]) = (path, remaining) else { return true };
-    for (_, inner) in messages(message, numbers) {
-        if *remaining == 0 || !fits(inner, path_below, remaining_below) {
-            return false;
-        }
-        *remaining -= 1;
-    }
+pub(crate) fn lines_fit(text: &[u8]) -> bool {
+    text.len() <= RECORDS_MAX || text.iter().filter(|byte| **byte == b'\n').count() <= records_max(text)
+}
+
+pub(crate) fn series_fit(request: &[u8]) -> bool {
+    let entries = messages(request, &[write_request::TIMESERIES, write_request::METADATA]);
+    request.len() <= SMALL_BYTES || entries.count() <= records_max(request)
+}
+
+/// The limits also apply to the resources, scopes and metrics that enclose the records.
+pub(crate) fn otlp_fits(kind: RequestKind, request: &[u8]) -> bool {
+    let path: &[&[u32]] = if kind == RequestKind::Metrics { &POINTS } else { &LOGS_OR_SPANS };
+    request.len() <= SMALL_BYTES || records_fit(kind.shape(), request, path, &mut [records_max(request); POINTS.len()])
+}
+
+/// Yields the length-delimited fields that a schema knows, with their numbers and types.
+fn known_fields<'a>(
+    schema: &'a MessageSchema,
+    message: &'a [u8],
+) -> impl Iterator<Item = (u32, &'a FieldType, &'a [u8])> {
+    Fields(message).readable().filter_map(|field| match field {
+        (number, Value::Bytes(content)) => Some((number, schema.fields.get(number as usize)?, content)),
+        _ => None,
+    })
+}
+
+/// Returns false if less than `count` remains.
+fn take(remaining: &mut usize, count: usize) -> bool {
+    let Some(rest) = remaining.checked_sub(count) else { return false };
+    *remaining = rest;
     true
+}
+
+/// `path` leads to the records, and `remaining` has the number of messages that each of its levels may still have.
+fn records_fit(schema: &MessageSchema, message: &[u8], path: &[&[u32]], remaining: &mut [usize]) -> bool {
+    let is_small = message.len() <= SMALL_BYTES;
+    if is_small && path.is_empty() {
+        return true;
+    }
+
+    let mut values = RECORDS_MAX;
+    known_fields(schema, message).all(|(number, field, content)| match (field, path) {
+        (FieldType::Message(inner), [numbers, below @ ..]) if numbers.contains(&number) => {
+            take(&mut remaining[0], 1) && records_fit(inner, content, below, &mut remaining[1..])
+        }
+        _ => is_small || values_fit(field, content, NESTING_MAX, &mut values),
+    })
+}
+
+/// Counts the attributes, events, buckets and other values in a field, down to a depth of `levels`.
+fn values_fit(field: &FieldType, content: &[u8], levels: u32, remaining: &mut usize) -> bool {
+    match field {
+        FieldType::Message(schema) if levels > 0 => {
+            take(remaining, 1)
+                && known_fields(schema, content)
+                    .all(|(_, field, inner)| values_fit(field, inner, levels - 1, remaining))
+        }
+        FieldType::Varints => take(remaining, content.len()),
+        _ => true,
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::envelope::FrameKind;
     use crate::wire::put_bytes;
 
     /// Returns `count` fields of `bytes` bytes each at the end of a path of field numbers.
@@ -65,7 +106,10 @@ mod tests {
 
     #[test]
     fn only_very_many_and_very_small_records_exceed_the_limit() {
-        let paths: [(FrameKind, &[u32]); 5] = [
+        let paths: [(FrameKind, &[u32]); 8] = [
+            (FrameKind::OtlpLogs, &[1, 1, 1]),
+            (FrameKind::OtlpLogs, &[1, 2, 2, 6]),
+            (FrameKind::OtlpLogs, &[1, 2, 2, 5, 5, 1]),
             (FrameKind::OtlpLogs, &[1]),
             (FrameKind::OtlpLogs, &[1, 2]),
             (FrameKind::OtlpTraces, &[1, 2, 2]),
@@ -73,12 +117,14 @@ mod tests {
             (FrameKind::Series, &[1]),
         ];
         for (kind, path) in paths {
-            assert!(is_exceeded(kind, &nested(path, 2, RECORDS_MAX + 1)), "{kind:?} {path:?}");
+            assert!(kind.has_too_many_records(&nested(path, 2, RECORDS_MAX + 1)), "{kind:?} {path:?}");
         }
-        assert!(!is_exceeded(FrameKind::OtlpLogs, &nested(&[1, 2, 2], 2, RECORDS_MAX)));
-        assert!(!is_exceeded(FrameKind::OtlpLogs, &nested(&[1, 2, 2], RECORD_BYTES_MIN, RECORDS_MAX + 1)));
+        assert!(!FrameKind::OtlpLogs.has_too_many_records(&nested(&[1, 2, 2], 2, RECORDS_MAX)));
+        assert!(!FrameKind::OtlpLogs.has_too_many_records(&nested(&[1, 2, 2], RECORD_BYTES_MIN, RECORDS_MAX + 1)));
 
         let lines = vec![b'\n'; RECORDS_MAX + 1];
-        assert!(is_exceeded(FrameKind::LogChunk, &lines) && !is_exceeded(FrameKind::LogChunk, &lines[1..]));
+        assert!(
+            FrameKind::LogChunk.has_too_many_records(&lines) && !FrameKind::LogChunk.has_too_many_records(&lines[1..])
+        );
     }
 }

@@ -11,7 +11,7 @@ use crate::process::refusal_by_rules;
 use crate::{SignalLog, Store, frame_codec, is_sharded};
 use bytes::Bytes;
 use model::envelope::IntakeMetadata;
-use model::record_limit::{self, TOO_MANY_RECORDS};
+use model::record_limit::TOO_MANY_RECORDS;
 use model::signal::Signal;
 use process::Tally;
 use std::sync::atomic::Ordering;
@@ -222,7 +222,7 @@ impl Store {
         Extras { original, after, companion }: Extras<'_>,
     ) -> Result<AppendResult, Refusal> {
         // Stages may have made the records smaller, and readers must accept every frame that is acknowledged.
-        if incoming.body.iter().any(|part| record_limit::is_exceeded(incoming.kind, part)) {
+        if incoming.body.iter().any(|part| incoming.kind.has_too_many_records(part)) {
             return Err(too_large(TOO_MANY_RECORDS.to_owned()));
         }
 

@@ -9,7 +9,7 @@
 
 mod merge;
 mod repair;
-mod schema;
+pub(crate) mod schema;
 mod shape;
 mod times;
 
@@ -55,7 +55,7 @@ pub fn check(kind: RequestKind, bytes: &[u8]) -> Result<Counts, Malformed> {
 }
 
 impl RequestKind {
-    fn shape(self) -> &'static MessageSchema {
+    pub(crate) fn shape(self) -> &'static MessageSchema {
         match self {
             RequestKind::Logs => &LOGS_REQUEST,
             RequestKind::Traces => &TRACES_REQUEST,

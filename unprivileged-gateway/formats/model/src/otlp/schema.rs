@@ -15,7 +15,7 @@ use FieldType::{
 
 /// The type of a field, in as much detail as validation needs.
 #[derive(Clone, Copy)]
-pub(super) enum FieldType {
+pub(crate) enum FieldType {
     Unknown,
     Varint,
     Fixed64,
@@ -36,9 +36,9 @@ pub(super) enum FieldType {
 pub(super) const NUMBER_MAX: usize = span::FLAGS as usize;
 
 /// The fields of one message by number. `item` is set for the messages that [`super::Counts`] counts.
-pub(super) struct MessageSchema {
+pub(crate) struct MessageSchema {
     pub(super) name: &'static str,
-    pub(super) fields: [FieldType; NUMBER_MAX + 1],
+    pub(crate) fields: [FieldType; NUMBER_MAX + 1],
     pub(super) item: bool,
     /// The items are inside a oneof, so those of a replaced variant do not count.
     pub(super) oneof: bool,

@@ -14,7 +14,7 @@ use model::envelope::{FrameKind, IntakeMetadata};
 use model::otlp::{Repair, RequestKind, check, has_impossible_times, repaired, with_possible_times};
 use model::pod_metadata::MetadataTarget;
 use model::proto::otlp::{partial_success, response};
-use model::record_limit::{self, TOO_MANY_RECORDS};
+use model::record_limit::TOO_MANY_RECORDS;
 use model::signal::Signal;
 use model::wire::{put_bytes, put_varint, varint_key};
 use std::sync::Arc;
@@ -93,7 +93,7 @@ impl<I: Intake> ReceiverContext<I> {
             Signal::Metrics => (FrameKind::OtlpMetrics, RequestKind::Metrics, MetadataTarget::OtlpMetrics),
             Signal::Profiles => return self.offer_profiles(source, sender, &tenant, &bytes, memory).await,
         };
-        if record_limit::is_exceeded(kind, &bytes) {
+        if kind.has_too_many_records(&bytes) {
             return Err(RequestError::TooLarge(TOO_MANY_RECORDS.to_owned()));
         }
         let Validated { items, bytes, repair } =
