@@ -64,6 +64,7 @@ pub(crate) struct Spans {
     /// The metrics that are configured.
     counts: Mutex<Counted>,
     has_view: bool,
+    is_member: bool,
     since: u64,
     new_facts: Notify,
 }
@@ -73,7 +74,8 @@ impl Spans {
         let has_view = config.local_view.is_some();
         let state = Mutex::new(SpanState::new(has_view));
         let (unsynced, counts, new_facts) = Default::default();
-        Spans { state, unsynced, counts, has_view, since: now_ns(), new_facts }
+        let is_member = config.cluster.as_ref().is_some_and(|cluster| cluster.enabled);
+        Spans { state, unsynced, counts, has_view, is_member, since: now_ns(), new_facts }
     }
 
     pub(crate) fn counts(&self) -> Counted {
@@ -305,8 +307,8 @@ impl Store {
         true
     }
 
-    /// Resolves the halves whose time is up, and appends the metrics that are due. If `is_last`, it does not wait for
-    /// either. Calls must not overlap, because the points of a series must stay in order.
+    /// Resolves the halves whose time is up, and appends the metrics that are due. With `is_last`, all that have
+    /// changed are due. Calls must not overlap, because the points of a series must stay in order.
     pub async fn export_span_metrics(&self, is_last: bool) {
         let spans = &self.0.derived.spans;
         self.count_synced_spans();
@@ -330,7 +332,9 @@ impl Store {
         let [exports_span_metrics, exports_graph] = state.schedules.each_mut().map(is_due);
         let step = SpanStep {
             expires: true,
-            expires_all: is_last,
+
+            // A member may never return. Another gateway keeps its halves, whose partners may come after the restart.
+            expires_all: is_last && self.0.derived.spans.is_member,
             exports_span_metrics,
             exports_graph,
             ..SpanStep::default()

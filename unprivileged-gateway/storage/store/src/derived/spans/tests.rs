@@ -192,11 +192,15 @@ async fn a_waiting_half_survives_a_crash_only_on_the_member_that_has_it() {
     assert!(sender.relay(Source::Edge, 0, &[header, request_of(SpanKind::Client, 3)].concat()));
     sender.sync();
 
+    assert_eq!(sender.counted().await, [3, 0], "an orderly stop keeps the halves");
     let sender = sender.crash().crash();
     for batch in sender.store.take_foreign_halves(|_| Some(1), 1 << 20).await {
         assert!(owner.store.receive_halves(&batch.bytes).await);
     }
-    assert_eq!([sender.crash().counted().await, owner.crash().counted().await], [[3, 0], [0, 3]]);
+    for (member, expected) in [(sender.crash(), [3, 0]), (owner.crash(), [0, 3])] {
+        member.store.0.derived.spans.state.lock().analyzer.expire_all(now_ns());
+        assert_eq!(member.counted().await, expected);
+    }
 }
 
 #[tokio::test]
