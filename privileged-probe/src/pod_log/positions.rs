@@ -413,7 +413,7 @@ impl Positions {
             self.save()
         });
         if let Err(error) = begun {
-            tracing::error!(%error, directory = ?self.dir, "cannot write the read positions; check the state directory");
+            tracing::error!(%error, directory = ?self.dir, "failed to save the read positions at the start");
         }
     }
 

@@ -27,7 +27,8 @@ def run_phases(scenario: Scenario, options: argparse.Namespace) -> int:
         "every sum equals its originals": scenario.wait_for_totals,
         "the box delivers a backlog": partial(scenario.deliver_backlog, options.backlog_minutes),
         "records and sums survive crashes": scenario.crash,
-        "the probe leaves room on the disk, and counts what it gives up": scenario.fill_disk,
+        "a deleted log is read to its end while the gateway works": scenario.delete_unread_log,
+        "the probe leaves room on the disk, and counts what it gives up": scenario.log_during_outage,
     }
     return run_tests(phases, jobs=1)
 

@@ -183,11 +183,26 @@ class Scenario(ExitStack):
         descriptors = list(Path(f"/proc/{self.probe.child.pid}/fd").iterdir())
         return any(os.path.samestat(state, path.stat()) for state in file_states(descriptors))
 
-    def fill_disk(self) -> str:
+    def fill_disk_to(self, free_share: float) -> int:
+        """Returns the size of the disk."""
+        (self.disk / "images").unlink(missing_ok=True)
+        size, _, free = shutil.disk_usage(self.disk)
+        (self.disk / "images").write_bytes(bytes(free - int(free_share * size)))
+        return size
+
+    def delete_unread_log(self) -> None:
+        """A job writes more than the probe can send at once, and is removed. The disk is nearly full."""
+        self.fill_disk_to(0.24)
+        log = PodLog(self.pods, "job", self.clock)
+        log.write([f"GET /healthz?{'x' * 8000}"] * 700 + self.workload.new_lines())
+        wait_for("the probe to open the log", partial(self.is_open_in_probe, log.path), TIMEOUT_SECONDS)
+        shutil.rmtree(log.directory)
+        self.wait_for_records()
+
+    def log_during_outage(self) -> str:
         """While the node's gateway is stopped, a pod logs more than the disk has room for."""
         self.node.stop(signal.SIGTERM)
-        size, _, free = shutil.disk_usage(self.disk)
-        (self.disk / "images").write_bytes(bytes(free - int(0.22 * size)))
+        size = self.fill_disk_to(0.22)
 
         log, written, lines, held = PodLog(self.pods, "noisy", self.clock), 0, 0, 0
         while written < 0.25 * size:

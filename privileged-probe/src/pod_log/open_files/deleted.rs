@@ -16,6 +16,8 @@ const FREE_DIVISOR: u64 = 5;
 const REMAINDER_DIVISOR: u64 = 20;
 /// The time after its deletion during which a file may wait for the comparison with an archive.
 const COMPARING_MS: u64 = 3_000;
+/// Reading has stopped if no chunk could be sent for this long.
+const STOPPED_MS: u64 = 10_000;
 
 /// The bytes of text that have not been read.
 #[derive(Default)]
@@ -56,11 +58,15 @@ impl OpenFiles {
         for inode in &held[excess..] {
             by_device.entry(inode.0).or_default().push(*inode);
         }
-        for inodes in by_device.into_values() {
+        self.free_at_excess.retain(|device, _| by_device.contains_key(device));
+        for (device, inodes) in by_device {
             // Some network and FUSE file systems report no size.
             let Ok((free, size @ 1..)) = self.open[&inodes[0]].disk_space() else { continue };
             let mut held_bytes: u64 = inodes.iter().map(|inode| self.open[inode].allocated_bytes).sum();
             let allowed = allowed_bytes(free.saturating_add(held_bytes), size);
+            if held_bytes <= allowed || self.may_finish_reading(device, free, now) {
+                continue;
+            }
             for inode in inodes {
                 if held_bytes <= allowed || comparing.contains(&inode) {
                     break;
@@ -69,6 +75,13 @@ impl OpenFiles {
                 self.give_up(inode, "disk_space", sink, now);
             }
         }
+    }
+
+    /// A file takes no more space than before its deletion. So the files may exceed their limit while reading goes on
+    /// and the disk hardly gets fuller.
+    fn may_finish_reading(&mut self, device: u64, free: u64, now: Now) -> bool {
+        let at_excess = *self.free_at_excess.entry(device).or_insert(free);
+        now.mono < self.sent_at + STOPPED_MS && free > at_excess - at_excess / REMAINDER_DIVISOR
     }
 
     /// Returns the deleted files that have unread text, oldest first.

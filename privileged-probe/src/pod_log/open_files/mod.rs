@@ -86,6 +86,10 @@ pub(super) struct OpenFiles {
     /// Whether the positions should be saved without the usual delay.
     pub(super) needs_save: bool,
     turns: Turns,
+    /// When the last chunk was sent, in monotonic milliseconds.
+    sent_at: u64,
+    /// For each device, its free space when its deleted files first exceeded their limit.
+    free_at_excess: HashMap<u64, u64>,
     /// The files that may have got or lost unread text in this round.
     woken: HashSet<Inode>,
     pub(super) unacked: Unacked,
@@ -128,6 +132,8 @@ impl OpenFiles {
             unsaved: HashSet::new(),
             needs_save: false,
             turns: Turns::default(),
+            sent_at: 0,
+            free_at_excess: HashMap::new(),
             woken: HashSet::new(),
             unacked: Unacked::default(),
             next_number: 1,
@@ -181,6 +187,8 @@ impl OpenFiles {
         let has_closed = self.close_finished(sink, now);
         if has_more || !sink.has_log_space(PIECE_BYTES) {
             self.limit_deleted(sink, now);
+        } else if self.ending.is_empty() {
+            self.free_at_excess.clear();
         }
         self.announce_more(sink);
         has_closed || has_resolved || has_more

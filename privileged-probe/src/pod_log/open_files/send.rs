@@ -128,6 +128,7 @@ impl OpenFiles {
                 () => End::Open,
             };
             self.announce_changed_container(inode, sink);
+            self.sent_at = now.mono;
             match self.open.get_mut(&inode).map_or(Ok(Chunk::Nothing), |file| file.read(end)) {
                 Ok(Chunk::Rest(bytes)) if end != End::Final => self.flush(inode, bytes, sink),
                 Ok(Chunk::Lines(bytes) | Chunk::Rest(bytes)) => self.send_chunk(inode, bytes, false, sink),

@@ -357,6 +357,8 @@ export class Four {
           waiting: 9_000,
           files_open: 12,
           files_known: 40,
+          unread: 0,
+          unread_deleted: 0,
         },
         files_refused: [{ name: 'link', value: 1 }],
         log_dropped: [{ name: 'deleted_unread', value: 0 }],

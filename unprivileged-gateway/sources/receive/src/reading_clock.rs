@@ -1,6 +1,6 @@
 //! The clock by which the open records of the journal and of syslog time out.
 //!
-//! It runs only while their next line could have been read, so a lack of CPU time or a slow WAL splits no record.
+//! It runs only while their reader waits for input, so a lack of CPU time or a slow WAL splits no record.
 
 use std::time::{Duration, Instant};
 

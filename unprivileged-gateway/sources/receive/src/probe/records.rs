@@ -228,8 +228,8 @@ impl OpenRecords {
                 source.stream.end_file(rules, source.clock);
                 source.is_rotated = true;
             }),
-            // The file's archive continues it.
-            ipc::EVICTED if source.has_more => _ = self.waiting.insert(key.clone()),
+            // The file's archive or copy continues it.
+            ipc::EVICTED | "truncated" if source.has_more => _ = self.waiting.insert(key.clone()),
             "quiet" => self.flush(stages, key),
             _ => {
                 self.end(stages, key);

@@ -73,9 +73,8 @@ impl Appender {
             };
             let is_last = is_read.run_until_cancelled(gathered).await.is_none();
             let mut batch = self.collector.take_batch();
-            // Connections are not read while the WAL is short of room.
-            let clock = reading_clock
-                .tick(Instant::now().into_std(), if room == Room::Ample { GATHER } else { Duration::ZERO });
+            // The clock also runs while the WAL is short of room, because an open record is only in memory.
+            let clock = reading_clock.tick(Instant::now().into_std(), GATHER);
             self.join(&mut batch, &mut joining, clock);
             batch.groups.extend(joining.take((!is_last).then_some(clock)));
             let appended = self.append(batch, &give_up).await;

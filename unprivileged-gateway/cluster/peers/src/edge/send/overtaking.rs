@@ -1,7 +1,7 @@
 //! Sends new frames on a stream of their own while an older backlog is on its way, for `fresh_first`.
 //!
-//! The core stores these frames under their own numbers, and reports them when a stream opens. The cursor stays with the
-//! backlog, which later passes them without sending them again. The edge saves their numbers only for `at_most`.
+//! The core stores these frames under their own numbers, and reports them when a stream opens. The cursor stays with
+//! the backlog, which later passes them without sending them again. The edge saves their numbers only for `at_most`.
 //!
 //! Limitation: their records count as waiting until the cursor has passed them.
 

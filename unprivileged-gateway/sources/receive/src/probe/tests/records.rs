@@ -331,3 +331,24 @@ fn without_rules_the_probe_keeps_the_first_piece_of_a_line_until_the_line_is_who
     eventually("the whole line", TIMEOUT, || gateway.records() == ["hello", "begin-end"]);
     gateway.end();
 }
+
+#[test]
+fn a_record_continues_in_the_archive_or_the_copy_of_its_file() {
+    for reason in [ipc::EVICTED, "truncated"] {
+        let (_fixture, mut probe, gateway) = setup_with(RULES);
+        let mut connection = probe.greet(1);
+        let end = len(&["ERROR a"]);
+        connection.open_log(1, 7, 0);
+        connection.emit(
+            1,
+            &Message::LogBytes(LogBytes { file: 1, offset: 0, has_more: true }),
+            cri(&["ERROR a"]).as_bytes(),
+        );
+        connection.emit(0, &Message::Closed(Closed { file: 1, end, reason: reason.into() }), b"");
+        connection.open_log(2, 7, end);
+        connection.bytes(2, 2, end, &cri(&["\tat b", "INFO c"]));
+        eventually("a record", TIMEOUT, || !gateway.records().is_empty());
+        assert_eq!(gateway.records(), ["ERROR a\n\tat b"]);
+        gateway.end();
+    }
+}
