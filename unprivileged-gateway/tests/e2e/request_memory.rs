@@ -11,6 +11,8 @@ use std::time::Duration;
 const TIMEOUT: Duration = Duration::from_secs(120);
 /// The memory limit for the whole gateway, of which the local view has 16 MiB.
 const MEMORY_MAX: u64 = 100 << 20;
+/// One record may have hardly more values than this.
+const VALUES: usize = 1_000_000;
 
 fn field(number: u8, content: &[u8]) -> Vec<u8> {
     let mut bytes = vec![number << 3 | 2];
@@ -75,10 +77,10 @@ async fn logs_are_decoded_in_parts() {
     assert!(status.expect("run the command").success(), "the export needs more than 200 MB");
 
     for (what, body) in [
-        ("many attributes", request(&[], &field(2, &empty(6, 3_000_000)))),
-        ("a long list", request(&[], &field(2, &field(5, &field(5, &empty(1, 4_000_000)))))),
+        ("many attributes", request(&[], &field(2, &empty(6, VALUES)).repeat(3))),
+        ("a long list", request(&[], &field(2, &field(5, &field(5, &empty(1, VALUES)))).repeat(4))),
         ("a large resource", request(&attributes(1, 60, 8_000), &empty(2, 1_000))),
-        ("many attributes of a resource", request(&empty(1, 3_000_000), &empty(2, 1))),
+        ("many attributes of a resource", request(&empty(1, VALUES), &empty(2, 1)).repeat(3)),
         (
             "many scopes",
             field(1, &[field(1, &attributes(1, 10, 8_000)), field(2, &empty(2, 1)).repeat(4_000)].concat()),
@@ -96,7 +98,7 @@ async fn spans_are_decoded_in_parts() {
     let traces: Vec<u8> = (1..300_000).flat_map(|trace| field(2, &ids(trace))).collect();
     check("many spans", "traces", &request(&[], &traces), &["traces", "stored/spans"]);
     for (what, body) in [
-        ("many events", request(&[], &field(2, &[ids(1), field(11, &[]).repeat(3_000_000)].concat()))),
+        ("many events", request(&[], &field(2, &[ids(1), field(11, &[]).repeat(VALUES)].concat()).repeat(3))),
         ("a large resource", request(&attributes(1, 10, 8_000), &field(2, &ids(1)).repeat(3_000))),
     ] {
         check(what, "traces", &body, &[&format!("traces/{:032x}", 1), "stored/spans"]);
@@ -107,7 +109,7 @@ async fn spans_are_decoded_in_parts() {
 #[ignore = "slow"]
 async fn metrics_are_decoded_in_parts() {
     let _guard = shared().await;
-    let summary = [field(1, b"m"), field(11, &field(1, &field(6, &[]).repeat(7_000_000)))].concat();
+    let summary = [field(1, b"m"), field(11, &field(1, &field(6, &[]).repeat(VALUES)).repeat(7))].concat();
     check("many quantiles", "metrics", &request(&[], &field(2, &summary)), &["series"]);
 }
 

@@ -23,9 +23,9 @@ fn an_archive_replaces_its_deleted_file_and_the_backlog_counts_their_text_once()
     for is_pod in [true, false] {
         let node = Node::new();
         let gateway = FakeGateway::new().manual_ack();
-        let live = if is_pod { node.container().join("0.log") } else { node.path("app/a.log") };
+        let live = if is_pod { node.container().join("0.log") } else { node.path("plain/a.log") };
         append(&live, &records(0..MANY));
-        let _reader = Reader::start(&gateway, &if is_pod { node.options() } else { node.options_for("app/a.log*") });
+        let _reader = Reader::start(&gateway, &if is_pod { node.options() } else { node.options_for("plain/a.log*") });
         gateway.until("the first chunk", |held| !held.has_more.is_empty());
 
         let archive = rotate(&live, "20260101-000000");
