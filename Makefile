@@ -20,7 +20,8 @@ test-all:
 SEEDS ?= 0..5000
 SAMPLING_SEEDS ?= 0..500
 simulate:
-	@BULKHEAD_SEEDS=$(SEEDS) cargo test --locked --profile simulator -p simulator -- --include-ignored --skip sampling
+	@BULKHEAD_SEEDS=$(SEEDS) cargo test --locked --profile simulator -p simulator -- --include-ignored --skip sampling \
+		$(SKIP:%=--skip %)
 	@BULKHEAD_SEEDS=$(SAMPLING_SEEDS) cargo test --locked --profile simulator -p simulator -- --include-ignored sampling
 
 # Tests against real servers, most of which it installs (docs/reference/backends.md). SCENARIO=nginx selects scenarios.

@@ -9,11 +9,13 @@ ROOT=$(cd "$(dirname "$0")/.." && pwd)
 cd "$ROOT" || exit 1
 
 SIMULATOR_PARTS=5 CLUSTER_PARTS=3
+# This long test of the simulator has no seeds, so it has a step of its own.
+TENANTS_TEST=of_5000_tenants_1000_fail
 mapfile -t STEPS < <(
     printf '%s\n' lint test
     scripts/test-slow.sh --list
     printf '%s\n' alerts advisories packages manual instructions response-times helm-3 prometheus-3 differential \
-        browser languages machine real sabotage edges weeks
+        browser languages machine real sabotage edges weeks tenants
     seq -f simulator-%g "$SIMULATOR_PARTS"
     seq -f cluster-%g "$CLUSTER_PARTS"
     echo nix
@@ -116,7 +118,10 @@ run_check() {
     lint | test | advisories | nix) "scripts/$1.sh" ;;
     alerts) need_prometheus && python3 -B helm/monitoring/check.py "${BULKHEAD_PROMTOOL:-}" ;;
     sabotage) need patch patch "the sabotage tests" && scripts/sabotage.sh ;;
-    simulator-*) make simulate SEEDS="$(seeds_of "${1#*-}" 5000)" SAMPLING_SEEDS="$(seeds_of "${1#*-}" 500)" ;;
+    tenants) cargo test --locked --profile simulator -p simulator -- --ignored "$TENANTS_TEST" ;;
+    simulator-*)
+        make simulate SEEDS="$(seeds_of "${1#*-}" 5000)" SAMPLING_SEEDS="$(seeds_of "${1#*-}" 500)" SKIP="$TENANTS_TEST"
+        ;;
     *) build_programs ci gateway probe loadgen && run_check_of_programs "$1" ;;
     esac
 }
