@@ -1,4 +1,4 @@
-"""Checks that only what a backend has confirmed counts as sent, and that requests follow the backend's limits.
+"""Checks that only what a backend has confirmed counts as sent, and that requests and backlogs follow their limits.
 
 Usage: confirmations.py BIN_DIR
 """
@@ -13,7 +13,7 @@ from tempfile import TemporaryDirectory
 
 from testkit.checks import Test, expect, expect_equal, run_tests, wait_equal, wait_for
 from testkit.loki_push import SECOND, read_push
-from testkit.net import HttpServer, Request, Response, request
+from testkit.net import HttpServer, Json, Request, Response, request
 from testkit.programs import Gateway
 from testkit.wire import blob, double, fields, fixed64, text, unsnappy
 
@@ -21,10 +21,11 @@ WEEK = 7 * 86_400 * SECOND
 
 
 @contextmanager
-def gateway_for(kind: str, respond: Callable[[Request], Response]) -> Iterator[Gateway]:
+def gateway_for(kind: str, respond: Callable[[Request], Response], **settings: Json) -> Iterator[Gateway]:
     with HttpServer(respond) as backend, TemporaryDirectory(prefix="bulkhead-confirmations-") as directory:
-        send = {kind: {"main": {"url": f"http://{backend.address}/push"}}}
-        with Gateway(Path(sys.argv[1]) / "gateway", Path(directory), send=send) as gateway:
+        send = {kind: {"main": {"endpoint" if kind == "otlp" else "url": f"http://{backend.address}/push", **settings}}}
+        storage = {"path": f"{directory}/data", "max": "128MiB"}
+        with Gateway(Path(sys.argv[1]) / "gateway", Path(directory), send=send, storage=storage) as gateway:
             yield gateway.start().wait_ready()
 
 
@@ -104,6 +105,32 @@ def burst_size(burst: int) -> None:
         expect(len(sizes) < 20 + 4 * 6000 / burst, f"the requests are needlessly small: {sizes}")
 
 
+def filling_wal() -> None:
+    """A new line must wait until the oldest ones have made room."""
+    levels = []
+
+    def backend(push: Request) -> Response:
+        if b"newest" in push.body:
+            levels.append(fill_level())
+        return Response(200)
+
+    plain = {"protocol": "http", "compression": "none", "signals": ["logs"]}
+    with gateway_for("otlp", backend, fresh_first="1h", max_rate="4MiB", **plain) as gateway:
+        fill_level = partial(gateway.metric, "bulkhead_wal_fill_ratio", '"logs"')
+
+        def is_nearly_full() -> bool:
+            export(gateway, "logs", blob(2, blob(5, text(1, "x" * 100_000))) * 10)
+            return fill_level() >= 0.82
+
+        def is_newest_stored() -> bool:
+            export(gateway, "logs", blob(2, blob(5, text(1, "newest"))))
+            return bool(levels)
+
+        wait_for("the WAL to fill", is_nearly_full, 120, interval=0)
+        wait_for("the newest line", is_newest_stored, 120)
+        expect(levels[0] < 0.72, f"it has overtaken the backlog of a WAL that was {levels[0]:.0%} full")
+
+
 def too_many_records() -> None:
     with gateway_for("loki", Loki().respond) as gateway:
         expect_equal("the status", export(gateway, "logs", blob(2, b"") * (2 << 20)), 413)
@@ -116,6 +143,7 @@ if __name__ == "__main__":
         "an error of a blocked tenant confirms no other line": blocked_tenant,
         "requests stay within a burst size of 1500": partial(burst_size, 1500),
         "requests stay within a burst size of 100": partial(burst_size, 100),
+        "new lines do not overtake the backlog of a WAL that is filling": filling_wal,
         "millions of empty records are refused": too_many_records,
     }
     sys.exit(run_tests(TESTS, jobs=2))
