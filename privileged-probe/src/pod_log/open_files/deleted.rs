@@ -1,6 +1,6 @@
 //! Limits the disk space of the deleted files that stay open because the probe is behind.
 //!
-//! Nobody else can free that space, and `du` does not show it. So a deleted file is closed if its archive is open, and
+//! Only the probe can free that space, and `du` does not show it. A deleted file is closed if its archive is open, and
 //! the oldest ones are given up when their file system becomes short of space. Their unread bytes are counted.
 
 use super::{Inode, OpenFiles};
