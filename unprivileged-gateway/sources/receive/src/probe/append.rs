@@ -56,7 +56,7 @@ impl AppendAttempt<'_> {
             QueuedFrame::Expired => Ok(()),
             QueuedFrame::Bytes { file, offset, bytes, has_more, chunk_context, .. } => {
                 if !bytes.is_empty() {
-                    self.bytes(file, offset, bytes, chunk_context)?;
+                    self.bytes(file, offset, bytes, *has_more, chunk_context)?;
                 }
                 self.records.note_more(file, *has_more);
                 Ok(())
@@ -88,6 +88,7 @@ impl AppendAttempt<'_> {
         file: &Arc<LogFile>,
         offset: &mut u64,
         bytes: &mut Bytes,
+        has_more: bool,
         context: &ChunkContext,
     ) -> Result<(), BlockedReason> {
         if file.pod.as_ref().is_some_and(|pod| self.names.should_wait(pod, *offset == 0, self.since)) {
@@ -99,7 +100,7 @@ impl AppendAttempt<'_> {
         if chosen.has_invalid_annotation {
             self.telemetry.parse_failed(ANNOTATION, "annotation", memchr::memchr_iter(b'\n', bytes).count() as u64);
         }
-        if !chosen.has_rules() && dropped_by.is_none() && !self.has_piece_of_line(file, bytes) {
+        if !chosen.has_rules() && dropped_by.is_none() && !self.has_piece_of_line(file, *offset, bytes, has_more) {
             self.records.end(&stages, &file.join_key);
             self.built_frames()?;
             return self.unchanged_bytes(file, offset, bytes, context, &names);
@@ -136,10 +137,15 @@ impl AppendAttempt<'_> {
         Ok(())
     }
 
-    /// Whether a line of a pod begins before a chunk or ends after it. Such a chunk is assembled here even without
-    /// rules, because a reader of the WAL cannot tell a delay from a line that never ends.
-    fn has_piece_of_line(&self, file: &LogFile, bytes: &[u8]) -> bool {
-        self.can_keep && file.pod.is_some() && (self.records.holds_bytes_of(file) || logs::cri::ends_in_piece(bytes))
+    /// Whether a line begins before a chunk or ends after it. Such a chunk is assembled here even without rules,
+    /// because a reader of the WAL cannot tell a delay from a line that never ends.
+    fn has_piece_of_line(&self, file: &LogFile, offset: u64, bytes: &[u8], has_more: bool) -> bool {
+        if !self.can_keep {
+            return false;
+        }
+        self.records.holds_bytes_of(file)
+            || has_more && file.whole_lines(offset, bytes) != Some(bytes.len())
+            || file.pod.is_some() && logs::cri::ends_in_piece(bytes)
     }
 
     /// Returns the length of the first bytes at `offset` that are all stored or all new, and whether they are stored.

@@ -146,11 +146,15 @@ impl LogFile {
     /// Returns where to split an oversized chunk, which is after the last whole line of its first half.
     pub(super) fn cut(&self, offset: u64, bytes: &[u8]) -> usize {
         let half = (bytes.len() / 2) & !1;
-        let whole_lines = match self.decoder {
-            Some(decoder) => decoder.whole_lines(offset, &bytes[..half]),
-            None => ipc::whole_lines(None, offset, &bytes[..half]),
-        };
-        whole_lines.unwrap_or(half)
+        self.whole_lines(offset, &bytes[..half]).unwrap_or(half)
+    }
+
+    /// Returns the length of some bytes up to their last line end.
+    pub(super) fn whole_lines(&self, offset: u64, bytes: &[u8]) -> Option<usize> {
+        match self.decoder {
+            Some(decoder) => decoder.whole_lines(offset, bytes),
+            None => ipc::whole_lines(None, offset, bytes),
+        }
     }
 
     /// Builds the chunk that marks the end of the file. It holds no bytes and no record.

@@ -3,21 +3,20 @@
 //! A batch that the WAL refuses is retried, and nothing is read meanwhile. Records count as accepted after their sync.
 
 use super::SOURCE;
-use super::batch::{Batch, StreamRecords};
+use super::batch::{Batch, StreamRecords, Transport};
 use super::collector::{Collector, Room};
 use super::join::Joining;
-use crate::reading_clock::ReadingClock;
 use model::envelope::IntakeMetadata;
 use model::signal::Signal;
 use process::Pairs;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use store::intake::{Intake, Refusal, RefusalClass};
 use store::received::ReceivedLogs;
 use store::{PUSH_REFUSED_FROM, Receipt, SCRAPE_SKIPPED_FROM, Store};
 use telemetry::{Telemetry, now_ns};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 /// How long a batch is filled. Each stream of a batch is a frame, which costs as much as dozens of messages.
@@ -59,24 +58,24 @@ impl Appender {
     /// a batch that is refused is dropped.
     pub(super) async fn run(self, is_read: &CancellationToken, give_up: impl Future<Output = ()> + Clone) {
         let mut syncs = JoinSet::new();
-        let mut joining = Joining::new();
-        let mut reading_clock = ReadingClock::new(Instant::now().into_std());
+        let mut joining = [Transport::Udp, Transport::Tcp].map(|transport| Joining::new(transport, Instant::now()));
         loop {
             let room = self.wal_room();
             self.collector.set_wal_room(room);
             let gathered = async {
                 // While the WAL is short of room or a record is open, this loop keeps checking it.
-                if room == Room::Ample && joining.is_empty() {
+                if room == Room::Ample && joining.iter().all(Joining::is_empty) {
                     self.collector.begun.notified().await;
                 }
                 let _ = tokio::time::timeout(GATHER, self.collector.full.notified()).await;
             };
             let is_last = is_read.run_until_cancelled(gathered).await.is_none();
             let mut batch = self.collector.take_batch();
-            // The clock also runs while the WAL is short of room, because an open record is only in memory.
-            let clock = reading_clock.tick(Instant::now().into_std(), GATHER);
-            self.join(&mut batch, &mut joining, clock);
-            batch.groups.extend(joining.take((!is_last).then_some(clock)));
+            for open in &mut joining {
+                open.tick(Instant::now(), GATHER, room);
+            }
+            self.join(&mut batch, &mut joining);
+            batch.groups.extend(joining.iter_mut().flat_map(|open| open.take(is_last)));
             let appended = self.append(batch, &give_up).await;
             if !appended.is_empty() {
                 syncs.spawn(count_when_synced(appended, self.store.clone(), self.telemetry.clone()));
@@ -90,12 +89,12 @@ impl Appender {
     }
 
     /// Moves the messages that are to be joined out of a batch.
-    fn join(&self, batch: &mut Batch, joining: &mut Joining, clock: u64) {
+    fn join(&self, batch: &mut Batch, joining: &mut [Joining; 2]) {
         let intake_meta = IntakeMetadata { source: self.source.clone(), ..IntakeMetadata::default() };
         let rules = ReceivedLogs::new(&self.store, SOURCE, intake_meta);
         batch.groups.retain(|group| {
             let multiline = rules.multiline(&group.labels);
-            multiline.map(|multiline| joining.add(group, &multiline, clock)).is_none()
+            multiline.map(|multiline| joining[group.transport as usize].add(group, &multiline)).is_none()
         });
     }
 
@@ -114,7 +113,7 @@ impl Appender {
         let received_at = now_ns();
         let mut appended = Vec::with_capacity(batch.groups.len());
         let mut lost = None;
-        for StreamRecords { labels, sender, body, records, message_bytes } in batch.groups {
+        for StreamRecords { labels, sender, body, records, message_bytes, .. } in batch.groups {
             let peer = sender.to_canonical().to_string();
             let source = self.source.clone();
             let intake_meta = IntakeMetadata { received_at, peer, source, ..IntakeMetadata::default() };

@@ -20,15 +20,22 @@ use std::sync::Arc;
 /// The estimated memory of a group and its frame, without the records.
 const GROUP_OVERHEAD_BYTES: usize = 512;
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Transport {
+    Udp,
+    Tcp,
+}
+
 /// The address that messages come from.
 pub(super) struct Sender {
     address: IpAddr,
+    transport: Transport,
     text: String,
 }
 
 impl Sender {
-    pub(super) fn new(address: IpAddr) -> Sender {
-        Sender { address, text: address.to_canonical().to_string() }
+    pub(super) fn new(address: IpAddr, transport: Transport) -> Sender {
+        Sender { address, transport, text: address.to_canonical().to_string() }
     }
 
     pub(super) fn address(&self) -> IpAddr {
@@ -40,6 +47,7 @@ impl Sender {
 pub(super) struct StreamRecords {
     pub(super) labels: Arc<Pairs>,
     pub(super) sender: IpAddr,
+    pub(super) transport: Transport,
     pub(super) body: Vec<u8>,
     pub(super) records: u32,
     /// The size of the messages as they were sent.
@@ -47,8 +55,12 @@ pub(super) struct StreamRecords {
 }
 
 impl StreamRecords {
-    pub(super) fn new(labels: &Arc<Pairs>, sender: IpAddr) -> StreamRecords {
-        StreamRecords { labels: labels.clone(), sender, body: Vec::new(), records: 0, message_bytes: 0 }
+    pub(super) fn new(labels: &Arc<Pairs>, sender: IpAddr, transport: Transport) -> StreamRecords {
+        StreamRecords { labels: labels.clone(), sender, transport, body: Vec::new(), records: 0, message_bytes: 0 }
+    }
+
+    fn is_from(&self, sender: &Sender) -> bool {
+        self.sender == sender.address && self.transport == sender.transport
     }
 }
 
@@ -154,10 +166,9 @@ impl Encoder {
             metadata: metadata.borrowed(),
             ..Record::default()
         };
-        let is_open =
-            |(number, at): &(u64, usize)| *number == self.batch_number && batch.groups[*at].sender == sender.address;
+        let is_open = |(number, at): &(u64, usize)| *number == self.batch_number && batch.groups[*at].is_from(sender);
         let (_, at) = stream.group.filter(is_open).unwrap_or_else(|| {
-            batch.groups.push(StreamRecords::new(&stream.labels, sender.address));
+            batch.groups.push(StreamRecords::new(&stream.labels, sender.address, sender.transport));
             batch.bytes += GROUP_OVERHEAD_BYTES;
             (self.batch_number, batch.groups.len() - 1)
         });

@@ -1,6 +1,6 @@
 //! The body of the fuzz target `syslog`: any bytes give valid records, and the same ones however they are read.
 
-use super::batch::{Encoder, Sender};
+use super::batch::{Encoder, Sender, Transport};
 use super::framing::Framer;
 use config::SyslogReceiver;
 use logs::record::stored;
@@ -17,7 +17,7 @@ pub fn connection(bytes: &[u8]) {
 fn records<'a>(reads: impl Iterator<Item = &'a [u8]>) -> Vec<Vec<u8>> {
     let config = SyslogReceiver { time_zone: Some("UTC".into()), ..SyslogReceiver::default() };
     let mut encoder = Encoder::new("receive.syslog.fuzz", &config).expect("the settings are valid");
-    let sender = Sender::new([192, 0, 2, 1].into());
+    let sender = Sender::new([192, 0, 2, 1].into(), Transport::Tcp);
     let mut framer = Framer::new(480);
     let mut take = |message: &[u8], is_cut| {
         // The encoder would hide a panic of the parser.

@@ -5,7 +5,7 @@
 //! read until it is closed or silent, because the sender considers everything delivered that it has written.
 
 use super::SOURCE;
-use super::batch::Sender;
+use super::batch::{Sender, Transport};
 use super::collector::{Collector, Room};
 use super::framing::Framer;
 use crate::listener::body::BODY_IDLE;
@@ -79,7 +79,7 @@ impl Service for SyslogService {
         let mut reader = Reader {
             service: self,
             stream,
-            sender: Sender::new(connection.sender),
+            sender: Sender::new(connection.sender, Transport::Tcp),
             framer: Framer::new(self.max_message),
             permit: connection.shared.budget.permit(BudgetShare::Ingest),
             unfinished_since: Instant::now(),

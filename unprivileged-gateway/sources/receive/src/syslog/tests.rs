@@ -1,6 +1,6 @@
 //! Tests how messages become records. `tests/e2e/syslog.rs` tests the listeners.
 
-use super::batch::{Batch, Encoder, Sender};
+use super::batch::{Batch, Encoder, Sender, Transport};
 use super::streams::{HOST_STREAMS_MAX, UNUSED_NS};
 use config::{Relabel, RelabelAction, SyslogReceiver, TimeSource};
 use logs::cri::{time_ns, time_text};
@@ -21,7 +21,7 @@ fn encoder(config: &SyslogReceiver) -> Encoder {
 }
 
 fn add(encoder: &mut Encoder, message: impl AsRef<[u8]>, now: u64) {
-    encoder.add(message.as_ref(), false, &Sender::new([192, 0, 2, 7].into()), now);
+    encoder.add(message.as_ref(), false, &Sender::new([192, 0, 2, 7].into(), Transport::Udp), now);
 }
 
 /// Describes each record as `TIME LABELS |TEXT| METADATA`, without what all messages of these tests have in common.

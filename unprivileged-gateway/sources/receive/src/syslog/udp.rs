@@ -4,7 +4,7 @@
 //! drops those that do not fit. Limitation: datagrams that are lost before they reach the socket are not counted.
 
 use super::SOURCE;
-use super::batch::Sender;
+use super::batch::{Sender, Transport};
 use super::collector::{Collector, Room};
 use super::framing::without_length;
 use crate::listener::sockets::DatagramSocket;
@@ -97,7 +97,7 @@ impl Listener {
         let mut buffers = Buffers {
             headers: MultiHeaders::preallocate(DATAGRAMS_PER_READ, None),
             bytes: vec![0; DATAGRAMS_PER_READ * self.max_message.min(DATAGRAM_BYTES_MAX)],
-            sender: Sender::new(Ipv4Addr::UNSPECIFIED.into()),
+            sender: Sender::new(Ipv4Addr::UNSPECIFIED.into(), Transport::Udp),
         };
         let has_read = Cell::new(false);
         let reading = async {
@@ -135,7 +135,7 @@ impl Listener {
         self.collector.add(|encoder| {
             for datagram in datagrams {
                 if let Some(address) = datagram.address.and_then(ip_address).filter(|ip| *ip != sender.address()) {
-                    *sender = Sender::new(address);
+                    *sender = Sender::new(address, Transport::Udp);
                 }
                 let message = without_length(datagram.iovs().next().unwrap_or_default());
                 encoder.add(message, datagram.flags.contains(MsgFlags::MSG_TRUNC), sender, now);

@@ -333,6 +333,20 @@ fn without_rules_the_probe_keeps_the_first_piece_of_a_line_until_the_line_is_who
 }
 
 #[test]
+fn without_rules_the_probe_keeps_the_start_of_a_long_line_of_a_plain_file() {
+    let (_fixture, mut probe, gateway) = setup();
+    let mut connection = probe.greet(1);
+    let file = Opened { root: ipc::Root::Files { name: "app".into() }, path: b"a.log".to_vec(), ..opened(1, 7, 0) };
+    connection.emit(0, &Message::Opened(file), b"");
+    connection.emit(1, &Message::LogBytes(LogBytes { file: 1, offset: 0, has_more: true }), b"begin-");
+    assert_eq!(connection.next_ack(), Ack::keep(1, 0));
+
+    connection.bytes(2, 1, 6, "end\nnext\n");
+    eventually("the whole line", TIMEOUT, || gateway.records() == ["begin-end", "next"]);
+    gateway.end();
+}
+
+#[test]
 fn a_record_continues_in_the_archive_or_the_copy_of_its_file() {
     for reason in [ipc::EVICTED, "truncated"] {
         let (_fixture, mut probe, gateway) = setup_with(RULES);
