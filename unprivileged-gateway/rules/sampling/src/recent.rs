@@ -12,7 +12,7 @@ pub struct Recent<V> {
     lifetime_s: u32,
     swept_s: u32,
     /// Entries up to this time have been removed to make room.
-    evicted_until_s: u32,
+    evicted_until_ms: u64,
 }
 
 fn seconds(ms: u64) -> u32 {
@@ -30,7 +30,7 @@ impl<V: Copy> Recent<V> {
             entries_max,
             lifetime_s: seconds(lifetime_ms),
             swept_s: 0,
-            evicted_until_s: 0,
+            evicted_until_ms: 0,
         }
     }
 
@@ -61,7 +61,7 @@ impl<V: Copy> Recent<V> {
             let mut times: Vec<u32> = self.entries.values().map(|(_, at)| *at).collect();
             let (_, &mut oldest_quarter, _) = times.select_nth_unstable(self.entries_max / 4);
             evicted.extend(self.entries.extract_if(|_, (_, at)| *at <= oldest_quarter).map(|(key, _)| key));
-            self.evicted_until_s = self.evicted_until_s.max(oldest_quarter);
+            self.evicted_until_ms = self.evicted_until_ms.max(u64::from(oldest_quarter) * 1000 + 999);
         }
         self.entries.insert(key, (value, seconds(now_ms)));
         evicted
@@ -69,7 +69,7 @@ impl<V: Copy> Recent<V> {
 
     /// Returns the time up to which entries may be missing, although their lifetime has not ended.
     pub fn evicted_until_ms(&self) -> u64 {
-        u64::from(self.evicted_until_s) * 1000
+        self.evicted_until_ms
     }
 
     /// Returns the oldest time with which a new entry lasts for a quarter of the lifetime.
@@ -88,5 +88,18 @@ impl<V: Copy> Recent<V> {
 
     pub fn memory_bytes(&self) -> usize {
         self.entries.capacity() * Self::ENTRY_BYTES
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_time_of_an_evicted_entry_is_reported_as_incomplete() {
+        let mut recent = Recent::new(60_000, 0);
+        recent.insert(1, (), 5_750);
+        assert_eq!(recent.insert(2, (), 9_000), [1]);
+        assert!((5_750..9_000).contains(&recent.evicted_until_ms()));
     }
 }
