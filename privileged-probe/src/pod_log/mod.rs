@@ -209,9 +209,7 @@ impl LogTailer {
         if let Some(warning) = warning {
             tracing::warn!("{warning}");
         }
-        if !options.files.is_empty() {
-            positions.track_tails(&sent_tails::boot_id());
-        }
+        positions.track_tails(&sent_tails::boot_id());
 
         let files = OpenFiles::new(roots, positions, sandbox, files_max());
         Ok(LogTailer { files, watch: Watch::new(), shares, started: Instant::now() })
@@ -243,11 +241,11 @@ impl LogTailer {
         self.files.apply_acks(sink);
         self.files.apply_writers(&mut std::mem::take(&mut changes.renamed_writers));
 
-        if timers.full_poll.is_due(now, millis(intervals.poll)) {
+        let is_full_poll = timers.full_poll.is_due(now, millis(intervals.poll));
+        if is_full_poll {
             timers.full_poll.record_run(now);
             changes.has_names |= self.shares.refresh() && self.reopen_roots();
             self.files.poll_all(sink, now);
-            self.update_status(sink);
         }
 
         let mut is_scan_pending = changes.has_names;
@@ -273,6 +271,10 @@ impl LogTailer {
         }
         has_more_work |= self.files.advance(sink, now);
         changes.has_names |= self.files.wants_scan();
+        // Before the first scan, the status would report that no bytes wait.
+        if is_full_poll {
+            self.update_status(sink);
+        }
 
         let is_save_urgent = self.files.needs_save && timers.save.is_due(now, 0);
         let has_read_much = self.files.read_bytes - timers.saved_at_bytes >= UNSAVED_BYTES_MAX;

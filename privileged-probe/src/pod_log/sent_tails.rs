@@ -4,7 +4,8 @@
 //! beginning while the probe is down, only the tail at the highest offset that was sent shows that its bytes are new.
 //!
 //! The file begins with the boot ID, and has one [`SentTail`] for each chunk, all in MessagePack. It is complete after
-//! a crash of the probe, but not after one of the machine. An orderly stop removes it.
+//! a crash of the probe, but not after one of the machine. An orderly stop removes it. The logs of containers need no
+//! records, because only a crash of the machine can change their bytes.
 
 use super::identity::Id;
 use serde::{Deserialize, Serialize};
@@ -29,6 +30,7 @@ pub(super) struct SentTails {
     boot_id: String,
     /// Whether the file has the header of this boot, and every chunk since the last save.
     is_complete: bool,
+    has_records: bool,
 }
 
 pub(super) fn boot_id() -> String {
@@ -59,16 +61,21 @@ impl SentTails {
     /// The records of the last run stay until [`SentTails::clear`].
     pub(super) fn open(dir: &Path, boot_id: &str) -> io::Result<SentTails> {
         let file = File::options().append(true).create(true).mode(0o600).open(dir.join(NAME))?;
-        Ok(SentTails { file, boot_id: boot_id.to_owned(), is_complete: false })
+        Ok(SentTails { file, boot_id: boot_id.to_owned(), is_complete: false, has_records: true })
     }
 
     /// Call it when the positions have been saved.
     pub(super) fn clear(&mut self) {
+        if self.is_complete && !self.has_records {
+            return;
+        }
+        self.has_records = false;
         self.is_complete = self.file.set_len(0).is_ok() && self.write(&self.boot_id);
     }
 
     /// Call it before the chunk is sent.
     pub(super) fn add(&mut self, sent: &SentTail) {
+        self.has_records = true;
         self.is_complete = self.is_complete && self.write(sent);
         if !self.is_complete {
             // The next start does not trust an empty file. Truncating also works on a full disk.

@@ -395,7 +395,8 @@ impl OpenFiles {
             return;
         }
 
-        if self.places[file.place].is_plain() && self.positions.renew_if_in_doubt(&key) {
+        // A container's log can lose its end in a power cut too, and then get other lines at the same offsets.
+        if self.positions.renew_if_in_doubt(&key) {
             self.unsaved.insert(inode);
             self.needs_save = true;
         }

@@ -274,3 +274,25 @@ fn a_restart_does_not_announce_finished_files() {
     reader.stop();
     again.with(|held| assert_eq!(held.events[events..].iter().filter(|e| matches!(e, Event::Opened(_))).count(), 1));
 }
+
+#[test]
+fn the_lines_that_replace_the_end_of_a_containers_log_after_a_power_cut_arrive() {
+    let node = Node::new();
+    let (log, positions) = (node.container().join("0.log"), node.path("state/positions"));
+    let mut gateway = FakeGateway::new();
+    let mut run_until = |line: &str| {
+        append(&log, line);
+        let reader = Reader::start(&gateway, &node.options());
+        gateway.until(line, |held| held.all().contains(line));
+        reader.stop();
+        gateway = gateway.reconnect();
+    };
+    run_until("synced\n");
+    let saved = fs::read(&positions).expect("read the positions");
+    run_until("old\n");
+
+    fs::write(&positions, saved).expect("restore the positions");
+    fs::write(node.path("state/sent-tails"), "").expect("write the file");
+    fs::write(&log, "synced\n").expect("restore the log");
+    run_until("new\n");
+}
