@@ -8,6 +8,7 @@ mod ack;
 mod frame;
 mod intervals;
 mod message;
+pub mod no_break_space;
 pub mod peer;
 pub mod stacks;
 mod sys;

@@ -4,9 +4,11 @@
 //! loses no log data.
 
 use crate::cli::{self, Flags, Named};
+use crate::misread;
 use crate::pod_log::{DOCKER, Exclusion, PODS, PODS_ROOT, SetOptions, StartAt};
 pub use crate::profiler::Options as Cpu;
 use crate::profiler::{HZ, WINDOW};
+use ipc::no_break_space;
 use ipc::peer::PeerPolicy;
 use serde::Deserialize;
 use serde::de::value::{MapAccessDeserializer, SeqAccessDeserializer};
@@ -37,6 +39,8 @@ pub struct Options {
     pub cpu: Option<Cpu>,
     /// The log files to read, or `None` if reading is disabled.
     pub logs: Option<Logs>,
+    /// Describes the input that is ignored, or probably does not do what was meant.
+    pub warnings: Vec<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -153,12 +157,19 @@ impl Default for LogsFile {
 enum Globs {
     One(String),
     Many(Vec<String>),
+    /// The key is written without a value.
+    #[serde(skip)]
+    Missing,
 }
 
 impl Globs {
+    fn or_missing<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Globs>, D::Error> {
+        Ok(Option::deserialize(deserializer)?.or(Some(Globs::Missing)))
+    }
+
     fn list(globs: Option<&Globs>) -> &[String] {
         match globs {
-            None => &[],
+            None | Some(Globs::Missing) => &[],
             Some(Globs::One(glob)) => std::slice::from_ref(glob),
             Some(Globs::Many(globs)) => globs,
         }
@@ -169,6 +180,7 @@ impl Globs {
 #[serde(deny_unknown_fields, default)]
 struct SetFile {
     paths: Option<Globs>,
+    #[serde(deserialize_with = "Globs::or_missing")]
     exclude: Option<Globs>,
     start_at: StartAt,
     max_age: Option<String>,
@@ -241,7 +253,14 @@ fn read(path: &Path) -> Result<File, ConfigError> {
     if text.lines().all(|l| l.trim().is_empty() || l.trim_start().starts_with('#')) {
         return Ok(File::default());
     }
-    serde_saphyr::from_str(&text).map_err(|e| ConfigError::Yaml { path: path.to_owned(), why: e.to_string() })
+    serde_saphyr::from_str(&text).map_err(|e| ConfigError::Yaml { path: path.to_owned(), why: explain(&text, &e) })
+}
+
+/// Returns the parser's message, after its probable cause if that is invisible.
+fn explain(text: &str, error: &dyn Display) -> String {
+    let Some(at) = no_break_space::find(text) else { return error.to_string() };
+    let line = text[..at].matches('\n').count() + 1;
+    format!("line {line}: {}; {}\n{error}", no_break_space::MESSAGE, no_break_space::HELP)
 }
 
 fn merge(file: File, flags: &Flags) -> Result<Options, ConfigError> {
@@ -263,7 +282,10 @@ fn merge(file: File, flags: &Flags) -> Result<Options, ConfigError> {
     let groups = if flags.group.is_empty() { &file.groups } else { &flags.group };
     let groups = groups.iter().map(|name| group_id(name)).collect::<Result<_, _>>()?;
     let is_reading = file.logs.enabled && !flags.no_logs;
+    let mut warnings = ignored_keys(&file.logs, flags);
     let logs = merge_logs(file.logs, flags)?;
+    warnings.extend(misread_patterns(&logs, flags));
+    warnings.extend(misread::variables());
     Ok(Options {
         socket: flags.socket.clone().or(file.socket).unwrap_or_else(|| SOCKET.into()),
         state: flags.state.clone().or(file.state).unwrap_or_else(default_state),
@@ -278,6 +300,7 @@ fn merge(file: File, flags: &Flags) -> Result<Options, ConfigError> {
             window,
         }),
         logs: is_reading.then_some(logs),
+        warnings,
     })
 }
 
@@ -315,6 +338,42 @@ fn merge_logs(file: LogsFile, flags: &Flags) -> Result<Logs, ConfigError> {
     };
     let link_roots = if flags.link_root.is_empty() { file.link_roots } else { flags.link_root.clone() };
     Ok(Logs { roots, files, sets, link_roots, containers })
+}
+
+fn ignored_keys(file: &LogsFile, flags: &Flags) -> Vec<String> {
+    let mut warnings = Vec::new();
+    if !flags.files.is_empty() && !file.files.is_empty() {
+        let names = file.files.keys().map(String::as_str).collect::<Vec<_>>().join("`, `");
+        warnings.push(format!(
+            "--files or BULKHEAD_FILES replaces all of logs.files, so the file's settings for `{names}` are ignored; \
+             list all sets in one place"
+        ));
+    }
+    let of_files = file.files.iter().map(|(name, SetOrGlobs(set))| (name.as_str(), set));
+    for (name, set) in of_files.chain([(PODS, &file.pods), (DOCKER, &file.docker)]) {
+        if matches!(set.exclude, Some(Globs::Missing)) {
+            warnings.push(format!(
+                "`exclude` of the set `{name}` has no value, so it skips no file; write a pattern in quotes, or \
+                 remove the key"
+            ));
+        }
+    }
+    warnings
+}
+
+fn misread_patterns(logs: &Logs, flags: &Flags) -> Vec<String> {
+    // The value of a flag may be that of a variable, which messages do not quote.
+    let may_quote = flags.files.is_empty() && flags.exclude.is_empty();
+    let mut warnings = Vec::new();
+    for (name, set) in &logs.sets {
+        let paths = logs.files.iter().filter(|(of, _)| of == name).map(|(_, pattern)| pattern);
+        for pattern in paths.chain(set.exclude.iter().map(|exclusion| &exclusion.pattern)) {
+            let Some(why) = misread::in_pattern(pattern) else { continue };
+            let shown = if may_quote { format!("the pattern `{pattern}`") } else { "a pattern".to_owned() };
+            warnings.push(format!("{shown} of the set `{name}` {why}"));
+        }
+    }
+    warnings
 }
 
 /// Applies each value of a flag to the set that it names.

@@ -24,6 +24,7 @@ pub mod doctor;
 mod fingerprint;
 pub mod gzip;
 pub mod lifecycle;
+mod misread;
 pub mod outbox;
 pub mod parser;
 pub mod parser_sandbox;

@@ -63,6 +63,9 @@ fn failed<E: std::fmt::Display>(what: &'static str) -> impl FnOnce(E) -> ExitRea
 /// Runs the probe until it fails or receives SIGTERM or SIGINT. After a signal it exits with code 0 within 5 s.
 pub fn run(options: &Options, format: LogFormat) -> ExitCode {
     log(format);
+    for warning in &options.warnings {
+        tracing::warn!("{warning}");
+    }
     // Abort on panic. Otherwise the probe would look alive while one of its threads is no longer sampling or reading.
     let print = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |info| {

@@ -36,6 +36,9 @@ fn main() -> ExitCode {
     match report {
         None => lifecycle::run(&options, flags.log_format),
         Some(json) => {
+            for warning in &options.warnings {
+                eprintln!("warning: {warning}");
+            }
             let rows = doctor::examine(&options);
             if json {
                 println!("{}", serde_json::to_string(&rows).unwrap_or_default());

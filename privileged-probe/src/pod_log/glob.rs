@@ -121,7 +121,11 @@ impl Glob {
 
 /// A pattern of files to skip, which is compared with absolute paths.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Exclusion(Vec<Levels>);
+pub struct Exclusion {
+    /// The pattern as it was written.
+    pub(crate) pattern: String,
+    alternatives: Vec<Levels>,
+}
 
 impl Exclusion {
     /// Parses an absolute pattern, one that begins with `**/`, or one for the file name alone.
@@ -137,16 +141,17 @@ impl Exclusion {
                 _ => Err(GlobError::ExclusionLevels { pattern: pattern.to_owned() }),
             }
         };
-        expand(pattern)?.iter().map(parse).collect::<Result<_, _>>().map(Exclusion)
+        let alternatives = expand(pattern)?.iter().map(parse).collect::<Result<_, _>>()?;
+        Ok(Exclusion { pattern: pattern.to_owned(), alternatives })
     }
 
     pub(super) fn covers_file(&self, path: &[u8]) -> bool {
-        self.0.iter().any(|levels| levels.is_match(levels.after(path)))
+        self.alternatives.iter().any(|levels| levels.is_match(levels.after(path)))
     }
 
     /// Returns whether everything below a directory is skipped, so that it need not be listed.
     pub(super) fn covers_directory(&self, path: &[u8]) -> bool {
-        self.0.iter().any(|levels| match &levels.levels[..] {
+        self.alternatives.iter().any(|levels| match &levels.levels[..] {
             [before @ .., depth, name] if depth == ANY_DEPTH && name == b"*" => {
                 levels.after(path).0 & (1 << before.len()) != 0
             }

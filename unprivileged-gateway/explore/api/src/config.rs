@@ -1,5 +1,6 @@
 //! The active configuration, previews of another one, and the process log.
 
+pub use ipc::no_break_space;
 use std::collections::BTreeMap;
 
 serializable!(
@@ -37,6 +38,7 @@ serializable!(
     }
 
     #[derive(serde::Deserialize)]
+    #[serde(deny_unknown_fields)]
     pub struct DiffRequest {
         /// The name and contents of each file.
         pub files: Vec<(String, String)>,
@@ -47,6 +49,7 @@ serializable!(
 
     /// Lines of a log on which the active rules are tried.
     #[derive(serde::Deserialize)]
+    #[serde(deny_unknown_fields)]
     pub struct SampleRequest {
         pub text: String,
         /// The name of a set of files, `pods`, or a container as `NAMESPACE/POD/CONTAINER`. Without it, `logs.parse`

@@ -45,11 +45,6 @@ deserializable!(
         pub omitted: u64,
     }
 
-    /// The fields of Alertmanager's webhook that are read.
-    pub struct AlertNotification {
-        pub alerts: Vec<Alert>,
-    }
-
     #[cfg_attr(test, schemars(inline))]
     pub struct Alert {
         /// `firing` or `resolved`.
@@ -59,5 +54,13 @@ deserializable!(
         /// The time at which the alert began to fire, in RFC 3339.
         #[serde(rename = "startsAt")]
         pub starts_at: String,
+    }
+);
+
+serializable!(
+    /// The fields of Alertmanager's webhook that are read.
+    #[derive(serde::Deserialize)]
+    pub struct AlertNotification {
+        pub alerts: Vec<Alert>,
     }
 );

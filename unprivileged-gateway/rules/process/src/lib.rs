@@ -46,6 +46,7 @@ mod tally;
 
 pub use check::{StageFinding, names_of};
 pub use expression::Name;
+pub use expression::functions::Template;
 pub use expression::notation::{Finding, Selector, Severity};
 pub use expression::{Comparison, FieldTest, Level, Quantity};
 pub use forms::{FrameFields, GroupContext, LineRecord, RecordView, SERVICE_KEYS, service_labels};

@@ -29,7 +29,12 @@ pub(super) fn expand(node: &mut Node, lookup: Lookup<'_>, size: &mut SizeLimit, 
         Value::Scalar(scalar) if scalar.plain => {
             match substitute(&scalar.text, lookup, &mut |bytes| size.charge(bytes, place, findings)) {
                 Ok(None) => {}
-                Ok(Some((text, used))) => *scalar = Scalar { text, plain: true, expanded: used },
+                Ok(Some((text, used))) => {
+                    if let Some((message, help)) = misread_reference(&scalar.text) {
+                        findings.push(Finding::warning("", Some(place), message).help(help));
+                    }
+                    *scalar = Scalar { text, plain: true, expanded: used };
+                }
                 Err(failure) => {
                     if let Failure::Invalid { message, help } = failure {
                         findings.push(Finding::error("", Some(place), message).help(help));
@@ -133,6 +138,23 @@ fn resolve(name: &str, operator: &str, lookup: Lookup<'_>) -> Result<String, (St
     }
     let help = "write `${NAME}`, `${NAME:-default}` or `${NAME:?why}`".to_owned();
     Err((format!("`${{{name}{operator}}}` is not a valid variable reference"), help))
+}
+
+/// Returns the message and the help for the first reference that does not do what it seems to.
+fn misread_reference(text: &str) -> Option<(String, &'static str)> {
+    for part in text.replace("$${", "").split("${").skip(1) {
+        let Some((inner, _)) = part.split_once('}') else { continue };
+        let Some((name, operator)) = split_reference(inner.trim_start()) else { continue };
+        if inner.starts_with(char::is_whitespace) {
+            let message = format!("the variable `{name}` is not expanded, because a space follows `${{`");
+            return Some((message, "remove the spaces, or write `$${` for a literal `${`"));
+        }
+        if operator.starts_with(":-") && operator.contains('{') {
+            let message = format!("the default of `{name}` ends at the first `}}`, so the rest is always appended");
+            return Some((message, "use a default without braces, or set the variable and remove the default"));
+        }
+    }
+    None
 }
 
 fn has_variable_reference(text: &str) -> bool {

@@ -40,7 +40,7 @@ mod local_sources;
 mod loki_receiver;
 mod mask;
 mod memory;
-pub mod no_break_space;
+mod misread;
 mod node_logs;
 mod oauth2;
 mod offer;
@@ -82,6 +82,7 @@ pub mod yaml_reader;
 mod yaml_tree;
 pub mod yaml_writer;
 
+pub use api::no_break_space;
 pub use azure::{AzureAd, AzureApplication, AzureCloud, AzureIdentity, ManagedIdentity, WorkloadIdentity};
 pub use cluster::{Advertise, CLUSTER_PORT, Cluster, HAND_OVER_PORT, Seed, SeedKind, Transport};
 pub use conditions::{Condition, Conditions};

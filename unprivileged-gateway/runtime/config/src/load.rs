@@ -12,7 +12,7 @@ use crate::size_limit::SizeLimit;
 use crate::source::{Layer, Place, Source, Sources};
 use crate::validate::walk;
 use crate::yaml_tree::{self, Entry, Node, Value};
-use crate::{BUDGET_BYTES_DEFAULT, Config, Findings, PROBE_SOCKET, check, schema};
+use crate::{BUDGET_BYTES_DEFAULT, Config, Findings, PROBE_SOCKET, check, misread, schema};
 use model::quantity::print_size;
 use model::sort::CompactSort;
 use std::path::{Path, PathBuf};
@@ -34,6 +34,9 @@ const BUILT_IN_JOURNAL: &str = "logs: { journal: {}, parse: auto }\n";
 const SOCKET_VARIABLE: &str = "BULKHEAD_PROBE_SOCKET";
 /// The search path for programs if `PATH` is not set.
 const PATH_DEFAULT: &str = "/usr/local/bin:/usr/bin:/bin";
+
+/// The start of a notice that ends with the name of a variable. It is dropped if the configuration uses that variable.
+pub const UNKNOWN_VARIABLE: &str = "unknown environment variable ";
 
 /// The inputs of a load.
 #[derive(Clone, Debug, Default)]
@@ -124,11 +127,15 @@ pub fn load_with_texts(
     trees.extend(texts.iter().filter_map(|(name, text)| load.text(Source::new(Layer::File, name.clone(), text), text)));
     load.check_replaced_stages(&trees);
     trees.extend(request.overrides.iter().filter_map(|given| load.parse_override(given)));
+    load.findings.extend(misread::check_nulls(&trees));
     let start = Place { source: usize::MAX, line: 1, column: 0, end_line: 1, end_column: 0 };
     let empty = Node { place: start, value: Value::Map(Vec::new()) };
     trees.insert(0, empty.clone());
     let mut tree = yaml_tree::merge(trees).unwrap_or(empty);
     tree.prune();
+    load.findings.extend(misread::check_values(&tree));
+    load.findings.retain(|finding| !is_about_used_variable(finding, &load.sources));
+    load.check_zone();
     load.fill_defaults(&mut tree);
     load.validate(tree)
 }
@@ -175,6 +182,15 @@ impl Loader<'_> {
         }
     }
 
+    fn check_zone(&mut self) {
+        let Some(value) = self.variable("TZ") else { return };
+        let name = value.strip_prefix(':').unwrap_or(&value);
+        if !name.is_empty() && !name.starts_with('/') && crate::parse::named_zone(name).is_none() {
+            let message = "the variable TZ names no known time zone, so times without a zone are read as UTC";
+            self.findings.push(Finding::warning("", None, message).help("set it to a name such as Europe/Berlin"));
+        }
+    }
+
     /// Returns the value of a variable that is set and not empty.
     fn variable(&self, name: &str) -> Option<String> {
         self.environment.variable(name).filter(|value| !value.is_empty())
@@ -198,12 +214,11 @@ impl Loader<'_> {
         let visible = |path: &PathBuf| path.file_name().is_some_and(|name| !name.to_string_lossy().starts_with('.'));
         let mut files: Vec<PathBuf> = entries.iter().map(std::fs::DirEntry::path).filter(visible).collect();
         files.compact_sort_by(Ord::cmp);
-        let ends = |path: &PathBuf, end: &str| path.extension().is_some_and(|extension| extension == end);
-        for other in files.iter().filter(|path| ends(path, "yml")) {
+        for other in files.iter().filter(|path| is_misnamed_yaml(path)) {
             let finding = Finding::warning("", None, format!("{} is ignored", other.display()));
             self.findings.push(finding.help("only *.yaml files are read from a directory; rename it"));
         }
-        files.retain(|path| ends(path, "yaml"));
+        files.retain(|path| path.extension().is_some_and(|extension| extension == "yaml"));
         if files.is_empty() {
             let finding = Finding::error("", None, format!("the directory {name} contains no *.yaml file"));
             self.findings.push(finding.help("put the configuration there, or give another path with -c"));
@@ -271,6 +286,12 @@ impl Loader<'_> {
                     self.findings.push(finding.help("for example: --set storage.max=16GiB"));
                     return None;
                 };
+                if let Some(second) = misread::second_assignment(value) {
+                    let message = format!("{} does not set `{second:.60}`, which is part of a value", given.name);
+                    let help =
+                        "a comma does not separate settings; repeat --set, or write one per line in BULKHEAD_SET";
+                    self.findings.push(Finding::warning("", None, message).help(help));
+                }
                 // Spaces in place of the path keep the value's column as it was typed.
                 let padded = format!("{}{value}", " ".repeat(path.chars().count() + 1));
                 let keys = Place { end_column: path.chars().count(), ..whole };
@@ -360,6 +381,17 @@ impl Loader<'_> {
         }
         Ok(Loaded { config: checked.config, findings, files: self.sources.files(), tree, sources: self.sources })
     }
+}
+
+fn is_about_used_variable(finding: &Finding, sources: &Sources) -> bool {
+    let Some(name) = finding.message.strip_prefix(UNKNOWN_VARIABLE) else { return false };
+    let reference = format!("${{{name}");
+    (0..).map_while(|at| sources.get(at)).any(|source| source.text.contains(&reference))
+}
+
+fn is_misnamed_yaml(path: &Path) -> bool {
+    let Some(extension) = path.extension() else { return false };
+    extension != "yaml" && (extension.eq_ignore_ascii_case("yaml") || extension.eq_ignore_ascii_case("yml"))
 }
 
 fn well_formed(path: &str) -> bool {

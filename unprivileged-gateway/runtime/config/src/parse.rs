@@ -300,12 +300,17 @@ impl Parse {
     }
 }
 
+/// Reads a value of `TZ` that is not a path.
+pub(crate) fn named_zone(name: &str) -> Option<TimeZone> {
+    time::zone(name).or_else(|| TimeZone::posix(name).ok())
+}
+
 /// Returns the zone of this machine as the C library finds it, or `None` for UTC.
 pub fn local_zone() -> Option<TimeZone> {
     let name = std::env::var("TZ").unwrap_or_else(|_| "/etc/localtime".to_owned());
     let name = name.strip_prefix(':').unwrap_or(&name);
     if !name.starts_with('/') {
-        return time::zone(name).or_else(|| TimeZone::posix(name).ok());
+        return named_zone(name);
     }
     let mut rules = Vec::new();
     let file = std::fs::File::open(name).ok()?;

@@ -52,6 +52,22 @@ const PARTS: [(&str, &str); 21] = [
     ("replay", "deliver::replay"),
     ("tls", "net::tls"),
 ];
+/// The other names that may follow `gateway::`: the program's own modules, and two further crates.
+const MODULES: [&str; 13] = [
+    "background",
+    "banner",
+    "certificates",
+    "cli",
+    "commands",
+    "component",
+    "dispatch",
+    "events",
+    "reload",
+    "run",
+    "status",
+    "systemd",
+    "wal",
+];
 /// The maximum total size of the lines that are kept in memory.
 const KEPT_BYTES_MAX: usize = 128 << 10;
 
@@ -107,6 +123,7 @@ pub fn start(json: Option<bool>, filter: Option<&str>) -> Result<(), FilterError
         Box::new(move |filter| handle.reload(filter))
     };
     let _ = RELOAD_FILTER.set(reload);
+    warn_about_directives(&text);
     *FILTER.lock() = text;
     Ok(())
 }
@@ -119,6 +136,7 @@ pub fn set_filter(text: &str) -> Result<(), FilterError> {
     reload(filter)?;
     let before = std::mem::replace(&mut *FILTER.lock(), text.to_owned());
     tracing::info!(target: LEVEL_CHANGES, before, now = text, "log level changed");
+    warn_about_directives(text);
     Ok(())
 }
 
@@ -145,6 +163,29 @@ fn parse_filter(text: &str) -> Result<EnvFilter, FilterError> {
     }
     let parts: Vec<String> = text.split(',').map(str::trim).flat_map(with_crates).collect();
     EnvFilter::try_new(format!("{QUIET},{LEVEL_CHANGES}=info,{}", parts.join(","))).map_err(|e| invalid(e.into()))
+}
+
+fn warn_about_directives(filter: &str) {
+    for mistake in filter.split(',').map(str::trim).filter_map(mistake_in) {
+        tracing::warn!(target: LEVEL_CHANGES, "{mistake}");
+    }
+}
+
+/// Describes a valid directive that names no module.
+fn mistake_in(directive: &str) -> Option<String> {
+    let target = directive.split(['=', '[']).next()?;
+    if target.replace("::", "").contains(':') {
+        return Some(format!(
+            "`{target}` in the log level is read as the name of a module, and enables no messages; write a filter \
+             such as info,gateway::scrape=debug"
+        ));
+    }
+    let part = target.strip_prefix("gateway::")?.split("::").next()?;
+    if CRATES.contains(&part) || MODULES.contains(&part) || PARTS.iter().any(|(name, _)| *name == part) {
+        return None;
+    }
+    let known = CRATES.join(", ");
+    Some(format!("the log level names the unknown module `{part}`, so it may not apply; use a module such as {known}"))
 }
 
 /// Expands a directive for `gateway` to the crates that it covers.

@@ -1,10 +1,13 @@
 //! The flags and variables that select and override the configuration, which most commands share.
 
+use super::verbs::Cli;
 use clap::parser::ValueSource;
-use clap::{ArgMatches, Args};
+use clap::{ArgMatches, Args, Command, CommandFactory};
+use config::load::UNKNOWN_VARIABLE;
 use config::{Finding, Layer, Override, OverrideValue, Request};
 use model::sort::CompactSort;
-use std::ffi::OsString;
+use std::cell::LazyCell;
+use std::ffi::{OsStr, OsString};
 use std::path::PathBuf;
 
 /// The flags that select the configuration.
@@ -61,25 +64,68 @@ pub(super) fn request(args: ConfigArgs, matches: &ArgMatches, variables: impl It
         .into_iter()
         .filter_map(|(id, flag, path, text)| Some(given(id, flag, OverrideValue::At(path, text?))))
         .collect();
+    let mut notices = suggest_variable(variables);
+    if !from_variable("set") && !args.set.is_empty() {
+        notices.extend(ignored_settings(&std::env::var("BULKHEAD_SET").unwrap_or_default(), &args.set));
+    }
     let lines = |text: &String| text.lines().map(str::to_owned).collect::<Vec<_>>();
     let sets = if from_variable("set") { args.set.iter().flat_map(lines).collect() } else { args.set };
     let sets = sets.into_iter().filter(|text| !text.trim().is_empty());
     overrides.extend(sets.map(|text| given("set", "--set", OverrideValue::Set(text))));
     overrides.compact_sort_by_key(|given| given.layer);
-    Request { files: args.config, overrides, notices: suggest_variable(variables) }
+    Request { files: args.config, overrides, notices }
 }
 
-/// The candidates for correcting a misspelt `BULKHEAD_` variable. A name that resembles none of them is ignored.
-const VARIABLES: [&str; 7] = ["CONFIG", "STORAGE", "HTTP", "OTLP_GRPC", "OTLP_HTTP", "SET", "LOG_FORMAT"];
+/// Warns about the lines of `BULKHEAD_SET` that are lost, because any `--set` replaces the whole variable.
+fn ignored_settings(variable: &str, flags: &[String]) -> Option<Finding> {
+    let repeated: Vec<&str> = flags.iter().map(String::as_str).filter_map(assigned_path).collect();
+    let lost: Vec<&str> = variable.lines().filter_map(assigned_path).filter(|path| !repeated.contains(path)).collect();
+    if lost.is_empty() {
+        return None;
+    }
+    let message = format!("--set replaces all of BULKHEAD_SET, which therefore does not set `{}`", lost.join("`, `"));
+    Some(Finding::warning("", None, message).help("give all settings with --set, or all in the variable"))
+}
 
+fn assigned_path(assignment: &str) -> Option<&str> {
+    let (path, _) = assignment.split_once('=')?;
+    path.chars().all(|c| c.is_alphanumeric() || "_-./".contains(c)).then_some(path)
+}
+
+/// The variables of the probe and of the test suites that resemble one of the gateway's.
+const OTHER_VARIABLES: [&str; 4] = ["IN_NAMESPACES", "LEAVES", "OFF_CPU_MS", "SHORT"];
+
+/// Warns about misspelt `BULKHEAD_` variables. A name that resembles no known one is ignored.
 pub(super) fn suggest_variable(variables: impl Iterator<Item = OsString>) -> Vec<Finding> {
-    let without_prefix = |name: OsString| Some(name.to_str()?.strip_prefix("BULKHEAD_")?.to_owned());
-    let notice = |name: String| {
-        let known = VARIABLES.map(str::to_ascii_lowercase);
-        let near = config::nearest(&name, known.iter().map(String::as_str))?.to_ascii_uppercase();
-        let help = format!("did you mean BULKHEAD_{near}?");
-        (near != name)
-            .then(|| Finding::warning("", None, format!("unknown environment variable BULKHEAD_{name}")).help(help))
-    };
-    variables.filter_map(without_prefix).filter_map(notice).collect()
+    let known = LazyCell::new(|| variables_of(&Cli::command()));
+    let of_configuration = LazyCell::new(|| variables_of(&ConfigArgs::augment_args(Command::new("gateway"))));
+    let mut notices = Vec::new();
+
+    for variable in variables {
+        let Some(name) = without_prefix(&variable) else { continue };
+        // Kubernetes sets these for each Service whose name begins with `bulkhead`.
+        let is_of_service = name.contains("PORT") || name.contains("SERVICE_");
+        if is_of_service || OTHER_VARIABLES.contains(&name) {
+            continue;
+        }
+        let lower = name.to_ascii_lowercase();
+        let stem = of_configuration.iter().map(String::as_str).find(|stem| lower.starts_with(&format!("{stem}_")));
+        let Some(near) = config::nearest(name, known.iter().map(String::as_str)).or(stem) else { continue };
+        let near = near.to_ascii_uppercase();
+        if near != name {
+            let notice = Finding::warning("", None, format!("{UNKNOWN_VARIABLE}BULKHEAD_{name}"));
+            notices.push(notice.help(format!("did you mean BULKHEAD_{near}?")));
+        }
+    }
+    notices
+}
+
+/// Returns the variables of a command and its subcommands, in lower case and without their prefix.
+fn variables_of(command: &Command) -> Vec<String> {
+    let own = command.get_arguments().filter_map(clap::Arg::get_env).filter_map(without_prefix);
+    own.map(str::to_ascii_lowercase).chain(command.get_subcommands().flat_map(variables_of)).collect()
+}
+
+fn without_prefix(variable: &OsStr) -> Option<&str> {
+    variable.to_str()?.strip_prefix("BULKHEAD_")
 }

@@ -5,7 +5,7 @@ use super::lexer::Token;
 use super::parser::{Parser, folded};
 use crate::suggest::nearest;
 use crate::tree::Expr;
-use crate::tree::functions::{self, Call, Function, Kind, Parameter, Prepared};
+use crate::tree::functions::{self, Call, Function, Kind, Parameter, Prepared, Template};
 use crate::tree::path::Path;
 use crate::{Field, Type, Value};
 
@@ -26,6 +26,14 @@ impl Parser<'_, '_> {
         }
         if let ("set", [Some(Expr::Path(target)), Some(value)]) = (call.function.name, &call.arguments[..]) {
             check_assignment(target, value).map_err(|problem| Problem { at, ..problem })?;
+        }
+        if let ("replace_pattern", [_, regex, replacement, ..])
+        | ("replace_all_patterns", [_, _, regex, replacement, ..]) = (call.function.name, &call.arguments[..])
+            && let (Some(Expr::Prepared(prepared)), Some(Expr::Text(text))) = (regex, replacement)
+            && let Prepared::Regex(regex) = &**prepared
+            && let Some((reference, effect)) = Template::mistake(text, regex)
+        {
+            self.context.warnings.push(Problem::new(at, format!("`{reference:.60}` {effect}"), Template::HELP));
         }
         Ok(call)
     }

@@ -50,6 +50,11 @@ pub(super) fn jobs(scrape: &Scrape, checker: &mut Checker<'_>) {
             checker.warning(&join(&path, "paths"), message, "add a file, such as /etc/bulkhead/targets/*.yaml");
         }
         for (at, file) in job.paths.iter().enumerate() {
+            if file.to_string_lossy().replace("${", "").contains(['{', '[', '?']) {
+                let path = format!("{path}.paths.{at}");
+                let message = format!("`{path}` has `{{`, `[` or `?`, which match only themselves");
+                checker.warning(&path, message, "the only wildcard is one `*` in the file name; list several paths");
+            }
             let stars = |part: &Path| part.to_string_lossy().matches('*').count();
             let all = stars(file);
             let last = file.file_name().map_or(0, |last| stars(Path::new(last)));
@@ -138,6 +143,13 @@ pub(super) fn address(checker: &mut Checker<'_>, path: &str, target: &str) {
         return;
     }
     let host_and_port = split_dns_target(target).map_or(target, |(_, rest)| rest);
+    if host_and_port.contains(',') {
+        let message = format!("`{path}` is read as one target, whose host has a comma and cannot be resolved");
+        checker.warning(path, message, "write each target as an item of the list");
+    } else if host_and_port.contains('+') {
+        let message = format!("`{path}` has an unknown prefix before `+`, which is read as part of the host");
+        checker.warning(path, message, "use `dns+`, `dns4+`, `dns6+` or `dnssrv+`");
+    }
     let is_invalid = |c: char| c.is_whitespace() || "/@?#".contains(c);
     let port =
         host_and_port.rsplit_once(':').map(|(host, port)| (host, port.parse::<u16>().is_ok_and(|port| port > 0)));

@@ -15,7 +15,7 @@ use http::{HeaderMap, HeaderValue};
 use model::base64;
 use std::net::IpAddr;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 
 /// The proxy settings of a connection. The default uses no proxy.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -131,11 +131,18 @@ impl Proxies {
                 let value = |name: &str| variable(name).or_else(|| variable(&name.to_lowercase())).unwrap_or_default();
                 let proxy = |name: &'static str| {
                     let text = value(name);
+                    if text.trim().is_empty() {
+                        return None;
+                    }
                     let url = if text.contains("://") { text } else { format!("http://{text}") };
                     match Proxy::new(&url, settings) {
                         // Other programs also ignore a value that is not a URL, but they would use these SOCKS proxies.
                         Err(why) if url.starts_with("socks") => Some(Err(ProxyError::InvalidVariable { name, why })),
-                        proxy => proxy.ok().map(Ok),
+                        Err(why) => {
+                            warn_about_variable(name, why);
+                            None
+                        }
+                        Ok(proxy) => Some(Ok(proxy)),
                     }
                 };
                 Proxies {
@@ -157,6 +164,16 @@ impl Proxies {
         }
         proxy.as_ref().map(Some).map_err(ProxyError::clone)
     }
+}
+
+/// Warns once for each variable, although every client reads it.
+fn warn_about_variable(name: &str, why: &str) {
+    static WARNINGS: [(&str, Once); 3] =
+        [("HTTP_PROXY", Once::new()), ("HTTPS_PROXY", Once::new()), ("ALL_PROXY", Once::new())];
+    let Some((_, once)) = WARNINGS.iter().find(|(known, _)| *known == name) else { return };
+    once.call_once(|| {
+        tracing::warn!("connections ignore the variable {name}, which {why}; use a URL such as http://proxy:3128");
+    });
 }
 
 /// Returns the URL, with its credentials, of the proxy that the environment names for a server.

@@ -145,6 +145,9 @@ enum Piece {
 }
 
 impl Template {
+    /// The advice for a [`Template::mistake`].
+    pub const HELP: &str = "write `$1` or `$name` for a group, `${1}_x` if a word follows it, and `$$` for a `$`";
+
     /// In a template that `is_lenient`, a `$` that names no group is text, and a number ends at its last digit.
     /// Otherwise the rules are Go's: a group that does not exist is empty, and `$$` is `$`.
     pub fn new(mut text: &[u8], regex: &Search, is_lenient: bool) -> Template {
@@ -153,8 +156,7 @@ impl Template {
             pieces.push(Piece::Text(text[..at].to_vec()));
             text = &text[at + 1..];
             let (name, len) = group_name(text, is_lenient);
-            let by_name = || regex.numbered_names().find(|(_, known)| *known == name).map(|(number, _)| number);
-            let number = name.parse().ok().filter(|number| *number < regex.group_count()).or_else(by_name);
+            let number = group_number(name, regex);
             if name.is_empty() || is_lenient && number.is_none() {
                 pieces.push(Piece::Text(b"$".to_vec()));
                 text = text.strip_prefix(b"$").filter(|_| !is_lenient).unwrap_or(text);
@@ -165,6 +167,28 @@ impl Template {
         }
         pieces.push(Piece::Text(text.to_vec()));
         Template(pieces)
+    }
+
+    /// Returns the first reference that inserts no group by Go's rules, and what it does instead.
+    pub fn mistake<'t>(mut text: &'t [u8], regex: &Search) -> Option<(&'t str, &'static str)> {
+        loop {
+            text = match text {
+                [] => return None,
+                [b'$', b'$', rest @ ..] => rest,
+                [b'\\', digit @ b'1'..=b'9', ..] if usize::from(digit - b'0') < regex.group_count() => {
+                    return Some((str::from_utf8(&text[..2]).ok()?, "is copied as text, and inserts no group"));
+                }
+                [b'$', rest @ ..] => {
+                    let (name, len) = group_name(rest, false);
+                    if !name.is_empty() && group_number(name, regex).is_none() {
+                        let effect = "is always empty, because the regular expression has no such group";
+                        return Some((str::from_utf8(&text[..=len]).ok()?, effect));
+                    }
+                    rest
+                }
+                [_, rest @ ..] => rest,
+            };
+        }
     }
 
     pub fn has_groups(&self) -> bool {
@@ -186,6 +210,11 @@ impl Template {
         }
         Ok(())
     }
+}
+
+fn group_number(name: &str, regex: &Search) -> Option<usize> {
+    let by_name = || regex.numbered_names().find(|(_, known)| *known == name).map(|(number, _)| number);
+    name.parse().ok().filter(|number| *number < regex.group_count()).or_else(by_name)
 }
 
 /// Returns the name after a `$`, and its length with any braces.

@@ -1,4 +1,6 @@
 //! Finds no-break spaces in YAML, which the parser would report as a confusing syntax error, or not at all.
+//!
+//! This is not part of the protocol. It is here because the probe and the gateway share no other crate.
 
 pub const MESSAGE: &str = "found a no-break space (U+00A0), which often comes from text copied from a web page";
 pub const HELP: &str = "replace it with a normal space";

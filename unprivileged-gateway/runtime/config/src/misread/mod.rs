@@ -1,0 +1,56 @@
+//! Warns about input that is valid, but is ignored or does not mean what its author probably thinks.
+//!
+//! These checks follow the schema through the YAML tree, so each applies in every section that has such a value.
+
+mod nulls;
+mod values;
+
+pub(super) use nulls::check_nulls;
+pub(super) use values::check_values;
+
+use crate::mask::safe_key;
+use crate::schema::{self, Schema};
+use crate::validate::{join, shape_of_condition};
+use crate::yaml_tree::Entry;
+
+/// Returns the path of a setting that follows a comma in the value of `--set`, as Helm would accept it.
+pub(super) fn second_assignment(value: &str) -> Option<&str> {
+    if value.trim_start().starts_with(['"', '\'', '{', '[']) {
+        return None;
+    }
+    let mut paths = value.split(',').skip(1).filter_map(|part| Some(part.split_once('=')?.0.trim()));
+    paths.find(|path| path.contains('.') && path.split('.').try_fold(schema::root(), shape_of_key).is_some())
+}
+
+/// Returns the shape that applies if the value is a map or a list.
+fn collection(shape: &Schema) -> &Schema {
+    if let Schema::Either { map, .. } = shape { map } else { shape }
+}
+
+fn shape_of_key<'s>(parent: &'s Schema, key: &str) -> Option<&'s Schema> {
+    match collection(parent) {
+        Schema::Struct { fields, .. } => Some(&fields.get(key)?.shape),
+        Schema::Map(inner) => Some(inner),
+        _ => None,
+    }
+}
+
+fn shape_of_entry<'s>(parent: &'s Schema, entry: &Entry) -> Option<&'s Schema> {
+    match parent {
+        Schema::Conditions(of_field) => Some(shape_of_condition(entry, parent, of_field)),
+        _ => shape_of_key(parent, &entry.key),
+    }
+}
+
+fn shape_of_item(parent: &Schema) -> Option<&Schema> {
+    match collection(parent) {
+        Schema::List(inner) => Some(inner),
+        Schema::Conditions(_) => Some(parent),
+        _ => None,
+    }
+}
+
+/// Extends a path in the form that a message may show.
+fn below(path: &str, key: &str) -> String {
+    safe_key(&join(path, key))
+}
