@@ -13,7 +13,9 @@
 //! declares the port, and is omitted if none does. The ports of native sidecars count only if no other container has
 //! one. Terminated pods are not scraped.
 
+use crate::annotation_notices::{invalid_values, may_enable};
 use crate::discovered::Source;
+use crate::job::joined;
 use crate::object_cache::ObjectCache;
 use crate::provider::{Inputs, Needs, Provider};
 use crate::relabel_cache::{Identified, Identity, RelabelCache};
@@ -59,9 +61,16 @@ impl AnnotatedPods {
 
     /// Returns the job `annotated_pods`, which is the same `Arc` as in the last round if nothing changed.
     pub fn job(&mut self, pods: &ObjectCache<Pod>) -> Arc<Job> {
-        let found = pods.iter().filter(|pod| !is_one_of(pod, &self.exclude_apps)).flat_map(annotated_ports);
+        let asking = pods.iter().filter(|pod| annotation(pod, "prometheus_io_scrape").is_some_and(may_enable));
+        let mut asking: Vec<_> = asking.filter(|pod| !is_one_of(pod, &self.exclude_apps)).collect();
+        let found = asking.iter().copied().flat_map(annotated_ports);
         let collector = self.cache.round(found, &self.defaults, &self.rules, self.settings.keep_dropped);
-        collector.into_job("annotated_pods".into(), self.settings.clone()).or_unchanged(&mut self.job)
+        let job = collector.into_job("annotated_pods".into(), self.settings.clone());
+
+        asking.retain(|pod| !pod.has_ended());
+        let notices =
+            invalid_values(&asking, "prometheus.io/", |pod, field| annotation(pod, &format!("prometheus_io_{field}")));
+        Job { notice: joined(notices), ..job }.or_unchanged(&mut self.job)
     }
 }
 
@@ -259,5 +268,24 @@ mod tests {
         assert!(targets(&[ON], |pod| pod.phase = "Failed".to_owned()).is_empty());
         assert!(targets(&[ON], |pod| pod.ips.clear()).is_empty());
         assert!(targets(&[ON], |pod| pod.meta.labels = map(&[("app.kubernetes.io/name", "loki")])).is_empty());
+    }
+
+    #[test]
+    fn the_job_names_an_annotation_with_an_invalid_value() {
+        for (field, valid, invalid) in
+            [("scrape", "false", "True"), ("port", "80", "80,81"), ("scheme", "https", "HTTPS")]
+        {
+            let name = format!("prometheus.io/{field}");
+            let [of_valid, of_invalid] = [valid, invalid].map(|value| {
+                let mut pod = pod("shop", "web-1", "10.0.0.1", &[]);
+                pod.meta.annotations = map(&[ON]);
+                pod.meta.annotations.insert(name.clone(), value.to_owned());
+                let mut pods = ObjectCache::default();
+                pods.put(pod.into());
+                AnnotatedPods::new(Settings::default(), Vec::new(), &[]).unwrap().job(&pods).notice.clone()
+            });
+            assert_eq!(of_valid, None);
+            assert!(of_invalid.unwrap().contains(&format!("shop/web-1 has an invalid `{name}`")));
+        }
     }
 }

@@ -8,6 +8,7 @@
 //! Each type is a job, because each has its own path. This module only finds targets.
 
 use crate::annotated::{annotation, names_of_pod, restricted_settings};
+use crate::annotation_notices::{invalid_values, may_enable, notice};
 use crate::discovered::Source;
 use crate::job::joined;
 use crate::object_cache::ObjectCache;
@@ -74,7 +75,8 @@ impl ProfiledPods {
             );
             let id: Arc<str> = format!("profiles/{}", profile.word()).into();
             let new = cache.round(found, defaults, rules, settings.keep_dropped).into_job(id.clone(), settings.clone());
-            let notice = joined(without_port.into_iter().chain(unfetched.take()));
+            let notice =
+                joined(without_port.into_iter().chain(unfetched.take()).chain(invalid_annotations(pods, *profile)));
             jobs.insert(id, Job { notice, ..new }.or_unchanged(job));
         }
         jobs
@@ -106,12 +108,11 @@ fn own_annotation<'a>(pod: &'a Pod, profile: Profile, field: &str) -> Option<&'a
     annotation(pod, &format!("profiles_grafana_com_{}_{field}", profile.word()))
 }
 
-/// Returns a sentence that names one of some pods, and counts the others.
-fn notice<'a>(pods: impl Iterator<Item = &'a Arc<Pod>>, what: &str) -> Option<String> {
-    let names: Vec<_> = pods.map(|pod| (&pod.meta.key.namespace, &pod.meta.key.name)).collect();
-    let (namespace, name) = names.iter().min()?;
-    let more = if names.len() > 1 { format!(" (like {} more)", names.len() - 1) } else { String::new() };
-    Some(format!("the pod {namespace}/{name}{more} {what}"))
+fn invalid_annotations(pods: &ObjectCache<Pod>, profile: Profile) -> Vec<String> {
+    let asking = pods.iter().filter(|pod| annotation_value(pod, profile, "scrape").is_some_and(may_enable));
+    let asking: Vec<_> = asking.filter(|pod| !pod.has_ended()).collect();
+    let prefix = format!("profiles.grafana.com/{}.", profile.word());
+    invalid_values(&asking, &prefix, |pod, field| own_annotation(pod, profile, field))
 }
 
 /// Whether the pod is running and enables this type.
@@ -253,6 +254,16 @@ mod tests {
             let found = ["service_name", "namespace", "pod", "container", "app", "team_io_name", "instance"];
             let wanted = [service, "shop", "web-1", "app", "web", "blue", "10.0.0.1:9090"];
             assert_eq!(found.map(|name| labels.get(name)), wanted);
+        }
+    }
+
+    #[test]
+    fn a_job_names_an_annotation_with_an_invalid_value() {
+        for (field, value) in [("scrape", "True"), ("port", "80,81"), ("scheme", "HTTPS")] {
+            let name = format!("profiles.grafana.com/memory.{field}");
+            let jobs = jobs(&[("profiles.grafana.com/cpu.scrape", "true"), (name.as_str(), value)]);
+            let notice = jobs["profiles/memory"].notice.clone().unwrap_or_default();
+            assert!(notice.contains(&format!("shop/web-1 has an invalid `{name}`")), "{notice}");
         }
     }
 }

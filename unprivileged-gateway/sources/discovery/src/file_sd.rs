@@ -180,6 +180,9 @@ fn read(path: &Path) -> Result<Vec<Labels>, String> {
     if let Some(unknown) = listed.unknown_key {
         tracing::warn!("{from}: {unknown}; ignoring the key");
     }
+    if listed.has_ignored_document {
+        tracing::warn!("{from}: ignoring the targets after the first YAML document; remove the `---` between them");
+    }
     Ok(listed.targets)
 }
 

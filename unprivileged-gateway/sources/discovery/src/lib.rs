@@ -12,6 +12,7 @@
 pub mod access;
 pub mod annotated;
 mod annotated_profiles;
+mod annotation_notices;
 mod discovered;
 pub mod dry_run;
 mod duration;

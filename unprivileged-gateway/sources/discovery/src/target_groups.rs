@@ -36,13 +36,17 @@ pub(crate) struct Listed {
     pub(crate) targets: Vec<Labels>,
     /// Describes the first key that is neither `targets` nor `labels`.
     pub(crate) unknown_key: Option<String>,
+    /// Whether a later YAML document has groups. As in Prometheus, only the first is used.
+    pub(crate) has_ignored_document: bool,
 }
 
 /// Returns the labels of each target. `origin` is the meta label that names the list's file or URL.
 pub(crate) fn read(text: &str, syntax: Syntax, origin: (&str, &str)) -> Result<Listed, String> {
-    let groups: Option<Vec<Option<TargetGroup>>> =
+    let documents: Vec<Vec<Option<TargetGroup>>> =
         parse(text, syntax).map_err(|error| explain(text, syntax, &error))?;
-    let mut listed = Listed::default();
+    let mut documents = documents.into_iter();
+    let groups = documents.next();
+    let mut listed = Listed { has_ignored_document: documents.any(|later| !later.is_empty()), ..Listed::default() };
     let mut bytes = 0;
     for (number, group) in (1..).zip(groups.unwrap_or_default()) {
         // A YAML file that is being written may end with a dash.
@@ -95,9 +99,11 @@ struct ParseError {
     text: String,
 }
 
-fn parse<T: DeserializeOwned>(text: &str, syntax: Syntax) -> Result<Option<T>, ParseError> {
+/// Returns the documents that are not empty.
+fn parse<T: DeserializeOwned>(text: &str, syntax: Syntax) -> Result<Vec<T>, ParseError> {
     if syntax == Syntax::Json {
-        return serde_json::from_str(text).map_err(|e| ParseError { line: Some(e.line()), text: e.to_string() });
+        let documents = serde_json::from_str::<Option<T>>(text).map(Vec::from_iter);
+        return documents.map_err(|e| ParseError { line: Some(e.line()), text: e.to_string() });
     }
     let budget = serde_saphyr::budget! {
         max_events: 2 * YAML_VALUES_MAX,
@@ -106,10 +112,9 @@ fn parse<T: DeserializeOwned>(text: &str, syntax: Syntax) -> Result<Option<T>, P
         max_merge_keys: YAML_VALUES_MAX,
         enforce_alias_anchor_ratio: false,
     };
-    // Like Prometheus, use the first document.
     let documents =
         serde_saphyr::from_multiple_with_options(text, serde_saphyr::options! { budget: budget, with_snippet: false });
-    documents.map(|documents| documents.into_iter().next()).map_err(|e| ParseError {
+    documents.map_err(|e| ParseError {
         line: e.location().and_then(|at| usize::try_from(at.line()).ok()),
         text: e.render_with_formatter(&serde_saphyr::UserMessageFormatter),
     })
@@ -122,7 +127,7 @@ fn explain(text: &str, syntax: Syntax, error: &ParseError) -> String {
     let why = match parse::<Value>(text, syntax) {
         _ if text.trim().is_empty() => return "it is empty; write `[]` for no targets".to_owned(),
         Err(error) => format!("it is not valid {name}: {}", error.text),
-        Ok(value) => place + &value.as_ref().and_then(wrong_shape).unwrap_or_else(|| "a key occurs twice".to_owned()),
+        Ok(values) => place + &values.first().and_then(wrong_shape).unwrap_or_else(|| "a key occurs twice".to_owned()),
     };
     // A parser often notices an odd character only on the next line.
     let near = error.line.map_or(0..0, |line| line.saturating_sub(1)..line + 1);

@@ -15,6 +15,7 @@ pub mod hop;
 mod index;
 pub mod meta_labels;
 pub mod object;
+pub mod own_annotations;
 mod required;
 mod waits;
 

@@ -53,6 +53,13 @@ impl PodFeed {
 
     /// Applies an event of the watch of `scope`.
     pub(super) fn apply(&self, scope: &Scope, event: &WatchEvent<Pod>) {
+        for change in event.changes() {
+            if let Some(pod) = &change.new
+                && let Some(warning) = pods::own_annotations::new_warning(pod, change.old.as_deref())
+            {
+                tracing::warn!(namespace = &*pod.meta.key.namespace, pod = &*pod.meta.key.name, "{warning}");
+            }
+        }
         if self.scopes.len() > 1 {
             self.merge(scope, event);
         } else if let WatchEvent::Listed { all, .. } = event {
