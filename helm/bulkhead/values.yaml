@@ -119,7 +119,7 @@ gateway:
     storage: { retain: { logs: 6h, traces: 6h, profiles: 6h, metrics: 90m } }
     # Shows the last minutes of data in the web UI.
     local_view: {}
-  # -- An existing ConfigMap with additional `*.yaml` files, which take precedence over `config`.
+  # -- An existing ConfigMap with more `*.yaml` files. Those whose names sort after `10-chart.yaml` override `config`.
   existingConfigMap: ""
   # -- Secrets to mount at `/etc/bulkhead/secrets/NAME/`, for keys such as `bearer_file` and `tenant_tokens`.
   # @schema { items: { type: string, minLength: 1 } }
@@ -298,7 +298,7 @@ collector:
     scrape: { self: {} }
     storage: { retain: { logs: 6h, traces: 6h, profiles: 6h, metrics: 90m } }
     local_view: {}
-  # -- An existing ConfigMap with additional `*.yaml` files, which take precedence over `config`.
+  # -- An existing ConfigMap with more `*.yaml` files. Those whose names sort after `10-chart.yaml` override `config`.
   existingConfigMap: ""
   # -- Secrets to mount at `/etc/bulkhead/secrets/NAME/`.
   # @schema { items: { type: string, minLength: 1 } }
