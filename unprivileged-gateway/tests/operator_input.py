@@ -1,0 +1,232 @@
+"""Checks that what an operator writes is either understood, or named in an error or a warning.
+
+Each place gets a valid input, and then a misspelled name, a trailing part and an unsupported form.
+
+Usage: operator_input.py BIN_DIR
+"""
+
+import re
+import shlex
+import sys
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from testkit.checks import Test, expect, expect_equal, run_tests, wait_for
+from testkit.net import JSON_TYPE, Json, request
+from testkit.process import run
+from testkit.programs import Gateway, Probe
+
+# Gives an input to a program in an empty directory, and returns the program's errors and warnings.
+Reader = Callable[[Path, str], str]
+
+BASE = "{receive: {otlp: {}}, local_view: {}, storage: {path: data, max: 128MiB}}"
+# Receives all bodies and headers, none of which changes it.
+shared_gateway: Gateway
+
+
+def program(name: str) -> Path:
+    return Path(sys.argv[1]).absolute() / name
+
+
+def command(directory: Path, line: str) -> str:
+    """Returns only the first line of each finding, because the excerpt below it repeats any input."""
+    (directory / "base.yaml").write_text(BASE)
+    words = [program(word) if word == "gateway" else word for word in shlex.split(line)]
+    result = run("env", "-i", "SITE=a", "BULKHEAD_CONFIG=base.yaml", *words, cwd=directory)
+    found = re.findall(r"^(?:error|warning|failed)\b.*", result.stdout + result.stderr, re.MULTILINE)
+    return "\n".join(found) or (f"exit code {result.returncode}" if result.returncode else "")
+
+
+def file_of(line: str) -> Reader:
+    def read(directory: Path, text: str) -> str:
+        (directory / "input").write_text(text)
+        return command(directory, line)
+
+    return read
+
+
+def within(read: Reader, template: str) -> Reader:
+    """Puts the input in the place of the template's `@`."""
+    return lambda directory, text: read(directory, template.replace("@", text))
+
+
+def logged(log: Path) -> str:
+    return "\n".join(re.findall(r'^(?:.*"level":"(?:WARN|ERROR)"|error|warning|probe:).*', log.read_text(), re.M))
+
+
+def probe(directory: Path, text: str, flags: str = "", variables: str = "") -> str:
+    (directory / "probe.yaml").write_text(text.replace("DIR", str(directory)))
+    (directory / "pods").mkdir()
+    own = ["--no-cpu", "--log-root", directory / "pods", "-c", "probe.yaml"]
+    with Probe(program("probe"), directory, *own, *flags.split()) as process:
+        process.start("env", "-i", *variables.split())
+        wait_for("the probe", lambda: process.child.poll() or "ready:" in process.log.read_text(), interval=0.01)
+        return re.sub(r".*(cpu|logs) is disabled.*\n?", "", logged(process.log))
+
+
+def gateway_in(directory: Path, **sections: Json) -> Gateway:
+    storage = {"path": directory / "data", "max": "128MiB"}
+    return Gateway(program("gateway"), directory, storage=storage, local_view={}, **sections)
+
+
+def body(path: str, _: Path, text: str) -> str:
+    response = request(shared_gateway.url(f"/api/v1/{path}"), text.encode(), JSON_TYPE)
+    return "" if response.status == 200 else response.text()
+
+
+def header(name: str, _: Path, value: str) -> str:
+    response = request(f"{shared_gateway.otlp_url}/v1/logs", b"{}", JSON_TYPE | {name: value})
+    return "" if response.status == 200 else response.text()
+
+
+def log_level(directory: Path, text: str) -> str:
+    with gateway_in(directory) as gateway:
+        gateway.start("env", f"BULKHEAD_LOG_LEVEL={text}")
+        wait_for("the gateway", lambda: gateway.child.poll() or gateway.is_ready(), interval=0.01)
+        return logged(gateway.log)
+
+
+def target_file(name: str, directory: Path, text: str) -> str:
+    (directory / name).write_text(text)
+    with gateway_in(directory, scrape={"files": {"listed": {"paths": [directory / name]}}}) as gateway:
+        gateway.start().wait_ready()
+        wait_for("the job", lambda: "files/listed" in gateway.get("/api/v1/targets").text(), interval=0.01)
+        return logged(gateway.log)
+
+
+config = file_of("gateway check --offline -c base.yaml -c input")
+flags = within(command, "gateway check --offline @")
+variables = within(command, "@ gateway check --offline")
+stage = within(config, "process: [{name: a, signal: logs, @}]")
+drop = within(stage, "drop: @")
+loki = within(config, "send: {loki: {a: {url: 'http://127.0.0.1:1/loki/api/v1/push', @}}}")
+relabel = within(config, "scrape: {static: {a: {targets: ['127.0.0.1:1'], relabel: [{@}]}}}")
+syslog = within(config, "receive: {syslog: {a: {tcp: '127.0.0.1:1514', @}}}")
+
+# A row has the place, its reader, a valid input, and the bad inputs. The message must contain the text after ` => `.
+# fmt: off
+PLACES: list[tuple[str, Reader, str, list[str]]] = [
+    ("documents", config, "node: {name: a}",
+        ["nod: {} => nod", "node: {}\n---\nnode: {} => document", "node: !a {} => tag"]),
+    ("merged and repeated keys", within(config, "node: {@}"), "<<: {name: a}",
+        ["<<: {nme: a} => nme", "name: a, name: b => duplicate", "<<: a => node"]),
+    ("removed keys", config, "node: null",
+        ["local_veiw: null => local_veiw", "node: null x => node", "process: [null] => process.0"]),
+    ("flattened and untagged settings", loki, "headers: {a: {file: /a}}",
+        ["bearer_fle: /a => bearer_fle", "headers: {a: {file: /a, b: c}} => `b`", "tenant: [a] => tenant"]),
+    ("references to variables", within(config, "node:\n  name: @"), "${SITE}",
+        ["${STIE} => STIE", "${SITE x} => SITE", "${env:SITE} => SITE", "${ SITE } => SITE", "${SITE:-a{2}b} => SITE"]),
+    ("paths", within(config, "storage: {path: @}"), "/data",
+        ["~/data => storage.path", "$HOME/data => HOME", "[/data] => storage.path"]),
+    ("durations", within(loki, "max_age: @"), "1h30m", ["1hr => 1hr", "1h30 => 1h30", "1.5h => 1.5h"]),
+    ("sizes and rates", within(loki, "max_rate: @"), "1MiB", ["1Mb => 1Mb", "1MiB/m => 1MiB/m", "50% => 50%"]),
+    ("percentages", within(stage, "sample: @"), "10%", ["1O% => sample", "10%x => sample", "0.1 => sample"]),
+    ("addresses", within(config, "http: {listen: '@'}"), "localhost:1",
+        ["localhots:1 => listen", "localhost:1/a => listen", "unix:/a => listen"]),
+    ("networks", within(syslog, "proxy_protocol_from: [@]"), "127.0.0.0/8",
+        ["127.0.O.0/8 => 127.0.O", "127.0.0.0/8x => 8x", "127.* => 127.*"]),
+    ("URLs", within(config, "send: {otlp: {a: {endpoint: '@'}}}"), "http://localhost:1",
+        ["htp://localhost => endpoint", "http://localhost:1#a => endpoint", "http://a:b@localhost => endpoint"]),
+    ("exemptions from a proxy", within(loki, "proxy: 'http://localhost:1', no_proxy: '@'"), "a.test,127.0.0.0/8",
+        ["a.test;b.test => no_proxy", "127.0.0.0/8x => no_proxy", "http://a.test => no_proxy"]),
+    ("targets", within(config, "scrape: {static: {a: {targets: ['@']}}}"), "dns+a.test:1",
+        ["dsn+a.test:1 => targets", "a.test:1,b.test:1 => targets", "http://a.test => targets"]),
+    ("members", within(config, "cluster: {key_file: /a, join: ['@']}"), "dns+a.test:1",
+        ["dsn+a.test:1 => join", "a.test:1,b.test:1 => join", "http://a.test => join"]),
+    ("regular expressions", within(drop, "{user: '@'}"), "a|b", [r"\p{Greeek} => user", "a) => user", "(?=a) => user"]),
+    ("conditions", within(drop, "{@}"), "level: {not: error}",
+        ["level: {not: errro} => errro", "size: {gt: 5x} => 5x", "level: info, user: null => user"]),
+    ("searches", within(drop, "'@'"), "level!=error",
+        ["level!=errro => errro", "size>5x => 5x", "a=1 && b=2 => &&", "level=info ) => )"]),
+    ("OTTL", within(stage, "transform: ['@']"), 'replace_pattern(body, "(a)", "$1")',
+        ['sett(body, "a") => sett', 'set(body, "a") wehre true => wehre', 'set(body.a, "a") => body.a',
+         'replace_pattern(body, "(a)", "$1_x") => 1_x']),
+    ("parsers", within(stage, "parse: {format: json, @}"), "line: msg",
+        ["time: {field: t, zone: UCT2} => UCT2", "time: {field: t, layout: '%F %Q'} => %Q", "line: '{{.a}}' => line"]),
+    ("relabelling rules", relabel, "action: keep, source_labels: [a], regex: b",
+        ["action: kep => kep", "target_label: a, modulus: 3 => modulus", "action: keep, regex: b => source_labels"]),
+    ("replacements", within(relabel, "source_labels: [a], target_label: b, regex: '(?P<id>.*)', replacement: @"), "$id",
+        ["$di => $di", "$1_x => 1_x", r"\1 => \1"]),
+    ("label selectors", within(config, "{kubernetes: {}, scrape: {podmonitors: {selector: '@'}}}"), "a in (b)",
+        ["a ni (b) => selector", "a=b c => selector", "a=~b => selector"]),
+    ("patterns of target files", within(config, "scrape: {files: {a: {@}}}"), "paths: ['/a/*.json']",
+        ["pahts: [/a] => pahts", "paths: ['/a/*/b'] => paths", "paths: ['/a/*.{json,yaml}'] => paths"]),
+    ("--set", within(flags, "--set @"), "node.name=a",
+        ["node.nme=a => nme", "node.name=a,storage.max=1GiB => storage.max", "process[0].name=a => unknown key"]),
+    ("flags", flags, "--format text", ["--fromat text => fromat", "--http localhost:1x => 1x", "--format xml => xml"]),
+    ("variables", variables, "BULKHEAD_LOG_LEVEL=info",
+        ["BULKHEAD_STORGE=a => STORGE", "BULKHEAD_CONFIG_FILE=a => CONFIG_FILE", "BULKHEAD_SET=a => BULKHEAD_SET",
+         "BULKHEAD_LOG_LEVL=info => LOG_LEVL", "TZ=Europe/Berln => TZ"]),
+    ("a variable beside its flag", within(command, "@ gateway check --offline --set node.name=a"), "",
+        ["BULKHEAD_SET=storage.mx=1GiB => storage"]),
+    ("log levels", log_level, "info,gateway::scrape=debug",
+        ["info,gateway::scrap=debug => scrap", "info,x => `x`", "scrape:debug => scrape:debug"]),
+    ("token files", file_of("gateway check --set http.auth.bearer_file=input"), "0123456789abcdef\n",
+        ["\n => empty", "a\nb => several lines", "a\0 => UTF-8"]),
+    ("the token for reading", file_of("gateway check --set http.read_token_file=input"), "0123456789abcdef\n",
+        ["\n => empty", "a\nb => several lines", "a\0 => UTF-8"]),
+    ("target files in YAML", partial(target_file, "a.yaml"), "- targets: []",
+        ["- {targets: [], lables: {}} => lables", "[]\n---\n- targets: [] => document", "targets: [] => a.yaml"]),
+    ("target files in JSON", partial(target_file, "a.json"), '[{"targets": []}]',
+        ['[{"tragets": []}] => tragets', "[] [] => trailing", '{"targets": []} => a.json']),
+    ("test files", within(file_of("gateway test input"), "tests:\n- name: a\n  log: {line: a}\n  expect: @"),
+        "{line: a}", ["{lnie: a} => lnie", "{line: a}\n---\ntests: [] => document", "{labels: {a: b}} => labels"]),
+    ("files of rules", file_of("gateway relabel input"), "- target_label: a",
+        ["- target_lable: a => target_lable", "[]\n---\n[] => document", "target_label: a => list"]),
+    ("the body of a sample", partial(body, "config/sample"), '{"text": "a", "parse": "json"}',
+        ['{"text": "a", "prase": "json"} => prase', '{"text": "a"} x => trailing', '{"text": ["a"]} => string']),
+    ("the body of a diff", within(partial(body, "config/diff"), f'{{"files": [["a", "{BASE}"]], @}}'),
+        '"variables": {}', ['"varaibles": {} => varaibles', '"variables": {}} => trailing', '"variables": [] => map']),
+    ("the body of an alert", partial(body, "release/alertmanager"), '{"alerts": []}',
+        ['{"alrets": []} => alerts', '{"alerts": []} x => trailing', '{"alerts": {}} => sequence']),
+    ("tenants", partial(header, "X-Scope-OrgID"), "a", ["a b => OrgID", "a,b => OrgID", "a|b => OrgID"]),
+    ("encodings", partial(header, "Content-Encoding"), "identity",
+        ["gzpi => Encoding", "identity, gzip => Encoding", "br => Encoding"]),
+    ("content types", partial(header, "Content-Type"), "application/json",
+        ["application/jsno => json", "application/jsonl => json", "text/xml => json"]),
+    ("the probe's documents", probe, "cpu: {hz: 9}",
+        ["cpu: {<<: {hx: 9}} => hx", "cpu: {}\n---\nlogs: {} => document", "cpu: {hz: 9, hz: 8} => hz",
+         "cpu: {}\n...\nlogs: {} => document", "logs: {pods: {exclude: !keep.log }} => exclude",
+         "cpu:\u00a0{hz: 9} => no-break space"]),
+    ("the probe's sets", within(probe, "logs: {files: {a: {paths: DIR/pods/*.log, @}}}"), "max_age: 7d",
+        ["exlude: a => exlude", "max_age: 7d1 => 7d1", "start_at: middle => middle"]),
+    ("the probe's patterns", within(probe, "logs: {pods: {exclude: '@'}}"), "*.{gz,tmp}",
+        ["*.{gz,tmp => *.{gz", "*.gz,*.tmp => *.gz,", r".*\.gz$ => .gz$", "${SITE}.log => SITE"]),
+    ("the probe's flags", lambda directory, text: probe(directory, "", flags=text), "--max-age pods=7d",
+        ["--max-age pdos=7d => pdos", "--max-age pods=7d,x => 7d,x", "--window 1m => 1m"]),
+    ("the probe's files beside --files", partial(probe, flags="--no-logs --files b=/b"), "logs: {}",
+        ["logs: {files: {a: /a}} => logs.files"]),
+    ("the probe's variables", lambda directory, text: probe(directory, "", variables=text), "BULKHEAD_EXCLUDE=pods=a",
+        ["BULKHEAD_EXLUDE=pods=a => EXLUDE", "BULKHEAD_HZ=9x => 9x", "BULKHEAD_NO_LOGS=maybe => maybe"]),
+]
+# fmt: on
+
+
+def messages(read: Reader, text: str) -> str:
+    with TemporaryDirectory(prefix="bulkhead-input-") as directory:
+        return read(Path(directory), text)
+
+
+def is_accepted(read: Reader, text: str) -> None:
+    expect_equal("the errors and warnings", messages(read, text), "")
+
+
+def is_reported(read: Reader, text: str, name: str) -> None:
+    found = messages(read, text)
+    expect(found, "it is accepted in silence")
+    expect(name.lower() in found.lower(), f"no message contains {name!r}: {found}")
+
+
+if __name__ == "__main__":
+    TESTS: dict[str, Test] = {}
+    for place, reader, valid, mistakes in PLACES:
+        TESTS[f"{place}: {valid!r} is accepted"] = partial(is_accepted, reader, valid)
+        for mistake, _, named in (row.rpartition(" => ") for row in mistakes):
+            TESTS[f"{place}: {mistake!r} is reported"] = partial(is_reported, reader, mistake, named)
+
+    with TemporaryDirectory(prefix="bulkhead-input-") as shared, gateway_in(Path(shared)) as shared_gateway:
+        shared_gateway.config["receive"]["otlp"]["tenant_header"] = "X-Scope-OrgID"
+        shared_gateway.start().wait_ready()
+        sys.exit(run_tests(TESTS, jobs=2))
