@@ -4,10 +4,11 @@
 //! asked is judged by its latest report, if it sends any.
 
 use crate::api_error::{ApiError, json};
-use crate::nodes::{Gathering, Scope, from_json};
+use crate::nodes::{Gathering, from_json};
 use crate::outages::{OUTAGES_MAX, keep_latest};
-use crate::query_string::Query;
+use crate::parameters::Query;
 use crate::{App, snapshot, status};
+use api::parameters::Scope;
 use api::{AllNodes, DestinationStatus, FleetNode, NodeHealth, NodeProblem, NodeState, StatusResponse};
 use axum::extract::State;
 use axum::response::Response;
@@ -73,7 +74,7 @@ pub(super) async fn refresh(app: &App) {
     let mut all = AllNodes::default();
     let mut problems: BTreeMap<String, Option<NodeProblem>> = BTreeMap::new();
     let mut errors = BTreeMap::new();
-    if let Some(mut others) = Gathering::begin(app, Scope::Cluster, None, PART_PATH, &Query::default()).await {
+    if let Some(mut others) = Gathering::begin(app, Scope::Cluster, None, PART_PATH, "").await {
         while let Some((mut health, _)) = others.next(from_json::<NodeHealth>).await {
             problems.insert(others.latest().to_owned(), health.problem.take());
             add(&mut all, health);
@@ -103,7 +104,7 @@ pub(super) async fn refresh(app: &App) {
     *app.other_nodes.latest.lock() = Some((Instant::now(), all));
 }
 
-pub(super) async fn part(State(app): State<Arc<App>>) -> Result<Response, ApiError> {
+pub(super) async fn part(State(app): State<Arc<App>>, _: Query<()>) -> Result<Response, ApiError> {
     let snapshot = snapshot(&app).await?;
     let condition = crate::fleet::lasting_error(&app.parts, &snapshot);
     Ok(json(StatusCode::OK, &health(&status::status(&app, &snapshot), condition)))

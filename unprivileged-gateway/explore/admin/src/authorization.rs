@@ -14,8 +14,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::query_string::Query;
-
 /// Paths that need no credential: health checks, metrics, and the cluster endpoints, which the cluster key protects.
 const OPEN_PATHS: [&str; 6] = ["/-/ready", "/-/healthy", "/-/live", "/metrics", PACKET_PATH, EXCHANGE_PATH];
 /// Alloy's peer lists need no credential on loopback.
@@ -228,7 +226,8 @@ impl Authorizer {
         if bearer.is_some_and(is_valid) {
             return Decision::Pass;
         }
-        let in_url = is_valid(Query::parse(uri.query()).text("token").as_bytes());
+        let mut parameters = form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes());
+        let in_url = parameters.find(|(name, _)| name == "token").is_some_and(|(_, token)| is_valid(token.as_bytes()));
         let is_web_ui = !uri.path().starts_with("/api/");
         let cookie =
             cookie(headers, &cookie_name(connection)).and_then(|value| unhex(&value)).is_some_and(|v| is_valid(&v));

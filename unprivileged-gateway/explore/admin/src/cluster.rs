@@ -6,43 +6,47 @@
 
 use crate::api_error::{ApiError, json};
 use crate::authorization::Connection;
-use crate::query_string::Query;
+use crate::parameters::Query;
 use crate::{App, blocking};
 use ::cluster::{EXCHANGE_BYTES_MAX, PACKET_BYTES_MAX};
+use api::parameters::OwnerParameters;
 use axum::Extension;
 use axum::body::{Body, to_bytes};
 use axum::extract::State;
 use axum::response::Response;
-use http::{StatusCode, Uri};
+use http::StatusCode;
 use model::labels::Labels;
 use std::sync::Arc;
 
-pub(super) async fn peers(State(app): State<Arc<App>>) -> Response {
+pub(super) async fn peers(State(app): State<Arc<App>>, _: Query<()>) -> Response {
     json(StatusCode::OK, &app.parts.cluster.peers())
 }
 
-pub(super) async fn cluster(State(app): State<Arc<App>>) -> Result<Response, ApiError> {
+pub(super) async fn cluster(State(app): State<Arc<App>>, _: Query<()>) -> Result<Response, ApiError> {
     let cluster = app.parts.cluster.clone();
     blocking(move || json(StatusCode::OK, &cluster.shown())).await
 }
 
 /// The `labels` parameter uses Prometheus' syntax, such as `{job="node", instance="a:9100"}`.
-pub(super) async fn owner(State(app): State<Arc<App>>, uri: Uri) -> Result<Response, ApiError> {
-    let query = Query::parse(uri.query());
+pub(super) async fn owner(
+    State(app): State<Arc<App>>,
+    Query(query): Query<OwnerParameters>,
+) -> Result<Response, ApiError> {
     let labels: Labels = query
-        .text("labels")
+        .labels
         .parse()
         .map_err(|e| ApiError::bad(format!("labels must be a label set such as {{job=\"node\"}}: {e}")))?;
     let cluster = app.parts.cluster.clone();
     blocking(move || json(StatusCode::OK, &cluster.owners(&labels))).await
 }
 
-pub(super) async fn compare(State(app): State<Arc<App>>) -> Response {
+pub(super) async fn compare(State(app): State<Arc<App>>, _: Query<()>) -> Response {
     json(StatusCode::OK, &app.parts.cluster.compare().await)
 }
 
 pub(super) async fn packet(
     State(app): State<Arc<App>>,
+    _: Query<()>,
     Extension(from): Extension<Connection>,
     body: Body,
 ) -> Result<StatusCode, ApiError> {
@@ -52,6 +56,7 @@ pub(super) async fn packet(
 
 pub(super) async fn exchange(
     State(app): State<Arc<App>>,
+    _: Query<()>,
     Extension(from): Extension<Connection>,
     body: Body,
 ) -> Result<Vec<u8>, ApiError> {

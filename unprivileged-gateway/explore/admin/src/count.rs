@@ -6,13 +6,17 @@
 
 use crate::api_error::{ApiError, json, typed};
 use crate::explore::{filter, trace_query};
-use crate::nodes::{Gathering, Scope};
-use crate::query_string::Query;
+use crate::nodes::Gathering;
+use crate::parameters::Query;
 use crate::{App, blocking};
+use api::parameters::{
+    CountParameters, CountedRecords, LineFilter, Parameters, PatternsParameters, RecordFilter, RoundParameters, Scope,
+    SpanFilter, SumKind, TermsParameters,
+};
 use api::{CountResponse, CoveredRange, NodeAnswer, PatternsResponse, Searched};
 use axum::extract::State;
 use axum::response::Response;
-use http::{StatusCode, Uri};
+use http::StatusCode;
 use model::signal::Signal;
 use model::sort::CompactSort;
 use peers::query::Signals;
@@ -21,7 +25,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use telemetry::unix_ms;
 use view::disk::{Aggregation, Paging, Records, Request, Round, SpanDetail, Storage, Sums};
-use view::{Grid, Grouping, ServiceRange, SpanChoice, TREND_POINTS, TraceQuery};
+use view::{Grid, Grouping, ServiceRange, SpanChoice, TREND_POINTS};
 
 pub(super) const ROUND_PATH: &str = "/api/v1/search/round";
 pub(super) const DEFAULT_WAIT_MS: u64 = 20_000;
@@ -32,39 +36,50 @@ const CURSORS_MAX: usize = 500;
 
 type ApiResult = Result<Response, ApiError>;
 
-fn records(query: &Query) -> Result<Records, ApiError> {
-    let spans = |spans| {
-        query.refuse(&["level", "pattern", "label.", "trace_id"], "applies only to records=lines")?;
-        let query = TraceQuery { spans, ..trace_query(query)? };
-        Ok(Records::Spans { query, trace_ids: Vec::new(), detail: SpanDetail::Brief })
+/// Fails if a filter is set that the records of a signal do not have.
+fn check_filters(signal: Signal, lines: &LineFilter, spans: &SpanFilter) -> Result<(), ApiError> {
+    let (misplaced, records) = match signal {
+        Signal::Logs => (spans.encode(), "records=spans and records=requests"),
+        _ => (lines.encode(), "records=lines"),
     };
-
-    match query.text("records") {
-        "" | "lines" => {
-            query.refuse(&["status", "min_ms"], "applies only to records=spans and records=requests")?;
-            Ok(Records::Lines { filter: filter(query)?, with_context: false })
-        }
-        "spans" => spans(SpanChoice::All),
-        "requests" => spans(SpanChoice::Requests),
-        "listed" => spans(SpanChoice::Listed),
-        _ => Err(ApiError::bad("records must be lines, spans, requests or listed")),
+    match misplaced.split_once(['=', '.']) {
+        Some((name, _)) => Err(ApiError::bad(format!("{name} applies only to {records}"))),
+        None => Ok(()),
     }
 }
 
-/// Returns the time range that [`with_range`] has fixed. A missing bound is 0.
-fn range_ms(query: &Query) -> Result<[u64; 2], ApiError> {
-    Ok([query.number("start_ms")?.unwrap_or(0), query.number("to_ms")?.unwrap_or(0)])
+fn signal_of(records: Option<CountedRecords>) -> Signal {
+    if matches!(records, None | Some(CountedRecords::Lines)) { Signal::Logs } else { Signal::Traces }
 }
 
-fn grouping(query: &Query) -> Result<Grouping, ApiError> {
-    let by = query.list("by");
+fn records(query: &CountParameters) -> Result<Records, ApiError> {
+    check_filters(signal_of(query.records), &query.lines, &query.spans)?;
+    let choice = match query.records.unwrap_or(CountedRecords::Lines) {
+        CountedRecords::Lines => {
+            return Ok(Records::Lines { filter: filter(&query.filter, &query.lines)?, with_context: false });
+        }
+        CountedRecords::Spans => SpanChoice::All,
+        CountedRecords::Requests => SpanChoice::Requests,
+        CountedRecords::Listed => SpanChoice::Listed,
+    };
+    let query = trace_query(&query.filter, &query.spans, choice);
+    Ok(Records::Spans { query, trace_ids: Vec::new(), detail: SpanDetail::Brief })
+}
+
+/// Returns the time range that [`fix_range`] has set. A missing bound is 0.
+fn range_ms(query: &RoundParameters) -> [u64; 2] {
+    [query.start_ms.unwrap_or(0), query.count.filter.to_ms.unwrap_or(0)]
+}
+
+fn grouping(query: &RoundParameters) -> Result<Grouping, ApiError> {
+    let by = query.count.by.clone();
     if by.len() > FIELDS_MAX {
         return Err(ApiError::bad(format!("by may have at most {FIELDS_MAX} fields")));
     }
 
-    let [from_ms, to_ms] = range_ms(query)?;
+    let [from_ms, to_ms] = range_ms(query);
     let too_many = || ApiError::bad(format!("step_ms must divide the range into 1 to {} columns", Grid::COLUMNS_MAX));
-    let grid = match (query.number("step_ms")?, query.number("columns")?) {
+    let grid = match (query.count.step_ms, query.count.columns) {
         (Some(step_ms), _) => Grid::with_step(from_ms, to_ms, step_ms).ok_or_else(too_many)?,
         (None, Some(columns)) => Grid::about(from_ms, to_ms, columns),
         (None, None) => Grid::default(),
@@ -72,21 +87,21 @@ fn grouping(query: &Query) -> Result<Grouping, ApiError> {
     Ok(Grouping { by, grid })
 }
 
-/// Every node derives the same aggregation from the query that [`with_range`] has completed.
-fn aggregation(query: &Query) -> Result<Aggregation, ApiError> {
-    let [from_ms, to_ms] = range_ms(query)?;
-    let [name, route] = ["name", "route"].map(|key| query.text(key).to_owned());
-    Ok(match query.text("sums") {
-        "patterns" => Aggregation::Patterns(Grid::parts(from_ms, to_ms, TREND_POINTS)),
-        "services" => Aggregation::Services(ServiceRange { from_ms, to_ms, name, route }),
-        _ => Aggregation::Groups(grouping(query)?),
+/// Every node derives the same aggregation from the query that [`fix_range`] has completed.
+fn aggregation(query: &RoundParameters) -> Result<Aggregation, ApiError> {
+    let [from_ms, to_ms] = range_ms(query);
+    let (name, route) = (query.name.clone(), query.route.clone());
+    Ok(match query.sums {
+        Some(SumKind::Patterns) => Aggregation::Patterns(Grid::parts(from_ms, to_ms, TREND_POINTS)),
+        Some(SumKind::Services) => Aggregation::Services(ServiceRange { from_ms, to_ms, name, route }),
+        None => Aggregation::Groups(grouping(query)?),
     })
 }
 
 /// Runs this node's round, or returns `None` if the query has cursors only for other nodes.
-async fn own_round(app: &App, query: &Query) -> Result<Option<Round>, ApiError> {
+async fn own_round(app: &App, query: &RoundParameters) -> Result<Option<Round>, ApiError> {
     let node = &app.parts.node;
-    let cursors = query.list("cursors");
+    let cursors = &query.cursors;
     let cursor = cursors.iter().find_map(|entry| entry.strip_prefix(&node.id)?.strip_prefix('.')?.parse().ok());
     if cursor.is_none() && !cursors.is_empty() {
         return Ok(None);
@@ -94,16 +109,15 @@ async fn own_round(app: &App, query: &Query) -> Result<Option<Round>, ApiError> 
 
     let (store, config) = app.parts.wal.store()?;
     let view = app.parts.view.clone();
-    let request = Request { records: records(query)?, paging: Paging::default(), node: node.name.clone(), view };
+    let request = Request { records: records(&query.count)?, paging: Paging::default(), node: node.name.clone(), view };
     let mut round =
         app.parts.searcher.count(Storage::of(&store, &config), request, aggregation(query)?, cursor).await?;
     round.node_id.clone_from(&node.id);
     Ok(Some(round))
 }
 
-pub(super) async fn round(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
-    let query = Query::parse(uri.query());
-    if query.text("version") != Round::VERSION {
+pub(super) async fn round(State(app): State<Arc<App>>, Query(query): Query<RoundParameters>) -> ApiResult {
+    if query.version != Round::VERSION {
         return Err(ApiError::bad("it counts in another format; run the same version on all nodes"));
     }
 
@@ -178,7 +192,7 @@ fn decode_round(body: &[u8]) -> Result<Option<Round>, String> {
 /// Runs one round and adds it to `total`. The first round runs on all nodes, and a later one on the unfinished nodes.
 async fn run_round(
     app: &App,
-    query: &Query,
+    query: &RoundParameters,
     scope: Scope,
     counted: Option<Signals>,
     mut total: Total,
@@ -186,9 +200,10 @@ async fn run_round(
     let mut unanswered: Vec<String> = total.unfinished.keys().take(CURSORS_MAX).cloned().collect();
     let cursors: Vec<String> = unanswered.iter().map(|id| format!("{id}.{}", total.unfinished[id].cursor)).collect();
     let is_first_round = cursors.is_empty();
-    let query = query.clone().with("version", Round::VERSION).with("cursors", &cursors.join(","));
+    let query = RoundParameters { version: Round::VERSION.to_owned(), cursors, ..query.clone() };
+    let asked = query.encode();
 
-    let (own, others) = tokio::join!(own_round(app, &query), Gathering::begin(app, scope, counted, ROUND_PATH, &query));
+    let (own, others) = tokio::join!(own_round(app, &query), Gathering::begin(app, scope, counted, ROUND_PATH, &asked));
     total = total.add(own?).await?;
     unanswered.retain(|id| *id != app.parts.node.id);
 
@@ -207,12 +222,12 @@ async fn run_round(
 }
 
 /// Adds the rounds of all nodes in the scope, until all have finished or `wait_ms` has passed.
-pub(super) async fn total(app: &App, query: &Query) -> Result<(Sums, Searched), ApiError> {
-    let scope = Scope::of(query, Scope::Cluster)?;
-    let counted = Some(Signals::of(&[records(query)?.signal()]));
+pub(super) async fn total(app: &App, query: &RoundParameters) -> Result<(Sums, Searched), ApiError> {
+    let scope = query.count.scope.unwrap_or(Scope::Cluster);
+    let counted = Some(Signals::of(&[records(&query.count)?.signal()]));
     // An invalid query is refused before any node is asked.
     aggregation(query)?;
-    let wait = Duration::from_millis(query.number("wait_ms")?.unwrap_or(DEFAULT_WAIT_MS));
+    let wait = Duration::from_millis(query.count.wait_ms.unwrap_or(DEFAULT_WAIT_MS));
 
     let begun = Instant::now();
     let mut total = Total::default();
@@ -231,50 +246,58 @@ pub(super) async fn total(app: &App, query: &Query) -> Result<(Sums, Searched), 
 }
 
 /// Returns the time of the earliest of these records on any node, or `None` if there are none.
-pub(super) async fn earliest_ms(app: &App, scope: &str, records: &str) -> Result<Option<u64>, ApiError> {
+pub(super) async fn earliest_ms(
+    app: &App,
+    scope: Option<Scope>,
+    records: Option<CountedRecords>,
+) -> Result<Option<u64>, ApiError> {
     // The time range is empty, because only the time of each node's oldest record is needed.
-    let empty_range =
-        Query::default().with("scope", scope).with("records", records).with("to_ms", "0").with("wait_ms", "0");
-    let (sums, searched) = total(app, &empty_range).await?;
+    let filter = RecordFilter { to_ms: Some(0), ..RecordFilter::default() };
+    let count = CountParameters { scope, records, filter, wait_ms: Some(0), ..CountParameters::default() };
+    let (sums, searched) = total(app, &RoundParameters { count, ..RoundParameters::default() }).await?;
     Ok(searched.nodes.iter().filter_map(|node| node.held_since_ms).chain(sums.earliest_ms).min())
 }
 
 /// Fixes the time range of the columns as `start_ms` and `to_ms`. By default it lasts from the oldest record until now.
-async fn with_range(app: &App, query: Query) -> Result<Query, ApiError> {
-    let to_ms = query.number("to_ms")?.unwrap_or_else(unix_ms);
-    let start_ms = match query.number("from_ms")? {
+async fn fix_range(app: &App, query: &mut RoundParameters) -> Result<(), ApiError> {
+    let to_ms = query.count.filter.to_ms.unwrap_or_else(unix_ms);
+    let start_ms = match query.count.filter.from_ms {
         Some(from_ms) if from_ms > to_ms => return Err(ApiError::bad("from_ms is after to_ms, or in the future")),
         Some(from_ms @ 1..) => from_ms,
-        _ => earliest_ms(app, query.text("scope"), query.text("records")).await?.map_or(to_ms, |ms| ms.min(to_ms)),
+        _ => earliest_ms(app, query.count.scope, query.count.records).await?.map_or(to_ms, |ms| ms.min(to_ms)),
     };
-    Ok(query.with("start_ms", &start_ms.to_string()).with("to_ms", &to_ms.to_string()))
+    query.start_ms = Some(start_ms);
+    query.count.filter.to_ms = Some(to_ms);
+    Ok(())
 }
 
-pub(super) async fn count(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
-    Ok(json(StatusCode::OK, &groups(&app, Query::parse(uri.query())).await?))
+pub(super) async fn count(State(app): State<Arc<App>>, Query(query): Query<CountParameters>) -> ApiResult {
+    Ok(json(StatusCode::OK, &groups(&app, query).await?))
 }
 
-pub(super) async fn groups(app: &App, mut query: Query) -> Result<CountResponse, ApiError> {
-    let from_ms = query.number::<u64>("from_ms")?;
-    let to_ms = query.number::<u64>("to_ms")?;
-    if let (Some(from_ms), Some(to_ms)) = (from_ms, to_ms)
+pub(super) async fn groups(app: &App, count: CountParameters) -> Result<CountResponse, ApiError> {
+    if let (Some(from_ms), Some(to_ms)) = (count.filter.from_ms, count.filter.to_ms)
         && from_ms > to_ms
     {
         return Err(ApiError::bad("from_ms is after to_ms"));
     }
-    if !query.text("step_ms").is_empty() || !query.text("columns").is_empty() {
-        query = with_range(app, query).await?;
+    let mut query = RoundParameters { count, ..RoundParameters::default() };
+    if query.count.step_ms.is_some() || query.count.columns.is_some() {
+        fix_range(app, &mut query).await?;
     }
 
-    let limit = query.number("limit")?.unwrap_or(DEFAULT_GROUPS);
+    let limit = query.count.limit.unwrap_or(DEFAULT_GROUPS);
     let grouping = grouping(&query)?;
     let (sums, searched) = total(app, &query).await?;
     blocking(move || sums.groups.into_response(&grouping, limit, searched)).await
 }
 
-pub(super) async fn patterns(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
-    let query = with_range(&app, Query::parse(uri.query()).with("sums", "patterns")).await?;
-    let [from_ms, to_ms] = range_ms(&query)?;
+pub(super) async fn patterns(State(app): State<Arc<App>>, Query(query): Query<PatternsParameters>) -> ApiResult {
+    let PatternsParameters { filter, lines, wait_ms, scope } = query;
+    let count = CountParameters { filter, lines, wait_ms, scope, ..CountParameters::default() };
+    let mut query = RoundParameters { count, sums: Some(SumKind::Patterns), ..RoundParameters::default() };
+    fix_range(&app, &mut query).await?;
+    let [from_ms, to_ms] = range_ms(&query);
     let (sums, searched) = total(&app, &query).await?;
 
     let covers = CoveredRange { from_ms, to_ms, evicted: 0 };
@@ -282,8 +305,7 @@ pub(super) async fn patterns(State(app): State<Arc<App>>, uri: Uri) -> ApiResult
     blocking(move || json(StatusCode::OK, &response())).await
 }
 
-pub(super) async fn terms(uri: Uri) -> ApiResult {
-    let query = Query::parse(uri.query());
-    let signal: Signal = records(&query)?.signal();
-    blocking(move || json(StatusCode::OK, &view::explain(query.text("q"), signal))).await
+pub(super) async fn terms(Query(query): Query<TermsParameters>) -> ApiResult {
+    let signal = signal_of(query.records);
+    blocking(move || json(StatusCode::OK, &view::explain(&query.q, signal))).await
 }

@@ -3,14 +3,15 @@
 //! A slow client receives the number of lines that it missed. At most [`STREAMS_MAX`] streams can be open.
 
 use crate::api_error::ApiError;
-use crate::query_string::Query;
+use crate::parameters::Query;
 use crate::{App, explore};
+use api::parameters::EventsParameters;
 use api::{LogsEvent, TracesEvent};
 use axum::extract::State;
 use axum::response::sse::{Event, Sse};
 use axum::response::{IntoResponse, Response};
 use futures_util::stream;
-use http::{HeaderValue, Uri, header};
+use http::{HeaderValue, header};
 use model::visible::escape_string;
 use serde::Serialize;
 use std::collections::VecDeque;
@@ -23,16 +24,12 @@ use view::Tail;
 pub(super) const STREAMS_MAX: usize = 32;
 
 /// Responds with the event stream, or with 503 if too many are open.
-pub(super) async fn events(State(app): State<Arc<App>>, uri: Uri) -> Result<Response, ApiError> {
-    let query = Query::parse(uri.query());
-    let tail = match query.text("logs") {
-        "1" | "true" => {
-            let view = app.parts.view.as_ref();
-            let filter = explore::filter(&query)?;
-            view.map(|view| view.tail(filter))
-        }
-        _ => None,
-    };
+pub(super) async fn events(
+    State(app): State<Arc<App>>,
+    Query(query): Query<EventsParameters>,
+) -> Result<Response, ApiError> {
+    let filter = explore::filter(&query.filter, &query.lines)?;
+    let tail = if query.logs { app.parts.view.as_ref().map(|view| view.tail(filter)) } else { None };
     let permit = app.streams.clone().try_acquire_owned();
     let permit = permit.map_err(|_| ApiError::busy("too many event streams are open; close a tab of the web UI"))?;
     let traces_seen = app.traces_seen();

@@ -7,9 +7,9 @@
 
 use crate::App;
 use crate::api_error::ApiError;
-use crate::query_string::Query;
-use crate::search::page;
+use crate::search::{page, query_for};
 use api::Searched;
+use api::parameters::{FiguresParameters, PageOrder, PartRecords, RecordFilter, Scope};
 use futures_util::future::try_join_all;
 use serde_json::value::RawValue;
 use std::sync::Arc;
@@ -51,12 +51,13 @@ struct CacheEntry {
 impl EvidenceCache {
     /// Returns the evidence about the suspects. `query` has the `scope`, and also the time range unless the request is
     /// for live statistics.
-    pub(super) async fn get(&self, app: &Arc<App>, query: &Query, suspects: Vec<Suspect>) -> Arc<Evidence> {
+    pub(super) async fn get(&self, app: &Arc<App>, query: &FiguresParameters, suspects: Vec<Suspect>) -> Arc<Evidence> {
         if suspects.is_empty() {
             return Arc::default();
         }
 
-        let range = format!("{:?}", ["scope", "from_ms", "to_ms", "minutes"].map(|name| query.text(name)));
+        let scope = query.scope.unwrap_or(Scope::Node);
+        let range = format!("{:?}", (scope, query.from_ms, query.to_ms, query.minutes));
         let keys = keys_of(&suspects);
         let is_fresh = |it: CacheEntry| Instant::now() < it.expires && (it.has_failed || it.suspects == keys);
         let is_cached = || self.entry(&range).is_some_and(is_fresh);
@@ -67,9 +68,8 @@ impl EvidenceCache {
                 return;
             }
             let (app, range, suspects) = (app.clone(), range.clone(), suspects.clone());
-            let scope = query.text("scope").to_owned();
             let task = tokio::spawn(async move {
-                app.ended.run_until_cancelled(app.evidence.refresh(&app, &scope, range, suspects)).await;
+                app.ended.run_until_cancelled(app.evidence.refresh(&app, scope, range, suspects)).await;
                 drop(turn);
             });
             task.await.ok();
@@ -77,7 +77,7 @@ impl EvidenceCache {
         if !is_cached() {
             let is_recent =
                 |it: CacheEntry| !it.has_failed && it.suspects == keys && Instant::now() < it.expires + RECENT_FOR;
-            let wait = if !query.text("from_ms").is_empty() {
+            let wait = if query.from_ms.is_some() {
                 // The next request for stored records has another range, so this one must wait for its own fetch.
                 FETCH_TIMEOUT
             } else if self.entry(&range).is_some_and(is_recent) {
@@ -97,7 +97,7 @@ impl EvidenceCache {
         self.entries.lock().iter().find(|entry| entry.range == range).cloned()
     }
 
-    async fn refresh(&self, app: &App, scope: &str, range: String, suspects: Vec<Suspect>) {
+    async fn refresh(&self, app: &App, scope: Scope, range: String, suspects: Vec<Suspect>) {
         let (begun, keys) = (Instant::now(), keys_of(&suspects));
         let fetched = timeout(FETCH_TIMEOUT, fetch(app, scope, suspects)).await;
         let fetched = fetched.unwrap_or_else(|_| Err(ApiError::busy("it took too long")));
@@ -123,31 +123,27 @@ fn keys_of(suspects: &[Suspect]) -> Vec<String> {
     keys
 }
 
-fn outlines_query(scope: &str, from_ms: u64, to_ms: u64) -> Query {
-    let query = Query::default().with("records", "outlines").with("scope", scope);
-    query.with("from_ms", &from_ms.to_string()).with("to_ms", &to_ms.to_string())
-}
-
 /// Returns the newest requests of one draw.
 async fn fetch_requests(
     app: &App,
-    scope: &str,
+    scope: Scope,
     suspect: &Suspect,
     draw: &Draw,
 ) -> Result<Vec<Box<RawValue>>, ApiError> {
-    let query = outlines_query(scope, draw.from_ms, draw.to_ms);
-    let query = if suspect.is_selected() { query.with("records", "span_outlines") } else { query };
-    let mut query = query.with("service", &suspect.service).with("q", &suspect.search(draw.is_bad));
+    let records = if suspect.is_selected() { PartRecords::SpanOutlines } else { PartRecords::Outlines };
+    let mut query = query_for(records, Some(scope), RecordFilter::between(draw.from_ms, draw.to_ms), draw.count);
+    query.filter.service.clone_from(&suspect.service);
+    query.filter.q = suspect.search(draw.is_bad);
 
     let mut found = Vec::new();
     loop {
-        query = query.with("limit", &(draw.count - found.len()).to_string());
+        query.page.limit = Some(draw.count - found.len());
         let page = page(app, &query).await?;
         found.extend(page.records);
         if found.len() >= draw.count || !page.searched.has_more {
             return Ok(found);
         }
-        query = query.with("cursor", &page.next);
+        query.page.cursor = page.next;
     }
 }
 
@@ -155,9 +151,9 @@ fn is_incomplete(searched: &Searched) -> bool {
     searched.unreadable > 0 || searched.nodes.iter().any(|node| node.error.is_some())
 }
 
-pub(super) async fn fetch(app: &App, scope: &str, suspects: Vec<Suspect>) -> Result<Evidence, ApiError> {
+pub(super) async fn fetch(app: &App, scope: Scope, suspects: Vec<Suspect>) -> Result<Evidence, ApiError> {
     let mut evidence = Evidence::default();
-    evidence.lacks_spans = ["node", "edges"].contains(&scope) && app.parts.cluster.has_other_participant();
+    evidence.lacks_spans = scope != Scope::Cluster && app.parts.cluster.has_other_participant();
 
     let draws_of =
         |suspect| try_join_all(Suspect::draws(suspect).map(move |draw| fetch_requests(app, scope, suspect, draw)));
@@ -177,12 +173,14 @@ pub(super) async fn fetch(app: &App, scope: &str, suspects: Vec<Suspect>) -> Res
 /// Adds the spans of some traces. Returns false if there is no room for more.
 async fn fetch_traces(
     app: &App,
-    scope: &str,
+    scope: Scope,
     wanted: &WantedTraces,
     evidence: &mut Evidence,
 ) -> Result<bool, ApiError> {
-    let query = outlines_query(scope, wanted.from_ms, wanted.to_ms).with("trace_id", &wanted.ids.join(","));
-    let mut query = query.with("order", "oldest").with("limit", &PAGE_RECORDS_MAX.to_string());
+    let range = RecordFilter::between(wanted.from_ms, wanted.to_ms);
+    let mut query = query_for(PartRecords::Outlines, Some(scope), range, PAGE_RECORDS_MAX);
+    query.trace_ids.clone_from(&wanted.ids);
+    query.page.order = Some(PageOrder::Oldest);
     loop {
         let page = page(app, &query).await?;
         if is_incomplete(&page.searched) {
@@ -197,7 +195,7 @@ async fn fetch_traces(
             evidence.end_before(wanted, page.searched.reached_ms);
             return Ok(false);
         }
-        query = query.with("cursor", &page.next);
+        query.page.cursor = page.next;
     }
 }
 
@@ -216,11 +214,11 @@ mod tests {
             vec![suspect]
         };
         let is_prompt = async |service| {
-            let (query, begun) = (Query::default(), Instant::now());
+            let (query, begun) = (FiguresParameters::default(), Instant::now());
             app.evidence.get(app, &query, suspects(service)).await;
             begun.elapsed() < LIVE_WAIT
         };
-        app.evidence.get(app, &Query::default(), suspects("cart")).await;
+        app.evidence.get(app, &FiguresParameters::default(), suspects("cart")).await;
 
         // The clock is simulated from here on, so the sleeps and timeouts take no real time.
         tokio::time::pause();

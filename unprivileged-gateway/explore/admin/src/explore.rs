@@ -1,8 +1,12 @@
 //! `/api/v1/logs`, `traces`, `processes`, `profile` and `patterns`: queries of this node's local view.
 
 use crate::api_error::{ApiError, json, typed};
-use crate::query_string::Query;
+use crate::parameters::Query;
 use crate::{App, blocking};
+use api::parameters::{
+    AroundParameters, LineFilter, LineSort, LogsParameters, PatternsParameters, ProfileFormat, ProfileKind,
+    ProfileParameters, RecordFilter, SpanFilter, SpanStatus, TraceSort, TracesParameters,
+};
 use axum::extract::State;
 use axum::response::Response;
 use http::{StatusCode, Uri};
@@ -38,8 +42,8 @@ pub(super) async fn search_permit(app: &App) -> Result<SemaphorePermit<'_>, ApiE
     permit.ok().and_then(Result::ok).ok_or_else(|| ApiError::busy("too many searches are running; retry in a moment"))
 }
 
-fn place(query: &Query) -> PodFilter {
-    PodFilter { namespace: query.text("namespace").to_owned(), pod: query.text("pod").to_owned() }
+fn place(query: &RecordFilter) -> PodFilter {
+    PodFilter { namespace: query.namespace.clone(), pod: query.pod.clone() }
 }
 
 fn level(name: &str) -> Result<String, ApiError> {
@@ -47,49 +51,47 @@ fn level(name: &str) -> Result<String, ApiError> {
     view::level_named(name).map(str::to_owned).ok_or_else(unknown)
 }
 
-/// Parses the log filter, which searches and live tails share. Fails if a time or the pattern is invalid.
-pub(super) fn filter(query: &Query) -> Result<LogFilter, ApiError> {
+/// Parses the log filter, which searches and live tails share. Fails if a level or the pattern is invalid.
+pub(super) fn filter(query: &RecordFilter, lines: &LineFilter) -> Result<LogFilter, ApiError> {
     let invalid = || ApiError::bad("pattern must be the filter of a pattern from /api/v1/patterns");
-    let pattern = Some(query.text("pattern")).filter(|text| !text.is_empty());
+    let pattern = Some(&lines.pattern).filter(|text| !text.is_empty());
     Ok(LogFilter {
         pattern: pattern.map(|text| PatternFilter::parse(text).ok_or_else(invalid)).transpose()?,
-        q: query.text("q").to_owned(),
-        levels: query.list("level").iter().map(|name| level(name)).collect::<Result<_, _>>()?,
+        q: query.q.clone(),
+        levels: lines.level.iter().map(|name| level(name)).collect::<Result<_, _>>()?,
         place: place(query),
-        services: query.list("service"),
-        trace_id: query.text("trace_id").to_owned(),
-        pairs: query.prefixed("label."),
-        from_ms: query.number("from_ms")?,
-        to_ms: query.number("to_ms")?,
+        services: query.service.split(',').filter(|name| !name.is_empty()).map(str::to_owned).collect(),
+        trace_id: lines.trace_id.clone(),
+        pairs: lines.labels.0.clone(),
+        from_ms: query.from_ms,
+        to_ms: query.to_ms,
     })
 }
 
-pub(super) async fn logs(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
+pub(super) async fn logs(State(app): State<Arc<App>>, Query(query): Query<LogsParameters>) -> ApiResult {
     let view = view(&app)?;
-    let query = Query::parse(uri.query());
-    let before = match query.text("before") {
+    let before = match query.before.as_str() {
         "" => None,
         id => Some(
             LineId::parse(id)
                 .ok_or_else(|| ApiError::bad("before must be the ID of a line from an earlier response"))?,
         ),
     };
-    let limit = query.number("limit")?.unwrap_or(DEFAULT_LINES).min(LINES_MAX);
-    let search = LogQuery { filter: filter(&query)?, limit, before };
+    let limit = query.limit.unwrap_or(DEFAULT_LINES).min(LINES_MAX);
+    let search = LogQuery { filter: filter(&query.filter, &query.lines)?, limit, before };
     let _permit = search_permit(&app).await?;
     let mut result = blocking(move || view.search(&search)).await?;
-    if query.text("sort") == "time" {
+    if query.sort == Some(LineSort::Time) {
         result.lines.compact_sort_by_key(|line| std::cmp::Reverse(line.ts_ns.parse::<u64>().ok()));
     }
     Ok(json(StatusCode::OK, &result))
 }
 
-pub(super) async fn around(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
+pub(super) async fn around(State(app): State<Arc<App>>, Query(query): Query<AroundParameters>) -> ApiResult {
     let view = view(&app)?;
-    let query = Query::parse(uri.query());
-    let id = LineId::parse(query.text("id"));
+    let id = LineId::parse(&query.id);
     let id = id.ok_or_else(|| ApiError::bad("id must be the ID of a line from an earlier response"))?;
-    let count = query.number("lines")?.unwrap_or(DEFAULT_AROUND);
+    let count = query.lines.unwrap_or(DEFAULT_AROUND);
     let _permit = search_permit(&app).await?;
     let lines = blocking(move || view.around(id, count)).await?;
     let missing =
@@ -97,49 +99,43 @@ pub(super) async fn around(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
     Ok(json(StatusCode::OK, &lines.ok_or_else(missing)?))
 }
 
-pub(super) async fn patterns(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
-    let view = view(&app)?;
-    let filter = filter(&Query::parse(uri.query()))?;
-    let _permit = search_permit(&app).await?;
+pub(super) async fn patterns(app: &App, query: &PatternsParameters) -> ApiResult {
+    let view = view(app)?;
+    let filter = filter(&query.filter, &query.lines)?;
+    let _permit = search_permit(app).await?;
     blocking(move || json(StatusCode::OK, &view.patterns(&filter))).await
 }
 
-pub(super) fn trace_query(query: &Query) -> Result<TraceQuery, ApiError> {
-    let order = match query.text("sort") {
-        "" | "newest" => TraceOrder::Newest,
-        "slowest" => TraceOrder::Slowest,
-        _ => return Err(ApiError::bad("sort must be newest or slowest")),
-    };
-    let failed = match query.text("status") {
-        "" => false,
-        "error" => true,
-        _ => return Err(ApiError::bad("status must be error, or be omitted")),
-    };
-    Ok(TraceQuery {
-        service: query.text("service").to_owned(),
-        q: query.text("q").to_owned(),
-        place: place(query),
-        spans: SpanChoice::Listed,
-        failed,
-        min_ms: query.number::<f64>("min_ms")?.filter(|ms| ms.is_finite()).unwrap_or(0.0),
-        order,
-        limit: query.number("limit")?.unwrap_or(DEFAULT_TRACES).min(TRACES_MAX),
-        from_ms: query.number("from_ms")?,
-        to_ms: query.number("to_ms")?,
-        without_own: query.text("own") == "0",
-        with_overview: query.text("overview") == "1",
-    })
+pub(super) fn trace_query(filter: &RecordFilter, spans: &SpanFilter, choice: SpanChoice) -> TraceQuery {
+    TraceQuery {
+        service: filter.service.clone(),
+        q: filter.q.clone(),
+        place: place(filter),
+        spans: choice,
+        failed: spans.status == Some(SpanStatus::Error),
+        min_ms: spans.min_ms.unwrap_or(0.0),
+        limit: DEFAULT_TRACES,
+        from_ms: filter.from_ms,
+        to_ms: filter.to_ms,
+        ..TraceQuery::default()
+    }
 }
 
-pub(super) async fn traces(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
+pub(super) async fn traces(State(app): State<Arc<App>>, Query(query): Query<TracesParameters>) -> ApiResult {
     let view = view(&app)?;
-    let search = trace_query(&Query::parse(uri.query()))?;
+    let search = TraceQuery {
+        order: if query.sort == Some(TraceSort::Slowest) { TraceOrder::Slowest } else { TraceOrder::Newest },
+        limit: query.limit.unwrap_or(DEFAULT_TRACES).min(TRACES_MAX),
+        without_own: query.own == Some(false),
+        with_overview: query.overview,
+        ..trace_query(&query.filter, &query.spans, SpanChoice::Listed)
+    };
     let _permit = search_permit(&app).await?;
     let result = blocking(move || view.list_traces(&search)).await?;
     Ok(json(StatusCode::OK, &result))
 }
 
-pub(super) async fn trace(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
+pub(super) async fn trace(State(app): State<Arc<App>>, _: Query<()>, uri: Uri) -> ApiResult {
     let view = view(&app)?;
     let id = uri.path().rsplit('/').next().unwrap_or_default().to_owned();
     let _permit = search_permit(&app).await?;
@@ -150,48 +146,41 @@ pub(super) async fn trace(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
     Ok(json(StatusCode::OK, &detail))
 }
 
-/// Parses the parameters that select profiles. Fails on an invalid number or `kind`.
-pub(super) fn profile_query(app: &App, query: &Query) -> Result<ProfileQuery, ApiError> {
-    Ok(ProfileQuery {
-        service: query.text("service").to_owned(),
-        pid: query.number("pid")?,
-        pod: query.text("pod").to_owned(),
-        off_cpu: match query.text("kind") {
-            "" | "cpu" => false,
-            "off_cpu" => true,
-            _ => return Err(ApiError::bad("kind must be cpu or off_cpu")),
-        },
-        with_lines: query.text("lines") == "1" || query.text("format") == "pprof",
-        is_condensed: query.text("condensed") == "1",
-        with_timeline: query.text("timeline") == "1",
-        instances: app.parts.view.as_ref().map(|view| view.instances_of(query.text("service"))).unwrap_or_default(),
-        from_ms: query.number("from_ms")?,
-        to_ms: query.number("to_ms")?,
-    })
+pub(super) fn profile_query(app: &App, query: &ProfileParameters) -> ProfileQuery {
+    ProfileQuery {
+        service: query.service.clone(),
+        pid: query.pid,
+        pod: query.pod.clone(),
+        off_cpu: query.kind == Some(ProfileKind::OffCpu),
+        with_lines: query.lines || query.format == Some(ProfileFormat::Pprof),
+        is_condensed: query.condensed,
+        with_timeline: query.timeline,
+        instances: app.parts.view.as_ref().map(|view| view.instances_of(&query.service)).unwrap_or_default(),
+        from_ms: query.from_ms,
+        to_ms: query.to_ms,
+    }
 }
 
-pub(super) async fn processes(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
+pub(super) async fn processes(State(app): State<Arc<App>>, Query(query): Query<ProfileParameters>) -> ApiResult {
     let view = view(&app)?;
-    let search = profile_query(&app, &Query::parse(uri.query()))?;
+    let search = profile_query(&app, &query);
     let _permit = search_permit(&app).await?;
     let result = blocking(move || view.processes(&search)).await?;
     Ok(json(StatusCode::OK, &result))
 }
 
-pub(super) async fn profile(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
+pub(super) async fn profile(State(app): State<Arc<App>>, Query(query): Query<ProfileParameters>) -> ApiResult {
     let view = view(&app)?;
-    let query = Query::parse(uri.query());
-    let search = profile_query(&app, &query)?;
+    let search = profile_query(&app, &query);
     let _permit = search_permit(&app).await?;
-    blocking(move || encode_profile(view.profile(&search), query.text("format"))).await?
+    blocking(move || encode_profile(view.profile(&search), query.format)).await?
 }
 
-pub(super) fn encode_profile(profile: MergedProfile, format: &str) -> ApiResult {
+pub(super) fn encode_profile(profile: MergedProfile, format: Option<ProfileFormat>) -> ApiResult {
     let (content_type, body) = match format {
-        "" | "json" => return Ok(json(StatusCode::OK, &profile.flame_graph())),
-        "folded" => ("text/plain; charset=utf-8", profile.folded()),
-        "pprof" => ("application/octet-stream", profile.pprof()),
-        _ => return Err(ApiError::bad("format must be json, folded or pprof")),
+        None | Some(ProfileFormat::Json) => return Ok(json(StatusCode::OK, &profile.flame_graph())),
+        Some(ProfileFormat::Folded) => ("text/plain; charset=utf-8", profile.folded()),
+        Some(ProfileFormat::Pprof) => ("application/octet-stream", profile.pprof()),
     };
     body.map(|body| typed(StatusCode::OK, content_type, body)).map_err(|error| match error {
         ExportError::Empty => ApiError::missing(error.to_string()),

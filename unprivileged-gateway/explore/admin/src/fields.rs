@@ -1,14 +1,15 @@
 //! `/api/v1/search/fields`: lists the fields of the matching records, and names a field of a search that no record has.
 
 use crate::api_error::{ApiError, json};
-use crate::query_string::Query;
-use crate::search::page;
+use crate::parameters::Query;
+use crate::search::{page, query_for};
 use crate::{App, blocking};
 use api::FieldsResponse;
+use api::parameters::{FieldRecords, FieldsParameters, PartParameters, PartRecords};
 use axum::extract::State;
 use axum::response::Response;
 use futures_util::future::try_join_all;
-use http::{StatusCode, Uri};
+use http::StatusCode;
 use model::signal::Signal;
 use std::sync::Arc;
 use telemetry::unix_ms;
@@ -20,14 +21,16 @@ const RECORDS_PER_PART: usize = 50;
 /// This many fields of a search are looked for.
 const NAMES_MAX: usize = 4;
 
-async fn examine(app: &App, query: &Query, signal: Signal) -> Result<Fields, ApiError> {
-    let to_ms = query.number("to_ms")?.unwrap_or_else(unix_ms);
-    let from_ms: u64 = query.number("from_ms")?.unwrap_or(0);
+async fn examine(app: &App, query: &PartParameters, signal: Signal) -> Result<Fields, ApiError> {
+    let to_ms = query.filter.to_ms.unwrap_or_else(unix_ms);
+    let from_ms = query.filter.from_ms.unwrap_or(0);
     let part_ms = to_ms.saturating_sub(from_ms) / PARTS + 1;
     let part = |number: u64| async move {
         let start_ms = from_ms.saturating_add(number * part_ms);
-        let query = query.clone().with("from_ms", &start_ms.to_string()).with("limit", &RECORDS_PER_PART.to_string());
-        page(app, &query.with("to_ms", &to_ms.min(start_ms.saturating_add(part_ms - 1)).to_string())).await
+        let mut query = query.clone();
+        query.filter.from_ms = Some(start_ms);
+        query.filter.to_ms = Some(to_ms.min(start_ms.saturating_add(part_ms - 1)));
+        page(app, &query).await
     };
 
     let pages = try_join_all((0..PARTS).map(part)).await?;
@@ -41,10 +44,18 @@ async fn examine(app: &App, query: &Query, signal: Signal) -> Result<Fields, Api
     .await
 }
 
+fn with_search(query: &PartParameters, search: &str) -> PartParameters {
+    let mut query = query.clone();
+    query.filter.q = search.to_owned();
+    query
+}
+
 /// Returns a field of the search that no record in its range has. A search that does not finish at once proves nothing.
-async fn unknown_field(app: &App, query: &Query, signal: Signal) -> Result<Option<String>, ApiError> {
-    for name in fields::named_in(query.text("q"), signal).into_iter().take(NAMES_MAX) {
-        let found = page(app, &query.clone().with("q", &format!("{name}=*")).with("limit", "1")).await?;
+async fn unknown_field(app: &App, query: &PartParameters, signal: Signal) -> Result<Option<String>, ApiError> {
+    for name in fields::named_in(&query.filter.q, signal).into_iter().take(NAMES_MAX) {
+        let mut query = with_search(query, &format!("{name}=*"));
+        query.page.limit = Some(1);
+        let found = page(app, &query).await?;
         let is_complete = !found.searched.has_more && found.searched.nodes.iter().all(|node| node.error.is_none());
         if found.records.is_empty() && is_complete {
             return Ok(Some(name));
@@ -53,22 +64,27 @@ async fn unknown_field(app: &App, query: &Query, signal: Signal) -> Result<Optio
     Ok(None)
 }
 
-pub(super) async fn fields(State(app): State<Arc<App>>, uri: Uri) -> Result<Response, ApiError> {
-    let query = Query::parse(uri.query());
-    let (signal, records, noun) = match query.text("records") {
-        "" | "lines" => (Signal::Logs, "lines", "line"),
-        "spans" => (Signal::Traces, "spans", "span"),
-        _ => return Err(ApiError::bad("records must be lines or spans")),
+pub(super) async fn fields(
+    State(app): State<Arc<App>>,
+    Query(query): Query<FieldsParameters>,
+) -> Result<Response, ApiError> {
+    let FieldsParameters { records, filter, lines, spans, scope } = query;
+    let (signal, records, noun) = match records.unwrap_or(FieldRecords::Lines) {
+        FieldRecords::Lines => (Signal::Logs, PartRecords::Lines, "line"),
+        FieldRecords::Spans => (Signal::Traces, PartRecords::Spans, "span"),
     };
+    let trace_ids = lines.trace_id.split_terminator(',').map(str::to_owned).collect();
+    let query = PartParameters { lines, spans, trace_ids, ..query_for(records, scope, filter, RECORDS_PER_PART) };
+
     // Without a term, a search for spans would list only the requests.
     let everything = if signal == Signal::Traces { "kind=*" } else { "" };
-    let search = query.text("q").trim().to_owned();
-    let query = query.with("records", records).with("q", if search.is_empty() { everything } else { &search });
+    let search = query.filter.q.trim().to_owned();
+    let query = with_search(&query, if search.is_empty() { everything } else { &search });
 
     let mut fields = examine(&app, &query, signal).await?;
     let mut response = FieldsResponse { examined: fields.examined, ..FieldsResponse::default() };
     if fields.examined == 0 && !search.is_empty() {
-        fields = examine(&app, &query.clone().with("q", everything), signal).await?;
+        fields = examine(&app, &with_search(&query, everything), signal).await?;
         let unknown = if fields.examined > 0 { unknown_field(&app, &query, signal).await? } else { None };
         if let Some(name) = unknown {
             response.respelled = fields.nearest(&name).map(|meant| fields::respelled(&search, &name, meant));

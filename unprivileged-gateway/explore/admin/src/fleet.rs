@@ -4,14 +4,15 @@
 //! A report with an `Upgrade` header turns its connection into one on which this node sends queries.
 
 use crate::api_error::{ApiError, json};
-use crate::query_string::Query;
+use crate::parameters::Query;
 use crate::summary::given_up;
 use crate::{AdminContext, App, blocking};
+use api::parameters::{EdgeParameters, FleetParameters};
 use api::{EdgeChange, FleetResponse, NodeReport};
 use axum::body::to_bytes;
 use axum::extract::{Path, Request, State};
 use axum::response::{IntoResponse, Response};
-use http::{StatusCode, Uri, header};
+use http::{StatusCode, header};
 use peers::edge_registry::EdgeRegistry;
 use peers::query::http2;
 use std::sync::Arc;
@@ -22,12 +23,14 @@ use telemetry::{DestinationStatus, StatusSnapshot};
 const REPORT_BYTES_MAX: usize = 16 << 10;
 const NAME_BYTES_MAX: usize = 253;
 
-pub(super) async fn list(State(app): State<Arc<App>>, uri: Uri) -> Result<Response, ApiError> {
-    let limit: Option<u64> = Query::parse(uri.query()).number("limit")?;
+pub(super) async fn list(
+    State(app): State<Arc<App>>,
+    Query(query): Query<FleetParameters>,
+) -> Result<Response, ApiError> {
     blocking(move || {
         let mut nodes = app.parts.telemetry.fleet().nodes(Instant::now());
         let total = nodes.len();
-        nodes.truncate(limit.map_or(total, |limit| limit as usize));
+        nodes.truncate(query.limit.unwrap_or(total));
         json(StatusCode::OK, &FleetResponse { total, nodes })
     })
     .await
@@ -35,6 +38,7 @@ pub(super) async fn list(State(app): State<Arc<App>>, uri: Uri) -> Result<Respon
 
 pub(super) async fn record(
     State(app): State<Arc<App>>,
+    _: Query<()>,
     Path(id): Path<String>,
     mut request: Request,
 ) -> Result<Response, ApiError> {
@@ -67,19 +71,29 @@ pub(super) async fn record(
     Ok((StatusCode::SWITCHING_PROTOCOLS, headers).into_response())
 }
 
-pub(super) async fn remove_edge(State(app): State<Arc<App>>, uri: Uri) -> Result<Response, ApiError> {
-    change_edge(&app, &uri, "removed", EdgeRegistry::remove).await
+pub(super) async fn remove_edge(
+    State(app): State<Arc<App>>,
+    Query(query): Query<EdgeParameters>,
+) -> Result<Response, ApiError> {
+    change_edge(&app, &query, "removed", EdgeRegistry::remove).await
 }
 
-pub(super) async fn revoke_edge(State(app): State<Arc<App>>, uri: Uri) -> Result<Response, ApiError> {
-    change_edge(&app, &uri, "revoked", EdgeRegistry::revoke).await
+pub(super) async fn revoke_edge(
+    State(app): State<Arc<App>>,
+    Query(query): Query<EdgeParameters>,
+) -> Result<Response, ApiError> {
+    change_edge(&app, &query, "revoked", EdgeRegistry::revoke).await
 }
 
-async fn change_edge(app: &App, uri: &Uri, done: &str, change: fn(&EdgeRegistry, &str)) -> Result<Response, ApiError> {
-    let query = Query::parse(uri.query());
-    let name = query.text("name");
+async fn change_edge(
+    app: &App,
+    query: &EdgeParameters,
+    done: &str,
+    change: fn(&EdgeRegistry, &str),
+) -> Result<Response, ApiError> {
+    let name = query.name.as_str();
     let queries = &app.parts.queries;
-    let is_forced = query.text("force") == "true" && (1..=NAME_BYTES_MAX).contains(&name.len());
+    let is_forced = query.force && (1..=NAME_BYTES_MAX).contains(&name.len());
     if !is_forced && !queries.knows_edge(name).await {
         return Err(ApiError::missing("no edge has that name; `gateway edges` lists them"));
     }

@@ -3,10 +3,11 @@
 //! Invariant: each node decides for itself, and refuses while its own configuration has the destination.
 
 use crate::api_error::{ApiError, json};
-use crate::nodes::{self, Answer, Scope, from_json};
-use crate::query_string::Query;
+use crate::nodes::{self, Answer, from_json};
+use crate::parameters::Query;
 use crate::wal::{last_segment, path_segment};
 use crate::{App, blocking};
+use api::parameters::{ForgetParameters, Parameters, Scope};
 use api::{DroppedBacklog, ForgetResponse, NodeAnswer};
 use axum::extract::State;
 use axum::response::Response;
@@ -15,14 +16,17 @@ use http::{Method, StatusCode, Uri};
 use model::sort::CompactSort;
 use std::sync::Arc;
 
-pub(super) async fn forget(State(app): State<Arc<App>>, uri: Uri) -> Result<Response, ApiError> {
-    let query = Query::parse(uri.query());
-    let scope = Scope::of(&query, Scope::Node)?;
+pub(super) async fn forget(
+    State(app): State<Arc<App>>,
+    Query(query): Query<ForgetParameters>,
+    uri: Uri,
+) -> Result<Response, ApiError> {
+    let scope = query.scope.unwrap_or(Scope::Node);
     let kind = path_segment(&uri, 1);
     let name = last_segment(&uri);
     let destination = format!("{kind}/{name}");
     let service = app.parts.wal.clone();
-    let may_be_unknown = scope != Scope::Node || query.text("if_known") == "true";
+    let may_be_unknown = scope != Scope::Node || query.if_known;
     let own = match blocking(move || service.forget(&kind, &name)).await? {
         Err(error) if error.status == StatusCode::NOT_FOUND && may_be_unknown => {
             ForgetResponse::new(&destination, Vec::new())
@@ -34,7 +38,8 @@ pub(super) async fn forget(State(app): State<Arc<App>>, uri: Uri) -> Result<Resp
     }
     let mut logs = own.logs;
     let mut nodes = vec![NodeAnswer { name: app.parts.node.name.clone(), ..NodeAnswer::default() }];
-    let mut answers = nodes::ask(&app, scope, Method::POST, uri.path(), &Query::default().with("if_known", "true"));
+    let asked = ForgetParameters { scope: None, if_known: true }.encode();
+    let mut answers = nodes::ask(&app, scope, Method::POST, uri.path(), &asked);
     while let Some(Answer { name, body }) = answers.next().await {
         let response = body.and_then(|body| from_json::<ForgetResponse>(&body).map_err(|error| error.to_string()));
         nodes.push(NodeAnswer { name, held_since_ms: None, error: response.as_ref().err().cloned() });

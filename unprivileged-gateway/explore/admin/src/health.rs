@@ -5,6 +5,7 @@
 //! not health.
 
 use crate::api_error::{ApiError, text, typed};
+use crate::parameters::Query;
 use crate::{App, snapshot};
 use axum::extract::State;
 use axum::response::Response;
@@ -53,7 +54,7 @@ pub(super) async fn live(State(app): State<Arc<App>>) -> Response {
 }
 
 /// Reloads the configuration. If it is invalid, returns 400 with the output of `gateway check`.
-pub(super) async fn reload(State(app): State<Arc<App>>) -> Response {
+pub(super) async fn reload(State(app): State<Arc<App>>, _: Query<()>) -> Response {
     match app.parts.reloads.reload().await {
         Ok(report) => text(StatusCode::OK, &report),
         Err(error) => text(StatusCode::BAD_REQUEST, &error.to_string()),

@@ -5,8 +5,8 @@
 //! its figures.
 
 use crate::evidence::{RECENT_FOR, RENEWAL_WAIT};
-use crate::query_string::Query;
 use crate::{App, count};
+use api::parameters::{CountParameters, CountedRecords, RecordFilter, Scope};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout};
 use view::{Columns, Grid, Suspect, TimeSearch, Times};
 
 const INCIDENTS_MAX: usize = 8;
-const WAIT_MS: &str = "2000";
+const WAIT_MS: u64 = 2000;
 const REUSED_FOR_MIN: Duration = Duration::from_secs(10);
 const REUSED_FOR_FACTOR: u32 = 20;
 
@@ -30,11 +30,16 @@ struct CacheEntry {
 }
 
 impl IncidentTimes {
-    pub(super) async fn get(&self, app: &Arc<App>, scope: &str, searches: Vec<TimeSearch>) -> Vec<(TimeSearch, Times)> {
+    pub(super) async fn get(
+        &self,
+        app: &Arc<App>,
+        scope: Scope,
+        searches: Vec<TimeSearch>,
+    ) -> Vec<(TimeSearch, Times)> {
         let one = |search: TimeSearch| async move {
-            let key = format!("{scope} {}", search.key());
-            let (app, scope, wanted) = (app.clone(), scope.to_owned(), search.clone());
-            let count = async move { app.ended.run_until_cancelled(fetch(&app, &scope, &wanted)).await? };
+            let key = format!("{scope:?} {}", search.key());
+            let (app, wanted) = (app.clone(), search.clone());
+            let count = async move { app.ended.run_until_cancelled(fetch(&app, scope, &wanted)).await? };
             Some((search, self.cached_or(key, count).await?))
         };
         join_all(searches.into_iter().take(INCIDENTS_MAX).map(one)).await.into_iter().flatten().collect()
@@ -72,7 +77,7 @@ impl IncidentTimes {
     }
 }
 
-async fn fetch(app: &App, scope: &str, search: &TimeSearch) -> Option<Times> {
+async fn fetch(app: &App, scope: Scope, search: &TimeSearch) -> Option<Times> {
     let [start, end] = search.grids(telemetry::unix_ms());
     let count = |is_bad| async move {
         let count = |grid| columns(app, scope, &search.suspect, is_bad, grid);
@@ -83,15 +88,19 @@ async fn fetch(app: &App, scope: &str, search: &TimeSearch) -> Option<Times> {
     Some(search.times(&bad?, &good?))
 }
 
-async fn columns(app: &App, scope: &str, suspect: &Suspect, is_bad: bool, grid: Grid) -> Option<Columns> {
+async fn columns(app: &App, scope: Scope, suspect: &Suspect, is_bad: bool, grid: Grid) -> Option<Columns> {
     let to_ms = (grid.t0_ms + grid.step_ms * grid.columns as u64).checked_sub(1)?;
-    let mut query = Query::default().with("records", "requests").with("scope", scope).with("wait_ms", WAIT_MS);
-    for (key, ms) in [("from_ms", grid.t0_ms), ("to_ms", to_ms), ("step_ms", grid.step_ms)] {
-        query = query.with(key, &ms.to_string());
-    }
+    let range = RecordFilter::between(grid.t0_ms, to_ms);
+    let query = CountParameters {
+        records: Some(CountedRecords::Requests),
+        filter: RecordFilter { service: suspect.service.clone(), q: suspect.search(is_bad), ..range },
+        step_ms: Some(grid.step_ms),
+        wait_ms: Some(WAIT_MS),
+        scope: Some(scope),
+        ..CountParameters::default()
+    };
 
-    let counted =
-        count::groups(app, query.with("service", &suspect.service).with("q", &suspect.search(is_bad))).await.ok()?;
+    let counted = count::groups(app, query).await.ok()?;
     (!counted.searched.has_more).then_some(Columns { grid, counts: counted.total.columns })
 }
 

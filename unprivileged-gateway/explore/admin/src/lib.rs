@@ -6,8 +6,8 @@
 //!
 //! # Where to start
 //!
-//! - `search.rs` and `count.rs` ask all nodes through `nodes.rs`, and `parameters.rs` lists the filters. `evidence.rs`
-//!   finds the traces of an incident, and `incident_times.rs` its start and end.
+//! - `search.rs` and `count.rs` ask all nodes through `nodes.rs`. `evidence.rs` finds the traces of an incident,
+//!   and `incident_times.rs` its start and end.
 //! - `release.rs` sends held-back records on all nodes (ADR 33), `usage/offer.rs` suggests rules (ADR 42), and
 //!   `service_changes.rs` selects the records of two versions.
 
@@ -32,7 +32,6 @@ mod nodes;
 mod outages;
 mod parameters;
 mod preview;
-mod query_string;
 mod release;
 pub mod reloads;
 mod sampling;
@@ -58,6 +57,7 @@ pub use token::{TOKEN_FILE, TokenError, token};
 pub use wal::{NoWalAdmin, WalAdmin};
 
 use crate::reloads::{ConfigStatus, ReloadHandle};
+use api::parameters::{HistoryParameters, LogLevelParameters, PatternsParameters, Scope, StatusParameters};
 use api::{ConfigResponse, LeaveResponse, LogLevelResponse, ProcessLogResponse};
 use api_error::{json, text};
 use arc_swap::ArcSwap;
@@ -71,10 +71,10 @@ use config::{Http, Secret};
 use history::{History, SAMPLES_MAX};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri, header};
 use net::tls;
+use parameters::Query;
 use peers::cluster::{Cluster, EXCHANGE_PATH, PACKET_PATH};
 use peers::leave::LeaveSignal;
 use peers::query::Queries;
-use query_string::Query;
 use receive::probe::ProbeState;
 use scrape::Targets;
 use store::schedule::Schedule;
@@ -259,7 +259,7 @@ fn routes() -> Vec<(&'static str, MethodRouter<Arc<App>>)> {
         ("/api/v1/sampling/trace", get(sampling::decisions)),
         ("/api/v1/sampling/preview", get(sampling::preview)),
         ("/api/v1/release", post(release::release)),
-        ("/api/v1/release/alertmanager", post(release::alertmanager)),
+        (parameters::ALERT_PATH, post(release::alertmanager)),
         ("/api/v1/config/diff", post(preview::diff)),
         ("/api/v1/config/sample", post(preview::sample)),
         ("/api/v1/targets/relabeling", get(targets::relabeling)),
@@ -361,8 +361,11 @@ async fn tick(app: Arc<App>) {
     }
 }
 
-async fn current_status(State(app): State<Arc<App>>, uri: Uri) -> Result<Response, ApiError> {
-    let is_of_all = Query::parse(uri.query()).text("scope") == "cluster";
+async fn current_status(
+    State(app): State<Arc<App>>,
+    Query(query): Query<StatusParameters>,
+) -> Result<Response, ApiError> {
+    let is_of_all = query.scope == Some(Scope::Cluster);
     if is_of_all {
         all_nodes::refresh(&app).await;
     }
@@ -373,7 +376,7 @@ async fn current_status(State(app): State<Arc<App>>, uri: Uri) -> Result<Respons
 }
 
 /// Makes this gateway hand over its backlog and exit. Fails with 409 if clustering is disabled.
-async fn leave(State(app): State<Arc<App>>) -> Result<Response, ApiError> {
+async fn leave(State(app): State<Arc<App>>, _: Query<()>) -> Result<Response, ApiError> {
     if app.parts.cluster.is_alone() {
         let why = "clustering is disabled, so no member can take over the backlog; stop the process instead, which \
             keeps the WAL";
@@ -383,12 +386,12 @@ async fn leave(State(app): State<Arc<App>>) -> Result<Response, ApiError> {
     Ok(json(StatusCode::ACCEPTED, &LeaveResponse { leaves: true }))
 }
 
-async fn history(State(app): State<Arc<App>>, uri: Uri) -> Result<Response, ApiError> {
-    let window_s = Query::parse(uri.query()).number("window_s")?.unwrap_or(SAMPLES_MAX as u64);
+async fn history(State(app): State<Arc<App>>, Query(query): Query<HistoryParameters>) -> Result<Response, ApiError> {
+    let window_s = query.window_s.unwrap_or(SAMPLES_MAX as u64);
     Ok(json(StatusCode::OK, &app.history.window(window_s)))
 }
 
-async fn config(State(app): State<Arc<App>>) -> Response {
+async fn config(State(app): State<Arc<App>>, _: Query<()>) -> Response {
     let ConfigStatus { active, refused, needs_restart, at_start, .. } =
         ConfigStatus::clone(&app.parts.reloads.status());
     let mut waiting = changes::changes(&at_start, &active.explain, &needs_restart);
@@ -397,25 +400,25 @@ async fn config(State(app): State<Arc<App>>) -> Response {
 }
 
 /// Returns the recent lines of the process log and its level.
-async fn process_log() -> Response {
+async fn process_log(_: Query<()>) -> Response {
     json(StatusCode::OK, &ProcessLogResponse { level: logging::filter(), lines: logging::last_lines() })
 }
 
 /// Sets the log level. The `level` parameter has the syntax of `gateway log-level`.
-async fn log_level(uri: Uri) -> Result<Response, ApiError> {
-    logging::set_filter(Query::parse(uri.query()).text("level")).map_err(|error| ApiError::bad(error.to_string()))?;
+async fn log_level(Query(query): Query<LogLevelParameters>) -> Result<Response, ApiError> {
+    logging::set_filter(&query.level).map_err(|error| ApiError::bad(error.to_string()))?;
     Ok(json(StatusCode::OK, &LogLevelResponse { level: logging::filter() }))
 }
 
 /// Counts the lines of the local view, or with a wider scope those of all nodes.
-async fn patterns(app: State<Arc<App>>, uri: Uri) -> Result<Response, ApiError> {
-    match nodes::Scope::of(&Query::parse(uri.query()), nodes::Scope::Node)? {
-        nodes::Scope::Node => explore::patterns(app, uri).await,
-        _ => count::patterns(app, uri).await,
+async fn patterns(app: State<Arc<App>>, Query(query): Query<PatternsParameters>) -> Result<Response, ApiError> {
+    match query.scope {
+        None | Some(Scope::Node) => explore::patterns(&app, &query).await,
+        _ => count::patterns(app, Query(query)).await,
     }
 }
 
-async fn probe(State(app): State<Arc<App>>) -> Response {
+async fn probe(State(app): State<Arc<App>>, _: Query<()>) -> Response {
     json(StatusCode::OK, &app.parts.probe.as_ref().map(ProbeState::shown).unwrap_or_default())
 }
 
@@ -450,16 +453,13 @@ async fn guard(State(app): State<Arc<App>>, request: Request, next: Next) -> Res
     };
     let decision = app.authorizer.load().authorize(request.method(), request.uri(), request.headers(), connection);
     with_headers(match decision {
-        Decision::Pass => match parameters::check(request.uri()) {
-            Ok(()) => {
-                // Health checks and scrapes come all day, and need no current charts.
-                if request.uri().path().starts_with("/api/") {
-                    app.schedule.note_activity();
-                }
-                next.run(request).await
+        Decision::Pass => {
+            // Health checks and scrapes come all day, and need no current charts.
+            if request.uri().path().starts_with("/api/") {
+                app.schedule.note_activity();
             }
-            Err(error) => error.into_response(),
-        },
+            next.run(request).await
+        }
         Decision::SetCookie { cookie, to } => redirect_with_cookie(&cookie, &to),
         Decision::Refuse { status, message, challenge } => refuse(&request, status, message, challenge),
     })

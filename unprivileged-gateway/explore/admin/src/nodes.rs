@@ -1,9 +1,8 @@
 //! Forwards a request to the other nodes in its scope, and responds to the requests that they forward (ADR 32).
 
 use crate::App;
-use crate::api_error::ApiError;
-use crate::query_string::Query;
 use api::NodeAnswer;
+use api::parameters::{Caller, Scope};
 use axum::Router;
 use axum::body::{Body, Bytes, to_bytes};
 use futures_util::stream::{self, BoxStream, StreamExt};
@@ -17,29 +16,6 @@ use std::sync::Arc;
 /// The time range of the live charts, which is the default for their requests.
 const LIVE_MS: u64 = 15 * 60_000;
 
-/// The nodes that a request covers, in addition to the one that receives it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Scope {
-    Node,
-    /// The edges that send to this node, and the nodes behind them.
-    Edges,
-    /// The members, the collectors, and the edges of all of them.
-    Cluster,
-}
-
-impl Scope {
-    /// Reads the parameter `scope`.
-    pub(super) fn of(query: &Query, default: Scope) -> Result<Scope, ApiError> {
-        match query.text("scope") {
-            "" => Ok(default),
-            "node" => Ok(Scope::Node),
-            "edges" => Ok(Scope::Edges),
-            "cluster" => Ok(Scope::Cluster),
-            _ => Err(ApiError::bad("scope must be cluster, edges or node")),
-        }
-    }
-}
-
 pub(super) struct Answer {
     pub(super) name: String,
     /// The body of a successful response, or why there is none.
@@ -48,7 +24,7 @@ pub(super) struct Answer {
 
 /// Sends a request to the other nodes of `scope`, and yields each reply as it arrives. Each node responds once and only
 /// for itself, as with `scope=node`. Dropping the stream cancels the requests.
-pub(super) fn ask(app: &App, scope: Scope, method: Method, path: &str, query: &Query) -> BoxStream<'static, Answer> {
+pub(super) fn ask(app: &App, scope: Scope, method: Method, path: &str, query: &str) -> BoxStream<'static, Answer> {
     replies(app, scope, None, method, path, query).map(|Reply { name, body, .. }| Answer { name, body }).boxed()
 }
 
@@ -59,7 +35,7 @@ fn replies(
     counted: Option<Signals>,
     method: Method,
     path: &str,
-    query: &Query,
+    query: &str,
 ) -> BoxStream<'static, Reply> {
     let cluster = match scope {
         Scope::Node => return stream::empty().boxed(),
@@ -68,14 +44,21 @@ fn replies(
     };
 
     let past = requested_range(path, query);
-    // The user's credential must not reach other nodes.
-    let query = query.clone().with("token", "").with("scope", "").encode();
+    let query = without_scope(query);
     let request = ApiRequest { method: method.to_string(), path: path.to_owned(), query };
     app.parts.queries.ask(Reach { cluster, counted, past }, request)
 }
 
+fn without_scope(query: &str) -> String {
+    query.split('&').filter(|pair| !pair.starts_with("scope=")).collect::<Vec<_>>().join("&")
+}
+
+fn time_in(query: &str, name: &str) -> Option<u64> {
+    form_urlencoded::parse(query.as_bytes()).find(|(key, _)| key == name)?.1.parse().ok()
+}
+
 /// Returns the time range of a request for records. Returns `None` for a request about the present state of nodes.
-fn requested_range(path: &str, query: &Query) -> Option<Past> {
+fn requested_range(path: &str, query: &str) -> Option<Past> {
     let live_from_ms = telemetry::unix_ms().saturating_sub(LIVE_MS);
     let (default_from_ms, uses_history) = match path.strip_prefix("/api/v1/")? {
         "services" => (live_from_ms, true),
@@ -86,9 +69,8 @@ fn requested_range(path: &str, query: &Query) -> Option<Past> {
     };
 
     // `start_ms` has priority, because a count of services begins before `from_ms` in order to find the baselines.
-    let first_time = |keys: &[&str]| keys.iter().find_map(|key| query.number(key).ok()?);
-    let from_ms = first_time(&["start_ms", "from_ms"]).unwrap_or(default_from_ms);
-    let to_ms = first_time(&["to_ms"]).unwrap_or(u64::MAX);
+    let from_ms = time_in(query, "start_ms").or(time_in(query, "from_ms")).unwrap_or(default_from_ms);
+    let to_ms = time_in(query, "to_ms").unwrap_or(u64::MAX);
     Some(Past { range_ms: from_ms..to_ms, uses_history })
 }
 
@@ -106,7 +88,7 @@ impl Gathering {
         scope: Scope,
         counted: Option<Signals>,
         path: &str,
-        query: &Query,
+        query: &str,
     ) -> Option<Gathering> {
         let mut replies = replies(app, scope, counted, Method::GET, path, query);
         let first_reply = replies.next().await?;
@@ -192,8 +174,8 @@ async fn answer(router: Router, ApiRequest { method, path, query }: ApiRequest) 
         return Err(format!("it does not run {method} {path} for other nodes"));
     }
 
-    let query = Query::parse(Some(&query)).with("scope", "node").encode();
-    let request = Request::builder().method(method.as_str()).uri(format!("{path}?{query}")).body(Body::empty());
+    let uri = format!("{path}?scope=node&{}", without_scope(&query));
+    let request = Request::builder().method(method.as_str()).uri(uri).extension(Caller::Node).body(Body::empty());
     let request = request.map_err(|e| format!("the request is invalid: {e}"))?;
 
     let Ok(response) = TowerToHyperService::new(router).call(request).await;

@@ -7,9 +7,10 @@
 
 use crate::api_error::{ApiError, json};
 use crate::changes::changes;
-use crate::query_string::Query;
+use crate::parameters::Query;
 use crate::usage::causes::effect;
 use crate::{AdminContext, App, blocking};
+use api::parameters::SurveyRange;
 use api::{DiffRequest, DiffResponse, DroppedShare, KeyChange, SampleRequest};
 use axum::extract::State;
 use axum::response::Response;
@@ -56,7 +57,11 @@ impl Environment for Candidate {
     }
 }
 
-pub(super) async fn diff(State(app): State<Arc<App>>, body: axum::body::Bytes) -> Result<Response, ApiError> {
+pub(super) async fn diff(
+    State(app): State<Arc<App>>,
+    _: Query<()>,
+    body: axum::body::Bytes,
+) -> Result<Response, ApiError> {
     let candidate = serde_json::from_slice(&body)
         .map(Candidate)
         .map_err(|e| ApiError::bad(format!(r#"the request body must be {{"files": [[NAME, TEXT]]}}: {e}"#)))?;
@@ -65,14 +70,18 @@ pub(super) async fn diff(State(app): State<Arc<App>>, body: axum::body::Bytes) -
     let (mut response, change) = blocking(move || preview(&own.parts, &candidate)).await??;
     drop(permit);
     if let Some(change) = change {
-        let (effect, sums) = effect(&app, &Query::default(), change).await?;
+        let (effect, sums) = effect(&app, &SurveyRange::default(), change).await?;
         response.drops.extend(sums.drops());
         response.effect = Some(effect);
     }
     Ok(json(StatusCode::OK, &response))
 }
 
-pub(super) async fn sample(State(app): State<Arc<App>>, body: axum::body::Bytes) -> Result<Response, ApiError> {
+pub(super) async fn sample(
+    State(app): State<Arc<App>>,
+    _: Query<()>,
+    body: axum::body::Bytes,
+) -> Result<Response, ApiError> {
     let request: SampleRequest = serde_json::from_slice(&body)
         .map_err(|e| ApiError::bad(format!(r#"the request body must be {{"text": LINES}}: {e}"#)))?;
     if request.text.len() > SAMPLE_TEXT_BYTES_MAX || request.text.lines().count() > SAMPLE_LINES_MAX {

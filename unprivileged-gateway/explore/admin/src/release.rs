@@ -5,14 +5,17 @@
 
 use crate::App;
 use crate::api_error::{ApiError, json};
-use crate::nodes::{self, Answer, Scope};
-use crate::query_string::Query;
+use crate::nodes::{self, Answer};
+use crate::parameters::{Query, refusal};
+use api::parameters::{
+    AlertParameters, Caller, Parameters, ReleaseOptions, ReleaseParameters, ReleaseSelection, Scope,
+};
 use api::{Alert, AlertNotification, AlertReleaseResponse, NodeAnswer, ReleaseResponse};
 use axum::body::Bytes;
 use axum::extract::State;
 use axum::response::Response;
 use futures_util::StreamExt;
-use http::{Method, StatusCode, Uri};
+use http::{Method, StatusCode};
 use model::quantity::parse_duration;
 use model::sort::CompactSort;
 use std::collections::VecDeque;
@@ -23,9 +26,6 @@ use tokio::time::{Instant, timeout};
 use view::disk::Storage;
 
 const PATH: &str = "/api/v1/release";
-/// This parameter holds all others if a node must not ignore one of them. A node that does not know `rule` and `q` then
-/// refuses the request, instead of releasing more than was asked.
-const NESTED: &str = "selection";
 /// How long a node waits for its search before it responds.
 const ROUND: Duration = Duration::from_secs(3);
 /// How long a client waits for all nodes.
@@ -54,36 +54,43 @@ impl ReleasedTraces {
     }
 }
 
-pub(super) async fn release(State(app): State<Arc<App>>, uri: Uri) -> Result<Response, ApiError> {
-    let query = Query::parse(uri.query());
-    let response = match query.number("job")? {
-        Some(job) if query.text(NESTED).is_empty() => round(&app, job, &query).await?,
-        Some(job) => {
-            round(&app, job, &Query::parse(Some(query.text(NESTED))).with("scope", query.text("scope"))).await?
-        }
-        None => complete(&app, &query, Instant::now() + WAIT_MAX).await?,
+pub(super) async fn release(
+    State(app): State<Arc<App>>,
+    Query(query): Query<ReleaseParameters>,
+) -> Result<Response, ApiError> {
+    let wanted = if query.selection.is_empty() {
+        query.wanted
+    } else if query.wanted == ReleaseSelection::default() {
+        ReleaseSelection::decode(&query.selection, Caller::ChangingClient).map_err(|error| refusal(PATH, error))?
+    } else {
+        return Err(ApiError::bad("selection cannot be combined with the parameters that it replaces"));
+    };
+
+    let scope = query.scope.unwrap_or(Scope::Cluster);
+    let response = match query.job {
+        Some(job) => round(&app, scope, job, &wanted).await?,
+        None => complete(&app, scope, &wanted, Instant::now() + WAIT_MAX).await?,
     };
     Ok(json(StatusCode::OK, &response))
 }
 
-fn request_of(query: &Query) -> Result<ReleaseRequest, ApiError> {
+fn request_of(query: &ReleaseSelection) -> Result<ReleaseRequest, ApiError> {
     let invalid = || ApiError::bad("trace_id must have 32 hexadecimal digits, and must not be zero");
-    let trace_id = Some(query.text("trace_id")).filter(|text| !text.is_empty());
+    let trace_id = Some(&query.trace_id).filter(|text| !text.is_empty());
     let trace_id = trace_id.map(|text| release::trace_id(text).ok_or_else(invalid)).transpose()?;
-    let [namespace, pod, service, search, destination, rule] =
-        ["namespace", "pod", "service", "q", "destination", "rule"].map(|key| query.text(key).to_owned());
+    let ReleaseSelection { namespace, pod, service, q: search, rule, from_ms, to_ms, options, .. } = query.clone();
+    let ReleaseOptions { destination, dry_run: is_dry_run } = options;
     if [&namespace, &pod, &service, &destination, &rule].iter().any(|name| name.len() > NAME_BYTES_MAX) {
         return Err(ApiError::bad(format!("a name in the request has more than {NAME_BYTES_MAX} bytes")));
     }
-    let from_ms: Option<u64> = query.number("from_ms")?;
-    let to_ms: Option<u64> = query.number("to_ms")?;
     let is_named = [&pod, &service, &search].iter().any(|text| !text.trim().is_empty());
     if trace_id.is_none() && rule.is_empty() && (!is_named || from_ms.is_none() || to_ms.is_none()) {
         let why = "a release needs trace_id or rule, or else pod, service or q together with from_ms and to_ms";
         return Err(ApiError::bad(why));
     }
-    if let Some(mistake) = expression::query::mistake::find(&search) {
-        let help = mistake.respelled.map(|text| format!("; write `{text}`")).unwrap_or_default();
+    if let Some(mistake) = expression::query::mistake::find(&search, model::signal::Signal::Logs) {
+        let help = mistake.respelled.map(|text| format!("; write `{text}`"));
+        let help = help.or(mistake.ambiguity.map(|advice| format!("; {advice}"))).unwrap_or_default();
         return Err(ApiError::bad(format!("the search has {}{help}", mistake.what)));
     }
     let to_ns = |ms: u64| ms.saturating_mul(1_000_000);
@@ -91,31 +98,30 @@ fn request_of(query: &Query) -> Result<ReleaseRequest, ApiError> {
     if time.is_empty() {
         return Err(ApiError::bad("from_ms is after to_ms"));
     }
-    let is_dry_run = match query.text("dry_run") {
-        "" | "false" | "0" => false,
-        "true" | "1" => true,
-        _ => return Err(ApiError::bad("dry_run must be true or false")),
-    };
     let selection = Selection { trace_id, namespace, pod, service, search, time };
     Ok(ReleaseRequest { selection, destination, rule, is_dry_run })
 }
 
+/// A release with `rule` or `q` is nested in one parameter. A node that does not know those two then refuses the
+/// request, instead of releasing more than was asked.
+fn for_other_nodes(job: u64, wanted: &ReleaseSelection) -> ReleaseParameters {
+    let request = ReleaseParameters { job: Some(job), ..ReleaseParameters::default() };
+    if wanted.rule.is_empty() && wanted.q.is_empty() {
+        return ReleaseParameters { wanted: wanted.clone(), ..request };
+    }
+    ReleaseParameters { selection: wanted.encode(), ..request }
+}
+
 /// Starts the release on each node that does not know it, and returns the progress of all.
-async fn round(app: &App, job: u64, query: &Query) -> Result<ReleaseResponse, ApiError> {
+async fn round(app: &App, scope: Scope, job: u64, query: &ReleaseSelection) -> Result<ReleaseResponse, ApiError> {
     let request = request_of(query)?;
-    let scope = Scope::of(query, Scope::Cluster)?;
     let (store, config) = app.parts.wal.store()?;
     let frames = app.parts.searcher.for_release(Storage::of(&store, &config), request.selection.clone());
     if let Some(id) = request.selection.trace_id.filter(|_| !request.is_dry_run) {
         app.released_traces.add(id);
     }
     let mut progress = store.release(job, config, request, frames);
-    // Only these parameters are passed on, because the query may also have the client's token.
-    let keys = ["trace_id", "namespace", "pod", "service", "q", "from_ms", "to_ms", "destination", "rule", "dry_run"];
-    let passed = keys.into_iter().fold(Query::default(), |passed, key| passed.with(key, query.text(key)));
-    let is_nested = ["rule", "q"].iter().any(|key| !query.text(key).is_empty());
-    let passed = if is_nested { Query::default().with(NESTED, &passed.encode()) } else { passed };
-    let others = nodes::ask(app, scope, Method::POST, PATH, &passed.with("job", &job.to_string()));
+    let others = nodes::ask(app, scope, Method::POST, PATH, &for_other_nodes(job, query).encode());
     let own = async { drop(timeout(ROUND, progress.wait_for(|response| !response.is_running)).await) };
     let ((), answers) = tokio::join!(own, others.collect::<Vec<_>>());
     let mut total = progress.borrow().clone();
@@ -130,11 +136,16 @@ async fn round(app: &App, job: u64, query: &Query) -> Result<ReleaseResponse, Ap
 }
 
 /// Starts a release, and waits until all nodes have finished it or `deadline` has passed.
-async fn finish(app: &App, query: &Query, deadline: Instant) -> Result<ReleaseResponse, ApiError> {
+async fn finish(
+    app: &App,
+    scope: Scope,
+    query: &ReleaseSelection,
+    deadline: Instant,
+) -> Result<ReleaseResponse, ApiError> {
     let job = release::new_job();
-    let mut response = round(app, job, query).await?;
+    let mut response = round(app, scope, job, query).await?;
     while response.is_running && Instant::now() < deadline {
-        response = round(app, job, query).await?;
+        response = round(app, scope, job, query).await?;
     }
     Ok(response)
 }
@@ -146,19 +157,25 @@ pub(super) async fn has_sent(app: &App, trace_id: &str, destination: &str) -> bo
         return false;
     }
 
-    let query = Query::default().with("trace_id", trace_id).with("destination", destination).with("dry_run", "true");
-    let Ok(response) = round(app, release::new_job(), &query).await else { return false };
+    let options = ReleaseOptions { destination: destination.to_owned(), dry_run: true };
+    let query = ReleaseSelection { trace_id: trace_id.to_owned(), options, ..ReleaseSelection::default() };
+    let Ok(response) = round(app, Scope::Cluster, release::new_job(), &query).await else { return false };
     let is_complete = !response.is_running && response.unreadable == 0 && failure(&response).is_none();
     is_complete && response.spans == 0 && response.released_earlier > 0
 }
 
 /// The release of a rule is repeated while a node reaches its limit, so that one request sends all that it holds.
-async fn complete(app: &App, query: &Query, deadline: Instant) -> Result<ReleaseResponse, ApiError> {
+async fn complete(
+    app: &App,
+    scope: Scope,
+    query: &ReleaseSelection,
+    deadline: Instant,
+) -> Result<ReleaseResponse, ApiError> {
     let ReleaseRequest { rule, is_dry_run, .. } = request_of(query)?;
-    let mut response = finish(app, query, deadline).await?;
+    let mut response = finish(app, scope, query, deadline).await?;
     let has_ended = |response: &ReleaseResponse| !response.is_running && failure(response).is_none();
     while response.is_cut && !rule.is_empty() && !is_dry_run && has_ended(&response) && Instant::now() < deadline {
-        let more = finish(app, query, deadline).await?;
+        let more = finish(app, scope, query, deadline).await?;
         response.is_cut = false;
         add(&mut response, ReleaseResponse { released_earlier: 0, unreadable: 0, ..more });
     }
@@ -166,7 +183,7 @@ async fn complete(app: &App, query: &Query, deadline: Instant) -> Result<Release
     if response.destinations.is_empty() && has_ended(&response) {
         if !rule.is_empty() {
             let (_, config) = app.parts.wal.store()?;
-            let why = match query.text("destination") {
+            let why = match query.options.destination.as_str() {
                 _ if config.process.iter().any(|stage| stage.name == rule) => {
                     format!("{rule} is a stage, and what a stage drops is not stored")
                 }
@@ -181,7 +198,7 @@ async fn complete(app: &App, query: &Query, deadline: Instant) -> Result<Release
             };
             return Err(ApiError::new(StatusCode::CONFLICT, why));
         }
-        let what = match query.text("destination") {
+        let what = match query.options.destination.as_str() {
             "" => "no destination has `hold_back`, `release_ignores` or `tail_sampling`".to_owned(),
             name => format!("no destination named {name} has `hold_back` or `release_ignores`"),
         };
@@ -223,17 +240,21 @@ fn failure(response: &ReleaseResponse) -> Option<String> {
 }
 
 /// Responds with 503 if a node has not finished the release of a recent alert, so that Alertmanager retries.
-pub(super) async fn alertmanager(State(app): State<Arc<App>>, uri: Uri, body: Bytes) -> Result<Response, ApiError> {
-    let query = Query::parse(uri.query());
+pub(super) async fn alertmanager(
+    State(app): State<Arc<App>>,
+    Query(query): Query<AlertParameters>,
+    body: Bytes,
+) -> Result<Response, ApiError> {
     let deadline = Instant::now() + WAIT_MAX;
     let AlertNotification { alerts } = serde_json::from_slice(&body)
         .map_err(|error| ApiError::bad(format!("the request body must be a notification of Alertmanager: {error}")))?;
-    let window = match query.text("window") {
+    let window = match query.window.as_str() {
         "" => Some(DEFAULT_WINDOW),
         text => parse_duration(text).ok().filter(|window| *window <= WINDOW_MAX),
     };
     let window = window.ok_or_else(|| ApiError::bad("window must be a duration of at most 24h, such as 5m"))?;
-    let mut selections: Vec<(u64, Query)> = alerts.iter().filter_map(|alert| selection_of(alert, window)).collect();
+    let mut selections: Vec<(u64, ReleaseSelection)> =
+        alerts.iter().filter_map(|alert| selection_of(alert, window)).collect();
     let mut response = AlertReleaseResponse { ignored: (alerts.len() - selections.len()) as u64, ..Default::default() };
     // The newest alerts come first, because earlier notifications have had the older ones.
     selections.compact_sort_by_key(|(start_ms, selection)| (std::cmp::Reverse(*start_ms), selection.encode()));
@@ -252,9 +273,8 @@ pub(super) async fn alertmanager(State(app): State<Arc<App>>, uri: Uri, body: By
             response.released.is_running = true;
             break;
         }
-        let options = ["destination", "dry_run", "scope"].into_iter();
-        let selection = options.fold(selection, |selection, key| selection.with(key, query.text(key)));
-        add(&mut response.released, complete(&app, &selection, deadline).await?);
+        let selection = ReleaseSelection { options: query.options.clone(), ..selection };
+        add(&mut response.released, complete(&app, query.scope.unwrap_or(Scope::Cluster), &selection, deadline).await?);
         response.selections += 1;
     }
     let slow = || response.released.is_running.then(|| format!("it takes more than {} s", WAIT_MAX.as_secs()));
@@ -269,18 +289,23 @@ pub(super) async fn alertmanager(State(app): State<Arc<App>>, uri: Uri, body: By
 
 /// Returns the start of a firing alert in Unix milliseconds, and the parameters that its most specific label selects.
 /// An alert about a pod often has the `service` of the exporter that has measured it, so labels are not combined.
-fn selection_of(alert: &Alert, window: Duration) -> Option<(u64, Query)> {
+fn selection_of(alert: &Alert, window: Duration) -> Option<(u64, ReleaseSelection)> {
     let start: jiff::Timestamp = alert.starts_at.parse().ok().filter(|_| alert.status == "firing")?;
     let start_ms = u64::try_from(start.as_millisecond()).ok()?;
     let window_ms = window.as_millis() as u64;
-    let label = |name: &str| alert.labels.get(name).map_or("", String::as_str);
-    let around = |name: &str| {
-        Query::default()
-            .with(name, label(name))
-            .with("namespace", label("namespace"))
-            .with("from_ms", &start_ms.saturating_sub(window_ms).to_string())
-            .with("to_ms", &(start_ms + window_ms).to_string())
+    let [trace_id, namespace, pod, service] =
+        ["trace_id", "namespace", "pod", "service"].map(|name| alert.labels.get(name).cloned().unwrap_or_default());
+    let around = ReleaseSelection {
+        namespace,
+        from_ms: Some(start_ms.saturating_sub(window_ms)),
+        to_ms: Some(start_ms + window_ms),
+        ..ReleaseSelection::default()
     };
-    let selections = [Query::default().with("trace_id", label("trace_id")), around("pod"), around("service")];
+
+    let selections = [
+        ReleaseSelection { trace_id, ..ReleaseSelection::default() },
+        ReleaseSelection { pod, ..around.clone() },
+        ReleaseSelection { service, ..around },
+    ];
     Some((start_ms, selections.into_iter().find(|selection| request_of(selection).is_ok())?))
 }

@@ -1,17 +1,18 @@
 //! Tail sampling in the API: the decision about one trace, and what policies would keep of the stored traces (ADR 41).
 
 use crate::api_error::{ApiError, json};
-use crate::nodes::{Gathering, Scope};
-use crate::query_string::Query;
+use crate::nodes::Gathering;
+use crate::parameters::Query;
 use crate::{App, blocking, release};
 use ::sampling::message::Survey;
 use ::sampling::{Judge, Rules, Summary};
+use api::parameters::{DecisionParameters, Parameters, PreviewParameters, Scope};
 use api::{NodeAnswer, SamplingPreview, TraceDecision, TraceDecisions, TraceState, TraceTotals};
 use axum::body::Body;
 use axum::extract::State;
 use axum::response::Response;
 use config::{CompiledSampling, TailSampling};
-use http::{StatusCode, Uri};
+use http::StatusCode;
 use model::signal::Signal;
 use peers::query::Signals;
 use prost::Message as _;
@@ -47,11 +48,13 @@ pub(super) fn offer_index(app: &Arc<App>) {
     }));
 }
 
-pub(super) async fn decisions(State(app): State<Arc<App>>, uri: Uri) -> Result<Response, ApiError> {
-    let query = Query::parse(uri.query());
-    let id = store::release::trace_id(query.text("trace_id")).map(u128::from_be_bytes);
+pub(super) async fn decisions(
+    State(app): State<Arc<App>>,
+    Query(query): Query<DecisionParameters>,
+) -> Result<Response, ApiError> {
+    let id = store::release::trace_id(&query.trace_id).map(u128::from_be_bytes);
     let id = id.ok_or_else(|| ApiError::bad("trace_id must have 32 hexadecimal digits, and must not be zero"))?;
-    let ended_ms: Option<u64> = query.number("ended_ms")?;
+    let ended_ms = query.ended_ms;
     let (store, config) = app.parts.wal.store()?;
     let find = move || {
         let mut destinations = Vec::new();
@@ -80,7 +83,7 @@ pub(super) async fn decisions(State(app): State<Arc<App>>, uri: Uri) -> Result<R
 
     let mut destinations = blocking(find).await??;
     for decision in destinations.iter_mut().filter(|it| it.state == TraceState::NotChosen) {
-        if release::has_sent(&app, query.text("trace_id"), &decision.destination).await {
+        if release::has_sent(&app, &query.trace_id, &decision.destination).await {
             decision.state = TraceState::Sent;
             decision.policy = Some(RELEASE_POLICY.to_owned());
         }
@@ -88,14 +91,16 @@ pub(super) async fn decisions(State(app): State<Arc<App>>, uri: Uri) -> Result<R
     Ok(json(StatusCode::OK, &TraceDecisions { destinations }))
 }
 
-pub(super) async fn preview(State(app): State<Arc<App>>, uri: Uri) -> Result<Response, ApiError> {
-    let query = Query::parse(uri.query());
+pub(super) async fn preview(
+    State(app): State<Arc<App>>,
+    Query(query): Query<PreviewParameters>,
+) -> Result<Response, ApiError> {
     let invalid =
         |why: &dyn std::fmt::Display| ApiError::bad(format!("settings must be a valid `tail_sampling`: {why}"));
-    let settings: TailSampling = serde_json::from_str(query.text("settings")).map_err(|error| invalid(&error))?;
+    let settings: TailSampling = serde_json::from_str(&query.settings).map_err(|error| invalid(&error))?;
     let CompiledSampling { rules, summariser } = settings.compiled().map_err(|error| invalid(&error))?;
-    let from_ms = query.number("from_ms")?.unwrap_or(unix_ms().saturating_sub(DEFAULT_RANGE_MS));
-    let scope = Scope::of(&query, Scope::Cluster)?;
+    let from_ms = query.from_ms.unwrap_or(unix_ms().saturating_sub(DEFAULT_RANGE_MS));
+    let scope = query.scope.unwrap_or(Scope::Cluster);
     let (store, _) = app.parts.wal.store()?;
     let turn = app.wal_searches.clone().try_acquire_owned();
     let turn = turn.map_err(|_| ApiError::busy("too many searches are running; retry later"))?;
@@ -103,11 +108,10 @@ pub(super) async fn preview(State(app): State<Arc<App>>, uri: Uri) -> Result<Res
         let _turn = turn;
         store.survey(&summariser.with_bytes(), from_ms, Instant::now() + READ_TIME)
     });
-    if query.text("part") == "true" {
+    if query.part {
         return Ok(Response::new(Body::from(own.await?.encode(unix_ms()).encode_to_vec())));
     }
-    let passed = Query::default().with("settings", query.text("settings")).with("part", "true");
-    let passed = passed.with("from_ms", &from_ms.to_string());
+    let passed = PreviewParameters { part: true, from_ms: Some(from_ms), ..query }.encode();
     let counted = Some(Signals::of(&[Signal::Traces]));
     let (sample, others) = tokio::join!(own, Gathering::begin(&app, scope, counted, PREVIEW_PATH, &passed));
     let mut sample = sample?;

@@ -7,21 +7,25 @@ use crate::App;
 use crate::api_error::{ApiError, json};
 use crate::count::DEFAULT_WAIT_MS;
 use crate::explore::{encode_profile, filter, profile_query, trace_query};
-use crate::nodes::{self, Answer, Scope};
-use crate::query_string::Query;
+use crate::nodes::{self, Answer};
+use crate::parameters::Query;
+use api::parameters::{
+    PageOrder, PageParameters, Parameters, PartParameters, PartRecords, ProfileFormat, RecordFilter, Scope,
+    SearchLogsParameters, SearchProfileParameters, SearchSpansParameters,
+};
 use api::{Instance, ProcessesSearch, ProfileSearch, SearchPage, Searched};
 use axum::extract::State;
 use axum::response::Response;
 use futures_util::{FutureExt, StreamExt, stream};
-use http::{Method, StatusCode, Uri};
+use http::{Method, StatusCode};
 use model::sort::CompactSort;
 use serde_json::value::RawValue;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use view::SpanChoice;
 use view::disk::{
     Order, PAGE_RECORDS_MAX, Paging, Part, ProfileSum, Records, Request, SpanDetail, Stopped, Storage, TraceSummaries,
 };
-use view::{SpanChoice, TraceQuery};
 
 pub(super) const PART_PATH: &str = "/api/v1/search/part";
 const DEFAULT_RECORDS: usize = 200;
@@ -41,44 +45,39 @@ impl From<Stopped> for ApiError {
     }
 }
 
-fn paging(query: &Query) -> Result<Paging, ApiError> {
-    let order = match query.text("order") {
-        "" | "newest" => Order::Newest,
-        "oldest" => Order::Oldest,
-        _ => return Err(ApiError::bad("order must be newest or oldest")),
+fn paging(page: &PageParameters) -> Result<Paging, ApiError> {
+    let order = if page.order == Some(PageOrder::Oldest) { Order::Oldest } else { Order::Newest };
+    let cursor = match page.cursor.as_str() {
+        "" => Default::default(),
+        text => text.parse().map_err(|_| ApiError::bad("cursor must be the `next` of an earlier page"))?,
     };
-
-    let cursor = query.number("cursor").map_err(|_| ApiError::bad("cursor must be the `next` of an earlier page"))?;
-    Ok(Paging { order, cursor: cursor.unwrap_or_default(), limit: query.number("limit")?.unwrap_or(DEFAULT_RECORDS) })
+    Ok(Paging { order, cursor, limit: page.limit.unwrap_or(DEFAULT_RECORDS) })
 }
 
-pub(super) fn records(app: &App, query: &Query) -> Result<Records, ApiError> {
-    let spans = |detail| Ok(Records::Spans { query: trace_query(query)?, trace_ids: query.list("trace_id"), detail });
-
-    match query.text("records") {
-        "lines" => Ok(Records::Lines { filter: filter(query)?, with_context: query.text("context") == "1" }),
-        "spans" => spans(SpanDetail::Whole),
-        "brief_spans" => spans(SpanDetail::Brief),
-        kind @ ("outlines" | "span_outlines") => {
-            let spans = if kind == "outlines" { SpanChoice::Requests } else { SpanChoice::All };
-            let requests = TraceQuery { spans, ..trace_query(query)? };
-            Ok(Records::Spans { query: requests, trace_ids: query.list("trace_id"), detail: SpanDetail::Outline })
+fn records(app: &App, query: &PartParameters) -> Result<Records, ApiError> {
+    let (choice, detail) = match query.records.unwrap_or(PartRecords::Lines) {
+        PartRecords::Lines => {
+            return Ok(Records::Lines { filter: filter(&query.filter, &query.lines)?, with_context: query.context });
         }
-        "profiles" => profile_records(app, query, true),
-        "processes" => profile_records(app, query, false),
-        _ => Err(ApiError::bad("records must be lines, spans, brief_spans, outlines, profiles or processes")),
-    }
+        PartRecords::Profiles => return Ok(profile_records(app, query, true)),
+        PartRecords::Processes => return Ok(profile_records(app, query, false)),
+        PartRecords::Spans => (SpanChoice::Listed, SpanDetail::Whole),
+        PartRecords::BriefSpans => (SpanChoice::Listed, SpanDetail::Brief),
+        PartRecords::Outlines => (SpanChoice::Requests, SpanDetail::Outline),
+        PartRecords::SpanOutlines => (SpanChoice::All, SpanDetail::Outline),
+    };
+    let trace_ids = query.trace_ids.clone();
+    Ok(Records::Spans { query: trace_query(&query.filter, &query.spans, choice), trace_ids, detail })
 }
 
 /// Selects profiles, including those of the pods that the asking node lists in `service_pods`.
-fn profile_records(app: &App, query: &Query, with_stacks: bool) -> Result<Records, ApiError> {
-    let mut selection = profile_query(app, query)?;
-    let pods = query.list("service_pods");
-    let pods = pods.iter().filter_map(|pod| pod.split_once('/'));
+fn profile_records(app: &App, query: &PartParameters, with_stacks: bool) -> Records {
+    let mut selection = profile_query(app, &query.profiles);
+    let pods = query.service_pods.iter().filter_map(|pod| pod.split_once('/'));
     selection
         .instances
         .extend(pods.map(|(namespace, pod)| Instance::Pod { namespace: namespace.into(), pod: pod.into() }));
-    Ok(Records::Windows { query: selection, with_stacks })
+    Records::Windows { query: selection, with_stacks }
 }
 
 /// Decodes another node's response. Fails if the search has operators, and that node would take them for words.
@@ -92,8 +91,8 @@ fn decode_part(body: &[u8], has_operators: bool) -> Result<Part, String> {
 }
 
 /// Returns the merged parts of all nodes in the query's scope.
-async fn gather(app: &App, query: &Query) -> Result<(Part, Order), ApiError> {
-    let paging = paging(query)?;
+async fn gather(app: &App, query: &PartParameters) -> Result<(Part, Order), ApiError> {
+    let paging = paging(&query.page)?;
     let (store, config) = app.parts.wal.store()?;
     let request = Request {
         records: records(app, query)?,
@@ -102,9 +101,8 @@ async fn gather(app: &App, query: &Query) -> Result<(Part, Order), ApiError> {
         view: app.parts.view.clone(),
     };
 
-    let forwarded = query.clone().with("scope", "");
-    let others = nodes::ask(app, Scope::of(query, Scope::Cluster)?, Method::GET, PART_PATH, &forwarded);
-    let has_operators = view::has_operators(query.text("q"));
+    let others = nodes::ask(app, query.page.scope.unwrap_or(Scope::Cluster), Method::GET, PART_PATH, &query.encode());
+    let has_operators = view::has_operators(&query.filter.q);
     let others = others.map(|Answer { name, body }| {
         let part = body.and_then(|body| decode_part(&body, has_operators));
         Ok(part.unwrap_or_else(|error| Part::missing(name, error)))
@@ -122,37 +120,57 @@ async fn gather(app: &App, query: &Query) -> Result<(Part, Order), ApiError> {
     Ok((merged, paging.order))
 }
 
-pub(super) async fn page(app: &App, query: &Query) -> Result<Page, ApiError> {
+pub(super) async fn page(app: &App, query: &PartParameters) -> Result<Page, ApiError> {
     gather(app, query).await.map(|(part, order)| part.into_page(order))
 }
 
-fn query_for(uri: &Uri, records: &str) -> Query {
-    Query::parse(uri.query()).with("records", records)
+/// Returns a search for the first page of some records.
+pub(super) fn query_for(
+    records: PartRecords,
+    scope: Option<Scope>,
+    filter: RecordFilter,
+    limit: usize,
+) -> PartParameters {
+    let page = PageParameters { scope, limit: Some(limit), ..PageParameters::default() };
+    PartParameters { records: Some(records), filter, page, ..PartParameters::default() }
 }
 
-pub(super) async fn part(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
-    let (mut part, _) = gather(&app, &Query::parse(uri.query())).await?;
+fn spans_query(query: SearchSpansParameters, records: PartRecords) -> PartParameters {
+    let SearchSpansParameters { filter, spans, trace_ids, page } = query;
+    PartParameters { records: Some(records), filter, spans, trace_ids, page, ..PartParameters::default() }
+}
+
+pub(super) async fn part(State(app): State<Arc<App>>, Query(query): Query<PartParameters>) -> ApiResult {
+    let (mut part, _) = gather(&app, &query).await?;
     part.knows_operators = true;
     Ok(json(StatusCode::OK, &part))
 }
 
-pub(super) async fn logs(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
-    Ok(json(StatusCode::OK, &page(&app, &query_for(&uri, "lines")).await?))
+pub(super) async fn logs(State(app): State<Arc<App>>, Query(query): Query<SearchLogsParameters>) -> ApiResult {
+    let query = PartParameters {
+        records: Some(PartRecords::Lines),
+        filter: query.filter,
+        lines: query.lines,
+        context: query.context,
+        page: query.page,
+        ..PartParameters::default()
+    };
+    Ok(json(StatusCode::OK, &page(&app, &query).await?))
 }
 
-pub(super) async fn spans(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
-    Ok(json(StatusCode::OK, &page(&app, &query_for(&uri, "spans")).await?))
+pub(super) async fn spans(State(app): State<Arc<App>>, Query(query): Query<SearchSpansParameters>) -> ApiResult {
+    Ok(json(StatusCode::OK, &page(&app, &spans_query(query, PartRecords::Spans)).await?))
 }
 
-pub(super) async fn traces(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
-    let query = query_for(&uri, "brief_spans");
-    let limit = paging(&query)?.limit.min(TRACES_MAX).to_string();
-    let SearchPage { records, next, mut searched } = page(&app, &query.clone().with("limit", &limit)).await?;
+pub(super) async fn traces(State(app): State<Arc<App>>, Query(query): Query<SearchSpansParameters>) -> ApiResult {
+    let mut query = spans_query(query, PartRecords::BriefSpans);
+    query.page.limit = Some(paging(&query.page)?.limit.min(TRACES_MAX));
+    let SearchPage { records, next, mut searched } = page(&app, &query).await?;
 
     // The page has only matching spans, but a summary covers all spans of its trace.
-    let mut summaries = TraceSummaries::new(&records, query.text("service"));
+    let mut summaries = TraceSummaries::new(&records, &query.filter.service);
     if !records.is_empty() {
-        let mut all_spans = all_spans_query(&summaries, query.text("scope"));
+        let mut all_spans = all_spans_query(&summaries, query.page.scope);
         for _ in 0..SUMMARY_PAGES_MAX {
             let spans = page(&app, &all_spans).await?;
             summaries.add(&spans.records);
@@ -160,7 +178,7 @@ pub(super) async fn traces(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
             if !spans.searched.has_more {
                 break;
             }
-            all_spans = all_spans.with("cursor", &spans.next);
+            all_spans.page.cursor = spans.next;
         }
     }
 
@@ -168,31 +186,33 @@ pub(super) async fn traces(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
 }
 
 /// Returns the query for all spans of the summarised traces.
-fn all_spans_query(summaries: &TraceSummaries, scope: &str) -> Query {
+fn all_spans_query(summaries: &TraceSummaries, scope: Option<Scope>) -> PartParameters {
     let (from_ms, to_ms) = summaries.range_ms();
-    Query::default()
-        .with("records", "brief_spans")
-        .with("scope", scope)
-        .with("limit", &PAGE_RECORDS_MAX.to_string())
-        .with("from_ms", &from_ms.to_string())
-        .with("to_ms", &to_ms.to_string())
-        .with("trace_id", &summaries.trace_ids().join(","))
+    let query = query_for(PartRecords::BriefSpans, scope, RecordFilter::between(from_ms, to_ms), PAGE_RECORDS_MAX);
+    PartParameters { trace_ids: summaries.trace_ids().iter().map(ToString::to_string).collect(), ..query }
 }
 
 /// Adds the pages of a search for profiles, newest first, until all are added or the time is up.
-pub(super) async fn sum(app: &App, query: &Query) -> Result<(ProfileSum, Searched), ApiError> {
-    let selection = profile_query(app, query)?;
+pub(super) async fn sum(
+    app: &App,
+    query: &SearchProfileParameters,
+    records: PartRecords,
+) -> Result<(ProfileSum, Searched), ApiError> {
+    let selection = profile_query(app, &query.profiles);
     let begun = Instant::now();
-    let wait = Duration::from_millis(query.number("wait_ms")?.unwrap_or(DEFAULT_WAIT_MS));
-    let with_summaries = selection.with_timeline || query.text("records") == "processes";
+    let wait = Duration::from_millis(query.profiles.wait_ms.unwrap_or(DEFAULT_WAIT_MS));
+    let with_summaries = selection.with_timeline || records == PartRecords::Processes;
 
     // A collector has the profiles of a service's pods, but only the gateways that get its spans know which they are.
     let pods = selection.instances.iter().filter_map(|instance| match instance {
         Instance::Pod { namespace, pod } => Some(format!("{namespace}/{pod}")),
         Instance::Process { .. } => None,
     });
-    let query = query.clone().with("service_pods", &pods.take(PODS_MAX).collect::<Vec<_>>().join(","));
-    let mut query = query.with("limit", &PAGE_RECORDS_MAX.to_string()).with("order", "").with("cursor", "");
+    let mut query = PartParameters {
+        profiles: query.profiles.clone(),
+        service_pods: pods.take(PODS_MAX).collect(),
+        ..query_for(records, query.scope, RecordFilter::default(), PAGE_RECORDS_MAX)
+    };
 
     let mut sum = ProfileSum::new(&selection);
     let mut earlier_pages = Searched::default();
@@ -215,25 +235,26 @@ pub(super) async fn sum(app: &App, query: &Query) -> Result<(ProfileSum, Searche
         if !searched.has_more || sum.is_full() || begun.elapsed() >= wait {
             return Ok((sum, searched));
         }
-        query = query.with("cursor", &next);
+        query.page.cursor = next;
         earlier_pages = searched;
     }
 }
 
-pub(super) async fn processes(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
-    let (sum, searched) = sum(&app, &query_for(&uri, "processes")).await?;
+pub(super) async fn processes(State(app): State<Arc<App>>, Query(query): Query<SearchProfileParameters>) -> ApiResult {
+    let (sum, searched) = sum(&app, &query, PartRecords::Processes).await?;
     let respond = move || json(StatusCode::OK, &ProcessesSearch { processes: sum.processes(), searched });
     Ok(app.parts.searcher.run(|_| Ok(respond())).await?)
 }
 
-pub(super) async fn profile(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
-    let query = query_for(&uri, "profiles");
-    let (sum, searched) = sum(&app, &query).await?;
+pub(super) async fn profile(State(app): State<Arc<App>>, Query(query): Query<SearchProfileParameters>) -> ApiResult {
+    let (sum, searched) = sum(&app, &query, PartRecords::Profiles).await?;
 
-    let respond = move || match query.text("format") {
-        "" | "json" => Ok(json(StatusCode::OK, &ProfileSearch { profile: sum.profile().flame_graph(), searched })),
-        // These formats cannot say that they hold only a part of the range.
-        "folded" | "pprof" if searched.has_more => {
+    let respond = move || match query.profiles.format {
+        None | Some(ProfileFormat::Json) => {
+            Ok(json(StatusCode::OK, &ProfileSearch { profile: sum.profile().flame_graph(), searched }))
+        }
+        // The other formats cannot say that they hold only a part of the range.
+        _ if searched.has_more => {
             Err(ApiError::bad("the time range was not read within wait_ms; narrow the range or raise wait_ms"))
         }
         format => encode_profile(sum.profile(), format),

@@ -2,12 +2,13 @@
 //! the method that finds the cause of an incident.
 
 use crate::api_error::{ApiError, json};
-use crate::query_string::Query;
+use crate::parameters::Query;
 use crate::{App, blocking, count, evidence, services};
+use api::parameters::{CountParameters, CountedRecords, Scope, SelectionParameters, ServicesParameters};
 use api::{CountGroup, SelectionResponse};
 use axum::extract::State;
 use axum::response::Response;
-use http::{StatusCode, Uri};
+use http::StatusCode;
 use model::sort::CompactSort;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,29 +19,40 @@ use view::{Selection, Suspect};
 const NAMES_MAX: usize = 4;
 /// From this number on, failed spans come before all others.
 const FAILED_MIN: u64 = 5;
-const GROUPS_MAX: &str = "5000";
+const GROUPS_MAX: usize = 5000;
 
 /// Returns the search that the selected spans match, apart from their service.
-fn search(query: &Query, min_ms: f64, max_ms: Option<f64>) -> String {
+fn search(query: &SelectionParameters, min_ms: f64, max_ms: Option<f64>) -> String {
     let terms = [
         // LogQL cannot be combined with other terms, and the name and the durations select nearly the same spans.
-        Some(query.text("q").trim()).filter(|q| !q.is_empty() && !q.starts_with(['{', '|'])).map(|q| format!("({q})")),
-        (query.text("status") == "error").then(|| "status=error".to_owned()),
+        Some(query.filter.q.trim()).filter(|q| !q.is_empty() && !q.starts_with(['{', '|'])).map(|q| format!("({q})")),
+        query.spans.status.map(|status| format!("status={}", status.word())),
         Some(format!("duration>={min_ms:.3}ms")),
         max_ms.map(|ms| format!("duration<{ms:.3}ms")),
     ];
     terms.into_iter().flatten().collect::<Vec<_>>().join(" ")
 }
 
-pub(super) async fn compare(State(app): State<Arc<App>>, uri: Uri) -> Result<Response, ApiError> {
-    let query = Query::parse(uri.query());
+pub(super) async fn compare(
+    State(app): State<Arc<App>>,
+    Query(query): Query<SelectionParameters>,
+) -> Result<Response, ApiError> {
     let now_ms = unix_ms();
-    let from_ms = query.number("from_ms")?.ok_or_else(|| ApiError::bad("from_ms is required"))?;
-    let range = from_ms..query.number("to_ms")?.unwrap_or(now_ms).max(from_ms);
-    let (min_ms, max_ms) = (query.number("min_ms")?.unwrap_or(0.0), query.number::<f64>("max_ms")?);
+    let from_ms = query.filter.from_ms.ok_or_else(|| ApiError::bad("from_ms is required"))?;
+    let range = from_ms..query.filter.to_ms.unwrap_or(now_ms).max(from_ms);
+    let (min_ms, max_ms) = (query.spans.min_ms.unwrap_or(0.0), query.max_ms);
 
     // A term for the maximum would make the count cover other spans than the heat map does, so it is applied to bands.
-    let asked = query.clone().with("records", "listed").with("by", "service,name,span.band").with("limit", GROUPS_MAX);
+    let asked = CountParameters {
+        records: Some(CountedRecords::Listed),
+        by: ["service", "name", "span.band"].map(str::to_owned).into(),
+        limit: Some(GROUPS_MAX),
+        filter: query.filter.clone(),
+        spans: query.spans.clone(),
+        wait_ms: query.wait_ms,
+        scope: query.scope,
+        ..CountParameters::default()
+    };
     let counted = count::groups(&app, asked).await?;
     let mut by_name: BTreeMap<(String, String, bool), u64> = BTreeMap::new();
     for CountGroup { values, count, failed, .. } in counted.groups {
@@ -64,11 +76,13 @@ pub(super) async fn compare(State(app): State<Arc<App>>, uri: Uri) -> Result<Res
     };
     let suspects = names.into_iter().take(NAMES_MAX).map(suspect).collect();
 
-    let evidence = evidence::fetch(&app, query.text("scope"), suspects).await?;
+    let scope = query.scope.unwrap_or(Scope::Cluster);
+    let evidence = evidence::fetch(&app, scope, suspects).await?;
     // The live figures know which service responds at an address, and the comparison works without them.
-    let scope =
-        Query::default().with("scope", Some(query.text("scope")).filter(|it| !it.is_empty()).unwrap_or("cluster"));
-    let counts = services::live(&app, &scope).await.map(|combined| combined.counts).unwrap_or_default();
+    let counts = services::live(&app, scope, &ServicesParameters::default())
+        .await
+        .map(|combined| combined.counts)
+        .unwrap_or_default();
     let differences = blocking(move || counts.differences(now_ms, &evidence)).await?;
     Ok(json(StatusCode::OK, &SelectionResponse { selected, compared, differences, searched: counted.searched }))
 }

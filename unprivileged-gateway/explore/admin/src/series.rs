@@ -5,13 +5,14 @@
 
 use crate::api_error::{ApiError, json, typed};
 use crate::explore::{search_permit, view};
-use crate::nodes::{Gathering, Scope, from_json};
-use crate::query_string::Query;
+use crate::nodes::{Gathering, from_json};
+use crate::parameters::Query;
 use crate::{App, blocking};
+use api::parameters::{Parameters, RangeParameters, Scope, SeriesParameters};
 use api::{RangeResponse, SeriesResponse};
 use axum::extract::State;
 use axum::response::Response;
-use http::{StatusCode, Uri};
+use http::StatusCode;
 use model::signal::Signal;
 use peers::query::Signals;
 use std::sync::Arc;
@@ -24,18 +25,17 @@ const SUM_ITEMS_MAX: usize = 16;
 
 type ApiResult = Result<Response, ApiError>;
 
-async fn others(app: &App, path: &str, query: &Query) -> Result<Option<Gathering>, ApiError> {
+async fn others(app: &App, scope: Option<Scope>, path: &str, query: &str) -> Option<Gathering> {
     let counted = Some(Signals::of(&[Signal::Metrics]));
-    Ok(Gathering::begin(app, Scope::of(query, Scope::Node)?, counted, path, query).await)
+    Gathering::begin(app, scope.unwrap_or(Scope::Node), counted, path, query).await
 }
 
-pub(super) async fn names(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
+pub(super) async fn names(State(app): State<Arc<App>>, Query(query): Query<SeriesParameters>) -> ApiResult {
     let view = view(&app)?;
-    let query = Query::parse(uri.query());
-    let limit = query.number("limit")?.unwrap_or(DEFAULT_NAMES).min(NAMES_MAX);
-    let others = others(&app, "/api/v1/series", &query).await?;
+    let limit = query.limit.unwrap_or(DEFAULT_NAMES).min(NAMES_MAX);
+    let others = others(&app, query.scope, "/api/v1/series", &query.encode()).await;
     let permit = search_permit(&app).await?;
-    let mut names = blocking(move || view.series_names(query.text("q"), query.text("service"), limit)).await?;
+    let mut names = blocking(move || view.series_names(&query.q, &query.service, limit)).await?;
     drop(permit);
     if let Some(mut others) = others {
         while let Some((more, _)) = others.next(from_json::<SeriesResponse>).await {
@@ -46,16 +46,16 @@ pub(super) async fn names(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
     Ok(json(StatusCode::OK, &names))
 }
 
-pub(super) async fn query_range(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
+pub(super) async fn query_range(State(app): State<Arc<App>>, Query(query): Query<RangeParameters>) -> ApiResult {
     let view = view(&app)?;
-    let query = Query::parse(uri.query());
     let range = range_query(&query)?;
-    let others = others(&app, "/api/v1/query_range", &query.clone().with("samples", SelectedSeries::VERSION)).await?;
+    let asked = RangeParameters { samples: SelectedSeries::VERSION.to_owned(), ..query.clone() }.encode();
+    let others = others(&app, query.scope, "/api/v1/query_range", &asked).await;
     let permit = search_permit(&app).await?;
     let selector = range.selector.clone();
     let mut selected = blocking(move || view.select_series(&selector)).await?;
     drop(permit);
-    match query.text("samples") {
+    match query.samples.as_str() {
         "" => {}
         SelectedSeries::VERSION => {
             return blocking(move || typed(StatusCode::OK, "application/msgpack", selected.encode())).await;
@@ -77,25 +77,20 @@ pub(super) async fn query_range(State(app): State<Arc<App>>, uri: Uri) -> ApiRes
     blocking(move || json(StatusCode::OK, &RangeResponse { nodes, ..selected.range(&range) })).await
 }
 
-fn range_query(query: &Query) -> Result<RangeQuery, ApiError> {
-    let rate = match query.text("rate") {
-        "" | "0" => false,
-        "1" => true,
-        _ => return Err(ApiError::bad("rate must be 0 or 1")),
-    };
+fn range_query(query: &RangeParameters) -> Result<RangeQuery, ApiError> {
     Ok(RangeQuery {
-        selector: Selector::parse(query.text("query")).map_err(|e| ApiError::bad(e.to_string()))?,
-        from_ms: query.number("from_ms")?,
-        to_ms: query.number("to_ms")?,
-        max_points: query.number("max_points")?.unwrap_or(DEFAULT_POINTS),
-        rate,
+        selector: Selector::parse(&query.query).map_err(|e| ApiError::bad(e.to_string()))?,
+        from_ms: query.from_ms,
+        to_ms: query.to_ms,
+        max_points: query.max_points.unwrap_or(DEFAULT_POINTS),
+        rate: query.rate,
         sum: sum(query)?,
     })
 }
 
-fn sum(query: &Query) -> Result<Option<Sum>, ApiError> {
-    let by = query.list("by");
-    let quantiles = query.list("quantiles");
+fn sum(query: &RangeParameters) -> Result<Option<Sum>, ApiError> {
+    let by = query.by.clone();
+    let quantiles = &query.quantiles;
     if by.len().max(quantiles.len()) > SUM_ITEMS_MAX {
         return Err(ApiError::bad(format!("by and quantiles may each have at most {SUM_ITEMS_MAX} items")));
     }
@@ -103,6 +98,6 @@ fn sum(query: &Query) -> Result<Option<Sum>, ApiError> {
     let quantiles: Option<Vec<f64>> = quantiles.iter().map(quantile).collect();
     let quantiles =
         quantiles.ok_or_else(|| ApiError::bad("quantiles must be numbers from 0 to 1, such as 0.5,0.99"))?;
-    let is_wanted = query.text("sum") == "1" || !by.is_empty() || !quantiles.is_empty();
+    let is_wanted = query.sum || !by.is_empty() || !quantiles.is_empty();
     Ok(is_wanted.then_some(Sum { by, quantiles }))
 }

@@ -4,13 +4,17 @@
 //! compared, or else the range and the equally long one before it.
 
 use crate::api_error::{ApiError, json};
-use crate::query_string::Query;
+use crate::parameters::Query;
 use crate::services::{self, Combined};
 use crate::{App, blocking, count, search};
+use api::parameters::{
+    ChangesParameters, CountParameters, CountedRecords, PartRecords, ProfileParameters, RecordFilter,
+    ReplicasParameters, RoundParameters, SearchProfileParameters, SumKind,
+};
 use api::{ChangesResponse, ComparedSide, ReplicasResponse, Searched};
 use axum::extract::State;
 use axum::response::Response;
-use http::{StatusCode, Uri};
+use http::StatusCode;
 use model::sort::CompactSort;
 use std::ops::Range;
 use std::sync::Arc;
@@ -20,7 +24,7 @@ use view::{Evidence, Observed, STATUS_KEYS, field_term};
 const DEFAULT_RANGE_MS: u64 = 15 * 60_000;
 const VERSION: &str = "service.version";
 /// The start of a version is known to this fraction of the range.
-const COLUMNS: &str = "240";
+const COLUMNS: u64 = 240;
 /// A shorter time in which only one version ran has too few records, and no whole profile.
 const ALONE_MS_MIN: u64 = 30_000;
 
@@ -41,27 +45,46 @@ impl Side {
     }
 }
 
-fn name(query: &Query) -> Result<&str, ApiError> {
-    let missing = || ApiError::bad("name is required; /api/v1/services lists the names");
-    Some(query.text("name")).filter(|name| !name.is_empty()).ok_or_else(missing)
-}
-
-fn range(query: &Query) -> Result<Range<u64>, ApiError> {
-    let to_ms = query.number("to_ms")?.unwrap_or(u64::MAX).min(unix_ms());
-    let from_ms = query.number("from_ms")?.unwrap_or(to_ms.saturating_sub(DEFAULT_RANGE_MS));
+fn range(query: &ReplicasParameters) -> Result<Range<u64>, ApiError> {
+    let to_ms = query.to_ms.unwrap_or(u64::MAX).min(unix_ms());
+    let from_ms = query.from_ms.unwrap_or(to_ms.saturating_sub(DEFAULT_RANGE_MS));
     if from_ms > to_ms { Err(ApiError::bad("from_ms is after to_ms, or in the future")) } else { Ok(from_ms..to_ms) }
 }
 
-/// Returns a query of the same nodes for a time range.
-fn within(query: &Query, range: &Range<u64>) -> Query {
-    let same = Query::default().with("scope", query.text("scope")).with("wait_ms", query.text("wait_ms"));
-    same.with("from_ms", &range.start.to_string()).with("to_ms", &range.end.to_string())
+/// Returns a count on the same nodes for a time range.
+fn within(query: &ReplicasParameters, range: &Range<u64>) -> CountParameters {
+    let filter = RecordFilter::between(range.start, range.end);
+    CountParameters { filter, scope: query.scope, wait_ms: query.wait_ms, ..CountParameters::default() }
+}
+
+/// Returns a search on the same nodes for the service's profiles in a time range.
+fn profiles_within(query: &ReplicasParameters, range: &Range<u64>) -> SearchProfileParameters {
+    let profiles = ProfileParameters {
+        service: query.name.clone(),
+        from_ms: Some(range.start),
+        to_ms: Some(range.end),
+        wait_ms: query.wait_ms,
+        ..ProfileParameters::default()
+    };
+    SearchProfileParameters { profiles, scope: query.scope }
+}
+
+fn requests_by(fields: &[&str], count: CountParameters) -> CountParameters {
+    let by = fields.iter().map(ToString::to_string).collect();
+    CountParameters { records: Some(CountedRecords::Requests), by, ..count }
 }
 
 /// Returns each version of the service with the time of its requests, in the order in which they began.
-async fn versions(app: &App, query: &Query, range: &Range<u64>) -> Result<Vec<(String, Range<u64>)>, ApiError> {
-    let asked = within(query, range).with("records", "requests").with("service", name(query)?);
-    let counted = count::groups(app, asked.with("by", VERSION).with("columns", COLUMNS)).await?;
+async fn versions(
+    app: &App,
+    query: &ReplicasParameters,
+    range: &Range<u64>,
+) -> Result<Vec<(String, Range<u64>)>, ApiError> {
+    let mut asked = requests_by(&[VERSION], within(query, range));
+    asked.filter.service.clone_from(&query.name);
+    asked.columns = Some(COLUMNS);
+    let counted = count::groups(app, asked).await?;
+
     let time = |column: usize| (counted.t0_ms + column as u64 * counted.step_ms).clamp(range.start, range.end);
     let mut versions = Vec::new();
     for group in &counted.groups {
@@ -78,8 +101,11 @@ async fn versions(app: &App, query: &Query, range: &Range<u64>) -> Result<Vec<(S
 }
 
 /// Returns `None` if no version is asked for, and the range has fewer than two.
-fn sides_of_versions(query: &Query, versions: &[(String, Range<u64>)]) -> Result<Option<[Side; 2]>, ApiError> {
-    let wanted = ["before_version", "version"].map(|key| query.text(key));
+fn sides_of_versions(
+    query: &ChangesParameters,
+    versions: &[(String, Range<u64>)],
+) -> Result<Option<[Side; 2]>, ApiError> {
+    let wanted = [query.before_version.as_str(), query.version.as_str()];
     let find = |wanted: &str, other: &str| match wanted {
         "" => versions.iter().rfind(|(version, _)| version != other),
         _ => versions.iter().find(|(version, _)| version == wanted && version != other),
@@ -114,21 +140,23 @@ fn sides_of_versions(query: &Query, versions: &[(String, Range<u64>)]) -> Result
     Ok(Some([side(earlier, &later.1), side(later, &earlier.1)]))
 }
 
-async fn sides(app: &App, query: &Query) -> Result<[Side; 2], ApiError> {
-    let range = range(query)?;
+async fn sides(app: &App, query: &ChangesParameters) -> Result<[Side; 2], ApiError> {
+    let range = range(&query.service)?;
     let length_ms = range.end - range.start;
-    let earlier = match query.number::<u64>("before_from_ms")? {
+    let earlier = match query.before_from_ms {
         Some(from_ms) => {
-            query.refuse(&["version", "before_version"], "cannot be combined with before_from_ms")?;
-            let to_ms = query.number("before_to_ms")?.unwrap_or(from_ms.saturating_add(length_ms)).min(unix_ms());
+            if !query.version.is_empty() || !query.before_version.is_empty() {
+                return Err(ApiError::bad("a version cannot be combined with before_from_ms"));
+            }
+            let to_ms = query.before_to_ms.unwrap_or(from_ms.saturating_add(length_ms)).min(unix_ms());
             if from_ms > to_ms {
                 return Err(ApiError::bad("before_from_ms is after before_to_ms, or in the future"));
             }
             from_ms..to_ms
         }
+        None if query.before_to_ms.is_some() => return Err(ApiError::bad("before_to_ms needs before_from_ms")),
         None => {
-            query.refuse(&["before_to_ms"], "needs before_from_ms")?;
-            if let Some(sides) = sides_of_versions(query, &versions(app, query, &range).await?)? {
+            if let Some(sides) = sides_of_versions(query, &versions(app, &query.service, &range).await?)? {
                 return Ok(sides);
             }
             range.start.saturating_sub(length_ms + 1)..range.start.saturating_sub(1)
@@ -138,22 +166,28 @@ async fn sides(app: &App, query: &Query) -> Result<[Side; 2], ApiError> {
 }
 
 /// Reads one side, and adds what it lacks to `searched`. The result has no name if the service has no records.
-async fn observe(app: &App, query: &Query, side: &Side, searched: &mut Searched) -> Result<Observed, ApiError> {
-    let name = name(query)?.to_owned();
+async fn observe(
+    app: &App,
+    query: &ReplicasParameters,
+    side: &Side,
+    searched: &mut Searched,
+) -> Result<Observed, ApiError> {
+    let name = query.name.clone();
     let others = side.other_versions.iter().map(|version| format!("NOT {}", field_term(VERSION, version)));
     let terms: Vec<String> = [field_term("service", &name)].into_iter().chain(others).collect();
-    let records = within(query, &side.range).with("q", &terms.join(" "));
+    let mut records = RoundParameters { count: within(query, &side.range), ..RoundParameters::default() };
+    records.count.filter.q = terms.join(" ");
     let Combined { counts, period, .. } =
-        services::of_range(app, &records.clone().with("name", &name), side.range.start).await?;
+        services::of_range(app, RoundParameters { name: name.clone(), ..records.clone() }).await?;
     let of_services = period.searched.unwrap_or_default();
     if searched.nodes.is_empty() {
         searched.nodes.clone_from(&of_services.nodes);
     }
     searched.add(&of_services);
-    let by_status = records.clone().with("records", "requests").with("by", &STATUS_KEYS.join(","));
+    let by_status = requests_by(&STATUS_KEYS, records.count.clone());
     let statuses = count::groups(app, by_status).await?.groups.into_iter();
     let statuses = statuses.filter_map(|it| Some((it.values.into_iter().find(|value| !value.is_empty())?, it.count)));
-    let (lines, of_lines) = count::total(app, &records.with("sums", "patterns")).await?;
+    let (lines, of_lines) = count::total(app, &RoundParameters { sums: Some(SumKind::Patterns), ..records }).await?;
     searched.has_more |= of_lines.has_more;
     let mut observed = Observed {
         seconds: period.to_ms.saturating_sub(period.from_ms) as f64 / 1e3,
@@ -163,8 +197,10 @@ async fn observe(app: &App, query: &Query, side: &Side, searched: &mut Searched)
     };
     let mut profiles = None;
     if !side.profiled.is_empty() {
-        let asked = within(query, &side.profiled).with("service", &name).with("condensed", "1");
-        let (sum, of_profiles) = search::sum(app, &asked.with("records", "profiles").with("timeline", "1")).await?;
+        let mut asked = profiles_within(query, &side.profiled);
+        asked.profiles.condensed = true;
+        asked.profiles.timeline = true;
+        let (sum, of_profiles) = search::sum(app, &asked, PartRecords::Profiles).await?;
         searched.add_failures(&of_profiles);
         profiles = Some(sum);
     }
@@ -195,17 +231,18 @@ fn notes(sides: &[Side; 2], observed: &[Observed; 2]) -> Vec<String> {
     vec![note.to_owned()]
 }
 
-pub(super) async fn changes(State(app): State<Arc<App>>, uri: Uri) -> Result<Response, ApiError> {
-    let query = Query::parse(uri.query());
-    name(&query)?;
+pub(super) async fn changes(
+    State(app): State<Arc<App>>,
+    Query(query): Query<ChangesParameters>,
+) -> Result<Response, ApiError> {
     let sides = sides(&app, &query).await?;
     let mut searched = Searched::default();
-    let before = observe(&app, &query, &sides[0], &mut searched).await?;
-    let after = observe(&app, &query, &sides[1], &mut searched).await?;
+    let before = observe(&app, &query.service, &sides[0], &mut searched).await?;
+    let after = observe(&app, &query.service, &sides[1], &mut searched).await?;
     let observed = [before, after];
     if observed.iter().all(|side| side.page.summary.name.is_empty()) {
         let unknown = view::UnknownService::Name { nearest: None };
-        return Err(services::missing(&query.with("from_ms", "0"), unknown, &searched.nodes));
+        return Err(services::missing(&query.service.name, "", false, unknown, &searched.nodes));
     }
     let notes = notes(&sides, &observed);
     let [before, after] = [0, 1].map(|at| ComparedSide {
@@ -220,11 +257,12 @@ pub(super) async fn changes(State(app): State<Arc<App>>, uri: Uri) -> Result<Res
     Ok(json(StatusCode::OK, &ChangesResponse { before, after, figures, changes, notes, searched }))
 }
 
-pub(super) async fn replicas(State(app): State<Arc<App>>, uri: Uri) -> Result<Response, ApiError> {
-    let query = Query::parse(uri.query());
+pub(super) async fn replicas(
+    State(app): State<Arc<App>>,
+    Query(query): Query<ReplicasParameters>,
+) -> Result<Response, ApiError> {
     let range = range(&query)?;
-    let asked = within(&query, &range).with("service", name(&query)?).with("records", "processes");
-    let (mut sum, searched) = search::sum(&app, &asked).await?;
+    let (mut sum, searched) = search::sum(&app, &profiles_within(&query, &range), PartRecords::Processes).await?;
     let replicas = blocking(move || sum.replicas(range.start, range.end)).await?;
     Ok(json(StatusCode::OK, &ReplicasResponse { replicas, searched }))
 }

@@ -5,23 +5,26 @@
 //! begins at `from_ms`. Limitation: the positions of all nodes must fit into a request, which allows some 300 nodes.
 
 use crate::api_error::{ApiError, json};
-use crate::explore::{encode_profile, profile_query};
-use crate::nodes::{Gathering, Scope, from_json};
-use crate::query_string::Query;
-use crate::search::records;
+use crate::explore::{encode_profile, filter, profile_query, trace_query};
+use crate::nodes::{Gathering, from_json};
+use crate::parameters::Query;
 use crate::{App, blocking};
 use api::StoredPage;
+use api::parameters::{
+    ArrivalPage, Parameters, Scope, StoredLogsParameters, StoredProfileParameters, StoredSpansParameters,
+};
 use axum::extract::State;
 use axum::response::Response;
-use http::{StatusCode, Uri};
+use http::StatusCode;
 use model::signal::Signal;
 use model::sort::CompactSort;
 use peers::query::Signals;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use view::SpanChoice;
 use view::disk::arrival::{self, ReadError};
-use view::disk::{Paging, Request, Storage};
+use view::disk::{Paging, Records, Request, SpanDetail, Storage};
 
 /// A position is `NODE~CURSOR`, where the node is named by this many digits of its ID. Positions are joined by `_`.
 const ID_DIGITS: usize = 10;
@@ -63,9 +66,9 @@ fn positions(cursor: &str) -> impl Iterator<Item = (&str, &str)> {
 }
 
 /// Returns this node's page. With the parameter `positions`, its `next` is a position.
-async fn own_page(app: &App, query: &Query) -> Result<Page, ApiError> {
+async fn own_page(app: &App, records: Records, query: &ArrivalPage) -> Result<Page, ApiError> {
     let id: String = app.parts.node.id.chars().take(ID_DIGITS).collect();
-    let cursor = query.text("cursor");
+    let cursor = query.cursor.as_str();
     let own = if cursor.contains('~') {
         positions(cursor).find(|(node, _)| *node == id).unwrap_or_default().1
     } else {
@@ -73,9 +76,9 @@ async fn own_page(app: &App, query: &Query) -> Result<Page, ApiError> {
     };
     let own = (!own.is_empty()).then(|| own.parse()).transpose();
     let own = own.map_err(|()| ApiError::bad("cursor must be the `next` of an earlier page"))?;
-    let request = Request { records: records(app, query)?, paging: Paging::default(), node: String::new(), view: None };
+    let request = Request { records, paging: Paging::default(), node: String::new(), view: None };
     let mut page = read(app, move |storage| arrival::page(storage, &request, own)).await?;
-    if !query.text("positions").is_empty() {
+    if query.positions {
         page.next = format!("{id}~{}", page.next);
     }
     Ok(page)
@@ -88,23 +91,26 @@ struct Timed<'a> {
     ts_ns: &'a str,
 }
 
-async fn page(app: &App, uri: &Uri, signal: Signal, kind: &str) -> ApiResult {
-    let query = Query::parse(uri.query()).with("records", kind);
-    let has_positions = query.text("cursor").is_empty() || query.text("cursor").contains('~');
+/// `filters` are the parameters from which another node derives the same `records`.
+async fn page(app: &App, path: &str, filters: &str, records: Records, query: ArrivalPage) -> ApiResult {
+    let has_positions = query.cursor.is_empty() || query.cursor.contains('~');
     // A cursor without positions was made for this node alone.
-    let scope = if has_positions { Scope::of(&query, Scope::Node)? } else { Scope::Node };
-    let asked = query.clone().with("positions", "1");
-    let Some(mut others) = Gathering::begin(app, scope, Some(Signals::of(&[signal])), uri.path(), &asked).await else {
-        if query.text("positions").is_empty() {
-            require(app, signal)?;
+    let scope = if has_positions { query.scope.unwrap_or(Scope::Node) } else { Scope::Node };
+    let asked = ArrivalPage { positions: true, ..query.clone() };
+    let forwarded = format!("{}&{filters}", asked.encode());
+    let counted = Some(Signals::of(&[records.signal()]));
+    let Some(mut others) = Gathering::begin(app, scope, counted, path, &forwarded).await else {
+        if !query.positions {
+            require(app, records.signal())?;
         }
         // A node that is alone now may be joined by others.
-        return Ok(json(StatusCode::OK, &own_page(app, if scope == Scope::Node { &query } else { &asked }).await?));
+        let page = own_page(app, records, if scope == Scope::Node { &query } else { &asked }).await?;
+        return Ok(json(StatusCode::OK, &page));
     };
-    let mut page = own_page(app, &asked).await?;
+
+    let mut page = own_page(app, records, &asked).await?;
     let owned = |(node, cursor): (&str, &str)| (node.to_owned(), cursor.to_owned());
-    let mut next: BTreeMap<String, String> =
-        positions(query.text("cursor")).chain(positions(&page.next)).map(owned).collect();
+    let mut next: BTreeMap<String, String> = positions(&query.cursor).chain(positions(&page.next)).map(owned).collect();
     let mut responding: Vec<String> = positions(&page.next).map(|(node, _)| node.to_owned()).collect();
     while let Some((more, _)) = others.next(from_json::<Page>).await {
         responding.extend(positions(&more.next).map(|(node, _)| node.to_owned()));
@@ -139,17 +145,21 @@ fn cursor_of(mut positions: BTreeMap<String, String>, responding: &[String]) -> 
     Some(text(&positions)).filter(|text| text.len() <= CURSOR_BYTES_MAX).ok_or_else(too_many)
 }
 
-pub(super) async fn logs(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
-    page(&app, &uri, Signal::Logs, "lines").await
+pub(super) async fn logs(State(app): State<Arc<App>>, Query(mut query): Query<StoredLogsParameters>) -> ApiResult {
+    let records = Records::Lines { filter: filter(&query.filter, &query.lines)?, with_context: query.context };
+    let position = std::mem::take(&mut query.page);
+    page(&app, "/api/v1/stored/logs", &query.encode(), records, position).await
 }
 
-pub(super) async fn spans(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
-    page(&app, &uri, Signal::Traces, "spans").await
+pub(super) async fn spans(State(app): State<Arc<App>>, Query(mut query): Query<StoredSpansParameters>) -> ApiResult {
+    let spans = trace_query(&query.filter, &query.spans, SpanChoice::Listed);
+    let records = Records::Spans { query: spans, trace_ids: query.trace_ids.clone(), detail: SpanDetail::Whole };
+    let position = std::mem::take(&mut query.page);
+    page(&app, "/api/v1/stored/spans", &query.encode(), records, position).await
 }
 
-pub(super) async fn profile(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
-    let query = Query::parse(uri.query());
-    let search = profile_query(&app, &query)?;
+pub(super) async fn profile(State(app): State<Arc<App>>, Query(query): Query<StoredProfileParameters>) -> ApiResult {
+    let search = profile_query(&app, &query.profiles);
     require(&app, Signal::Profiles)?;
-    read(&app, move |storage| Ok(encode_profile(arrival::profile(storage, &search)?, query.text("format")))).await?
+    read(&app, move |storage| Ok(encode_profile(arrival::profile(storage, &search)?, query.profiles.format))).await?
 }

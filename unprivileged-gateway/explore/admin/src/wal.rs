@@ -3,8 +3,9 @@
 //! [`WalAdmin`] does the work, on a blocking thread because it reads from disk.
 
 use crate::api_error::{ApiError, json};
-use crate::query_string::Query;
+use crate::parameters::Query;
 use crate::{App, blocking};
+use api::parameters::{ExportParameters, PurgeParameters, QuarantineParameters, QuarantineSelection, ReplayParameters};
 use api::{
     ExportResponse, ForgetResponse, PurgeResponse, QuarantineItemResponse, QuarantineReplayResponse,
     QuarantineResponse, ReplayResponse, SetAsideResponse, VerifyResponse, WalStatsResponse,
@@ -91,57 +92,54 @@ async fn run_blocking<T: Serialize + Send + 'static>(
     Ok(json(StatusCode::OK, &value))
 }
 
-pub(super) async fn stats(State(app): State<Arc<App>>) -> ApiResult {
+pub(super) async fn stats(State(app): State<Arc<App>>, _: Query<()>) -> ApiResult {
     run_blocking(&app, |service| service.stats()).await
 }
 
-pub(super) async fn quarantine(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
-    let query = Query::parse(uri.query());
-    let limit = query.number("limit")?.unwrap_or(DEFAULT_ROWS).clamp(1, ROWS_MAX);
-    let before = query.number("before")?;
-    run_blocking(&app, move |service| service.quarantine(limit, before)).await
+pub(super) async fn quarantine(State(app): State<Arc<App>>, Query(query): Query<QuarantineParameters>) -> ApiResult {
+    let limit = query.limit.unwrap_or(DEFAULT_ROWS).clamp(1, ROWS_MAX);
+    run_blocking(&app, move |service| service.quarantine(limit, query.before)).await
 }
 
-pub(super) async fn quarantined(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
+pub(super) async fn quarantined(State(app): State<Arc<App>>, _: Query<()>, uri: Uri) -> ApiResult {
     let id =
         last_segment(&uri).parse().map_err(|_| ApiError::missing("the ID of a quarantined item must be a number"))?;
     run_blocking(&app, move |service| service.quarantined(id)).await
 }
 
-pub(super) async fn set_aside(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
+pub(super) async fn set_aside(State(app): State<Arc<App>>, _: Query<()>, uri: Uri) -> ApiResult {
     let id = DestinationId::new(&path_segment(&uri, 1), &last_segment(&uri));
     run_blocking(&app, move |service| service.set_aside(&id)).await
 }
 
-pub(super) async fn replay(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
-    let query = Query::parse(uri.query());
+pub(super) async fn replay(State(app): State<Arc<App>>, Query(query): Query<ReplayParameters>, uri: Uri) -> ApiResult {
     let id = DestinationId::new(&path_segment(&uri, 1), &last_segment(&uri));
-    let only_signal = match query.text("signal") {
+    let only_signal = match query.signal.as_str() {
         "" => None,
         name => Some(Signal::ALL.into_iter().find(|signal| signal.name() == name).ok_or_else(|| {
             ApiError::bad("signal must be logs, traces, metrics or profiles, or be omitted".to_owned())
         })?),
     };
-    let at =
-        |key, absent| Ok::<u64, ApiError>(query.number(key)?.map_or(absent, |ms: u64| ms.saturating_mul(1_000_000)));
-    let range = TimeRange { from: at("from", 0)?, to: at("to", now_ns())? };
+    let [from, to] = [query.from, query.to].map(|ms| Some(ms?.saturating_mul(1_000_000)));
+    let range = TimeRange { from: from.unwrap_or(0), to: to.unwrap_or_else(now_ns) };
     run_blocking(&app, move |service| service.replay(&id, only_signal, range)).await
 }
 
-pub(super) async fn replay_quarantine(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
-    let selection = selection(&Query::parse(uri.query()))?;
+pub(super) async fn replay_quarantine(
+    State(app): State<Arc<App>>,
+    Query(query): Query<QuarantineSelection>,
+) -> ApiResult {
+    let selection = selection(&query)?;
     run_blocking(&app, move |service| service.replay_quarantine(&selection)).await
 }
 
-pub(super) async fn purge_quarantine(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
-    let query = Query::parse(uri.query());
-    let selection = selection(&query)?;
-    let is_confirmed = query.text("confirm") == "true";
-    run_blocking(&app, move |service| service.purge_quarantine(&selection, is_confirmed)).await
+pub(super) async fn purge_quarantine(State(app): State<Arc<App>>, Query(query): Query<PurgeParameters>) -> ApiResult {
+    let selection = selection(&query.items)?;
+    run_blocking(&app, move |service| service.purge_quarantine(&selection, query.confirm)).await
 }
 
-fn selection(query: &Query) -> Result<Selection, ApiError> {
-    let destination = match query.text("destination") {
+fn selection(query: &QuarantineSelection) -> Result<Selection, ApiError> {
+    let destination = match query.destination.as_str() {
         "" => None,
         text => {
             let (kind, name) = text
@@ -150,7 +148,7 @@ fn selection(query: &Query) -> Result<Selection, ApiError> {
             Some(DestinationId::new(kind, name))
         }
     };
-    Ok(Selection { destination, id: query.number("id")? })
+    Ok(Selection { destination, id: query.id })
 }
 
 /// Returns a segment of the path, counted from the end.
@@ -162,13 +160,13 @@ pub(super) fn last_segment(uri: &Uri) -> String {
     path_segment(uri, 0)
 }
 
-pub(super) async fn export(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
+pub(super) async fn export(State(app): State<Arc<App>>, Query(query): Query<ExportParameters>, uri: Uri) -> ApiResult {
     let log = last_segment(&uri);
-    let from = Query::parse(uri.query()).number("from")?.unwrap_or(0);
+    let from = query.from.unwrap_or(0);
     run_blocking(&app, move |service| service.export(&log, from)).await
 }
 
-pub(super) async fn verify(State(app): State<Arc<App>>) -> ApiResult {
+pub(super) async fn verify(State(app): State<Arc<App>>, _: Query<()>) -> ApiResult {
     run_blocking(&app, |service| service.verify()).await
 }
 

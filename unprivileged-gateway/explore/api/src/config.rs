@@ -1,6 +1,5 @@
 //! The active configuration, previews of another one, and the process log.
 
-pub use ipc::no_break_space;
 use std::collections::BTreeMap;
 
 serializable!(

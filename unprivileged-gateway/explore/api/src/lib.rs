@@ -8,7 +8,8 @@
 //!
 //! # Where to start
 //!
-//! A new route needs its types in this crate, a row in `openapi/routes.rs`, and an entry in the router of `admin`.
+//! A new route needs its types and its [`parameters`] in this crate, a row in `openapi/routes.rs`, and an entry in the
+//! router of `admin`.
 
 /// Derives the traits that every type of the API has. Only tests compile the schemas.
 macro_rules! serializable {
@@ -36,6 +37,7 @@ mod logs;
 mod metrics;
 #[cfg(test)]
 mod openapi;
+pub mod parameters;
 mod probe;
 mod profiles;
 mod quarantine;

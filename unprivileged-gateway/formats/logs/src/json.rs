@@ -56,6 +56,11 @@ impl<'a> Value<'a> {
         self.kind == Kind::Word && self.raw == b"null"
     }
 
+    /// Whether it has no quotes, and neither is a literal of JSON nor begins as a number.
+    pub(crate) fn is_invalid_word(self) -> bool {
+        self.kind == Kind::Word && !matches!(self.raw, b"true" | b"false" | b"null" | [b'-' | b'0'..=b'9', ..])
+    }
+
     /// Returns the text of the value without decoding it.
     pub fn raw(self) -> &'a [u8] {
         self.raw

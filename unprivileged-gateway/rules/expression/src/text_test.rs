@@ -78,6 +78,16 @@ pub(crate) fn duration_ns(mut rest: &str) -> Option<i64> {
     sum
 }
 
+/// Reads a duration as Go does, which allows a sign and `0`, but no space.
+pub(crate) fn go_duration_ns(text: &str) -> Option<i64> {
+    if text.contains(char::is_whitespace) {
+        return None;
+    }
+    let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
+    let ns = if unsigned == "0" { 0 } else { duration_ns(unsigned)? };
+    Some(if text.starts_with('-') { -ns } else { ns })
+}
+
 impl Quantity {
     /// Reads `500`, `-0.5`, `1e3` or a duration.
     pub fn read(text: &str) -> Option<Quantity> {

@@ -82,7 +82,6 @@ pub mod yaml_reader;
 mod yaml_tree;
 pub mod yaml_writer;
 
-pub use api::no_break_space;
 pub use azure::{AzureAd, AzureApplication, AzureCloud, AzureIdentity, ManagedIdentity, WorkloadIdentity};
 pub use cluster::{Advertise, CLUSTER_PORT, Cluster, HAND_OVER_PORT, Seed, SeedKind, Transport};
 pub use conditions::{Condition, Conditions};
@@ -98,6 +97,7 @@ pub use destination_kind::{DestinationKind, DestinationRef, DestinationSettings,
 pub use edge::{Congestion, EDGE_PORT, EdgeDestination, EdgeJoin, EdgeReceiver, EdgeTransport};
 pub use file_version::FileVersion;
 pub use finding::{Finding, Findings, Severity};
+pub use ipc::no_break_space;
 pub use kubernetes::{AnnotatedPods, Api, Kubernetes, Monitors, is_namespace};
 pub use kubernetes_job::{AttachMetadata, KubernetesJob, Role, RoleObjects, RoleSelector};
 pub use label_selector::LabelSelector;

@@ -5,9 +5,9 @@
 
 use super::{TargetsQuery, list_targets};
 use crate::api_error::ApiError;
-use crate::nodes::{Gathering, InvalidResponse, Scope, from_json};
-use crate::query_string::Query;
+use crate::nodes::{Gathering, InvalidResponse, from_json};
 use crate::{App, blocking};
+use api::parameters::{Parameters, Scope, TargetState, TargetsParameters};
 use api::{ScrapeJob, TargetsData, TargetsResponse};
 use model::sort::CompactSort;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,26 +19,30 @@ const ROWS_MAX: usize = 1000;
 
 /// Applies the parameters of the second request. The rows begin at the node `first` with its `offset`, and end at the
 /// node `last` after `last_limit` of its targets.
-pub(super) fn narrow(filter: &mut TargetsQuery, query: &Query, node: &str) -> Result<(), ApiError> {
-    let first = query.text("first");
-    let last = query.text("last");
+pub(super) fn narrow(filter: &mut TargetsQuery, query: &TargetsParameters, node: &str) {
+    let first = query.first.as_str();
+    let last = query.last.as_str();
     if first.is_empty() {
-        return Ok(());
+        return;
     }
     if node != first {
         filter.offset = 0;
     }
     if node == last {
-        filter.limit = filter.limit.min(query.number("last_limit")?.unwrap_or(0));
+        filter.limit = filter.limit.min(query.last_limit.unwrap_or(0));
     } else if node < first || node > last {
         filter.limit = 0;
     }
-    Ok(())
 }
 
 /// Returns the parameters that [`narrow`] reads, for the number of matching targets of each node.
-fn page_query(query: Query, totals: &BTreeMap<String, usize>, offset: usize, limit: usize) -> Query {
-    let mut query = query.with("limit", &limit.to_string());
+fn page_query(
+    query: TargetsParameters,
+    totals: &BTreeMap<String, usize>,
+    offset: usize,
+    limit: usize,
+) -> TargetsParameters {
+    let mut query = TargetsParameters { limit: Some(limit), ..query };
     let mut start = 0;
     let end = offset.saturating_add(limit);
     for (node, total) in totals {
@@ -46,19 +50,21 @@ fn page_query(query: Query, totals: &BTreeMap<String, usize>, offset: usize, lim
         let to = end.min(start.saturating_add(*total));
         if from < to {
             if from == offset {
-                query = query.with("first", node).with("offset", &(offset - start).to_string());
+                query.first.clone_from(node);
+                query.offset = Some(offset - start);
             }
-            query = query.with("last", node).with("last_limit", &(to - from).to_string());
+            query.last.clone_from(node);
+            query.last_limit = Some(to - from);
         }
         start = start.saturating_add(*total);
     }
     query
 }
 
-async fn own(app: &App, query: &Query) -> Result<TargetsData, ApiError> {
+async fn own(app: &App, query: &TargetsParameters) -> Result<TargetsData, ApiError> {
     let targets = app.parts.targets.clone();
     let node: Arc<str> = app.parts.node.name.as_str().into();
-    let filter = TargetsQuery::parse(query, &node)?;
+    let filter = TargetsQuery::new(query, &node);
     // Serialising masks the labels.
     let masked = blocking(move || serde_json::to_vec(&list_targets(&targets, &filter, &node))).await?;
     from_json(&masked.unwrap_or_default()).map_err(|error| ApiError::busy(error.to_string()))
@@ -69,10 +75,14 @@ fn parse(body: &[u8]) -> Result<TargetsData, InvalidResponse> {
 }
 
 /// Returns `None` if the request covers no other node.
-pub(super) async fn list(app: &App, query: &Query, filter: &TargetsQuery) -> Result<Option<TargetsData>, ApiError> {
-    let scope = Scope::of(query, Scope::Node)?;
-    let query = query.clone().with("first", "").with("limit", "0");
-    let Some(mut others) = Gathering::begin(app, scope, None, PATH, &query).await else { return Ok(None) };
+pub(super) async fn list(
+    app: &App,
+    query: &TargetsParameters,
+    filter: &TargetsQuery,
+) -> Result<Option<TargetsData>, ApiError> {
+    let scope = query.scope.unwrap_or(Scope::Node);
+    let query = TargetsParameters { limit: Some(0), ..query.clone() };
+    let Some(mut others) = Gathering::begin(app, scope, None, PATH, &query.encode()).await else { return Ok(None) };
     let mut sum = own(app, &query).await?;
     let mut totals = BTreeMap::from([(app.parts.node.name.clone(), sum.total)]);
     while let Some((other, _)) = others.next(parse).await {
@@ -83,8 +93,8 @@ pub(super) async fn list(app: &App, query: &Query, filter: &TargetsQuery) -> Res
 
     let limit = filter.limit.min(ROWS_MAX);
     let query = page_query(query, &totals, filter.offset, limit);
-    let has_dropped = filter.state != "active" && !sum.dropped_target_counts.is_empty();
-    if query.text("first").is_empty() && !has_dropped {
+    let has_dropped = filter.state != TargetState::Active && !sum.dropped_target_counts.is_empty();
+    if query.first.is_empty() && !has_dropped {
         return Ok(Some(sum));
     }
     let mut seen = BTreeSet::new();
@@ -99,7 +109,7 @@ pub(super) async fn list(app: &App, query: &Query, filter: &TargetsQuery) -> Res
         sum.dropped_targets.extend(new.take(space));
     };
     add_rows(&mut sum, own(app, &query).await?);
-    if let Some(mut others) = Gathering::begin(app, scope, None, PATH, &query).await {
+    if let Some(mut others) = Gathering::begin(app, scope, None, PATH, &query.encode()).await {
         while let Some((page, _)) = others.next(parse).await {
             add_rows(&mut sum, page);
         }
@@ -149,9 +159,9 @@ mod tests {
         let rows = |(node, total): (&String, &usize)| (0..*total).map(|row| format!("{node}{row}")).collect::<Vec<_>>();
         let all: Vec<String> = totals.iter().flat_map(rows).collect();
         for (offset, limit) in (0..9).flat_map(|offset| (1..11).map(move |limit| (offset, limit))) {
-            let query = page_query(Query::default(), &totals, offset, limit);
+            let query = page_query(TargetsParameters::default(), &totals, offset, limit);
             let page = totals.iter().flat_map(|node| {
-                let filter = TargetsQuery::parse(&query, node.0).unwrap();
+                let filter = TargetsQuery::new(&query, node.0);
                 rows(node).into_iter().skip(filter.offset).take(filter.limit)
             });
             assert_eq!(page.collect::<Vec<_>>(), all[offset..all.len().min(offset + limit)], "{offset} {limit}");

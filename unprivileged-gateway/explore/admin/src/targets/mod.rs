@@ -7,8 +7,9 @@
 mod combined;
 
 use crate::api_error::{ApiError, json};
-use crate::query_string::Query;
+use crate::parameters::Query;
 use crate::{App, blocking};
+use api::parameters::{TargetHealth, TargetParameters, TargetState, TargetsParameters};
 use api::{
     DroppedTarget, RelabelingResponse, RelabelingStep, ScrapeJob, Target, TargetCounts, TargetResponse, TargetsData,
     TargetsResponse,
@@ -17,7 +18,7 @@ use axum::extract::State;
 use axum::response::Response;
 use config::{MASK, PARAMETER_LABEL_PREFIX, SecretMask};
 use discovery::{Dropped, Job};
-use http::{StatusCode, Uri};
+use http::StatusCode;
 use model::labels::Labels;
 use scrape::{ActiveTarget, LastScrape, Targets};
 use serde::ser::{Serialize, Serializer};
@@ -52,13 +53,12 @@ fn shown_value<'a>(name: &str, value: &'a str) -> Cow<'a, str> {
     }
 }
 
-/// The query parameters. An empty string means no filter.
+/// The rows that this node lists.
 struct TargetsQuery {
-    /// One of `active`, `dropped` and `any`.
-    state: String,
+    state: TargetState,
+    /// An empty string selects all jobs.
     pool: String,
-    /// One of `up`, `down` and `unknown`.
-    health: String,
+    health: Option<TargetHealth>,
     /// Every word must occur in the labels, the URL or the error.
     words: Vec<String>,
     limit: usize,
@@ -66,29 +66,27 @@ struct TargetsQuery {
 }
 
 impl TargetsQuery {
-    fn parse(query: &Query, node: &str) -> Result<TargetsQuery, ApiError> {
-        let one_of = |key: &str, words: &[&str]| match query.text(key) {
-            text if text.is_empty() || words.contains(&text) => Ok(text.to_owned()),
-            _ => Err(ApiError::bad(format!("{key} must be one of {}, or be omitted", words.join(", ")))),
-        };
+    fn new(query: &TargetsParameters, node: &str) -> TargetsQuery {
         let mut filter = TargetsQuery {
-            state: one_of("state", &["active", "dropped", "any"])?,
-            pool: query.text("scrapePool").to_owned(),
-            health: one_of("health", &["up", "down", "unknown"])?,
-            words: query.text("search").to_lowercase().split_whitespace().map(str::to_owned).collect(),
-            limit: query.number("limit")?.unwrap_or(ROWS_MAX).min(ROWS_MAX),
-            offset: query.number("offset")?.unwrap_or(0),
+            state: query.state.unwrap_or(TargetState::Any),
+            pool: query.pool.clone(),
+            health: query.health,
+            words: query.search.to_lowercase().split_whitespace().map(str::to_owned).collect(),
+            limit: query.limit.unwrap_or(ROWS_MAX).min(ROWS_MAX),
+            offset: query.offset.unwrap_or(0),
         };
-        combined::narrow(&mut filter, query, node)?;
-        Ok(filter)
+        combined::narrow(&mut filter, query, node);
+        filter
     }
 }
 
-pub(super) async fn targets(State(app): State<Arc<App>>, uri: Uri) -> Result<Response, ApiError> {
-    let query = Query::parse(uri.query());
+pub(super) async fn targets(
+    State(app): State<Arc<App>>,
+    Query(query): Query<TargetsParameters>,
+) -> Result<Response, ApiError> {
     let targets = app.parts.targets.clone();
     let node: Arc<str> = app.parts.node.name.as_str().into();
-    let filter = TargetsQuery::parse(&query, &node)?;
+    let filter = TargetsQuery::new(&query, &node);
     if let Some(data) = combined::list(&app, &query, &filter).await? {
         return blocking(move || json(StatusCode::OK, &TargetsResponse { status: "success".into(), data })).await;
     }
@@ -102,19 +100,21 @@ pub(super) async fn targets(State(app): State<Arc<App>>, uri: Uri) -> Result<Res
 }
 
 /// Returns the active target that the `scrapePool` and `key` parameters identify.
-fn find_target(app: &App, uri: &Uri) -> Result<Arc<ActiveTarget>, ApiError> {
-    let query = Query::parse(uri.query());
+fn find_target(app: &App, query: &TargetParameters) -> Result<Arc<ActiveTarget>, ApiError> {
     let all = app.parts.targets.watched();
-    let key = query.number("key")?;
-    let found = all.iter().find(|active| *active.job == *query.text("scrapePool") && Some(active.target.key) == key);
+    let key: u64 = query.key.parse().map_err(|_| ApiError::bad("key must be the `key` of a target"))?;
+    let found = all.iter().find(|active| *active.job == *query.pool && active.target.key == key);
     found.cloned().ok_or_else(|| {
         ApiError::missing("this gateway does not scrape that target; use a scrapePool and key from /api/v1/targets")
     })
 }
 
 /// Returns a target's labels after each relabelling rule.
-pub(super) async fn relabeling(State(app): State<Arc<App>>, uri: Uri) -> Result<Response, ApiError> {
-    let target = &find_target(&app, &uri)?.target;
+pub(super) async fn relabeling(
+    State(app): State<Arc<App>>,
+    Query(query): Query<TargetParameters>,
+) -> Result<Response, ApiError> {
+    let target = &find_target(&app, &query)?.target;
     let steps = target.rules.actions().zip(target.rules.steps(&target.discovered.labels()));
     let steps =
         steps.map(|(action, labels)| RelabelingStep { action: action.name(), labels: labels.map(MaskedLabels) });
@@ -122,9 +122,12 @@ pub(super) async fn relabeling(State(app): State<Arc<App>>, uri: Uri) -> Result<
 }
 
 /// Fetches a target and returns the start of its response.
-pub(super) async fn response(State(app): State<Arc<App>>, uri: Uri) -> Result<Response, ApiError> {
+pub(super) async fn response(
+    State(app): State<Arc<App>>,
+    Query(query): Query<TargetParameters>,
+) -> Result<Response, ApiError> {
     const SHOWN_BYTES: usize = 256 << 10;
-    let fetched = app.parts.targets.fetch_text(&*find_target(&app, &uri)?).await;
+    let fetched = app.parts.targets.fetch_text(&*find_target(&app, &query)?).await;
     let (response, secrets) = fetched.map_err(|why| ApiError::new(StatusCode::BAD_GATEWAY, why.to_string()))?;
     let bytes = response.body.len();
     let text = secrets.apply(&String::from_utf8_lossy(&response.body[..bytes.min(SHOWN_BYTES)]));
@@ -163,9 +166,9 @@ fn list_targets(targets: &Targets, filter: &TargetsQuery, node: &Arc<str>) -> Ta
                 _ => &mut summary.unknown,
             } += 1;
         }
-        let is_match = filter.state != "dropped"
+        let is_match = filter.state != TargetState::Dropped
             && (filter.pool.is_empty() || *filter.pool == *watched.job)
-            && (filter.health.is_empty() || filter.health == health)
+            && filter.health.is_none_or(|wanted| wanted.word() == health)
             && matches(watched, &last, &filter.words);
         if is_match {
             total += 1;
@@ -183,8 +186,8 @@ fn list_targets(targets: &Targets, filter: &TargetsQuery, node: &Arc<str>) -> Ta
         let job = job.clone();
         (0..job.dropped.len()).map(move |at| dropped_row(&job.id, &job.dropped[at]))
     };
-    let dropped_targets = match filter.state.as_str() {
-        "active" => Vec::new(),
+    let dropped_targets = match filter.state {
+        TargetState::Active => Vec::new(),
         _ => jobs.values().filter(is_selected).flat_map(dropped_rows).take(filter.limit).collect(),
     };
     let counts = jobs.values().filter(|job| job.dropped_total > 0).map(|job| (job.id.clone(), job.dropped_total));

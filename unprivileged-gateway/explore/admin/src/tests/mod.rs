@@ -2,6 +2,7 @@
 
 mod authorization;
 mod members;
+mod parameters;
 mod profiles;
 mod responses;
 mod stored;

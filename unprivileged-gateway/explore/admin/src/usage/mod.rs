@@ -7,12 +7,13 @@ mod snippet;
 
 use crate::App;
 use crate::api_error::{ApiError, json};
-use crate::nodes::{Gathering, Scope, from_json};
-use crate::query_string::Query;
+use crate::nodes::{Gathering, from_json};
+use crate::parameters::Query;
+use api::parameters::{Parameters, Scope, UsageParameters};
 use api::{SenderUsage, UsageResponse};
 use axum::extract::State;
 use axum::response::Response;
-use http::{StatusCode, Uri};
+use http::StatusCode;
 use model::signal::Signal;
 use model::sort::CompactSort;
 use std::collections::BTreeMap;
@@ -25,9 +26,11 @@ const ROWS_MAX: usize = 16_384;
 /// The probe's profiles of a program without a service name have this prefix.
 const PROGRAM_PREFIX: &str = "ebpf/";
 
-pub(super) async fn usage(State(app): State<Arc<App>>, uri: Uri) -> Result<Response, ApiError> {
-    let query = Query::parse(uri.query());
-    let dimension = match query.text("by") {
+pub(super) async fn usage(
+    State(app): State<Arc<App>>,
+    Query(query): Query<UsageParameters>,
+) -> Result<Response, ApiError> {
+    let dimension = match query.by.as_str() {
         "" => 0,
         by => DIMENSIONS
             .iter()
@@ -38,8 +41,8 @@ pub(super) async fn usage(State(app): State<Arc<App>>, uri: Uri) -> Result<Respo
     let mut since_ms = app.parts.telemetry.started_ms();
     let mut rows = app.parts.telemetry.usage().rows(dimension, since_ms, telemetry::unix_ms());
     let mut nodes = Vec::new();
-    let scope = Scope::of(&query, Scope::Node)?;
-    let asked = query.clone().with("grouped", "");
+    let scope = query.scope.unwrap_or(Scope::Node);
+    let asked = UsageParameters { grouped: false, ..query }.encode();
     // A core does not count the frames of its edges, so every node is asked.
     if let Some(mut others) = Gathering::begin(&app, scope, None, "/api/v1/usage", &asked).await {
         let mut sums = BTreeMap::new();
@@ -55,7 +58,7 @@ pub(super) async fn usage(State(app): State<Arc<App>>, uri: Uri) -> Result<Respo
     for row in &mut rows {
         row.cost_per_month = price.map(|price| price * row.bytes_per_s * MONTH_S / 1e9);
     }
-    if query.text("grouped") == "1" {
+    if query.grouped {
         rows = grouped(rows);
     }
     Ok(json(StatusCode::OK, &UsageResponse { since_ms, rows, nodes }))

@@ -7,13 +7,14 @@ use super::causes::{effect, range};
 use super::snippet::Node;
 use crate::App;
 use crate::api_error::{ApiError, json};
-use crate::query_string::Query;
+use crate::parameters::Query;
+use api::parameters::RuleParameters;
 use api::{RuleOffer, UsageCause};
 use axum::extract::State;
 use axum::response::Response;
 use config::{Config, DestinationKind};
 use expression::MESSAGE_NAME;
-use http::{StatusCode, Uri};
+use http::StatusCode;
 use model::signal::Signal;
 use model::visible::is_hidden;
 use std::sync::Arc;
@@ -122,18 +123,18 @@ struct Rule {
     needs_retention: bool,
 }
 
-fn condition(query: &Query, signal: Signal, action: Action) -> Node {
+fn condition(query: &RuleParameters, signal: Signal, action: Action) -> Node {
     // An empty expression selects the records that lack the field, so the rule takes none of another cause.
-    let given = |field| (field, Node::Text(literal(query.text(field))));
-    let mut fields = vec![given("namespace"), given("service")];
+    let given = |field, value: &str| (field, Node::Text(literal(value)));
+    let mut fields = vec![given("namespace", &query.namespace), given("service", &query.service)];
     if action == Action::Delete {
         return Node::map(fields);
     }
 
-    let name = query.text("name");
+    let name = &query.name;
     if signal == Signal::Logs {
-        fields.extend([given("level"), (MESSAGE_NAME, Node::Text(regex_of(name)))]);
-        let others: Vec<String> = query.text("except").lines().map(regex_of).collect();
+        fields.extend([given("level", &query.level), (MESSAGE_NAME, Node::Text(regex_of(name)))]);
+        let others: Vec<String> = query.except.lines().map(regex_of).collect();
         fields.extend((!others.is_empty()).then(|| ("not", Node::map([(MESSAGE_NAME, Node::Text(others.join("|")))]))));
         return Node::map(fields);
     }
@@ -149,28 +150,28 @@ fn condition(query: &Query, signal: Signal, action: Action) -> Node {
 }
 
 /// Joins the first words of a cause, and a hash that tells it from similar ones.
-fn name_of(query: &Query) -> String {
-    let texts = ["service", "name"].map(|key| query.text(key).to_ascii_lowercase());
+fn name_of(query: &RuleParameters) -> String {
+    let texts = [&query.service, &query.name].map(|text| text.to_ascii_lowercase());
     let mut name = String::new();
     for word in texts.iter().flat_map(|text| text.split(|c: char| !c.is_ascii_alphabetic())).filter(|it| it.len() > 1) {
         if name.len() + word.len() < NAME_CHARS_MAX {
             name.extend([word, "-"]);
         }
     }
-    let key = ["action", "namespace", "service", "level", "name"].map(|key| query.text(key)).join("\n");
+    let key =
+        [&query.action, &query.namespace, &query.service, &query.level, &query.name].map(String::as_str).join("\n");
     format!("{}{:04x}", if name.is_empty() { "rule-" } else { &name }, xxh3_64(key.as_bytes()) as u16)
 }
 
 impl Rule {
-    fn new(query: &Query, config: &Config) -> Result<Rule, ApiError> {
-        let destination = query.text("destination").to_owned();
-        let signal =
-            signal_named(query.text("signal")).ok_or(ApiError::bad("signal must be logs, traces or metrics"))?;
-        if !destination.contains('/') || query.text("name").is_empty() {
-            return Err(ApiError::bad("destination must be KIND/NAME, and name must be that of a cause"));
+    fn new(query: &RuleParameters, config: &Config) -> Result<Rule, ApiError> {
+        let destination = query.destination.clone();
+        let signal = signal_named(&query.signal).ok_or(ApiError::bad("signal must be logs, traces or metrics"))?;
+        if !destination.contains('/') {
+            return Err(ApiError::bad("destination must be KIND/NAME"));
         }
         let usable = ACTIONS.into_iter().filter(|(_, action)| action.applies(config, &destination, signal));
-        let Some((_, action)) = usable.clone().find(|(name, _)| *name == query.text("action")) else {
+        let Some((_, action)) = usable.clone().find(|(name, _)| *name == query.action) else {
             let names: Vec<&str> = usable.map(|(name, _)| name).collect();
             return Err(ApiError::bad(format!("for these records, the action must be one of {}", names.join(", "))));
         };
@@ -202,10 +203,10 @@ impl Rule {
                 (None, Some(stage("sum", sum)))
             }
             Action::Drop => (None, Some(stage("drop", condition))),
-            Action::Delete if !is_plain_name(query.text("name")) => {
+            Action::Delete if !is_plain_name(&query.name) => {
                 return Err(ApiError::bad("no rule can name this attribute"));
             }
-            Action::Delete => (None, Some(stage("delete", Node::List(vec![query.text("name").into()])))),
+            Action::Delete => (None, Some(stage("delete", Node::List(vec![query.name.as_str().into()])))),
         };
         let is_retained = config.storage.retain.get(&signal).is_some_and(|time| !time.is_zero());
         let needs_retention = of_destination.is_some() && signal != Signal::Metrics && !is_retained;
@@ -282,7 +283,7 @@ impl Rule {
         Some(Node::List(vec![Node::map(case)]).below(&["tests"]).yaml())
     }
 
-    fn is_in(&self, config: &Config) -> bool {
+    fn has_name_in(&self, config: &Config) -> bool {
         let rules = config.send.find(&self.destination).map(|to| to.routing().hold_back).unwrap_or_default();
         rules.contains_key(&self.name) || config.process.iter().any(|stage| stage.name == self.name)
     }
@@ -304,27 +305,35 @@ impl Rule {
     }
 }
 
-fn percent(query: &Query) -> Result<f64, ApiError> {
-    let percent = query.number("percent")?.unwrap_or(DEFAULT_PERCENT);
+fn percent(query: &RuleParameters) -> Result<f64, ApiError> {
+    let percent = query.percent.unwrap_or(DEFAULT_PERCENT);
     if percent > 0.0 && percent < 100.0 { Ok(percent) } else { Err(ApiError::bad("percent must be between 0 and 100")) }
 }
 
-fn labels(query: &Query) -> Result<Node, ApiError> {
-    let labels = query.list("labels");
+fn labels(query: &RuleParameters) -> Result<Node, ApiError> {
+    let labels = query.labels.clone();
     if labels.is_empty() || !labels.iter().all(|label| is_plain_name(label)) {
         return Err(ApiError::bad("no label to remove is named, in `labels` or with --without"));
     }
     Ok(Node::List(labels.into_iter().map(Node::Text).collect()))
 }
 
-pub(crate) async fn rule(State(app): State<Arc<App>>, uri: Uri) -> Result<Response, ApiError> {
-    let query = Query::parse(uri.query());
+pub(crate) async fn rule(
+    State(app): State<Arc<App>>,
+    Query(query): Query<RuleParameters>,
+) -> Result<Response, ApiError> {
     let (_, config) = app.parts.wal.store()?;
     let rule = Rule::new(&query, &config)?;
-    let (mut effect, sums) = effect(&app, &query, rule.change()?).await?;
-    if rule.is_in(&config) {
-        effect.from_ms = range(&query)?.start;
+    let change = rule.change()?;
+    let is_in_force = change.is_part_of(&config);
+    let (mut effect, sums) = effect(&app, &query.range, change).await?;
+    if is_in_force {
+        effect.from_ms = range(&query.range)?.start;
         effect.notes = vec![format!("The rule `{}` is already in force.", rule.name)];
+    } else if rule.has_name_in(&config) {
+        effect
+            .notes
+            .push(format!("This rule replaces the rule `{}`, which has other settings. Remove that one.", rule.name));
     }
     effect.notes.push(rule.note());
     let [yaml, helm, nix] = rule.texts();

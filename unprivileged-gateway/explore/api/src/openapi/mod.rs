@@ -4,6 +4,7 @@
 
 mod routes;
 
+use crate::parameters::{Caller, Declaration, Field, Kind, Parameters};
 use schemars::generate::SchemaSettings;
 use schemars::transform::{RecursiveTransform, Transform};
 use schemars::{JsonSchema, Schema, SchemaGenerator};
@@ -30,9 +31,6 @@ pub(crate) struct Payload {
     value: Value,
 }
 
-/// A query or path parameter: its name, its JSON type and its description.
-type Parameter = (&'static str, &'static str, &'static str);
-
 struct Document {
     schemas: SchemaGenerator,
     paths: Value,
@@ -41,7 +39,6 @@ struct Document {
 /// One method of one path.
 struct Operation<'a> {
     schemas: &'a mut SchemaGenerator,
-    path: &'a str,
     json: &'a mut Value,
 }
 
@@ -57,7 +54,7 @@ impl Document {
         if path.starts_with("/api/") {
             json["responses"]["default"] = json!({ "$ref": "#/components/responses/Error" });
         }
-        Operation { schemas: &mut self.schemas, path, json }
+        Operation { schemas: &mut self.schemas, json }
     }
 }
 
@@ -68,17 +65,39 @@ impl Operation<'_> {
         self
     }
 
-    /// A name that ends in `!` or occurs in the path is required.
-    fn parameters(self, parameters: &[Parameter]) -> Self {
+    fn parameters<T: Parameters>(mut self) -> Self {
+        for Field { declaration, value } in T::default().fields(Caller::ReadingClient) {
+            self = self.parameter("query", declaration, value.kind());
+        }
+        self
+    }
+
+    fn in_path(self, name: &'static str, kind: Kind, description: &'static str) -> Self {
+        self.parameter("path", Declaration { name, description, is_required: true, ..Declaration::default() }, kind)
+    }
+
+    fn destination_in_path(self) -> Self {
+        let operation = self.in_path("kind", Kind::Text, "The destination's kind, such as `loki`.");
+        operation.in_path("name", Kind::Text, "The destination's name.")
+    }
+
+    fn parameter(self, place: &str, declaration: Declaration, kind: Kind) -> Self {
+        let schema = match kind {
+            Kind::Text => json!({ "type": "string" }),
+            Kind::Integer => json!({ "type": "integer" }),
+            Kind::Number => json!({ "type": "number" }),
+            Kind::Boolean => json!({ "type": "boolean" }),
+            Kind::OneOf(words) => json!({ "type": "string", "enum": words }),
+        };
+
         let mut all = self.json["parameters"].as_array().cloned().unwrap_or_default();
-        for (name, kind, description) in parameters {
-            let is_in_path = self.path.contains(&format!("{{{name}}}"));
+        if all.iter().all(|known| known["name"] != declaration.name) {
             all.push(json!({
-                "name": name.trim_end_matches('!'),
-                "in": if is_in_path { "path" } else { "query" },
-                "required": is_in_path || name.ends_with('!'),
-                "description": description,
-                "schema": { "type": kind },
+                "name": declaration.name,
+                "in": place,
+                "required": declaration.is_required,
+                "description": declaration.description,
+                "schema": schema,
             }));
         }
         self.json["parameters"] = all.into();
@@ -137,8 +156,9 @@ fn document() -> Value {
     let mut document = Document { schemas: settings.into_generator(), paths: Value::Null };
     routes::add_all(&mut document);
     let error = json!({
-        "description": "Any request can fail with 400 for an invalid parameter, 401 for missing credentials, 403 for \
-            a Host or Origin that is not allowed, 500 for an internal error, or 503 if the gateway is busy.",
+        "description": "Any request can fail with 400 for an unknown or invalid parameter, 401 for missing \
+            credentials, 403 for a Host or Origin that is not allowed, 500 for an internal error, or 503 if the \
+            gateway is busy.",
         "content": { "application/json": { "schema": document.schemas.subschema_for::<crate::ErrorResponse>() } },
     });
     json!({

@@ -29,7 +29,7 @@ pub fn explain(text: &str, signal: Signal) -> api::SearchTerms {
     let Query { description, highlights, .. } = Query::new(text, signal);
     let literal = expression::query::phrase(text.trim());
     let is_literal = Query::new(&literal, signal).description == description || description.is_empty();
-    let mistake = mistake::find(text);
+    let mistake = mistake::find(text, signal);
 
     api::SearchTerms {
         description,

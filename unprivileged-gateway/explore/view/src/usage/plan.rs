@@ -75,6 +75,14 @@ impl Change {
         })
     }
 
+    /// Whether a configuration has all stages and rules of this change, with the same settings.
+    pub fn is_part_of(&self, config: &Config) -> bool {
+        let active = deliveries(config);
+        self.process.iter().all(|stage| config.process.contains(stage))
+            && self.hold_back.keys().chain(self.repeats.keys()).all(|id| active.contains_key(id))
+            && self.apply(&active) == active
+    }
+
     /// A file is that of the nodes which have the same rules as the node that got it.
     pub(super) fn applies_to(&self, config: &Config) -> bool {
         self.replaces.as_ref().is_none_or(|(old, _)| *old == fingerprint(config))

@@ -7,6 +7,7 @@
 //! Limitation: a record can grow a lot, because its resource's attributes are sent with it. A push must therefore be
 //! limited by its output size, with [`Encoder::add_from`].
 
+pub mod extracted;
 pub mod push_response;
 
 mod alloy;

@@ -156,7 +156,8 @@ impl Compiler<'_> {
             (Some(condition), None) => self.check_tree(key, &condition.0),
             // A search with the operators of another language, such as `a or b`, looks like OTTL.
             (None, Some(error)) => {
-                let respelled = mistake::find_for(text, Purpose::Rule).and_then(|mistake| mistake.respelled);
+                let respelled =
+                    mistake::find_for(text, self.signal, Purpose::Rule).and_then(|mistake| mistake.respelled);
                 if let Some(search) = respelled.filter(|search| !query::has_signs_of_ottl(search)) {
                     error.help = format!("{}; or for a search, write `{search}`", error.help);
                 }
@@ -183,13 +184,17 @@ impl Compiler<'_> {
         }
 
         let written = query.into_condition();
-        let Some(mistake) = mistake::find_for(text, purpose) else {
+        let Some(mistake) = mistake::find_for(text, self.signal, purpose) else {
             self.check_tree(key, &written.0);
             return Some(written);
         };
         self.report_mistake(key, &mistake);
 
-        let meant = mistake.respelled.map(|text| Query::compile(&text, self.signal, purpose).into_condition());
+        let meant = match mistake.ambiguity {
+            Some(_) => Some(Query::compile_as(query::Reading::Loki, text, self.signal, purpose)),
+            None => mistake.respelled.map(|text| Query::compile(&text, self.signal, purpose)),
+        };
+        let meant = meant.map(Query::into_condition);
         Some(match self.in_doubt {
             InDoubt::AsWritten => written,
             InDoubt::Selects => Condition::any(vec![written, meant.unwrap_or_default()]),
@@ -197,12 +202,14 @@ impl Compiler<'_> {
         })
     }
 
-    fn report_mistake(&mut self, key: &str, Mistake { what, respelled }: &Mistake) {
+    fn report_mistake(&mut self, key: &str, Mistake { what, respelled, ambiguity }: &Mistake) {
         let mut help = match respelled {
             Some(respelled) => format!("write `{respelled}`, or put a text that you search for in double quotes"),
-            None => "write a condition such as `status>=500` or `{service=\"shop\"} |= \"timeout\"`".to_owned(),
+            None => ambiguity
+                .unwrap_or("write a condition such as `status>=500` or `{service=\"shop\"} |= \"timeout\"`")
+                .to_owned(),
         };
-        help += match (self.in_doubt, respelled) {
+        help += match (self.in_doubt, respelled.as_deref().or(*ambiguity)) {
             (InDoubt::AsWritten, _) => "",
             (InDoubt::Selects, Some(_)) => "; until then, a record matches if it does in either reading",
             (InDoubt::Selects, None) => "; until then, every record matches",

@@ -86,7 +86,7 @@ impl Selector {
             Selector::Field { name, test, .. } => (describe_field(name, test), false),
             Selector::Text { text, .. } if !is_ottl(text, signal, context) => {
                 let read = |text: &str| Query::compile(text, signal, Purpose::Rule).description;
-                match query::mistake::find_for(text, Purpose::Rule).and_then(|mistake| mistake.respelled) {
+                match query::mistake::find_for(text, signal, Purpose::Rule).and_then(|mistake| mistake.respelled) {
                     Some(meant) => {
                         (format!("as it is written, {}; as it is meant, {}", read(text), read(&meant)), true)
                     }

@@ -2,7 +2,7 @@
 //!
 //! Such a text is still a valid search, in which those operators are words. It then rarely finds what was meant.
 
-use super::logql;
+use super::logql::{self, Doubt, LogQuery, Reading};
 use super::syntax::{Syntax, is_name, is_too_long, parse, split_key, words};
 use crate::tree::term::{FieldTerm, Operator, Purpose};
 use crate::{DERIVED_NAMES, SHORT_NAMES};
@@ -14,17 +14,53 @@ pub struct Mistake {
     pub what: String,
     /// The search that was probably meant.
     pub respelled: Option<String>,
+    /// For LogQL that Loki reads in another way, how to write what is meant.
+    pub ambiguity: Option<&'static str>,
 }
 
 /// Returns the first mistake in the text of a search.
-pub fn find(text: &str) -> Option<Mistake> {
-    find_for(text, Purpose::Search)
+pub fn find(text: &str, signal: Signal) -> Option<Mistake> {
+    if signal == Signal::Traces && is_traceql(text) {
+        return Some(unusable(
+            "TraceQL, which is not supported; write terms such as `service=shop duration>100ms`".to_owned(),
+        ));
+    }
+    find_for(text, signal, Purpose::Search)
 }
 
-pub(crate) fn find_for(text: &str, purpose: Purpose) -> Option<Mistake> {
-    let unusable = |what: String| Mistake { what, respelled: None };
-    match logql::parse(text) {
-        Some(Ok(syntax)) => return invalid_expression(&syntax, purpose).map(unusable),
+fn unusable(what: String) -> Mistake {
+    Mistake { what, respelled: None, ambiguity: None }
+}
+
+/// Pasted JSON and selectors of LogQL begin with a brace too.
+fn is_traceql(text: &str) -> bool {
+    let Some(inner) = text.trim().strip_prefix('{').map(str::trim_start) else { return false };
+    if !matches!(logql::parse(text, Reading::Search), Some(Ok(_))) {
+        return !inner.starts_with(['"', '\'']) && inner.contains(['=', '<', '>', '~']) || inner == "}";
+    }
+    let is_own_name = DERIVED_NAMES.iter().any(|known| inner.starts_with(known.name));
+    !is_own_name && ["span.", "resource."].iter().any(|scope| inner.starts_with(scope))
+}
+
+fn of_logql(query: LogQuery<'_>, signal: Signal, purpose: Purpose) -> Option<Mistake> {
+    if let Some(what) = invalid_expression(&query.syntax, purpose) {
+        return Some(unusable(what));
+    }
+    // Loki has no other signal, so those are always read as a search.
+    if signal != Signal::Logs {
+        return None;
+    }
+    Some(match query.doubt? {
+        Doubt::Unsupported(what) => unusable(format!("LogQL with {what}")),
+        Doubt::Ambiguous { what, advice } => {
+            Mistake { ambiguity: Some(advice), ..unusable(format!("LogQL with {what}")) }
+        }
+    })
+}
+
+pub(crate) fn find_for(text: &str, signal: Signal, purpose: Purpose) -> Option<Mistake> {
+    match logql::parse(text, Reading::Search) {
+        Some(Ok(query)) => return of_logql(query, signal, purpose),
         Some(Err(what)) => return Some(unusable(format!("LogQL with {what}"))),
         None if is_too_long(text) => return None,
         None => {}
@@ -39,6 +75,7 @@ pub(crate) fn find_for(text: &str, purpose: Purpose) -> Option<Mistake> {
         Some(found) => Some(Mistake {
             what: format!("`{found:.40}`, which is not an operator here"),
             respelled: Some(respeller.out.join(" ")),
+            ambiguity: None,
         }),
         None => invalid_expression(&parse(text).0, purpose).map(unusable),
     }
@@ -110,6 +147,10 @@ impl Respeller {
             ["|~", value, ..] => {
                 self.replace("|~", format!("/{}/", value.trim_matches(['"', '`'])));
                 Some(2)
+            }
+            [")", ..] if self.purpose != Purpose::Search && !self.out.iter().any(|word| word.contains('(')) => {
+                self.first.get_or_insert_with(|| ")".to_owned());
+                Some(1)
             }
             [sign, _, ..] => {
                 let operator = match *sign {

@@ -17,11 +17,13 @@ pub mod mistake;
 mod syntax;
 
 pub use crate::tree::term::{Edge, Lookup, NUMBER_DIGITS_MIN, Needle};
+pub(crate) use logql::Reading;
 pub(crate) use syntax::{WORDS_MAX, is_too_long};
 
 use crate::tree::Expr;
 use crate::tree::term::{Exact, ExactTest, FieldTerm, Form, Key, Operator, Purpose, Term, Text, Word};
 use crate::{Condition, Record};
+use logql::LogQuery;
 use model::signal::Signal;
 use std::sync::Arc;
 use syntax::Syntax;
@@ -66,8 +68,14 @@ impl Query {
     }
 
     pub(crate) fn compile(text: &str, signal: Signal, purpose: Purpose) -> Query {
-        let (syntax, word_count) = match logql::parse(text) {
-            Some(Ok(syntax)) => (syntax, syntax::words(text).count()),
+        let is_clear = matches!(logql::parse(text, Reading::Loki), Some(Ok(LogQuery { doubt: None, .. })));
+        let reading = if is_clear && signal == Signal::Logs { Reading::Loki } else { Reading::Search };
+        Query::compile_as(reading, text, signal, purpose)
+    }
+
+    pub(crate) fn compile_as(reading: Reading, text: &str, signal: Signal, purpose: Purpose) -> Query {
+        let (syntax, word_count) = match logql::parse(text, reading) {
+            Some(Ok(query)) => (query.syntax, syntax::words(text).count()),
             _ => syntax::parse(text),
         };
         let mut compiler =
@@ -338,7 +346,7 @@ fn without_quoted_text(text: &str) -> String {
 
 /// Whether a condition has syntax that only OTTL has. A mistake in it is then an error, and it is not read as a search.
 pub fn has_signs_of_ottl(text: &str) -> bool {
-    if logql::parse(text).is_some_and(|query| query.is_ok()) {
+    if logql::parse(text, Reading::Search).is_some_and(|query| query.is_ok()) {
         return false;
     }
 
@@ -358,5 +366,7 @@ pub fn has_signs_of_ottl(text: &str) -> bool {
         || outside.match_indices('(').any(is_call)
 }
 
+#[cfg(test)]
+mod logql_tests;
 #[cfg(test)]
 mod tests;

@@ -277,13 +277,13 @@ pub(super) fn exact<'a>(subject: Subject, operator: &str, value: String) -> Synt
 fn expression_term(word: &str) -> Option<Syntax<'_>> {
     let (name, rest) = word.split_at(word.find(|c| !is_of_name(c))?);
     let operator = ["=~", "!~"].into_iter().find(|operator| rest.starts_with(operator))?;
-    let (value, after) = go_string(&rest[operator.len()..])?;
+    let (value, after) = lenient_string(&rest[operator.len()..])?;
 
     (is_name(name) && after.is_empty()).then(|| exact(Subject::Field(name.to_owned()), operator, value))
 }
 
 /// Returns the value of the string with which a text begins, and the rest of the text.
-pub(super) fn go_string(text: &str) -> Option<(String, &str)> {
+pub(super) fn lenient_string(text: &str) -> Option<(String, &str)> {
     if let Some(raw) = text.strip_prefix('`') {
         return raw.split_once('`').map(|(value, rest)| (value.to_owned(), rest));
     }
@@ -298,7 +298,7 @@ pub(super) fn go_string(text: &str) -> Option<(String, &str)> {
                 't' => value.push('\t'),
                 'r' => value.push('\r'),
                 escaped @ ('"' | '\\') => value.push(escaped),
-                // Loki rejects `"\d"`, but its meaning is clear.
+                // An escape of a regular expression, such as `\d`, stays as it is.
                 other => value.extend(['\\', other]),
             },
             other => value.push(other),

@@ -282,7 +282,11 @@ fn a_search_gets_the_spelling_that_was_probably_meant() {
         (r#"service=web |= "a b""#, Some(r#"service=web "a b""#)),
         (r#"{"level":"warn"} "a|b" failed! /a|b/ f(a,b) or"#, None),
     ] {
-        assert_eq!(mistake::find(text).and_then(|mistake| mistake.respelled).as_deref(), respelled, "{text}");
+        assert_eq!(
+            mistake::find(text, Signal::Logs).and_then(|mistake| mistake.respelled).as_deref(),
+            respelled,
+            "{text}"
+        );
     }
 }
 
@@ -297,7 +301,7 @@ fn no_arrangement_of_operators_is_an_error() {
     for _ in 0..3_000 {
         let part = |_| [parts[random.usize(..parts.len())], ["", " "][random.usize(..2)]].concat();
         let text: String = (0..8).map(part).collect();
-        let respelled = mistake::find(&text).and_then(|mistake| mistake.respelled);
+        let respelled = mistake::find(&text, Signal::Logs).and_then(|mistake| mistake.respelled);
         for text in respelled.iter().chain([&text]) {
             assert!(Query::compile(text, Signal::Logs, Purpose::Rule).into_condition().holds(&Sample("a")).is_ok());
         }

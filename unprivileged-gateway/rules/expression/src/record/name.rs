@@ -157,6 +157,7 @@ pub struct Name {
     /// Whether it was written with [`ATTRIBUTE_PREFIX`].
     is_explicit: bool,
     is_source_only: bool,
+    reads_parsed: bool,
     /// Whether it is one of [`DERIVED_NAMES`].
     is_derived: bool,
     has_other_spellings: bool,
@@ -201,6 +202,7 @@ impl Name {
             prefers_source: alias.is_some(),
             is_explicit: false,
             is_source_only: false,
+            reads_parsed: true,
             is_derived: false,
             has_other_spellings: key.as_bytes().iter().any(is_sign),
         }
@@ -209,6 +211,17 @@ impl Name {
     /// Returns the same name for the choice of a tenant or a quota, in which the source outranks the record.
     pub fn preferring_source(self) -> Name {
         Name { prefers_source: true, is_source_only: self.is_origin() && !self.is_explicit, ..self }
+    }
+
+    /// Returns the name as Loki knows it. Loki has neither the other short names nor the fields that are not stored.
+    pub(crate) fn in_loki(name: &str) -> Name {
+        let known = Name::new(name, Logs).filter(|name| name.is_label_in_loki() || name.is_explicit);
+        Name { reads_parsed: false, ..known.unwrap_or_else(|| Name::attribute(name, Logs)) }
+    }
+
+    /// Whether Loki has it as a label or as metadata, so that a query needs no parser for it.
+    pub(crate) fn is_label_in_loki(&self) -> bool {
+        self.is_derived || matches!(self.meaning, Some(Meaning::Origin | Meaning::TraceId | Meaning::SpanId))
     }
 
     /// Returns the name of the service, which no label or attribute named `service` overrides.
@@ -278,6 +291,12 @@ impl Name {
         self.has_other_spellings() && is_other_spelling(self.key.as_bytes(), key)
     }
 
+    /// Whether a condition with this name finds the label or attribute with this key.
+    #[inline]
+    pub fn finds(&self, key: &[u8]) -> bool {
+        self.has_key(key) || self.is_spelt(key)
+    }
+
     /// Whether it may be a label that a backend makes of an attribute with another name.
     pub fn may_be_label_of_backend(&self) -> bool {
         self.reads_attribute && !self.is_explicit && !self.is_origin()
@@ -291,9 +310,7 @@ impl Name {
     /// Whether its value may come from the label or attribute with this name.
     #[inline]
     pub(crate) fn may_read(&self, key: &[u8]) -> bool {
-        self.has_key(key)
-            || self.is_spelt(key)
-            || self.hidden_metadata().is_some_and(|name| is_other_spelling(name.as_bytes(), key))
+        self.finds(key) || self.hidden_metadata().is_some_and(|name| is_other_spelling(name.as_bytes(), key))
     }
 
     /// Whether it is the name that Loki or Prometheus gives to something that an OTLP record calls differently.
@@ -364,6 +381,9 @@ impl Name {
             (false, false) => &[Layer::Source, Layer::Own, Layer::Parsed],
         };
         for layer in layers {
+            if *layer == Layer::Parsed && !self.reads_parsed {
+                break;
+            }
             if let Some(value) = record.attribute(self, *layer, arena)? {
                 return Ok(value);
             }

@@ -21,7 +21,7 @@ const DURATION: &[Parameter] = &[required("duration", Kind::Of(Type::Duration))]
 pub(super) const FUNCTIONS: &[Function] = &[
     converter("Day", TIME, Type::Int, |call| part(call, |time| time.day().into())),
     converter("Duration", &[required("duration", TEXT)], Type::Duration, |call| {
-        parse_duration(&call.str(0)?)
+        crate::text_test::go_duration_ns(&call.str(0)?)
             .map(Value::Duration)
             .ok_or(Fault::Invalid("the string is not a duration such as 1m30s"))
     }),
@@ -97,13 +97,6 @@ fn truncate<'a>(call: &Arguments<'_, 'a>) -> Result<Value<'a>, Fault> {
     let since_year_one = i128::from(time.unix_ns) + YEAR_ONE_S * i128::from(SECOND_NS);
     let excess = since_year_one % i128::from(call.duration(1)?.max(1));
     Ok(Value::Time(Time { unix_ns: time.unix_ns.checked_sub(excess as i64).ok_or(TIME_OUT_OF_RANGE)?, ..time }))
-}
-
-fn parse_duration(text: &str) -> Option<i64> {
-    let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
-    let ns =
-        if unsigned == "0" { 0 } else { crate::text_test::duration_ns(unsigned).filter(|_| !text.contains(' '))? };
-    Some(if text.starts_with('-') { -ns } else { ns })
 }
 
 fn parse_time<'a>(call: &Arguments<'_, 'a>) -> Result<Value<'a>, Fault> {

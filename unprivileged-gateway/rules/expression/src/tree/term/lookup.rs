@@ -5,6 +5,7 @@
 
 use crate::record::name::{Meaning, is_other_spelling};
 use crate::{Draft, Fault, Field, Level, Map, Name, Reads, Value};
+use logs::loki::extracted::{LineParser, label_name};
 use model::proto::otlp::span_event;
 use model::signal::Signal;
 
@@ -15,6 +16,8 @@ pub struct Lookup {
     signal: Signal,
     /// Whether the content of a record may supply the value. It never does for what only the gateway knows.
     pub(crate) reads_content: bool,
+    /// The parsers of a query in LogQL. They replace the search for a field in any format.
+    parsers: Option<Box<[LineParser]>>,
 }
 
 impl Lookup {
@@ -22,7 +25,14 @@ impl Lookup {
         let name = Name::new(key, signal).unwrap_or_else(|| Name::attribute(key, signal));
         let reads_content = name.keys().next().is_some() && matches!(signal, Signal::Logs | Signal::Traces);
         let key = key.strip_prefix(crate::ATTRIBUTE_PREFIX).unwrap_or(key).into();
-        Lookup { key, name, signal, reads_content }
+        Lookup { key, name, signal, reads_content, parsers: None }
+    }
+
+    /// Returns the lookup of a label filter of LogQL that follows these parsers.
+    pub(crate) fn in_loki(key: &str, parsers: &[LineParser]) -> Lookup {
+        let name = Name::in_loki(key);
+        let key = label_name(name.text()).into();
+        Lookup { key, name, signal: Signal::Logs, reads_content: !parsers.is_empty(), parsers: Some(parsers.into()) }
     }
 
     /// Returns the lookup for the choice of a tenant, which the text of a record must not influence.
@@ -52,8 +62,27 @@ impl Lookup {
             return value;
         }
 
+        if let Some(parsers) = &self.parsers {
+            return self.extracted(parsers, draft);
+        }
+
         let found = if self.signal == Signal::Logs { self.in_line(draft)? } else { self.in_events(draft)? };
         found.map_or(value, Ok)
+    }
+
+    fn extracted<'a>(&self, parsers: &[LineParser], draft: &Draft<'a>) -> Result<Value<'a>, Fault> {
+        let mut key = &*self.key;
+        if let Some(hidden) = self.name.hidden_metadata()
+            && !Name::in_loki(hidden).get(draft)?.is_blank()
+        {
+            key = hidden;
+        }
+
+        let line = draft.get(Field::Body)?.to_text(draft.arena)?;
+        match parsers.iter().find_map(|parser| parser.label(line, key)) {
+            Some(value) => draft.arena.copy(&value).map(Value::Text),
+            None => Ok(Value::Nil),
+        }
     }
 
     fn in_line<'a>(&self, draft: &Draft<'a>) -> Result<Option<Value<'a>>, Fault> {

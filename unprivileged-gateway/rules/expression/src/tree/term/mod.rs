@@ -32,6 +32,30 @@ pub(crate) enum Operator {
     AtMost,
 }
 
+impl Operator {
+    /// The caller negates the result of `Unequal`.
+    fn comparison(self) -> Comparison {
+        match self {
+            Operator::Equal | Operator::Unequal => Comparison::Equal,
+            Operator::Greater => Comparison::Greater,
+            Operator::AtLeast => Comparison::AtLeast,
+            Operator::Less => Comparison::Less,
+            Operator::AtMost => Comparison::AtMost,
+        }
+    }
+
+    fn words(self) -> &'static str {
+        match self {
+            Operator::Equal => "is",
+            Operator::Unequal => "is other than",
+            Operator::Greater => "is above",
+            Operator::AtLeast => "is at least",
+            Operator::Less => "is below",
+            Operator::AtMost => "is at most",
+        }
+    }
+}
+
 /// What a search is compiled for. It decides how far the content of a record is trusted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {
@@ -175,10 +199,7 @@ impl FieldTerm {
             (ValueTest::Matches(needle), _) if needle.form != Form::Literal => format!("matches {text}"),
             (ValueTest::Matches(_), _) if self.lookups[0].name.is_line() => format!("contains \"{text}\""),
             (_, Operator::Equal | Operator::Unequal) => format!("is \"{text}\""),
-            (_, Operator::Greater) => format!("is above {text}"),
-            (_, Operator::AtLeast) => format!("is at least {text}"),
-            (_, Operator::Less) => format!("is below {text}"),
-            (_, Operator::AtMost) => format!("is at most {text}"),
+            (_, operator) => format!("{} {text}", operator.words()),
         };
         format!("{} {test}", if self.lookups.len() == STATUS_CODES.len() { "the HTTP status" } else { key.name })
     }
@@ -202,13 +223,7 @@ impl FieldTerm {
 
 impl ValueTest {
     fn new(operator: Operator, value: &Text, meaning: Option<Meaning>) -> Option<ValueTest> {
-        let comparison = match operator {
-            Operator::Equal | Operator::Unequal => Comparison::Equal,
-            Operator::Greater => Comparison::Greater,
-            Operator::AtLeast => Comparison::AtLeast,
-            Operator::Less => Comparison::Less,
-            Operator::AtMost => Comparison::AtMost,
-        };
+        let comparison = operator.comparison();
         let level = level::of_value(value.text.as_bytes()).filter(|_| meaning == Some(Meaning::Level));
         if let Some(level) = level {
             return Some(ValueTest::Other(TextTest::OneOf(levels(comparison, level))));
@@ -252,7 +267,7 @@ impl Term {
     pub(crate) fn expectation(&self) -> Option<(&Name, Expected<'_>)> {
         match self {
             Term::Word(_) => None,
-            Term::Exact(exact) => Some((&exact.lookup.as_ref()?.name, exact.test.expected()?)),
+            Term::Exact(exact) => exact.expectation(),
             Term::Field(FieldTerm { lookups, test, .. }) => {
                 let expected = match test {
                     ValueTest::Matches(needle) if needle.form == Form::Literal => {
