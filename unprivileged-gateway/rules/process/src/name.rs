@@ -12,6 +12,8 @@ pub(crate) struct WrittenName {
     pub(crate) value: String,
     /// The value, sanitised for use as a label name.
     pub(crate) value_label: String,
+    /// The value as the new name of a `rename`.
+    pub(crate) new_name: Name,
 }
 
 impl WrittenName {
@@ -26,11 +28,20 @@ impl WrittenName {
             label: label(name),
             value: value.to_owned(),
             value_label: label(value),
+            new_name: Name::attribute(value, signal),
         }
     }
 
-    /// Whether a label or an attribute has this name, or the other one of a name such as `namespace`.
+    /// Whether a label or an attribute has this name, in any spelling that a condition knows.
     pub(crate) fn is(&self, key: impl AsRef<[u8]>) -> bool {
-        self.name.has_key(key.as_ref())
+        self.name.finds(key.as_ref())
+    }
+
+    /// Returns the keys of the labels that have this name and a value. The one that a condition reads comes first.
+    pub(crate) fn spellings_in<'a>(&self, labels: impl Iterator<Item = (&'a str, &'a str)>) -> Vec<String> {
+        let found = labels.filter(|(key, value)| !value.is_empty() && (self.is(key) || *key == self.label));
+        let mut keys: Vec<String> = found.map(|(key, _)| key.to_owned()).collect();
+        keys.sort_by_key(|key| self.name.labels().position(|own| own == key).unwrap_or(usize::MAX));
+        keys
     }
 }

@@ -9,11 +9,15 @@ use bytes::Bytes;
 use logs::file::Pairs;
 use logs::record::stored;
 use model::envelope::{FrameKind, QUERY};
+use model::signal::Signal;
+use process::Name;
 use process::{Action, Stage, StagePipeline, StageSignal};
 use wal::Codec;
 
 pub struct NameLabel {
     label: String,
+    /// The label as conditions know it, with all of its spellings.
+    spellings: Name,
     name: String,
     /// It sets the label in requests of every signal.
     pipeline: StagePipeline,
@@ -37,7 +41,12 @@ impl NameLabel {
         let pipeline = StagePipeline::new(&stages);
         let pipeline = pipeline.map_err(|errors| failed(errors.first().map_or("", |error| &error.finding.why)))?;
 
-        Ok(NameLabel { label: label.to_owned(), name: name.to_owned(), pipeline })
+        Ok(NameLabel {
+            label: label.to_owned(),
+            spellings: Name::attribute(label, Signal::Logs),
+            name: name.to_owned(),
+            pipeline,
+        })
     }
 
     /// Returns the uncompressed payload with the label. `budget` is the size of the memory budget.
@@ -70,9 +79,14 @@ impl NameLabel {
         Ok(frame.encode())
     }
 
+    /// Besides the spellings that conditions know, a backend would turn some other keys into the label.
+    fn is_label(&self, key: &str) -> bool {
+        self.spellings.finds(key.as_bytes()) || !key.is_ascii() && model::metric_names::label(key) == self.label
+    }
+
     /// Puts the label first, because pairs that exceed the limits of a frame are omitted from the end.
     fn set_in(&self, pairs: &mut Pairs) {
-        pairs.retain(|(name, _)| *name != self.label);
+        pairs.retain(|(name, _)| !self.is_label(name));
         pairs.insert(0, (self.label.clone(), self.name.clone()));
     }
 
@@ -86,9 +100,9 @@ impl NameLabel {
         if let Some(resources) = output.resources {
             intake_meta.resources = resources;
         }
-        intake_meta.enrichment.retain(|(name, _)| *name != self.label);
-        intake_meta.labels.retain(|(attribute, label)| *attribute != self.label && *label != self.label);
-        intake_meta.promoted.retain(|name| *name != self.label);
+        intake_meta.enrichment.retain(|(name, _)| !self.is_label(name));
+        intake_meta.labels.retain(|(attribute, label)| !self.is_label(attribute) && !self.is_label(label));
+        intake_meta.promoted.retain(|name| !self.is_label(name));
         intake_meta.promoted.insert(0, self.label.clone());
         Ok(())
     }
@@ -105,8 +119,12 @@ impl NameLabel {
         stored::check(&frame.raw).map_err(failed)?;
         let mut records = Vec::with_capacity(frame.raw.len());
         for mut record in stored::records(&frame.raw) {
-            record.labels.remove(self.label.as_bytes());
-            record.metadata.remove(self.label.as_bytes());
+            for fields in [&mut record.labels, &mut record.metadata] {
+                let claimed = fields.iter().filter(|(key, _)| self.is_label(key)).map(|(key, _)| key.to_owned());
+                for key in claimed.collect::<Vec<_>>() {
+                    fields.remove(key.as_bytes());
+                }
+            }
             stored::write(&mut records, &record);
         }
         frame.raw = records.into();
@@ -119,7 +137,7 @@ impl NameLabel {
         for (parameter, mut value) in form_urlencoded::parse(query.as_bytes()) {
             if parameter == "name" {
                 let (application, mut labels) = split_name(&value);
-                labels.retain(|(label, _)| *label != self.label);
+                labels.retain(|(label, _)| !self.is_label(label));
                 labels.push((&self.label, &self.name));
 
                 let labels: Vec<String> = labels.iter().map(|(label, value)| format!("{label}={value}")).collect();
@@ -149,27 +167,28 @@ mod tests {
     fn labelled(kind: FrameKind, enrichment: &[(&str, &str)], raw: Vec<u8>) -> DecodedFrame {
         let intake_meta = IntakeMetadata { enrichment: pairs(enrichment), ..IntakeMetadata::default() };
         let payload = DecodedFrame { kind, intake_meta, raw: raw.into() }.encode();
-        frame_codec::decode(&NameLabel::new("box", "north").unwrap().add_to(&payload).unwrap()).unwrap()
+        frame_codec::decode(&NameLabel::new("box_id", "north").unwrap().add_to(&payload).unwrap()).unwrap()
     }
 
     #[test]
     fn a_name_that_the_sender_claims_is_replaced() {
-        let profile = labelled(FrameKind::Pprof, &[("a", "b"), ("box", "south")], Vec::new());
-        assert_eq!(profile.intake_meta.enrichment, pairs(&[("box", "north"), ("a", "b")]));
+        let profile = labelled(FrameKind::Pprof, &[("a", "b"), ("box.id", "south")], Vec::new());
+        assert_eq!(profile.intake_meta.enrichment, pairs(&[("box_id", "north"), ("a", "b")]));
 
-        let push = labelled(FrameKind::PyroscopeIngest, &[(QUERY, "from=1&name=app%7Bbox%3Dsouth,a=b%7D")], Vec::new());
+        let push =
+            labelled(FrameKind::PyroscopeIngest, &[(QUERY, "from=1&name=app%7Bbox.id%3Dsouth,a=b%7D")], Vec::new());
         let query = &push.intake_meta.enrichment[0].1;
-        assert_eq!(labels_of_query(query), pairs(&[("a", "b"), ("box", "north"), ("service_name", "app")]));
+        assert_eq!(labels_of_query(query), pairs(&[("a", "b"), ("box_id", "north"), ("service_name", "app")]));
         assert!(query.starts_with("from=1&"), "{query}");
 
         let (mut record, mut raw) = (Record::default(), Vec::new());
-        record.labels.set(b"box", b"south");
+        record.labels.set(b"box_id", b"south");
         record.labels.set(b"a", b"b");
-        record.metadata.set(b"box", b"south");
+        record.metadata.set(b"box-id", b"south");
         stored::write(&mut raw, &record);
         let lines = labelled(FrameKind::LogRecords, &[], raw);
         let record = stored::records(&lines.raw).next().unwrap();
         assert!(record.labels.iter().eq([("a", "b")]) && record.metadata.is_empty());
-        assert_eq!(lines.intake_meta.file.clone().unwrap().labels, pairs(&[("box", "north")]));
+        assert_eq!(lines.intake_meta.file.clone().unwrap().labels, pairs(&[("box_id", "north")]));
     }
 }

@@ -60,7 +60,7 @@ impl Delete {
         let is_spared = || self.spared.iter().any(|spared| spared.as_bytes() == key);
 
         self.names.iter().any(|(name, FieldName { pattern, .. })| {
-            name.is(key)
+            name.name.has_key(key)
                 || is_of_structured_data(key, &name.attribute)
                 || pattern.matches(key) && (pattern.has_wildcard() || !is_spared())
         })
@@ -127,7 +127,7 @@ impl Removal<'_> {
         for (name, in_texts) in self.delete.names.iter().filter(|_| has_fields) {
             let is_in_message = |place: &Place| match place.syntax {
                 Syntax::Pair { is_in_string } => is_in_string || is_json,
-                syntax => syntax == Syntax::Printed,
+                syntax => matches!(syntax, Syntax::Printed | Syntax::Longest { .. }),
             };
             let found = in_texts.places(text, parsers).into_iter().filter(|place| !is_in_message(place));
             let mut found = found.peekable();
@@ -166,7 +166,7 @@ fn with_separator(text: &[u8], place: &Place) -> Range<usize> {
         Syntax::Json { .. } => b",",
         Syntax::Pair { .. } if text[..start].ends_with(b"?") || text[..start].ends_with(b"&") => b"&",
         Syntax::Pair { .. } => b" ",
-        Syntax::Bare | Syntax::Printed => return start..end,
+        Syntax::Bare | Syntax::Printed | Syntax::Longest { .. } => return start..end,
     };
     let is_json = separator == b",";
     let after = if is_json { text[end..].trim_ascii_start() } else { &text[end..] };
@@ -244,7 +244,7 @@ impl StageKind for Delete {
         let is_deleted = |key: &[u8]| {
             self.names.iter().any(|(name, FieldName { pattern, .. })| {
                 let is_matched = pattern.has_wildcard() && key != NAME.as_bytes() && pattern.matches(key);
-                name.label.as_bytes() == key || name.is(key) || is_matched
+                name.label.as_bytes() == key || name.name.has_key(key) || is_matched
             })
         };
         let has_exemplar = series.edit_exemplars(|exemplar| {

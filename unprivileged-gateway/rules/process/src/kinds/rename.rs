@@ -1,10 +1,12 @@
 //! The `rename` stage renames attributes or labels. It replaces any that already has the new name.
+//!
+//! Of several spellings of a name, it renames the one that a condition reads.
 
 use super::{Effect, StageKind};
 use crate::Pairs;
 use crate::attributes::{self, AttributeEdit};
 use crate::check::StageValidator;
-use crate::forms::{FrameFields, file_label};
+use crate::forms::FrameFields;
 use crate::lines::LineView;
 use crate::name::WrittenName;
 use crate::otlp::{AttributeRewrite, GroupPass, List};
@@ -38,11 +40,13 @@ impl StageKind for Rename {
     }
 
     fn labels(&self, labels: &[(String, String)], _: FrameFields<'_>) -> Pairs {
-        let moved = |name: &WrittenName| {
-            let (old, value) = file_label(labels, &name.name).filter(|(_, value)| !value.is_empty())?;
-            Some([(old.to_owned(), String::new()), (name.value.clone(), value.to_owned())])
-        };
-        self.0.iter().filter_map(moved).flatten().collect()
+        let mut changes = Pairs::new();
+        for name in &self.0 {
+            let keys = name.spellings_in(labels.iter().map(|(key, value)| (key.as_str(), value.as_str())));
+            let Some((old, value)) = labels.iter().find(|(key, _)| Some(key) == keys.first()) else { continue };
+            changes.extend([(old.clone(), String::new()), (name.value.clone(), value.clone())]);
+        }
+        changes
     }
 
     fn concerns(&self, name: &str) -> bool {
@@ -56,9 +60,9 @@ impl StageKind for Rename {
     fn series(&self, series: &mut SeriesView<'_>) -> Effect {
         series.series.edit_labels(|labels, _| {
             for name in &self.0 {
-                let value = labels.get(&name.label).to_owned();
-                if !value.is_empty() {
-                    labels.remove(&name.label);
+                if let Some(old) = name.spellings_in(labels.iter()).first() {
+                    let value = labels.get(old).to_owned();
+                    labels.remove(old);
                     labels.set(&name.value_label, &value);
                 }
             }
@@ -69,19 +73,31 @@ impl StageKind for Rename {
 impl AttributeRewrite for Rename {
     fn list(&self, list: List, message: &[u8]) -> Result<Option<Vec<u8>>, EditError> {
         let mut edited: Option<Vec<u8>> = None;
-        for WrittenName { attribute, value: to, .. } in &self.0 {
+        for written @ WrittenName { value: to, .. } in &self.0 {
             let message = edited.as_deref().unwrap_or(message);
-            if attribute == to || attributes::get(message, list.number, attribute)?.is_none() {
+            let Some(old) = key_in(message, list.number, written)? else { continue };
+            if old == to.as_bytes() {
                 continue;
             }
             edited = attributes::change(message, list.number, &mut |name, _| {
                 Ok(match name {
-                    _ if name == attribute.as_bytes() => AttributeEdit::Name(to.clone()),
-                    _ if name == to.as_bytes() => AttributeEdit::Drop,
+                    _ if name == old => AttributeEdit::Name(to.clone()),
+                    _ if name == to.as_bytes() || written.new_name.is_spelt(name) => AttributeEdit::Drop,
                     _ => AttributeEdit::Keep,
                 })
             })?;
         }
         Ok(edited)
     }
+}
+
+fn key_in(message: &[u8], number: u32, name: &WrittenName) -> Result<Option<Vec<u8>>, EditError> {
+    let mut found = None;
+    attributes::change(message, number, &mut |key, _| {
+        if key == name.attribute.as_bytes() || found.is_none() && name.is(key) {
+            found = Some(key.to_vec());
+        }
+        Ok(AttributeEdit::Keep)
+    })?;
+    Ok(found)
 }

@@ -1,4 +1,5 @@
-//! The `set` stage sets labels or resource attributes. It removes scope and record attributes with the same name.
+//! The `set` stage sets labels or resource attributes. It removes scope and record attributes with the same name, and
+//! gives the same value to its other spellings.
 
 use super::{Effect, StageKind};
 use crate::Pairs;
@@ -19,6 +20,10 @@ impl Set {
     pub(super) fn new(pairs: &Pairs, check: &mut StageValidator<'_>) -> Set {
         Set(check.written_names(pairs))
     }
+
+    fn names_exactly(&self, key: &[u8]) -> bool {
+        self.0.iter().any(|new| new.attribute.as_bytes() == key)
+    }
 }
 
 impl StageKind for Set {
@@ -31,11 +36,18 @@ impl StageKind for Set {
     }
 
     fn labels(&self, labels: &[(String, String)], _: FrameFields<'_>) -> Pairs {
-        let set = |new: &WrittenName| {
+        let mut changes = Pairs::new();
+        for new in &self.0 {
             let name = file_label(labels, &new.name).map_or(new.attribute.as_str(), |(name, _)| name);
-            (name.to_owned(), new.value.clone())
-        };
-        self.0.iter().map(set).collect()
+            changes.push((name.to_owned(), new.value.clone()));
+            let others = labels.iter().filter(|(key, value)| key != name && new.is(key) && !value.is_empty());
+            changes.extend(
+                others
+                    .filter(|(key, _)| !self.names_exactly(key.as_bytes()))
+                    .map(|(key, _)| (key.clone(), new.value.clone())),
+            );
+        }
+        changes
     }
 
     fn concerns(&self, name: &str) -> bool {
@@ -49,6 +61,9 @@ impl StageKind for Set {
     fn series(&self, series: &mut SeriesView<'_>) -> Effect {
         series.series.edit_labels(|labels, _| {
             for name in &self.0 {
+                for key in name.spellings_in(labels.iter()) {
+                    labels.set(&key, &name.value);
+                }
                 labels.set(&name.label, &name.value);
             }
         })
@@ -57,14 +72,13 @@ impl StageKind for Set {
 
 impl AttributeRewrite for Set {
     fn list(&self, list: List, message: &[u8]) -> Result<Option<Vec<u8>>, EditError> {
-        let is_set = |name: &[u8]| self.0.iter().any(|new| new.attribute.as_bytes() == name);
         let is_same = |name: &[u8], value: &[u8]| -> Result<bool, EditError> {
             let text = attributes::text_of(value)?;
             Ok(self.0.iter().any(|new| new.attribute.as_bytes() == name && new.value.as_bytes() == &*text))
         };
         attributes::change(message, list.number, &mut |name, value| {
-            // A name such as `namespace` has one value under both of its spellings.
-            if let Some(new) = self.0.iter().find(|new| new.is(name)).filter(|_| !is_set(name)) {
+            // A name has one value under all of its spellings.
+            if let Some(new) = self.0.iter().find(|new| new.is(name)).filter(|_| !self.names_exactly(name)) {
                 let has_value = *attributes::text_of(value)? == *new.value.as_bytes();
                 return Ok(if has_value {
                     AttributeEdit::Keep
@@ -72,7 +86,7 @@ impl AttributeRewrite for Set {
                     AttributeEdit::Value(new.value.clone().into())
                 });
             }
-            let stays = !is_set(name) || list.is_resource && is_same(name, value)?;
+            let stays = !self.names_exactly(name) || list.is_resource && is_same(name, value)?;
             Ok(if stays { AttributeEdit::Keep } else { AttributeEdit::Drop })
         })
     }

@@ -25,6 +25,14 @@ struct Edit {
     with: Vec<u8>,
 }
 
+impl Edit {
+    /// A rule may keep a part of its value, in which another rule has found a secret.
+    fn may_keep(&self, secret: &[u8]) -> bool {
+        const SEARCHED_BYTES_MAX: usize = 4 << 10;
+        self.with.len() > SEARCHED_BYTES_MAX || !secret.is_empty() && memchr::memmem::find(&self.with, secret).is_some()
+    }
+}
+
 impl Edits {
     pub(crate) fn add(&mut self, range: Range<usize>, with: Vec<u8>) -> Result<(), TooLarge> {
         self.bytes += with.len() + size_of::<Edit>();
@@ -62,6 +70,9 @@ impl Edits {
         self.edits.dedup_by(|later, earlier| {
             let overlaps = later.range.start < earlier.range.end;
             if overlaps {
+                if later.range.start > earlier.range.start && earlier.may_keep(&text[later.range.clone()]) {
+                    earlier.with = MASK.to_vec();
+                }
                 earlier.range.end = earlier.range.end.max(later.range.end);
             }
             overlaps

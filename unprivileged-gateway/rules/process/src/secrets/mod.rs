@@ -4,6 +4,7 @@ mod addresses;
 pub(crate) mod detectors;
 pub(crate) mod edits;
 mod issuers;
+mod longest;
 pub(crate) mod names;
 pub(crate) mod otlp;
 pub(crate) mod places;

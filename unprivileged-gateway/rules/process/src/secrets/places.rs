@@ -5,8 +5,8 @@
 //! groups of an expression are found by the parsers that the record has passed. All of it takes linear time.
 
 use super::names::NamePattern;
-use super::printed;
 use super::readable::{self, Colours, Origins, colour_len};
+use super::{longest, printed};
 use logs::json;
 use logs::parse::Parser;
 use memchr::memmem::Finder;
@@ -17,6 +17,8 @@ const COLOUR_BYTES_MAX: usize = 24;
 const GROUP_BYTES_MAX: usize = 128;
 /// The maximum number of dotted parts of a name.
 const KEYS_MAX: usize = 16;
+/// The longest readings may overlap until together they are this many times as long as their text.
+const OVERLAPS_MAX: usize = 8;
 /// Go writes `&` like this in JSON.
 const AMPERSAND: &[u8] = b"\\u0026";
 
@@ -39,6 +41,8 @@ pub(crate) enum Syntax {
     Bare,
     /// One of the forms of [`printed`], which are parts of a message.
     Printed,
+    /// The [`longest`] reading of a value, with the length of the likeliest one.
+    Longest { likely_len: usize },
 }
 
 /// A name that is prepared for many texts.
@@ -119,6 +123,7 @@ impl FieldName {
         let mut counted = 0;
         let mut is_in_string = false;
         let mut printed_until = 0;
+        let mut bytes_left = OVERLAPS_MAX * text.len();
 
         while let Some(start) = self.last_key.find(&lower[from..]).map(|found| from + found) {
             from = start + self.last_key.needle().len();
@@ -128,6 +133,7 @@ impl FieldName {
 
             let Some(key) = self.key_at(text, start..from) else { continue };
             from = key.end;
+            let known = places.len();
 
             // The end of a printed value is a guess, so a key of JSON or logfmt within it is still found.
             if let Some(place) = after_key(text, key.clone(), is_in_string) {
@@ -140,6 +146,11 @@ impl FieldName {
                 printed_until = value.end;
                 places.push(Place { member: key.start..value.end, value, syntax: Syntax::Printed });
             }
+
+            let key = longest::Key { text, place: key, is_in_string };
+            if let Some(value) = key.longest_value(&mut bytes_left) {
+                places.extend(longer_place(&key, value, places[known..].last()));
+            }
         }
         places
     }
@@ -147,21 +158,46 @@ impl FieldName {
     /// Returns the places besides those that are `known` which appear when escapes and colour codes are read.
     fn hidden_places(&self, text: &[u8], known: &[Place]) -> Vec<Place> {
         let origins = std::cell::LazyCell::new(|| Origins::new(text, Colours::Removed));
-        let is_known = |value: &Range<usize>| {
-            let next = known.get(known.partition_point(|place| place.member.end <= value.start));
-            next.is_some_and(|place| place.member.start < value.end)
-        };
+        let mut is_known = vec![false; text.len()];
+        // A rule may not match a longest reading, so a key within one is still needed.
+        for Place { member, value, syntax } in known {
+            let end = if let Syntax::Longest { likely_len } = syntax { value.start + likely_len } else { member.end };
+            is_known[member.start..end].fill(true);
+        }
         let as_written = |place: Place| {
-            let value = origins.written(place.value);
-            let syntax = if place.syntax == Syntax::Printed { Syntax::Printed } else { Syntax::Bare };
+            let value = origins.written(place.value.clone());
+            let syntax = match place.syntax {
+                Syntax::Json { .. } | Syntax::Pair { .. } => Syntax::Bare,
+                Syntax::Longest { likely_len } => Syntax::Longest {
+                    likely_len: origins.written(place.value.start..place.value.start + likely_len).len(),
+                },
+                other => other,
+            };
             Place { member: value.clone(), value, syntax }
         };
 
         let read = readable::read(text, Colours::Removed);
         let places = self.written_places(&read, &read.to_ascii_lowercase());
         let filled = places.into_iter().filter(|place| !place.value.is_empty());
-        filled.map(as_written).filter(|place| !is_known(&place.value)).collect()
+        filled.map(as_written).filter(|place| !is_known[place.value.start]).collect()
     }
+}
+
+/// Returns the place of the longest reading, unless the likely one covers it.
+fn longer_place(key: &longest::Key<'_>, value: Range<usize>, likely: Option<&Place>) -> Option<Place> {
+    if value.is_empty() || likely.is_some_and(|likely| value.end <= likely.value.end) {
+        return None;
+    }
+
+    let first_word_len = memchr::memchr(b' ', &key.text[value.clone()]).unwrap_or(value.len());
+    let is_quoted = b"\"'".contains(&key.text[value.start - 1]);
+    let likely_len = match likely.map(|likely| likely.value.end.saturating_sub(value.start)) {
+        // The first word of a header is only its scheme, or one of its cookies.
+        Some(len @ 1..) if !key.is_header() || len > first_word_len => len,
+        _ if key.is_header() || is_quoted => value.len(),
+        _ => first_word_len,
+    };
+    Some(Place { member: key.place.start..value.end, value, syntax: Syntax::Longest { likely_len } })
 }
 
 /// Whether a key of metadata is that of a syslog parameter with this name, which is stored as `sd_ID_NAME`.
@@ -224,7 +260,7 @@ fn backslashes_at_end(text: &[u8]) -> usize {
     text.iter().rev().take_while(|byte| **byte == b'\\').count()
 }
 
-fn is_escaped(text: &[u8], at: usize) -> bool {
+pub(super) fn is_escaped(text: &[u8], at: usize) -> bool {
     backslashes_at_end(&text[..at]) % 2 == 1
 }
 
@@ -241,7 +277,7 @@ pub(super) fn quote_at(text: &[u8]) -> Option<(u8, usize)> {
     text.get(backslashes).filter(|quote| b"\"'".contains(quote)).map(|quote| (*quote, backslashes))
 }
 
-fn begins_word(text: &[u8], at: usize) -> bool {
+pub(super) fn begins_word(text: &[u8], at: usize) -> bool {
     let before = &text[..at];
     let is_in_word = before.last().is_some_and(|byte| byte.is_ascii_alphanumeric() || b"_-@/".contains(byte));
     let follows_colour =
@@ -251,8 +287,12 @@ fn begins_word(text: &[u8], at: usize) -> bool {
     !is_in_word || follows_escape || before.ends_with(b"--") || follows_colour()
 }
 
+pub(super) fn is_in_url(before_key: &[u8]) -> bool {
+    before_key.ends_with(b"?") || before_key.ends_with(b"&") || before_key.ends_with(AMPERSAND)
+}
+
 /// Returns the end of a value in a connection string such as `Server=db;Password=two words;`.
-fn connection_value_end(text: &[u8], key_start: usize, value_start: usize) -> Option<usize> {
+pub(super) fn connection_value_end(text: &[u8], key_start: usize, value_start: usize) -> Option<usize> {
     if !text[..key_start].ends_with(b";") {
         return None;
     }
@@ -298,7 +338,7 @@ fn after_key(text: &[u8], key: Range<usize>, is_in_string: bool) -> Option<Place
     }
 
     let at = skip_colours(text, equals + 1);
-    let is_in_url = before.ends_with(b"?") || before.ends_with(b"&") || before.ends_with(AMPERSAND);
+    let is_in_url = is_in_url(before);
     let (value, end) =
         quoted(text, at).filter(|(value, _)| !is_end_of_string(text, value.start, is_in_string)).unwrap_or_else(|| {
             let in_list = connection_value_end(text, key.start, at);

@@ -10,8 +10,8 @@
 //! | `Name[key=two words, other=1]` | Java |
 //! | `<key>value</key>` | XML |
 //!
-//! Limitation: a value without quotes has no clear end. Within brackets or at the start of a line it reaches to the
-//! next key, and in a sentence it is one word.
+//! A value without quotes has no clear end. Within brackets or at the start of a line it reaches to the
+//! next key, and in a sentence it is one word. [`super::longest`] adds a longer reading.
 
 use super::places::{quote_at, quoted, skip_colours, unquoted_len};
 use memchr::memmem;
@@ -19,7 +19,7 @@ use std::ops::Range;
 
 /// The maximum distance at which the bracket of an object, or the end of a tag, is looked for.
 const NEAR_BYTES: usize = 512;
-/// These words are followed by the credential in an `Authorization` header.
+/// After these words, even the shortest reading has the credential, so that its hash differs from those of others.
 const SCHEMES: [&[u8]; 3] = [b"Bearer ", b"Basic ", b"Token "];
 
 /// How far a value without quotes reaches.
@@ -47,7 +47,11 @@ pub(super) fn value(text: &[u8], key: Range<usize>, is_in_string: bool) -> Optio
         if matches!(bracket, Some(b'(' | b'[')) && text[at..].starts_with(b",") {
             // A longer list is more likely one of names.
             let ends_pair = |value: &Range<usize>| text.get(skip_space(text, value.end + 1)) == Some(&b']');
-            return of_literal(text, skip_space(text, at + 1)).filter(|it| bracket == Some(&b'(') || ends_pair(it));
+            let start = skip_space(text, at + 1);
+            // A result that may be discarded must not cost a scan of the whole text.
+            let is_nested = bracket == Some(&b'[') && matches!(text.get(start), Some(b'[' | b'{'));
+            let near = if is_nested { &text[..text.len().min(start + NEAR_BYTES)] } else { text };
+            return of_literal(near, start).filter(|it| bracket == Some(&b'(') || ends_pair(it));
         }
         if text[at..].starts_with(b";s:") {
             return of_literal(text, at + 4 + text[at + 3..].iter().take_while(|it| it.is_ascii_digit()).count());
@@ -111,7 +115,7 @@ pub(super) fn continued(text: &[u8], (mut value, mut end): (Range<usize>, usize)
 }
 
 /// Skips spaces and line breaks, also escaped ones.
-fn skip_space(text: &[u8], mut at: usize) -> usize {
+pub(super) fn skip_space(text: &[u8], mut at: usize) -> usize {
     loop {
         at += match text.get(at..).unwrap_or_default() {
             [b'\\', b'n', ..] => 2,
@@ -133,12 +137,17 @@ fn skip_index_end(text: &[u8], at: &mut usize) -> bool {
     true
 }
 
+pub(super) fn is_in_brackets(before: &[u8]) -> bool {
+    let near = &before[before.len().saturating_sub(NEAR_BYTES)..];
+    let [opened, closed] = [b"{[(", b"}])"].map(|wanted| near.iter().filter(|byte| wanted.contains(byte)).count());
+    opened > closed
+}
+
 fn reach_after(before: &[u8]) -> Reach {
     let near = &before[before.len().saturating_sub(NEAR_BYTES)..];
-    let count = |wanted: &[u8]| near.iter().filter(|byte| wanted.contains(byte)).count();
     let indented = near.iter().rev().position(|byte| !b" \t-".contains(byte)).map(|it| &near[..near.len() - it]);
 
-    if count(b"{[(") > count(b"}])") {
+    if is_in_brackets(near) {
         Reach::Member
     } else if indented.is_none_or(|rest| rest.ends_with(b"\n") || rest.ends_with(b"\\n")) {
         Reach::Line
@@ -148,12 +157,12 @@ fn reach_after(before: &[u8]) -> Reach {
 }
 
 /// Whether a text begins with the quote that ends the string around it.
-fn is_last_quote(text: &[u8]) -> bool {
+pub(super) fn is_last_quote(text: &[u8]) -> bool {
     matches!(text, [b'"'] | [b'"', b',' | b'}' | b']' | b' ', ..])
 }
 
 /// Returns the content of a string, a list or an object that begins at `at`.
-fn of_literal(text: &[u8], at: usize) -> Option<Range<usize>> {
+pub(super) fn of_literal(text: &[u8], at: usize) -> Option<Range<usize>> {
     match text.get(at..)? {
         // Go may print the type of a list before it.
         rest if rest.starts_with(b"[]string{") => Some(at..at + 8 + unquoted_len(&rest[8..], 0)),
@@ -164,7 +173,7 @@ fn of_literal(text: &[u8], at: usize) -> Option<Range<usize>> {
     }
 }
 
-fn form_value_end(text: &[u8], start: usize) -> usize {
+pub(super) fn form_value_end(text: &[u8], start: usize) -> usize {
     let ends = |rest: &[u8]| matches!(rest, [..=b' ' | b'&' | b'"', ..] | [b'\\', b'"' | b'u' | b'n', ..]);
     (start..text.len()).find(|at| ends(&text[*at..])).unwrap_or(text.len())
 }

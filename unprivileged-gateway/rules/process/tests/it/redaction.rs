@@ -24,7 +24,7 @@ fn a_named_field_is_redacted_in_the_line_and_json_stays_valid() {
         (r#"{"password":"hunter2","msg":"hunter2 is wrong"}"#, r#"{"password":"***","msg":"*** is wrong"}"#),
         (r#"a=1 password="two words" b=2"#, r#"a=1 password="***" b=2"#),
         ("GET /login?password=hunter2&next=/ 200", "GET /login?password=***&next=/ 200"),
-        ("\x1b[36mpassword=\x1b[0mhunter2 ok", "\x1b[36mpassword=\x1b[0m*** ok"),
+        ("\x1b[36mpassword=\x1b[0mhunter2 ok", "\x1b[36mpassword=\x1b[0m***"),
         (r#"{"url":"/a?x=1\u0026password=a%20b\u0026y=2"}"#, r#"{"url":"/a?x=1\u0026password=***\u0026y=2"}"#),
         (r#"{"b":"{\u0022password\u0022:\u0022a\u0022}"}"#, r#"{"b":"{\u0022password\u0022:\u0022***\u0022}"}"#),
         (r#""{\x22password\x22:\x22hunter2\x22}""#, r#""{\x22password\x22:\x22***\x22}""#),
@@ -125,7 +125,7 @@ fn a_named_field_is_found_in_the_forms_that_programs_print() {
         ("{ password: `it's \"x\"` }", "{ password: `***` }"),
         ("URLSearchParams { 'password' => 'Zq7', 'n' => '1' }", "URLSearchParams { 'password' => '***', 'n' => '1' }"),
         ("  password: two words", "  password: ***"),
-        ("login with password: Zq7 has failed", "login with password: *** has failed"),
+        ("login with password: Zq7 has failed", "login with password: ***"),
         ("{User:a Password:two words Age:3}", "{User:a Password:*** Age:3}"),
         ("&{User:a Password:Z}q7} saved", "&{User:a Password:***} saved"),
         (r#"main.Login{User:"a", Password:"Zq7"}"#, r#"main.Login{User:"a", Password:"***"}"#),
@@ -149,7 +149,7 @@ fn a_named_field_is_found_in_the_forms_that_programs_print() {
         ("s:15:\"\0Login\0password\";s:3:\"Zq7\";", "s:15:\"\0Login\0password\";s:3:\"***\";"),
         ("Account[user=a, password=two words, n=1]", "Account[user=a, password=***, n=1]"),
         ("{db.password=Z&q7, n=1} {password=[two words]}", "{db.password=***, n=1} {password=***}"),
-        (r#"{"msg":"failed, password=Zq7 for ann"}"#, r#"{"msg":"failed, password=*** for ann"}"#),
+        (r#"{"msg":"failed, password=Zq7 for ann"}"#, r#"{"msg":"failed, password=***"}"#),
         ("<a:Password type=\"text\">Zq7</a:Password>", "<a:Password type=\"text\">***</a:Password>"),
         (r#"{"msg":"bad password: Zq7","n":1}"#, r#"{"msg":"bad password: ***","n":1}"#),
         (r#"{"msg":"{ password: 'Zq7' }"}"#, r#"{"msg":"{ password: '***' }"}"#),
@@ -165,6 +165,58 @@ fn a_named_field_is_found_in_the_forms_that_programs_print() {
 
     let table: Vec<_> = table.into_iter().chain(unchanged.map(|line| (line, line))).collect();
     assert_lines(None, Action::Redact(owned(&[("password", ".*")]), stars()), &table);
+}
+
+#[test]
+fn of_two_possible_ends_of_a_value_the_later_one_counts() {
+    let table = [
+        ("> Cookie: theme=dark; sid=Zq7", "> Cookie: ***"),
+        ("DEBUG authorization: Splunk Zq7", "DEBUG authorization: ***"),
+        ("DEBUG Authorization=Basic Zq7 x=1", "DEBUG Authorization=*** x=1"),
+        (r#"authorization=Digest realm="r", response="Zq7" x=1"#, "authorization=*** x=1"),
+        ("a=1 cookie=theme=dark; sid=Zq7 x=1", "a=1 cookie=*** x=1"),
+        ("token: Bearer Zq7: expired", "token: ***"),
+        ("password: {bcrypt}Zq7", "password: ***"),
+        (r#"{"m":"bad token: 'it's'","flag":"--token","n":1}"#, r#"{"m":"bad token: '***","flag":"--token","n":1}"#),
+        (r#"{"log":"{\"m\":\"token=Zq7 in C:\\\\r\",\"n\":1}"}"#, r#"{"log":"{\"m\":\"token=***\",\"n\":1}"}"#),
+        ("sent token=Basic Zq7= x=1", "sent token=*** x=1"),
+        (r#"{"m":"GET /\r\nCookie: a=b; c=Zq7\r\nHost: h"}"#, r#"{"m":"GET /\r\nCookie: ***\r\nHost: h"}"#),
+        (r#"* h2h3 [cookie: a={"b":[1]}; sid=Zq7]"#, "* h2h3 [cookie: ***]"),
+        ("+ curl -H 'Cookie: a=b; sid=Zq7' http://h", "+ curl -H 'Cookie: ***' http://h"),
+        ("( [Cookie] => a=b; sid=Zq7 [Host] => h )", "( [Cookie] => *** [Host] => h )"),
+        ("GET /a?token[]=Zq7&user[password][first]=Zq7 200", "GET /a?token[]=***&user[password][first]=*** 200"),
+        ("GET /a?token%5B0%5D=Zq7&x=1", "GET /a?token%5B0%5D=***&x=1"),
+        (r#"{"user[password]":["Zq7"]}"#, r#"{"user[password]":["***"]}"#),
+        (r#"[{"name":"DB_PASSWORD","value":"Zq7"}]"#, r#"[{"name":"DB_PASSWORD","value":"***"}]"#),
+        ("map[name:DB_PASSWORD value:Zq7] {API_TOKEN Zq7}", "map[name:DB_PASSWORD value:***] {API_TOKEN ***}"),
+        (r#""- name: API_TOKEN\n  value: Zq7\n- name: A""#, r#""- name: API_TOKEN\n  value: ***\n- name: A""#),
+        ("exec app --password two Zq7 --port 1", "exec app --password *** --port 1"),
+        ("['app', '-token', 'Zq7', '-v']", "['app', '-token', '***', '-v']"),
+        ("[(b'cookie', b'sid=Zq7')]", "[(b'cookie', b'***')]"),
+        (r"+ DB_PASSWORD='it'\''sZq7'", "+ DB_PASSWORD='***"),
+        (r"form-data; name=\x22token\x22\r\n\r\nZq7\r\n--b", r"form-data; name=\x22token\x22\r\n\r\n***\r\n--b"),
+        (
+            "token-service[7]: started with --no-password --port 1",
+            "token-service[7]: started with --no-password --port 1",
+        ),
+    ];
+    let names = ["authorization", "cookie", "*password*", "*token*"].map(|name| (name, ".*"));
+    assert_lines(None, Action::Redact(owned(&names), stars()), &table);
+
+    assert_lines(
+        None,
+        Action::Redact(owned(&[("user", r"\S+")]), stars()),
+        &[("user=ann has left", "user=*** has left")],
+    );
+}
+
+#[test]
+fn the_part_that_one_rule_keeps_does_not_show_the_secret_of_another() {
+    let rules = [vec![("to".to_owned(), Secret::Detected(vec!["email".to_owned()]))], owned(&[("pin", ".*")])].concat();
+    assert_lines(None, Action::Redact(rules, stars()), &[("to: ann@example.com (pin=1234)", "to: ***")]);
+
+    let rule = Action::Redact(owned(&[("card", ".*(.{4})"), ("pin", ".*")]), Replacement::Text("***$1".to_owned()));
+    assert_lines(None, rule, &[("card=41111111 with pin: 98765", "card=***1111 with pin: ***")]);
 }
 
 #[test]
@@ -228,8 +280,8 @@ fn detectors_leave_ordinary_text_alone() {
 #[test]
 #[ignore = "slow"]
 fn no_arrangement_of_signs_around_a_name_makes_a_rule_fail() {
-    let parts =
-        "password Password token \" ' \\ ` : = => > < / [ ] { } ( ) , ; @ . é 用 string( ;s: 4111111111111111 a %5B";
+    let parts = "password Password token \" ' \\ ` : = => > < / [ ] { } ( ) , ; @ . é 用 string( ;s: \
+        4111111111111111 a %5B -- value | cookie";
     let parts: Vec<&str> = parts.split(' ').chain([" ", " ", "\x1b[0m", "\\n"]).collect();
     let all = Secret::Detected(process::DETECTORS.iter().map(|detector| detector.name.to_owned()).collect());
     let rules = [owned(&[("password", ".*"), ("*tok*", ".*")]), vec![("*".to_owned(), all)]].concat();

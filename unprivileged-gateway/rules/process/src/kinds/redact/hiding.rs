@@ -97,7 +97,18 @@ impl<'r> Hiding<'r> {
 
     /// Redacts the value at one place where a named field is written.
     fn at_place(&mut self, rule: &FieldRule, text: &[u8], place: &Place, edits: &mut Edits) -> Result<(), TooLarge> {
-        let written = &text[place.value.clone()];
+        let mut written = &text[place.value.clone()];
+        if let Syntax::Longest { likely_len } = place.syntax {
+            let is_hidden = self.rules.apply(&rule.finders, written)? == Some(self.rules.mask(written));
+            // Hashes, copies and the parts that a rule keeps are those of the likely value.
+            written = &written[..likely_len];
+            if is_hidden {
+                let new = self.rules.mask(written);
+                self.note_value(written, &new);
+                return edits.add(place.value.clone(), new);
+            }
+        }
+
         let quoted = [written, b"\""].concat();
         let is_escaped = written.contains(&b'\\') && place.syntax == Syntax::Json { unquoted: None };
         let decoded = logs::json::string(&mut &quoted[..]).filter(|_| is_escaped).map(|value| value.text());
@@ -106,7 +117,7 @@ impl<'r> Hiding<'r> {
         let shorter = match place.syntax {
             Syntax::Pair { .. } => Some(&written[..trimmed]),
             Syntax::Printed => written[..trimmed].split(|byte| *byte == b' ').next(),
-            Syntax::Json { .. } | Syntax::Bare => None,
+            Syntax::Json { .. } | Syntax::Bare | Syntax::Longest { .. } => None,
         };
 
         for value in [decoded.as_deref().unwrap_or(written)].into_iter().chain(shorter) {
