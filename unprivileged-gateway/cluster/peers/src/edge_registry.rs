@@ -126,6 +126,7 @@ impl EdgeRegistry {
 
         let has_changed = *decisions != before;
         if has_changed {
+            self.telemetry.fleet().set_claimed_twice(name, decisions.claims.len() > 1);
             self.changes.send_replace(());
         }
         has_changed
@@ -269,5 +270,22 @@ mod tests {
 
         std::fs::write(dir.path().join(FILE), "{").unwrap();
         assert!(open().is_err());
+    }
+
+    #[test]
+    fn two_boxes_with_one_name_are_reported_until_it_is_revoked() {
+        let (one, other) = (EdgeRegistry::default(), EdgeRegistry::default());
+        let error = || {
+            one.telemetry.fleet().record_edge("1".into(), "box", Default::default(), None, Instant::now());
+            one.telemetry.fleet().nodes(Instant::now()).remove(0).report.last_error
+        };
+        one.claim("box", 1, b"a").unwrap();
+        other.claim("box", 1, b"b").unwrap();
+        assert_eq!(error(), "");
+
+        one.merge(other.snapshot());
+        assert!(error().starts_with("two boxes"));
+        one.revoke("box");
+        assert_eq!(error(), "");
     }
 }

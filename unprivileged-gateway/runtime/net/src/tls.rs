@@ -138,11 +138,18 @@ pub fn client_verifier(path: &Path) -> Result<Arc<dyn ClientCertVerifier>, TlsEr
     let trust = Trust::new(certificates(path)?, format!("`client_ca_file` ({})", path.display()));
     let trust = trust.map_err(|why| TlsError::ClientCa { path: path.to_owned(), why: why.to_string() })?;
     let revoked = certificate::Revoked::read(&Pem::File(path.to_owned()))?;
+    tracing::info!(file = %path.display(), "client_ca_file has {}", revoked.summary());
     Ok(Arc::new(certificate::ClientVerifier { trust, revoked }))
 }
 
+/// Returns how many CAs, revocation lists and revocations a `client_ca_file` has.
+pub fn describe_client_cas(path: &Path) -> Result<String, TlsError> {
+    certificates(path)?;
+    Ok(certificate::Revoked::read(&Pem::File(path.to_owned()))?.summary())
+}
+
 /// Returns a listener's certificate with its key.
-fn identity(files: &ServerTls) -> Result<CertifiedKey, TlsError> {
+pub fn identity(files: &ServerTls) -> Result<CertifiedKey, TlsError> {
     certificate::certified_key(certificates(&files.cert_file)?, Pem::File(files.key_file.clone()).private_key()?)
         .map_err(|why| TlsError::pair(files, why))
 }

@@ -332,6 +332,23 @@ impl Cluster {
         gone.filter(|event| event.what == "lost").map(|event| event.member.to_string()).collect()
     }
 
+    /// Returns the members that are away and may return: the names of those that were lost or have left within a day,
+    /// and the addresses of `cluster.join` without a member if those are more.
+    pub(crate) fn absent_members(&self) -> Vec<String> {
+        const DAY_MS: u64 = 86_400_000;
+        let Some(membership) = &self.0.membership else { return Vec::new() };
+        let gone = self.0.event_log.lock().gone_since(telemetry::unix_ms().saturating_sub(DAY_MS));
+        let mut absent: Vec<String> = gone.iter().map(|event| event.member.to_string()).collect();
+
+        let table = self.0.table.load();
+        let mut addresses = membership.expected.lock().clone();
+        addresses.retain(|at| table.members.iter().all(|member| member.info.addr != *at));
+        if addresses.len() > absent.len() {
+            absent.extend(addresses.iter().map(SocketAddr::to_string));
+        }
+        absent
+    }
+
     /// Returns the addresses at which `cluster.join` finds a gateway that is no member, and whose gossip is refused.
     pub fn refused_members(&self) -> Vec<SocketAddr> {
         let Some(membership) = &self.0.membership else { return Vec::new() };

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use store::Store;
 use telemetry::fleet::EXCHANGE_INTERVAL;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
@@ -24,6 +24,9 @@ const SAVE_EVERY: Duration = Duration::from_secs(60);
 /// The time that a member has to respond, and to ask the others first.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(2);
 const PUBLISH_TIMEOUT: Duration = Duration::from_secs(5);
+/// A starting member tries this long to get a response from every other one.
+const FIRST_FETCH_TIMEOUT: Duration = Duration::from_secs(10);
+const FIRST_FETCH_INTERVAL: Duration = Duration::from_millis(200);
 
 impl Queries {
     pub fn edge_registry(&self) -> &Arc<EdgeRegistry> {
@@ -43,6 +46,9 @@ impl Queries {
             let mut listed = Vec::new();
             let (mut saved_at, mut fetched_at, mut fetched_from) = (Instant::now(), Instant::now(), Vec::new());
             loop {
+                if has_listener() && !self.0.has_asked_for_edges.is_cancelled() {
+                    self.fetch_first_edge_decisions().await;
+                }
                 let members: Vec<u64> = self.members().iter().map(|member| member.incarnation).collect();
                 if has_listener() && (members != fetched_from || fetched_at.elapsed() >= EXCHANGE_INTERVAL) {
                     // A member that has just started may not respond yet.
@@ -63,6 +69,28 @@ impl Queries {
         };
         stop.run_until_cancelled(keep).await;
         self.save_edges().await;
+    }
+
+    /// Learns what was revoked while this member was stopped. A member that finds no other one has only its own list.
+    async fn fetch_first_edge_decisions(&self) {
+        while self.0.cluster.get().is_some_and(|cluster| cluster.awaited().is_some()) {
+            sleep(FIRST_FETCH_INTERVAL).await;
+        }
+
+        let deadline = Instant::now() + FIRST_FETCH_TIMEOUT;
+        while !self.fetch_edge_decisions().await {
+            if Instant::now() >= deadline {
+                tracing::warn!("admitting edges although a member has not said which ones it has revoked");
+                break;
+            }
+            sleep(FIRST_FETCH_INTERVAL).await;
+        }
+        self.0.has_asked_for_edges.cancel();
+    }
+
+    /// Whether this member has asked the others for their decisions. It waits a short time for that.
+    pub(crate) async fn may_admit_edges(&self) -> bool {
+        self.0.cluster_auth.is_none() || timeout(FETCH_TIMEOUT, self.0.has_asked_for_edges.cancelled()).await.is_ok()
     }
 
     /// Makes queries name the edges that are not connected. Returns the IDs of all edges.
@@ -122,8 +150,8 @@ impl Queries {
         let has_confirmed =
             |reply: &Option<Snapshot>| reply.as_ref().is_some_and(|it| registry.is_confirmed_by(it, name));
         let unconfirmed = members.into_iter().zip(&replies).filter(|(_, reply)| !has_confirmed(reply));
-        let lost = self.0.cluster.get().into_iter().flat_map(Cluster::lost_members);
-        let names: BTreeSet<String> = unconfirmed.map(|(member, _)| member.name).chain(lost).collect();
+        let absent = self.0.cluster.get().into_iter().flat_map(Cluster::absent_members);
+        let names: BTreeSet<String> = unconfirmed.map(|(member, _)| member.name).chain(absent).collect();
         Ok(names.into_iter().collect())
     }
 

@@ -72,6 +72,8 @@ struct Inner {
     samplers: OnceLock<store::sampling::Samplers>,
     links: Links,
     edge_registry: Arc<EdgeRegistry>,
+    /// It is cancelled when this member has asked the others for their decisions about edges for the first time.
+    has_asked_for_edges: tokio_util::sync::CancellationToken,
     cluster: OnceLock<Cluster>,
     roster: parking_lot::Mutex<roster::Roster>,
     running: Semaphore,
@@ -99,6 +101,7 @@ impl Queries {
 
     pub fn with_edges(node: NodeId, cluster_auth: Option<ClusterAuth>, edge_registry: EdgeRegistry) -> Queries {
         Queries(Arc::new(Inner {
+            has_asked_for_edges: Default::default(),
             edge_registry: Arc::new(edge_registry),
             cluster: OnceLock::new(),
             node: node.to_string(),

@@ -10,6 +10,8 @@ pub enum TlsError {
     Read { path: PathBuf, source: io::Error },
     #[error("{origin} contains no {what} in PEM format: {why}")]
     Pem { origin: String, what: &'static str, why: String },
+    #[error("cannot read all of {origin} as PEM: {why}")]
+    Part { origin: String, why: String },
     #[error("{cert} and {key} cannot be used together: {why}")]
     Pair { cert: PathBuf, key: PathBuf, why: String },
     #[error("{path} cannot be used as client_ca_file: {why}")]

@@ -6,6 +6,7 @@ mod error;
 mod pem;
 mod revoked;
 mod rustls_adapter;
+mod sections;
 mod signature;
 #[cfg(test)]
 pub(crate) mod testing;

@@ -1,6 +1,7 @@
 //! Reads certificates and private keys in PEM form. Encrypted keys are not supported.
 
 use super::TlsError;
+use super::sections::Sections;
 use config::FileVersion;
 use config::Secret;
 use rustls::pki_types::pem::PemObject;
@@ -20,18 +21,32 @@ pub enum Pem {
 impl Pem {
     /// Returns at least one certificate.
     pub fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-        let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&self.bytes()?).collect();
-        let chain = chain.map_err(|error| self.missing("certificate", error))?;
+        let chain = self.sections()?.certificates;
         if chain.is_empty() { Err(self.missing("certificate", "it has no BEGIN CERTIFICATE line")) } else { Ok(chain) }
+    }
+
+    /// Whether it has a revocation list. Only a listener applies those.
+    pub fn has_lists(&self) -> bool {
+        self.sections().is_ok_and(|sections| !sections.lists.is_empty())
+    }
+
+    pub(super) fn sections(&self) -> Result<Sections, TlsError> {
+        Sections::read(&String::from_utf8_lossy(&self.bytes()?)).map_err(|why| self.unreadable(why))
+    }
+
+    pub(super) fn unreadable(&self, why: String) -> TlsError {
+        TlsError::Part { origin: self.origin(), why }
     }
 
     pub fn private_key(&self) -> Result<PrivateKeyDer<'static>, TlsError> {
         let bytes = self.bytes()?;
-        PrivateKeyDer::from_pem_slice(&bytes).map_err(|error| {
+        PrivateKeyDer::from_pem_slice(&bytes).map_err(|_| {
             if String::from_utf8_lossy(&bytes).contains("ENCRYPTED") {
                 self.missing("private key", "the key is encrypted; decrypt it with `openssl pkey`")
+            } else if let Err(why) = Sections::read(&String::from_utf8_lossy(&bytes)) {
+                self.missing("private key", why)
             } else {
-                self.missing("private key", error)
+                self.missing("private key", "no line begins with `-----BEGIN` and a valid PRIVATE KEY")
             }
         })
     }
@@ -51,7 +66,7 @@ impl Pem {
         }
     }
 
-    pub(super) fn bytes(&self) -> Result<Vec<u8>, TlsError> {
+    fn bytes(&self) -> Result<Vec<u8>, TlsError> {
         match self {
             Pem::Text(text) => Ok(text.expose().as_bytes().to_vec()),
             Pem::File(path) => config::text_file::read_pem(path, PEM_BYTES_MAX)

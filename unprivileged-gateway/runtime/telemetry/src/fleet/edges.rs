@@ -5,6 +5,8 @@ use crate::exposition::Family;
 use api::{FleetNode, NodeReport, NodeState};
 use std::time::{Duration, Instant};
 
+const CLAIMED_TWICE: &str = "two boxes have joined under this name; revoke it, and invite each with its own name";
+
 impl Fleet {
     /// Stores the report of an edge, whose verified name is `edge`.
     pub fn record_edge(&self, id: String, edge: &str, report: NodeReport, clock_offset_ms: Option<i64>, now: Instant) {
@@ -31,6 +33,27 @@ impl Fleet {
         let nodes = self.nodes.lock();
         let names = own_names(&nodes);
         nodes.iter().filter(|(_, node)| names.contains(&node.edge)).map(|(id, node)| node.row(id, now)).collect()
+    }
+
+    /// Two boxes can use one token at two members that do not reach each other.
+    pub fn set_claimed_twice(&self, edge: &str, is_claimed_twice: bool) {
+        let mut names = self.claimed_twice.lock();
+        if !is_claimed_twice {
+            names.remove(edge);
+        } else if names.insert(edge.to_owned()) {
+            tracing::warn!(name = edge, "{CLAIMED_TWICE}");
+        }
+    }
+
+    pub(super) fn mark_claimed_twice(&self, rows: &mut [FleetNode]) {
+        let names = self.claimed_twice.lock();
+        for row in rows.iter_mut().filter(|row| names.contains(&row.edge)) {
+            row.report.last_error = CLAIMED_TWICE.to_owned();
+            row.report.error_age_ms = 0;
+            if row.state != NodeState::Silent {
+                row.state = NodeState::Failing;
+            }
+        }
     }
 
     pub fn has_edge(&self, edge: &str) -> bool {

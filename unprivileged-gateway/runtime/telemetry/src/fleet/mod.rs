@@ -47,6 +47,8 @@ pub struct Fleet {
     down: Mutex<BTreeMap<String, bool>>,
     /// Whether a node's name has been that of a machine, for each name that has been looked up.
     is_machine: Mutex<BTreeMap<String, bool>>,
+    /// The names of edges under which several keys have joined.
+    claimed_twice: Mutex<BTreeSet<String>>,
 }
 
 /// The nodes by their IDs.
@@ -275,6 +277,7 @@ impl Fleet {
         });
 
         let mut rows: Vec<FleetNode> = nodes.iter().map(|(id, node)| node.row(id, now)).collect();
+        self.mark_claimed_twice(&mut rows);
         rows.compact_sort_by_key(|FleetNode { state, report, .. }| {
             (Reverse((*state, report.lost_records, report.lost_bytes)), report.name.clone())
         });

@@ -22,6 +22,7 @@ const TOKEN_REFUSED: &str = "the token is wrong, has expired or has been used, o
 pub(super) const REVOKED: &str = "this edge has been revoked; it needs a new token or a certificate with another name";
 /// The pauses before an edge tries again.
 const AFTER_REFUSAL: Duration = Duration::from_secs(60);
+const AFTER_START: Duration = Duration::from_secs(2);
 const AFTER_REVOCATION: Duration = Duration::from_secs(300);
 
 /// What outlasts a reload, during which the sessions of an old and a new listener overlap.
@@ -66,12 +67,21 @@ impl EdgeAccess {
         credentials.names.iter().any(|name| self.registry().is_revoked(name, invited_ms))
     }
 
+    async fn wait_for_members(&self) -> Result<(), Refused> {
+        if self.queries.may_admit_edges().await {
+            return Ok(());
+        }
+        let why = "it has just started, and first asks the other members which edges are revoked; retry in a moment";
+        Err(refused(Reason::Unavailable, AFTER_START, why.to_owned()))
+    }
+
     /// Returns the verified name that owns the node.
     pub(super) async fn admit(&self, node: NodeId, credentials: &Credentials) -> Result<String, Refused> {
         if credentials.names.is_empty() {
             let why = "the certificate has no name; it needs a DNS name or a URI as subjectAltName".to_owned();
             return Err(refused(Reason::Name, AFTER_REFUSAL, why));
         }
+        self.wait_for_members().await?;
         if self.is_revoked(credentials) {
             return Err(refused(Reason::Name, AFTER_REVOCATION, REVOKED.to_owned()));
         }
@@ -99,6 +109,7 @@ impl EdgeAccess {
         let certificate = authority.issue(name, token.invited_ms, &request.public_key, unix_ms());
         let certificate = certificate.map_err(|error| deny(name, &error))?;
 
+        self.wait_for_members().await?;
         // Asking first keeps a used token from blocking the edge that has used it at another member.
         let claim = || self.registry().claim(name, token.invited_ms, &request.public_key);
         self.queries.fetch_edge_decisions().await;

@@ -133,7 +133,7 @@ fn list_as_refused(context: &SessionContext, connection: &Connection, name: Stri
     let PeerAuth::Edges(edges) = &context.listener else { return };
     let credentials = edges.credentials(connection);
     let Some(edge) = credentials.names.first() else { return };
-    if refused.reason == Reason::InUse || edges.is_revoked(&credentials) {
+    if matches!(refused.reason, Reason::InUse | Reason::Unavailable) || edges.is_revoked(&credentials) {
         return;
     }
 
