@@ -21,7 +21,7 @@ python_files() {
     # OpenTelemetry's SDK is installed in another environment.
     for sources in scripts/{testkit,line_width.py,module_cycles.py,summary.py,sbom.py,notices.py} \
         unprivileged-gateway/tests/{real,contract,manual,rules,benches,endurance} \
-        unprivileged-gateway/tests/{destinations,confirmations,operator_input}.py \
+        unprivileged-gateway/tests/{destinations,confirmations,operator_input,safeguards}.py \
         unprivileged-gateway/formats/metrics/tests/it \
         nix/tests/{build,sources}.py helm/tests/cluster privileged-probe/tests/languages/bench.py; do
         MYPYPATH=scripts "$tools/bin/mypy" --strict --ignore-missing-imports --cache-dir "$tools/cache" "$sources" ||

@@ -30,6 +30,9 @@ return_build_files() {
     [ "$(stat -c %u "$cargo_home")" != "$SUDO_UID" ] || chown --from=0 -R "$owner" "$cargo_home"
 }
 
+# The gateway prints the link with its token, unless the output goes to the journal.
+[ "${JOURNAL_STREAM:-}" = "$(stat -L -c %d:%i /proc/$$/fd/1)" ] || export BULKHEAD_SHOW_TOKEN=1
+
 # link PROGRAM DIRECTORY: puts the gateway on the PATH for commands such as `gateway top`, unless one is installed.
 link() {
     ! command -v gateway >/dev/null && ln -sf "$1" "$2/gateway" && echo "$2/gateway is a link to this build"

@@ -9,7 +9,7 @@ ROOT=$(cd "$(dirname "$0")/.." && pwd)
 cd "$ROOT" || exit 1
 
 STEPS=(scenarios chart flake crates web-ui endurance compatibility rules destinations confirmations operator_input
-    stacks)
+    safeguards stacks)
 # `--ignored` would also select these, which `make simulate` and `make incidents` run.
 LONG_TESTS=(of_5000_tenants_1000_fail a_thousand_incidents the_kinds_that_were_set_aside)
 
@@ -58,7 +58,8 @@ for name in "${SELECTED[@]}"; do
     # From here on, the steps mostly wait.
     web-ui) PLACES=3 && enqueue "$name" web_ui --short ;;
     rules) enqueue "$name" python3 -B unprivileged-gateway/tests/rules "$BULKHEAD_BIN_DIR" ;;
-    destinations | confirmations | operator_input)
+    destinations | confirmations | operator_input | safeguards)
+        [ "$name" != safeguards ] || need openssl openssl "revoking certificates"
         enqueue "$name" python3 -B "unprivileged-gateway/tests/$name.py" "$BULKHEAD_BIN_DIR"
         ;;
     endurance) enqueue "$name" endurance --days 5 --backlog-minutes 5 ;;

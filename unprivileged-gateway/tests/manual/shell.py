@@ -52,6 +52,8 @@ class Shell:
         self.commands_run = 0
         (home / "output").mkdir()
         environment = {"HOME": str(home), "PATH": os.pathsep.join([*map(str, programs), os.environ["PATH"]])}
+        # The manual shows what the gateway prints on a terminal.
+        environment["BULKHEAD_SHOW_TOKEN"] = "1"
         pipe = subprocess.PIPE
         self.bash = subprocess.Popen(
             [*launcher, *LOGIN, "bash"], cwd=home, env=environment, stdin=pipe, stdout=pipe, bufsize=0

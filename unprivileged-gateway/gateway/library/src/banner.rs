@@ -1,10 +1,31 @@
 //! The addresses and warnings that the gateway prints when it has started.
 
 use component::Endpoint;
-use config::{Auth, Config, Listener, Loaded};
+use config::{Auth, Config, Listener, Loaded, Secret};
 use model::signal::Signal;
+use std::io::IsTerminal;
 use store::Store;
 use telemetry::source::Source;
+
+/// `make run` sets this variable, so that it shows the link even if its output is redirected.
+const SHOW_TOKEN: &str = "BULKHEAD_SHOW_TOKEN";
+
+/// Returns the address of the web UI, with the token or with the name of its file.
+pub(crate) fn link(config: &Config, base: &str, token: &Secret) -> String {
+    if !config.http.auth.is_unset() {
+        return format!("{base}/");
+    }
+    if may_show_token() {
+        return format!("{base}/?token={}", token.expose());
+    }
+    format!("{base}/ (the token is in {})", config.storage.path.join(admin::TOKEN_FILE).display())
+}
+
+/// Whoever may search the logs would find the token in any output that is collected. A container's terminal is logged.
+fn may_show_token() -> bool {
+    let is_container = std::process::id() == 1 || std::env::var_os("KUBERNETES_SERVICE_HOST").is_some();
+    std::env::var_os(SHOW_TOKEN).is_some_and(|value| value == "1") || std::io::stdout().is_terminal() && !is_container
+}
 
 /// Prints the startup summary on stdout. It is meant for people; programs should read `/api/v1/status`.
 pub(crate) fn banner(loaded: &Loaded, store: &Store, url: &str, listeners: &[Endpoint]) {

@@ -392,7 +392,7 @@ impl AdminListener {
         };
         let token = admin::token(&loaded.config.storage.path).map_err(|e| Failure(Exit::Storage, e.to_string()))?;
         let base = format!("{}://{address}", if tls.is_some() { "https" } else { "http" });
-        let url = if http.auth.is_unset() { format!("{base}/?token={}", token.expose()) } else { format!("{base}/") };
+        let url = crate::banner::link(&loaded.config, &base, &token);
         reloads.change(|config_status| config_status.ui_address = Some(base.clone()));
         let role = if cluster.is_alone() { "node" } else { "cluster" };
         let parts = admin::AdminContext {

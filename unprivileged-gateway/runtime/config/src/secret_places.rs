@@ -30,6 +30,9 @@ pub(super) fn hide_secrets(node: &Node, shape: Option<&Schema>, sources: &mut So
                 hide_values(&entry.node, sources);
             }
         }
+        (Value::Map(entries), Some(Schema::Map(inner))) if crate::validate::lacks_name(entries, inner) => {
+            hide_secrets(node, Some(inner), sources);
+        }
         (Value::Map(entries), Some(Schema::Map(inner))) => {
             for entry in entries {
                 if inner.is_credential() {

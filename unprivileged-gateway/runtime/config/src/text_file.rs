@@ -16,7 +16,7 @@ pub(crate) fn read_without_deadline(path: &Path, max: u64) -> io::Result<String>
     decode(&read_up_to(path, max)?)
 }
 
-fn decode(bytes: &[u8]) -> io::Result<String> {
+pub fn decode(bytes: &[u8]) -> io::Result<String> {
     let (encoding, mark) = Encoding::for_bom(bytes).unwrap_or((UTF_8, 0));
     let (text, has_errors) = encoding.decode_without_bom_handling(&bytes[mark..]);
     let Some(at) = text.find(|c| c == '\0' || has_errors && c == '\u{fffd}') else { return Ok(text.into_owned()) };

@@ -51,6 +51,12 @@ pub(super) fn join(path: &str, key: &str) -> String {
     if path.is_empty() { key.to_owned() } else { format!("{path}.{key}") }
 }
 
+/// Whether a map of names begins with a setting of its members, as `loki: { url: ... }` does.
+pub(super) fn lacks_name(entries: &[Entry], member: &Schema) -> bool {
+    let (Some(first), Schema::Struct { fields, .. }) = (entries.first(), member) else { return false };
+    fields.contains_key(&first.key) && matches!(first.node.value, Value::Scalar(_) | Value::List(_))
+}
+
 impl Walk {
     /// Returns false once more values are invalid than are reported. The rest is then skipped, and no later check runs.
     fn should_continue(&mut self) -> bool {
@@ -89,6 +95,16 @@ impl Walk {
             }
             (Value::Map(entries), Schema::Struct { fields, one_of }) => {
                 return self.visit_struct(node, entries, fields, one_of, path);
+            }
+            (Value::Map(entries), Schema::Map(inner)) if lacks_name(entries, inner) => {
+                let path = safe_key(path);
+                let finding = Finding::error(
+                    &path,
+                    Some(entries[0].key_place),
+                    format!("`{path}` needs a name above its settings"),
+                );
+                let section = path.rsplit('.').next().unwrap_or_default();
+                self.findings.push(finding.help(format!("choose any name, as in `{section}: {{ main: {{ ... }} }}`")));
             }
             (Value::Map(entries), Schema::Map(inner)) => {
                 let one = |entry: &Entry| {

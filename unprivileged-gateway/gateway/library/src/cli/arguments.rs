@@ -62,6 +62,9 @@ impl LogFormat {
 
 #[derive(Args)]
 pub(super) struct CheckArgs {
+    /// Configuration files or directories, as with -c.
+    #[arg(value_name = "FILE")]
+    pub(super) files: Vec<PathBuf>,
     #[command(flatten)]
     pub(super) config: ConfigArgs,
     /// Validate only the configuration, without accessing storage, referenced files or backends.

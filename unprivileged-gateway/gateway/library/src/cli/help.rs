@@ -13,6 +13,9 @@ const GROUPS: [(&str, &[&str]); 6] = [
     ("Install", &[]),
 ];
 
+const COMMON_FLAGS: [&str; 8] =
+    ["config", "storage", "http", "otlp_grpc", "otlp_http", "set", "log_format", "log_level"];
+
 pub(super) fn with_groups(command: Command) -> Command {
     let is_grouped = |name: &&str| GROUPS.iter().any(|(_, names)| names.contains(name));
     let all = || command.get_subcommands().map(Command::get_name);
@@ -33,4 +36,13 @@ pub(super) fn with_groups(command: Command) -> Command {
     let options = format!("{heading}Options:{heading:#}\n{{options}}{{after-help}}");
     let template = format!("{{about-with-newline}}\n{{usage-heading}} {{usage}}\n\n{list}\n{options}");
     command.help_template(template)
+}
+
+/// Hides the variables of the flags that concern one call, such as `BULKHEAD_ROUTE`. They still work.
+pub(super) fn without_rare_variables(command: Command) -> Command {
+    let command = command.mut_args(|arg| {
+        let is_common = COMMON_FLAGS.contains(&arg.get_id().as_str());
+        arg.hide_env(!is_common)
+    });
+    command.mut_subcommands(without_rare_variables)
 }

@@ -7,7 +7,8 @@ use std::path::Path;
 
 /// Writes `gateway.1` and one manual page per command to `dir`, which is created if necessary.
 pub fn man(dir: &Path, err: &mut dyn Write) -> io::Result<Exit> {
-    let written = std::fs::create_dir_all(dir).and_then(|()| clap_mangen::generate_to(Cli::command(), dir));
+    let written = std::fs::create_dir_all(dir)
+        .and_then(|()| clap_mangen::generate_to(super::help::without_rare_variables(Cli::command()), dir));
     match written {
         Ok(()) => Ok(Exit::Success),
         Err(e) => {

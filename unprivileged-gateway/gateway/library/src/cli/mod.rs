@@ -152,7 +152,12 @@ pub fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Invocation, cla
     }
     let is_run = args.get(1).is_some_and(|verb| verb == "run");
     let alloy_flags = if is_run { alloy::take(&mut args) } else { alloy::TranslatedFlags::default() };
-    let matches = help::with_groups(Cli::command()).try_get_matches_from(args)?;
+    let mut command = help::with_groups(Cli::command());
+    // `--help` names every variable, because the check of compatibility reads them there.
+    if args.iter().any(|arg| arg == "-h") {
+        command = help::without_rare_variables(command);
+    }
+    let matches = command.try_get_matches_from(args)?;
     let cli = Cli::from_arg_matches(&matches)?;
     let mut deepest = &matches;
     let mut with_config = &matches;
@@ -171,7 +176,14 @@ pub fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Invocation, cla
             Invocation::Run { request, log_format, log_level }
         }
         CliCommand::Check(args) => {
-            Invocation::Check { request: request(args.config), offline: args.offline, format: args.format }
+            let mut request = request(args.config);
+            if !args.files.is_empty()
+                && with_config.value_source("config") == Some(clap::parser::ValueSource::EnvVariable)
+            {
+                request.files.clear();
+            }
+            request.files.extend(args.files);
+            Invocation::Check { request, offline: args.offline, format: args.format }
         }
         CliCommand::Test(args) => {
             Invocation::Test { request: request(args.config), files: args.files, format: args.format }

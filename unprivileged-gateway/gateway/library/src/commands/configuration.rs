@@ -4,8 +4,9 @@ use crate::cli::{Exit, Format};
 use crate::commands::preflight::{CheckKind, PreflightResult, preflight};
 use crate::commands::text::printable;
 use config::check::{Reading, readings};
-use config::{Environment, Findings, Loaded, Request, SystemEnvironment};
+use config::{Environment, Finding, Findings, Loaded, Request, SystemEnvironment};
 use std::io::{self, Write};
+use std::path::{Path, PathBuf};
 
 const READING_CHARACTERS_MAX: usize = 1000;
 
@@ -18,7 +19,13 @@ pub fn check(
     out: &mut dyn Write,
     err: &mut dyn Write,
 ) -> io::Result<Exit> {
-    let loaded = config::load(request, &SystemEnvironment);
+    let mut request = request.clone();
+    if let Some(file) = unread_file(&request.files) {
+        let finding = Finding::warning("", None, format!("{file} was not read, because no file was named"));
+        request.notices.push(finding.help(format!("run `gateway check {file}`")));
+    }
+
+    let loaded = config::load(&request, &SystemEnvironment);
     let results = match &loaded {
         Ok(loaded) if !offline => preflight(&loaded.config),
         _ => Vec::new(),
@@ -47,6 +54,14 @@ pub fn check(
         Ok(loaded) => report(loaded, &results, out, err)?,
     }
     Ok(exit)
+}
+
+/// Returns a file that a user who has named none may expect to be checked.
+fn unread_file(named: &[PathBuf]) -> Option<&'static str> {
+    if !named.is_empty() {
+        return None;
+    }
+    ["./gateway.yaml", "./gateway.yml", "/etc/bulkhead/gateway.yaml"].into_iter().find(|file| Path::new(file).exists())
 }
 
 fn memory_limits(config: &config::Config) -> impl Iterator<Item = (String, u64)> {
@@ -79,6 +94,7 @@ fn report(loaded: &Loaded, results: &[PreflightResult], out: &mut dyn Write, err
         files => files.iter().map(|file| file.display().to_string()).collect::<Vec<_>>().join(", "),
     };
     match (failed, loaded.findings.warnings()) {
+        (0, _) if unread_file(&loaded.files).is_some() => writeln!(out, "only {subject} was checked"),
         (0, 0) => writeln!(out, "{subject}: valid"),
         (0, _) => writeln!(out, "{subject}: valid, {}", loaded.findings.count()),
         (failed, _) => {

@@ -44,10 +44,7 @@ pub fn run(
         Ok(EdgeChange { unconfirmed_by }) => {
             writeln!(out, "{done} {name}")?;
             let members = printable(&unconfirmed_by.join(", "), 500);
-            writeln!(
-                err,
-                "warning: not confirmed by {members}; a member adopts the change when it reaches the others"
-            )?;
+            writeln!(err, "warning: not confirmed by {members}; until a member reaches the others, it acts as before")?;
             Ok(Exit::Unavailable)
         }
         Err(ClientError::Refused { status: 404, message, .. }) => {

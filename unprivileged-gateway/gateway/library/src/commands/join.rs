@@ -62,6 +62,11 @@ fn read_line(prompt: &mut dyn Write) -> io::Result<String> {
     if io::stdin().is_terminal() {
         write!(prompt, "token: ")?;
         prompt.flush()?;
+    } else if io::stdin().lock().fill_buf()?.first().is_some_and(|byte| !byte.is_ascii()) {
+        // This is a file with a byte order mark.
+        let mut bytes = Vec::new();
+        io::stdin().take(TOKEN_BYTES_MAX).read_to_end(&mut bytes)?;
+        return Ok(config::text_file::decode(&bytes)?.trim().to_owned());
     }
 
     for line in io::stdin().lock().take(TOKEN_BYTES_MAX).lines() {

@@ -9,8 +9,10 @@ use config::server::{Auth, ServerTls};
 use config::{ClientTls, Config, DestinationRef, DestinationTls, SecretSource};
 use futures_util::future::join_all;
 use model::sort::CompactSort;
+use net::certificate::{Pem, TlsError};
 use peers::join::{Authority, Identity, Token};
 use serde::Serialize;
+use std::fmt::Display;
 use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
 use std::time::Duration;
@@ -73,7 +75,10 @@ fn files(config: &Config, results: &mut Vec<PreflightResult>) {
         server_files(&access.section, access.tls, access.auth, results);
     }
     if let Some(file) = config.cluster.as_ref().and_then(|cluster| cluster.key_file.as_ref()) {
-        credential("cluster.key_file", file, results);
+        secret("cluster.key_file", file, results);
+    }
+    if let Some(file) = &config.http.read_token_file {
+        credential("http.read_token_file", file, results);
     }
     joining(config, results);
     for (name, to) in config.send.all() {
@@ -89,7 +94,7 @@ fn files(config: &Config, results: &mut Vec<PreflightResult>) {
             credential(&format!("{path}.{key}"), &file, results);
         }
         if let Some(file) = &common.route.proxy_password_file {
-            credential(&format!("{path}.proxy_password_file"), file, results);
+            secret(&format!("{path}.proxy_password_file"), file, results);
         }
         for (name, value) in &common.headers {
             if let SecretSource::File(file) = value {
@@ -126,19 +131,32 @@ fn joining(config: &Config, results: &mut Vec<PreflightResult>) {
 }
 
 fn client_files(path: &str, tls: &ClientTls, results: &mut Vec<PreflightResult>) {
-    for (key, file) in [("ca_file", &tls.ca_file), ("cert_file", &tls.cert_file), ("key_file", &tls.key_file)] {
+    for (key, file) in [("ca_file", &tls.ca_file), ("cert_file", &tls.cert_file)] {
         if let Some(file) = file {
-            readable(&format!("{path}.{key}"), file, results);
+            results.push(contents(&format!("{path}.{key}"), file, certificates(file)));
         }
     }
+    if let Some(file) = &tls.key_file {
+        let found = Pem::File(file.clone()).private_key().map(|_| "a private key");
+        results.push(contents(&format!("{path}.key_file"), file, found));
+    }
+}
+
+fn certificates(file: &Path) -> Result<String, TlsError> {
+    let pem = Pem::File(file.to_owned());
+    let count = pem.certificates()?.len();
+    let remark =
+        if pem.has_lists() { ", and a revocation list, which has an effect only in `client_ca_file`" } else { "" };
+    Ok(format!("{count} certificate{}{remark}", if count == 1 { "" } else { "s" }))
 }
 
 fn server_files(section: &str, tls: Option<&ServerTls>, auth: &Auth, results: &mut Vec<PreflightResult>) {
     if let Some(tls) = tls {
-        readable(&format!("{section}.tls.cert_file"), &tls.cert_file, results);
-        readable(&format!("{section}.tls.key_file"), &tls.key_file, results);
+        results.push(contents(&format!("{section}.tls.cert_file"), &tls.cert_file, certificates(&tls.cert_file)));
+        let key = Pem::File(tls.key_file.clone()).private_key().and_then(|_| net::tls::identity(tls));
+        results.push(contents(&format!("{section}.tls.key_file"), &tls.key_file, key.map(|_| "the certificate's key")));
         if let Some(file) = &tls.client_ca_file {
-            readable(&format!("{section}.tls.client_ca_file"), file, results);
+            results.push(contents(&format!("{section}.tls.client_ca_file"), file, net::tls::describe_client_cas(file)));
         }
     }
     match auth {
@@ -161,12 +179,22 @@ fn readable(path: &str, file: &Path, results: &mut Vec<PreflightResult>) {
     results.push(PreflightResult { subject: CheckKind::File, path: path.to_owned(), ok, text });
 }
 
+/// Checks a credential that is sent in a header, and so must be one line.
 fn credential(path: &str, file: &Path, results: &mut Vec<PreflightResult>) {
-    let (ok, text) = match read_file(file) {
-        Ok(_) => (true, format!("{} contains a credential", file.display())),
+    results.push(contents(path, file, SecretSource::File(file.to_owned()).read().map(|_| "a credential")));
+}
+
+fn secret(path: &str, file: &Path, results: &mut Vec<PreflightResult>) {
+    results.push(contents(path, file, read_file(file).map(|_| "a credential")));
+}
+
+/// Reports what a file contains, or why it cannot be used.
+fn contents(path: &str, file: &Path, found: Result<impl Display, impl Display>) -> PreflightResult {
+    let (ok, text) = match found {
+        Ok(what) => (true, format!("{} contains {what}", file.display())),
         Err(error) => (false, error.to_string()),
     };
-    results.push(PreflightResult { subject: CheckKind::File, path: path.to_owned(), ok, text });
+    PreflightResult { subject: CheckKind::File, path: path.to_owned(), ok, text }
 }
 
 /// Does not connect to the probe socket, because the probe serves only one client, which is the running gateway.

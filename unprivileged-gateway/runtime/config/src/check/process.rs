@@ -102,6 +102,7 @@ pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
         }
     }
     for (stage, path) in stages.iter().zip(&places) {
+        check_edges_are_covered(config, path, stage, checker);
         let mut earlier = config.process.iter().take_while(|other| other.name != stage.name);
         if stage.signal.signal() == Signal::Logs && earlier.any(|other| other.line.is_some()) {
             check_after_line(config, path, stage, checker);
@@ -117,6 +118,26 @@ pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
         let subject = format!("stage `{}`: `{}`", stages[at].name, finding.key);
         conditions::report(config, checker, &places[at], &subject, finding);
     }
+}
+
+/// The records of edges pass no stage of their core.
+fn check_edges_are_covered(config: &Config, path: &str, stage: &process::Stage, checker: &mut Checker<'_>) {
+    let names_its_sources = checker.is_written(&format!("{path}.where.source"));
+    if config.receive.edge.is_none() || names_its_sources || !hides(&stage.action) {
+        return;
+    }
+    let message = format!("stage `{}` hides nothing in the records of `receive.edge`, which pass no stage", stage.name);
+    let help = "put the stage on the edges too; `where: { source: '.*' }` then removes this warning";
+    checker.warning(path, message, help);
+}
+
+fn hides(action: &process::Action) -> bool {
+    const HIDING_FUNCTIONS: [&str; 4] = ["replace_", "delete_", "keep_", "SHA"];
+    let process::Action::Transform(groups) = action else {
+        return matches!(action, process::Action::Redact(..) | process::Action::Delete(_));
+    };
+    let mut statements = groups.iter().flat_map(|group| &group.statements);
+    statements.any(|(_, text)| HIDING_FUNCTIONS.iter().any(|name| text.contains(name)))
 }
 
 /// The stage `line` converts all records of `receive.otlp`, so it has no conditions and appears once.

@@ -25,6 +25,9 @@ pub(super) fn show(
         format!("search/count?records={noun}s&by={by}&{selection}&{}&wait_ms={}", filters(listing), WAIT.as_millis());
     let WithJson::<CountResponse> { body, json } = client.get(&path, TIMEOUT)?;
     Warnings::print_for_count(&body.searched, err)?;
+    if body.total.count > 0 && noun == "line" {
+        super::pages::note_logql_mistake(client, listing, err)?;
+    }
     if body.total.count == 0 {
         if let Some(note) = understood(client, &format!("{noun}s"), listing) {
             writeln!(err, "note: {note}")?;

@@ -46,7 +46,9 @@ fn print_names(response: &SeriesResponse, out: &mut dyn Write) -> io::Result<()>
     };
     let headers = [("METRIC", Left), ("TYPE", Left), ("SERIES", Right), ("HELP", Left)];
     table(&headers, &response.names.iter().map(row).collect::<Vec<_>>(), out)?;
-    if response.total > response.names.len() as u64 {
+    if response.names.is_empty() {
+        writeln!(out, "\nno metrics were found; send some with OTLP, or see what is scraped with `gateway targets`")?;
+    } else if response.total > response.names.len() as u64 {
         writeln!(out, "\n{} of {} metrics are listed; select fewer with --grep", response.names.len(), response.total)?;
     }
     print_missing(&response.nodes, out)

@@ -78,6 +78,19 @@ pub(super) fn filters(listing: &Listing) -> String {
     format!("q={grep}&namespace={namespace}&pod={pod}")
 }
 
+/// LogQL with a mistake may find lines, but not those that Loki would.
+pub(super) fn note_logql_mistake(client: &Client, listing: &Listing, err: &mut dyn Write) -> std::io::Result<()> {
+    let Some(search) = listing.grep.as_ref().filter(|text| text.trim_start().starts_with(['{', '|', '!'])) else {
+        return Ok(());
+    };
+    match client.get(&format!("search/terms?q={}", encode(search)), TIMEOUT) {
+        Ok(SearchTerms { mistake: Some(mistake), .. }) if mistake.contains("LogQL") => {
+            writeln!(err, "note: {}", printable(&mistake, 1000))
+        }
+        _ => Ok(()),
+    }
+}
+
 /// Says how a search was understood, since a sign in pasted text may have a meaning.
 pub(super) fn understood(client: &Client, records: &str, listing: &Listing) -> Option<String> {
     let search = encode(listing.grep.as_ref()?);
@@ -167,7 +180,8 @@ fn fetch<T: DeserializeOwned + Default>(
             (true, _) => {}
             // The route responds at once when it has no new records, so the next request waits.
             (false, true) => std::thread::sleep(FOLLOW_INTERVAL),
-            (false, false) if has_any => return Ok(()),
+            (false, false) if has_any && !path.starts_with("logs") => return Ok(()),
+            (false, false) if has_any => return Ok(note_logql_mistake(client, listing, err)?),
             (false, false) => {
                 let records = if path.starts_with("logs") { "lines" } else { "spans" };
                 if let Some(note) = understood(client, records, listing) {

@@ -191,6 +191,9 @@ fn print_list(response: &ServicesResponse, out: &mut dyn Write) -> io::Result<()
         ("CHANGE", Left),
     ];
     table(&headers, &response.services.iter().map(row).collect::<Vec<_>>(), out)?;
+    if response.services.is_empty() {
+        writeln!(out, "\nno service has sent logs or spans in this time; `gateway demo` sends some")?;
+    }
     print_incidents(&response.causes, &response.unexplained, out)?;
     if let Some(cause) = response.causes.first() {
         writeln!(out, "`gateway services {}` shows the details", printable(&cause.service, 256))?;

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use test_file::{BY_ANY, Case, ExpectedValue, TestFile, validation_errors};
+use test_file::{BY_ANY, BY_NONE, Case, ExpectedValue, TestFile, validation_errors};
 
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
@@ -133,12 +133,13 @@ fn compare(case: &Case, outcome: &Outcome) -> Vec<Difference> {
     let result_difference = |wanted: &str, found: &str| {
         vec![Difference { what: "result".to_owned(), wanted: wanted.to_owned(), found: found.to_owned() }]
     };
-    let wanted = match expected.dropped.as_deref() {
+    let dropped_by = expected.dropped.as_deref().filter(|stage| *stage != BY_NONE);
+    let wanted = match dropped_by {
         None => "kept".to_owned(),
         Some(BY_ANY) => "dropped".to_owned(),
         Some(stage) => format!("dropped by `{stage}`"),
     };
-    let output = match (outcome, expected.dropped.as_deref()) {
+    let output = match (outcome, dropped_by) {
         (Outcome::Unusable(why), _) => return result_difference(&wanted, &format!("invalid: {why}")),
         (Outcome::Dropped(by), Some(stage)) if stage == BY_ANY || stage == by => return Vec::new(),
         (Outcome::Dropped(by), _) => return result_difference(&wanted, &format!("dropped by `{by}`")),

@@ -19,6 +19,8 @@ pub(super) const WRITE_RELABEL: &str = "write_relabel";
 /// The names that are reported when a destination does not get a record.
 pub(super) const WHERE: &str = "where";
 pub(super) const HOLD_BACK: &str = "hold_back";
+/// `dropped: false` expects that the record is kept.
+pub(super) const BY_NONE: &str = "false";
 /// `dropped: true` matches any stage.
 pub(super) const BY_ANY: &str = "true";
 
@@ -318,6 +320,7 @@ impl CaseValidator<'_> {
                     "add the expected values, or write `dropped: true`",
                 );
             }
+            Some(stage) if stage == BY_NONE => {}
             Some(_) if others => self.emit(
                 "expect.dropped",
                 "a dropped record has no values to compare",
