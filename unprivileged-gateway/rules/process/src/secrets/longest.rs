@@ -154,9 +154,11 @@ impl Key<'_> {
             return Some(if goes_on { value.start..self.bare_end(sign, value.end) } else { value });
         }
 
+        // The letters of an escaped `&` look like the start of the key.
+        let is_parameter = is_in_url(&text[..self.start()]) || is_in_url(&text[..self.place.start]);
         let end = if is_key_quoted {
             at + unquoted_len(&text[at..], 0)
-        } else if sign == Sign::Equals && (self.end() > self.place.end || is_in_url(&text[..self.start()])) {
+        } else if sign == Sign::Equals && (self.end() > self.place.end || is_parameter) {
             form_value_end(text, at)
         } else {
             connection_value_end(text, self.place.start, at).unwrap_or_else(|| self.bare_end(sign, at))
