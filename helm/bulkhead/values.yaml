@@ -153,8 +153,8 @@ gateway:
     # over.
     acceptLoss: false
   service:
-    # -- The name of the Service, such as `alloy` if senders already use that name. Defaults to the workload's name,
-    # which is also used while Helm finds a Service of this name that does not belong to the release.
+    # -- The name of the Service. Defaults to the workload's name, which is also used while Helm finds a Service of this
+    # name that does not belong to the release. To take over an existing one, use `formerService`.
     # @schema { maxLength: 63, pattern: "^([a-z]([-a-z0-9]*[a-z0-9])?)?$" }
     name: ""
     # -- The type of the Service. With any type but `ClusterIP`, the web UI and the API move to the internal Service
@@ -172,8 +172,17 @@ gateway:
     externalTrafficPolicy: ""
     # -- Annotations of the Service.
     annotations: {}
+  formerService:
+    # -- The name of the old collector's Service, such as `alloy`. The release manages it beside its own Service, unless
+    # Helm finds that it still has another owner.
+    # @schema { maxLength: 63, pattern: "^([a-z]([-a-z0-9]*[a-z0-9])?)?$" }
+    name: ""
+    # -- Annotations of the former Service.
+    annotations: {}
+    # -- Its `spec` without the selector, such as `type` and `ports`. The ports default to those of the receivers.
+    spec: {}
   ingress:
-    # -- Expose the web UI through an Ingress.
+    # -- Expose the web UI through an Ingress. Helm does not create it while another one of the namespace has its host.
     enabled: false
     # -- The Ingress class, such as `webapprouting.kubernetes.azure.com`.
     className: ""
@@ -326,6 +335,15 @@ collector:
     internalTrafficPolicy: Local
     # -- Also open the ports that receive data as `hostPort` on each node, for senders that use their node's address.
     hostPorts: false
+  formerService:
+    # -- The name of the old collector's Service, such as `alloy`. The release manages it beside its own Service, unless
+    # Helm finds that it still has another owner.
+    # @schema { maxLength: 63, pattern: "^([a-z]([-a-z0-9]*[a-z0-9])?)?$" }
+    name: ""
+    # -- Annotations of the former Service.
+    annotations: {}
+    # -- Its `spec` without the selector, such as `type` and `ports`. The ports default to those of the receivers.
+    spec: {}
   journal:
     # -- The journal directory on the node, which is mounted if `config.logs` has `journal` or `journals`.
     # @schema { pattern: "^/" }

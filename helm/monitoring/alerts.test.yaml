@@ -62,7 +62,7 @@ tests:
       - { series: 'bulkhead_scrapes_missed_total{instance="a", job="gw", reason="late"}', values: "0+1x60" }
       - { series: 'bulkhead_profile_pull_failures_total{instance="a", job="gw", scrape_job="profiles/cpu"}', values: "0+4x60" }
       - { series: 'bulkhead_fleet_node_down{instance="a", job="gw", node="node-2"}', values: "1x60" }
-      - { series: 'cluster_node_info{instance="e", job="gw", cluster_name="gone", state="participant"}', values: "1x10" }
+      - { series: 'bulkhead_cluster_targets{instance="e", job="gw", cluster_name="gone"}', values: "1x10" }
       - { series: 'bulkhead_probe_connected{instance="a", job="gw"}', values: "0x60" }
       - { series: 'bulkhead_probe_sampling_unavailable{instance="a", job="gw"}', values: "1x60" }
       - { series: 'bulkhead_probe_samples_total{instance="a", job="gw", cpu="0"}', values: "0+1000x60" }
@@ -211,3 +211,15 @@ tests:
       - { alertname: EdgeSilent, eval_time: 29m, exp_alerts: [] }
     promql_expr_test:
       - { expr: 'ALERTS{edge="short-outage", alertstate="firing"}', eval_time: 18m, exp_samples: [] }
+
+  - name: removing Alloy, renaming the job and replacing a member leave no alert pending
+    interval: 1m
+    input_series:
+      - { series: 'cluster_node_info{instance="alloy", job="alloy"}', values: "1x2 stale" }
+      - { series: 'bulkhead_cluster_targets{instance="a", job="old", cluster_name="c"}', values: "10x2 stale" }
+      - { series: 'bulkhead_cluster_targets{instance="a", job="gw", cluster_name="c"}', values: "10x30" }
+      - { series: 'bulkhead_cluster_targets_owned{instance="a", job="gw", cluster_name="c"}', values: "6x10 10x19" }
+      # This member stops without a staleness marker.
+      - { series: 'bulkhead_cluster_targets_owned{instance="b", job="gw", cluster_name="c"}', values: "4x10" }
+    promql_expr_test:
+      - { expr: ALERTS, eval_time: 13m, exp_samples: [] }

@@ -80,3 +80,8 @@
     values: { gateway: { service: { name: alloy } },
       collector: { service: { name: alloy }, config: { receive: { loki: { auth: none } } } } } }
 - { says: "/gateway/autoscaling/memory", values: { gateway: { autoscaling: { memory: "80%" } } } }
+- { says: "set gateway.formerService.name", values: { gateway: { formerService: { spec: { type: NodePort } } } } }
+- { says: "is set by the chart", values: { gateway: { formerService: { name: a, spec: { selector: { a: b } } } } } }
+- { says: "remove one of the two names", values: { gateway: { service: { name: a }, formerService: { name: a } } } }
+- says: "gateway.formerService.spec.loadBalancerSourceRanges"
+  values: { gateway: { formerService: { name: a, spec: { type: LoadBalancer } } } }

@@ -62,9 +62,11 @@ precedence. They are detected with `hasKey`, because the merge functions treat `
 {{- $size := $root.Values.gateway.storage.size -}}
 {{- if not (hasKey $storage "max") }}{{ $_ := set $storage "max" (printf "%dMiB" (div (mul 9 (include "bulkhead.mebibytes" $size | int64)) 10)) }}{{ end -}}
 {{- if ne $root.Values.gateway.storage.type "claim" }}{{ $_ := set $storage "ephemeral" true }}{{ end -}}
-{{- $service := include "bulkhead.uiService" $root -}}
 {{- $namespace := $root.Release.Namespace -}}
-{{- $hosts := list $service (printf "%s.%s" $service $namespace) (printf "%s.%s.svc" $service $namespace) (printf "%s.%s.svc.cluster.local" $service $namespace) -}}
+{{- $hosts := list -}}
+{{- range list (include "bulkhead.uiService" $root) ($root.Values.gateway.formerService).name | compact -}}
+{{- $hosts = concat $hosts (list . (printf "%s.%s" . $namespace) (printf "%s.%s.svc" . $namespace) (printf "%s.%s.svc.cluster.local" . $namespace)) -}}
+{{- end -}}
 {{- if $root.Values.gateway.ingress.enabled }}{{ $hosts = append $hosts $root.Values.gateway.ingress.host }}{{ end -}}
 {{- if ($root.Values.gateway.httpRoute).enabled }}{{ $hosts = append $hosts $root.Values.gateway.httpRoute.host }}{{ end -}}
 {{- $_ := set $http "hosts" (concat $hosts ($http.hosts | default list) | uniq) -}}

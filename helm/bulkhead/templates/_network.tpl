@@ -19,6 +19,26 @@
 {{- if and (ne .Values.gateway.service.type "ClusterIP") .Values.gateway.networkPolicy.enabled (contains "ipBlock:" (include "bulkhead.producers" .)) }}true{{ end -}}
 {{- end -}}
 
+{{/*
+Returns the name of an Ingress that has the class, host and path of the chart's, if the chart's does not exist yet.
+ingress-nginx refuses the second one. A missing class may be any.
+*/}}
+{{- define "bulkhead.collidingIngress" -}}
+{{- $values := .Values.gateway.ingress -}}
+{{- $found := "" -}}
+{{- if and $values.enabled (not (lookup "networking.k8s.io/v1" "Ingress" .Release.Namespace (include "bulkhead.fullname" .))) -}}
+{{- range $other := (lookup "networking.k8s.io/v1" "Ingress" .Release.Namespace "").items -}}
+{{- $classes := list $values.className $other.spec.ingressClassName | compact | uniq -}}
+{{- range $rule := $other.spec.rules -}}
+{{- range ($rule.http).paths -}}
+{{- if and (lt (len $classes) 2) (eq (toString $rule.host) $values.host) (eq (.path | default "/") "/") }}{{ $found = $other.metadata.name }}{{ end -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- $found -}}
+{{- end -}}
+
 {{/* The endpoint of a ServiceMonitor or PodMonitor. Called with a dict of `root` and `component`. */}}
 {{- define "bulkhead.monitorEndpoint" -}}
 {{- $monitoring := .root.Values.monitoring -}}

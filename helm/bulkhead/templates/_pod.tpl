@@ -40,7 +40,7 @@ needs a setting of the pod's network namespace, which the level `restricted` all
 {{/*
 Kubernetes has no ambient capabilities, so the probe starts as root and switches to user 62474 first. It then keeps BPF,
 PERFMON and SYS_PTRACE, and only SYS_PTRACE once its programs are running. The runtime's AppArmor profile would deny
-access to the processes of other containers.
+access to the processes of other containers. The argument says whether it takes profiles; logs need none of the three.
 */}}
 {{- define "bulkhead.probe.privileges" -}}
 runAsUser: 0
@@ -48,8 +48,12 @@ runAsGroup: 0
 privileged: false
 allowPrivilegeEscalation: false
 readOnlyRootFilesystem: true
+{{- if . }}
 capabilities: { drop: [ ALL ], add: [ BPF, PERFMON, SYS_PTRACE, SETUID, SETGID, SETPCAP ] }
 appArmorProfile: { type: Unconfined }
+{{- else }}
+capabilities: { drop: [ ALL ], add: [ SETUID, SETGID, SETPCAP ] }
+{{- end }}
 {{- end -}}
 
 {{/* The annotations of a workload's service account as YAML, or nothing. */}}

@@ -19,6 +19,7 @@
 {{- include "bulkhead.removeNulls" $config -}}
 {{- include "bulkhead.validate.secrets" (dict "root" $ "component" $component) -}}
 {{- include "bulkhead.validate.identity" (dict "root" $ "component" $component) -}}
+{{- include "bulkhead.validate.formerService" (dict "root" $ "component" $component "config" $config) -}}
 {{- $http := $config.http | default dict -}}
 {{- $listen := toString ($http.listen | default "127.0.0.1:12345") -}}
 {{- if or (hasPrefix "127." $listen) (hasPrefix "localhost" $listen) (hasPrefix "[::1]" $listen) -}}
@@ -163,12 +164,8 @@
 {{- else if not (contains "for: producers" (include "bulkhead.ports" $workload)) -}}
 {{- fail (printf "gateway.service.type is %s, but the gateway has no receiver: to expose the web UI, use gateway.ingress or gateway.httpRoute" $service.type) -}}
 {{- else if not (or $gateway.networkPolicy.producers $service.loadBalancerSourceRanges) -}}
-{{- $receivers := pick ($config.receive | default dict) "otlp" "remote_write" "loki" -}}
-{{- range $name, $listener := ($config.receive).syslog }}{{ $_ := set $receivers (printf "syslog.%s" $name) $listener }}{{ end -}}
-{{- range $key, $receiver := $receivers -}}
-{{- if eq (toString $receiver.auth) "none" -}}
+{{- with $key := include "bulkhead.openReceiver" $config -}}
 {{- fail (printf "gateway.service.type is %s and receive.%s.auth is none, so any client outside the cluster could send data: set auth, gateway.service.loadBalancerSourceRanges or gateway.networkPolicy.producers" $service.type $key) -}}
-{{- end -}}
 {{- end -}}
 {{- end -}}
 {{- if and (include "bulkhead.needsSourceAddress" .) (eq (toString $service.externalTrafficPolicy) "Cluster") -}}
@@ -233,5 +230,37 @@
 {{- end -}}
 {{- if and (eq (toString $values.reportToGateway) "true") (not (and .Values.gateway.enabled (include "bulkhead.secret" .))) -}}
 {{- fail "collector.reportToGateway needs the gateway of this release and its token: set gateway.enabled and existingSecret, or configure another gateway in collector.config.fleet" -}}
+{{- end -}}
+{{- end -}}
+
+{{/* Called with a configuration. Returns the key of a receiver that accepts any sender, or nothing. */}}
+{{- define "bulkhead.openReceiver" -}}
+{{- $receivers := pick (.receive | default dict) "otlp" "remote_write" "loki" -}}
+{{- range $name, $listener := (.receive).syslog }}{{ $_ := set $receivers (printf "syslog.%s" $name) $listener }}{{ end -}}
+{{- $found := "" -}}
+{{- range $key, $receiver := $receivers }}{{ if eq (toString $receiver.auth) "none" }}{{ $found = $found | default $key }}{{ end }}{{ end -}}
+{{- $found -}}
+{{- end -}}
+
+{{- define "bulkhead.validate.formerService" -}}
+{{- $values := index .root.Values .component -}}
+{{- $former := $values.formerService | default dict -}}
+{{- $spec := $former.spec | default dict -}}
+{{- $key := printf "%s.formerService" .component -}}
+{{- $other := index .root.Values (ternary "collector" "gateway" (eq .component "gateway")) -}}
+{{- $name := include "bulkhead.fullname" .root -}}
+{{- $used := list (.root.Values.gateway.service.name | default $name) ((.root.Values.collector.service).name | default (printf "%s-collector" $name)) -}}
+{{- $used = concat $used (list (printf "%s-cluster" $name) (printf "%s-ui" $name) (and $other.enabled ($other.formerService).name)) -}}
+{{- if not $former.name -}}
+{{- if or $spec $former.annotations }}{{ fail (printf "%s has no effect without a name: set %s.name" $key $key) }}{{ end -}}
+{{- else if has $former.name $used -}}
+{{- fail (printf "%s.name is %s, which another Service of this release has: remove one of the two names" $key $former.name) -}}
+{{- else if $spec.selector -}}
+{{- fail (printf "%s.spec.selector is set by the chart: remove it" $key) -}}
+{{- end -}}
+{{- $isPrivate := eq (toString (get ($former.annotations | default dict) "service.beta.kubernetes.io/azure-load-balancer-internal")) "true" -}}
+{{- $isLimited := or $isPrivate $spec.loadBalancerSourceRanges (and $values.networkPolicy.enabled $values.networkPolicy.producers) -}}
+{{- with and (ne ($spec.type | default "ClusterIP") "ClusterIP") (not $isLimited) (include "bulkhead.openReceiver" .config) -}}
+{{- fail (printf "%s.spec.type is %s and receive.%s.auth is none, so any client outside the cluster could send data: set auth, %s.spec.loadBalancerSourceRanges or %s.networkPolicy.producers" $key $spec.type . $key $.component) -}}
 {{- end -}}
 {{- end -}}

@@ -62,6 +62,7 @@ class Alerts:
         self.cluster, self.namespace, self.is_local = cluster, namespace, is_local
         self.prometheus = Receiver(program, directory, f"--query.lookback-delta={LOOKBACK}")
         self.allowed: set[str] = set()
+        self.is_scraping = True
 
     def __enter__(self) -> Self:
         self.server = HttpServer(self.respond)
@@ -97,7 +98,7 @@ class Alerts:
         """Serves the targets to Prometheus, and the metrics of pods to which this machine has no route."""
         try:
             if request.path == "/targets":
-                targets = [self.target(name, pod) for name, pod in self.gateways().items()]
+                targets = [self.target(name, pod) for name, pod in self.gateways().items() if self.is_scraping]
                 return Response(200, json.dumps(targets).encode(), "application/json")
             with self.cluster.forwarded(self.namespace(), f"pod/{request.path.removeprefix('/pods/')}", PORT) as url:
                 return Response(200, fetch(f"{url}/metrics").body)
@@ -113,6 +114,11 @@ class Alerts:
         host = self.cluster.get("Endpoints", "default", "kubernetes")["subsets"][0]["addresses"][0]["ip"]
         own_series = {"source_labels": ["job"], "regex": "bulkhead", "action": "keep"}
         return {"url": f"http://{host}:{self.prometheus.port}/api/v1/write", "write_relabel": [own_series]}
+
+    def only_receive(self) -> str:
+        """Stops scraping, so that the alerts see only the series that the gateways write to the returned URL."""
+        self.is_scraping = False
+        return str(self.open_to_pods()["url"])
 
     def query(self, expression: str) -> list[Labels]:
         return [row["metric"] for row in self.prometheus.query(expression)]
@@ -144,7 +150,7 @@ class Alerts:
         """Waits until each ready gateway has been scraped, and the rules have been evaluated after that."""
 
         def are_scraped() -> bool:
-            scraped = {labels["instance"] for labels in self.query("max_over_time(up[1d]) == 1")}
+            scraped = {labels.get("pod") for labels in self.query("max_over_time(up[1d]) == 1")}
             missing = [name for name, pod in self.gateways().items() if is_ready(pod) and name not in scraped]
             expect(not missing, f"it has no metrics of {missing}")
             return True

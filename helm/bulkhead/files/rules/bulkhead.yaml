@@ -60,10 +60,12 @@ groups:
         annotations:
           summary: Some targets of {{ $labels.cluster_name }} are not scraped by any member.
           runbook: docs/runbook/TargetsUnowned.md
+      # Over remote write, the series of a stopped member often have no staleness marker, and last five minutes.
       - alert: TargetsDoubleOwned
         expr: >-
           max by (cluster, namespace, job, cluster_name) (bulkhead_cluster_targets)
-          < sum by (cluster, namespace, job, cluster_name) (bulkhead_cluster_targets_owned)
+          < sum by (cluster, namespace, job, cluster_name)
+          (bulkhead_cluster_targets_owned and last_over_time(bulkhead_cluster_targets_owned[150s]))
         for: 5m
         labels: { severity: warning }
         annotations:
@@ -347,10 +349,11 @@ groups:
         annotations:
           summary: The edge {{ $labels.edge }} does not report to its core.
           runbook: docs/runbook/EdgeSilent.md
+      # A job can end while its replicas run, and Alloy has the `cluster_*` series too. Neither must fire this alert.
       - alert: ReplicasAbsent
         expr: >-
-          count by (cluster, namespace, job, cluster_name) (last_over_time(cluster_node_info[6h]))
-          unless count by (cluster, namespace, job, cluster_name) (cluster_node_info)
+          count by (cluster, namespace, job, cluster_name) (last_over_time(bulkhead_cluster_targets[6h]))
+          unless on (cluster, namespace, cluster_name) bulkhead_cluster_targets
         for: 5m
         labels: { severity: critical }
         annotations:

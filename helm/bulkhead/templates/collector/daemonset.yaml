@@ -37,8 +37,10 @@ spec:
       # Only the gateway gets a token, through a volume below. The privileged probe gets none.
       automountServiceAccountToken: false
       enableServiceLinks: false
+      {{- if $cpu }}
       # The probe reads /proc of every process to attribute stack samples.
       hostPID: true
+      {{- end }}
       terminationGracePeriodSeconds: 30
       {{- $context := dict "fsGroup" 473 "seccompProfile" (dict "type" "RuntimeDefault") }}
       {{- if $journal }}{{ $_ := set $context "supplementalGroups" (($values.journal).groups | default (list 4)) }}{{ end }}
@@ -115,7 +117,7 @@ spec:
             - {{ printf "--link-root=%s" . | quote }}
             {{- end }}
           resources:  {{- include "bulkhead.resources" (dict "root" . "resources" $values.probe.resources "of" "probe") | nindent 12 }}
-          securityContext:  {{- include "bulkhead.override" (list (include "bulkhead.probe.privileges" .) $values.probe.securityContext) | nindent 12 }}
+          securityContext:  {{- include "bulkhead.override" (list (include "bulkhead.probe.privileges" $cpu) $values.probe.securityContext) | nindent 12 }}
           volumeMounts:
             - { name: socket, mountPath: /run/bulkhead }
             - { name: state, mountPath: /var/lib/bulkhead-probe, subPath: probe }

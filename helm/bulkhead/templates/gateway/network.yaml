@@ -39,7 +39,7 @@ spec:
       {{- end }}
     {{- end }}
 {{- end }}
-{{- if .Values.gateway.ingress.enabled }}
+{{- if and .Values.gateway.ingress.enabled (not (include "bulkhead.collidingIngress" .)) }}
 ---
 apiVersion: networking.k8s.io/v1
 kind: Ingress

@@ -7,6 +7,7 @@ from copy import copy
 from pathlib import Path
 
 import alloy
+from alerts import INTERVAL
 from alloy import Pod, Record
 from kube import wait_until_passes
 from release import CHART, TIMEOUT, Release
@@ -108,6 +109,8 @@ def converted(trial: Trial) -> None:
     release.uninstall_at_the_end()
     settings = [f"global.imageRegistry={trial.settings.registry}"]
     settings += [f"{name}.resources.requests.cpu=100m" for name in ("gateway", "collector")]
+    settings += [f"monitoring.interval={INTERVAL}"]
+    settings += [f"gateway.config.send.remote_write.alerts.url={trial.alerts.only_receive()}"]
     release.helm("install", CHART, f"--values={values}", f"--set={','.join(settings)}", "--wait", TIMEOUT)
     release.wait_for_replicas(2)
     ports = {port["port"] for port in trial.get("Service", "alloy")["spec"]["ports"]}

@@ -1,7 +1,7 @@
 """Follows the guide for Kubernetes from its second step to its end, with its values and commands as written.
 
-The images of the first step are already on the nodes. A chart that has only a Service stands in for Alloy's, and the
-scenario's backend for all backends.
+The images of the first step are already on the nodes. A chart without pods stands in for Alloy's, unless
+BULKHEAD_ALLOY_CHART names its directory. The alerts see only the series that arrive by remote write.
 """
 
 import os
@@ -9,22 +9,17 @@ import re
 from pathlib import Path
 
 import documents
+from alerts import INTERVAL
 from kube import ROOT, wait_for
 from release import Release
 from testkit.checks import expect
-from testkit.net import fetch
+from testkit.net import Json, fetch
 from traffic import Backend, Sender
 from trial import Trial, scenario
 
 ALLOY_VALUES = Path(__file__).parents[1] / "alloy-gateway.values.yaml"
-ALLOY_SERVICE = """
-apiVersion: v1
-kind: Service
-metadata: { name: alloy }
-spec:
-  selector: { app.kubernetes.io/name: alloy, app.kubernetes.io/instance: alloy }
-  ports: [ { name: otlp-http, port: 4318 } ]
-"""
+ALLOY_CHART = Path(os.environ.get("BULKHEAD_ALLOY_CHART", ALLOY_VALUES.with_name("old-chart")))
+INGRESS = "ingress: { enabled: true, className: nginx, host: alloy.example.org }"
 TIME = re.compile(r"^\S+Z ", re.M)
 
 
@@ -50,11 +45,14 @@ class Reader:
 
 
 def install_alloy(trial: Trial) -> None:
-    chart = trial.directory / "alloy"
-    (chart / "templates").mkdir(parents=True)
-    (chart / "Chart.yaml").write_text("{ apiVersion: v2, name: alloy, version: 1.0.0 }")
-    (chart / "templates/service.yaml").write_text(ALLOY_SERVICE)
-    trial.cluster.run("helm", "install", "alloy", chart, "-n", trial.namespace, "-f", ALLOY_VALUES)
+    # Helm prefers this directory to a repository of that name.
+    (trial.directory / "grafana").mkdir()
+    (trial.directory / "grafana/alloy").symlink_to(ALLOY_CHART)
+    settings = f"serviceMonitor.interval={INTERVAL},controller.replicas=0,controller.autoscaling.enabled=false"
+    # Helm 3 has installed most releases of Alloy, and its fields conflict with a server-side apply.
+    flags = f"--values={ALLOY_VALUES}", f"--set={settings}", "--server-side=false"
+    trial.cluster.run("helm", "install", "alloy", ALLOY_CHART, "-n", trial.namespace, *flags)
+    trial.cleanup.callback(trial.cluster.run, "helm", "uninstall", "alloy", "-n", trial.namespace, "--ignore-not-found")
 
 
 def write_values(reader: Reader) -> Path:
@@ -66,14 +64,18 @@ def write_values(reader: Reader) -> Path:
     expect("## Check first" in values.with_name("report.md").read_text(), "the report has no checks")
 
     (text,) = reader.blocks(heading, "yaml")
+    text = re.sub(r"http://\S+/api/v1/write", reader.trial.alerts.only_receive(), text)
+    # The time of the alerts runs faster, so they need more frequent samples.
+    own = f"self: {{ interval: {INTERVAL} }}"
+    text = text.replace("scrape: {", f"scrape: {{ {own},").replace("gateway:\n", f"gateway:\n  {INGRESS}\n")
+    text += f"  config: {{ scrape: {{ {own} }} }}\nmonitoring: {{ enabled: true, interval: {INTERVAL} }}\n"
     text = re.sub(r"[\w.-]+\.svc(:\d+)?", "backend.telemetry.svc:8080", text)
     # The backend has no gRPC.
     values.write_text(text.replace("tls: off", "tls: off, protocol: http"))
     return values
 
 
-def install(reader: Reader) -> str:
-    """Returns the command that has installed the chart."""
+def install(reader: Reader) -> None:
     heading = "3. Install the chart"
     command, rollout = reader.blocks(heading)
     (documented,) = reader.blocks(heading, "text")
@@ -81,7 +83,6 @@ def install(reader: Reader) -> str:
     expect(documented in notes, f"the chart's notes differ from those in the guide:\n{notes}")
 
     reader.run(rollout)
-    return command
 
 
 def open_web_ui(reader: Reader) -> None:
@@ -109,21 +110,33 @@ def follow_a_line(reader: Reader, backend: Backend) -> None:
     backend.check_labels("loki/guide", {"namespace": "telemetry", "pod": "numbered", "collector": "bulkhead"})
 
 
-def switch_over(reader: Reader, backend: Backend, values: Path, install_command: str) -> None:
+def check_owner(trial: Trial, release: str, first: Json) -> None:
+    """The Service is still the `first` one. It leads to the pods of the release, which also has the only Ingress."""
+    service = trial.get("Service", "alloy")
+    expect(service["metadata"]["uid"] == first["metadata"]["uid"], "the Service was replaced")
+    expect(service["spec"]["clusterIP"] == first["spec"]["clusterIP"], "the Service has another address")
+    for labels in service["metadata"]["labels"], service["spec"]["selector"]:
+        expect(labels["app.kubernetes.io/instance"] == release, f"the Service has {labels}")
+    ingresses = [ingress["metadata"]["name"] for ingress in trial.get("Ingress")["items"]]
+    expect(ingresses == [release], f"the Ingresses are {ingresses}")
+
+
+def switch_over(reader: Reader, backend: Backend, values: Path) -> None:
     trial = reader.trial
-    (patch,) = reader.blocks("7. Switch the senders over")
-    reader.run(patch)
+    keep, patch, remove = reader.blocks("7. Switch the senders over")
+    reader.run(keep + patch)
     sender = Sender(trial, backend)
     # The guide has no Mimir, which the count of metrics expects.
     sender.signals.remove("metrics")
-    sender.finish()
+    # This job ends with the old release, which must not fire an alert.
+    wait_for("Alloy's monitor to find the replicas", lambda: trial.alerts.query('cluster_node_info{job="alloy"}'))
 
-    lasting = re.sub(r".*# only while Alloy.*\n", "", values.read_text()).replace("collector:\n", "")
-    values.write_text(lasting.replace("gateway:\n", "gateway:\n  service: { name: alloy }\n"))
-    trial.cluster.run("helm", "uninstall", "alloy", "-n", trial.namespace, "--wait")
-    trial.cluster.run("bash", "-c", install_command.replace(" install ", " upgrade "), cwd=trial.directory)
+    values.write_text(re.sub(r".*# only while Alloy.*\n", "", values.read_text()))
+    reader.run(remove)
     Release(trial).wait_for_replicas(2)
-    wait_for("the chart's Service alloy to have endpoints", lambda: trial.get("Endpoints", "alloy").get("subsets"))
+    sender.finish()
+    wait_for("the old job to end", lambda: not trial.alerts.query('cluster_node_info{job="alloy"}'))
+    trial.problems += trial.alerts.problems()
 
 
 @scenario(alone=True)
@@ -135,10 +148,19 @@ def guide(trial: Trial) -> None:
     Release(trial).uninstall_at_the_end()
 
     values = write_values(reader)
-    install_command = install(reader)
+    service = trial.get("Service", "alloy")
+    install(reader)
+    check_owner(trial, "alloy", service)
     open_web_ui(reader)
     follow_a_line(reader, backend)
-    switch_over(reader, backend, values, install_command)
+    switch_over(reader, backend, values)
+    check_owner(trial, "bulkhead", service)
+
+    reader.run("".join(reader.blocks("Going back to Alloy")))
+    trial.alerts.allow("ReplicasAbsent")
+    Release(trial).check_all_accounted()
+    Release(trial).helm("uninstall", "--wait")
+    check_owner(trial, "alloy", service)
 
     # The scenario `manual` runs the commands that other pages have too.
     elsewhere = {command for page in documents.manual() for command in documents.commands(page.read_text())}
