@@ -85,6 +85,8 @@ pub(crate) struct Conversion {
     /// Whether the old program read the logs of pods on other nodes, through the API.
     pub(crate) reads_pods_of_other_nodes: bool,
     pub(crate) pod_selection: PodSelection,
+    /// The work that the comparisons of rules have done, which has a limit.
+    pub(crate) compared_steps: usize,
     /// The ports of the exporters that run beside the gateway.
     pub(crate) exporter_ports: BTreeSet<usize>,
     /// The port of the old program's own metrics, if the gateway can take it over.

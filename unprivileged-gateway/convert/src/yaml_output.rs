@@ -50,6 +50,14 @@ impl Yaml {
         if let Yaml::Map(map) = self { Some(map) } else { None }
     }
 
+    pub(crate) fn to_text(&self) -> Option<Text> {
+        match self {
+            Yaml::Text(text) => Some(text.clone()),
+            Yaml::Word(word) => Some(word.as_str().into()),
+            Yaml::List(_) | Yaml::Map(_) => None,
+        }
+    }
+
     pub(crate) fn has_variable(&self) -> bool {
         match self {
             Yaml::Word(_) => false,

@@ -30,8 +30,11 @@ pub(super) fn write(conversion: &mut Conversion) {
     web_ui(conversion);
     let report = &mut conversion.report;
     if is_in_chart {
-        let install = "helm install bulkhead helm/bulkhead -f values.yaml";
-        return report.command("Save the result as `values.yaml`, and install the chart:", [install]);
+        let install =
+            "helm install bulkhead helm/bulkhead -n NAMESPACE --set global.imageRegistry=REGISTRY -f values.yaml";
+        let about = "Save the result as `values.yaml`, and install the chart in the namespace of the old release. For \
+            Bulkhead's alerts and dashboards, also set `rules.enabled` and `dashboards.enabled`.";
+        return report.command(about, [install]);
     }
     report.command("Save the result as `gateway.yaml`, and check it:", ["gateway check -c gateway.yaml"]);
     report.command(

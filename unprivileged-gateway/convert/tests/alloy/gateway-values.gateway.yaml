@@ -8,8 +8,18 @@ gateway:
     max: 6
     cpu: 70
     memory: 80
-  service:
+  formerService:
     name: alloy
+    spec:
+      ports:
+        - name: otlp-grpc
+          port: 4317
+          targetPort: 4317
+          protocol: TCP
+        - name: otlp-http
+          port: 4318
+          targetPort: 4318
+          protocol: TCP
   config:
     # otelcol.processor.k8sattributes.default
     kubernetes:

@@ -174,6 +174,7 @@ fn promtails_chart_reads_all_pods_with_its_snippets() {
     check(values, &[&kept[..], &labels, &deployment].concat(), &[]);
     let own = "- job_name: pods\n  kubernetes_sd_configs: [{ role: pod }]\n  pipeline_stages:\n    \
         {{- toYaml .Values.config.snippets.pipelineStages | nindent 4 }}\n  relabel_configs:\n    \
+        - { target_label: __path__, replacement: /var/log/pods/*/*/*.log }\n    \
         {{- if .Values.config.snippets.addScrapeJobLabel }}\n    - { unheard_of: 1 }\n    {{- end }}\n    \
         {{- with .Values.config.snippets.extraRelabelConfigs }}\n    {{- toYaml . | nindent 4 }}\n    {{- end }}\n";
     let result = check(&format!("{values}    scrapeConfigs: {own:?}\n"), &kept, &[]);
@@ -242,7 +243,8 @@ fn unknown_keys_in_promtails_values_are_lost() {
     let both = "config: { lokiAddress: 'http://a/push', clients: [{ url: 'http://b/push' }] }";
     check(both, &["http://a/push"], &["`config.clients`"]);
     let jobs = "- job_name: pods\n  kubernetes_sd_configs: [{ role: pod }]\n  pipeline_stages:\n    \
-        {{- toYaml .Values.config.snippets.mine | nindent 4 }}\n";
+        {{- toYaml .Values.config.snippets.mine | nindent 4 }}\n  \
+        relabel_configs: [ { target_label: __path__, replacement: /var/log/pods/*/*/*.log } ]\n";
     let own =
         format!("config:\n  snippets:\n    mine: [{{ drop: {{ expression: noise }} }}]\n    scrapeConfigs: {jobs:?}");
     check(&own, &["line: noise"], &[]);

@@ -6,9 +6,15 @@ fn prometheus(job: &str) -> String {
     format!("remote_write: [ {{ url: 'http://m' }} ]\nscrape_configs: [ {{ job_name: j, {job} }} ]\n")
 }
 
+const PATH: &str = "source_labels: [ ~pod_uid ], target_label: __path__, replacement: '/var/log/pods/*$1/*/*.log'";
+
 /// Returns a Promtail file whose one job has these keys of its discovery and these rules.
 pub(crate) fn promtail(discovery: &str, rules: &[&str], more: &str) -> String {
-    let rules = rules.iter().map(|rule| format!("{{ {rule} }}").replace('~', "__meta_kubernetes_")).collect::<Vec<_>>();
+    let rules = rules
+        .iter()
+        .chain([&PATH])
+        .map(|rule| format!("{{ {rule} }}").replace('~', "__meta_kubernetes_"))
+        .collect::<Vec<_>>();
     format!(
         "clients: [ {{ url: 'http://l' }} ]\nscrape_configs: [ {{ kubernetes_sd_configs: [ {{ role: pod, \
         {discovery} }} ], \

@@ -173,8 +173,9 @@ fn formats_of_container_runtimes_are_decoded_in_plain_files() {
     staged("match: { selector: '{job=\"a\"}', stages: [ docker: {} ] }", &["a: {}"], &["only for all lines of a set"]);
     let by_hand = "- { kubernetes_sd_configs: [ role: pod ], pipeline_stages: [ \
         json: { expressions: { text: log, stream: , time: } }, timestamp: { source: time, format: RFC3339 }, \
-        output: { source: text }, logfmt: { mapping: { a: } }, labels: { a: } ] }\n";
-    check(&promtail(by_hand), &[&format!("pods/$1 parse: format: logfmt {OFF} labels: a: a multiline: off ")], &[]);
+        output: { source: text }, logfmt: { mapping: { a: } }, labels: { a: } ], \
+        relabel_configs: [ { target_label: __path__, replacement: /var/log/pods/*/*/*.log } ] }\n";
+    check(&promtail(by_hand), &[&format!("keep parse: format: logfmt {OFF} labels: a: a multiline: off ")], &[]);
 }
 
 #[test]
@@ -212,7 +213,8 @@ fn stages_of_a_job_do_not_apply_to_other_jobs() {
     let relabelled = job("a", &format!("json: {{ expressions: {{ job: j }} }}, labels: {{ job: }}, {drop}"));
     check(&promtail(&(relabelled + &job("b", ""))), &[], &["only `job` distinguishes its lines"]);
     // The set of files has a `stream` too.
-    let pods = format!("- {{ kubernetes_sd_configs: [ role: pod ], pipeline_stages: [ {drop} ] }}\n");
+    let path = "relabel_configs: [ { target_label: __path__, replacement: /var/log/pods/*/*/*.log } ]";
+    let pods = format!("- {{ kubernetes_sd_configs: [ role: pod ], {path}, pipeline_stages: [ {drop} ] }}\n");
     check(&promtail(&(pods + &job("b", "docker: {}"))), &["where: stream: stdout|stderr pod: .+ drop:"], &[]);
 }
 

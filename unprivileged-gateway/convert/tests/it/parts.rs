@@ -275,7 +275,8 @@ fn promtail_stages_convert_like_those_of_alloy() {
     assert_in(&done.yaml, &stages);
     assert!(!done.yaml.contains("stream: \"stdout"), "{}", done.yaml);
     assert_in(&done.report, &["two of them together keep the smaller percentage"]);
-    assert_eq!(done.losses.len(), 1, "{:#?}", done.losses);
+    assert_in(&done.losses.join("\n"), &["it has no client", "nothing was collected"]);
+    assert_eq!(done.losses.len(), 2, "{:#?}", done.losses);
     assert_in(&done.losses.join("\n"), &["it has no client"]);
 }
 

@@ -2,14 +2,16 @@
 //! reported.
 
 use super::kubernetes::promtail;
-use super::meaning::{LOKI, OUT, check, collector};
+use super::meaning::{LOKI, MIMIR, OUT, check, collector};
 use super::parts::assert_in;
 
 /// Returns an Alloy file that reads pods with a source of this kind, after these rules.
 fn alloy(source: &str, rules: &str) -> String {
+    let path = "rule {\ntarget_label = \"__path__\"\nreplacement = \"/var/log/pods/*/*/*.log\"\n}";
+    let path = if source == "file" && !rules.contains("__path__") { path } else { "" };
     format!(
         "discovery.kubernetes \"k\" {{ role = \"pod\" }}\ndiscovery.relabel \"r\" {{\n\
-         targets = discovery.kubernetes.k.targets\n{rules}\n}}\n\
+         targets = discovery.kubernetes.k.targets\n{rules}\n{path}\n}}\n\
          loki.source.{source} \"s\" {{\ntargets = discovery.relabel.r.output\n\
          forward_to = [loki.write.l.receiver]\n}}\n{LOKI}"
     )
@@ -41,11 +43,10 @@ fn rules_are_copied_in_their_order() {
         "action: labelmap, regex: '~pod_label_(.+)'",
         "source_labels: [ ~pod_controller_name, ~pod_container_image ], separator: /, target_label: job",
         "source_labels: [ ~pod_annotation_log ], regex: 'no', action: drop",
-        "source_labels: [ ~pod_uid ], target_label: __path__, replacement: '/var/log/pods/*$1/*.log'",
     ];
     let wanted = "- regex: ~pod_label_(.+) action: labelmap \
         - source_labels: [ ~pod_controller_name, ~pod_container_image ] separator: / target_label: job \
-        - source_labels: [ ~pod_annotation_log ] regex: no action: drop  send:";
+        - source_labels: [ ~pod_annotation_log ] regex: no action: drop - source_labels: [ ~pod_uid ]";
     check(&promtail("", &rules, ""), &[&wanted.replace('~', "__meta_kubernetes_")], &[]);
 }
 
@@ -74,7 +75,11 @@ fn rules_that_cannot_have_their_effect_are_losses() {
 fn each_source_keeps_its_own_rules() {
     let with_other = |own: &str, other: &str| {
         let first = promtail(own, &["source_labels: [ ~pod_label_a ], regex: x, action: keep"], "");
-        first.replace("scrape_configs: [", &format!("scrape_configs: [ {{ kubernetes_sd_configs: [ {other} ] }},"))
+        let path = "relabel_configs: [ { target_label: __path__, replacement: '/var/log/pods/*/*/*.log' } ]";
+        first.replace(
+            "scrape_configs: [",
+            &format!("scrape_configs: [ {{ kubernetes_sd_configs: [ {other} ], {path} }},"),
+        )
     };
     let once = "is read once";
 
@@ -92,7 +97,7 @@ fn a_keep_of_the_own_node_is_not_needed() {
         let rule = "source_labels = [\"__meta_kubernetes_pod_node_name\"]\naction = \"keep\"";
         alloy("file", &format!("rule {{\n{rule}\nregex = {regex}\n}}"))
     };
-    assert!(!check(&keep("sys.env(\"NODE\")"), &[], &[]).contains("keep"));
+    assert!(!check(&keep("sys.env(\"NODE\")"), &[], &[]).contains("node_name"));
     check(&keep("\"node-1\""), &["regex: node-1 action: keep"], &[]);
 }
 
@@ -119,4 +124,46 @@ fn stages_of_files_still_find_their_lines_after_the_job_of_pods_has_changed() {
         forward_to = [loki.process.p.receiver]\n}\n\
         loki.process \"p\" {\nstage.drop { expression = \"x\" }\nforward_to = [loki.write.l.receiver]\n}\n";
     check(&(alloy("kubernetes", "") + files), &["target_label: job", "where: job: a drop: line: x"], &[]);
+}
+
+/// Returns a rule that reads these meta labels of a pod.
+fn rule(sources: &[&str], target: &str, more: &str) -> String {
+    let sources = Vec::from_iter(sources.iter().map(|name| format!("__meta_kubernetes_pod_{name}")));
+    format!("rule {{\nsource_labels = {sources:?}\ntarget_label = {target:?}\n{more}\n}}\n")
+}
+
+#[test]
+fn a_label_that_the_rules_leave_empty_gets_alloys_default() {
+    let job = rule(&["label_app"], "job", "");
+    let refilled = |name: &str, value: &str| format!("[ {name} ] regex:  target_label: {name} replacement: {value}");
+    check(&alloy("kubernetes", &job), &[&refilled("job", "loki.source.kubernetes.s")], &[]);
+
+    let scrape = alloy("kubernetes", &(job + &rule(&["annotation_path"], "__metrics_path__", "")))
+        .replace(LOKI, MIMIR)
+        .replace("loki.source.kubernetes", "prometheus.scrape")
+        .replace("loki.write.l", "prometheus.remote_write.m");
+    check(&scrape, &[&refilled("job", "prometheus.scrape.s"), &refilled("__metrics_path__", "/metrics")], &[]);
+}
+
+#[test]
+fn a_container_without_a_path_is_not_read() {
+    let more = "separator = \"/\"\nregex = \"yes/(.*)\"\nreplacement = \"/var/log/pods/*$1/*.log\"";
+    let path = rule(&["annotation_logs", "uid", "container_name"], "__path__", more);
+    check(&alloy("file", &path), &["regex: yes/(.*)", "[ __path__ ] regex: .+ action: keep"], &[]);
+}
+
+#[test]
+fn a_path_that_found_no_file_is_reported() {
+    // `$1_` is the group named `1_`, which is empty.
+    for pattern in ["/var/log/pods/$1_x/*/*.log", "/var/log/pods/*$1/*.log"] {
+        let path = rule(&["uid"], "__path__", &format!("replacement = {pattern:?}"));
+        check(&alloy("file", &path), &[], &["nothing was collected, but the result collects it"]);
+    }
+}
+
+#[test]
+fn lines_that_pass_through_otlp_and_back_are_reported() {
+    let chain = "otelcol.receiver.loki \"r\" {\noutput { logs = [otelcol.exporter.loki.e.input] }\n}\n\
+        otelcol.exporter.loki \"e\" { forward_to = [loki.write.l.receiver] }\n";
+    check(&(alloy("file", "").replace("loki.write.l", "otelcol.receiver.loki.r") + chain), &[], &["were sent as JSON"]);
 }

@@ -29,7 +29,10 @@ fn two_releases_become_one_without_mounts_of_the_node() {
     let done = convert(SourceFormat::Alloy, inputs.into()).unwrap_or_else(|unreadable| panic!("{unreadable}"));
 
     assert_eq!(done.losses, [""; 0]);
-    assert_in(&done.yaml, &["\ngateway:\n", "\ncollector:\n", "perfEventParanoid: 2", "service:\n    name: alloy\n"]);
+    assert_in(
+        &done.yaml,
+        &["\ngateway:\n", "\ncollector:\n", "perfEventParanoid: 2", "formerService:\n    name: alloy\n"],
+    );
     assert_in(&done.yaml, &["ingress:\n    enabled: true\n    host: alloy.example.org"]);
     for unwanted in ["enabled: false", "hostPath", "extraVolumeMounts"] {
         assert!(!done.yaml.contains(unwanted), "{unwanted}: {}", done.yaml);
@@ -64,7 +67,7 @@ fn every_target_is_still_scraped_once() {
 #[test]
 fn a_daemon_set_that_receives_keeps_its_address() {
     let old = values(OTLP, "", "fullnameOverride: otel\nserviceAccount: { create: true, name: otel }");
-    let result = check(&old, &["service: name: otel internalTrafficPolicy: Cluster"], &[]);
+    let result = check(&old, &["formerService: name: otel service: internalTrafficPolicy: Cluster"], &[]);
     assert_eq!(result.matches("name: otel").count(), 1, "the old release owns the service account: {result}");
 }
 
@@ -108,10 +111,39 @@ fn logs_that_were_read_through_the_api_are_read_on_every_node() {
 
 #[test]
 fn rules_whose_result_differs_are_reported() {
-    for (rule, reported) in [
-        ("source_labels = [\"__meta_kubernetes_pod_phase\"]\naction = \"keep\"", "always appears as running"),
-        ("target_label = \"__path__\"\nreplacement = \"/var/log/pods/$1_$2/*.log\"", "the old path lacked that part"),
-    ] {
-        assert_in(&super::alloy(&pods_through_api("", &format!("rule {{\n{rule}\n}}"))).report, &[reported]);
+    let rule = "rule {\nsource_labels = [\"__meta_kubernetes_pod_phase\"]\naction = \"keep\"\n}";
+    assert_in(&super::alloy(&pods_through_api("", rule)).report, &["always appears as running"]);
+}
+
+const DEPLOYMENT: &str = "controller: { type: deployment }";
+
+#[test]
+fn the_same_ports_are_open() {
+    let port = "extraPorts: [ { name: old, port: 55680, targetPort: 4317 } ]";
+    check(&values(OTLP, port, DEPLOYMENT), &["ports: - name: old port: 55680 targetPort: 4317", "http: null"], &[]);
+    check(&values(OTLP, &port.replace(" }", ", hostPort: 1 }"), ""), &[], &["`hostPort` that differs"]);
+}
+
+#[test]
+fn a_load_balancer_is_kept_and_an_open_one_is_reported() {
+    let internal = "annotations: { service.beta.kubernetes.io/azure-load-balancer-internal: 'true' }";
+    for controller in ["", DEPLOYMENT] {
+        let old = |more: &str| values(OTLP, "", &format!("{controller}\nservice: {{ type: LoadBalancer, {more} }}"));
+        check(&old(internal), &["-internal: true spec: type: LoadBalancer"], &[]);
+        check(&old(""), &["spec: type: LoadBalancer"], &["any client outside the cluster"]);
     }
+}
+
+#[test]
+fn the_defaults_of_the_old_chart_are_written_out() {
+    let scaled =
+        |kind: &str| values(OTLP, "", &format!("controller: {{ type: {kind}, autoscaling: {{ enabled: true }} }}"));
+    check(&scaled("deployment"), &["min: 1 max: 5 cpu: 0 memory: 80"], &[]);
+    assert!(!check(&scaled("daemonset"), &[], &[]).contains("autoscaling"));
+
+    let collector = "autoscaling: { enabled: true }\nalternateConfig: { \
+        receivers: { otlp: { protocols: { grpc: {} } } }, \
+        exporters: { prometheus: { endpoint: '${env:MY_POD_IP}:8889' } }, \
+        service: { pipelines: { metrics: { receivers: [otlp], exporters: [prometheus] } } } }";
+    check(collector, &["min: 1 max: 10 cpu: 80 memory: 0", "listen: 0.0.0.0:8889"], &[]);
 }

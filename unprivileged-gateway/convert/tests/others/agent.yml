@@ -26,3 +26,6 @@ logs:
           relabel_configs:
             - { source_labels: [ __meta_kubernetes_pod_node_name ], target_label: __host__ }
             - { source_labels: [ __meta_kubernetes_pod_annotation_example_org_owner ], target_label: owner }
+            - source_labels: [ __meta_kubernetes_pod_uid ]
+              target_label: __path__
+              replacement: /var/log/pods/*$1/*/*.log

@@ -33,6 +33,8 @@ scrape_configs:
       - labels: { component: }
   - job_name: pods
     kubernetes_sd_configs: [ { role: pod } ]
+    relabel_configs:
+      - { source_labels: [ __meta_kubernetes_pod_uid ], target_label: __path__, replacement: /var/log/pods/*$1/*/*.log }
     pipeline_stages:
       - cri: { }
       - match:

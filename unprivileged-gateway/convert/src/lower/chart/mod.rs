@@ -10,7 +10,7 @@ mod service;
 mod workloads;
 
 use crate::conversion::{Conversion, SourceSection, as_text};
-use crate::graph::{ProbeFiles, SourceKind};
+use crate::graph::{Graph, ProbeFiles, SourceKind};
 use crate::lower::verified;
 use crate::read::wrapped::{is_unset, list};
 use crate::report::ItemStatus;
@@ -22,6 +22,19 @@ use workloads::Workloads;
 
 /// The Secret whose keys are the files that the report requests.
 const SECRET: &str = "from-alloy";
+
+/// The settings in the default `config` of each workload that open a port or produce records.
+const GATEWAY_DEFAULTS: [&[&str]; 5] = [
+    &["receive", "otlp"],
+    &["receive", "otlp", "grpc"],
+    &["receive", "otlp", "http"],
+    &["scrape", "self"],
+    &["local_view"],
+];
+const COLLECTOR_DEFAULTS: [&[&str]; 4] =
+    [&["logs", "pods"], &["profiles", "cpu"], &["scrape", "self"], &["local_view"]];
+
+const RENAME: &str = "change the queries, alerts and scripts that use the old names";
 
 /// The keys that only say how Alloy itself is run. The gateway's chart has its own.
 const UNNEEDED: [&str; 29] = [
@@ -68,8 +81,17 @@ const OF_THE_POD: [&str; 7] = [
 ];
 
 /// The pod settings that many charts have at the top level, but Alloy's chart does not.
-const MISPLACED: [&str; 7] =
-    ["nodeSelector", "tolerations", "affinity", "resources", "podAnnotations", "volumes", "volumeMounts"];
+const MISPLACED: [&str; 9] = [
+    "nodeSelector",
+    "tolerations",
+    "affinity",
+    "resources",
+    "podAnnotations",
+    "volumes",
+    "volumeMounts",
+    "extraVolumes",
+    "extraVolumeMounts",
+];
 
 /// Returns a conversion whose result is for our chart.
 pub(crate) fn start() -> Conversion {
@@ -90,6 +112,11 @@ pub(crate) fn convert(conversion: &mut Conversion, start: Position, values: Body
     let is_clustered = clustering.and_then(|clustering| conversion.flag(clustering, "enabled")) == Some(true);
     clustering.inspect(|clustering| clustering.body.pass_over());
 
+    if was_daemon_set && let Some(ignored) = controller.body.peek("autoscaling") {
+        ignored.mark_all_used();
+        conversion.not_needed(controller, "`autoscaling` has no effect on a DaemonSet");
+    }
+
     let Workloads { gateway, collector } = workloads::divide(conversion, whole, was_daemon_set, is_clustered);
     let old = OldValues { whole, alloy, controller };
     // The old pod's settings go to the workload of its kind, or else to the only one.
@@ -99,7 +126,7 @@ pub(crate) fn convert(conversion: &mut Conversion, start: Position, values: Body
         let mut out = Map::default();
         if gateway_inherits {
             size(conversion, controller, &kind, &mut out);
-            service::of_gateway(conversion, old, &graph, &mut out);
+            service::former(conversion, old, &graph, &mut out);
             service::ingress(conversion, old, &mut out);
         } else {
             out.put("replicas", Yaml::word(1));
@@ -109,13 +136,20 @@ pub(crate) fn convert(conversion: &mut Conversion, start: Position, values: Body
             let what = "the replicas authenticate each other with a key, which `helm install` generates";
             conversion.changed(alloy, what, "with `helm template`, create the key yourself and set `existingSecret`");
         }
-        out.put("config", own_config(config, "receive", "otlp", &[]));
+        let names = "the StatefulSet, its autoscaler and the `job` of its own metrics are named `bulkhead`, the pods \
+            `bulkhead-N`, and their container `gateway`";
+        conversion.changed(controller, names, RENAME);
+        out.put("config", own_config(config, &GATEWAY_DEFAULTS));
         result.put("gateway", old.complete(conversion, gateway_inherits, &ProbeFiles::default(), out));
     }
     if let Some(graph) = collector {
         let config = verified(&graph, "collector.config", &mut conversion.report);
         let mut out = Map::default();
-        out.put("config", own_config(config, "logs", "pods", &["profiles", "cpu"]));
+        let names = "the DaemonSet is named `bulkhead-collector`, its containers `gateway` and `probe`, and the \
+            `job` of its PodMonitor `NAMESPACE/bulkhead-collector`";
+        conversion.changed(controller, names, RENAME);
+        conversion.changed(controller, privileges(&graph), "give the namespace the Pod Security level `privileged`");
+        out.put("config", own_config(config, &COLLECTOR_DEFAULTS));
         graph.probe_files.put_values(&mut out);
         if was_daemon_set {
             // Our collector tolerates every taint by default, and Alloy's DaemonSet none.
@@ -178,22 +212,24 @@ impl OldValues<'_> {
 }
 
 /// The chart's defaults apply to unset keys, so features that the old file did not use are explicitly set to `null`.
-fn own_config(mut config: Map, section: &str, key: &str, more: &[&str]) -> Map {
-    for (section, key) in
-        [(section, key)].into_iter().chain(more.first().zip(more.get(1)).map(|(section, key)| (*section, *key)))
-    {
-        let has = matches!(config.get(section), Some(Yaml::Map(map)) if map.has(key));
-        if !has {
-            config.at(&[section]).put(key, Yaml::word("null"));
+fn own_config(mut config: Map, defaults: &[&[&str]]) -> Map {
+    let mut removed = Vec::new();
+    for path in defaults {
+        let Some((key, parent)) = path.split_last() else { continue };
+        if !removed.contains(&parent) && !config.at(parent).has(key) {
+            config.at(parent).put(key, Yaml::word("null"));
+            removed.push(*path);
         }
     }
-    if config.map(&["scrape", "self"]).is_none() {
-        config.at(&["scrape"]).put("self", Yaml::word("null"));
-    }
-    if !config.has("local_view") {
-        config.put("local_view", Yaml::word("null"));
-    }
     config
+}
+
+fn privileges(collector: &Graph) -> &'static str {
+    if collector.sources.has(SourceKind::CpuProfiles) {
+        return "the node agents have `hostPID` and directories of the node, and the probe has BPF, \
+            PERFMON and SYS_PTRACE";
+    }
+    "the node agents mount directories of the node, and the probe starts as root before it changes its user"
 }
 
 /// Converts the kind of controller, the number of replicas, and autoscaling.
@@ -205,7 +241,7 @@ fn size(conversion: &mut Conversion, controller: SourceSection<'_>, kind: &str, 
     // The old charts run one replica by default, and ours two.
     out.put("replicas", Yaml::word(1));
     conversion.put_number(controller, "replicas", out, "replicas");
-    let scaling = controller.below("autoscaling");
+    let scaling = controller.below("autoscaling").filter(|_| kind != "daemonset");
     let horizontal = scaling.and_then(|scaling| scaling.below("horizontal"));
     let enabled = |conversion: &mut Conversion, part: Option<SourceSection<'_>>| {
         part.and_then(|part| conversion.flag(part, "enabled")) == Some(true)
@@ -218,13 +254,15 @@ fn size(conversion: &mut Conversion, controller: SourceSection<'_>, kind: &str, 
     let mut auto = Map::default();
     auto.put("enabled", Yaml::word(chosen.is_some()));
     if let Some(chosen) = chosen {
+        // The defaults are those of Alloy's chart.
         let keys = [
-            ("minReplicas", "min"),
-            ("maxReplicas", "max"),
-            ("targetCPUUtilizationPercentage", "cpu"),
-            ("targetMemoryUtilizationPercentage", "memory"),
+            ("minReplicas", "min", 1),
+            ("maxReplicas", "max", 5),
+            ("targetCPUUtilizationPercentage", "cpu", 0),
+            ("targetMemoryUtilizationPercentage", "memory", 80),
         ];
-        for (name, ours) in &keys {
+        for (name, ours, default) in &keys {
+            auto.put(ours, Yaml::word(default));
             conversion.put_number(chosen, name, &mut auto, ours);
         }
         report_unread(conversion, chosen);

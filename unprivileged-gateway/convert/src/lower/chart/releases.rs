@@ -31,10 +31,11 @@ pub(crate) fn join(values: &mut Map, mut other: Map, at: Position, report: &mut 
     values.add(&other);
     values.order(&WORKLOADS);
 
-    let [first, second] = WORKLOADS.map(|workload| values.map(&[workload, "service"])?.get("name").cloned());
+    let [first, second] = WORKLOADS.map(|workload| values.map(&[workload, "formerService"])?.get("name").cloned());
     if first.is_some() && first == second {
-        values.at(&["collector", "service"]).remove("name");
-        let what = "the name of the DaemonSet's Service is not known, so the new one has another";
-        report.add(ItemStatus::Changed, at, "values", what, "set `collector.service.name` to the old name");
+        values.at(&["collector"]).remove("formerService");
+        let what = "the name of the DaemonSet's Service is not known, so it is not taken over";
+        let fix = "set `fullnameOverride` in its values to that name, and convert them again";
+        report.add(ItemStatus::Changed, at, "values", what, fix);
     }
 }

@@ -11,32 +11,33 @@ use crate::yaml_output::{Map, Yaml};
 const OWN_PORT: &str = "12345";
 const FARO_PORT: &str = "12347";
 
+/// The values below `service` that the old charts copy into its `spec`.
+const SPEC_KEYS: [&str; 6] = [
+    "type",
+    "clusterIP",
+    "loadBalancerIP",
+    "loadBalancerSourceRanges",
+    "externalTrafficPolicy",
+    "internalTrafficPolicy",
+];
+const INTERNAL: &str = "service.beta.kubernetes.io/azure-load-balancer-internal";
+
 fn peek(body: &Body, path: &str) -> Option<Text> {
     as_text(&find(body, path)?.value).filter(|text| !text.is_empty())
 }
 
-pub(super) fn of_gateway(conversion: &mut Conversion, old: OldValues<'_>, graph: &Graph, out: &mut Map) {
-    keep_name(conversion, old, graph, out);
-    if let Some(service) = old.whole.below("service") {
-        conversion.put_text(service, "type", out.at(&["service"]), "type");
-        copy(service, "annotations", out.at(&["service"]), "annotations");
-        report_unread(conversion, service);
-    }
-}
-
 pub(super) fn of_collector(conversion: &mut Conversion, old: OldValues<'_>, graph: &Graph, out: &mut Map) {
-    if !keep_name(conversion, old, graph, out) {
+    if !former(conversion, old, graph, out) {
         return;
     }
 
-    let policy = old.whole.below("service").and_then(|service| conversion.plain(service, "internalTrafficPolicy"));
-    let policy = policy.unwrap_or_else(|| "Cluster".to_owned());
-    if policy == "Cluster" && !graph.pod_attributes.is_empty() {
+    let policy = peek(old.whole.body, "service/internalTrafficPolicy").unwrap_or_else(|| "Cluster".into());
+    if policy.plain() == Some("Cluster") && !graph.pod_attributes.is_empty() {
         let keys = out.at(&["config", "kubernetes"]);
         keys.put("node", Yaml::text(""));
         keys.note("node", "the senders may be on any node, so all pods are watched");
     }
-    out.at(&["service"]).put("internalTrafficPolicy", Yaml::word(policy));
+    out.at(&["service"]).put("internalTrafficPolicy", Yaml::Text(policy));
 
     if old.alloy.each("extraPorts").any(|port| port.body.peek("hostPort").is_some()) {
         out.at(&["service"]).put("hostPorts", Yaml::word(true));
@@ -45,25 +46,10 @@ pub(super) fn of_collector(conversion: &mut Conversion, old: OldValues<'_>, grap
     }
 }
 
-/// Gives the Service its old name, and reports the ports that it loses. Returns false if nothing is received.
-fn keep_name(
-    conversion: &mut Conversion,
-    OldValues { whole, alloy, .. }: OldValues<'_>,
-    graph: &Graph,
-    out: &mut Map,
-) -> bool {
-    for port in alloy.each("extraPorts") {
-        let number = peek(port.body, "targetPort").or_else(|| peek(port.body, "port")).unwrap_or_default();
-        port.body.take("port");
-        port.body.pass_over();
-        let is_served = |number: &str| {
-            ["4317", "4318"].contains(&number) || graph.sources.all().iter().any(|source| listens_on(source, number))
-        };
-        if !number.plain().is_some_and(is_served) {
-            let what = "the Service exposes only the ports on which the gateway listens";
-            conversion.lost(alloy, port.at, what, "add another Service in `extraObjects` if this port is used");
-        }
-    }
+/// Copies the old Service, so that the new release can take it over as it is. Returns false if nothing is received.
+pub(super) fn former(conversion: &mut Conversion, old: OldValues<'_>, graph: &Graph, out: &mut Map) -> bool {
+    let whole = old.whole;
+    let ports = served_ports(conversion, old.alloy, graph);
     if !graph.sources.all().iter().any(|source| source.id.kind.is_listener()) {
         return false;
     }
@@ -73,12 +59,74 @@ fn keep_name(
         given.clone().map(Text::from).or_else(|| peek(whole.body, "nameOverride")).unwrap_or_else(|| "alloy".into());
     if given.is_none() {
         let what = format!("the old release is assumed to be named `{}`, like its Service", name.opening());
-        conversion.changed(whole, what, "if `kubectl get service` shows another name, correct `service.name`");
+        conversion.changed(whole, what, "if `kubectl get service` shows another name, correct `formerService.name`");
     }
-    let what = "the new Service gets its name only when the old one is gone";
-    conversion.changed(whole, what, "to move the senders, uninstall the old release and run `helm upgrade`");
-    out.at(&["service"]).put("name", Yaml::Text(name));
+    let what = "the old Service leads to the old pods until the new release takes it over";
+    conversion.changed(whole, what, "follow \"Switch the senders over\" in `docs/guides/kubernetes.md`");
+
+    let former = out.at(&["formerService"]);
+    former.put("name", Yaml::Text(name));
+    let mut spec = Map::default();
+    if let Some(service) = whole.below("service") {
+        copy(service, "annotations", former, "annotations");
+        for key in SPEC_KEYS {
+            copy(service, key, &mut spec, key);
+        }
+        if spec.get("type").is_none_or(|kind| kind.plain() == Some("ClusterIP")) {
+            // The old charts omit it for this type, for which Kubernetes refuses it.
+            spec.remove("externalTrafficPolicy");
+        } else {
+            report_exposure(conversion, service, graph);
+        }
+        report_unread(conversion, service);
+    }
+    spec.put_if_set("ports", (!ports.is_empty()).then_some(Yaml::List(ports)));
+    former.put_if_set("spec", (!spec.is_empty()).then(|| spec.into()));
     true
+}
+
+/// Returns the ports of the old Service that lead to a listener, and reports the others.
+fn served_ports(conversion: &mut Conversion, alloy: SourceSection<'_>, graph: &Graph) -> Vec<Yaml> {
+    let mut served = Vec::new();
+    for port in alloy.each("extraPorts") {
+        let number = peek(port.body, "targetPort").or_else(|| peek(port.body, "port")).unwrap_or_default();
+        let is_served = |number: &str| {
+            ["4317", "4318"].contains(&number) || graph.sources.all().iter().any(|source| listens_on(source, number))
+        };
+        let mut ours = Map::default();
+        for key in ["name", "port", "targetPort", "protocol", "appProtocol"] {
+            copy(port, key, &mut ours, key);
+        }
+
+        if !number.plain().is_some_and(is_served) {
+            let what = "the Service exposes only the ports on which the gateway listens";
+            conversion.lost(alloy, port.at, what, "add another Service in `extraObjects` if this port is used");
+        } else if ours.has("name") {
+            served.push(ours.into());
+        }
+        if port.body.take("hostPort").is_some() && peek(port.body, "hostPort") != Some(number) {
+            let what = "a `hostPort` that differs from its `targetPort` is not opened";
+            conversion.lost(alloy, port.at, what, "let the receiver listen on that port");
+        }
+        report_unread(conversion, port);
+    }
+    served
+}
+
+/// Reports what our chart does not allow for a Service that is reachable from outside the cluster.
+fn report_exposure(conversion: &mut Conversion, service: SourceSection<'_>, graph: &Graph) {
+    let what = "the web UI and `/metrics` are no longer reachable from outside the cluster";
+    conversion.changed(service, what, "use `gateway.ingress` for the web UI");
+
+    let annotation = find(service.body, "annotations").and_then(|all| as_text(&all.body()?.peek(INTERNAL)?.value));
+    let is_limited = annotation == Some("true".into()) || !list(service.body, "loadBalancerSourceRanges").is_empty();
+    let is_open = |source: &Source| source.section.keys.get("auth").and_then(Yaml::to_text) == Some("none".into());
+    if !is_limited && graph.sources.all().iter().any(is_open) {
+        let what = "Helm refuses the result, because any client outside the cluster could send data";
+        let fix =
+            "set the receiver's `auth`, `formerService.spec.loadBalancerSourceRanges` or `networkPolicy.producers`";
+        conversion.lost(service, service.at, what, fix);
+    }
 }
 
 fn listens_on(source: &Source, number: &str) -> bool {
@@ -103,6 +151,7 @@ pub(super) fn ingress(conversion: &mut Conversion, OldValues { whole, alloy, .. 
     ours.put_if_set("tlsSecret", secret.map(Yaml::Text));
 
     conversion.changed(old, "the web UI behind the Ingress asks for a token", "Helm's notes say how to get it");
+    conversion.changed(old, "the Ingress is created by the first `helm upgrade` after the old one is gone", "");
     if hosts.next().is_some() {
         conversion.lost(
             old,

@@ -157,6 +157,11 @@ impl ComponentGraph {
         found
     }
 
+    /// Whether the logs of a component reach one that passes a test.
+    pub(super) fn leads_to(&self, from: usize, test: fn(&Component) -> bool) -> bool {
+        self.reached(&[from], Some(Signal::Logs)).into_iter().any(|at| test(&self.components[at]))
+    }
+
     /// Returns whether every path of a signal from `from` to an end passes through `step`.
     pub(super) fn pass_all(
         &self,

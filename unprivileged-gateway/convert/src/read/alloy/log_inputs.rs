@@ -10,7 +10,7 @@ use crate::read::features::log_files;
 use crate::read::features::log_sources::marks::INDISTINCT;
 use crate::read::features::log_sources::{self, Sources};
 use crate::read::features::{filelog, otlp};
-use crate::value::Value;
+use crate::value::{Body, Value};
 
 /// The maximum number of listeners of one component, each of which gets a copy of its rules.
 const LISTENERS_MAX: usize = 100;
@@ -65,6 +65,11 @@ pub(super) fn files(alloy: &mut AlloyConversion<'_>, at: usize) {
             }
         }
     }
+    if sources.has_pods() && !alloy.graph.leads_to(at, |next| decodes_lines(&next.body)) {
+        let what = "without `stage.cri`, lines of pods kept the runtime's prefix; now they lose it, and get the label \
+            `stream`";
+        conversion.changed(part, what, "");
+    }
     if !sources.labelled.is_empty() && !sources.has_pods() {
         alloy.jobs.insert(at, sources.ids());
     }
@@ -76,6 +81,12 @@ pub(super) fn files(alloy: &mut AlloyConversion<'_>, at: usize) {
         ("on_positions_file_error", "is not needed"),
     ];
     conversion.finish(part, &irrelevant);
+}
+
+fn decodes_lines(body: &Body) -> bool {
+    body.0.iter().any(|entry| {
+        matches!(entry.name.as_str(), "stage.cri" | "stage.docker") || entry.body().is_some_and(decodes_lines)
+    })
 }
 
 pub(super) fn file_log(alloy: &mut AlloyConversion<'_>, at: usize) {

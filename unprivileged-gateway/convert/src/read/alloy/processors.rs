@@ -78,6 +78,11 @@ pub(super) fn convert(alloy: &mut AlloyConversion<'_>) {
             "loki.relabel" => stamped(alloy, at),
             "otelcol.exporter.loki" => as_loki(alloy, at),
             "otelcol.exporter.prometheus" => as_series(alloy, at),
+            "otelcol.receiver.loki" if alloy.graph.leads_to(at, |next| next.kind == "otelcol.exporter.loki") => {
+                let what = "lines that pass through OTLP and back were sent as JSON with `exporter=\"OTLP\"`, and are \
+                    now sent as they are";
+                alloy.conversion.lost(part, part.at, what, "remove `| json` and that label from your queries");
+            }
             "otelcol.receiver.loki" | "otelcol.receiver.prometheus" => {
                 alloy.conversion.not_needed(part, "is not needed, because its data is routed automatically")
             }

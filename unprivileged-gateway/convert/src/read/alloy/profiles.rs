@@ -4,6 +4,7 @@ use super::AlloyConversion;
 use super::targets::{Feed, TargetOrigin};
 use crate::conversion::{Conversion, SourceSection, slug};
 use crate::graph::SourceKind;
+use crate::read::features::defaults::Defaults;
 use crate::read::features::kubernetes::discovery::role_job;
 use crate::read::features::kubernetes::pod_selection::put_jobs;
 use crate::read::features::kubernetes::pods::for_profiles;
@@ -61,7 +62,8 @@ pub(super) fn pull(alloy: &mut AlloyConversion<'_>, at: usize) {
         let own_labels = job.remove("labels");
         job.add(&common);
         job.at(&["labels"]).add(own_labels.as_ref().and_then(Yaml::map).unwrap_or(&Map::default()));
-        let rules = target_rules(conversion, &feed.rules);
+        let name = common.map(&["labels"]).and_then(|labels| labels.get("job")?.to_text()).unwrap_or_default();
+        let rules = Defaults(vec![("job".to_owned(), name)]).around(target_rules(conversion, &feed.rules));
         job.put_if_set("relabel", (!rules.is_empty()).then_some(Yaml::List(rules)));
 
         let jobs = conversion.graph.sources.entry(SourceKind::PulledProfiles).keys().at(&[section]);

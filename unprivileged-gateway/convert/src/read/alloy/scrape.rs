@@ -4,9 +4,11 @@ use super::AlloyConversion;
 use super::targets::{Feed, TargetOrigin};
 use crate::conversion::{Conversion, SourceSection};
 use crate::graph::SourceKind;
+use crate::read::features::defaults::Defaults;
 use crate::read::features::exporters::{self, Identity, built_in};
+use crate::read::features::kubernetes::compare::{self, Consumer};
 use crate::read::features::kubernetes::discovery::role_job;
-use crate::read::features::scrape_job;
+use crate::read::features::{relabel, scrape_job};
 use crate::value::Text;
 use crate::yaml_output::{Map, Yaml};
 use std::collections::BTreeMap;
@@ -84,8 +86,26 @@ pub(super) fn scrape(alloy: &mut AlloyConversion<'_>, at: usize) {
         labels.put("job", Yaml::Text(job.clone()));
         labels.add(&group.labels);
         out.put("labels", labels);
-        scrape_job::rules(&mut alloy.conversion, &group.rules, &mut out, "relabel");
+        put_rules(&mut alloy.conversion, part, &group.rules, &Defaults::of_scrape(&common, &job), &mut out);
         listed(alloy, at, SourceKind::StaticJob, &stem, out);
+    }
+}
+
+fn put_rules(
+    conversion: &mut Conversion,
+    part: SourceSection<'_>,
+    old: &[SourceSection<'_>],
+    defaults: &Defaults,
+    job: &mut Map,
+) {
+    let rules: Vec<Yaml> = old.iter().filter_map(|rule| relabel::rule(conversion, *rule)).collect();
+    let is_complete = rules.len() == old.len();
+    let rules = defaults.around(rules);
+    if is_complete && job.get("role").and_then(Yaml::plain) == Some("pod") {
+        compare::rules(conversion, part, Consumer::Scrape(defaults), old, &rules);
+    }
+    if !rules.is_empty() {
+        job.extend("relabel", rules);
     }
 }
 
@@ -189,7 +209,7 @@ fn discovered(
     let Some(mut out) = read(&mut alloy.conversion, feed.part) else { return };
     out.add(common);
     out.at(&["labels"]).put("job", Yaml::Text(job.clone()));
-    scrape_job::rules(&mut alloy.conversion, &feed.rules, &mut out, "relabel");
+    put_rules(&mut alloy.conversion, alloy.graph.part(at), &feed.rules, &Defaults::of_scrape(common, job), &mut out);
     let stem = alloy.name(at);
     listed(alloy, at, kind, &stem, out);
 }

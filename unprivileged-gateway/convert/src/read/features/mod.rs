@@ -5,6 +5,7 @@ pub(crate) mod azure;
 pub(crate) mod beside;
 pub(crate) mod connectors;
 pub(crate) mod count;
+pub(crate) mod defaults;
 pub(crate) mod exporters;
 pub(crate) mod filelog;
 pub(crate) mod kubernetes;

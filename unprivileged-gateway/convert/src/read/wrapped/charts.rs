@@ -87,7 +87,11 @@ snippets:
     - { target_label: namespace, source_labels: [__meta_kubernetes_namespace] }
     - { target_label: pod, source_labels: [__meta_kubernetes_pod_name] }
     - { target_label: container, source_labels: [__meta_kubernetes_pod_container_name] }
-    - { target_label: job, source_labels: [namespace, app], separator: / }";
+    - { target_label: job, source_labels: [namespace, app], separator: / }
+    - target_label: __path__
+      source_labels: [__meta_kubernetes_pod_uid, __meta_kubernetes_pod_container_name]
+      separator: /
+      replacement: /var/log/pods/*$1/*.log";
 /// The keys below `config` that only concern Promtail's own process.
 const PROMTAIL_PROCESS: [&str; 5] = ["logLevel", "logFormat", "serverPort", "positions", "enableTracing"];
 /// The snippets that the chart's own templates include.
@@ -392,17 +396,30 @@ fn promtail_rest(values: &Body) -> Vec<Note> {
     notes
 }
 
-/// Lets OTLP receivers listen on all addresses if they name none, as the operator does, or if they name the pod's,
-/// because only the old deployment sets that variable.
+/// Replaces the pod's address in listeners, because only the old deployment sets that variable.
+fn replace_pod_address(body: &mut Body) {
+    for setting in &mut body.0 {
+        let is_address = matches!(setting.name.as_str(), "endpoint" | "listen_address");
+        let given = text(setting).filter(|given| is_address && given.starts_with(['$', '[']));
+        if let Some((_, port)) = given.and_then(|given| given.split_once("POD_IP}")) {
+            setting.value = Value::Text(Text::from(format!("0.0.0.0{}", port.trim_start_matches(']'))));
+        } else if let Value::Map(inner) = &mut setting.value {
+            replace_pod_address(inner);
+        }
+    }
+}
+
+/// Lets listeners use all addresses if they name the pod's. OTLP receivers also do if they name none, as with the
+/// operator.
 pub(super) fn listen_on_all_addresses(config: &mut Body, at: Position) {
+    replace_pod_address(config);
     let Some(Value::Map(receivers)) = find_mut(config, "receivers") else { return };
     for receiver in receivers.0.iter_mut().filter(|it| it.name.split('/').next() == Some("otlp")) {
         let Value::Map(receiver) = &mut receiver.value else { continue };
-        for (protocol, default) in [("protocols/grpc", ":4317"), ("protocols/http", ":4318")] {
+        for (protocol, port) in [("protocols/grpc", ":4317"), ("protocols/http", ":4318")] {
             let Some(listener) = find_mut(receiver, protocol) else { continue };
             let mut settings = listener.body().cloned().unwrap_or_default();
-            let given = settings.peek("endpoint").and_then(text);
-            if let Some(port) = given.map_or(Some(default), |given| Some(given.split_once("POD_IP}")?.1)) {
+            if settings.peek("endpoint").and_then(text).is_none() {
                 let address = Value::Text(Text::from(format!("0.0.0.0{port}")));
                 merge(&mut settings, Body(vec![entry("endpoint", at, address)]), false);
                 *listener = Value::Map(settings);

@@ -78,6 +78,17 @@ pub(super) fn of_collector(at: Position, values: &Body) -> Body {
         }
     }
 
+    if find(values, "autoscaling/enabled").is_some_and(|it| it.value == Value::Bool(true)) {
+        let defaults = [
+            ("maxReplicas", "10"),
+            ("targetCPUUtilizationPercentage", "80"),
+            ("targetMemoryUtilizationPercentage", "0"),
+        ];
+        for (key, number) in defaults {
+            put(&mut out, &format!("controller/autoscaling/{key}"), at, word(number));
+        }
+    }
+
     translated(out, values, &COLLECTOR_KEYS)
 }
 

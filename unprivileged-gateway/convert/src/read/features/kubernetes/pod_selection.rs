@@ -6,6 +6,7 @@
 use super::pods::Reader;
 use crate::conversion::{Conversion, SourceSection, slug};
 use crate::graph::{POD_LABELS, SourceKind, Test, Tests, any_of, are_disjoint, exactly};
+use crate::read::features::defaults::{Defaults, depend_on};
 use crate::read::features::relabel::{filter, replace};
 use crate::source::Position;
 use crate::value::{Body, Text};
@@ -52,22 +53,35 @@ impl Selection {
             rules.push(of_conditions(false, &self.excluded));
         }
 
-        match self.reader {
-            Reader::Files => {
-                let path = Yaml::text(format!("{}/$1", POD_LOGS[0]));
-                rules.push(replace(Some("__meta_filepath"), "filename", Some(path)).into());
-            }
-            Reader::Api => {
-                let mut instance = replace(None, "instance", Some(Yaml::text("$1/$2:$3")));
-                instance.put_list("source_labels", FIELDS.map(|(_, name)| Text::from(name)));
-                instance.put("regex", Yaml::text("(.+);(.+);(.+)"));
-                instance.order(&["source_labels", "regex"]);
-                rules.extend([replace(None, "job", Some(Yaml::text(&self.id))).into(), instance.into()]);
-            }
-            Reader::Collector => {}
-        }
-        [rules, self.rules.clone()].concat()
+        [rules, with_labels_of(self.reader, &self.id, self.rules.clone())].concat()
     }
+}
+
+/// Adds the rules for the labels that the old source `id` has given to lines.
+pub(super) fn with_labels_of(reader: Reader, id: &str, mut rules: Vec<Yaml>) -> Vec<Yaml> {
+    match reader {
+        Reader::Files => {
+            let path = Yaml::text(format!("{}/$1", POD_LOGS[0]));
+            let names_it =
+                rules.iter().any(|rule| rule.map().and_then(|it| it.get("target_label")?.plain()) == Some("filename"));
+            let at = if names_it || depend_on(&rules, "filename") { rules.len() } else { 0 };
+            rules.insert(at, replace(Some("__meta_filepath"), "filename", Some(path)).into());
+        }
+        Reader::Api => {
+            let is_last = depend_on(&rules, "instance");
+            let names = is_last.then_some("instance").into_iter().chain(FIELDS.map(|(_, name)| name));
+            let mut instance = replace(None, "instance", Some(Yaml::text("$1/$2:$3")));
+            instance.put_list("source_labels", names.map(Text::from));
+            instance.put("regex", Yaml::text(if is_last { ";(.+);(.+);(.+)" } else { "(.+);(.+);(.+)" }));
+            instance.order(&["source_labels", "regex"]);
+            rules.insert(if is_last { rules.len() } else { 0 }, instance.into());
+
+            rules = Defaults(vec![("job".to_owned(), id.into())]).around(rules);
+            rules.insert(0, replace(None, "job", Some(Yaml::text(id))).into());
+        }
+        Reader::Collector => {}
+    }
+    rules
 }
 
 /// Returns the rule that keeps or drops the containers which meet one of the alternatives.
@@ -128,6 +142,12 @@ pub(crate) fn write(conversion: &mut Conversion) {
     if built_in.is_none() {
         let what = format!("lines of pods get the built-in labels `{}`", POD_LABELS.join("`, `"));
         conversion.changed(part, what, "list only the labels that you want in `logs.pods.labels`");
+    } else if all.iter().any(|source| source.reader == Reader::Api) {
+        conversion.changed(
+            part,
+            "lines of pods also get `filename` and the name of their node as structured metadata",
+            "",
+        );
     } else {
         conversion.changed(part, "lines of pods also get the name of their node as structured metadata", "");
     }

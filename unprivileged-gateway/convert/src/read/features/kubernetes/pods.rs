@@ -1,13 +1,15 @@
 //! Converts the discovery and the rules by which pods are selected and labelled for logs and CPU profiles.
 //!
-//! The gateway runs the same rules over the same meta labels, so they are copied. Rules that only find the log file
-//! are omitted, and the namespaces and selectors of the discovery become `keep` rules.
+//! The gateway runs the same rules over the same meta labels, so they are copied. A container for which they find
+//! no log file is dropped, and the namespaces and selectors of the discovery become `keep` rules.
 
+use super::compare::{self, Consumer};
 use super::discovery::api_server;
-use super::pod_selection::{POD_LOGS, Selection};
+use super::pod_selection::{POD_LOGS, Selection, with_labels_of};
 use super::selectors;
 use crate::conversion::{Conversion, SourceSection, as_text};
 use crate::graph::{Test, Tests, exactly};
+use crate::read::features::defaults::PATH;
 use crate::read::features::relabel::{self, COMPUTED, Rule};
 use crate::read::features::tenants;
 use crate::value::{Text, Value};
@@ -49,7 +51,18 @@ pub(crate) fn for_logs(
     reader: Reader,
 ) {
     let (namespaces, mut all) = discovery(conversion, found);
-    all.extend(copied(conversion, rules));
+    let losses = conversion.report.losses_reported;
+    let mut own = copied(conversion, rules);
+    // After a lost rule, the path may be missing although the old program had one.
+    if conversion.report.losses_reported == losses {
+        if reader == Reader::Files {
+            own.extend(keep_with_path(rules));
+        }
+        let consumer = if reader == Reader::Api { Consumer::Api(part.id) } else { Consumer::Files };
+        compare::rules(conversion, part, consumer, rules, &with_labels_of(reader, part.id, own.clone()));
+    }
+    all.extend(own);
+
     conversion.reads_pods_of_other_nodes |= reader == Reader::Api && !is_of_own_node(found, rules);
     conversion.pod_selection.0.push(Selection {
         included: vec![namespaces],
@@ -73,7 +86,6 @@ pub(crate) fn for_profiles(
 
 fn copied(conversion: &mut Conversion, parts: &[SourceSection<'_>]) -> Vec<Yaml> {
     let rules: Vec<Option<Rule>> = parts.iter().map(|part| Rule::outline(part.body)).collect();
-    let reads_path = rules.iter().flatten().any(|rule| rule.sources.iter().any(|name| name == "__path__"));
 
     let mut out = Vec::new();
     for (part, rule) in parts.iter().zip(&rules) {
@@ -84,7 +96,7 @@ fn copied(conversion: &mut Conversion, parts: &[SourceSection<'_>]) -> Vec<Yaml>
         if let Some((what, fix)) = rule.as_ref().and_then(loss) {
             relabel::mark_read(*part);
             conversion.lost(*part, part.at, what, fix);
-        } else if rule.as_ref().is_some_and(|rule| is_needless(rule, reads_path)) {
+        } else if rule.as_ref().is_some_and(keeps_own_node) {
             relabel::mark_read(*part);
         } else {
             out.extend(relabel::rule(conversion, *part));
@@ -93,9 +105,18 @@ fn copied(conversion: &mut Conversion, parts: &[SourceSection<'_>]) -> Vec<Yaml>
     out
 }
 
-/// Whether a rule only leads the old program to the log files of its own node.
-fn is_needless(rule: &Rule, reads_path: bool) -> bool {
-    keeps_own_node(rule) || rule.target == "__host__" || rule.target == "__path__" && !reads_path
+/// Returns the rule that drops the containers without a path, if a rule writes one.
+fn keep_with_path(rules: &[SourceSection<'_>]) -> Option<Yaml> {
+    const ID: &str = "__meta_kubernetes_pod_container_id";
+    let rules: Vec<Rule> = rules.iter().filter_map(|part| Rule::outline(part.body)).collect();
+    if rules.iter().all(|rule| rule.target != PATH) {
+        return None;
+    }
+    if rules.iter().any(|rule| rule.target == PATH && rule.sources.iter().any(|name| name == ID)) {
+        // A container writes its first lines before its pod has its ID.
+        return Some(relabel::filter(false, &[PATH, ID], ";.+"));
+    }
+    Some(relabel::filter(true, &[PATH], ".+"))
 }
 
 fn keeps_own_node(rule: &Rule) -> bool {
@@ -114,25 +135,11 @@ fn is_of_own_node(found: SourceSection<'_>, rules: &[SourceSection<'_>]) -> bool
 
 /// Returns how the result of a rule differs although it is converted.
 fn difference(rule: &Rule) -> Option<String> {
-    if let Some(name) = rule.sources.iter().find(|name| OF_THE_STATUS.contains(&name.as_str())) {
-        return Some(format!(
-            "a rule reads `{name}`, but a pod always appears as running and ready, so that its first and last records \
-             are treated like the others"
-        ));
-    }
-
-    // In a replacement, `$1_` is the group named `1_`, which is empty.
-    let is_misread = |after: &str| {
-        let rest = after.trim_start_matches(|c: char| c.is_ascii_digit());
-        rest.len() < after.len() && rest.starts_with(|c: char| c == '_' || c.is_ascii_alphabetic())
-    };
-    (rule.target == "__path__" && rule.replacement.split('$').skip(1).any(is_misread)).then(|| {
-        format!(
-            "in `{}`, a number is followed by a letter or `_`, so the old path lacked that part; now the files of \
-             every selected container are read",
-            rule.replacement
-        )
-    })
+    let name = rule.sources.iter().find(|name| OF_THE_STATUS.contains(&name.as_str()))?;
+    Some(format!(
+        "a rule reads `{name}`, but a pod always appears as running and ready, so that its first and last records are \
+         treated like the others"
+    ))
 }
 
 /// Returns why a rule cannot have the same effect, and the fix.

@@ -22,6 +22,7 @@ pub(crate) fn alloy(conversion: &mut Conversion, part: SourceSection<'_>) -> Sou
     let job = conversion.text(part, "job_name").unwrap_or_else(|| Text::from("loki.source.kubernetes_events"));
     out.at(&["labels"]).put("job", Yaml::Text(job));
     out.at(&["labels"]).put("instance", Yaml::text(part.id));
+    conversion.changed(part, "events about nodes get `namespace=\"default\"`, where they had no namespace", "");
     if let Some(client) = part.below("client") {
         api_server(conversion, client);
     }

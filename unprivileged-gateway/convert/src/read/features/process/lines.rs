@@ -93,16 +93,16 @@ pub(crate) fn stage(
         "match" => chosen(conversion, inner, context),
         "replace" => replace(conversion, inner, context),
         "static_labels" => set(conversion, inner, context),
-        "labeldrop" | "label_drop" => names(conversion, inner, entry, context).and_then(|names| {
+        "labeldrop" | "label_drop" => names(conversion, inner, entry, context).map(|mut names| {
             if names.iter().any(|name| name == "stream") {
-                return Err(STREAM.to_owned());
+                names.retain(|name| name != "stream");
+                conversion.lost(inner, inner.at, STREAM, "list only the labels that you want in that key");
             }
             // A label that no line has needs no removal.
             let labels: Vec<String> = names.iter().filter_map(|name| label(conversion, context, name).ok()).collect();
             if !labels.is_empty() {
                 context.pipeline.act(Action::Delete(labels));
             }
-            Ok(())
         }),
         "labelallow" | "label_keep" => names(conversion, inner, entry, context).map(|mut names| {
             if !names.iter().any(|name| name == "stream") {

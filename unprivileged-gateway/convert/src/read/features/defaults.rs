@@ -1,0 +1,87 @@
+//! Keeps Alloy's order of rules and defaults.
+//!
+//! Alloy fills in `job`, the path and the like after `discovery.relabel`, where they are empty. The gateway sets them
+//! before its rules, as Prometheus does. Where the rules could tell the difference, others restore Alloy's order.
+
+use super::relabel::{may_write, replace};
+use crate::graph::exactly;
+use crate::value::{Piece, Text};
+use crate::yaml_output::{Map, Yaml};
+
+/// The label with the pattern of a target's log files.
+pub(crate) const PATH: &str = "__path__";
+
+/// Labels with the values that they get if the rules leave them empty.
+pub(crate) struct Defaults(pub(crate) Vec<(String, Text)>);
+
+impl Defaults {
+    /// Returns those of a component with these converted settings.
+    pub(crate) fn of_scrape(settings: &Map, job: &Text) -> Defaults {
+        let mut all = vec![("job".to_owned(), job.clone())];
+        for (name, key, default) in [
+            ("__metrics_path__", "path", "/metrics"),
+            ("__scheme__", "scheme", "http"),
+            ("__scrape_interval__", "interval", "1m"),
+            ("__scrape_timeout__", "timeout", "10s"),
+        ] {
+            all.push((name.to_owned(), settings.get(key).and_then(Yaml::to_text).unwrap_or_else(|| default.into())));
+        }
+        for (name, values) in settings.map(&["params"]).into_iter().flat_map(Map::entries) {
+            if let Yaml::List(values) = values
+                && let Some(first) = values.first().and_then(Yaml::to_text)
+            {
+                all.push((format!("{}{name}", config::PARAMETER_LABEL_PREFIX), first));
+            }
+        }
+        Defaults(all)
+    }
+
+    /// Returns the rules between those that remove the defaults and those that fill them in again.
+    pub(crate) fn around(&self, rules: Vec<Yaml>) -> Vec<Yaml> {
+        let (mut before, mut after) = (Vec::new(), Vec::new());
+        for (name, value) in self.0.iter().filter(|(name, _)| depend_on(&rules, name)) {
+            if reads(&rules, name) {
+                // A target's own value stays.
+                before.push(rewrite(name, with_words(value, exactly), "".into()));
+            }
+            after.push(rewrite(name, "".into(), with_words(value, |words| words.replace('$', "$$"))));
+        }
+        [before, rules, after].concat()
+    }
+}
+
+fn with_words(text: &Text, change: fn(&str) -> String) -> Text {
+    let pieces = text.0.iter().map(|piece| match piece {
+        Piece::Words(words) => Piece::Words(change(words)),
+        variable => variable.clone(),
+    });
+    Text(pieces.collect())
+}
+
+fn rewrite(name: &str, regex: Text, replacement: Text) -> Yaml {
+    let mut rule = replace(Some(name), name, Some(Yaml::Text(replacement)));
+    rule.put("regex", Yaml::Text(regex));
+    rule.order(&["source_labels", "regex"]);
+    rule.into()
+}
+
+/// Whether it matters to these rules if a label gets its default before them or after them.
+pub(crate) fn depend_on(rules: &[Yaml], name: &str) -> bool {
+    reads(rules, name) || rules.iter().any(|rule| may_write(std::slice::from_ref(rule), name) && may_leave_empty(rule))
+}
+
+fn reads(rules: &[Yaml], name: &str) -> bool {
+    rules.iter().filter_map(Yaml::map).any(|rule| {
+        matches!(rule.get("source_labels"), Some(Yaml::List(names)) if names.iter().any(|it| it.plain() == Some(name)))
+    })
+}
+
+fn may_leave_empty(rule: &Yaml) -> bool {
+    let [action, regex, replacement] = [("action", "replace"), ("regex", "(.*)"), ("replacement", "$1")]
+        .map(|(key, default)| rule.map().and_then(|rule| rule.get(key)).map_or(Some(default), Yaml::plain));
+    match (action, regex, replacement) {
+        (Some("labelmap"), ..) | (Some("replace"), Some("(.+)" | "(https?)"), Some("$1" | "${1}")) => false,
+        (Some("replace"), _, Some(text)) => text.is_empty() || text.starts_with('$') && !text.contains(['/', ':', '-']),
+        _ => true,
+    }
+}

@@ -1,0 +1,161 @@
+//! Makes up containers from the rules that will judge them.
+//!
+//! One has no labels and annotations, and one has only those that the `keep` rules demand. Further ones also match one
+//! other rule, match all that write labels, or have no port.
+
+use metrics::relabel::{Action, Rule};
+use model::pod_metadata::META_PREFIX;
+use regex_syntax::hir::{Class, Hir, HirKind};
+use std::collections::BTreeMap;
+
+pub(super) type LabelSet = BTreeMap<String, String>;
+
+/// The value of every variable. It is also the name of the node, because rules compare that with a variable.
+pub(super) const VARIABLE: &str = "variable";
+/// In an example of an expression, this stands for any text.
+const ANY: &str = "\u{1}";
+const EXAMPLE_BYTES_MAX: usize = 256;
+const UID: &str = "0a1b-2c3d";
+const CONTAINER_ID: &str = "4e5f";
+
+/// The meta labels of a container before any rule has added to them, without their prefix.
+const PLAIN: [(&str, &str); 14] = [
+    ("namespace", "shop"),
+    ("pod_name", "cart-0"),
+    ("pod_uid", UID),
+    ("pod_ip", "10.0.0.1"),
+    ("pod_node_name", VARIABLE),
+    ("pod_phase", "Running"),
+    ("pod_ready", "true"),
+    ("pod_container_name", "web"),
+    ("pod_container_id", "containerd://4e5f"),
+    ("pod_container_image", "web:1"),
+    ("pod_container_init", "false"),
+    ("pod_container_port_name", "http"),
+    ("pod_container_port_number", "8"),
+    ("pod_container_port_protocol", "TCP"),
+];
+
+/// The meta labels that no example changes. The directory of a static pod is named after the last one.
+const FIXED: [(&str, &str); 3] =
+    [("pod_uid", UID), ("pod_container_id", "containerd://4e5f"), ("pod_annotation_kubernetes_io_config_hash", UID)];
+
+pub(super) struct Container {
+    /// Its name in a sentence of the report.
+    pub(super) description: String,
+    pub(super) labels: LabelSet,
+}
+
+impl Container {
+    fn names(&self) -> [&str; 3] {
+        ["namespace", "pod_name", "pod_container_name"]
+            .map(|name| self.labels.get(&format!("{META_PREFIX}{name}")).map_or("", String::as_str))
+    }
+
+    pub(super) fn instance(&self) -> String {
+        let [namespace, pod, container] = self.names();
+        format!("{namespace}/{pod}:{container}")
+    }
+
+    /// Returns the path of its log below `/var/log/pods`.
+    pub(super) fn file_path(&self) -> String {
+        let [namespace, pod, container] = self.names();
+        format!("{namespace}_{pod}_{UID}/{container}/0.log")
+    }
+
+    /// Returns the paths under which a node may have its log.
+    pub(super) fn log_files(&self) -> [String; 3] {
+        let [namespace, pod, container] = self.names();
+        [
+            format!("/var/log/pods/{}", self.file_path()),
+            format!("/var/log/containers/{pod}_{namespace}_{container}-{CONTAINER_ID}.log"),
+            format!("/var/lib/docker/containers/{CONTAINER_ID}/{CONTAINER_ID}-json.log"),
+        ]
+    }
+}
+
+pub(super) fn made_up(rules: &[Rule]) -> Vec<Container> {
+    let mut plain: LabelSet = PLAIN.map(|(name, value)| (format!("{META_PREFIX}{name}"), value.to_owned())).into();
+    plain.insert("__address__".to_owned(), "10.0.0.1:8".to_owned());
+    let selected = matching(plain.clone(), rules, |_, rule| rule.action == Action::Keep);
+    let complete = matching(selected.clone(), rules, |_, rule| rule.action != Action::Drop);
+
+    let mut without_port = selected.clone();
+    without_port.retain(|name, _| !name.contains("_container_port_"));
+    without_port.insert("__address__".to_owned(), "10.0.0.1".to_owned());
+
+    let mut all = vec![
+        ("a pod without labels and annotations".to_owned(), plain),
+        ("a pod with only what the `keep` rules demand".to_owned(), selected.clone()),
+        ("a container without a port".to_owned(), without_port),
+        ("a pod with all that the rules read".to_owned(), complete),
+    ];
+    for number in 0..rules.len() {
+        let labels = matching(selected.clone(), rules, |at, _| at == number);
+        if all.iter().all(|(_, known)| *known != labels) {
+            all.push((format!("a pod that matches rule {}", number + 1), labels));
+        }
+    }
+    all.into_iter().map(|(description, labels)| Container { description, labels }).collect()
+}
+
+/// Sets the meta labels that the chosen rules read to values that their expressions match.
+fn matching(mut labels: LabelSet, rules: &[Rule], is_chosen: impl Fn(usize, &Rule) -> bool) -> LabelSet {
+    for (at, rule) in rules.iter().enumerate().filter(|(at, rule)| is_chosen(*at, rule)) {
+        let Ok(expression) = regex_syntax::parse(&rule.regex) else { continue };
+        let example = example_of(&expression);
+        if rule.action == Action::LabelMap {
+            set(&mut labels, &example.replace(ANY, "x"), ANY);
+        }
+
+        let mut values = example.splitn(rule.source_labels.len(), &rule.separator);
+        for name in &rule.source_labels {
+            set(&mut labels, origin(name, &rules[..at]), values.next().unwrap_or(ANY));
+        }
+    }
+    labels
+}
+
+fn set(labels: &mut LabelSet, name: &str, example: &str) {
+    let Some(short) = name.strip_prefix(META_PREFIX) else { return };
+    let is_always_set = PLAIN.iter().any(|(plain, _)| *plain == short);
+    if example == ANY && labels.contains_key(name) || example.is_empty() && is_always_set {
+        return;
+    }
+    let fixed = FIXED.iter().find(|(fixed, _)| *fixed == short);
+    labels.insert(name.to_owned(), fixed.map_or_else(|| example.replace(ANY, "x"), |(_, value)| (*value).to_owned()));
+}
+
+/// Returns the label from which earlier rules have copied this one.
+fn origin<'r>(mut name: &'r str, earlier: &'r [Rule]) -> &'r str {
+    for rule in earlier.iter().rev() {
+        if let Some(source) = rule.source_labels.first()
+            && rule.target_label == name
+        {
+            name = source;
+        }
+    }
+    name
+}
+
+/// Returns a short text that an expression matches.
+fn example_of(expression: &Hir) -> String {
+    let mut example = match expression.kind() {
+        HirKind::Empty | HirKind::Look(_) | HirKind::Class(Class::Bytes(_)) => String::new(),
+        HirKind::Literal(literal) => String::from_utf8_lossy(&literal.0).into_owned(),
+        HirKind::Class(Class::Unicode(class)) => {
+            let has = |wanted: &char| class.iter().any(|range| (range.start()..=range.end()).contains(wanted));
+            let first = class.iter().map(|range| range.start());
+            ANY.chars().chain(['x', '8']).chain(first).find(has).into_iter().collect()
+        }
+        HirKind::Repetition(repetition) => match example_of(&repetition.sub) {
+            any if any == ANY && repetition.min == 0 => any,
+            once => once.repeat((repetition.min as usize).min(EXAMPLE_BYTES_MAX)),
+        },
+        HirKind::Capture(capture) => example_of(&capture.sub),
+        HirKind::Concat(parts) => parts.iter().map(example_of).collect(),
+        HirKind::Alternation(choices) => example_of(&choices[0]),
+    };
+    example.truncate(example.floor_char_boundary(EXAMPLE_BYTES_MAX));
+    example
+}

@@ -1,0 +1,207 @@
+//! Passes made-up containers through a model of the old program and through the converted rules, and reports each kind
+//! of difference in their selection, their URL or their labels.
+//!
+//! Both sides use the gateway's relabelling. The model adds what Alloy and Promtail do after the rules, as their source
+//! describes it. Limitation: it covers the scrapes and the logs of the role `pod`, and nothing after their source.
+
+mod containers;
+
+use crate::conversion::{Conversion, SourceSection, as_text};
+use crate::read::features::defaults::{Defaults, PATH};
+use crate::value::{Body, Piece, Text, Value};
+use crate::yaml_output::Yaml;
+use containers::{Container, LabelSet, VARIABLE};
+use metrics::relabel::{Action, Rule, Rules};
+use model::labels::LabelsBuilder;
+use std::collections::BTreeSet;
+
+/// Each rule adds a container that passes all rules, so the work grows with the square of their number.
+const STEPS_MAX: usize = 200_000;
+
+/// The component that gets the targets.
+#[derive(Clone, Copy)]
+pub(crate) enum Consumer<'a> {
+    /// `prometheus.scrape`.
+    Scrape(&'a Defaults),
+    /// Promtail or `loki.source.file`.
+    Files,
+    /// `loki.source.kubernetes` with this ID.
+    Api(&'a str),
+}
+
+/// Compares the rules before a component with their conversion.
+pub(crate) fn rules(
+    conversion: &mut Conversion,
+    part: SourceSection<'_>,
+    consumer: Consumer<'_>,
+    old: &[SourceSection<'_>],
+    new: &[Yaml],
+) {
+    conversion.compared_steps += (old.len() + 1).pow(2);
+    if conversion.compared_steps > STEPS_MAX {
+        return not_verified(conversion, part, "the configuration has too many rules");
+    }
+    let old: Vec<Rule> = old.iter().map(|rule| old_rule(rule.body)).collect();
+    let new: Vec<Rule> = new.iter().map(new_rule).collect();
+    let (Ok(old_rules), Ok(new_rules)) = (Rules::new(&old), Rules::new(&new)) else {
+        return not_verified(conversion, part, "one of its rules is invalid");
+    };
+
+    let mut reported = BTreeSet::new();
+    let mut is_any_selected = false;
+    for container in containers::made_up(&old) {
+        let before = consumer.in_old_program(&container, &old_rules);
+        let after = consumer.in_gateway(&container, &new_rules);
+        is_any_selected |= before.is_some() || after.is_some();
+
+        for (name, difference) in differences(before.as_ref(), after.as_ref()) {
+            let what = format!("for {}, {difference}", container.description);
+            match name.as_str() {
+                _ if !reported.insert(name.clone()) => {}
+                // It names the same file by another path.
+                "filename" => conversion.changed(part, what, ""),
+                _ => conversion.lost(
+                    part,
+                    part.at,
+                    what,
+                    "correct the rules in `relabel`, and try them with `gateway test`",
+                ),
+            }
+        }
+    }
+    if !is_any_selected {
+        not_verified(conversion, part, "its rules select none of the made-up containers");
+    }
+}
+
+fn not_verified(conversion: &mut Conversion, part: SourceSection<'_>, why: &str) {
+    conversion.lost(part, part.at, format!("it is not verified, because {why}"), "try the rules with `gateway test`");
+}
+
+/// Returns each difference with the name of its label, which is empty for the selection.
+fn differences(before: Option<&LabelSet>, after: Option<&LabelSet>) -> Vec<(String, String)> {
+    let (before, after) = match (before, after) {
+        (Some(before), Some(after)) => (before, after),
+        (None, None) => return Vec::new(),
+        (None, Some(_)) => {
+            return vec![(String::new(), "nothing was collected, but the result collects it".to_owned())];
+        }
+        (Some(_), None) => return vec![(String::new(), "the result collects nothing, unlike before".to_owned())],
+    };
+
+    let mut found = Vec::new();
+    for name in before.keys().chain(after.keys()).filter(|name| before.get(*name) != after.get(*name)) {
+        let [was, is] = [before, after].map(|labels| shown(name, labels));
+        found.push((name.clone(), format!("`{name}` was {was}, and is now {is}")));
+    }
+    found
+}
+
+fn shown(name: &str, labels: &LabelSet) -> String {
+    match labels.get(name) {
+        None => "empty".to_owned(),
+        Some(_) if name.starts_with(config::PARAMETER_LABEL_PREFIX) => "a value that may be secret".to_owned(),
+        Some(value) => format!("`{value:.100}`"),
+    }
+}
+
+impl Consumer<'_> {
+    /// The old programs apply the rules first, and fill in their defaults afterwards.
+    fn in_old_program(self, container: &Container, rules: &Rules) -> Option<LabelSet> {
+        let mut labels = applied(rules, &container.labels)?;
+        match self {
+            Consumer::Scrape(defaults) => fill(&mut labels, defaults),
+            Consumer::Files => {
+                let pattern = labels.get(PATH)?;
+                let file = container.log_files().into_iter().find(|file| matches_glob(pattern, file))?;
+                labels.insert("filename".to_owned(), file);
+            }
+            Consumer::Api(id) => {
+                labels.entry("job".to_owned()).or_insert(id.to_owned());
+                labels.entry("instance".to_owned()).or_insert(container.instance());
+            }
+        }
+        self.visible(labels)
+    }
+
+    /// The gateway begins with its own labels, and applies the rules last.
+    fn in_gateway(self, container: &Container, rules: &Rules) -> Option<LabelSet> {
+        let mut labels = container.labels.clone();
+        match self {
+            Consumer::Scrape(defaults) => fill(&mut labels, defaults),
+            Consumer::Files => _ = labels.insert("__meta_filepath".to_owned(), container.file_path()),
+            Consumer::Api(_) => _ = labels.insert("job".to_owned(), "built-in".to_owned()),
+        }
+        self.visible(applied(rules, &labels)?)
+    }
+
+    /// Keeps the labels that reach a backend or make up a request.
+    fn visible(self, mut labels: LabelSet) -> Option<LabelSet> {
+        let Consumer::Scrape(_) = self else {
+            labels.retain(|name, _| !name.starts_with("__"));
+            return Some(labels);
+        };
+        labels.retain(|name, _| !name.starts_with("__meta_") && !name.starts_with("__tmp"));
+        labels.contains_key("__address__").then_some(labels)
+    }
+}
+
+fn fill(labels: &mut LabelSet, defaults: &Defaults) {
+    for (name, value) in &defaults.0 {
+        labels.entry(name.clone()).or_insert_with(|| with_variables(value));
+    }
+}
+
+fn applied(rules: &Rules, before: &LabelSet) -> Option<LabelSet> {
+    let mut labels = LabelsBuilder::default();
+    for (name, value) in before {
+        labels.set(name, value);
+    }
+    if !rules.apply(&mut labels) {
+        return None;
+    }
+    Some(labels.finish().iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
+}
+
+/// `*` stays within a directory, and `**` does not.
+fn matches_glob(pattern: &str, path: &str) -> bool {
+    let expression = regex_syntax::escape(&pattern.replace("//", "/"));
+    let expression = expression.replace(r"/\*\*/", "/(?:.*/)?").replace(r"\*", "[^/]*").replace(r"\?", "[^/]");
+    let expression = expression.replace(r"\{", "(?:").replace(',', "|").replace(r"\}", ")");
+    model::pattern::Pattern::new(&expression, &mut Default::default()).is_ok_and(|pattern| pattern.is_match(path))
+}
+
+fn with_variables(text: &Text) -> String {
+    text.0.iter().map(|piece| if let Piece::Words(words) = piece { words } else { VARIABLE }).collect()
+}
+
+fn old_rule(body: &Body) -> Rule {
+    rule_of(&|key| match body.peek(key).map(|entry| &entry.value) {
+        Some(Value::List(items)) => items.iter().filter_map(|item| as_text(&item.value)).collect(),
+        value => value.and_then(as_text).into_iter().collect(),
+    })
+}
+
+fn new_rule(rule: &Yaml) -> Rule {
+    rule_of(&|key| match rule.map().and_then(|rule| rule.get(key)) {
+        Some(Yaml::List(items)) => items.iter().filter_map(Yaml::to_text).collect(),
+        value => value.and_then(Yaml::to_text).into_iter().collect(),
+    })
+}
+
+/// `texts` returns the values of a key.
+fn rule_of(texts: &dyn Fn(&str) -> Vec<Text>) -> Rule {
+    let [separator, regex, modulus, target_label, replacement, action] =
+        ["separator", "regex", "modulus", "target_label", "replacement", "action"]
+            .map(|key| texts(key).first().map(with_variables));
+    let default = Rule::default();
+    Rule {
+        source_labels: texts("source_labels").iter().map(with_variables).collect(),
+        separator: separator.unwrap_or(default.separator),
+        regex: regex.unwrap_or(default.regex),
+        modulus: modulus.and_then(|text| text.parse().ok()).unwrap_or_default(),
+        target_label: target_label.unwrap_or_default(),
+        replacement: replacement.unwrap_or(default.replacement),
+        action: action.and_then(|name| Action::named(&name.to_ascii_lowercase())).unwrap_or(default.action),
+    }
+}
