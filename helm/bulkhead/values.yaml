@@ -179,7 +179,8 @@ gateway:
     name: ""
     # -- Annotations of the former Service.
     annotations: {}
-    # -- Its `spec` without the selector, such as `type` and `ports`. The ports default to those of the receivers.
+    # -- Its `spec` without the selector, such as `type` and `ports`. The ports default to those of the receivers,
+    # which a Service of the type `ClusterIP` always has.
     spec: {}
   ingress:
     # -- Expose the web UI through an Ingress. Helm does not create it while another one of the namespace has its host.
@@ -342,7 +343,8 @@ collector:
     name: ""
     # -- Annotations of the former Service.
     annotations: {}
-    # -- Its `spec` without the selector, such as `type` and `ports`. The ports default to those of the receivers.
+    # -- Its `spec` without the selector, such as `type` and `ports`. The ports default to those of the receivers,
+    # which a Service of the type `ClusterIP` always has.
     spec: {}
   journal:
     # -- The journal directory on the node, which is mounted if `config.logs` has `journal` or `journals`.

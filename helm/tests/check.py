@@ -197,6 +197,14 @@ def wrong_collector_service(chart):
         yield from schema_errors(objects)
 
 
+def needless_privileges(chart):
+    for values in ({"probe": {"hz": 0}}, {"config": {"profiles": {"cpu": None}}}):
+        pod = str(rules.first(render(chart, {"collector": values})[1], "DaemonSet"))
+        for right in ("hostPID", "BPF", "PERFMON", "SYS_PTRACE", "Unconfined"):
+            if right in pod:
+                yield f"{values} has {right}"
+
+
 def refused_identities(chart):
     """Checks that every way to give a workload its identity is accepted, and that no other workload needs one."""
 
@@ -356,6 +364,7 @@ def main():
         score.report("lookups create the key once", lookup.problems(chart, RELEASE, NAMESPACE))
         score.report("a Service leaves a name to its owner", lookup.wrong_service_names(chart, RELEASE, NAMESPACE))
         score.report("the collector's Service and host ports", wrong_collector_service(chart))
+        score.report("a collector without profiles has none of their privileges", needless_privileges(chart))
         score.report("every source of an Azure identity is accepted", refused_identities(chart))
         score.report("KEDA's triggers", wrong_keda_triggers(chart, rendered.get("aks", [])))
     if shutil.which("helm"):

@@ -85,3 +85,6 @@
 - { says: "remove one of the two names", values: { gateway: { service: { name: a }, formerService: { name: a } } } }
 - says: "gateway.formerService.spec.loadBalancerSourceRanges"
   values: { gateway: { formerService: { name: a, spec: { type: LoadBalancer } } } }
+- says: "needs the type LoadBalancer"
+  values: { gateway: { formerService: { name: a, spec: { type: NodePort, loadBalancerSourceRanges: [ 10.0.0.0/8 ] } } } }
+- { says: "nothing is received", values: { collector: { formerService: { name: a, spec: { type: LoadBalancer } } } } }

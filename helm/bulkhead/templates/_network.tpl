@@ -9,7 +9,8 @@
 {{- define "bulkhead.producers" -}}
 {{- $producers := .Values.gateway.networkPolicy.producers | default list -}}
 {{- if $producers -}}
-{{- range .Values.gateway.service.loadBalancerSourceRanges }}{{ $producers = append $producers (dict "ipBlock" (dict "cidr" .)) }}{{ end -}}
+{{- $former := ((.Values.gateway.formerService).spec).loadBalancerSourceRanges | default list -}}
+{{- range concat (.Values.gateway.service.loadBalancerSourceRanges | default list) $former }}{{ $producers = append $producers (dict "ipBlock" (dict "cidr" .)) }}{{ end -}}
 {{- end -}}
 {{- toYaml (uniq $producers) -}}
 {{- end -}}

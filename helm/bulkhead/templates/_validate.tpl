@@ -255,11 +255,13 @@
 {{- if or $spec $former.annotations }}{{ fail (printf "%s has no effect without a name: set %s.name" $key $key) }}{{ end -}}
 {{- else if has $former.name $used -}}
 {{- fail (printf "%s.name is %s, which another Service of this release has: remove one of the two names" $key $former.name) -}}
+{{- else if and $spec.loadBalancerSourceRanges (ne (toString $spec.type) "LoadBalancer") -}}
+{{- fail (printf "%s.spec.loadBalancerSourceRanges needs the type LoadBalancer: use %s.networkPolicy.producers" $key .component) -}}
 {{- else if $spec.selector -}}
 {{- fail (printf "%s.spec.selector is set by the chart: remove it" $key) -}}
 {{- end -}}
 {{- $isPrivate := eq (toString (get ($former.annotations | default dict) "service.beta.kubernetes.io/azure-load-balancer-internal")) "true" -}}
-{{- $isLimited := or $isPrivate $spec.loadBalancerSourceRanges (and $values.networkPolicy.enabled $values.networkPolicy.producers) -}}
+{{- $isLimited := or (and $isPrivate (eq (toString $spec.type) "LoadBalancer")) $spec.loadBalancerSourceRanges (and $values.networkPolicy.enabled $values.networkPolicy.producers) -}}
 {{- with and (ne ($spec.type | default "ClusterIP") "ClusterIP") (not $isLimited) (include "bulkhead.openReceiver" .config) -}}
 {{- fail (printf "%s.spec.type is %s and receive.%s.auth is none, so any client outside the cluster could send data: set auth, %s.spec.loadBalancerSourceRanges or %s.networkPolicy.producers" $key $spec.type . $key $.component) -}}
 {{- end -}}

@@ -12,11 +12,17 @@ restarts nothing. Its ports keep their names, because kube-proxy has no endpoint
 {{- $taken := list }}
 {{- range $ports }}{{ $taken = concat $taken (list .name (toString .port)) }}{{ end }}
 {{- range include "bulkhead.ports" $workload | fromYamlArray }}
-{{- $isWanted := or (and (eq .for "producers") (not $spec.ports)) (and (eq .for "viewers") $isInternal) }}
+{{- $isWanted := ternary (has .for (list "producers" "viewers")) (and (eq .for "producers") (not $spec.ports)) $isInternal }}
 {{- if and $isWanted (not (has .name $taken)) (not (has (toString .port) $taken)) }}
 {{- $ports = append $ports (dict "name" .name "port" .port "targetPort" .port "protocol" .protocol) }}
 {{- end }}
 {{- if eq .name "remote-write" }}{{ $spec = merge $spec (dict "sessionAffinity" "ClientIP") }}{{ end }}
+{{- end }}
+{{- if not $ports }}{{ fail (printf "%s.formerService has no port, because nothing is received: remove it" $component) }}{{ end }}
+{{- $producers := ternary (include "bulkhead.producers" $) (toYaml $values.networkPolicy.producers) (eq $component "gateway") }}
+{{- if and (not $isInternal) $values.networkPolicy.enabled (contains "ipBlock:" $producers) }}
+{{- /* The NetworkPolicy needs the sender's own address. */}}
+{{- $spec = merge $spec (dict "externalTrafficPolicy" "Local") }}
 {{- end }}
 {{- $_ := set $spec "ports" $ports }}
 {{- $_ := set $spec "selector" (include "bulkhead.selector" $workload | fromYaml) }}

@@ -22,16 +22,9 @@ collector:
           - source_labels: [ __meta_kubernetes_namespace, __meta_kubernetes_pod_container_name ]
             separator: /
             target_label: job
-          - source_labels: [ __meta_kubernetes_pod_uid, __meta_kubernetes_pod_container_name ]
-            separator: /
-            target_label: __path__
-            replacement: "/var/log/pods/*$1/*.log"
           - source_labels: [ __meta_kubernetes_pod_container_id ]
             regex: "^(\\S+):\\/\\/.+$"
             target_label: container_runtime
-          - source_labels: [ __path__ ]
-            regex: ".+"
-            action: keep
     profiles:
       # pyroscope.ebpf.default
       cpu:

@@ -175,7 +175,7 @@ fn formats_of_container_runtimes_are_decoded_in_plain_files() {
         json: { expressions: { text: log, stream: , time: } }, timestamp: { source: time, format: RFC3339 }, \
         output: { source: text }, logfmt: { mapping: { a: } }, labels: { a: } ], \
         relabel_configs: [ { target_label: __path__, replacement: /var/log/pods/*/*/*.log } ] }\n";
-    check(&promtail(by_hand), &[&format!("keep parse: format: logfmt {OFF} labels: a: a multiline: off ")], &[]);
+    check(&promtail(by_hand), &[&format!("pods/$1 parse: format: logfmt {OFF} labels: a: a multiline: off ")], &[]);
 }
 
 #[test]

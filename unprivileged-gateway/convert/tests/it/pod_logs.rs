@@ -46,7 +46,7 @@ fn rules_are_copied_in_their_order() {
     ];
     let wanted = "- regex: ~pod_label_(.+) action: labelmap \
         - source_labels: [ ~pod_controller_name, ~pod_container_image ] separator: / target_label: job \
-        - source_labels: [ ~pod_annotation_log ] regex: no action: drop - source_labels: [ ~pod_uid ]";
+        - source_labels: [ ~pod_annotation_log ] regex: no action: drop  send:";
     check(&promtail("", &rules, ""), &[&wanted.replace('~', "__meta_kubernetes_")], &[]);
 }
 
@@ -150,6 +150,15 @@ fn a_container_without_a_path_is_not_read() {
     let more = "separator = \"/\"\nregex = \"yes/(.*)\"\nreplacement = \"/var/log/pods/*$1/*.log\"";
     let path = rule(&["annotation_logs", "uid", "container_name"], "__path__", more);
     check(&alloy("file", &path), &["regex: yes/(.*)", "[ __path__ ] regex: .+ action: keep"], &[]);
+
+    let tenant = rule(&["label_team"], "__tenant_id__", "");
+    check(&alloy("file", &(path + &tenant)), &["[ __path__ ] regex: .+ action: keep"], &["cannot choose the tenant"]);
+}
+
+#[test]
+fn a_filter_that_no_made_up_container_passes_is_no_loss() {
+    let keep = "rule {\nsource_labels = [\"__address__\"]\nregex = \".*:9100\"\naction = \"keep\"\n}";
+    check(&alloy("file", keep), &[":9100"], &[]);
 }
 
 #[test]

@@ -115,22 +115,23 @@ fn rules_whose_result_differs_are_reported() {
     assert_in(&super::alloy(&pods_through_api("", rule)).report, &["always appears as running"]);
 }
 
+const PORT: &str = "extraPorts: [ { name: old, port: 55680, targetPort: 4317 } ]";
 const DEPLOYMENT: &str = "controller: { type: deployment }";
 
 #[test]
 fn the_same_ports_are_open() {
-    let port = "extraPorts: [ { name: old, port: 55680, targetPort: 4317 } ]";
-    check(&values(OTLP, port, DEPLOYMENT), &["ports: - name: old port: 55680 targetPort: 4317", "http: null"], &[]);
-    check(&values(OTLP, &port.replace(" }", ", hostPort: 1 }"), ""), &[], &["`hostPort` that differs"]);
+    check(&values(OTLP, PORT, DEPLOYMENT), &["ports: - name: old port: 55680 targetPort: 4317", "http: null"], &[]);
+    check(&values(OTLP, &PORT.replace(" }", ", hostPort: 1 }"), ""), &[], &["`hostPort` that differs"]);
 }
 
 #[test]
 fn a_load_balancer_is_kept_and_an_open_one_is_reported() {
     let internal = "annotations: { service.beta.kubernetes.io/azure-load-balancer-internal: 'true' }";
     for controller in ["", DEPLOYMENT] {
-        let old = |more: &str| values(OTLP, "", &format!("{controller}\nservice: {{ type: LoadBalancer, {more} }}"));
+        let old = |more: &str| values(OTLP, PORT, &format!("{controller}\nservice: {{ type: LoadBalancer, {more} }}"));
         check(&old(internal), &["-internal: true spec: type: LoadBalancer"], &[]);
         check(&old(""), &["spec: type: LoadBalancer"], &["any client outside the cluster"]);
+        assert!(!check(&old("").replace(PORT, ""), &[], &[]).contains("LoadBalancer"));
     }
 }
 
@@ -145,5 +146,5 @@ fn the_defaults_of_the_old_chart_are_written_out() {
         receivers: { otlp: { protocols: { grpc: {} } } }, \
         exporters: { prometheus: { endpoint: '${env:MY_POD_IP}:8889' } }, \
         service: { pipelines: { metrics: { receivers: [otlp], exporters: [prometheus] } } } }";
-    check(collector, &["min: 1 max: 10 cpu: 80 memory: 0", "listen: 0.0.0.0:8889"], &[]);
+    check(collector, &["min: 1 max: 10 cpu: 80 memory: 0", "listen: 0.0.0.0:8889", "name: otlp port: 4317"], &[]);
 }

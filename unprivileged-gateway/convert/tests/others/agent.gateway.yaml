@@ -17,16 +17,8 @@ logs:
       - source_labels: [ __meta_filepath ]
         target_label: filename
         replacement: "/var/log/pods/$1"
-      - source_labels: [ __meta_kubernetes_pod_node_name ]
-        target_label: __host__
       - source_labels: [ __meta_kubernetes_pod_annotation_example_org_owner ]
         target_label: owner
-      - source_labels: [ __meta_kubernetes_pod_uid ]
-        target_label: __path__
-        replacement: "/var/log/pods/*$1/*/*.log"
-      - source_labels: [ __path__ ]
-        regex: ".+"
-        action: keep
 
 scrape:
   kubernetes:

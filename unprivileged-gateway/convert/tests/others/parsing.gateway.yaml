@@ -72,12 +72,6 @@ logs:
       - source_labels: [ __meta_filepath ]
         target_label: filename
         replacement: "/var/log/pods/$1"
-      - source_labels: [ __meta_kubernetes_pod_uid ]
-        target_label: __path__
-        replacement: "/var/log/pods/*$1/*/*.log"
-      - source_labels: [ __path__ ]
-        regex: ".+"
-        action: keep
 
 process:
   # job ledger

@@ -33,13 +33,6 @@ logs:
         replacement: "/var/log/pods/$1"
       - source_labels: [ __meta_kubernetes_namespace ]
         target_label: namespace
-      - source_labels: [ __meta_kubernetes_pod_uid, __meta_kubernetes_pod_container_name ]
-        separator: /
-        target_label: __path__
-        replacement: "/var/log/pods/*$1/*.log"
-      - source_labels: [ __path__ ]
-        regex: ".+"
-        action: keep
 
 process:
   # job pods

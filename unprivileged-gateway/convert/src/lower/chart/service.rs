@@ -49,9 +49,15 @@ pub(super) fn of_collector(conversion: &mut Conversion, old: OldValues<'_>, grap
 /// Copies the old Service, so that the new release can take it over as it is. Returns false if nothing is received.
 pub(super) fn former(conversion: &mut Conversion, old: OldValues<'_>, graph: &Graph, out: &mut Map) -> bool {
     let whole = old.whole;
-    let ports = served_ports(conversion, old.alloy, graph);
+    let is_external = peek(whole.body, "service/type").is_some_and(|kind| kind.plain() != Some("ClusterIP"));
+    let ports = served_ports(conversion, old.alloy, graph, is_external);
     if !graph.sources.all().iter().any(|source| source.id.kind.is_listener()) {
         return false;
+    }
+
+    // No sender has used such a Service, and a copy would open the receivers to new ones.
+    if peek(whole.body, "service/enabled") == Some("false".into()) || is_external && ports.is_empty() {
+        return true;
     }
 
     let given = conversion.plain(whole, "fullnameOverride").filter(|name| !name.is_empty());
@@ -68,11 +74,12 @@ pub(super) fn former(conversion: &mut Conversion, old: OldValues<'_>, graph: &Gr
     former.put("name", Yaml::Text(name));
     let mut spec = Map::default();
     if let Some(service) = whole.below("service") {
+        service.body.take("enabled");
         copy(service, "annotations", former, "annotations");
         for key in SPEC_KEYS {
             copy(service, key, &mut spec, key);
         }
-        if spec.get("type").is_none_or(|kind| kind.plain() == Some("ClusterIP")) {
+        if !is_external {
             // The old charts omit it for this type, for which Kubernetes refuses it.
             spec.remove("externalTrafficPolicy");
         } else {
@@ -86,7 +93,7 @@ pub(super) fn former(conversion: &mut Conversion, old: OldValues<'_>, graph: &Gr
 }
 
 /// Returns the ports of the old Service that lead to a listener, and reports the others.
-fn served_ports(conversion: &mut Conversion, alloy: SourceSection<'_>, graph: &Graph) -> Vec<Yaml> {
+fn served_ports(conversion: &mut Conversion, alloy: SourceSection<'_>, graph: &Graph, is_external: bool) -> Vec<Yaml> {
     let mut served = Vec::new();
     for port in alloy.each("extraPorts") {
         let number = peek(port.body, "targetPort").or_else(|| peek(port.body, "port")).unwrap_or_default();
@@ -94,8 +101,13 @@ fn served_ports(conversion: &mut Conversion, alloy: SourceSection<'_>, graph: &G
             ["4317", "4318"].contains(&number) || graph.sources.all().iter().any(|source| listens_on(source, number))
         };
         let mut ours = Map::default();
-        for key in ["name", "port", "targetPort", "protocol", "appProtocol"] {
-            copy(port, key, &mut ours, key);
+        for key in ["name", "port", "targetPort", "protocol", "appProtocol"]
+            .into_iter()
+            .chain(is_external.then_some("nodePort"))
+        {
+            // The old charts render a number in quotes as a number.
+            let Some(text) = conversion.plain(port, key) else { continue };
+            ours.put(key, if text.parse::<u16>().is_ok() { Yaml::word(text) } else { Yaml::text(text) });
         }
 
         if !number.plain().is_some_and(is_served) {
@@ -121,10 +133,10 @@ fn report_exposure(conversion: &mut Conversion, service: SourceSection<'_>, grap
     let annotation = find(service.body, "annotations").and_then(|all| as_text(&all.body()?.peek(INTERNAL)?.value));
     let is_limited = annotation == Some("true".into()) || !list(service.body, "loadBalancerSourceRanges").is_empty();
     let is_open = |source: &Source| source.section.keys.get("auth").and_then(Yaml::to_text) == Some("none".into());
-    if !is_limited && graph.sources.all().iter().any(is_open) {
+    let is_load_balancer = peek(service.body, "type") == Some("LoadBalancer".into());
+    if !(is_load_balancer && is_limited) && graph.sources.all().iter().any(is_open) {
         let what = "Helm refuses the result, because any client outside the cluster could send data";
-        let fix =
-            "set the receiver's `auth`, `formerService.spec.loadBalancerSourceRanges` or `networkPolicy.producers`";
+        let fix = "set the receiver's `auth`, or list the senders in `networkPolicy.producers`";
         conversion.lost(service, service.at, what, fix);
     }
 }

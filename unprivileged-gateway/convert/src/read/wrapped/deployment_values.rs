@@ -68,15 +68,25 @@ pub(super) fn of_collector(at: Position, values: &Body) -> Body {
     put(&mut out, "controller/type", at, word("deployment"));
     put(&mut out, "nameOverride", at, word("opentelemetry-collector"));
 
-    if find(values, "mode").and_then(text) == Some("daemonset") {
+    let is_daemon_set = find(values, "mode").and_then(text) == Some("daemonset");
+    if is_daemon_set {
         put(&mut out, "service/internalTrafficPolicy", at, word("Local"));
-        // Its chart opens the ports of OTLP on the node, unless they are turned off.
-        let is_off = |path: &str| find(values, path).is_some_and(|it| it.value == Value::Bool(false));
-        if !is_off("ports/otlp/enabled") || !is_off("ports/otlp-http/enabled") {
-            let port = Body(["port", "hostPort"].map(|key| entry(key, at, word("4317"))).into());
-            put(&mut out, "alloy/extraPorts", at, Value::List(vec![Node { at, value: Value::Map(port) }]));
+    }
+
+    let mut ports = Vec::new();
+    for (name, number) in [("otlp", "4317"), ("otlp-http", "4318")] {
+        let given = |key: &str| find(values, &format!("ports/{name}/{key}")).map(|it| it.value.clone());
+        let keys = [("servicePort", "port"), ("containerPort", "targetPort")];
+        let mut port = vec![entry("name", at, word(name))];
+        for (theirs, ours) in keys.into_iter().chain(is_daemon_set.then_some(("hostPort", "hostPort"))) {
+            port.push(entry(ours, at, given(theirs).unwrap_or_else(|| word(number))));
+        }
+        if given("enabled") != Some(Value::Bool(false)) {
+            port.retain(|key| key.value != Value::Null);
+            ports.push(Node { at, value: Value::Map(Body(port)) });
         }
     }
+    put(&mut out, "alloy/extraPorts", at, Value::List(ports));
 
     if find(values, "autoscaling/enabled").is_some_and(|it| it.value == Value::Bool(true)) {
         let defaults = [

@@ -202,7 +202,8 @@ async fn a_condition_selects_the_same_records_as_a_search_a_count_a_stage_and_a_
         let terms: Vec<String> = conditions.keys().cloned().collect();
         for _ in 0..30 {
             let [a, b] = [(); 2].map(|()| &terms[random.usize(..terms.len())]);
-            let forms = [format!("{a} OR {b}"), format!("{a} -{b}"), format!("{{{}}} | {b}", a.replacen('=', "!=", 1))];
+            let forms =
+                [format!("{a} OR {b}"), format!("{a} -{b}"), format!("{{{}}} | json | {b}", a.replacen('=', "!=", 1))];
             conditions.entry(forms[random.usize(..3)].clone()).or_default();
         }
 

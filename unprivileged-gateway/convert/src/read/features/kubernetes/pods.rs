@@ -15,6 +15,7 @@ use crate::read::features::tenants;
 use crate::value::{Text, Value};
 use crate::yaml_output::Yaml;
 use model::pod_metadata::META_PREFIX;
+use std::collections::BTreeSet;
 
 /// The starts of the meta labels that only the jobs of scrapes have.
 const UNAVAILABLE: [&str; 7] = [
@@ -52,12 +53,8 @@ pub(crate) fn for_logs(
 ) {
     let (namespaces, mut all) = discovery(conversion, found);
     let losses = conversion.report.losses_reported;
-    let mut own = copied(conversion, rules);
-    // After a lost rule, the path may be missing although the old program had one.
+    let own = copied(conversion, rules, reader == Reader::Files);
     if conversion.report.losses_reported == losses {
-        if reader == Reader::Files {
-            own.extend(keep_with_path(rules));
-        }
         let consumer = if reader == Reader::Api { Consumer::Api(part.id) } else { Consumer::Files };
         compare::rules(conversion, part, consumer, rules, &with_labels_of(reader, part.id, own.clone()));
     }
@@ -81,11 +78,18 @@ pub(crate) fn for_profiles(
     // Processes outside of pods have no namespace.
     let regex = namespaces.first().map_or(".+", |test| &test.regex);
     let in_namespaces = relabel::filter(true, &["__meta_kubernetes_namespace"], regex);
-    [vec![in_namespaces], selected, copied(conversion, rules)].concat()
+    [vec![in_namespaces], selected, copied(conversion, rules, false)].concat()
 }
 
-fn copied(conversion: &mut Conversion, parts: &[SourceSection<'_>]) -> Vec<Yaml> {
+/// With `needs_path`, the old program has read only the containers for which the rules wrote a path.
+fn copied(conversion: &mut Conversion, parts: &[SourceSection<'_>], needs_path: bool) -> Vec<Yaml> {
     let rules: Vec<Option<Rule>> = parts.iter().map(|part| Rule::outline(part.body)).collect();
+    let known: Vec<&Rule> = rules.iter().flatten().collect();
+    let mut selects_by_path = needs_path && may_lack_path(&known);
+    let of_path = labels_of_path(&known);
+    // A rule whose result nothing reads would only make the lines wait for the Kubernetes API.
+    let mut unread = if selects_by_path { vec!["__host__"] } else { vec!["__host__", PATH] };
+    unread.retain(|label| known.iter().all(|rule| rule.sources.iter().all(|name| name != label)));
 
     let mut out = Vec::new();
     for (part, rule) in parts.iter().zip(&rules) {
@@ -93,30 +97,51 @@ fn copied(conversion: &mut Conversion, parts: &[SourceSection<'_>]) -> Vec<Yaml>
             conversion.changed(*part, what, "check that this is wanted");
         }
 
+        let losses = conversion.report.losses_reported;
         if let Some((what, fix)) = rule.as_ref().and_then(loss) {
             relabel::mark_read(*part);
             conversion.lost(*part, part.at, what, fix);
-        } else if rule.as_ref().is_some_and(keeps_own_node) {
+        } else if rule.as_ref().is_some_and(|rule| keeps_own_node(rule) || unread.contains(&rule.target.as_str())) {
             relabel::mark_read(*part);
         } else {
             out.extend(relabel::rule(conversion, *part));
         }
+
+        let is_lost = conversion.report.losses_reported > losses;
+        if is_lost && selects_by_path && rule.as_ref().is_none_or(|rule| of_path.contains(rule.target.as_str())) {
+            selects_by_path = false;
+            let what = "without this rule, containers that had no `__path__` are read too";
+            conversion.lost(*part, part.at, what, "select the containers with a `keep` rule");
+        }
+    }
+
+    const ID: &str = "__meta_kubernetes_pod_container_id";
+    if selects_by_path && of_path.contains(ID) {
+        // A container writes its first lines before its pod has its ID.
+        out.push(relabel::filter(false, &[PATH, ID], ";.+"));
+    } else if selects_by_path {
+        out.push(relabel::filter(true, &[PATH], ".+"));
     }
     out
 }
 
-/// Returns the rule that drops the containers without a path, if a rule writes one.
-fn keep_with_path(rules: &[SourceSection<'_>]) -> Option<Yaml> {
-    const ID: &str = "__meta_kubernetes_pod_container_id";
-    let rules: Vec<Rule> = rules.iter().filter_map(|part| Rule::outline(part.body)).collect();
-    if rules.iter().all(|rule| rule.target != PATH) {
-        return None;
+/// Whether rules write a path, but not for every container.
+fn may_lack_path(rules: &[&Rule]) -> bool {
+    let writers = || rules.iter().filter(|rule| rule.target == PATH);
+    let is_always_set = writers().all(|rule| rule.action == "replace" && rule.replacement.starts_with('/'))
+        && writers().any(|rule| rule.regex == "(.*)");
+    writers().next().is_some() && !is_always_set
+}
+
+/// Returns the labels on which the path depends, and its own.
+fn labels_of_path<'r>(rules: &[&'r Rule]) -> BTreeSet<&'r str> {
+    let mut labels = BTreeSet::from([PATH]);
+    for rule in rules.iter().rev() {
+        if labels.contains(rule.target.as_str()) {
+            labels.extend(rule.sources.iter().map(String::as_str));
+        }
     }
-    if rules.iter().any(|rule| rule.target == PATH && rule.sources.iter().any(|name| name == ID)) {
-        // A container writes its first lines before its pod has its ID.
-        return Some(relabel::filter(false, &[PATH, ID], ";.+"));
-    }
-    Some(relabel::filter(true, &[PATH], ".+"))
+    labels
 }
 
 fn keeps_own_node(rule: &Rule) -> bool {

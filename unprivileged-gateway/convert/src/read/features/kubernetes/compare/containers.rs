@@ -36,9 +36,13 @@ const PLAIN: [(&str, &str); 14] = [
     ("pod_container_port_protocol", "TCP"),
 ];
 
-/// The meta labels that no example changes. The directory of a static pod is named after the last one.
-const FIXED: [(&str, &str); 3] =
-    [("pod_uid", UID), ("pod_container_id", "containerd://4e5f"), ("pod_annotation_kubernetes_io_config_hash", UID)];
+/// The meta labels that no example changes. The directory of a static pod is named after the last two.
+const FIXED: [(&str, &str); 4] = [
+    ("pod_uid", UID),
+    ("pod_container_id", "containerd://4e5f"),
+    ("pod_annotation_kubernetes_io_config_hash", UID),
+    ("pod_annotation_kubernetes_io_config_mirror", UID),
+];
 
 pub(super) struct Container {
     /// Its name in a sentence of the report.

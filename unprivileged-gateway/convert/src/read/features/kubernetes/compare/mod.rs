@@ -17,6 +17,7 @@ use std::collections::BTreeSet;
 
 /// Each rule adds a container that passes all rules, so the work grows with the square of their number.
 const STEPS_MAX: usize = 200_000;
+const FILTERS: [Action; 4] = [Action::Keep, Action::Drop, Action::KeepEqual, Action::DropEqual];
 
 /// The component that gets the targets.
 #[derive(Clone, Copy)]
@@ -43,15 +44,35 @@ pub(crate) fn rules(
     }
     let old: Vec<Rule> = old.iter().map(|rule| old_rule(rule.body)).collect();
     let new: Vec<Rule> = new.iter().map(new_rule).collect();
-    let (Ok(old_rules), Ok(new_rules)) = (Rules::new(&old), Rules::new(&new)) else {
-        return not_verified(conversion, part, "one of its rules is invalid");
-    };
+    let containers = containers::made_up(&old);
+    if report_differences(conversion, part, consumer, &containers, [&old, &new]) {
+        return;
+    }
+
+    // No container passes a filter on a computed label, such as a shard. What both sides share can be left out.
+    let is_shared_filter = |rule: &Rule| FILTERS.contains(&rule.action) && old.contains(rule) && new.contains(rule);
+    let [old, new] = [&old, &new].map(|all| Vec::from_iter(all.iter().filter(|it| !is_shared_filter(it)).cloned()));
+    if !report_differences(conversion, part, consumer, &containers, [&old, &new]) {
+        not_verified(conversion, part, "its rules select none of the made-up containers");
+    }
+}
+
+/// Returns whether the old or the new rules have selected any container. Invalid rules select none.
+fn report_differences(
+    conversion: &mut Conversion,
+    part: SourceSection<'_>,
+    consumer: Consumer<'_>,
+    containers: &[Container],
+    rules: [&[Rule]; 2],
+) -> bool {
+    const FIX: &str = "correct the rules in `relabel`, and try them with `gateway test`";
+    let [Ok(old), Ok(new)] = rules.map(Rules::new) else { return false };
 
     let mut reported = BTreeSet::new();
     let mut is_any_selected = false;
-    for container in containers::made_up(&old) {
-        let before = consumer.in_old_program(&container, &old_rules);
-        let after = consumer.in_gateway(&container, &new_rules);
+    for container in containers {
+        let before = consumer.in_old_program(container, &old);
+        let after = consumer.in_gateway(container, &new);
         is_any_selected |= before.is_some() || after.is_some();
 
         for (name, difference) in differences(before.as_ref(), after.as_ref()) {
@@ -60,18 +81,11 @@ pub(crate) fn rules(
                 _ if !reported.insert(name.clone()) => {}
                 // It names the same file by another path.
                 "filename" => conversion.changed(part, what, ""),
-                _ => conversion.lost(
-                    part,
-                    part.at,
-                    what,
-                    "correct the rules in `relabel`, and try them with `gateway test`",
-                ),
+                _ => conversion.lost(part, part.at, what, FIX),
             }
         }
     }
-    if !is_any_selected {
-        not_verified(conversion, part, "its rules select none of the made-up containers");
-    }
+    is_any_selected
 }
 
 fn not_verified(conversion: &mut Conversion, part: SourceSection<'_>, why: &str) {
@@ -168,6 +182,7 @@ fn matches_glob(pattern: &str, path: &str) -> bool {
     let expression = regex_syntax::escape(&pattern.replace("//", "/"));
     let expression = expression.replace(r"/\*\*/", "/(?:.*/)?").replace(r"\*", "[^/]*").replace(r"\?", "[^/]");
     let expression = expression.replace(r"\{", "(?:").replace(',', "|").replace(r"\}", ")");
+    let expression = expression.replace(r"\[!", "[^").replace(r"\[", "[").replace(r"\]", "]").replace(r"\-", "-");
     model::pattern::Pattern::new(&expression, &mut Default::default()).is_ok_and(|pattern| pattern.is_match(path))
 }
 
