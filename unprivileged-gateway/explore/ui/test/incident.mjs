@@ -76,7 +76,7 @@ export async function startGateway({ hasView = true } = {}) {
   await writeFile(file, JSON.stringify(config));
   const child = spawn(gateway, ['-c', file, '--http=127.0.0.1:0', '--log-level=error'], {
     stdio: ['ignore', 'pipe', 'inherit'],
-    env: { SECRET: 'of the process' },
+    env: { SECRET: 'of the process', BULKHEAD_SHOW_TOKEN: '1' },
   });
   target.unref();
   process.on('exit', () => child.kill());

@@ -22,7 +22,8 @@ let noProbe = 'the gateway was not started';
 
 /** Starts a child process, which is killed after the tests. */
 function start(command, args, options = {}) {
-  const child = spawn(command, args, { stdio: ['ignore', 'pipe', 'inherit'], ...options });
+  const env = { ...process.env, BULKHEAD_SHOW_TOKEN: '1' };
+  const child = spawn(command, args, { stdio: ['ignore', 'pipe', 'inherit'], env, ...options });
   children.push(child);
   return child;
 }

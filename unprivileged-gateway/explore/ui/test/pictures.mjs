@@ -30,6 +30,7 @@ async function startGateway(directory, backend) {
 
   const child = spawn(program, ['-c', file, '--http=127.0.0.1:0', '--log-level=error'], {
     stdio: ['ignore', 'pipe', 'inherit'],
+    env: { ...process.env, BULKHEAD_SHOW_TOKEN: '1' },
   });
   let url, otlp;
   for await (const text of createInterface({ input: child.stdout })) {
