@@ -94,12 +94,13 @@ def every_named_port_exists(objects):
     for o in of(objects, "Service", "NetworkPolicy"):
         labels = o["spec"].get("selector") or o["spec"]["podSelector"]["matchLabels"]
         present = {
-            (p["name"], p["protocol"])
+            (str(p[key]), p["protocol"])
             for t in selected(objects, labels)
             for c in containers(t)
             for p in c.get("ports", [])
+            for key in ("name", "containerPort")
         }
-        wanted = [(p["targetPort"], p["protocol"]) for p in o["spec"].get("ports", [])]
+        wanted = [(str(p["targetPort"]), p["protocol"]) for p in o["spec"].get("ports", [])]
         wanted += [(p["port"], p["protocol"]) for i in o["spec"].get("ingress", []) for p in i["ports"]]
         yield from (
             f"{name(o)} refers to port {port}, which no container has" for port in wanted if port not in present

@@ -22,8 +22,7 @@ let noProbe = 'the gateway was not started';
 
 /** Starts a child process, which is killed after the tests. */
 function start(command, args, options = {}) {
-  const env = { ...process.env, BULKHEAD_SHOW_TOKEN: '1' };
-  const child = spawn(command, args, { stdio: ['ignore', 'pipe', 'inherit'], env, ...options });
+  const child = spawn(command, args, { stdio: ['ignore', 'pipe', 'inherit'], ...options });
   children.push(child);
   return child;
 }
@@ -64,7 +63,13 @@ before(async () => {
       ...['--storage', directory, '--http', '127.0.0.1:0', '--otlp-grpc', '127.0.0.1:0', '--otlp-http', '127.0.0.1:0'],
       ...['--set', `process=${JSON.stringify(STAGES)}`],
     ],
-    { env: { ...process.env, BULKHEAD_PROBE_SOCKET: path.join(directory, 'run', 'probe.sock') } },
+    {
+      env: {
+        ...process.env,
+        BULKHEAD_SHOW_TOKEN: '1',
+        BULKHEAD_PROBE_SOCKET: path.join(directory, 'run', 'probe.sock'),
+      },
+    },
   );
   at = await addresses(gateway);
   await line(start(bin, ['demo', '--endpoint', `http://${at.http}`]), /sample traces with their logs/);
