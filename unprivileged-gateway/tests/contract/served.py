@@ -3,6 +3,7 @@
 import json
 import re
 import signal
+import time
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -10,12 +11,13 @@ from pathlib import Path
 from backends import Backends
 from full_gateway import full_gateway
 from senders import TRACE, logs, post_otlp, send_to_all_receivers
-from testkit.checks import Failed, wait_equal, wait_for
+from testkit.checks import wait_equal, wait_for
 from testkit.net import Json, request
 from testkit.programs import Gateway
 
 # An entry for a field of a response begins with this word.
 FIELD = "answer"
+ROUNDS_MAX = 60
 # The keys below these fields are data, such as label names, and are not part of the interface.
 DATA_FIELDS = "labels discoveredLabels attributes resource metadata damage enrichment meta ends reasons by_rule".split()
 # These requests change the gateway's state, so they are sent last, once and in this order.
@@ -129,14 +131,14 @@ def polled_entries(gateway: Gateway, routes: list[str], placeholders: Json, reco
     awaited = {entry for entry in recorded if entry.startswith(prefixes)}
     found: set[str] = set()
 
-    def has_awaited_entries() -> bool:
+    # Some fields need a second round, which a limit on the time could prevent on a busy machine. The test of the
+    # interface reports the entries that never appear.
+    for _ in range(ROUNDS_MAX):
         for route in routes:
             found.update(route_entries(gateway, route, placeholders))
-        return awaited <= found
-
-    # The test of the interface reports the entries that never appear.
-    with suppress(Failed):
-        wait_for("the recorded fields and metrics", has_awaited_entries, 30, interval=0.5)
+        if awaited <= found:
+            break
+        time.sleep(0.5)  # This is the polling interval.
     return found
 
 

@@ -99,7 +99,8 @@ def through_gateway(trial: Trial) -> None:
     release.wait_for_replicas(2)
     trial.kubectl("rollout", "status", COLLECTORS, TIMEOUT)
     trial.check(trial.get("Secret", "bulkhead-edge")["data"] == certificate, "an upgrade has changed the certificate")
-    release.check_log()
+    # A replica cannot know that the collectors have the same stages.
+    release.check_log(expected_warning="hides nothing in the records of `receive.edge`")
     release.check_log("collector")
     written = writer.stop()
 
