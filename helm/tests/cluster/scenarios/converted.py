@@ -111,6 +111,7 @@ def converted(trial: Trial) -> None:
     settings += [f"{name}.resources.requests.cpu=100m" for name in ("gateway", "collector")]
     settings += [f"monitoring.interval={INTERVAL}"]
     settings += [f"gateway.config.send.remote_write.alerts.url={trial.alerts.only_receive()}"]
+    settings += ["gateway.config.send.remote_write.alerts.native_histograms=false"]
     release.helm("install", CHART, f"--values={values}", f"--set={','.join(settings)}", "--wait", TIMEOUT)
     release.wait_for_replicas(2)
     ports = {port["port"] for port in trial.get("Service", "alloy")["spec"]["ports"]}
