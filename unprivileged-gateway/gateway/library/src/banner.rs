@@ -21,7 +21,8 @@ pub(crate) fn link(config: &Config, base: &str, token: &Secret) -> String {
     format!("{base}/ (the token is in {})", config.storage.path.join(admin::TOKEN_FILE).display())
 }
 
-/// Whoever may search the logs would find the token in any output that is collected. A container's terminal is logged.
+/// The token must not appear in output that is collected as logs, because other users can search those. That includes
+/// the terminal of a container, which its runtime writes to the log.
 fn may_show_token() -> bool {
     let is_container = std::process::id() == 1 || std::env::var_os("KUBERNETES_SERVICE_HOST").is_some();
     std::env::var_os(SHOW_TOKEN).is_some_and(|value| value == "1") || std::io::stdout().is_terminal() && !is_container

@@ -145,6 +145,7 @@ impl Appender {
             tokio::select! {
                 biased;
                 () = give_up.clone() => return Err(refusal),
+                // Syslog senders do not retry, so the refused append is repeated here after a delay.
                 () = sleep(RETRY_DELAY) => {}
             }
         }
