@@ -12,9 +12,10 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from threading import Event
 
 from testkit.checks import Test, expect, expect_equal, run_tests, wait_for
-from testkit.net import JSON_TYPE, Json, request
+from testkit.net import JSON_TYPE, HttpServer, Json, Request, Response, free_address, request
 from testkit.process import run
 from testkit.programs import Gateway, Probe
 
@@ -22,6 +23,12 @@ from testkit.programs import Gateway, Probe
 Reader = Callable[[Path, str], str]
 
 BASE = "{receive: {otlp: {}}, local_view: {}, storage: {path: data, max: 128MiB}}"
+GUID = "11111111-2222-3333-4444-555555555555"
+KUBECONFIG = """current-context: a
+contexts: [{name: a, context: {cluster: a, user: a}}]
+clusters: [{name: a, cluster: {server: 'http://MOCK'}}]
+users: [{name: a, user: {token: secret}}]
+"""
 # Receives all bodies and headers, none of which changes it.
 shared_gateway: Gateway
 
@@ -94,6 +101,48 @@ def target_file(name: str, directory: Path, text: str) -> str:
         gateway.start().wait_ready()
         wait_for("the job", lambda: "files/listed" in gateway.get("/api/v1/targets").text(), interval=0.01)
         return logged(gateway.log)
+
+
+def kubeconfig(part: str, directory: Path, text: str) -> str:
+    """Puts the input in the place of a part of `KUBECONFIG`. `MOCK` is the address of an API server without objects."""
+    watched, finished = Event(), Event()
+
+    def respond(received: Request) -> Response:
+        if "watch=true" in received.path:
+            watched.set()
+            finished.wait()
+        return Response(200, b'{"metadata": {"resourceVersion": "1"}, "items": []}', "application/json")
+
+    file = directory / "input"
+    with HttpServer(respond) as api, gateway_in(directory, kubernetes={"kubeconfig": file}) as gateway:
+        file.write_text(KUBECONFIG.replace(part, text).replace("MOCK", api.address))
+        try:
+            gateway.start("env", "-i")
+            wait_for("a watch or a message", lambda: watched.is_set() or logged(gateway.log), interval=0.01)
+            return logged(gateway.log)
+        finally:
+            finished.set()
+
+
+def textfile(directory: Path, text: str) -> str:
+    (directory / "a.prom").write_text(f"{text}\n")
+    listen = free_address()
+    sections = {"scrape": {"host": {"textfile": directory}}, "send": {"prometheus": {"a": {"listen": listen}}}}
+    with gateway_in(directory, **sections) as gateway:
+        gateway.start().wait_ready()
+        wait_for("the collection", lambda: "node_textfile_scrape_error" in request(f"http://{listen}/metrics").text())
+        # The warnings of the other collectors depend on the machine.
+        return "\n".join(line for line in logged(gateway.log).splitlines() if "a.prom" in line)
+
+
+def workload_identity(directory: Path, text: str) -> str:
+    """`MOCK` is the address of the login host and the backend. The check is offline, so it requests no token."""
+    with HttpServer(lambda _: Response(404)) as mock:
+        own = f"AZURE_TENANT_ID=a AZURE_FEDERATED_TOKEN_FILE={directory}/token AZURE_AUTHORITY_HOST=https://MOCK"
+        read = file_of(f"{own} {text} gateway check --offline -c base.yaml -c input".replace("MOCK", mock.address))
+        # Without this key, missing variables would select the machine's metadata service.
+        identity = "azuread: {workload_identity: {}}"
+        return read(directory, f"send:\n  remote_write:\n    a: {{url: 'https://{mock.address}/write', {identity}}}")
 
 
 config = file_of("gateway check --offline -c base.yaml -c input")
@@ -171,6 +220,19 @@ PLACES: list[tuple[str, Reader, str, list[str]]] = [
         ["- {targets: [], lables: {}} => lables", "[]\n---\n- targets: [] => document", "targets: [] => a.yaml"]),
     ("target files in JSON", partial(target_file, "a.json"), '[{"targets": []}]',
         ['[{"tragets": []}] => tragets', "[] [] => trailing", '{"targets": []} => a.json']),
+    ("the cluster of a kubeconfig", partial(kubeconfig, "{server: 'http://MOCK'}"), "{server: 'http://MOCK'}",
+        ["{srver: 'http://MOCK'} => cluster url is missing",
+         "{server: 'http://MOCK'} junk => failed to parse kubeconfig", "{server: 'ftp://MOCK'} => `server`"]),
+    ("the user of a kubeconfig", partial(kubeconfig, "token: secret"), "token: a",
+        ["auth-provider: {name: zz} => provider zz not supported"]),
+    ("textfiles", textfile, "# TYPE a gauge\na 1",
+        ["# TYPE a gauges\na 1 => gauges", "a 1 junk => junk", "a 1 1700000000000 => has a timestamp"]),
+    ("Azure's client ID", workload_identity, f"AZURE_CLIENT_ID={GUID}",
+        [f"AZURE_CLEINT_ID={GUID} => AZURE_CLIENT_ID", f"AZURE_CLIENT_ID={GUID}x => GUID",
+         "AZURE_CLIENT_ID=my-identity => GUID"]),
+    ("Azure's login host", within(workload_identity, f"AZURE_CLIENT_ID={GUID} AZURE_AUTHORITY_HOST='@'"),
+        "https://MOCK/", ["htps://MOCK => authority_host", "https://MOCK x => authority_host",
+                          "https://MOCK/ x => authority_host", "ftp://MOCK => authority_host"]),
     ("test files", within(file_of("gateway test input"), "tests:\n- name: a\n  log: {line: a}\n  expect: @"),
         "{line: a}", ["{lnie: a} => lnie", "{line: a}\n---\ntests: [] => document", "{labels: {a: b}} => labels"]),
     ("files of rules", file_of("gateway relabel input"), "- target_label: a",
