@@ -2,6 +2,7 @@
 {
   config,
   lib,
+  options,
   pkgs,
   ...
 }:
@@ -67,6 +68,29 @@ let
       "send.edge.${name}.join_token_file" = to.join_token_file or null;
       "send.edge.${name}.proxy_password_file" = to.proxy_password_file or null;
     }) (lib.defaultTo { } (cfg.settings.send.edge or null));
+
+  # Returns the names of the credentials whose files a value of `settings` refers to.
+  credentialsIn =
+    value:
+    if lib.isString value then
+      lib.defaultTo [ ] (builtins.match "/run/credentials/bulkhead-gateway[.]service/([^$]+)" value)
+    else if lib.isList value then
+      lib.concatMap credentialsIn value
+    else
+      lib.optionals (lib.isAttrs value && !lib.isStringLike value) (credentialsIn (lib.attrValues value));
+  # Users may also add credentials to the unit directly. The files of a directory are named NAME_FILE.
+  isCredential =
+    name:
+    let
+      unit = config.systemd.services.bulkhead-gateway.serviceConfig;
+      keys = [ "LoadCredential" "LoadCredentialEncrypted" "SetCredential" "SetCredentialEncrypted" ];
+      provides = line: lib.hasPrefix "${lib.head (lib.splitString ":" (toString line))}_" "${name}_";
+    in
+    unit ? ImportCredential || lib.any (key: lib.any provides (lib.toList (unit.${key} or [ ]))) keys;
+  usesSettings = options.services.bulkhead.gateway.configFile.highestPrio == (lib.mkOptionDefault null).priority;
+  usedCredentials = lib.optionals usesSettings (lib.unique (credentialsIn cfg.settings));
+  # systemd's specifiers, such as %S, may stand for absolute paths.
+  isAbsolute = path: builtins.match "[/%].*" path != null;
 
   # Changes to these keys need a restart (docs/guides/operating.md). The gateway applies all others on a reload.
   restartOnly = map (key: lib.attrByPath (lib.splitString "." key) null cfg.settings) [
@@ -352,6 +376,22 @@ in
             + "which openClusterFirewall cannot open: set a fixed port";
         }
       ];
+
+    # The check of the configuration sees neither the unit nor the files of secrets.
+    warnings = map (text: "services.bulkhead.gateway.${text}") (
+      map (name: "settings uses the credential `${name}`, which is not defined: add it to `credentials`") (
+        lib.filter (name: !isCredential name) usedCredentials
+      )
+      ++ map (name: "credentials has the invalid name `${name}`: use a file name without a colon") (
+        lib.filter (name: builtins.match "[^:/]+" name == null) (lib.attrNames cfg.credentials)
+      )
+      # A value without a slash names one of the system's credentials.
+      ++ lib.mapAttrsToList (name: path: "credentials.${name} is `${path}`: write an absolute path") (
+        lib.filterAttrs (_: path: lib.hasInfix "/" path && !isAbsolute path) cfg.credentials
+      )
+      ++ lib.optional (cfg.environmentFile != null && !isAbsolute (lib.removePrefix "-" cfg.environmentFile))
+        "environmentFile is `${cfg.environmentFile}`, which systemd ignores: write an absolute path"
+    );
 
     services.bulkhead.gateway.settings.probe = lib.mkIf probe (lib.mkDefault { });
 

@@ -16,6 +16,7 @@ import sys
 import tempfile
 import unittest
 
+import mistakes
 import options
 import scenarios
 import sources
@@ -427,6 +428,23 @@ class Modules(unittest.TestCase):
             "{ services.bulkhead.probe = { enable = true; settings.cpu.enabled = false; }; }", "bulkhead-probe.service"
         )
         self.assertIn("CapabilityBoundingSet=", unit)
+
+
+@with_lib
+class Mistakes(unittest.TestCase):
+    def test_valid_options_get_no_message(self):
+        for template, valid, _ in mistakes.OPTIONS:
+            line = template.replace("@", valid)
+            self.assertEqual(mistakes.messages(NIX, BINARIES, line), "", line)
+
+    def test_each_mistake_is_named(self):
+        missed = []
+        for template, _, rows in mistakes.OPTIONS:
+            for mistake, _, named in (row.rpartition(" => ") for row in rows):
+                line = template.replace("@", mistake)
+                if named not in (found := mistakes.messages(NIX, BINARIES, line)):
+                    missed.append(f"{line}: {found or 'accepted in silence'}")
+        self.assertFalse(missed, "\n".join(missed))
 
 
 def write():
