@@ -99,6 +99,10 @@ fn start(options: &Options) -> Result<(), ExitReason> {
         privilege::create_own_directory(directory, 0o755);
     }
     privilege::become_probe_user(&options.groups)?;
+    // The package's unit grants the capabilities whatever the configuration says.
+    if options.cpu.is_none() {
+        privilege::drop_all_capabilities()?;
+    }
     // Start the sandbox first, so that it inherits no thread, socket or BPF program.
     let sandbox = Arc::new(ParserSandbox::start().map_err(failed("failed to start the parser sandbox"))?);
     let signals = signals().map_err(failed("failed to set up signal handling"))?;

@@ -162,6 +162,11 @@ fn set_capabilities(wanted: &CapsHashSet) -> Result<(), PrivilegeError> {
     caps::set(None, CapSet::Effective, wanted).map_err(step("failed to reduce effective capabilities"))
 }
 
+/// Drops the capabilities that only profiles need, which are all. Call it before any thread exists.
+pub fn drop_all_capabilities() -> Result<(), PrivilegeError> {
+    set_capabilities(&CapsHashSet::new())
+}
+
 /// Drops BPF and PERFMON. Call after everything is loaded and attached, and before any thread exists.
 pub fn drop_startup_capabilities() -> Result<(), PrivilegeError> {
     let permitted = caps::read(None, CapSet::Permitted).map_err(step("failed to read capabilities"))?;

@@ -210,6 +210,18 @@ fn with_ambient_capabilities_it_keeps_sys_ptrace_only_and_proves_it() {
 }
 
 #[test]
+fn without_profiles_it_keeps_no_capability() {
+    if !can_grant_capabilities("without_profiles_it_keeps_no_capability") {
+        return;
+    }
+    let test_dir = TestDir::new();
+    let files = format!("app={}.log", test_dir.socket().display());
+    let probe = test_dir.start(&strs(&as_user(AMBIENT)), &["--no-cpu", "--peer-uid", "0", "--files", &files]);
+    probe.connect_and_read_hello();
+    assert_eq!(["CapEff", "CapPrm", "CapAmb"].map(|set| probe.capabilities(set)), [0; 3]);
+}
+
+#[test]
 fn started_as_user_0_it_becomes_another_user_and_empties_the_bounding_set() {
     if !can_grant_capabilities("started_as_user_0_it_becomes_another_user_and_empties_the_bounding_set") {
         return;
