@@ -1,7 +1,7 @@
 //! The client side of an OTLP connection on plain hyper: gRPC over HTTP/2 with prior knowledge, or OTLP over HTTP/1.1.
 //!
 //! Requests are already encoded, and only the status of a response is decoded. A broken connection is reopened by its
-//! next user. There is no TLS, because the load generator only connects to loopback.
+//! next user. There is no TLS.
 
 use crate::send_log::{Outcome, Refusal};
 use crate::wire::{self, Value, messages};

@@ -4,10 +4,12 @@
 //!
 //! [`payload`] builds requests, [`run`] sends them and writes the [`send_log`] (the "ledger"), [`sink`] simulates every
 //! backend, and [`verify`] compares both sides. [`report`] does all this at increasing rates and charts the result.
+//! [`in_cluster`] loads the replicas of a Helm release instead.
 //! [`pod_logs`] writes files instead of sending. [`targets`] simulates scrape targets, [`kube`] an API server, and
 //! [`link_emulation`] a lossy network. The crate shares no code with the gateway, so they cannot share a bug.
 
 pub mod certificates;
+pub mod in_cluster;
 pub mod kube;
 pub mod link_emulation;
 pub mod payload;

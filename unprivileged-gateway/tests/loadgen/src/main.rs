@@ -9,7 +9,7 @@ use loadgen::sink::fault::Fault;
 use loadgen::sink::{self, Sink};
 use loadgen::targets::script::Script;
 use loadgen::targets::{self, Targets};
-use loadgen::{Compression, Endpoint, Signal, kube, pod_logs, report, run, verify};
+use loadgen::{Compression, Endpoint, Signal, in_cluster, kube, pod_logs, report, run, verify};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -23,7 +23,7 @@ use tokio::sync::watch;
 const EXIT_LOST: u8 = 3;
 
 #[derive(Parser)]
-#[command(version, about = "Generates OTLP load, simulates backends and verifies delivery, on loopback only.")]
+#[command(version, about = "Generates OTLP load, simulates backends and verifies delivery.")]
 struct Cli {
     #[command(subcommand)]
     verb: Verb,
@@ -34,6 +34,9 @@ enum Verb {
     /// Load-test a gateway at increasing rates, and write an HTML report, CSV and JSON. Exits with 3 if records are
     /// lost.
     Report(report::Options),
+    /// Load-test the replicas of a Helm release from a pod in its namespace. Exits with 3 if records are lost. The
+    /// other commands send only to loopback.
+    InCluster(in_cluster::Options),
     /// Write numbered lines to pod log files, and rotate them as the kubelet does.
     PodLogs(pod_logs::Options),
     /// Simulate Loki, OTLP, Pyroscope and remote-write backends that count unique records.
@@ -242,6 +245,11 @@ fn main() -> ExitCode {
             Ok(lost) => failed(EXIT_LOST, &format!("acknowledged records that did not reach the sink: {lost}")),
             Err(e) => failed(1, &format!("{e:#}")),
         },
+        Verb::InCluster(options) => match in_cluster::run(&options) {
+            Ok(0) => ExitCode::SUCCESS,
+            Ok(lost) => failed(EXIT_LOST, &format!("records that were neither delivered nor in a backlog: {lost}")),
+            Err(e) => failed(1, &format!("{e:#}")),
+        },
         Verb::PodLogs(options) => match pod_logs::write(&options) {
             Ok(summary) => print_json(&summary),
             Err(e) => failed(74, &format!("{e:#}")),
@@ -413,6 +421,7 @@ async fn run_command(args: RunArgs) -> ExitCode {
         batch: args.batch as usize,
         body_bytes: args.body_bytes.clamp(loadgen::payload::ID_LEN, 8 << 20),
         has_calls: args.calls,
+        service: None,
         rate: args.rate,
         connections: usize::from(args.connections),
         own_addresses: args.own_addresses,

@@ -81,6 +81,8 @@ pub struct Shape {
     /// Whether the spans of a trace form a request with two calls, instead of being unrelated. This needs a `batch`
     /// that is a multiple of 4.
     pub has_calls: bool,
+    /// The `service.name` of all records. By default there are four services of a shop.
+    pub service: Option<&'static str>,
 }
 
 /// The offsets of one record's placeholders.
@@ -171,7 +173,11 @@ fn number(key: &str, value: i64) -> KeyValue {
     KeyValue { key: key.to_owned(), value: Some(AnyValue { value }), ..Default::default() }
 }
 
-fn resource(i: usize) -> Resource {
+fn resource(shape: Shape, i: usize) -> Resource {
+    if let Some(service) = shape.service {
+        let attributes = vec![text("service.name", service), text("service.instance.id", &i.to_string())];
+        return Resource { attributes, ..Default::default() };
+    }
     let names = ["checkout", "cart", "payment", "frontend"];
     let attributes = vec![
         text("service.name", names[i % names.len()]),
@@ -229,7 +235,7 @@ fn logs(shape: Shape, variant: usize) -> ExportLogsServiceRequest {
         }
     };
     let resource_logs = shares(shape.batch).into_iter().enumerate().map(|(r, share)| ResourceLogs {
-        resource: Some(resource(r)),
+        resource: Some(resource(shape, r)),
         scope_logs: vec![ScopeLogs {
             scope: scope(),
             log_records: (0..share).map(|_| record()).collect(),
@@ -274,7 +280,7 @@ fn traces(shape: Shape, variant: usize) -> ExportTraceServiceRequest {
         if shape.has_calls { in_call(span, (i - variant - 1) as u64 % SPANS_PER_TRACE) } else { span }
     };
     let resource_spans = shares(shape.batch).into_iter().enumerate().map(|(r, share)| ResourceSpans {
-        resource: Some(resource(r)),
+        resource: Some(resource(shape, r)),
         scope_spans: vec![ScopeSpans {
             scope: scope(),
             spans: (0..share).map(|_| span()).collect(),
@@ -292,7 +298,8 @@ mod tests {
     #[test]
     fn every_stamped_record_carries_its_own_number() {
         for (batch, body_bytes) in [(1, 24), (7, 95), (1000, 95), (3, 1024)] {
-            let template = Template::build(Shape { signal: Signal::Logs, batch, body_bytes, has_calls: false }, 3);
+            let template =
+                Template::build(Shape { signal: Signal::Logs, batch, body_bytes, has_calls: false, service: None }, 3);
             let mut bytes = template.bytes.clone();
             template.stamp(&mut bytes, 0, 0xabc, 5_000, 1);
             let request = ExportLogsServiceRequest::decode(&bytes[..]).expect("failed to decode the request");
@@ -308,7 +315,10 @@ mod tests {
 
     #[test]
     fn spans_get_ids_that_are_unique_and_group_by_trace() {
-        let template = Template::build(Shape { signal: Signal::Traces, batch: 9, body_bytes: 95, has_calls: false }, 0);
+        let template = Template::build(
+            Shape { signal: Signal::Traces, batch: 9, body_bytes: 95, has_calls: false, service: None },
+            0,
+        );
         let mut framed = vec![0; 5];
         framed.extend_from_slice(&template.bytes);
         template.stamp(&mut framed, 5, 2, 0, 1);

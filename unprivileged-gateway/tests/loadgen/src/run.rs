@@ -39,6 +39,8 @@ pub struct Options {
     pub body_bytes: usize,
     /// See [`Shape::has_calls`].
     pub has_calls: bool,
+    /// See [`Shape::service`].
+    pub service: Option<&'static str>,
     /// The records per second over all connections. `None` sends as fast as responses arrive.
     pub rate: Option<f64>,
     pub connections: usize,
@@ -95,6 +97,7 @@ impl Options {
             batch: 100,
             body_bytes: 95,
             has_calls: false,
+            service: None,
             rate: None,
             connections: 2,
             own_addresses: false,
@@ -138,6 +141,7 @@ pub async fn run(options: Options, stop: watch::Receiver<bool>) -> io::Result<Su
         batch: options.batch.max(1),
         body_bytes: options.body_bytes,
         has_calls: options.has_calls,
+        service: options.service,
     };
     // The templates are built before the clock starts, since on a slow machine this takes as long as a short run.
     let templates: Vec<Template> = (0..VARIANTS).map(|variant| Template::build(shape, variant)).collect();

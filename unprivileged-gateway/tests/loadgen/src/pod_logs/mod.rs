@@ -96,7 +96,13 @@ pub struct Lines {
 
 impl Lines {
     pub fn new(options: &Options) -> Lines {
-        let shape = Shape { signal: Signal::Logs, batch: 1, body_bytes: options.line_bytes.into(), has_calls: false };
+        let shape = Shape {
+            signal: Signal::Logs,
+            batch: 1,
+            body_bytes: options.line_bytes.into(),
+            has_calls: false,
+            service: None,
+        };
         Lines { texts: (0..TEXTS).map(|i| payload::body(shape, 0, i)).collect(), long: options.behaviour.long_lines }
     }
 

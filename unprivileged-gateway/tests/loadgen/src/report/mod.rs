@@ -5,7 +5,7 @@
 //! measured.
 
 mod chart;
-mod output;
+pub(crate) mod output;
 mod round;
 mod system;
 
@@ -68,7 +68,7 @@ pub struct Options {
     sink: Option<SocketAddr>,
 }
 
-fn rate(text: &str) -> Result<u32, String> {
+pub(crate) fn rate(text: &str) -> Result<u32, String> {
     let scaled = [(['k', 'K'], 1e3), (['m', 'M'], 1e6)]
         .into_iter()
         .find_map(|(suffix, factor)| Some((text.strip_suffix(suffix)?, factor)));

@@ -68,7 +68,7 @@ fn machine() -> String {
 }
 
 /// The cells are numbers and fixed words, so none needs quotes.
-fn csv(rows: &[impl Serialize]) -> serde_json::Result<String> {
+pub(crate) fn csv(rows: &[impl Serialize]) -> serde_json::Result<String> {
     let rows: Vec<serde_json::Map<String, Value>> = serde_json::from_value(serde_json::to_value(rows)?)?;
     let cell = |value: &Value| match value {
         Value::Null => String::new(),
@@ -81,7 +81,7 @@ fn csv(rows: &[impl Serialize]) -> serde_json::Result<String> {
     Ok(lines.map(|cells| cells.join(",") + "\n").collect())
 }
 
-fn grouped(number: u64) -> String {
+pub(crate) fn grouped(number: u64) -> String {
     if number < 1000 { number.to_string() } else { format!("{},{:03}", grouped(number / 1000), number % 1000) }
 }
 
