@@ -60,7 +60,7 @@ tests:
       - { series: 'bulkhead_destination_configured{instance="a", job="gw", destination="loki/old"}', values: "0x60" }
       - { series: 'alloy_config_last_load_successful{instance="a", job="gw"}', values: "0x60" }
       - { series: 'bulkhead_scrapes_missed_total{instance="a", job="gw", reason="late"}', values: "0+1x60" }
-      - { series: 'bulkhead_profile_pull_failures_total{instance="a", job="gw", scrape_job="profiles/cpu"}', values: "0+4x60" }
+      - { series: 'bulkhead_profile_pull_up{instance="a", job="gw", scrape_job="profiles/cpu", program="shop/cart"}', values: "0x60" }
       - { series: 'bulkhead_fleet_node_down{instance="a", job="gw", node="node-2"}', values: "1x60" }
       - { series: 'bulkhead_cluster_targets{instance="e", job="gw", cluster_name="gone"}', values: "1x10" }
       - { series: 'bulkhead_probe_connected{instance="a", job="gw"}', values: "0x60" }
@@ -122,7 +122,8 @@ tests:
       - { series: 'bulkhead_destination_configured{instance="a", job="gw", destination="loki/logs"}', values: "1x60" }
       - { series: 'alloy_config_last_load_successful{instance="a", job="gw"}', values: "1x60" }
       - { series: 'bulkhead_scrapes_missed_total{instance="a", job="gw", reason="late"}', values: "1x60" }
-      - { series: 'bulkhead_profile_pull_failures_total{instance="a", job="gw", scrape_job="profiles/cpu"}', values: "0x9 2x50" }
+      - { series: 'bulkhead_profile_pull_up{instance="a", job="gw", scrape_job="profiles/cpu", program="shop/cart"}', values: "0x60" }
+      - { series: 'bulkhead_profile_pull_up{instance="b", job="gw", scrape_job="profiles/cpu", program="shop/cart"}', values: "1x60" }
       - { series: 'bulkhead_probe_connected{instance="a", job="gw"}', values: "1x60" }
       - { series: 'bulkhead_probe_sampling_unavailable{instance="a", job="gw"}', values: "0x60" }
       - { series: 'bulkhead_probe_samples_total{instance="a", job="gw", cpu="0"}', values: "0+1000x60" }

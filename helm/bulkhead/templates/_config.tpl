@@ -35,6 +35,9 @@ precedence. They are detected with `hasKey`, because the merge functions treat `
 {{- if and $root.Values.metadata (hasKey $config "kubernetes") (not (hasKey $config.kubernetes "metadata")) -}}
 {{- $_ := set $config.kubernetes "metadata" $root.Values.metadata -}}
 {{- end -}}
+{{- if and $gateway (hasKey $config "kubernetes") (not (hasKey $config.kubernetes "collectors")) -}}
+{{- with include "bulkhead.expectedCollectors" $root | fromYaml }}{{ $_ := set $config.kubernetes "collectors" . }}{{ end -}}
+{{- end -}}
 {{- $storage := $config.storage | default dict -}}
 {{- $_ := set $storage "path" "/var/lib/bulkhead" -}}
 {{- $node := $config.node | default dict -}}
@@ -235,4 +238,18 @@ the Service, the NetworkPolicy and the pod always match it.
 {{- end }}
 - { name: hand-over, port: {{ dig "cluster" "hand_over_port" 7947 $config }}, protocol: UDP, for: members }
 {{- end }}
+{{- end -}}
+
+{{/* Returns the replicas' `kubernetes.collectors`, if the collectors surely report to them under the names of their nodes. */}}
+{{- define "bulkhead.expectedCollectors" -}}
+{{- $values := .Values.collector -}}
+{{- $isCustom := or $values.existingConfigMap (($values.config).fleet).url (($values.config).node).name -}}
+{{- if and $values.enabled (include "bulkhead.collectorsReport" .) (not $isCustom) -}}
+{{- $terms := ((($values.affinity).nodeAffinity).requiredDuringSchedulingIgnoredDuringExecution).nodeSelectorTerms -}}
+{{- $usual := `[{"matchExpressions":[{"key":"type","operator":"NotIn","values":["virtual-kubelet"]}]}]` -}}
+{{- $selector := omit ($values.nodeSelector | default dict) "kubernetes.io/os" -}}
+namespace: {{ .Release.Namespace | quote }}
+daemon_set: {{ include "bulkhead.collector.fullname" . }}
+on_all_nodes: {{ and (not $selector) (or (not $terms) (eq (toJson $terms) $usual)) }}
+{{- end -}}
 {{- end -}}

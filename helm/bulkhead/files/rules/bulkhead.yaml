@@ -329,11 +329,11 @@ groups:
           summary: "{{ $labels.instance }} is skipping scrapes because it lacks CPU, memory or WAL space, or because a target is slow."
           runbook: docs/runbook/ScrapesMissed.md
       - alert: ProfilePullsFailing
-        expr: rate(bulkhead_profile_pull_failures_total[5m]) > 0
+        expr: max by (cluster, namespace, job, scrape_job, program) (bulkhead_profile_pull_up) == 0
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} cannot fetch the profiles of a target of {{ $labels.scrape_job }}."
+          summary: "{{ $labels.program }} supplies no profiles to the job {{ $labels.scrape_job }}."
           runbook: docs/runbook/ProfilePullsFailing.md
       - alert: CollectorDown
         expr: max by (cluster, namespace, job, node) (bulkhead_fleet_node_down) > 0

@@ -92,6 +92,9 @@ pub(super) async fn refresh(app: &App) {
             problems.entry(node.report.name.clone()).or_insert_with(|| reported_problem(&node));
         }
     }
+    for name in fleet.unheard(Instant::now()) {
+        problems.entry(name).or_insert(Some(waiting("its collector does not report".to_owned())));
+    }
     for (name, error) in errors {
         problems.entry(name).or_insert(Some(waiting(error)));
     }

@@ -15,6 +15,7 @@ use axum::response::{IntoResponse, Response};
 use http::{StatusCode, header};
 use peers::edge_registry::EdgeRegistry;
 use peers::query::http2;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
 use telemetry::fleet::NOTABLE_MS;
@@ -118,7 +119,16 @@ pub(super) fn update(parts: &AdminContext, snapshot: &StatusSnapshot, now_ms: u6
     let fleet = parts.telemetry.fleet();
     fleet.note_lost(Instant::now());
     fleet.note_down(Instant::now(), machines);
+    fleet.note_expected(Instant::now(), || nodes_with_collectors(parts));
     fleet.set_own(own_report(parts, snapshot, now_ms));
+}
+
+fn nodes_with_collectors(parts: &AdminContext) -> BTreeSet<Arc<str>> {
+    let status = parts.reloads.status();
+    let Some(set) = &status.collectors else { return BTreeSet::new() };
+    let existing = parts.pods.all().into_iter().filter(|(_, is_deleted)| !is_deleted);
+    let existing: Vec<_> = existing.map(|(pod, _)| pod).collect();
+    pods::collectors::expected_nodes(&existing, &set.namespace, &set.daemon_set, set.on_all_nodes)
 }
 
 fn own_report(parts: &AdminContext, snapshot: &StatusSnapshot, now_ms: u64) -> NodeReport {

@@ -43,11 +43,14 @@ pub struct ConfigStatus {
     pub refused: Option<FailedReload>,
     /// The keys whose new value takes effect only after a restart.
     pub needs_restart: Vec<&'static str>,
+    /// The active value of `kubernetes.collectors`.
+    pub collectors: Option<config::Collectors>,
 }
 
 impl ConfigStatus {
     /// Records that `loaded` is now active.
     pub fn set_loaded(&mut self, loaded: &Loaded) {
+        self.collectors = loaded.config.kubernetes.as_ref().and_then(|kubernetes| kubernetes.collectors.clone());
         let files = loaded.files.iter().map(|file| file.display().to_string()).collect();
         self.active = ActiveConfig { yaml: loaded.yaml(), files, explain: loaded.explain() };
         self.loaded_ms = telemetry::unix_ms();

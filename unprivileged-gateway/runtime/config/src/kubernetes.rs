@@ -31,6 +31,9 @@ pub struct Kubernetes {
     /// are sufficient. If empty, all namespaces are watched.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub namespaces: Vec<String>,
+    /// The collectors that report to this gateway. A node that should have one counts as down until it reports.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub collectors: Option<Collectors>,
     /// Labels and annotations of pods, namespaces and nodes to add to the records of pods.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub metadata: Vec<crate::PodMetadata>,
@@ -55,6 +58,19 @@ fn is_default_wait(wait: &Duration) -> bool {
     *wait == WAIT_FOR_PODS
 }
 
+/// The DaemonSet of the collectors, each of which has the name of its node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Collectors {
+    /// The namespace of the DaemonSet.
+    pub namespace: String,
+    /// The name of the DaemonSet.
+    pub daemon_set: String,
+    /// Whether it selects every node that has Linux and no taint. Such a node then counts even without its pod.
+    #[serde(default)]
+    pub on_all_nodes: bool,
+}
+
 impl Default for Kubernetes {
     fn default() -> Kubernetes {
         Kubernetes {
@@ -62,6 +78,7 @@ impl Default for Kubernetes {
             kubeconfig: None,
             node: String::new(),
             namespaces: Vec::new(),
+            collectors: None,
             metadata: Vec::new(),
             attributes: PodAttributes::default(),
             wait_for_pods: WAIT_FOR_PODS,

@@ -98,7 +98,7 @@ pub use edge::{Congestion, EDGE_PORT, EdgeDestination, EdgeJoin, EdgeReceiver, E
 pub use file_version::FileVersion;
 pub use finding::{Finding, Findings, Severity};
 pub use ipc::no_break_space;
-pub use kubernetes::{AnnotatedPods, Api, Kubernetes, Monitors, is_namespace};
+pub use kubernetes::{AnnotatedPods, Api, Collectors, Kubernetes, Monitors, is_namespace};
 pub use kubernetes_job::{AttachMetadata, KubernetesJob, Role, RoleObjects, RoleSelector};
 pub use label_selector::LabelSelector;
 pub use load::{Loaded, Override, OverrideValue, Request, load, load_with_texts};

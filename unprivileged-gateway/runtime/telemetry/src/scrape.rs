@@ -11,8 +11,8 @@ use metrics::scrape::ScrapeCounts;
 use model::sort::CompactSort;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 /// The component ID that Alloy's dashboards expect.
@@ -55,11 +55,20 @@ pub struct Scrapes {
     failed: Mutex<BTreeMap<&'static str, u64>>,
     /// The failed pulls of each job of profiles.
     failed_pulls: Mutex<BTreeMap<Arc<str>, u64>>,
+    pull_targets: Mutex<Vec<Weak<PullTarget>>>,
     durations: OnceLock<Histogram>,
     fanout: OnceLock<Histogram>,
     /// The actual intervals, by configured interval in milliseconds.
     intervals: Mutex<BTreeMap<u64, Summary>>,
     pools: OnceLock<Box<dyn Fn() -> Pools + Send + Sync>>,
+}
+
+/// A target of a job of profiles. It counts for `bulkhead_profile_pull_up` until it is dropped.
+pub struct PullTarget {
+    job: Arc<str>,
+    /// The pod as `NAMESPACE/NAME`, or the address of any other target.
+    program: String,
+    is_up: AtomicBool,
 }
 
 /// Tracks the quantiles of recent values, and the sum and count of all values.
@@ -101,8 +110,33 @@ impl Scrapes {
         let _ = self.pools.set(Box::new(pools));
     }
 
-    pub fn profile_pulled(&self, job: &Arc<str>, has_failed: bool) {
-        *self.failed_pulls.lock().entry(job.clone()).or_default() += u64::from(has_failed);
+    pub fn add_pull_target(&self, job: Arc<str>, program: String) -> Arc<PullTarget> {
+        let target = Arc::new(PullTarget { job, program, is_up: AtomicBool::new(true) });
+        let mut all = self.pull_targets.lock();
+        all.retain(|other| other.strong_count() > 0);
+        all.push(Arc::downgrade(&target));
+        target
+    }
+
+    pub fn profile_pulled(&self, target: &PullTarget, has_failed: bool) {
+        target.is_up.store(!has_failed, Ordering::Relaxed);
+        *self.failed_pulls.lock().entry(target.job.clone()).or_default() += u64::from(has_failed);
+    }
+
+    fn pulled_programs(&self) -> Family {
+        let mut programs: BTreeMap<Labels, bool> = BTreeMap::new();
+        for target in self.pull_targets.lock().iter().filter_map(Weak::upgrade) {
+            let labels = vec![("scrape_job", target.job.to_string()), ("program", target.program.clone())];
+            *programs.entry(labels).or_default() |= target.is_up.load(Ordering::Relaxed);
+        }
+        let mut up = Family::gauge(
+            "bulkhead_profile_pull_up",
+            "1 if any target of a pod or an address has supplied its last profile, and 0 otherwise.",
+        );
+        for (labels, is_up) in programs {
+            up.count(labels, is_up.into());
+        }
+        up
     }
 
     fn pulls(&self) -> Family {
@@ -165,7 +199,7 @@ impl Scrapes {
         families.extend(self.pools());
         families.extend(self.intervals());
         families.extend(self.syncs());
-        families.push(self.pulls());
+        families.extend([self.pulls(), self.pulled_programs()]);
         families
     }
 

@@ -92,7 +92,10 @@ fn populated() -> (Telemetry, StatusSnapshot) {
         log_dropped: one("deleted"),
         ..ipc::Status::default()
     };
-    telemetry.scrapes().profile_pulled(&"profiles/cpu".into(), true);
+    let target = telemetry.scrapes().add_pull_target("profiles/cpu".into(), "shop/cart".into());
+    telemetry.scrapes().profile_pulled(&target, true);
+    // Its series ends when it is dropped.
+    std::mem::forget(target);
     telemetry.probe().connected(true);
     telemetry.probe().status([1; 16], &status);
     telemetry.probe().file_fault("/var/log/app.log", FileFault::Encoding);

@@ -143,7 +143,7 @@ pub(crate) fn of_kubernetes(pull: &Pull) -> Result<Vec<RoleJob>, RuleError> {
     let mut providers = Vec::new();
     for (name, job) in &pull.kubernetes {
         let templates = templates(pull, &format!("kubernetes/{name}"), &job.requested, &default_service())?;
-        providers.extend(templates.into_iter().map(|template| RoleJob::new(template, &job.objects)));
+        providers.extend(templates.into_iter().map(|template| RoleJob::of_profiles(template, &job.objects)));
     }
     Ok(providers)
 }

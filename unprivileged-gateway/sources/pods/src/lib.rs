@@ -11,6 +11,7 @@
 //! `kubernetes.metadata` selects.
 
 pub mod chosen;
+pub mod collectors;
 pub mod hop;
 mod index;
 pub mod meta_labels;

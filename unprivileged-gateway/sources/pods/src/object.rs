@@ -53,6 +53,18 @@ pub struct Pod {
     pub containers: Vec<Container>,
     /// The annotation `kubernetes.io/config.mirror`. The logs of a static pod are stored under it instead of the UID.
     pub mirror: Option<String>,
+    #[serde(skip)]
+    pub placement: Placement,
+}
+
+/// What a pod's rules for the scheduler say about its node.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Placement {
+    /// The node that a DaemonSet has created the pod for. It is known before the pod is scheduled.
+    pub wanted_node: Option<Arc<str>>,
+    /// Whether it tolerates a taint that would keep a plain DaemonSet away.
+    pub tolerates_taints: bool,
+    pub is_for_windows: bool,
 }
 
 /// The kubelet truncates a host name to the length of a DNS label.
@@ -62,6 +74,12 @@ impl Pod {
     /// Whether the pod has terminated. Its status may still show an address that it has released.
     pub fn has_ended(&self) -> bool {
         matches!(self.phase.as_str(), "Succeeded" | "Failed")
+    }
+
+    /// Whether the container at this position has ended for good.
+    pub fn has_finished(&self, container: usize) -> bool {
+        let container = &self.containers[container];
+        self.has_ended() || container.init && !container.is_sidecar && self.phase == "Running"
     }
 
     /// Whether the pod is on a node and has not reported its address yet. Its containers may already be running.

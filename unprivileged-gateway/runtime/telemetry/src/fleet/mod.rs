@@ -5,6 +5,7 @@
 //! nodes with four strings of [`TEXT_BYTES_MAX`] each.
 
 mod edges;
+mod unheard;
 
 use crate::exposition::Family;
 use api::{FleetNode, NODE_REPORT_INTERVAL, NodeReport, NodeState};
@@ -43,6 +44,7 @@ pub struct Fleet {
     own: Mutex<Option<NodeReport>>,
     nodes: Mutex<Nodes>,
     lost: Mutex<Lost>,
+    unheard: Mutex<unheard::Unheard>,
     /// The names of the silent nodes that have not been removed, each with whether that is certain.
     down: Mutex<BTreeMap<String, bool>>,
     /// Whether a node's name has been that of a machine, for each name that has been looked up.
@@ -222,7 +224,8 @@ impl Fleet {
     }
 
     pub fn has_nodes(&self) -> bool {
-        !self.nodes.lock().is_empty()
+        let has_reports = !self.nodes.lock().is_empty();
+        has_reports || !self.unheard(Instant::now()).is_empty()
     }
 
     pub fn is_down(&self, name: &str) -> bool {
@@ -232,7 +235,8 @@ impl Fleet {
     pub(crate) fn families(&self, now: Instant) -> Vec<Family> {
         let states: Vec<NodeState> = self.nodes(now).into_iter().map(|node| node.state).collect();
         let edges = self.edges(now);
-        if states.is_empty() {
+        let unheard = self.unheard(now);
+        if states.is_empty() && unheard.is_empty() {
             return Vec::new();
         }
         let mut nodes = Family::gauge("bulkhead_fleet_nodes", "Nodes that report to this gateway, by state.");
@@ -259,7 +263,9 @@ impl Fleet {
         let mut down = Family::gauge("bulkhead_fleet_node_down", "1 while a node is silent and has not been removed.");
         // An edge with a name of its own has its own series.
         let edge_nodes: BTreeSet<&String> = edges.iter().map(|edge| &edge.report.name).collect();
-        for name in self.down.lock().keys().filter(|name| !edge_nodes.contains(name)).take(LOST_SERIES_MAX) {
+        for name in
+            self.down.lock().keys().chain(&unheard).filter(|name| !edge_nodes.contains(name)).take(LOST_SERIES_MAX)
+        {
             down.count(vec![("node", name.clone())], 1);
         }
         [nodes, total, backlog, down].into_iter().chain(edges::families(&edges)).collect()

@@ -240,11 +240,23 @@ pub(crate) struct RoleJob {
     query: Result<RoleQuery, String>,
     cache: RelabelCache,
     last: Option<Arc<Job>>,
+    /// Prometheus keeps the targets of containers that have ended, so only jobs of profiles omit them.
+    omits_finished: bool,
 }
 
 impl RoleJob {
+    pub(crate) fn of_profiles(template: JobTemplate, objects: &RoleObjects) -> RoleJob {
+        RoleJob { omits_finished: true, ..RoleJob::new(template, objects) }
+    }
+
     pub(crate) fn new(template: JobTemplate, objects: &RoleObjects) -> RoleJob {
-        RoleJob { template, query: RoleQuery::of_objects(objects), cache: RelabelCache::default(), last: None }
+        RoleJob {
+            template,
+            query: RoleQuery::of_objects(objects),
+            cache: RelabelCache::default(),
+            last: None,
+            omits_finished: false,
+        }
     }
 }
 
@@ -262,7 +274,10 @@ impl Provider for RoleJob {
     }
 
     fn jobs(&mut self, inputs: &Inputs<'_>) -> Jobs {
-        let found = self.query.as_ref().map(|query| query.targets(inputs.caches)).unwrap_or_default();
+        let mut found = self.query.as_ref().map(|query| query.targets(inputs.caches)).unwrap_or_default();
+        if self.omits_finished {
+            found.retain(|target| !matches!(target, Found::Pod(port) if port.pod.has_finished(port.container)));
+        }
         let job = self.template.relabel(found, &mut self.cache);
         let job = match &self.query {
             Ok(query) => job.with_problem(query.refusal(inputs.caches)).explained(|| query.nothing_found()),

@@ -9,6 +9,7 @@ mod endpoints;
 mod ingress;
 mod monitor;
 mod node;
+mod placement;
 mod pod;
 mod raw;
 mod related;

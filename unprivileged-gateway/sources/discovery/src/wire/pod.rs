@@ -1,5 +1,6 @@
 //! Parses pods.
 
+use super::placement::{Affinity, NodeSelector, Toleration, placement};
 use super::{Kind, ObjectMetadata, absent, protocol};
 use pods::object::{Container, ContainerPort, Pod};
 use serde::Deserialize;
@@ -27,6 +28,12 @@ struct PodSpec {
     host_network: bool,
     #[serde(deserialize_with = "absent")]
     hostname: String,
+    #[serde(deserialize_with = "absent")]
+    tolerations: Vec<Toleration>,
+    #[serde(deserialize_with = "absent")]
+    node_selector: NodeSelector,
+    #[serde(deserialize_with = "absent")]
+    affinity: Affinity,
     #[serde(deserialize_with = "absent")]
     init_containers: Vec<ContainerWire>,
     #[serde(deserialize_with = "absent")]
@@ -150,6 +157,7 @@ impl Kind for Pods {
         containers
             .extend(spec.containers.into_iter().map(|wire| container(wire, false, &mut status.container_statuses)));
         Pod {
+            placement: placement(&spec.tolerations, &spec.node_selector, &spec.affinity),
             node: spec.node_name,
             host_network: spec.host_network,
             hostname: spec.hostname,

@@ -10,8 +10,10 @@ use discovery::profile_jobs::Profile;
 use model::envelope::{FrameKind, IntakeMetadata};
 use model::signal::Signal;
 use pprof::PreviousProfile;
+use std::sync::Arc;
 use store::intake::{IncomingFrame, Intake};
 use telemetry::Telemetry;
+use telemetry::scrape::PullTarget;
 use telemetry::source::Source;
 
 /// Fetches profiles into the WAL.
@@ -27,6 +29,16 @@ pub(crate) struct PullState {
     connection: TargetConnection,
     before: PreviousProfile,
     is_failing: bool,
+    counted: Option<Arc<PullTarget>>,
+}
+
+/// Returns the name that all targets of one pod share, because usually only one of its ports serves profiles.
+fn program(target: &Target) -> String {
+    let found = target.discovered.labels();
+    match (found.get("__meta_kubernetes_namespace"), found.get("__meta_kubernetes_pod_name")) {
+        (_, "") => target.address.to_string(),
+        (namespace, pod) => format!("{namespace}/{pod}"),
+    }
 }
 
 impl<I: Intake> TargetTask for Puller<I> {
@@ -38,7 +50,10 @@ impl<I: Intake> TargetTask for Puller<I> {
 
         // Unlike a scrape, a pull has no series `up` that would show its failure.
         let error = if let Err(ScrapeFailure::Target(error)) = &result { Some(error) } else { None };
-        self.telemetry.scrapes().profile_pulled(&watched.job, error.is_some());
+        let scrapes = self.telemetry.scrapes();
+        let counted =
+            state.counted.get_or_insert_with(|| scrapes.add_pull_target(watched.job.clone(), program(&watched.target)));
+        scrapes.profile_pulled(counted, error.is_some());
         if let Some(error) = error.filter(|_| !state.is_failing) {
             tracing::warn!(job = &*watched.job, url = watched.target.masked_url(), error, "cannot fetch a profile");
         }

@@ -125,7 +125,17 @@ impl ContainerRelabel {
         if let Origin::Container(pod, _) = origin {
             labels.extend(self.labels_of_objects(pod));
         }
-        self.apply(&labels, origin, |_| is_decided)
+        let mut after = self.apply(&labels, origin, |_| is_decided)?;
+
+        // Without a pod, a rule that joins meta labels leaves only its separators.
+        let default = labels.into_iter().find(|(name, _)| name == "service_name");
+        if let Some((name, default)) = default
+            && let Some((_, service)) = after.iter_mut().find(|(other, _)| *other == name)
+            && !service.contains(char::is_alphanumeric)
+        {
+            *service = default;
+        }
+        Some(after)
     }
 
     /// Returns the labels of a log file, or `None` if its lines are dropped.

@@ -1,0 +1,64 @@
+//! Finds the nodes that should have a collector, from the pods alone.
+//!
+//! Limitation: if the DaemonSet has not created a node's pod, that node is found only if it has no taint, and the
+//! DaemonSet no selector.
+
+use crate::object::Pod;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// Returns the nodes for the pods of a DaemonSet. `on_all_nodes` says that it selects all nodes with Linux.
+pub fn expected_nodes(pods: &[Arc<Pod>], namespace: &str, daemon_set: &str, on_all_nodes: bool) -> BTreeSet<Arc<str>> {
+    let controller = Some(("DaemonSet".to_owned(), daemon_set.to_owned()));
+    let mut nodes = BTreeSet::new();
+    for pod in pods {
+        if pod.controller == controller && *pod.meta.key.namespace == *namespace {
+            nodes.insert(pod.placement.wanted_node.as_ref().unwrap_or(&pod.node).clone());
+        } else if on_all_nodes && shows_untainted_node(pod) {
+            nodes.insert(pod.node.clone());
+        }
+    }
+    for pod in pods.iter().filter(|pod| pod.placement.is_for_windows) {
+        nodes.remove(&pod.node);
+    }
+    nodes.remove("");
+    nodes
+}
+
+/// A static pod runs whatever taints its node has.
+fn shows_untainted_node(pod: &Pod) -> bool {
+    !pod.placement.tolerates_taints && pod.mirror.is_none() && !pod.has_ended()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn on(node: &str, change: fn(&mut Pod)) -> Arc<Pod> {
+        let mut pod = Pod { node: node.into(), ..crate::sample("a", "") };
+        change(&mut pod);
+        Arc::new(pod)
+    }
+
+    #[test]
+    fn a_node_is_expected_only_if_the_collector_could_run_there() {
+        let pods = [
+            on("crashing", |pod| pod.controller = Some(("DaemonSet".into(), "agent".into()))),
+            on("", |pod| {
+                pod.controller = Some(("DaemonSet".into(), "agent".into()));
+                pod.placement.wanted_node = Some("full".into());
+            }),
+            on("", |_| {}),
+            on("plain", |_| {}),
+            on("tainted", |pod| pod.placement.tolerates_taints = true),
+            on("control-plane", |pod| pod.mirror = Some("1".into())),
+            on("windows", |pod| pod.placement.is_for_windows = true),
+            on("windows", |_| {}),
+        ];
+        let expected = |namespace, on_all| Vec::from_iter(expected_nodes(&pods, namespace, "agent", on_all)).join(" ");
+
+        assert_eq!(expected("shop", true), "crashing full plain");
+        assert_eq!(expected("shop", false), "crashing full");
+        assert_eq!(expected("other", false), "");
+    }
+}
