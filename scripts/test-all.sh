@@ -15,7 +15,7 @@ mapfile -t STEPS < <(
     printf '%s\n' lint test
     scripts/test-slow.sh --list
     printf '%s\n' alerts advisories packages manual instructions response-times helm-3 prometheus-3 differential \
-        browser languages machine real sabotage edges weeks tenants
+        connections browser languages machine real sabotage edges weeks tenants
     seq -f simulator-%g "$SIMULATOR_PARTS"
     seq -f cluster-%g "$CLUSTER_PARTS"
     echo nix
@@ -75,6 +75,15 @@ differential() {
         python3 -B -m differential "$BULKHEAD_BIN_DIR/gateway" "$BULKHEAD_PROMETHEUS_3"
 }
 
+# Runs converted chains of components, and compares their records with those of the old programs or of their models.
+connections() {
+    provide_or_skip BULKHEAD_PROMETHEUS_3 prometheus_3 prometheus
+    provide_or_skip BULKHEAD_OTELCOL_CONNECTIONS_BIN otelcol otelcol-connections
+    need journalctl systemd "reading a journal" && need_journal_remote || return 1
+    cd unprivileged-gateway/tests/real && python3 -B -m connections \
+        "$BULKHEAD_BIN_DIR/gateway" "$BULKHEAD_OTELCOL_CONNECTIONS_BIN" "$BULKHEAD_PROMETHEUS_3"
+}
+
 # Profiles a program in each language. The probe's user cannot enter a directory such as /root, so the test gets a copy
 # of the .NET runtime from the target directory.
 languages() {
@@ -128,7 +137,7 @@ run_check() {
 
 run_check_of_programs() {
     case $1 in
-    packages | manual | instructions | differential | languages) "$1" ;;
+    packages | manual | instructions | differential | connections | languages) "$1" ;;
     response-times) BULKHEAD_ALONE=1 scenarios_with timed ;;
     helm-3) provide_or_skip BULKHEAD_HELM_3 helm_3 && helm/tests/run.sh ;;
     prometheus-3)

@@ -37,6 +37,7 @@ PLACES=3
 enqueue_programs "$SCENARIOS" --test-threads "$SCENARIO_THREADS"
 enqueue_programs "$CRATES"
 enqueue "stored directories of each release" stored_directories
+enqueue "table of verified connections" env -C unprivileged-gateway/tests/real python3 -B -m connections --table
 enqueue "runner of the tests" python3 -B scripts/test_steps.py
 
 mapfile -t slow_steps < <(scripts/test-slow.sh --list)

@@ -1,0 +1,1 @@
+"""The differential test that earns the converter's table of verified connections."""
