@@ -29,16 +29,19 @@ ELSEWHERE = {
 }
 # A chain is left out for a signal if one of these expressions is found in `SIGNAL NAME`. `--left-out` runs those.
 LEFT_OUT = {
-    r"(resource|filter|transform) > \S*k8sattributes": "The earlier processor already sees the attributes of the pod.",
+    "sampler > connector": "The report names the additional series, but the case cannot tell them from the others.",
+    r"(resource|filter|transform|sampling) > \S*k8sattributes": "The earlier step already sees the names of the pod.",
     "otelcol.processor.transform .*spanmetrics": "The statements are not applied.",
     "otelcol.processor.(attributes|resourcedetection|tail|probab).*spanmetrics": "The processor is reported as lost.",
-    r"tail_sampling > \S*(attributes|transform|resource)": "The policies already see what the later processor sets.",
+    r"tail_sampling > \S*tail_sampling": "A second sampler is reported as lost.",
+    "receiver.prometheus > processor.resource": "Attributes of the resource become attributes of each point.",
     "journal.* > loki.relabel|promtail.journal": "A constant label becomes metadata, and a copy of `job` is missing.",
     "file > loki.process > loki.relabel": "If a pod's lines have no `job`, a rule reads NAMESPACE/CONTAINER.",
     "(discovery.relabel > ){2}.*loki.relabel": "A constant does not replace the label that a target has.",
 }
 INSTANCE = Reported("senders without `service.instance.id` get the label `instance`", "instance")
 EXTRACTED = Reported("the extracted values are labels of every stream and series", "team", "tills_")
+SAMPLED_LAST = Reported("its policies see the spans as the processors after it have left them", ".*", '"c4"')
 COUNTED = Reported("it also counts the spans that are filtered out or not sampled", "@value")
 
 
@@ -96,9 +99,11 @@ def pipelines(s: Syntax) -> Iterator[Chain]:
         yield from ([s.otlp(), step, s.batch(), *end] for step in s.processors(1))
     yield [replace(s.otlp(), feed="anonymous", reported=(INSTANCE,)), *series]
     for step in s.batch(), *s.processors(1):
-        drops = step.kind.endswith(("filter", "sampling", "sampler"))
+        drops = step.kind.endswith(("filter", "sampling"))
         yield [s.otlp(), replace(step, reported=step.reported + (COUNTED,) * drops), s.spanmetrics(), *series]
     for first, second in product(s.processors(1), s.processors(2)):
+        if re.search("tail_sampling .*(attributes|transform|resource)", f"{first.kind} {second.kind}"):
+            first = replace(first, reported=(SAMPLED_LAST,))
         if first.kind != second.kind or first.settings != second.settings:
             yield [s.otlp(), first, second, s.otlphttp()]
     yield [s.otlp(), replace(s.k8sattributes(2), reported=(EXTRACTED,)), *series]

@@ -16,6 +16,8 @@ from .modelled import ADDRESS, EVERY, EXTERNAL, TARGET, TENANT
 CONTEXTS = {"log": "log", "metric": "datapoint", "trace": "span"}
 HTTP = {"endpoint": "http://@backend@", "headers": TENANT}
 RECORDER = ("exporter.otlphttp", HTTP)
+# The two hashes decide differently on the traces whose IDs begin like this, and alike on the others.
+DISPUTED = '"traces/1": "(0548|2c4a|8b20|8fa7|a343|b61c|d3d7|f05a)'
 REPORTED = {
     "receiver.filelog": (
         Unreported("no scope and no observed time", "scope/.*|@observed"),
@@ -30,7 +32,7 @@ REPORTED = {
         Unreported("no description and unit", "metrics/2|@unit", '"(up|scrape_.*)"'),
     ),
     "processor.probabilistic_sampler": (
-        Reported("traces are sampled by a different hash of their ID", ""),
+        Reported("traces are sampled by a different hash of their ID", ".*", DISPUTED),
         Unreported("no threshold in `tracestate`", "@state"),
     ),
     "connector.spanmetrics": (
@@ -130,9 +132,7 @@ class Syntax:
         return replace(part, real=("processor.resource", {"attributes": actions}))
 
     def probabilistic_sampler(self, n: int) -> Part:
-        """The oracle gets the mode that chooses the same traces as the gateway's hash."""
-        kind, half = "processor.probabilistic_sampler", {"sampling_percentage": 50}
-        return replace(self.part(kind, half, signals=("traces",)), real=(kind, {**half, "mode": "proportional"}))
+        return self.part("processor.probabilistic_sampler", {"sampling_percentage": 50}, signals=("traces",))
 
     def tail_sampling(self, n: int) -> Part:
         def among(key: str, *values: str) -> Json:

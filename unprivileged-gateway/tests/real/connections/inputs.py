@@ -89,8 +89,9 @@ def append(values: Values, name: str, *lines: str) -> None:
 
 
 def pods(values: Values) -> None:
-    for pod in PODS:
-        append(values, pod.log, *(f"{STAMP} stderr F {line}" for line in LINES))
+    """Each file begins with another line, because the Collector takes files with the same beginning for copies."""
+    for at, pod in enumerate(PODS):
+        append(values, pod.log, *(f"{STAMP} stderr F {line}" for line in LINES[at:] + LINES[:at]))
 
 
 def files(values: Values) -> None:

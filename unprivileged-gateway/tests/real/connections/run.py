@@ -89,7 +89,9 @@ class Side:
             return self.has_scraped_twice()
         records = [one for one in arrived(self.backend) if not is_marker(one) and metric_name(one) != "target_info"]
         pods = {one.get("resource/k8s.pod.uid") for one in records}
-        return len(pods) == len(PODS) if self.case.feed == "pods" else bool(records)
+        # A filter drops the last pod.
+        wanted = len(PODS) - ("filter" in self.case.name)
+        return len(pods) == wanted if self.case.feed == "pods" else bool(records)
 
     def start_collector(self, config: Json) -> Process:
         file = self.write("collector.yaml", json.dumps(config))
