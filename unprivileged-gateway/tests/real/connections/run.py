@@ -40,8 +40,9 @@ def metric_name(record: Record) -> str:
 
 
 def is_marker(record: Record) -> bool:
-    """Returns whether this is a stale marker, or the 0 with which a counter of spans begins."""
-    return math.isnan(value := record.get("@value", 0)) or ("calls" in metric_name(record) and not value)
+    """Returns whether this is a stale marker, the first 0 of a counter of spans, or a scrape that has timed out."""
+    value = record.get("@value", 0)
+    return math.isnan(value) or bool(not value and re.search("calls|^up$|^scrape_samples", metric_name(record)))
 
 
 def describe(expected: Counter[str], found: Counter[str]) -> str:
@@ -80,7 +81,7 @@ class Side:
             SENT[self.case.feed](self.values)
 
     def has_scraped_twice(self) -> bool:
-        counts = Counter(str(one) for one in arrived(self.backend) if metric_name(one) == "up")
+        counts = Counter(str(one) for one in arrived(self.backend) if metric_name(one) == "up" and not is_marker(one))
         return min(counts.values(), default=0) >= 2
 
     def has_read_all(self) -> bool:
