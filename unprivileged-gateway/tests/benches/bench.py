@@ -19,10 +19,12 @@ import sys
 import time
 from argparse import ArgumentParser, Namespace
 from collections.abc import Callable
+from dataclasses import replace
 from itertools import product
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+import cluster_loads
 import cores
 import edge
 import lanes
@@ -42,7 +44,7 @@ from far import far
 from reading import calibrate
 from report import OUT, ROOT, identity, machine, markdown
 from scraping import scrapers, scraping
-from stage import SHARED_TMP, SUT_CORE, VARIANTS, Row, Stage, System, collectors
+from stage import EARLIER, SHARED_TMP, SUT_CORE, VARIANTS, Row, Stage, System, collectors
 from testkit.checks import Failed, expect
 from testkit.process import output
 
@@ -51,7 +53,7 @@ DRIFT_MAX = 0.05
 FOREIGN_LOAD_MAX = 0.3
 LANES = [*lanes.LOADS, "kill", "backlog", "pod-logs", "records", "syslog", "push", "where", "spans", "ottl"]
 LANES += ["sampling", "log-metrics", "cores", "stall", "small-disk", "parse", "scrape", "hop", "far", "search"]
-LANES += ["pages", "edge"]
+LANES += ["pages", "edge", *cluster_loads.LOADS, "waiting"]
 
 
 class Bench:
@@ -127,7 +129,14 @@ class Bench:
         products = [system for system in installed if system.kind != "twin" and system.name not in VARIANTS]
         gateway, rounds = products[0], range(1, settings.rounds + 1)
         builds = [system for system in products if system.kind == "ours"]
+        in_cluster = [system for system in products if system.name in ("bulkhead", EARLIER, "otelcol")]
         match lane:
+            case _ if lane in cluster_loads.LOADS:
+                for round, system in product(rounds, in_cluster):
+                    self.once(lane, system, cluster_loads.measure, cluster_loads.LOADS[lane], round=round)
+            case "waiting":
+                for round, system in product(rounds, [*in_cluster, replace(gateway, name=cluster_loads.NO_WINDOW)]):
+                    self.once(lane, system, cluster_loads.measure_waiting, round=round)
             case "kill" | "stall":
                 for system in products:
                     self.once(lane, system, lanes.kill if lane == "kill" else lanes.stall)

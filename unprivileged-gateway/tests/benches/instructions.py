@@ -1,10 +1,13 @@
 #!/usr/bin/env python3
-"""Fails if a log record takes a fifth more instructions than are recorded here.
+"""Fails if a record takes a fifth more instructions than are recorded here.
 
 Callgrind counts them, which needs no hardware counter and does not depend on the machine's load. The counts are those
 of the `ci` profile on x86-64. Another compiler version changes them by a few per cent. The count `installed` is that of
 a whole gateway with the package's settings, so it includes the local view and the index. It varies by about a tenth,
-because timers decide how much is synced and sent at a time.
+because timers decide how much is synced and sent at a time. The counts `pods*` are those of a whole gateway with the
+requests and settings of these scenarios, but without pauses between the requests, so they miss the cost of waking up.
+
+Usage: instructions.py BIN_DIR [COUNT...]. The default is every count in RECORDED.
 """
 
 import json
@@ -12,8 +15,11 @@ import platform
 import signal
 import sys
 import tempfile
+from contextlib import ExitStack
+from dataclasses import replace
 from pathlib import Path
 
+from cluster_loads import LOADS, Api, Load, chart_sections, expect_pods_found
 from stage import as_installed
 from testkit.checks import wait_for
 from testkit.net import free_address
@@ -27,6 +33,9 @@ ALLOWED = 1.2
 RECORDS = 3 * 8 * 1000
 # The difference between two runs of the gateway with these numbers of records omits its start and its shutdown.
 FEW_RECORDS, MANY_RECORDS = 2_000, 102_000
+# With small requests, each pod sends several, so that the cost of connecting is a small part.
+POD_RECORDS_MIN = 8_000
+WARM_UP_BATCH = 12
 
 
 def total(profile: Path) -> int:
@@ -69,7 +78,42 @@ def count_gateway(bin_dir: Path, offered: int) -> tuple[int, int]:
         return total(directory / "profile"), records
 
 
+def count_pods(bin_dir: Path, load: Load) -> float:
+    """Counting begins after a small request from each pod has filled the caches."""
+    with ExitStack() as stack:
+        directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        loadgen, grpc = bin_dir / "loadgen", free_address()
+        sink = stack.enter_context(Sink(loadgen, directory)).start().wait_ready()
+        api = stack.enter_context(Api(loadgen, directory, load)).start().wait_ready()
+        # The number of scrapes would depend on the machine's speed.
+        sections = chart_sections(load, directory / "data", grpc, api, sink) | {"scrape": None}
+        gateway = stack.enter_context(Gateway(bin_dir / "gateway", directory / "gateway", **sections))
+        pipes, profile = f"--vgdb-prefix={directory}/vgdb", f"--callgrind-out-file={directory}/profile"
+        gateway.start("valgrind", "-q", "--tool=callgrind", "--instr-atstart=no", pipes, profile).wait_ready(300)
+        readers = "view/local", *(f"{kind}/sink" for kind in sections["send"])
+
+        def send(load: Load, offered: int, earlier: int) -> int:
+            flags = f"--endpoint grpc://{grpc} {load.flags} --saturate --duration 500 --timeout 500 --records {offered}"
+            summary = json.loads(output(loadgen, "run", *flags.split(), "--first-sender", earlier))
+            records = int(summary["acked"])
+
+            def is_done() -> bool:
+                return all(gateway.counts(reader)[0] >= earlier + records for reader in readers)
+
+            wait_for("the delivery and the view", is_done, 600, interval=2)
+            return records
+
+        earlier = send(replace(load, batch=WARM_UP_BATCH), WARM_UP_BATCH * load.pods, 0)
+        output("vgdb", pipes, "instrumentation", "on")
+        records = send(load, max(POD_RECORDS_MIN, load.pods * load.batch), earlier)
+        output("vgdb", pipes, "dump")
+        expect_pods_found(gateway, earlier // WARM_UP_BATCH + records // load.batch)
+        return total(directory / "profile.1") / records
+
+
 def count(bin_dir: Path, name: str) -> float:
+    if name in LOADS:
+        return count_pods(bin_dir, LOADS[name])
     if name != "installed":
         return count_function(bin_dir / "examples/transcode_bench", name)
 
@@ -81,15 +125,19 @@ def main() -> int:
     if platform.machine() != "x86_64":
         print("SKIP instructions: they are recorded for x86-64 only")
         return 0
-    failed = 0
-    for function, recorded in RECORDED.items():
+    failed, selected = 0, sys.argv[2:] or list(RECORDED)
+    for function in selected:
         counted = count(Path(sys.argv[1]).absolute(), function)
+        if (recorded := RECORDED.get(function)) is None:
+            failed += 1
+            print(f"{function}: {counted:.0f} instructions per record ... FAILED; add it to RECORDED in {__file__}")
+            continue
         # A much lower count means that work has moved out of the function, or that RECORDED is out of date.
         is_ok = recorded / 2 <= counted <= recorded * ALLOWED
         failed += not is_ok
         advice = "ok" if is_ok else f"FAILED; if that is intended, change RECORDED in {__file__}"
         print(f"{function}: {counted:.0f} instructions per record, recorded {recorded} ... {advice}")
-    print(f"{len(RECORDED) - failed} passed, {failed} failed")
+    print(f"{len(selected) - failed} passed, {failed} failed")
     return failed
 
 

@@ -30,7 +30,13 @@ LOADS = {
 STEADY = "--batch 100 --rate 20000 --connections 4 --in-flight 16"
 
 
-def validate(stage: Stage, summary: Json, verdict: Json, may_refuse: bool = False) -> Row:
+def validate(
+    stage: Stage,
+    summary: Json,
+    verdict: Json,
+    may_refuse: bool = False,
+    decoded_bytes: tuple[int, int] = DECODED_BYTES_PER_LINE,
+) -> Row:
     """Checks the conditions of a valid round, and returns the figures that all scenarios report."""
     expect(not summary["calls_broken"] + summary["connects_failed"], f"requests failed: {summary['broken_by_reason']}")
     expect(may_refuse or not summary["calls_refused"], f"requests were refused: {summary['refusals_by_code']}")
@@ -41,7 +47,7 @@ def validate(stage: Stage, summary: Json, verdict: Json, may_refuse: bool = Fals
     expect(verdict["unique_at_sink"], "no record arrived")
     listener = next(one for one in stage.sink.get("/report").json()["doors"].values() if one["records"])
     decoded = listener["decoded_bytes"] / listener["records"]
-    expect(DECODED_BYTES_PER_LINE[0] <= decoded <= DECODED_BYTES_PER_LINE[1], f"lines have {decoded:.0f} bytes")
+    expect(decoded_bytes[0] <= decoded <= decoded_bytes[1], f"lines have {decoded:.0f} bytes")
     return {
         **verdict,
         **{f"ack_{key}_ms": summary["acked_latency_us"][key] / 1e3 for key in ("p50", "p99", "max")},

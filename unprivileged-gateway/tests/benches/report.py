@@ -13,6 +13,7 @@ from pathlib import Path
 from shutil import which
 from statistics import median
 
+import cluster_loads
 import edge
 import log_metrics
 import sampling
@@ -31,7 +32,7 @@ THROUGHPUT = {
     "system": "{system}",
     "when acknowledged": "{durability}",
     "CPU-s/M": "{cpu_s_per_m:.3f} ({min_cost:.3f}-{max_cost:.3f})",
-    "bulkhead / system": "{ratio}",
+    "bulkhead / system": "{ratio} {ratio_range}",
     "records/s per core": "{per_core:,.0f}",
     "idle, peak MiB (anon)": "{idle_mib:.0f}, {VmHWM:.0f} ({RssAnon:.0f})",
     "acked/s": "{acked_per_s:,.0f}",
@@ -39,6 +40,20 @@ THROUGHPUT = {
     "ack p99 ms": "{ack_p99_ms:.1f}",
     "bytes per line: disk / sent": "{disk_per_line:.0f} / {wire_bytes_per_line:.0f}",
     "KiB per request to the backend": "{kib_per_request:,.0f}",
+}
+CLUSTER = {
+    "load": "{load}",
+    "system": "{system}",
+    "CPU-s/M": "{cpu_s_per_m:.2f} ({min_cost:.2f}-{max_cost:.2f})",
+    "bulkhead / system": "{ratio} {ratio_range}",
+    "peak MiB (anon)": "{VmHWM:.0f} ({RssAnon:.0f})",
+    "ack p50 / p99 ms": "{ack_p50_ms:.1f} / {ack_p99_ms:.1f}",
+    "lost": "{lost:.0f}",
+}
+WAITING = {
+    "system": "{system}",
+    "requests/s": "{acked_per_s:,.0f} ({min_rate:,.0f}-{max_rate:,.0f})",
+    **{title: CLUSTER[title] for title in ("ack p50 / p99 ms", "CPU-s/M", "peak MiB (anon)", "lost")},
 }
 POD_LOGS = {
     "system": "{system}",
@@ -196,7 +211,14 @@ def system_rows(rows: list[Row]) -> Iterator[Row]:
         costs = [one["cpu_s_per_m"] for one in rounds]
         relative = [ours[one["round"]] / one["cpu_s_per_m"] for one in rounds if one["round"] in ours]
         ratio = f"{median(relative):.2f}" if relative else ""
-        yield row | {"min_cost": min(costs), "max_cost": max(costs), "ratio": ratio}
+        spread = f"({min(relative):.2f}-{max(relative):.2f})" if relative and row["system"] != "bulkhead" else ""
+        yield row | {"min_cost": min(costs), "max_cost": max(costs), "ratio": ratio, "ratio_range": spread}
+
+
+def waiting_rows(rows: list[Row]) -> Iterator[Row]:
+    for row in system_rows(rows):
+        rates = [one["acked_per_s"] for one in rows if one["system"] == row["system"]]
+        yield row | {"min_rate": min(rates), "max_rate": max(rates)}
 
 
 def throughput_rows(rows: list[Row]) -> Iterator[Row]:
@@ -275,6 +297,13 @@ def markdown(info: Row, settings: Namespace, rows: list[Row], invalid: list[Row]
         lines += ["", "**This was a smoke test of the benchmark. Its figures are meaningless.**"]
     for lane, (title, *_) in LOADS.items():
         lines += table(title.format(batch=settings.batch), THROUGHPUT, throughput_rows(rows_of(lane)))
+    by_load = [row for lane in cluster_loads.LOADS for row in system_rows(rows_of(lane))]
+    lines += table("Pods with Java agents, and the chart's settings", CLUSTER, by_load)
+    costs = {row["lane"]: row["cpu_s_per_m"] for row in by_load if row["system"] == "bulkhead"}
+    if {"pods", "pods-2000"} <= costs.keys():
+        growth = costs["pods-2000"] / costs["pods"]
+        lines += ["", f"With 2,000 pods, a record costs bulkhead {growth:.2f} times as much as with 200."]
+    lines += table(cluster_loads.WAITING.title, WAITING, waiting_rows(rows_of("waiting")))
     for lane, (title, columns) in PLAIN_TABLES.items():
         lines += table(title.format(**vars(settings)), columns, rows_of(lane))
     by_size = (row for _, rounds in medians(rows_of("pod-logs"), "rotate_mib") for row in system_rows(rounds))

@@ -126,7 +126,7 @@ class Stage(ExitStack):
     def start(self, process: P, core: int | str, *wrapper: object) -> P:
         process.stop_signal = signal.SIGTERM
         self.enter_context(process)
-        return process.start(*wrapper, "taskset", "-c", core, "env", "GOMAXPROCS=1")
+        return process.start(*wrapper, "taskset", "-c", core, "env", f"GOMAXPROCS={len(str(core).split(','))}")
 
     def start_sink(self, *flags: str) -> Sink:
         self.sink = self.start(Sink(self.loadgen, self.directory, *flags), LOAD_CORE).wait_ready()

@@ -25,6 +25,7 @@ pub mod verify;
 pub mod wire;
 
 mod connection;
+mod java_agent;
 mod server;
 
 use serde::{Deserialize, Serialize};

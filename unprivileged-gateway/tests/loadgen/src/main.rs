@@ -150,6 +150,11 @@ struct RunArgs {
     /// Connect from 127.0.0.1, 127.0.0.2 and so on, so that the gateway sees each connection as a separate sender.
     #[arg(long)]
     own_addresses: bool,
+    /// Send as this many pods of `loadgen kube --sending-pods`, which take turns. Each has its own address and
+    /// connection, one request in flight, and records like those of a Java agent.
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..=4_000))]
+    #[arg(conflicts_with_all = ["connections", "own_addresses", "in_flight", "body_bytes", "calls"])]
+    pods: Option<u16>,
     /// The maximum number of concurrent requests per connection (gRPC only).
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..=1_024))]
     in_flight: u16,
@@ -220,6 +225,9 @@ struct KubeArgs {
     /// Generate this many running pods, with one service for every ten.
     #[arg(long, default_value_t = 0)]
     pods: usize,
+    /// Generate this many running pods with the loopback addresses of `loadgen run --pods`.
+    #[arg(long, default_value_t = 0, conflicts_with = "pods")]
+    sending_pods: u16,
     /// Install the CustomResourceDefinitions of ServiceMonitor, PodMonitor, Probe and ScrapeConfig.
     #[arg(long)]
     monitors: bool,
@@ -385,6 +393,7 @@ async fn kube_command(args: KubeArgs) -> ExitCode {
             Err(e) => return failed(2, &e),
         }
     }
+    objects.extend((0..args.sending_pods.into()).map(kube::generate::sending_pod));
     objects.extend((0..args.pods).map(kube::generate::pod));
     objects.extend((0..args.pods / kube::generate::PODS_PER_SERVICE).flat_map(kube::generate::service));
     let options = kube::Options { listen: args.listen, ..kube::Options::default() };
@@ -423,7 +432,8 @@ async fn run_command(args: RunArgs) -> ExitCode {
         has_calls: args.calls,
         service: None,
         rate: args.rate,
-        connections: usize::from(args.connections),
+        connections: usize::from(args.pods.unwrap_or(args.connections)),
+        as_pods: args.pods.is_some(),
         own_addresses: args.own_addresses,
         in_flight: usize::from(args.in_flight),
         duration: Duration::from_secs_f64(args.duration.min(1e6)),

@@ -5,6 +5,8 @@
 //! requests are in flight. Beyond that the schedule slips, which the summary reports as `late`.
 
 use crate::connection::{Connection, Target};
+use crate::java_agent::Agent;
+use crate::kube::generate::loopback_address;
 use crate::payload::{Shape, Template, VARIANTS};
 use crate::send_log::{self, Outcome, Writer};
 use crate::summary::{Latency, Second, Summary};
@@ -46,6 +48,8 @@ pub struct Options {
     pub connections: usize,
     /// Whether each connection uses a separate loopback address, like connections from different pods.
     pub own_addresses: bool,
+    /// Whether each connection is a [`crate::kube::generate::sending_pod`] with a Java agent. The pods take turns.
+    pub as_pods: bool,
     /// The maximum number of concurrent requests per connection. HTTP/1.1 always has one.
     pub in_flight: usize,
     pub duration: Duration,
@@ -101,6 +105,7 @@ impl Options {
             rate: None,
             connections: 2,
             own_addresses: false,
+            as_pods: false,
             in_flight: 4,
             duration: Duration::from_secs(10),
             records: None,
@@ -134,7 +139,8 @@ struct RunContext {
 /// Sends load until the duration or the number of records is reached, or `stop` becomes true. Fails if the ledger
 /// cannot be written.
 pub async fn run(options: Options, stop: watch::Receiver<bool>) -> io::Result<Summary> {
-    let in_flight = if options.endpoint.protocol == Protocol::Http { 1 } else { options.in_flight.max(1) };
+    let in_flight =
+        if options.endpoint.protocol == Protocol::Http || options.as_pods { 1 } else { options.in_flight.max(1) };
     let templates_per_worker = (VARIANTS / (options.connections * in_flight).max(1)).max(1);
     let shape = Shape {
         signal: options.signal,
@@ -144,26 +150,40 @@ pub async fn run(options: Options, stop: watch::Receiver<bool>) -> io::Result<Su
         service: options.service,
     };
     // The templates are built before the clock starts, since on a slow machine this takes as long as a short run.
-    let templates: Vec<Template> = (0..VARIANTS).map(|variant| Template::build(shape, variant)).collect();
+    let variants = if options.as_pods { 0 } else { VARIANTS };
+    let templates: Vec<Template> = (0..variants).map(|variant| Template::build(shape, variant)).collect();
+    let gap_ns = options.rate.map_or(0, |rate| (1e9 * shape.batch as f64 / rate) as u64);
     let shared = Arc::new(RunContext::new(options, stop)?);
     let o = &shared.options;
     let mut workers = tokio::task::JoinSet::new();
+    // A connection stays open until the run ends, even after its last request.
+    let mut connections = Vec::new();
     for connection in 0..o.connections.max(1) {
         let source = o.own_addresses.then(|| Ipv4Addr::from_bits(Ipv4Addr::LOCALHOST.to_bits() + connection as u32));
+        let source = if o.as_pods { Some(loopback_address(connection)) } else { source };
+        let sender = o.first_sender.wrapping_add(connection as u32);
         let shared_connection = Arc::new(Connection::new(Target { source, ..shared.target }));
         let next_seq = Arc::new(AtomicU64::new(0));
         for call in 0..in_flight {
             let first = (connection * in_flight + call) * templates_per_worker;
+            let content = if o.as_pods {
+                Content::Pod(connection, Agent::new(connection, o.connections, sender, gap_ns))
+            } else {
+                Content::Templates(
+                    (0..templates_per_worker).map(|i| templates[(first + i) % VARIANTS].clone()).collect(),
+                )
+            };
             let worker = Worker {
                 shared: shared.clone(),
                 connection: shared_connection.clone(),
-                sender: o.first_sender.wrapping_add(connection as u32),
+                sender,
                 next_seq: next_seq.clone(),
-                templates: (0..templates_per_worker).map(|i| templates[(first + i) % VARIANTS].clone()).collect(),
+                content,
                 buffer: BytesMut::new(),
             };
             workers.spawn(worker.work());
         }
+        connections.push(shared_connection);
     }
     let mut tick = tokio::time::interval(Duration::from_secs(1));
     let mut ticks = 0;
@@ -314,12 +334,17 @@ impl RunContext {
     }
 }
 
+enum Content {
+    Templates(Vec<Template>),
+    Pod(usize, Agent),
+}
+
 struct Worker {
     shared: Arc<RunContext>,
     connection: Arc<Connection>,
     sender: u32,
     next_seq: Arc<AtomicU64>,
-    templates: Vec<Template>,
+    content: Content,
     buffer: BytesMut,
 }
 
@@ -327,7 +352,10 @@ impl Worker {
     async fn work(mut self) {
         let shared = self.shared.clone();
         for round in 0usize.. {
-            let batch_index = shared.batches.fetch_add(1, Relaxed);
+            let batch_index = match self.content {
+                Content::Templates(_) => shared.batches.fetch_add(1, Relaxed),
+                Content::Pod(pod, _) => (round * shared.options.connections.max(1) + pod) as u64,
+            };
             if batch_index >= shared.batches_max || shared.over() {
                 return;
             }
@@ -351,10 +379,9 @@ impl Worker {
     /// Allocates sequence numbers and sends them. Every allocated number ends up in the ledger.
     async fn send(&mut self, mut channel: crate::connection::Channel, round: usize, due: Option<Instant>) {
         let shared = self.shared.clone();
-        let template = round % self.templates.len();
-        let count = self.templates[template].records();
+        let count = shared.options.batch.max(1) as u64;
         let from = self.next_seq.fetch_add(count, Relaxed);
-        let body = self.body(template, from);
+        let body = self.body(round, from, count, due);
         let bytes = body.len() as u64;
         let since = due.unwrap_or_else(Instant::now);
         let outcome = channel.export(&shared.target, body.clone(), shared.options.timeout).await;
@@ -381,17 +408,27 @@ impl Worker {
     }
 
     /// Returns the numbered request as it is sent, reusing the previous request's buffer if possible.
-    fn body(&mut self, template: usize, from: u64) -> Bytes {
+    fn body(&mut self, round: usize, from: u64, count: u64, due: Option<Instant>) -> Bytes {
         let target = &self.shared.target;
-        let template = &self.templates[template];
         let framing = if target.protocol == Protocol::Grpc { 5 } else { 0 };
         let mut buffer = std::mem::take(&mut self.buffer);
         buffer.clear();
         buffer.extend_from_slice(&[0; 5][..framing]);
-        buffer.extend_from_slice(&template.bytes);
-        template.stamp(&mut buffer, framing, self.sender, from, unix_ns());
+        let level = match &self.content {
+            Content::Templates(templates) => {
+                let template = &templates[round % templates.len()];
+                buffer.extend_from_slice(&template.bytes);
+                template.stamp(&mut buffer, framing, self.sender, from, unix_ns());
+                flate2::Compression::fast()
+            }
+            Content::Pod(_, agent) => {
+                let due_ns = unix_ns().saturating_sub(due.map_or(0, |due| due.elapsed().as_nanos() as u64));
+                buffer.extend_from_slice(&agent.request(target.signal, from, count, due_ns));
+                flate2::Compression::default()
+            }
+        };
         if target.compression != Compression::None {
-            let packed = compress(target.compression, &buffer[framing..]);
+            let packed = compress(target.compression, level, &buffer[framing..]);
             buffer.truncate(framing);
             buffer.extend_from_slice(&packed);
         }
@@ -404,11 +441,11 @@ impl Worker {
     }
 }
 
-fn compress(compression: Compression, bytes: &[u8]) -> Vec<u8> {
+fn compress(compression: Compression, gzip_level: flate2::Compression, bytes: &[u8]) -> Vec<u8> {
     let packed = match compression {
         Compression::None => Ok(bytes.to_vec()),
         Compression::Gzip => {
-            let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+            let mut encoder = flate2::write::GzEncoder::new(Vec::new(), gzip_level);
             encoder.write_all(bytes).and_then(|()| encoder.finish())
         }
         Compression::Zstd => zstd::bulk::compress(bytes, 1),

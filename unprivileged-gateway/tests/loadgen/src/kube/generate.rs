@@ -11,11 +11,28 @@ pub fn address(at: usize) -> Ipv4Addr {
     Ipv4Addr::from(0x0a00_0001 + u32::try_from(at).unwrap_or(0) % 0x00ff_fffe)
 }
 
+/// The address from which `loadgen run --pods` sends as pod `at`, in 127.1.0.0/16.
+pub fn loopback_address(at: usize) -> Ipv4Addr {
+    Ipv4Addr::from(0x7f01_0001 + (at % 0xffff) as u32)
+}
+
+/// Returns [`pod`] with its [`loopback_address`].
+pub fn sending_pod(at: usize) -> Value {
+    let (mut pod, ip) = (pod(at), loopback_address(at).to_string());
+    pod["status"]["podIP"] = json!(ip);
+    pod["status"]["podIPs"] = json!([{ "ip": ip }]);
+    pod
+}
+
+pub(crate) fn pod_name(at: usize) -> String {
+    format!("{}-5d9f8b7c6d-{at:05}", app(at))
+}
+
 fn namespace(at: usize) -> String {
     format!("team-{}", at / PODS_PER_SERVICE % 20)
 }
 
-fn app(at: usize) -> String {
+pub(crate) fn app(at: usize) -> String {
     format!("app-{}", at / PODS_PER_SERVICE)
 }
 
@@ -24,7 +41,7 @@ pub fn pod(at: usize) -> Value {
     let app = app(at);
     let ip = address(at).to_string();
     let node = format!("node-{}", at / PODS_PER_NODE);
-    let name = format!("{app}-5d9f8b7c6d-{at:05}");
+    let name = pod_name(at);
     let condition = |kind: &str| {
         json!({
             "type": kind, "status": "True", "lastProbeTime": null, "lastTransitionTime": "2026-10-14T08:00:00Z",
@@ -94,7 +111,7 @@ pub fn service(at: usize) -> [Value; 2] {
         json!({ "addresses": [address(at).to_string()],
                 "conditions": { "ready": true, "serving": true, "terminating": false },
                 "nodeName": format!("node-{}", at / PODS_PER_NODE),
-                "targetRef": { "kind": "Pod", "namespace": namespace, "name": format!("{app}-5d9f8b7c6d-{at:05}") } })
+                "targetRef": { "kind": "Pod", "namespace": namespace, "name": pod_name(at) } })
     };
     let slice = json!({
         "apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "addressType": "IPv4",
