@@ -1,7 +1,8 @@
 # syntax=docker/dockerfile:1
-# Builds the gateway and probe images without Nix:
+# Builds the images without Nix:
 #     docker build --target gateway -t bulkhead-gateway .
 #     docker build --target probe -t bulkhead-probe .
+#     docker build --target loadgen -t bulkhead-loadgen .
 # `.dockerignore` admits only the files that the build reads. The final stages have no shell, so they cannot use RUN.
 FROM rust:1.95-trixie AS sources
 RUN apt-get update && apt-get install --yes --no-install-recommends clang llvm libbpf-dev libssl-dev pkg-config python3
@@ -18,8 +19,11 @@ RUN if [ "$PGO" = on ]; then scripts/pgo.sh; \
 FROM sources AS build-probe
 RUN cargo build --locked --profile optimised -p privileged-probe --bin probe
 
+FROM sources AS build-loadgen
+RUN cargo build --locked --profile optimised -p loadgen --bin loadgen
+
 FROM sources AS notices
-RUN for program in gateway probe; do \
+RUN for program in gateway probe loadgen; do \
         install -D -m 644 -t "/out/$program" LICENSE && \
         python3 -B scripts/notices.py "$program" >"/out/$program/NOTICES" || exit; \
     done
@@ -41,6 +45,12 @@ COPY --from=build-probe /bulkhead/target/optimised/probe /usr/bin/probe
 # Containers have no ambient capabilities, so the probe starts as root and immediately switches to an unprivileged user.
 USER 0:0
 ENTRYPOINT [ "/usr/bin/probe" ]
+
+FROM gcr.io/distroless/cc-debian13 AS loadgen
+COPY --from=notices /out/loadgen /usr/share/doc/bulkhead
+COPY --from=build-loadgen /bulkhead/target/optimised/loadgen /usr/bin/loadgen
+USER 473:473
+ENTRYPOINT [ "/usr/bin/loadgen" ]
 
 FROM gcr.io/distroless/cc-debian13 AS gateway
 COPY --from=notices /out/gateway /usr/share/doc/bulkhead

@@ -2,7 +2,7 @@
 # their archives out of the store.
 { lib, pkgs }:
 let
-  inherit (pkgs) dockerTools systemd bulkhead-gateway bulkhead-probe;
+  inherit (pkgs) dockerTools systemd bulkhead-gateway bulkhead-probe bulkhead-loadgen;
   notices = import ./notices.nix { inherit lib pkgs; };
   image =
     package: config: layers:
@@ -37,4 +37,5 @@ in
   # Kubernetes has no ambient capabilities, so the probe starts as root and immediately switches to an unprivileged
   # user.
   probe-image = image bulkhead-probe { User = "0:0"; } { };
+  loadgen-image = image bulkhead-loadgen { User = "473:473"; } { };
 }

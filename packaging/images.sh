@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# `make images` runs the Dockerfile's steps without Docker or a registry, and starts both images. It needs root.
+# `make images` runs the Dockerfile's steps without Docker or a registry, and starts the images. It needs root.
 #
 # The two base images are replaced by stand-ins with the same names, built from Debian 13 and this machine's Rust. The
 # programs are not optimised, so the images are only for testing. The real base images are not tested; `check.py` checks
@@ -55,7 +55,7 @@ chroot "$base" dpkg -L libc6 libgcc-s1 libssl3t64 libzstd1 zlib1g |
     tar -C "$base" -cf - lib lib64 -T - | tar -C "$work/bare" -xf -
 stand_in "$bare" "$work/bare"
 
-for program in gateway probe; do
+for program in gateway probe loadgen; do
     say "image $program"
     images build --quiet --pull=never --network host --volume /etc/apt/apt.conf.d:/etc/apt/apt.conf.d:ro \
         --volume "${CARGO_HOME:-$HOME/.cargo}/registry:/root/.cargo/registry" --target "$program" \
@@ -83,4 +83,4 @@ curl -sf "http://127.0.0.1:$port/-/ready" >/dev/null || fail "the gateway in its
 kill "$pid"
 wait
 [ "$user" != 0 ] || fail "the gateway runs as root in its image"
-printf 'both images were built, and the gateway runs as user %s\n' "$user"
+printf 'the images were built, and the gateway runs as user %s\n' "$user"

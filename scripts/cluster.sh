@@ -48,5 +48,5 @@ if [ -z "${KEEP:-}" ] || ! cluster run true 2>/dev/null; then
 fi
 need_programs
 need_journal_remote || true
-cluster images "$BULKHEAD_BIN_DIR/gateway" "$BULKHEAD_BIN_DIR/probe"
+cluster images "$BULKHEAD_BIN_DIR"
 cluster run "${runner[@]}" --local --kubeconfig "$CLUSTER_DIR/live/admin.kubeconfig"

@@ -35,4 +35,4 @@ jobs:
       # With one job at a time, no virtual machine competes with a compiler.
       - run: nix flake check --no-update-lock-file --keep-going --max-jobs 1 --print-build-logs
       - run: nix run .#gateway -- --version
-      - run: nix build --no-link .#gateway-image .#probe-image .#options
+      - run: nix build --no-link .#gateway-image .#probe-image .#loadgen-image .#options

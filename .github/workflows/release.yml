@@ -52,7 +52,7 @@ jobs:
       - name: Images
         run: |
           docker login ghcr.io -u "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
-          for program in gateway probe; do
+          for program in gateway probe loadgen; do
             docker build --push --build-arg PGO=on --target "$program" -t "ghcr.io/${GITHUB_REPOSITORY_OWNER,,}/bulkhead-$program:${GITHUB_REF_NAME#v}-${{ matrix.arch }}" .
           done
 
@@ -83,11 +83,11 @@ jobs:
         run: |
           registry=ghcr.io/${GITHUB_REPOSITORY_OWNER,,} version=${GITHUB_REF_NAME#v}
           docker login ghcr.io -u "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
-          for image in "$registry"/bulkhead-{gateway,probe}:"$version"; do
+          for image in "$registry"/bulkhead-{gateway,probe,loadgen}:"$version"; do
             docker buildx imagetools create -t "$image" "$image"-{amd64,arm64}
           done
           helm push "target/dist/bulkhead-$version.tgz" "oci://$registry/charts"
-          cosign sign --yes "$registry"/{bulkhead-gateway,bulkhead-probe,charts/bulkhead}:"$version"
+          cosign sign --yes "$registry"/{bulkhead-gateway,bulkhead-probe,bulkhead-loadgen,charts/bulkhead}:"$version"
       - name: Release
         working-directory: target/dist
         run: |

@@ -12,7 +12,7 @@ nameOverride: ""
 fullnameOverride: ""
 
 global:
-  # -- The registry of both images, such as `example.azurecr.io`. No images are published, so build and push your own.
+  # -- The registry of all images, such as `example.azurecr.io`. No images are published, so build and push your own.
   imageRegistry: ""
   # -- Secrets with registry credentials, in the form of a pod's `imagePullSecrets`.
   # @schema {items: {type: object, required: [name], properties: {name: {type: string}}, additionalProperties: false}}
@@ -39,6 +39,17 @@ images:
     # @schema { pattern: "^(sha256:[0-9a-f]{64})?$" }
     digest: ""
     # -- The pull policy of the probe image.
+    # @schema { enum: [ Always, IfNotPresent, Never ] }
+    pullPolicy: IfNotPresent
+  loadgen:
+    # -- The image of the load test. Nothing else needs it.
+    repository: bulkhead-loadgen
+    # -- The tag of the load test's image. Defaults to the chart's `appVersion`.
+    tag: ""
+    # -- The digest of the load test's image, as `sha256:...`. It takes precedence over the tag.
+    # @schema { pattern: "^(sha256:[0-9a-f]{64})?$" }
+    digest: ""
+    # -- The pull policy of the load test's image.
     # @schema { enum: [ Always, IfNotPresent, Never ] }
     pullPolicy: IfNotPresent
 
@@ -508,6 +519,8 @@ rules:
   # -- Labels by which the operator selects the PrometheusRule. With `recommended`, they default to the `ruleSelector`
   # of the Prometheus objects that Helm finds.
   labels: {}
+  # -- Also install the alert `ServiceIncident`, for services whose spans show a large incident.
+  incidents: false
 
 dashboards:
   # -- Create a ConfigMap for each Grafana dashboard. `auto` does so with `recommended`, if the cluster has the kind
@@ -516,6 +529,27 @@ dashboards:
   enabled: auto
   # -- Labels by which Grafana's sidecar selects the ConfigMaps.
   labels: { grafana_dashboard: "1" }
+
+loadTest:
+  # -- Create a Job that sends logs through the replicas to your real backends. Turn it off at the next upgrade, since a
+  # Job cannot be changed. The script of docs/guides/load-test.md runs it without this value.
+  enabled: false
+  # -- The log records per second in each step.
+  # @schema { minItems: 1, items: { type: [ integer, string ], minimum: 1, pattern: "^[0-9]+([.][0-9]+)?[kKmM]?$" } }
+  rates: [ 5k, 20k, 50k, 100k, 250k, 500k, 1M, 2M ]
+  # -- The duration of each step in seconds.
+  # @schema { minimum: 10, maximum: 86400 }
+  seconds: 120
+  # -- The number of connections.
+  # @schema { minimum: 1, maximum: 1024 }
+  senders: 24
+  # -- The destination to measure, such as `loki/logs`. It is needed if several destinations get logs.
+  destination: ""
+  # -- Resource requests and limits of the Job.
+  # @schema { $ref: "#/definitions/Resources" }
+  resources:
+    requests: { cpu: "1", memory: 256Mi }
+    limits: { memory: 1Gi }
 
 # -- Additional objects to deploy. They are rendered as templates.
 # @schema { items: { type: [ object, string ] } }

@@ -1,6 +1,6 @@
 # Tests for promtool, with a gateway that triggers every alert and a healthy cluster of two. Prometheus generates the
 # `ALERTS` series from its rules.
-rule_files: [ ../bulkhead/files/rules/bulkhead.yaml ]
+rule_files: [ ../bulkhead/files/rules/bulkhead.yaml, ../bulkhead/files/rules/incidents.yaml ]
 evaluation_interval: 1m
 tests:
   - name: each alert fires
@@ -70,9 +70,10 @@ tests:
       - { series: 'bulkhead_probe_gaps_total{instance="a", job="gw", stream="stacks"}', values: "0x29 1x30" }
       - { series: 'bulkhead_probe_log_backlog_bytes{instance="a", job="gw", place="files"}', values: "50000000x60" }
       - { series: 'bulkhead_probe_log_backlog_bytes{instance="a", job="gw", place="deleted_files"}', values: "50000000x60" }
+      - { series: 'bulkhead_open_incidents{instance="a", job="gw", service_name="cart"}', values: "1x60" }
     promql_expr_test:
       # check.py compares this number with the rules.
-      - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing"}))', eval_time: 32m, exp_samples: [ { labels: "{}", value: 47 } ] }
+      - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing"}))', eval_time: 32m, exp_samples: [ { labels: "{}", value: 48 } ] }
 
   - name: no alert fires on a healthy cluster
     interval: 1m
@@ -224,3 +225,12 @@ tests:
       - { series: 'bulkhead_cluster_targets_owned{instance="b", job="gw", cluster_name="c"}', values: "4x10" }
     promql_expr_test:
       - { expr: ALERTS, eval_time: 13m, exp_samples: [] }
+
+  - name: an incident is one alert for all replicas, and ends with its last series
+    interval: 1m
+    input_series:
+      - { series: 'bulkhead_open_incidents{instance="a", job="gw", service_name="cart"}', values: "1 1 stale" }
+      - { series: 'bulkhead_open_incidents{instance="b", job="gw", service_name="cart"}', values: "_ 2 1 stale" }
+    promql_expr_test:
+      - { expr: 'count by (service_name) (ALERTS{alertstate="firing"})', eval_time: 1m, exp_samples: [ { labels: '{service_name="cart"}', value: 1 } ] }
+      - { expr: ALERTS, eval_time: 3m, exp_samples: [] }

@@ -16,7 +16,7 @@ from pathlib import Path
 import boards
 
 ROOT = Path(__file__).parent.parent.parent
-RULES = ROOT / "helm/bulkhead/files/rules/bulkhead.yaml"
+RULES = sorted(ROOT.glob("helm/bulkhead/files/rules/*.yaml"))
 TESTS = ROOT / "helm/monitoring/alerts.test.yaml"
 METRIC = re.compile(r"\b(?:bulkhead|alloy|cluster|otelcol|prometheus|loki|pyroscope|rpc|http)_[a-z0-9_]+\b")
 # These label names would otherwise match METRIC.
@@ -34,9 +34,9 @@ def main() -> list[str]:
             if name not in listed and re.sub(r"_(bucket|sum|count)$", "", name) not in listed:
                 problems.append(f"{where}: docs/reference/metrics.md has no metric {name}")
 
-    rules = RULES.read_text()
+    rules = "".join(file.read_text() for file in RULES)
     verify(
-        RULES.name,
+        "the rules",
         "\n".join(line for line in rules.splitlines() if not line.lstrip().startswith(("#", "- name:", "summary:"))),
     )
     # An alert may occur twice, with different severities.
@@ -118,7 +118,7 @@ if __name__ == "__main__":
             queries.flush()
             for arguments in (
                 ["check", "rules", queries.name],
-                ["check", "rules", str(RULES)],
+                ["check", "rules", *map(str, RULES)],
                 ["test", "rules", str(TESTS)],
             ):
                 if subprocess.run([sys.argv[1], *arguments], check=False).returncode:

@@ -205,6 +205,42 @@ def needless_privileges(chart):
                 yield f"{values} has {right}"
 
 
+def wrong_expected_collectors(chart):
+    """The replicas may expect only collectors that report to them, and all nodes only if none is left out."""
+    everywhere = {"namespace": NAMESPACE, "daemon_set": f"{RELEASE}-collector", "on_all_nodes": True}
+    terms = {"nodeSelectorTerms": [{"matchExpressions": [{"key": "pool", "operator": "Exists"}]}]}
+    affinity = {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": terms}}
+    for values, wanted in (
+        ({}, everywhere),
+        ({"nodeSelector": {"pool": "a"}}, everywhere | {"on_all_nodes": False}),
+        ({"affinity": affinity}, everywhere | {"on_all_nodes": False}),
+        ({"enabled": False}, None),
+        ({"reportToGateway": False}, None),
+        ({"existingConfigMap": "a"}, None),
+        ({"config": {"node": {"name": "${POD_NAME}"}}}, None),
+    ):
+        _, objects = render(chart, {"existingSecret": KEYS, "collector": values})
+        text = next(o for o in objects if rules.name(o) == f"ConfigMap/{RELEASE}")["data"]["10-chart.yaml"]
+        if (found := yaml.safe_load(text)["kubernetes"].get("collectors")) != wanted:
+            yield f"{values} gives {found}"
+
+
+def wrong_load_test(chart):
+    """A null removes a default, like `--reuse-values` on a release of an earlier chart."""
+
+    def rendered(**values):
+        return render(chart, values)[0].get("templates/load-test.yaml")
+
+    on, earlier = {"enabled": True}, {"loadgen": None}
+    no_defaults = dict.fromkeys(("rates", "seconds", "senders", "destination", "resources"))
+    if rendered(images=earlier, loadTest=None):
+        yield "it runs without a request"
+    if rendered(images=earlier, loadTest=on | no_defaults) != rendered(loadTest=on):
+        yield "the template's defaults differ from values.yaml"
+    if "NetworkPolicy" in rendered(loadTest=on, gateway={"networkPolicy": {"enabled": False}}):
+        yield "its policy shuts out all other senders"
+
+
 def refused_identities(chart):
     """Checks that every way to give a workload its identity is accepted, and that no other workload needs one."""
 
@@ -251,7 +287,7 @@ def missing_objects():
             (copy_of_chart / "files" / path).parent.mkdir(parents=True, exist_ok=True)
             (copy_of_chart / "files" / path).write_text(text)
         with helm.Chart.load(str(copy_of_chart)) as chart:
-            _, objects = render(chart, {"rules": {"enabled": True}, "dashboards": {"enabled": True}})
+            _, objects = render(chart, {"rules": {"enabled": True, "incidents": True}, "dashboards": {"enabled": True}})
         names = {rules.name(o) for o in objects}
         for kind, found in (("PrometheusRule", "rules/*.yaml"), ("ConfigMap", "dashboards/*.json")):
             wanted = {f"{kind}/{RELEASE}-{f.stem}" for f in (copy_of_chart / "files").glob(found)}
@@ -365,6 +401,8 @@ def main():
         score.report("a Service leaves a name to its owner", lookup.wrong_service_names(chart, RELEASE, NAMESPACE))
         score.report("the collector's Service and host ports", wrong_collector_service(chart))
         score.report("a collector without profiles has none of their privileges", needless_privileges(chart))
+        score.report("the collectors that the replicas expect", wrong_expected_collectors(chart))
+        score.report("the load test", wrong_load_test(chart))
         score.report("every source of an Azure identity is accepted", refused_identities(chart))
         score.report("KEDA's triggers", wrong_keda_triggers(chart, rendered.get("aks", [])))
     if shutil.which("helm"):

@@ -88,3 +88,17 @@
 - says: "needs the type LoadBalancer"
   values: { gateway: { formerService: { name: a, spec: { type: NodePort, loadBalancerSourceRanges: [ 10.0.0.0/8 ] } } } }
 - { says: "nothing is received", values: { collector: { formerService: { name: a, spec: { type: LoadBalancer } } } } }
+- { says: "loadTest needs replicas", values: { loadTest: { enabled: true }, gateway: { enabled: false } } }
+- says: "loadTest needs replicas"
+  values: { loadTest: { enabled: true }, gateway: { config: { receive: { otlp: { grpc: "off" } } } } }
+- says: "loadTest needs replicas"
+  values:
+    loadTest: { enabled: true }
+    gateway: { secrets: [ a ], config: { receive: { otlp: { auth: { bearer_file: /etc/bulkhead/secrets/a/token } } } } }
+- says: "over plain HTTP"
+  values:
+    loadTest: { enabled: true }
+    gateway:
+      secrets: [ a ]
+      config: { http: { tls: { cert_file: /etc/bulkhead/secrets/a/cert, key_file: /etc/bulkhead/secrets/a/key } } }
+- { says: "/loadTest/rates/0", values: { loadTest: { rates: [ 5x ] } } }

@@ -32,6 +32,7 @@ spec:
 {{- end }}
 {{- if include "bulkhead.installs" (list . "rules") }}
 {{- range $path, $bytes := .Files.Glob "files/rules/*.yaml" }}
+{{- if or $.Values.rules.incidents (ne (base $path) "incidents.yaml") }}
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
@@ -41,6 +42,7 @@ metadata:
   labels: {{- $labels | nindent 4 }}
     {{- with include "bulkhead.ruleLabels" $ }}{{ nindent 4 . }}{{ end }}
 spec:  {{- toString $bytes | fromYaml | toYaml | nindent 2 }}
+{{- end }}
 {{- end }}
 {{- end }}
 {{- if include "bulkhead.installs" (list . "dashboards") }}

@@ -17,7 +17,7 @@ from testkit.checks import Failed, expect
 from testkit.net import HttpServer, Json, Request, Response, fetch
 from testkit.programs import Prometheus
 
-RULES = sorted((ROOT / "helm/bulkhead/files/rules").glob("*.yaml"))
+RULES = [ROOT / "helm/bulkhead/files/rules/bulkhead.yaml"]
 PORT = 12345
 SPEED = 10
 INTERVAL = f"{30 // SPEED}s"

@@ -28,6 +28,7 @@ GROUPS = {
     "apis/batch/v1": ("Job",),
     "apis/coordination.k8s.io/v1": ("Lease",),
     "apis/discovery.k8s.io/v1": ("EndpointSlice",),
+    "apis/metrics.k8s.io/v1beta1": ("PodMetrics",),
     "apis/monitoring.coreos.com/v1": ("ServiceMonitor", "PodMonitor", "Probe", "Prometheus", "PrometheusRule"),
     "apis/monitoring.coreos.com/v1alpha1": ("ScrapeConfig",),
     "apis/networking.k8s.io/v1": ("Ingress", "NetworkPolicy"),
@@ -37,6 +38,7 @@ PLURALS = {
     "Endpoints": "endpoints",
     "Ingress": "ingresses",
     "NetworkPolicy": "networkpolicies",
+    "PodMetrics": "pods",
     "Prometheus": "prometheuses",
 }
 

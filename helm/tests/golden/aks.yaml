@@ -64,6 +64,10 @@ data:
       - telemetry.example.org
       listen: 0.0.0.0:12345
     kubernetes:
+      collectors:
+        daemon_set: bulkhead-collector
+        namespace: telemetry
+        on_all_nodes: true
       metadata:
       - from:
         - pod.label.team
@@ -734,6 +738,10 @@ data:
       - telemetry.example.org
       listen: 0.0.0.0:12345
     kubernetes:
+      collectors:
+        daemon_set: bulkhead-collector
+        namespace: telemetry
+        on_all_nodes: true
       metadata:
       - from:
         - pod.label.team
@@ -1077,7 +1085,7 @@ spec:
         helm.sh/chart: bulkhead-0.5.0
         azure.workload.identity/use: "true"
       annotations:
-        checksum/config: dfd4878a259eb064af53762a4a15820585ae225dbd0aa52f7417198be147dbd2
+        checksum/config: 31c2a87b2b4564a71e67b6de4586cb10562cdb21a15b43cab5873185f2b3160f
     spec:
       serviceAccountName: bulkhead
       # The environment variables of a Service named bulkhead would be mistaken for settings.

@@ -56,7 +56,11 @@ data:
       - bulkhead.telemetry.svc
       - bulkhead.telemetry.svc.cluster.local
       listen: 0.0.0.0:12345
-    kubernetes: {}
+    kubernetes:
+      collectors:
+        daemon_set: bulkhead-collector
+        namespace: telemetry
+        on_all_nodes: true
     local_view: {}
     logs:
       events:
@@ -808,7 +812,11 @@ data:
       - bulkhead.telemetry.svc
       - bulkhead.telemetry.svc.cluster.local
       listen: 0.0.0.0:12345
-    kubernetes: {}
+    kubernetes:
+      collectors:
+        daemon_set: bulkhead-collector
+        namespace: telemetry
+        on_all_nodes: true
     local_view: {}
     logs:
       events:
@@ -1099,7 +1107,7 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.5.0
       annotations:
-        checksum/config: 0df5a2bda8758a9ffe0ee773be521628f050d69e23ce1ffa9994d1b9278f82da
+        checksum/config: 47c0eb620e28b619758d7ca20d48678c38d42526c5e77c72ab42ab1c8399d48f
     spec:
       serviceAccountName: bulkhead
       # The environment variables of a Service named bulkhead would be mistaken for settings.

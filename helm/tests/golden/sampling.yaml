@@ -55,7 +55,11 @@ data:
       - bulkhead.telemetry.svc
       - bulkhead.telemetry.svc.cluster.local
       listen: 0.0.0.0:12345
-    kubernetes: {}
+    kubernetes:
+      collectors:
+        daemon_set: bulkhead-collector
+        namespace: telemetry
+        on_all_nodes: true
     local_view: {}
     node:
       name: ${POD_NAME}
@@ -680,7 +684,11 @@ data:
       - bulkhead.telemetry.svc
       - bulkhead.telemetry.svc.cluster.local
       listen: 0.0.0.0:12345
-    kubernetes: {}
+    kubernetes:
+      collectors:
+        daemon_set: bulkhead-collector
+        namespace: telemetry
+        on_all_nodes: true
     local_view: {}
     node:
       name: ${POD_NAME}
@@ -906,7 +914,7 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.5.0
       annotations:
-        checksum/config: 9ee5448be3ee84b9c989c2a7fbdd75f31f85f770d52e1c48a98a1a1d31b0c013
+        checksum/config: 107672932b601df2f9f687aa3648bebf1d8c97aa420034f40d41c76ff40a8568
     spec:
       serviceAccountName: bulkhead
       # The environment variables of a Service named bulkhead would be mistaken for settings.

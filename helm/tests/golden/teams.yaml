@@ -61,7 +61,11 @@ data:
       - bulkhead-ui.telemetry.svc
       - bulkhead-ui.telemetry.svc.cluster.local
       listen: 0.0.0.0:12345
-    kubernetes: {}
+    kubernetes:
+      collectors:
+        daemon_set: bulkhead-collector
+        namespace: telemetry
+        on_all_nodes: true
     local_view: {}
     logs:
       events:
@@ -731,7 +735,11 @@ data:
       - bulkhead-ui.telemetry.svc
       - bulkhead-ui.telemetry.svc.cluster.local
       listen: 0.0.0.0:12345
-    kubernetes: {}
+    kubernetes:
+      collectors:
+        daemon_set: bulkhead-collector
+        namespace: telemetry
+        on_all_nodes: true
     local_view: {}
     logs:
       events:
@@ -1002,7 +1010,7 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.5.0
       annotations:
-        checksum/config: 9122bad687fe48f0e3a5a207f4815e7dcd6814e9b612272049e88f19c87930f3
+        checksum/config: 84fa8b02239ad5dacff5c270707f2fd88b1137f518c793b04397c2cfb3d19349
     spec:
       serviceAccountName: bulkhead
       # The environment variables of a Service named bulkhead would be mistaken for settings.

@@ -2,7 +2,7 @@
 # Runs Kubernetes from packages: a control plane, CoreDNS, and two nodes with a kubelet, kube-proxy and containerd.
 #
 #     cluster.sh up                      starts it; exit code 69 means that this machine cannot run it
-#     cluster.sh images GATEWAY PROBE    builds the images from these binaries and loads them on every node
+#     cluster.sh images DIRECTORY        builds the images from the programs in it and loads them on every node
 #     cluster.sh run COMMAND...          runs kubectl, helm or any other command in the cluster's network
 #     cluster.sh on NODE COMMAND...      runs a command as root on a node
 #     cluster.sh down                    stops it and deletes everything but the downloads

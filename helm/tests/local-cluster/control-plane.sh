@@ -79,6 +79,7 @@ END
 }
 
 # The custom resources that the chart reads or writes. Unlike the real definitions, these accept any field.
+# `PodMetrics` stands in for the API of a metrics server, and the scenario `load-test` fills it.
 definitions() {
     local group version kind plural
     while read -r group version kind plural; do
@@ -105,6 +106,7 @@ monitoring.coreos.com v1 Probe
 monitoring.coreos.com v1 Prometheus prometheuses
 monitoring.coreos.com v1 PrometheusRule
 monitoring.coreos.com v1alpha1 ScrapeConfig
+metrics.k8s.io v1beta1 PodMetrics pods
 keda.sh v1alpha1 ScaledObject
 gateway.networking.k8s.io v1 HTTPRoute
 END

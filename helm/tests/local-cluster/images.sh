@@ -79,17 +79,25 @@ probe_image() {
     load_image '{"User":"0:0","Env":["PATH=/usr/bin"],"Entrypoint":["/usr/bin/probe"]}' "$REGISTRY/bulkhead-probe:$2"
 }
 
-# images GATEWAY PROBE: users, paths and entry points match the Dockerfile, and there is no shell. The libraries
+# loadgen_image PROGRAM TAG
+loadgen_image() {
+    new_image
+    add_program "$1" loadgen
+    load_image '{"User":"473:473","Entrypoint":["/usr/bin/loadgen"]}' "$REGISTRY/bulkhead-loadgen:$2"
+}
+
+# images DIRECTORY: users, paths and entry points match the Dockerfile, and there is no shell. The libraries
 # come from this machine. The tag `earlier` has BULKHEAD_OLD_GATEWAY and BULKHEAD_OLD_PROBE, if they are set.
 images() {
     local version
     version=$(sed -n 's/^appVersion: "\(.*\)"$/\1/p' "$ROOT/helm/bulkhead/Chart.yaml")
     if [ -n "${BULKHEAD_OLD_GATEWAY:-}" ]; then
         gateway_image "$BULKHEAD_OLD_GATEWAY" earlier
-        gateway_image "$1" "$version"
+        gateway_image "$1/gateway" "$version"
     else
-        gateway_image "$1" "$version" earlier
+        gateway_image "$1/gateway" "$version" earlier
     fi
-    probe_image "${BULKHEAD_OLD_PROBE:-$2}" earlier
-    probe_image "$2" "$version"
+    probe_image "${BULKHEAD_OLD_PROBE:-$1/probe}" earlier
+    probe_image "$1/probe" "$version"
+    [ ! -e "$1/loadgen" ] || loadgen_image "$1/loadgen" "$version"
 }

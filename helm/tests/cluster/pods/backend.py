@@ -32,6 +32,8 @@ numbers: defaultdict[str, list[int]] = defaultdict(list)
 label_sets: defaultdict[str, list[dict[str, str]]] = defaultdict(list)
 tenants: defaultdict[str, Counter[str]] = defaultdict(Counter)
 secrets: Counter[str] = Counter()
+# The number of Loki's lines, by their `service_name`.
+lines: Counter[str] = Counter()
 accepted_tokens: list[str] = []
 # The last token of each client, by its address.
 tokens: dict[str, str] = {}
@@ -50,6 +52,7 @@ def loki(name: str, body: bytes) -> None:
     for stream in fields(unsnappy(body), 1):
         labels = dict(re.findall(r'(\w+)="([^"]*)"', read_text(stream, 1)))
         for entry in fields(stream, 2):
+            lines[labels.get("service_name", "")] += 1
             line = next(fields(entry, 2), b"")
             if found := RECORD.search(line):
                 key = f"{name}/{found[1].decode()}"
@@ -101,7 +104,7 @@ class Handler(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
         with lock:
             records = {"numbers": numbers, "labels": label_sets, "tenants": tenants, "secrets": secrets}
-            state = json.dumps(records | {"tokens": tokens})
+            state = json.dumps(records | {"tokens": tokens, "lines": lines})
         self.respond(200, state.encode())
 
     def do_POST(self) -> None:

@@ -16,6 +16,7 @@ from . import (  # noqa: F401
     events,
     roles,
     monitors,
+    load,
     converted,
     manual,
     guide,

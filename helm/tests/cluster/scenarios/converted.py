@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 from contextlib import suppress
 from copy import copy
 from pathlib import Path
@@ -51,6 +52,12 @@ def create_workloads(trial: Trial) -> tuple[Pod, Pod]:
     trial.create_pod(
         "cart-0", trial.container("main", "instrumented.py", "alloy.monitoring.svc", ports=ports), metadata
     )
+    # Neither its init container nor its second port has profiles.
+    main = trial.container("main", "instrumented.py", ports=[*ports, {"name": "closed", "containerPort": 8081}])
+    profiled = {"annotations": {"profiles.grafana.com/cpu.scrape": "true"}}
+    other = copy(trial)
+    other.create_namespace()
+    other.create_pod("two-ports", main, profiled, initContainers=[trial.container("prepare", "-c", "pass")])
     trial.create_pod("loki-canary", trial.container("main", "instrumented.py", ports=ports), {"annotations": scraped})
     service = {"selector": metadata["labels"], "ports": [{"name": "web", "port": 80, "targetPort": "http"}]}
     trial.create("Service", "storefront", {"labels": {"team": "shop"}}, spec=service)
@@ -91,6 +98,15 @@ def differences(expected: list[Record], found: list[Record]) -> set[str]:
         for key in theirs.keys() | ours.keys()
         if theirs.get(key) != ours.get(key)
     }
+
+
+def check_profiled_ports(trial: Trial, release: Release) -> None:
+    pod = next(pod for pod in trial.cluster.get("Pod")["items"] if pod["metadata"]["name"] == "two-ports")
+    ports = set(re.findall(rf"//{re.escape(pod['status']['podIP'])}:?(\d*)/", json.dumps(release.targets())))
+    expect(ports == {"8080", "8081"}, f"its targets have the ports {ports}")
+    supplied = trial.alerts.query('max by (scrape_job) (bulkhead_profile_pull_up{program=~".*/two-ports"}) == 1')
+    expect(len(supplied) == 5, f"it supplies only {supplied}")
+    expect(not trial.alerts.query('ALERTS{alertname="ProfilePullsFailing"}'), "ProfilePullsFailing is pending")
 
 
 @scenario(alone=True)
@@ -152,5 +168,6 @@ def converted(trial: Trial) -> None:
                     del record[label]
         trial.problems += [f"{flow}: {text}" for text in sorted(differences(expected[flow], records))]
     trial.notes.append(f"{sum(map(len, expected.values()))} sets of labels were compared with Alloy's")
+    wait_until_passes("the pod with two ports", lambda: check_profiled_ports(trial, release), SECONDS)
     release.check_log()
     release.check_log("collector")

@@ -101,6 +101,40 @@ def failing_pods(trial: Trial) -> None:
 
 
 @scenario()
+def missing_collector(trial: Trial) -> None:
+    """A quota keeps one node's collector from being created. Replicas that have never heard of it name the node."""
+    values, release = create_monitored(trial), Release(trial)
+    Backend(trial)
+    values["collector"]["priorityClassName"] = "system-node-critical"
+    scope = {"scopeName": "PriorityClass", "operator": "In", "values": ["system-node-critical"]}
+    trial.create("ResourceQuota", "one", spec={"hard": {"pods": 1}, "scopeSelector": {"matchExpressions": [scope]}})
+    nodes = {node["metadata"]["name"] for node in trial.cluster.get("Node")["items"]}
+    # The replicas know a node only from its pods.
+    for node in nodes:
+        trial.create_pod(node, trial.container("main", "instrumented.py"), nodeName=node)
+    release.install("alloy-gateway", "--wait=hookOnly", values=values)
+    release.wait_for_replicas(2)
+    (collector,) = wait_for("one collector", lambda: release.pods("collector")).values()
+    (missing,) = nodes - {trial.wait_for_phase(collector["metadata"]["name"], "Running")["spec"]["nodeName"]}
+    for pod in release.pods():
+        release.replace(pod)
+
+    def down(*labels: str) -> list[float]:
+        return [release.metric(pod, "bulkhead_fleet_node_down", *labels) for pod in release.pods()]
+
+    wait_for("both replicas to name only that node", lambda: down(f'node="{missing}"') == down() == [1, 1], 180)
+    top = trial.kubectl("exec", "bulkhead-0", "--", "gateway", "top", "--count", "1")
+    (trial.directory / "top.txt").write_text(top)
+    trial.check(missing in top and "does not report" in top, f"`gateway top` does not name {missing}: {top}")
+    trial.alerts.require("CollectorDown", node=missing)
+
+    trial.kubectl("delete", "resourcequota", "one")
+    # After many refusals, the controller would wait for minutes unless the DaemonSet changes.
+    trial.kubectl("annotate", "daemonset/bulkhead-collector", "retry=1")
+    wait_for("the node to report", lambda: down() == [0, 0])
+
+
+@scenario()
 def split_cluster(trial: Trial) -> None:
     """A roll-out stops after one of three replicas, and that replica is then cut off from the others."""
     trial.require_local("it filters packets on the nodes")

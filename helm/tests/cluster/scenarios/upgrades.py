@@ -58,7 +58,8 @@ def upgrade(trial: Trial) -> None:
 @scenario()
 def mixed_versions(trial: Trial) -> None:
     """Old and new replicas hand their backlogs to each other, and the collectors are upgraded with theirs."""
-    release, backend = upgrade_from_earlier(trial, "--set=collector.enabled=true,collector.probe.hz=0")
+    collectors = "--set=collector.enabled=true,collector.probe.hz=0,collector.reportToGateway=true"
+    release, backend = upgrade_from_earlier(trial, collectors)
     sender, writer = Sender(trial, backend), Writer(trial, "writer")
     trial.patch("StatefulSet", "bulkhead", {"spec": {"updateStrategy": {"type": "OnDelete", "rollingUpdate": None}}})
     release.upgrade(f"images.gateway.tag={trial.settings.tag},images.probe.tag={trial.settings.tag}")

@@ -1,0 +1,94 @@
+"""The load test of docs/guides/load-test.md, at rates that a small machine allows."""
+
+import csv
+import json
+import subprocess
+from contextlib import suppress
+
+from kube import ROOT, wait_for
+from release import Release
+from testkit.checks import Failed, expect
+from traffic import Backend
+from trial import Row, Skipped, Trial, scenario
+
+RATES = ["500", "4000", "5000"]
+
+
+def publish_cpu_usage(trial: Trial, release: Release) -> None:
+    """Does the work of a metrics server, which the local cluster lacks, with the kubelets' figures."""
+    for name, pod in release.pods().items():
+        # A new pod has no node or no figures yet.
+        with suppress(KeyError, StopIteration):
+            path = f"/api/v1/nodes/{pod['spec']['nodeName']}/proxy/stats/summary?only_cpu_and_memory=true"
+            pods = json.loads(trial.cluster.request("GET", path))["pods"]
+            cpu = next(found["cpu"] for found in pods if found["podRef"]["uid"] == pod["metadata"]["uid"])
+            containers = [{"name": "gateway", "usage": {"cpu": f"{cpu['usageNanoCores']}n"}}]
+            usage = {"timestamp": cpu["time"], "window": "15s", "containers": containers}
+            try:
+                trial.patch("PodMetrics", name, usage)
+            except Failed:
+                trial.create("PodMetrics", name, {"labels": pod["metadata"]["labels"]}, **usage)
+
+
+@scenario(alone=True)
+def load_test(trial: Trial) -> None:
+    """The autoscaler adds a replica for the CPU usage, and the test's counts equal the backend's."""
+    if not trial.cluster.serves("PodMetrics"):
+        raise Skipped("the cluster has no metrics API")
+    trial.create_namespace()
+    backend, release = Backend(trial), Release(trial)
+    values = {
+        "images": {"loadgen": {"tag": trial.settings.tag}},
+        "loadTest": {"senders": 8, "resources": {"requests": {"cpu": "100m"}}},
+        # The target is so low that an optimised gateway exceeds it too.
+        "gateway": {"autoscaling": {"min": 1, "max": 1, "cpu": 5}},
+    }
+    release.install("alloy-gateway", values=values)
+    release.wait_for_replicas(1)
+
+    def start(out: str, *flags: str) -> subprocess.Popen[bytes]:
+        command = [str(ROOT / "scripts/load-test-cluster.sh"), "bulkhead", trial.namespace, ",".join(RATES), "30", out]
+        with (trial.directory / "script.log").open("a") as log:
+            script = subprocess.Popen(
+                [*command, *flags], cwd=trial.directory, env=trial.cluster.env, stdout=log, stderr=log
+            )
+        trial.cleanup.callback(script.terminate)
+        return script
+
+    def check_end(script: subprocess.Popen[bytes], code: int) -> None:
+        wait_for("the script to end", lambda: script.poll() is not None)
+        expect(script.returncode == code, f"the script exited with {script.returncode}; see script.log")
+        left = trial.kubectl("get", "jobs,pods,networkpolicies", "-l", "app.kubernetes.io/component=load-test")
+        expect(not left, f"the script has left {left}")
+
+    def table(name: str) -> list[dict[str, str]]:
+        return list(csv.DictReader((trial.directory / "whole" / name).read_text().splitlines()))
+
+    def has_scaled() -> bool:
+        if trial.settings.is_local:
+            publish_cpu_usage(trial, release)
+        return len(release.pods()) == 2
+
+    check_end(start("failed", "--set=loadTest.destination=loki/missing"), 1)
+
+    script = start("whole")
+    wait_for("the first step", lambda: "rounds.csv" in (trial.directory / "whole/job.log").read_text())
+    release.limit_autoscaler(1, 2)
+    wait_for("the autoscaler to add a replica", has_scaled, 120)
+    check_end(script, 0)
+
+    rounds, samples, arrived = table("rounds.csv"), table("samples.csv"), backend.state()["lines"]["bulkhead-load-test"]
+    accepted, delivered = (sum(int(row[column]) for row in rounds) for column in ("accepted", "delivered"))
+    trial.rows.append(Row("logs", accepted, max(accepted - arrived, 0), max(arrived - accepted, 0)))
+    trial.check(accepted == delivered == arrived, f"{accepted} accepted, {delivered} delivered, and {arrived} arrived")
+    trial.check([row["rate"] for row in rounds] == RATES, f"the rounds are {rounds}")
+    trial.check(all(float(row["cores"]) and float(row["resident_mib"]) for row in rounds), "CPU or memory is missing")
+    trial.check({row["rate"] for row in samples} == set(RATES), "a rate has no samples")
+    trial.check([samples[0]["replicas"], samples[-1]["replicas"]] == ["1", "2"], "the samples lack the new replica")
+    trial.check("| 5,000 |" in (trial.directory / "whole/summary.md").read_text(), "the summary lacks the last rate")
+
+    script = start("interrupted")
+    wait_for("more records", lambda: backend.state()["lines"]["bulkhead-load-test"] > arrived)
+    script.terminate()
+    check_end(script, 130)
+    trial.check(len(json.loads(release.helm("history", "--output=json"))) == 1, "the release was upgraded")
