@@ -19,11 +19,14 @@ let
     pkgs.runCommand "gateway-checked.yaml"
       {
         inherit generated;
+        withNulls = format.generate "settings.yaml" cfg.settings;
         STATE_DIRECTORY = "/var/lib/bulkhead";
         nativeBuildInputs = [ cfg.package ];
       }
       ''
-        gateway check --offline -c "$generated"
+        gateway check --offline -c "$generated" >findings 2>&1 || { cat findings >&2; exit 1; }
+        # This prints the same warnings, and those about misspelled keys that are null. It never fails the build.
+        gateway check --offline -c "$generated" -c "$withNulls" || true
         cp "$generated" "$out"
       '';
   canRun = pkgs.stdenv.buildPlatform.canExecute pkgs.stdenv.hostPlatform;
@@ -39,8 +42,8 @@ let
   edge = cfg.settings.receive.edge;
   edgeUdpAddresses = lib.optional (edge != null) (lib.defaultTo "0.0.0.0:4319" edge.listen);
   edgeTcpAddresses = lib.optional (edge != null && edge.listen_tcp != null) edge.listen_tcp;
-  remoteWritePorts = port (lib.defaultTo "127.0.0.1:9201" (cfg.settings.receive.remote_write.listen or null));
-  offerPorts = lib.concatMap (offer: port (lib.defaultTo "127.0.0.1:8889" (offer.listen or null))) (
+  remoteWriteAddress = lib.defaultTo "127.0.0.1:9201" (cfg.settings.receive.remote_write.listen or null);
+  offerAddresses = map (offer: lib.defaultTo "127.0.0.1:8889" (offer.listen or null)) (
     lib.attrValues (lib.defaultTo { } (cfg.settings.send.prometheus or null))
   );
   pushAddress = lib.defaultTo "127.0.0.1:3500" (cfg.settings.receive.loki.listen or null);
@@ -49,11 +52,18 @@ let
     map (listener: lib.defaultTo "off" (listener.${protocol} or null)) (
       lib.attrValues (lib.defaultTo { } (cfg.settings.receive.syslog or null))
     );
+  tcpAddresses = [
+    cfg.settings.receive.otlp.grpc
+    cfg.settings.receive.otlp.http
+    cfg.settings.http.listen
+    pushAddress
+    remoteWriteAddress
+  ] ++ offerAddresses ++ syslogAddresses "tcp" ++ edgeTcpAddresses;
+  udpAddresses = syslogAddresses "udp" ++ edgeUdpAddresses;
+  clusterAddresses = lib.optionals (cluster != null) [ cluster.listen ":${toString handOverPort}" ];
   # Many devices can send syslog only to port 514, and some networks let edges reach only port 443.
   isPrivileged = address: builtins.match ".*:([1-9][0-9]{0,2}|10[01][0-9]|102[0-3])" address != null;
-  hasPrivilegedPort = lib.any isPrivileged (
-    [ pushAddress ] ++ syslogAddresses "tcp" ++ syslogAddresses "udp" ++ edgeUdpAddresses ++ edgeTcpAddresses
-  );
+  hasPrivilegedPort = lib.any isPrivileged (tcpAddresses ++ udpAddresses ++ clusterAddresses);
   capabilities = [ (lib.optionalString hasPrivilegedPort "CAP_NET_BIND_SERVICE") ];
   cluster = cfg.settings.cluster;
   gossipOverHttp = (cluster.transport or null) == "http";
@@ -115,9 +125,9 @@ in
     settings = mkOption {
       description = ''
         The gateway's configuration, as described in docs/reference/configuration.md. Keys that are not listed here
-        are allowed, and the gateway checks them when the system is built. `null` removes a key. If `receive.syslog`,
-        `receive.loki` or `receive.edge` has a port below 1024, the service gets CAP_NET_BIND_SERVICE and runs without
-        `PrivateUsers`.
+        are allowed, and the gateway checks them when the system is built. `null` removes a key. If that key is
+        unknown, the build's log has a warning (`nixos-rebuild -L`). If a listener has a port below 1024, the service
+        gets CAP_NET_BIND_SERVICE and runs without `PrivateUsers`.
       '';
       default = { };
       example = { send.loki.logs.url = "http://loki.example:3100/loki/api/v1/push"; };
@@ -397,13 +407,8 @@ in
 
     networking.firewall = lib.mkMerge [
       (lib.mkIf cfg.openFirewall {
-        allowedTCPPorts = lib.concatMap port [
-          cfg.settings.receive.otlp.grpc
-          cfg.settings.receive.otlp.http
-          cfg.settings.http.listen
-          pushAddress
-        ] ++ remoteWritePorts ++ offerPorts ++ lib.concatMap port (syslogAddresses "tcp" ++ edgeTcpAddresses);
-        allowedUDPPorts = lib.concatMap port (syslogAddresses "udp" ++ edgeUdpAddresses);
+        allowedTCPPorts = lib.concatMap port tcpAddresses;
+        allowedUDPPorts = lib.concatMap port udpAddresses;
       })
       (lib.mkIf (cfg.openClusterFirewall && cfg.settings.cluster != null) {
         allowedTCPPorts = gossipPorts;

@@ -20,7 +20,7 @@ import mistakes
 import options
 import scenarios
 import sources
-from evaluator import TARGET, Evaluator, NixError, Unavailable
+from evaluator import TARGET, Evaluator, NixError, Unavailable, system
 from host import ROOT
 from testkit.net import free_address
 
@@ -150,13 +150,13 @@ class Flake(unittest.TestCase):
     def test_every_output_evaluates_for_both_architectures(self):
         NIX.run("flake", "check", "--no-build", "--all-systems", *NIX.with_stub())
         promised = {
-            "packages": "default gateway gateway-image gateway-pgo loadgen options probe probe-image",
+            "packages": "default gateway gateway-image gateway-pgo loadgen loadgen-image options probe probe-image",
             "checks": "bulkhead-gateway bulkhead-loadgen bulkhead-probe chart docs format lint tests vm-smoke",
         }
         for output, names in promised.items():
             found = NIX.value(f"lib.mapAttrs (_: lib.attrNames) bulkhead.{output}")
-            for system in ("x86_64-linux", "aarch64-linux"):
-                self.assertLessEqual(set(names.split()), set(found[system]))
+            for machine in ("x86_64-linux", "aarch64-linux"):
+                self.assertLessEqual(set(names.split()), set(found[machine]))
 
     def test_the_quick_gateway_has_the_profile_of_make_run(self):
         self.assertEqual(NIX.value("bulkhead.packages.x86_64-linux.gateway-quick.cargoBuildType"), "quick")
@@ -362,6 +362,29 @@ class Modules(unittest.TestCase):
             unit = output["units"]["bulkhead-gateway.service"].splitlines()
             for line in ("AmbientCapabilities=CAP_NET_BIND_SERVICE", "PrivateUsers=false"):
                 self.assertEqual(line in unit, port < 1024, (port, line))
+
+    def test_every_listener_below_1024_gets_the_capability(self):
+        listeners = ("http", "receive.remote_write", "receive.loki", "send.prometheus.a", "cluster")
+        for key in ("receive.otlp.grpc", "receive.otlp.http", *(f"{name}.listen" for name in listeners)):
+            settings = f'{{ services.bulkhead.gateway = {{ enable = true; settings.{key} = "127.0.0.1:443"; }}; }}'
+            unit = self.unit(settings, "bulkhead-gateway.service")
+            self.assertIn("AmbientCapabilities=CAP_NET_BIND_SERVICE", unit, key)
+
+    def test_the_check_passes_with_a_warning_for_a_misspelled_null(self):
+        for key in ("journal", "jornal"):
+            settings = f"{{ services.bulkhead = {{ enable = true; gateway.settings.logs.{key} = null; }}; }}"
+            inputs = "{ inherit buildCommand; generated = generated.content; withNulls = withNulls.content; }"
+            files = NIX.value(f"with {system(settings)}.config.services.bulkhead.gateway.configFile; {inputs}")
+            directory = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))
+            for name, text in files.items():
+                (directory / name).write_text(text)
+            variables = {name: name for name in (*files, "out")} | {"PATH": f"{BINARIES}:{os.environ['PATH']}"}
+            log = subprocess.check_output(
+                ["bash", "-e", "buildCommand"], cwd=directory, env=variables, stderr=subprocess.STDOUT, text=True
+            )
+            found = re.findall(r"^(?:error|warning)\b.*", log, re.M)
+            self.assertEqual(["`logs.jornal`" in line for line in found], [True] if key == "jornal" else [], log)
+            self.assertNotIn("null", (directory / "out").read_text())
 
     def test_a_core_gets_a_tcp_port_only_if_it_is_set_and_a_capability_only_below_1024(self):
         settings = """{ services.bulkhead.gateway = {
