@@ -342,6 +342,8 @@ export class Scenario {
         covers: s ? { from_ms: now - 840_000, to_ms: now } : null,
       },
       targets: { total: 12, down: this.name === 'gap' ? 2 : 0 },
+      incidents: ['incident', 'mesh'].includes(this.name) ? ['billing', 'front', 'orders'] : [],
+      ...(this.allNodes && { nodes: this.allNodes }),
       kubernetes: { state: 'off', kinds: {} },
       damage: { torn_tail: 0, checksum: 0 },
       quarantine: { records: this.quarantine().records },

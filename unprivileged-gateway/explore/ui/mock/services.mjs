@@ -5,6 +5,7 @@ const MINUTE_MS = 60_000;
 const node = (name, kind = 'service') => ({ kind, name });
 const [DATABASE, QUEUE] = [node('shop', 'database'), node('receipts', 'queue')];
 const EXAMPLE = { trace_id: 'ab'.repeat(16), span_id: 'cd'.repeat(8) };
+const NORMAL = { trace_id: 'ef'.repeat(16), span_id: '12'.repeat(8) };
 /** Returns 15 minutes, of which the last four are the incident. */
 const curve = (usual, now) => Array.from({ length: 15 }, (_, i) => (i < 11 ? usual : now) * (0.95 + noise(i) / 10));
 
@@ -48,6 +49,39 @@ function mesh(count) {
   return [Object.fromEntries(Array.from({ length: count }, (_, i) => [name(i), load(i)])), [...calls.values()]];
 }
 
+function incidents(since_ms) {
+  const traced = { traces: 18, example: EXAMPLE, normal_example: NORMAL };
+  const line = (kind, service, share, text, more) => ({
+    ...{ kind, service, share, text, route: '', callee: null, traces: 0, example: null, normal_example: null },
+    ...more,
+  });
+  const incident = (symptom, text, lines) => ({
+    ...{ symptom, text, lines, origin: lines[0].callee ?? node(lines[0].service), service: lines[0].service },
+    ...{ affected: ['front', 'orders'], routes: [], version: null, since_ms, until_ms: null, wait_ms: null },
+    ...{ requests: 864, search: 'status=error', examined: 20, ...traced },
+  });
+  const slowCall = 'a call from orders to the database shop takes 880 ms, normally 12 ms';
+  const markedCall = 'a call from catalog to the database redis takes 9.0 ms, normally 0.4 ms';
+  return [
+    incident('errors', 'front, orders and billing fail', [
+      line('failure', 'billing', 0.9, 'billing fails in 90 % of its requests in these traces (<b>KeyError)', traced),
+      line('deploy', 'billing', 0.9, 'billing 1.5.0 was deployed near the start'),
+      line('rate', 'billing', 0.9, 'POST /orders of billing gets 12 requests a second', { route: 'POST /orders' }),
+      line('failed_calls', 'orders', 0.1, '31 % of the calls from orders to billing fail', { callee: node('billing') }),
+    ]),
+    incident('delay', 'front and orders are slower', [
+      line('call_time', 'orders', 0.97, slowCall, { ...traced, callee: DATABASE }),
+    ]),
+    {
+      ...incident('delay', 'calls from catalog to the database redis are slower', [
+        line('call_time', 'catalog', 1, markedCall, { callee: node('redis', 'database') }),
+      ]),
+      ...{ affected: [], traces: 0, examined: 0, example: { trace_id: '', span_id: '' }, normal_example: null },
+      search: 'service=catalog kind=client duration>1ms',
+    },
+  ];
+}
+
 export class Services {
   constructor(scenario, now) {
     const [more, calls] = mesh(scenario === 'mesh' ? 194 : 0);
@@ -56,16 +90,7 @@ export class Services {
     this.edges = isEmpty ? [] : [...CALLS, ...calls];
     this.since = (Math.floor(now / MINUTE_MS) - 3) * MINUTE_MS;
     this.period = { from_ms: (Math.floor(now / MINUTE_MS) - 14) * MINUTE_MS, to_ms: now, step_ms: MINUTE_MS };
-    const evidence = { routes: [], version: null, traces: 18, examined: 20, example: EXAMPLE };
-    Object.assign(evidence, { until_ms: null, wait_ms: null, requests: 864, search: 'status=error' });
-    Object.assign(evidence, { normal_example: EXAMPLE, differences: ['<b>a</b> takes 880 ms, usually 12 ms'] });
-    const cause = (symptom, origin, service, text) => {
-      return { symptom, origin, service, affected: ['front', 'orders'], since_ms: this.since, text, ...evidence };
-    };
-    this.causes = [
-      cause('errors', node('billing'), 'billing', 'front and orders fail because billing fails'),
-      cause('delay', DATABASE, 'orders', 'front and orders are slower because calls to the database shop are slower'),
-    ].filter(() => !isEmpty);
+    this.causes = isEmpty ? [] : incidents(this.since);
   }
 
   figures([rate, failed, usual, p95]) {

@@ -90,6 +90,22 @@ export function secondsToRefusal(status: StatusResponse, growth_bps: WalRates['i
 export const fullest = (status: StatusResponse): number =>
   Math.max(0, ...Object.values(status.signals).map((s) => s.fill ?? 0));
 
+/** Returns the figures of all nodes. They are empty until the others have answered, so that none covers only a part. */
+export const ofAllNodes = (status: StatusResponse): Pick<StatusResponse, 'targets' | 'incidents'> =>
+  status.nodes ?? (status.is_asking_nodes ? { targets: { total: 0, down: 0 }, incidents: [] } : status);
+
+/** Returns the badge of Overview. The fill of a WAL concerns one node, so a cluster counts its nodes with problems. */
+export function overviewBadge({ nodes, ...own }: StatusResponse, rates: WalRates): string {
+  const { state } = assessHealth(own, rates);
+  if (nodes) {
+    const count = nodes.with_problems + Number(state === 'wait' || state === 'risk');
+    return count ? format.counted(count, 'node') : '';
+  }
+  // The fill is shown only while data accumulates or is refused, because other problems do not concern the WAL.
+  const isFilling = state === 'risk' || own.destinations.some((d) => isStalled(d) || catchingUp(d));
+  return isFilling ? `${format.percent(fullest(own), 0).replace('under ', '<')} full` : '';
+}
+
 /** Returns the destination's identifier, such as `loki/logs`. */
 export const nameOf = (d: DestinationStatus) => `${d.kind}/${d.name}`;
 

@@ -34,6 +34,7 @@ const source =
 export { unexplained } from './src/overview/ledger';
 export { walRatesOf } from './src/fill_rate';
 export { ordered } from './src/logs/list';
+export { arranged } from './src/search/fields';
 export { rank } from './src/shell/palette';
 export { isCounter, unitOf, selector, automaticSplit } from './src/metrics/series_semantics';`;
 globalThis.matchMedia = () => ({ matches: false, addEventListener() {} });
@@ -617,4 +618,17 @@ test('five or more equal siblings are folded, unless they have failed or have ch
   assert.deepEqual(lengths(run(30)), [30]);
   assert.deepEqual(lengths(run(4), select(1, { status: 'error' }), run(5)), [5]);
   assert.deepEqual(lengths(run(6), select(1, { children: 1 }), run(7)), [6, 7]);
+});
+
+test('a row has the exception of its record once', () => {
+  const metadata = { exception_type: 'KeyError', exception_message: "'cents'\nmore" };
+  assert.equal(it.withException('Exception on /orders', metadata), "Exception on /orders: KeyError: 'cents'");
+  assert.equal(it.withException("failed: KeyError('cents')", metadata), "failed: KeyError('cents')");
+  assert.equal(it.withException('served', {}), 'served');
+});
+
+test('the fields about the source code come last, and are closed', () => {
+  const fields = ['code_file_path', 'code.line.number', 'code'].map((name) => ({ name, records: 9, distinct: 2 }));
+  const listed = it.arranged(fields).map(([{ name }, isOpen]) => `${name} ${isOpen}`);
+  assert.deepEqual(listed, ['code true', 'code_file_path false', 'code.line.number false']);
 });

@@ -34,7 +34,7 @@ test('an unreachable member keeps its row, and members that disagree are listed 
     assert.match(await page.locator(`${id('gone-row')}[data-name=n4]`).innerText(), /unreachable since/);
     await page
       .locator(`${id('disagrees')}[data-name=n2]`)
-      .getByText('also sees n4; sees n3 as viewer instead of participant')
+      .getByText('also sees n4; sees n3 as viewer instead of up')
       .waitFor();
     await page
       .locator(`${id('disagrees')}[data-name=n3]`)

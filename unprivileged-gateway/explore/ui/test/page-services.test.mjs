@@ -31,21 +31,75 @@ for (const [theme, width] of [
     }));
 }
 
-test('the list names the causes, and says since when and by how much a service is slower', () =>
+test('the list names the incidents, and says since when and by how much a service is slower', () =>
   on('incident', 'services', {}, async (page) => {
     const row = page.locator('tr', { hasText: 'orders' });
     assert.match(plain(await row.innerText()), /slower since \d\d:\d\d, 185 ms to 960 ms/);
     assert.equal(await row.locator('[data-title="p95 over time"] i.wait').count(), 4);
-    assert.match(
-      await page.locator(id('cause')).first().innerText(),
-      /^front and orders fail because billing fails, since/,
-    );
+    assert.match(await page.locator(id('cause')).first().innerText(), /^front, orders and billing fail, since/);
     await page.getByText('Why are some cores missing?').click();
     await page.getByText('OTEL_EXPERIMENTAL_RESOURCE_DETECTORS=process').waitFor();
   }));
 
-test('the keyboard leads from a cause to the route and the statement, and every number is a link', () =>
+test('each line has its share and one link, and what is unfolded stays so', () =>
+  on('incident', 'services', {}, async (page) => {
+    const links = page.locator('.differences a:visible');
+    const more = page.getByText('1 more line');
+    await more.waitFor();
+    assert.equal(await links.count(), 3);
+    assert.match(await links.first().innerText(), /<b>KeyError/);
+
+    await more.press('Enter');
+    const element = await more.elementHandle();
+    await until('the banners are redrawn', () => element.evaluate((el) => !el.isConnected));
+    assert.equal(await page.locator(':focus').innerText(), '1 more line');
+    const lines = await links.evaluateAll((all) => all.map((a) => [a.firstChild.textContent, a.href]));
+    assert.deepEqual(
+      lines.map(([share, href]) => [plain(share), argsOf(href)]),
+      [
+        ['90 %', { bad: `${'ab'.repeat(16)}-${'cd'.repeat(8)}`, normal: `${'ef'.repeat(16)}-${'12'.repeat(8)}` }],
+        ['', { name: 'billing', compare: 'versions' }],
+        ['', { name: 'billing', route: 'POST /orders' }],
+        ['10 %', { name: 'orders' }],
+      ],
+    );
+  }));
+
+test('a marked call is on the timeline, and leads to its search', () =>
+  on('incident', 'services', {}, async (page) => {
+    const bar = page.getByRole('link', { name: /^calls from catalog .* about 864 slow calls/ });
+    for (const link of [bar, page.locator('.differences a').last()])
+      assert.equal(argsOf(await link.getAttribute('href')).q, 'service=catalog kind=client duration>1ms');
+  }));
+
+test('many incidents push neither the map nor the comparison out of a small window', () => {
+  const prepare = ({ services }) => services.causes.push(...services.causes, ...services.causes);
+  return on('incident', 'map', { width: 1366, height: 768, prepare }, async (page) => {
+    await page.getByText('5 more incidents').waitFor();
+    const { y, height } = await page.locator('.graph').boundingBox();
+    assert.ok(y + height <= 768, `the map ends at ${y + height}`);
+    await page.locator('.differences a').first().click();
+    await page.locator('.traces-pair').getByText('<b>KeyError').first().waitFor();
+    assert.ok((await page.locator('.traces-pair').boundingBox()).y < 100);
+  });
+});
+
+test('the badges and the targets of Overview cover all nodes', () =>
+  on('incident', 'overview', {}, async (page, { scenario }) => {
+    await page.getByRole('link', { name: 'Services 3 affected' }).waitFor();
+    scenario.allNodes = {
+      ...{ count: 2, with_problems: 1, problems: [{ name: 'n2', is_at_risk: false, text: 'it does not respond' }] },
+      ...{ destinations: [], refused: {}, outages: [], targets: { total: 17, down: 5 } },
+      incidents: ['billing', 'front', 'mailer', 'orders'],
+    };
+    for (const name of ['Services 4 affected', 'Targets 5 down', 'Overview 1 node'])
+      await page.getByRole('link', { name }).waitFor();
+    await page.getByText('5 of 17 targets cannot be scraped').waitFor();
+  }));
+
+test('the keyboard leads from an incident to the route and the statement, and every number is a link', () =>
   on('incident', 'services', {}, async (page, mock) => {
+    await page.locator('summary', { hasText: 'front and orders are slower' }).press('Enter');
     await page.getByRole('link', { name: 'Open orders' }).press('Enter');
     const slowest = page.locator('[data-title=Slowest] a').first();
     await slowest.focus();
@@ -88,7 +142,7 @@ test('a service that is gone shows no old figures', () =>
     assert.equal(await page.locator('table:visible, canvas:visible').count(), 0);
   }));
 
-test('the map marks the origins, and works with the keyboard alone', () =>
+test('the map marks the largest changes, and works with the keyboard alone', () =>
   on('incident', 'services', {}, async (page) => {
     await page.locator('table').waitFor();
     for (const key of 'gw') await page.keyboard.press(key);
@@ -96,7 +150,7 @@ test('the map marks the origins, and works with the keyboard alone', () =>
     const origins = await page
       .locator('.origin')
       .evaluateAll((all) => all.map((el) => el.title + el.lastChild.textContent));
-    assert.deepEqual(origins.sort(), ['billingerrors begin here', 'shopdelay begins here']);
+    assert.deepEqual(origins.sort(), ['billinglargest change', 'redislargest change', 'shoplargest change']);
     assert.equal(await page.locator('.vertex', { hasText: '<b>stock</b>' }).count(), 1);
     await page.getByRole('button', { name: 'Fit' }).press('Tab');
     assert.equal(await focused(page), 'service:billing');
@@ -110,7 +164,7 @@ test('the map marks the origins, and works with the keyboard alone', () =>
     assert.equal(await page.locator('.vertex[aria-pressed=true]').count(), 0);
   }));
 
-test('a map of 200 services opens at the causes, and any node can be found and read', () =>
+test('a map of 200 services opens at the incidents, and any node can be found and read', () =>
   on('mesh', 'map', {}, async (page) => {
     const check = async (key, count) => {
       const all = await boxes(page);

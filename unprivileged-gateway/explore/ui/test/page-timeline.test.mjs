@@ -23,7 +23,7 @@ async function visit(route, run) {
 
 test('the timeline leads from an incident that has ended to a bad trace beside a normal one', { skip }, () =>
   visit('services?range=900', async (page, see) => {
-    const bar = page.getByRole('link', { name: /^web and booking fail because rooms responds with 404.*from .* to/ });
+    const bar = page.getByRole('link', { name: /^web and booking fail, from .* to/ });
     const [{ width }, lane] = [await bar.boundingBox(), await bar.locator('..').boundingBox()];
     assert.equal(Math.round((900 * width) / lane.width / 10) * 10, DEPLOY_S - ROLLBACK_S);
     await page.getByRole('link', { name: /^deploy of 2\.1\.0 at/ }).waitFor();
@@ -46,7 +46,7 @@ test('a selection in the heat map says what differs', { skip }, () =>
     await page.mouse.down();
     await page.mouse.move(x + width - 2, y + 0.6 * height * 0.7);
     await page.mouse.up();
-    await see('are slower because calls to the database hotel are slower');
+    await see('to the database hotel with `SELECT ? FROM rooms` takes');
     assert.match(page.url(), /time=\d+-\d+&ms=[\d.]+-[\d.]+/);
   }),
 );

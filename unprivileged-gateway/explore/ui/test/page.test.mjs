@@ -414,6 +414,26 @@ test('traces can be selected with the arrow keys and filtered by failure, and a 
     await page.locator(id('span-details')).getByText('server.address').waitFor();
   }));
 
+test('an opened trace has the width of the window, and Escape or Back returns to the list', () =>
+  on('well', 'traces?show=error', { width: 1366, height: 768 }, async (page) => {
+    const list = page.getByRole('listbox', { name: 'Traces' });
+    const hasWidth = (part, px) =>
+      page.waitForFunction(([part, px]) => document.querySelector(part)?.offsetWidth > px, [part, px]);
+    await hasWidth('.tl .name', 180);
+    await page.locator(id('trace-row')).first().click();
+    await hasWidth('.wf.err .ax', 800);
+    const colorOf = (part) => page.evaluate((it) => getComputedStyle(document.querySelector(it)).backgroundColor, part);
+    assert.equal(await colorOf('.wf.err .ax i'), await colorOf('.tl.err .d i'));
+
+    await page.keyboard.press('Escape');
+    await list.waitFor();
+    await page.keyboard.press('Enter');
+    await page.reload();
+    await hasWidth('.wf .ax', 800);
+    await page.goBack();
+    await list.waitFor();
+  }));
+
 test('new traces do not move the list under a user who has scrolled', () =>
   on('well', 'traces', {}, async (page, mock) => {
     await page.locator(id('waterfall')).waitFor();

@@ -47,7 +47,7 @@ async function selectSlowTraces(page) {
   await page.mouse.down();
   await page.mouse.move(x + width - 4, y + 0.34 * height);
   await page.mouse.up();
-  await page.getByText('slow traces show it').waitFor();
+  await page.getByText('slow traces show the first line').waitFor();
 }
 
 async function holdBackPattern(page) {
@@ -59,7 +59,7 @@ async function holdBackPattern(page) {
 /** The route, the height and the steps of each picture. */
 const PICTURES = {
   services: ['services', 680, (page) => page.getByTestId('cause').nth(1).waitFor()],
-  map: ['map', 860, (page) => page.getByText('errors begin here').waitFor()],
+  map: ['map', 860, (page) => page.getByText('largest change').first().waitFor()],
   traces: ['traces', 820, selectSlowTraces],
   usage: ['usage?destination=loki/main&signal=logs', 1120, holdBackPattern],
   overview: ['overview', 820, (page) => page.getByTestId('ledger-row').first().waitFor()],

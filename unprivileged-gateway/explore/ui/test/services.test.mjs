@@ -52,11 +52,11 @@ before(async () => {
 });
 after(() => incident?.stop());
 
-test('the list and the calls say where the errors begin', { skip }, async () => {
-  const cause =
-    /\nfront and orders fail because billing fails, since \d\d:.*\n.*\n about 20 failed requests; 20 of 20 /;
-  assert.match(await output(), cause);
-  assert.match(await output(), /`gateway services billing` shows the details/);
+test('the list and the calls have the incident and its exception', { skip }, async () => {
+  const list = await output();
+  assert.match(list, /\nfront, orders and billing fail, since .*\n 100 % POST \/charge of billing .*KeyError: vat/);
+  assert.match(list, /\n about 20 failed requests; 20 of 20 /);
+  assert.match(list, /`gateway services billing` shows the details/);
   assert.match(await output('--calls'), /\norders billing .* more errors since [^]*\nbilling shop \(database\) /);
 });
 

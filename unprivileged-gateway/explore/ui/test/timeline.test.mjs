@@ -4,8 +4,8 @@ import { after, before, test } from 'node:test';
 import { BOOKINGS, DEPLOY_S, FAILED_BOOKINGS, ROLLBACK_S, SLOW_S, startHotel, traces } from './hotel.mjs';
 import { skip, startGateway } from './incident.mjs';
 
-const BROKEN = 'web and booking fail because rooms responds with 404, after the deploy of rooms 2.1.0';
-const SLOW = 'web, booking and rooms are slower because calls to the database hotel are slower';
+const BROKEN = 'web and booking fail';
+const SLOW = 'web, booking and rooms are slower';
 
 let hotel;
 before(async () => (hotel = !skip && (await startHotel())));
@@ -22,7 +22,10 @@ test('each incident has one entry, with the same times in every range', { skip }
       [BROKEN, DEPLOY_S, ROLLBACK_S],
     ];
     assert.deepEqual(incidents.sort(), expected.sort(), range);
-    assert.equal(causes.find((it) => it.text === BROKEN).requests, FAILED_BOOKINGS, range);
+    const { requests, lines } = causes.find((it) => it.text === BROKEN);
+    assert.equal(requests, FAILED_BOOKINGS, range);
+    assert.match(lines[0].text, /of booking to rooms get the status 404/, range);
+    assert.equal(lines[1].text, 'rooms 2.1.0 was deployed near the start', range);
     assert.deepEqual(unexplained, [], range);
   }
 });
@@ -43,8 +46,8 @@ test('a selection is compared by the same method, and a normal one has no differ
         `to_ms=${hotel.now_ms - to_s * 1000}&${durations}`,
     );
   const [slow] = (await selection(120, 60, 'min_ms=256')).differences;
-  assert.equal(slow.text, 'booking and rooms are slower because calls to the database hotel are slower');
-  assert.match(slow.differences[0], /take 3\d\d ms, usually [789]\.\d ms/);
+  assert.equal(slow.text, 'booking is slower');
+  assert.match(slow.lines[0].text, /to the database hotel with `SELECT \? FROM rooms` takes 5\d ms, normally 1\.\d ms/);
 
   const normal = await selection(660.25, 600.25, 'max_ms=256');
   assert.deepEqual([normal.selected, normal.differences], [120, []]);

@@ -3,6 +3,21 @@
 export type SignalName = 'logs' | 'traces' | 'metrics' | 'profiles';
 /** What a node of the map is. `external` is a callee that sends no spans. */
 export type NodeKind = 'service' | 'database' | 'queue' | 'external';
+/**
+ * What a line of an incident measures. Times are means in milliseconds, and failures are shares from 0 to
+ * 1.
+ */
+export type LineKind =
+  | 'failure'
+  | 'failed_calls'
+  | 'call_time'
+  | 'time_between'
+  | 'call_count'
+  | 'concurrency'
+  | 'wait'
+  | 'rate'
+  | 'deploy'
+  | 'own_time';
 export type Symptom = 'errors' | 'delay';
 /** Changes are listed in the order of these values. */
 export type ChangeKind = ('exception' | 'pattern' | 'call' | 'statement' | 'function' | 'memory') | 'status' | 'figure';
@@ -107,11 +122,14 @@ export interface AllNodes {
   count: number;
   /** The sums over the nodes that accept queries. Only the names, the state and the counts are set. */
   destinations: DestinationStatus[];
+  /** The services that have an open incident. */
+  incidents: string[];
   /** The latest outages of the other nodes. */
   outages: Outage[];
   problems: NodeProblem[];
   /** The refused records of those nodes, by signal. */
   refused: { [k: string]: number };
+  targets: TargetCounts;
   /** The number of the other nodes that have a problem, and the 20 most urgent of them. */
   with_problems: number;
 }
@@ -239,6 +257,12 @@ export interface NodeProblem {
   name: string;
   text: string;
 }
+/** The targets that are scraped. */
+export interface TargetCounts {
+  /** The number of targets whose last scrape failed. */
+  down: number;
+  total: number;
+}
 export interface AroundResponse {
   /** Whether the local view has further lines of the same file or stream before these. */
   has_earlier: boolean;
@@ -324,24 +348,20 @@ export interface CapabilitySets {
   /** The capabilities that the process may make effective. */
   permitted: number;
 }
-/** A place where errors or a delay begin, as the comparison of failed or slow traces with normal ones shows. */
+/** An incident. Its `origin`, `service`, `wait_ms`, `traces` and `example` are those of its first line. */
 export interface Cause {
-  /** The services that fail or are slower as a result, the most distant caller first. */
+  /** The other services that fail or are slower, the most distant caller first. */
   affected: string[];
-  /**
-   * What differs from the normal traces, such as `rooms responds with 404 in 100 % of the failed traces,
-   * usually in 0 %`.
-   */
+  /** The texts of `lines`. */
   differences: string[];
   examined: number;
   example: SpanReference;
+  /** What differs from normal, the largest share first. */
+  lines: IncidentLine[];
   /** A normal request of the same route, or null if none is stored. */
   normal_example: SpanReference | null;
   origin: NodeName;
-  /**
-   * The failed or slow requests that it explains in the time of the figures, estimated from the examined
-   * ones.
-   */
+  /** The failed or slow requests of one service, or the calls of a marked call. */
   requests: number;
   /** The routes through which the traces lead to it. */
   routes: RouteName[];
@@ -354,7 +374,7 @@ export interface Cause {
   service: string;
   since_ms: number | null;
   symptom: Symptom;
-  /** A sentence such as `front and orders fail because billing fails`. */
+  /** What the users notice, such as `front and orders fail`. */
   text: string;
   /** The number of traces that show it, out of those that were examined, and the deepest span of one. */
   traces: number;
@@ -368,6 +388,31 @@ export interface Cause {
 export interface SpanReference {
   span_id: string;
   trace_id: string;
+}
+/** One measured difference between an incident and normal times. */
+export interface IncidentLine {
+  callee: NodeName | null;
+  /** A span that shows it, and its counterpart in a normal trace. */
+  example: SpanReference | null;
+  kind: LineKind;
+  /** The same figure in the normal traces, or null if they have none. */
+  normal: number | null;
+  normal_example: SpanReference | null;
+  /** This is empty if the line covers all routes, and then its figures are those of all calls. */
+  route: string;
+  service: string;
+  /**
+   * The share of the failures or of the extra time that it accounts for. A deploy or a rate has the share of
+   * the line that it follows, or 0 if no line concerns its service.
+   */
+  share: number;
+  text: string;
+  /** The number of the examined traces that show it. */
+  traces: number;
+  /** The figure in the bad traces, or the time of a deploy in Unix milliseconds. */
+  value: number;
+  /** The version of a deploy. */
+  version: string | null;
 }
 export interface RouteName {
   route: string;
@@ -811,6 +856,8 @@ export interface StatusResponse {
   destinations: DestinationStatus[];
   /** The gateways that are connected to this one, by node ID. */
   edges: { [k: string]: ConnectedEdge };
+  /** The services that have an open incident. */
+  incidents: string[];
   /** It is true in the stream of events while there are other nodes whose state is not known. */
   is_asking_nodes?: boolean;
   kubernetes: KubernetesSnapshot;
@@ -883,11 +930,14 @@ export interface AllNodes1 {
   count: number;
   /** The sums over the nodes that accept queries. Only the names, the state and the counts are set. */
   destinations: DestinationStatus[];
+  /** The services that have an open incident. */
+  incidents: string[];
   /** The latest outages of the other nodes. */
   outages: Outage[];
   problems: NodeProblem[];
   /** The refused records of those nodes, by signal. */
   refused: { [k: string]: number };
+  targets: TargetCounts;
   /** The number of the other nodes that have a problem, and the 20 most urgent of them. */
   with_problems: number;
 }
@@ -999,12 +1049,6 @@ export interface StorageStatus {
   state: 'ok' | 'warn' | 'high' | 'critical' | 'full' | 'closed';
   /** The fill ratios at which a WAL's state becomes `warn`, `high` and `critical`. */
   thresholds: number[];
-}
-/** The targets that this gateway scrapes. */
-export interface TargetCounts {
-  /** The number of targets whose last scrape failed. */
-  down: number;
-  total: number;
 }
 export interface ViewStatus {
   bytes: number;
@@ -1285,9 +1329,12 @@ export interface MapNode {
 /** One node's part of [`AllNodes`]. */
 export interface NodeHealth {
   destinations: DestinationStatus[];
+  /** The services that have an open incident. */
+  incidents: string[];
   outages: Outage[];
   problem: NodeProblem | null;
   refused: { [k: string]: number };
+  targets: TargetCounts;
 }
 export interface OwnersResponse {
   matches: TargetOwner[];
@@ -1929,7 +1976,7 @@ export interface ServiceMapResponse {
   is_cut: boolean;
   nodes: MapNode[];
   period: FiguresPeriod1;
-  /** The incidents that cannot be laid at one node. */
+  /** The incidents in which no difference was found. */
   unexplained: Cause[];
 }
 /** The time range of the figures, and the length of a period of the curves. */
@@ -1969,7 +2016,7 @@ export interface ServiceResponse {
   /** The statements that have added the most time, and then those that take the most, up to 20. */
   statements: Statement[];
   summary: ServiceSummary;
-  /** Its incidents that cannot be laid at one node. */
+  /** Its incidents in which no difference was found. */
   unexplained: Cause[];
 }
 /** The time range of the figures, and the length of a period of the curves. */
@@ -2090,7 +2137,7 @@ export interface ServicesResponse {
   nodes?: NodeAnswer[];
   period: FiguresPeriod3;
   services: ServiceSummary[];
-  /** The incidents that cannot be laid at one node. Their `origin` only has the symptom, and is not to blame. */
+  /** The incidents in which no difference was found. Their `origin` only has the symptom, and is not to blame. */
   unexplained: Cause[];
 }
 /** The time range of the figures, and the length of a period of the curves. */

@@ -17,6 +17,7 @@ const COLOURS = 8;
 const DEPARTED_ROW_MS = 3_600_000;
 
 const STATES: Record<ClusterMember['state'], State> = { participant: 'ok', viewer: 'wait', terminating: 'off' };
+const wordFor = (state: string): string => (state === 'participant' ? 'up' : state);
 
 export function mount(context: PageContext): void {
   const body = h('div', { testid: 'cluster' }, skeleton([40, 220]));
@@ -188,7 +189,7 @@ function row(peer: ClusterMember, colour: string): HTMLElement {
       h('b', format.shown(peer.name)),
       peer.isSelf ? h('span.dim', ' this member') : null,
     ),
-    h('td', stateMark(STATES[peer.state]), peer.state === 'participant' ? 'up' : peer.state),
+    h('td', stateMark(STATES[peer.state]), wordFor(peer.state)),
     h('td.mono', peer.addr),
     h('td.r', peer.rtt_ms === null ? (peer.isSelf ? '' : 'not measured') : format.dur(peer.rtt_ms / 1000)),
     h('td.r', format.percent(peer.share)),
@@ -228,7 +229,7 @@ function eventRow(event: ClusterEvent): HTMLElement {
     { testid: 'event' },
     h('td.mono', format.time(event.at_ms, true)),
     h('td', format.shown(event.member)),
-    h('td', { class: event.what === 'lost' ? 'bad' : '' }, event.what),
+    h('td', { class: event.what === 'lost' ? 'bad' : '' }, wordFor(event.what)),
   );
 }
 
@@ -269,7 +270,7 @@ function differences(o: PeerViewDiff): string {
   const parts = [
     o.misses.length ? `does not see ${o.misses.join(', ')}` : '',
     o.adds.length ? `also sees ${o.adds.join(', ')}` : '',
-    ...o.differs.map(([name, there, here]) => `sees ${name} as ${there} instead of ${here}`),
+    ...o.differs.map(([name, there, here]) => `sees ${name} as ${wordFor(there)} instead of ${wordFor(here)}`),
   ];
   return parts.filter(Boolean).join('; ');
 }

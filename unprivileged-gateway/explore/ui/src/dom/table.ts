@@ -33,11 +33,11 @@ export function trend(
   return h('span.trend', { class: cls, role: 'img', 'aria-label': label, title: label }, values.map(bar));
 }
 
-/** Works like `fill`, but restores the focus to the link that had it, or else to the one in its place. */
+/** Works like `fill`, but restores the focus to the link or summary that had it, or else to the one in its place. */
 export function refill(host: HTMLElement, ...content: Child[]): void {
-  const all = () => [...host.querySelectorAll('a')];
+  const all = () => [...host.querySelectorAll<HTMLElement>('a, summary')];
   const focused = all().find((link) => link === document.activeElement);
-  const alike = () => all().filter((link) => link.href === focused?.href);
+  const alike = () => all().filter((link) => link.getAttribute('href') === focused?.getAttribute('href'));
   const [amongAlike, amongAll] = focused ? [alike().indexOf(focused), all().indexOf(focused)] : [-1, -1];
   fill(host, content);
   (alike()[amongAlike] ?? all()[amongAll])?.focus({ preventScroll: true });

@@ -9,7 +9,7 @@ import { narrow } from '../theme';
 import { levelClass } from './facets';
 import { fieldTerm } from '../search/terms';
 import { fieldsOf } from './fields';
-import { splitMessage } from './message';
+import { splitMessage, withException } from './message';
 import { identifier, isMemoryId } from './identity';
 
 const ROWS_MAX = 400;
@@ -188,7 +188,8 @@ export class LogList {
   #row(line: LogLine): HTMLElement {
     const ms = format.nanosToMs(line.ts_ns);
     const highlights = this.#actions.highlights();
-    const [message, rest] = splitMessage(line.line, highlights);
+    const [body, rest] = splitMessage(line.line, highlights);
+    const message = withException(body, line.metadata);
     const el = h(
       'div.lg',
       {

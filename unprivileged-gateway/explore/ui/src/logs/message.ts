@@ -22,6 +22,13 @@ export function splitMessage(line: string, highlights: readonly string[] = []): 
   return [message[1], [...texts.filter(isWanted), ...texts.filter((text) => !isWanted(text))].join(' ')];
 }
 
+/** Adds the exception of a record to its message, unless the message already has it. */
+export function withException(message: string, metadata: Record<string, string>): string {
+  const parts = [metadata['exception_type'] ?? '', metadata['exception_message']?.split('\n', 1)[0] ?? ''];
+  if (parts.every((part) => message.includes(part))) return message;
+  return [message, ...parts].filter(Boolean).join(': ');
+}
+
 /** A line has a header only if it begins with a time or a level. */
 function withoutHeader(line: string): [string, string] {
   if (!TIME.test(line) && !LEVEL.test(line)) return [line, ''];

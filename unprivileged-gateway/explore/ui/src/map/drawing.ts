@@ -55,14 +55,6 @@ function figuresOf({ node, change, requests_per_s, errors_per_s, p95_ms }: MapNo
   return [first, failed, p95_ms !== null && ms(p95_ms)].filter(Boolean).join(' · ');
 }
 
-function originOf(key: string, causes: readonly Cause[]): string {
-  // The incidents that go on come first.
-  const cause = causes.find(({ origin }) => keyOfNode(origin) === key);
-  if (!cause) return '';
-  const [noun, verb] = cause.symptom === 'errors' ? ['errors', 'begin'] : ['delay', 'begins'];
-  return `${noun} ${cause.until_ms === null ? verb : 'began'} here`;
-}
-
 export class Drawing {
   private readonly sheet = h('div.sheet');
   private readonly extent = h('div.extent', null, this.sheet);
@@ -173,10 +165,13 @@ export class Drawing {
   private paint({ nodes, calls, causes, selected }: Scene): void {
     for (const node of nodes) {
       const key = keyOfNode(node.node);
-      const [el, state, origin] = [this.buttons.get(key), stateOf(node.change), originOf(key, causes)];
+      const el = this.buttons.get(key);
       if (!el) continue;
-      const tone = origin ? (origin.startsWith('errors') ? 'risk' : 'wait') : state;
-      setClass(el, `vertex ${node.node.kind} is-${tone}${origin ? ' origin' : ''}`);
+      // The incidents that go on come first.
+      const incident = causes.find(({ origin }) => keyOfNode(origin) === key);
+      const flag = incident && (incident.until_ms === null ? 'largest change' : 'largest change, ended');
+      const tone = incident ? (incident.symptom === 'errors' ? 'risk' : 'wait') : stateOf(node.change);
+      setClass(el, `vertex ${node.node.kind} is-${tone}${incident ? ' origin' : ''}`);
       el.setAttribute('aria-pressed', String(key === selected));
       el.title = format.shown(node.node.name);
       const change = { more_errors: 'more errors', slower: 'slower', silent: '', less_traffic: '', new: '', none: '' }[
@@ -186,7 +181,7 @@ export class Drawing {
         el,
         h('span.name', null, stateMark(tone), named(node.node.name)),
         h('span.figures', null, figuresOf(node)),
-        origin ? h('span.flag', null, origin) : h('span.vh', null, change),
+        flag ? h('span.flag', null, flag) : h('span.vh', null, change),
       );
     }
     for (const call of calls) {

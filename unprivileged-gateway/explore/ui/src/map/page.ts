@@ -1,4 +1,4 @@
-// The Map page shows who calls whom, and marks where errors and delays begin.
+// The Map page shows who calls whom, and marks the largest change of each incident.
 // A large map is narrowed to the surroundings of the selected node, or else of what has changed.
 import type { PageContext } from '../app';
 import { getJson, type Query } from '../api/client';
@@ -72,10 +72,7 @@ class MapPage {
     this.content = h(
       'div',
       { hidden: true },
-      this.causes,
-      tools,
-      this.matches,
-      this.drawing.el,
+      h('div.map-screen', this.causes, tools, this.matches, this.drawing.el),
       this.note,
       this.details,
     );

@@ -4,7 +4,7 @@ import type { StatusResponse } from '../api/types';
 import { fill, h, text } from '../dom/element';
 import * as format from '../dom/format';
 import { head, link } from '../dom/parts';
-import { acceptedOf, assessHealth, keepsLocal } from '../health';
+import { acceptedOf, assessHealth, keepsLocal, ofAllNodes } from '../health';
 import { walRatesOf } from '../fill_rate';
 import { PageLifecycle } from '../page_lifecycle';
 import { skeleton } from '../placeholders';
@@ -55,11 +55,9 @@ export function mount(context: PageContext): void {
     }
     for (const part of parts) part.update(status);
     drawBanner(banner, status, context);
-    targets.hidden = !status.targets.down;
-    text(
-      down,
-      `${format.int(status.targets.down)} of ${format.counted(status.targets.total, 'target')} cannot be scraped. `,
-    );
+    const counts = ofAllNodes(status).targets ?? status.targets;
+    targets.hidden = !counts.down;
+    text(down, `${format.int(counts.down)} of ${format.counted(counts.total, 'target')} cannot be scraped. `);
     summary(`${status.node.name}, up ${format.dur((status.now_ms - status.node.started_ms) / 1000)}`);
   };
   if (!app.status()) body.append(skeleton([384, 76, 160]));

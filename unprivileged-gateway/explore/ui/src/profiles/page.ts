@@ -275,7 +275,7 @@ class ProfilesPage {
       !this.#sources.hasOthers &&
       !this.#probe?.hello?.features.some((f) => f.name === 'off_cpu' && f.on);
     const { service: chosen, pid } = this.#picked;
-    const who = [chosen.replace(/^ebpf\//, ''), this.#pod, pid && `pid ${pid}`].filter(Boolean).join(', ');
+    const who = [chosen.replace(/^ebpf\//, ''), this.#pod, Number(pid) && `pid ${pid}`].filter(Boolean).join(', ');
     text(this.#unit, `${this.#kind ? 'Sleeping threads' : 'CPU cores'} of ${format.shown(who || 'all processes')}`);
     this.#allFrames.setAttribute('aria-pressed', String(this.#hasAllFrames));
     this.#compare.setAttribute('aria-pressed', String(this.#baseline !== null));

@@ -63,10 +63,12 @@ export class ProcessList {
         const open =
           !!now.service && [g.service, titleOf(g), ...g.processes.map((p) => p.service)].includes(now.service);
         const names = [...new Set(g.processes.map((p) => p.service || p.script).filter(Boolean))].slice(0, NAMES_SHOWN);
+        // A pulled or pushed profile has no process, which the API reports as pid 0.
+        const pid = g.processes[0]?.pid;
         const where = g.namespace
           ? `${g.namespace}/${g.pod}`
           : g.processes.length === 1
-            ? `pid ${g.processes[0]?.pid ?? ''}`
+            ? pid && `pid ${pid}`
             : `${g.processes.length} processes`;
         const pids =
           open && g.processes.length > 1
@@ -75,7 +77,7 @@ export class ProcessList {
                 .map((p) =>
                   this.#row(
                     `${g.service} ${p.pid}`,
-                    `${p.service || p.script || p.comm} ${p.pid}`,
+                    `${p.service || p.script || p.comm} ${p.pid || ''}`,
                     share(p.samples),
                     '',
                     0,
@@ -90,7 +92,7 @@ export class ProcessList {
             g.service,
             titleOf(g),
             share(g.samples),
-            [...names, where].join(', '),
+            [...names, where].filter(Boolean).join(', '),
             g.samples / maxSamples,
             open && !now.pid,
             { service: g.service, pid: '' },

@@ -9,6 +9,9 @@ const FIELDS_SHOWN = 60;
 const OPEN_AT_FIRST = 3;
 const VALUES_SHOWN = 5;
 const COMPLETIONS_MAX = 30;
+/** Matches the fields that an SDK adds to say where a record was made, rather than what has happened. */
+const BOILERPLATE =
+  /^((code|thread|process|telemetry|scope|otel|observed)[._]|otel[A-Z]|exception[._]stacktrace$|(severity_number|flags)$)/;
 /** Matches the text before the term that is being typed, the name in that term, and its operator and value. */
 const LAST_TERM = /^(.*?)([\p{L}_@][\p{L}\p{N}_.@/-]*)(?:(!?=|:)("[^"]*|\S*))?$/u;
 
@@ -25,6 +28,15 @@ export function completions(text: string, fields: readonly FieldValues[]): strin
     .filter((known) => known.term.startsWith(`${name}=`) && begins(known.value, value.replace(/^"/, '')))
     .map((known) => `${before}${name}${operator}${known.term.slice(name.length + 1)}`)
     .filter((completed) => completed !== text);
+}
+
+/** Returns the fields in the order of the list, each with whether it is open at first. */
+export function arranged(fields: readonly FieldValues[]): [FieldValues, boolean][] {
+  const isMinor = (field: FieldValues) => BOILERPLATE.test(field.name);
+  const rank = (field: FieldValues) => (/^exception[._]type$/.test(field.name) ? -1 : Number(isMinor(field)));
+  return [...fields]
+    .sort((a, b) => rank(a) - rank(b))
+    .map((field, at) => [field, at < OPEN_AT_FIRST && !isMinor(field) && 2 * field.distinct <= field.records]);
 }
 
 export interface FieldListOptions {
@@ -79,12 +91,12 @@ export class FieldList {
   }
 
   #draw({ fields, examined }: FieldsResponse): void {
-    const shown = fields.filter((field) => !this.o.omitted.includes(field.name)).slice(0, FIELDS_SHOWN);
+    const shown = arranged(fields.filter((field) => !this.o.omitted.includes(field.name))).slice(0, FIELDS_SHOWN);
     const sample = `The shares are estimated from ${format.counted(examined, this.o.records.slice(0, -1))}.`;
     fill(
       this.#list,
       h('h2.fh', 'Fields'),
-      shown.map((field, at) => this.#field(field, at < OPEN_AT_FIRST && 2 * field.distinct <= field.records)),
+      shown.map(([field, isOpen]) => this.#field(field, isOpen)),
       h('p.dim.none', shown.length ? examined > 0 && sample : 'none yet'),
     );
   }

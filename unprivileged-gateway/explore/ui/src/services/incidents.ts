@@ -1,13 +1,13 @@
-// The banner of an incident: its sentence, its times, what differs from the normal traces, and the links to the
-// evidence.
-import type { Cause, SpanReference } from '../api/types';
+// The banner of an incident: its headline, its times, and what differs from normal. Each line links to its evidence.
+import type { Cause, IncidentLine, SpanReference } from '../api/types';
 import { h, type Child } from '../dom/element';
 import * as format from '../dom/format';
 import { routeOf } from '../shell/router';
 import { rangeToArg } from '../timewindow';
-import { during, keyOfNode, mapRoute, named, nodeLink, serviceRoute, to } from './figures';
+import { during, mapRoute, named, serviceRoute, to } from './figures';
 
-const BANNERS_MAX = 6;
+const BANNERS_SHOWN = 4;
+const LINES_SHOWN = 3;
 
 export interface Incidents {
   causes: readonly Cause[];
@@ -19,63 +19,98 @@ export const allOf = ({ causes, unexplained }: Incidents): Cause[] =>
   [...causes, ...unexplained].sort((a, b) => Number(a.until_ms !== null) - Number(b.until_ms !== null));
 
 const kindOf = ({ symptom }: Cause): string => (symptom === 'errors' ? 'failed' : 'slow');
+const isMarkedCall = ({ examined, lines }: Cause): boolean => examined === 0 && Boolean(lines[0]?.callee);
 
-/** The backlog of a queue is known only to the minute. */
-export const timesOf = ({ since_ms, until_ms, wait_ms }: Cause): string =>
-  since_ms === null ? '' : during(since_ms, until_ms, wait_ms === null ? format.time : format.hourMinute);
+/** The backlog of a queue and the delay of a marked call are known only to the minute. */
+export function timesOf(cause: Cause): string {
+  const isCoarse = cause.wait_ms !== null || (isMarkedCall(cause) && cause.symptom === 'delay');
+  const show = isCoarse ? format.hourMinute : format.time;
+  return cause.since_ms === null ? '' : during(cause.since_ms, cause.until_ms, show);
+}
 
-export const hitOf = (cause: Cause): string =>
-  `about ${format.counted(cause.requests, cause.wait_ms === null ? `${kindOf(cause)} request` : 'message')}`;
+export function hitOf(cause: Cause): string {
+  const noun = cause.wait_ms === null ? `${kindOf(cause)} ${isMarkedCall(cause) ? 'call' : 'request'}` : 'message';
+  return `about ${format.counted(cause.requests, noun)}`;
+}
 
-const referenceArg = (span: SpanReference | null): string => (span ? `${span.trace_id}-${span.span_id}` : '');
+export const referenceArg = (span: SpanReference | null): string => (span ? `${span.trace_id}-${span.span_id}` : '');
 
-export const pairRoute = ({ example, normal_example }: Cause): string =>
-  routeOf('services', { bad: referenceArg(example), normal: referenceArg(normal_example) });
+const exampleRoute = (bad: SpanReference, normal: SpanReference | null): string =>
+  normal
+    ? routeOf('services', { bad: referenceArg(bad), normal: referenceArg(normal) })
+    : routeOf('traces', { id: bad.trace_id, span: bad.span_id });
+
+function searchRoute({ since_ms, until_ms, search }: Cause): string {
+  const time = since_ms !== null && until_ms !== null ? rangeToArg([since_ms, until_ms]) : '';
+  return routeOf('traces', { q: search, time });
+}
+
+export const incidentRoute = (cause: Cause): string =>
+  cause.examined
+    ? exampleRoute(cause.example, cause.lines[0]?.normal_example ?? cause.normal_example)
+    : searchRoute(cause);
+
+function lineRoute(line: IncidentLine, cause: Cause): string {
+  // A new call has no counterpart, and any normal trace shows that.
+  if (line.example) return exampleRoute(line.example, line.normal_example ?? cause.normal_example);
+  if (line.kind === 'deploy') return routeOf('services', { name: line.service, compare: 'versions' });
+  return isMarkedCall(cause) && line.callee ? searchRoute(cause) : serviceRoute(line.service, line.route);
+}
+
+/** What the user has folded or unfolded. It outlasts new figures, and a visit to the evidence. */
+const choices = new Map<string, boolean>();
+
+function fold(key: string, isOpenAtFirst: boolean, label: Child, ...content: Child[]): HTMLElement {
+  const summary = h('summary', { onclick: () => choices.set(key, !details.open) }, label);
+  const details = h('details', { open: choices.get(key) ?? isOpenAtFirst }, summary, content);
+  return details;
+}
+
+/** The start of an incident can still move while it goes on. */
+const keyOf = ({ text, service, until_ms }: Cause): string => JSON.stringify([text, service, until_ms]);
+
+export function linesOf(cause: Cause): Child {
+  const title = `The share of the ${cause.symptom === 'errors' ? 'failures' : 'extra time'} that this accounts for`;
+  const items = cause.lines.map((line) => {
+    const hasShare = line.kind !== 'deploy' && line.kind !== 'rate';
+    const share = hasShare ? h('span', { title }, format.percent(line.share, 0)) : h('span');
+    return h('li', h('a', { href: lineRoute(line, cause) }, share, ' ', h('span.linklike', named(line.text))));
+  });
+  if (!items.length) return cause.examined > 0 && h('p.t2', 'No difference from the normal traces was found.');
+
+  const rest = items.splice(LINES_SHOWN);
+  const more = format.counted(rest.length, 'more line');
+  return h(
+    'div.differences',
+    h('ol', items),
+    rest.length > 0 && fold(`lines ${keyOf(cause)}`, false, more, h('ol', { start: LINES_SHOWN + 1 }, rest)),
+  );
+}
 
 export function evidenceOf(cause: Cause): Child {
   const { traces, examined, example } = cause;
-  if (!examined) return null;
   const words = traces
-    ? `${traces} of ${examined} ${kindOf(cause)} traces show it`
+    ? `${traces} of ${examined} ${kindOf(cause)} traces show the first line`
     : `${examined} ${kindOf(cause)} traces were examined`;
-  return [
-    to(routeOf('traces', { id: example.trace_id, span: example.span_id }), words),
-    cause.normal_example && to(pairRoute(cause), 'Compare with a normal trace'),
-  ];
+  return examined ? to(exampleRoute(example, null), words) : h('span', 'no trace was examined');
 }
 
-export const differencesOf = ({ differences }: Cause): Child =>
-  differences.length > 0 &&
-  h(
-    'ul.differences',
-    differences.map((text) => h('li', named(text))),
-  );
-
-function requestsOf(cause: Cause): Child {
-  const { since_ms, until_ms, search } = cause;
-  const time = since_ms !== null && until_ms !== null ? rangeToArg([since_ms, until_ms]) : '';
-  return cause.requests > 0 && to(routeOf('traces', { q: search, time }), hitOf(cause));
-}
-
-/** Returns a banner for each of the first incidents. `actions` makes further links. */
+/** Returns a banner for each incident, of which only the first is unfolded. `actions` makes further links. */
 export function banners(incidents: Incidents, actions: (cause: Cause) => Child): Child {
-  const banner = (cause: Cause) =>
-    h(
+  const banner = (cause: Cause, at: number) => {
+    const headline = [h('b', named(cause.text)), cause.since_ms !== null && `, ${timesOf(cause)}`];
+    const links = [cause.requests > 0 && to(searchRoute(cause), hitOf(cause)), evidenceOf(cause), actions(cause)];
+    return h(
       'div.banner.cause',
       { class: cause.until_ms !== null ? 'over' : cause.symptom === 'errors' && 'risk', testid: 'cause' },
-      h('span', h('b', named(cause.text)), cause.since_ms !== null && `, ${timesOf(cause)}`),
-      differencesOf(cause),
-      h('div.row.evidence', requestsOf(cause), evidenceOf(cause), actions(cause)),
+      fold(keyOf(cause), at === 0, headline, linesOf(cause), h('div.row.evidence', links)),
     );
+  };
 
-  const all = allOf(incidents);
-  const others = all.slice(BANNERS_MAX).filter((cause) => incidents.causes.includes(cause));
-  const rest = [...new Map(others.map((cause) => [keyOfNode(cause.origin), cause])).values()];
-  const origin = (cause: Cause, at: number) => [at > 0 && ', ', nodeLink(cause.origin)];
-  return [
-    all.slice(0, BANNERS_MAX).map(banner),
-    rest.length > 0 && h('p.t2.cause', 'Other errors or delays begin at ', rest.map(origin), '.'),
-  ];
+  const shown = allOf(incidents).map(banner);
+  const rest = shown.splice(BANNERS_SHOWN);
+  const more = rest.length > 0 && fold('incidents', false, format.counted(rest.length, 'more incident'), rest);
+  return shown.length > 0 && h('div.incidents', shown, more);
 }
 
 /** Returns the service whose page says the most. A callee that only has failed calls may have no page. */

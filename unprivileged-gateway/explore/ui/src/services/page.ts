@@ -14,7 +14,7 @@ import { NO_PROCESS } from '../profiles/notices';
 import { cores, errorLines, lines } from './cells';
 import { duration, links, named, none, noteOfService, p95Bars, refresh } from './figures';
 import { serviceRoute, serviceTerm, stateNow, title, to } from './figures';
-import { banners, openCause, showCause } from './incidents';
+import { allOf, banners, openCause, referenceArg, showCause } from './incidents';
 import { pair } from './pair';
 import { showService } from './service';
 import { keepLoading, periodNotice, periodText, views, whenOf } from './period';
@@ -53,10 +53,17 @@ const COLUMNS: Column<ServiceSummary>[] = [
   ['More', (r) => to(routeOf('metrics', { service: r.name }), 'Metrics')],
 ];
 
+const linesShownBy = (example: string, response: ServicesResponse): Child =>
+  allOf(response)
+    .flatMap((cause) => cause.lines)
+    .filter((line) => referenceArg(line.example) === example)
+    .map((line) => h('p', named(line.text)));
+
 function start(context: PageContext): void {
   const [causes, body] = [h('div'), h('div.tw.gap', skeleton([400]))];
   const cure = h('details.gap.dim', { hidden: true }, h('summary', null, 'Why are some cores missing?'), NO_PROCESS);
   const [bad, normal] = [context.args.get('bad') ?? '', context.args.get('normal') ?? ''];
+  const caption = h('div.caption');
   let response: ServicesResponse | undefined;
   const draw = () => {
     if (!response) return;
@@ -95,6 +102,8 @@ function start(context: PageContext): void {
       rows.length ? table('Services', COLUMNS, rows) : empty,
       response.is_cut && h('p.dim', null, 'Some services are omitted; ', link('Usage', '#/usage'), ' lists more.'),
     );
+    // Newer figures have other examples, so the caption stays once it is found.
+    if (bad && !caption.childElementCount) fill(caption, linesShownBy(bad, response));
     cure.hidden = !rows.some((row) => row.cores === null && row.requests_per_s > 0);
   };
   const load = async (query: Query, signal: AbortSignal) => {
@@ -115,8 +124,8 @@ function start(context: PageContext): void {
   const filter = field('Service', context.args.get('q') ?? '', search, 'service-filter');
   context.filter(filter.input);
   context.main.append(
+    ...(bad ? [pair(context, bad, normal, caption)] : []),
     causes,
-    ...(bad ? [pair(context, bad, normal)] : []),
     h('div.row', null, views('services'), filter.el),
     body,
     cure,

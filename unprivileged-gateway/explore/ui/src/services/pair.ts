@@ -46,9 +46,13 @@ function draw(sides: readonly Side[]): Child {
     const hidden = new Set([...runs.values()].flatMap((run) => run.slice(1)));
     const shown = placed.filter((p) => !hidden.has(p));
 
-    const rows = shown.slice(0, ROWS_MAX).map((p) => {
+    const example = shown.find((p) => (runs.get(p) ?? [p]).some(({ span }) => span.span_id === span_id));
+    const at = example ? shown.indexOf(example) : 0;
+    const first = at < ROWS_MAX ? 0 : Math.min(at - ROWS_MAX / 2, shown.length - ROWS_MAX);
+
+    const rows = shown.slice(first, first + ROWS_MAX).map((p) => {
       const row = spanRow(p, axis, hue(p.span.service), runs.get(p));
-      row.setAttribute('aria-pressed', String(title !== 'Normal trace' && p.span.span_id === span_id));
+      row.setAttribute('aria-pressed', String(p === example));
       row.addEventListener('click', () => (location.hash = routeOf('traces', { id: trace_id, span: p.span.span_id })));
       return row;
     });
@@ -57,13 +61,13 @@ function draw(sides: readonly Side[]): Child {
       'div',
       head(title, note, link('Open', routeOf('traces', { id: trace_id, span: span_id }))),
       h('div.waterfall', header(axis), rows),
-      shown.length > ROWS_MAX && h('p.dim', `and ${format.counted(shown.length - ROWS_MAX, 'more row')}`),
+      shown.length > ROWS_MAX && h('p.dim', `and ${format.counted(shown.length - ROWS_MAX, 'other row')}`),
     );
   });
 }
 
 /** `bad` and `normal` each have the ID of a trace and that of a span, with a hyphen between them. */
-export function pair({ scope }: PageContext, bad: string, normal: string): HTMLElement {
+export function pair({ scope }: PageContext, bad: string, normal: string, caption: Child): HTMLElement {
   const sides = h('div.pair');
   const { signal } = scope;
   Promise.all([load('Bad trace', bad, signal), load('Normal trace', normal, signal)]).then(
@@ -71,5 +75,10 @@ export function pair({ scope }: PageContext, bad: string, normal: string): HTMLE
     (cause: unknown) => signal.aborted || fill(sides, errorNotice(cause)),
   );
   const close = h('p.close', link('Close the comparison', routeOf('services')));
-  return h('section.traces-pair', { 'aria-label': 'A bad trace beside a normal one' }, sides, close);
+  return h(
+    'section.traces-pair',
+    { 'aria-label': 'A bad trace beside a normal one' },
+    h('div.about', caption, close),
+    sides,
+  );
 }

@@ -8,7 +8,7 @@ import { head, stateMark, type State } from '../dom/parts';
 import { routeOf } from '../shell/router';
 import type { Range } from '../timewindow';
 import { during, labelOfStart, named, serviceRoute } from './figures';
-import { allOf, hitOf, pairRoute, timesOf } from './incidents';
+import { allOf, hitOf, incidentRoute, timesOf } from './incidents';
 
 const ROWS_MAX = 8;
 const TICKS = 6;
@@ -27,13 +27,12 @@ interface Row {
   entries: Entry[];
 }
 
-function incidentRow(cause: Cause, isLocated: boolean): Row {
+function incidentRow(cause: Cause): Row {
   const text = `${cause.text}, ${timesOf(cause)}; ${hitOf(cause)}`;
-  const symptom = cause.wait_ms !== null ? 'backlog' : cause.symptom === 'errors' ? 'errors' : 'delay';
   return {
     state: cause.symptom === 'errors' ? 'risk' : 'wait',
-    label: [named(cause.origin.name), h('span.dim', isLocated ? ` ${symptom}` : ` ${symptom}, cause unknown`)],
-    entries: [{ since_ms: cause.since_ms ?? 0, until_ms: cause.until_ms, text, href: pairRoute(cause) }],
+    label: named(cause.text),
+    entries: [{ since_ms: cause.since_ms ?? 0, until_ms: cause.until_ms, text, href: incidentRoute(cause) }],
   };
 }
 
@@ -66,7 +65,7 @@ export function timeline(response: ServicesResponse, status: StatusResponse | nu
   const isShown = (entry: Entry) => entry.since_ms <= to && (entry.until_ms ?? to) >= from;
   const outages = [...(status?.outages ?? []), ...(status?.nodes?.outages ?? [])];
   const kinds = [
-    allOf(response).map((cause) => incidentRow(cause, response.causes.includes(cause))),
+    allOf(response).map(incidentRow),
     outageRows(outages, Boolean(status?.nodes)),
     response.services.map(deployRow),
   ].map((rows) => rows.filter((row) => row.entries.some(isShown)));

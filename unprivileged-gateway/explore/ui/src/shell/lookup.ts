@@ -42,7 +42,7 @@ export async function lookUp(typed: string, hasView: boolean): Promise<Entry[]> 
       matching(
         a.groups.flatMap((g) =>
           g.processes.map((p) =>
-            entry('Process', p.service || p.script || p.comm, `${p.comm} ${p.pid}`, 'profiles', {
+            entry('Process', p.service || p.script || p.comm, `${p.comm} ${p.pid || ''}`, 'profiles', {
               service: g.service,
               pid: String(p.pid),
             }),

@@ -5,7 +5,7 @@ import * as format from '../dom/format';
 import { icon, mark } from '../dom/icon';
 import { setMark, stateMark } from '../dom/parts';
 import { hideTip } from '../dom/tip';
-import { assessHealth, catchingUp, fullest, isStalled, nameOf, type Health } from '../health';
+import { assessHealth, nameOf, ofAllNodes, overviewBadge, type Health } from '../health';
 import { walRatesOf } from '../fill_rate';
 import { pages, sharedArgs } from '../pages';
 import { errorNotice } from '../placeholders';
@@ -190,14 +190,16 @@ export class Shell {
     const status = this.#app.status();
     this.#frame.classList.toggle('stale', link === 'gone' || link === 'unauthorised');
     this.#drawNotice();
-    const health = status ? assessHealth(status, walRatesOf(status, this.#app.history)) : null;
+    const rates = status && walRatesOf(status, this.#app.history);
+    const health = rates && assessHealth(status, rates);
     this.#drawPill(health);
-    // The badge is shown only while data accumulates or is refused, because other problems do not concern the WAL.
-    const isFilling = health?.state === 'risk' || status?.destinations.some((d) => isStalled(d) || catchingUp(d));
-    const badge = isFilling && status ? `${format.percent(fullest(status), 0).replace('under ', '<')} full` : '';
+    const badge = rates ? overviewBadge(status, rates) : '';
     this.#drawBadge('overview', badge, health?.state ?? '');
-    this.#drawBadge('targets', status?.targets.down ? `${format.int(status.targets.down)} down` : '', 'wait');
     if (status) {
+      // During an upgrade, the status may come from a replica that lacks these fields.
+      const { targets, incidents = [] } = ofAllNodes(status);
+      this.#drawBadge('targets', targets?.down ? `${format.int(targets.down)} down` : '', 'wait');
+      this.#drawBadge('services', incidents.length ? `${format.int(incidents.length)} affected` : '', 'risk');
       const local = status.destinations.every((d) => d.kind === 'view');
       const lines = [
         status.node.name,

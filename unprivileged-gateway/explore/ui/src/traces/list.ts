@@ -13,11 +13,15 @@ export class TraceList {
   /** The displayed rows, which are reused so that a new trace does not rebuild the whole list. */
   #rows = new Map<string, HTMLElement>();
 
-  constructor(private readonly select: (id: string) => void) {
+  /** The arrow keys call `select`, and a click or Enter calls `open`. */
+  constructor(
+    private readonly select: (id: string) => void,
+    private readonly open: (id: string) => void,
+  ) {
     this.el.addEventListener('keydown', (e) => this.#key(e));
     this.el.addEventListener('click', (e) => {
       const row = e.target instanceof Element ? e.target.closest<HTMLElement>('.tl') : null;
-      if (row?.dataset['id']) this.select(row.dataset['id']);
+      if (row?.dataset['id']) this.open(row.dataset['id']);
     });
   }
 
@@ -66,14 +70,24 @@ export class TraceList {
   }
 
   #key(event: KeyboardEvent): void {
+    const now = this.el.querySelector<HTMLElement>('[aria-selected=true]')?.dataset['id'] ?? '';
+    if (event.key === 'Enter' && now) {
+      // The key would otherwise also press the button that gets the focus.
+      event.preventDefault();
+      return this.open(now);
+    }
     const by =
       event.key === 'ArrowDown' || event.key === 'j' ? 1 : event.key === 'ArrowUp' || event.key === 'k' ? -1 : 0;
     if (!by || !this.#ids.length) return;
     event.preventDefault();
-    const now = this.el.querySelector<HTMLElement>('[aria-selected=true]')?.dataset['id'] ?? '';
     const next = this.#ids[Math.max(0, Math.min(this.#ids.length - 1, this.#ids.indexOf(now) + by))];
     if (!next) return;
     this.select(next);
+    this.focus();
+  }
+
+  focus(): void {
+    this.el.focus();
     this.el.querySelector('[aria-selected=true]')?.scrollIntoView({ block: 'nearest' });
   }
 }
@@ -92,9 +106,20 @@ function row(t: TraceSummary): HTMLElement {
     },
     h('span.mono.dim.ts', format.stamp(t.start_ms)),
     stateMark(failed ? 'risk' : 'ok'),
-    h('span', failed ? h('span.vh', 'failed ') : null, t.name, ' ', h('span.dim', t.service)),
-    h('span.d', h('i')),
-    h('span.r', { title: `whole trace: ${format.dur(t.duration_ms / 1000)}` }, format.dur(durationOf(t) / 1000)),
+    h(
+      'span.name',
+      { title: `${t.name} ${t.service}` },
+      failed ? h('span.vh', 'failed ') : null,
+      t.name,
+      ' ',
+      h('span.dim', t.service),
+    ),
+    h(
+      'span.r.d',
+      { title: `whole trace: ${format.dur(t.duration_ms / 1000)}` },
+      format.dur(durationOf(t) / 1000),
+      h('i'),
+    ),
     h('span.dim.sp.r', t.spans, h('span.vh', t.spans === 1 ? ' span' : ' spans')),
   );
 }

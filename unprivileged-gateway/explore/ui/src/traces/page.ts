@@ -1,7 +1,8 @@
 // The Traces page lists slow and failed traces, and shows which spans took the time.
 //
 // The list has the traces of the local view, and those that a search finds in the part of the range that the local view
-// lacks. With other nodes that part is the whole range.
+// lacks. With other nodes that part is the whole range. A trace is previewed beside the list, and takes the whole page
+// when it is opened by a click or a link.
 import type { PageContext } from '../app';
 import { getJson, type Query } from '../api/client';
 import { saved } from '../api/saved';
@@ -54,6 +55,9 @@ class TracesPage {
   #order: Order;
   #service: string;
   #selected: string;
+  #isWide = false;
+  readonly #backButton = button('Back to the list', () => this.#backToList());
+  readonly #split = h('div.split.of-traces');
   #local: TracesResponse | null = null;
   #found: FoundTraces | null = null;
   #rows: TraceSummary[] = [];
@@ -99,7 +103,10 @@ class TracesPage {
     this.#range = rangeFromArg(args.get('time'));
     const [, min_ms, max_ms] = /^([\d.]+)-([\d.]+)$/.exec(args.get('ms') ?? '') ?? [];
     this.#durations = this.#range && Number(max_ms) > Number(min_ms) ? [Number(min_ms), Number(max_ms)] : null;
-    this.#list = new TraceList((id) => this.#select(id));
+    this.#list = new TraceList(
+      (id) => this.#select(id),
+      (id) => this.#widen(id),
+    );
     const input = field(`Trace ID, duration>1s, ${SEARCH_HINT}`, this.#q, () => typed(), 'trace-filter');
     const typed = debounce(TYPING_MS, () => this.#request({ q: input.input.value }));
     const search = (q: string) => this.#request({ q: (input.input.value = q) });
@@ -141,14 +148,17 @@ class TracesPage {
     const tools = [h('div.grow', input.el), h('div.choose', this.#services), shows.el, orders.el];
     const pane = h(
       'div.pane',
-      h('div.toolbar', tools, this.#showNewButton, this.#narrowed),
+      h('div.toolbar', this.#backButton, tools, this.#showNewButton, this.#narrowed),
       this.#terms.el,
       h('div.hist.tall', host),
       this.#differences.el,
       this.#status.el,
       h('div.two', this.#list.el, this.#detail.el),
     );
-    main.append(h('div.split.of-traces', sidePanel('Fields', this.#fields.el), pane));
+    fill(this.#split, sidePanel('Fields', this.#fields.el), pane);
+    main.append(this.#split);
+    this.#setWide(this.#isChosen && args.get('view') !== 'list');
+    main.addEventListener('keydown', (event) => this.#key(event), { signal: scope.signal });
     const deploys = followDeploys(context, () => this.#heatMap.redraw());
     this.#heatMap = new HeatMap(host, context, {
       selection: () => this.#selection(),
@@ -189,8 +199,37 @@ class TracesPage {
     this.#q = change.q ?? this.#q;
     this.#show = change.show ?? this.#show;
     this.#service = change.service ?? this.#service;
+    this.#setWide(false);
     this.#keep();
     void this.#load();
+  }
+
+  #setWide(isWide: boolean): void {
+    this.#isWide = isWide;
+    this.#split.classList.toggle('one-trace', isWide);
+    this.#backButton.hidden = !isWide;
+  }
+
+  #widen(id: string): void {
+    if (id !== this.#selected) this.#select(id);
+    this.#isChosen = true;
+    // The list gets an entry of its own, to which the browser's Back returns.
+    this.#keep();
+    history.pushState(null, '');
+    this.#setWide(true);
+    this.#keep();
+    this.#backButton.focus();
+  }
+
+  #backToList(): void {
+    this.#setWide(false);
+    this.#keep();
+    this.#list.focus();
+  }
+
+  #key({ key, target }: KeyboardEvent): void {
+    const isTaken = target instanceof Element && target.closest('input, select, dialog');
+    if (key === 'Escape' && this.#isWide && !isTaken) this.#backToList();
   }
 
   #drawShowNewButton(): void {
@@ -201,6 +240,7 @@ class TracesPage {
     this.#context.keep({
       id: this.#selected,
       span: this.#detail.span,
+      view: this.#selected && !this.#isWide ? 'list' : '',
       q: this.#q,
       service: this.#service,
       show: this.#show === 'all' ? '' : this.#show,

@@ -1,11 +1,11 @@
-// Says how the traces that a user has selected differ from the normal ones, by the method that explains an incident.
+// Says how the traces that a user has selected differ from the normal ones, by the method that describes an incident.
 import { getJson, type Query } from '../api/client';
 import type { Cause, SelectionResponse } from '../api/types';
 import { fill, h, type Child } from '../dom/element';
 import * as format from '../dom/format';
 import { errorNotice } from '../placeholders';
 import { named } from '../services/figures';
-import { differencesOf, evidenceOf } from '../services/incidents';
+import { evidenceOf, linesOf } from '../services/incidents';
 
 const DIFFERENCES_MAX = 3;
 
@@ -13,7 +13,7 @@ function result({ selected, compared, differences }: SelectionResponse): Child {
   if (!selected) return h('p.dim', 'The selection has no traces.');
 
   const entry = (cause: Cause) =>
-    h('div.difference', h('b', named(cause.text)), differencesOf(cause), h('div.row.evidence', evidenceOf(cause)));
+    h('div.difference', h('b', named(cause.text)), linesOf(cause), h('div.row.evidence', evidenceOf(cause)));
   const part = compared < selected ? `, of which the ${format.int(compared)} with the most frequent names are` : '';
   return [
     h('p.dim', `${format.counted(selected, 'trace')}${part} compared with the normal ones of the same name.`),

@@ -52,6 +52,7 @@ export function spanRow(p: Placed, axis: Axis, color: string, run?: readonly Pla
       class: failed ? 'err' : '',
       'aria-pressed': 'false',
       style: { '--cat': color },
+      title: `${name} ${span.service}, ${words}`,
       'data-span': span.span_id,
     },
     h(
@@ -66,13 +67,13 @@ export function spanRow(p: Placed, axis: Axis, color: string, run?: readonly Pla
 
 const share = (seconds: number, axis: Axis) => Math.max(0, Math.min(100, (seconds / axis.length_s) * 100 || 0));
 
-/** Places the label to the right of the bar if it fits, otherwise to the left, otherwise inside. */
+/** Places the label to the right of the bar if it fits, otherwise to the left, otherwise where it has most room. */
 function barLabel(words: string, left: number, wide: number, failed: boolean): HTMLElement {
-  const need = Math.min(60, 8 + words.length * 1.6);
   const end = left + wide;
-  if (100 - end > need)
+  const need = Math.min(8 + words.length * 1.6, Math.max(left, wide, 100 - end));
+  if (100 - end >= need)
     return h('b', { class: failed ? 'risk' : '', style: { left: `${end}%`, 'max-width': `${100 - end}%` } }, words);
-  if (left > need)
+  if (left >= need)
     return h('b', { class: failed ? 'risk' : '', style: { right: `${100 - left}%`, 'max-width': `${left}%` } }, words);
   return h('b.in', { style: { right: `${100 - end}%`, 'max-width': `${wide}%` } }, words);
 }
