@@ -410,9 +410,24 @@ impl Conversion {
     }
 
     /// Reports every unread setting as lost, except those that `irrelevant` lists with the reason why they are not
-    /// needed. It also names the settings that were passed over.
+    /// needed.
     pub(crate) fn finish(&mut self, part: SourceSection<'_>, irrelevant: &[(&str, &str)]) {
         self.finish_with(part, irrelevant, "");
+    }
+
+    /// Works like [`Conversion::finish`], for settings that are not needed for one reason.
+    pub(crate) fn finish_without(&mut self, part: SourceSection<'_>, names: &[&str], why: &str) {
+        let irrelevant: Vec<(&str, &str)> = names.iter().map(|name| (*name, why)).collect();
+        self.finish(part, &irrelevant);
+    }
+
+    /// Reports the unread settings of a block that the old program ignored, or that did not concern its records.
+    pub(crate) fn without_effect(&mut self, part: SourceSection<'_>, why: &str) {
+        for (path, _) in part.body.unused_settings() {
+            let what = format!("`{path}` has no effect, because {why}");
+            self.report.add(ItemStatus::NotNeeded, part.at, part.id, what, "");
+        }
+        part.body.mark_all_used();
     }
 
     /// Works like [`Conversion::finish`], and suggests a fix for the losses.
@@ -426,11 +441,6 @@ impl Conversion {
                 }
                 None => self.lost(part, at, format!("`{path}` is not supported"), fix),
             }
-        }
-        let passed_over = Vec::from_iter(part.body.passed_over());
-        if !passed_over.is_empty() {
-            let what = format!("these settings are not carried over: `{}`", passed_over.join("`, `"));
-            self.report.add(ItemStatus::PassedOver, part.at, part.id, what, "");
         }
         part.body.mark_all_used();
     }

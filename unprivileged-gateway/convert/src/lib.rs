@@ -6,6 +6,7 @@
 //! copied, and the flags of the old command line are not considered.
 #![forbid(unsafe_code)]
 
+mod connections;
 mod conversion;
 mod graph;
 mod lower;
@@ -21,7 +22,7 @@ use lower::chart;
 use read::input::{self, Document};
 use read::wrapped::{self, Program};
 use read::{agent, alloy, otelcol, prometheus, promtail};
-use report::Report;
+use report::{ItemStatus, Report};
 use source::{Files, Position, SyntaxError};
 pub use source::{Input, ReadFiles, Unreadable};
 use std::path::Path;
@@ -47,6 +48,8 @@ pub struct Converted {
     pub report: String,
     /// The features that were not converted, one per line.
     pub losses: Vec<String>,
+    /// The connections that no differential test covers, one per line.
+    pub unverified: Vec<String>,
 }
 
 /// What the caller adds to the input.
@@ -96,7 +99,12 @@ pub fn convert_with(
     let mut yaml = format!("# Converted from {}\n", names.replace(char::is_control, " "));
     document.write(0, &mut yaml);
     let title = format!("Conversion report for {names}");
-    Ok(Converted { yaml, report: report.markdown(&files, &title), losses: report.losses(&files) })
+    Ok(Converted {
+        yaml,
+        report: report.markdown(&files, &title),
+        losses: report.lines(ItemStatus::Lost, &files),
+        unverified: report.lines(ItemStatus::Unverified, &files),
+    })
 }
 
 fn convert_files(

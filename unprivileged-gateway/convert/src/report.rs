@@ -10,6 +10,8 @@ use std::fmt::Write;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ItemStatus {
     Lost,
+    /// A connection that was converted, but that no differential test covers.
+    Unverified,
     /// A part whose work another program does beside the gateway. This only sets its result in the table.
     Beside,
     /// A file that has to be created before the first start.
@@ -17,15 +19,14 @@ pub(crate) enum ItemStatus {
     Changed,
     /// A setting that the gateway does not need.
     NotNeeded,
-    /// The settings of a part that have no item of their own. They appear only in the table.
-    PassedOver,
     Unconnected,
     Kept,
 }
 
 impl ItemStatus {
-    const NAMES: [(ItemStatus, &str); 6] = [
+    const NAMES: [(ItemStatus, &str); 7] = [
         (ItemStatus::Lost, "lost"),
+        (ItemStatus::Unverified, "not verified"),
         (ItemStatus::Secret, "files to write"),
         (ItemStatus::Changed, "changed"),
         (ItemStatus::NotNeeded, "not needed"),
@@ -92,13 +93,13 @@ impl Report {
         self.items.iter().map(|item| item.part.clone()).collect()
     }
 
-    /// Returns one line per loss, for a terminal.
-    pub(crate) fn losses(&self, files: &Files) -> Vec<String> {
+    /// Returns one line per item, for a terminal.
+    pub(crate) fn lines(&self, status: ItemStatus, files: &Files) -> Vec<String> {
         let line = |item: &Item| {
             let fix = if item.fix.is_empty() { String::new() } else { format!(" ({})", item.fix) };
             clean(&format!("{}: {}: {}{fix}", files.place(item.at), item.part, item.what))
         };
-        self.of(ItemStatus::Lost).map(line).collect()
+        self.of(status).map(line).collect()
     }
 
     pub(crate) fn markdown(&self, files: &Files, title: &str) -> String {
@@ -113,7 +114,10 @@ impl Report {
             if items.is_empty() { items } else { format!("\n{heading}{about}\n\n{items}") }
         };
         let lost = "The gateway does not do these things. Decide on each of them before you switch.";
+        let unverified = "These connections were converted, but may behave differently. Run both programs side by \
+            side, and compare their records before you switch.";
         let checks = list(ItemStatus::Lost, "### Lost\n\n", lost)
+            + &list(ItemStatus::Unverified, "### Not verified\n\n", unverified)
             + &list(ItemStatus::Changed, "### Changed\n\n", "These features work, but differently than before.");
         out += if checks.is_empty() { "\nNothing was lost or changed.\n" } else { &checks };
         out += "\n## Commands\n";
@@ -141,18 +145,18 @@ impl Report {
                 () if has(ItemStatus::Beside) => "runs beside",
                 () if has(ItemStatus::Lost) && has(ItemStatus::Kept) => "partly lost",
                 () if has(ItemStatus::Lost) => "lost",
+                () if has(ItemStatus::Unverified) => "not verified",
                 () if has(ItemStatus::Changed) => "changed",
                 () if has(ItemStatus::Unconnected) => "not connected",
                 () => "kept",
             };
             let mut seen = BTreeSet::new();
-            let details: Vec<&str> =
-                [ItemStatus::Kept, ItemStatus::Unconnected, ItemStatus::NotNeeded, ItemStatus::PassedOver]
-                    .iter()
-                    .flat_map(|status| items.iter().filter(move |item| item.status == *status))
-                    .map(|item| item.what.as_str())
-                    .filter(|what| seen.insert(*what))
-                    .collect();
+            let details: Vec<&str> = [ItemStatus::Kept, ItemStatus::Unconnected, ItemStatus::NotNeeded]
+                .iter()
+                .flat_map(|status| items.iter().filter(move |item| item.status == *status))
+                .map(|item| item.what.as_str())
+                .filter(|what| seen.insert(*what))
+                .collect();
             let at = items.iter().map(|item| item.at).min().unwrap_or_default();
             let cells = [&format!("`{part}`"), &files.place(at), result, &details.join("; ")];
             rows.insert((at, format!("| {} |\n", cells.map(|cell| clean(cell).replace('|', "\\|")).join(" | "))));

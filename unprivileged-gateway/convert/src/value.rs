@@ -5,7 +5,6 @@
 
 use crate::source::Position;
 use std::cell::Cell;
-use std::collections::BTreeSet;
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Node {
@@ -151,34 +150,17 @@ pub(crate) struct Setting {
     pub(crate) label: String,
     pub(crate) at: Position,
     pub(crate) value: Value,
-    state: Cell<State>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq)]
-enum State {
-    /// Nothing has read it, so it is reported as lost.
-    Unread,
-    /// A reader has decided that it needs no conversion, or has reported the block around it. The report still names
-    /// it.
-    PassedOver,
-    /// It was converted or reported.
-    Used,
+    /// Whether it was converted or reported. Any other setting is reported as lost.
+    is_used: Cell<bool>,
 }
 
 impl Setting {
     pub(crate) fn new(name: String, label: String, at: Position, value: Value) -> Setting {
-        Setting { name, label, at, value, state: Cell::new(State::Unread) }
+        Setting { name, label, at, value, is_used: Cell::new(false) }
     }
 
     pub(crate) fn mark_used(&self) {
-        self.state.set(State::Used);
-    }
-
-    /// Marks it as not converted, unless it was read. See [`Body::pass_over`].
-    pub(crate) fn pass_over(&self) {
-        if !self.is_handled() {
-            self.state.set(State::PassedOver);
-        }
+        self.is_used.set(true);
     }
 
     /// Marks it as read with all settings below it.
@@ -190,7 +172,7 @@ impl Setting {
     }
 
     pub(crate) fn is_handled(&self) -> bool {
-        self.state.get() != State::Unread
+        self.is_used.get()
     }
 
     /// Returns its map, or the maps in its list.
@@ -228,46 +210,27 @@ impl Body {
     /// Returns the unread settings with their full paths, such as `client.tls.min_version`.
     pub(crate) fn unused_settings(&self) -> Vec<(String, Position)> {
         let mut found = Vec::new();
-        self.collect(State::Unread, "", &mut found);
+        self.collect_unused("", &mut found);
         found
     }
 
-    /// Returns the full paths of the settings that were [passed over](Body::pass_over).
-    pub(crate) fn passed_over(&self) -> BTreeSet<String> {
-        let mut found = Vec::new();
-        self.collect(State::PassedOver, "", &mut found);
-        found.into_iter().map(|(path, _)| path).collect()
-    }
-
-    fn collect(&self, wanted: State, parent: &str, found: &mut Vec<(String, Position)>) {
+    fn collect_unused(&self, parent: &str, found: &mut Vec<(String, Position)>) {
         for entry in &self.0 {
             let path = if parent.is_empty() { entry.name.clone() } else { format!("{parent}.{}", entry.name) };
-            if entry.state.get() == wanted {
+            if !entry.is_handled() {
                 found.push((path, entry.at));
-            } else if entry.is_handled() {
+            } else {
                 for body in entry.bodies() {
-                    body.collect(wanted, &path, found);
+                    body.collect_unused(&path, found);
                 }
             }
         }
     }
 
-    /// Marks the unread settings below as not converted. The report names them, but not as losses of their own.
-    pub(crate) fn pass_over(&self) {
-        self.visit(&Setting::pass_over);
-    }
-
     /// Marks all settings below as read. The caller has converted or reported them as a whole.
     pub(crate) fn mark_all_used(&self) {
-        self.visit(&Setting::mark_used);
-    }
-
-    fn visit(&self, each: &dyn Fn(&Setting)) {
         for entry in &self.0 {
-            each(entry);
-            for body in entry.bodies() {
-                body.visit(each);
-            }
+            entry.mark_all_used();
         }
     }
 }

@@ -244,7 +244,8 @@ async fn alloys_collector_is_converted_and_passes_pod_logs_and_profiles() {
     let _probe = probe.start();
     // This host has no pods, so its other processes are profiled too.
     let alloy = deployed("collector.alloy", &sink).replace("sample_rate", "targets_only = false\nsample_rate");
-    let file = convert(setup.scratch.path(), &alloy, 0);
+    // The profiler gets its targets without rules, and that connection is not verified.
+    let file = convert(setup.scratch.path(), &alloy, 4);
     let mut line = alloy_command_line(&setup, &file);
     line.extend(["--set".to_owned(), format!("probe.socket={}", probe.socket().display())]);
     let mut gateway = setup.spawn(&line);

@@ -51,13 +51,15 @@ pub(crate) struct Flow {
     pub(crate) names: Vec<SourceName>,
     /// The conditions that its records meet, if other flows may have the same name.
     pub(crate) mark: Option<Tests>,
+    /// Its scrape jobs that can have rules.
+    pub(crate) jobs: Vec<SourceId>,
     /// The destinations that it led to.
     pub(crate) to: BTreeSet<Position>,
 }
 
 impl Flow {
     pub(crate) fn new(part: SourceSection<'_>, signal: Signal, name: SourceName, to: BTreeSet<Position>) -> Flow {
-        Flow { id: part.id.to_owned(), at: part.at, signal, names: vec![name], mark: None, to }
+        Flow { id: part.id.to_owned(), at: part.at, signal, names: vec![name], mark: None, jobs: Vec::new(), to }
     }
 
     pub(crate) fn is_from(&self, name: &SourceName) -> bool {

@@ -6,6 +6,7 @@
 pub(crate) mod chart;
 mod commands;
 mod document;
+mod job_labels;
 mod labels;
 mod listeners;
 mod routes;

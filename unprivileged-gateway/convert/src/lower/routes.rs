@@ -57,6 +57,7 @@ pub(super) fn resolve(conversion: &mut Conversion) {
         let mut steps = conversion.graph.steps.of(flow.signal, 0);
         flow.mark.take_if(|mark| steps.any(|step| mark.iter().any(|test| step.action.may_change(&test.field))));
     }
+    super::job_labels::add_if_needed(&mut conversion.graph, &mut flows);
     super::tenants::resolve(conversion, &flows);
     for index in 0..count {
         limit(conversion, &flows, &filters, index);

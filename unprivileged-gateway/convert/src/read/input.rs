@@ -36,8 +36,18 @@ pub(crate) fn choose(files: &mut Files, from: SourceFormat, inputs: Vec<Input>) 
     if !inputs.is_empty() && inputs.iter().all(|file| files.text(*file).trim().is_empty()) {
         return Err(SyntaxError::new(Position::default(), "the file is empty", "check the command that wrote it"));
     }
-    let mut search = Search { files, named, found: Vec::new(), values: None, notes: Vec::new(), nothing: None };
+    let mut search = Search {
+        files,
+        named,
+        found: Vec::new(),
+        values: None,
+        notes: Vec::new(),
+        mountable: Vec::new(),
+        manifests: Vec::new(),
+        nothing: None,
+    };
     inputs.into_iter().try_for_each(|file| search.file(file))?;
+    search.add_workloads();
     let Search { found, mut values, mut notes, nothing, .. } = search;
     let wanted = found.iter().find(|one| one.program == named.unwrap_or(Program::Alloy)).or(found.first());
     let program = match (wanted, nothing) {

@@ -3,6 +3,7 @@
 //! Jobs and remote writes map key by key. Storage and rules do not: this gateway only forwards samples, and rules must
 //! be evaluated by a program that stores them.
 
+use crate::connections;
 use crate::conversion::{Conversion, SourceSection, slug};
 use crate::graph::{Destination, DestinationKind, SourceKind};
 use crate::read::features::kubernetes::discovery::role_job;
@@ -91,7 +92,7 @@ fn whole(conversion: &mut Conversion, part: SourceSection<'_>) {
         ("remote_read", "remote read is not supported", "query that backend directly"),
     ] {
         for inner in part.each(name) {
-            inner.body.pass_over();
+            inner.body.mark_all_used();
         }
         if let Some(entry) = part.body.take(name).filter(|entry| has_values(&entry.value)) {
             conversion.lost(part, entry.at, what, fix);
@@ -190,6 +191,9 @@ fn one_job(conversion: &mut Conversion, part: SourceSection<'_>, name: &str, com
         scrape_job::rules(conversion, &metric, &mut out, "metric_relabel");
         scrape_job::add(conversion, part, kind, &slug(name), out);
     };
+    for key in SUPPORTED_DISCOVERY.into_iter().filter(|key| part.body.peek(key).is_some()) {
+        connections::check(conversion, part, "metrics", &format!("prometheus.{key}"), "remote_write");
+    }
     let no_labels = Map::default();
     for group in part.each("static_configs") {
         let targets = conversion.texts(group, "targets");
@@ -237,7 +241,7 @@ fn one_job(conversion: &mut Conversion, part: SourceSection<'_>, name: &str, com
     for entry in others {
         entry.mark_used();
         for it in part.each(&entry.name).chain(relabel.iter().chain(&metric).copied()) {
-            it.body.pass_over();
+            it.body.mark_all_used();
         }
         let fix = "write the targets to a file with another program, and list that file below `scrape.files`";
         conversion.lost(part, entry.at, format!("discovery with `{}` is not supported", entry.name), fix);

@@ -4,6 +4,7 @@
 //! destination. A job's first parser becomes the `parse` of its sources, and its other stages become stages of
 //! `process`, which all logs pass. If there are several jobs, these get a condition that matches only the job's lines.
 
+use crate::connections;
 use crate::conversion::{Conversion, SourceSection, as_text, slug};
 use crate::graph::{Destination, DestinationKind, FileSelection, Tests};
 use crate::read::features::kubernetes::pods::Reader;
@@ -102,6 +103,8 @@ pub(crate) fn instances(conversion: &mut Conversion, all: &[SourceSection<'_>], 
     }
 }
 
+const INPUTS: [&str; 6] =
+    ["static_configs", "kubernetes_sd_configs", "docker_sd_configs", "journal", "syslog", "loki_push_api"];
 /// The inputs that are not built in.
 const OTHER_INPUTS: [&str; 7] =
     ["kafka", "azure_event_hubs", "gelf", "gcplog", "cloudflare", "heroku_drain", "windows_events"];
@@ -208,6 +211,9 @@ fn job<'a>(conversion: &mut Conversion, config: SourceSection<'a>, to: BTreeSet<
         sources.add(&push::promtail(conversion, inner, &rules));
     }
     sources.connect(&mut conversion.graph, part, &to);
+    for key in INPUTS.into_iter().filter(|key| part.body.peek(key).is_some()) {
+        connections::check(conversion, part, "logs", &format!("promtail.{key}"), "clients");
+    }
     let _pods = part.body.take("pod_path");
     Job { name, id, config, sources, to }
 }

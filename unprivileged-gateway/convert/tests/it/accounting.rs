@@ -10,7 +10,7 @@ const UNKNOWN: &str = "unheard_of";
 /// The blocks that the report names as a whole, because they are not needed or stay in another program, and the maps
 /// in which an entry that nothing refers to has no effect. `FILE:BLOCK` limits an entry to one file.
 const WHOLE: &str = "pod_association source sending_queue retry_on_failure queue_config server positions mapping \
-    expressions scrapers zipkin";
+    expressions scrapers cpu memory consul_sd_configs zipkin";
 
 /// Returns each block of a file with a copy of the file in which that block has a further setting.
 fn with_unknown_setting(text: &str, is_alloy: bool) -> Vec<(&str, String)> {
@@ -63,7 +63,8 @@ fn settings_that_need_no_conversion_are_named_and_are_no_losses() {
     let text = collector(OTLP, "batch: { timeout: 1s, send_batch_size: 9 }", OUT, "health_check: { path: /up }");
     let done = convert(SourceFormat::Otelcol, vec![Input { name: "a.yml".into(), text }]).expect("the file is valid");
     assert_eq!(done.losses, [""; 0]);
-    assert_in(&done.report, &["not carried over: `send_batch_size`, `timeout` |", "not carried over: `path` |"]);
+    assert_in(&done.report, &["`send_batch_size` is not needed; `timeout` is not needed |", "`path` has no effect"]);
+    check(&collector(OTLP, "batch: { drop_above: 9 }", OUT, ""), &[], &["`drop_above` is not supported"]);
 }
 
 #[test]
@@ -146,9 +147,25 @@ fn the_report_has_the_checks_then_the_commands_then_the_table() {
         "    gateway check -c gateway.yaml\n",
         "    gateway run -c gateway.yaml\n",
         "## All parts",
-        "| `loki.source.file.a` | config.alloy:1 | kept | became `logs.files.a` |\n",
+        "| `loki.source.file.a` | config.alloy:1 | changed | became `logs.files.a` |\n",
         "| `loki.write.l` | config.alloy:9 | partly lost | became `send.loki.l` |\n",
     ];
     assert_in(&report, &in_order);
     assert!(in_order.map(|text| report.find(text)).is_sorted(), "{report}");
+}
+
+#[test]
+fn a_connection_without_a_test_is_reported_also_across_processors() {
+    let old = "loki.source.api \"a\" { forward_to = [otelcol.receiver.loki.r.receiver] }\n\
+        otelcol.receiver.loki \"r\" {\noutput { logs = [otelcol.processor.batch.b.input] }\n}\n\
+        otelcol.processor.batch \"b\" {\noutput { logs = [otelcol.processor.filter.f.input] }\n}\n\
+        otelcol.processor.filter \"f\" {\noutput { logs = [otelcol.exporter.loki.e.input] }\n}\n\
+        otelcol.exporter.loki \"e\" { forward_to = [loki.write.l.receiver] }\n";
+    let found = alloy(&format!("{old}{LOKI}")).unverified.join("\n");
+    assert_in(&found, &["the logs that go from `otelcol.receiver.loki` to `otelcol.exporter.loki`"]);
+    assert!(!found.contains("batch") && !found.contains("loki.write"), "{found}");
+
+    assert_eq!(alloy(&collector(OTLP, "batch: {}", OUT, "")).unverified, [""; 0]);
+    let found = alloy(&collector(OTLP, "unknown: {}", OUT, "")).unverified.join("\n");
+    assert_in(&found, &["`receiver.otlp` to `processor.unknown`", "`processor.unknown` to `exporter.otlphttp`"]);
 }

@@ -176,3 +176,11 @@ fn lines_that_pass_through_otlp_and_back_are_reported() {
         otelcol.exporter.loki \"e\" { forward_to = [loki.write.l.receiver] }\n";
     check(&(alloy("file", "").replace("loki.write.l", "otelcol.receiver.loki.r") + chain), &[], &["were sent as JSON"]);
 }
+
+#[test]
+fn the_label_stream_is_dropped_if_no_line_keeps_it() {
+    let old = |stage: &str| format!("config: {{ snippets: {{ pipelineStages: [ cri: {{}}, {stage} ] }} }}");
+    check(&old("labeldrop: [ stream ]"), &["labels: [ namespace ]"], &[]);
+    let of_some = r#"match: { selector: '{app="a"}', stages: [ labeldrop: [ stream ] ] }"#;
+    check(&old(of_some), &["labels: [ stream ]"], &["`stream` is kept"]);
+}

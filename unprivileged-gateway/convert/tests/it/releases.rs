@@ -121,7 +121,11 @@ const DEPLOYMENT: &str = "controller: { type: deployment }";
 #[test]
 fn the_same_ports_are_open() {
     check(&values(OTLP, PORT, DEPLOYMENT), &["ports: - name: old port: 55680 targetPort: 4317", "http: null"], &[]);
-    check(&values(OTLP, &PORT.replace(" }", ", hostPort: 1 }"), ""), &[], &["`hostPort` that differs"]);
+    check(
+        &values(OTLP, &PORT.replace(" }", ", hostPort: 1 }"), ""),
+        &[],
+        &["the ports on the node change from 1 to 4317"],
+    );
 }
 
 #[test]
@@ -147,4 +151,38 @@ fn the_defaults_of_the_old_chart_are_written_out() {
         exporters: { prometheus: { endpoint: '${env:MY_POD_IP}:8889' } }, \
         service: { pipelines: { metrics: { receivers: [otlp], exporters: [prometheus] } } } }";
     check(collector, &["min: 1 max: 10 cpu: 80 memory: 0", "listen: 0.0.0.0:8889", "name: otlp port: 4317"], &[]);
+}
+
+#[test]
+fn plain_manifests_become_values() {
+    let config =
+        format!("{{ apiVersion: v1, kind: ConfigMap, metadata: {{ name: c }}, data: {{ a.alloy: {OTLP:?} }} }}");
+    let objects = "
+---
+apiVersion: apps/v1
+kind: Deployment
+spec:
+  replicas: 3
+  template:
+    metadata: { labels: { app: a } }
+    spec:
+      nodeSelector: { pool: tools }
+      volumes: [ { name: v, configMap: { name: c } } ]
+      containers:
+        - args: [ run, /etc/a.alloy, --storage.path=/tmp ]
+          ports: [ { name: grpc, containerPort: 4317 } ]
+          volumeMounts: [ { name: v, mountPath: /etc } ]
+---
+apiVersion: v1
+kind: Service
+metadata: { name: otel }
+spec: { selector: { app: a }, ports: [ { name: in, port: 80, targetPort: grpc } ] }
+";
+    let old = format!("{config}{objects}");
+
+    let wanted = ["replicas: 3", "name: otel spec: ports: - name: in port: 80 targetPort: 4317", "pool: tools"];
+    assert!(!check(&old, &wanted, &[]).contains("extraVolumes"));
+    check(&old.replace("storage.path", "config.format"), &[], &["flags are not converted"]);
+    check(&old.replace("nodeSelector", "hostAliases"), &[], &["`hostAliases` is not converted"]);
+    assert!(!check(&config, &["receive:"], &[]).contains("replicas"));
 }

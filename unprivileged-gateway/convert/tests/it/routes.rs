@@ -56,7 +56,8 @@ fn scrape_jobs_are_routed_by_their_job() {
     let with_host = pair("b", &format!("concat({listed}, prometheus.exporter.unix.h.targets)"));
     let text = [&pair("a", listed), &with_host, "prometheus.exporter.unix \"h\" { }\n"].concat();
     check(&text, &["where: job: a b: url: http://b", "where: job: b|integrations/unix"], &[]);
-    let honored = pair("a", &format!("{listed}\nhonor_labels = true")) + &pair("b", listed);
+    let honored =
+        pair("a", &format!("{listed}\nhonor_labels = true")) + &with_host + "prometheus.exporter.unix \"h\" { }\n";
     check(&honored, &[], &["also go to `send.remote_write.a`", "also go to `send.remote_write.b`"]);
     let instance = |name: &str| {
         format!(

@@ -101,3 +101,16 @@ fn rules_behind_one_of_two_jobs_also_reach_up() {
     check(&with(spares), &["metric_relabel:"], &[]);
     assert!(!check(&with(""), &[], &[]).contains("relabel"));
 }
+
+#[test]
+fn jobs_whose_names_are_unknown_keep_their_own_tenants() {
+    let job = |name: &str| {
+        format!(
+            "prometheus.scrape \"{name}\" {{\ntargets = [{{ __address__ = \"t:1\" }}]\nhonor_labels = true\n\
+             forward_to = [prometheus.remote_write.{name}.receiver]\n}}\n\
+             prometheus.remote_write \"{name}\" {{\nendpoint {{ url = \"http://m/{name}\" }}\n}}\n"
+        )
+    };
+    let result = check(&(job("a") + &job("b")), &["replacement: prometheus.scrape.a"], &[]);
+    assert_eq!([result.matches("where: ").count(), result.matches("action: labeldrop").count()], [2, 2], "{result}");
+}

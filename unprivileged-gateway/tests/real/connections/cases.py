@@ -9,7 +9,7 @@ from dataclasses import replace
 from itertools import product, takewhile
 
 from . import modelled as m
-from .chain import SIGNALS, Case, Part, Reported, Unreported
+from .chain import SIGNALS, Case, Part, Reported
 from .collector import Syntax
 
 Chain = list[Part]
@@ -37,7 +37,6 @@ LEFT_OUT = {
     "receiver.prometheus > processor.resource": "Attributes of the resource become attributes of each point.",
     "journal.* > loki.relabel|promtail.journal": "A constant label becomes metadata, and a copy of `job` is missing.",
     "file > loki.process > loki.relabel": "If a pod's lines have no `job`, a rule reads NAMESPACE/CONTAINER.",
-    "(discovery.relabel > ){2}.*loki.relabel": "A constant does not replace the label that a target has.",
 }
 INSTANCE = Reported("senders without `service.instance.id` get the label `instance`", "instance")
 EXTRACTED = Reported("the extracted values are labels of every stream and series", "team", "tills_")
@@ -107,7 +106,7 @@ def pipelines(s: Syntax) -> Iterator[Chain]:
         if first.kind != second.kind or first.settings != second.settings:
             yield [s.otlp(), first, second, s.otlphttp()]
     yield [s.otlp(), replace(s.k8sattributes(2), reported=(EXTRACTED,)), *series]
-    counts = replace(s.spanmetrics(), reported=(*s.spanmetrics().reported, Unreported("exemplars", "point/5")))
+    counts = replace(s.spanmetrics(), reported=(*s.spanmetrics().reported, Reported("exemplars", "point/5")))
     yield from ([s.otlp(), counts, *end] for end in ends[:2])
     for source in [s.filelog("pods"), s.filelog("files")] + [s.prometheus()] * (not is_alloy):
         yield from ([source, s.batch(), *end] for end in ends[:3])
@@ -154,8 +153,7 @@ FIND_FILES = m.with_targets(m.FILE_MATCH, FILES, "files")
 
 
 def is_left_out(case: Case, signal: str) -> bool:
-    is_listed = any(re.search(expression, f"{signal} {case.name}") for expression in LEFT_OUT)
-    return is_listed or any(isinstance(one, Unreported) for one in case.reported)
+    return any(re.search(expression, f"{signal} {case.name}") for expression in LEFT_OUT)
 
 
 def cases(left_out: bool = False) -> Iterator[Case]:

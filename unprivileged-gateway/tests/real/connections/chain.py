@@ -32,10 +32,6 @@ class Reported:
     where: str = ""
 
 
-class Unreported(Reported):
-    """A difference that the report omits, so a case with it is left out. Make it `Reported` when the report has it."""
-
-
 @dataclass(frozen=True)
 class Part:
     """A component. It has either a `model`, or the name and the settings with which the `real` program runs it."""

@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 
 from testkit.net import Json
 
-from .chain import SIGNALS, Part, Reported, Unreported, literal
+from .chain import SIGNALS, Part, Reported, literal
 from .inputs import PODS
 from .modelled import ADDRESS, EVERY, EXTERNAL, TARGET, TENANT
 
@@ -20,20 +20,20 @@ RECORDER = ("exporter.otlphttp", HTTP)
 DISPUTED = '"traces/1": "(0548|2c4a|8b20|8fa7|a343|b61c|d3d7|f05a)'
 REPORTED = {
     "receiver.filelog": (
-        Unreported("no scope and no observed time", "scope/.*|@observed"),
-        Unreported("the time of reading", "@time", "main.log"),
-        Unreported("`log.file.path` moves to the resource", r"(attribute|resource)/(log\..*|logtag)"),
-        Unreported("`service.name` and `host.name`", r"resource/(service|host|k8s\.node)\.name"),
+        Reported("no scope and no observed time", "scope/.*|@observed"),
+        Reported("the time of reading", "@time", "main.log"),
+        Reported("`log.file.path` moves to the resource", r"(attribute|resource)/(log\..*|logtag)"),
+        Reported("`service.name` and `host.name`", r"resource/(service|host|k8s\.node)\.name"),
     ),
     "receiver.prometheus": (
-        Unreported("another scope", "scope/.*|otel_scope_.*"),
-        Unreported("no `server.port` and `url.scheme`", "resource/(server.port|url.scheme)"),
-        Unreported("no `target_info`", ".*", '"target_info"'),
-        Unreported("no description and unit", "metrics/2|@unit", '"(up|scrape_.*)"'),
+        Reported("another scope", "scope/.*|otel_scope_.*"),
+        Reported("no `server.port` and `url.scheme`", "resource/(server.port|url.scheme)"),
+        Reported("no `target_info`", ".*", '"target_info"'),
+        Reported("no description and unit", "metrics/2|@unit", '"(up|scrape_.*)"'),
     ),
     "processor.probabilistic_sampler": (
         Reported("traces are sampled by a different hash of their ID", ".*", DISPUTED),
-        Unreported("no threshold in `tracestate`", "@state"),
+        Reported("no threshold in `tracestate`", "@state"),
     ),
     "connector.spanmetrics": (
         Reported("its series get the label `collector_instance_id`", "(attribute/)?collector.instance.id"),

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from testkit.net import Json
 
-from .chain import Expression, Model, Part, Record, Reported, Unreported, literal
+from .chain import Expression, Model, Part, Record, Reported, literal
 from .inputs import CONTAINERS, LINES, PAST, PODS, STAMP
 
 META = "__meta_kubernetes_"
@@ -26,22 +26,22 @@ REPORTED: dict[str, list[Reported]] = {
     "files": [Reported("its lines get further labels: `hostname`", "hostname")],
     "events": [
         Reported('events about nodes get `namespace="default"`', "namespace", "kind=Node"),
-        Unreported("`detected_level`", "metadata/detected_level"),
-        Unreported("no space at the end", "@padding"),
+        Reported("`detected_level`", "metadata/detected_level"),
+        Reported("no space at the end", "@padding"),
     ],
     "journal": [
         Reported("these built-in labels: `unit`, `hostname`, `level`", "unit|hostname|level"),
-        Unreported("`detected_level`", "metadata/detected_level"),
+        Reported("`detected_level`", "metadata/detected_level"),
     ],
     "syslog": [
         Reported("the fields of a message's header also arrive", "metadata/(app_name|facility|proc_id|severity)"),
-        Unreported("`detected_level` and `sender_address`", "metadata/(detected_level|sender_address)"),
+        Reported("`detected_level` and `sender_address`", "metadata/(detected_level|sender_address)"),
     ],
     "docker": [
         Reported("these built-in labels: `hostname`, `stream`", "hostname|stream"),
-        Unreported("`container_id` and `filename`", "metadata/(container_id|filename)"),
+        Reported("`container_id` and `filename`", "metadata/(container_id|filename)"),
     ],
-    "entries": [Unreported("`detected_level`", "metadata/detected_level")],
+    "entries": [Reported("`detected_level`", "metadata/detected_level")],
     "servicemonitors": [Reported("PodMonitors are now scraped too", ".*", '"job": "shop/watch"')],
     "self": [Reported('its series have `job="bulkhead"`', r"job\d?")],
 }

@@ -24,7 +24,7 @@ from testkit.process import Process, run
 from testkit.programs import Gateway, Probe, Prometheus
 
 from .arrived import MOMENTARY, arrived
-from .chain import SIGNALS, Case, Record, Unreported, collector_file
+from .chain import SIGNALS, Case, Record, collector_file
 from .collector import RECORDER, RELAY
 from .inputs import PODS, SENT, WRITTEN, Values
 
@@ -165,9 +165,7 @@ def compare(trial: Trial, case: Case, shared: Values, tamper: tuple[str, str] | 
     old, new = (Side(trial, case, shared, name) for name in ("old", "new"))
     converted, report = new.convert()
     for reported in case.reported:
-        expect(
-            reported.words in report or isinstance(reported, Unreported), f"the report does not say: {reported.words}"
-        )
+        expect(reported.words in report, f"the report does not say: {reported.words}")
     if case.feed in WRITTEN:
         WRITTEN[case.feed](new.values)
     records = old.oracle()

@@ -4,13 +4,14 @@
 //! Alloy's configuration is a single string in the values, and becomes a structure in ours. Most pod settings keep
 //! their names. Storage, cluster, probe and node are left to our chart. Templates in the string must be rendered first.
 
+mod compare;
 mod pods;
 pub(crate) mod releases;
 mod service;
 mod workloads;
 
 use crate::conversion::{Conversion, SourceSection, as_text};
-use crate::graph::{Graph, ProbeFiles, SourceKind};
+use crate::graph::{ProbeFiles, SourceKind};
 use crate::lower::verified;
 use crate::read::wrapped::{is_unset, list};
 use crate::report::ItemStatus;
@@ -33,6 +34,14 @@ const GATEWAY_DEFAULTS: [&[&str]; 5] = [
 ];
 const COLLECTOR_DEFAULTS: [&[&str]; 4] =
     [&["logs", "pods"], &["profiles", "cpu"], &["scrape", "self"], &["local_view"]];
+
+/// The limits of autoscaling, each with its key in Alloy's chart, its key in ours, and Alloy's default.
+const AUTOSCALING: [(&str, &str, u32); 4] = [
+    ("minReplicas", "min", 1),
+    ("maxReplicas", "max", 5),
+    ("targetCPUUtilizationPercentage", "cpu", 0),
+    ("targetMemoryUtilizationPercentage", "memory", 80),
+];
 
 const RENAME: &str = "change the queries, alerts and scripts that use the old names";
 
@@ -110,13 +119,16 @@ pub(crate) fn convert(conversion: &mut Conversion, start: Position, values: Body
     let was_daemon_set = kind == "daemonset";
     let clustering = alloy.below("clustering");
     let is_clustered = clustering.and_then(|clustering| conversion.flag(clustering, "enabled")) == Some(true);
-    clustering.inspect(|clustering| clustering.body.pass_over());
+    if let Some(clustering) = clustering {
+        conversion.finish_without(clustering, &["name", "portName"], "is replaced by the new chart's own");
+    }
 
     if was_daemon_set && let Some(ignored) = controller.body.peek("autoscaling") {
         ignored.mark_all_used();
         conversion.not_needed(controller, "`autoscaling` has no effect on a DaemonSet");
     }
 
+    let before = compare::Deployment::old(&values, &conversion.graph);
     let Workloads { gateway, collector } = workloads::divide(conversion, whole, was_daemon_set, is_clustered);
     let old = OldValues { whole, alloy, controller };
     // The old pod's settings go to the workload of its kind, or else to the only one.
@@ -148,7 +160,6 @@ pub(crate) fn convert(conversion: &mut Conversion, start: Position, values: Body
         let names = "the DaemonSet is named `bulkhead-collector`, its containers `gateway` and `probe`, and the \
             `job` of its PodMonitor `NAMESPACE/bulkhead-collector`";
         conversion.changed(controller, names, RENAME);
-        conversion.changed(controller, privileges(&graph), "give the namespace the Pod Security level `privileged`");
         out.put("config", own_config(config, &COLLECTOR_DEFAULTS));
         graph.probe_files.put_values(&mut out);
         if was_daemon_set {
@@ -169,6 +180,7 @@ pub(crate) fn convert(conversion: &mut Conversion, start: Position, values: Body
         result.note(unused, note);
     }
     rest(conversion, old, &mut result);
+    compare::report(conversion, whole, &before, &result);
     conversion.finish(whole, &[]);
     result
 }
@@ -224,14 +236,6 @@ fn own_config(mut config: Map, defaults: &[&[&str]]) -> Map {
     config
 }
 
-fn privileges(collector: &Graph) -> &'static str {
-    if collector.sources.has(SourceKind::CpuProfiles) {
-        return "the node agents have `hostPID` and directories of the node, and the probe has BPF, \
-            PERFMON and SYS_PTRACE";
-    }
-    "the node agents mount directories of the node, and the probe starts as root before it changes its user"
-}
-
 /// Converts the kind of controller, the number of replicas, and autoscaling.
 fn size(conversion: &mut Conversion, controller: SourceSection<'_>, kind: &str, out: &mut Map) {
     if kind == "deployment" {
@@ -254,18 +258,14 @@ fn size(conversion: &mut Conversion, controller: SourceSection<'_>, kind: &str, 
     let mut auto = Map::default();
     auto.put("enabled", Yaml::word(chosen.is_some()));
     if let Some(chosen) = chosen {
-        // The defaults are those of Alloy's chart.
-        let keys = [
-            ("minReplicas", "min", 1),
-            ("maxReplicas", "max", 5),
-            ("targetCPUUtilizationPercentage", "cpu", 0),
-            ("targetMemoryUtilizationPercentage", "memory", 80),
-        ];
-        for (name, ours, default) in &keys {
+        for (name, ours, default) in AUTOSCALING {
             auto.put(ours, Yaml::word(default));
             conversion.put_number(chosen, name, &mut auto, ours);
         }
         report_unread(conversion, chosen);
+    }
+    if let Some(scaling) = scaling.filter(|_| chosen.is_some()) {
+        report_unread(conversion, scaling);
     }
     out.put("autoscaling", auto);
 }
@@ -278,28 +278,16 @@ fn rest(conversion: &mut Conversion, OldValues { whole, alloy, controller }: Old
             copy(monitor, "additionalLabels", result.at(&["monitoring"]), "labels");
             report_unread(conversion, monitor);
         }
-        monitor.body.pass_over();
+        conversion.without_effect(monitor, "the ServiceMonitor is turned off");
     }
     copy(whole, "extraObjects", result, "extraObjects");
-    for (name, what, fix) in [
-        (
-            "ingress",
-            "the Ingress is not converted, because it does not lead to the web UI of the gateway",
-            "send from browsers to the backend directly, or as OTLP",
-        ),
-        (
-            "networkPolicy",
-            "the NetworkPolicy is not converted, because this chart has its own",
-            "list the allowed senders in `gateway.networkPolicy.producers`",
-        ),
-    ] {
-        let is_converted = result.map(&["gateway", name]).is_some();
-        let Some(part) = whole.below(name).filter(|_| !is_converted) else { continue };
-        if conversion.flag(part, "enabled") == Some(true) {
-            conversion.lost(whole, part.at, what, fix);
-        }
-        part.body.pass_over();
+    if let Some(policy) = whole.body.peek("networkPolicy").filter(|policy| !is_unset(&policy.value)) {
+        policy.mark_all_used();
+        let what = "the NetworkPolicy is not converted, because this chart has its own";
+        conversion.lost(whole, policy.at, what, "list the allowed senders in `gateway.networkPolicy.producers`");
     }
+    // The comparison reports the hosts that are gone.
+    whole.body.peek("ingress").inspect(|ingress| ingress.mark_all_used());
     for part in [alloy, controller, whole] {
         let unread: BTreeSet<_> = part.body.unused_settings().into_iter().map(|(path, _)| path).collect();
         for entry in part.body.0.iter().filter(|entry| unread.contains(&entry.name) && !is_unset(&entry.value)) {
@@ -318,7 +306,18 @@ fn rest(conversion: &mut Conversion, OldValues { whole, alloy, controller }: Old
         for entry in part.body.0.iter().filter(|entry| unread.contains(&entry.name)) {
             entry.mark_all_used();
         }
-        part.body.pass_over();
+    }
+    mark_unset(whole.body);
+}
+
+/// Marks the values that are empty or turned off, because they deploy nothing.
+fn mark_unset(values: &Body) {
+    for entry in &values.0 {
+        if is_unset(&entry.value) {
+            entry.mark_all_used();
+        } else if let Some(inner) = entry.body() {
+            mark_unset(inner);
+        }
     }
 }
 
@@ -331,7 +330,7 @@ fn report_unread(conversion: &mut Conversion, part: SourceSection<'_>) {
         conversion.report.add(ItemStatus::Changed, entry.at, part.id, what, fix);
         entry.mark_all_used();
     }
-    part.body.pass_over();
+    mark_unset(part.body);
 }
 
 /// Copies a setting, keeping its types.

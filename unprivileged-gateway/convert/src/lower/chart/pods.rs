@@ -122,7 +122,7 @@ fn volumes(conversion: &mut Conversion, old: OldValues<'_>, files: &ProbeFiles, 
 
     for part in alloy.below("mounts").into_iter().chain(controller.below("volumes")) {
         part.body.peek("extra").inspect(|extra| extra.mark_all_used());
-        part.body.pass_over();
+        conversion.finish_without(part, &NAMED_MOUNTS.map(|(key, _)| key), "is mounted only if the result reads it");
     }
     if !unused.is_empty() {
         let what =

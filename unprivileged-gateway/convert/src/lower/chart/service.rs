@@ -8,7 +8,7 @@ use crate::value::{Body, Text};
 use crate::yaml_output::{Map, Yaml};
 
 /// The default ports of Alloy's own server, and of the Faro receiver to which the Ingress of its chart leads.
-const OWN_PORT: &str = "12345";
+pub(super) const OWN_PORT: &str = "12345";
 const FARO_PORT: &str = "12347";
 
 /// The values below `service` that the old charts copy into its `spec`.
@@ -22,7 +22,7 @@ const SPEC_KEYS: [&str; 6] = [
 ];
 const INTERNAL: &str = "service.beta.kubernetes.io/azure-load-balancer-internal";
 
-fn peek(body: &Body, path: &str) -> Option<Text> {
+pub(super) fn peek(body: &Body, path: &str) -> Option<Text> {
     as_text(&find(body, path)?.value).filter(|text| !text.is_empty())
 }
 
@@ -67,7 +67,8 @@ pub(super) fn former(conversion: &mut Conversion, old: OldValues<'_>, graph: &Gr
         let what = format!("the old release is assumed to be named `{}`, like its Service", name.opening());
         conversion.changed(whole, what, "if `kubectl get service` shows another name, correct `formerService.name`");
     }
-    let what = "the old Service leads to the old pods until the new release takes it over";
+    let what = "the old Service leads to the old pods until the new release takes it over; a job that scrapes it then \
+        gets the gateway's metrics";
     conversion.changed(whole, what, "follow \"Switch the senders over\" in `docs/guides/kubernetes.md`");
 
     let former = out.at(&["formerService"]);
@@ -92,7 +93,7 @@ pub(super) fn former(conversion: &mut Conversion, old: OldValues<'_>, graph: &Gr
     true
 }
 
-/// Returns the ports of the old Service that lead to a listener, and reports the others.
+/// Returns the ports of the old Service that lead to a listener.
 fn served_ports(conversion: &mut Conversion, alloy: SourceSection<'_>, graph: &Graph, is_external: bool) -> Vec<Yaml> {
     let mut served = Vec::new();
     for port in alloy.each("extraPorts") {
@@ -110,16 +111,10 @@ fn served_ports(conversion: &mut Conversion, alloy: SourceSection<'_>, graph: &G
             ours.put(key, if text.parse::<u16>().is_ok() { Yaml::word(text) } else { Yaml::text(text) });
         }
 
-        if !number.plain().is_some_and(is_served) {
-            let what = "the Service exposes only the ports on which the gateway listens";
-            conversion.lost(alloy, port.at, what, "add another Service in `extraObjects` if this port is used");
-        } else if ours.has("name") {
+        if number.plain().is_some_and(is_served) && ours.has("name") {
             served.push(ours.into());
         }
-        if port.body.take("hostPort").is_some() && peek(port.body, "hostPort") != Some(number) {
-            let what = "a `hostPort` that differs from its `targetPort` is not opened";
-            conversion.lost(alloy, port.at, what, "let the receiver listen on that port");
-        }
+        port.body.take("hostPort");
         report_unread(conversion, port);
     }
     served
@@ -151,8 +146,8 @@ pub(super) fn ingress(conversion: &mut Conversion, OldValues { whole, alloy, .. 
     let port = peek(whole.body, "ingress/faroPort").unwrap_or_else(|| FARO_PORT.into());
     let leads_to_ui = port == peek(alloy.body, "listenPort").unwrap_or_else(|| OWN_PORT.into());
     let Some(old): Option<SourceSection<'_>> = whole.below("ingress").filter(|_| leads_to_ui) else { return };
-    let mut hosts = conversion.texts(old, "hosts").into_iter();
-    let Some(host) = hosts.next().filter(|_| conversion.flag(old, "enabled") == Some(true)) else { return };
+    let first = conversion.texts(old, "hosts").into_iter().next();
+    let Some(host) = first.filter(|_| conversion.flag(old, "enabled") == Some(true)) else { return };
 
     let ours = out.at(&["ingress"]);
     ours.put("enabled", Yaml::word(true));
@@ -164,14 +159,6 @@ pub(super) fn ingress(conversion: &mut Conversion, OldValues { whole, alloy, .. 
 
     conversion.changed(old, "the web UI behind the Ingress asks for a token", "Helm's notes say how to get it");
     conversion.changed(old, "the Ingress is created by the first `helm upgrade` after the old one is gone", "");
-    if hosts.next().is_some() {
-        conversion.lost(
-            old,
-            old.at,
-            "the Ingress has only the first of its hosts",
-            "add another one in `extraObjects`",
-        );
-    }
     for entry in ["faroPort", "tls"].into_iter().filter_map(|key| old.body.peek(key)) {
         entry.mark_all_used();
     }

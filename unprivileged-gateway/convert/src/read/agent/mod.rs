@@ -26,7 +26,7 @@ pub(crate) fn convert(conversion: &mut Conversion, documents: &[Document]) {
             logs(conversion, section, events);
         }
         if let Some(traces) = section(["traces", "tempo"]) {
-            traces.body.pass_over();
+            traces.body.mark_all_used();
             conversion.lost(part, traces.at, "`traces` is not converted", THROUGH_ALLOY);
         }
         conversion.finish(part, &[("server", "is replaced by `http`, on port 12345")]);
@@ -53,7 +53,7 @@ fn metrics(conversion: &mut Conversion, part: SourceSection<'_>, root: SourceSec
     }
     if !uses_global {
         for unused in global.each("remote_write") {
-            unused.body.pass_over();
+            conversion.without_effect(unused, "nothing uses this default");
         }
     } else {
         destinations.extend(global.each("remote_write"));
@@ -91,7 +91,7 @@ fn logs(conversion: &mut Conversion, part: SourceSection<'_>, events: Option<Sou
     if instances.iter().all(|instance| promtail::clients(*instance).next().is_some())
         && let Some(unused) = &global.take()
     {
-        unused.body.pass_over();
+        conversion.without_effect(*unused, "every instance has its own clients");
     }
     let names: Vec<_> = instances.iter().map(|instance| conversion.plain(*instance, "name")).collect();
     if let Some(events) = events.map(|events| SourceSection { id: "eventhandler", ..events }) {

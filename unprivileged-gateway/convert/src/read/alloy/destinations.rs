@@ -155,7 +155,7 @@ fn remote_write(conversion: &mut Conversion, part: SourceSection<'_>, out: &mut 
     }
     for name in ["sigv4", "google_iam"] {
         if let Some(block) = part.below(name) {
-            block.body.pass_over();
+            block.body.mark_all_used();
             conversion.lost(
                 part,
                 block.at,

@@ -184,6 +184,10 @@ impl ComponentGraph {
         found
     }
 
+    pub(super) fn successors(&self, at: usize, signal: Signal) -> impl Iterator<Item = usize> {
+        self.next[at].iter().filter(move |(carried, _)| *carried == signal).map(|(_, to)| *to)
+    }
+
     /// Returns the predecessor of a component, if it has exactly one.
     pub(super) fn only_before(&self, at: usize) -> Option<usize> {
         let mut before = self.before[at].iter();

@@ -55,7 +55,7 @@ pub(super) fn files(alloy: &mut AlloyConversion<'_>, at: usize) {
                 conversion.graph.probe_files.add(POD_FILES, selection);
             }
             TargetOrigin::Part(_) => {
-                feed.part.body.pass_over();
+                feed.part.body.mark_all_used();
                 conversion.lost(
                     part,
                     feed.part.at,
@@ -67,7 +67,7 @@ pub(super) fn files(alloy: &mut AlloyConversion<'_>, at: usize) {
     }
     if sources.has_pods() && !alloy.graph.leads_to(at, |next| decodes_lines(&next.body)) {
         let what = "without `stage.cri`, lines of pods kept the runtime's prefix; now they lose it, and get the label \
-            `stream`";
+            `stream` and the runtime's time, and split lines are joined";
         conversion.changed(part, what, "");
     }
     if !sources.labelled.is_empty() && !sources.has_pods() {
@@ -131,14 +131,10 @@ pub(super) fn api_logs(alloy: &mut AlloyConversion<'_>, at: usize) {
     }
     log_sources::pods(conversion, part);
     alloy.log_sources.insert(at, sources);
-    for name in ["clustering", "client"] {
-        if let Some(inner) = &part.below(name) {
-            inner.body.pass_over();
-        }
-    }
-    conversion.finish(part, &[]);
+    conversion.finish(part, &[("clustering", "is not needed, because each node reads its own pods")]);
     let fix = "run the probe and a gateway on every node; the permission for `pods/log` is no longer needed";
     conversion.changed(part, "logs are read from the node's files, not through the API server", fix);
+    conversion.changed(part, "a line no longer ends with a line break", "check expressions that match its end");
 }
 
 /// Returns the rules that `relabel_rules` refers to.
@@ -154,7 +150,7 @@ fn rules<'a>(alloy: &mut AlloyConversion<'a>, part: SourceSection<'a>) -> Vec<So
     // The exported rules do not depend on the targets.
     owner.body.take("targets");
     for target in owner.each("targets") {
-        target.body.pass_over();
+        alloy.conversion.without_effect(target, "the exported rules do not depend on targets");
     }
     owner.each("rule").collect()
 }
@@ -182,7 +178,7 @@ pub(super) fn docker(alloy: &mut AlloyConversion<'_>, at: usize) {
                 sources.add(&log_sources::docker::convert(conversion, part, feed.part, &feed.rules, &later));
             }
             _ => {
-                feed.part.body.pass_over();
+                feed.part.body.mark_all_used();
                 conversion.lost(part, feed.part.at, "only the containers of `discovery.docker` are read", fix);
             }
         }

@@ -4,6 +4,7 @@
 //! that graph become flows.
 
 mod beside;
+mod connections;
 mod destinations;
 mod evaluate;
 mod graph;
@@ -119,6 +120,7 @@ impl<'a> AlloyConversion<'a> {
         self.debug_outputs();
         self.routes();
         self.rest();
+        connections::check_all(self);
         beside::write(self);
         if let Some(part) = self.clustered.filter(|_| !self.conversion.is_in_chart()) {
             settings::cluster(&mut self.conversion, part);
@@ -190,7 +192,7 @@ impl<'a> AlloyConversion<'a> {
         let incomplete = graph.reached(&omitted, None);
         for (at, component) in graph.components.iter().enumerate() {
             if DEBUG_OUTPUTS.contains(&component.kind.as_str()) && graph.has_source(at) && !incomplete.contains(&at) {
-                component.body.pass_over();
+                component.body.mark_all_used();
                 self.done.insert(at);
                 self.conversion.graph.local_view.get_or_insert_default();
                 self.conversion.kept(graph.part(at), "local_view");
@@ -227,8 +229,9 @@ impl<'a> AlloyConversion<'a> {
                 if flow.to.is_empty() && self.beside.components.contains(&at) {
                     continue;
                 }
+                let jobs = self.jobs.get(&at).filter(|_| kind == "prometheus.scrape").cloned().unwrap_or_default();
                 let mark = self.job_mark(at).map(|test| vec![test]);
-                self.conversion.graph.flows.push(Flow { mark, ..flow });
+                self.conversion.graph.flows.push(Flow { mark, jobs, ..flow });
             }
         }
     }

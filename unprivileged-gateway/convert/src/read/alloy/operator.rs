@@ -32,7 +32,7 @@ pub(super) fn convert(alloy: &mut AlloyConversion<'_>, at: usize) {
     defaults(conversion, part, &mut out);
     out.put("clustered", Yaml::word(clustered));
     for rule in part.each("rule") {
-        rule.body.pass_over();
+        rule.body.mark_all_used();
         let what = "relabelling rules that apply to the targets of all objects are not supported";
         conversion.lost(part, rule.at, what, "add the rule to `relabelings` of each object");
     }

@@ -83,7 +83,10 @@ pub(super) fn convert(alloy: &mut AlloyConversion<'_>) {
                     now sent as they are";
                 alloy.conversion.lost(part, part.at, what, "remove `| json` and that label from your queries");
             }
-            "otelcol.receiver.loki" | "otelcol.receiver.prometheus" => {
+            "otelcol.receiver.prometheus" => {
+                crate::read::features::scrape_job::report_otlp_form(&mut alloy.conversion, part)
+            }
+            "otelcol.receiver.loki" => {
                 alloy.conversion.not_needed(part, "is not needed, because its data is routed automatically")
             }
             "otelcol.processor.deltatocumulative" if ends_in_remote_write(alloy, at) => {
@@ -288,6 +291,7 @@ fn as_loki(alloy: &mut AlloyConversion<'_>, step: usize) {
     if needs_entries(alloy, step) {
         let stem = alloy.name(step);
         put(&mut alloy.conversion, part, &stem, Signal::Logs, &Vec::new(), &Action::Entries);
+        alloy.conversion.changed(part, "its entries also get the structured metadata `detected_level`", "");
         alloy.entries_from = Some(step);
         // Senders choose further labels with hints.
         alloy.conversion.has_unknown_labels = true;

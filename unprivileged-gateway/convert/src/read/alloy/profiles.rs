@@ -50,7 +50,7 @@ pub(super) fn pull(alloy: &mut AlloyConversion<'_>, at: usize) {
                 ("kubernetes", role_job(conversion, feed.part))
             }
             TargetOrigin::Part(_) => {
-                feed.part.body.pass_over();
+                feed.part.body.mark_all_used();
                 let what = format!("discovery with `{}` is not supported", feed.part.id);
                 conversion.lost(part, feed.part.at, what, LIST_THEM);
                 continue;
@@ -141,7 +141,7 @@ fn target_rules(conversion: &mut Conversion, parts: &[SourceSection<'_>]) -> Vec
 /// Returns the job of a listed target.
 fn program(conversion: &mut Conversion, part: SourceSection<'_>, target: SourceSection<'_>) -> Option<Map> {
     let Some(address) = conversion.text(target, "__address__") else {
-        target.body.pass_over();
+        target.body.mark_all_used();
         conversion.lost(part, target.at, "a target has no `__address__`", "list it below `profiles.pull.static`");
         return None;
     };
@@ -169,7 +169,11 @@ fn joined<'a>(alloy: &mut AlloyConversion<'a>, feed: Feed<'a>) -> Vec<Feed<'a>> 
         return vec![feed];
     }
 
-    feed.part.body.pass_over();
+    alloy.conversion.finish_without(
+        feed.part,
+        &["refresh_interval", "discover_config"],
+        "is not needed, because the probe finds processes itself",
+    );
     for one in &mut inner {
         one.rules.extend(&feed.rules);
     }
@@ -198,9 +202,9 @@ fn put_containers(alloy: &mut AlloyConversion<'_>, at: usize, out: &mut Map) {
         }
 
         has_other_targets = true;
-        feed.part.body.pass_over();
+        feed.part.body.mark_all_used();
         for rule in &feed.rules {
-            rule.body.pass_over();
+            rule.body.mark_all_used();
             let what = "rules apply only to the containers of pods, so its labels are not set";
             conversion.lost(*rule, rule.at, what, "write the rule in `profiles.cpu.relabel`, on `service_name`");
         }
@@ -290,7 +294,12 @@ pub(super) fn ebpf(alloy: &mut AlloyConversion<'_>, at: usize) {
 
 pub(super) fn pushed(alloy: &mut AlloyConversion<'_>, at: usize) {
     let part = alloy.part(at);
-    part.body.pass_over();
+    part.below("http");
+    alloy.conversion.finish_without(
+        part,
+        &["http.listen_address", "http.listen_port"],
+        "is replaced by `receive.otlp.http`",
+    );
     let fix = "point SDKs at the OTLP/HTTP port (4318), and make sure that `receive.otlp.http` is set";
     alloy.conversion.changed(part, "`/ingest` is served on the OTLP/HTTP port", fix);
     if !alloy.graph.components.iter().any(|part| part.kind == "otelcol.receiver.otlp") {

@@ -61,7 +61,7 @@ pub(super) fn scrape(alloy: &mut AlloyConversion<'_>, at: usize) {
             _ if replaced(alloy, feed, &mut groups) => {}
             _ => {
                 for unused in feed.rules.iter().chain([&feed.part]) {
-                    unused.body.pass_over();
+                    unused.body.mark_all_used();
                 }
                 let fix = "list its targets below `scrape.static`, write them to a file for `scrape.files`, or create \
                     a ServiceMonitor";
@@ -129,7 +129,7 @@ struct TargetGroup<'a> {
 fn fixed<'a>(conversion: &mut Conversion, feed: &Feed<'a>, groups: &mut BTreeMap<String, TargetGroup<'a>>) {
     let target = feed.part;
     let Some(address) = conversion.text(target, "__address__") else {
-        target.body.pass_over();
+        target.body.mark_all_used();
         return conversion.lost(target, target.at, "a target has no `__address__`", "list it below `scrape.static`");
     };
     let mut group = TargetGroup { rules: feed.rules.clone(), ..TargetGroup::default() };

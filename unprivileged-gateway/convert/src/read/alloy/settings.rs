@@ -16,7 +16,7 @@ pub(super) fn top(conversion: &mut Conversion, entry: &Setting) {
     match entry.name.as_str() {
         "logging" => {
             own_telemetry(conversion, part, "log", "collect its standard error with `logs.journal` or `logs.pods`");
-            part.body.pass_over();
+            conversion.finish_without(part, &["level", "format", "destination"], "is replaced by flags");
             conversion.changed(
                 part,
                 "the gateway logs to standard error, as text on a terminal and as JSON lines otherwise",
@@ -37,7 +37,7 @@ pub(super) fn top(conversion: &mut Conversion, entry: &Setting) {
         "http" => http(conversion, part),
         "tracing" => {
             own_telemetry(conversion, part, "spans", "check whether anything depends on them");
-            part.body.pass_over();
+            conversion.finish_without(part, &["sampling_fraction", "sampler"], "is not needed");
             conversion.changed(part, "the gateway's own spans are shown in the web UI and are not exported", "");
         }
         "remotecfg" => conversion.lose(
@@ -79,7 +79,7 @@ fn http(conversion: &mut Conversion, part: SourceSection<'_>) {
                 "",
             );
             if let Some(filter) = &auth.below("filter") {
-                filter.body.pass_over();
+                filter.body.mark_all_used();
             }
         }
     }
@@ -108,7 +108,7 @@ pub(super) fn secrets(conversion: &mut Conversion, graph: &ComponentGraph, at: u
         kind if kind.starts_with("otelcol.auth.") => return auth(conversion, part, kind),
         _ => return,
     };
-    part.body.pass_over();
+    conversion.without_effect(part, "the gateway reads the value from a file");
     conversion.report.add(ItemStatus::Kept, part.at, part.id, "became a file path in the settings that used it", "");
     conversion.kept.insert(part.id.to_owned(), kept);
 }

@@ -181,7 +181,7 @@ pub(super) fn stamped(alloy: &mut AlloyConversion<'_>, step: usize) {
     let mut written = BTreeSet::new();
     let before = alloy.conversion.graph.steps.count();
     let scope = scope(alloy, step, Signal::Logs);
-    // A label at the destination would yield to one that another kind of source has.
+    // A label at the destination would yield to one that a target or another kind of source has.
     let are_plain = !alloy.conversion.has_unknown_labels
         && alloy.conversion.graph.sources.labelled().all(|source| source.id.kind == SourceKind::Files);
     for rule in part.each("rule") {
@@ -194,12 +194,19 @@ pub(super) fn stamped(alloy: &mut AlloyConversion<'_>, step: usize) {
             tenants::of_rule(&mut alloy.conversion, rule, read, scope.clone());
             continue;
         }
+        if read.as_ref().is_some_and(|read| read.sources.iter().any(|name| name == "job")) {
+            alloy.conversion.changed(
+                part,
+                "for the lines of a pod without `job`, a rule reads NAMESPACE/CONTAINER",
+                "",
+            );
+        }
         match (&read, value) {
             (Some(read), Some(Value::Text(value)))
                 if read.sources.is_empty()
                     && read.action == "replace"
                     && !value.plain().is_some_and(|text| text.contains('$'))
-                    && (are_plain || scope.is_err()) =>
+                    && ((are_plain && !is_label(&alloy.conversion, &read.target)) || scope.is_err()) =>
             {
                 relabel::mark_read(rule);
                 labels.push((read.target.clone(), value.clone()));
@@ -223,7 +230,7 @@ pub(super) fn stamped(alloy: &mut AlloyConversion<'_>, step: usize) {
                 }
             },
         };
-        rule.body.pass_over();
+        rule.body.mark_all_used();
         alloy.conversion.lost(part, rule.at, why, "set the labels at the source of the logs");
     }
     put_rules(alloy, step, &scope, rules);

@@ -129,7 +129,7 @@ pub(crate) fn credentials(conversion: &mut Conversion, part: SourceSection<'_>) 
         if kind.eq_ignore_ascii_case("bearer") {
             conversion.put_secret(authorization, "credentials", &mut out, "bearer");
         } else {
-            authorization.body.pass_over();
+            authorization.body.mark_all_used();
             let fix = "store the full `Authorization` value in a file, and refer to it below `headers`";
             conversion.lost(part, authorization.at, "only the `authorization` type Bearer is converted", fix);
         }
@@ -225,7 +225,7 @@ pub(crate) fn put_external_labels(conversion: &mut Conversion, part: SourceSecti
 /// Writes the `tls` of a destination whose `url` is already in `out`. A plain URL must not have one.
 pub(crate) fn put_tls(conversion: &mut Conversion, part: SourceSection<'_>, out: &mut Map) {
     if matches!(out.get("url"), Some(Yaml::Text(url)) if url.opening().starts_with("http://")) {
-        return part.body.pass_over();
+        return conversion.without_effect(part, "the URL does not use TLS");
     }
     let inner = tls(conversion, part);
     if !inner.is_empty() {

@@ -123,7 +123,7 @@ fn from_variables(conversion: &mut Conversion, part: SourceSection<'_>) {
 }
 
 fn certificate(conversion: &mut Conversion, part: SourceSection<'_>) {
-    part.body.pass_over();
+    part.body.mark_all_used();
     let what = "Azure authentication with a certificate is not supported, so requests have no token";
     conversion.lost(
         part,
@@ -134,7 +134,7 @@ fn certificate(conversion: &mut Conversion, part: SourceSection<'_>) {
 }
 
 fn without_identity(conversion: &mut Conversion, part: SourceSection<'_>) {
-    part.body.pass_over();
+    part.body.mark_all_used();
     let what = "it has no supported Azure identity, so requests have no token";
     conversion.lost(part, part.at, what, "configure `azuread` manually (docs/guides/azure.md)");
 }

@@ -33,7 +33,7 @@ pub(crate) fn report(conversion: &mut Conversion, part: SourceSection<'_>, kind:
 
 /// Reports a part that stays in the program because another one there needs it.
 pub(crate) fn follows(conversion: &mut Conversion, part: SourceSection<'_>) {
-    part.body.pass_over();
+    part.body.mark_all_used();
     conversion.changed(part, "it runs beside the gateway, together with a part that is not built in", "");
     conversion.report.add(ItemStatus::Beside, part.at, part.id, "", "");
 }

@@ -48,7 +48,7 @@ pub(crate) fn drops_spans(kind: &str) -> bool {
 /// Writes `section`. `follows_drops` says that a processor removed spans before they reached the connector.
 pub(crate) fn convert(conversion: &mut Conversion, part: SourceSection<'_>, section: SourceKind, follows_drops: bool) {
     if conversion.graph.sources.has(section) {
-        part.body.pass_over();
+        part.body.mark_all_used();
         let what = format!("there is only one `{section}`, and an earlier connector uses it");
         return conversion.lost(part, part.at, what, format!("add its dimensions to `{section}.dimensions`"));
     }
@@ -98,12 +98,15 @@ fn span_metrics(conversion: &mut Conversion, part: SourceSection<'_>, interval: 
                 let lists = [(events, "dimensions"), (events, "dimension")];
                 put_dimensions(conversion, &lists, &mut taken, out, "event_dimensions");
             }
-            _ => events.body.pass_over(),
+            _ => conversion.without_effect(events, "events are turned off"),
         }
     }
     out.put_list("exclude_dimensions", BUILT_IN.into_iter().filter(is_excluded).map(Text::from));
-    if part.below("exemplars").and_then(|exemplars| conversion.flag(exemplars, "enabled")) == Some(false) {
+    let has_exemplars = part.below("exemplars").and_then(|exemplars| conversion.flag(exemplars, "enabled"));
+    if has_exemplars == Some(false) {
         out.put("exemplars", Yaml::word(false));
+    } else if has_exemplars.is_none() {
+        conversion.changed(part, "its points get exemplars", "set `exemplars: false` to omit them");
     }
     if conversion.plain(part, "aggregation_temporality").is_some_and(|name| name.ends_with("DELTA")) {
         out.put("temporality", Yaml::word("delta"));
@@ -123,7 +126,7 @@ fn span_metrics(conversion: &mut Conversion, part: SourceSection<'_>, interval: 
 fn put_histogram(conversion: &mut Conversion, histogram: SourceSection<'_>, out: &mut Map) {
     conversion.put_text(histogram, "unit", out, "unit");
     if conversion.flag(histogram, "disable") == Some(true) {
-        histogram.body.pass_over();
+        conversion.without_effect(histogram, "the histogram is turned off");
         return out.put("histogram", Yaml::word("none"));
     }
     if let Some(explicit) = histogram.below("explicit") {

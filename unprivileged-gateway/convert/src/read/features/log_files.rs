@@ -40,7 +40,7 @@ pub(crate) fn target(
     for label in target.body.0.iter().filter(|label| !label.name.starts_with("__")) {
         labels.put_if_set(&label.name, conversion.read(target, label).map(Yaml::Text));
     }
-    if let Some(tenant) = target.body.peek(crate::read::features::tenants::LABEL) {
+    if let Some(tenant) = target.body.take(crate::read::features::tenants::LABEL) {
         conversion.lost(
             part,
             tenant.at,
@@ -48,13 +48,13 @@ pub(crate) fn target(
             crate::read::features::tenants::FIX,
         );
     }
-    target.body.pass_over();
+    conversion.without_effect(target, "labels that begin with `__` are not sent");
     if selection.include.is_empty() {
         conversion.lost(part, target.at, "a target has no `__path__`", "list its files below `logs.files`");
         return Sources::default();
     }
     for rule in rules {
-        rule.body.pass_over();
+        rule.body.mark_all_used();
         let what = "relabelling rules are not applied to log files";
         conversion.lost(*rule, rule.at, what, "set the labels below `logs.files`");
     }
@@ -116,6 +116,7 @@ pub(crate) fn add(
     if !labels.is_empty() {
         out.put("labels", labels);
     }
+    log_sources::report_levels(conversion, part);
     sources.add(&log_sources::add(conversion, part, set, out));
     sources
 }

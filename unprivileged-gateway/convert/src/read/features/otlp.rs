@@ -146,7 +146,7 @@ pub(crate) fn server_auth(
         }
         if part.body.take("htpasswd").is_some() {
             for users in part.each("htpasswd") {
-                users.body.pass_over();
+                users.body.mark_all_used();
             }
             let fix = format!("set one user and password in `{section}.auth.basic`; until then no client may send");
             conversion.lost(listener, listener.at, "the users of `htpasswd` are not read", fix);
@@ -156,7 +156,7 @@ pub(crate) fn server_auth(
     }
     if out.is_empty() {
         if let Some((_, part)) = &found {
-            part.body.pass_over();
+            part.body.mark_all_used();
         }
         out.put("bearer_file", conversion.new_secret(part, "token"));
         let fix = format!(

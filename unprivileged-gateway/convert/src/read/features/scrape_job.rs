@@ -171,7 +171,7 @@ pub(crate) fn http_discovery(conversion: &mut Conversion, part: SourceSection<'_
     let mut request = Map::default();
     access::put_address(conversion, part, "url", &mut out, "url");
     if !out.has("url") {
-        part.body.pass_over();
+        part.body.mark_all_used();
         conversion.lost(part, part.at, "it has no `url` that lists targets", "add a job below `scrape.http`");
         return None;
     }
@@ -212,4 +212,11 @@ pub(crate) fn target_label(
             "rename the label, also in the rules that use it",
         ),
     }
+}
+
+/// Reports how scraped series differ from those that the Collector's receiver turns into OTLP.
+pub(crate) fn report_otlp_form(conversion: &mut Conversion, part: SourceSection<'_>) {
+    let what = "its series have another scope and no `target_info`, their resources have no `server.port` and \
+        `url.scheme`, and `up` and `scrape_...` have no description and unit";
+    conversion.changed(part, what, "check queries that use them");
 }

@@ -69,7 +69,7 @@ pub(super) fn exporter(
             return true;
         }
         local if LOCAL.contains(&local) => {
-            part.body.pass_over();
+            part.body.mark_all_used();
             conversion.graph.local_view.get_or_insert_default();
             conversion.kept(part, "local_view");
             if local != "nop" {

@@ -115,6 +115,9 @@ fn whole(conversion: &mut Conversion, root: SourceSection<'_>) {
         one.entry.mark_used();
     }
     conversion.account_for(all.iter().flatten().map(Component::part));
+    for path in paths.iter().filter(|path| !path.is_local()) {
+        path.check_connections(conversion, root);
+    }
     if let Some(service) = root.below("service") {
         service.body.take("extensions");
         conversion.finish(service, &[("telemetry", "is replaced by `/metrics` and the process log")]);
@@ -344,9 +347,9 @@ fn extension(conversion: &mut Conversion, one: &Component<'_>) {
     if kind.starts_with("health_check") || kind == "healthcheckv2" {
         let endpoint = part.body.peek("endpoint").and_then(|entry| as_text(&entry.value));
         ports::report_health(conversion, part, &endpoint.as_ref().and_then(port).unwrap_or_else(|| "13133".into()));
-        part.body.pass_over();
+        conversion.without_effect(part, "the gateway has its own health checks");
     } else if let Some((_, why)) = EXTENSIONS.iter().find(|(name, _)| *name == kind) {
-        part.body.pass_over();
+        conversion.without_effect(part, "the extension changes no record");
         conversion.not_needed(part, why);
     } else if one.entry.is_handled() {
         conversion.not_needed(part, "was merged into the components that use it");

@@ -4,6 +4,7 @@
 //! becomes the `where` of that destination, if it is a filter. Any other is reported as lost.
 
 use super::{Component, LOCAL, kind, stem};
+use crate::connections;
 use crate::conversion::{Conversion, SourceSection};
 use crate::graph::{Branch, Signal};
 use crate::read::features::process::otel;
@@ -103,7 +104,32 @@ pub(super) fn paths(conversion: &mut Conversion, root: SourceSection<'_>, pipeli
     paths
 }
 
+/// Returns the name of a component in the table of verified connections, such as `exporter.otlphttp`.
+fn name_in_table(root: SourceSection<'_>, class: &str, name: &str) -> String {
+    let is_connector = class != "processor" && position(root, "connectors", name).is_some();
+    let class = if is_connector { "connector" } else { class };
+    // Newer versions have added underscores to many types.
+    format!("{class}.{}", kind(name).trim_end_matches("_grpc").replace('_', ""))
+}
+
 impl Path {
+    /// Looks up the connections between its neighbours, and the one between its two ends.
+    pub(super) fn check_connections(&self, conversion: &mut Conversion, root: SourceSection<'_>) {
+        let at = position(root, "service", "pipelines").unwrap_or(root.at);
+        let part = SourceSection { id: "service.pipelines", at, ..root };
+        let signal = self.signal.word();
+        let mut from = name_in_table(root, "receiver", &self.receiver);
+        let end = name_in_table(root, "exporter", &self.end);
+        connections::check(conversion, part, signal, &from, &end);
+
+        for processor in self.processors.iter().filter(|name| !connections::is_transparent(kind(name))) {
+            let to = name_in_table(root, "processor", processor);
+            connections::check(conversion, part, signal, &from, &to);
+            from = to;
+        }
+        connections::check(conversion, part, signal, &from, &end);
+    }
+
     pub(super) fn is_local(&self) -> bool {
         LOCAL.contains(&kind(&self.end))
     }

@@ -34,6 +34,7 @@ pub(super) fn receiver(
         }
         "prometheus" => {
             conversion.not_needed(part, "became the scrape jobs of its `config`");
+            crate::read::features::scrape_job::report_otlp_form(conversion, part);
             if let Some(config) = part.below("config") {
                 let empty = Body::default();
                 let global = config.below("global").unwrap_or(SourceSection { body: &empty, ..config });
@@ -41,7 +42,7 @@ pub(super) fn receiver(
                 prometheus::jobs(conversion, config, &common);
             }
             if let Some(allocator) = part.below("target_allocator") {
-                allocator.body.pass_over();
+                allocator.body.mark_all_used();
                 let fix = "add its jobs below `scrape.kubernetes`, and add `scrape.servicemonitors`";
                 conversion.lost(part, allocator.at, "the jobs of the target allocator are not scraped", fix);
             }
@@ -62,7 +63,7 @@ pub(super) fn receiver(
                 for scraper in &scrapers.body.0 {
                     scraper.mark_used();
                 }
-                scrapers.body.pass_over();
+                scrapers.body.mark_all_used();
                 conversion.changed(part, "all host metrics are collected, whatever `scrapers` selects", "");
                 if let Some(entry) = scrapers.body.peek("process") {
                     let fix = "run process-exporter beside the gateway, and list it below `scrape.static`";

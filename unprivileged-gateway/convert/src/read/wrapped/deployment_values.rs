@@ -102,7 +102,7 @@ pub(super) fn of_collector(at: Position, values: &Body) -> Body {
     translated(out, values, &COLLECTOR_KEYS)
 }
 
-fn put(out: &mut Body, path: &str, at: Position, value: Value) {
+pub(super) fn put(out: &mut Body, path: &str, at: Position, value: Value) {
     let nested = path.rsplit('/').fold(value, |inner, key| Value::Map(Body(vec![entry(key, at, inner)])));
     merge(out, nested.body().cloned().unwrap_or_default(), false);
 }

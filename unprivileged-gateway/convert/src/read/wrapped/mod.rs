@@ -6,6 +6,7 @@
 
 mod charts;
 mod deployment_values;
+mod manifests;
 mod tree;
 
 use crate::read::yaml_input::{self, exact, typed};
@@ -140,6 +141,9 @@ pub(crate) struct Search<'a> {
     /// Values of Alloy's chart whose configuration is elsewhere.
     pub(crate) values: Option<(Position, Body)>,
     pub(crate) notes: Vec<Note>,
+    /// The position and the name of each ConfigMap and Secret.
+    pub(crate) mountable: Vec<(Position, String)>,
+    pub(crate) manifests: Vec<manifests::Manifest>,
     /// The error if no configuration is found in any file.
     pub(crate) nothing: Option<SyntaxError>,
 }
@@ -276,7 +280,10 @@ impl Search<'_> {
                 return items(object, "items")
                     .try_for_each(|item| self.object(item.0.first().map_or(at, |key| key.at), item));
             }
-            ("ConfigMap" | "Secret", _) => self.data(at, &id, object, kind == "Secret")?,
+            ("ConfigMap" | "Secret", _) => {
+                self.mountable.push((at, named("metadata/name").to_owned()));
+                self.data(at, &id, object, kind == "Secret")?;
+            }
             ("OpenTelemetryCollector", Some(config)) => {
                 let mut found = Found::new(Program::Otelcol, &id, config.at, self.settings(config, exact)?, Some(at));
                 charts::listen_on_all_addresses(&mut found.body, config.at);
@@ -300,6 +307,7 @@ impl Search<'_> {
             }
         }
         if before == self.found.len() {
+            self.manifests.push(manifests::Manifest { at, body: object.clone() });
             let (what, fix) = match kind {
                 "Deployment" | "DaemonSet" | "StatefulSet" | "Pod" => {
                     ("its flags, variables and volumes are not converted", IN_OUR_CHART)

@@ -36,6 +36,12 @@ const IRRELEVANT: [(&str, &str); 15] = [
     ("debug_metrics", "is not needed"),
 ];
 
+const DIFFERENCES: [&str; 3] = [
+    "its records have no scope and no observed time, and those without a time get the time of reading",
+    "`log.file.path` moves to the resource, as does `log.iostream`, and `log.file.name` and `logtag` are omitted",
+    "its resources also get `service.name` and `host.name`, or `k8s.node.name` for a pod",
+];
+
 /// Converts the settings that select files. `stem` names their set.
 pub(crate) fn files(conversion: &mut Conversion, part: SourceSection<'_>, stem: &str) -> Sources {
     let mut patterns = |name: &str| {
@@ -51,6 +57,9 @@ pub(crate) fn files(conversion: &mut Conversion, part: SourceSection<'_>, stem: 
     let exclude = patterns("exclude");
     let from_end = conversion.plain(part, "start_at").as_deref() != Some("beginning");
     let max_age = log_files::max_age(conversion, part, "exclude_older_than");
+    for what in DIFFERENCES {
+        conversion.changed(part, what, "");
+    }
     let selection = FileSelection { include, exclude, from_end, max_age };
     log_files::add(conversion, part, part.at, selection, Map::default(), stem, Reader::Collector)
 }
@@ -68,7 +77,7 @@ pub(crate) fn pipeline(
     if let Some(multiline) = part.below("multiline") {
         pipeline.old = old(multiline.at, "multiline");
         if let Err(why) = join(conversion, part, multiline, &mut pipeline) {
-            multiline.body.pass_over();
+            multiline.body.mark_all_used();
             pipeline.old.lost(conversion, part, &why);
         }
     }

@@ -43,7 +43,7 @@ pub(super) fn convert(conversion: &mut Conversion, receiver: SourceSection<'_>, 
     let mut operators: Vec<SourceSection<'_>> = receiver.each("operators").collect();
     if pipeline.sources.labelled.is_empty() {
         for decoding in operators.drain(..decoding_count(&operators)) {
-            decoding.body.pass_over();
+            decoding.body.mark_all_used();
             let what = "the gateway itself decodes the container runtime's format and labels the lines of pods";
             conversion.changed(receiver, what, "");
         }
@@ -72,7 +72,7 @@ pub(super) fn convert(conversion: &mut Conversion, receiver: SourceSection<'_>, 
             Ok(()) => chain.conversion.finish(part, &IRRELEVANT),
             Err(why) => chain.pipeline.old.lost(chain.conversion, part, &why),
         }
-        part.body.pass_over();
+        part.body.mark_all_used();
     }
 }
 
@@ -236,7 +236,7 @@ impl Chain<'_> {
             };
             if let Err(why) = done {
                 if let Some(body) = &entry.body() {
-                    body.pass_over();
+                    body.mark_all_used();
                 }
                 let old = OldStage { at: entry.at, name: format!("`{name}`"), ..self.pipeline.old.clone() };
                 old.lost(self.conversion, parser, &why);

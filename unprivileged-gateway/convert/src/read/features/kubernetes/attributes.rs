@@ -28,7 +28,7 @@ pub(crate) fn convert(conversion: &mut Conversion, part: SourceSection<'_>, to: 
     conversion.graph.kubernetes.get_or_insert_default().note(part.id);
     conversion.kept(part, "kubernetes");
     if conversion.flag(part, "passthrough") == Some(true) {
-        part.body.pass_over();
+        conversion.without_effect(part, "`passthrough` adds only the address");
         return add(conversion, part, &[ADDRESS.to_owned()], to);
     }
 
@@ -55,10 +55,10 @@ pub(crate) fn convert(conversion: &mut Conversion, part: SourceSection<'_>, to: 
         if filter.body.0.iter().any(|entry| !entry.name.starts_with("node")) {
             conversion.changed(filter, "pods outside of its `filter` also get metadata", "");
         }
-        filter.body.pass_over();
+        filter.body.mark_all_used();
     }
     if let Some(exclude) = part.below("exclude") {
-        exclude.body.pass_over();
+        exclude.body.mark_all_used();
         conversion.changed(exclude, "the pods in its `exclude` also get metadata", "");
     }
     let unneeded = "is not needed";

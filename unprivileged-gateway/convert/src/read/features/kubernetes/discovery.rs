@@ -32,7 +32,7 @@ const CLIENT_KEYS: [&str; 13] = [
 pub(crate) fn role_job(conversion: &mut Conversion, part: SourceSection<'_>) -> Option<Map> {
     let role = conversion.plain(part, "role").unwrap_or_default();
     if !ROLES.contains(&role.as_str()) {
-        part.body.pass_over();
+        part.body.mark_all_used();
         let fix = format!("add a job below `scrape.kubernetes` with one of the roles {}", ROLES.join(", "));
         conversion.lost(part, part.at, format!("`{role}` is not a role of Kubernetes discovery"), fix);
         return None;
@@ -127,7 +127,7 @@ pub(crate) fn api_server(conversion: &mut Conversion, part: SourceSection<'_>) {
     // Without `api_server` the old programs allow only the defaults of these keys.
     for entry in CLIENT_KEYS.into_iter().flat_map(|key| part.body.all(key)) {
         if let Some(body) = &entry.body() {
-            body.pass_over();
+            body.mark_all_used();
         }
     }
 }

@@ -23,6 +23,7 @@ pub(crate) fn alloy(conversion: &mut Conversion, part: SourceSection<'_>) -> Sou
     out.at(&["labels"]).put("job", Yaml::Text(job));
     out.at(&["labels"]).put("instance", Yaml::text(part.id));
     conversion.changed(part, "events about nodes get `namespace=\"default\"`, where they had no namespace", "");
+    conversion.changed(part, "its lines have no space at the end, and get the metadata `detected_level`", "");
     if let Some(client) = part.below("client") {
         api_server(conversion, client);
     }
@@ -57,7 +58,7 @@ pub(super) fn objects(conversion: &mut Conversion, part: SourceSection<'_>) -> S
     for object in part.each("objects") {
         let name = conversion.plain(object, "name").unwrap_or_default();
         if name != "events" || conversion.plain(object, "mode").as_deref() != Some("watch") {
-            object.body.pass_over();
+            object.body.mark_all_used();
             let what = format!("`{name}` are not read, because the only objects that become logs are watched events");
             conversion.lost(part, object.at, what, "keep a collector for them, and let it send OTLP");
             continue;

@@ -25,11 +25,10 @@ pub(crate) fn promtail(conversion: &mut Conversion, part: SourceSection<'_>, rul
         if let Some(tls) = server.below("http_tls_config") {
             access::put_server_tls(conversion, tls, &mut out);
         }
-        // The other settings of the server concern gRPC, timeouts and the process log, and no push depends on them.
-        let is_about_pushes = |name: &str| name == "http_path_prefix";
-        for entry in server.body.0.iter().filter(|entry| !is_about_pushes(&entry.name)) {
-            entry.pass_over();
+        if let Some(prefix) = server.body.take("http_path_prefix") {
+            conversion.lost(server, prefix.at, "`server.http_path_prefix` is not supported", "");
         }
+        conversion.without_effect(server, "it concerns gRPC, timeouts or the process log");
     }
     loki(conversion, part, rules, out)
 }
@@ -45,7 +44,7 @@ pub(super) fn collector(conversion: &mut Conversion, part: SourceSection<'_>, fi
     let protocols = part.below("protocols");
     if let Some(grpc) = protocols.and_then(|protocols| protocols.body.take("grpc")) {
         if let Some(body) = &grpc.body() {
-            body.pass_over();
+            body.mark_all_used();
         }
         conversion.lost(part, grpc.at, "pushes over gRPC are not accepted", "let its senders push over HTTP");
     }

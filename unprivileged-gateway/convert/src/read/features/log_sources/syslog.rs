@@ -53,7 +53,7 @@ pub(crate) fn loki(
         Some(tls) if protocol == "tcp" => put_tls(conversion, tls, &mut out),
         unused => {
             if let Some(tls) = &unused {
-                tls.body.pass_over();
+                conversion.without_effect(*tls, "UDP has no TLS");
             }
         }
     }

@@ -353,7 +353,11 @@ fn choose_tenant(conversion: &mut Conversion, part: SourceSection<'_>, context: 
 fn timestamp(conversion: &mut Conversion, part: SourceSection<'_>, context: &mut StageContext) -> Done {
     let name = source(conversion, part).ok_or("it has no source")?;
     if matches!(context.extracted.get(&name), Some(Extracted::RuntimeTime)) {
-        part.body.pass_over();
+        conversion.finish_without(
+            part,
+            &["format", "fallback_formats", "location", "action_on_failure"],
+            "is not needed, because lines have the time of the runtime",
+        );
         return Ok(());
     }
     // After a loss, the field may come from the part that was lost.
@@ -362,7 +366,7 @@ fn timestamp(conversion: &mut Conversion, part: SourceSection<'_>, context: &mut
         || context.fixed.contains(&name)
         || context.extracted.contains_key(&name);
     if !may_exist && label(conversion, context, &name).is_err() {
-        part.body.pass_over();
+        part.body.mark_all_used();
         let what = format!("the stage `timestamp` had no effect and was omitted, because no stage extracts `{name}`");
         conversion.changed(part, what, "to take the time from the lines, set `time` in `parse`");
         return Ok(());

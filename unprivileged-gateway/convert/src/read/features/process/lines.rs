@@ -96,7 +96,9 @@ pub(crate) fn stage(
         "labeldrop" | "label_drop" => names(conversion, inner, entry, context).map(|mut names| {
             if names.iter().any(|name| name == "stream") {
                 names.retain(|name| name != "stream");
-                conversion.lost(inner, inner.at, STREAM, "list only the labels that you want in that key");
+                if !remove_stream(conversion, &context.pipeline) {
+                    conversion.lost(inner, inner.at, STREAM, "list only the labels that you want in that key");
+                }
             }
             // A label that no line has needs no removal.
             let labels: Vec<String> = names.iter().filter_map(|name| label(conversion, context, name).ok()).collect();
@@ -105,7 +107,7 @@ pub(crate) fn stage(
             }
         }),
         "labelallow" | "label_keep" => names(conversion, inner, entry, context).map(|mut names| {
-            if !names.iter().any(|name| name == "stream") {
+            if !names.iter().any(|name| name == "stream") && !remove_stream(conversion, &context.pipeline) {
                 conversion.changed(inner, STREAM, "list only the labels that you want in that key");
             }
             // `relabel` also sees structured metadata, which the old stage left alone.
@@ -124,7 +126,7 @@ pub(crate) fn stage(
         conversion.finish(inner, &[("drop_counter_reason", counted), ("pipeline_name", "is not needed")]);
     }
     if let Err(why) = done {
-        inner.body.pass_over();
+        inner.body.mark_all_used();
         if ["output", "pack", "multiline", "luhn", "decolorize", "truncate"].contains(&kind) {
             context.altered = Some(kind.to_owned());
         }
@@ -134,6 +136,25 @@ pub(crate) fn stage(
     if is_use && before == (context.pipeline.step_count(), conversion.report.losses_reported) {
         conversion.not_needed(inner, &format!("{} was merged into the stages around it", old.name));
     }
+}
+
+/// Removes `stream` from the labels of all pods. Returns false if some lines must keep it.
+fn remove_stream(conversion: &mut Conversion, pipeline: &Pipeline) -> bool {
+    if !pipeline.reaches_exactly_the_pods() {
+        return false;
+    }
+    let pods = conversion.graph.sources.entry(SourceKind::Pods);
+    let Some(Yaml::List(built_in)) = pods.section.keys.get("labels") else { return false };
+    if !built_in.contains(&Yaml::text("stream")) {
+        return true;
+    }
+
+    // The list may not be empty, so it gets a label that the rules write anyway.
+    let written =
+        ["namespace", "pod", "container", "job"].into_iter().find(|name| conversion.line_labels.contains(*name));
+    let Some(written) = written else { return false };
+    pods.keys().put("labels", Yaml::List(vec![Yaml::text(written)]));
+    true
 }
 
 /// Returns the advice for a stage that is not converted.

@@ -1,7 +1,7 @@
 //! `gateway convert`: converts another collector's configuration.
 //!
 //! The `convert` crate does the conversion. The result goes to standard output or a file, the report to another file,
-//! and losses to standard error. Losses also determine the exit code.
+//! and losses to standard error. Losses and connections that are not verified determine the exit code.
 //!
 //! With `--targets`, the new configuration is applied to the old collector's saved targets, and the report lists the
 //! targets that would be lost.
@@ -67,13 +67,15 @@ pub fn run(task: &ConvertRequest, out: &mut dyn Write, err: &mut dyn Write) -> i
         out.write_all(converted.yaml.as_bytes())?;
     }
     converted.losses.iter().try_for_each(|loss| writeln!(err, "lost: {loss}"))?;
+    converted.unverified.iter().try_for_each(|connection| writeln!(err, "not verified: {connection}"))?;
     if let Some((_, targets)) = &targets {
         writeln!(err, "targets: {}", targets.sum())?;
     }
     if task.report.is_none() {
         writeln!(err, "use `--report FILE` to see how each component was converted and which files you must create")?;
     }
-    Ok(if converted.losses.is_empty() { Exit::Success } else { Exit::IncompleteConversion })
+    let is_complete = converted.losses.is_empty() && converted.unverified.is_empty();
+    Ok(if is_complete { Exit::Success } else { Exit::IncompleteConversion })
 }
 
 /// Applies the new configuration to the saved targets, if there are any. Returns the file names and the result.

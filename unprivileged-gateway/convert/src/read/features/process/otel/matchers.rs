@@ -47,7 +47,7 @@ pub(super) fn selected(
                 entry.mark_all_used();
             }
         }
-        block.body.pass_over();
+        block.body.mark_all_used();
         conditions
             .push(condition.map(|condition| format!("{prefix}({condition})")).map_err(|why| format!("`{name}` {why}")));
     }

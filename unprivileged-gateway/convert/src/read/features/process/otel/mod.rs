@@ -23,6 +23,26 @@ fn is_detection(kind: &str) -> bool {
     matches!(kind, "resourcedetection" | "resource_detection")
 }
 
+/// The settings of `batch` and `memory_limiter`, none of which changes a record.
+const OF_BUILT_IN: [&str; 16] = [
+    "timeout",
+    "send_batch_size",
+    "send_batch_max_size",
+    "metadata_keys",
+    "metadata_cardinality_limit",
+    "check_interval",
+    "limit",
+    "limit_mib",
+    "limit_percentage",
+    "spike_limit",
+    "spike_limit_mib",
+    "spike_limit_percentage",
+    "ballast_size_mib",
+    "min_gc_interval_when_soft_limited",
+    "min_gc_interval_when_hard_limited",
+    "debug_metrics",
+];
+
 /// Reports a processor whose work the gateway does anyway. Returns false for any other.
 pub(crate) fn built_in(conversion: &mut Conversion, part: SourceSection<'_>, kind: &str) -> bool {
     match kind {
@@ -34,7 +54,7 @@ pub(crate) fn built_in(conversion: &mut Conversion, part: SourceSection<'_>, kin
         ),
         _ => return false,
     }
-    part.body.pass_over();
+    conversion.finish_without(part, &OF_BUILT_IN, "is not needed");
     true
 }
 
@@ -43,7 +63,7 @@ pub(crate) const DELTAS: &str = "deltatocumulative";
 
 /// Reports a [`DELTAS`] processor whose metrics all become series.
 pub(crate) fn deltas(conversion: &mut Conversion, part: SourceSection<'_>) {
-    part.body.pass_over();
+    conversion.finish_without(part, &["max_stale", "max_streams"], "does not apply");
     let what = "the destination adds up deltas itself, so `max_stale` and `max_streams` do not apply; in remote write, \
         each sum starts with a sample of 0";
     conversion.changed(part, what, "in `send.remote_write`, set `otlp.start_zeros` to `off` to omit that sample");
@@ -114,7 +134,7 @@ pub(crate) fn processor(
                     context.write(conversion, part, &Tests::new(), &Action::Sample(share));
                     conversion.changed(
                         part,
-                        "traces are sampled by a different hash of their ID",
+                        "traces are sampled by a different hash of their ID, and get no threshold in `tracestate`",
                         "sample in only one place",
                     );
                 }
@@ -184,7 +204,7 @@ impl ProcessorContext<'_> {
                 continue;
             } else if detector != "system" {
                 if let Some(settings) = &part.below(detector) {
-                    settings.body.pass_over();
+                    settings.body.mark_all_used();
                 }
                 conversion.lost(
                     part,

@@ -148,6 +148,11 @@ pub(crate) struct Pipeline {
 }
 
 impl Pipeline {
+    /// Whether the next step gets every line of every pod, and no other.
+    pub(crate) fn reaches_exactly_the_pods(&self) -> bool {
+        self.is_own && self.chosen.is_empty() && self.sources.has_pods() && self.sources.labelled.is_empty()
+    }
+
     pub(crate) fn new(conversion: &Conversion, stem: String, sources: Sources, is_own: bool) -> Pipeline {
         let has_parse =
             ![SourceKind::Events, SourceKind::Push, SourceKind::Syslog].into_iter().any(|kind| sources.has(kind));

@@ -1,0 +1,63 @@
+//! Finds the connections between the converted components, and looks each of them up in the table of verified ones.
+
+use super::graph::ComponentGraph;
+use super::{AlloyConversion, DEBUG_OUTPUTS};
+use crate::connections::{check, is_transparent};
+use crate::graph::Signal;
+use std::collections::BTreeSet;
+
+/// The settings by which a component refers to the one before it, and what it gets from there.
+const INPUTS: [(&str, &str); 4] =
+    [("targets", "targets"), ("path_targets", "targets"), ("join", "targets"), ("relabel_rules", "rules")];
+
+pub(super) fn check_all(alloy: &mut AlloyConversion<'_>) {
+    let graph = alloy.graph;
+    let converted = &(&alloy.done | &alloy.tracker.used) - &alloy.beside.components;
+    for &at in &converted {
+        let component = &graph.components[at];
+        for (key, carried) in INPUTS {
+            let Some(setting) = component.body.peek(key) else { continue };
+            for from in graph.named_in(&setting.value).into_iter().filter(|from| alloy.tracker.used.contains(from)) {
+                check(&mut alloy.conversion, graph.part(at), carried, &graph.components[from].kind, &component.kind);
+            }
+        }
+
+        if processor(graph, at).is_some_and(is_transparent) {
+            continue;
+        }
+        for signal in graph.arriving(at) {
+            let mut next = following(graph, at, signal, is_transparent);
+            if processor(graph, at).is_none() {
+                // What an exporter sends also depends on the form that the receiver has given to the records.
+                next.extend(following(graph, at, signal, |_| true));
+            }
+            for to in next.intersection(&converted).map(|to| graph.components[*to].kind.as_str()) {
+                if !DEBUG_OUTPUTS.contains(&to) {
+                    check(&mut alloy.conversion, graph.part(at), signal.word(), &component.kind, to);
+                }
+            }
+        }
+    }
+}
+
+/// Returns the type of a component that is one of the Collector's processors.
+fn processor(graph: &ComponentGraph, at: usize) -> Option<&str> {
+    graph.components[at].kind.strip_prefix("otelcol.processor.")
+}
+
+/// Returns the components that a signal reaches first, apart from the processors that are skipped.
+fn following(graph: &ComponentGraph, from: usize, signal: Signal, is_skipped: fn(&str) -> bool) -> BTreeSet<usize> {
+    let mut found = BTreeSet::new();
+    let mut skipped = BTreeSet::new();
+    let mut open = vec![from];
+    while let Some(at) = open.pop() {
+        for next in graph.successors(at, signal) {
+            if !processor(graph, next).is_some_and(is_skipped) {
+                found.insert(next);
+            } else if skipped.insert(next) {
+                open.push(next);
+            }
+        }
+    }
+    found
+}
