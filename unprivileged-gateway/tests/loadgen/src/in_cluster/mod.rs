@@ -128,6 +128,7 @@ pub fn run(options: &Options) -> anyhow::Result<u64> {
     );
 
     let mut lost = 0;
+    let mut delivered = 0;
     for (step, &rate) in options.rates.iter().enumerate() {
         let (round, readings) = test.step(step, rate)?;
         let samples: Vec<Sample> = readings.windows(2).map(|pair| test.sample(rate, &pair[0], &pair[1])).collect();
@@ -139,9 +140,13 @@ pub fn run(options: &Options) -> anyhow::Result<u64> {
         }
         println!("summary.md: {}", round.row());
         lost += round.lost;
+        delivered += round.delivered;
     }
     if test.accepted == 0 {
         bail!("{} accepted no record; the load test needs a receiver without TLS and authentication", options.service);
+    }
+    if delivered == 0 && lost == 0 {
+        bail!("no record was delivered to `{}`; check its backend and its `match`", test.destination);
     }
     Ok(lost)
 }
@@ -214,8 +219,9 @@ impl LoadTest<'_> {
         loop {
             let last = self.read();
             let round = self.round(self.sample(rate, &from, &to), &sent, &first, &last);
+            let handled = round.delivered + self.growth(UNWANTED, &first, &last) as u64;
             readings.push(last);
-            if round.delivered >= round.accepted || Instant::now() > deadline {
+            if handled >= round.accepted || Instant::now() > deadline {
                 return Ok((round, readings));
             }
         }
@@ -225,14 +231,18 @@ impl LoadTest<'_> {
     fn read(&mut self) -> Reading {
         std::thread::sleep(SAMPLE_INTERVAL);
         let mut pages = Vec::new();
+        let mut silent = Vec::new();
         for address in resolve(&self.options.replicas).unwrap_or_default() {
             match http_get(address, "/metrics") {
                 Ok(page) => pages.push((address, String::from_utf8_lossy(&page).into_owned())),
-                Err(error) => eprintln!("cannot read the metrics of the replica at {address}: {error}"),
+                Err(error) => {
+                    eprintln!("cannot read the metrics of the replica at {address}: {error}");
+                    silent.push(address);
+                }
             }
         }
         self.accepted += self.live.take().0;
-        let values = self.replicas.update(&pages);
+        let values = self.replicas.update(&pages, &silent);
         Reading { at_s: self.started.elapsed().as_secs_f64(), accepted: self.accepted, replicas: pages.len(), values }
     }
 

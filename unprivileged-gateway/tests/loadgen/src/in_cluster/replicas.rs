@@ -55,10 +55,11 @@ fn label<'a>(labels: &'a str, name: &str) -> Option<&'a str> {
 pub(super) struct Replicas(BTreeMap<(SocketAddr, u64), Values>);
 
 impl Replicas {
-    /// Returns the sums with these new pages. A process without a page keeps its counters, and has no gauges.
-    pub(super) fn update(&mut self, pages: &[(SocketAddr, String)]) -> Values {
-        for values in self.0.values_mut() {
-            values.0.retain(|(metric, _), _| metric.ends_with("_total"));
+    /// Returns the sums with these new pages. A process without a page keeps its counters. It keeps its gauges only if
+    /// it is `silent`, which means that it exists and has not responded.
+    pub(super) fn update(&mut self, pages: &[(SocketAddr, String)], silent: &[SocketAddr]) -> Values {
+        for ((address, _), values) in &mut self.0 {
+            values.0.retain(|(metric, _), _| metric.ends_with("_total") || silent.contains(address));
         }
         for (address, page) in pages {
             let values = Values::parse(page);
@@ -89,12 +90,13 @@ mod tests {
     fn counters_survive_a_restart_and_the_end_of_a_replica() {
         let mut replicas = Replicas::default();
         let mut read = |pages: &[_]| {
-            let sums = replicas.update(pages);
+            let sums = replicas.update(pages, &[]);
             [sums.get(SENT, "a"), sums.get(MEMORY, "")]
         };
 
         assert_eq!(read(&[page(1, 1, 5)]), [5.0, 10.0]);
         assert_eq!(read(&[page(1, 1, 7), page(2, 1, 20)]), [27.0, 20.0]);
         assert_eq!(read(&[page(1, 2, 1)]), [28.0, 10.0]);
+        assert_eq!(replicas.update(&[], &[page(1, 2, 1).0]).get(MEMORY, ""), 10.0);
     }
 }
