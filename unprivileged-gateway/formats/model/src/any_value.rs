@@ -211,8 +211,7 @@ impl Json<'_> {
     fn string(&mut self, s: &[u8]) {
         self.out.push(b'"');
         let mut rest = s;
-        while let Some(n) = rest.iter().position(|&b| b < 0x20 || matches!(b, b'"' | b'\\' | b'<' | b'>' | b'&' | 0xe2))
-        {
+        while let Some(n) = first_special(rest) {
             if self.full() {
                 rest = &[];
                 break;
@@ -250,6 +249,25 @@ impl Json<'_> {
         }
         1
     }
+}
+
+/// Returns the position of the first byte that may need an escape in JSON.
+#[inline]
+fn first_special(text: &[u8]) -> Option<usize> {
+    // The compiler tests a whole block at once, because the fold has no early exit.
+    let is_plain = |block: &[u8; 16]| !block.iter().fold(false, |found, byte| found | is_special(*byte));
+    let (blocks, _) = text.as_chunks::<16>();
+    let plain = blocks.iter().take_while(|block| is_plain(block)).count();
+    if plain == blocks.len() && text.last_chunk().is_some_and(is_plain) {
+        return None;
+    }
+    let at = text[16 * plain..].iter().position(|byte| is_special(*byte))?;
+    Some(16 * plain + at)
+}
+
+#[inline(always)]
+fn is_special(byte: u8) -> bool {
+    (byte < 0x20) | (byte == b'"') | (byte == b'\\') | (byte == b'<') | (byte == b'>') | (byte == b'&') | (byte == 0xe2)
 }
 
 /// Keys with their encoded `AnyValue`s.
@@ -372,6 +390,16 @@ mod tests {
         let mut out = Vec::new();
         json_string(&mut out, b"<&>\x08\x0c\t\xe2\x80", true);
         assert_eq!(out, b"\"\\u003c\\u0026\\u003e\\b\\f\\t\xe2\x80\"");
+    }
+
+    #[test]
+    fn a_special_byte_is_found_at_every_position() {
+        for length in 0..50 {
+            for at in 0..=length {
+                let text: Vec<u8> = (0..length).map(|position| if position == at { b'"' } else { b'a' }).collect();
+                assert_eq!(first_special(&text), Some(at).filter(|at| *at < length));
+            }
+        }
     }
 
     #[test]

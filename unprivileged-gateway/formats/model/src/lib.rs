@@ -21,6 +21,7 @@ pub mod divide;
 pub mod edit;
 pub mod envelope;
 pub mod file_roots;
+pub mod generations;
 pub mod hex;
 pub mod ids;
 pub mod labels;

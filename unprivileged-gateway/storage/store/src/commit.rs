@@ -57,6 +57,8 @@ struct CommitControl {
     /// Whether a sender's response depends on the next sync.
     urgent: AtomicBool,
     rounds: watch::Sender<u64>,
+    /// The bytes that have been synced. Receivers are notified once for each [`Committer::BATCH_BYTES`].
+    batches: watch::Sender<u64>,
     window_state: Mutex<WindowState>,
     /// A lock-free copy of [`CommitWindow::read_pause`], because every receiving thread reads it for every WAL.
     read_pause_ns: AtomicU64,
@@ -70,6 +72,7 @@ impl CommitControl {
             phase: AtomicU8::new(BUSY),
             urgent: AtomicBool::new(false),
             rounds: watch::Sender::new(0),
+            batches: watch::Sender::new(0),
             window_state: Mutex::new(WindowState {
                 window: CommitWindow::new(window),
                 requests: 0,
@@ -126,6 +129,9 @@ impl CommitSettings {
 }
 
 impl Committer {
+    /// A small part of the frames that a WAL keeps in memory, so that readers which wait for it need no disk.
+    pub const BATCH_BYTES: u64 = 256 << 10;
+
     /// Fails if the thread cannot be spawned.
     pub(crate) fn start(
         name: &'static str,
@@ -221,6 +227,11 @@ impl Committer {
     /// Returns a counter that changes after every commit, successful or not. [`Log::outcome`] has the result.
     pub fn rounds(&self) -> watch::Receiver<u64> {
         self.shared.rounds.subscribe()
+    }
+
+    /// Returns a counter that changes whenever another [`Committer::BATCH_BYTES`] have been synced.
+    pub fn batches(&self) -> watch::Receiver<u64> {
+        self.shared.batches.subscribe()
     }
 
     /// Commits the pending frames and stops the thread.
@@ -321,6 +332,10 @@ impl Worker {
         if let Some(bytes) = written {
             self.telemetry.synced(self.name, bytes);
             self.schedule.note_activity();
+            self.shared.batches.send_if_modified(|total| {
+                let before = std::mem::replace(total, *total + bytes);
+                before / Committer::BATCH_BYTES < *total / Committer::BATCH_BYTES
+            });
         }
 
         match result {

@@ -1,7 +1,8 @@
 //! Chooses the time between commits, from a quarter of `storage.commit_window` to all of it.
 //!
 //! A sync costs as much CPU as hundreds of records, so a longer window saves CPU while requests keep arriving. Senders
-//! that wait for each response send nothing meanwhile, and a longer window would only slow them.
+//! that wait for each response send nothing meanwhile, and a longer window would only slow them. A single such
+//! sender gets no window at all, because no other request can join its commit.
 
 use std::time::Duration;
 
@@ -14,6 +15,11 @@ const STEADY_FROM: u32 = 4;
 /// One window in this many is treated as not steady, so that the arrival times can be measured. They are unknown while
 /// all requests are read just before a commit.
 const OBSERVED_EVERY: u32 = 16;
+
+/// A sender counts as alone after this many commits with only one request, each soon after the last response.
+const ALONE_FROM: u32 = 4;
+/// One in this many of its commits still has a window, which shows whether other requests arrive meanwhile.
+const ALONE_OBSERVED_EVERY: u32 = 256;
 
 /// How the requests of one commit arrived.
 pub(super) struct Arrivals {
@@ -32,11 +38,13 @@ pub(super) struct CommitWindow {
     /// The number of consecutive commits at the widest window.
     widest_commits: u32,
     is_group_large: bool,
+    /// The number of consecutive commits for a sender that seems to be alone.
+    alone_commits: u32,
 }
 
 impl CommitWindow {
     pub(super) fn new(max: Duration) -> CommitWindow {
-        CommitWindow { max, current: max / 4, widest_commits: 0, is_group_large: false }
+        CommitWindow { max, current: max / 4, widest_commits: 0, is_group_large: false, alone_commits: 0 }
     }
 
     /// Doubles the window while small requests keep arriving, and halves it otherwise.
@@ -46,6 +54,13 @@ impl CommitWindow {
         let are_still_arriving = arrivals.requests > 1 && arrivals.silence < arrivals.waited * 2 / 5;
         let wanted = if are_still_arriving && !self.is_group_large { self.current * 2 } else { self.current / 2 };
         self.current = wanted.clamp(self.max / 4, self.max);
+
+        let follows_response = arrivals.waited.saturating_sub(arrivals.silence) < self.max / 8;
+        let is_alone = arrivals.requests == 1 && follows_response;
+        self.alone_commits = if is_alone { self.alone_commits.wrapping_add(1) } else { 0 };
+        if self.alone_commits >= ALONE_FROM && !self.alone_commits.is_multiple_of(ALONE_OBSERVED_EVERY) {
+            self.current = Duration::ZERO;
+        }
 
         self.widest_commits = if self.is_widest() { self.widest_commits.wrapping_add(1) } else { 0 };
     }
@@ -92,6 +107,18 @@ mod tests {
         assert_eq!(after_two(9, 100, 0.8), (5, None), "all senders wait for their responses");
         assert_eq!(after_two(9, 1 << 20, 0.0), (5, Some(0)));
         assert!(!CommitWindow::new(Duration::ZERO).is_widest(), "the commit thread would never sleep");
+    }
+
+    #[test]
+    fn a_single_sender_that_waits_has_no_window_until_another_one_sends() {
+        let mut window = CommitWindow::new(Duration::from_millis(20));
+        let mut has_window_after = |requests| {
+            let silence = window.current;
+            window.adapt(&Arrivals { requests, bytes: 100, waited: silence + Duration::from_micros(300), silence });
+            window.current > Duration::ZERO
+        };
+        assert_eq!(Vec::from_iter((1..300).filter(|_| has_window_after(1))), [1, 2, 3, 256]);
+        assert!(has_window_after(2) && has_window_after(1));
     }
 
     #[test]

@@ -52,6 +52,7 @@ use slice::{Position, Slicer};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use store::Committer;
 use store::budget::DeliveryMemory;
 use store::reader::backlog::Backlog;
 use store::reader::file_lines::IdleLineTimer;
@@ -326,11 +327,16 @@ impl DestinationLoop {
             None => std::future::pending().await,
         };
         let waits_for_more = self.main.is_caught_up && self.main.read_at.is_none_or(|at| at > now);
+        // Once a read is scheduled, only a larger amount of new frames can make it due earlier.
+        let waits_for_batch =
+            waits_for_more && self.main.read_at.is_some() && self.enough_bytes() >= Committer::BATCH_BYTES;
+        let mut batches = self.setup.shard().committer.batches();
         let setup = &mut self.setup;
         tokio::select! {
             biased;
             () = setup.stop.cancelled() => {}
-            _ = setup.rounds.changed(), if waits_for_more => self.schedule_read(),
+            _ = setup.rounds.changed(), if waits_for_more && !waits_for_batch => self.schedule_read(),
+            _ = batches.changed(), if waits_for_batch => self.schedule_read(),
             () = timer(idle_lines) => {
                 setup.ledger.acts_in(Duration::ZERO);
                 self.idle_lines.append(&setup.log, now_ns());

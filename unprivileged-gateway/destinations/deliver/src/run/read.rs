@@ -235,6 +235,11 @@ impl DestinationLoop {
         }
     }
 
+    /// Returns the size from which unread frames fill a batch.
+    pub(super) fn enough_bytes(&mut self) -> u64 {
+        self.batch_size.enough(self.tenants.has_queue()).min(self.tenants.window_bytes()) as u64
+    }
+
     /// Sets the time at which new records are read: now if they fill a batch, and otherwise after a wait for more.
     pub(super) fn schedule_read(&mut self) {
         // While requests are queued for the backend, more small ones would only queue behind them.
@@ -246,7 +251,7 @@ impl DestinationLoop {
         } else {
             LINGER.mul_f64(1.0 + self.batch_size.last_bytes as f64 / LINGER_BYTES as f64).min(LINGER_MAX)
         };
-        let enough = self.batch_size.enough(has_queue).min(self.tenants.window_bytes()) as u64;
+        let enough = self.enough_bytes();
 
         let now = telemetry::now();
         let main = &mut self.main;

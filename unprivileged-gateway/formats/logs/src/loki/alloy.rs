@@ -2,7 +2,7 @@
 //!
 //! This is a compatibility mode for existing dashboards and alerts. All data is in the line, and none in structured
 //! metadata. Hints on the resource or record (`loki.attribute.labels`, `loki.resource.labels`, `loki.format`) add
-//! labels and choose the format. Each record is decoded and encoded again, at several times the cost of a body line.
+//! labels and choose the format. [`encode`] handles every record, and `alloy_resource.rs` the usual ones faster.
 
 use super::label::{Labels, label_name};
 use super::label_table::{LabelTable, POD_LABELS};
@@ -17,10 +17,13 @@ use model::proto::otlp::{array_value, instrumentation_scope, log_record};
 use model::wire::{Fields, Value};
 use std::collections::BTreeMap;
 
-const ATTRIBUTE_LABELS: &[u8] = b"loki.attribute.labels";
+pub(super) const ATTRIBUTE_LABELS: &[u8] = b"loki.attribute.labels";
 const RESOURCE_LABELS: &[u8] = b"loki.resource.labels";
 const TENANT: &[u8] = b"loki.tenant";
-const FORMAT: &[u8] = b"loki.format";
+pub(super) const FORMAT: &[u8] = b"loki.format";
+
+/// The values of labels by their unsanitised names.
+pub(super) type RawLabels = BTreeMap<Vec<u8>, Vec<u8>>;
 
 /// The entry that Alloy would push for one record.
 pub(super) struct AlloyEntry {
@@ -54,27 +57,12 @@ pub(super) fn encode(
     let mut parts = read(&record, resource, &scope)?;
     let limits = &options.limits;
     let raw = labels(&parts, limits)?;
-    let mut labels = Labels::default();
-    // Alloy setups copy these to attributes with the label's name and add a hint. Hints take priority.
-    let listed = options.attribute_labels.as_deref().map(|listed| LabelTable::listed(listed).rows);
-    for (attribute, label) in listed.as_deref().unwrap_or(&POD_LABELS) {
-        let mut value = Vec::new();
-        text(
-            &mut value,
-            Any::parse(find(&parts.resource, attribute.as_bytes()).unwrap_or(&[]))?,
-            NESTED_LABEL_BYTES_MAX,
-        )?;
-        labels.set(label, &value);
-    }
+    let labels = stream_labels(&parts.resource, &raw, options)?;
     let format = find(&parts.resource, FORMAT).or(find(&parts.attributes, FORMAT)).unwrap_or(&[]);
     let mut format_name = Vec::new();
     text(&mut format_name, Any::parse(format)?, limits.line_bytes)?;
-    for pairs in [&mut parts.attributes, &mut parts.resource] {
-        let hint = |key| [ATTRIBUTE_LABELS, RESOURCE_LABELS, TENANT, FORMAT].contains(&key);
-        pairs.retain(|&(key, _)| !hint(key) && !raw.contains_key(key));
-        let bytes = 0; // The pairs are already in memory, so they are always sorted.
-        sort_pairs(pairs, bytes);
-    }
+    keep_for_line(&mut parts.attributes, &raw);
+    keep_for_line(&mut parts.resource, &raw);
     let mut line = Vec::new();
     match &format_name[..] {
         b"logfmt" => logfmt::line(&mut line, &parts, limits.line_bytes)?,
@@ -83,23 +71,49 @@ pub(super) fn encode(
         _ => json_line(&mut line, &parts, limits.line_bytes)?,
     }
     let cut = entry::cut(&mut line, 0, limits.line_bytes);
-    for (name, value) in &raw {
+    Ok(AlloyEntry { labels, line, cut, timestamp: parts.record.timestamp(received_at) })
+}
+
+/// Returns the labels of the stream, given those of [`labels`].
+pub(super) fn stream_labels(resource: &Pairs, raw: &RawLabels, options: &Options) -> Result<Labels, EncodeError> {
+    let mut labels = Labels::default();
+    // Alloy setups copy these to attributes with the label's name and add a hint. Hints take priority.
+    let listed = options.attribute_labels.as_deref().map(|listed| LabelTable::listed(listed).rows);
+    for (attribute, label) in listed.as_deref().unwrap_or(&POD_LABELS) {
+        let mut value = Vec::new();
+        text(&mut value, Any::parse(find(resource, attribute.as_bytes()).unwrap_or(&[]))?, NESTED_LABEL_BYTES_MAX)?;
+        labels.set(label, &value);
+    }
+    for (name, value) in raw {
         let name = label_name(&String::from_utf8_lossy(name));
         if !name.starts_with("__") {
             labels.set(&name, value);
         }
     }
     labels.add_external(&options.external_labels);
-    Ok(AlloyEntry { labels, line, cut, timestamp: parts.record.timestamp(received_at) })
+    Ok(labels)
 }
 
-fn read<'a>(record: &'a [u8], resource: &'a [u8], scope: &'a [u8]) -> Result<Parts<'a>, EncodeError> {
+#[inline]
+pub(super) fn is_hint(key: &[u8]) -> bool {
+    matches!(key, ATTRIBUTE_LABELS | RESOURCE_LABELS | TENANT | FORMAT)
+}
+
+/// Removes the hints and the attributes that have become labels, and sorts the others.
+pub(super) fn keep_for_line(pairs: &mut Pairs, raw: &RawLabels) {
+    pairs.retain(|&(key, _)| !is_hint(key) && !raw.contains_key(key));
+    let bytes = 0; // The pairs are already in memory, so they are always sorted.
+    sort_pairs(pairs, bytes);
+}
+
+pub(super) fn read<'a>(record: &'a [u8], resource: &'a [u8], scope: &'a [u8]) -> Result<Parts<'a>, EncodeError> {
     let mut fields = entry::Record::default();
-    let mut body = Any::Empty;
-    let mut attributes = Vec::new();
+    let mut body = None;
+    let mut attributes = Vec::with_capacity(16);
     for field in Fields(record) {
         match field? {
-            (log_record::BODY, Value::Bytes(any)) => body = Any::parse(any)?,
+            (log_record::BODY, _) if body.is_some() => return Err(EncodeError::DuplicateField),
+            (log_record::BODY, Value::Bytes(any)) => body = Some(Any::parse(any)?),
             (log_record::ATTRIBUTES, Value::Bytes(kv)) => attributes.push(model::any_value::key_value(kv)?),
             other => fields.take(other)?,
         }
@@ -114,11 +128,18 @@ fn read<'a>(record: &'a [u8], resource: &'a [u8], scope: &'a [u8]) -> Result<Par
         }
     }
     // A `Resource` keeps its attributes in the same field as a `KeyValueList`.
-    Ok(Parts { record: fields, body, attributes, resource: map_pairs(resource)?, scope_name, scope_version })
+    Ok(Parts {
+        record: fields,
+        body: body.unwrap_or(Any::Empty),
+        attributes,
+        resource: map_pairs(resource)?,
+        scope_name,
+        scope_version,
+    })
 }
 
 /// Returns the labels by their unsanitised names. Later steps override earlier ones.
-fn labels(parts: &Parts, limits: &Limits) -> Result<BTreeMap<Vec<u8>, Vec<u8>>, EncodeError> {
+pub(super) fn labels(parts: &Parts, limits: &Limits) -> Result<RawLabels, EncodeError> {
     let mut labels = BTreeMap::from([(b"exporter".to_vec(), b"OTLP".to_vec())]);
     let string = |pairs: &Pairs, key: &[u8]| -> Result<Vec<u8>, EncodeError> {
         let mut value = Vec::new();
@@ -150,7 +171,7 @@ fn labels(parts: &Parts, limits: &Limits) -> Result<BTreeMap<Vec<u8>, Vec<u8>>, 
 }
 
 /// Returns `TRACE`, `TRACE2`, ... `FATAL4`, or an empty name if OTLP does not define the number.
-fn level_name(number: i32) -> Vec<u8> {
+pub(super) fn level_name(number: i32) -> Vec<u8> {
     const NAMES: [&str; 6] = ["TRACE", "DEBUG", "INFO", "WARN", "ERROR", "FATAL"];
     let Some(index) = usize::try_from(number).ok().and_then(|n| n.checked_sub(1)) else { return Vec::new() };
     match (NAMES.get(index / 4), index % 4 + 1) {
@@ -161,12 +182,7 @@ fn level_name(number: i32) -> Vec<u8> {
 }
 
 /// Promotes the attributes that a hint lists to labels.
-fn promote(
-    labels: &mut BTreeMap<Vec<u8>, Vec<u8>>,
-    hint: &[u8],
-    pairs: &Pairs,
-    limits: &Limits,
-) -> Result<(), EncodeError> {
+fn promote(labels: &mut RawLabels, hint: &[u8], pairs: &Pairs, limits: &Limits) -> Result<(), EncodeError> {
     let mut names: Vec<Vec<u8>> = Vec::new();
     match Any::parse(hint)? {
         Any::List(list) => {
@@ -217,24 +233,36 @@ fn find<'a>(pairs: &Pairs<'a>, key: &[u8]) -> Option<&'a [u8]> {
 }
 
 fn json_line(out: &mut Vec<u8>, parts: &Parts, max: usize) -> Result<(), EncodeError> {
+    json_record(out, parts, max)?;
+    json_map(out, "resources", &parts.resource, max)?;
+    json_scope(out, parts);
+    Ok(())
+}
+
+/// Begins a member of an object. Its name must need no escape.
+#[inline]
+fn key(out: &mut Vec<u8>, name: &str) {
+    if out.last() != Some(&b'{') {
+        out.push(b',');
+    }
+    out.push(b'"');
+    out.extend_from_slice(name.as_bytes());
+    out.extend_from_slice(b"\":");
+}
+
+/// Writes the start of a line, up to the resource.
+pub(super) fn json_record(out: &mut Vec<u8>, parts: &Parts, max: usize) -> Result<(), EncodeError> {
     out.push(b'{');
-    let key = |out: &mut Vec<u8>, name: &str| {
-        if out.last() != Some(&b'{') {
-            out.push(b',');
-        }
-        json_string(out, name.as_bytes(), true);
-        out.push(b':');
-    };
     if parts.body != Any::Empty {
         key(out, "body");
         json(out, parts.body, max, true)?;
     }
     for (name, id) in [("traceid", parts.record.trace_id), ("spanid", parts.record.span_id)] {
         if entry::is_set(id) {
-            let mut digits = Vec::new();
-            hex::append(&mut digits, id);
             key(out, name);
-            json_string(out, &digits, true);
+            out.push(b'"');
+            hex::append(out, id);
+            out.push(b'"');
         }
     }
     if !parts.record.text.is_empty() {
@@ -245,12 +273,11 @@ fn json_line(out: &mut Vec<u8>, parts: &Parts, max: usize) -> Result<(), EncodeE
         key(out, "flags");
         int(out, i64::from(parts.record.flags));
     }
-    for (name, pairs) in [("attributes", &parts.attributes), ("resources", &parts.resource)] {
-        if !pairs.is_empty() {
-            key(out, name);
-            json_map(out, pairs, max)?;
-        }
-    }
+    json_map(out, "attributes", &parts.attributes, max)
+}
+
+/// Writes the end of a line, after the resource.
+pub(super) fn json_scope(out: &mut Vec<u8>, parts: &Parts) {
     if !parts.scope_name.is_empty() {
         key(out, "instrumentation_scope");
         out.push(b'{');
@@ -263,10 +290,14 @@ fn json_line(out: &mut Vec<u8>, parts: &Parts, max: usize) -> Result<(), EncodeE
         out.push(b'}');
     }
     out.push(b'}');
-    Ok(())
 }
 
-fn json_map(out: &mut Vec<u8>, pairs: &Pairs, max: usize) -> Result<(), EncodeError> {
+/// Writes a member whose value is an object, unless that is empty.
+pub(super) fn json_map(out: &mut Vec<u8>, name: &str, pairs: &Pairs, max: usize) -> Result<(), EncodeError> {
+    if pairs.is_empty() {
+        return Ok(());
+    }
+    key(out, name);
     out.push(b'{');
     for (i, (key, any)) in pairs.iter().enumerate() {
         if out.len() > max {

@@ -12,6 +12,7 @@ pub mod push_response;
 
 mod alloy;
 mod alloy_entries;
+mod alloy_resource;
 mod distinct_times;
 mod duplicate_fields;
 mod encoder;

@@ -4,15 +4,16 @@
 //! looked up by hash, which takes 13 ns instead of 400. The bytes are compared as well, to rule out collisions. The
 //! enrichment is part of the key, so the same bytes from two pods give two streams.
 //!
-//! The cache has two generations of limited size. An entry that is not used for a whole generation is evicted.
 //! Limitation: a sender that puts a new ID into every resource makes the cache useless, but does not make it grow.
 
+use super::alloy_resource::AlloyResource;
 use super::label::{Labels, label_name};
 use super::label_table::LabelTable;
 use super::metadata::{MetadataLevel, lone_string};
 use super::{LimitViolation, LineFormat, Options};
 use model::any_value::{Any, EncodeError, key_value, text};
 use model::envelope::IntakeMetadata;
+use model::generations::Generations;
 use model::metric_names::job;
 use model::otlp;
 use model::passthrough_hasher::PassthroughHasher;
@@ -27,8 +28,6 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 const GENERATION_BYTES: usize = 2 << 20;
 /// A generous estimate of the fixed memory cost of a cached resource.
 const ENTRY_OVERHEAD_BYTES: usize = 512;
-/// A larger resource is rendered each time instead of being cached.
-const KEPT_RESOURCE_BYTES: usize = GENERATION_BYTES / 8;
 
 /// Whether an attribute that the gateway added is sent with lines. These four are not, because each pair adds to every
 /// line, and they can be found by the pod's name.
@@ -68,6 +67,7 @@ pub(super) struct EncodedResource {
     pub(super) metadata: MetadataLevel,
     /// A `Resource` with the enrichment first and merged singular fields. It is only set for [`LineFormat::AlloyJson`].
     pub(super) enriched: Box<[u8]>,
+    pub(super) alloy: Option<AlloyResource>,
     /// A limit that every record of this resource exceeds.
     pub(super) violation: Option<LimitViolation>,
 }
@@ -92,17 +92,19 @@ impl EncodedResource {
             + self.promoted.iter().map(|name| name.len() + 24).sum::<usize>()
             + self.labels.len()
             + self.enriched.len()
+            + self.alloy.as_ref().map_or(0, AlloyResource::bytes)
             + self.metadata.rendered.capacity()
             + names
     }
 }
 
 /// The recently seen resources.
-#[derive(Default)]
-pub(super) struct Cache {
-    young: ByHash<Arc<EncodedResource>>,
-    old: ByHash<Arc<EncodedResource>>,
-    young_bytes: usize,
+pub(super) struct Cache(Generations<Arc<EncodedResource>>);
+
+impl Default for Cache {
+    fn default() -> Cache {
+        Cache(Generations::new(GENERATION_BYTES))
+    }
 }
 
 /// Hashes the frame's enrichment. It is called once per request.
@@ -129,38 +131,19 @@ impl Cache {
             xxh3_64_with_seed(at_receipt.pod_attributes, seed)
         };
         let key = xxh3_64_with_seed(bytes, seed);
-        if let Some(encoded) = self.young.get(&key)
+        if let Some(encoded) = self.0.get(key)
             && encoded.is(bytes, at_receipt)
         {
-            return Ok(encoded.clone());
+            return Ok(encoded);
         }
-        let encoded = match self.old.remove(&key) {
-            Some(encoded) if encoded.is(bytes, at_receipt) => encoded,
-            _ => Arc::new(render(bytes, at_receipt, options)?),
-        };
-        self.keep(key, encoded.clone());
+        let encoded = Arc::new(render(bytes, at_receipt, options)?);
+        self.0.insert(key, encoded.clone(), encoded.weight());
         Ok(encoded)
-    }
-
-    #[cold]
-    fn keep(&mut self, key: u64, encoded: Arc<EncodedResource>) {
-        let weight = encoded.weight();
-        if weight > KEPT_RESOURCE_BYTES {
-            return;
-        }
-        if self.young_bytes + weight > GENERATION_BYTES {
-            self.old = std::mem::take(&mut self.young);
-            self.young_bytes = 0;
-        }
-        self.young_bytes += weight;
-        if let Some(replaced) = self.young.insert(key, encoded) {
-            self.young_bytes -= replaced.weight();
-        }
     }
 
     #[cfg(test)]
     pub(super) fn bytes(&self) -> usize {
-        self.young.values().chain(self.old.values()).map(|k| k.weight()).sum()
+        self.0.bytes()
     }
 }
 
@@ -240,6 +223,7 @@ fn render(bytes: &[u8], at_receipt: ResourceEnrichment<'_>, options: &Options) -
         labels_hash: labels_hash(&labels),
         labels: labels.into(),
         metadata,
+        alloy: if options.line == LineFormat::AlloyJson { AlloyResource::new(&enriched, options) } else { None },
         enriched: enriched.into(),
         violation,
     })

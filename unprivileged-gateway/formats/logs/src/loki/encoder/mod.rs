@@ -3,14 +3,13 @@
 //! Three nested loops iterate over resources, scopes and records. Each passes down what it computed once
 //! ([`EncodedResource`], then [`ScopeContext`]). Encoding can stop between two records and resume there.
 
-use super::distinct_times::LineHash;
 use super::entry::{self, EncoderCaches, EntrySize, ScopeContext};
 use super::metadata::MetadataLevel;
 use super::resource::{self, ByHash, Cache, EncodedResource, ResourceEnrichment};
 use super::stream::{BLOCK_BYTES, Stream};
 use super::{
     DistinctTimes, EncodeResult, LimitViolation, Limits, LineFormat, Options, Packing, Push, RejectedRecord,
-    ResumePoint, alloy, duplicate_fields, fit,
+    ResumePoint, duplicate_fields, fit,
 };
 use model::any_value::EncodeError;
 use model::envelope::IntakeMetadata;
@@ -20,6 +19,7 @@ use model::wire::{Fields, Value, WireError};
 use model::{Malformed, otlp};
 use std::sync::Arc;
 
+mod alloy_records;
 pub(super) mod file_lines;
 mod line_metadata;
 pub(super) mod meter;
@@ -36,6 +36,8 @@ pub struct Encoder {
     free_streams: Vec<Stream>,
     spare_streams: usize,
     scope: MetadataLevel,
+    /// The buffer for one line in Alloy's format.
+    line: Vec<u8>,
     bytes: usize,
     file_headers: Vec<file_lines::FileStreamHeader>,
     push_bytes: usize,
@@ -79,6 +81,7 @@ impl Encoder {
             free_streams: Vec::new(),
             spare_streams: SPARE_STREAMS,
             scope: MetadataLevel::default(),
+            line: Vec::new(),
             bytes: 0,
             file_headers: Vec::new(),
             push_bytes: usize::MAX,
@@ -235,6 +238,7 @@ impl Encoder {
     ) -> Result<Option<usize>, EncodeError> {
         let mut fields = Fields(b.get(from..).ok_or(WireError::Short)?);
         let mut stream = None;
+        let alloy_scope = encoded.alloy.as_ref().and_then(|resource| resource.scope(scope));
         loop {
             let at = b.len() - fields.0.len();
             let record = match fields.next() {
@@ -250,7 +254,7 @@ impl Encoder {
             }
             let violation = match self.options.line {
                 LineFormat::Body => self.body_record(&mut context.added, record, encoded, shared, &mut stream),
-                LineFormat::AlloyJson => self.alloy_record(context, record, encoded, scope),
+                LineFormat::AlloyJson => self.alloy_record(context, record, encoded, scope, alloy_scope.as_ref()),
             };
             if let Err((violation, labels, line)) = violation {
                 let rejected = RejectedRecord {
@@ -315,41 +319,11 @@ impl Encoder {
         }
     }
 
-    /// Adds a record in Alloy's format; see [`alloy`].
-    fn alloy_record(
-        &mut self,
-        context: &mut RequestContext,
-        record: &[u8],
-        encoded: &EncodedResource,
-        scope: &[u8],
-    ) -> Result<(), Rejection> {
-        let received_at = context.intake_meta.received_at;
-        let converted = alloy::encode(record, &encoded.enriched, scope, received_at, &self.options)
-            .map_err(|error| (violation(Some(error), encoded), encoded.labels.clone(), Vec::new()))?;
-        let (labels, violation) = converted.labels.finish(&self.options.limits);
-        let labels: Arc<str> = labels.into();
-        if let Some(violation) = violation {
-            return Err((violation, labels, converted.line));
-        }
-        let hash = resource::labels_hash(&labels);
-        let index = self.stream(&labels, hash);
-        let Some(stream) = self.streams.get_mut(index) else { return Ok(()) };
-        let before = stream.entries.len();
-        entry::line_entry(&mut stream.entries, &converted.line, converted.timestamp);
-        self.bytes += stream.entries.len() - before;
-        let line = LineHash::of(&converted.line);
-        let at = self.times.place(&mut stream.entries[before..], hash, line, converted.timestamp);
-        stream.added(at, converted.line.len(), self.block_bytes, &mut self.snappy);
-        context.added.entries += 1;
-        context.added.cut += u32::from(converted.cut);
-        Ok(())
-    }
-
     /// Returns the index of the stream with these labels, and creates the stream if necessary.
     fn stream(&mut self, labels: &Arc<str>, hash: u64) -> usize {
         let cached = self.by_labels.get(&hash).copied();
         if let Some(index) = cached
-            && self.streams.get(index).is_some_and(|s| s.labels == *labels)
+            && self.streams.get(index).is_some_and(|s| Arc::ptr_eq(&s.labels, labels) || s.labels == *labels)
         {
             return index;
         }
