@@ -87,7 +87,8 @@ nodes:
 bench:
 	@scripts/bench.sh
 
-# Scores the search for the cause of an incident on 1,200 generated systems. BULKHEAD_VERBOSE=1 lists the misses.
+# Scores the lines of incidents on 1,200 generated systems, and with RECORDINGS=PATH also on a checkout of the data set
+# Nezha. BULKHEAD_VERBOSE=1 lists the misses.
 incidents:
 	@cargo test --locked --release -p view --lib incidents:: -- --ignored --nocapture --test-threads 1
 

@@ -96,7 +96,7 @@ async fn the_cause_is_found_in_the_traces_of_both_members_now_and_for_an_earlier
     let _guard = shared().await;
     let cluster = Cluster::start();
     cluster.send_traces();
-    let expected = ["front fails because orders fails"];
+    let expected = ["front and orders fail"];
     for at in &cluster.setups {
         let causes = eventually("a cause is stated", TIMEOUT, || {
             let services = get(at, "services?scope=cluster");
@@ -110,6 +110,7 @@ async fn the_cause_is_found_in_the_traces_of_both_members_now_and_for_an_earlier
         assert!(call["errors"] == 0 && call["client_errors_per_s"] != 0.0, "a 402 is no failure: {calls}");
         let during = get(at, &format!("service?name=orders&scope=cluster&{}", cluster.range(300, 480)));
         assert_eq!(column(&during["causes"], "text"), expected, "{during}");
+        assert_eq!(during["causes"][0]["lines"][0]["service"], "orders");
         let since_s = during["causes"][0]["since_ms"].as_u64().map(|ms| ms / 1000);
         assert_eq!(since_s, Some(cluster.start_ms / 1000 + ONSET));
         assert!(

@@ -28,9 +28,9 @@ def stable_lines(command: str, output: str) -> list[str]:
     if MEASURING_COMMAND.search(command):
         return [QUANTITY.sub(lambda found: "N" if re.search("[1-9]", found[0]) else "0", line) for line in lines]
     if command.startswith("gateway services"):
-        # The rates, their order and the examined traces depend on the second of the query. The causes do not.
-        causes = [line for line in lines if " because " in line]
-        return lines[:1] + sorted(line.split()[0] for line in lines if " ms " in line) + causes
+        # The rates, their order and the examined traces depend on the second of the query. The main lines do not.
+        causes = [line for line in lines if re.match(r"100 % .*(KeyError|number of calls.*SELECT)", line)]
+        return lines[:1] + sorted(line.split()[0] for line in lines if re.match(r"\S+ [\d.]+ .* ms ", line)) + causes
     return lines
 
 

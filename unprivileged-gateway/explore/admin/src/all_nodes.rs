@@ -25,6 +25,7 @@ const FRESH_FOR: Duration = Duration::from_secs(5);
 /// An older result is not shown, because it may call a failing node healthy.
 const SHOWN_FOR: Duration = Duration::from_secs(30);
 const PROBLEMS_MAX: usize = 20;
+const INCIDENTS_MAX: usize = 500;
 const TEXT_BYTES_MAX: usize = 512;
 /// The states of a WAL in which it does not refuse records, and will not soon.
 const HEALTHY_STORAGE: [&str; 2] = ["ok", "warn"];
@@ -148,6 +149,8 @@ fn health(status: &StatusResponse, condition: Option<String>) -> NodeHealth {
         destinations: status.destinations.iter().map(brief).collect(),
         refused: refused.collect(),
         outages: status.outages.clone(),
+        targets: status.targets.clone(),
+        incidents: status.incidents.clone(),
     }
 }
 
@@ -183,7 +186,14 @@ fn problem(status: &StatusResponse, condition: Option<String>) -> Option<NodePro
     }
 }
 
-fn add(all: &mut AllNodes, NodeHealth { destinations, refused, outages, .. }: NodeHealth) {
+fn add(all: &mut AllNodes, NodeHealth { destinations, refused, outages, targets, incidents, .. }: NodeHealth) {
+    all.targets.total = all.targets.total.saturating_add(targets.total);
+    all.targets.down = all.targets.down.saturating_add(targets.down);
+    all.incidents.extend(incidents);
+    all.incidents.sort_unstable();
+    all.incidents.dedup();
+    all.incidents.truncate(INCIDENTS_MAX);
+
     all.outages.extend(outages.into_iter().take(OUTAGES_MAX));
     keep_latest(&mut all.outages);
 

@@ -28,7 +28,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 type ApiResult = Result<Response, ApiError>;
 
 pub(super) fn view(app: &App) -> Result<View, ApiError> {
-    app.parts.view.clone().ok_or_else(|| {
+    app.parts.view.clone().inspect(View::note_query).ok_or_else(|| {
         ApiError::new(
             StatusCode::CONFLICT,
             "the local view is disabled; add local_view: { max: 64MiB } to the configuration",

@@ -97,6 +97,8 @@ const SEARCHES_MAX: usize = 2;
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The interval at which the history is sampled and the status is sent to event streams.
 const TICK: Duration = Duration::from_secs(1);
+/// The gauge of the open incidents is updated this often.
+const INCIDENTS_INTERVAL_MS: u64 = 15_000;
 
 /// Allows scripts, styles and requests only from this origin, and images also from `data:`. Frames, forms and `<base>`
 /// are forbidden.
@@ -329,6 +331,7 @@ async fn snapshot(app: &App) -> Result<StatusSnapshot, ApiError> {
 /// Once per second, samples the history, publishes the status to the event streams, and expires old data in the view.
 async fn tick(app: Arc<App>) {
     let mut is_first = true;
+    let mut incidents_at_ms = 0;
     loop {
         let was_idle = app.schedule.is_idle();
         if !std::mem::take(&mut is_first) {
@@ -344,6 +347,10 @@ async fn tick(app: Arc<App>) {
         }
         if let Some(view) = &app.parts.view {
             view.expire(now_ms.saturating_mul(1_000_000));
+            if now_ms.abs_diff(incidents_at_ms) >= INCIDENTS_INTERVAL_MS {
+                incidents_at_ms = now_ms;
+                app.parts.telemetry.incidents().set(view.open_incidents(now_ms));
+            }
         }
         fleet::update(&app.parts, &snapshot, now_ms);
         app.outages.note(&app.parts.node.name, &snapshot.destinations, now_ms);

@@ -43,6 +43,7 @@ pub(super) fn status(app: &App, snapshot: &StatusSnapshot) -> StatusResponse {
         sources: sources(parts, snapshot, &components),
         edges: telemetry.edges().peers(),
         destinations: snapshot.destinations.iter().map(|one| destination(one, now_ms)).collect(),
+        incidents: parts.telemetry.incidents().services(),
         targets: crate::targets::counts(&parts.targets),
         view: parts.view.as_ref().map(view).unwrap_or_default(),
         damage: telemetry.damage_by_kind(),

@@ -44,6 +44,24 @@ serializable!(
         External,
     }
 
+    /// What a line of an incident measures. Times are means in milliseconds, and failures are shares from 0 to 1.
+    #[derive(Copy, Default, PartialEq, Eq, PartialOrd, Ord, serde::Deserialize)]
+    #[serde(rename_all = "snake_case")]
+    pub enum LineKind {
+        Failure,
+        FailedCalls,
+        CallTime,
+        TimeBetween,
+        CallCount,
+        Concurrency,
+        Wait,
+        Rate,
+        Deploy,
+        #[default]
+        #[serde(other)]
+        OwnTime,
+    }
+
     #[derive(Copy, Default, PartialEq, Eq, PartialOrd, Ord, serde::Deserialize)]
     #[serde(rename_all = "snake_case")]
     pub enum Symptom {
@@ -60,7 +78,7 @@ deserializable!(
         /// The time range of the figures, and the length of a period of the curves.
         pub period: FiguresPeriod,
         pub causes: Vec<Cause>,
-        /// The incidents that cannot be laid at one node. Their `origin` only has the symptom, and is not to blame.
+        /// The incidents in which no difference was found. Their `origin` only has the symptom, and is not to blame.
         pub unexplained: Vec<Cause>,
         /// Whether services were omitted because there are too many or a name is too long.
         pub is_cut: bool,
@@ -204,21 +222,45 @@ deserializable!(
         pub route: String,
     }
 
-    /// A place where errors or a delay begin, as the comparison of failed or slow traces with normal ones shows.
+    /// One measured difference between an incident and normal times.
+    pub struct IncidentLine {
+        pub kind: LineKind,
+        pub service: String,
+        /// This is empty if the line covers all routes, and then its figures are those of all calls.
+        pub route: String,
+        pub callee: Option<NodeName>,
+        /// The figure in the bad traces, or the time of a deploy in Unix milliseconds.
+        pub value: f64,
+        /// The same figure in the normal traces, or null if they have none.
+        pub normal: Option<f64>,
+        /// The version of a deploy.
+        pub version: Option<String>,
+        /// The share of the failures or of the extra time that it accounts for. A deploy or a rate has the share of the
+        /// line that it follows, or 0 if no line concerns its service.
+        pub share: f64,
+        /// The number of the examined traces that show it.
+        pub traces: u64,
+        /// A span that shows it, and its counterpart in a normal trace.
+        pub example: Option<SpanReference>,
+        pub normal_example: Option<SpanReference>,
+        pub text: String,
+    }
+
+    /// An incident. Its `origin`, `service`, `wait_ms`, `traces` and `example` are those of its first line.
     pub struct Cause {
         pub symptom: Symptom,
         pub origin: NodeName,
         /// The service whose spans show the details. It is the origin, or its caller if only the calls to the origin
         /// have changed.
         pub service: String,
-        /// The services that fail or are slower as a result, the most distant caller first.
+        /// The other services that fail or are slower, the most distant caller first.
         pub affected: Vec<String>,
         /// The routes through which the traces lead to it.
         pub routes: Vec<RouteName>,
         pub since_ms: Option<u64>,
         /// The end, or null if it goes on.
         pub until_ms: Option<u64>,
-        /// The failed or slow requests that it explains in the time of the figures, estimated from the examined ones.
+        /// The failed or slow requests of one service, or the calls of a marked call.
         pub requests: u64,
         /// The `q` that finds the failed or slow requests of one route that has it.
         pub search: String,
@@ -232,10 +274,11 @@ deserializable!(
         pub example: SpanReference,
         /// A normal request of the same route, or null if none is stored.
         pub normal_example: Option<SpanReference>,
-        /// What differs from the normal traces, such as `rooms responds with 404 in 100 % of the failed traces, usually
-        /// in 0 %`.
+        /// What differs from normal, the largest share first.
+        pub lines: Vec<IncidentLine>,
+        /// The texts of `lines`.
         pub differences: Vec<String>,
-        /// A sentence such as `front and orders fail because billing fails`.
+        /// What the users notice, such as `front and orders fail`.
         pub text: String,
     }
 
@@ -255,7 +298,7 @@ deserializable!(
         pub period: FiguresPeriod,
         pub calls: Vec<Call>,
         pub causes: Vec<Cause>,
-        /// The incidents that cannot be laid at one node.
+        /// The incidents in which no difference was found.
         pub unexplained: Vec<Cause>,
         /// Whether services or calls were omitted because there are too many or a name is too long.
         pub is_cut: bool,
@@ -299,7 +342,7 @@ deserializable!(
         pub calls: Vec<Call>,
         /// The causes that involve the service.
         pub causes: Vec<Cause>,
-        /// Its incidents that cannot be laid at one node.
+        /// Its incidents in which no difference was found.
         pub unexplained: Vec<Cause>,
         /// The end of the oldest span that was examined, or null if the service has none.
         pub spans_since_ms: Option<u64>,

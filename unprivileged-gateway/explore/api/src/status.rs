@@ -18,6 +18,8 @@ deserializable!(
         pub edges: BTreeMap<String, ConnectedEdge>,
         pub destinations: Vec<DestinationStatus>,
         pub targets: TargetCounts,
+        /// The services that have an open incident.
+        pub incidents: Vec<String>,
         pub view: ViewStatus,
         /// The damage that was found in the WALs, by kind.
         pub damage: BTreeMap<String, u64>,
@@ -56,6 +58,9 @@ deserializable!(
         pub destinations: Vec<DestinationStatus>,
         /// The refused records of those nodes, by signal.
         pub refused: BTreeMap<String, u64>,
+        pub targets: TargetCounts,
+        /// The services that have an open incident.
+        pub incidents: Vec<String>,
         /// The latest outages of the other nodes.
         pub outages: Vec<Outage>,
     }
@@ -83,6 +88,9 @@ deserializable!(
     /// One node's part of [`AllNodes`].
     pub struct NodeHealth {
         pub problem: Option<NodeProblem>,
+        pub targets: TargetCounts,
+        /// The services that have an open incident.
+        pub incidents: Vec<String>,
         pub destinations: Vec<DestinationStatus>,
         pub refused: BTreeMap<String, u64>,
         pub outages: Vec<Outage>,
@@ -127,7 +135,7 @@ deserializable!(
         pub url: String,
     }
 
-    /// The targets that this gateway scrapes.
+    /// The targets that are scraped.
     pub struct TargetCounts {
         pub total: u64,
         /// The number of targets whose last scrape failed.

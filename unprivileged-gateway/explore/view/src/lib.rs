@@ -129,6 +129,7 @@ struct Inner {
     /// The WALs are known once the readers have been made. Until then, no line or span is recent.
     storage: Mutex<Storage>,
     new_lines: watch::Sender<()>,
+    queries: tokio::sync::Notify,
 }
 
 struct SignalBuffers {
@@ -162,6 +163,7 @@ impl View {
             translator: Mutex::new(Translator::new(TRANSLATOR_BYTES, TranslateOptions::default())),
             storage: Mutex::default(),
             new_lines: watch::Sender::default(),
+            queries: tokio::sync::Notify::new(),
         }))
     }
 
@@ -240,6 +242,23 @@ impl View {
         let mut buffers = self.buffers();
         buffers.expire(now.saturating_sub(self.0.window));
         buffers.services.expire(now / 1_000_000);
+    }
+
+    /// Returns the services that have open incidents in the figures of this node, with their numbers.
+    pub fn open_incidents(&self, now_ms: u64) -> Vec<(String, u64)> {
+        self.buffers().services.open_incidents(now_ms)
+    }
+
+    /// Wakes the readers that wait for further commits.
+    pub fn note_query(&self) {
+        self.0.queries.notify_waiters();
+    }
+
+    /// Waits for the next query, unless a client follows the lines.
+    async fn queried(&self) {
+        if self.0.new_lines.receiver_count() == 0 {
+            self.0.queries.notified().await;
+        }
     }
 
     pub fn each_series(&self, mut each: impl FnMut(model::labels::Labels)) {

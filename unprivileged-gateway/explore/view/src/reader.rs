@@ -31,8 +31,10 @@ use wal::{DestinationId, Frame, Log, MergedItem, MergedReader, SkipReason};
 
 /// The interval at which old records expire while nothing arrives.
 const EXPIRE_EVERY: Duration = Duration::from_secs(5);
-/// A reader that has caught up waits this long, so that it wakes once for many small commits.
-const BATCH_DELAY: Duration = Duration::from_millis(10);
+/// A reader that has caught up waits at least this long, so that it wakes once for many small commits.
+const BATCH_DELAY_MIN: Duration = Duration::from_millis(10);
+/// It waits this long if few bytes arrive, and nobody queries the view.
+const BATCH_DELAY_MAX: Duration = Duration::from_millis(250);
 
 /// Makes the readers, at startup and again after a failure.
 pub struct Readers {
@@ -123,6 +125,7 @@ fn has_pass(signal: Signal) -> bool {
 struct Shard {
     log: Log,
     rounds: watch::Receiver<u64>,
+    batches: watch::Receiver<u64>,
     /// The index alone has no cursor, and so no ledger.
     ledger: Option<Arc<Ledger>>,
     /// Frames below this sequence number were counted before the restart, or are not wanted.
@@ -141,7 +144,14 @@ impl Shard {
             let growing = log.segments().pop().filter(|newest| newest.sealed_at.is_none());
             (None, growing.map_or_else(|| log.stats().synced_seq, |segment| segment.seqs.start))
         };
-        Shard { log, rounds: shard.committer.rounds(), ledger, counted_from, step: CursorStep::default() }
+        Shard {
+            log,
+            rounds: shard.committer.rounds(),
+            batches: shard.committer.batches(),
+            ledger,
+            counted_from,
+            step: CursorStep::default(),
+        }
     }
 
     fn reader(&self, since: Option<u64>) -> wal::Reader {
@@ -282,11 +292,30 @@ impl ViewReader {
         }
     }
 
+    /// Lets commits accumulate.
+    async fn gather(&mut self) {
+        let earliest = tokio::time::Instant::now() + BATCH_DELAY_MIN;
+        let batches = select_all(self.shards.iter_mut().map(|shard| Box::pin(shard.batches.changed())));
+        let query = async {
+            match &self.view {
+                Some(view) => view.queried().await,
+                None => std::future::pending().await,
+            }
+        };
+        tokio::select! {
+            () = self.stop.cancelled() => return,
+            () = tokio::time::sleep(BATCH_DELAY_MAX) => {}
+            _ = batches => {}
+            () = query => {}
+        }
+        tokio::time::sleep_until(earliest).await;
+    }
+
     async fn wait(&mut self) {
         for ledger in self.shards.iter().filter_map(|shard| shard.ledger.as_ref()) {
             ledger.idle();
         }
-        tokio::time::sleep(BATCH_DELAY).await;
+        self.gather().await;
 
         let log_of_files = self.shards[0].log.clone();
         let commits = select_all(self.shards.iter_mut().map(|shard| Box::pin(shard.rounds.changed())));

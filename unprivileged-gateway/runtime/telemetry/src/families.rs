@@ -29,6 +29,7 @@ pub(super) fn own(telemetry: &Telemetry, snapshot: &StatusSnapshot) -> Vec<Famil
     families.extend(telemetry.scrapes().families());
     families.extend(telemetry.edges().families());
     families.extend(telemetry.sampling().families());
+    families.push(telemetry.incidents().family());
     families.extend(telemetry.fleet().families(std::time::Instant::now()));
     families
 }

@@ -21,6 +21,7 @@ mod exposition;
 mod families;
 pub mod fleet;
 mod histogram;
+pub mod incidents;
 pub mod kubernetes;
 mod labels;
 mod listeners;
@@ -130,6 +131,7 @@ struct Inner {
     scrapes: Scrapes,
     edges: Edges,
     fleet: fleet::Fleet,
+    incidents: incidents::OpenIncidents,
     sampling: sampling::Sampling,
     usage: usage::Usage,
     /// The time at which metrics were last accepted, in Unix milliseconds.
@@ -218,6 +220,7 @@ impl Telemetry {
             scrapes: Scrapes::default(),
             edges: Edges::default(),
             fleet: fleet::Fleet::default(),
+            incidents: incidents::OpenIncidents::default(),
             sampling: sampling::Sampling::default(),
             usage: usage::Usage::default(),
             newest_metrics: AtomicU64::default(),
@@ -411,6 +414,10 @@ impl Telemetry {
 
     pub fn fleet(&self) -> &fleet::Fleet {
         &self.0.fleet
+    }
+
+    pub fn incidents(&self) -> &incidents::OpenIncidents {
+        &self.0.incidents
     }
 
     pub fn usage(&self) -> &usage::Usage {

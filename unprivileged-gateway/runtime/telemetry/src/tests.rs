@@ -96,6 +96,7 @@ fn populated() -> (Telemetry, StatusSnapshot) {
     telemetry.scrapes().profile_pulled(&target, true);
     // Its series ends when it is dropped.
     std::mem::forget(target);
+    telemetry.incidents().set(vec![("cart".into(), 1)]);
     telemetry.probe().connected(true);
     telemetry.probe().status([1; 16], &status);
     telemetry.probe().file_fault("/var/log/app.log", FileFault::Encoding);

@@ -31,7 +31,7 @@ struct Shard {
 impl Pass {
     pub(crate) fn new(storage: &Storage, signal: Signal, view: Option<View>, searcher: &Searcher) -> Pass {
         let shard = |log: &Log| Shard {
-            walker: Walker::new(storage.labels.clone()),
+            walker: Walker::of_names(storage.labels.clone()),
             follower: log.retains().then(|| Follower::new(searcher.catalog.clone(), storage.clone(), log.clone())),
         };
 

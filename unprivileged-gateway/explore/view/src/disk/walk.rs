@@ -18,12 +18,12 @@ use logs::chunk::join::LineAssembler;
 use logs::loki::severity_level;
 use logs::record::Line;
 use model::envelope::{FrameKind, IntakeMetadata};
+use model::generations::Generations;
 use model::otlp::RequestKind;
-use model::proto::otlp::log_record;
+use model::proto::otlp::{instrumentation_scope, log_record};
 use model::wire::{Fields, Value, WireError};
 use process::{FrameFields, GroupContext, LineRecord, RecordView, StageSignal};
 use std::borrow::Cow;
-use std::collections::HashMap;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 use store::frame_codec::DecodedFrame;
@@ -37,8 +37,9 @@ use xxhash_rust::xxh3::{Xxh3Default, xxh3_64_with_seed};
 pub(super) const FAILED: &str = "error";
 /// The memory for the unfinished lines of all files.
 const OPEN_LINES_BYTES_MAX: usize = 8 << 20;
-/// The maximum encoded size of the senders that are remembered. Each counts as at least [`SENDER_BYTES_MIN`].
+/// The encoded size of one generation of remembered senders. Each counts as at least [`SENDER_BYTES_MIN`].
 const SENDERS_BYTES_MAX: usize = 256 << 10;
+const NAMED_SENDERS_BYTES_MAX: usize = 2 << 20;
 const SENDER_BYTES_MIN: usize = 512;
 /// The lines of a file are compared with at most this many of its senders.
 const FILE_SENDERS_MAX: usize = 16;
@@ -178,42 +179,28 @@ pub(super) struct Walker {
     /// The frame after the last one that the assembler has seen.
     next_seq: u64,
     senders: Senders,
+    /// Whether the visitors read only the service, the pod and the instance of a sender. The scopes of a resource then
+    /// share one sender, which has no labels.
+    reads_only_names: bool,
 }
 
 /// The senders of recent frames, which are too slow to decode for every frame.
-#[derive(Default)]
-struct Senders {
-    by_hash: HashMap<u64, Arc<Sender>>,
-    bytes: usize,
-}
-
-impl Senders {
-    fn get(
-        &mut self,
-        hash: u64,
-        bytes: usize,
-        decode: impl FnOnce() -> Result<Sender, DecodeError>,
-    ) -> Result<Arc<Sender>, DecodeError> {
-        if let Some(sender) = self.by_hash.get(&hash) {
-            return Ok(sender.clone());
-        }
-        if self.bytes > SENDERS_BYTES_MAX {
-            *self = Senders::default();
-        }
-        self.bytes += bytes.max(SENDER_BYTES_MIN);
-        Ok(self.by_hash.entry(hash).insert_entry(Arc::new(decode()?)).get().clone())
-    }
-}
+type Senders = Generations<Arc<Sender>>;
 
 impl Walker {
     pub(super) fn new(labels: Arc<FileLabels>) -> Walker {
         let assembler = LineAssembler::new(SEARCHED_BYTES_MAX, OPEN_LINES_BYTES_MAX);
-        Walker { labels, assembler, next_seq: 0, senders: Senders::default() }
+        Walker { labels, assembler, next_seq: 0, senders: Senders::new(SENDERS_BYTES_MAX), reads_only_names: false }
+    }
+
+    /// Returns a walker whose senders are so small that it can remember those of thousands of pods.
+    pub(super) fn of_names(labels: Arc<FileLabels>) -> Walker {
+        Walker { senders: Senders::new(NAMED_SENDERS_BYTES_MAX), reads_only_names: true, ..Walker::new(labels) }
     }
 
     pub(super) fn set_labels(&mut self, labels: Arc<FileLabels>) {
         self.labels = labels;
-        self.senders = Senders::default();
+        self.senders.clear();
     }
 
     pub(super) fn assembler(&self) -> &LineAssembler {
@@ -324,11 +311,20 @@ impl Walker {
 
             for scope in resource.scopes() {
                 let scope = scope?;
-                let Header { hash, bytes, last } = Header::of(scope, of_resource.hash, of_resource.bytes)?;
-                let group = GroupContext::of_parts(signal, fields, [of_resource.last, &enrichment, last]);
+                let of_scope = Header::of(scope, of_resource.hash, of_resource.bytes)?;
+                let group = GroupContext::of_parts(signal, fields, [of_resource.last, &enrichment, of_scope.last]);
 
-                let decode = || otlp_sender(kind, meta, number, [resource, scope], service_of(group));
-                let sender = self.senders.get(hash, bytes, decode)?;
+                // An attribute of the scope can name the pod too.
+                let is_shared = self.reads_only_names && !has_attributes(scope);
+                let Header { hash, bytes, .. } = if is_shared { of_resource } else { of_scope };
+                let sender = match self.senders.get(hash) {
+                    Some(known) => known,
+                    None => self.remember(
+                        hash,
+                        bytes,
+                        otlp_sender(kind, meta, number, [resource, scope], service_of(group))?,
+                    ),
+                };
                 scopes += 1;
                 if !visitor.sender(&sender) {
                     continue;
@@ -344,6 +340,28 @@ impl Walker {
         }
         Ok(())
     }
+
+    /// `bytes` is the encoded size of the sender's resource and scope.
+    fn remember(&mut self, hash: u64, mut bytes: usize, mut sender: Sender) -> Arc<Sender> {
+        if self.reads_only_names
+            && let SenderDetails::Lines(group) = &mut sender.shared
+        {
+            *group = Arc::new(LineGroup {
+                service: group.service.clone(),
+                instance: group.instance.clone(),
+                ..LineGroup::default()
+            });
+            bytes = 2 * (sender.service.len() + sender.namespace.len() + sender.pod.len());
+        }
+        let sender = Arc::new(sender);
+        self.senders.insert(hash, sender.clone(), bytes.max(SENDER_BYTES_MIN));
+        sender
+    }
+}
+
+fn has_attributes(scope: Encoded<'_>) -> bool {
+    let mut fields = scope.encoded_header().flatten().flat_map(Fields);
+    fields.any(|field| !matches!(field, Ok((instrumentation_scope::NAME | instrumentation_scope::VERSION, _))))
 }
 
 fn hash_of(value: impl Hash) -> u64 {
@@ -353,6 +371,7 @@ fn hash_of(value: impl Hash) -> u64 {
 }
 
 /// The description of a resource or a scope.
+#[derive(Clone, Copy)]
 struct Header<'a> {
     /// The hash and the size include those of what encloses it.
     hash: u64,
@@ -389,10 +408,7 @@ fn service_of(group: GroupContext<'_>) -> String {
 /// Hashes what the sender of a resource's records is made from, except for the resource and the scope.
 fn hash_origin(kind: RequestKind, meta: &IntakeMetadata, number: usize) -> u64 {
     let mut hasher = Xxh3Default::new();
-    for pair in meta.enrichment_of(number) {
-        pair.hash(&mut hasher);
-    }
-    (&meta.source, &meta.tenant).hash(&mut hasher);
+    (&meta.enrichment, meta.resources.of(number), &meta.source, &meta.tenant).hash(&mut hasher);
     match kind {
         RequestKind::Logs => (&meta.promoted, &meta.labels).hash(&mut hasher),
         _ => (&meta.peer, meta.connection).hash(&mut hasher),
@@ -448,8 +464,12 @@ fn file_sender(
     } else {
         hash_of((hash, &closing.source, &closing.tenant))
     };
-    let decode = || Sender::of_lines(log_line::file_group(line, labels, closing).into(), identity);
-    senders.get(hash, source.path.len(), || Ok(decode())).unwrap_or_else(|_| Arc::new(decode()))
+    if let Some(known) = senders.get(hash) {
+        return known;
+    }
+    let sender = Arc::new(Sender::of_lines(log_line::file_group(line, labels, closing).into(), identity));
+    senders.insert(hash, sender.clone(), source.path.len() + SENDER_BYTES_MIN);
+    sender
 }
 
 #[inline]

@@ -61,6 +61,18 @@ pub(crate) fn with_message<T>(line: &dyn Record, then: impl FnOnce(&str) -> T) -
     }
 }
 
+/// Passes the message of a line, after the type of its exception. Lines with different first words are never merged.
+fn with_exception<T>(line: &dyn Record, level: &str, then: impl FnOnce(&str) -> T) -> T {
+    let arena = Arena::default();
+    if !matches!(level, "trace" | "debug" | "info")
+        && let Ok(Some(name)) = line.entry(Field::LogAttributes, b"exception.type", &arena)
+        && let Ok(name) = name.to_text(&arena)
+    {
+        return with_message(line, |message| then(&format!("{}: {message}", String::from_utf8_lossy(name))));
+    }
+    with_message(line, then)
+}
+
 /// What the lines of a pattern have in common apart from its constant words: the service, the level, the number of
 /// words and the first word.
 type Shape<'a> = (&'a str, &'a str, usize, &'a str);
@@ -134,7 +146,7 @@ impl PatternFilter {
     }
 
     pub(super) fn matches(&self, line: &dyn Record, LineShape { service, level }: LineShape<'_>) -> bool {
-        with_message(line, |text| {
+        with_exception(line, level, |text| {
             let words: Words<'_> = words(text).collect();
             let shape = shape(service, level, &words);
             let is_covered = |key: &PatternKey| PatternKey::at(key.constants, shape, &words) == *key;
@@ -194,7 +206,7 @@ impl Patterns {
         let mut key = std::mem::take(&mut self.key);
         key.clear();
         key.extend([level, "\n"]);
-        with_message(line, |text| key.extend(words(text).flat_map(Word::parts)));
+        with_exception(line, level, |text| key.extend(words(text).flat_map(Word::parts)));
         key.extend(["\n", head(service, NAME_BYTES_MAX)]);
         self.update(&key, |row| {
             row.count += 1;

@@ -4,7 +4,7 @@
 //! histograms add up exactly. A live baseline has only its p95, so [`Track::merge`] chooses one node's. The limits of
 //! one node also apply to the sum.
 
-use super::causes::{self, Incidents};
+use super::causes;
 use super::details::{Details, Examined, Scope};
 use super::evidence::Evidence;
 use super::service::Service;
@@ -78,7 +78,7 @@ impl View {
             let buffers = &mut *self.buffers();
             buffers.services.expire(now_ms);
             let jobs = buffers.metrics.active_jobs(now_ms).into_iter().map(str::to_owned).collect();
-            ServiceCounts { jobs, ..ServiceCounts::of(&buffers.services, name, minutes) }
+            ServiceCounts { jobs, ..ServiceCounts::of(&buffers.services, minutes) }
         };
         if !name.is_empty() {
             counts.details = self.examine(&Scope::new(&counts.services, name, route, curves_to_ms));
@@ -113,20 +113,12 @@ impl ServiceCounts {
         ServiceCounts { services, details, ..ServiceCounts::default() }
     }
 
-    /// Without `minutes`, only the service `name` keeps the curves of its routes.
-    pub(super) fn of(services: &Services, name: &str, minutes: Option<u64>) -> ServiceCounts {
+    /// All tracks keep their periods, because an incident compares their rates with earlier ones.
+    pub(super) fn of(services: &Services, minutes: Option<u64>) -> ServiceCounts {
         let mut by_name = services.by_name.clone();
-        for (own_name, service) in by_name.iter_mut().filter(|_| minutes.is_none()) {
+        for service in by_name.values_mut().filter(|_| minutes.is_none()) {
             for track in service.tracks() {
                 track.forget_runs();
-            }
-
-            // The list shows the curves of a slower route.
-            let routes = service.routes.values_mut().filter(|route| own_name != name && !route.was_slower());
-            // The backlog of a queue is found in the curves of its calls.
-            let calls = service.calls.iter_mut().filter(|(callee, _)| callee.kind != NodeKind::Queue);
-            for track in calls.map(|(_, track)| track).chain(routes) {
-                track.forget_curves();
             }
         }
         let mut services = Services { by_name, addresses: services.addresses.clone(), times: Vec::new(), ..*services };
@@ -219,10 +211,9 @@ impl ServiceCounts {
         self.services.times = times;
     }
 
-    /// Returns the differences that the evidence shows, whether or not they can be laid at one node.
+    /// Returns the differences that the evidence of a selection shows.
     pub fn differences(mut self, now_ms: u64, evidence: &Evidence) -> Vec<Cause> {
-        let Incidents { causes, unexplained, .. } = self.query(now_ms, |services, _| causes::find(services, evidence));
-        [causes, unexplained].concat()
+        self.query(now_ms, |services, _| causes::of_selection(services, evidence))
     }
 
     pub fn period(&self, now_ms: u64) -> FiguresPeriod {

@@ -1,14 +1,16 @@
-//! The traces from which a cause is found.
+//! The traces from which the lines of an incident are made.
 //!
 //! The figures say which requests fail or are slow ([`Suspect`]). The asking node searches all nodes for some of those
 //! and for some normal ones, and then for all spans of their traces, of which it needs only an [`Outline`].
 
 use super::changes::STATUS_KEYS;
+use super::details::shown_message;
 use super::suspects::Suspect;
 use crate::instance::NAME_BYTES_MAX;
 use crate::span::{SpanHead, SpanResource, first_text};
 use crate::value::head;
 use api::{NodeKind, NodeName};
+use expression::statement::normalise;
 use metrics::spans::Analyzer;
 use model::hex;
 use model::sort::CompactSort;
@@ -26,7 +28,7 @@ const SPANS_MAX: usize = 80_000;
 /// The maximum number of traces in one search.
 const SEARCHED_TRACES_MAX: usize = 400;
 
-/// What the search for a cause needs of a span.
+/// What the comparison of traces needs of a span.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Outline {
@@ -52,6 +54,14 @@ pub(crate) struct Outline {
     pub(super) status: u16,
     /// Whether a client has marked a status of 4xx as a failure. Earlier versions send only this, and no `status`.
     pub(super) is_client_error: bool,
+    /// The database statement without its values.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub(super) statement: String,
+    /// The type of the exception of a failed span, and the first line of its message.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub(super) exception: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub(super) exception_message: String,
 }
 
 impl Outline {
@@ -77,7 +87,14 @@ impl Outline {
             head(&text.unwrap_or_default(), NAME_BYTES_MAX).to_owned()
         };
 
+        let statement = span.statement().map(|text| normalise(&text)).unwrap_or_default();
+        let (exception, message) =
+            if span.has_failed() { span.exception().unwrap_or_default() } else { Default::default() };
+
         Outline {
+            statement: head(&statement, NAME_BYTES_MAX).to_owned(),
+            exception: head(&exception, NAME_BYTES_MAX).to_owned(),
+            exception_message: shown_message(&message).to_owned(),
             trace_id: hex::encode(&span.trace_id),
             id: u64::from_be_bytes(span.span_id),
             parent: u64::from_be_bytes(span.parent_id),
@@ -97,6 +114,10 @@ impl Outline {
 
     pub(super) fn duration(&self) -> u64 {
         self.end.saturating_sub(self.start)
+    }
+
+    pub(super) fn ms(&self) -> f64 {
+        self.duration() as f64 / 1e6
     }
 
     /// Returns the status of the response if it is one of 4xx.

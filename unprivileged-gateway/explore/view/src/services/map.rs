@@ -29,6 +29,10 @@ fn search(service: &str, kind: &str, node: &NodeName) -> String {
     format!("{} kind={kind}{words}", field_term("service", service))
 }
 
+pub(super) fn search_for_calls(service: &str, callee: &NodeName) -> String {
+    search(service, if callee.kind == NodeKind::Queue { "producer" } else { "client" }, callee)
+}
+
 impl Snapshot<'_> {
     pub(super) fn calls(&self, is_wanted: impl Fn(&NodeName, &NodeName) -> bool) -> Vec<Call> {
         let mut calls = Vec::new();
@@ -42,12 +46,11 @@ impl Snapshot<'_> {
                     })
                 };
                 let is_traced = callee.kind == NodeKind::Service && is_up(&callee.name);
-                let kind = if callee.kind == NodeKind::Queue { "producer" } else { "client" };
                 calls.push(Call {
                     from: own.clone(),
                     to: (*callee).clone(),
                     service: if is_traced { &callee.name } else { service.name }.to_owned(),
-                    search: search(service.name, kind, callee),
+                    search: search_for_calls(service.name, callee),
                     figures: reading.figures.clone(),
                 });
             }

@@ -34,6 +34,9 @@ pub(super) struct Mark {
     pub(super) usual_share: f64,
     pub(super) slow_above_ms: Option<f64>,
     pub(super) slow_share: Option<f64>,
+    /// The share of the records that have failed, or their mean milliseconds, and what is usual for that.
+    pub(super) mean: f64,
+    pub(super) usual_mean: Option<f64>,
 }
 
 impl Mark {
@@ -62,6 +65,7 @@ impl Mark {
                 since_ms: if from <= own[0].0 + 1 { self.since_ms } else { periods.start_ms(from) },
                 until_ms: if to + 1 >= own[own.len() - 1].0 { self.until_ms } else { periods.start_ms(to + 1) },
                 extra: self.extra * failures(part) as f64 / failures(&own) as f64,
+                mean: sum(part.iter()).failed_share(),
                 ..self
             }
         };
@@ -84,8 +88,17 @@ fn sum<'a>(periods: impl Iterator<Item = &'a (u64, &'a Counts)>) -> Counts {
 
 impl Baselines<'_> {
     fn mark(self, Run { symptom, since_ms, until_ms }: Run, counts: &Counts) -> Mark {
-        let mark =
-            Mark { symptom, since_ms, until_ms, extra: 0.0, usual_share: 0.0, slow_above_ms: None, slow_share: None };
+        let mark = Mark {
+            symptom,
+            since_ms,
+            until_ms,
+            extra: 0.0,
+            usual_share: 0.0,
+            slow_above_ms: None,
+            slow_share: None,
+            mean: counts.failed_share(),
+            usual_mean: Some(self.failures.usual_share()),
+        };
         let records = counts.records.max(1) as f64;
         if symptom == Symptom::Errors {
             let extra = (counts.failures as f64 - self.failures.usual_share() * counts.records as f64).max(0.0);
@@ -95,7 +108,14 @@ impl Baselines<'_> {
         let extra = self.latency.usual_mean_ms().map_or(0.0, |usual| (counts.mean_ms() - usual).max(0.0) * records);
         let slow_above_ms = self.latency.slow_above_ms(counts);
         let slow_share = slow_above_ms.map(|ms| counts.longer_than(ms) as f64 / records);
-        Mark { extra, slow_above_ms, slow_share, ..mark }
+        Mark {
+            extra,
+            slow_above_ms,
+            slow_share,
+            mean: counts.mean_ms(),
+            usual_mean: self.latency.usual_mean_ms(),
+            ..mark
+        }
     }
 
     /// Returns the symptoms of the periods that are not settled.

@@ -298,6 +298,19 @@ impl Services {
         self.calls_cut_in.take_if(|period| period.saturating_add(POINTS) <= self.periods.number(now_ms));
     }
 
+    /// Returns the services that have open incidents, with their numbers. A healthy service is not read at all.
+    pub(super) fn open_incidents(&mut self, now_ms: u64) -> Vec<(String, u64)> {
+        let mut found = Vec::new();
+        for (name, service) in &mut self.by_name {
+            if service.tracks().any(|track| track.was_marked()) {
+                service.advance(self.periods, now_ms);
+                found.push((name.clone(), service.read(name, self.periods, now_ms).open_incidents()));
+            }
+        }
+        found.retain(|(_, count)| *count > 0);
+        found
+    }
+
     pub(super) fn instances(&self) -> impl Iterator<Item = (&Instance, &str)> {
         self.by_name
             .iter()

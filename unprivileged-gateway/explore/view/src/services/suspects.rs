@@ -15,11 +15,13 @@ use api::{NodeName, Symptom};
 use expression::REQUEST_NAME;
 use expression::query::field_term;
 use model::sort::CompactSort;
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 /// The traces of at most this many services or routes are examined for each symptom, and of this many queues.
 const SUSPECTS_MAX: usize = 16;
 const QUEUES_MAX: usize = 4;
+const CALLS_MAX: usize = 200;
 /// If more routes of a service are marked, those with the largest changes are examined.
 const ROUTES_MAX: usize = 5;
 /// Of the times in which one route has had a symptom, this many of the largest are examined.
@@ -35,6 +37,9 @@ const NORMAL_REQUESTS: usize = 12;
 const NORMAL_BEFORE_MS: u64 = 30 * MINUTE_MS;
 /// A mark appears by chance now and then. An incident needs this many standard deviations more than the usual failures.
 const DEVIATIONS_MIN: f64 = 4.0;
+/// A large suspect has this many bad requests, and this multiple of their usual rate.
+const LARGE_REQUESTS_MIN: u64 = 20;
+const LARGE_FROM: f64 = 10.0;
 /// A queue is examined if a consumer has got this many messages fewer than were published, and this share of them.
 const MISSING_MESSAGES_MIN: f64 = 20.0;
 const MISSING_SHARE_MIN: f64 = 0.1;
@@ -46,6 +51,8 @@ pub struct Suspect {
     /// This is empty for all routes.
     pub(super) route: String,
     pub(super) queue: Option<NodeName>,
+    /// If this is set, the calls to it are marked, and no traces are drawn.
+    pub(super) callee: Option<NodeName>,
     pub(super) symptom: Symptom,
     /// The search for the spans that a user has selected, if they stand in for marked requests.
     pub(super) selected: Option<String>,
@@ -58,8 +65,6 @@ pub struct Suspect {
     pub(super) requests: u64,
     /// The failures, or the milliseconds, beyond the usual.
     pub(super) excess: f64,
-    /// The share of the failures that would have happened anyway.
-    pub(super) usual_share: f64,
     /// The bad requests per second in the incident, and at other times.
     pub(super) bad_per_s: f64,
     pub(super) usual_per_s: f64,
@@ -154,8 +159,18 @@ impl Suspect {
         }
     }
 
+    pub(super) fn overlaps(&self, since_ms: u64, until_ms: u64) -> bool {
+        self.since_ms <= until_ms && since_ms <= self.until_ms
+    }
+
+    /// Whether it is an incident whatever its traces show.
+    pub(super) fn is_large(&self) -> bool {
+        self.queue.is_none() && self.requests >= LARGE_REQUESTS_MIN && self.bad_per_s >= LARGE_FROM * self.usual_per_s
+    }
+
     pub(super) fn has_same_requests(&self, other: &Suspect) -> bool {
-        (&self.service, &self.route, &self.queue) == (&other.service, &other.route, &other.queue)
+        (&self.service, &self.route, &self.queue, self.symptom)
+            == (&other.service, &other.route, &other.queue, other.symptom)
     }
 
     /// Returns the suspect that reaches from this one to the end of a later one with the same requests.
@@ -194,6 +209,14 @@ impl Snapshot<'_> {
         let marked =
             [Symptom::Errors, Symptom::Delay].into_iter().flat_map(|symptom| largest(of(symptom), SUSPECTS_MAX));
         marked.chain(largest(queues.collect(), QUEUES_MAX)).collect()
+    }
+
+    /// Returns the marked calls, the largest changes first.
+    pub(super) fn marked_calls(&self) -> Vec<Suspect> {
+        let mut all: Vec<Suspect> = self.services.iter().flat_map(Readings::marked_calls).collect();
+        all.compact_sort_by(|a, b| a.symptom.cmp(&b.symptom).then(b.excess.total_cmp(&a.excess)));
+        all.truncate(CALLS_MAX);
+        all
     }
 
     /// Returns a suspect if a service has consumed fewer messages of a queue than were published. That is also so if
@@ -245,6 +268,22 @@ impl Snapshot<'_> {
 }
 
 impl Readings<'_> {
+    /// Returns the number of symptoms that its requests or its calls have now, in large numbers.
+    pub(super) fn open_incidents(&self) -> u64 {
+        let mut all = [self.suspects(Symptom::Errors), self.suspects(Symptom::Delay), self.marked_calls()].concat();
+        all.retain(|suspect| suspect.ended_ms.is_none() && suspect.is_large());
+        BTreeSet::from_iter(all.iter().map(|suspect| suspect.symptom)).len() as u64
+    }
+
+    fn marked_calls(&self) -> Vec<Suspect> {
+        let mut found = Vec::new();
+        for ((callee, track), (_, reading)) in self.service.calls.iter().zip(&self.calls) {
+            let marked = reading.marks.iter().filter_map(|mark| self.suspect("", track, mark));
+            found.extend(marked.map(|suspect| Suspect { callee: Some(callee.clone()), ..suspect }));
+        }
+        found
+    }
+
     /// Returns the requests whose traces show where a symptom of this service begins.
     fn suspects(&self, symptom: Symptom) -> Vec<Suspect> {
         if self.since_ms(symptom).is_none() {
@@ -274,7 +313,8 @@ impl Readings<'_> {
         suspects
     }
 
-    fn suspect(&self, route: &str, track: &Track, mark: &Mark) -> Option<Suspect> {
+    /// Returns `None` if the mark may be chance.
+    pub(super) fn suspect(&self, route: &str, track: &Track, mark: &Mark) -> Option<Suspect> {
         let Mark { symptom, since_ms, until_ms, usual_share, .. } = *mark;
         let slow_above_ms = mark.slow_above_ms.unwrap_or(f64::MAX);
         let bad_in = |counts: &Counts| match symptom {
@@ -314,6 +354,7 @@ impl Readings<'_> {
             service: self.name.to_owned(),
             route: route.to_owned(),
             queue: None,
+            callee: None,
             symptom,
             selected: None,
             since_ms,
@@ -322,7 +363,6 @@ impl Readings<'_> {
             slow_above_ms,
             requests,
             excess: mark.extra,
-            usual_share,
             bad_per_s: requests as f64 / seconds,
             usual_per_s: usual / seconds,
             range: clock.covered_from_ms()..clock.now_ms,
@@ -330,15 +370,6 @@ impl Readings<'_> {
             gaps: Vec::new(),
             draws,
         })
-    }
-
-    /// Whether the service has called a callee only since it has been slower.
-    pub(super) fn has_begun_to_call(&self, callee: &NodeName) -> bool {
-        let since_ms = self.since_ms(Symptom::Delay).unwrap_or(self.clock.covered_from_ms());
-        let first = self.service.calls.get(callee).and_then(Track::first_period);
-        let is_slower =
-            self.calls.iter().any(|(node, calls)| *node == callee && calls.figures.slower_since_ms.is_some());
-        !is_slower && first.is_some_and(|first| first >= self.clock.periods.number(since_ms))
     }
 }
 

@@ -55,7 +55,8 @@ impl Times {
             parts.push((since_ms..pause.start, *requests));
             (since_ms, rest) = (pause.end, rest.saturating_sub(*requests));
         }
-        parts.push((since_ms..self.ended_ms.unwrap_or(u64::MAX), rest.max(PART_REQUESTS_MIN)));
+        let least = if parts.is_empty() { 0 } else { PART_REQUESTS_MIN };
+        parts.push((since_ms..self.ended_ms.unwrap_or(u64::MAX), rest.max(least)));
         parts
     }
 }

@@ -10,6 +10,7 @@ use crate::counts::Counts;
 use api::{Curves, Figures, ServiceChange, Symptom};
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
+use std::ops::Range;
 
 /// A shorter part of a period does not make a point of a curve, because SDKs send in batches.
 const POINT_MS_MIN: u64 = 30_000;
@@ -143,12 +144,6 @@ impl Track {
         };
     }
 
-    /// Removes the settled periods, except the last one, which keeps the track from expiring.
-    pub(super) fn forget_curves(&mut self) {
-        let settled = self.periods.partition_point(|period| period.number < self.open_from);
-        self.periods.drain(..settled.saturating_sub(1));
-    }
-
     pub(super) fn forget_runs(&mut self) {
         self.runs = Vec::new();
     }
@@ -278,6 +273,25 @@ impl Track {
             let is_lost = usual >= LOST_RATE_MIN && points[first..].iter().all(|(_, rate)| *rate < LOST_BELOW * usual);
             is_lost.then(|| (clock.periods.start_ms(points[first].0), usual))
         })
+    }
+
+    /// Returns the records per second in the periods shortly before a time, and in those of that time. The periods
+    /// before `known_from` do not count.
+    pub(super) fn rates_around(&self, clock: Clock, known_from: u64, time_ms: Range<u64>) -> Option<(f64, f64)> {
+        let first = clock.periods.number(time_ms.start);
+        let earliest = first.saturating_sub(USUAL_PERIODS_MIN as u64).max(clock.periods.first_of_curves(clock.now_ms));
+        let before = self.mean_rate(clock, earliest.max(known_from)..first)?;
+        Some((before, self.mean_rate(clock, first..clock.periods.number(time_ms.end.saturating_sub(1)) + 1)?))
+    }
+
+    fn mean_rate(&self, clock: Clock, periods: Range<u64>) -> Option<f64> {
+        let rates: Vec<f64> = periods.filter_map(|number| self.rate(clock, number, |counts| counts.records)).collect();
+        (!rates.is_empty()).then(|| rates.iter().sum::<f64>() / rates.len() as f64)
+    }
+
+    /// Whether the last settled period had a symptom.
+    pub(super) fn was_marked(&self) -> bool {
+        self.was_slower() || self.failures.more_since_ms.is_some()
     }
 
     pub(super) fn first_period(&self) -> Option<u64> {

@@ -92,6 +92,9 @@ impl Counter {
     }
 
     pub(in crate::disk) fn begin_sender(&mut self, sender: &Arc<Sender>) {
+        if self.sender.as_ref().is_some_and(|current| Arc::ptr_eq(current, sender)) {
+            return;
+        }
         self.flush();
         self.sender = Some(sender.clone());
     }

@@ -1,53 +1,154 @@
-//! Checks what the traces show against the figures, which cover all requests and calls and not only the drawn ones.
+//! Makes the lines that come from the figures, which cover all requests and not only the drawn ones.
+//!
+//! Invariant: only the marks of a suspect's own time are read.
 
 use super::super::Snapshot;
-use super::super::service::since_ms;
-use super::super::track::Reading;
-use super::compare::{Change, Finding, Place};
-use api::{NodeName, Symptom};
+use super::super::baseline::BEGINS_ABOVE;
+use super::super::marks::Mark;
+use super::super::service::Readings;
+use super::super::suspects::Suspect;
+use super::super::track::{Reading, Track};
+use super::measure::Subject;
+use super::text;
+use super::tree::{Tree, service_node};
+use api::{IncidentLine, LineKind, NodeName, Symptom};
+use std::collections::BTreeSet;
 
-/// Another caller shows that a callee works if it would have had this many failures at the same share.
-const EXPECTED_FAILURES_MIN: f64 = 8.0;
-/// A time that the figures do not mark must be this multiple of the usual one.
-const GROWN_FROM: f64 = 2.0;
+/// Smaller rates double by chance.
+const ADDED_PER_S_MIN: f64 = 0.5;
 
-impl Snapshot<'_> {
-    fn calls_of(&self, caller: &str, callee: &NodeName) -> Option<&Reading> {
-        self.service(caller)?.calls.iter().find(|(node, _)| *node == callee).map(|(_, calls)| calls)
+fn mark<'a>(reading: &'a Reading, suspect: &Suspect, symptom: Symptom) -> Option<&'a Mark> {
+    reading.marks.iter().find(|mark| mark.symptom == symptom && suspect.overlaps(mark.since_ms, mark.until_ms))
+}
+
+fn calls<'a>(service: &'a Readings<'_>, callee: &NodeName) -> Option<(&'a Track, &'a Reading)> {
+    let (_, reading) = service.calls.iter().find(|(node, _)| *node == callee)?;
+    Some((service.service.calls.get(callee)?, reading))
+}
+
+/// Whether the requests of a service, or its calls to a callee, fail more often than they would by chance.
+pub(super) fn fails_more(snapshot: &Snapshot<'_>, suspect: &Suspect, service: &str, callee: Option<&NodeName>) -> bool {
+    let Some(service) = snapshot.service(service) else { return false };
+    let all = match callee {
+        Some(callee) => Vec::from_iter(calls(service, callee)),
+        None => {
+            let routes = service.service.routes.values().zip(service.routes.iter().map(|(_, reading)| reading));
+            routes.chain([(&service.service.requests, &service.requests)]).collect()
+        }
+    };
+    all.into_iter().any(|(track, reading)| {
+        mark(reading, suspect, Symptom::Errors).is_some_and(|mark| service.suspect("", track, mark).is_some())
+    })
+}
+
+pub(super) fn has_called_before(snapshot: &Snapshot<'_>, suspect: &Suspect, service: &str, callee: &NodeName) -> bool {
+    let Some(service) = snapshot.service(service) else { return false };
+    let Some((track, reading)) = calls(service, callee) else { return false };
+    mark(reading, suspect, Symptom::Delay).is_some()
+        || track.first_period().is_some_and(|first| first < service.clock.periods.number(suspect.since_ms))
+}
+
+/// Returns the line for all calls of a service to a callee, if they are marked.
+pub(super) fn marked_call(
+    snapshot: &Snapshot<'_>,
+    suspect: &Suspect,
+    symptom: Symptom,
+    service: &str,
+    callee: &NodeName,
+) -> Option<IncidentLine> {
+    let service = snapshot.service(service)?;
+    let mark = mark(calls(service, callee)?.1, suspect, symptom)?;
+    let mut line = IncidentLine {
+        kind: if symptom == Symptom::Errors { LineKind::FailedCalls } else { LineKind::CallTime },
+        service: service.name.to_owned(),
+        callee: Some(callee.clone()),
+        value: mark.mean,
+        normal: mark.usual_mean,
+        ..IncidentLine::default()
+    };
+    line.text = text::of_line(&line, Subject::default(), "");
+    Some(line)
+}
+
+/// Adds the deploys and the grown rates of the services in the traces, and the failures of calls that are gone. Each
+/// follows the first line about its service or its caller, and has that line's share.
+pub(super) fn add_events(
+    snapshot: &Snapshot<'_>,
+    suspect: &Suspect,
+    since_ms: u64,
+    bad: &[&Tree<'_>],
+    lines: &mut Vec<IncidentLine>,
+) {
+    if let Some(at) = lines.iter().position(|line| line.kind == LineKind::CallCount && Some(line.value) < line.normal)
+        && let Some(callee) = &lines[at].callee
+        && let Some(failed) = marked_call(snapshot, suspect, Symptom::Errors, &lines[at].service, callee)
+    {
+        insert_after(lines, Some(at), failed);
     }
 
-    pub(super) fn has_mark(&self, caller: &str, callee: &NodeName, symptom: Symptom) -> bool {
-        self.calls_of(caller, callee).is_some_and(|calls| since_ms(calls, symptom).is_some())
+    let requests: Vec<_> = bad.iter().flat_map(|tree| tree.root.all()).collect();
+    let mut names: BTreeSet<String> = requests.iter().map(|request| request.span.service.clone()).collect();
+    names.extend(lines.iter().filter_map(|line| Some(line.callee.as_ref()?.name.clone())));
+    names.insert(suspect.service.clone());
+
+    let mut events = Vec::new();
+    for service in names.iter().filter_map(|name| snapshot.service(name)) {
+        let own = requests.iter().filter(|request| request.span.service == service.name);
+        let versions: BTreeSet<&str> = own.map(|request| &*request.span.version).collect();
+        events.extend(grown_rate(service, suspect));
+        events.extend(deploy(service, since_ms, &versions));
     }
-
-    /// Whether the other callers of a node do not have the failures that one caller has.
-    pub(super) fn is_reached_by_others(&self, caller: &str, callee: &NodeName) -> bool {
-        let Some(own) = self.calls_of(caller, callee) else { return false };
-        let others = self.services.iter().filter(|service| service.name != caller);
-        let others = others.filter_map(|service| self.calls_of(service.name, callee));
-
-        let (calls, failures) = others.fold((0, 0), |sum, it| (sum.0 + it.counts.records, sum.1 + it.counts.failures));
-        let expected = own.counts.failed_share() * calls as f64;
-        expected >= EXPECTED_FAILURES_MIN && failures as f64 <= expected / 4.0
+    for event in events {
+        let node = service_node(&event.service);
+        let callers = requests.iter().filter(|request| request.calls.iter().any(|call| call.callee == node));
+        let callers: BTreeSet<&str> = callers.map(|request| &*request.span.service).collect();
+        let after = lines.iter().position(|line| {
+            // A service can fail on a response that a new version of its callee has changed.
+            let has_read_it = line.kind == LineKind::Failure && callers.contains(&*line.service);
+            line.service == node.name || line.callee.as_ref() == Some(&node) || has_read_it
+        });
+        insert_after(lines, after, event);
     }
+}
 
-    /// Whether the figures agree with a difference. Everyday failures and delays are among the drawn traces too, and
-    /// tail sampling favours them. The figures may miss a short delay, so that is credible if most traces have it.
-    pub(super) fn confirms(&self, finding: &Finding<'_>, symptom: Symptom, is_in_most: bool) -> bool {
-        let Place { service, change } = &finding.place;
-        let is_marked = |symptom| self.service(service).is_some_and(|it| it.since_ms(symptom).is_some());
-        let has_grown = finding.usual > 0.0 && finding.value >= GROWN_FROM * finding.usual;
-        let can_be_failure = symptom == Symptom::Errors || is_in_most;
+fn insert_after(lines: &mut Vec<IncidentLine>, after: Option<usize>, line: IncidentLine) {
+    match after {
+        Some(at) => lines.insert(at + 1, IncidentLine { share: lines[at].share, ..line }),
+        None => lines.push(line),
+    }
+}
 
-        match change {
-            Change::Fails => can_be_failure && is_marked(Symptom::Errors),
-            Change::CallsFail(callee) | Change::CallsLost(callee) => {
-                can_be_failure && self.has_mark(service, callee, Symptom::Errors)
-            }
-            Change::CallTime(callee) => is_in_most && has_grown || self.has_mark(service, callee, Symptom::Delay),
-            Change::OwnTime => has_grown || is_marked(Symptom::Delay),
-            Change::Stall => is_in_most,
-            _ => true,
+/// `versions` are those in the bad traces. A version that was rolled back is not among them.
+fn deploy(service: &Readings<'_>, since_ms: u64, versions: &BTreeSet<&str>) -> Option<IncidentLine> {
+    let deploy = service.deploy_at(since_ms).filter(|it| versions.is_empty() || versions.contains(&*it.version))?;
+    let mut line = IncidentLine {
+        kind: LineKind::Deploy,
+        service: service.name.to_owned(),
+        value: deploy.at_ms as f64,
+        version: Some(deploy.version),
+        ..IncidentLine::default()
+    };
+    line.text = text::of_line(&line, Subject::default(), "");
+    Some(line)
+}
+
+/// Returns the line of the route whose rate has grown the most, if it has doubled.
+fn grown_rate(service: &Readings<'_>, suspect: &Suspect) -> Option<IncidentLine> {
+    let mut line = IncidentLine { kind: LineKind::Rate, service: service.name.to_owned(), ..IncidentLine::default() };
+    let mut added_max = ADDED_PER_S_MIN;
+    // The service may have begun to send at any time of its first period.
+    let known_from = service.service.requests.first_period()? + 1;
+    for (route, track) in &service.service.routes {
+        let Some((before, during)) = track.rates_around(service.clock, known_from, suspect.since_ms..suspect.until_ms)
+        else {
+            continue;
+        };
+        if during >= BEGINS_ABOVE * before && during - before >= added_max {
+            added_max = during - before;
+            line = IncidentLine { route: route.clone(), value: during, normal: Some(before), ..line };
         }
     }
+    line.normal?;
+    line.text = text::of_line(&line, Subject::default(), "");
+    Some(line)
 }

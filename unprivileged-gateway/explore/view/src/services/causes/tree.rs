@@ -55,12 +55,48 @@ impl Call<'_> {
         }
     }
 
-    pub(super) fn duration(&self) -> u64 {
-        self.end - self.start
+    pub(super) fn ms(&self) -> f64 {
+        self.span.ms()
+    }
+
+    /// Returns the time outside the callee's span, if it has one.
+    pub(super) fn between_ms(&self) -> Option<f64> {
+        Some((self.ms() - self.server.as_ref()?.span.ms()).max(0.0))
     }
 }
 
 impl<'a> Request<'a> {
+    /// Returns the calls on the critical path, each with the milliseconds for which the request has waited for it.
+    pub(super) fn critical_calls(&self) -> Vec<(&Call<'a>, f64)> {
+        let mut found = Vec::new();
+        let mut end = self.span.end;
+        for call in self.calls.iter().rev() {
+            let (from, to) = (call.start.max(self.span.start), call.end.min(end));
+            if from < to {
+                found.push((call, (to - from) as f64 / 1e6));
+                end = from;
+            }
+        }
+        found
+    }
+
+    /// Returns the time in which no call is under way.
+    pub(super) fn own_ms(&self) -> f64 {
+        (self.span.ms() - self.critical_calls().iter().map(|(_, ms)| ms).sum::<f64>()).max(0.0)
+    }
+
+    /// Returns the highest number of calls that are under way at once.
+    pub(super) fn concurrency(&self) -> f64 {
+        let mut starts: Vec<u64> = self.calls.iter().map(|call| call.start).collect();
+        starts.sort_unstable();
+        let mut highest = 1;
+        for (earlier, start) in starts.into_iter().enumerate() {
+            let ended = self.calls.partition_point(|call| call.end <= start);
+            highest = highest.max((earlier + 1).saturating_sub(ended));
+        }
+        highest as f64
+    }
+
     /// Returns this request and all below it.
     pub(super) fn all(&self) -> Vec<&Request<'a>> {
         let mut all = vec![self];
@@ -83,6 +119,11 @@ struct Builder<'a, 's> {
 }
 
 impl<'a> Tree<'a> {
+    /// Returns the time from the end of a message's producer to the start of its consumer.
+    pub(super) fn wait_ms(&self) -> Option<f64> {
+        Some(self.root.span.start.saturating_sub(self.producer?.end) as f64 / 1e6)
+    }
+
     /// `spans` are all known spans of the request's trace.
     pub(super) fn new(snapshot: &Snapshot<'_>, request: &'a Outline, spans: &'a [Outline]) -> Tree<'a> {
         // With unique IDs the spans below a request form a tree, unless the request is its own ancestor.

@@ -60,6 +60,10 @@ struct ExceptionTally {
     is_named_in_text: bool,
 }
 
+pub(crate) fn shown_message(message: &str) -> &str {
+    head(message.trim().lines().next().unwrap_or_default(), MESSAGE_BYTES_MAX)
+}
+
 /// Returns the group of an exception, or `None` if it does not fit.
 fn entry<'a>(
     groups: &'a mut HashMap<String, ExceptionTally>,
@@ -73,7 +77,7 @@ fn entry<'a>(
     let group = groups.get_mut(name)?;
     if at_ms > group.row.last_ms {
         group.row.last_ms = at_ms;
-        group.row.message = head(message.trim().lines().next().unwrap_or_default(), MESSAGE_BYTES_MAX).to_owned();
+        group.row.message = shown_message(message).to_owned();
     }
     Some(group)
 }

@@ -13,6 +13,7 @@ use crate::search::line::OwnPart;
 use crate::span::{HeldSpan, shown_id};
 use api::{ExceptionGroup, ServiceResponse, SpanReference};
 use exceptions::may_have_exception;
+pub(super) use exceptions::shown_message;
 use expression::query::field_term;
 use model::hex;
 use serde::{Deserialize, Serialize};

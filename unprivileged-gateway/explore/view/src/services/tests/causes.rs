@@ -1,4 +1,4 @@
-//! Plays requests through systems of services, and checks where their errors and delays are said to begin.
+//! Plays requests through systems of services, and checks the headlines and lines of their incidents.
 
 use super::super::evidence::Outline;
 use super::super::times::Columns;
@@ -24,6 +24,7 @@ struct Step {
     repeats: usize,
     /// Whether the caller succeeds although this step fails.
     is_optional: bool,
+    is_parallel: bool,
 }
 
 fn step<const N: usize>(name: &'static str, children: [Step; N]) -> Step {
@@ -36,6 +37,7 @@ fn step<const N: usize>(name: &'static str, children: [Step; N]) -> Step {
         extra_ms: 0,
         repeats: 1,
         is_optional: false,
+        is_parallel: false,
     }
 }
 
@@ -70,6 +72,7 @@ impl Step {
         let (id, start) = world.begin();
         world.now += 10 + if is_incident { self.extra_ms } else { 0 };
         let mut outcome = Outcome::Done;
+        let calls_from = world.now;
         for child in self.children.iter().cycle().take(self.children.len() * if is_incident { self.repeats } else { 1 })
         {
             if self.node().kind == NodeKind::Queue {
@@ -78,6 +81,9 @@ impl Step {
                 world.spans.last_mut().unwrap().is_consumer = true;
                 world.now = now;
                 continue;
+            }
+            if self.is_parallel {
+                world.now = calls_from;
             }
             let (call_id, call_start) = world.begin();
             let result = child.play(world, call_id);
@@ -127,8 +133,6 @@ struct World {
     trace_id: String,
     spans: Vec<Outline>,
     lacks_node: bool,
-    /// The time between the starts of the requests of one second.
-    apart_ms: u64,
 }
 
 impl World {
@@ -153,9 +157,9 @@ impl World {
 
     /// Plays each request once in each second.
     fn play(&mut self, seconds: Range<u64>, requests: &[Step]) {
-        for (second, (number, request)) in seconds.flat_map(|at| (0..).zip(requests).map(move |it| (at, it))) {
+        for (second, request) in seconds.flat_map(|at| requests.iter().map(move |it| (at, it))) {
             self.second = second;
-            self.now = second * 1000 + number * self.apart_ms;
+            self.now = second * 1000;
             self.trace_id = self.last_id.to_string();
             request.play(self, 0);
         }
@@ -194,6 +198,11 @@ impl World {
     }
 }
 
+/// Returns the headline, and what the first line is about.
+fn summary(cause: &api::Cause) -> String {
+    format!("{}: {:?} {}", cause.text, cause.lines[0].kind, cause.origin.name)
+}
+
 /// Checks the causes in each minute before the incident, and in each of its first 20.
 #[track_caller]
 fn check(requests: &[Step], expected: &[&str]) {
@@ -207,7 +216,7 @@ fn check_in(mut world: World, requests: &[Step], expected: &[&str]) {
         world.spans.retain(|span| [ONSET - 1, minute.saturating_sub(1)].contains(&(span.end / 1_000_000 / MINUTE_MS)));
         world.play(minute * 60..(minute + 1) * 60, requests);
         let causes = world.causes((minute + 1) * MINUTE_MS - 1);
-        let texts: Vec<&str> = causes.iter().map(|cause| &*cause.text).collect();
+        let texts: Vec<String> = causes.iter().map(summary).collect();
         assert_eq!(texts, if minute < ONSET { &[] } else { expected }, "minute {minute}");
         assert!(causes.iter().all(|cause| cause.since_ms.map(|ms| ms / MINUTE_MS) == Some(ONSET)), "minute {minute}");
     }
@@ -217,33 +226,95 @@ fn check_in(mut world: World, requests: &[Step], expected: &[&str]) {
 fn everyday_refusals_do_not_hide_the_cause() {
     let orders = Step { refuses_every: Some(25), ..step("orders", []) };
     check(&[step("front", [orders.clone()])], &[]);
-    check(&[step("front", [orders.failing(8)])], &["front fails because orders fails"]);
+    check(&[step("front", [orders.failing(8)])], &["front and orders fail: Failure orders"]);
 }
 
 #[test]
 fn a_repeated_statement_is_a_delay_of_its_caller() {
     let catalog = Step { repeats: 30, ..step("catalog", [step("db:shop", [])]) };
-    let expected = "front is slower because catalog calls the database shop 30 times in a request";
+    let expected = "front and catalog are slower: CallCount catalog";
     check(&[step("front", [catalog])], &[expected]);
 }
 
-#[test]
-fn a_delay_that_is_spread_over_all_calls_is_one_of_the_caller() {
-    let front = step("front", ["db:a", "db:b", "db:c"].map(|name| step(name, []).slow(200)));
-    check(&[front], &["front is slower because it stalls"]);
+/// Returns the lines of the first incident, two minutes after the onset. `after` replaces the requests from then on.
+fn lines(before: &[Step], after: &[Step]) -> Vec<String> {
+    let mut world = World::default();
+    world.play(0..300, before);
+    world.play(300..420, after);
+    world.causes(419_999).remove(0).differences
 }
 
 #[test]
-fn the_short_stalls_of_a_busy_machine_are_no_cause() {
-    check(&[step("front", ["db:a", "db:b", "db:c"].map(|name| step(name, []).slow(50)))], &[]);
+fn each_slower_call_has_its_own_line() {
+    let front = [step("front", [step("db:a", []).slow(100), step("db:b", []).slow(300), step("db:c", [])])];
+    let expected = [
+        "a call from GET / of front to the database b takes 310 ms, normally 10 ms",
+        "a call from GET / of front to the database a takes 110 ms, normally 10 ms",
+    ];
+    assert_eq!(lines(&front, &front), expected);
 }
 
 #[test]
-fn a_small_delay_is_no_cause_below_a_stalled_service() {
-    let [a, b, c] = ["db:a", "db:b", "db:c"].map(|name| step(name, []).slow(200));
-    let [below, elsewhere] = ["rooms", "search"].map(|name| step(name, []).slow(60));
-    let expected = ["front is slower because it stalls", "search is slower, and the delay begins there"];
-    check(&[step("front", [a, b, c, below]), elsewhere], &expected);
+fn calls_that_are_no_longer_parallel_do_not_blame_their_callee() {
+    let web = step("web", [(); 6].map(|()| step("catalog", [])));
+    let parallel = Step { is_parallel: true, ..web.clone() };
+    assert_eq!(lines(&[parallel], &[web]), ["the number of parallel calls from GET / of web is 1, normally 6"]);
+}
+
+#[test]
+fn calls_that_are_new_or_gone_are_listed() {
+    let orders = [step("orders", [step("pricing", [])])];
+    let gone = lines(&orders, &[step("orders", []).failing(1)]);
+    assert_eq!(gone[1], "the number of calls from GET / of orders to pricing is 0, normally 1");
+    let new = lines(&orders, &[step("orders", [step("pricing", []), step("db:audit", []).slow(200)])]);
+    assert_eq!(new, ["the number of calls from GET / of orders to the database audit is 1, normally 0"]);
+}
+
+#[test]
+fn more_traffic_is_listed() {
+    let catalog = vec![step("catalog", []).slow(200); 4];
+    assert_eq!(lines(&catalog[..1], &catalog)[1], "GET / of catalog gets 4 requests a second, normally 1");
+}
+
+#[test]
+fn a_marked_call_is_an_incident_although_no_route_is_marked() {
+    let mut front = step("front", [step("db:cache", []).slow(60)]);
+    front.children.extend(vec![step("db:shop", []); 20]);
+    let front = [front];
+    assert_eq!(lines(&front, &front), ["a call from front to the database cache takes 70 ms, normally 10 ms"]);
+}
+
+#[test]
+fn incidents_that_follow_each_other_keep_their_own_lines() {
+    let databases = ["db:a", "db:b", "db:c"];
+    let request = |slow: &str| {
+        [step("web", [step("orders", databases.map(|it| step(it, []).slow(if it == slow { 400 } else { 0 })))])]
+    };
+    let mut world = World::default();
+    world.play(0..300, &request(""));
+    for (slow, from) in databases.into_iter().zip([300, 540, 780]) {
+        world.play(from..from + 120, &request(slow));
+        world.play(from + 120..from + 240, &request(""));
+    }
+
+    world.services.periods.minutes = Some(15);
+    let mut causes = world.causes(1_019_999);
+    causes.sort_by_key(|cause| cause.since_ms);
+    let expected = ["a", "b", "c"]
+        .map(|it| [format!("a call from GET / of orders to the database {it} takes 410 ms, normally 10 ms")]);
+    assert_eq!(Vec::from_iter(causes.into_iter().map(|cause| cause.differences)), expected);
+}
+
+#[test]
+fn the_gauge_has_the_services_of_an_incident_until_it_ends() {
+    let request = [step("front", [step("stock", []), step("pay", []).failing_in(300..480)])];
+    let mut world = World::default();
+    for (seconds, expected) in
+        [(0..300, vec![]), (300..450, vec![("front".into(), 1), ("pay".into(), 1)]), (450..630, vec![])]
+    {
+        world.play(seconds.clone(), &request);
+        assert_eq!(world.services.open_incidents(seconds.end * 1000), expected);
+    }
 }
 
 #[test]
@@ -302,29 +373,6 @@ fn an_outage_with_minutes_without_requests_is_one_incident() {
     assert_eq!(starts, [("pay".into(), 360)]);
 }
 
-/// Returns the origins of the causes, if three requests a second arrive `apart_ms` apart from the onset on.
-fn origins_with_arrivals(apart_ms: u64, request: impl Fn() -> Step) -> Vec<String> {
-    let requests = [request(), request(), request()];
-    let mut world = World { apart_ms: 300, ..World::default() };
-    world.play(0..300, &requests);
-    world.apart_ms = apart_ms;
-    world.play(300..410, &requests);
-    world.causes(410_000).into_iter().map(|cause| cause.origin.name).collect()
-}
-
-#[test]
-fn requests_that_wait_for_each_other_in_bursts_do_not_blame_their_database() {
-    let request = || step("rooms", [step("db:hotel", []).slow(60)]);
-    assert_eq!(origins_with_arrivals(300, request), ["hotel"]);
-    assert_eq!(origins_with_arrivals(2, request), [""; 0]);
-}
-
-#[test]
-fn bursts_do_not_hide_a_repeated_statement() {
-    let request = || Step { repeats: 30, ..step("rooms", [step("db:hotel", [])]) };
-    assert_eq!(origins_with_arrivals(2, request), ["rooms"]);
-}
-
 #[test]
 fn a_short_fault_does_not_get_the_failures_of_a_long_one_before_it() {
     let request = step("front", [step("pay", []).failing_in(360..405), step("stock", []).failing_in(405..414)]);
@@ -332,8 +380,8 @@ fn a_short_fault_does_not_get_the_failures_of_a_long_one_before_it() {
     world.play(0..440, &[request.clone(), request.clone(), request]);
 
     let causes = world.causes(440_000);
-    let counts: Vec<_> = causes.iter().map(|cause| (&*cause.text, cause.requests)).collect();
-    assert_eq!(counts[0], ("front fails because pay fails", 135), "{counts:?}");
+    let counts: Vec<_> = causes.iter().map(|cause| (&*cause.origin.name, cause.requests)).collect();
+    assert_eq!(counts[0], ("pay", 135), "{counts:?}");
     assert_eq!((&*causes[1].origin.name, causes[1].requests, causes.len()), ("stock", 27, 2), "{counts:?}");
 }
 
@@ -341,16 +389,16 @@ fn a_short_fault_does_not_get_the_failures_of_a_long_one_before_it() {
 fn a_chain_leads_to_the_last_service_that_has_the_symptom() {
     let chain = |billing: Step| [step("front", [step("orders", [billing])])];
     let billing = step("billing", [step("db:ledger", [])]);
-    check(&chain(billing.clone().failing(3)), &["front and orders fail because billing fails"]);
-    check(&chain(billing.slow(500)), &["front and orders are slower because billing is slower"]);
-    check(&[step("front", [step("orders", [])]).failing(3)], &["front fails, and the errors begin there"]);
-    check(&[step("front", [step("orders", [])]).slow(500)], &["front is slower, and the delay begins there"]);
+    check(&chain(billing.clone().failing(3)), &["front, orders and billing fail: Failure billing"]);
+    check(&chain(billing.slow(500)), &["front, orders and billing are slower: OwnTime billing"]);
+    check(&[step("front", [step("orders", [])]).failing(3)], &["front fails: Failure front"]);
+    check(&[step("front", [step("orders", [])]).slow(500)], &["front is slower: OwnTime front"]);
 }
 
 #[test]
 fn a_caller_that_rolls_back_is_not_blamed() {
     let shop = step("shop", [step("pay", []).failing(3), step("stock", [])]);
-    check(&[shop], &["shop fails because pay fails"]);
+    check(&[shop], &["shop and pay fail: Failure pay"]);
 }
 
 #[test]
@@ -364,28 +412,28 @@ fn nothing_begins_within_a_service_while_a_node_is_missing() {
 #[ignore = "slow"]
 fn a_fan_has_one_cause() {
     let out = step("front", [step("a", []), step("b", []).slow(400), step("c", [])]);
-    check(&[out], &["front is slower because b is slower"]);
+    check(&[out], &["front and b are slower: OwnTime b"]);
     let into = ["a", "b", "c", "d"].map(|name| step(name, [step("auth", []).failing(4)]));
-    check(&[step("front", into)], &["front, a and 3 other services fail because auth fails"]);
+    check(&[step("front", into)], &["front, a and 4 other services fail: Failure auth"]);
 }
 
 #[test]
 #[ignore = "slow"]
 fn a_cycle_has_one_cause() {
     let callback = |inner: Step| [step("front", [step("a", [step("b", [inner])])])];
-    check(&callback(step("a", []).failing(3)), &["front and b fail because a fails"]);
-    check(&callback(step("a", [step("b", []).failing(3)])), &["front and a fail because b fails"]);
-    check(&callback(step("a", [step("c", []).failing(3)])), &["front, a and b fail because c fails"]);
+    check(&callback(step("a", []).failing(3)), &["front, a and b fail: Failure a"]);
+    check(&callback(step("a", [step("b", []).failing(3)])), &["front, a and b fail: Failure b"]);
+    check(&callback(step("a", [step("c", []).failing(3)])), &["front, a and 2 other services fail: Failure c"]);
 }
 
 #[test]
 fn a_failing_consumer_does_not_explain_its_producer_but_a_failing_queue_does() {
     let mailer = step("mailer", []).failing(3);
-    let both = ["mailer fails, and the errors begin there", "orders fails, and the errors begin there"];
+    let both = ["mailer fails: Failure mailer", "orders fails: Failure orders"];
     check(&[step("orders", [step("queue:mail", [mailer.clone()])])], &both[..1]);
     check(&[step("orders", [step("queue:mail", [mailer])]).failing(3)], &both);
     let broken = step("queue:mail", []).failing(2);
-    check(&[step("orders", [broken])], &["orders fails because calls to the queue mail fail"]);
+    check(&[step("orders", [broken])], &["orders fails: FailedCalls mail"]);
 }
 
 #[test]
@@ -393,20 +441,21 @@ fn a_failing_consumer_does_not_explain_its_producer_but_a_failing_queue_does() {
 fn a_slow_database_is_the_cause_even_if_one_statement_in_thirty_is_slow() {
     let database = || step("db:shop", []);
     let shared = step("front", [step("orders", [database().slow(900)]), step("stock", [database().slow(900)])]);
-    check(&[shared], &["front, orders and stock are slower because calls to the database shop are slower"]);
+    check(&[shared], &["front, orders and stock are slower: CallTime shop"]);
     let mut orders = step("orders", [database().slow(2000)]);
     orders.children.extend(std::iter::repeat_n(database(), 29));
-    check(&[step("front", [orders])], &["front and orders are slower because calls to the database shop are slower"]);
+    check(&[step("front", [orders])], &["front and orders are slower: CallTime shop"]);
 }
 
 #[test]
 fn two_simultaneous_causes_are_both_named() {
-    let orders = step("orders", [step("billing", []).failing(3)]);
+    // `front` joins the incident that has most of its failures.
+    let orders = step("orders", [step("billing", []).failing(10)]);
     let catalog = step("catalog", [step("db:redis", []).slow(700)]);
     let expected = [
-        "front fails because search fails",
-        "front and orders fail because billing fails",
-        "front and catalog are slower because calls to the database redis are slower",
+        "front and search fail: Failure search",
+        "orders and billing fail: Failure billing",
+        "front and catalog are slower: CallTime redis",
     ];
     check(
         &[step("front", [orders]), step("front", [catalog]), step("front", [step("search", []).failing(2)])],
@@ -418,17 +467,17 @@ fn two_simultaneous_causes_are_both_named() {
 fn a_service_with_more_errors_than_its_callee_explains_is_a_cause_too() {
     let billing = step("orders", [step("billing", []).failing(2)]);
     let own = step("orders", []).failing(1);
-    check(&[billing, own], &["orders fails, and the errors begin there", "orders fails because billing fails"]);
+    check(&[billing, own], &["orders fails: Failure orders", "billing fails: Failure billing"]);
 }
 
 #[test]
 fn a_tolerated_failure_affects_nobody() {
     let optional = Step { is_optional: true, ..step("ads", []).failing(2) };
-    check(&[step("front", [optional])], &["ads fails, and the errors begin there"]);
+    check(&[step("front", [optional])], &["ads fails: Failure ads"]);
 }
 
 #[test]
 fn a_callee_that_is_down_is_the_cause() {
     let system = step("front", [step("orders", [step("down:billing", []).failing(1)])]);
-    check(&[system], &["front and orders fail because calls to billing fail"]);
+    check(&[system], &["front and orders fail: FailedCalls billing"]);
 }

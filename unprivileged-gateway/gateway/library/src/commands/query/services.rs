@@ -10,8 +10,8 @@ use crate::commands::missing_nodes::print_missing;
 use crate::commands::text::Alignment::{Left, Right};
 use crate::commands::text::{counted, print, printable, size, table};
 use api::{
-    Call, Cause, Figures, FiguresPeriod, NodeKind, NodeName, Searched, SenderUsage, ServiceChange, ServiceMapResponse,
-    ServiceSummary, ServicesResponse, Symptom, UsageResponse,
+    Call, Cause, Figures, FiguresPeriod, LineKind, NodeKind, NodeName, Searched, SenderUsage, ServiceChange,
+    ServiceMapResponse, ServiceSummary, ServicesResponse, Symptom, UsageResponse,
 };
 use std::io::{self, Write};
 
@@ -110,15 +110,18 @@ pub(super) fn print_incidents(causes: &[Cause], unexplained: &[Cause], out: &mut
         let Cause { traces, examined, requests, .. } = *cause;
         let times = cause.since_ms.map(|ms| format!(", {}", during(ms, cause.until_ms, cause.wait_ms.is_none())));
         writeln!(out, "\n{}{}", printable(&cause.text, 1000), times.unwrap_or_default())?;
-        for difference in &cause.differences {
-            writeln!(out, "  {}", printable(difference, 1000))?;
+        // An older gateway sends only the texts.
+        for (at, text) in cause.differences.iter().enumerate() {
+            let measured = cause.lines.get(at).filter(|line| ![LineKind::Deploy, LineKind::Rate].contains(&line.kind));
+            let share = measured.map(|line| format!("{:.0} %", 100.0 * line.share)).unwrap_or_default();
+            writeln!(out, "  {share:>5}  {}", printable(text, 1000))?;
         }
 
         let kind = if cause.symptom == Symptom::Errors { "failed" } else { "slow" };
         let noun = if cause.wait_ms.is_some() { "message".to_owned() } else { format!("{kind} request") };
         let hit = if requests > 0 { format!("about {}; ", counted(requests, &noun)) } else { String::new() };
         let shown = if traces > 0 {
-            format!("{traces} of {examined} {kind} traces show it")
+            format!("{traces} of {examined} {kind} traces show the first line")
         } else {
             format!("{examined} {kind} traces were examined")
         };

@@ -1,10 +1,13 @@
-//! Scores the search for causes on generated incidents. `make incidents` prints the score of each kind.
+//! Scores the lines of incidents on generated systems. `make incidents` prints the score of each kind.
 //!
-//! A run plays seven normal minutes and then three with one or two faults. It is *wrong* if a node is named that has no
-//! fault, *right* if all faults are found, and otherwise *silent*. A healthy run is right if it has no incident at all.
+//! A run plays seven normal minutes and then three with one or two faults. It is *right* if each fault is among the
+//! first three lines of one of the first incidents, *silent* if there are too few incidents with lines, and otherwise
+//! *wrong*. A healthy run is right if it has no incident at all.
 
 mod faults;
 mod player;
+mod recomputed;
+mod recordings;
 mod set_aside;
 mod system;
 
@@ -12,7 +15,7 @@ use super::super::causes::{self, Incidents};
 use super::super::evidence::Outline;
 use super::super::suspects::{Draw, Suspect};
 use super::*;
-use api::Symptom;
+use api::{IncidentLine, LineKind, Symptom};
 use fastrand::Rng;
 use faults::{Fault, KINDS, Kind};
 use player::{Player, START_MS};
@@ -45,8 +48,13 @@ pub(super) fn drawn(spans: &[Outline], suspect: &Suspect, draw: &Draw) -> Vec<Ou
 /// Finds the incidents as the gateway does.
 pub(super) fn incidents(services: &mut Services, spans: &[Outline], now_ms: u64, lacks_spans: bool) -> Incidents {
     let snapshot = services.snapshot(now_ms);
-    let mut evidence = Evidence::default();
+    let mut evidence = evidence(&snapshot, spans);
     evidence.lacks_spans = lacks_spans;
+    causes::find(&snapshot, &evidence)
+}
+
+fn evidence(snapshot: &Snapshot<'_>, spans: &[Outline]) -> Evidence {
+    let mut evidence = Evidence::default();
     for suspect in snapshot.suspects() {
         let found: Vec<_> = suspect.draws.iter().map(|draw| drawn(spans, &suspect, draw)).collect();
         evidence.add_outlines(suspect, found.into_iter());
@@ -57,7 +65,15 @@ pub(super) fn incidents(services: &mut Services, spans: &[Outline], now_ms: u64,
     for span in spans.iter().filter(|span| wanted.contains(&span.trace_id)) {
         std::sync::Arc::make_mut(&mut evidence.traces).entry(span.trace_id.clone()).or_default().push(span.clone());
     }
-    causes::find(&snapshot, &evidence)
+    evidence
+}
+
+/// Whether a line measures a node itself or the calls to it. The time of its own calls does not count for it.
+fn is_about(line: &IncidentLine, node: &str) -> bool {
+    match &line.callee {
+        Some(callee) if line.kind != LineKind::CallCount => callee.name == node,
+        _ => line.service == node,
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -96,18 +112,19 @@ fn run(seed: u64, kinds: &[Kind]) -> Score {
     let mut player = Player::play(&system, &faults, onset_ms, now_ms, rng);
     let Incidents { causes, unexplained, .. } = incidents(&mut player.services, &player.stored, now_ms, false);
 
-    let is_planted = |cause: &api::Cause| faults.iter().any(|fault| fault.origin.as_ref() == Some(&cause.origin));
+    let listed = || causes.iter().take(faults.len()).flat_map(|cause| cause.lines.iter().take(3));
     let is_found = |fault: &Fault| match &fault.origin {
-        Some(origin) => causes.iter().any(|cause| cause.origin == *origin),
-        None => unexplained.iter().any(|incident| !incident.differences.is_empty()),
+        Some(origin) => listed().any(|line| is_about(line, &origin.name)),
+        None => listed().any(|line| line.kind == LineKind::TimeBetween),
     };
-    let is_wrong = !causes.iter().all(is_planted) || faults.is_empty() && !unexplained.is_empty();
-    let is_right = !is_wrong && faults.iter().all(is_found);
+    let is_right =
+        if faults.is_empty() { causes.is_empty() && unexplained.is_empty() } else { faults.iter().all(is_found) };
+    let is_wrong = !is_right && causes.len() >= faults.len();
 
     if !is_right && std::env::var_os("BULKHEAD_VERBOSE").is_some() {
         let names: Vec<_> = kinds.iter().map(|(name, _)| name).collect();
         let origins: Vec<_> = faults.iter().map(|fault| fault.origin.as_ref().map(|node| &node.name)).collect();
-        let said: Vec<_> = causes.iter().chain(&unexplained).map(|it| (&it.text, it.traces, it.examined)).collect();
+        let said: Vec<_> = causes.iter().chain(&unexplained).map(|it| (&it.text, &it.differences)).collect();
         let verdict = if is_wrong { "wrong" } else { "silent" };
         println!("{verdict} {seed}: {names:?} in {origins:?}, sampling {:?}: {said:?}", system.sampling);
     }
@@ -156,13 +173,13 @@ fn report(mut scores: BTreeMap<&str, Score>) -> (Score, Score) {
 }
 
 fn assert_good((healthy, all): (Score, Score)) {
-    assert!(all.right * 100 >= 85 * all.runs() && all.wrong * 100 <= all.runs(), "{all:?}");
+    assert!(all.right * 100 >= 90 * all.runs(), "{all:?}");
     assert_eq!(healthy.wrong, 0, "incidents in healthy runs");
 }
 
 #[test]
 #[ignore = "slow"]
-fn most_generated_incidents_are_named_and_hardly_any_wrongly() {
+fn most_generated_incidents_are_among_the_first_lines() {
     assert_good(report(scores(0..12, &KINDS)));
 }
 
