@@ -150,9 +150,9 @@ fn strs(words: &[String]) -> Vec<&str> {
     words.iter().map(String::as_str).collect()
 }
 
-fn assert_locked_in(probe: &Running, status: &Status) {
-    assert_eq!(probe.capabilities("CapEff"), SYS_PTRACE);
-    assert_eq!(probe.capabilities("CapPrm"), SYS_PTRACE);
+fn assert_locked_in(probe: &Running, status: &Status, kept: u64) {
+    assert_eq!(probe.capabilities("CapEff"), kept);
+    assert_eq!(probe.capabilities("CapPrm"), kept);
     assert_eq!(probe.capabilities("CapInh"), 0);
     assert_eq!(probe.capabilities("CapAmb"), 0);
     assert_eq!(probe.proc_status_field("NoNewPrivs"), "1");
@@ -165,13 +165,13 @@ fn assert_locked_in(probe: &Running, status: &Status) {
         let text = std::fs::read_to_string(task.path().join("status")).expect("read the file");
         assert!(text.contains("Seccomp:\t2"), "every thread should have the seccomp filter: {text}");
         assert!(
-            text.contains(&format!("CapEff:\t{SYS_PTRACE:016x}")),
-            "every thread should have only SYS_PTRACE: {text}"
+            text.contains(&format!("CapEff:\t{kept:016x}")),
+            "every thread should have only the kept capabilities: {text}"
         );
     }
     // The probe's status matches what the kernel reports.
     assert_eq!((status.uid, status.gid, status.groups.as_slice()), (USER, 0, &[0][..]));
-    assert_eq!(status.caps.effective, SYS_PTRACE);
+    assert_eq!(status.caps.effective, kept);
     assert_eq!(status.caps.bounding, probe.capabilities("CapBnd"));
     assert!(status.no_new_privs);
     assert_eq!(status.seccomp, 2);
@@ -202,7 +202,7 @@ fn with_ambient_capabilities_it_keeps_sys_ptrace_only_and_proves_it() {
     let (hello, status) = probe.connect_and_read_hello();
     assert_eq!(hello.version, ipc::VERSION);
     assert_ne!(hello.start, [0; 16]);
-    assert_locked_in(&probe, &status);
+    assert_locked_in(&probe, &status, SYS_PTRACE);
     let (code, took) = probe.end();
     assert_eq!(code, Some(0));
     assert!(took < Duration::from_secs(5), "{took:?}");
@@ -232,7 +232,7 @@ fn started_as_user_0_it_becomes_another_user_and_empties_the_bounding_set() {
     let probe =
         test_dir.start(&["setpriv", &format!("--bounding-set={caps}"), "--inh-caps=-all"], &["--peer-uid", "0"]);
     let (_, status) = probe.connect_and_read_hello();
-    assert_locked_in(&probe, &status);
+    assert_locked_in(&probe, &status, SYS_PTRACE);
     assert_eq!(status.caps.bounding, 0);
     assert_eq!(probe.end().0, Some(0));
 }
@@ -335,7 +335,7 @@ fn a_share_that_hangs_does_not_keep_the_probe_from_exiting() {
         &["--no-cpu", "--peer-uid", "0", "--files", &format!("far={}/*", path.display())],
     );
     testkit::eventually("the file is read", Duration::from_secs(30), || probe.connect_and_read_hello().1.log.read == 4);
-    assert_locked_in(&probe, &probe.connect_and_read_hello().1);
+    assert_locked_in(&probe, &probe.connect_and_read_hello().1, 0);
     share.hang();
     let (code, took) = probe.end();
     assert!(code == Some(0) && took < Duration::from_secs(4), "{code:?} after {took:?}");

@@ -351,8 +351,15 @@ async fn a_released_copy_is_not_shown() {
 async fn a_page_of_long_lines_is_limited_by_its_size() {
     let node = Node::retaining();
     node.store(&frame(T0, "shop", (0..200).map(|index| record(T0 + index, 9, &"x".repeat(30_000))).collect()));
-    let part = node.searcher.search(node.storage.clone(), lines(LogFilter::default())).await.unwrap();
-    let page = part.into_page(Order::Newest);
+    let mut request = lines(LogFilter::default());
+    // On a busy machine, a page can reach its time limit while it is still empty.
+    let page = loop {
+        let page = node.searcher.search(node.storage.clone(), request.clone()).await.unwrap().into_page(Order::Newest);
+        if !page.records.is_empty() || !page.searched.has_more {
+            break page;
+        }
+        request.paging.cursor = page.next.parse().unwrap();
+    };
     assert!((60..70).contains(&page.records.len()) && page.searched.has_more, "{}", page.records.len());
 }
 
