@@ -179,6 +179,8 @@ pub(super) struct Walker {
     /// The frame after the last one that the assembler has seen.
     next_seq: u64,
     senders: Senders,
+    /// The last decoded sender and its hash. It may be too large for `senders`, and its scopes must still share it.
+    latest: Option<(u64, Arc<Sender>)>,
     /// Whether the visitors read only the service, the pod and the instance of a sender. The scopes of a resource then
     /// share one sender, which has no labels.
     reads_only_names: bool,
@@ -190,7 +192,14 @@ type Senders = Generations<Arc<Sender>>;
 impl Walker {
     pub(super) fn new(labels: Arc<FileLabels>) -> Walker {
         let assembler = LineAssembler::new(SEARCHED_BYTES_MAX, OPEN_LINES_BYTES_MAX);
-        Walker { labels, assembler, next_seq: 0, senders: Senders::new(SENDERS_BYTES_MAX), reads_only_names: false }
+        Walker {
+            labels,
+            assembler,
+            next_seq: 0,
+            senders: Senders::new(SENDERS_BYTES_MAX),
+            latest: None,
+            reads_only_names: false,
+        }
     }
 
     /// Returns a walker whose senders are so small that it can remember those of thousands of pods.
@@ -201,6 +210,7 @@ impl Walker {
     pub(super) fn set_labels(&mut self, labels: Arc<FileLabels>) {
         self.labels = labels;
         self.senders.clear();
+        self.latest = None;
     }
 
     pub(super) fn assembler(&self) -> &LineAssembler {
@@ -317,7 +327,7 @@ impl Walker {
                 // An attribute of the scope can name the pod too.
                 let is_shared = self.reads_only_names && !has_attributes(scope);
                 let Header { hash, bytes, .. } = if is_shared { of_resource } else { of_scope };
-                let sender = match self.senders.get(hash) {
+                let sender = match self.known(hash) {
                     Some(known) => known,
                     None => self.remember(
                         hash,
@@ -341,6 +351,13 @@ impl Walker {
         Ok(())
     }
 
+    fn known(&mut self, hash: u64) -> Option<Arc<Sender>> {
+        match &self.latest {
+            Some((latest, sender)) if *latest == hash => Some(sender.clone()),
+            _ => self.senders.get(hash),
+        }
+    }
+
     /// `bytes` is the encoded size of the sender's resource and scope.
     fn remember(&mut self, hash: u64, mut bytes: usize, mut sender: Sender) -> Arc<Sender> {
         if self.reads_only_names
@@ -355,6 +372,7 @@ impl Walker {
         }
         let sender = Arc::new(sender);
         self.senders.insert(hash, sender.clone(), bytes.max(SENDER_BYTES_MIN));
+        self.latest = Some((hash, sender.clone()));
         sender
     }
 }

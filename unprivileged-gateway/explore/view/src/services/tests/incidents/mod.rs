@@ -76,6 +76,19 @@ fn is_about(line: &IncidentLine, node: &str) -> bool {
     }
 }
 
+/// Whether a line counts the calls that a fault keeps from arriving. No span shows on which side they are lost.
+fn shows_lost_calls(line: &IncidentLine, fault: &Fault) -> bool {
+    let name = |index: usize| player::node_of(system::Target::Service(index, 0));
+    fault.effects.iter().filter(|(_, effect)| effect.is_down).any(|(site, _)| {
+        let (caller, callee) = match site {
+            faults::Site::Step(edge) => (edge.caller, player::node_of(edge.target)),
+            faults::Site::Between(caller, callee) => (*caller, name(*callee)),
+            _ => return false,
+        };
+        line.kind == LineKind::FailedCalls && line.service == name(caller).name && line.callee == Some(callee)
+    })
+}
+
 #[derive(Clone, Copy, Debug, Default)]
 struct Score {
     right: u64,
@@ -114,6 +127,7 @@ fn run(seed: u64, kinds: &[Kind]) -> Score {
 
     let listed = || causes.iter().take(faults.len()).flat_map(|cause| cause.lines.iter().take(3));
     let is_found = |fault: &Fault| match &fault.origin {
+        _ if listed().any(|line| shows_lost_calls(line, fault)) => true,
         Some(origin) => listed().any(|line| is_about(line, &origin.name)),
         None => listed().any(|line| line.kind == LineKind::TimeBetween),
     };
