@@ -11,7 +11,7 @@ cd "$ROOT" || exit 1
 STEPS=(scenarios chart flake crates web-ui endurance compatibility rules destinations confirmations operator_input
     safeguards stacks)
 # `--ignored` would also select these, which `make simulate` and `make incidents` run.
-LONG_TESTS=(of_5000_tenants_1000_fail a_thousand_incidents the_kinds_that_were_set_aside)
+LONG_TESTS=(of_5000_tenants_1000_fail a_thousand_incidents the_kinds_that_were_set_aside recordings::)
 
 scenarios() {
     need_tools_of_slow_tests

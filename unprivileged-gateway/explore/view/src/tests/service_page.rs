@@ -227,5 +227,6 @@ fn the_map_has_databases_and_queues_and_names_a_callee_that_is_down() {
     assert_eq!((&calls[..], map.nodes.len()), (&expected[..], 5));
     assert!(map.calls.iter().all(|call| system.found(&call.service, &call.search) == 420));
     assert!(map.calls.iter().all(|call| (call.figures.requests_per_s - 1.0).abs() < 0.04), "{:?}", map.calls);
-    assert!(map.causes.is_empty(), "without traces there should be no cause");
+    let incidents = Vec::from_iter(map.causes.iter().map(|cause| (&*cause.origin.name, cause.examined)));
+    assert_eq!(incidents, [("billing", 0)], "without traces, only the marked call should be an incident");
 }
