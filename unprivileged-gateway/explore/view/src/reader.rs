@@ -33,7 +33,7 @@ use wal::{DestinationId, Frame, Log, MergedItem, MergedReader, SkipReason};
 const EXPIRE_EVERY: Duration = Duration::from_secs(5);
 /// A reader that has caught up waits at least this long, so that it wakes once for many small commits.
 const BATCH_DELAY_MIN: Duration = Duration::from_millis(10);
-/// It waits this long if few bytes arrive, and nobody queries the view.
+/// A reader that has caught up waits this long if few bytes arrive, and nobody queries the view.
 const BATCH_DELAY_MAX: Duration = Duration::from_millis(250);
 
 /// Makes the readers, at startup and again after a failure.

@@ -201,7 +201,7 @@ def ruled(feed: str, holder: str) -> Part:
 
 
 def scrape(targets: list[Record], id: str) -> list[Record]:
-    """prometheus/scrape/scrape.go, for the page of `Backend` and for one series of the host."""
+    """Models prometheus/scrape/scrape.go for the page of `Backend` and for one series of the host."""
     memory = int(Path("/proc/meminfo").read_text().split()[1]) * 1024
     about = {"up": 1, "scrape_samples_scraped": 2, "scrape_samples_post_metric_relabeling": 2}
     about |= {"scrape_duration_seconds": 0, "scrape_series_added": 0}
