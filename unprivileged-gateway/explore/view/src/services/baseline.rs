@@ -27,7 +27,7 @@ pub(super) const BEGINS_ABOVE: f64 = 2.0;
 /// A lower multiple ends it, so that the mark does not flicker.
 const ENDS_BELOW: f64 = 1.5;
 /// A smaller increase of the p95 is no slowdown, because short durations double with any load on the machine.
-const INCREASE_MS_MIN: f64 = 5.0;
+pub(super) const INCREASE_MS_MIN: f64 = 5.0;
 /// Fewer slow requests are no slowdown, because the p95 of a few requests is their maximum.
 const SLOW_REQUESTS_MIN: u64 = 3;
 /// Fewer failures after a normal minute are part of the baseline, since a service may always have a few.

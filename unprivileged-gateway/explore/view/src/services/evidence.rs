@@ -131,6 +131,8 @@ impl Outline {
 pub(super) struct Requests {
     pub(super) bad: Vec<Outline>,
     pub(super) normal: Vec<Outline>,
+    /// Whether the search for them has not finished yet.
+    pub(super) are_pending: bool,
 }
 
 /// The requests of each suspect, and the spans of their traces. The default has none.
@@ -179,7 +181,8 @@ impl Evidence {
     pub fn reused_for(mut self, suspects: Vec<Suspect>) -> Evidence {
         let mut known: BTreeMap<String, Requests> = self.requests.drain(..).map(|it| (it.0.key(), it.1)).collect();
         for suspect in suspects {
-            let requests = known.remove(&suspect.key()).unwrap_or_default();
+            let requests =
+                known.remove(&suspect.key()).unwrap_or(Requests { are_pending: true, ..Requests::default() });
             self.requests.push((suspect, requests));
         }
         self
@@ -188,7 +191,7 @@ impl Evidence {
     /// Returns the searches for the traces of all requests. Each has traces of about the same time.
     pub fn wanted_traces(&self) -> Vec<WantedTraces> {
         let mut ranges: BTreeMap<&str, (u64, u64)> = BTreeMap::new();
-        for (suspect, Requests { bad, normal }) in &self.requests {
+        for (suspect, Requests { bad, normal, .. }) in &self.requests {
             for request in bad.iter().chain(normal) {
                 // The clocks of the services may differ.
                 let before_ms = if suspect.queue.is_some() { WAIT_MS_MAX } else { SETTLED_MS };

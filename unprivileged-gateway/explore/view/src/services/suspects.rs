@@ -236,7 +236,9 @@ impl Snapshot<'_> {
         let last = published.len() - 1;
         let first = (clock.periods.number(clock.now_ms) + 1).saturating_sub(last as u64 + 1);
         let is_live = clock.periods.is_live() && clock.periods.minutes.is_none();
-        let ends = if is_live { last } else { (clock.first_covered().saturating_sub(first) as usize).min(last) }..=last;
+        let first_covered = clock.first_covered().saturating_sub(first) as usize;
+        let earliest_end = if is_live { last } else { first_covered.min(last) };
+        let ends = earliest_end..=last;
         let backlog = |(from, to): (usize, usize)| {
             let all: f64 = published[from..=to].iter().sum();
             let missing = all - consumed[from..=to].iter().sum::<u64>() as f64;

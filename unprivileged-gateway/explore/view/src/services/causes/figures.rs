@@ -3,7 +3,7 @@
 //! Invariant: only the marks of a suspect's own time are read.
 
 use super::super::Snapshot;
-use super::super::baseline::BEGINS_ABOVE;
+use super::super::baseline::{BEGINS_ABOVE, INCREASE_MS_MIN};
 use super::super::marks::Mark;
 use super::super::service::Readings;
 use super::super::suspects::Suspect;
@@ -58,6 +58,11 @@ pub(super) fn marked_call(
 ) -> Option<IncidentLine> {
     let service = snapshot.service(service)?;
     let mark = mark(calls(service, callee)?.1, suspect, symptom)?;
+    // A few stray delays can mark a fast call without making it noticeably slower.
+    if symptom == Symptom::Delay && mark.mean < mark.usual_mean.unwrap_or(0.0) + INCREASE_MS_MIN {
+        return None;
+    }
+
     let mut line = IncidentLine {
         kind: if symptom == Symptom::Errors { LineKind::FailedCalls } else { LineKind::CallTime },
         service: service.name.to_owned(),

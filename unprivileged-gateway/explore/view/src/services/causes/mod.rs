@@ -60,8 +60,11 @@ impl Examined<'_> {
 pub(super) fn find(snapshot: &Snapshot<'_>, evidence: &Evidence) -> Incidents {
     let (mut found, time_searches) = of_requests(snapshot, evidence);
     for suspect in snapshot.marked_calls() {
-        if !found.iter().any(|(known, _)| covers(known, &suspect)) {
-            found.extend(describe::of_call(snapshot, &suspect).map(|cause| (cause, suspect.excess)));
+        if found.iter().any(|(known, _)| covers(known, &suspect)) || awaits_traces(evidence, &suspect) {
+            continue;
+        }
+        if let Some(cause) = describe::of_call(snapshot, &suspect) {
+            found.push((cause, suspect.excess));
         }
     }
 
@@ -119,6 +122,15 @@ fn covers(incident: &Cause, call: &Suspect) -> bool {
         incident.lines.iter().any(|line| line.callee.as_ref() == Some(callee) || line.service == callee.name);
     (is_listed || incident.affected.contains(&callee.name))
         && call.overlaps(incident.since_ms.unwrap_or(0), incident.until_ms.unwrap_or(u64::MAX))
+}
+
+/// Whether the caller has an incident whose traces are still being read. Only they show whether the callee has changed,
+/// or gets other calls than before.
+fn awaits_traces(evidence: &Evidence, call: &Suspect) -> bool {
+    evidence.requests.iter().any(|(suspect, requests)| {
+        let is_of_caller = suspect.service == call.service && suspect.overlaps(call.since_ms, call.until_ms);
+        requests.are_pending && suspect.is_large() && is_of_caller
+    })
 }
 
 /// Returns `None` if the suspect is no incident.

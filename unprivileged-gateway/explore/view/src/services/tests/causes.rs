@@ -285,6 +285,22 @@ fn a_marked_call_is_an_incident_although_no_route_is_marked() {
 }
 
 #[test]
+fn a_callee_is_not_named_while_the_traces_of_its_caller_are_being_read() {
+    let mut world = World::default();
+    world.play(0..300, &[step("web", [step("db:shop", [])])]);
+    world.play(300..420, &[step("web", [step("db:shop", []).slow(400)])]);
+
+    let snapshot = world.services.snapshot(419_999);
+    let pending = super::super::causes::find(&snapshot, &Evidence::default().reused_for(snapshot.suspects()));
+    assert!(pending.causes.is_empty());
+    assert_eq!(pending.unexplained[0].text, "web is slower");
+
+    // If no trace is stored, the figures of the call are all that is known.
+    world.spans.clear();
+    assert_eq!(world.causes(419_999)[0].origin.name, "shop");
+}
+
+#[test]
 fn incidents_that_follow_each_other_keep_their_own_lines() {
     let databases = ["db:a", "db:b", "db:c"];
     let request = |slow: &str| {

@@ -118,7 +118,12 @@ pub(super) fn print_incidents(causes: &[Cause], unexplained: &[Cause], out: &mut
         }
 
         let kind = if cause.symptom == Symptom::Errors { "failed" } else { "slow" };
-        let noun = if cause.wait_ms.is_some() { "message".to_owned() } else { format!("{kind} request") };
+        let is_marked_call = examined == 0 && cause.lines.first().is_some_and(|line| line.callee.is_some());
+        let noun = match cause.wait_ms {
+            Some(_) => "message".to_owned(),
+            None if is_marked_call => format!("{kind} call"),
+            None => format!("{kind} request"),
+        };
         let hit = if requests > 0 { format!("about {}; ", counted(requests, &noun)) } else { String::new() };
         let shown = if traces > 0 {
             format!("{traces} of {examined} {kind} traces show the first line")

@@ -100,7 +100,7 @@ fn each_figure_follows_from_the_spans() {
             assert!(cause.lines.is_sorted_by(|a, b| a.share >= b.share), "{cause:?}");
             let lines: Vec<_> =
                 cause.lines.iter().filter(|line| line.example.is_some() && !line.route.is_empty()).collect();
-            let has_all = |Requests { bad, normal }: &Requests| {
+            let has_all = |Requests { bad, normal, .. }: &Requests| {
                 let spans = Spans(&evidence);
                 lines.iter().all(|it| {
                     let (value, normal) = (spans.figure(it, bad), spans.figure(it, normal));
