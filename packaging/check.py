@@ -74,7 +74,7 @@ def dockerfile():
     check(f"FROM rust:{rust}-trixie AS" in text, f"the Dockerfile does not build with Rust {rust} on Debian 13")
 
     stages = {name: body for name, body in re.findall(r"^FROM \S+ AS (\S+)\n(.*?)(?=^FROM |\Z)", text, re.M | re.S)}
-    for name in ["gateway", "probe"]:
+    for name in ["gateway", "probe", "loadgen"]:
         body = stages.get(name, "")
         program = f"/usr/bin/{name}"
         check(not re.search(r"^RUN ", body, re.M), f"the image {name} runs a command, but its base has no shell")

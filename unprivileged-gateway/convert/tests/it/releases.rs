@@ -185,4 +185,16 @@ spec: { selector: { app: a }, ports: [ { name: in, port: 80, targetPort: grpc } 
     check(&old.replace("storage.path", "config.format"), &[], &["flags are not converted"]);
     check(&old.replace("nodeSelector", "hostAliases"), &[], &["`hostAliases` is not converted"]);
     assert!(!check(&config, &["receive:"], &[]).contains("replicas"));
+    check(&old.replace("--storage.path=/tmp", "--config=a, --config=b"), &[], &["flags are not converted"]);
+
+    // It is unknown which of two workloads the values should replace.
+    assert!(!check(&format!("{old}{objects}"), &["receive:"], &[]).contains("replicas"));
+
+    let monitoring = "
+---
+apiVersion: v1
+kind: Service
+metadata: { name: otel-metrics }
+spec: { selector: { app: a }, ports: [ { port: 12345 } ] }";
+    check(&format!("{config}{monitoring}{objects}"), &wanted, &[]);
 }

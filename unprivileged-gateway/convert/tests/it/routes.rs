@@ -44,6 +44,23 @@ fn a_destination_gets_only_the_sources_that_led_to_it() {
 }
 
 #[test]
+fn jobs_with_an_unknown_name_are_routed_by_a_label_that_is_removed_first() {
+    let pair = |name: &str, more: &str| {
+        format!(
+            "prometheus.scrape \"{name}\" {{\ntargets = [{{ __address__ = \"t:1\" }}]\nhonor_labels = true\n{more}\n\
+             forward_to = [prometheus.remote_write.{name}.receiver]\n}}\n\
+             prometheus.remote_write \"{name}\" {{\nendpoint {{\nurl = \"http://{name}\"\n\
+             write_relabel_config {{\naction = \"labelmap\"\nregex = \"(.*)_source\"\n}}\n}}\n}}\n"
+        )
+    };
+    check(&(pair("a", "") + &pair("b", "")), &["write_relabel: - action: labeldrop", "action: labelmap"], &[]);
+
+    // One more label could make the scrapes of a job exceed its limit.
+    let limited = pair("a", "label_limit = 5") + &pair("b", "");
+    check(&limited, &[], &["also go to `send.remote_write.a`", "also go to `send.remote_write.b`"]);
+}
+
+#[test]
 fn scrape_jobs_are_routed_by_their_job() {
     let pair = |name: &str, targets: &str| {
         format!(

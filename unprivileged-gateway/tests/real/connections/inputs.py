@@ -24,7 +24,13 @@ Values = Mapping[str, str]
 # Records carry this time, which differs from the time at which they are read.
 PAST = (int(time.time()) - 120) * SECOND
 STAMP = time.strftime("%Y-%m-%dT%H:%M:%S.000000000Z", time.gmtime(PAST // SECOND))
-LINES = ("area1=till area2=door order=7 pin=12 paid", "noise1", "noise2", "area1=lab area2=lab tried", "für 倉庫")
+LINES = (
+    "area1=till area2=door order=7 pin=12 paid",
+    "noise1",
+    "noise2",
+    "area1=lab area2=lab level=warn tried",
+    "für 倉庫",
+)
 CONTAINERS = {"cart": "ab" * 32, "vault": "cd" * 32}
 
 

@@ -20,19 +20,21 @@ META = "__meta_kubernetes_"
 TENANT = {"X-Scope-OrgID": "shop"}
 EVERY = {"scrape_interval": "2s", "scrape_timeout": "2s"}
 
+LEVEL = Reported("`detected_level`", "metadata/detected_level")
 REPORTED: dict[str, list[Reported]] = {
-    "pods": [Reported("also get the name of their node as structured metadata", "metadata/k8s_node_name")],
-    "api": [Reported("also get `filename` and the name of their node", "metadata/(filename|k8s_node_name)")],
-    "files": [Reported("its lines get further labels: `hostname`", "hostname")],
+    "pods": [Reported("also get the name of their node as structured metadata", "metadata/k8s_node_name"), LEVEL],
+    "api": [
+        Reported("also get `filename` and the name of their node", "metadata/(filename|k8s_node_name)"),
+        Reported("no longer ends with a line break", "@padding"),
+        LEVEL,
+    ],
+    "files": [Reported("its lines get further labels: `hostname`", "hostname"), LEVEL],
     "events": [
         Reported('events about nodes get `namespace="default"`', "namespace", "kind=Node"),
-        Reported("`detected_level`", "metadata/detected_level"),
+        LEVEL,
         Reported("no space at the end", "@padding"),
     ],
-    "journal": [
-        Reported("these built-in labels: `unit`, `hostname`, `level`", "unit|hostname|level"),
-        Reported("`detected_level`", "metadata/detected_level"),
-    ],
+    "journal": [Reported("these built-in labels: `unit`, `hostname`, `level`", "unit|hostname|level"), LEVEL],
     "syslog": [
         Reported("the fields of a message's header also arrive", "metadata/(app_name|facility|proc_id|severity)"),
         Reported("`detected_level` and `sender_address`", "metadata/(detected_level|sender_address)"),
@@ -40,8 +42,9 @@ REPORTED: dict[str, list[Reported]] = {
     "docker": [
         Reported("these built-in labels: `hostname`, `stream`", "hostname|stream"),
         Reported("`container_id` and `filename`", "metadata/(container_id|filename)"),
+        LEVEL,
     ],
-    "entries": [Reported("`detected_level`", "metadata/detected_level")],
+    "entries": [LEVEL],
     "servicemonitors": [Reported("PodMonitors are now scraped too", ".*", '"job": "shop/watch"')],
     "self": [Reported('its series have `job="bulkhead"`', r"job\d?")],
 }
@@ -119,11 +122,11 @@ def read_files(targets: list[Record], id: str) -> list[Record]:
 
 
 def read_api(targets: list[Record], id: str) -> list[Record]:
-    """loki/source/kubernetes/kubetail/target.go and tailer.go"""
+    """loki/source/kubernetes/kubetail/target.go and tailer.go. `@padding` stands for the break that ends each line."""
     named = [
         {"job": id, "instance": f"{one[META + 'namespace']}/{one[META + 'pod_name']}:main"} | one for one in targets
     ]
-    return lines(named, PAST)
+    return [record | {"@padding": "\n"} for record in lines(named, PAST)]
 
 
 def read_events(_: list[Record], id: str) -> list[Record]:

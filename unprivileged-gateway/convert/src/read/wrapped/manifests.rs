@@ -11,6 +11,7 @@ use super::{Program, Search};
 use crate::conversion::as_text;
 use crate::source::Position;
 use crate::value::{Body, Node, Setting, Value};
+use std::cmp::Reverse;
 
 /// The paths in a workload, in its container and in its Service, each with its path in Alloy's values.
 const OF_WORKLOAD: [(&str, &str); 3] = [
@@ -47,6 +48,9 @@ const OWN_FLAGS: [&str; 7] = [
     "cluster.",
 ];
 
+/// The default ports on which the Collector, Alloy and Promtail serve their own metrics.
+const MONITORING_PORTS: [&str; 3] = ["8888", "12345", "3101"];
+
 /// An object that holds no configuration.
 pub(crate) struct Manifest {
     pub(super) at: Position,
@@ -67,7 +71,9 @@ impl Search<'_> {
             // Several workloads, such as those of different namespaces, stay in the report as not converted.
             let mut workloads = self.manifests.iter().filter_map(|object| Workload::that_mounts(object, name));
             let (Some(workload), None) = (workloads.next(), workloads.next()) else { continue };
-            let service = self.manifests.iter().find(|object| workload.is_selected_by(&object.body));
+            // Of several Services, senders use the one with the most ports for data. The report lists the others.
+            let services = self.manifests.iter().filter(|object| workload.is_selected_by(&object.body));
+            let service = services.min_by_key(|service| Reverse(count_data_ports(&service.body)));
             found.values = Some(workload.values(service));
             self.notes
                 .retain(|note| note.at != workload.object.at && Some(note.at) != service.map(|service| service.at));
@@ -188,6 +194,11 @@ impl<'a> Workload<'a> {
         }
         port
     }
+}
+
+fn count_data_ports(service: &Body) -> usize {
+    let numbers = items(service, "spec/ports").filter_map(|port| as_text(&port.peek("port")?.value));
+    numbers.filter(|number| !MONITORING_PORTS.contains(&number.opening())).count()
 }
 
 /// Returns the containers of a pod, except for one that only reloads the configuration.
