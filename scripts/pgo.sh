@@ -18,7 +18,8 @@ host=$(rustc -vV | sed -n 's/^host: //p')
 llvm=$(rustc -vV | sed -n 's/^LLVM version: \([0-9]*\).*/\1/p')
 work=$CARGO_TARGET_DIR/pgo
 profile=${PGO_PROFILE:-$work/gateway.profdata}
-LANES=saturation,50k,10k,traces,gzip,zstd,records,syslog,push,where,ottl,spans,scrape,hop,search
+LANES=saturation,50k,10k,pods,pods-small,pods-json,pods-spans,traces,gzip,zstd
+LANES+=,records,syslog,push,where,ottl,spans,scrape,hop,search
 
 # with_flags FLAG... -- COMMAND...: runs a command with these compiler flags added to the caller's.
 with_flags() {

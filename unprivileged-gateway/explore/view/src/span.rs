@@ -72,8 +72,10 @@ impl<'a> SpanHead<'a> {
     pub(super) fn read(encoded: &'a [u8]) -> Result<SpanHead<'a>, WireError> {
         let mut head = SpanHead { encoded, ..SpanHead::default() };
         let known = |number: u64, names: &[&str]| if number < names.len() as u64 { number as u8 } else { 0 };
-        for field in Fields(encoded) {
+        let mut fields = Fields(encoded);
+        while let Some(field) = fields.next() {
             match field? {
+                (otlp::span::ATTRIBUTES, _) => fields.skip_repeats(otlp::span::ATTRIBUTES),
                 (otlp::span::TRACE_ID, Value::Bytes(id)) => head.trace_id = id.try_into().unwrap_or_default(),
                 (otlp::span::SPAN_ID, Value::Bytes(id)) => head.span_id = id.try_into().unwrap_or_default(),
                 (otlp::span::PARENT_SPAN_ID, Value::Bytes(id)) => head.parent_id = id.try_into().unwrap_or_default(),

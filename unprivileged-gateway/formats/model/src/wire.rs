@@ -138,6 +138,14 @@ fn after_key(message: &[u8], key: u8) -> Option<&[u8]> {
     }
 }
 
+/// Returns the content of a length-delimited field and what follows it, if the message begins with this one-byte key.
+#[inline(always)]
+pub(crate) fn split_field(message: &[u8], key: u8) -> Option<(&[u8], &[u8])> {
+    let mut rest = after_key(message, key)?;
+    let content = bytes(&mut rest).ok()?;
+    Some((content, rest))
+}
+
 /// Returns the content of a length-delimited field numbered 1 to 15, if the message holds nothing else.
 #[inline(always)]
 pub fn only_bytes(message: &[u8], field: u32) -> Option<&[u8]> {
@@ -227,6 +235,15 @@ impl<'a> Fields<'a> {
             }
         };
         Ok((number, value))
+    }
+
+    /// Skips the length-delimited fields with this number, from 1 to 15, that come next. That is faster than reading
+    /// them. It stops before a malformed one.
+    #[inline(always)]
+    pub fn skip_repeats(&mut self, number: u32) {
+        while let Some((_, rest)) = split_field(self.0, len_key(number)) {
+            self.0 = rest;
+        }
     }
 
     /// Returns the fields before the first error. It is faster than `map_while`, whose `next` is not inlined.

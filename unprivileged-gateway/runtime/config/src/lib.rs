@@ -270,7 +270,8 @@ pub struct Storage {
     #[schemars(with = "SizeText")]
     pub max: u64,
     /// The maximum time for which requests are batched into one `fdatasync`, at most 1s. Higher values use less CPU and
-    /// delay responses. The window shrinks to a quarter while senders are blocked on their responses.
+    /// delay responses. The window shrinks to a quarter while senders are blocked on their responses. A single such
+    /// sender does not wait at all.
     #[serde(with = "unit::duration")]
     #[schemars(with = "DurationText")]
     pub commit_window: Duration,

@@ -98,7 +98,10 @@ impl<'a> Span<'a> {
                 (span::KIND, Value::Varint(kind)) => span.kind = Kind::of(kind),
                 (span::START_TIME_UNIX_NANO, Value::Fixed64(at)) => start = at,
                 (span::END_TIME_UNIX_NANO, Value::Fixed64(at)) => end = at,
-                (span::ATTRIBUTES, _) if span.attributes.is_empty() => span.attributes = rest,
+                (span::ATTRIBUTES, _) if span.attributes.is_empty() => {
+                    span.attributes = rest;
+                    fields.skip_repeats(span::ATTRIBUTES);
+                }
                 (span::EVENTS, _) if span.events.is_empty() => span.events = rest,
                 (span::STATUS, Value::Bytes(status)) => {
                     for field in Fields(status) {

@@ -147,6 +147,8 @@ impl Validator {
                     items = 1;
                 } else if levels < 2 || !is_plain(content, inner) {
                     items = self.message(content, inner, levels - 1).inspect_err(|_| *input = start)?;
+                } else if std::ptr::eq(*inner, &KEY_VALUE) && number <= 15 {
+                    skip_plain_attributes(input, wire::len_key(number));
                 }
             }
             (FieldType::Text, LEN) => {
@@ -216,6 +218,16 @@ impl Validator {
     fn record_time(&mut self, time: u64) {
         self.earliest_minus_one = self.earliest_minus_one.min(time.wrapping_sub(1));
         self.latest = self.latest.max(time);
+    }
+}
+
+/// Skips the valid scalar attributes that come next. Attributes follow each other, so this saves most table lookups.
+#[inline(always)]
+fn skip_plain_attributes(input: &mut &[u8], key: u8) {
+    while let Some((attribute, rest)) = wire::split_field(input, key)
+        && is_plain(attribute, &KEY_VALUE)
+    {
+        *input = rest;
     }
 }
 

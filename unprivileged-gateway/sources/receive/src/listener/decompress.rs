@@ -16,6 +16,7 @@ const STEP_FIRST: usize = 64 << 10;
 const STEP_MAX: usize = 512 << 10;
 /// The base-2 logarithm of the maximum zstd window. This allows 16 MiB, the size of the largest request.
 const ZSTD_WINDOW_LOG_MAX: u32 = 24;
+const GZIP_WINDOW_LOG: u8 = 15;
 /// The first bytes of a snappy stream, which distinguish it from a bare block.
 const SNAPPY_STREAM: &[u8] = b"\xff\x06\x00\x00sNaPpY";
 /// The block sizes of lz4 frames for the codes 4 to 7, in bytes. The decoder holds about three blocks.
@@ -118,6 +119,11 @@ pub(crate) async fn inflate(
     if coding == ContentCoding::Snappy && !compressed.starts_with(SNAPPY_STREAM) {
         return snappy_block(compressed, max, memory).await;
     }
+    if coding == ContentCoding::Gzip
+        && let Some(out) = small_gzip(&compressed, max, memory).await?
+    {
+        return Ok(out);
+    }
     if coding == ContentCoding::Zstd
         && let Some(out) = small_zstd(&compressed, max, memory).await?
     {
@@ -147,6 +153,33 @@ pub(crate) async fn inflate(
     drop(decoder);
     memory.shrink_to(out.len() as u64);
     Ok(Bytes::from(out))
+}
+
+/// Decompresses a single gzip member whose declared size fits in one step. In one call, the output is neither moved nor
+/// copied to the decoder's window. Returns `None` for any other input.
+async fn small_gzip(compressed: &[u8], max: usize, memory: &mut RequestMemory) -> Result<Option<Bytes>, RequestError> {
+    let Some(trailer) = compressed.last_chunk() else { return Ok(None) };
+    let length = u32::from_le_bytes(*trailer) as usize;
+    if length > max.min(STEP_MAX) {
+        return Ok(None);
+    }
+
+    let before = memory.held();
+    memory.grow(length as u64).await?;
+    let out = catch_unwind(|| gzip_member(compressed, length)).unwrap_or(None);
+    memory.shrink_to(if out.is_some() { length as u64 } else { before });
+    Ok(out)
+}
+
+/// Returns `None` unless the input is exactly one valid member of at most `length` bytes.
+fn gzip_member(compressed: &[u8], length: usize) -> Option<Bytes> {
+    let mut decoder = flate2::Decompress::new_gzip(GZIP_WINDOW_LOG);
+    let mut out = Vec::with_capacity(length);
+    let status = decoder.decompress_vec(compressed, &mut out, flate2::FlushDecompress::Finish).ok()?;
+    if status != flate2::Status::StreamEnd || decoder.total_in() != compressed.len() as u64 {
+        return None;
+    }
+    Some(out.into())
 }
 
 /// Decompresses a zstd frame whose declared size fits in one step, which needs neither a window nor its own decoder.

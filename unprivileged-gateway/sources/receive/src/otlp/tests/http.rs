@@ -148,7 +148,10 @@ async fn an_unserved_signal_is_not_found() -> Outcome {
 async fn an_unreadable_body_is_400_with_a_status_in_the_senders_encoding() -> Outcome {
     let listeners = open_listeners();
     let whole = logs(5, 50).encode_to_vec();
-    let cases: [(&str, Vec<u8>); 6] = [
+    let mut with_wrong_checksum = gzip(&whole);
+    *with_wrong_checksum.iter_mut().nth_back(4).unwrap() ^= 1;
+    let cases: [(&str, Vec<u8>); 7] = [
+        ("gzip", with_wrong_checksum),
         ("", b"\xff\xff\xff".to_vec()),
         ("", whole[..whole.len() - 3].to_vec()),
         ("gzip", b"not gzip".to_vec()),
