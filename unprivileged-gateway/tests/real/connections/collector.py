@@ -21,6 +21,7 @@ DISPUTED = '"traces/1": "(0548|2c4a|8b20|8fa7|a343|b61c|d3d7|f05a)'
 REPORTED = {
     "receiver.filelog": (
         Reported("no scope and no observed time", "scope/.*|@observed"),
+        Reported("or as its severity in OTLP", "@severity|logs/2", "level=warn"),
         Reported("the time of reading", "@time", "main.log"),
         Reported("`log.file.path` moves to the resource", r"(attribute|resource)/(log\..*|logtag)"),
         Reported("`service.name` and `host.name`", r"resource/(service|host|k8s\.node)\.name"),

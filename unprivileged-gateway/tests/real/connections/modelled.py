@@ -45,6 +45,7 @@ REPORTED: dict[str, list[Reported]] = {
         LEVEL,
     ],
     "entries": [LEVEL],
+    "push": [LEVEL],
     "servicemonitors": [Reported("PodMonitors are now scraped too", ".*", '"job": "shop/watch"')],
     "self": [Reported('its series have `job="bulkhead"`', r"job\d?")],
 }

@@ -71,9 +71,9 @@ pub(super) fn put_all(
         conversion.changed(part, what, "check queries that group by all labels");
     }
     let metadata = match kind {
-        SourceKind::Journal => "`detected_level`",
+        SourceKind::Journal | SourceKind::Push => "`detected_level`",
         SourceKind::Syslog => "`detected_level` and `sender_address`",
-        SourceKind::Docker => "`container_id` and `filename`",
+        SourceKind::Docker => "`detected_level`, `container_id` and `filename`",
         _ => return,
     };
     conversion.changed(part, format!("its records also get the structured metadata {metadata}"), "");
