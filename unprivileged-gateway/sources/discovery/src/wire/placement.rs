@@ -61,10 +61,17 @@ struct Requirement {
 impl Affinity {
     /// Returns the only value that it allows for a label or a field of the node.
     fn required(&self, key: &str) -> Option<Arc<str>> {
-        let term = self.node_affinity.required.node_selector_terms.first()?;
-        let mut all = term.match_fields.iter().chain(&term.match_expressions);
-        let found = all.find(|it| it.key == key && it.operator == "In" && it.values.len() == 1)?;
-        found.values.first().cloned()
+        let mut required = None;
+        // The terms are alternatives, so all of them must demand the same value.
+        for term in &self.node_affinity.required.node_selector_terms {
+            let mut all = term.match_fields.iter().chain(&term.match_expressions);
+            let value = &all.find(|it| it.key == key && it.operator == "In" && it.values.len() == 1)?.values[0];
+            if required.is_some_and(|earlier| earlier != value) {
+                return None;
+            }
+            required = Some(value);
+        }
+        required.cloned()
     }
 }
 
@@ -76,5 +83,23 @@ pub(super) fn placement(tolerations: &[Toleration], selector: &NodeSelector, aff
             .iter()
             .any(|it| !it.key.starts_with("node.kubernetes.io/") && it.effect != "PreferNoSchedule"),
         is_for_windows: selector.os == "windows" || affinity.required("kubernetes.io/os").as_deref() == Some("windows"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn only_a_value_of_all_alternatives_is_required() {
+        let required = |systems: [&str; 2]| {
+            let terms =
+                systems.map(|os| json!({ "matchExpressions": [{ "key": "os", "operator": "In", "values": [os] }] }));
+            let rules = json!({ "requiredDuringSchedulingIgnoredDuringExecution": { "nodeSelectorTerms": terms } });
+            serde_json::from_value::<Affinity>(json!({ "nodeAffinity": rules })).unwrap().required("os")
+        };
+        assert_eq!(required(["windows", "windows"]).as_deref(), Some("windows"));
+        assert_eq!(required(["windows", "linux"]), None);
     }
 }
