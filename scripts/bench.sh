@@ -63,8 +63,8 @@ if [ -z "$lanes" ] || [[ ,$lanes, == *,edge,* ]]; then
 fi
 if [ -z "${BENCH_BIN_DIR:-}" ]; then
     BENCH_BIN_DIR=$CARGO_TARGET_DIR/bench-bin
-    cargo build --locked --release -p privileged-probe -p loadgen -p floor-twin
-    install -D -t "$BENCH_BIN_DIR" "$CARGO_TARGET_DIR"/release/{probe,loadgen,floor-twin,scrape-rate}
+    cargo build --locked --release -p privileged-probe -p loadgen
+    install -D -t "$BENCH_BIN_DIR" "$CARGO_TARGET_DIR"/release/{probe,loadgen}
     PGO_BIN_DIR=$BENCH_BIN_DIR scripts/pgo.sh
     install -t "$BENCH_BIN_DIR" "$CARGO_TARGET_DIR/$(rustc -vV | sed -n 's/^host: //p')/optimised/gateway"
 fi

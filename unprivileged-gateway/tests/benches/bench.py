@@ -46,13 +46,12 @@ from report import OUT, ROOT, identity, machine, markdown
 from scraping import scrapers, scraping
 from stage import EARLIER, SHARED_TMP, SUT_CORE, VARIANTS, Row, Stage, System, collectors
 from testkit.checks import Failed, expect
-from testkit.process import output
 
 # A round is repeated if it exceeds one of these limits.
 DRIFT_MAX = 0.05
 FOREIGN_LOAD_MAX = 0.3
 LANES = [*lanes.LOADS, "kill", "backlog", "pod-logs", "records", "syslog", "push", "where", "spans", "ottl"]
-LANES += ["sampling", "log-metrics", "cores", "stall", "small-disk", "parse", "scrape", "hop", "far", "search"]
+LANES += ["sampling", "log-metrics", "cores", "stall", "small-disk", "scrape", "hop", "far", "search"]
 LANES += ["pages", "edge", *cluster_loads.LOADS, "waiting"]
 
 
@@ -126,7 +125,7 @@ class Bench:
 
     def run(self, lane: str) -> None:
         settings, installed = self.settings, [system for system in self.collectors if system.binary]
-        products = [system for system in installed if system.kind != "twin" and system.name not in VARIANTS]
+        products = [system for system in installed if system.name not in VARIANTS]
         gateway, rounds = products[0], range(1, settings.rounds + 1)
         builds = [system for system in products if system.kind == "ours"]
         in_cluster = [system for system in products if system.name in ("bulkhead", EARLIER, "otelcol")]
@@ -189,9 +188,6 @@ class Bench:
             case "hop":
                 for batch in (1000, 100):
                     self.once(lane, gateway, lanes.hop, batch)
-            case "parse":
-                command = settings.bin_dir / "scrape-rate", 3 if settings.short else 101
-                self.rows.append({"lane": lane, **json.loads(output("taskset", "-c", SUT_CORE, *command))})
             case "scrape":
                 for size, system in product(settings.target_sets, (one for one in self.scrapers if one.binary)):
                     self.once(lane, system, scraping, *size)

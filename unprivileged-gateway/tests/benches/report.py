@@ -151,12 +151,6 @@ PLAIN_TABLES = {
         {"records": "{records:,}", "seconds": "{seconds:.0f}", "multiple of the intake": "{multiple:.0f}"}
         | {"peak MiB": "{VmHWM:.0f}", "ack p99 ms": "{ack_p99_ms:.0f}"},
     ),
-    "parse": (
-        "Parsing a response of node_exporter",
-        {"bytes, series": "{body_bytes:,}, {series}", "MB/s, known series": "{known_mb_s}"}
-        | {"first scrape": "{first_mb_s}", "naive parser": "{twin_mb_s}", "known / naive": "{ratio:.1f}x"}
-        | {"bytes per series": "{bytes_a_series}", "MiB per million series": "{mib_a_million}"},
-    ),
     "hop": (
         "Edge to core over QUIC, from disk to disk",
         {"records per request": "{batch:,}", "CPU-s/M": "{cpu_s_per_m:.3f}", "edge + core": "{edge:.3f} + {core:.3f}"}
@@ -182,7 +176,7 @@ def identity(system: System) -> str:
     if not system.binary:
         return "not measured"
     flag = "-v" if system.kind == "rsyslog" else "--version"
-    version = "" if system.kind == "twin" else run(system.binary, flag).stdout.strip().partition("\n")[0]
+    version = run(system.binary, flag).stdout.strip().partition("\n")[0]
     return f"{version or '-'} sha256 {hashlib.sha256(system.binary.read_bytes()).hexdigest()[:16]}"
 
 

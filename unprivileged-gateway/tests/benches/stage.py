@@ -80,7 +80,6 @@ def collectors(bin_dir: Path) -> list[System]:
     return [
         *(System(name, installed(bin_dir, "gateway"), "ours", "synced") for name in ours),
         System(EARLIER, installed(bin_dir, "BENCH_EARLIER"), "ours", "synced"),
-        System("floor twin", installed(bin_dir, "floor-twin"), "twin", "synced"),
         System("Alloy", installed(bin_dir, "BENCH_ALLOY"), "alloy", "in memory"),
         System("otelcol", installed(bin_dir, "BENCH_OTELCOL"), "otelcol", "in memory"),
         System("otelcol, file queue", installed(bin_dir, "BENCH_OTELCOL"), "otelcol", "synced"),
@@ -172,8 +171,6 @@ class Stage(ExitStack):
                 by_otlp = {"otlp": {"sink": {**otlp, "protocol": "http"}}}
                 send = by_otlp if otlp_compression else {"loki": {"sink": {"url": sink.loki_url}}}
                 return self.start_sut(self.gateway(send=send, **options))
-            case "twin":
-                arguments = ["--grpc", self.grpc, "--sink", sink.loki, "--data", self.data]
             case "alloy":
                 config.write_text(ALLOY_CONFIG % (self.grpc, sink.loki_url))
                 listen = f"--server.http.listen-addr={free_address()}"
