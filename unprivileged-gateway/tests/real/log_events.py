@@ -12,7 +12,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from loggers import IN_ZONE, QUICK, RUNTIMES, Event, Log
-from received_entries import Receiver
+from testkit.backend import Backend
 from stage import Trial, Unavailable, scenario
 from testkit.checks import Failed, expect, wait_for
 from testkit.loki_push import Entry
@@ -23,13 +23,13 @@ ACCEPTED_LEVELS = {"fatal": {"fatal", "critical"}, "crash": {"error", "fatal", "
 ROW = "{:22}{:9}{:>8}{:>9}{:>8}{:>8}{:>8}{:>10}"
 
 
-def entries_of(receiver: Receiver, log: Log, form: str) -> list[Entry]:
+def entries_of(receiver: Backend, log: Log, form: str) -> list[Entry]:
     if form == "pod":
         return receiver.select(lambda labels: labels.get("container") == log.name)
     return receiver.select(lambda labels: "container" not in labels and Path(labels["filename"]).stem == log.name)
 
 
-def has_all_text(receiver: Receiver, logs: list[Log]) -> bool:
+def has_all_text(receiver: Backend, logs: list[Log]) -> bool:
     def words(texts: list[Event] | list[Entry]) -> int:
         return sum(len(one.text.split()) for one in texts)
 
@@ -91,7 +91,7 @@ def loggers(trial: Trial) -> None:
         except Unavailable as reason:
             trial.figures.append(f"SKIP real loggers, {runtime.__name__}: {reason}")
 
-    receiver = Receiver(trial)
+    receiver = trial.recorder()
     flags = ["--no-cpu", "--log-root", root / "pods", "--files", f"shop={root}/files/*.log"]
     probe = trial.keep(Probe(trial.stage.gateway.with_name("probe"), root, *flags)).start()
     sections = {

@@ -14,7 +14,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from received_records import Backend, pairs
+from testkit.backend import Backend, pairs
 from records import PROTOBUF_TYPE, SECOND, Line, Span, attributes, gauges, logs, now, resource, traces
 from stage import Trial, Unavailable, scenario
 from testkit.checks import expect, expect_equal, wait_equal, wait_for
@@ -88,7 +88,7 @@ class Move:
 
 def lines(backend: Backend, path: str, *labels: str) -> list[Json]:
     """Returns each line with its tenant and the values of some labels."""
-    entries = backend.entries(path)
+    entries = backend.entries_at(path)
     return sorted([entry.text, tenant, *(entry.labels.get(name) for name in labels)] for tenant, entry in entries)
 
 
@@ -111,7 +111,7 @@ def span_with(values: Mapping[str, str], trace_id: bytes) -> bytes:
 
 @scenario("python", short=True)
 def converted_alloy_file_delivers_as_before(trial: Trial) -> None:
-    backend = Backend(trial)
+    backend = trial.recorder()
     move = Move(trial, "shop.alloy", backend)
     move.write("orders/debug.log", "excluded")
     move.write("orders/main.log", '{"where":{"depot":"east"},"order":"7","text":"packed"}', "no JSON")
@@ -131,7 +131,7 @@ def converted_alloy_file_delivers_as_before(trial: Trial) -> None:
     ]
     wait_equal("all lines", lambda: lines(backend, "/all/push", "job", "depot", "device", "via"), expected)
     wait_equal("the lines after the filter", lambda: lines(backend, "/quiet/push"), [["paid", "fake"]])
-    orders = [entry.metadata.get("order") for _, entry in backend.entries("/all/push") if entry.text == "packed"]
+    orders = [entry.metadata.get("order") for _, entry in backend.entries_at("/all/push") if entry.text == "packed"]
     expect_equal("the structured metadata", orders, ["7"])
     kept = {"job": "doors", "instance": "cellar", "query": "module=open&target=front", "cluster": "north"}
     expect_equal("the labels", labels_of(backend, "/write", "doors_open"), {"__name__": "doors_open", **kept})
@@ -154,7 +154,7 @@ def converted_alloy_file_delivers_as_before(trial: Trial) -> None:
 
 @scenario("python", short=True)
 def converted_promtail_file_delivers_as_before(trial: Trial) -> None:
-    backend = Backend(trial)
+    backend = trial.recorder()
     move = Move(trial, "promtail.yml", backend)
     move.write("a/b/night.log", "01.03.2026 09:30 backup failed", "  disk full")
     move.write("a/noon.log", "not selected")
@@ -170,13 +170,13 @@ def converted_promtail_file_delivers_as_before(trial: Trial) -> None:
         ["stuck", "rest", "devices", None, None, "critical", None],
     ]
     wait_equal("the lines", lambda: lines(backend, "/push", "job", "step", "stream", "severity", "via"), expected)
-    times = {entry.time for _, entry in backend.entries("/push") if entry.text != "stuck"}
+    times = {entry.time for _, entry in backend.entries_at("/push") if entry.text != "stuck"}
     expect_equal("the times of the lines that have their own", times, {PAST})
 
 
 @scenario("python", short=True)
 def converted_collector_pipelines_keep_their_own_rules(trial: Trial) -> None:
-    backend = Backend(trial)
+    backend = trial.recorder()
     move = Move(trial, "otelcol-processors.yml", backend)
     token = "sixteen-characters"
     gateway = move.start(f"TOKEN={token}", "HOSTNAME=cellar")
@@ -207,7 +207,7 @@ def converted_collector_pipelines_keep_their_own_rules(trial: Trial) -> None:
 
 @scenario("otelcol-converted")
 def converted_processors_give_the_records_of_the_collector(trial: Trial) -> None:
-    backend = Backend(trial)
+    backend = trial.recorder()
     ours, theirs = (Move(trial, "otelcol-edits.yml", backend, side) for side in ("ours", "theirs"))
     ours.start()
     theirs.start_old("otelcol-converted", theirs.ports["otlp"], "--config", theirs.file)
@@ -238,7 +238,7 @@ def converted_processors_give_the_records_of_the_collector(trial: Trial) -> None
 def printed_command_of_the_probe_reads_files_with_their_real_owners(trial: Trial) -> None:
     if os.geteuid() != 0:
         raise Unavailable("only root can start the probe as the report says")
-    backend = Backend(trial)
+    backend = trial.recorder()
     move = Move(trial, "promtail-system.yml", backend)
     container = f"containers/{'ab' * 32}"
     log = f"{container}/{'ab' * 32}-json.log"
@@ -273,7 +273,7 @@ def printed_command_of_the_probe_reads_files_with_their_real_owners(trial: Trial
 
 @scenario("prometheus", since=(3, 0), short=True)
 def converted_prometheus_file_writes_the_same_series(trial: Trial) -> None:
-    backend = Backend(trial)
+    backend = trial.recorder()
     ours, theirs = (Move(trial, "prometheus.yml", backend, side) for side in ("ours", "theirs"))
     for move in ours, theirs:
         (move.directory / "targets").mkdir()
@@ -298,7 +298,7 @@ def converted_prometheus_file_writes_the_same_series(trial: Trial) -> None:
 
 @scenario("otelcol", short=True)
 def converted_collector_file_sends_the_same_records(trial: Trial) -> None:
-    backend = Backend(trial)
+    backend = trial.recorder()
     ours, theirs = (Move(trial, "otelcol-routes.yml", backend, side) for side in ("ours", "theirs"))
     theirs.start_old("otelcol", theirs.ports["otlp"], "--config", theirs.file, variables=("TENANT=shop",))
     ours.start("TENANT=shop")
@@ -318,7 +318,7 @@ def converted_collector_file_sends_the_same_records(trial: Trial) -> None:
     for side in "ours", "theirs":
         wait_equal(f"the span metrics of {side}", lambda: counted(side), {"traces.span.metrics.calls"})
         wait_equal(f"the records of {side}", lambda: {path: len(decoded(side, path)) for path in counts}, counts)
-        paths = {one.path.removeprefix(f"/{side}/") for one in backend.requests if one.path.startswith(f"/{side}/")}
+        paths = {one.path.removeprefix(f"/{side}/") for one in backend.pushes if one.path.startswith(f"/{side}/")}
         expect_equal(f"the paths of {side}", paths, {*counts, "counts/v1/metrics"})
     for path in counts:
         expect_equal(f"the records at {path}", decoded("ours", path), decoded("theirs", path))
@@ -327,7 +327,7 @@ def converted_collector_file_sends_the_same_records(trial: Trial) -> None:
 
 @scenario("otelcol", short=True)
 def converted_collector_file_connects_a_collector_beside_the_gateway(trial: Trial) -> None:
-    backend = Backend(trial)
+    backend = trial.recorder()
     move = Move(trial, "otelcol-beside.yml", backend)
     gateway = move.convert(code=4)
     pipelines = textwrap.dedent(re.findall(r"`beside.yaml`:\n\n((?:(?:    .*)?\n)+)", move.report)[0])

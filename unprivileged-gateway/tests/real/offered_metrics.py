@@ -7,7 +7,6 @@ import random
 import struct
 
 from migration import Move
-from received_records import Backend
 from records import SECOND, attributes, now
 from stage import Trial, Unavailable, scenario
 from testkit import net
@@ -81,7 +80,7 @@ def series(prometheus: Prometheus, side: str) -> set[str]:
 
 @scenario("prometheus", needs=("prometheus", "otelcol-converted"), since=(3, 8))
 def offered_metrics_equal_the_collectors(trial: Trial) -> None:
-    moves = {side: Move(trial, "otelcol-offer.yml", Backend(trial), side) for side in ("ours", "theirs")}
+    moves = {side: Move(trial, "otelcol-offer.yml", trial.recorder(), side) for side in ("ours", "theirs")}
     ours, theirs = moves.values()
     gateway = ours.start()
     theirs.start_old("otelcol-converted", theirs.ports["otlp"], "--config", theirs.file)

@@ -10,7 +10,7 @@ import signal
 from collections.abc import Iterator
 from pathlib import Path
 
-from received_entries import Receiver
+from testkit.backend import Backend
 from records import SECOND
 from stage import Trial, download, scenario, tool
 from testkit.checks import expect, expect_equal, wait_for
@@ -57,7 +57,7 @@ def wait_for_more(clients: list[Client], pushes: int, has_response: bool) -> Non
         wait_for(what, lambda: client.count(has_response) >= before + pushes, interval=0.02)
 
 
-def verify(client: Client, receiver: Receiver) -> str:
+def verify(client: Client, receiver: Backend) -> str:
     """Returns a line of figures."""
     batches = client.batches()
     completed = [batch for batch in batches if batch["responses"]]
@@ -81,7 +81,7 @@ def verify(client: Client, receiver: Receiver) -> str:
 def push_while_killed(trial: Trial) -> None:
     work = shutil.copytree(Path(__file__).with_name("pushers"), trial.directory / "pushers")
     download(tool("npm"), "install", "--no-audit", "--no-fund", "--ignore-scripts", "--prefer-offline", cwd=work)
-    receiver, address, kills = Receiver(trial), free_address(), 2 if trial.stage.short else 20
+    receiver, address, kills = trial.recorder(), free_address(), 2 if trial.stage.short else 20
     gateway = trial.gateway(receiver.send, receive={"loki": {"listen": address}})
     clients = [trial.keep(Client(work, name, address)).start() for name in CONTENT_TYPES]
     for _ in range(kills):

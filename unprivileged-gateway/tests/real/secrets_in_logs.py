@@ -8,7 +8,6 @@ import re
 from collections.abc import Callable
 from pathlib import Path
 
-from received_entries import Receiver
 from records import Line, accept, logs
 from stage import Trial, Unavailable, scenario, tool
 from testkit.checks import expect, wait_equal
@@ -84,7 +83,7 @@ def secrets_in_logs(trial: Trial) -> None:
         except Unavailable as reason:
             trial.figures.append(f"SKIP secrets in logs, {language.__name__}: {reason}")
 
-    receiver = Receiver(trial)
+    receiver = trial.recorder()
     gateway = trial.gateway(receiver.send, process=RULES)
     lines = [Line(text, attributes={"number": str(number)}) for number, (_, text) in enumerate(texts)]
     accept(gateway, "logs", logs("shop", lines))

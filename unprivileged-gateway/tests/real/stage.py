@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Self, TypeVar
 
 from servers import Tenants
+from testkit.backend import Backend
 from testkit.checks import Failed
 from testkit.net import Json
 from testkit.process import ENVIRONMENT, Process, run
@@ -94,6 +95,9 @@ class Trial:
         """Stops the process when the scenario finishes."""
         self.cleanup.enter_context(process)
         return process
+
+    def recorder(self) -> Backend:
+        return self.cleanup.enter_context(Backend())
 
     def gateway(self, send: Mapping[str, Json], **more: Json) -> Gateway:
         """Starts a gateway for this scenario. `more` holds further sections of its configuration."""

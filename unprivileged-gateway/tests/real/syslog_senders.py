@@ -14,7 +14,7 @@ from itertools import count, product
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from received_entries import Receiver
+from testkit.backend import Backend
 from records import SECOND, now
 from stage import Trial, scenario, tool
 from testkit.checks import Failed, expect, expect_equal, wait_for
@@ -87,7 +87,7 @@ def routes(formats: list[str], *streams: str) -> list[Route]:
     return datagrams + [Route(*choice) for choice in product(streams, formats, FRAMINGS)]
 
 
-def start_gateway(trial: Trial, receiver: Receiver, routes: list[Route], **keys: Json) -> Gateway:
+def start_gateway(trial: Trial, receiver: Backend, routes: list[Route], **keys: Json) -> Gateway:
     listeners = {route.name: route.listener(trial.directory) | keys for route in routes}
     return trial.gateway(receiver.send, receive={"syslog": listeners})
 
@@ -150,7 +150,7 @@ def differences(route: Route, entries: list[Entry], times: dict[str, range]) -> 
             yield f"{priority} has the time {entry.time}, not one in {times[priority]}"
 
 
-def verify(trial: Trial, receiver: Receiver, sent: list[tuple[Route, dict[str, range]]]) -> None:
+def verify(trial: Trial, receiver: Backend, sent: list[tuple[Route, dict[str, range]]]) -> None:
     # After a timeout, the differences show what is missing.
     with suppress(Failed):
         wait_for("all messages", lambda: len(receiver.entries) >= len(sent) * len(MESSAGES), 40)
@@ -161,7 +161,7 @@ def verify(trial: Trial, receiver: Receiver, sent: list[tuple[Route, dict[str, r
 
 @scenario("python", short=True)
 def syslog_from_logger(trial: Trial) -> None:
-    receiver, ways = Receiver(trial), routes(["rfc3164", "rfc5424"], "tcp")
+    receiver, ways = trial.recorder(), routes(["rfc3164", "rfc5424"], "tcp")
     sent = []
     with paused(start_gateway(trial, receiver, ways)):
         for route in ways:
@@ -182,7 +182,7 @@ def certificates_of_rsyslog(trial: Trial) -> str:
 
 @scenario("rsyslog", short=True)
 def syslog_from_rsyslog(trial: Trial) -> None:
-    receiver, ways = Receiver(trial), routes(list(TEMPLATES), "tcp", "tls")
+    receiver, ways = trial.recorder(), routes(list(TEMPLATES), "tcp", "tls")
     tls = certificates_of_rsyslog(trial)
     gateway, local = start_gateway(trial, receiver, ways), start_rsyslog(trial, ways, tls)
     with paused(gateway):
@@ -193,7 +193,10 @@ def syslog_from_rsyslog(trial: Trial) -> None:
 @scenario("rsyslog")
 def syslog_behind_haproxy(trial: Trial) -> None:
     """HAProxy connects from 127.0.0.2, so the sender's address can only come from its header."""
-    receiver, ways = Receiver(trial), [Route(one, "rfc5424", framing) for one in ("tcp", "tls") for framing in FRAMINGS]
+    receiver, ways = (
+        trial.recorder(),
+        [Route(one, "rfc5424", framing) for one in ("tcp", "tls") for framing in FRAMINGS],
+    )
     program, tls = tool("haproxy"), certificates_of_rsyslog(trial)
     start_gateway(trial, receiver, ways, proxy_protocol_from=["127.0.0.2"])
     sections = ["defaults\n  mode tcp\n  timeout connect 10s\n  timeout client 1m\n  timeout server 1m"]
@@ -241,7 +244,7 @@ def restart_under_rsyslog(trial: Trial, how: signal.Signals) -> None:
 
     It fails if a message is broken, or is lost although it was sent while the gateway ran undisturbed.
     """
-    receiver, route = Receiver(trial), Route("tcp", "rfc3164", "newline")
+    receiver, route = trial.recorder(), Route("tcp", "rfc3164", "newline")
     # With the time of receipt, only a message that the gateway itself repeats has the same time twice.
     gateway, restarts = start_gateway(trial, receiver, [route], time="receipt"), 1 if trial.stage.short else 10
     with SteadySender(start_rsyslog(trial, [route])) as sender:

@@ -20,9 +20,8 @@ STAGES = [
 
 
 def check_counts(bin_dir: Path, directory: Path) -> None:
-    rig = Rig(bin_dir, directory)
-    with rig.serving():
-        url = f"{rig.backend}/push"
+    with Rig(bin_dir, directory) as rig:
+        url = f"{rig.url}/push"
         send = {"loki": {"all": {"url": url}, "nothing": {"url": url, "where": {"service": "absent"}}}}
         with rig.running("auto", process=STAGES, send=send) as gateway:
             for body in ('{"msg":"1"}', "2"):

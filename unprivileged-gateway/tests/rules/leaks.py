@@ -106,17 +106,16 @@ class Planter:
 def places_with_secrets(bin_dir: Path, directory: Path, action: Json, is_anywhere: bool, seed: int) -> dict[str, str]:
     """Returns the files and requests that hold a secret, each with the text around it."""
     rng = random.Random(seed)
-    rig = Rig(bin_dir, directory)
     parse = PARSERS[seed % len(PARSERS)]
     stages = [{"name": "fields", "signal": "logs", "where": {"source": "otlp|loki|syslog/.*"}, "parse": parse}]
     stages += [{"name": signal, "signal": signal, **action} for signal in ("logs", "traces", "metrics") if action]
     planters = [Planter(rng, number, is_anywhere) for number in range(RECORDS)]
-    with rig.serving():
-        otlp = {"endpoint": f"{rig.backend}/all", "protocol": "http", "series": True}
+    with Rig(bin_dir, directory) as rig:
+        otlp = {"endpoint": f"{rig.url}/all", "protocol": "http", "series": True}
         send = {
             "otlp": {"all": otlp | {"signals": ["logs", "traces", "metrics"]}},
-            "loki": {name: {"url": f"{rig.backend}/{name}/push"} for name in ("loki", "rejects")},
-            "remote_write": {"main": {"url": f"{rig.backend}/write"}},
+            "loki": {name: {"url": f"{rig.url}/{name}/push"} for name in ("loki", "rejects")},
+            "remote_write": {"main": {"url": f"{rig.url}/write"}},
         }
         span_metrics = {"interval": "1s", "dimensions": ["password", "note"], "event_dimensions": ["user"]}
         with rig.running(parse, process=stages, send=send, span_metrics=span_metrics, local_view={}) as gateway:
@@ -128,7 +127,7 @@ def places_with_secrets(bin_dir: Path, directory: Path, action: Json, is_anywher
             written = {"the status": gateway.get("/api/v1/status").body, "/metrics": gateway.get("/metrics").body}
             files = [path for name in ("data", "gateway") for path in (directory / name).rglob("*")]
             written |= {str(path.relative_to(directory)): content(path) for path in files if path.suffix != ".yaml"}
-    written |= {f"request {number} to {one.path}": one.body for number, one in enumerate(rig.received)}
+    written |= {f"request {number} to {one.path}": one.plain for number, one in enumerate(rig.pushes)}
     found = {
         name: re.search(rb"(?s).{0,60}" + SECRET.encode(), data)
         for name, data in written.items()

@@ -182,9 +182,8 @@ def wrong_cells(rig: Rig, gateway: Gateway) -> list[str]:
 
 
 def check_names(bin_dir: Path, directory: Path) -> str:
-    rig = Rig(bin_dir, directory)
     parse = {"format": "json", "metadata": "all"}
-    with rig.serving(), rig.running(parse, process=stages(), send=destinations(rig.backend)) as gateway:
+    with Rig(bin_dir, directory) as rig, rig.running(parse, process=stages(), send=destinations(rig.url)) as gateway:
         send_all(rig)
         try:
             wait_for("all records", lambda: not wrong_cells(rig, gateway), 30)

@@ -1,23 +1,21 @@
 """A gateway with a probe and every listener, and a backend that keeps all that it is sent."""
 
-import gzip
 import json
 import socket
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass, field
 from pathlib import Path
 from urllib.parse import urlencode
 
 from testkit import wire
+from testkit.backend import TENANT_HEADER, Backend
 from testkit.checks import expect_equal
-from testkit.net import JSON_TYPE, HttpServer, Json, Request, Response, fetch, free_address, request
+from testkit.net import JSON_TYPE, Json, Request, Response, fetch, free_address, request
 from testkit.programs import Gateway, Probe
 
 POD = "shop_cart-1_0d1c2b3a-0000-4000-8000-00000000abcd/web"
 SENDER_TENANT = "acme"
-TENANT_HEADER = "X-Scope-OrgID"
 SENDER = {TENANT_HEADER: SENDER_TENANT}
 Labels = dict[str, str]
 
@@ -34,41 +32,22 @@ def attributes(values: dict[str, Json]) -> Json:
     return [{"key": key, "value": any_value(value)} for key, value in values.items()]
 
 
-@dataclass
-class Received:
-    path: str
-    tenant: str
-    body: bytes
-
-
-@dataclass
-class Rig:
+class Rig(Backend):
     """The backend rejects what is sent below `/rejects`, and serves `page` at `/metrics`."""
 
-    bin_dir: Path
-    directory: Path
-    received: list[Received] = field(default_factory=list)
-    page: str = ""
-    backend: str = ""
-    addresses: Labels = field(default_factory=lambda: {name: free_address() for name in ("loki", "write", "syslog")})
-    otlp: str = field(default_factory=free_address)
+    def __init__(self, bin_dir: Path, directory: Path) -> None:
+        self.bin_dir, self.directory, self.page = bin_dir, directory, ""
+        self.addresses = {name: free_address() for name in ("loki", "write", "syslog")}
+        self.otlp = free_address()
+        super().__init__()
 
     def respond(self, sent: Request) -> Response:
         if sent.path == "/metrics":
             return Response(200, self.page.encode())
-        body = gzip.decompress(sent.body) if sent.headers["Content-Encoding"] == "gzip" else sent.body
-        is_snappy = sent.path.endswith(("/push", "/write"))
-        tenant = sent.headers.get(TENANT_HEADER, "")
-        self.received.append(Received(sent.path, tenant, wire.unsnappy(body) if is_snappy else body))
+        accepted = super().respond(sent)
         if sent.path.startswith("/rejects"):
             return Response(400, b"entry for stream '{}' has 16 label names; limit 15")
-        return Response(204) if is_snappy else Response(200, content_type="application/x-protobuf")
-
-    @contextmanager
-    def serving(self) -> Iterator[None]:
-        with HttpServer(self.respond) as server:
-            self.backend = f"http://{server.address}"
-            yield
+        return accepted
 
     @contextmanager
     def running(self, parse: Json, **sections: Json) -> Iterator[Gateway]:
@@ -83,7 +62,7 @@ class Rig:
             "remote_write": {"listen": self.addresses["write"], **tenants},
             "syslog": {"devices": {"tcp": self.addresses["syslog"]}},
         }
-        job = {"targets": [self.backend.removeprefix("http://")], "interval": "1s"}
+        job = {"targets": [self.address], "interval": "1s"}
         with ExitStack() as stack:
             probe = stack.enter_context(Probe(self.bin_dir / "probe", self.directory, *flags)).start()
             defaults = {
@@ -99,7 +78,8 @@ class Rig:
 
     def tenants_of(self, marker: str, path: str = "") -> set[str]:
         """Returns the tenants of the requests below a path that contain a text."""
-        return {one.tenant for one in list(self.received) if one.path.startswith(path) and marker.encode() in one.body}
+        below = (one for one in list(self.pushes) if one.path.startswith(path))
+        return {one.tenant or "" for one in below if marker.encode() in one.plain}
 
     def send_otlp(self, signal: str, resource: dict[str, Json], record: Json, scope: Json = None) -> None:
         noun, key = {"logs": ("Logs", "logRecords"), "traces": ("Spans", "spans"), "metrics": ("Metrics", "metrics")}[

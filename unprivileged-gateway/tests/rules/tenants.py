@@ -13,19 +13,15 @@ RESOURCE = {"service.name": "login", "k8s.namespace.name": "platform"}
 
 
 def check_tenants(bin_dir: Path, directory: Path) -> None:
-    rig = Rig(bin_dir, directory)
     stages = [{"name": "fields", "signal": "logs", "parse": {"format": "auto", "metadata": "all"}}]
-    with rig.serving():
-        loki: Json = {"url": f"{rig.backend}/rejects/push", "tenant": "shared"}
-        send = {
-            "loki": {"main": loki},
-            "remote_write": {"main": {"url": f"{rig.backend}/write", "tenant": BY_NAMESPACE}},
-        }
+    with Rig(bin_dir, directory) as rig:
+        loki: Json = {"url": f"{rig.url}/rejects/push", "tenant": "shared"}
+        send = {"loki": {"main": loki}, "remote_write": {"main": {"url": f"{rig.url}/write", "tenant": BY_NAMESPACE}}}
         with rig.running("auto", process=stages, send=send, span_metrics={"interval": "1s"}) as gateway:
             for line in ("replayed", "excluded"):
                 rig.push({"namespace": "platform"}, line, {})
             wait_for("the quarantine", lambda: gateway.counts("loki/main")[1] == 2)
-            loki |= {"url": f"{rig.backend}/main/push", "tenant": BY_NAMESPACE, "where": {"line": {"not": "excluded"}}}
+            loki |= {"url": f"{rig.url}/main/push", "tenant": BY_NAMESPACE, "where": {"line": {"not": "excluded"}}}
             gateway.reload()
             replay = gateway.command("wal", "quarantine", "replay")
             expect(bool(rig.tenants_of("replayed", "/main")), f"nothing was replayed: {replay.stdout}{replay.stderr}")

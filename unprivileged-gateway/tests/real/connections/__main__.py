@@ -22,7 +22,6 @@ import tempfile
 from functools import partial
 from pathlib import Path
 
-from received_records import Backend
 from stage import Program, Stage, Trial
 from testkit.checks import Failed, Test, expect, run_tests
 from testkit.net import HttpServer, Response, free_port
@@ -50,7 +49,7 @@ TAMPERED = {
 def start_shared(trial: Trial) -> Values:
     """Starts the scrape targets, a list of targets and the mock of the Kubernetes API."""
     directory, port = trial.stage.directory, free_port()
-    values = {pod.name: Backend(trial).address.partition(":")[2] for pod in PODS}
+    values = {pod.name: trial.recorder().address.partition(":")[2] for pod in PODS}
     values |= {"api": f"http://127.0.0.1:{port}", "shared": str(directory)}
     targets = [{"targets": [f"127.0.0.1:{values['cart']}"], "labels": {"team": "ours"}}]
     listed = Response(200, write_json(directory / "targets.json", targets).read_bytes(), "application/json")

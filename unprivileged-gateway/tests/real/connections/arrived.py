@@ -9,7 +9,7 @@ import struct
 from collections.abc import Iterator
 from functools import cache
 
-from received_records import FIELD_NUMBER_MAX, Backend
+from testkit.backend import FIELD_NUMBER_MAX, Backend
 from testkit.net import Json
 from testkit.wire import fields, read_text, read_varint
 
@@ -61,9 +61,9 @@ def flatten(message: bytes, name: str) -> list[Record]:
 
 
 def arrived(backend: Backend) -> Iterator[Record]:
-    for path in {request.path for request in list(backend.requests)}:
+    for path in {push.path for push in list(backend.pushes)}:
         if path == "/push":
-            for tenant, entry in backend.entries(path):
+            for tenant, entry in backend.entries_at(path):
                 own = {"@tenant": tenant, "@line": entry.text, "@time": "now" if entry.time > PAST else entry.time}
                 yield entry.labels | own | {f"metadata/{key}": value for key, value in entry.metadata.items()}
         elif path == "/write":

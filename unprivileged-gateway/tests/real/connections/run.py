@@ -16,7 +16,6 @@ from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 
-from received_records import Backend
 from stage import Trial
 from testkit.checks import Failed, expect, wait_for
 from testkit.net import Json, free_port
@@ -61,7 +60,7 @@ class Side:
     """The backend, the ports and the programs of the oracle or of the gateway. Both sides read the same files."""
 
     def __init__(self, trial: Trial, case: Case, shared: Values, name: str) -> None:
-        self.trial, self.case, self.backend, self.directory = trial, case, Backend(trial), trial.directory / name
+        self.trial, self.case, self.backend, self.directory = trial, case, trial.recorder(), trial.directory / name
         self.directory.mkdir(parents=True)
         self.logs = trial.directory / "logs"
         (self.logs / "pods").mkdir(parents=True, exist_ok=True)

@@ -2,13 +2,13 @@
 
 import gzip
 import struct
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
+from functools import cached_property
 
-from stage import Trial
-from testkit.loki_push import Entry, read_push
-from testkit.net import HttpServer, Json, Request, Response
-from testkit.wire import fields, read_text, unsnappy
+from .loki_push import Entry, read_push
+from .net import HttpServer, Json, Request, Response
+from .wire import fields, read_text, unsnappy
 
 # These maps name the fields of a message that are messages themselves.
 Schema = Mapping[int, "Schema"]
@@ -21,6 +21,7 @@ RECORDS: dict[str, Schema] = {
     "metrics": {5: POINTS, 7: POINTS},
 }
 FIELD_NUMBER_MAX = 16
+TENANT_HEADER = "X-Scope-OrgID"
 
 
 def decode(message: bytes, schema: Schema) -> Json:
@@ -63,10 +64,35 @@ class Series:
     value: float
 
 
-class Backend:
-    def __init__(self, trial: Trial) -> None:
-        self.requests: list[Request] = []
-        self.address = trial.cleanup.enter_context(HttpServer(self.respond)).address
+@dataclass
+class Push:
+    """Gzip is removed from `body`, and snappy is not."""
+
+    path: str
+    tenant: str | None
+    body: bytes
+
+    @cached_property
+    def plain(self) -> bytes:
+        return unsnappy(self.body) if is_snappy(self.path) else self.body
+
+
+def is_snappy(path: str) -> bool:
+    return path.endswith(("/push", "/write"))
+
+
+class Backend(HttpServer):
+    """A path of Loki ends with `/push`, and one of remote write with `/write`.
+
+    `entries` has the lines of all paths. `send` is the section of a gateway's configuration that delivers lines here.
+    """
+
+    def __init__(self) -> None:
+        self.pushes: list[Push] = []
+        self.entries: list[Entry] = []
+        super().__init__(self.respond)
+        self.url = f"http://{self.address}"
+        self.send: Json = {"loki": {"mock": {"url": f"{self.url}/loki/api/v1/push"}}}
 
     def respond(self, request: Request) -> Response:
         if not request.body:
@@ -75,16 +101,24 @@ class Backend:
             return Response(200, f"doors_open{{{labels}}} 3\ndoors_shut 4\n".encode())
         # The body is incomplete if its sender was killed.
         if len(request.body) == int(request.headers["Content-Length"]):
-            self.requests.append(request)
-        return Response(200, content_type="application/x-protobuf") if "/v1/" in request.path else Response(204)
+            body = gzip.decompress(request.body) if request.headers["Content-Encoding"] == "gzip" else request.body
+            self.pushes.append(Push(request.path, request.headers[TENANT_HEADER], body))
+            if request.path.endswith("/push"):
+                self.entries += list(read_push(body))
+        return Response(204) if is_snappy(request.path) else Response(200, content_type="application/x-protobuf")
 
     def bodies(self, path: str) -> Iterator[tuple[str | None, bytes]]:
         """Yields the tenant and the body of each request for a path."""
-        for request in [request for request in self.requests if request.path == path]:
-            is_gzipped = request.headers["Content-Encoding"] == "gzip"
-            yield request.headers["X-Scope-OrgID"], gzip.decompress(request.body) if is_gzipped else request.body
+        return ((push.tenant, push.body) for push in list(self.pushes) if push.path == path)
 
-    def entries(self, path: str) -> list[tuple[str | None, Entry]]:
+    def select(self, is_wanted: Callable[[dict[str, str]], bool]) -> list[Entry]:
+        """Returns the entries whose labels are wanted."""
+        return [entry for entry in self.entries if is_wanted(entry.labels)]
+
+    def of_job(self, job: str) -> list[Entry]:
+        return self.select(lambda labels: labels.get("job") == job)
+
+    def entries_at(self, path: str) -> list[tuple[str | None, Entry]]:
         return [(tenant, entry) for tenant, body in self.bodies(path) for entry in read_push(body)]
 
     def series(self, path: str) -> list[Series]:
