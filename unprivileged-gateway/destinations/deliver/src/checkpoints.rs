@@ -57,18 +57,24 @@ impl Checkpoints {
         let disk = place.disk();
         let mut written: Vec<u64> = disk.list().into_iter().flatten().filter_map(|name| name.parse().ok()).collect();
         written.sort_unstable();
-        for void in written.extract_if(.., |seq| *seq > place.position || *seq <= place.handed_over_upto) {
-            let _ = disk.remove(&void.to_string());
+        for invalid in written.extract_if(.., |seq| *seq > place.position || *seq <= place.handed_over_upto) {
+            let _ = disk.remove(&invalid.to_string());
         }
+
         let mut resumes_at = place.resume_at();
-        for (newer, seq) in written.iter().rev().enumerate() {
+        for (failures, seq) in written.iter().rev().enumerate() {
             let bytes = disk.read_file(&seq.to_string()).map_err(|error| error.to_string());
-            let Err(error) = bytes.and_then(|bytes| restore(&bytes).map_err(|error| error.to_string())) else {
-                resumes_at = if newer == 0 { resumes_at.max(*seq) } else { *seq };
-                break;
-            };
-            let path = format!("{}/{seq}", place.directory);
-            tracing::error!(path, error, "failed to read a checkpoint; falling back to an older one");
+            match bytes.and_then(|bytes| restore(&bytes).map_err(|error| error.to_string())) {
+                Ok(()) => {
+                    // Only the newest checkpoint is known to have all changes before `resume_at`.
+                    resumes_at = if failures == 0 { resumes_at.max(*seq) } else { *seq };
+                    break;
+                }
+                Err(error) => {
+                    let path = format!("{}/{seq}", place.directory);
+                    tracing::error!(path, error, "failed to read a checkpoint; falling back to an older one");
+                }
+            }
         }
         Checkpoints { place, resumes_at, record: 0, segment: 0, changed_upto: 0, is_saved: true, written }
     }

@@ -21,8 +21,10 @@ const EMPTY_PHRASES: [&str; 2] = ["at least one valid stream is required", "no p
 const TENANT: HeaderName = HeaderName::from_static("x-scope-orgid");
 
 fn tenant_header(name: &str) -> Result<(HeaderName, HeaderValue), String> {
-    let value = HeaderValue::from_str(name).ok().filter(|_| model::tenant::is_valid(name));
-    value.map(|value| (TENANT, value)).ok_or_else(|| format!("the tenant {name:?} is not {}", model::tenant::SYNTAX))
+    match HeaderValue::from_str(name) {
+        Ok(value) if model::tenant::is_valid(name) => Ok((TENANT, value)),
+        _ => Err(format!("the tenant {name:?} is not {}", model::tenant::SYNTAX)),
+    }
 }
 
 /// Where a request has gone, and its size as it was sent.
@@ -89,15 +91,17 @@ impl HttpConnection {
         };
         let mut response = response.unwrap_or_else(Response::none);
 
-        if let (Status::Http(401) | Status::WebPage(401) | Status::Grpc(16), Some(sent)) = (response.status, &sent) {
+        let is_unauthenticated = matches!(response.status, Status::Http(401) | Status::WebPage(401) | Status::Grpc(16));
+        if is_unauthenticated && let Some(sent) = &sent {
             self.credentials.invalidate(sent).await;
         }
 
         if !response.is_plain_success() {
             response.describe(&transmission.url, &self.credentials.mask(&self.url, sent.as_ref()));
         }
-        if let (Status::Http(403) | Status::WebPage(403) | Status::Grpc(7), Some(advice)) =
-            (response.status, self.credentials.advice_when_forbidden())
+        let is_forbidden = matches!(response.status, Status::Http(403) | Status::WebPage(403) | Status::Grpc(7));
+        if let Some(advice) = self.credentials.advice_when_forbidden()
+            && is_forbidden
         {
             response.text = format!("{}; {advice}", response.text);
         }

@@ -1,4 +1,7 @@
 //! A request to a backend, and how the retry engine lists and partitions its records.
+//!
+//! The engine keeps the order of requests that share a *queue*. To find the records that a backend refuses, it splits a
+//! request by *source*, which is the program, Loki stream or scrape target that a record comes from.
 
 use crate::queue_square::Line;
 use bytes::Bytes;
@@ -19,7 +22,7 @@ const COMPRESS_FROM_BYTES: usize = 1 << 10;
 /// The planned size of a push. It is large enough to be efficient, and below Loki's limits for a request, an
 /// internal message (4 MiB) and a burst.
 pub(crate) const PLANNED_BYTES: usize = 1 << 20;
-/// A larger body is a considerable part of the buffer that it shares.
+/// [`Push::detach`] copies bodies up to this size. A larger one fills much of its shared buffer, so little is wasted.
 const DETACHED_BYTES_MAX: usize = 256 << 10;
 
 #[derive(Clone, Debug)]
@@ -90,6 +93,12 @@ pub(crate) struct TargetPart {
     pub(crate) part: remote_write::Part,
 }
 
+impl TargetPart {
+    fn queues(&self) -> Vec<u64> {
+        self.line.map_or_else(|| vec![self.queue], |line| line.queues().collect())
+    }
+}
+
 /// Returns the engine's id of the source with this label set.
 pub(crate) fn source_of(labels: &str) -> u64 {
     xxh3_64(labels.as_bytes())
@@ -97,25 +106,23 @@ pub(crate) fn source_of(labels: &str) -> u64 {
 
 impl Push {
     fn new(form: Form, body: Bytes, items: u64, seqs: Range<u64>) -> Push {
-        let (streams, queues, unconfirmed, original) = Default::default();
-        let content = Content::Records;
-        let bytes = body.len();
         Push {
             form,
-            content,
-            bytes,
+            content: Content::Records,
+            bytes: body.len(),
             body,
             items,
-            streams,
-            queues,
-            unconfirmed,
-            original,
+            streams: Arc::default(),
+            queues: Arc::default(),
+            unconfirmed: Arc::default(),
+            original: None,
             seqs,
             portion: 0,
             omitted_exemplars: 0,
         }
     }
 
+    /// Sets the kind of content. The items of translated series are the samples in the body.
     pub(crate) fn holding(self, content: Content) -> Push {
         let items = if content == Content::TranslatedSeries { samples_in(&self.body) } else { self.items };
         Push { content, items, ..self }
@@ -144,10 +151,8 @@ impl Push {
     pub(crate) fn series(protocol: Protocol, parts: Vec<TargetPart>) -> Push {
         let seqs = parts.first().map_or(0, |first| first.seq)..parts.last().map_or(0, |last| last.seq + 1);
         let items = parts.iter().map(|target| u64::from(target.part.tally.items())).sum();
-        let queues_of =
-            |target: &TargetPart| target.line.map_or_else(|| vec![target.queue], |line| line.queues().collect());
         let bytes = parts.iter().map(|target| target.part.bytes()).sum();
-        let queues = parts.iter().flat_map(queues_of).collect();
+        let queues = parts.iter().flat_map(TargetPart::queues).collect();
         Push { bytes, queues, ..Push::new(Form::Series(protocol, parts.into()), Bytes::new(), items, seqs) }
     }
 
@@ -240,7 +245,10 @@ impl Request for Push {
     /// Without its original last stream, a part of a push would not learn that Loki has limited the others (ADR 34).
     fn solitary_sources(&self) -> Vec<u64> {
         let Unconfirmed { by_rate, by_count, last } = &*self.unconfirmed;
-        let Some((_, preceding)) = self.queues.split_last().filter(|(own, _)| *own != last) else { return Vec::new() };
+        let Some((own_last, preceding)) = self.queues.split_last() else { return Vec::new() };
+        if own_last == last {
+            return Vec::new();
+        }
         preceding.iter().copied().filter(|stream| by_rate.contains(stream) || by_count.contains(stream)).collect()
     }
 
@@ -249,11 +257,13 @@ impl Request for Push {
         match &self.form {
             Form::Loki { .. } => {
                 let push = Pushed::read(&self.body).unwrap_or_default();
-                let streams = push.streams().map(|(labels, _, entries)| (source_of(labels), entries));
-                let entries = streams.flat_map(|(source, entries)| entries.iter().map(move |entry| (source, entry.at)));
-                entries
-                    .map(|(source, at_ns)| Record { time_s: at_ns / 1_000_000_000, ..record(source, source) })
-                    .collect()
+                let mut records = Vec::new();
+                for (labels, _, entries) in push.streams() {
+                    let source = source_of(labels);
+                    let times_s = entries.iter().map(|entry| entry.at / 1_000_000_000);
+                    records.extend(times_s.map(|time_s| Record { source, stream: source, time_s }));
+                }
+                records
             }
             Form::Otlp(kind) => {
                 divide::record_ids(*kind, &self.body).iter().map(|id| record(id.program, id.series)).collect()
@@ -266,6 +276,7 @@ impl Request for Push {
         }
     }
 
+    /// Splits the push into `parts` pushes. `part_of` has the index of the new push for each record.
     fn partition(&self, part_of: &[usize], parts: usize) -> Option<Vec<Push>> {
         let pushes: Vec<Push> = match &self.form {
             Form::Whole => return None,
@@ -291,22 +302,25 @@ impl Request for Push {
                 split.into_iter().map(|parts| Push::series(*protocol, parts)).collect()
             }
         };
+
         let part_of_this = |push: Push| Push { portion: self.portion, ..push.holding(self.content) };
         let mut pushes: Vec<Push> = pushes.into_iter().map(part_of_this).collect();
         pushes.first_mut()?.omitted_exemplars = self.omitted_exemplars;
-        (pushes.len() == parts).then_some(pushes)
+        if pushes.len() == parts { Some(pushes) } else { None }
     }
 
     fn without_extras(&self) -> Option<Push> {
         let Form::Series(protocol, parts) = &self.form else { return None };
         let bare: Vec<_> = parts.iter().map(|target| target.part.without_extras(*protocol)).collect();
-        bare.iter().flatten().next()?;
+        if bare.iter().all(Option::is_none) {
+            return None;
+        }
 
-        let replace = |(target, bare): (&TargetPart, Option<_>)| match bare {
+        let bare_parts = parts.iter().zip(bare).map(|(target, bare)| match bare {
             Some(part) => TargetPart { part, ..*target },
             None => target.clone(),
-        };
-        let push = Push::series(*protocol, parts.iter().zip(bare).map(replace).collect()).holding(self.content);
+        });
+        let push = Push::series(*protocol, bare_parts.collect()).holding(self.content);
         Some(Push { portion: self.portion, omitted_exemplars: self.tally().exemplars, ..push })
     }
 }

@@ -117,6 +117,7 @@ impl ReplaySender {
         let is_retried = |failure| !matches!(failure, Failure::Refused | Failure::TooLarge);
         let ReplaySender { id, signal, connection, encoder, files, assembler, router, .. } = self;
         let filter = RecipientFilter { id, signal: *signal, files };
+        // A router has assembled the lines of files already. Without one, the encoder continues the unfinished lines.
         let lines = if router.is_some() { assembler.new_empty() } else { assembler.clone() };
         let mut position = EncodePosition::new(Part { frames: 0..frames.len(), streams: None }, lines);
         while let Some(round) = encoder.round(filter, frames, &mut position, SpecialStreams::NONE) {
@@ -127,7 +128,10 @@ impl ReplaySender {
                 match retry_for(connection.as_ref(), push.body, tenant, timeout, is_retried).await {
                     Outcome::Taken => counts.taken += push.items,
                     Outcome::Refused(why) => counts.refuse(push.items, why),
-                    Outcome::Closed(why) => return counts.closed = Some(why),
+                    Outcome::Closed(why) => {
+                        counts.closed = Some(why);
+                        return;
+                    }
                 }
             }
         }
@@ -138,7 +142,8 @@ impl ReplaySender {
 
     /// Returns the tenant to which a quarantined request goes. It is empty if the destination no longer chooses one.
     fn tenant<'a>(&self, header: &'a Header) -> &'a str {
-        if self.router.as_ref().is_some_and(|router| !router.default_tenant().is_empty()) { &header.tenant } else { "" }
+        let chooses_tenants = self.router.as_ref().is_some_and(|router| !router.default_tenant().is_empty());
+        if chooses_tenants { &header.tenant } else { "" }
     }
 
     /// Sends one quarantined item.
@@ -173,6 +178,7 @@ impl ReplaySender {
         else {
             return self.requests_of_part(header, format, &bytes, self.tenant(header).to_owned());
         };
+        // An item that has only unwanted records keeps them, so that `tenant_of` reports why it is not sent.
         if parts.len() > 1 {
             parts.remove(&Target::Unwanted);
         }

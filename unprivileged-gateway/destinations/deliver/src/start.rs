@@ -68,7 +68,7 @@ impl Component for DeliverySettings {
     }
 }
 
-/// What a loop needs that can fail to be made. It is made before the old loop is stopped.
+/// The parts of a loop whose construction can fail. They are made before the old loop is stopped.
 struct Checked {
     connection: Arc<dyn Connection>,
     router: Option<Router>,
@@ -111,14 +111,19 @@ impl DeliverySettings {
         }))
     }
 
-    /// Notes the rules of this run in the progress, so that the next one can finish its open window.
+    /// Returns what merges repeated log records, if anything does. Its rules are saved in the progress, so that the
+    /// next run can finish counting the repeats that this one has begun.
     fn repeats(&self, shard: &SignalLog, files: &ProgressFiles, progress: &mut Progress) -> Option<Repeats> {
-        let cursor = shard.log.cursor(self.id()).filter(|_| shard.signal == Signal::Logs)?;
+        let cursor = shard.log.cursor(self.id())?;
+        if shard.signal != Signal::Logs {
+            return None;
+        }
+
         let read_upto = progress.generations.iter().map(|it| it.upto).fold(cursor.sent_upto, u64::max);
         let rules = progress.repeats.clone().followed_by(&self.to().routing(), cursor.seq, read_upto);
-        if std::mem::replace(&mut progress.repeats, rules) != progress.repeats
-            && let Err(error) = files.write(progress)
-        {
+        let have_rules_changed = rules != progress.repeats;
+        progress.repeats = rules;
+        if have_rules_changed && let Err(error) = files.write(progress) {
             tracing::debug!(destination = %self.id(), %error, "failed to save the progress");
         }
         // The configuration's check has compiled the same conditions.
@@ -144,10 +149,14 @@ impl DeliverySettings {
         }
 
         let repeats = self.repeats(shard, &files, &mut progress);
-        // Only a router takes the frames that merging makes, and assembles the lines of frames that are left behind.
+        // Merging repeats and `fresh_first` need a router even if nothing is routed. Only a router accepts merged
+        // frames, and assembles the lines of frames that are left for later.
         let fresh_first = to.common().fresh_first;
         let needs_router = repeats.is_some() || fresh_first.is_some();
-        let router = checked.router.or_else(|| needs_router.then(|| Router::assembling(id, &self.files, shard.signal)));
+        let mut router = checked.router;
+        if needs_router && router.is_none() {
+            router = Some(Router::assembling(id, &self.files, shard.signal));
+        }
 
         let ledger = shard.ledger(id)?;
         let policy = checked.policy;

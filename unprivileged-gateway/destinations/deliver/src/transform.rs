@@ -2,6 +2,8 @@
 //!
 //! The same records and configuration always give the same entries, whether for a retry, a part of a batch or a restart
 //! after a crash. Only the grouping of streams into pushes depends on their rates.
+//!
+//! A *round* is one call of an encoder. It continues from an [`EncodePosition`], and returns a [`PushBatch`].
 
 use crate::push::Push;
 use logs::chunk::FileLabels;
@@ -63,12 +65,11 @@ pub(crate) struct EncodePosition {
 impl EncodePosition {
     /// `assembler` must have the state from just before the part's first frame.
     pub(crate) fn new(part: Part, assembler: LineAssembler) -> EncodePosition {
-        let (place, resource, point) = Default::default();
         EncodePosition {
             at: part.frames.start,
-            place,
-            resource,
-            point,
+            place: ResumePoint::default(),
+            resource: attributes::ResumePoint::default(),
+            point: 0,
             part,
             assembler,
             lines: None,
@@ -88,8 +89,9 @@ impl EncodePosition {
 
     /// Returns the frames that are left, if there are any, and advances past them.
     pub(crate) fn take_rest(&mut self) -> Option<Range<usize>> {
-        let end = self.part.frames.end;
-        Some(std::mem::replace(&mut self.at, end)..end).filter(|rest| !rest.is_empty())
+        let rest = self.at..self.part.frames.end;
+        self.at = rest.end;
+        if rest.is_empty() { None } else { Some(rest) }
     }
 
     /// Advances to the next frame unless `more` of the current one remains.

@@ -75,6 +75,7 @@ pub async fn replay(
 ) -> Result<SignalReplay, ReplayError> {
     let mut to = ReplaySender::new(config, store, id, signal)?;
     let mut readers = Vec::new();
+    // This becomes the time from which every shard still has all its records.
     let mut held_since = 0;
     for shard in store.shards(signal) {
         let view = LogView::live(&shard.log).map_err(ReplayError::OpenWal)?;
@@ -85,6 +86,7 @@ pub async fn replay(
         }
         readers.push(shard.log.reader(first));
     }
+
     let mut row = SignalReplay {
         signal: signal.name().to_owned(),
         held_since_ms: held_since / 1_000_000,
@@ -100,6 +102,7 @@ pub async fn replay(
         if items.is_empty() || is_past {
             return Ok(row);
         }
+
         frames.retain(|frame| range.contains(frame.appended_at) && !recipient.is_foreign(frame));
         let ReplayCounts { taken, refused, why, closed } = to.batch(&frames, TIMEOUT).await;
         row.sent += taken;
@@ -115,7 +118,7 @@ pub async fn replay(
 
 /// Returns the first sequence number of the segment that contains time `at`, and the time of the oldest segment.
 fn start_position(view: &LogView, at: u64) -> (u64, u64) {
-    let oldest = view.segments().next().map_or((0, 0), |segment| (segment.first_seq, segment.first_time));
+    let (oldest_seq, oldest_time) = view.segments().next().map_or((0, 0), |it| (it.first_seq, it.first_time));
     let segment = view.segments().take_while(|segment| segment.first_time <= at).last();
-    (segment.map_or(oldest.0, |segment| segment.first_seq), oldest.1)
+    (segment.map_or(oldest_seq, |segment| segment.first_seq), oldest_time)
 }

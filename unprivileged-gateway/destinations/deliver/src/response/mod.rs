@@ -84,12 +84,15 @@ impl Response {
     pub(crate) fn http(reply: &Reply, message: Option<&[u8]>, backends: &[Backend]) -> Response {
         let is_page = is_web_page(&reply.headers, &reply.body);
         let status = if is_page { Status::WebPage(reply.status) } else { Status::Http(reply.status) };
-        let mut response = Response::new(status, message.filter(|_| !is_page).unwrap_or(&reply.body), backends);
+        let text = if is_page { &reply.body[..] } else { message.unwrap_or(&reply.body) };
+        let mut response = Response::new(status, text, backends);
         if is_page {
             response.message = title(&response.message);
         }
-        let location = reply.headers.get(http::header::LOCATION).filter(|_| (300..400).contains(&reply.status));
-        if let Some(location) = location.map(|value| String::from_utf8_lossy(value.as_bytes())) {
+
+        let is_redirect = (300..400).contains(&reply.status);
+        if is_redirect && let Some(location) = reply.headers.get(http::header::LOCATION) {
+            let location = String::from_utf8_lossy(location.as_bytes());
             response.message = format!("redirected to {location} (if that is the backend, configure that URL)");
         } else if is_page && reply.status < 300 {
             response.message = format!("received a web page instead of a backend response: {}", response.message);
@@ -146,6 +149,7 @@ impl Response {
         }
     }
 
+    /// Describes a failure for the retry engine, with a hash by which it recognises the same response again.
     pub(crate) fn failed(&self, failure: Failure) -> Failed {
         // Addresses, times and request ids differ from one response to the next.
         let words = self.message.split(|c: char| !c.is_alphanumeric()).filter(|word| !word.contains(char::is_numeric));
@@ -181,7 +185,8 @@ fn is_web_page(headers: &HeaderMap, body: &[u8]) -> bool {
     // A protobuf message can begin with a line feed and a length that reads as `<`, but then it does not end with `>`.
     let is_markup = matches!(text, [b'<', b'!' | b'?' | b'a'..=b'z' | b'A'..=b'Z', .., b'>']);
     let is_protobuf = content_type.is_some_and(|text| text.contains("proto"));
-    is_markup && !is_protobuf || is_labelled && text.len() > WORD_BYTES_MAX && !text.starts_with(b"{")
+    let is_word_or_json = text.len() <= WORD_BYTES_MAX || text.starts_with(b"{");
+    (is_markup && !is_protobuf) || (is_labelled && !is_word_or_json)
 }
 
 /// Returns the title of a page, or its text without tags if it has no title.

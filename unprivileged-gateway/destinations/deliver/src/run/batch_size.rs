@@ -51,9 +51,11 @@ impl BatchSize {
 
     /// Returns the stored size that fills one push to Loki, if it is known and the tenants are few.
     fn push_worth(&self) -> Option<usize> {
-        let bytes = || PLANNED_FILL * PLANNED_BYTES as f64 * self.stored_bytes as f64 / self.pushed_bytes as f64;
-        let is_known = self.pushed_bytes > 0 && self.last_tenants <= FEW_TENANTS;
-        is_known.then(|| (bytes() as usize).clamp(1, self.planned_bytes_max))
+        if self.pushed_bytes == 0 || self.last_tenants > FEW_TENANTS {
+            return None;
+        }
+        let bytes = PLANNED_FILL * PLANNED_BYTES as f64 * self.stored_bytes as f64 / self.pushed_bytes as f64;
+        Some((bytes as usize).clamp(1, self.planned_bytes_max))
     }
 
     /// Returns the unread size that ends the wait for more. `has_queue` means that the backend is the bottleneck.
@@ -61,7 +63,8 @@ impl BatchSize {
         // Without a plan, this is less than a batch, so that no small second batch follows.
         let Some(worth) = self.push_worth() else { return self.to_read(None) * 3 / 4 };
         let wanted = (FRAMES_MIN * self.frame_bytes).div_ceil(worth).max(self.last_tenants);
-        worth * if has_queue { self.pushes_max(worth) } else { wanted.clamp(1, self.pushes_max(worth)) }
+        let pushes = if has_queue { self.pushes_max(worth) } else { wanted.clamp(1, self.pushes_max(worth)) };
+        pushes * worth
     }
 
     /// Returns the size to read. `unread` is `None` for a reader that is far behind.
@@ -69,12 +72,16 @@ impl BatchSize {
         let Some(worth) = self.push_worth() else {
             return if self.last_tenants > FEW_TENANTS { 4 * BATCH_BYTES } else { BATCH_BYTES };
         };
-        match unread.map_or(usize::MAX, |bytes| bytes as usize) {
+        let unread = unread.map_or(usize::MAX, |bytes| bytes as usize);
+        let enough = self.enough(false);
+        if unread < enough {
             // The wait has ended before enough had arrived.
-            unread if unread < self.enough(false) => self.enough(false),
-            // A read ends with the frame that exceeds its size.
-            unread => ((unread / worth).min(self.pushes_max(worth)) * worth).saturating_sub(self.frame_bytes).max(1),
+            return enough;
         }
+
+        let pushes = (unread / worth).min(self.pushes_max(worth));
+        // A read ends with the frame that exceeds its size, so it asks for one frame less.
+        (pushes * worth).saturating_sub(self.frame_bytes).max(1)
     }
 
     fn pushes_max(&self, push_worth: usize) -> usize {

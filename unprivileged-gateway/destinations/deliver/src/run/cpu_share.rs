@@ -57,10 +57,13 @@ impl CpuShare {
 
     /// Returns `None` if it is too early to say.
     fn state(&mut self, unread_frames: u64, now: Instant) -> Option<State> {
-        let period = Some(now - self.since).filter(|period| *period >= PERIOD_MIN)?;
+        let period = now - self.since;
+        if period < PERIOD_MIN {
+            return None;
+        }
         if self.waited.get() >= period.mul_f64(WAITING_SHARE_MAX) {
             self.since = now;
-            self.waited.take();
+            self.waited.set(Duration::ZERO);
             self.frames = self.last_read.frames as f64;
             return Some(State::Waiting);
         }
@@ -84,6 +87,7 @@ impl DestinationLoop {
         let mut work = pin!(self.deliver());
         let mut paused_at = telemetry::now();
 
+        // The time between two polls is the time for which the loop has waited.
         poll_fn(|context| {
             waited.set(waited.get() + (telemetry::now() - paused_at));
             let result = work.as_mut().poll(context);
@@ -109,8 +113,8 @@ impl DestinationLoop {
 
         let share = match state {
             State::BusyAndLate => Some(SHARE_WHEN_LATE),
-            State::Busy => self.cpu_share.is_slowing.then_some(SHARE_WHEN_BUSY),
-            State::Waiting => None,
+            State::Busy if self.cpu_share.is_slowing => Some(SHARE_WHEN_BUSY),
+            State::Busy | State::Waiting => None,
         };
         match share {
             Some(share) => pace.grant(&self.setup.id, (new_bytes as f64 * share) as u64),

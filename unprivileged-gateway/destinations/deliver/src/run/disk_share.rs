@@ -17,7 +17,7 @@ use store::reader::unless_stopped;
 
 /// The fill level of the WAL from which a tenant that fills it is refused, before all are.
 const REFUSED_FROM: f64 = 0.75;
-/// A tenant fills the WAL if those that lag like it have at least its size divided by this.
+/// A tenant fills the WAL if its backlog, times the number of lagging tenants, reaches the used space divided by this.
 const FILLING_DIVISOR: u64 = 4;
 /// A tenant that works is refused only if the destination has accepted one that is not behind within this time.
 const OTHERS_FLOW_WITHIN: Duration = Duration::from_secs(60);
@@ -38,9 +38,18 @@ fn bytes_in_wal(tenant: &Tenant) -> u64 {
     tenant.omitted.bytes + tenant.portions.values().map(|portion| portion.size.bytes).sum::<u64>()
 }
 
+/// Whether a tenant keeps up, and the destination has recently accepted its records.
+fn is_flowing(tenant: &Tenant, now: Instant) -> bool {
+    let is_recent = tenant.health.accepted_at.is_some_and(|at| now < at + OTHERS_FLOW_WITHIN);
+    is_recent && !tenant.health.has_failed && tenant.behind.is_none()
+}
+
 impl DestinationLoop {
     pub(super) fn check_disk_shares(&mut self, work: &mut Work, now: Instant) {
-        let Some(router) = self.slicer.router.clone().filter(|_| self.roster.has_tenants()) else { return };
+        if !self.roster.has_tenants() {
+            return;
+        }
+        let Some(router) = self.slicer.router.clone() else { return };
         let refused = self.tenants_over_their_share(now);
         if refused != self.disk_shares.refused && self.reading.is_current() {
             self.setup.shard().refuse_tenants(&self.setup.id, &router, refused.clone());
@@ -56,34 +65,39 @@ impl DestinationLoop {
     }
 
     fn tenants_over_their_share(&mut self, now: Instant) -> BTreeSet<String> {
-        let is_flowing = |tenant: &Tenant| {
-            let is_recent = tenant.health.accepted_at.is_some_and(|at| now < at + OTHERS_FLOW_WITHIN);
-            is_recent && !tenant.health.has_failed && tenant.behind.is_none()
-        };
-        let others_flow = self.tenants.iter().any(|(_, tenant)| is_flowing(tenant));
+        let others_flow = self.tenants.iter().any(|(_, tenant)| is_flowing(tenant, now));
         let mut lagging = self.tenants.names_where(|tenant| tenant.health.has_failed || tenant.behind.is_some());
         lagging.retain(|name| self.tenants.others_work(name) || others_flow);
+
         let space = self.setup.store.space();
         let fill = space.pressure(self.setup.signal.name()).fraction;
         let used = (space.capacity(self.setup.signal.name()) as f64 * fill) as u64;
         let free = (space.capacity(wal::QUARANTINE) as f64 * (1.0 - space.pressure(wal::QUARANTINE).fraction)) as u64;
         let may_drop = self.setup.backlog.drops_if_quarantine_is_full();
-        let is_over = |name: &&TenantName| {
-            let Some(tenant) = self.tenants.get(name) else { return false };
+
+        let mut over_share = BTreeSet::new();
+        for name in &lagging {
+            let Some(tenant) = self.tenants.get(name) else { continue };
+            // The lagging tenants have equal shares, so each is judged as if all of them were of its size.
             let in_wal = bytes_in_wal(tenant) * lagging.len() as u64;
             let given_up = tenant.health.given_up_bytes * lagging.len() as u64;
             let has_no_space = tenant.health.has_failed && !may_drop && in_wal + given_up > free;
-            has_no_space || fill >= REFUSED_FROM && in_wal >= used / FILLING_DIVISOR
-        };
-        lagging.iter().filter(is_over).map(|name| name.to_string()).collect()
+            let fills_wal = fill >= REFUSED_FROM && in_wal >= used / FILLING_DIVISOR;
+            if has_no_space || fills_wal {
+                over_share.insert(name.to_string());
+            }
+        }
+        over_share
     }
 
+    /// Sends a sample, which is one quarantined record, for the refused tenants that have nothing else to send.
     fn send_samples(&mut self, work: &mut Work, now: Instant) {
         let shares = &mut self.disk_shares;
         if shares.samples_in_flight > 0 || shares.sampled_at.is_some_and(|at| now < at + SAMPLE_EVERY) {
             return;
         }
         shares.sampled_at = Some(now);
+
         let refused = shares.refused.iter().filter_map(|name| Some((name, self.tenants.get(name)?)));
         let idle = refused.filter(|(_, tenant)| tenant.is_finished());
         let samples: Vec<_> = idle.filter_map(|(name, tenant)| Some((name, tenant.health.sample.as_ref()?))).collect();

@@ -2,6 +2,8 @@
 //! `max_age` applies, and when an operator sets them aside.
 //!
 //! Invariant: a tenant is given up only while the destination works for another one.
+//!
+//! Records that are given up or set aside are quarantined. `at_most` and `max_age` drop the frames below the *floor*.
 
 use super::DestinationLoop;
 use super::tenant::{SLOW_AFTER, Tenant, TenantName};
@@ -37,14 +39,17 @@ impl DestinationLoop {
         tenant.active_at = now;
         health.in_flight -= 1;
         health.was_slow = took >= SLOW_AFTER;
-        health.waiting_since = (health.in_flight > 0).then_some(now);
+        health.waiting_since = if health.in_flight > 0 { Some(now) } else { None };
+
         let Some(error) = error else {
             if health.has_failed && self.outages.accepted_at.is_none_or(|at| now >= at + OUTAGE_FROM) {
                 self.outages.recovered_at = Some(now);
             }
             self.outages.accepted_at = Some(now);
-            return tenant.note_success(now);
+            tenant.note_success(now);
+            return;
         };
+
         health.has_failed = true;
         error.clone_into(&mut health.last_error);
         let since = *health.failing_since.get_or_insert(now);
@@ -82,6 +87,7 @@ impl DestinationLoop {
         if tenant.health.sets_aside && tenant.engine.suspect(telemetry::now()).is_some() {
             self.set_aside_failing(name);
         }
+
         if given_up_to > 0 {
             for settled in self.withdraw(name, |engine| engine.withdraw(|push| push.seqs.start < given_up_to)) {
                 self.give_up(name, &settled.request);
@@ -103,6 +109,7 @@ impl DestinationLoop {
     fn give_up(&mut self, name: &TenantName, push: &Push) {
         let Some(health) = self.tenants.get_mut(name).map(|tenant| &mut tenant.health) else { return };
         health.given_up_bytes += push.body_bytes();
+        // One record is kept, with which `disk_share` tests whether the destination accepts the tenant again.
         if health.has_failed && health.sample.is_none() && push.counted_items() > 0 {
             let (mut sample, _) = retry::take_record(push, push.records().len().saturating_sub(1));
             sample.detach();
@@ -130,6 +137,7 @@ impl DestinationLoop {
 
     fn set_aside_failing(&mut self, name: &TenantName) {
         if let Some(tenant) = self.tenants.get_mut(name) {
+            // If a failing tenant has no request in memory, the operator's command applies to its next failure.
             tenant.health.sets_aside = tenant.health.has_failed && tenant.engine.is_empty();
         }
         for settled in self.withdraw(name, Engine::withdraw_failing) {

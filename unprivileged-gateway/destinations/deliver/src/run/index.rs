@@ -24,7 +24,9 @@ impl<K: Copy + Ord> Index<K> {
         if let Some(old) = old {
             self.entries.remove(&(old, name.clone()));
         }
-        self.entries.extend(new.map(|new| (new, name.clone())));
+        if let Some(new) = new {
+            self.entries.insert((new, name.clone()));
+        }
     }
 
     pub(super) fn first(&self) -> Option<&(K, TenantName)> {

@@ -263,7 +263,8 @@ impl DestinationLoop {
             return;
         }
 
-        if self.tracker.read_at(0).is_some_and(|at| now >= at + REVIEW_EVERY) {
+        let oldest_batch_read_at = self.tracker.read_at(0);
+        if oldest_batch_read_at.is_some_and(|at| now >= at + REVIEW_EVERY) {
             self.save_progress();
         }
         self.pass_segment();
@@ -304,7 +305,7 @@ impl DestinationLoop {
     /// Returns the time at which the loop has work even if no event arrives.
     fn next_action_at(&mut self, now: Instant) -> Instant {
         let has_work = self.tenants.next_to_encode().is_some();
-        let send_at = self.tenants.has_turn().then(|| self.blocked_until(now).unwrap_or(now));
+        let send_at = if self.tenants.has_turn() { Some(self.blocked_until(now).unwrap_or(now)) } else { None };
         let timers = [send_at, self.next_read_at(now), self.next_reread_at(now), self.tenants.wake_at()];
         if has_work { now } else { timers.into_iter().flatten().fold(self.review_at, Instant::min) }
     }
@@ -321,11 +322,6 @@ impl DestinationLoop {
             window_ends = None;
         }
 
-        let timer = async |at: Option<Instant>| match at {
-            Some(at) if at <= now => tokio::task::yield_now().await,
-            Some(at) => tokio::time::sleep_until(at.into()).await,
-            None => std::future::pending().await,
-        };
         let waits_for_more = self.main.is_caught_up && self.main.read_at.is_none_or(|at| at > now);
         // Once a read is scheduled, only a larger amount of new frames can make it due earlier.
         let waits_for_batch =
@@ -337,13 +333,13 @@ impl DestinationLoop {
             () = setup.stop.cancelled() => {}
             _ = setup.rounds.changed(), if waits_for_more && !waits_for_batch => self.schedule_read(),
             _ = batches.changed(), if waits_for_batch => self.schedule_read(),
-            () = timer(idle_lines) => {
+            () = timer(idle_lines, now) => {
                 setup.ledger.acts_in(Duration::ZERO);
                 self.idle_lines.append(&setup.log, now_ns());
             }
-            () = timer(window_ends) => self.window_timer.append(setup.shard()),
+            () = timer(window_ends, now) => self.window_timer.append(setup.shard()),
             Some(done) = work.next(), if !work.is_empty() => self.done(done),
-            () = timer(Some(due)) => {}
+            () = timer(Some(due), now) => {}
         }
 
         while let Some(Some(done)) = work.next().now_or_never() {
@@ -406,5 +402,14 @@ impl DestinationLoop {
             let signal = self.setup.signal;
             tracing::info!(%destination, %signal, "stopped during a batch; it will be resent after the restart");
         }
+    }
+}
+
+/// Waits until `at`, or forever if it is `None`. Other tasks get a turn even if the time has passed.
+async fn timer(at: Option<Instant>, now: Instant) {
+    match at {
+        Some(at) if at <= now => tokio::task::yield_now().await,
+        Some(at) => tokio::time::sleep_until(at.into()).await,
+        None => std::future::pending().await,
     }
 }

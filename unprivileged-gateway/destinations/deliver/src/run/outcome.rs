@@ -1,6 +1,8 @@
 //! Gives the retry engine each response, and counts the records that it returns: sent, quarantined or dropped.
 //!
 //! Invariant: an item counts as sent only if a response has confirmed its request, and has not named it as rejected.
+//!
+//! A *control* request is one that the engine sends only to test the backend. Its records are not counted.
 
 use super::DestinationLoop;
 use super::overtaking::Accepted;
@@ -46,7 +48,9 @@ impl DestinationLoop {
         let now = telemetry::now();
         let push = ticket.request().clone();
         let is_first_attempt = ticket.retries() == 0;
-        if let Some(portion) = self.portion(&name, push.portion).filter(|_| !ticket.is_control()) {
+        if let Some(portion) = self.portion(&name, push.portion)
+            && !ticket.is_control()
+        {
             portion.busy_parts -= 1;
             portion.attempts = Attempts::Answered;
         }
@@ -60,8 +64,9 @@ impl DestinationLoop {
             self.setup.ledger.succeeded();
         }
         self.outages.was_read = failure.is_none_or(|failure| !failure.is_transient());
-        self.note_response(&name, failure.map(|_| response.text.as_str()), took);
-        self.pace_backlog(&name, &push, failure, is_first_attempt.then_some(took));
+        let error = if failure.is_some() { Some(response.text.as_str()) } else { None };
+        self.note_response(&name, error, took);
+        self.pace_backlog(&name, &push, failure, if is_first_attempt { Some(took) } else { None });
 
         let Some(tenant) = self.tenants.get_mut(&name) else { return };
         for settled in tenant.engine.respond(ticket, verdict, now) {
@@ -103,7 +108,8 @@ impl DestinationLoop {
             return;
         };
         if let Some(failure) = failure {
-            return overtaking.note_failure(failure.is_transient(), now);
+            overtaking.note_failure(failure.is_transient(), now);
+            return;
         }
 
         overtaking.note_response();
@@ -118,7 +124,8 @@ impl DestinationLoop {
         let accepted_at = self.tenants.other_accepted_at(name);
         if self.tenants.others_work(name) || accepted_at.is_some_and(|at| now < at + 2 * SLOW_AFTER) {
             // The destination is probably not failing, so only the report about its tenants shows this error.
-            return self.setup.ledger.account().retried(self.setup.signal);
+            self.setup.ledger.account().retried(self.setup.signal);
+            return;
         }
         let Some(Tenant { engine, .. }) = self.tenants.get(name) else { return };
         if engine.is_down() {
@@ -126,8 +133,8 @@ impl DestinationLoop {
             self.setup.connection.reconnect();
         }
         let is_refusal = matches!(failure, Failure::Refused | Failure::TooLarge);
-        let is_refused =
-            is_refusal && engine.failed_trials() >= REFUSED_AFTER_TRIALS || response.stage == Stage::Handshake;
+        let keeps_refusing = is_refusal && engine.failed_trials() >= REFUSED_AFTER_TRIALS;
+        let is_refused = keeps_refusing || response.stage == Stage::Handshake;
         self.reports.failure = Some(if engine.is_down() && is_refused {
             Unreported::Refused(response.text)
         } else {
@@ -167,7 +174,7 @@ impl DestinationLoop {
                 }
                 Remedy::Slower(throttle) => {
                     self.limit_streams(name, &push.streams, &described.text);
-                    self.reports.failure = (!is_any_stored).then_some(Unreported::Failed(described.text));
+                    self.reports.failure = if is_any_stored { None } else { Some(Unreported::Failed(described.text)) };
                     again.push((push, Some(throttle)));
                 }
             }
@@ -204,8 +211,9 @@ impl DestinationLoop {
         self.count(name, push.portion, Outcome::Sent, push.counted_items().saturating_sub(rejected + named_items));
     }
 
-    /// Keeps a request of which it is unknown which records the backend has. Samples that it may have stored get only a
-    /// part of the quarantine, because a lasting limit would otherwise fill that and so stop the destination.
+    /// Quarantines a refused request whose faulty records were not found. If the backend may have stored the others,
+    /// the request is dropped once the quarantine has a certain size. A lasting limit of the backend would otherwise
+    /// fill the quarantine, and so stop the destination.
     fn unconfirmed(&mut self, name: &TenantName, push: &Push, response: &Response) {
         let (bytes_max, remark) = match response.meaning {
             Meaning::Invalid(_) if response.invalid.is_rest_stored => {
@@ -245,7 +253,8 @@ impl DestinationLoop {
 
     /// Ends a push once its last part is settled.
     pub(super) fn finish(&mut self, name: &TenantName, settled: &Settled<Push>) {
-        if let exemplars @ 1.. = settled.request.omitted_exemplars {
+        let exemplars = settled.request.omitted_exemplars;
+        if exemplars > 0 {
             self.setup.ledger.account().remote.failed(ItemCounts { exemplars, ..ItemCounts::default() });
         }
         if settled.is_last {

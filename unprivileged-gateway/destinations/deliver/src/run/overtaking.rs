@@ -26,7 +26,7 @@ pub(super) struct Gap {
     pub(super) end: u64,
 }
 
-/// The start of the first batch of each of the last seconds in which the main reader's frames were appended.
+/// For each of the last seconds in which frames were appended: that second, and the start of its first batch.
 #[derive(Default)]
 pub(super) struct RecentPositions(VecDeque<(u64, Position)>);
 
@@ -96,6 +96,7 @@ impl Overtaking {
         self.gaps.len() < GAPS_MAX
     }
 
+    /// Turns the frames from `start` to `end` into gaps, which are split at the `recent` positions.
     pub(super) fn add_gaps(&mut self, mut start: Position, end: u64, recent: &RecentPositions) {
         self.gaps_end = end;
         for (_, next) in &recent.0 {
@@ -103,7 +104,9 @@ impl Overtaking {
                 self.gaps.push_back(Gap { start: std::mem::replace(&mut start, next.clone()), end: next.seq });
             }
         }
-        self.gaps.extend((start.seq < end).then_some(Gap { start, end }));
+        if start.seq < end {
+            self.gaps.push_back(Gap { start, end });
+        }
     }
 
     /// Returns the index of the gap that is read next.
@@ -160,6 +163,7 @@ impl Overtaking {
         self.pace = Pace::Measured;
     }
 
+    /// Raises the allowance if a request has waited no longer than intended, and lowers it otherwise.
     pub(super) fn measure(&mut self, Accepted { bytes, took, age, queued_bytes }: Accepted) {
         let is_alone = queued_bytes <= bytes;
         self.fastest = if is_alone || self.fastest.is_zero() { took } else { self.fastest.min(took) };

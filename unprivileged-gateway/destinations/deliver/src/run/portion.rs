@@ -2,6 +2,9 @@
 //!
 //! Encoding is lazy: a portion yields its next round only while the tenant's retry engine has capacity. A tenant that
 //! fails can give its portions back, since their records are still in the WAL.
+//!
+//! A *portion* is one tenant's part of one read, and is *open* until all of it is encoded. Its *surplus* is the number
+//! by which its items, which the backend confirms, exceed its records in the WAL.
 
 use super::DestinationLoop;
 use super::quarantine::Owner;
@@ -28,13 +31,17 @@ impl DestinationLoop {
     /// Gives a tenant its frames between two positions.
     pub(super) fn give(&mut self, name: &TenantName, mut frames: Vec<Frame>, mut start: Position, end: Position) {
         let Some(tenant) = self.tenants.get(name) else { return };
-        let restored: Vec<Frame> = frames.drain(..frames.partition_point(|it| it.seq < tenant.restores_upto)).collect();
+        let restored_count = frames.partition_point(|frame| frame.seq < tenant.restores_upto);
+        let restored: Vec<Frame> = frames.drain(..restored_count).collect();
         tenant.encoder.borrow_mut().skip(&restored);
         start.seq = start.seq.max(tenant.restores_upto);
+
         let size = self.amount(&frames);
         let mut lines = self.lines_for_encoder(&end);
         let dropped = self.drop_expired(name, &mut frames, &mut lines);
         let Some(tenant) = self.tenants.get_mut(name) else { return };
+
+        // Frames that overtake the backlog were never part of it, so they do not reduce it.
         let is_overtaking =
             tenant.behind.is_none() && tenant.overtaking.as_ref().is_some_and(|it| start.seq >= it.gaps_end);
         if tenant.behind.is_none() && tenant.first_gap().is_none() {
@@ -43,15 +50,19 @@ impl DestinationLoop {
             tenant.omitted.remove(size);
         }
         if size.records == 0 && frames.is_empty() && self.slicer.router.is_some() {
-            return tenant.pass(self.main.position.seq);
+            tenant.pass(self.main.position.seq);
+            return;
         }
         tenant.given_upto = end.seq.max(tenant.given_upto);
+
+        // The entries of streams that Loki still limits are omitted, and are read again from `start`.
         tenant.end_limits();
         let mut omitted = BTreeSet::new();
         for limited in &mut tenant.limited {
             limited.behind.get_or_insert_with(|| start.clone());
             omitted.extend(limited.streams.iter().cloned());
         }
+
         let id = self.add_portion(name, Portion::new(start, end.seq - 1, size, false));
         for (outcome, records) in dropped {
             self.count(name, id, outcome, records);
@@ -85,10 +96,12 @@ impl DestinationLoop {
 
     /// Removes the leading frames that `at_most` or `max_age` drops. Returns their numbers of records, by outcome.
     fn drop_expired(&self, name: &str, frames: &mut Vec<Frame>, lines: &mut LineAssembler) -> Vec<(Outcome, u64)> {
-        let outcome_of = |frame: &Frame| {
-            Some((self.setup.backlog.expired(frame.seq)?, self.slicer.records(std::slice::from_ref(frame))))
-        };
-        let dropped: Vec<_> = frames.iter().map_while(outcome_of).collect();
+        let mut dropped = Vec::new();
+        for frame in frames.iter() {
+            let Some(outcome) = self.setup.backlog.expired(frame.seq) else { break };
+            dropped.push((outcome, self.slicer.records(std::slice::from_ref(frame))));
+        }
+
         let expired: Vec<Frame> = frames.drain(..dropped.len()).collect();
         if let Some(tenant) = self.tenants.get(name) {
             tenant.encoder.borrow_mut().skip(&expired);
@@ -150,6 +163,7 @@ impl DestinationLoop {
             if let Some(round) = round {
                 self.queue(&name, &open, round);
             }
+
             if open.position.is_at_end() {
                 self.close(&name, open);
             } else {
@@ -175,6 +189,7 @@ impl DestinationLoop {
             portion.parts += 1;
             tenant.engine.push(push, open.waiting_since);
         }
+
         // The portion that has omitted these streams has counted everything but their entries.
         if open.only.is_some() {
             return;
@@ -196,6 +211,7 @@ impl DestinationLoop {
         let Some(tenant) = self.tenants.get_mut(name) else { return };
         tenant.pass(self.main.position.seq);
         if self.slicer.router.is_none() {
+            // The encoder has assembled the lines, so the read that continues this portion needs the unfinished ones.
             let lines = Rc::new(open.position.into_assembler());
             let limited = tenant.limited.iter_mut().find(|limited| Some(&limited.streams) == open.only.as_ref());
             if let Some(behind) = limited.and_then(|limited| limited.behind.as_mut()) {
@@ -215,10 +231,12 @@ impl DestinationLoop {
         }
         while let Some(name) = self.tenants.next_to_evict() {
             let has_returned = self.return_portions(&name).is_some();
-            self.tenants.evicted(&name, has_returned.then(|| telemetry::now() + REST));
+            let rests_until = if has_returned { Some(telemetry::now() + REST) } else { None };
+            self.tenants.evicted(&name, rests_until);
         }
     }
 
+    /// Discards a tenant's newest portions, which will be read again. Returns `None` if it must keep them all.
     fn return_portions(&mut self, name: &TenantName) -> Option<()> {
         let first = first_returnable(self.tenants.get(name)?)?;
         let tenant = self.tenants.get_mut(name)?;
@@ -231,6 +249,7 @@ impl DestinationLoop {
             self.tracker.release(portion.last_frame);
             tenant.omitted.add(portion.size);
         }
+
         let start = portions.into_values().next()?.start;
         tenant.given_upto = start.seq;
         for limited in &mut tenant.limited {
@@ -262,17 +281,21 @@ impl Portion {
 fn first_returnable(tenant: &Tenant) -> Option<u64> {
     let oldest = *tenant.portions.first_key_value()?.0;
     let is_stalled = tenant.engine.is_down() || tenant.engine.is_paused_at(telemetry::now() + REST);
-    let is_returnable = |(id, portion): &(&u64, &Portion)| {
+
+    let mut first = None;
+    for (&id, portion) in tenant.portions.iter().rev() {
         // The engine needs the oldest one to learn whether the tenant is down, and to search it for failing records.
-        let is_awaited = **id == oldest && (portion.attempts < Attempts::Answered || !is_stalled);
+        let is_awaited = id == oldest && (portion.attempts < Attempts::Answered || !is_stalled);
         // What is finished would be repeated, which is worth it only if nothing else helps.
         let is_partly_finished = portion.finished > 0 && !is_stalled;
         // Restoring a state passes over all earlier frames, so those in a gap would never be sent.
         let would_pass_gap = tenant.first_gap().is_some() && tenant.needs_other_state_at(portion.start.seq);
-        **id > tenant.last_finished_portion
-            && tenant.overtaking.as_ref().is_none_or(|overtaking| portion.start.seq >= overtaking.gaps_end)
-            && portion.busy_parts == 0
-            && !(portion.is_of_streams || is_awaited || is_partly_finished || would_pass_gap)
-    };
-    tenant.portions.iter().rev().take_while(is_returnable).last().map(|(id, _)| *id)
+        let is_before_gaps_end = tenant.overtaking.as_ref().is_some_and(|it| portion.start.seq < it.gaps_end);
+        let breaks_range = id <= tenant.last_finished_portion || is_before_gaps_end || portion.is_of_streams;
+        if breaks_range || portion.busy_parts > 0 || is_awaited || is_partly_finished || would_pass_gap {
+            break;
+        }
+        first = Some(id);
+    }
+    first
 }

@@ -1,4 +1,7 @@
 //! Saves how far each tenant has got, for the next run of the loop.
+//!
+//! The cursor stays with the slowest tenant, so a restart would otherwise repeat the others' records. The routing rules
+//! decide which records a tenant has, so positions are kept in one [`Generation`] for each version of the rules.
 
 use super::{DestinationLoop, Setup};
 use logs::chunk::FileLabels;
@@ -46,6 +49,7 @@ impl DestinationLoop {
         if self.tracker.is_empty() || !self.reading.is_current() {
             return;
         }
+
         let mut generations = self.saved.progress.generations.clone();
         if self.roster.has_tenants() || self.roster.fresh_first.is_some() {
             let mut current = self.generation();
@@ -54,9 +58,11 @@ impl DestinationLoop {
             }
             generations.push(current);
         }
+
         let cursor = self.setup.log.cursor_synced(&self.setup.id).unwrap_or_default();
         generations.retain(|generation| generation.upto > cursor.seq);
         generations.drain(..generations.len().saturating_sub(GENERATIONS_MAX));
+
         let progress = Progress { counted: self.reading.counted(), generations, ..self.saved.progress.clone() };
         if progress == self.saved.progress {
             return;
@@ -67,12 +73,15 @@ impl DestinationLoop {
         }
     }
 
+    /// Returns the progress of this run: all records before `upto` are finished, except for the tenants in `behind`.
     fn generation(&self) -> Generation {
         // These records belong to no tenant, so every tenant is read again from them on.
         let unaccounted = self.rereads.unaccounted.as_ref().map(|unaccounted| unaccounted.frames.start);
         let upto = unaccounted.into_iter().chain(self.rejected.first_unowned()).fold(self.main.position.seq, u64::min);
+
         let positions = self.tenants.iter().filter_map(|(name, tenant)| Some((name, tenant.first_unfinished()?)));
         let behind = positions.filter(|(_, at)| *at < upto).map(|(name, at)| (name.to_string(), at)).collect();
+
         let overtaken = self.tenants.iter().map(|(name, tenant)| (name.to_string(), tenant.overtaken(upto)));
         let overtaken = overtaken.filter(|(_, ranges)| !ranges.is_empty()).collect();
         Generation { upto, behind, overtaken, ..self.saved.rules.clone() }

@@ -103,7 +103,7 @@ impl DestinationLoop {
                 Owner::Portion(name, id) => {
                     let Some(tenant) = self.tenants.get_mut(&name) else { continue };
                     tenant.rejected_bytes -= bytes;
-                    tenant.rejected_since = (tenant.rejected_bytes > 0).then(telemetry::now);
+                    tenant.rejected_since = if tenant.rejected_bytes > 0 { Some(telemetry::now()) } else { None };
                     tenant.portions.entry(id).and_modify(|portion| portion.busy_parts -= 1);
                     self.count(&name, id, outcome, item.items);
                     self.end_part(&name, id);

@@ -1,4 +1,7 @@
 //! Reads new batches from the WAL, and gives each tenant its part or leaves it behind.
+//!
+//! A tenant that is left *behind* gets its part later, from [`super::reread`]. With `fresh_first` it may still take
+//! newer batches meanwhile, which *overtake* its backlog.
 
 use super::DestinationLoop;
 use super::batch_size::FEW_TENANTS;
@@ -6,7 +9,7 @@ use super::overtaking::RecentPositions;
 use super::quarantine::Owner;
 use super::roster::Roster;
 use super::slice::{Position, Slice};
-use super::tenant::{Amount, MayWait, Tenant, TenantName};
+use super::tenant::{Amount, MayWait, TenantName};
 use super::tenants::Tenants;
 use process::route::{Recipients, Target};
 use std::collections::BTreeMap;
@@ -100,6 +103,17 @@ struct Admission<'a> {
     is_full: bool,
 }
 
+impl Admission<'_> {
+    /// Applies `fresh_first`, if it is set: lets the batch overtake the tenant's backlog, or returns false.
+    fn try_overtake(&mut self, name: &TenantName) -> bool {
+        if self.roster.fresh_first.is_none() {
+            return true;
+        }
+        let Some(tenant) = self.tenants.get_mut(name) else { return false };
+        tenant.overtake(self.seq, self.is_fresh, self.may_wait, telemetry::now())
+    }
+}
+
 impl Recipients for Admission<'_> {
     fn redirect(&mut self, target: Target) -> Target {
         match target {
@@ -111,10 +125,7 @@ impl Recipients for Admission<'_> {
                     return self.first_excess.get_or_insert(Target::ExcessTenant(name)).clone();
                 }
 
-                let overtake = |it: &mut Tenant| it.overtake(self.seq, self.is_fresh, self.may_wait, telemetry::now());
-                let may_take =
-                    self.roster.fresh_first.is_none() || self.tenants.get_mut(&shared_name).is_some_and(overtake);
-                let is_admitted = may_take && self.tenants.admits(&name, self.is_late);
+                let is_admitted = self.try_overtake(&shared_name) && self.tenants.admits(&name, self.is_late);
                 if let Some(tenant) = self.tenants.get_mut(&shared_name) {
                     tenant.active_at = telemetry::now();
                     tenant.is_being_read = true;
@@ -158,7 +169,7 @@ impl DestinationLoop {
         }
 
         let late_at = *self.main.due_since.get_or_insert(now) + LATE_AFTER;
-        // The records that no tenant has can only wait in memory.
+        // Rejected records without a tenant cannot be left behind, so reading waits until they are quarantined.
         if self.rejected.unowned_bytes() >= self.tenants.window_bytes() {
             return None;
         }

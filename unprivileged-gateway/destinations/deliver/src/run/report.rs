@@ -1,4 +1,6 @@
 //! Tells the ledger about the records and tenants that the destination fails on.
+//!
+//! A *suspect* is a request that keeps failing, so that its records may be the cause.
 
 use super::DestinationLoop;
 use super::tenant::Tenant;
@@ -35,8 +37,8 @@ impl DestinationLoop {
         true
     }
 
-    pub(super) fn report_problems(&mut self, now: Instant) {
-        let since_ms = |since: Instant| unix_ms().saturating_sub(now.duration_since(since).as_millis() as u64);
+    /// Returns the tenants that fail while others work, and that have a backlog or whose senders are refused.
+    fn failing_tenants(&mut self, now: Instant) -> Vec<FailingTenant> {
         let mut failing_tenants = Vec::new();
         for name in self.tenants.names_where(|tenant| tenant.health.failing_since.is_some()) {
             let fails_alone = self.tenants.others_work(&name);
@@ -46,25 +48,38 @@ impl DestinationLoop {
                     name: name.to_string(),
                     records: omitted.records + engine.requests().map(|push| push.items).sum::<u64>(),
                     text: health.last_error.clone(),
-                    since_ms: since_ms(health.failing_since.unwrap_or(now)),
+                    since_ms: to_unix_ms(health.failing_since.unwrap_or(now), now),
                 });
             }
         }
+        failing_tenants
+    }
+
+    pub(super) fn report_problems(&mut self, now: Instant) {
+        let failing_tenants = self.failing_tenants(now);
+
         let ledger = &self.setup.ledger;
         let suspects = self.tenants.iter().filter_map(|(_, tenant)| tenant.engine.suspect(now));
+        // The oldest suspect is reported, preferring one that has failed while other requests were accepted.
         let suspect = suspects.min_by_key(|suspect| (!suspect.others_accepted, suspect.since));
         let suspects = suspect.map(|suspect| Suspects {
             records: suspect.request.items,
             from: suspect.request.source(),
             text: ledger.health().last_error.map_or(String::new(), |error| error.text),
-            since_ms: since_ms(suspect.since),
+            since_ms: to_unix_ms(suspect.since, now),
             others_accepted: suspect.others_accepted,
         });
+
         let limited = self.tenants.iter().flat_map(|(_, tenant)| &tenant.limited);
         let limited: Vec<String> = limited.flat_map(|limited| limited.streams.iter().cloned()).collect();
+
         self.reports.has_problems = suspects.is_some() || !failing_tenants.is_empty() || !limited.is_empty();
         ledger.suspects(suspects);
         ledger.failing_tenants(failing_tenants);
         ledger.limited(limited);
     }
+}
+
+fn to_unix_ms(time: Instant, now: Instant) -> u64 {
+    unix_ms().saturating_sub(now.duration_since(time).as_millis() as u64)
 }

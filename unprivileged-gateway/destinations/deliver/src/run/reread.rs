@@ -1,6 +1,10 @@
 //! Reads the WAL again: for tenants that are behind, for gaps, for limited streams, and for records without outcome.
 //!
 //! Invariant: a second read stays within one batch, because its outcomes are counted for that batch.
+//!
+//! A tenant is *behind* if it could not take its records at the first read. A *gap* is a range that newer records have
+//! overtaken, and a *limited* stream is one that Loki throttles. The functions that return `Option<()>` do so only to
+//! end early, if a read fails or there is nothing to read.
 
 use super::DestinationLoop;
 use super::quarantine::Owner;
@@ -75,7 +79,10 @@ impl DestinationLoop {
     pub(super) fn next_reread_at(&mut self, now: Instant) -> Option<Instant> {
         let can_rescue = self.rereads.unaccounted.is_some() && self.rejected.unowned_bytes() == 0;
         let has_work = can_rescue || self.tenants.next_to_catch_up().is_some();
-        has_work.then(|| self.rereads.paused_until.map_or(now, |until| until.max(now)))
+        if !has_work {
+            return None;
+        }
+        Some(self.rereads.paused_until.map_or(now, |until| until.max(now)))
     }
 
     /// Makes the next read for those that are behind, if that is due.
@@ -86,6 +93,7 @@ impl DestinationLoop {
         }
         self.setup.ledger.acts_in(Duration::ZERO);
         self.rescue_unaccounted();
+
         let Some(name) = self.tenants.next_to_catch_up() else { return };
         let Some(tenant) = self.tenants.get(&name) else { return };
         let Some((start, only)) = tenant.next_read() else { return };
@@ -100,6 +108,7 @@ impl DestinationLoop {
         }
     }
 
+    /// Reads the backlog of `chosen`, and shares the read with the other tenants whose backlog begins within it.
     fn catch_up_tenants(&mut self, chosen: &TenantName, start: &Position) -> Option<()> {
         let health = &self.tenants.get(chosen)?.health;
         let is_retry = health.has_failed && start.seq >= health.given_up_to;
@@ -111,6 +120,7 @@ impl DestinationLoop {
         let is_restoring = start.seq < self.tenants.get(chosen)?.restores_upto;
         let bytes = if is_restoring { self.tenants.window_bytes() } else { bytes.min(batch_bytes) };
         let (frames, end) = self.read_frames(start.seq..upto, bytes)?;
+
         let positions = self.tenants.begin_catch_up(&(start.seq..end));
         let Reread { mut parts, positions, end } = self.divide(chosen, positions, start, frames, end);
         for (name, position) in positions {
@@ -118,7 +128,7 @@ impl DestinationLoop {
             frames.retain(|frame| frame.seq >= position);
             let tenant = self.tenants.get_mut(&name)?;
             let start = tenant.behind.take()?;
-            tenant.behind = (end.seq < self.main.position.seq).then(|| end.clone());
+            tenant.behind = if end.seq < self.main.position.seq { Some(end.clone()) } else { None };
             self.give(&name, frames, start, end.clone());
         }
         Some(())
@@ -130,7 +140,7 @@ impl DestinationLoop {
         let floor = self.setup.ledger.floor();
         Some(match &self.tenants.get(name)?.overtaking {
             None => (bytes, u64::MAX),
-            // These frames are only dropped.
+            // A rule drops the frames below the floor, so they need not be read at the backend's pace.
             Some(_) if start.seq < floor => (bytes, floor),
             Some(overtaking) => (bytes.min(overtaking.read_bytes()), u64::MAX),
         })
@@ -141,8 +151,7 @@ impl DestinationLoop {
         let (bytes, limit) = self.limit_read(name, &start, self.batch_size.to_read(None))?;
         let (upto, _) = self.tracker.extend(start.seq, bytes)?;
         let (frames, end) = self.read_frames(start.seq..upto.min(limit).min(gap_end), bytes)?;
-        self.tenants.begin_catch_up(&(0..0));
-        let Reread { parts, end, .. } = self.divide(name, [(name.clone(), start.seq)].into(), &start, frames, end);
+        let Reread { parts, end, .. } = self.divide_for_one(name, &start, frames, end);
 
         self.tenants.get_mut(name)?.overtaking.as_mut()?.shorten_gap(end.clone());
         self.give(name, parts.into_values().flatten().collect(), start, end);
@@ -154,12 +163,19 @@ impl DestinationLoop {
         let (upto, _) = self.tracker.extend(start.seq, 0)?;
         let bytes = SMALL_READ_BYTES.min(self.tenants.window_bytes());
         let (frames, end) = self.read_frames(start.seq..upto.min(given_upto), bytes)?;
-        self.tenants.begin_catch_up(&(0..0));
-        let Reread { parts, end, .. } = self.divide(name, [(name.clone(), start.seq)].into(), &start, frames, end);
+        let Reread { parts, end, .. } = self.divide_for_one(name, &start, frames, end);
+
         let limited = self.tenants.get_mut(name)?.limited.iter_mut().find(|limited| limited.streams == streams)?;
-        limited.behind = (end.seq < given_upto).then(|| end.clone());
+        limited.behind = if end.seq < given_upto { Some(end.clone()) } else { None };
         self.give_streams(name, parts.into_values().flatten().collect(), start, &end, streams);
         Some(())
+    }
+
+    /// Selects one tenant's records from a read that no other tenant shares.
+    fn divide_for_one(&mut self, name: &TenantName, start: &Position, frames: Vec<Frame>, end: u64) -> Reread {
+        // The empty range selects nobody, but the read still counts as a turn.
+        self.tenants.begin_catch_up(&(0..0));
+        self.divide(name, [(name.clone(), start.seq)].into(), start, frames, end)
     }
 
     fn divide(
@@ -211,14 +227,19 @@ impl DestinationLoop {
 
     /// Copies the next frames of such a batch to the quarantine. It is not known which of their records are missing.
     fn rescue_unaccounted(&mut self) -> Option<()> {
-        let range = self.rereads.unaccounted.as_ref().filter(|_| self.rejected.unowned_bytes() == 0)?.frames.clone();
+        if self.rejected.unowned_bytes() > 0 {
+            return None;
+        }
+        let range = self.rereads.unaccounted.as_ref()?.frames.clone();
         let (frames, end) = self.read_frames(range.clone(), self.tenants.window_bytes())?;
         let mut items = self.rereads.unaccounted.take()?.items;
         let text = "the gateway has lost the outcome of some records of this frame; the others have been delivered";
         for frame in &frames {
             let item = self.frame_item(frame, UNACCOUNTED, text);
+            // All missing outcomes are counted with the first frame.
             self.quarantine(item, frame.seq, Owner::Batch { frame: frame.seq, items: std::mem::take(&mut items) });
         }
+
         if end < range.end {
             self.rereads.unaccounted = Some(Unaccounted { frames: end..range.end, items });
         } else {

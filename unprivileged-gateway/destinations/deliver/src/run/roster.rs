@@ -37,6 +37,7 @@ impl Roster {
     /// Adds a tenant, in the place of an idle one if necessary. Returns false if all others have unfinished records.
     pub(super) fn add(&self, tenants: &mut Tenants, name: &TenantName) -> bool {
         let now = telemetry::now();
+        // The time is in the future, so that any idle tenant can be removed.
         if tenants.len() >= self.max() && !remove_idle(tenants, now + IDLE_FOR) {
             return false;
         }
@@ -50,7 +51,10 @@ impl Roster {
     /// Removes the tenants that have been idle for long.
     pub(super) fn retire(&self, tenants: &mut Tenants, now: Instant) {
         let idle_for = if self.encoders.have_state() { IDLE_WITH_STATE_FOR } else { IDLE_FOR };
-        let Some(before) = now.checked_sub(idle_for).filter(|_| self.has_tenants()) else { return };
+        if !self.has_tenants() {
+            return;
+        }
+        let Some(before) = now.checked_sub(idle_for) else { return };
         while remove_idle(tenants, before) {}
     }
 

@@ -28,11 +28,14 @@ impl DestinationLoop {
         loop {
             let now = telemetry::now();
             if let Some(until) = self.blocked_until(now) {
-                return self.setup.ledger.acts_in(until - now);
+                self.setup.ledger.acts_in(until - now);
+                return;
             }
             let Some((name, ticket)) = self.tenants.next_request(now) else { return };
 
-            if let Some(portion) = self.portion(&name, ticket.request().portion).filter(|_| !ticket.is_control()) {
+            if let Some(portion) = self.portion(&name, ticket.request().portion)
+                && !ticket.is_control()
+            {
                 portion.busy_parts += 1;
                 portion.attempts = portion.attempts.max(Attempts::Sent);
             }
@@ -60,13 +63,16 @@ impl DestinationLoop {
             let push = ticket.request();
             let begun = telemetry::now();
             // A retry is compressed here, in case the backend cannot read the sender's compression.
-            let original = push.original.clone().filter(|_| ticket.retries() == 0);
-            let body = original.map_or_else(|| push.body().into(), Body::Compressed);
+            let body = match &push.original {
+                Some(original) if ticket.retries() == 0 => Body::Compressed(original.clone()),
+                _ => Body::Plain(push.body()),
+            };
             let sending = connection.send(body, &tenant, Attempt { items: push.items, retries: ticket.retries() });
             let Some((response, bytes)) = unless_stopped(&stop, sending).await else { return Done::Nothing };
             if let Some(limit) = &rate_limit {
                 limit.correct(charged, bytes);
             }
+
             let took = telemetry::now() - begun;
             let oldest_ns = push.target_parts().iter().map(|part| part.received_at_ns).min();
             ledger.requested(Request {
@@ -90,6 +96,7 @@ impl DestinationLoop {
         }
         let mut due = None;
         for (name, tenant) in self.tenants.iter().filter(|(_, tenant)| !tenant.engine.is_down()) {
+            // If one encoder never sends metadata, neither do those of the other tenants.
             let (parts, at) = tenant.encoder.borrow_mut().due_metadata(now)?;
             self.metadata.waiting.extend(parts.into_iter().map(|part| (name.clone(), part)));
             due = due.into_iter().chain(at).min();
@@ -109,9 +116,8 @@ impl DestinationLoop {
                 let body = metrics::remote_write::body([&part].into_iter());
                 let remote = &ledger.account().remote;
                 remote.entered(part.tally);
-                match unless_stopped(&stop, connection.send(Body::Plain(body.into()), &tenant, Attempt::default()))
-                    .await
-                {
+                let sending = connection.send(Body::Plain(body.into()), &tenant, Attempt::default());
+                match unless_stopped(&stop, sending).await {
                     Some((response, bytes)) if response.is_plain_success() => remote.described(part.tally, bytes),
                     Some((response, _)) => {
                         tracing::debug!(

@@ -3,6 +3,9 @@
 //! Invariant: the result depends only on the frames and on the [`Position`] before them, so a second read finds
 //! the same records as the first. A destination without a route has one tenant with an empty name, which gets the
 //! frames as they are stored.
+//!
+//! A *run* lasts from one start or reload to the next. An earlier run may have finished records beyond the cursor.
+//! Those get [`Outcome::Earlier`], so that they are neither sent nor counted again.
 
 use logs::chunk::join::LineAssembler;
 use process::route::{Recipients, Target};
@@ -80,8 +83,8 @@ impl Slicer {
         self.router.as_deref().map_or("", Router::default_tenant)
     }
 
-    /// Also returns the position `end`, which follows the frames. Without a router its lines are those of `start`,
-    /// because the encoder of the parts assembles the lines.
+    /// Divides the frames from `start` to `end` by target. Also returns the position at `end`. Without a router its
+    /// lines are those of `start`, because the encoder of the parts assembles the lines.
     pub(super) fn slice(
         &self,
         frames: Vec<Frame>,
@@ -103,7 +106,9 @@ impl Slicer {
                 }
             }
         }
-        for frame in split.parts.remove(&Target::Unwanted).iter().flatten().filter(|frame| !self.is_done(frame)) {
+
+        let unwanted = split.parts.remove(&Target::Unwanted).unwrap_or_default();
+        for frame in unwanted.iter().filter(|frame| !self.is_done(frame)) {
             slice.finish(self.unless_counted(Outcome::Unwanted, frame), frame);
         }
         slice.parts = split.parts;
@@ -124,10 +129,10 @@ impl Slicer {
         if frame.seq < self.counted_upto { Outcome::Earlier } else { outcome }
     }
 
-    /// Returns a finished frame if the encoder needs it.
+    /// Marks a finished frame as done, and returns it if the encoder needs it for its state.
     fn for_state(&self, mut frame: Frame) -> Option<Frame> {
         frame.done.push(self.recipient.id().delivered().to_string());
-        self.is_stateful.then_some(frame)
+        if self.is_stateful { Some(frame) } else { None }
     }
 
     /// Returns what is left of a frame for its tenants, and notes the outcomes of the rest.
@@ -147,6 +152,7 @@ impl Slicer {
             return if self.recipient.is_foreign(&frame) { Vec::new() } else { Vec::from_iter(self.for_state(frame)) };
         }
 
+        // A frame that was sent is read only for the unfinished lines and the repeats that later frames continue.
         if frame.seq < self.sent_upto {
             slice.finish(Outcome::Earlier, &frame);
             if let Some(repeats) = &self.repeats {
@@ -180,7 +186,9 @@ impl Slicer {
             unfinished = split.parts.remove(&UNFINISHED).unwrap_or_default();
             for part in split.parts.into_values().flatten() {
                 slice.finish(Outcome::Earlier, &part);
-                needed.extend(self.for_state(part));
+                if let Some(part) = self.for_state(part) {
+                    needed.push(part);
+                }
             }
         }
         needed.append(&mut unfinished);

@@ -5,6 +5,8 @@
 //!
 //! Invariant: each unfinished record of a tenant is in one of its [`Portion`]s, or lies at or after a position from
 //! which the WAL will be read again for it.
+//!
+//! With `fresh_first`, new records may *overtake* the backlog. The frames that they have skipped form [`Gap`]s.
 
 use super::concurrency_limit::ConcurrencyLimit;
 use super::overtaking::{Gap, Overtaking, RecentPositions};
@@ -128,7 +130,7 @@ pub(super) struct TenantHealth {
     /// The size of what was quarantined for that reason, and one record of it, since the tenant last worked.
     pub(super) given_up_bytes: u64,
     pub(super) sample: Option<Push>,
-    /// Whether an operator has set its records aside while it had given them back. That applies to its next failure.
+    /// Whether an operator asked to set its records aside while none was in memory. That is done at its next failure.
     pub(super) sets_aside: bool,
 }
 
@@ -224,12 +226,29 @@ impl Tenant {
 
     /// Returns where it is to be given records from now, and the streams if it is to get only those.
     pub(super) fn next_read(&self) -> Option<(&Position, Option<&Streams>)> {
-        let mut streams = self.limited.iter().filter(|limited| !limited.is_sending(&self.engine));
-        let streams = streams.find_map(|limited| Some((limited.behind.as_ref()?, Some(&limited.streams))));
-        let is_due = |it: &Overtaking| it.may_read_backlog(self.engine.ordinary_bytes(), self.portions.len());
-        let backlog = self.next_gap().map(|gap| &gap.start).or(self.behind.as_ref());
-        let backlog = backlog.filter(|_| self.overtaking.as_ref().is_none_or(is_due));
-        streams.or(backlog.map(|start| (start, None))).filter(|_| self.has_room())
+        if !self.has_room() {
+            return None;
+        }
+        for limited in &self.limited {
+            if !limited.is_sending(&self.engine)
+                && let Some(start) = &limited.behind
+            {
+                return Some((start, Some(&limited.streams)));
+            }
+        }
+
+        let start = self.next_gap().map(|gap| &gap.start).or(self.behind.as_ref())?;
+        if let Some(overtaking) = &self.overtaking
+            && !overtaking.may_read_backlog(self.engine.ordinary_bytes(), self.portions.len())
+        {
+            return None;
+        }
+        Some((start, None))
+    }
+
+    /// Whether it can be given all its records from [`Tenant::behind`] on now, and not only a gap or some streams.
+    pub(super) fn can_share_read(&self) -> bool {
+        self.first_gap().is_none() && self.next_read().is_some_and(|(_, streams)| streams.is_none())
     }
 
     /// Whether its encoder's state must be restored before the frames from `seq` on can be encoded again.
@@ -250,22 +269,21 @@ impl Tenant {
     /// `may_wait` says whether the frames from a position on may be overtaken.
     pub(super) fn overtake(&mut self, seq: u64, is_fresh: bool, may_wait: MayWait<'_>, now: Instant) -> bool {
         let has_room = self.has_room() && !self.engine.is_down();
-        let oldest = self.first_omitted().and(self.first_unfinished());
+        let oldest = if self.first_omitted().is_some() { self.first_unfinished() } else { None };
         let behind = self.behind.as_ref().map(|behind| behind.seq);
         let Some(overtaking) = &mut self.overtaking else { return true };
 
-        let may_leave = |seq: u64| {
-            overtaking.has_room_for_gap()
-                && self.limited.is_empty()
-                && seq >= may_wait.stateless_from.max(self.restores_upto)
-        };
+        let may_become_gap = behind.is_none_or(|start| {
+            let is_stateless = start >= may_wait.stateless_from.max(self.restores_upto);
+            overtaking.has_room_for_gap() && self.limited.is_empty() && is_stateless
+        });
         let has_backlog = behind.is_some() || !overtaking.gaps.is_empty();
-        overtaking.is_in_order =
-            has_backlog && !(oldest.is_none_or(may_wait.is_recent) && behind.is_none_or(may_leave));
+        let may_overtake = !has_backlog || (oldest.is_none_or(may_wait.is_recent) && may_become_gap);
+        overtaking.is_in_order = !may_overtake;
 
         let silent_for = self.health.waiting_since.map_or(Duration::ZERO, |since| now - since);
         let keeps_up = has_room && overtaking.keeps_up(self.engine.ordinary_bytes(), silent_for);
-        if !(is_fresh && keeps_up) || overtaking.is_in_order {
+        if !(is_fresh && keeps_up && may_overtake) {
             return false;
         }
         if let Some(start) = self.behind.take() {
@@ -288,7 +306,9 @@ impl Tenant {
         let mut finished = Vec::new();
         let mut next = unfinished[0].start;
         for seqs in unfinished {
-            finished.extend((next < seqs.start).then_some(next..seqs.start));
+            if next < seqs.start {
+                finished.push(next..seqs.start);
+            }
             next = next.max(seqs.end);
         }
         finished
@@ -323,7 +343,9 @@ impl Tenant {
         let health = &mut self.health;
         health.has_failed = false;
         health.accepted_at = Some(now);
-        health.failing_since = health.failing_since.filter(|_| self.behind.is_some());
+        if self.behind.is_none() {
+            health.failing_since = None;
+        }
         health.given_up_bytes = 0;
         health.sample = None;
         health.sets_aside = false;

@@ -29,6 +29,13 @@ enum Class {
     Troubled,
 }
 
+/// Tenants to which the same limit of memory applies; see [`Tenants::has_memory`].
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct MemoryGroup {
+    class: Class,
+    holds_nothing: bool,
+}
+
 /// What the indices and the totals know about a tenant.
 #[derive(Clone, Copy, Default)]
 struct Listing {
@@ -40,8 +47,9 @@ struct Listing {
     is_blocking: bool,
     is_unfinished: bool,
     first_omitted: Option<u64>,
-    /// Its class, whether it holds nothing, and the position from which it can be given records now.
-    next_read: Option<(Class, bool, u64)>,
+    /// Its group, and the position from which it can be given records now.
+    next_read: Option<(MemoryGroup, u64)>,
+    /// It is `Some` if the tenant can encode frames now. That index needs no order.
     encodable: Option<()>,
     /// Whether it is troubled, and its place among the tenants whose engines may have a request.
     turn: Option<(bool, u64)>,
@@ -60,6 +68,7 @@ struct Entry {
     retry_at: Option<Instant>,
     /// Whether it has changed since it was last asked for memory.
     may_evict: bool,
+    /// Whether `listing` is up to date.
     is_listed: bool,
 }
 
@@ -74,7 +83,9 @@ impl Entry {
         };
         let is_troubled = class == Class::Troubled;
         let held_bytes = tenant.held_bytes();
-        let slow_at = tenant.waiting_since().filter(|_| is_shared && !is_troubled).map(|since| since + SLOW_AFTER);
+        let group = MemoryGroup { class, holds_nothing: held_bytes == 0 };
+        let may_become_slow = is_shared && !is_troubled;
+        let slow_at = if may_become_slow { tenant.waiting_since().map(|since| since + SLOW_AFTER) } else { None };
         let is_idle = tenant.is_finished() && health.in_flight == 0 && !tenant.is_being_read;
         Listing {
             class,
@@ -84,13 +95,13 @@ impl Entry {
             is_blocking: class == Class::Current && !tenant.has_room() && tenant.overtaking.is_none(),
             is_unfinished: !tenant.is_finished(),
             first_omitted: tenant.first_omitted(),
-            next_read: tenant.next_read().map(|(position, _)| (class, held_bytes == 0, position.seq)),
-            encodable: (tenant.open.is_some() && tenant.can_encode()).then_some(()),
+            next_read: tenant.next_read().map(|(position, _)| (group, position.seq)),
+            encodable: if tenant.open.is_some() && tenant.can_encode() { Some(()) } else { None },
             turn: turn.map(|turn| (is_troubled, turn)),
             wake_at: [*retry_at, slow_at, tenant.rests_until].into_iter().flatten().min(),
-            evictable: (is_troubled && self.may_evict && held_bytes > 0).then_some(held_bytes),
-            accepted_at: health.accepted_at.filter(|_| !health.has_failed),
-            idle_since: is_idle.then_some(tenant.active_at),
+            evictable: if is_troubled && self.may_evict && held_bytes > 0 { Some(held_bytes) } else { None },
+            accepted_at: if health.has_failed { None } else { health.accepted_at },
+            idle_since: if is_idle { Some(tenant.active_at) } else { None },
         }
     }
 }
@@ -104,7 +115,7 @@ struct Indices {
     blocking: usize,
     unfinished: usize,
     first_omitted: Index<u64>,
-    next_read: Index<(Class, bool, u64)>,
+    next_read: Index<(MemoryGroup, u64)>,
     encodable: Index<()>,
     turn: Index<(bool, u64)>,
     wake_at: Index<Instant>,
@@ -143,7 +154,9 @@ pub(super) struct Tenants {
     options: retry::Options,
     /// The memory that the loop may hold.
     memory_bytes: usize,
+    /// The number of the last turn that was given out. Tenants send in the order of their turns.
     turns: u64,
+    /// Whether the next read is for the tenant that is furthest behind; see [`Tenants::next_to_catch_up`].
     reads_lowest: bool,
 }
 
@@ -207,6 +220,7 @@ impl Tenants {
         Some(entry.tenant)
     }
 
+    /// Brings the indices up to date, and returns them.
     fn listed(&mut self) -> &Indices {
         while let Some(name) = self.changed.pop() {
             let Some(entry) = self.entries.get_mut(&name) else { continue };
@@ -246,15 +260,21 @@ impl Tenants {
         // Requests that hang change their class after they have got their memory, and cannot give it back.
         let is_within =
             held[class as usize] < memory_bytes / 8 * eighths && held.iter().sum::<usize>() < 2 * memory_bytes;
-        !self.is_shared || is_within && (holds_nothing || self.has_slot(class == Class::Troubled))
+        if !self.is_shared {
+            return true;
+        }
+        is_within && (holds_nothing || self.has_slot(class == Class::Troubled))
     }
 
+    /// Whether the limit for concurrent requests allows another one.
     fn has_slot(&mut self, is_troubled: bool) -> bool {
         let limit = self.options.concurrency.max(CONCURRENCY_MIN);
         let [current, behind, troubled] = self.listed().in_flight;
         let working = current + behind;
-        !self.is_shared
-            || if is_troubled { troubled < limit / 2 || troubled + working < limit } else { working < limit }
+        if !self.is_shared {
+            return true;
+        }
+        if is_troubled { troubled < limit / 2 || troubled + working < limit } else { working < limit }
     }
 
     /// Whether the reader may continue. Unless it `is_late`, it waits for the tenants that work and are full.
@@ -270,52 +290,56 @@ impl Tenants {
         let Some(Entry { tenant, listing, .. }) = self.entries.get(name) else { return false };
         let Listing { class, held_bytes, .. } = *listing;
         let can_take = tenant.behind.is_none() && tenant.has_room();
-        !self.is_shared || can_take && (class == Class::Current && !is_late || self.has_memory(class, held_bytes == 0))
+        let skips_memory_check = class == Class::Current && !is_late;
+        !self.is_shared || (can_take && (skips_memory_check || self.has_memory(class, held_bytes == 0)))
     }
 
-    /// Returns the classes that may be given more, each with whether that applies to the tenants that hold nothing.
-    fn classes_with_memory(&mut self) -> Vec<(Class, bool)> {
+    /// Returns the groups that may be given more.
+    fn groups_with_memory(&mut self) -> Vec<MemoryGroup> {
         if self.listed().next_read.first().is_none() {
             return Vec::new();
         }
-        let all = [Class::Current, Class::Behind, Class::Troubled].map(|class| [(class, false), (class, true)]);
-        all.into_iter().flatten().filter(|(class, holds_nothing)| self.has_memory(*class, *holds_nothing)).collect()
+        let mut groups = Vec::new();
+        for class in [Class::Current, Class::Behind, Class::Troubled] {
+            for holds_nothing in [false, true] {
+                if self.has_memory(class, holds_nothing) {
+                    groups.push(MemoryGroup { class, holds_nothing });
+                }
+            }
+        }
+        groups
     }
 
+    /// Returns the tenants of a group whose next read begins in `range`, in the order of those positions.
     fn readers_in(
         &self,
-        group: (Class, bool),
+        group: MemoryGroup,
         range: &Range<u64>,
     ) -> impl DoubleEndedIterator<Item = (u64, &TenantName)> {
-        let (class, holds_nothing) = group;
-        let listed =
-            self.indices.next_read.between((class, holds_nothing, range.start), (class, holds_nothing, range.end));
-        listed.map(|((.., position), name)| (*position, name))
+        let listed = self.indices.next_read.between((group, range.start), (group, range.end));
+        listed.map(|((_, position), name)| (*position, name))
     }
 
     /// Returns the tenant for which the WAL is to be read again next. That is the one that is furthest behind and the
     /// one that is least behind in turns, so that tenants come to share their reads and a long backlog delays no short
     /// one.
     pub(super) fn next_to_catch_up(&mut self) -> Option<TenantName> {
-        let groups = self.classes_with_memory();
-        let end_of = |group: (Class, bool)| {
-            let mut readers = self.readers_in(group, &(0..u64::MAX));
-            if self.reads_lowest { readers.next() } else { readers.next_back() }
+        let groups = self.groups_with_memory().into_iter();
+        let chosen = if self.reads_lowest {
+            groups.filter_map(|group| self.readers_in(group, &(0..u64::MAX)).next()).min()
+        } else {
+            groups.filter_map(|group| self.readers_in(group, &(0..u64::MAX)).next_back()).max()
         };
-        let ends = groups.into_iter().filter_map(end_of);
-        let chosen = if self.reads_lowest { ends.min() } else { ends.max() };
         chosen.map(|(_, name)| name.clone())
     }
 
     /// Returns the tenants that can be given all their records from a position in `range` on, with that position.
     pub(super) fn begin_catch_up(&mut self, range: &Range<u64>) -> BTreeMap<TenantName, u64> {
         self.reads_lowest = !self.reads_lowest;
-        let groups = self.classes_with_memory();
+        let groups = self.groups_with_memory();
         let readers = groups.into_iter().flat_map(|group| self.readers_in(group, range));
-        let is_behind =
-            |it: &Tenant| it.first_gap().is_none() && it.next_read().is_some_and(|(_, only)| only.is_none());
-        let wants_all = |name: &str| self.get(name).is_some_and(is_behind);
-        readers.filter(|(_, name)| wants_all(name)).map(|(position, name)| (name.clone(), position)).collect()
+        let sharing = readers.filter(|(_, name)| self.get(name).is_some_and(Tenant::can_share_read));
+        sharing.map(|(position, name)| (name.clone(), position)).collect()
     }
 
     /// Returns the position that the cursor must not pass, because a tenant has not been given its records yet.
@@ -345,19 +369,24 @@ impl Tenants {
     /// those that work.
     pub(super) fn is_crowded(&mut self) -> bool {
         let held = self.listed().held_bytes[Class::Troubled as usize];
-        let is_awaited = self.readers_in((Class::Troubled, true), &(0..u64::MAX)).next().is_some();
-        held >= self.memory_bytes / 8 * if is_awaited { 3 } else { 4 }
+        let starved = MemoryGroup { class: Class::Troubled, holds_nothing: true };
+        let is_awaited = self.readers_in(starved, &(0..u64::MAX)).next().is_some();
+        let eighths = if is_awaited { 3 } else { 4 };
+        held >= self.memory_bytes / 8 * eighths
     }
 
     /// Returns the troubled tenant that should give its memory back next, until they all are within their quarter.
     pub(super) fn next_to_evict(&mut self) -> Option<TenantName> {
-        let is_within = self.listed().held_bytes[Class::Troubled as usize] < self.memory_bytes / 4;
-        self.indices.evictable.iter().next_back().filter(|_| !is_within).map(|(_, name)| name.clone())
+        if self.listed().held_bytes[Class::Troubled as usize] < self.memory_bytes / 4 {
+            return None;
+        }
+        self.indices.evictable.iter().next_back().map(|(_, name)| name.clone())
     }
 
     /// Notes that a tenant has given back what it can. It rests until `rests_until`, if that is given, or until its
     /// engine wants to retry.
     pub(super) fn evicted(&mut self, name: &TenantName, rests_until: Option<Instant>) {
+        // This marks the tenant as changed.
         self.get_mut(name);
         let Some(entry) = self.entries.get_mut(name) else { return };
         entry.may_evict = false;
@@ -395,11 +424,14 @@ impl Tenants {
     }
 
     fn next_in_turn(&mut self) -> Option<TenantName> {
-        [false, true].into_iter().find_map(|is_troubled| {
-            let has_slot = self.has_slot(is_troubled);
-            let mut waiting = self.indices.turn.between((is_troubled, 0), (is_troubled, u64::MAX));
-            waiting.next().filter(|_| has_slot).map(|(_, name)| name.clone())
-        })
+        for is_troubled in [false, true] {
+            if self.has_slot(is_troubled)
+                && let Some((_, name)) = self.indices.turn.between((is_troubled, 0), (is_troubled, u64::MAX)).next()
+            {
+                return Some(name.clone());
+            }
+        }
+        None
     }
 
     /// Returns the next time at which a tenant changes without a response.

@@ -4,6 +4,9 @@
 //! because the member that has made them may be gone. A collector or an edge gets them only if its logs follow them.
 //!
 //! Invariant: one message at a time is on its way to a node, and what it carried is sent again unless it is confirmed.
+//!
+//! The *view* identifies the set of members that take part. A node's *life* is a number that changes when it restarts,
+//! and is 0 while unknown. To *relay* is to send other members' decisions. A sampler that stops sends *last* messages.
 
 use super::kept::Kept;
 use futures_util::future::LocalBoxFuture;
@@ -55,10 +58,20 @@ pub(super) struct Feed {
 }
 
 impl Progress {
+    /// Makes the next messages repeat the decisions of all members since a time.
     fn rewind(&mut self, kept: &Kept, since_ms: u64) {
         let start = kept.journal.position_at(since_ms);
         self.position = Some(self.position.map_or(start, |position| position.min(start)));
         self.relays_before = kept.journal.end();
+    }
+
+    /// Returns the next decisions for a node, and advances `position` past them. None before `since_ms` is relayed.
+    fn read_chunks(&self, peer: &Peer, kept: &Kept, position: &mut JournalPosition, since_ms: u64) -> Vec<Chunk> {
+        let relays = matches!(peer, Peer::Edge(_)) || *position < self.relays_before;
+        // After an error the position stays, and the node gets no verdict.
+        let mut chunks = kept.journal.read(position).unwrap_or_default();
+        chunks.retain(|chunk| !chunk.groups.is_empty() && (chunk.is_own || (relays && chunk.decided_ms >= since_ms)));
+        chunks
     }
 }
 
@@ -83,13 +96,20 @@ impl Feed {
             self.nodes.insert(peer, progress);
         }
         // A member that is cut off keeps its position, so that it gets the decisions of a long partition.
-        let is_needed = |peer: &Peer, it: &Progress| it.is_in_flight || matches!(peer, Peer::Member(_)) && it.life != 0;
-        self.nodes.extend(known.into_iter().filter(|(peer, progress)| is_needed(peer, progress)));
+        for (peer, progress) in known {
+            let is_known_member = matches!(peer, Peer::Member(_)) && progress.life != 0;
+            if progress.is_in_flight || is_known_member {
+                self.nodes.insert(peer, progress);
+            }
+        }
     }
 
     /// Forgets the members for which `is_known` is false.
     pub(super) fn forget(&mut self, is_known: impl Fn(&str) -> bool) {
-        self.nodes.retain(|peer, it| it.is_in_flight || !matches!(peer, Peer::Member(name) if !is_known(name)));
+        self.nodes.retain(|peer, progress| match peer {
+            Peer::Member(name) => progress.is_in_flight || is_known(name),
+            _ => true,
+        });
     }
 
     /// Notes a message from a member. One that has restarted gets its next message at once.
@@ -101,7 +121,8 @@ impl Feed {
 
     /// Sends the messages that are due. With `is_last`, the nodes get their last ones.
     pub(super) fn send(&mut self, peers: &dyn Peers, node: &mut Node, kept: &Kept, is_last: bool, now_ms: u64) {
-        let has_view_changed = std::mem::replace(&mut self.view, node.view()) != node.view();
+        let has_view_changed = self.view != node.view();
+        self.view = node.view();
         for (peer, progress) in &mut self.nodes {
             let member = if let Peer::Member(name) = peer { Some(name.as_str()) } else { None };
             let is_collector = matches!(peer, Peer::Collector(_));
@@ -113,38 +134,44 @@ impl Feed {
             if has_view_changed && member.is_some() {
                 progress.next_ms = now_ms;
             }
+
             let is_due = now_ms >= progress.next_ms || member.is_some_and(|name| node.has_full_report(name));
-            if progress.is_in_flight || if is_last { progress.has_last } else { !is_due } {
+            let needs_message = if is_last { !progress.has_last } else { is_due };
+            if progress.is_in_flight || !needs_message {
                 continue;
             }
-            let mut reached = progress.position.filter(|_| is_last || !progress.has_failed);
-            let mut chunks = Vec::new();
-            if let Some(position) = &mut reached {
-                let relays = matches!(peer, Peer::Edge(_)) || *position < progress.relays_before;
-                // After an error the position stays, and the node gets no verdict.
-                chunks = kept.journal.read(position).unwrap_or_default();
-                chunks.retain(|it: &Chunk| !it.groups.is_empty() && (it.is_own || relays && it.decided_ms >= since_ms));
-            }
+
+            // After a failure, a node gets no decisions until it responds again, except in a last message.
+            let mut reached = if progress.has_failed && !is_last { None } else { progress.position };
+            let chunks = match &mut reached {
+                Some(position) => progress.read_chunks(peer, kept, position, since_ms),
+                None => Vec::new(),
+            };
             let is_at_end = reached == Some(kept.journal.end());
             let has_all_kept = is_at_end && now_ms > kept.failed_ms + self.give_up_ms;
             let mut message = node.message(member.unwrap_or_default(), has_all_kept, now_ms);
             message = Message { destination: self.destination.clone(), kept: chunks, is_last, ..message };
-            if is_last && member.is_some() {
+            if member.is_none() {
+                message.life = 0;
+            } else if is_last {
                 message.missed_ms = node.roll().missed_by_name();
             }
-            message.life = if member.is_some() { message.life } else { 0 };
+
             let pause_ms = if member.is_some() { node.round_ms(now_ms) } else { ROUNDS_OF_FOLLOWERS * self.round_ms };
             progress.next_ms = if reached.is_none() || is_at_end { now_ms + pause_ms } else { now_ms };
             progress.is_in_flight = true;
+
             let bytes = message.encode_to_vec();
             self.sent_bytes += bytes.len() as u64;
             let response = tokio::time::timeout(EXCHANGE_TIMEOUT, peers.exchange(peer, bytes.into()));
             let peer = peer.clone();
             let view = self.view;
             self.in_flight.push(Box::pin(async move {
-                let failed = |why: &dyn ToString| ExchangeError::Failed(why.to_string());
-                let bytes = response.await.map_err(|elapsed| failed(&elapsed)).flatten();
-                let result = bytes.and_then(|bytes| Ack::decode(bytes).map_err(|error| failed(&error)));
+                let result = match response.await {
+                    Ok(Ok(bytes)) => Ack::decode(bytes).map_err(|error| ExchangeError::Failed(error.to_string())),
+                    Ok(Err(error)) => Err(error),
+                    Err(elapsed) => Err(ExchangeError::Failed(elapsed.to_string())),
+                };
                 Exchanged { peer, reached, view, is_last, result }
             }));
         }
@@ -158,6 +185,7 @@ impl Feed {
         let has_all = result.is_ok() && reached == Some(kept.journal.end());
         progress.has_last = is_last && (has_all || matches!(result, Err(ExchangeError::NoSampler)));
         let was_failing = std::mem::replace(&mut progress.has_failed, result.is_err());
+
         match (&peer, &result) {
             (Peer::Member(name), Ok(ack)) => node.acknowledged(name, ack, cursors, now_ms),
             (Peer::Member(name), Err(ExchangeError::NoSampler)) => node.refused(name, now_ms),
@@ -177,8 +205,14 @@ impl Feed {
             }
             _ => {}
         }
-        let Ok(ack) = result else { return progress.next_ms = now_ms + self.round_ms };
-        if std::mem::replace(&mut progress.life, ack.life) != ack.life && !is_last {
+
+        let Ok(ack) = result else {
+            progress.next_ms = now_ms + self.round_ms;
+            return;
+        };
+        let is_new_life = progress.life != ack.life;
+        progress.life = ack.life;
+        if is_new_life && !is_last {
             progress.rewind(kept, now_ms.saturating_sub(self.late_ms));
             progress.next_ms = now_ms;
         } else if view == self.view || matches!(peer, Peer::Edge(_)) {

@@ -1,6 +1,9 @@
 //! The traces that the cluster has kept, in memory and in the journal.
 //!
 //! Invariant: a trace is in the journal before a cursor moves on because of it, unless the disk fails.
+//!
+//! The journal is a sequence of [`Chunk`]s of decisions. A kept trace is *unfinished* until the records that a cursor
+//! had passed before the decision are copied too. The sampler is *caught up* while no trace is unfinished.
 
 use sampling::message::{Chunk, Group};
 use sampling::{Passed, Recent, Rules, Threshold, TraceId, key};
@@ -17,7 +20,7 @@ const UNFINISHED_MAX: usize = 16_384;
 
 /// The kept traces that have been removed from the table for lack of memory.
 struct Forgotten {
-    /// Each removal takes the place of a frame.
+    /// `Passed` keeps its filters by sequence number, for which the count of `removals` stands in here.
     filters: Passed,
     removals: u64,
     lifetime_ms: u64,
@@ -46,7 +49,7 @@ pub(super) struct Kept {
     received: Vec<Chunk>,
     /// Whether the journal says that no late copies are due.
     is_caught_up: bool,
-    /// The time at which the journal could last not be written.
+    /// The time of the last failed write to the journal.
     pub(super) failed_ms: u64,
     /// The start of this sampler if the journal could not be read then, and otherwise 0.
     pub(super) unreadable_ms: u64,
@@ -59,7 +62,7 @@ pub(super) fn traces_since(group: &Group) -> impl Iterator<Item = (TraceId, u64)
 }
 
 impl Kept {
-    /// Also returns the traces whose earlier records may not have been copied.
+    /// Reads the recent decisions from the journal. Also returns the unfinished traces, as [`traces_since`] does.
     pub(super) fn restore(journal: Journal, rules: &Rules, now_ms: u64) -> (Kept, Vec<(TraceId, u64)>) {
         let lifetime_ms = rules.late_ms + rules.give_up_ms() + EXTRA_LIFETIME_MS;
         let mut traces = Recent::new(lifetime_ms, rules.memory_bytes / MEMORY_DIVISOR);
@@ -69,31 +72,38 @@ impl Kept {
             lifetime_ms: rules.late_ms,
             bytes_max: rules.memory_bytes / FORGOTTEN_DIVISOR,
         };
+
         let mut unfinished = Vec::new();
         // The lifetime of the decisions runs only while there is a sampler to apply them.
-        let ended_ms = journal.end().0.min(now_ms);
+        let (last_file_ms, _) = journal.end();
+        let ended_ms = last_file_ms.min(now_ms);
         let mut position = journal.position_at(ended_ms.saturating_sub(lifetime_ms));
         let mut unreadable_ms = 0;
         while position < journal.end() {
-            let chunks = journal.read(&mut position).unwrap_or_else(|error| {
-                tracing::error!(%error, "cannot read the journal of tail sampling; waiting spans are sent");
-                unreadable_ms = now_ms;
-                position = journal.end();
-                Vec::new()
-            });
+            let chunks = match journal.read(&mut position) {
+                Ok(chunks) => chunks,
+                Err(error) => {
+                    tracing::error!(%error, "cannot read the journal of tail sampling; waiting spans are sent");
+                    unreadable_ms = now_ms;
+                    break;
+                }
+            };
+            let (file_ms, _) = position;
             for chunk in chunks {
                 if chunk.groups.is_empty() || chunk.is_caught_up {
                     unfinished.retain(|(id, _)| !chunk.has_finished(key(*id)));
                 }
-                let learnt_ms = now_ms - ended_ms.saturating_sub(position.0);
+                let learnt_ms = now_ms - ended_ms.saturating_sub(file_ms);
                 for group in &chunk.groups {
                     for id in group.ids() {
-                        forgotten.add(traces.insert(key(id), group.threshold, learnt_ms), now_ms);
+                        let evicted = traces.insert(key(id), group.threshold, learnt_ms);
+                        forgotten.add(evicted, now_ms);
                     }
                     unfinished.extend(traces_since(group));
                 }
             }
         }
+
         let is_caught_up = unfinished.is_empty();
         (
             Kept {
@@ -141,7 +151,8 @@ impl Kept {
                 group.retain(|id| {
                     let is_new = self.traces.get(key(id)).is_none();
                     if is_new {
-                        self.forgotten.add(self.traces.insert(key(id), threshold, learnt_ms), now_ms);
+                        let evicted = self.traces.insert(key(id), threshold, learnt_ms);
+                        self.forgotten.add(evicted, now_ms);
                     }
                     is_new
                 });
@@ -149,6 +160,7 @@ impl Kept {
             chunk.groups.retain(|group| !group.ids.is_empty());
         }
         chunks.retain(|chunk| !chunk.groups.is_empty());
+
         self.traces.expire(now_ms);
         let Forgotten { filters, lifetime_ms, bytes_max, .. } = &mut self.forgotten;
         filters.expire(now_ms.saturating_sub(*lifetime_ms), *bytes_max);
@@ -175,7 +187,8 @@ impl Kept {
 
     /// `is_caught_up` says whether the earlier records of all kept traces, including these, have been copied.
     pub(super) fn write(&mut self, mut chunks: Vec<Chunk>, is_caught_up: bool, now_ms: u64) {
-        if is_caught_up && !(self.is_caught_up && chunks.is_empty()) {
+        let is_noted_already = self.is_caught_up && chunks.is_empty();
+        if is_caught_up && !is_noted_already {
             chunks.push(Chunk { is_caught_up, ..Chunk::default() });
         }
         if chunks.is_empty() {

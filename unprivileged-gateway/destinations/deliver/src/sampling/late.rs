@@ -61,11 +61,14 @@ fn joined(mut ranges: Vec<Range<u64>>) -> Vec<Range<u64>> {
 impl Late {
     /// Notes a trace that has just been kept. Returns false if it has passed records, and there is no room for it.
     pub(super) fn add(&mut self, id: TraceId, ranges: Vec<Range<u64>>) -> bool {
-        let is_lost = !ranges.is_empty() && self.due.len() >= DUE_MAX;
-        if !ranges.is_empty() && !is_lost {
-            self.due.insert(id, ranges);
+        if ranges.is_empty() {
+            return true;
         }
-        !is_lost
+        if self.due.len() >= DUE_MAX {
+            return false;
+        }
+        self.due.insert(id, ranges);
+        true
     }
 
     pub(super) fn is_idle(&self) -> bool {
@@ -79,9 +82,8 @@ impl Late {
 
     /// Whether the next call of [`Late::copy`] has frames to read.
     pub(super) fn is_reading(&self) -> bool {
-        self.job
-            .as_ref()
-            .is_some_and(|job| job.released.is_some() && matches!(&job.frames, Frames::Found(left) if !left.is_empty()))
+        let Some(Job { frames: Frames::Found(left), released: Some(_), .. }) = &self.job else { return false };
+        !left.is_empty()
     }
 
     /// Begins a job if traces are due and none is running.
@@ -95,12 +97,14 @@ impl Late {
         if traces.is_empty() {
             return;
         }
+
         let wanted = traces.iter().flat_map(|(id, ranges)| ranges.iter().map(|range| (*id, range.clone())));
         let wanted: Vec<_> = wanted.collect();
         let shard = copier.shard();
-        let frames = match samplers.index().filter(|_| wanted.len() <= LOOKUPS_MAX) {
-            Some(index) => index(shard.signal, shard.log.clone(), wanted),
-            None => std::future::ready(None).boxed(),
+        let frames = match samplers.index() {
+            Some(index) if wanted.len() <= LOOKUPS_MAX => index(shard.signal, shard.log.clone(), wanted),
+            // Without a result from the index, all frames of the periods are read.
+            _ => std::future::ready(None).boxed(),
         };
         self.job = Some(Job { traces, frames: Frames::Searching(frames), released: None, copies: Vec::new() });
     }
@@ -113,6 +117,7 @@ impl Late {
             job.frames =
                 Frames::Found(joined(found.unwrap_or_else(|| job.traces.values().flatten().cloned().collect())));
         }
+
         let records = job.read(copier, kept)?;
         if matches!(&job.frames, Frames::Found(left) if left.is_empty()) {
             match outcome(&copier.shard().log, &job.copies) {
@@ -128,6 +133,7 @@ impl Late {
 }
 
 impl Job {
+    /// Copies the traces' records from the next batch of frames, and returns their number.
     fn read(&mut self, copier: &Copier, kept: &Kept) -> Result<u64, StreamError> {
         let Job { traces, frames: Frames::Found(left), released, copies } = self else { return Ok(0) };
         let Some(range) = left.last_mut() else { return Ok(0) };
@@ -139,17 +145,27 @@ impl Job {
         let mut reader = shard.log.search_reader(range.start);
         let frames = reader.read(BATCH_BYTES)?.frames;
         let end = if frames.is_empty() { range.end } else { reader.position() };
+
         let mut records = 0;
         for mut frame in frames.into_iter().take_while(|frame| frame.seq < range.end).collect::<Vec<_>>() {
             if matches!(copier.role(&mut frame), FrameRole::Undecided | FrameRole::Inherited) {
+                // A member that has handed the frame over has sent these traces from it.
                 let sent = copier.sent_from(&frame).unwrap_or_default();
                 let copied = copier.copy(&frame, &mut |id, record| {
                     if sent.binary_search(&(key(id) as u32)).is_ok() {
                         return None;
                     }
-                    traces.get(&id)?.iter().find(|passed| passed.contains(&frame.seq))?;
-                    let earlier = released.get_mut(&record.key()).filter(|count| **count > 0);
-                    earlier.map(|count| *count -= 1).is_none().then(|| kept.traces.get(key(id)).unwrap_or(0))
+                    let passed = traces.get(&id)?;
+                    if !passed.iter().any(|seqs| seqs.contains(&frame.seq)) {
+                        return None;
+                    }
+                    if let Some(times_released) = released.get_mut(&record.key())
+                        && *times_released > 0
+                    {
+                        *times_released -= 1;
+                        return None;
+                    }
+                    Some(kept.traces.get(key(id)).unwrap_or(0))
                 })?;
                 let copied = copied.unwrap_or_default();
                 records += copied.records;
@@ -157,6 +173,7 @@ impl Job {
             }
             range.start = frame.seq + 1;
         }
+
         range.start = range.start.max(end);
         left.pop_if(|range| range.is_empty());
         if records > 0 {

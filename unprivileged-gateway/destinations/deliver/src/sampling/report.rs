@@ -1,4 +1,6 @@
 //! Reads the new spans of one WAL, and gives their summaries to the node.
+//!
+//! A frame is *missed* if its traces may have been decided while this node took no part. They are kept, to be safe.
 
 use super::kept::Kept;
 use model::envelope::FrameKind;
@@ -62,7 +64,8 @@ impl Reporter {
         let reader = self.reader.get_or_insert_with(|| shard.log.search_reader(from));
         let stats = shard.log.stats();
         if node.missed_ms() > self.missed_ms {
-            (self.missed_ms, self.missed_before) = (node.missed_ms(), stats.next_seq);
+            self.missed_ms = node.missed_ms();
+            self.missed_before = stats.next_seq;
         }
 
         let mut frames = reader.read(BATCH_BYTES)?.frames;
@@ -73,16 +76,19 @@ impl Reporter {
             if receive(copier, frame) != FrameRole::Undecided {
                 continue;
             }
+
             // A hand-over does not count as a hop.
             let is_handed_over = matches!(frame.origin, Some(FrameOrigin::Gateway { .. })) && frame.hops == 0;
             let arrived_ms = arrived_ms(frame);
-            let mut is_missed = may_be_missed.then_some(true);
+            // Unless the answer is known already, the node is asked once, at the first trace that needs it.
+            let mut cached_is_missed = if may_be_missed { Some(true) } else { None };
             summarise(summariser, frame, &mut |received_ms, id, summary| {
                 if id == 0 || kept.traces.get(key(id)).is_some() {
                     return;
                 }
-                let received_ms = || moments_ms(copier, received_ms);
-                if *is_missed.get_or_insert_with(|| node.is_missed(received_ms(), arrived_ms, is_handed_over)) {
+                let is_missed = *cached_is_missed
+                    .get_or_insert_with(|| node.is_missed(moments_ms(copier, received_ms), arrived_ms, is_handed_over));
+                if is_missed {
                     node.keep(id, Doubt::Unreachable);
                 } else if kept.may_have_forgotten(key(id)) {
                     node.keep(id, Doubt::Memory);
@@ -91,6 +97,7 @@ impl Reporter {
                 }
             });
         }
+
         let through_ms =
             if reader.position() >= stats.synced_seq { now_ms } else { frames.last().map_or(0, arrived_ms) };
         node.reported(shard.shard, reader.position(), through_ms.min(now_ms));

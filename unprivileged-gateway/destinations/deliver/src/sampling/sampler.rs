@@ -2,12 +2,16 @@
 //!
 //! Each turn reports new spans, decides the traces that are due, writes the kept ones to the journal, passes the frames
 //! that are decided, and sends the messages that are due. That order keeps the invariants of [`Node`].
+//!
+//! A *round* is a periodic turn that also updates the [`Roll`], which is the list of members that take part. A
+//! [`Stream`] *passes* a frame by copying the records of its kept traces for delivery. A trace is *late* if it is kept
+//! after some of its records were passed. A *follower* is a destination that gets the logs of the kept traces.
 
 use super::SamplerSettings;
 use super::feed::{Exchanged, Feed};
 use super::kept::{Kept, traces_since};
 use super::report::{Reporter, arrived_ms, summarise};
-use super::stream::{Gate, Stream, StreamError};
+use super::stream::{Gate, Stream};
 use api::{SamplerStatus, SamplingLedger};
 use config::CompiledSampling;
 use futures_util::StreamExt;
@@ -35,7 +39,7 @@ const STOP_TIMEOUT: Duration = Duration::from_millis(750);
 /// The filters of the passed traces have `max_memory` divided by this.
 const FILTERS_DIVISOR: usize = 8;
 
-/// What a gateway that this node has connected to has said last.
+/// A gateway that sends this collector or edge its decisions: when it last did, and up to which time it has decided.
 struct Upstream {
     heard_ms: u64,
     decided_ms: u64,
@@ -48,6 +52,7 @@ pub(super) struct Sampler {
     rules: Rules,
     summariser: Summariser,
     node: Node,
+    /// A random number, other than 0, by which other nodes notice a restart.
     life: u64,
     kept: Kept,
     feed: Feed,
@@ -56,6 +61,7 @@ pub(super) struct Sampler {
     reporters: Vec<Reporter>,
     upstream: BTreeMap<String, Upstream>,
     saved_roll: Roll,
+    /// The times of the last round and of the last call of [`Sampler::tidy`].
     round_ms: u64,
     tidy_ms: u64,
     status: SamplerStatus,
@@ -70,6 +76,7 @@ impl Sampler {
         let _ = files.remove("partings.json");
         let roll: Roll = serde_json::from_slice(&files.read_file(ROLL_FILE).unwrap_or_default()).unwrap_or_default();
         let (kept, unfinished) = Kept::restore(Journal::open(files.clone()), &rules, now_ms);
+
         let of_logs = settings.followers.iter().map(|follower| (Signal::Logs, follower));
         let mut streams = Vec::new();
         for (signal, (recipient, routing)) in [(Signal::Traces, &settings.sampled)].into_iter().chain(of_logs) {
@@ -78,6 +85,7 @@ impl Sampler {
                 streams.push(Stream::new(copier, files.clone(), &rules, now_ms));
             }
         }
+
         let mut status = store.telemetry().sampling().get(settings.id().as_str()).unwrap_or_default();
         status.destination = settings.id().to_string();
         status.ledgers.retain(|ledger| streams.iter().any(|stream| is_of(ledger, stream)));
@@ -87,6 +95,7 @@ impl Sampler {
         for doubt in Doubt::ALL {
             status.kept_traces.entry(doubt.name().to_owned()).or_default();
         }
+
         let life = fastrand::u64(1..);
         let mut sampler = Sampler {
             node: Node::new(settings.node.clone(), life, rules.clone(), roll.clone(), now_ms),
@@ -138,6 +147,7 @@ impl Sampler {
             self.follow_members(now_ms);
             self.note_progress(now_ms);
         }
+
         let read_bytes = self.report(now_ms);
         let cursors = self.cursors();
         if is_round || self.node.has_full_report(&self.settings.node) {
@@ -150,6 +160,7 @@ impl Sampler {
         if is_round {
             self.node.loop_back(&cursors, now_ms);
         }
+
         let has_more = self.pass(now_ms);
         if let Some(peers) = self.store.samplers().peers() {
             self.feed.send(peers, &mut self.node, &self.kept, false, now_ms);
@@ -158,14 +169,20 @@ impl Sampler {
             self.tidy(now_ms);
         }
         self.publish(now_ms);
+
+        if has_more || read_bytes >= BATCH_BYTES { 0 } else { self.pause_ms(read_bytes, now_ms) }
+    }
+
+    /// Returns the time until the next round or message, or a shorter one while spans arrive or copies are unfinished.
+    fn pause_ms(&self, read_bytes: usize, now_ms: u64) -> u64 {
         let is_busy = read_bytes > 0 || self.streams.iter().any(|it| it.has_unsynced() || !it.late.is_idle());
         let next_ms = self.feed.next_ms().unwrap_or(u64::MAX).min(self.round_ms + self.node.round_ms(now_ms));
         let pause_ms = next_ms.saturating_sub(now_ms);
-        match (has_more || read_bytes >= BATCH_BYTES, is_busy) {
-            (true, _) => 0,
-            (false, true) => pause_ms.min(BUSY_PAUSE_MS * if read_bytes < BATCH_BYTES / 16 { 4 } else { 1 }),
-            (false, false) => pause_ms,
+        if !is_busy {
+            return pause_ms;
         }
+        let has_read_little = read_bytes < BATCH_BYTES / 16;
+        pause_ms.min(if has_read_little { 4 * BUSY_PAUSE_MS } else { BUSY_PAUSE_MS })
     }
 
     fn cursors(&self) -> Vec<u64> {
@@ -192,8 +209,11 @@ impl Sampler {
 
     /// A sampler that always has late traces is never caught up, so it lists the ones that are left.
     fn note_progress(&mut self, now_ms: u64) {
-        let taken = self.streams.iter_mut().map(|stream| std::mem::take(&mut stream.late.has_progressed));
-        if taken.filter(|has_progressed| *has_progressed).count() > 0 {
+        let mut has_progressed = false;
+        for stream in &mut self.streams {
+            has_progressed |= std::mem::take(&mut stream.late.has_progressed);
+        }
+        if has_progressed {
             self.kept.note_progress(self.unfinished(), now_ms);
         }
     }
@@ -239,7 +259,9 @@ impl Sampler {
         for (id, since_ms) in traces {
             for stream in &mut self.streams {
                 let ranges = stream.passed.ranges(key(id), since_ms.saturating_add_signed(offset_ms)).collect();
-                self.status.incomplete_traces += u64::from(!stream.late.add(id, ranges));
+                if !stream.late.add(id, ranges) {
+                    self.status.incomplete_traces += 1;
+                }
             }
         }
     }
@@ -253,6 +275,7 @@ impl Sampler {
         let is_line_decided = |frame: &Frame| {
             arrived_ms(frame) + lead_ms <= decided_ms || arrived_ms(frame) + lead_ms + rules.give_up_ms() < now_ms
         };
+
         let mut has_more = false;
         let mut error = None;
         for stream in &mut self.streams {
@@ -262,17 +285,19 @@ impl Sampler {
                 if stream.signal() == Signal::Traces { &is_span_decided } else { &is_line_decided };
             let ledger = ledger_of(status, stream);
             stream.late.search(&stream.copier, self.store.samplers());
-            let passed = stream.pass(
-                &Gate { is_decided, applied_after_ms: rules.patience_ms + 3 * rules.round_ms() },
-                kept,
-                ledger,
-                now_ms,
-            );
-            let result: Result<bool, StreamError> = passed
-                .and_then(|has_more| stream.copy_late(kept, ledger).map(|()| has_more || stream.late.is_reading()));
-            has_more |= result.map_err(|failure| error = Some(failure.to_string())).unwrap_or(false);
+            let gate = Gate { is_decided, applied_after_ms: rules.patience_ms + 3 * rules.round_ms() };
+            match stream.pass(&gate, kept, ledger, now_ms) {
+                Ok(has_frames) => match stream.copy_late(kept, ledger) {
+                    Ok(()) => has_more |= has_frames || stream.late.is_reading(),
+                    Err(failure) => error = Some(failure.to_string()),
+                },
+                Err(failure) => error = Some(failure.to_string()),
+            }
         }
-        if let Some(error) = error.as_ref().filter(|_| status.error.is_none()) {
+
+        if status.error.is_none()
+            && let Some(error) = &error
+        {
             tracing::warn!(destination = status.destination, error, "tail sampling cannot continue, will retry");
         }
         status.error = error;
@@ -283,6 +308,7 @@ impl Sampler {
         let now_ms = self.now_ms();
         let has_followers = !self.settings.followers.is_empty();
         self.kept.receive(std::mem::take(&mut message.kept), now_ms.wrapping_sub(message.now_ms) as i64);
+        // A gateway sends a life of 0 to its collectors and edges, which are not members.
         if message.life == 0 {
             let decided_ms = (now_ms + message.decided_ms).saturating_sub(message.now_ms);
             let known = self.upstream.get(&message.sender).map_or(0, |gateway| gateway.decided_ms);
@@ -308,7 +334,8 @@ impl Sampler {
     /// Without the file, a member that restarts during a partition would take itself for the whole cluster.
     fn save_roll(&mut self, is_due: bool) {
         let roll = self.node.roll();
-        if *roll == self.saved_roll || !is_due && !roll.differs_from(&self.saved_roll) {
+        // A roll in which only the times have changed is saved only when that is due.
+        if *roll == self.saved_roll || (!is_due && !roll.differs_from(&self.saved_roll)) {
             return;
         }
         self.saved_roll = roll.clone();
@@ -337,12 +364,13 @@ impl Sampler {
             ledger.undecided = records.into_iter().sum();
             ledger.oldest_ms = oldest.into_iter().flatten().min().map_or(0, |at_ms| now_ms.saturating_sub(at_ms));
         }
+
         let filters: usize = self.streams.iter().map(|stream| stream.passed.memory_bytes()).sum();
         self.status.memory_bytes = (self.node.judge().memory_bytes() + self.kept.memory_bytes() + filters) as u64;
         self.status.open_traces = self.node.judge().open_traces() as u64;
-        let decided_ms = Some(self.node.decided_ms()).filter(|ms| *ms > 0);
+        let decided_ms = self.node.decided_ms();
         let offset_ms = self.store.telemetry().clock().offset_ms();
-        self.status.decided_until_ms = decided_ms.map_or(0, |ms| ms.saturating_add_signed(-offset_ms));
+        self.status.decided_until_ms = if decided_ms > 0 { decided_ms.saturating_add_signed(-offset_ms) } else { 0 };
         self.status.missing_members = self.node.missing_members(now_ms);
         self.status.exchanged_bytes += std::mem::take(&mut self.feed.sent_bytes);
         self.store.telemetry().sampling().set(self.status.clone());
@@ -368,6 +396,7 @@ impl Sampler {
         self.node.stop();
         self.save_roll(false);
         let _ = timeout(STOP_TIMEOUT, self.send_last(now_ms)).await;
+
         let finish = async {
             loop {
                 for stream in &mut self.streams {

@@ -1,13 +1,17 @@
 //! Moves a sampler's cursor over one WAL, and copies the records of the kept traces on the way.
 //!
 //! Invariant: the cursor passes a frame only after its copies are synced. A crash in between repeats them.
+//!
+//! A frame is *passed* once its traces are decided. The traces that were passed without being kept are remembered in
+//! one filter for each [`Period`], so that their records can be found if they are kept later. An *inherited* frame was
+//! passed by a member that has left the cluster, which may have sent some of its records.
 
 use super::kept::Kept;
 use super::late::Late;
 use super::report::{arrived_ms, receive};
 use api::SamplingLedger;
 use model::signal::Signal;
-use sampling::{Passed, Period, Rules, TraceId, key};
+use sampling::{Passed, Period, Rules, Threshold, TraceId, key};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use store::intake::Refusal;
@@ -51,7 +55,47 @@ struct Step {
 /// Returns the outcome of all of these frames, of which a refusal is the worst.
 pub(super) fn outcome(log: &Log, seqs: &[u64]) -> Outcome {
     let outcomes: Vec<Outcome> = seqs.iter().map(|seq| log.outcome(*seq)).collect();
-    [Outcome::Refused, Outcome::Pending].into_iter().find(|it| outcomes.contains(it)).unwrap_or(Outcome::Synced)
+    if outcomes.contains(&Outcome::Refused) {
+        Outcome::Refused
+    } else if outcomes.contains(&Outcome::Pending) {
+        Outcome::Pending
+    } else {
+        Outcome::Synced
+    }
+}
+
+/// Chooses the traces whose records are copied from one frame.
+struct TraceChooser {
+    is_inherited: bool,
+    takes_all: bool,
+    /// The sorted low halves of the keys of the traces that were sent from an inherited frame, if it lists them.
+    sent: Option<Vec<u32>>,
+    arrived_ms: u64,
+    /// See [`Gate::applied_after_ms`].
+    applied_after_ms: u64,
+}
+
+impl TraceChooser {
+    /// Returns the sampling threshold of a trace that is copied. A trace that is not kept is added to `passed`.
+    fn choose(&self, id: TraceId, kept: &mut Kept, passed: &mut Passed, now_ms: u64) -> Option<Threshold> {
+        let key = key(id);
+        if self.sent.as_ref().is_some_and(|sent| sent.binary_search(&(key as u32)).is_ok()) {
+            return None;
+        }
+
+        match kept.traces.used_ms(key) {
+            Some(learnt_ms) if self.is_inherited => {
+                let is_applied = self.sent.is_none() && learnt_ms + self.applied_after_ms < self.arrived_ms;
+                if is_applied { None } else { kept.traces.get(key) }
+            }
+            Some(_) => kept.traces.renew(key, now_ms),
+            None if !self.is_inherited && (self.takes_all || id == 0) => Some(0),
+            None => {
+                passed.add(key);
+                None
+            }
+        }
+    }
 }
 
 pub(super) struct Stream {
@@ -154,10 +198,8 @@ impl Stream {
                     self.waiting.push_back((frame, role));
                 }
             }
-            let is_ready = |(frame, role): &mut (Frame, FrameRole)| {
-                *role != FrameRole::Undecided || frame.seq < self.given_up_to || (gate.is_decided)(frame)
-            };
-            let ready = self.waiting.iter_mut().map(is_ready).take_while(|is_ready| *is_ready).count();
+
+            let ready = self.waiting.iter().take_while(|(frame, role)| self.can_pass(frame, *role, gate)).count();
             for _ in 0..ready {
                 let Some((frame, role)) = self.waiting.pop_front() else { break };
                 match self.copy(&frame, role, gate, kept, ledger, now_ms) {
@@ -170,6 +212,7 @@ impl Stream {
                 step.seq = frame.seq + 1;
                 step.items += u64::from(frame.items);
             }
+
             if ready == 0 || !self.waiting.is_empty() {
                 return Ok(false);
             }
@@ -181,7 +224,11 @@ impl Stream {
         Ok(true)
     }
 
-    /// Returns the sequence numbers of a frame's copies.
+    fn can_pass(&self, frame: &Frame, role: FrameRole, gate: &Gate<'_>) -> bool {
+        role != FrameRole::Undecided || frame.seq < self.given_up_to || (gate.is_decided)(frame)
+    }
+
+    /// Appends the records of a frame's kept traces to the WAL, and returns the sequence numbers of those copies.
     fn copy(
         &mut self,
         frame: &Frame,
@@ -196,38 +243,36 @@ impl Stream {
             self.copies_ahead = self.copies_ahead.saturating_sub(copies);
             return Ok(Vec::new());
         }
+
         // The decision about one of the frame's traces may be missing.
         let is_doubtful = arrived_ms(frame) <= kept.traces.evicted_until_ms().max(kept.unreadable_ms);
-        let takes_all = role == FrameRole::Released || is_doubtful && self.signal() == Signal::Traces;
-        let sent = self.copier.sent_from(frame);
-        let mut choose = |id: TraceId| {
-            let key = key(id);
-            match kept.traces.used_ms(key) {
-                _ if sent.as_ref().is_some_and(|sent| sent.binary_search(&(key as u32)).is_ok()) => None,
-                Some(learnt_ms) if role == FrameRole::Inherited => {
-                    let is_applied = sent.is_none() && learnt_ms + gate.applied_after_ms < arrived_ms(frame);
-                    if is_applied { None } else { kept.traces.get(key) }
-                }
-                Some(_) => kept.traces.renew(key, now_ms),
-                None if role != FrameRole::Inherited && (takes_all || id == 0) => Some(0),
-                None => {
-                    self.passed.add(key);
-                    None
-                }
-            }
+        let chooser = TraceChooser {
+            is_inherited: role == FrameRole::Inherited,
+            takes_all: role == FrameRole::Released || (is_doubtful && self.signal() == Signal::Traces),
+            sent: self.copier.sent_from(frame),
+            arrived_ms: arrived_ms(frame),
+            applied_after_ms: gate.applied_after_ms,
         };
-        // The spans of a trace usually follow each other.
+
+        // The spans of a trace usually follow each other, so the last choice is reused.
         let mut last = None;
         let mut seen = 0;
         let copied = self.copier.copy(frame, &mut |id, _| {
             seen += 1;
-            last.take_if(|(known, _)| *known != id);
-            last.get_or_insert_with(|| (id, choose(id))).1
+            if let Some((last_id, choice)) = last
+                && last_id == id
+            {
+                return choice;
+            }
+            let choice = chooser.choose(id, kept, &mut self.passed, now_ms);
+            last = Some((id, choice));
+            choice
         })?;
         let Some(copied) = copied else {
             ledger.damaged += u64::from(frame.items);
             return Ok(Vec::new());
         };
+
         self.copies_ahead += copied.records;
         if role == FrameRole::Inherited {
             ledger.late += copied.records;
@@ -239,6 +284,7 @@ impl Stream {
         Ok(copied.seqs)
     }
 
+    /// Takes the steps whose copies are synced. If the WAL has refused a copy, reading restarts at the cursor.
     fn move_cursor(&mut self) {
         let log = &self.copier.shard().log;
         while let Some(step) = self.steps.front() {
@@ -250,7 +296,8 @@ impl Stream {
                     self.reader = log.reader(self.position);
                     self.waiting.clear();
                     self.copies_ahead = 0;
-                    return self.steps.clear();
+                    self.steps.clear();
+                    return;
                 }
             }
             self.steps.pop_front();
@@ -279,11 +326,11 @@ impl Stream {
     /// Forgets the periods that have ended before a time, and keeps their filters within a size.
     pub(super) fn expire(&mut self, before_ms: u64, bytes_max: usize) {
         self.passed.expire(before_ms, bytes_max);
-        for (name, _) in
-            period_files(&*self.files, &self.copier).iter().filter(|(_, seq)| *seq < self.passed.oldest_seq())
-        {
-            // A file that cannot be removed is found again the next time.
-            let _ = self.files.remove(name);
+        for (name, first_seq) in period_files(&*self.files, &self.copier) {
+            if first_seq < self.passed.oldest_seq() {
+                // A file that cannot be removed is found again the next time.
+                let _ = self.files.remove(&name);
+            }
         }
     }
 

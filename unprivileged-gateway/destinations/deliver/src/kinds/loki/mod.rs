@@ -117,8 +117,10 @@ impl Encoder for PushEncoder {
             return None;
         }
         // If a push of a blocked tenant has an invalid entry, Loki reports only that one, although it stores none.
-        if self.blocked_tenants.contains(tenant) {
-            named.extend(rejections::other_entries(push, &named));
+        if self.blocked_tenants.contains(tenant)
+            && let Some(others) = rejections::other_entries(push, &named)
+        {
+            named.push(others);
         }
 
         let is_any_stored = named.iter().map(|named| named.push.items).sum::<u64>() < push.items;
@@ -128,7 +130,9 @@ impl Encoder for PushEncoder {
             }
         }
 
-        named.extend(rejections::unconfirmed_entries(push, &named, self.rates.knows_limit(tenant)));
+        if let Some(doubtful) = rejections::unconfirmed_entries(push, &named, self.rates.knows_limit(tenant)) {
+            named.push(doubtful);
+        }
         if named.is_empty() { None } else { Some(PartialResult { named, is_any_stored }) }
     }
 

@@ -52,7 +52,7 @@ pub(crate) fn named_entries(push: &Push, response: &Response, node: &str) -> Opt
         // Loki writes a line for each entry.
         named.push(Named { push, numbers, remedy, reason, text: text.lines().next().unwrap_or_default().to_owned() });
     }
-    Some(named).filter(|named| !named.is_empty())
+    if named.is_empty() { None } else { Some(named) }
 }
 
 /// Whether a response says that Loki stores nothing of the tenant, because of `block_ingestion_until`.
@@ -74,17 +74,24 @@ pub(super) fn other_entries(push: &Push, named: &[Named]) -> Option<Named> {
 /// Returns the entries of [`Push::unconfirmed`] streams that Loki may have dropped, other than those in `named`.
 pub(crate) fn unconfirmed_entries(push: &Push, named: &[Named], is_rate_limited: bool) -> Option<Named> {
     let is_count_limited = named.iter().any(|named| named.reason == STREAM_LIMIT);
-    let is_doubtful = |labels: &str| {
-        let Unconfirmed { by_rate, by_count, .. } = &*push.unconfirmed;
-        let mut lists = [(is_rate_limited, by_rate), (is_count_limited, by_count)].into_iter();
-        lists.any(|(applies, streams)| applies && streams.contains(&source_of(labels)))
-            && push.streams.last().is_some_and(|last| last != labels)
-    };
-    let pushed = push.streams.iter().any(|labels| is_doubtful(labels)).then(|| Pushed::read(&push.body))??;
-    let doubtful = pushed.streams().filter(|(labels, ..)| is_doubtful(labels));
+    let may_be_dropped = |labels: &str| is_doubtful(push, labels, is_rate_limited, is_count_limited);
+    if !push.streams.iter().any(|labels| may_be_dropped(labels)) {
+        return None;
+    }
+
+    let pushed = Pushed::read(&push.body)?;
+    let doubtful = pushed.streams().filter(|(labels, ..)| may_be_dropped(labels));
     let numbers = doubtful.flat_map(|(_, first, entries)| first..first + entries.len());
     let numbers: BTreeSet<usize> = numbers.filter(|n| named.iter().all(|named| !named.numbers.contains(n))).collect();
     let push = push.with_entries(pushed.select(Change::default(), |number| numbers.contains(&number))?, false);
     let text = "Loki limits streams, and reports that only for the last stream of a push".to_owned();
     Some(Named { push, numbers, remedy: Remedy::Slower(Throttle::default()), reason: STREAM_RATE, text })
+}
+
+/// Whether Loki may have limited a stream silently. It reports a limit only for the last stream of a push.
+fn is_doubtful(push: &Push, labels: &str, is_rate_limited: bool, is_count_limited: bool) -> bool {
+    let Unconfirmed { by_rate, by_count, .. } = &*push.unconfirmed;
+    let may_be_limited = (is_rate_limited && by_rate.contains(&source_of(labels)))
+        || (is_count_limited && by_count.contains(&source_of(labels)));
+    may_be_limited && push.streams.last().is_some_and(|last| last != labels)
 }

@@ -11,10 +11,9 @@ pub(super) fn in_stream(push: &[u8], labels: &str) -> Option<Vec<u8>> {
     let raw = snap::raw::Decoder::new().decompress_vec(push).ok()?;
     let mut rest = &raw[..];
     while !rest.is_empty() {
-        let stream = bytes_of(&mut rest).ok()?;
+        let (_, mut fields) = bytes_of(&mut rest).ok()?;
         let start = wire::open(&mut plain, push_request::STREAMS);
         wire::put_bytes(&mut plain, stream_adapter::LABELS, labels.as_bytes());
-        let mut fields = stream.1;
         while !fields.is_empty() {
             let (number, value) = bytes_of(&mut fields).ok()?;
             if number == stream_adapter::ENTRIES {

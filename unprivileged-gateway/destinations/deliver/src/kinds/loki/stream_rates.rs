@@ -11,6 +11,9 @@
 //!
 //! Limitations: the loads are computed when a push is encoded, and only for rates that differ by a factor of two.
 //! Limits below [`RATE_MIN`] are not expected. Other senders of the same stream are only estimated.
+//!
+//! A stream is *busy* if it needs more than the lowest expected burst. A load is *proven* once a stream with that load
+//! has come last in a push, where Loki would report it.
 
 use crate::push::{Unconfirmed, source_of};
 use logs::loki::{Amount, Part};
@@ -44,6 +47,7 @@ struct Load([f32; RATES]);
 impl Load {
     const QUIET: Load = Load([BURST_MIN; RATES]);
 
+    /// Returns the load after the buckets have been refilled for `seconds`, and `added` bytes have been taken.
     fn after(self, seconds: f32, added: f32) -> Load {
         Load(std::array::from_fn(|i| {
             let rate = RATE_MIN * (1 << i) as f32;
@@ -71,6 +75,14 @@ struct Stream {
     busy_since: Option<Instant>,
 }
 
+/// A stream's part of a push, with the load of that stream.
+struct LoadedPart<T> {
+    part: T,
+    load: Load,
+    /// Whether the stream is busy for the first time.
+    is_new: bool,
+}
+
 /// What is known about the limit of one tenant.
 struct Tenant {
     /// The limit in bytes per second, once a response has reported it.
@@ -83,6 +95,7 @@ struct Tenant {
 /// The streams that are sent to one Loki.
 #[derive(Default)]
 pub(crate) struct StreamRates {
+    /// The key is the hash of the tenant and that of the labels.
     streams: HashMap<(u64, u64), Stream>,
     tenants: HashMap<u64, Tenant>,
     /// The other shards and gateways, each of which is assumed to send as much of a stream as this one.
@@ -152,12 +165,14 @@ impl Round<'_> {
         let now = self.now;
         let others = self.rates.other_senders;
         // With other senders, Loki sees more of a stream than its load says.
-        let limit = self.limit.or((others > 0).then_some(DEFAULT_LIMIT));
+        let assumed_limit = if others > 0 { Some(DEFAULT_LIMIT) } else { None };
+        let limit = self.limit.or(assumed_limit);
         let is_old = amount.oldest.saturating_add(OLD_ENTRY_AGE.as_nanos() as u64) < self.now_ns;
         let stream = self.stream(labels);
         let decay = (-now.duration_since(stream.rated_at).as_secs_f32()).exp();
         stream.rate = stream.rate * decay + (amount.counted_bytes * (1 + others)) as f32;
         stream.rated_at = now;
+
         let is_unproven = is_old && stream.old_since.is_none_or(|since| now.duration_since(since) >= OLD_PROVEN_FOR);
         if is_unproven {
             stream.old_since = Some(now);
@@ -172,7 +187,8 @@ impl Round<'_> {
 
     fn arrange_by<'s, T>(&mut self, parts: Vec<T>, describe: impl Fn(&T) -> (&'s str, usize)) -> Vec<Vec<T>> {
         let now = self.now;
-        let with_load = |part: T| {
+        let mut loaded = Vec::with_capacity(parts.len());
+        for part in parts {
             let (labels, bytes) = describe(&part);
             let stream = self.stream(labels);
             stream.load = stream.load.after(now.duration_since(stream.loaded_at).as_secs_f32(), bytes as f32);
@@ -180,24 +196,29 @@ impl Round<'_> {
             if !stream.load.is_within(Load::QUIET) {
                 stream.busy_since.get_or_insert(now);
             }
-            (stream.load, stream.busy_since == Some(now), part)
-        };
-        let mut loaded: Vec<(Load, bool, T)> = parts.into_iter().map(with_load).collect();
-        loaded.sort_by_key(|(load, is_new, _)| (*is_new, !load.is_within(self.proven), load.0[0] as u64));
+            loaded.push(LoadedPart { part, load: stream.load, is_new: stream.busy_since == Some(now) });
+        }
+        loaded.sort_by_key(|LoadedPart { load, is_new, .. }| {
+            let burst_at_lowest_rate = load.0[0] as u64;
+            (*is_new, !load.is_within(self.proven), burst_at_lowest_rate)
+        });
+
         // Each push is filled from its end, and is paired with the load that its response will prove. The new streams
         // are placed first, so each of them finds only pushes that end with a new one.
         let mut pushes: Vec<(Load, Vec<T>)> = Vec::new();
-        for (load, _, part) in loaded.into_iter().rev() {
+        for LoadedPart { part, load, .. } in loaded.into_iter().rev() {
             match pushes.iter_mut().find(|(proven, _)| load.is_within(*proven)) {
                 Some((_, parts)) => parts.push(part),
                 None => pushes.push((load.max(self.proven), vec![part])),
             }
         }
+
         let tenant = self.rates.tenant(self.tenant, now);
         tenant.proven = pushes.iter().fold(tenant.proven, |highest, (proven, _)| highest.max(*proven));
         pushes.into_iter().map(|(_, parts)| parts.into_iter().rev().collect()).collect()
     }
 
+    /// Returns the streams of a push whose entries Loki may drop without reporting it.
     pub(crate) fn unconfirmed(&mut self, arranged: &[String]) -> Unconfirmed {
         let mut unconfirmed = Unconfirmed::default();
         let now = self.now;

@@ -1,4 +1,7 @@
 //! Encodes frames as OTLP requests. A sender's request is copied without decoding, and small ones are concatenated.
+//!
+//! A frame first becomes `parts`: request bodies, each with its number of items. [`Joined`] makes pushes of them. One
+//! call encodes a *round* of about [`PUSH_BYTES`], which may end within a frame.
 
 use super::protocol::{REQUEST_BYTES, is_compressed_with};
 use super::series::{NO_OTLP_FORM, SeriesAsOtlp};
@@ -40,43 +43,49 @@ impl RecipientFilter<'_> {
         let mut out = PushBatch::default();
         let mut round_bytes = 0;
         // OTLP records and translated series are counted differently, so they never share a request.
-        let mut open = [Content::Records, Content::TranslatedSeries].map(|content| Joined::new(self.kind(), content));
+        let mut records = Joined::new(self.kind(), Content::Records);
+        let mut translated = Joined::new(self.kind(), Content::TranslatedSeries);
         while position.at < position.part.frames.end && round_bytes < PUSH_BYTES {
             let frame = &frames[position.at];
             let mut parts = Vec::new();
-            let [records, translated] = &mut open;
             if let Some(series) = &mut series {
                 series.begin_record(frame.seq);
             }
-            let decoded = (!frame.is_done(self.id)).then(|| frame_codec::open(frame));
-            let is_unchanged = matches!(&decoded, Some(Ok(decoded)) if decoded.intake_meta.resources.is_empty());
-            let original = frame.original.clone().filter(|body| is_unchanged && is_compressed_with(compression, body));
+            if frame.is_done(self.id) {
+                if let Some(series) = &mut series {
+                    series.skip(std::slice::from_ref(frame));
+                }
+                position.step(false);
+                continue;
+            }
+
+            // The sender's compressed body can be forwarded if no attributes are added to it.
+            let decoded = frame_codec::open(frame);
+            let is_unchanged = decoded.as_ref().is_ok_and(|decoded| decoded.intake_meta.resources.is_empty());
+            let original = frame.original.as_ref().filter(|body| is_unchanged && is_compressed_with(compression, body));
             let (more, joined) = match (decoded, series.as_deref_mut()) {
-                (None, series) => {
-                    if let Some(series) = series {
-                        series.skip(std::slice::from_ref(frame));
-                    }
-                    (false, records)
+                (Ok(decoded), Some(series)) if decoded.kind == FrameKind::Series => {
+                    (self.translated(series, frame, &decoded, position, &mut parts, &mut out), &mut translated)
                 }
-                (Some(Ok(decoded)), Some(series)) if decoded.kind == FrameKind::Series => {
-                    (self.translated(series, frame, &decoded, position, &mut parts, &mut out), translated)
-                }
-                (Some(decoded), _) => (self.requests(frame, decoded, position, &mut parts, &mut out), records),
+                (decoded, _) => (self.requests(frame, decoded, position, &mut parts, &mut out), &mut records),
             };
+
             // A frame that `process` has emptied has nothing to send.
             parts.retain(|(body, _)| !body.is_empty());
-            // The lines that the frame's time has closed come first. Only the last part is the sender's request.
-            let own = parts.len().checked_sub(1).filter(|_| !more);
+            let count = parts.len();
             for (at, (body, items)) in parts.into_iter().enumerate() {
                 round_bytes += body.len();
-                match original.clone().filter(|_| own == Some(at)) {
-                    Some(original) => out.pushes.extend(joined.add_alone(body, original, items, frame.seq)),
-                    None => out.pushes.extend(joined.add(body, items, frame.seq)),
+                // Unfinished lines of files that time out at this frame come before the sender's own request.
+                let is_senders_request = !more && at + 1 == count;
+                if is_senders_request && let Some(original) = original {
+                    out.pushes.extend(joined.add_alone(body, original.clone(), items, frame.seq));
+                } else if let Some(full) = joined.add(body, items, frame.seq) {
+                    out.pushes.push(full);
                 }
             }
             position.step(more);
         }
-        out.pushes.extend(open.iter_mut().filter_map(Joined::take));
+        out.pushes.extend([records.take(), translated.take()].into_iter().flatten());
         Some(out)
     }
 
@@ -99,7 +108,9 @@ impl RecipientFilter<'_> {
         };
         // `target_info` becomes attributes, and a histogram may gain a bucket.
         out.surplus += (samples_in(&round.request) + u64::from(round.unfit)) as i64;
-        out.surplus -= if round.next.is_none() { frame.items.into() } else { 0 };
+        if round.next.is_none() {
+            out.surplus -= i64::from(frame.items);
+        }
         if round.unfit > 0 {
             *out.dropped.entry(NO_OTLP_FORM).or_default() += u64::from(round.unfit);
         }
@@ -119,6 +130,7 @@ impl RecipientFilter<'_> {
         out: &mut PushBatch,
     ) -> bool {
         match decoded {
+            // Only logs continue below, where the lines of files are assembled.
             Ok(DecodedFrame { kind: FrameKind::OtlpLogs | FrameKind::LogChunk | FrameKind::LogRecords, .. })
                 if self.signal == Signal::Logs => {}
             Ok(DecodedFrame { kind: FrameKind::Series, .. }) => {
@@ -140,26 +152,37 @@ impl RecipientFilter<'_> {
                 return false;
             }
         };
+
         let mut builder = Requests::default();
         let mut bytes = 0;
         let mut cut = 0;
         let mut lines = 0;
         let mut take = |line: Line<'_>| {
             lines += 1;
-            cut += u64::from(line.cut || line.text.len() > OTLP_LINE_BYTES);
-            let full = builder.add(&line, self.files, OTLP_LINE_BYTES, REQUEST_BYTES);
+            if line.cut || line.text.len() > OTLP_LINE_BYTES {
+                cut += 1;
+            }
+            if let Some(full) = builder.add(&line, self.files, OTLP_LINE_BYTES, REQUEST_BYTES) {
+                parts.push((full.body.into(), u64::from(full.items)));
+            }
             bytes += line.text.len() + line.metadata.as_bytes().len() + LINE_OVERHEAD_BYTES;
-            parts.extend(full.map(|r| (r.body.into(), u64::from(r.items))));
             bytes < PUSH_BYTES
         };
         let more = chunk.walk(&mut position.assembler, &mut position.lines, &mut take);
-        parts.extend(builder.finish(self.files).map(|r| (r.body.into(), u64::from(r.items))));
-        out.cut += cut;
-        out.surplus += lines - if chunk.has_lines() && !more { frame.items.into() } else { 0 };
-        match chunk.otlp().filter(|_| !more) {
-            Some(raw) => self.with_pod_attributes(frame, &chunk.decoded.intake_meta, raw, position, parts, out),
-            None => more,
+        if let Some(last) = builder.finish(self.files) {
+            parts.push((last.body.into(), u64::from(last.items)));
         }
+        out.cut += cut;
+        out.surplus += lines;
+        if more {
+            return true;
+        }
+
+        if chunk.has_lines() {
+            out.surplus -= i64::from(frame.items);
+        }
+        let Some(raw) = chunk.otlp() else { return false };
+        self.with_pod_attributes(frame, &chunk.decoded.intake_meta, raw, position, parts, out)
     }
 
     /// Adds pod attributes to a request, and splits it if it becomes too large. Returns `true` if more of it remains.
@@ -178,7 +201,9 @@ impl RecipientFilter<'_> {
         }
         let mut place = Some(position.resource);
         let mut round_bytes = 0;
-        while let Some(from) = place.filter(|_| round_bytes < PUSH_BYTES) {
+        while round_bytes < PUSH_BYTES
+            && let Some(from) = place
+        {
             let mut body = Vec::with_capacity(raw.len().min(REQUEST_BYTES) + POD_ATTRIBUTES_BYTES);
             match splice(raw, &intake_meta.resources, from, REQUEST_BYTES, &mut body) {
                 Ok(next) => place = next,
@@ -236,7 +261,7 @@ impl RecipientFilter<'_> {
 struct Joined {
     kind: otlp::RequestKind,
     content: Content,
-    /// Each request with its frame.
+    /// Each request with the sequence number of its frame.
     parts: Vec<(Bytes, u64)>,
     bytes: usize,
     items: u64,

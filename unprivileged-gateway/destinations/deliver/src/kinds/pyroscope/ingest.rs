@@ -46,12 +46,16 @@ pub(super) fn application(enrichment: &[(String, String)]) -> Option<String> {
 
 /// Returns `None` if the bytes are a push request.
 pub(super) fn decode(encoded: &Bytes) -> Option<IngestBody> {
-    let head = encoded.first_chunk::<HEAD_BYTES>().filter(|head| head[0] == MARK)?;
-    let length = |at: usize| head.get(at..at + 4)?.try_into().ok().map(|four| u32::from_le_bytes(four) as usize);
-    let query = HEAD_BYTES.checked_add(length(1)?)?;
-    let kind = query.checked_add(length(5)?)?;
-    let text = |from: usize, to: usize| Some(str::from_utf8(encoded.get(from..to)?).ok()?.to_owned());
-    Some(IngestBody { query: text(HEAD_BYTES, query)?, content_type: text(query, kind)?, body: encoded.slice(kind..) })
+    let rest = encoded.strip_prefix(&[MARK])?;
+    let (query_len, rest) = rest.split_first_chunk()?;
+    let (content_type_len, rest) = rest.split_first_chunk()?;
+    let (query, rest) = rest.split_at_checked(u32::from_le_bytes(*query_len) as usize)?;
+    let (content_type, body) = rest.split_at_checked(u32::from_le_bytes(*content_type_len) as usize)?;
+    Some(IngestBody {
+        query: str::from_utf8(query).ok()?.to_owned(),
+        content_type: str::from_utf8(content_type).ok()?.to_owned(),
+        body: encoded.slice_ref(body),
+    })
 }
 
 /// Returns the `/ingest` URL below the configured URL `base`. `labels` override those in the sender's `name`.

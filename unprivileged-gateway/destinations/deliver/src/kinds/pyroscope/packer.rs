@@ -76,18 +76,18 @@ impl Packer {
     /// Appends one profile at the end of a request.
     pub(super) fn put(&self, request: &mut Vec<u8>, frame: &Frame, labels: &BTreeMap<&str, &str>, raw: &[u8]) {
         let id = self.id(frame);
-        let field = |len: usize| 1 + varint_len(len as u64) + len;
-        let label = |(name, value): (&&str, &&str)| field(name.len()) + field(value.len());
-        let sample = field(raw.len()) + field(ID_BYTES);
-        let series = labels.iter().map(|l| field(label(l))).sum::<usize>() + field(sample);
-        request.reserve(field(series));
-        open(request, push_request::SERIES, series);
+        let sample_len = field_len(raw.len()) + field_len(ID_BYTES);
+        let labels_len: usize = labels.iter().map(|(name, value)| field_len(label_len(name, value))).sum();
+        let series_len = labels_len + field_len(sample_len);
+
+        request.reserve(field_len(series_len));
+        open(request, push_request::SERIES, series_len);
         for (name, value) in labels {
-            open(request, raw_profile_series::LABELS, label((name, value)));
+            open(request, raw_profile_series::LABELS, label_len(name, value));
             put_bytes(request, label_pair::NAME, name.as_bytes());
             put_bytes(request, label_pair::VALUE, value.as_bytes());
         }
-        open(request, raw_profile_series::SAMPLES, sample);
+        open(request, raw_profile_series::SAMPLES, sample_len);
         put_bytes(request, raw_sample::RAW_PROFILE, raw);
         put_bytes(request, raw_sample::ID, id.as_bytes());
     }
@@ -101,6 +101,7 @@ impl Packer {
             name.extend_from_slice(&part.to_le_bytes());
         }
         let hash = xxhash_rust::xxh3::xxh3_128(&name);
+        // A UUID has its version in the four bits from bit 76, and its variant in the two from bit 62.
         let versioned = hash & !(0xf << 76) & !(0b11 << 62) | 8 << 76 | 0b10 << 62;
         let hex = format!("{versioned:032x}");
         let group = |from: usize, to: usize| hex.get(from..to).unwrap_or_default();
@@ -108,6 +109,16 @@ impl Packer {
     }
 }
 
+/// Returns the encoded size of a protobuf field with `len` bytes of content.
+fn field_len(len: usize) -> usize {
+    1 + varint_len(len as u64) + len
+}
+
+fn label_len(name: &str, value: &str) -> usize {
+    field_len(name.len()) + field_len(value.len())
+}
+
+/// Writes the key and the length of a field whose content follows.
 fn open(out: &mut Vec<u8>, field: u32, len: usize) {
     out.push(len_key(field));
     put_varint(out, len as u64);

@@ -31,7 +31,8 @@ impl Waves {
     pub(super) fn add(&mut self, parts: Vec<Part>, seq: u64, received_at_ns: u64) {
         for mut part in parts {
             let series = std::mem::take(&mut part.series);
-            let wave = series.iter().filter_map(|id| self.wave_of.get(id)).max().map_or(self.open, |last| last + 1);
+            let last_wave = series.iter().filter_map(|id| self.wave_of.get(id)).max();
+            let wave = last_wave.map_or(self.open, |last| last + 1);
             self.wave_of.extend(series.into_iter().map(|id| (id, wave)));
             self.pending.push((wave, TargetPart { queue: FIRST_QUEUE, line: None, seq, received_at_ns, part }));
         }
@@ -50,12 +51,14 @@ impl Waves {
             self.wave_of.clear();
         }
         self.wave_of.shrink_to(WAVE_SERIES_MAX);
-        let push = |(wave, part): (u64, TargetPart)| {
+
+        let mut pushes = Vec::with_capacity(self.pending.len());
+        for (wave, part) in self.pending.drain(..) {
             self.requests += 1;
             let line = Some(Line::new(wave, self.requests));
-            Push::series(protocol, vec![TargetPart { line, ..part }])
-        };
-        self.pending.drain(..).map(push).collect()
+            pushes.push(Push::series(protocol, vec![TargetPart { line, ..part }]));
+        }
+        pushes
     }
 }
 

@@ -2,6 +2,9 @@
 //!
 //! Frames must come once each and in order, because the running sums of OTLP deltas depend on them. A request holds a
 //! series only once, so a request that a receiver has stored in part can be resent in parts.
+//!
+//! Each frame is split into [`Part`]s, which are then packed into requests. The parts of one *queue*, such as a scrape
+//! target, are sent in order. [`Zeros`] are synthetic samples of 0 at the start times of OTLP series.
 
 use super::otlp_metrics::{OtlpMetrics, Round};
 use super::zeros::Zeros;
@@ -9,14 +12,14 @@ use crate::checkpoints::{Checkpoints, StatePlace};
 use crate::encoder::{self, Encoder as _};
 use crate::push::{Push, TargetPart};
 use crate::transform::{EncodePosition, PushBatch, RecipientFilter, SpecialStreams};
+use bytes::Bytes;
 use config::Relabel;
 use metrics::relabel::{Rule, RuleError, Rules};
 use metrics::remote_write::{Encoder, Options, Part, Protocol, SplitOptions, SplitRecord};
 use metrics::translate::TranslateOptions;
 use model::Malformed;
-use model::envelope::FrameKind;
+use model::envelope::{FrameKind, IntakeMetadata};
 use std::collections::{HashMap, HashSet};
-use std::iter::repeat;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use store::frame_codec::{self, DecodedFrame};
@@ -138,65 +141,24 @@ impl SeriesEncoder {
         out
     }
 
+    /// Adds the parts of a frame to `parts`, or to the waves if it came by remote write.
     fn split(&mut self, frame: &Frame, parts: &mut Vec<TargetPart>, out: &mut PushBatch) -> Result<(), Malformed> {
         self.sums.begin_record(frame.seq);
         let DecodedFrame { kind, intake_meta, raw } = frame_codec::open(frame)?;
-        let SeriesEncoder { encoder, sums, zeros, ledger, active, .. } = self;
-        let remote = &ledger.account().remote;
         let received_at_ns = intake_meta.received_at;
-        let mut record = SplitRecord::default();
         let mut queue = OTLP_QUEUE;
-        match kind {
-            FrameKind::Series if intake_meta.is_pushed() => record = encoder.split_pushed(&raw)?,
+        let record = match kind {
+            FrameKind::Series if intake_meta.is_pushed() => self.encoder.split_pushed(&raw)?,
             FrameKind::Series => {
-                record = encoder.split(&raw, SplitOptions::default())?;
                 queue = xxh3_64(intake_meta.peer.as_bytes()).max(1);
+                self.encoder.split(&raw, SplitOptions::default())?
             }
-            FrameKind::OtlpMetrics => {
-                // This holds each round's zeros, with the number of parts that precede them.
-                let mut rounds = Vec::new();
-                let points = sums.request(&raw, &intake_meta, |Round { zeros, series, late }| {
-                    let preceding = parts.len() + record.parts.len();
-                    for (series, late) in [(series, false), (late, true)] {
-                        let SplitRecord { parts, dropped } =
-                            encoder.split(series, SplitOptions { once: true, late })?;
-                        record.parts.extend(parts);
-                        for (rule, count) in dropped {
-                            *record.dropped.entry(rule).or_default() += count;
-                        }
-                    }
-                    // Zeros are split like late samples, because the other series already provide their metric
-                    // families.
-                    rounds.push((preceding, encoder.split(zeros, SplitOptions { once: true, late: true })?.parts));
-                    Ok(())
-                })?;
-                for (preceding, part) in rounds.into_iter().flat_map(|(at, parts)| repeat(at).zip(parts)) {
-                    remote.entered(part.tally);
-                    zeros.add(preceding, TargetPart { queue, line: None, seq: frame.seq, received_at_ns, part });
-                }
-                sums.report_collisions(&ledger.id);
-                // A rule drops samples, and a point counts as dropped in proportion to them.
-                let mut kept_points = u64::from(points.translated);
-                for (rule, samples) in std::mem::take(&mut record.dropped) {
-                    remote.dropped(rule, samples);
-                    let share = u64::from(samples) * u64::from(points.translated);
-                    let dropped_points = share.div_ceil(points.samples.max(1).into()).min(kept_points);
-                    kept_points -= dropped_points;
-                    *out.dropped.entry(rule).or_default() += dropped_points;
-                }
-                let kept_samples: u32 = record.parts.iter().map(|part| part.tally.items()).sum();
-                out.surplus += i64::from(kept_samples) - kept_points as i64;
-                let skipped = [(NOT_NEWER, points.repeated), (TOO_FAR_AHEAD, points.too_far_ahead)];
-                record.dropped.extend(skipped.into_iter().filter(|(_, count)| *count > 0));
-                remote.restarted(points.restarted);
-                if points.unfit > 0 {
-                    let why = points.why.unwrap_or("the data point cannot be represented as a series");
-                    let item = QuarantineItem::new(&ledger.id, ledger.signal, frame.seq, "no_series", why, "otlp");
-                    out.rejected.push(item.with_labels(sums.first_unfit()).with_payload(raw, points.unfit.into()));
-                }
-            }
+            FrameKind::OtlpMetrics => self.split_otlp(frame.seq, &intake_meta, raw, parts.len(), out)?,
             _ => return Err(Malformed { part: "record", what: "the frame contains no metrics", at: 0 }),
-        }
+        };
+
+        let SeriesEncoder { ledger, active, .. } = self;
+        let remote = &ledger.account().remote;
         for (rule, count) in record.dropped {
             remote.dropped(rule, count);
             *out.dropped.entry(rule).or_default() += u64::from(count);
@@ -208,6 +170,7 @@ impl SeriesEncoder {
             self.waves.add(record.parts, frame.seq, received_at_ns);
             return Ok(());
         }
+
         // A large scrape consists of several frames with the same receive time.
         let before = active.get(&queue).filter(|(_, at)| *at == received_at_ns).map_or(0, |(series, _)| *series);
         let series = record.parts.iter().map(|part| part.tally.items()).fold(before, u32::saturating_add);
@@ -215,6 +178,66 @@ impl SeriesEncoder {
         let target_part = |part| TargetPart { queue, line: None, seq: frame.seq, received_at_ns, part };
         parts.extend(record.parts.into_iter().map(target_part));
         Ok(())
+    }
+
+    /// Translates an OTLP request into parts, which will follow `parts_before` others, and queues their zeros.
+    fn split_otlp(
+        &mut self,
+        seq: u64,
+        intake_meta: &IntakeMetadata,
+        raw: Bytes,
+        parts_before: usize,
+        out: &mut PushBatch,
+    ) -> Result<SplitRecord, Malformed> {
+        let SeriesEncoder { encoder, sums, zeros, ledger, .. } = self;
+        let mut record = SplitRecord::default();
+        // This holds each round's zeros, with the number of parts that precede them.
+        let mut rounds = Vec::new();
+        let points = sums.request(&raw, intake_meta, |Round { zeros, series, late }| {
+            let preceding = parts_before + record.parts.len();
+            for (series, late) in [(series, false), (late, true)] {
+                let SplitRecord { parts, dropped } = encoder.split(series, SplitOptions { once: true, late })?;
+                record.parts.extend(parts);
+                for (rule, count) in dropped {
+                    *record.dropped.entry(rule).or_default() += count;
+                }
+            }
+            // Zeros are split like late samples, because the other series already provide their metric families.
+            rounds.push((preceding, encoder.split(zeros, SplitOptions { once: true, late: true })?.parts));
+            Ok(())
+        })?;
+
+        let remote = &ledger.account().remote;
+        let received_at_ns = intake_meta.received_at;
+        for (preceding, parts) in rounds {
+            for part in parts {
+                remote.entered(part.tally);
+                zeros.add(preceding, TargetPart { queue: OTLP_QUEUE, line: None, seq, received_at_ns, part });
+            }
+        }
+        sums.report_collisions(&ledger.id);
+
+        // A rule drops samples, and a point counts as dropped in proportion to them.
+        let mut kept_points = u64::from(points.translated);
+        for (rule, samples) in std::mem::take(&mut record.dropped) {
+            remote.dropped(rule, samples);
+            let share = u64::from(samples) * u64::from(points.translated);
+            let dropped_points = share.div_ceil(points.samples.max(1).into()).min(kept_points);
+            kept_points -= dropped_points;
+            *out.dropped.entry(rule).or_default() += dropped_points;
+        }
+        let kept_samples: u32 = record.parts.iter().map(|part| part.tally.items()).sum();
+        out.surplus += i64::from(kept_samples) - kept_points as i64;
+
+        let skipped = [(NOT_NEWER, points.repeated), (TOO_FAR_AHEAD, points.too_far_ahead)];
+        record.dropped.extend(skipped.into_iter().filter(|(_, count)| *count > 0));
+        remote.restarted(points.restarted);
+        if points.unfit > 0 {
+            let why = points.why.unwrap_or("the data point cannot be represented as a series");
+            let item = QuarantineItem::new(&ledger.id, ledger.signal, seq, "no_series", why, "otlp");
+            out.rejected.push(item.with_labels(sums.first_unfit()).with_payload(raw, points.unfit.into()));
+        }
+        Ok(record)
     }
 
     fn count_active(&mut self) {
@@ -233,7 +256,8 @@ impl SeriesEncoder {
             return (Vec::new(), None);
         }
         let soon = now + DESCRIBE_FIRST;
-        let at = *self.describe_at.get_or_insert(self.described_at.map_or(soon, |at| soon.max(at + DESCRIBE_EVERY)));
+        let earliest = self.described_at.map_or(soon, |at| soon.max(at + DESCRIBE_EVERY));
+        let at = *self.describe_at.get_or_insert(earliest);
         if at > now {
             return (Vec::new(), Some(at));
         }
@@ -267,14 +291,21 @@ fn pack(parts: Vec<TargetPart>, protocol: Protocol, samples_max: u32) -> Vec<Pus
         let samples = part.part.tally.items();
         let series = &part.part.series;
         // Only the series of OTLP parts are known, so two parts of a target never share a request.
-        let may_share = |last: usize| !series.is_empty() && series.iter().all(|id| !requests[last].series.contains(id));
-        let earliest = last_of_queue.get(&part.queue).map_or(0, |last| last + usize::from(!may_share(*last)));
+        let earliest = match last_of_queue.get(&part.queue) {
+            Some(&last) if !series.is_empty() && series.iter().all(|id| !requests[last].series.contains(id)) => last,
+            Some(&last) => last + 1,
+            None => 0,
+        };
+
         // In protocol 2 each part has its own symbol table.
         let is_alone = protocol == Protocol::Two || part.part.is_late;
         let mut open = earliest.max(requests.len().saturating_sub(OPEN_MAX))..requests.len();
         let at = open.find(|at| !is_alone && requests[*at].samples.saturating_add(samples) <= samples_max);
         let at = at.unwrap_or(requests.len());
-        requests.resize_with(requests.len().max(at + 1), OpenRequest::default);
+        if at == requests.len() {
+            requests.push(OpenRequest::default());
+        }
+
         last_of_queue.insert(part.queue, at);
         let request = &mut requests[at];
         request.samples = if is_alone { u32::MAX } else { request.samples + samples };

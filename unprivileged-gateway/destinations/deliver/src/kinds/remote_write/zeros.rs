@@ -1,4 +1,4 @@
-//! Places the zeros at start times among the requests of a batch.
+//! Places zeros among the requests of a batch. A *zero* is a synthetic sample of 0 at the start time of a series.
 //!
 //! A receiver rejects a whole request for one out-of-order sample, and may have newer samples than this gateway knows
 //! of, so zeros are sent in separate requests. Invariant: a zero is sent after the earlier samples of its series and
@@ -28,6 +28,8 @@ impl Zeros {
             pushes.extend(pack(zeros).into_iter().map(|push| push.holding(Content::StartZeros)));
             pushes.extend(pack(others));
         };
+
+        // These collect a group whose zeros are all sent before its other parts. `series` has the series of `others`.
         let mut zeros = Vec::new();
         let mut others = Vec::new();
         let mut series = HashSet::<u64>::new();
@@ -37,6 +39,7 @@ impl Zeros {
                 series.extend(&part.part.series);
                 others.push(part);
             }
+            // A zero that must follow a sample of this group begins the next group.
             if zero.part.series.iter().any(|id| series.contains(id)) {
                 flush(std::mem::take(&mut zeros), std::mem::take(&mut others));
                 series.clear();
