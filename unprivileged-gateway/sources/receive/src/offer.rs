@@ -1,4 +1,5 @@
-//! Shows the table of a destination `send.prometheus` to scrapers.
+//! Serves `/metrics` for a destination `send.prometheus`. Delivery keeps the latest value of each series in a *table*,
+//! and a *page* is that table encoded for one scrape.
 //!
 //! Invariant: no page is shown until delivery has passed the records that were stored before the listener began. It
 //! would otherwise show older values again after a crash, which look like resets.
@@ -88,9 +89,11 @@ async fn free_if_stalled(unsent: Weak<Mutex<Unsent>>) {
         tokio::time::sleep(STALL_TIMEOUT).await;
         let Some(unsent) = unsent.upgrade() else { return };
         let mut unsent = unsent.lock();
-        if std::mem::replace(&mut last, unsent.at) == unsent.at {
-            return unsent.page = None;
+        if unsent.at == last {
+            unsent.page = None;
+            return;
         }
+        last = unsent.at;
     }
 }
 
@@ -132,7 +135,7 @@ impl PageWriter {
         out.flush()
     }
 
-    /// It blocks.
+    /// Encodes the table. This blocks the thread.
     fn page(&self, format: Format, is_compressed: bool) -> io::Result<Page> {
         let mut page = Page { bytes: Vec::new(), memory: self.budget.permit(BudgetShare::Scrape) };
         if !is_compressed {
@@ -149,6 +152,7 @@ struct Offering {
     store: Store,
     authorizer: Authorizer,
     writer: PageWriter,
+    /// Its single permit lets one scrape at a time write a page.
     turn: Arc<Semaphore>,
     /// The position that delivery must have reached, and whether it has.
     began_at: u64,
@@ -181,9 +185,11 @@ impl Offering {
             response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
             return Ok(response);
         }
+
         let unready = |why: &dyn ToString| RequestError::Unready(why.to_string());
         let caught_up = tokio::time::timeout(CATCH_UP_TIMEOUT, self.catch_up()).await;
         caught_up.map_err(|_| unready(&"the stored metrics are still being read"))?;
+
         let header = |name| request.headers().get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
         let format = negotiate(header(ACCEPT));
         let is_compressed = header(ACCEPT_ENCODING).split(',').any(|coding| coding.trim() == "gzip");
@@ -194,9 +200,13 @@ impl Offering {
             writer.page(format, is_compressed)
         };
         let page = tokio::task::spawn_blocking(write).await.map_err(|error| unready(&error))?;
-        let mut response = Response::new(Either::Right(PageBody::new(page.map_err(|error| unready(&error))?)));
+        let page = page.map_err(|error| unready(&error))?;
+
+        let mut response = Response::new(Either::Right(PageBody::new(page)));
         response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(format.content_type()));
-        response.headers_mut().extend(is_compressed.then(|| (CONTENT_ENCODING, HeaderValue::from_static("gzip"))));
+        if is_compressed {
+            response.headers_mut().insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
+        }
         Ok(response)
     }
 }

@@ -79,6 +79,7 @@ impl Entry {
             return Err("its cursor is missing or too long");
         }
         let at = field("__REALTIME_TIMESTAMP").parse::<u64>().map_err(|_| "its timestamp is missing or invalid")?;
+
         let names = ["_SYSTEMD_UNIT", "UNIT", "_SYSTEMD_USER_UNIT", "SYSLOG_IDENTIFIER"];
         let unit = names.into_iter().map(first).find(|unit| !unit.is_empty());
         const ATTRIBUTES: [(&str, &str); 6] = [
@@ -159,39 +160,56 @@ pub(super) fn request(entries: &[Entry]) -> (LogsData, Pairs) {
     type UnitRecords<'a> = ((&'a str, &'a Arc<Pairs>), Vec<LogRecord>);
     let mut groups: Vec<UnitRecords<'_>> = Vec::new();
     for entry in entries {
-        let Ok(key) = entry.labels.as_ref().map(|labels| (entry.unit.as_str(), labels)) else { continue };
-        let at = groups.iter().position(|(k, _)| *k == key).unwrap_or_else(|| {
+        let Ok(labels) = &entry.labels else { continue };
+        let key = (entry.unit.as_str(), labels);
+        let at = groups.iter().position(|(known, _)| *known == key).unwrap_or(groups.len());
+        if at == groups.len() {
             groups.push((key, Vec::new()));
-            groups.len() - 1
-        });
-        groups[at].1.push(record(entry));
-    }
-    let mut table: Pairs = JOURNAL_LABELS.map(|(attribute, label)| (attribute.into(), label.into())).into();
-    let resource_logs = groups.into_iter().map(|((unit, labels), log_records)| {
-        let value = |label: &str| labels.iter().find(|(name, _)| name == label).map_or("", |(_, value)| value);
-        // The first attribute marks an entry of the journal, so it stays even if `job` was removed.
-        let mut attributes = vec![pair(JOURNAL, value("job").to_owned())];
-        let usual = [
-            ("service.name", unit),
-            ("systemd.unit", value("unit")),
-            ("host.name", value("hostname")),
-            ("level", value("level")),
-        ];
-        let is_further = |(name, _): &&(String, String)| JOURNAL_LABELS.iter().all(|(_, label)| label != name);
-        attributes.extend(usual.iter().filter(|(_, value)| !value.is_empty()).map(|(n, v)| pair(n, (*v).to_owned())));
-        for (name, value) in labels.iter().filter(is_further) {
-            attributes.push(pair(name, value.clone()));
-            if table.iter().all(|(_, label)| label != name) {
-                table.push((name.clone(), name.clone()));
-            }
         }
-        ResourceLogs {
+        let (_, records) = &mut groups[at];
+        records.push(record(entry));
+    }
+
+    let mut table: Pairs = JOURNAL_LABELS.map(|(attribute, label)| (attribute.into(), label.into())).into();
+    let mut resource_logs = Vec::with_capacity(groups.len());
+    for ((unit, labels), log_records) in groups {
+        let attributes = resource_attributes(unit, labels, &mut table);
+        resource_logs.push(ResourceLogs {
             resource: Some(Resource { attributes, ..Resource::default() }),
             scope_logs: vec![ScopeLogs { log_records, ..ScopeLogs::default() }],
             ..ResourceLogs::default()
+        });
+    }
+    (LogsData { resource_logs }, table)
+}
+
+/// Converts labels to attributes. A label that is not built in keeps its name, and is added to `table`.
+fn resource_attributes(unit: &str, labels: &Pairs, table: &mut Pairs) -> Vec<KeyValue> {
+    let value = |label: &str| labels.iter().find(|(name, _)| name == label).map_or("", |(_, value)| value);
+    // The first attribute marks an entry of the journal, so it stays even if `job` was removed.
+    let mut attributes = vec![pair(JOURNAL, value("job").to_owned())];
+    let built_in = [
+        ("service.name", unit),
+        ("systemd.unit", value("unit")),
+        ("host.name", value("hostname")),
+        ("level", value("level")),
+    ];
+    for (name, value) in built_in {
+        if !value.is_empty() {
+            attributes.push(pair(name, value.to_owned()));
         }
-    });
-    (LogsData { resource_logs: resource_logs.collect() }, table)
+    }
+
+    for (name, value) in labels {
+        if JOURNAL_LABELS.iter().any(|(_, label)| label == name) {
+            continue;
+        }
+        attributes.push(pair(name, value.clone()));
+        if table.iter().all(|(_, label)| label != name) {
+            table.push((name.clone(), name.clone()));
+        }
+    }
+    attributes
 }
 
 fn record(entry: &Entry) -> LogRecord {

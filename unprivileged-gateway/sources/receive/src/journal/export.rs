@@ -41,8 +41,12 @@ pub(super) fn next_entry(input: &mut impl BufRead, wanted: &Wanted) -> io::Resul
             b'\n' => read_binary(input, &mut value, max as u64 + 1)?,
             _ => read_text(input, &mut value, max as u64 + 1)?,
         }
-        let is_wanted = |name: &&str| wanted.named.contains(*name) || wanted.has_all && fields.len() < UNNAMED_MAX;
-        let Some(name) = str::from_utf8(name).ok().filter(is_wanted) else { continue };
+
+        let Ok(name) = str::from_utf8(name) else { continue };
+        let is_wanted = wanted.named.contains(name) || (wanted.has_all && fields.len() < UNNAMED_MAX);
+        if !is_wanted {
+            continue;
+        }
         let kept = fields.entry(name.to_owned()).and_modify(|kept| kept.push(b'\n')).or_default();
         kept.append(&mut value);
         if kept.len() > max {

@@ -41,16 +41,8 @@ impl EntryLabels {
         for (_, field) in &mut labels.copied {
             field.make_ascii_lowercase();
         }
-        let sources = journal.relabel.iter().flat_map(|rule| rule.source_labels.iter().chain([&rule.target_label]));
-        let in_rules = sources.filter_map(|name| name.strip_prefix(PREFIX)).map(|field| match field {
-            "priority_keyword" => "PRIORITY".to_owned(),
-            field => field.to_ascii_uppercase(),
-        });
-        // journalctl refuses to start if it is asked for a field with an invalid name.
-        let is_valid = |field: &String| {
-            (1..=64).contains(&field.len()) && field.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
-        };
-        let named: BTreeSet<String> = in_rules.filter(is_valid).chain(journal.field_labels.values().cloned()).collect();
+
+        let named = named_fields(journal);
         let has_labelmap = journal.relabel.iter().any(|rule| rule.action == RelabelAction::LabelMap);
         let used = Wanted { named, has_all: has_labelmap };
         let min_priority = journal.min_priority;
@@ -63,15 +55,13 @@ impl EntryLabels {
         &self.used
     }
 
-    /// `defaults` are the labels that the entry has without any setting.
+    /// Returns the labels of an entry. `defaults` are the labels that it has without any setting.
     pub(super) fn of(&mut self, defaults: &[(&str, &str)], fields: &Fields) -> Labelled {
-        let priority = fields.get("PRIORITY").and_then(|value| match value[..] {
-            [digit @ b'0'..=b'7'] | [digit @ b'0'..=b'7', b'\n', ..] => Some(usize::from(digit - b'0')),
-            _ => None,
-        });
+        let priority = priority_of(fields);
         if priority.zip(self.min_priority).is_some_and(|(priority, min)| priority > min as usize) {
             return Err("min_priority");
         }
+
         // The message and the position differ in every entry, so a `labelmap` rule does not see them.
         let is_mapped = |name: &str| self.used.has_all && name != "MESSAGE" && !name.starts_with("__");
         let used = fields.iter().filter(|(name, _)| self.used.named.contains(*name) || is_mapped(name));
@@ -85,23 +75,53 @@ impl EntryLabels {
         if let Some(known) = self.cache.get(&key) {
             return known.clone();
         }
+
+        // The rules see the fields by their names in lower case.
         let texts: Vec<_> =
             used.map(|(name, value)| (name.to_ascii_lowercase(), String::from_utf8_lossy(value))).collect();
         let mut visible: Vec<(&str, &str)> = texts.iter().map(|(name, value)| (&**name, &**value)).collect();
-        let priority = priority.filter(|_| visible.iter().any(|(name, _)| *name == "priority"));
-        visible.extend(priority.map(|priority| ("priority_keyword", KEYWORDS[priority])));
+        if let Some(priority) = priority
+            && visible.iter().any(|(name, _)| *name == "priority")
+        {
+            visible.push(("priority_keyword", KEYWORDS[priority]));
+        }
         let defaults = defaults.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
         self.labels.fixed = defaults.chain(self.configured.iter().cloned()).collect();
-        let labels = self.labels.of(&visible).ok_or("relabel").map(|labels| {
-            let short = |value: &str| value[..value.floor_char_boundary(VALUE_BYTES_MAX)].to_owned();
-            Arc::new(labels.into_iter().map(|(name, value)| (name, short(&value))).collect())
-        });
+        let labels = self.labels.of(&visible).ok_or("relabel").map(truncate_values);
+
         if self.cache.len() >= CACHED_MAX {
             self.cache.clear();
         }
         self.cache.insert(key, labels.clone());
         labels
     }
+}
+
+/// Returns the fields of the journal that `field_labels` and `relabel` name.
+fn named_fields(journal: &Journal) -> BTreeSet<String> {
+    let mut named: BTreeSet<String> = journal.field_labels.values().cloned().collect();
+    for label in journal.relabel.iter().flat_map(|rule| rule.source_labels.iter().chain([&rule.target_label])) {
+        let Some(name) = label.strip_prefix(PREFIX) else { continue };
+        let field = if name == "priority_keyword" { "PRIORITY".to_owned() } else { name.to_ascii_uppercase() };
+        // journalctl refuses to start if it is asked for a field with an invalid name.
+        if (1..=64).contains(&field.len()) && field.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_') {
+            named.insert(field);
+        }
+    }
+    named
+}
+
+/// Returns the first value of `PRIORITY`, from 0 (emergency) to 7 (debug).
+fn priority_of(fields: &Fields) -> Option<usize> {
+    match fields.get("PRIORITY")?[..] {
+        [digit @ b'0'..=b'7'] | [digit @ b'0'..=b'7', b'\n', ..] => Some(usize::from(digit - b'0')),
+        _ => None,
+    }
+}
+
+fn truncate_values(labels: Pairs) -> Arc<Pairs> {
+    let short = |value: &str| value[..value.floor_char_boundary(VALUE_BYTES_MAX)].to_owned();
+    Arc::new(labels.into_iter().map(|(name, value)| (name, short(&value))).collect())
 }
 
 #[cfg(test)]

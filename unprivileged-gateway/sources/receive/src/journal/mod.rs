@@ -3,7 +3,7 @@
 //! journalctl decodes the journal's files. The journal's cursor is stored in the same WAL record as the entries
 //! ([`wal::FrameOrigin::Journal`]), so reading resumes exactly after the stored entries. The first start begins with
 //! the newest [`FIRST_ENTRIES`] entries. Lines and their pieces are joined by [`Writers`], and the stored cursor is
-//! always one of its boundaries.
+//! always a position at which no record is partly joined.
 //!
 //! Limitation: if the cursor's entry has been vacuumed, journalctl resumes at the nearest remaining entry.
 
@@ -38,7 +38,7 @@ use wal::{FrameOrigin, Stream};
 
 /// The number of existing entries that are read when no cursor is stored yet.
 const FIRST_ENTRIES: &str = "1000";
-/// A batch is appended when it reaches this size or count, or its first entry has waited this long.
+/// A batch is appended when it reaches this size or count, or its first entry has waited for the store's next sync.
 const BATCH_BYTES: usize = 512 << 10;
 const BATCH_ENTRIES: usize = 1_000;
 /// The capacity of the channel between the reader and the writer, which bounds memory use.
@@ -68,7 +68,10 @@ struct SourceSettings {
 
 impl JournalSettings {
     pub(crate) fn of(config: &Config) -> Option<JournalSettings> {
-        let logs = config.logs.as_ref().filter(|_| !destinations_of(config, Signal::Logs).is_empty())?;
+        let logs = config.logs.as_ref()?;
+        if destinations_of(config, Signal::Logs).is_empty() {
+            return None;
+        }
         let settings = |JournalSource { name, settings }| SourceSettings {
             name: name.map(str::to_owned),
             journal: Journal::clone(settings),
@@ -208,18 +211,20 @@ impl JournalReader {
             let _ = err.take(STDERR_BYTES_MAX).read_to_string(&mut text);
             text
         });
+
         let ended = self.append_entries(&received, labels);
         drop(received);
         // It may have exited already; it is reaped in any case.
         let _ = child.kill();
         let status = child.wait();
-        for thread in reader.into_iter() {
+        if let Ok(thread) = reader {
             let _ = thread.join();
         }
         let reported = stderr_reader.ok().and_then(|thread| thread.join().ok()).unwrap_or_default();
         if let Err(why) = ended {
             return why;
         }
+
         let hint = if reported.contains("ermission") || reported.contains("not seeing messages") {
             "; add the gateway's user to the group systemd-journal (usermod -aG systemd-journal USER) and restart the \
              gateway"
@@ -235,45 +240,45 @@ impl JournalReader {
     fn append_entries(&self, received: &Receiver<Fields>, labels: &mut EntryLabels) -> Result<(), String> {
         let mut batch: Vec<Entry> = Vec::new();
         let mut bytes: usize = 0;
-        let mut first: Option<Instant> = None;
+        let mut batch_began: Option<Instant> = None;
         let mut writers = Writers::new(true);
         let mut cursor = String::new();
         let mut last_entry = Instant::now();
         let mut reading_clock = ReadingClock::new(last_entry);
         loop {
-            let known = batch.len();
             let due_at = |first: Instant| self.store.schedule().deadline(first);
             let poll = if last_entry.elapsed() < QUIET_AFTER { POLL_INTERVAL } else { QUIET_POLL_INTERVAL };
-            let wait = first.map_or(poll, |at| due_at(at).saturating_duration_since(Instant::now()).min(poll));
+            let wait = batch_began.map_or(poll, |at| due_at(at).saturating_duration_since(Instant::now()).min(poll));
             let next = received.recv_timeout(wait);
             let clock = reading_clock.tick(Instant::now(), wait);
-            let ended = match next {
-                Ok(fields) => {
-                    last_entry = Instant::now();
-                    match Entry::parse(&fields, labels) {
-                        Ok(mut entry) => {
-                            let cursor = std::mem::take(&mut entry.cursor);
-                            writers.add(Entry::writer, entry, cursor, self.multiline.as_ref(), clock);
-                        }
-                        Err(why) => self.unreadable(why),
+
+            let ended = matches!(next, Err(RecvTimeoutError::Disconnected));
+            if let Ok(fields) = next {
+                last_entry = Instant::now();
+                match Entry::parse(&fields, labels) {
+                    Ok(mut entry) => {
+                        let cursor = std::mem::take(&mut entry.cursor);
+                        writers.add(Entry::writer, entry, cursor, self.multiline.as_ref(), clock);
                     }
-                    false
+                    Err(why) => self.unreadable(why),
                 }
-                Err(RecvTimeoutError::Timeout) => false,
-                Err(RecvTimeoutError::Disconnected) => true,
-            };
+            }
+
+            // Move the records that are complete into the batch.
+            let first_new = batch.len();
             writers.expire(clock);
             cursor = writers.take(&mut batch).unwrap_or(cursor);
-            for entry in &batch[known..] {
+            for entry in &batch[first_new..] {
                 bytes += entry.estimated_size();
-                first.get_or_insert_with(Instant::now);
+                batch_began.get_or_insert_with(Instant::now);
             }
-            let due = first.is_some_and(|at| Instant::now() >= due_at(at));
+
+            let due = batch_began.is_some_and(|at| Instant::now() >= due_at(at));
             if !batch.is_empty() && (ended || due || bytes >= BATCH_BYTES || batch.len() >= BATCH_ENTRIES) {
                 self.store(&batch, &cursor)?;
                 batch.clear();
                 bytes = 0;
-                first = None;
+                batch_began = None;
             }
             if ended || self.stop.is_cancelled() {
                 return Ok(());

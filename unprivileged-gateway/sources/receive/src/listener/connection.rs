@@ -138,15 +138,14 @@ pub(super) async fn serve(
         if admitted.is_brief {
             counters.rejected_connection(source, "over_limit");
         }
+
         let max_age = if admitted.is_brief { Some(BRIEF_IDLE) } else { port.max_age.map(jittered) };
         if max_age.is_none() {
             enable_keep_alive(&socket);
         }
         let old_at = max_age.map(|age| Instant::now() + age);
         counters.connections(source, 1);
-        let numbers = shared.numbers.as_ref().filter(|_| matches!(source, Source::OtlpGrpc | Source::OtlpHttp));
-        let numbered =
-            numbers.and_then(|all| Some(all.add(socket.peer_addr().ok()?, socket.local_addr().ok()?.port())));
+        let numbered = number_connection(&socket, source, &shared);
         let connection = Connection {
             source,
             sender: admitted.peer,
@@ -158,11 +157,22 @@ pub(super) async fn serve(
         };
         connections.spawn(handshake_and_serve(socket, port.tls.clone(), service.clone(), connection));
     }
+
     drop(port.socket);
     let max_wait = stop.borrow().unwrap_or(DRAIN);
     let _ = timeout(max_wait, async { while connections.join_next().await.is_some() {} }).await;
 }
 
+/// Gives an OTLP connection the number by which its sender's process is found, if a probe is configured.
+fn number_connection(socket: &TcpStream, source: Source, shared: &ListenerContext) -> Option<Numbered> {
+    let numbers = shared.numbers.as_ref()?;
+    if !matches!(source, Source::OtlpGrpc | Source::OtlpHttp) {
+        return None;
+    }
+    Some(numbers.add(socket.peer_addr().ok()?, socket.local_addr().ok()?.port()))
+}
+
+/// Waits for the next connection. Returns `None` if its peer has too many.
 async fn accept(listener: &TcpListener, limits: &Arc<Limits>) -> Option<(TcpStream, Admitted)> {
     loop {
         let slot = limits.slot().await?;

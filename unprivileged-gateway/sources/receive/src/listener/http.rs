@@ -100,27 +100,31 @@ impl<H: Handler> Service for Http<H> {
     }
 
     async fn serve(&self, stream: impl Stream, connection: Connection) {
-        let refusal = H::refuses_http1(connection.source);
-        let idle = match refusal {
+        let http1_refusal = H::refuses_http1(connection.source);
+        let idle = match http1_refusal {
             _ if connection.admitted.is_brief => BRIEF_IDLE,
             None => HTTP_IDLE,
             Some(_) => HANDSHAKE,
         };
-        let begun = tokio::select! {
+        let stream = tokio::select! {
             biased;
-            begun = http2_preface::read(stream, idle, HANDSHAKE) => begun,
-            () = connection.stopped(), if refusal.is_none() => return,
+            stream = http2_preface::read(stream, idle, HANDSHAKE) => stream,
+            () = connection.stopped(), if http1_refusal.is_none() => return,
         };
-        match (begun, refusal) {
-            (Some(stream), _) if stream.is_http2() => serve_http2(stream, self.0.clone(), connection).await,
-            (Some(stream), None) => serve_http1(stream, self.0.clone(), connection).await,
-            (None, None) => {}
-            (other, Some(text)) => {
-                if let Some(stream) = other {
-                    let _ = timeout(HANDSHAKE, stream.refuse_http1(text)).await;
-                }
+        let Some(stream) = stream else {
+            if http1_refusal.is_some() {
                 connection.count_failed_handshake();
             }
+            return;
+        };
+
+        if stream.is_http2() {
+            serve_http2(stream, self.0.clone(), connection).await;
+        } else if let Some(text) = http1_refusal {
+            let _ = timeout(HANDSHAKE, stream.refuse_http1(text)).await;
+            connection.count_failed_handshake();
+        } else {
+            serve_http1(stream, self.0.clone(), connection).await;
         }
     }
 }
@@ -145,6 +149,7 @@ async fn serve_http2(stream: impl Stream, handler: Arc<impl Handler>, accepted: 
         // The future has several kilobytes. Unless it is boxed, it is copied at each step of spawning a task.
         Box::pin(async move { Ok::<_, Infallible>(handler.respond(source, peer, numbered(request, number)).await) })
     });
+
     let mut builder = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
     builder
         .timer(TokioTimer::new())
@@ -191,6 +196,7 @@ async fn serve_http1(stream: http2_preface::Prefixed<impl Stream>, handler: Arc<
             Ok::<_, Infallible>(response)
         }
     });
+
     let io = TokioIo::new(stream.timed(timer.clone()));
     let mut builder = hyper::server::conn::http1::Builder::new();
     builder

@@ -26,7 +26,10 @@ pub(super) async fn read<S: AsyncRead + Unpin>(
     let mut filled = 0;
     let mut deadline = Instant::now() + idle;
     while filled < got.len() && got[..filled] == PREFACE[..filled] {
-        filled += timeout_at(deadline, stream.read(&mut got[filled..])).await.ok()?.ok().filter(|read| *read > 0)?;
+        match timeout_at(deadline, stream.read(&mut got[filled..])).await {
+            Ok(Ok(count)) if count > 0 => filled += count,
+            _ => return None,
+        }
         deadline = deadline.min(Instant::now() + max_wait);
     }
     Some(Prefixed { front: Bytes::copy_from_slice(&got[..filled]), stream, timer: None })

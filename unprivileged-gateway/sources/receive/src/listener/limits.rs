@@ -87,9 +87,13 @@ impl Limits {
                 );
             });
         }
-        let window = Some((state.free_window / 4).min(WINDOW_MAX)).filter(|part| *part >= WINDOW_MIN).unwrap_or(0);
+
+        let available = (state.free_window / 4).min(WINDOW_MAX);
+        let window = if available >= WINDOW_MIN { available } else { 0 };
         state.free_window -= window;
-        state.kept += usize::from(!is_brief);
+        if !is_brief {
+            state.kept += 1;
+        }
         *state.by_peer.entry(peer).or_default() += 1;
         Some(Admitted { limits: self.clone(), peer, is_brief, window, _slot: slot })
     }
@@ -110,7 +114,9 @@ impl Drop for Admitted {
     fn drop(&mut self) {
         let mut state = self.limits.state.lock();
         state.free_window += self.window;
-        state.kept -= usize::from(!self.is_brief);
+        if !self.is_brief {
+            state.kept -= 1;
+        }
         if let Some(open @ 2..) = state.by_peer.remove(&self.peer) {
             state.by_peer.insert(self.peer, open - 1);
         }

@@ -7,8 +7,9 @@ use std::io;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-/// Each problem of each sender is logged once in this time, and at most this many are.
+/// Each problem of each sender is logged once in this time.
 const INTERVAL: Duration = Duration::from_secs(600);
+/// The maximum number of messages per [`INTERVAL`].
 const NOTICES_MAX: usize = 100;
 
 pub(crate) struct Notices {

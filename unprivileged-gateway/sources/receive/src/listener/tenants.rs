@@ -22,9 +22,10 @@ const REREAD_FOR_UNKNOWN: Duration = Duration::from_millis(500);
 pub(super) fn named<'a>(headers: &'a HeaderMap, header: &str) -> Result<Option<&'a str>, RequestError> {
     let mut values = headers.get_all(header).iter().filter(|value| !value.is_empty());
     let Some(value) = values.next() else { return Ok(None) };
-    let name = value.to_str().ok().filter(|name| tenant::is_valid(name) && values.all(|other| other == value));
-    let why = || format!("the header {header} must name one tenant, with {}", tenant::SYNTAX);
-    name.map(Some).ok_or_else(|| RequestError::Malformed(why()))
+    match value.to_str() {
+        Ok(name) if tenant::is_valid(name) && values.all(|other| other == value) => Ok(Some(name)),
+        _ => Err(RequestError::Malformed(format!("the header {header} must name one tenant, with {}", tenant::SYNTAX))),
+    }
 }
 
 pub(super) struct TenantTokens {
@@ -41,6 +42,13 @@ struct Known {
     ignored: Vec<String>,
 }
 
+impl Known {
+    fn tenants_of(&self, token: &[u8]) -> Vec<String> {
+        let matching = self.tokens.iter().filter(|(_, known)| constant_time_eq(known.expose().as_bytes(), token));
+        matching.map(|(name, _)| name.clone()).collect()
+    }
+}
+
 impl TenantTokens {
     pub(super) fn new(directory: PathBuf) -> TenantTokens {
         TenantTokens { directory, known: Mutex::default() }
@@ -51,12 +59,18 @@ impl TenantTokens {
     pub(super) fn tenant(&self, authorization: &[u8], named: Option<&str>) -> Result<String, RequestError> {
         let basic = authorization.strip_prefix(b"Basic ").and_then(|text| base64::decode(str::from_utf8(text).ok()?));
         let basic = basic.as_deref().and_then(|pair| str::from_utf8(pair).ok()?.split_once(':'));
-        let token = basic.map(|(_, password)| password.as_bytes()).or(authorization.strip_prefix(b"Bearer "));
-        let own = self.tenants_of(token.unwrap_or_default())?;
-        let user = basic.map(|(user, _)| user).filter(|user| own.iter().any(|name| name == user));
-        match (named.or(user), &own[..]) {
+        let (user, token) = match basic {
+            Some((user, password)) => (Some(user), password.as_bytes()),
+            None => (None, authorization.strip_prefix(b"Bearer ").unwrap_or_default()),
+        };
+        let allowed = self.tenants_of(token)?;
+        let is_allowed = |name: &str| allowed.iter().any(|tenant| tenant == name);
+
+        // Without a header, the user name of basic authentication may choose among the token's tenants.
+        let requested = named.or(user.filter(|user| is_allowed(user)));
+        match (requested, &allowed[..]) {
             (_, []) => Err(RequestError::Unauthenticated("invalid credentials in the Authorization header")),
-            (Some(name), _) if own.iter().any(|own| own == name) => Ok(name.to_owned()),
+            (Some(name), _) if is_allowed(name) => Ok(name.to_owned()),
             (Some(name), _) => Err(RequestError::Forbidden(format!("this token is not one of the tenant {name}"))),
             (None, [only]) => Ok(only.clone()),
             (None, _) => {
@@ -67,15 +81,12 @@ impl TenantTokens {
 
     fn tenants_of(&self, token: &[u8]) -> Result<Vec<String>, RequestError> {
         let mut known = self.known.lock();
-        let find = |known: &Known| -> Vec<String> {
-            let own = known.tokens.iter().filter(|(_, own)| constant_time_eq(own.expose().as_bytes(), token));
-            own.map(|(name, _)| name.clone()).collect()
-        };
-        let found = find(&known);
+        let found = known.tenants_of(token);
         let max_age = if found.is_empty() { REREAD_FOR_UNKNOWN } else { REREAD };
         if known.read_at.is_some_and(|at| at.elapsed() < max_age) {
             return Ok(found);
         }
+
         let read = read(&self.directory).map_err(|error| {
             let directory = self.directory.display();
             tracing::error!(%directory, %error, "cannot read the tokens of the tenants; refusing all requests");
@@ -85,7 +96,7 @@ impl TenantTokens {
             tracing::warn!(directory = %self.directory.display(), why, "ignoring a file among the tenants' tokens");
         }
         *known = read;
-        Ok(find(&known))
+        Ok(known.tenants_of(token))
     }
 }
 

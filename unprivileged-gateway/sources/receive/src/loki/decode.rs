@@ -123,7 +123,11 @@ fn json_push<'a>(body: &'a [u8], writer: &mut Writer<'a>) -> Result<(), String> 
     // The reader below is tolerant, and would silently skip whatever follows a syntax error.
     serde_json::from_slice::<IgnoredAny>(body).map_err(|error| format!("the body is not valid JSON: {error}"))?;
     let mut streams = None;
-    json::members(body, |key, value| streams = streams.or((key == b"streams").then_some(value)));
+    json::members(body, |key, value| {
+        if key == b"streams" && streams.is_none() {
+            streams = Some(value);
+        }
+    });
     let streams = streams.filter(|streams| streams.is_array() || streams.is_null());
     let streams =
         streams.ok_or(r#"the body has no array `streams`; send {"streams": [{"stream": {}, "values": []}]}"#)?;

@@ -167,7 +167,9 @@ impl Receiver {
         let max = self.max_request;
         let coding = protocol::content_coding(&head.headers)?;
         let (mut body, mut memory) = read_whole(body, None, max, &self.shared.budget, call).await?;
-        if let Some(coding) = coding.filter(|_| !body.is_empty()) {
+        if let Some(coding) = coding
+            && !body.is_empty()
+        {
             body = inflate(protocol::actual_coding(coding, &body), body, max, &mut memory).await?;
         }
         let format = protocol::format(endpoint, &head.headers, &body);

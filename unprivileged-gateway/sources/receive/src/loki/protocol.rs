@@ -42,7 +42,7 @@ pub(super) enum Endpoint {
 /// Returns `None` if the request is not a push that may be read.
 pub(super) fn endpoint<B>(request: &Request<B>) -> Option<Endpoint> {
     let is_allowed = request.method() == Method::POST && !request.headers().contains_key(header::ORIGIN);
-    at_path(request).filter(|_| is_allowed)
+    if is_allowed { at_path(request) } else { None }
 }
 
 fn at_path<B>(request: &Request<B>) -> Option<Endpoint> {
@@ -74,6 +74,7 @@ pub(super) fn content_coding(headers: &HeaderMap) -> Result<Option<ContentCoding
 
 /// HTTP defines `deflate` with the header of zlib and Loki without it, so clients send both.
 pub(super) fn actual_coding(coding: ContentCoding, body: &[u8]) -> ContentCoding {
+    // A zlib header names the method 8, and is a multiple of 31 (RFC 1950).
     let is_zlib = |header: &[u8; 2]| header[0] & 0x8f == 8 && u16::from_be_bytes(*header).is_multiple_of(31);
     match coding {
         ContentCoding::Zlib if !body.first_chunk().is_some_and(is_zlib) => ContentCoding::RawDeflate,
@@ -132,9 +133,17 @@ pub(super) fn refusal(error: &RequestError, auth_scheme: &'static str) -> Respon
 /// Returns the encoding of a text that is not UTF-8: the `charset` of the request, or else Latin-1 if the text has no
 /// character in UTF-8 at all.
 pub(super) fn other_encoding(headers: &HeaderMap, text: &[u8]) -> Option<&'static Encoding> {
-    str::from_utf8(text).err()?;
+    if str::from_utf8(text).is_ok() {
+        return None;
+    }
+
     let content_type = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let label = content_type.split_once("charset=").map(|(_, label)| label.trim_matches(['"', ';', ' ']));
-    let named = label.and_then(|label| Encoding::for_label_no_replacement(label.as_bytes())).filter(|it| *it != UTF_8);
-    named.or_else(|| text.utf8_chunks().all(|chunk| chunk.valid().is_ascii()).then_some(WINDOWS_1252))
+    let named = label.and_then(|label| Encoding::for_label_no_replacement(label.as_bytes()));
+    if named.is_some_and(|encoding| encoding != UTF_8) {
+        return named;
+    }
+
+    let has_utf8_character = text.utf8_chunks().any(|chunk| !chunk.valid().is_ascii());
+    if has_utf8_character { None } else { Some(WINDOWS_1252) }
 }

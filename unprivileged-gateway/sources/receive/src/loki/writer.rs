@@ -1,6 +1,7 @@
 //! Encodes the entries of a push as stored records, in one buffer of fixed capacity.
 //!
 //! Streams with the same labels are merged, because many logging libraries send each entry as a stream of its own.
+//! A *group* holds the entries of such streams, and a *part* is a run of its records that are adjacent in the buffer.
 
 use super::labels::{LEVEL_NAMES, LabelCache, LabelError, StreamLabels};
 use bytes::Bytes;
@@ -149,9 +150,13 @@ impl<'a> Writer<'a> {
         if self.is_full {
             return;
         }
-        self.current = match self.by_text.get(text).copied().ok_or_else(|| self.cache.get(text, parse)) {
-            Ok(group) => Ok(group),
-            Err(Ok(labels)) => {
+        if let Some(&group) = self.by_text.get(text) {
+            self.current = Ok(group);
+            return;
+        }
+
+        self.current = match self.cache.get(text, parse) {
+            Ok(labels) => {
                 // The frame has a copy of the labels.
                 self.overhead += FRAME_OVERHEAD_BYTES + 2 * labels.bytes;
                 self.is_full = self.out.len() + self.overhead > self.capacity;
@@ -159,8 +164,8 @@ impl<'a> Writer<'a> {
                 self.groups.push(StreamEntries { labels, parts: Vec::new(), entries: 0 });
                 Ok(self.groups.len() - 1)
             }
-            Err(Err(LabelError::Invalid(why))) => Err((Flaw::InvalidLabels, format!("invalid labels: {why}"))),
-            Err(Err(LabelError::TooLarge)) => {
+            Err(LabelError::Invalid(why)) => Err((Flaw::InvalidLabels, format!("invalid labels: {why}"))),
+            Err(LabelError::TooLarge) => {
                 Err((Flaw::LabelLimit, format!("the labels have more than {LABELS_BYTES_MAX} bytes")))
             }
         };
@@ -190,9 +195,13 @@ impl<'a> Writer<'a> {
             && let Some(level) = LEVELS.iter().find(|level| level.as_bytes() == value)
         {
             record.parsed_level = Some(level);
-        } else if let Some(id) = (name == b"trace_id").then(|| id(value)).flatten() {
+        } else if name == b"trace_id"
+            && let Some(id) = id(value)
+        {
             record.trace_id = Some(id);
-        } else if let Some(id) = (name == b"span_id").then(|| id(value)).flatten() {
+        } else if name == b"span_id"
+            && let Some(id) = id(value)
+        {
             record.span_id = Some(id);
         } else if self.metadata_pairs <= METADATA_PAIRS_MAX {
             if record.parsed_level.is_none() && LEVEL_NAMES.iter().any(|known| known.as_bytes() == name) {
@@ -219,16 +228,18 @@ impl<'a> Writer<'a> {
         self.reset_entry();
     }
 
+    /// Returns the time with which the current entry is stored. A time that is replaced is kept in its metadata.
     #[inline]
-    fn write(&mut self, group: usize, time: SenderTime<'_>, line: &[u8]) {
+    fn repair_time(&mut self, time: SenderTime<'_>) -> u64 {
         // Loki discards an entry that has the time and the text of another, so each one gets its own nanosecond.
         let receipt = self.received_at + self.written;
-        let at = match time {
+        match time {
             _ if self.time == TimeSource::Receipt => receipt,
             SenderTime::At(at) if is_possible_time(at, self.received_at) => at,
             SenderTime::At(at) => {
                 self.record.metadata.set(ORIGINAL_TIME, at.to_string().as_bytes());
                 self.is_repaired = true;
+                // The sender may have used a larger unit than nanoseconds.
                 unit_of_time(at, self.received_at).map_or(receipt, |unit| at * unit + self.written % unit)
             }
             SenderTime::Unusable([]) => receipt,
@@ -237,7 +248,12 @@ impl<'a> Writer<'a> {
                 self.is_repaired = true;
                 receipt
             }
-        };
+        }
+    }
+
+    #[inline]
+    fn write(&mut self, group: usize, time: SenderTime<'_>, line: &[u8]) {
+        let at = self.repair_time(time);
         let group = &mut self.groups[group];
         let start = self.out.len();
         if group.parts.last().is_none_or(|part| part.end != start) {
@@ -246,7 +262,11 @@ impl<'a> Writer<'a> {
         }
         let bytes = RECORD_OVERHEAD_BYTES + self.record.metadata.as_bytes().len() + line.len();
         self.is_full = start + bytes + self.overhead > self.capacity;
-        let Some(part) = group.parts.last_mut().filter(|_| !self.is_full) else { return };
+        if self.is_full {
+            return;
+        }
+
+        let Some(part) = group.parts.last_mut() else { return };
         let record = Record {
             at,
             text: Cow::Borrowed(line),
@@ -274,15 +294,20 @@ impl<'a> Writer<'a> {
 
     /// Returns `None` if the capacity was too small.
     pub(super) fn finish(self) -> Option<Decoded> {
-        let Writer { out, overhead, is_full: false, groups, dropped, skipped, is_repaired, .. } = self else {
+        if self.is_full {
             return None;
-        };
+        }
+        let Writer { out, overhead, groups, dropped, skipped, is_repaired, .. } = self;
         let out = Bytes::from(out);
-        let stream = |StreamEntries { labels, parts, entries }| {
-            let parts = parts.into_iter().map(|part| out.slice(part)).collect();
-            Some(Stream { labels: labels.pairs.clone().filter(|_| entries > 0)?, parts, entries })
-        };
-        let streams = groups.into_iter().filter_map(stream).collect();
+        let mut streams = Vec::new();
+        for StreamEntries { labels, parts, entries } in groups {
+            if entries > 0
+                && let Some(labels) = labels.pairs.clone()
+            {
+                let parts = parts.into_iter().map(|part| out.slice(part)).collect();
+                streams.push(Stream { labels, parts, entries });
+            }
+        }
         Some(Decoded { streams, dropped, skipped, is_repaired, bytes: out.len() + overhead })
     }
 }

@@ -7,11 +7,9 @@ use http_body_util::Full;
 
 /// Returns true if the origin's host is listed. The origin `null` (a sandboxed page or a file) matches no host.
 pub(super) fn is_listed(origin: &HeaderValue, known: &[String]) -> bool {
-    let host = origin.to_str().ok().and_then(|text| text.parse::<Uri>().ok()).and_then(|uri| {
-        let host = uri.host()?.to_ascii_lowercase();
-        Some((host, uri.authority()?.as_str().to_ascii_lowercase()))
-    });
-    host.is_some_and(|(host, authority)| known.iter().any(|known| *known == host || *known == authority))
+    let Some(uri) = origin.to_str().ok().and_then(|text| text.parse::<Uri>().ok()) else { return false };
+    let (Some(host), Some(authority)) = (uri.host(), uri.authority()) else { return false };
+    known.contains(&host.to_ascii_lowercase()) || known.contains(&authority.as_str().to_ascii_lowercase())
 }
 
 /// Returns the response to a CORS preflight, which carries no credentials, or `None` for any other request.

@@ -109,13 +109,12 @@ where
     B: Body<Data = Bytes> + Unpin,
     B::Error: Display,
 {
-    let served = call.signal.filter(|signal| shared.intake.serves(*signal));
-    let signal = served.ok_or_else(|| match call.signal {
-        Some(signal) => {
-            RequestError::Unserved(format!("{signal} are not accepted because no destination is configured for them"))
-        }
-        None => RequestError::Unserved("unknown method".into()),
-    })?;
+    let Some(signal) = call.signal else { return Err(RequestError::Unserved("unknown method".into())) };
+    if !shared.intake.serves(signal) {
+        let text = format!("{signal} are not accepted because no destination is configured for them");
+        return Err(RequestError::Unserved(text));
+    }
+
     let tenant = shared.authorizer.admit(request.headers())?;
     let named = request.headers().get("grpc-encoding").map_or("", |value| value.to_str().unwrap_or("?"));
     let coding = ContentCoding::of_grpc(named)?;
@@ -211,11 +210,13 @@ impl Body for ResponseBody {
         if let Some(message) = self.message.take() {
             return Poll::Ready(Some(Ok(Frame::data(message))));
         }
-        Poll::Ready(std::mem::take(&mut self.trailers).then(|| {
-            let mut trailers = HeaderMap::with_capacity(1);
-            trailers.insert("grpc-status", HeaderValue::from_static("0"));
-            Ok(Frame::trailers(trailers))
-        }))
+        if !self.trailers {
+            return Poll::Ready(None);
+        }
+        self.trailers = false;
+        let mut trailers = HeaderMap::with_capacity(1);
+        trailers.insert("grpc-status", HeaderValue::from_static("0"));
+        Poll::Ready(Some(Ok(Frame::trailers(trailers))))
     }
 
     fn is_end_stream(&self) -> bool {

@@ -54,7 +54,8 @@ where
 {
     let origin =
         request.headers().get(header::ORIGIN).filter(|origin| cors::is_listed(origin, &shared.origins)).cloned();
-    let mut response = match origin.as_ref().and_then(|_| cors::preflight(&request)) {
+    let preflight = if origin.is_some() { cors::preflight(&request) } else { None };
+    let mut response = match preflight {
         Some(response) => response,
         None => route(shared, peer, request).await,
     };
@@ -102,11 +103,12 @@ fn check_head<I: Intake, B>(
     call: &Call<'_>,
 ) -> Result<(Signal, String, Encoding), Rejection> {
     let (signal, tenant) = admit(shared, request, signal, call)?;
-    encoding_of(request.headers()).map(|encoding| (signal, tenant, encoding)).ok_or_else(|| {
+    let Some(encoding) = encoding_of(request.headers()) else {
         call.refused_because(reason::UNSUPPORTED);
         let why = "415 unsupported media type, supported: [application/json, application/x-protobuf]";
-        Box::new(text(StatusCode::UNSUPPORTED_MEDIA_TYPE, why))
-    })
+        return Err(Box::new(text(StatusCode::UNSUPPORTED_MEDIA_TYPE, why)));
+    };
+    Ok((signal, tenant, encoding))
 }
 
 /// Runs the checks that do not depend on the encoding, and returns the signal and the sender's tenant.
@@ -180,17 +182,18 @@ where
     let connection = via::own_connection(&request, sender.via);
     let coding = coding_of(request.headers())?;
     let (body, mut memory) = read_whole(request.into_body(), None, max, &shared.budget, call).await?;
-    let mut body = match coding.filter(|_| !body.is_empty()) {
-        Some(coding) => decompress(coding, body, max, &mut memory).await?,
-        None => body.into(),
+    let mut body = match coding {
+        Some(coding) if !body.is_empty() => decompress(coding, body, max, &mut memory).await?,
+        _ => body.into(),
     };
+
     let mut repair = None;
     if encoding == Encoding::Json {
         let text = body.bytes.len() as u64;
         memory.grow((text * json::GROWTH_MAX).min(max as u64)).await?;
-        let converted = json::convert(signal, &body.bytes, max)?;
-        body = Bytes::from(converted.0).into();
-        repair = converted.1;
+        let (protobuf, json_repair) = json::convert(signal, &body.bytes, max)?;
+        body = Bytes::from(protobuf).into();
+        repair = json_repair;
     }
     shared.offer(Source::OtlpHttp, signal, Caller { sender, connection, tenant }, body, repair, memory).await
 }

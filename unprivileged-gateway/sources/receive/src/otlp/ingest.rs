@@ -72,6 +72,7 @@ where
             "the query parameter `name` is missing; it must hold the application's name and labels".into(),
         ));
     }
+
     let kind = request.headers().get(header::CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or_default();
     let kind = kind.to_owned();
     let (body, mut memory) = body_of(shared, request, call).await?;
@@ -80,12 +81,14 @@ where
     }
     let length = body.len() as u64;
     memory.shrink_to(length);
+
     let received_at = now_ns();
     if shared.labels_profiles().await {
         let find = |finder: &mut PodFinder<'_>| with_chosen_labels(finder, &query);
         let labelled = shared.attribute(MetadataTarget::Profiles, sender, body.len(), find).await;
         query = labelled.map_err(|refusal| RequestError::Refused(refusal, 1))?.unwrap_or(query);
     }
+
     let intake_meta = IntakeMetadata {
         received_at,
         peer: sender.address.to_string(),
@@ -114,7 +117,11 @@ fn with_chosen_labels(finder: &mut PodFinder<'_>, query: &str) -> Option<String>
     let parameters = form_urlencoded::parse(query.as_bytes());
     let (_, name) = parameters.clone().find(|(parameter, _)| parameter == "name")?;
     let (application, own) = split_name(&name);
-    let missing = Some(missing_labels(finder, &own)).filter(|missing| !missing.is_empty())?;
+    let missing = missing_labels(finder, &own);
+    if missing.is_empty() {
+        return None;
+    }
+
     // The syntax has no escapes.
     let added = missing.iter().map(|(label, value)| format!("{label}={}", value.replace([',', '{', '}', '='], "_")));
     let labels: Vec<String> = own.iter().map(|(label, value)| format!("{label}={value}")).chain(added).collect();

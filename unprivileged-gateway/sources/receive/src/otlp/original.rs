@@ -40,18 +40,19 @@ pub(super) async fn decompress(
 /// `compressed` must be valid, and have `length` bytes after decompression.
 fn is_forwardable(coding: ContentCoding, compressed: &[u8], length: usize) -> bool {
     const SINGLE_SEGMENT: u8 = 1 << 5;
-    FORWARDED_BYTES.contains(&length)
-        // A sender that hardly compresses must not increase the traffic to the backend.
-        && compressed.len() <= length / 2
-        && match (coding, compressed) {
-            // A member ends with its own length.
-            (ContentCoding::Gzip, _) => compressed.ends_with(&(length as u32).to_le_bytes()),
-            (ContentCoding::Zstd, [_, _, _, _, flags, window, ..]) => {
-                (flags & SINGLE_SEGMENT != 0 || *window <= ZSTD_WINDOW_MAX)
-                    && zstd::zstd_safe::find_frame_compressed_size(compressed) == Ok(compressed.len())
-            }
-            _ => false,
+    // A sender that hardly compresses must not increase the traffic to the backend.
+    if !FORWARDED_BYTES.contains(&length) || compressed.len() > length / 2 {
+        return false;
+    }
+    match (coding, compressed) {
+        // A member ends with its own uncompressed length, so this shows that there is only one.
+        (ContentCoding::Gzip, _) => compressed.ends_with(&(length as u32).to_le_bytes()),
+        (ContentCoding::Zstd, [_, _, _, _, flags, window, ..]) => {
+            (flags & SINGLE_SEGMENT != 0 || *window <= ZSTD_WINDOW_MAX)
+                && zstd::zstd_safe::find_frame_compressed_size(compressed) == Ok(compressed.len())
         }
+        _ => false,
+    }
 }
 
 #[cfg(test)]

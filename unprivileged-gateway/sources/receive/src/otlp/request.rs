@@ -98,11 +98,18 @@ impl<I: Intake> ReceiverContext<I> {
         }
         let Validated { items, bytes, repair } =
             validate(request, bytes, repair, self.max_request, &mut memory).await?;
-        let original = original.filter(|_| repair.is_none());
-        let accepted = repair.map(|repair| self.report(source, signal, repair)).unwrap_or_default();
+        let (original, accepted) = match repair {
+            Some(repair) => {
+                // The compressed form lacks the repairs, so it cannot be forwarded.
+                drop(original);
+                (None, self.report(source, signal, repair))
+            }
+            None => (original, Accepted::default()),
+        };
         if items == 0 {
             return Ok(accepted); // An empty request succeeds at once, as with other receivers.
         }
+
         let length = bytes.len() as u64;
         memory.shrink_to(length + original.as_ref().map_or(0, |original| original.len() as u64));
         let received_at = now_ns();
@@ -176,30 +183,11 @@ impl<I: Intake> ReceiverContext<I> {
                 profile.labels.extend(labels);
             }
         }
+
         let signal = Signal::Profiles;
         let items = converted.len() as u32;
-        let accept = |profile: LabelledProfile| {
-            let received_at = now_ns();
-            let peer = sender.address.to_string();
-            let intake_meta = IntakeMetadata {
-                received_at,
-                peer,
-                enrichment: profile.labels,
-                tenant: tenant.into(),
-                ..IntakeMetadata::default()
-            };
-            let body = vec![profile.gzip.into()];
-            self.intake.accept(IncomingFrame {
-                signal,
-                kind: FrameKind::Pprof,
-                items: 1,
-                intake_meta,
-                body,
-                source,
-                origin: None,
-            })
-        };
-        try_join_all(converted.into_iter().map(accept))
+        let frames = converted.into_iter().map(|profile| profile_frame(profile, source, sender, tenant));
+        try_join_all(frames.map(|frame| self.intake.accept(frame)))
             .await
             .map_err(|refusal| RequestError::Refused(refusal, items))?;
         self.counters.accepted(source, signal, items, request.len() as u64);
@@ -220,6 +208,19 @@ impl<I: Intake> ReceiverContext<I> {
     }
 }
 
+fn profile_frame(profile: LabelledProfile, source: Source, sender: Sender, tenant: &str) -> IncomingFrame {
+    let intake_meta = IntakeMetadata {
+        received_at: now_ns(),
+        peer: sender.address.to_string(),
+        enrichment: profile.labels,
+        tenant: tenant.into(),
+        ..IntakeMetadata::default()
+    };
+    let signal = Signal::Profiles;
+    let body = vec![profile.gzip.into()];
+    IncomingFrame { signal, kind: FrameKind::Pprof, items: 1, intake_meta, body, source, origin: None }
+}
+
 /// The encoded size of the attribute that keeps a record's impossible time, and of its new time.
 const ORIGINAL_TIME_BYTES: u64 = 64;
 
@@ -238,7 +239,8 @@ async fn validate(
     memory: &mut RequestMemory,
 ) -> Result<Validated, RequestError> {
     let mut checked = check(request, &bytes);
-    if !checked.as_ref().is_ok_and(|counts| !counts.odd_ids) {
+    let is_valid = checked.as_ref().is_ok_and(|counts| !counts.odd_ids);
+    if !is_valid {
         memory.shrink_to(bytes.len() as u64);
         memory.grow(bytes.len() as u64).await?;
         if let Some(body) = repaired(request, &bytes, max, repair.get_or_insert_default()) {
@@ -247,6 +249,7 @@ async fn validate(
             checked = check(request, &bytes);
         }
     }
+
     let counts = checked.map_err(|error| RequestError::Malformed(format!("invalid OTLP request: {error}")))?;
     let items = counts.items;
     let now = now_ns();

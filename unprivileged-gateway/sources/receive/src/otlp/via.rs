@@ -45,7 +45,10 @@ pub(super) fn of(headers: &HeaderMap) -> Via {
 
 /// Returns the number of the request's connection, if the process at its other end has produced the data itself.
 pub(super) fn own_connection<B>(request: &Request<B>, via: Via) -> Option<u64> {
-    request.extensions().get::<ConnectionNumber>().filter(|_| via == Via::Direct).map(|number| number.0)
+    if via != Via::Direct {
+        return None;
+    }
+    request.extensions().get::<ConnectionNumber>().map(|number| number.0)
 }
 
 fn is_collector_agent(agent: &str) -> bool {

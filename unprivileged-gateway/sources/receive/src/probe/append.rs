@@ -1,6 +1,10 @@
 //! Appends the front of a [`super::stream_queue`] to the WAL: the bytes or records of a file, or a window of stacks.
 //!
 //! An attempt that is blocked leaves the rest of its frame in the queue, and the next attempt resumes there.
+//!
+//! The WAL's *watermark* of a stream lists the file offsets or window numbers that it has stored. It shows what the
+//! probe sends twice, and the *gaps*, which the probe will never send. A *window* holds the stacks of one profiling
+//! interval, and is stored as one or more *pieces*.
 
 use super::containers;
 use super::files::{ChunkContext, LogFile};
@@ -43,10 +47,12 @@ pub(super) struct AppendAttempt<'a> {
     /// The time at which the frame was queued.
     pub(super) since: Instant,
     pub(super) records: &'a mut OpenRecords,
+    /// Whether the probe can keep the bytes of open records. If not, every record ends with its chunk.
     pub(super) can_keep: bool,
+    /// The receipt of the last appended frame, which the next one must not overtake.
     pub(super) last: &'a mut Option<Receipt>,
     pub(super) sum: &'a mut AppendedTotals,
-    pub(super) emit: &'a mut dyn FnMut(Gap),
+    pub(super) report_gap: &'a mut dyn FnMut(Gap),
 }
 
 impl AppendAttempt<'_> {
@@ -74,7 +80,7 @@ impl AppendAttempt<'_> {
                     }
                 } else if let Some(rules) = rules {
                     let dropped = std::mem::take(pieces).len() as u64;
-                    self.sum.probe.0 += dropped;
+                    self.sum.probe.records += dropped;
                     self.telemetry.processed(Signal::Profiles, &rules.name, dropped);
                 }
                 self.window(*seq, *start, pieces, *unreadable)
@@ -105,26 +111,26 @@ impl AppendAttempt<'_> {
             self.built_frames()?;
             return self.unchanged_bytes(file, offset, bytes, context, &names);
         }
+
         let rules = chosen.rules();
         while !bytes.is_empty() {
             let chunk = Chunk { file, offset: *offset, context, names: &names };
-            let done = match (self.next_range(file, *offset, bytes.len()), dropped_by) {
-                _ if self.records.end_unless_continued(&stages, &chunk) => 0,
-                ((len, true), _) => {
-                    self.records.skip_stored(&stages, &chunk, len as u64);
-                    len
+            let (len, is_stored) = self.next_range(file, *offset, bytes.len());
+            let done = if self.records.end_unless_continued(&stages, &chunk) {
+                // The earlier records are appended below, and the next round handles these bytes.
+                0
+            } else if is_stored {
+                self.records.skip_stored(&stages, &chunk, len as u64);
+                len
+            } else if let Some(rule) = dropped_by {
+                self.records.skip_dropped(&stages, &chunk, &bytes[..len], rule);
+                len
+            } else {
+                let (consumed, is_misread) = self.records.push(&stages, &rules, &chunk, &bytes.slice(..len));
+                if is_misread {
+                    self.telemetry.probe().file_fault(&file.path, FileFault::Encoding);
                 }
-                ((len, false), Some(rule)) => {
-                    self.records.skip_dropped(&stages, &chunk, &bytes[..len], rule);
-                    len
-                }
-                ((len, false), None) => {
-                    let (consumed, is_misread) = self.records.push(&stages, &rules, &chunk, &bytes.slice(..len));
-                    if is_misread {
-                        self.telemetry.probe().file_fault(&file.path, FileFault::Encoding);
-                    }
-                    consumed
-                }
+                consumed
             };
             *offset += done as u64;
             drop(bytes.split_to(done));
@@ -321,7 +327,7 @@ impl AppendAttempt<'_> {
                     ))));
                 }
                 Err(e) if e.class == RefusalClass::Invalid => {
-                    (self.emit)(Gap { what: format!("an invalid profile: {e}"), amount: 1 });
+                    (self.report_gap)(Gap { what: format!("an invalid profile: {e}"), amount: 1 });
                 }
                 Err(e) => return Err(blocked(e)),
             }
@@ -334,7 +340,8 @@ impl AppendAttempt<'_> {
         })
     }
 
-    /// Records a gap between the stored end of a stream and `upto`, if there is one.
+    /// Records a gap between the stored end of a stream and `upto`, if there is one. `first` is the stream's lowest
+    /// position. `gap` describes a gap of the given size, which is reported unless its amount is 0.
     fn close_gap(
         &mut self,
         stream: &Stream,
@@ -355,7 +362,7 @@ impl AppendAttempt<'_> {
         declared.map_err(|e| blocked(Refusal { reason: RefusalReason::Closed, ..unexpected_append(e.to_string()) }))?;
         let gap = gap(upto - from);
         if gap.amount > 0 {
-            (self.emit)(gap);
+            (self.report_gap)(gap);
         }
         Ok(())
     }
@@ -368,7 +375,8 @@ impl AppendAttempt<'_> {
     fn count(&mut self, receipt: Receipt, source: Source, items: u64, bytes: u64) {
         self.note(receipt);
         let sum = if source == Source::Docker { &mut self.sum.docker } else { &mut self.sum.probe };
-        *sum = (sum.0 + items, sum.1 + bytes);
+        sum.records += items;
+        sum.bytes += bytes;
     }
 }
 

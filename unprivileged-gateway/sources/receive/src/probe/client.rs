@@ -59,12 +59,18 @@ pub(crate) struct ProbeSettings {
 impl ProbeSettings {
     pub(crate) fn of(config: &Config) -> Option<ProbeSettings> {
         let logs = config.logs.clone().unwrap_or_default();
-        let files = logs.files.iter().map(|(name, files)| (name.clone(), files.encoding()));
-        let roots = [logs.pods.map(|_| PODS), logs.docker.as_ref().map(|_| DOCKER)];
+        let mut sources: super::files::Sources =
+            logs.files.iter().map(|(name, files)| (name.clone(), files.encoding())).collect();
+        if logs.pods.is_some() {
+            sources.insert(PODS.to_owned(), None);
+        }
+        if logs.docker.is_some() {
+            sources.insert(DOCKER.to_owned(), None);
+        }
         Some(ProbeSettings {
             socket: config.probe.as_ref()?.socket.clone(),
             node: config.node.name.clone(),
-            sources: files.chain(roots.into_iter().flatten().map(|root| (root.to_owned(), None))).collect(),
+            sources,
             docker: logs.docker.map(|docker| config::Docker { parse: None, ..docker }),
             window: config.profiles.as_ref().and_then(|profiles| profiles.cpu.as_ref()).map(|cpu| cpu.window),
         })
@@ -80,7 +86,7 @@ impl Component for ProbeSettings {
     }
 
     fn sources(&self) -> Vec<Source> {
-        [Source::Probe].into_iter().chain(self.docker.as_ref().map(|_| Source::Docker)).collect()
+        if self.docker.is_some() { vec![Source::Probe, Source::Docker] } else { vec![Source::Probe] }
     }
 
     fn prepare(&self, services: &Self::Services, stop: &CancellationToken) -> Result<Prepared, PrepareError> {
@@ -120,6 +126,7 @@ impl Setup {
             lines,
             warned: reported,
         };
+
         let mut absent = Backoff::new(ABSENT_FIRST, ABSENT_MAX);
         let mut broken = Backoff::new(BROKEN_FIRST, BROKEN_MAX);
         while !stop.is_cancelled() {
@@ -139,6 +146,7 @@ impl Setup {
                     broken.reset();
                 }
             }
+
             let (text, pause) = match end {
                 Disconnect::Stopped => break,
                 Disconnect::Gone(text) => (text, absent.pause()),

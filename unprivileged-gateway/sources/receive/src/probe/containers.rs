@@ -46,12 +46,14 @@ impl ContainerRules {
         if name.is_empty() {
             name = container.id.chars().take(SHORT_ID_CHARS).collect();
         }
+
         let field = |name: &str| format!("label_{}", name.replace(|c: char| !c.is_ascii_alphanumeric(), "_"));
         let own: Pairs = labels.into_iter().map(|(name, value)| (field(&name), value)).collect();
-        // `field_labels` uses the first field of a name and the rules see the last, which has Docker's slash.
+        // The name is listed twice: `field_labels` reads the first, and `relabel` the last, which has Docker's slash.
         let with_slash = format!("/{name}");
         let mut fields = vec![("id", &container.id[..]), ("name", &name), ("name", &with_slash), ("image", &image)];
         fields.extend(own.iter().map(|(name, value)| (name.as_str(), value.as_str())));
+
         let labels = match self.labels.of(&fields) {
             None if !is_described => SourceLabels { rules: Default::default(), ..self.labels.clone() }.of(&fields),
             labels => labels,

@@ -12,6 +12,7 @@ use std::borrow::Cow;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Decoder {
     encoding: &'static Encoding,
+    /// The offset after a line that was sent without its line end. A line end that comes there later is removed.
     flushed_at: Option<u64>,
     has_cr_line_ends: bool,
 }
@@ -41,14 +42,17 @@ impl Decoder {
     /// Decodes the bytes at `offset`. Also returns whether they seem to have another encoding.
     pub(super) fn decode(&self, offset: u64, bytes: &Bytes) -> (Bytes, bool) {
         // An offset from storage format 1 may fall within a UTF-16 code unit.
-        let misalignment = usize::from(self.utf16().is_some() && offset % 2 == 1).min(bytes.len());
-        let (decoded, has_errors) = self.encoding.decode_without_bom_handling(&bytes[misalignment..]);
+        let is_misaligned = self.utf16().is_some() && offset % 2 == 1 && !bytes.is_empty();
+        let aligned = if is_misaligned { &bytes[1..] } else { &bytes[..] };
+        let (decoded, has_errors) = self.encoding.decode_without_bom_handling(aligned);
+
         let mut text = decoded.strip_prefix('\u{feff}').unwrap_or(&decoded);
         let with_line_feeds = self.has_cr_line_ends.then(|| text.replace("\r\n", "\n").replace('\r', "\n"));
         text = with_line_feeds.as_deref().unwrap_or(text);
         if self.flushed_at == Some(offset) {
             text = text.strip_prefix("\r\n").or_else(|| text.strip_prefix('\n')).unwrap_or(text);
         }
+
         if text.contains('\0') {
             let text: String = text.split_inclusive('\n').map(|line| line.trim_start_matches('\0')).collect();
             // UTF-16 that is read as something else has a NUL in every other byte.
@@ -63,13 +67,22 @@ impl Decoder {
 
     /// Returns the length of the first line of the undecoded bytes at `offset`, with its line ending.
     pub(super) fn first_line_len(&self, offset: u64, bytes: &[u8]) -> usize {
+        // A code unit has `width` bytes. If that is 1, the second byte of these arrays is unused.
         let (line_feed, width) = self.utf16().map_or(([b'\n', 0], 1), |order| (order.newline(), 2));
         let carriage_return = line_feed.map(|byte| if byte == b'\n' { b'\r' } else { byte });
-        let is = |at: usize, unit: [u8; 2]| bytes.get(at..at + width) == Some(&unit[..width]);
-        let is_end = |at: &usize| {
-            is(*at, line_feed) || self.has_cr_line_ends && is(*at, carriage_return) && !is(at + width, line_feed)
-        };
-        (offset as usize % width..bytes.len()).step_by(width).find(is_end).map_or(bytes.len(), |at| at + width)
+        let has_unit = |at: usize, unit: [u8; 2]| bytes.get(at..at + width) == Some(&unit[..width]);
+
+        let first_unit = offset as usize % width;
+        for at in (first_unit..bytes.len()).step_by(width) {
+            let next = at + width;
+            if has_unit(at, line_feed) {
+                return next;
+            }
+            if self.has_cr_line_ends && has_unit(at, carriage_return) && !has_unit(next, line_feed) {
+                return next;
+            }
+        }
+        bytes.len()
     }
 }
 

@@ -29,6 +29,13 @@ const PATH_BYTES_MAX: usize = 4_096;
 /// The configured log sources by name, including `pods` and `docker/`, each with its optional encoding.
 pub(super) type Sources = BTreeMap<String, Option<&'static Encoding>>;
 
+/// The result of the callback of [`LogFile::decode_lines`].
+pub(super) struct Taken {
+    /// The number of bytes of the file that were consumed.
+    pub(super) consumed: usize,
+    pub(super) wants_more: bool,
+}
+
 /// A file that the probe has announced.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct LogFile {
@@ -93,7 +100,7 @@ impl LogFile {
     ) -> (IncomingFrame, bool) {
         let len = bytes.len() as u64;
         let (text, is_misread) = self.decoder.map_or((bytes.clone(), false), |decoder| decoder.decode(offset, &bytes));
-        let lines = memchr::memchr_iter(b'\n', &text).count().max(usize::from(!text.is_empty()));
+        let lines = if text.is_empty() { 0 } else { memchr::memchr_iter(b'\n', &text).count().max(1) };
         (self.frame(context, names, offset, len, u32::try_from(lines).unwrap_or(u32::MAX), text), is_misread)
     }
 
@@ -118,33 +125,36 @@ impl LogFile {
     }
 
     /// Passes decoded text to `take` with its length in the file: all of it, or line by line if decoding changes it.
-    /// `take` returns how many bytes of the file it has consumed, and whether it wants more. Returns the number of
-    /// consumed bytes, and whether they seem to have another encoding.
+    /// Returns the number of consumed bytes, and whether they seem to have another encoding.
     pub(super) fn decode_lines(
         &self,
         offset: u64,
         bytes: &Bytes,
-        mut take: impl FnMut(&[u8], usize) -> (usize, bool),
+        mut take: impl FnMut(&[u8], usize) -> Taken,
     ) -> (usize, bool) {
-        let Some(decoder) = self.decoder else { return (take(bytes, bytes.len()).0, false) };
+        let Some(decoder) = self.decoder else { return (take(bytes, bytes.len()).consumed, false) };
         let (text, is_misread) = decoder.decode(offset, bytes);
-        if std::ptr::eq(&text[..], &bytes[..]) {
-            return (take(bytes, bytes.len()).0, is_misread);
+        let is_unchanged = std::ptr::eq(&text[..], &bytes[..]);
+        if is_unchanged {
+            return (take(bytes, bytes.len()).consumed, is_misread);
         }
+
         let mut at = 0;
         let mut wants_more = true;
         while at < bytes.len() && wants_more {
             let offset = offset + at as u64;
             let line = bytes.slice(at..at + decoder.first_line_len(offset, &bytes[at..]));
-            let consumed;
-            (consumed, wants_more) = take(&decoder.decode(offset, &line).0, line.len());
-            at += consumed;
+            let (text, _) = decoder.decode(offset, &line);
+            let taken = take(&text, line.len());
+            at += taken.consumed;
+            wants_more = taken.wants_more;
         }
         (at, is_misread)
     }
 
     /// Returns where to split an oversized chunk, which is after the last whole line of its first half.
     pub(super) fn cut(&self, offset: u64, bytes: &[u8]) -> usize {
+        // An even length keeps the code units of UTF-16 whole.
         let half = (bytes.len() / 2) & !1;
         self.whole_lines(offset, &bytes[..half]).unwrap_or(half)
     }
@@ -248,6 +258,7 @@ impl AnnouncedFiles {
             container,
             decoder,
         });
+
         match self.open.get(&opened.file) {
             Some(existing) if existing.key != key => {
                 return Err(format!("file number {} was reused for a second file", opened.file));

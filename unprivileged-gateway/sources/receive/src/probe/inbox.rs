@@ -13,6 +13,10 @@ pub(super) const SILENCE: Duration = Duration::from_secs(30);
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum number of bytes per read from the socket.
 const CHUNK: usize = 64 << 10;
+// The offsets of the fields of a frame's header.
+const KIND_AT: usize = 4;
+const CONTROL_LEN_AT: usize = 8;
+const BULK_LEN_AT: usize = 12;
 /// The header's `kind` value for a frame of stacks.
 const STACKS_KIND: u8 = 5;
 /// The memory needed to convert a table of stacks to a profile, as a multiple of the table's size.
@@ -69,6 +73,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
                 }
                 self.header_len += count;
             }
+
             let rest = match self.rest {
                 Some(rest) => rest,
                 None => {
@@ -82,6 +87,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
                     body
                 }
             };
+
             let len_max = rest.min(self.chunk.len());
             let count = read(&mut self.from, &mut self.chunk[..len_max]).await?;
             if count == 0 {
@@ -100,12 +106,14 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
     fn body(&self) -> usize {
         let word =
             |at: usize| u32::from_le_bytes([self.head[at], self.head[at + 1], self.head[at + 2], self.head[at + 3]]);
-        (word(8) as usize).min(CONTROL_BYTES_MAX) + (word(12) as usize).min(STACKS_BULK_BYTES_MAX)
+        let control_len = (word(CONTROL_LEN_AT) as usize).min(CONTROL_BYTES_MAX);
+        let bulk_len = (word(BULK_LEN_AT) as usize).min(STACKS_BULK_BYTES_MAX);
+        control_len + bulk_len
     }
 
     /// Waits until the frame's memory is reserved.
     async fn reserve_memory(&mut self) -> Result<(), FrameError> {
-        let factor = if self.head[4] == STACKS_KIND { STACKS_FACTOR } else { 1 };
+        let factor = if self.head[KIND_AT] == STACKS_KIND { STACKS_FACTOR } else { 1 };
         // Even if a frame needs more than half of a small budget, frames are still read, one at a time.
         let need = (self.body() as u64 * factor).min(self.budget.limit() / 2).max(self.body() as u64);
         let budget = &self.budget;

@@ -1,5 +1,8 @@
 //! Holds the open records of the files that have rules, and builds the frames of those that are complete (ADR 25).
 //!
+//! A record is *open* while a further line may still be joined to it. A *source* is one sequence of lines: a plain
+//! file, or the successive files of a container.
+//!
 //! The bytes of an open record are not in the WAL, so the probe is asked to keep them ([`ipc::Ack::keep`]). After a
 //! disconnect this state is discarded, and the probe sends those bytes again.
 //!
@@ -7,7 +10,7 @@
 //! successor, and an empty frame for the bytes of the earlier file follows it. If only the first of the two survives a
 //! crash, the stored bytes of the successor show that the earlier ones are stored too ([`OpenRecords::skip_stored`]).
 
-use super::files::{ChunkContext, LogFile};
+use super::files::{ChunkContext, LogFile, Taken};
 use bytes::Bytes;
 use ipc::{KEEP_NOTHING, KEPT_BYTES_MAX};
 use logs::chunk::assemble::Times;
@@ -194,7 +197,7 @@ impl OpenRecords {
         let times = Times { received_at: context.received_at, clock: source.clock };
         let (consumed, has_other_encoding) = file.decode_lines(offset, bytes, |text, source_len| {
             let consumed = source.stream.push(rules, text, source_len as u64, times) as usize;
-            (consumed, !source.stream.is_full())
+            Taken { consumed, wants_more: !source.stream.is_full() }
         });
         source.add_range(file, offset, consumed as u64);
 

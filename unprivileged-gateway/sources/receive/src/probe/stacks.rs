@@ -1,5 +1,7 @@
 //! Turns the probe's stack tables ([`ipc::stacks`]) into gzipped pprof ([`pprof`]).
 //!
+//! A *window* is the table of one group of processes for one profiling interval.
+//!
 //! A table that is too large for Pyroscope is split into several profiles. The last one carries the window's sequence
 //! number. The others carry the same number in streams of their own, so that every duplicate is recognised.
 //!
@@ -120,7 +122,8 @@ pub(super) fn window(
     Ok(Window { pieces: pieces.into_iter().enumerate().map(to_frame).collect() })
 }
 
-/// A change inside a running container would be gone with its next start.
+/// Tells the user how to make a path readable for the probe. For a container the image has to change, because a change
+/// inside it would be gone with its next start.
 fn remedy(closed: &ipc::ClosedPath) -> String {
     match closed.container.as_str() {
         "" => format!("Run `{}`.", closed.fix),

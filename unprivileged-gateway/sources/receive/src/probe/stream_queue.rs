@@ -75,9 +75,14 @@ struct QueueEntry {
 #[derive(Clone, Copy, Default)]
 pub(super) struct AppendedTotals {
     pub(super) receipt: Option<Receipt>,
-    /// The records and bytes of each source.
-    pub(super) probe: (u64, u64),
-    pub(super) docker: (u64, u64),
+    pub(super) probe: SourceTotals,
+    pub(super) docker: SourceTotals,
+}
+
+#[derive(Clone, Copy, Default)]
+pub(super) struct SourceTotals {
+    pub(super) records: u64,
+    pub(super) bytes: u64,
 }
 
 /// An entry of the queue that is appended and waits for its sync.
@@ -85,6 +90,7 @@ struct AppendedEntry {
     /// This is `None` for records that were completed by a timeout or by the end of their file.
     seq: Option<u64>,
     totals: AppendedTotals,
+    /// Pairs of a file's number and the offset from which the probe has to keep it.
     keeps: Vec<(u32, u64)>,
     bytes: u64,
 }
@@ -220,7 +226,7 @@ impl StreamQueue {
                 can_keep: self.can_keep,
                 last: &mut self.last_receipt,
                 sum: &mut front.appended,
-                emit,
+                report_gap: emit,
             };
             let result = attempt.item(&mut front.item);
 
@@ -259,10 +265,14 @@ impl StreamQueue {
         Ok(None)
     }
 
-    /// Rules may drop most of what the probe sends, so the size of the WAL's group does not show a full window.
+    /// Asks for an early sync before the probe reaches its limit of unacknowledged data. The WAL cannot tell that
+    /// itself, because rules may drop most of what the probe sends.
     fn urge_if_needed(&mut self, store: &Store) {
         let is_needed = self.unacknowledged_bytes >= URGENT_BYTES || self.unacknowledged.len() >= URGENT_FRAMES;
-        if let Some(receipt) = self.last_receipt.filter(|_| is_needed && self.urgent_since.is_none()) {
+        if is_needed
+            && self.urgent_since.is_none()
+            && let Some(receipt) = self.last_receipt
+        {
             self.urgent_since = Some(Instant::now());
             store.urge(receipt);
         }
@@ -276,7 +286,7 @@ impl StreamQueue {
         // dropped, there may never be one.
         let signal = self.signal;
         let triggers_ack = |entry: &AppendedEntry| {
-            entry.totals.receipt.is_some() || entry.totals.probe.0 > 0 || signal == Signal::Logs
+            entry.totals.receipt.is_some() || entry.totals.probe.records > 0 || signal == Signal::Logs
         };
         let Some(first) = self.unacknowledged.iter().position(triggers_ack) else {
             return std::future::pending().await;
@@ -304,9 +314,9 @@ impl StreamQueue {
         for entry in self.unacknowledged.drain(..=last) {
             self.unacknowledged_bytes -= entry.bytes;
             let AppendedTotals { probe, docker, .. } = entry.totals;
-            for (source, (items, bytes)) in [(Source::Probe, probe), (Source::Docker, docker)] {
-                if items > 0 || bytes > 0 {
-                    telemetry.accepted(source, self.signal, items, bytes);
+            for (source, SourceTotals { records, bytes }) in [(Source::Probe, probe), (Source::Docker, docker)] {
+                if records > 0 || bytes > 0 {
+                    telemetry.accepted(source, self.signal, records, bytes);
                 }
             }
             synced.seq = entry.seq.or(synced.seq);

@@ -17,10 +17,13 @@ impl WindowCheck {
     /// Records a window, which arrives once for each group of processes. Returns the length of the previous window if
     /// that was complete and differs from `expected`.
     pub(super) fn unexpected_length(&mut self, from_ns: u64, to_ns: u64, expected: Duration) -> Option<Duration> {
-        let last = self.last.replace((from_ns, to_ns)).filter(|last| *last != (from_ns, to_ns))?;
-        let length = Duration::from_nanos(last.1.saturating_sub(last.0));
-        let whole = Duration::from_nanos(from_ns.abs_diff(last.1)) < SLACK;
-        (whole && length.abs_diff(expected) > SLACK).then_some(length)
+        let (last_from_ns, last_to_ns) = self.last.replace((from_ns, to_ns))?;
+        if (last_from_ns, last_to_ns) == (from_ns, to_ns) {
+            return None;
+        }
+        let length = Duration::from_nanos(last_to_ns.saturating_sub(last_from_ns));
+        let was_complete = Duration::from_nanos(from_ns.abs_diff(last_to_ns)) < SLACK;
+        if was_complete && length.abs_diff(expected) > SLACK { Some(length) } else { None }
     }
 }
 

@@ -58,7 +58,10 @@ pub(super) fn route<B>(request: &Request<B>) -> Route {
 fn protocol_of(headers: &HeaderMap) -> Option<Protocol> {
     let Some(content_type) = headers.get(header::CONTENT_TYPE) else { return Some(Protocol::One) };
     let mut parts = content_type.to_str().ok()?.split(';').map(str::trim);
-    parts.next().filter(|media_type| media_type.eq_ignore_ascii_case("application/x-protobuf"))?;
+    let media_type = parts.next()?;
+    if !media_type.eq_ignore_ascii_case("application/x-protobuf") {
+        return None;
+    }
     let mut parameters = parts.filter_map(|parameter| parameter.split_once('='));
     let message = parameters.find(|(name, _)| name.trim().eq_ignore_ascii_case("proto"));
     match message.map(|(_, message)| message.trim().trim_matches('"')) {

@@ -47,7 +47,10 @@ pub(super) enum Claim {
 }
 
 /// A request that is being stored. If it is dropped, the request may be stored by another attempt.
-pub(super) struct Storing(Repeats, Digest);
+pub(super) struct Storing {
+    repeats: Repeats,
+    digest: Digest,
+}
 
 impl Repeats {
     pub(super) fn claim(&self, digest: Digest, now: Instant) -> Claim {
@@ -56,7 +59,7 @@ impl Repeats {
         if known.stored.contains(&digest) {
             Claim::Stored
         } else if known.storing.insert(digest) {
-            Claim::New(Storing(self.clone(), digest))
+            Claim::New(Storing { repeats: self.clone(), digest })
         } else {
             Claim::Storing
         }
@@ -116,13 +119,13 @@ impl Known {
 impl Storing {
     /// Records that the request's frame is synced.
     pub(super) fn stored(self, now: Instant) {
-        self.0.0.lock().add(self.1, now);
+        self.repeats.0.lock().add(self.digest, now);
     }
 }
 
 impl Drop for Storing {
     fn drop(&mut self) {
-        self.0.0.lock().storing.remove(&self.1);
+        self.repeats.0.lock().storing.remove(&self.digest);
     }
 }
 

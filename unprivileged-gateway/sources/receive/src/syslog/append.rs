@@ -70,12 +70,14 @@ impl Appender {
                 let _ = tokio::time::timeout(GATHER, self.collector.full.notified()).await;
             };
             let is_last = is_read.run_until_cancelled(gathered).await.is_none();
+
             let mut batch = self.collector.take_batch();
             for open in &mut joining {
                 open.tick(Instant::now(), GATHER, room);
             }
             self.join(&mut batch, &mut joining);
             batch.groups.extend(joining.iter_mut().flat_map(|open| open.take(is_last)));
+
             let appended = self.append(batch, &give_up).await;
             if !appended.is_empty() {
                 syncs.spawn(count_when_synced(appended, self.store.clone(), self.telemetry.clone()));
@@ -93,8 +95,9 @@ impl Appender {
         let intake_meta = IntakeMetadata { source: self.source.clone(), ..IntakeMetadata::default() };
         let rules = ReceivedLogs::new(&self.store, SOURCE, intake_meta);
         batch.groups.retain(|group| {
-            let multiline = rules.multiline(&group.labels);
-            multiline.map(|multiline| joining[group.transport as usize].add(group, &multiline)).is_none()
+            let Some(multiline) = rules.multiline(&group.labels) else { return true };
+            joining[group.transport as usize].add(group, &multiline);
+            false
         });
     }
 
@@ -112,7 +115,8 @@ impl Appender {
         self.store.count_processed(&batch.tally, Signal::Logs);
         let received_at = now_ns();
         let mut appended = Vec::with_capacity(batch.groups.len());
-        let mut lost = None;
+        let mut lost_records = 0;
+        let mut first_refusal = None;
         for StreamRecords { labels, sender, body, records, message_bytes, .. } in batch.groups {
             let peer = sender.to_canonical().to_string();
             let source = self.source.clone();
@@ -121,12 +125,16 @@ impl Appender {
             logs.add_stored(Pairs::clone(&labels), vec![body.into()], records);
             match self.append_until(&mut logs, give_up).await {
                 Ok(receipt) => appended.push(Appended { receipt, records, message_bytes }),
-                Err(refusal) => lost.get_or_insert((0, refusal)).0 += u64::from(records),
+                Err(refusal) => {
+                    lost_records += u64::from(records);
+                    first_refusal.get_or_insert(refusal);
+                }
             }
         }
-        if let Some((records, refusal)) = lost {
-            tracing::error!(listener = self.section, records, "dropping syslog messages: {refusal}");
-            self.telemetry.dropped(Signal::Logs, NOT_STORED, records);
+
+        if let Some(refusal) = first_refusal {
+            tracing::error!(listener = self.section, records = lost_records, "dropping syslog messages: {refusal}");
+            self.telemetry.dropped(Signal::Logs, NOT_STORED, lost_records);
         }
         appended
     }

@@ -4,7 +4,7 @@ use super::SettingsError;
 use super::clock::Clock;
 use super::message::Message;
 use super::parse::parse;
-use super::streams::{Header, Placed, Streams};
+use super::streams::{Header, Placed, Stream, Streams};
 use crate::listener::notices::Notices;
 use config::SyslogReceiver;
 use encoding_rs::Encoding;
@@ -77,6 +77,22 @@ impl Batch {
     pub(super) fn is_empty(&self) -> bool {
         self.groups.is_empty() && self.tally.dropped.is_empty()
     }
+
+    /// Returns the index of the stream's latest group if that is in this batch and from `sender`, or else adds a group.
+    #[inline]
+    fn find_or_add_group(&mut self, batch_number: u64, stream: &mut Stream, sender: &Sender) -> usize {
+        if let Some((number, index)) = stream.group
+            && number == batch_number
+            && self.groups[index].is_from(sender)
+        {
+            return index;
+        }
+        let index = self.groups.len();
+        self.groups.push(StreamRecords::new(&stream.labels, sender.address, sender.transport));
+        self.bytes += GROUP_OVERHEAD_BYTES;
+        stream.group = Some((batch_number, index));
+        index
+    }
 }
 
 pub(super) struct Encoder {
@@ -124,38 +140,47 @@ impl Encoder {
     /// Adds one message, unless it is empty. `now` is the time of receipt in Unix nanoseconds.
     pub(super) fn add(&mut self, bytes: &[u8], is_cut: bool, sender: &Sender, now: u64) {
         let Some(last) = bytes.iter().rposition(|byte| !matches!(byte, b'\n' | b'\r' | 0)) else { return };
-        let whole =
-            str::from_utf8(&bytes[..=last]).map_or_else(|_| self.decode(&bytes[..=last], is_cut, sender), Cow::from);
+        let trimmed = &bytes[..=last];
+        let whole = str::from_utf8(trimmed).map_or_else(|_| self.decode(trimmed, is_cut, sender), Cow::from);
         // One thread reads all senders of a listener, so a panic of the parser must not end it.
         let message = catch_unwind(|| parse(&whole));
         let message = message.unwrap_or_else(|_| Message { text: &whole, ..Message::default() });
+
         let Encoder { rule, batch, metadata, .. } = self;
         metadata.clear();
         message.write_data(metadata, &mut self.name);
         let header = header(&message, sender);
         let Some(Placed { stream, is_label, demoted }) = self.streams.place(&header, metadata, now) else {
-            return batch.tally.count_drops(&self.drop_rule, 1);
+            batch.tally.count_drops(&self.drop_rule, 1);
+            return;
         };
 
         let (own_time, is_time_wrong) = self.clock.time_of(&message, now, &mut stream.has_right_zone);
-        let fields = SyslogReceiver::FIELDS.into_iter().zip(header).zip(is_label);
-        let fields = fields.filter(|(_, is_label)| !is_label).map(|(field, _)| field);
-        let others = [
-            ("sequence", message.sequence),
-            ("original_timestamp", if is_time_wrong { message.time_text } else { "" }),
-        ];
-        let demoted_fields = demoted.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-        for (name, value) in fields.chain(others).chain(demoted_fields).filter(|(_, value)| !value.is_empty()) {
-            metadata.set_if_absent(name.as_bytes(), value.as_bytes());
+
+        // Whatever is not a label of the stream is kept as metadata.
+        for (index, name) in SyslogReceiver::FIELDS.into_iter().enumerate() {
+            if !is_label[index] {
+                add_metadata(metadata, name, header[index]);
+            }
         }
+        add_metadata(metadata, "sequence", message.sequence);
+        if is_time_wrong {
+            add_metadata(metadata, "original_timestamp", message.time_text);
+        }
+        for (name, value) in &demoted {
+            add_metadata(metadata, name, value);
+        }
+
         let failures = [
             (message.priority.is_none() && message.time.is_none(), Failure::Format),
             (is_time_wrong, Failure::Time),
             (!demoted.is_empty(), Failure::LabelValues),
             (is_cut, Failure::Limit),
         ];
-        for (_, why) in failures.into_iter().filter(|(has_failed, _)| *has_failed) {
-            batch.tally.fail(rule, why);
+        for (has_failed, why) in failures {
+            if has_failed {
+                batch.tally.fail(rule, why);
+            }
         }
 
         let record = Record {
@@ -166,13 +191,7 @@ impl Encoder {
             metadata: metadata.borrowed(),
             ..Record::default()
         };
-        let is_open = |(number, at): &(u64, usize)| *number == self.batch_number && batch.groups[*at].is_from(sender);
-        let (_, at) = stream.group.filter(is_open).unwrap_or_else(|| {
-            batch.groups.push(StreamRecords::new(&stream.labels, sender.address, sender.transport));
-            batch.bytes += GROUP_OVERHEAD_BYTES;
-            (self.batch_number, batch.groups.len() - 1)
-        });
-        stream.group = Some((self.batch_number, at));
+        let at = batch.find_or_add_group(self.batch_number, stream, sender);
         let group = &mut batch.groups[at];
         let before = group.body.len();
         stored::write(&mut group.body, &record);
@@ -195,6 +214,13 @@ impl Encoder {
             self.notices.warn(sender.address, problem);
         }
         text
+    }
+}
+
+#[inline]
+fn add_metadata(metadata: &mut Fields<'static>, name: &str, value: &str) {
+    if !value.is_empty() {
+        metadata.set_if_absent(name.as_bytes(), value.as_bytes());
     }
 }
 

@@ -9,15 +9,22 @@ const HOUR_NS: u64 = 3600 * SECOND_NS;
 /// An older time comes from a clock that was never set, or has gone back. Loki would reject it by default.
 const YEARLESS_AGE_NS_MAX: u64 = 7 * 24 * HOUR_NS;
 const AGE_NS_MAX: u64 = 2 * 365 * 24 * HOUR_NS;
-/// A device is in another zone if its time is behind by half hours and at most this much more or less.
+/// A device is taken to be in another zone if its time is behind by a multiple of half an hour, within this tolerance.
 const ZONE_WITHIN_NS: u64 = 90 * SECOND_NS;
 const ZONE_BEHIND_NS_MAX: u64 = 26 * HOUR_NS;
 
 pub(super) struct Clock {
     source: TimeSource,
     zone: TimeZone,
-    /// The last time that was written, the second of its receipt, and its result. Most messages repeat it.
-    last: Option<(Written, u64, Option<u64>)>,
+    /// The last result is cached, because most messages repeat the time of the previous one.
+    last: Option<ResolvedTime>,
+}
+
+struct ResolvedTime {
+    written: Written,
+    receipt_second: u64,
+    /// The time in Unix nanoseconds, or `None` if it cannot be right.
+    at: Option<u64>,
 }
 
 impl Clock {
@@ -39,9 +46,8 @@ impl Clock {
         if self.source == TimeSource::Receipt || message.time_text.is_empty() {
             return (None, false);
         }
-        let Some((written, at)) = message.time.and_then(|written| Some((written, self.resolve(written, now)?))) else {
-            return (None, true);
-        };
+        let Some(written) = message.time else { return (None, true) };
+        let Some(at) = self.resolve(written, now) else { return (None, true) };
         if !*has_right_zone && !written.has_zone() && is_behind_by_a_zone(now.saturating_sub(at)) {
             return (None, true);
         }
@@ -51,14 +57,16 @@ impl Clock {
 
     #[inline]
     fn resolve(&mut self, written: Written, now: u64) -> Option<u64> {
-        if let Some((last, second, at)) = self.last
-            && (last, second) == (written, now / SECOND_NS)
+        let receipt_second = now / SECOND_NS;
+        if let Some(last) = &self.last
+            && last.written == written
+            && last.receipt_second == receipt_second
         {
-            return at;
+            return last.at;
         }
         let earliest = now.saturating_sub(if written.has_year() { AGE_NS_MAX } else { YEARLESS_AGE_NS_MAX });
         let at = written.resolve(Some(&self.zone), &self.zone, Reference::of_receipt(now)).filter(|at| *at >= earliest);
-        self.last = Some((written, now / SECOND_NS, at));
+        self.last = Some(ResolvedTime { written, receipt_second, at });
         at
     }
 }

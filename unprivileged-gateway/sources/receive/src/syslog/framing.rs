@@ -12,6 +12,7 @@ const LENGTH_DIGITS_MAX: usize = 9;
 /// What the next bytes are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Next {
+    /// The start of a message, whose framing is not known yet.
     Frame,
     /// A message of this length, whose prefix has been read.
     Counted(usize),
@@ -55,7 +56,8 @@ impl Framer {
 
     /// Passes on the message that waits for a further line.
     pub(super) fn release(&mut self, mut take: impl FnMut(&[u8], bool)) {
-        if let whole @ 1.. = std::mem::take(&mut self.whole_bytes) {
+        let whole = std::mem::take(&mut self.whole_bytes);
+        if whole > 0 {
             take(&self.unfinished[..whole - 1], false);
             self.unfinished.drain(..whole);
         }
@@ -65,7 +67,8 @@ impl Framer {
     pub(super) fn push(&mut self, bytes: &[u8], mut take: impl FnMut(&[u8], bool)) {
         let mut joined = std::mem::take(&mut self.unfinished);
         let mut at = 0;
-        // Each round appends at most as many bytes as are held, so that little of the later messages is copied.
+        // First complete the unfinished message. Each round at most doubles it, so that little of the later messages
+        // is copied. Those are then split in place.
         while !joined.is_empty() && at < bytes.len() {
             let added = joined.len().min(bytes.len() - at);
             joined.extend_from_slice(&bytes[at..at + added]);
@@ -121,17 +124,7 @@ impl Framer {
                 }
                 Prefix::Absent => {
                     self.is_counted = false;
-                    // One byte more is examined, to distinguish "exactly full" from "too long".
-                    if let Some(end) = memchr::memchr2(b'\n', 0, &bytes[..bytes.len().min(max + 1)]) {
-                        let end = if first == b'<' { self.end_of_further_lines(bytes, end)? } else { end };
-                        take(&bytes[..end], false);
-                        return Some(end + 1);
-                    }
-                    (bytes.len() > max).then(|| {
-                        take(&bytes[..max], true);
-                        self.next = Next::SkippedLine;
-                        max
-                    })
+                    self.take_delimited(bytes, take)
                 }
             },
             Next::Counted(length) => {
@@ -146,15 +139,36 @@ impl Framer {
                 Some(skipped)
             }
             Next::SkippedLine => {
-                let end = memchr::memchr2(b'\n', 0, bytes).inspect(|_| self.next = Next::Frame);
-                Some(end.unwrap_or(bytes.len()))
+                let Some(end) = memchr::memchr2(b'\n', 0, bytes) else { return Some(bytes.len()) };
+                self.next = Next::Frame;
+                Some(end)
             }
         }
+    }
+
+    /// Does the [`Self::step`] for a message that ends with a line feed or a NUL.
+    #[inline]
+    fn take_delimited(&mut self, bytes: &[u8], take: &mut impl FnMut(&[u8], bool)) -> Option<usize> {
+        let max = self.max_message;
+        // One byte more is examined, to distinguish "exactly full" from "too long".
+        if let Some(end) = memchr::memchr2(b'\n', 0, &bytes[..bytes.len().min(max + 1)]) {
+            let has_priority = bytes[0] == b'<';
+            let end = if has_priority { self.end_of_further_lines(bytes, end)? } else { end };
+            take(&bytes[..end], false);
+            return Some(end + 1);
+        }
+        if bytes.len() <= max {
+            return None;
+        }
+        take(&bytes[..max], true);
+        self.next = Next::SkippedLine;
+        Some(max)
     }
 
     /// Returns the end of a message whose first line ends at `end`, or `None` if more bytes are needed to know it.
     #[inline]
     fn end_of_further_lines(&mut self, bytes: &[u8], end: usize) -> Option<usize> {
+        // Resume after the lines that an earlier call has examined.
         let mut end = end.max(std::mem::take(&mut self.whole_bytes).saturating_sub(1));
         while bytes[end] == b'\n' {
             let rest = &bytes[end + 1..];
@@ -164,6 +178,7 @@ impl Framer {
             let window = &rest[..rest.len().min(self.max_message - end)];
             match memchr::memchr2(b'\n', 0, window) {
                 Some(len) if !begins_message(&rest[..len]) => end += 1 + len,
+                // The next line is incomplete, and may still turn out to belong to this message.
                 None if window.len() == rest.len() && !matches!(prefix(rest, false), Prefix::Length(..)) => {
                     self.whole_bytes = end + 1;
                     return None;

@@ -37,7 +37,7 @@ use component::{Component, PrepareError, Prepared, Role};
 use config::Config;
 use config::{Listener, SyslogReceiver};
 use futures_util::FutureExt;
-use futures_util::future::{OptionFuture, join};
+use futures_util::future::{Shared, join};
 use metrics::relabel::RuleError;
 use net::bind::BindError;
 use std::sync::Arc;
@@ -79,6 +79,7 @@ pub fn bind(
         .map_err(|error| OpenError::Settings { section: access.section.to_string(), error })?;
     let collector = Arc::new(Collector::new(encoder));
     let max_message = usize::try_from(config.max_message).unwrap_or(usize::MAX);
+
     let mut udp = None;
     let mut tcp = None;
     for Listener { key, address, is_udp, .. } in config.listeners(name) {
@@ -93,25 +94,27 @@ pub fn bind(
             tcp = Some(Bound::on_thread(bound.addresses.clone(), "syslog-tcp", pause, |stop| bound.serve(stop)));
         }
     }
+
     let addresses = udp.iter().chain(&tcp).flat_map(|bound| bound.addresses.clone()).collect();
     let appender = Appender::new(name, &access.section, collector, store, telemetry);
     Ok(Bound::new(addresses, async move |stop: Stop| {
         let stop = stop.shared();
         let is_read = CancellationToken::new();
-        let serve = |bound: Option<Bound>| OptionFuture::from(bound.map(|bound| bound.serve(stop.clone().boxed())));
-        let read = |bound: Option<Bound>| {
-            let is_used = bound.is_some();
-            let stop = stop.clone();
-            serve(bound).map(move |_| assert!(!is_used || stop.peek().is_some(), "the thread of an address has ended"))
-        };
-        let reading = join(read(udp), read(tcp)).map(|_| is_read.cancel());
+        let reading = join(read_until(udp, stop.clone()), read_until(tcp, stop.clone())).map(|_| is_read.cancel());
         let grace_over = stop.clone().then(tokio::time::sleep).shared();
         tokio::select! {
             _ = join(reading, appender.run(&is_read, grace_over.clone())) => {}
-            // This only starts the timer when the listener stops.
+            // This branch never ends. It polls `grace_over`, so that its timer starts as soon as the listener stops.
             () = grace_over.then(|()| std::future::pending()) => {}
         }
     }))
+}
+
+/// Serves an address, if it is configured. Panics if its thread ends before `stop`, so that the listener is restarted.
+async fn read_until(bound: Option<Bound>, stop: Shared<Stop>) {
+    let Some(bound) = bound else { return };
+    bound.serve(stop.clone().boxed()).await;
+    assert!(stop.peek().is_some(), "the thread of an address has ended");
 }
 
 /// One entry of `receive.syslog`.

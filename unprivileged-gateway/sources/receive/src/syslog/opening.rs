@@ -25,6 +25,12 @@ enum Start {
     Other,
 }
 
+/// A valid header of the PROXY protocol.
+struct ProxyHeader {
+    /// This is `None` if the header has no address, as for a health check.
+    sender: Option<IpAddr>,
+}
+
 /// Removes a header, and sets the sender of the connection. Returns `false` if the connection is to be closed.
 pub(super) async fn open(
     socket: &mut TcpStream,
@@ -33,15 +39,16 @@ pub(super) async fn open(
     connection: &mut Connection,
 ) -> bool {
     let peer = connection.admitted.peer.to_canonical();
+    // Without any bytes, a TLS handshake has timed out. A plain connection is still served, which closes it in order.
     let Some(mut start) = first_bytes(socket, has_tls, connection).await else { return !has_tls };
     if matches!(start, Start::Version1 | Start::Version2) {
-        let Ok(Some(named)) = timeout(HANDSHAKE, read_header(socket, start)).await else {
+        let Ok(Some(header)) = timeout(HANDSHAKE, read_header(socket, start)).await else {
             let problem = "closing a connection whose PROXY header is invalid; check the load balancer";
             connection.admitted.notices().warn(peer, problem);
             return false;
         };
         if balancers.iter().any(|network| network.contains(&peer)) {
-            connection.sender = named.unwrap_or(peer);
+            connection.sender = header.sender.unwrap_or(peer);
         } else {
             let problem = "ignoring a PROXY header; if the sender is a load balancer, add it to `proxy_protocol_from`";
             connection.admitted.notices().warn(peer, problem);
@@ -89,15 +96,16 @@ async fn peek(socket: &TcpStream) -> Start {
     Start::Other
 }
 
-/// Reads exactly the header. The inner value is `None` for one without an address, such as that of a health check.
-async fn read_header(socket: &mut TcpStream, start: Start) -> Option<Option<IpAddr>> {
+/// Reads exactly the header. Returns `None` if it is invalid.
+async fn read_header(socket: &mut TcpStream, start: Start) -> Option<ProxyHeader> {
     if start == Start::Version1 {
         let mut line = Vec::new();
         while !line.ends_with(b"\n") && line.len() < VERSION_1_BYTES_MAX {
             line.push(socket.read_u8().await.ok()?);
         }
-        return address_of_version_1(&line);
+        return parse_version_1(&line);
     }
+
     let mut fixed = [0; 16];
     socket.read_exact(&mut fixed).await.ok()?;
     let [.., command, family, high, low] = fixed;
@@ -108,25 +116,28 @@ async fn read_header(socket: &mut TcpStream, start: Start) -> Option<Option<IpAd
     socket.read_exact(address).await.ok()?;
     let mut rest = socket.take((len - address.len()) as u64);
     tokio::io::copy(&mut rest, &mut tokio::io::sink()).await.ok()?;
-    address_of_version_2(command, family, address)
+    parse_version_2(command, family, address)
 }
 
-fn address_of_version_1(line: &[u8]) -> Option<Option<IpAddr>> {
+fn parse_version_1(line: &[u8]) -> Option<ProxyHeader> {
     let mut words = str::from_utf8(line.strip_suffix(b"\n")?).ok()?.split_ascii_whitespace().skip(1);
     match words.next()? {
-        "UNKNOWN" => Some(None),
-        "TCP4" | "TCP6" => words.next()?.parse().ok().map(Some),
+        "UNKNOWN" => Some(ProxyHeader { sender: None }),
+        "TCP4" | "TCP6" => Some(ProxyHeader { sender: Some(words.next()?.parse().ok()?) }),
         _ => None,
     }
 }
 
-fn address_of_version_2(command: u8, family: u8, address: &[u8]) -> Option<Option<IpAddr>> {
+fn parse_version_2(command: u8, family: u8, address: &[u8]) -> Option<ProxyHeader> {
     const LOCAL: u8 = 0x20;
     const PROXY: u8 = 0x21;
-    match (command, family >> 4) {
-        (PROXY, 1) => Some(Some(IpAddr::from(*address.first_chunk::<4>()?))),
-        (PROXY, 2) => Some(Some(IpAddr::from(*address.first_chunk::<16>()?))),
-        (LOCAL | PROXY, _) => Some(None),
-        _ => None,
-    }
+    const IPV4: u8 = 1;
+    const IPV6: u8 = 2;
+    let sender = match (command, family >> 4) {
+        (PROXY, IPV4) => Some(IpAddr::from(*address.first_chunk::<4>()?)),
+        (PROXY, IPV6) => Some(IpAddr::from(*address.first_chunk::<16>()?)),
+        (LOCAL | PROXY, _) => None,
+        _ => return None,
+    };
+    Some(ProxyHeader { sender })
 }

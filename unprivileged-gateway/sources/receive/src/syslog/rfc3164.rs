@@ -87,15 +87,12 @@ pub(super) fn parse(header: &str) -> Message<'_> {
     let start = header.strip_prefix(':').filter(|rest| split_time(rest).is_some()).unwrap_or(header).trim_ascii_start();
     let after_time = read_time(start, &mut message).or_else(|| read_cisco_prefix(start, &mut message));
     let rest = after_time.map_or(start, |rest| rest.strip_prefix(':').unwrap_or(rest).trim_ascii_start());
-    // Devices write the name of the month, `T` after the date, or a number.
-    let is_of_library =
-        matches!(message.time_text.as_bytes(), [b'0'..=b'9', _, _, _, b'-' | b'/', _, _, _, _, _, b' ', ..]);
-    let has_level = || {
-        rest.split_ascii_whitespace().take(3).take_while(|word| !word.ends_with("]:") || is_level(word)).any(is_level)
-    };
-    if is_of_library && (message.time_text.contains(',') || has_level()) {
+
+    let is_of_library = is_library_time(message.time_text);
+    if is_of_library && (message.time_text.contains(',') || has_early_level(rest)) {
         return Message { text: start, ..message };
     }
+
     let place = match after_time {
         None => Place::Start,
         Some(_) if is_of_library => Place::AfterOtherTime,
@@ -114,6 +111,25 @@ pub(super) fn parse(header: &str) -> Message<'_> {
     message
 }
 
+/// Whether a time begins like `2026-03-01 10:00`, as logging libraries write it. Devices write the name of the month,
+/// `T` after the date, or a number.
+fn is_library_time(time: &str) -> bool {
+    matches!(time.as_bytes(), [b'0'..=b'9', _, _, _, b'-' | b'/', _, _, _, _, _, b' ', ..])
+}
+
+/// Whether one of the first three words is a level, and no `TAG[PID]:` precedes it.
+fn has_early_level(text: &str) -> bool {
+    for word in text.split_ascii_whitespace().take(3) {
+        if is_level(word) {
+            return true;
+        }
+        if word.ends_with("]:") {
+            break;
+        }
+    }
+    false
+}
+
 /// Reads a message that has no priority, if it certainly has the rest of a header.
 pub(super) fn parse_without_priority(text: &str) -> Option<Message<'_>> {
     let message = parse(text);
@@ -126,34 +142,56 @@ pub(super) fn parse_without_priority(text: &str) -> Option<Message<'_>> {
 fn read_time<'a>(text: &'a str, message: &mut Message<'a>) -> Option<&'a str> {
     // Cisco marks a clock that was never set with `*`, and one that is no longer synchronised with `.`.
     let unmarked = text.strip_prefix(['*', '.']).unwrap_or(text);
-    // NX-OS writes the year first. It follows from the time of receipt as well.
-    let after_year = || unmarked.get(5..).filter(|_| unmarked.starts_with("20") && unmarked.as_bytes()[4] == b' ');
-    let (written, rest) = split_time(unmarked).or_else(|| split_time(after_year()?)).or_else(|| split_seconds(text))?;
-    // A zone that has several meanings is not a part of the time, but it is not a host name either.
-    let zone = rest.bytes().skip(1).take_while(u8::is_ascii_uppercase).count();
-    let rest = rest.get(1 + zone..).filter(|after| (3..=5).contains(&zone) && after.starts_with(": %")).unwrap_or(rest);
-    message.time = Some(written).filter(|_| !text.starts_with('*'));
+    let (written, rest) =
+        split_time(unmarked).or_else(|| split_time_after_year(unmarked)).or_else(|| split_seconds(text))?;
+    let rest = skip_ambiguous_zone(rest);
+    message.time = if text.starts_with('*') { None } else { Some(written) };
     message.time_text = &text[..text.len() - rest.len()];
     Some(rest)
 }
 
+/// NX-OS writes the year first. It is skipped, because it follows from the time of receipt as well.
+fn split_time_after_year(text: &str) -> Option<(Written, &str)> {
+    match text.as_bytes() {
+        [b'2', b'0', _, _, b' ', ..] => split_time(&text[5..]),
+        _ => None,
+    }
+}
+
+/// Skips the zone in ` CST: %MNEMONIC`. A zone that has several meanings is not read with the time, but it is not a
+/// host name either.
+fn skip_ambiguous_zone(text: &str) -> &str {
+    let zone_len = text.bytes().skip(1).take_while(u8::is_ascii_uppercase).count();
+    match text.get(1 + zone_len..) {
+        Some(after) if (3..=5).contains(&zone_len) && after.starts_with(": %") => after,
+        _ => text,
+    }
+}
+
 /// Meraki's devices write seconds since 1970 with a fraction.
 fn split_seconds(text: &str) -> Option<(Written, &str)> {
-    let (word, rest) = text.split_at(text.find(' ').filter(|_| text.as_bytes().get(10) == Some(&b'.'))?);
+    if text.as_bytes().get(10) != Some(&b'.') {
+        return None;
+    }
+    let (word, rest) = text.split_at(text.find(' ')?);
     Some((time::unix(word.as_bytes(), None)?, rest))
 }
 
 fn split_time(text: &str) -> Option<(Written, &str)> {
-    let within = |end: usize| {
-        let (written, rest) = time::split_leading(&text.as_bytes()[..end])?;
-        Some((written, text.split_at_checked(end - rest.len())?))
-    };
-    let (written, (time, rest)) = within(text.len())?;
-    if matches!(rest.as_bytes(), [] | [b' ', ..] | [b':'] | [b':', b' ' | b'%', ..]) && !is_host_as_zone(time, rest) {
+    let (written, rest) = split_time_within(text, text.len())?;
+    let time = &text[..text.len() - rest.len()];
+    let ends_word = matches!(rest.as_bytes(), [] | [b' ', ..] | [b':'] | [b':', b' ' | b'%', ..]);
+    if ends_word && !is_host_as_zone(time, rest) {
         return Some((written, rest));
     }
     // The start of the host name was read as a zone or a year, as in `WEST-FW1` and `2001:db8::1`.
-    within(time.rfind(' ')?).map(|(written, (_, rest))| (written, rest))
+    split_time_within(text, time.rfind(' ')?)
+}
+
+/// Reads a time from the first `end` bytes, and returns it with all that follows it in `text`.
+fn split_time_within(text: &str, end: usize) -> Option<(Written, &str)> {
+    let (written, unread) = time::split_leading(&text.as_bytes()[..end])?;
+    Some((written, text.get(end - unread.len()..)?))
 }
 
 /// Whether a host with a name such as `WEST` was read as the zone of a time without a year.
@@ -174,13 +212,17 @@ fn read_cisco_prefix<'a>(text: &'a str, message: &mut Message<'a>) -> Option<&'a
     for _ in 0..CISCO_FIELDS_MAX {
         let (word, after) = rest.split_once(' ')?;
         // IOS XR writes the host without a colon, and then the place of the card.
-        if let Some(time) = after_card(rest).or_else(|| after_card(after).filter(|_| is_hostname(word))) {
-            let hostname = if after_card(rest).is_some() { hostname } else { word };
+        if after_card(after).is_some() && after_card(rest).is_none() && is_hostname(word) {
+            hostname = word;
+            rest = after;
+        }
+        if let Some(time) = after_card(rest) {
             let after_time = read_time(time, message)?;
             message.sequence = sequence;
             message.hostname = hostname;
             return Some(after_time);
         }
+
         match word.strip_suffix(':')? {
             "" => {}
             // A wireless controller names its task.
@@ -191,6 +233,8 @@ fn read_cisco_prefix<'a>(text: &'a str, message: &mut Message<'a>) -> Option<&'a
             field if hostname.is_empty() && is_hostname(field) && !is_uptime(field) => hostname = field,
             _ => return None,
         }
+
+        // The prefix ends with a time, or with the mnemonic if there is a sequence number.
         rest = after.trim_ascii_start();
         let mut found = Message::default();
         let after_time = read_time(rest, &mut found).filter(|after| after.starts_with(':'));
@@ -206,7 +250,8 @@ fn read_cisco_prefix<'a>(text: &'a str, message: &mut Message<'a>) -> Option<&'a
 fn after_card(text: &str) -> Option<&str> {
     let len =
         text.bytes().take_while(|byte| byte.is_ascii_uppercase() || byte.is_ascii_digit() || *byte == b'/').count();
-    text[len..].strip_prefix(':').filter(|_| text[..len].matches('/').count() >= 2)
+    let rest = text[len..].strip_prefix(':')?;
+    if text[..len].matches('/').count() >= 2 { Some(rest) } else { None }
 }
 
 /// Whether a field is the uptime that a device without a clock writes, such as `00:01:02` or `1w2d`.
@@ -242,39 +287,54 @@ fn read_hostname<'a>(text: &'a str, place: Place, message: &mut Message<'a>) -> 
         message.hostname = hostname;
         return Some(rest);
     }
+
     let (word, rest) = text.split_once(' ')?;
     // A BIG-IP writes the slot of its blade first.
     let word = word.strip_prefix("slot").and_then(|slot| slot.split_once('/')).map_or(word, |(_, hostname)| hostname);
     let rest = rest.strip_prefix(": ").unwrap_or(rest).trim_start_matches(' ');
-    let is_interface = INTERFACES.contains(&word.trim_end_matches(|last: char| last.is_ascii_digit()));
     if !is_hostname(word) || word.bytes().all(|byte| byte.is_ascii_digit()) {
         return None;
     }
+
+    // A word of letters alone may as well begin a sentence, so it needs more evidence.
     let is_plain = word.bytes().all(|byte| byte.is_ascii_alphabetic());
     let tag = split_tag(rest);
     let has_pid = tag.is_some_and(|(_, pid, text)| !pid.is_empty() && rest[..rest.len() - text.len()].contains("]:"));
-    let is_ordinary =
-        || is_interface || word.ends_with('.') || FIRST_WORDS.iter().any(|known| known.eq_ignore_ascii_case(word));
-    if is_plain && !has_pid && is_level(word) || tag.is_none() && is_ordinary() {
+    if is_plain && !has_pid && is_level(word) {
         return None;
     }
-    let is_format_next =
-        || rest.starts_with('%') || rest.split(' ').next().is_some_and(|next| next.contains(['=', '|', '[']));
-    let has_tag_later = || rest.split(' ').nth(1).is_some_and(|word| word.ends_with("]:"));
+    if tag.is_none() && is_ordinary_word(word) {
+        return None;
+    }
+
     let is_certain = match place {
-        Place::Start => has_pid || !is_plain && tag.is_some(),
-        Place::AfterOtherTime => has_pid || !is_plain && (tag.is_some() || is_format_next()),
+        Place::Start | Place::AfterOtherTime if is_plain => has_pid,
+        Place::Start => tag.is_some(),
+        Place::AfterOtherTime => tag.is_some() || begins_with_format(rest),
         Place::AfterTime => {
-            !is_plain && !rest.split(' ').next().is_some_and(is_level)
-                || has_tag_later()
-                || tag.is_some()
-                || is_format_next()
+            let looks_like_host = !is_plain && !rest.split(' ').next().is_some_and(is_level);
+            looks_like_host || is_second_word_tag(rest) || tag.is_some() || begins_with_format(rest)
         }
     };
     if is_certain || place == Place::AfterTime {
         message.hostname = word;
     }
     is_certain.then_some(rest)
+}
+
+/// Whether a word is more likely the start of the text than a host name.
+fn is_ordinary_word(word: &str) -> bool {
+    let is_interface = INTERFACES.contains(&word.trim_end_matches(|last: char| last.is_ascii_digit()));
+    is_interface || word.ends_with('.') || FIRST_WORDS.iter().any(|known| known.eq_ignore_ascii_case(word))
+}
+
+/// Whether a text begins with something structured, such as `%MNEMONIC`, `key=value` or `CEF:0|`.
+fn begins_with_format(text: &str) -> bool {
+    text.starts_with('%') || text.split(' ').next().is_some_and(|word| word.contains(['=', '|', '[']))
+}
+
+fn is_second_word_tag(text: &str) -> bool {
+    text.split(' ').nth(1).is_some_and(|word| word.ends_with("]:"))
 }
 
 /// Reads the tag, and takes the rest for the text.
@@ -285,11 +345,13 @@ fn read_tag<'a>(text: &'a str, message: &mut Message<'a>) {
     }
     if let Some(parts) = split_tag(text) {
         (message.app_name, message.proc_id, message.text) = parts;
-    } else if let Some((word, rest)) = text.split_once(' ').filter(|_| !message.hostname.is_empty()) {
+    } else if !message.hostname.is_empty()
+        && let Some((word, rest)) = text.split_once(' ')
+    {
         // A BIG-IP writes the severity before the tag, and UniFi writes the device. Both stay in the text.
         let is_device = word.contains(',') && word.ends_with(':');
-        if let Some((app_name, proc_id, _)) =
-            split_tag(rest).filter(|(_, pid, _)| is_device || is_level(word) && !pid.is_empty())
+        if let Some((app_name, proc_id, _)) = split_tag(rest)
+            && (is_device || (is_level(word) && !proc_id.is_empty()))
         {
             message.app_name = app_name;
             message.proc_id = proc_id;
@@ -297,24 +359,34 @@ fn read_tag<'a>(text: &'a str, message: &mut Message<'a>) {
     }
 }
 
+fn is_tag_byte(byte: &u8) -> bool {
+    byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-' | b'.' | b'/' | b'@' | b'(' | b')')
+}
+
+/// Returns the length of what may be a tag at the start of `text`.
+fn tag_len(text: &str) -> usize {
+    let len = text.bytes().take(TAG_BYTES_MAX).take_while(is_tag_byte).count();
+    let has_version = matches!(&text.as_bytes()[len..], [b':', next, ..] if next.is_ascii_alphanumeric());
+    if len < TAG_BYTES_MAX && !has_version {
+        return len;
+    }
+
+    // Docker's tag may hold the name of an image with its version. That is accepted only before `[PID]: `.
+    let image_len = text.bytes().take(IMAGE_TAG_BYTES_MAX).take_while(|b| is_tag_byte(b) || *b == b':').count();
+    let Some(rest) = text[image_len..].strip_prefix('[') else { return len };
+    let after_pid = rest.trim_start_matches(|c: char| c.is_ascii_digit());
+    if after_pid.starts_with("]: ") { image_len } else { len }
+}
+
 /// Splits `TAG: TEXT`, `TAG[PID]: TEXT` or `TAG[PID] TEXT` into its three parts.
 fn split_tag(text: &str) -> Option<(&str, &str, &str)> {
-    let is_name =
-        |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-' | b'.' | b'/' | b'@' | b'(' | b')');
-    let mut len = text.bytes().take(TAG_BYTES_MAX).take_while(is_name).count();
-    // Docker's tag may hold the name of an image with its version.
-    if len == TAG_BYTES_MAX || matches!(&text.as_bytes()[len..], [b':', next, ..] if next.is_ascii_alphanumeric()) {
-        let long = text.bytes().take(IMAGE_TAG_BYTES_MAX).take_while(|byte| is_name(byte) || *byte == b':').count();
-        let pid = text[long..].strip_prefix('[').map(|rest| rest.trim_start_matches(|c: char| c.is_ascii_digit()));
-        len = if pid.is_some_and(|rest| rest.starts_with("]: ")) { long } else { len };
-    }
-    let (tag, rest) = text.split_at(len);
+    let (tag, rest) = text.split_at(tag_len(text));
     if !tag.bytes().any(|byte| byte.is_ascii_alphabetic()) {
         return None;
     }
     let (proc_id, rest) = match rest.strip_prefix('[') {
         Some(rest) => {
-            let (proc_id, rest) = rest.split_at(rest.bytes().take(TAG_BYTES_MAX).take_while(is_name).count());
+            let (proc_id, rest) = rest.split_at(rest.bytes().take(TAG_BYTES_MAX).take_while(is_tag_byte).count());
             let rest = rest.strip_prefix(']')?;
             (proc_id, rest.strip_prefix(':').unwrap_or(rest))
         }
@@ -325,14 +397,15 @@ fn split_tag(text: &str) -> Option<(&str, &str, &str)> {
     Some((tag, proc_id, rest.strip_prefix(' ').unwrap_or(rest)))
 }
 
-/// Programs of desktops have names such as `org.gnome.Shell`, so those are no classes.
+/// Whether a word is the class of an exception, with which a stack trace begins.
 fn is_exception(word: &str) -> bool {
-    let is_class = |(package, name): (&str, &str)| {
-        !package.starts_with("org.")
-            && !package.starts_with("com.")
-            && name.starts_with(|first: char| first.is_ascii_uppercase())
-    };
-    word.ends_with("Exception") || word.ends_with("Error") || word.rsplit_once('.').is_some_and(is_class)
+    if word.ends_with("Exception") || word.ends_with("Error") {
+        return true;
+    }
+    let Some((package, name)) = word.rsplit_once('.') else { return false };
+    // Desktop programs have names such as `org.gnome.Shell`.
+    let may_be_program = package.starts_with("org.") || package.starts_with("com.");
+    !may_be_program && name.starts_with(|first: char| first.is_ascii_uppercase())
 }
 
 /// Returns `FACILITY-SEVERITY-MNEMONIC` if the text begins with it and a percent sign.

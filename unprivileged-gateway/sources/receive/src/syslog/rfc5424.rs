@@ -13,20 +13,16 @@ const NAME_BYTES_MAX: usize = 64;
 #[inline]
 pub(super) fn parse(header: &str) -> Option<Message<'_>> {
     let mut rest = header;
-    let mut field = || {
-        // The fields are short, so a plain loop is faster than the search of `split_once`.
-        let start = rest.bytes().position(|byte| byte != b' ')?;
-        let end = start + rest.as_bytes()[start..].iter().position(|byte| *byte == b' ')?;
-        let word = &rest[start..end];
-        rest = &rest[end + 1..];
-        Some(if word == "-" { "" } else { word })
-    };
-    let time_text = field()?;
+    let time_text = next_field(&mut rest)?;
     let time = match time_text {
         "" => None,
         _ => Some(time::split_leading(time_text.as_bytes()).filter(|(_, after)| after.is_empty())?.0),
     };
-    let [hostname, app_name, proc_id, msg_id] = [field()?, field()?, field()?, field()?];
+    let hostname = next_field(&mut rest)?;
+    let app_name = next_field(&mut rest)?;
+    let proc_id = next_field(&mut rest)?;
+    let msg_id = next_field(&mut rest)?;
+
     let mut message = Message { time, time_text, hostname, app_name, proc_id, msg_id, ..Message::default() };
     let rest = rest.trim_start_matches(' ');
     message.text = match rest.as_bytes() {
@@ -35,6 +31,17 @@ pub(super) fn parse(header: &str) -> Option<Message<'_>> {
         _ => return None,
     };
     Some(message)
+}
+
+/// Removes one field and the space after it from `rest`. A dash stands for an empty field.
+#[inline]
+fn next_field<'a>(rest: &mut &'a str) -> Option<&'a str> {
+    // The fields are short, so a plain loop is faster than the search of `split_once`.
+    let start = rest.bytes().position(|byte| byte != b' ')?;
+    let end = start + rest.as_bytes()[start..].iter().position(|byte| *byte == b' ')?;
+    let word = &rest[start..end];
+    *rest = &rest[end + 1..];
+    Some(if word == "-" { "" } else { word })
 }
 
 /// Reads the elements at the start of a text, and returns what follows them unless one of them is invalid.
@@ -47,15 +54,18 @@ fn structured_data<'a>(mut rest: &'a str, data: &mut Vec<Parameter<'a>>) -> Opti
             return None;
         }
         // An element without parameters would vanish, and is more likely the start of the text.
-        let Some(after) = after.filter(|_| data.len() > before) else {
-            data.truncate(before);
-            return None;
-        };
-        rest = after;
+        match after {
+            Some(after) if data.len() > before => rest = after,
+            _ => {
+                data.truncate(before);
+                return None;
+            }
+        }
     }
     Some(rest)
 }
 
+/// Adds the parameters of `[ID NAME="VALUE" ...]` to `data`, and returns what follows the element.
 fn element<'a>(text: &'a str, data: &mut Vec<Parameter<'a>>) -> Option<&'a str> {
     let (element, mut rest) = name(&text[1..])?;
     while data.len() <= PARAMETERS_MAX {

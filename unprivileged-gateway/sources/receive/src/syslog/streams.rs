@@ -43,6 +43,12 @@ pub(super) struct Stream {
     used_at: u64,
 }
 
+impl Stream {
+    fn new(labels: Arc<Pairs>, host: u64, used_at: u64) -> Stream {
+        Stream { labels, timeline: Timeline::default(), has_right_zone: false, group: None, host, used_at }
+    }
+}
+
 /// The result for a message that no rule drops.
 pub(super) struct Placed<'a> {
     pub(super) stream: &'a mut Stream,
@@ -61,12 +67,14 @@ struct Cached {
 pub(super) struct Streams {
     settings: SourceLabels,
     max_streams: usize,
+    /// For each field of the header, whether the labels depend on it.
     is_read: [bool; FIELD_COUNT],
     /// The fields of structured data that the labels depend on, or `None` for all of them.
     read_data: Option<Vec<String>>,
     /// The results by the hash of the fields that are read. `None` means that a rule drops the message.
     cache: HashMap<u128, Option<Cached>>,
     seed: u64,
+    /// A buffer for the input of the hash.
     key: Vec<u8>,
     /// The first stream is that of the fixed labels, which is never removed.
     streams: Vec<Stream>,
@@ -93,14 +101,7 @@ impl Streams {
             seed: fastrand::u64(..),
             key: Vec::new(),
             by_labels: HashMap::from([(labels.clone(), 0)]),
-            streams: vec![Stream {
-                labels,
-                timeline: Timeline::default(),
-                has_right_zone: false,
-                group: None,
-                host: 0,
-                used_at: 0,
-            }],
+            streams: vec![Stream::new(labels, 0, 0)],
             per_host: HashMap::new(),
             swept_at: 0,
             settings,
@@ -142,6 +143,7 @@ impl Streams {
         xxh3_128_with_seed(&self.key, self.seed)
     }
 
+    /// Applies the rules after a miss of the cache. Also returns the labels for [`Placed::demoted`].
     #[cold]
     fn compute(&mut self, key: u128, header: &Header<'_>, data: &Fields<'_>, now: u64) -> Option<(Cached, Pairs)> {
         if now.abs_diff(self.swept_at) >= SWEEP_NS {
@@ -150,6 +152,7 @@ impl Streams {
         if self.cache.len() >= (self.max_streams * CACHED_PER_STREAM).max(CACHED_MIN) {
             self.cache.clear();
         }
+
         let fields: Vec<(&str, &str)> = SyslogReceiver::FIELDS.into_iter().zip(*header).chain(data.iter()).collect();
         let Some(labels) = self.settings.of(&fields) else {
             self.cache.insert(key, None);
@@ -157,16 +160,18 @@ impl Streams {
         };
         let own: Pairs = labels.iter().filter(|label| !self.settings.fixed.contains(label)).cloned().collect();
         let is_label = std::array::from_fn(|at| {
-            self.is_read[at] && own.iter().any(|(_, value)| value == header[at])
-                || labels.iter().any(|(name, _)| name == SyslogReceiver::FIELDS[at])
+            let is_label_value = self.is_read[at] && own.iter().any(|(_, value)| value == header[at]);
+            is_label_value || labels.iter().any(|(name, _)| name == SyslogReceiver::FIELDS[at])
         });
+
         let is_small = own.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>() <= LABEL_BYTES_MAX;
-        // The result of a limit is not cached, because the limit may have room again for the next message.
-        let Some(stream) = is_small.then(|| self.find_or_add(labels, header[0], now)).flatten() else {
-            return Some((Cached { stream: 0, is_label }, own));
-        };
-        self.cache.insert(key, Some(Cached { stream, is_label }));
-        Some((Cached { stream, is_label }, Pairs::new()))
+        let [hostname, ..] = header;
+        if is_small && let Some(stream) = self.find_or_add(labels, hostname, now) {
+            self.cache.insert(key, Some(Cached { stream, is_label }));
+            return Some((Cached { stream, is_label }, Pairs::new()));
+        }
+        // Fall back to the stream of the fixed labels. This is not cached, because the next message may find room.
+        Some((Cached { stream: 0, is_label }, own))
     }
 
     /// Returns `None` if the stream is new and exceeds a limit.
@@ -183,14 +188,7 @@ impl Streams {
         let index = self.streams.len() as u32;
         *self.per_host.entry(host).or_default() += 1;
         self.by_labels.insert(labels.clone(), index);
-        self.streams.push(Stream {
-            labels,
-            timeline: Timeline::default(),
-            has_right_zone: false,
-            group: None,
-            host,
-            used_at: now,
-        });
+        self.streams.push(Stream::new(labels, host, now));
         Some(index)
     }
 

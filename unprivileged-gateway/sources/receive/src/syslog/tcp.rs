@@ -84,6 +84,7 @@ impl Service for SyslogService {
             permit: connection.shared.budget.permit(BudgetShare::Ingest),
             unfinished_since: Instant::now(),
         };
+        // The reason for closing decides how much room the last reads wait for, and how long they may take.
         let (needed, limit) = tokio::select! {
             () = reader.read_to_end(Room::Ample, None) => (Room::None, SILENCE),
             () = connection.stopped() => (Room::Reserve, REPLACED_DRAIN),
@@ -112,31 +113,43 @@ enum Read {
     Bytes(usize),
     NoRoom,
     Closed,
+    TimedOut,
 }
 
 impl<S: Stream> Reader<'_, S> {
     /// Reads until the connection is closed, fails, or has been silent for `silence`. This is cancel safe.
     async fn read_to_end(&mut self, needed: Room, silence: Option<Duration>) {
         loop {
-            // A message whose end never comes must neither be withheld nor keep its memory.
-            let wait = if self.framer.holds_whole_message() { FURTHER_LINE_WITHIN } else { BODY_IDLE };
-            let overdue_at = (self.framer.unfinished_bytes() > 0).then(|| self.unfinished_since + wait);
+            let deadline = self.deadline(silence);
             let reading = poll_fn(|context| self.poll_read(context, needed));
-            let read = match silence.map(|silence| Instant::now() + silence).or(overdue_at) {
-                Some(deadline) => timeout_at(deadline, reading).await.ok(),
-                None => Some(reading.await),
+            let read = match deadline {
+                Some(deadline) => timeout_at(deadline, reading).await.unwrap_or(Read::TimedOut),
+                None => reading.await,
             };
             match read {
-                Some(Read::Bytes(YIELD_BYTES..)) => tokio::task::yield_now().await,
-                Some(Read::Bytes(_)) => {}
-                Some(Read::NoRoom) => {
+                Read::Bytes(YIELD_BYTES..) => tokio::task::yield_now().await,
+                Read::Bytes(_) => {}
+                Read::NoRoom => {
                     self.service.collector.wait_for_room(needed).await;
                     self.unfinished_since = Instant::now();
                 }
-                None if silence.is_none() => self.flush(self.framer.holds_whole_message()),
-                Some(Read::Closed) | None => return,
+                Read::TimedOut if silence.is_none() => self.flush(self.framer.holds_whole_message()),
+                Read::Closed | Read::TimedOut => return,
             }
         }
+    }
+
+    /// Returns when the next read times out.
+    fn deadline(&self, silence: Option<Duration>) -> Option<Instant> {
+        if let Some(silence) = silence {
+            return Some(Instant::now() + silence);
+        }
+        if self.framer.unfinished_bytes() == 0 {
+            return None;
+        }
+        // A message whose end never comes must neither be withheld nor keep its memory.
+        let wait = if self.framer.holds_whole_message() { FURTHER_LINE_WITHIN } else { BODY_IDLE };
+        Some(self.unfinished_since + wait)
     }
 
     fn poll_read(&mut self, context: &mut Context<'_>, needed: Room) -> Poll<Read> {
@@ -171,12 +184,13 @@ impl<S: Stream> Reader<'_, S> {
             Some(more @ 1..) => permit.force_charge(more),
             _ => permit.shrink_to(unfinished as u64),
         }
-        if unfinished <= bytes.len() || framer.holds_whole_message() {
+        let began_in_this_read = unfinished <= bytes.len();
+        if began_in_this_read || framer.holds_whole_message() {
             self.unfinished_since = Instant::now();
         }
     }
 
-    /// With `only_whole`, the start of a later message is kept.
+    /// Passes on what the framer holds. With `only_whole`, the start of a later message is kept.
     fn flush(&mut self, only_whole: bool) {
         let Reader { service, sender, framer, permit, .. } = self;
         service.collector.add(|encoder| {

@@ -13,6 +13,8 @@ pub(super) fn replace_invalid(text: &[u8], max: usize) -> Option<Vec<u8>> {
             return None;
         }
     }
+
+    // A `\uXXXX` escape has six bytes. A high surrogate is valid only before a low one, and any other is replaced.
     let mut at = 0;
     while let Some(next) = out.get(at..).and_then(|rest| rest.iter().position(|byte| *byte == b'\\')) {
         at += next;
@@ -21,6 +23,7 @@ pub(super) fn replace_invalid(text: &[u8], max: usize) -> Option<Vec<u8>> {
             (Some(0xd800..0xe000), _) => out[at + 2..at + 6].copy_from_slice(b"fffd"),
             _ => {}
         }
+        // Skip the backslash and the escaped character, which may be a backslash too.
         at += 2;
     }
     Some(out)

@@ -27,6 +27,12 @@ const NESTING_MAX: u32 = 32;
 /// The maximum ratio of protobuf size to JSON size. The worst case is `0,` in an array of fixed 64-bit numbers.
 pub(super) const GROWTH_MAX: u64 = 4;
 
+// The wire types of protobuf.
+const WIRE_VARINT: u64 = 0;
+const WIRE_FIXED64: u64 = 1;
+const WIRE_LEN: u64 = 2;
+const WIRE_FIXED32: u64 = 5;
+
 /// The names of the arrays whose elements are records.
 const RECORDS: [&str; 3] = ["logRecords", "spans", "dataPoints"];
 
@@ -121,7 +127,7 @@ impl Out {
 }
 
 /// Returns true if `key` is the field's name in lowerCamelCase or snake_case. Protobuf's JSON mapping allows both.
-fn names(field: &Field, key: &str) -> bool {
+fn has_name(field: &Field, key: &str) -> bool {
     if field.name == key {
         return true;
     }
@@ -194,7 +200,7 @@ impl Visitor<'_> for FieldName {
         f.write_str("a field name")
     }
     fn visit_str<E: Error>(self, key: &str) -> Result<Self::Value, E> {
-        Ok(self.0.fields.iter().find(|field| names(field, key)))
+        Ok(self.0.fields.iter().find(|field| has_name(field, key)))
     }
 }
 
@@ -236,6 +242,7 @@ impl<'de> Visitor<'de> for ArrayVisitor<'_> {
     fn visit_seq<A: SeqAccess<'de>>(self, mut array: A) -> Result<(), A::Error> {
         let ArrayVisitor { field, out, depth } = self;
         if out.repair.is_some() && RECORDS.contains(&field.name) {
+            // Each record is parsed on its own, so that an invalid one can be skipped.
             while let Some(record) = array.next_element::<&RawValue>()? {
                 let start = out.bytes.len();
                 let read =
@@ -248,6 +255,7 @@ impl<'de> Visitor<'de> for ArrayVisitor<'_> {
             }
             return Ok(());
         }
+
         let packed = !matches!(field.kind, Type::Message(_) | Type::Text | Type::Base64 | Type::Id(_));
         let start = out.bytes.len();
         loop {
@@ -258,9 +266,10 @@ impl<'de> Visitor<'de> for ArrayVisitor<'_> {
             out.check_capacity()?;
         }
         if packed && out.bytes.len() > start {
+            // Insert the length, and then the tag, before the packed values.
             out.close(start);
             let end = out.bytes.len();
-            out.tag(field, 2);
+            out.tag(field, WIRE_LEN);
             let tag = out.bytes.len() - end;
             out.bytes[start..].rotate_right(tag);
         }
@@ -299,7 +308,7 @@ impl ValueVisitor<'_> {
     fn varint(self, value: u64) {
         if !self.skips(value == 0) {
             if !self.packed {
-                self.out.tag(self.field, 0);
+                self.out.tag(self.field, WIRE_VARINT);
             }
             self.out.varint(value);
         }
@@ -308,7 +317,7 @@ impl ValueVisitor<'_> {
     fn fixed<const N: usize>(self, bytes: [u8; N]) {
         if !self.skips(bytes == [0; N]) {
             if !self.packed {
-                self.out.tag(self.field, if N == 8 { 1 } else { 5 });
+                self.out.tag(self.field, if N == 8 { WIRE_FIXED64 } else { WIRE_FIXED32 });
             }
             self.out.bytes.extend_from_slice(&bytes);
         }
@@ -316,7 +325,7 @@ impl ValueVisitor<'_> {
 
     fn delimited(self, bytes: &[u8]) {
         if !self.skips(bytes.is_empty()) {
-            self.out.tag(self.field, 2);
+            self.out.tag(self.field, WIRE_LEN);
             self.out.varint(bytes.len() as u64);
             self.out.bytes.extend_from_slice(bytes);
         }
@@ -363,6 +372,7 @@ impl ValueVisitor<'_> {
                 if self.field.number == log_record::TIME_UNIX_NANO {
                     let start = self.out.bytes.len();
                     model::attributes::put(&mut self.out.bytes, model::otlp::ORIGINAL_TIME, &value.to_string());
+                    // Replace the key that `put` wrote with that of a log record's attributes.
                     self.out.bytes[start] = model::wire::len_key(log_record::ATTRIBUTES);
                 }
             }
@@ -451,7 +461,7 @@ impl<'de> Visitor<'de> for ValueVisitor<'_> {
 
     fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<(), A::Error> {
         let Type::Message(message) = self.field.kind else { return Err(self.wrong()) };
-        self.out.tag(self.field, 2);
+        self.out.tag(self.field, WIRE_LEN);
         let start = self.out.bytes.len();
         MessageSeed { message, out: &mut *self.out, depth: self.depth + 1 }.visit_map(map)?;
         self.out.close(start);
@@ -473,16 +483,23 @@ fn double(text: &str) -> Option<f64> {
 /// Parses an ID of `length` bytes into the end of a 16-byte array. It accepts hex, also with dashes or without leading
 /// zeros, and the base64 of protobuf's standard JSON mapping.
 fn id(text: &str, length: usize) -> Option<[u8; 16]> {
-    let mut digits = text.chars().filter(|c| *c != '-').map(|c| c.to_digit(16));
-    let hex = digits.try_fold((0_u128, 0), |(id, count), digit| Some((id << 4 | u128::from(digit?), count + 1)));
-    let id = match hex {
-        Some((id, count)) if (1..=2 * length).contains(&count) => id,
-        _ => base64::decode(text)
-            .filter(|bytes| bytes.len() == length)?
-            .iter()
-            .fold(0, |id, byte| id << 8 | u128::from(*byte)),
-    };
-    Some(id.to_be_bytes())
+    if let Some(id) = hex_id(text, length) {
+        return Some(id.to_be_bytes());
+    }
+    let bytes = base64::decode(text).filter(|bytes| bytes.len() == length)?;
+    let mut id = [0; 16];
+    id[16 - length..].copy_from_slice(&bytes);
+    Some(id)
+}
+
+fn hex_id(text: &str, length: usize) -> Option<u128> {
+    let mut id = 0;
+    let mut digits = 0;
+    for digit in text.chars().filter(|c| *c != '-') {
+        id = id << 4 | u128::from(digit.to_digit(16)?);
+        digits += 1;
+    }
+    if (1..=2 * length).contains(&digits) { Some(id) } else { None }
 }
 
 #[cfg(test)]

@@ -142,7 +142,7 @@ fn agrees(table: &Table, with: &descriptor::Type, enums: &BTreeMap<String, Vec<S
                     Type::Enum(names) => enums.get(last).is_some_and(|theirs| theirs == names),
                     _ => true,
                 };
-                names(ours, &field.name)
+                has_name(ours, &field.name)
                     && ours.number as i32 == field.number
                     && number_of(ours.kind) == field.kind
                     && ours.presence == presence
