@@ -15,7 +15,7 @@ pub(crate) use model::attributes::append;
 /// The maximum length of the text form of a list or map that is compared.
 const TEXT_BYTES_MAX: usize = 1 << 20;
 
-/// Returns the text form of an `AnyValue`.
+/// Returns the text form of an `AnyValue`. If a field occurs twice at any depth, it is first merged as protobuf does.
 pub(crate) fn text_of(any: &[u8]) -> Result<Cow<'_, [u8]>, EditError> {
     let parsed = match Any::parse(any) {
         Ok(Any::Text(text)) => return Ok(Cow::Borrowed(text)),
@@ -55,7 +55,10 @@ fn with_pair<T>(pair: &[u8], f: impl FnOnce(&[u8], &[u8]) -> Result<T, EditError
 
 /// Whether a message has an attribute that is read by name.
 pub(crate) fn has_any(message: &[u8], number: u32, reads: &Reads) -> Result<bool, EditError> {
-    for pair in all(message, number).take_while(|_| !reads.names.is_empty()) {
+    if reads.names.is_empty() {
+        return Ok(false);
+    }
+    for pair in all(message, number) {
         if with_pair(pair, |found, _| Ok(reads.has_key(found)))? {
             return Ok(true);
         }
@@ -70,6 +73,7 @@ pub(crate) fn get<'a>(message: &'a [u8], number: u32, name: &str) -> Result<Opti
             Ok((found, value)) if found == name.as_bytes() => return text_of(value).map(Some),
             Ok(_) => {}
             Err(_) => {
+                // `with_pair` merges duplicate fields into a temporary copy, so the value cannot be borrowed.
                 let found = |found: &[u8], value: &[u8]| {
                     let value = if found == name.as_bytes() { Some(text_of(value)?.into_owned()) } else { None };
                     Ok(value)

@@ -11,7 +11,7 @@ pub(crate) fn compile(stages: &[Stage], options: CompileOptions<'_>) -> (Vec<Rul
     let mut budget = Budget::default();
     let mut rules: Vec<Rule> = Vec::new();
     let mut parsers = Vec::new();
-    // A sum passes no stage, so its inputs have to pass all others first.
+    // The `sum` stages run last, because no stage is applied to the series that they produce.
     let (sums, others): (Vec<_>, Vec<_>) =
         stages.iter().enumerate().partition(|(_, stage)| matches!(stage.action, Action::Sum(_)));
     for (at, stage) in others.into_iter().chain(sums) {
@@ -23,7 +23,9 @@ pub(crate) fn compile(stages: &[Stage], options: CompileOptions<'_>) -> (Vec<Rul
             let name = if has_parts { format!("{}.{part}", stage.name) } else { stage.name.clone() };
             let writes_labels =
                 matches!(stage.action, Action::Set(_) | Action::Delete(_) | Action::Rename(_) | Action::Relabel(_));
-            parsers.extend(kind.parser().cloned());
+            if let Some(parser) = kind.parser() {
+                parsers.push(parser.clone());
+            }
             let index = rules.iter().filter(|rule| rule.signal == stage.signal).count();
             rules.push(Rule {
                 index,
@@ -43,6 +45,7 @@ pub(crate) fn compile(stages: &[Stage], options: CompileOptions<'_>) -> (Vec<Rul
         all_findings.extend(findings.into_iter().map(|finding| StageFinding { at, finding }));
     }
 
+    // These stages publish values of records, which must not reveal what a later stage redacts.
     for at in 0..rules.len() {
         if ["metric", "quota"].contains(&rules[at].action) {
             rules[at].later_redactions = redactions(&rules[at + 1..], rules[at].signal);
@@ -51,7 +54,7 @@ pub(crate) fn compile(stages: &[Stage], options: CompileOptions<'_>) -> (Vec<Rul
     (rules, all_findings)
 }
 
-/// Returns the `redact` stages among some rules, in the form in which they apply to a record before all of those.
+/// Returns the `redact` stages among `rules`, adapted to run on a record that has passed none of `rules` yet.
 fn redactions(rules: &[Rule], signal: StageSignal) -> Vec<Rule> {
     let mut redactions = Vec::new();
     let mut is_changed = false;

@@ -64,10 +64,20 @@ fn walk_children(
     })
 }
 
-fn metric(metric: &[u8], shared: GroupContext<'_>, visit: Visitor<'_>) -> Result<FieldEdit, EditError> {
-    // The last variant determines the metric's type. It is merged with occurrences of that variant directly before it.
+/// A data point that the visitor has moved to a metric with another name.
+struct MovedPoint {
+    /// The field number of the metric's type, such as that of a gauge.
+    number: u32,
+    name: String,
+    point: Vec<u8>,
+}
+
+/// Returns the field number of a metric's type, and the index of the first field whose points a receiver will see.
+///
+/// The type is a oneof, so the last variant counts. It is merged with occurrences of that variant directly before it.
+fn effective_variant(metric: &[u8]) -> (u32, usize) {
     let mut chosen = 0;
-    let mut run = 0;
+    let mut first_index = 0;
     let fields = Fields(metric).filter_map(|field| match field {
         Ok((number @ 1..16, Value::Bytes(data))) => Some((number, data)),
         _ => None,
@@ -78,15 +88,22 @@ fn metric(metric: &[u8], shared: GroupContext<'_>, visit: Visitor<'_>) -> Result
             && all(data, metric_data::DATA_POINTS).next().is_some()
         {
             chosen = number;
-            run = at;
+            first_index = at;
         }
     }
+    (chosen, first_index)
+}
+
+/// Calls the visitor for every data point of a metric.
+fn metric(metric: &[u8], shared: GroupContext<'_>, visit: Visitor<'_>) -> Result<FieldEdit, EditError> {
+    let (chosen, first_index) = effective_variant(metric);
     let mut at = 0;
     let mut kept = false;
     let mut dropped = false;
-    let mut moved: Vec<(u32, String, Vec<u8>)> = Vec::new();
+    let mut moved = Vec::new();
+
     let new = edit(metric, |number, data| {
-        let is_effective = number == chosen && at >= run;
+        let is_effective = number == chosen && at >= first_index;
         at += 1;
         if point_attributes(number).is_none() {
             return Ok(FieldEdit::Keep);
@@ -96,7 +113,7 @@ fn metric(metric: &[u8], shared: GroupContext<'_>, visit: Visitor<'_>) -> Result
             Ok(match visit(&item)? {
                 FieldEdit::Moved(name, point) => {
                     if is_effective {
-                        moved.push((number, name, point));
+                        moved.push(MovedPoint { number, name, point });
                     }
                     FieldEdit::Drop
                 }
@@ -110,30 +127,30 @@ fn metric(metric: &[u8], shared: GroupContext<'_>, visit: Visitor<'_>) -> Result
         })?;
         Ok(change(edited))
     })?;
+
     if !moved.is_empty() {
-        return renamed(metric, new.filter(|_| kept), moved);
+        let remainder = if kept { new } else { None };
+        return renamed(metric, remainder, moved);
     }
     Ok(if dropped && !kept { FieldEdit::Drop } else { new.into() })
 }
 
 /// Returns the remainder of a metric, and an additional metric for each new name of its points.
-fn renamed(
-    metric: &[u8],
-    remainder: Option<Vec<u8>>,
-    mut moved: Vec<(u32, String, Vec<u8>)>,
-) -> Result<FieldEdit, EditError> {
+fn renamed(metric: &[u8], remainder: Option<Vec<u8>>, mut moved: Vec<MovedPoint>) -> Result<FieldEdit, EditError> {
     let mut out = Vec::with_capacity(2 * metric.len());
     if let Some(remainder) = &remainder {
         put_bytes(&mut out, scope_metrics::METRICS, remainder);
     }
-    moved.sort_by(|a, b| (a.0, &a.1).cmp(&(b.0, &b.1)));
-    for same in moved.chunk_by(|a, b| (a.0, &a.1) == (b.0, &b.1)) {
-        let [(number, name, _), ..] = same else { continue };
+
+    moved.sort_by(|a, b| (a.number, &a.name).cmp(&(b.number, &b.name)));
+    for same in moved.chunk_by(|a, b| a.number == b.number && a.name == b.name) {
+        let [MovedPoint { number, name, .. }, ..] = same else { continue };
         let data = all(metric, *number).last().unwrap_or_default();
         let mut data = edit_each(data, metric_data::DATA_POINTS, |_| Ok(FieldEdit::Drop))?.unwrap_or_default();
-        for (.., point) in same {
+        for MovedPoint { point, .. } in same {
             put_bytes(&mut data, metric_data::DATA_POINTS, point);
         }
+
         let mut new_metric = Vec::with_capacity(metric.len());
         put_bytes(&mut new_metric, metric::NAME, name.as_bytes());
         let rest = edit(metric, |n, _| {

@@ -1,7 +1,8 @@
-//! Keeps a rule from deleting lines that only `multiline: auto` has tied to the text that the rule matches.
+//! Keeps a rule from dropping lines that `multiline: auto` may have joined to a record by mistake.
 //!
-//! When a rule would drop a joined record, it is asked again for each part of it that certainly belongs together. The
-//! first part is dropped if the rule matches the record's own text, and a later one if it matches each of its lines.
+//! When a rule would drop a joined record, the record is split into parts whose lines certainly belong together, such
+//! as a stack trace. The first part is dropped if the rule matches the record's message ([`own_text`]), and a later
+//! part if the rule matches each of its lines. The other parts are spared.
 
 use expression::{Arena, Fault, Field, Layer, Name, Record, Value};
 use logs::level::{self, NO_LEVEL, severity_number};
@@ -16,18 +17,26 @@ pub(crate) struct Spared {
 
 /// Returns `None` if the whole record is dropped. `drops` is the rule's condition.
 pub(crate) fn spared(record: &dyn Record, text: &[u8], drops: impl Fn(&dyn Record) -> bool) -> Option<Spared> {
-    memchr::memchr(b'\n', text)?;
-    // After a colon, free text is the rest of the message.
+    let has_several_lines = memchr::memchr(b'\n', text).is_some();
+    if !has_several_lines {
+        return None;
+    }
+
+    // After a colon, free text is the rest of the message, so a part without a level has that of the record.
     let is_announced = own_text(text).trim_ascii_end().ends_with(b":");
+    let default_level = if is_announced { None } else { Some(NO_LEVEL) };
+
     let mut spared: Option<Spared> = None;
     for range in certain_parts(text) {
         let is_first = range.start == 0;
         let part = &text[range];
-        let level = if is_first { None } else { level::detect(part).or((!is_announced).then_some(NO_LEVEL)) };
+        let level = if is_first { None } else { level::detect(part).or(default_level) };
         let drops = |line| drops(&Line { record, line, level });
         let is_dropped = if is_first { drops(own_text(part)) } else { part.split(|byte| *byte == b'\n').all(drops) };
+        if is_dropped {
+            continue;
+        }
         match &mut spared {
-            _ if is_dropped => {}
             Some(Spared { text, .. }) => text.extend([b"\n", part].concat()),
             None => spared = Some(Spared { text: part.to_vec(), level }),
         }

@@ -167,7 +167,11 @@ impl Stage {
             Action::Drop(_) | Action::Sample(_) | Action::Quota(_) | Action::Metric(_) | Action::Sum(_) => return None,
             Action::Relabel(rules) => {
                 let edits = rules.iter().filter(|rule| !matches!(rule.action, Keep | Drop | KeepEqual | DropEqual));
-                Action::Relabel(Some(edits.cloned().collect::<Vec<_>>()).filter(|edits| !edits.is_empty())?)
+                let edits: Vec<_> = edits.cloned().collect();
+                if edits.is_empty() {
+                    return None;
+                }
+                Action::Relabel(edits)
             }
             Action::Parse(_)
             | Action::Redact(..)

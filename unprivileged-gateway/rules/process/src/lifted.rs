@@ -2,6 +2,9 @@
 //!
 //! A stream's labels come from the resource, so an attribute that is to be a label moves there, and the resource is
 //! split by the values of those labels. The order of records is kept within each new resource.
+//!
+//! `parse` leaves two private fields in a record, which are removed here: `LABEL_NAME` names the attributes that are to
+//! be labels, and `MATCHED_FIELD` holds the values that only later stages read.
 
 use crate::label_values::LabelValues;
 use crate::{Pairs, Tally, attributes};
@@ -21,25 +24,21 @@ pub(crate) fn finish(
     promoted: &mut Vec<String>,
     space: &mut usize,
 ) -> Result<Option<Vec<Vec<u8>>>, EditError> {
-    let is_marked = |record: &[u8]| {
-        all(record, log_record::LABEL_NAME).chain(all(record, log_record::MATCHED_FIELD)).next().is_some()
-    };
-    if !all(content, resource_logs::SCOPE_LOGS).flat_map(|scope| all(scope, scope_logs::LOG_RECORDS)).any(is_marked) {
+    let mut records = all(content, resource_logs::SCOPE_LOGS).flat_map(|scope| all(scope, scope_logs::LOG_RECORDS));
+    if !records.any(has_private_field) {
         return Ok(None);
     }
-    let only_header = |message| {
-        edit_each(message, scope_logs::LOG_RECORDS, |_| Ok(FieldEdit::Drop))
-            .map(|new| new.unwrap_or_else(|| message.to_vec()))
-    };
+
     let max = *space;
     let mut copy = |bytes: &[u8]| {
         *space = space.checked_sub(bytes.len()).ok_or(EditError::TooLarge(max))?;
         Ok::<_, EditError>(bytes.to_vec())
     };
-    // This maps each set of labels to its `ScopeLogs` fields.
+
+    // Group the records. This maps each set of labels to its `ScopeLogs` fields.
     let mut resources: BTreeMap<Pairs, Vec<u8>> = BTreeMap::new();
     for scope in all(content, resource_logs::SCOPE_LOGS) {
-        let header = only_header(scope)?;
+        let header = without_records(scope)?;
         let mut scopes = BTreeMap::<Pairs, Vec<u8>>::new();
         for record in all(scope, scope_logs::LOG_RECORDS) {
             let (labels, record) = without_labels(record, values, tally)?;
@@ -53,6 +52,8 @@ pub(crate) fn finish(
             put_bytes(resources.entry(labels).or_default(), resource_logs::SCOPE_LOGS, &scope);
         }
     }
+
+    // Write one resource for each set of labels. `rest` has the fields besides the resource and its scopes.
     let rest = edit(content, |number, _| {
         Ok(if number <= resource_logs::SCOPE_LOGS { FieldEdit::Drop } else { FieldEdit::Keep })
     })?;
@@ -76,6 +77,15 @@ pub(crate) fn finish(
     Ok(Some(finished))
 }
 
+fn has_private_field(record: &[u8]) -> bool {
+    all(record, log_record::LABEL_NAME).chain(all(record, log_record::MATCHED_FIELD)).next().is_some()
+}
+
+fn without_records(scope: &[u8]) -> Result<Vec<u8>, EditError> {
+    let edited = edit_each(scope, scope_logs::LOG_RECORDS, |_| Ok(FieldEdit::Drop))?;
+    Ok(edited.unwrap_or_else(|| scope.to_vec()))
+}
+
 /// Returns the labels of a record, and the record without them and without its private fields.
 fn without_labels(record: &[u8], values: &LabelValues, tally: &mut Tally) -> Result<(Pairs, Vec<u8>), EditError> {
     let mut labels = Pairs::new();
@@ -90,6 +100,7 @@ fn without_labels(record: &[u8], values: &LabelValues, tally: &mut Tally) -> Res
     }
     labels.sort();
     labels.dedup();
+
     let is_label = |pair: &[u8]| labels.iter().any(|(name, _)| name.as_bytes() == last(pair, key_value::KEY));
     let finished = edit(record, |number, part| {
         let is_removed = number == log_record::LABEL_NAME

@@ -169,10 +169,17 @@ impl StagePipeline {
             let selects = |own| rule.selects(&LineRecord { frame: source.frame, labels: &current, own });
             let is_selected = selects(OwnPart::Unknown { has_fields }).ok();
             let parser = rule.kind.parser().filter(|parser| parser.multiline().is_some());
-            joining = joining.or(parser.filter(|_| selects(OwnPart::Absent) == Ok(true)));
-            has_fields |=
-                is_selected != Some(false) && rule.kind.makes_fields() || is_selected.is_none() && !rule.can_drop();
-            has_fields |= is_selected.is_none() && rule.writes_labels;
+            if parser.is_some() && selects(OwnPart::Absent) == Ok(true) {
+                joining = joining.or(parser);
+            }
+
+            // A stage that changes only some records may give them labels that their file does not have.
+            has_fields |= match is_selected {
+                Some(false) => false,
+                Some(true) => rule.kind.makes_fields(),
+                None => rule.kind.makes_fields() || !rule.can_drop() || rule.writes_labels,
+            };
+
             let changes =
                 if is_selected == Some(true) { rule.kind.labels(&current, source.frame) } else { Pairs::new() };
             let changes_file = !changes.is_empty();
@@ -190,6 +197,7 @@ impl StagePipeline {
                 }
             }
         }
+
         let joining = if source.is_annotated { source.parser } else { joining.or(source.parser) };
         let scope =
             ["namespace", "job"].into_iter().find_map(|name| source.known.iter().find(|(found, _)| found == name));
@@ -280,11 +288,16 @@ impl<'a> FileRules<'a> {
         let FileStage { rule, labels, is_selected, is_stream_kept, .. } = stage;
         let frame = FrameFields { received_at: draft.reference.received_at, ..self.source.frame };
         let mut tally = tally.of_rule(rule);
-        let known = is_selected.filter(|_| draft.record.labels.is_empty());
-        if !known.unwrap_or_else(|| tally.selects(&draft.as_record(frame, labels))) {
+        // The decision for the file holds unless the record has labels of its own.
+        let is_record_selected = match *is_selected {
+            Some(is_selected) if draft.record.labels.is_empty() => is_selected,
+            _ => tally.selects(&draft.as_record(frame, labels)),
+        };
+        if !is_record_selected {
             tally.count(Effect::Unmatched, 1);
             return Effect::Unmatched;
         }
+
         let is_file_selected = *is_selected == Some(true);
         let mut line = LineView {
             is_stream_kept: &is_stream_kept[stream_index(draft.record.stream)],
@@ -301,6 +314,8 @@ impl<'a> FileRules<'a> {
         if effect == Effect::Dropped && self.joins_by_guess() {
             effect = line.drop_matching_lines();
         }
+
+        // Write labels for this record if the result that was computed for its file does not cover it.
         let record = &line.draft.record;
         let concerns_own =
             || record.labels.iter().chain(record.metadata.iter()).any(|(name, _)| rule.kind.concerns(name));
@@ -364,10 +379,13 @@ fn write_labels(record: &mut Record<'_>, changes: Pairs, shared: &[(String, Stri
         let is_metadata = record.metadata.get(name).is_some() || renamed.iter().any(|old| old == value);
         record.labels.remove(name);
         record.metadata.remove(name);
-        match () {
-            () if is_shared => {}
-            () if is_metadata && !value.is_empty() => record.metadata.set(name, value),
-            () => record.labels.set(name, value),
+        if is_shared {
+            continue;
+        }
+        if is_metadata && !value.is_empty() {
+            record.metadata.set(name, value);
+        } else {
+            record.labels.set(name, value);
         }
     }
 }

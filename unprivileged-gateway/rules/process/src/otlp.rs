@@ -2,7 +2,7 @@
 //!
 //! Scopes and resources that become empty are removed. If a stage changes what records share, but selects only some of
 //! them, the resource is split first, and the order between the two halves is lost. The pod metadata in the
-//! [`ResourceAttributes`] follows its resource.
+//! [`ResourceAttributes`] follows its resource, and is called its enrichment.
 
 use crate::effect::Effect;
 use crate::forms::{FrameFields, GroupContext, RecordView};
@@ -60,6 +60,8 @@ impl StagePipeline {
         }
         let source = intake_meta.source_name(FrameKind::OtlpLogs);
         let frame = FrameFields::of(&source, intake_meta);
+
+        // `out` is created at the first resource that changes. It then has the request up to the offset `copied`.
         let mut fields = Fields(request);
         let mut copied = 0;
         let mut resource = 0;
@@ -87,11 +89,14 @@ impl StagePipeline {
                 return Err(EditError::TooLarge(max));
             }
         }
+
         if let Some(mut out) = out {
             out.extend_from_slice(request.get(copied..).unwrap_or_default());
             // A request without a resource is empty.
             result.body = Some(if sets.is_empty() { Vec::new() } else { out });
-            result.resources = (!enrichment.is_empty()).then(|| table(&sets));
+            if !enrichment.is_empty() {
+                result.resources = Some(table(&sets));
+            }
         }
         Ok(result)
     }
@@ -105,9 +110,11 @@ impl StagePipeline {
         ProcessedRequest { tally, promoted, .. }: &mut ProcessedRequest,
         max: usize,
     ) -> Result<Option<Vec<ResourceGroup<'a>>>, EditError> {
+        // `sum` identifies a point as it was received. If other stages run first, each point carries its identity.
         let sums_later = self.rules_of(signal).next().is_some_and(|first| first.action != "sum")
             && self.rules_of(signal).any(|rule| rule.action == "sum");
         let mut current = if sums_later { Some(vec![with_points(frame, group, identify_point)?]) } else { None };
+
         for rule in self.rules_of(signal) {
             let mut next = Vec::new();
             let mut changed = false;
@@ -126,16 +133,19 @@ impl StagePipeline {
                 break;
             }
         }
+
         if sums_later {
             let restored = current.iter().flatten().map(|one| with_points(frame, one, forget_identity));
             let restored = restored.collect::<Result<Vec<_>, _>>()?;
             let is_same =
                 matches!(&restored[..], [one] if one.content == group.content && one.enrichment == group.enrichment);
-            return Ok((!is_same).then_some(restored));
+            return Ok(if is_same { None } else { Some(restored) });
         }
         if !self.rules_of(signal).any(|rule| rule.kind.parser().is_some()) {
             return Ok(current);
         }
+
+        // Move the labels that `parse` has made to the resources.
         let Some(groups) = current else { return Ok(None) };
         let mut finished = Vec::new();
         let mut space = max;
@@ -310,18 +320,26 @@ impl<'p, 'a> GroupPass<'p, 'a> {
         let tally = &mut self.rule_tally();
         let mut written = 0;
         walk(shared, &mut |record| {
-            let change = if is_selected(record, tally) { Some(edit(record, tally)?) } else { None };
-            let is_joined = tally.rule.has_joined_bodies && matches!(change, Some(FieldEdit::Drop));
-            let change = if is_joined { Some(without_matching_lines(tally, record)) } else { change };
+            if !is_selected(record, tally) {
+                tally.count(Effect::Unmatched, record.is_effective.into());
+                return Ok(FieldEdit::Keep);
+            }
+
+            let change = match edit(record, tally)? {
+                FieldEdit::Drop if tally.rule.has_joined_bodies => without_matching_lines(tally, record),
+                change => change,
+            };
             let effect = match &change {
-                None => Effect::Unmatched,
-                Some(FieldEdit::Keep) => unchanged,
-                Some(FieldEdit::Drop) => Effect::Dropped,
-                Some(_) => Effect::Changed,
+                FieldEdit::Keep => unchanged,
+                FieldEdit::Drop => Effect::Dropped,
+                _ => Effect::Changed,
             };
             tally.count(effect, record.is_effective.into());
-            written += if let Some(FieldEdit::Put(record)) = &change { record.len() } else { 0 };
-            if written > max { Err(EditError::TooLarge(max)) } else { Ok(change.unwrap_or(FieldEdit::Keep)) }
+
+            if let FieldEdit::Put(record) = &change {
+                written += record.len();
+            }
+            if written > max { Err(EditError::TooLarge(max)) } else { Ok(change) }
         })
     }
 
@@ -334,6 +352,8 @@ impl<'p, 'a> GroupPass<'p, 'a> {
             selected.push(tally.selects(record));
             Ok(FieldEdit::Keep)
         })?;
+
+        // Try the shared levels first, because a change there counts as a change of each selected record.
         let rewritten =
             if selected.contains(&true) { self.rewrite_shared(rewrite, shared.resource_group)? } else { None };
         let unchanged = if rewritten.is_some() { Effect::Changed } else { self.rule.kind.effect_without_change() };
@@ -344,6 +364,8 @@ impl<'p, 'a> GroupPass<'p, 'a> {
         })?;
         let edited = if let EditResult::New(content) = edited { Some(content) } else { None };
         let Some(mut rewritten) = rewritten else { return Ok(self.finish(edited, None)) };
+
+        // The records that are not selected move to a resource of their own, which keeps the old shared levels.
         let mut content = edited;
         if selected.contains(&false) {
             let whole = GroupContext { resource_group: content.as_deref().unwrap_or(shared.resource_group), ..shared };
@@ -351,6 +373,8 @@ impl<'p, 'a> GroupPass<'p, 'a> {
             self.out.push(ResourceGroup { content: others.into(), enrichment: self.group.enrichment.clone() });
             content = Some(only(whole, selected.into_iter())?.into_owned());
         }
+
+        // `rewritten` still has the original records, so it is made again if those have changed.
         if let Some(content) = content {
             let unchanged =
                 || ResourceGroup { content: content.clone().into(), enrichment: self.group.enrichment.clone() };

@@ -16,6 +16,7 @@ pub(crate) fn with_parsed(record: &[u8], parsed: &Parsed) -> Result<Vec<u8>, Edi
             parsed.matched.get(name).is_some()
         })?;
     let own = without_matched.as_deref().or(without_attributes.as_deref()).unwrap_or(record);
+
     let mut out = Vec::with_capacity(record.len() + 128);
     if let Some(at) = parsed.at {
         out.push(fixed64_key(log_record::TIME_UNIX_NANO));
@@ -37,6 +38,7 @@ pub(crate) fn with_parsed(record: &[u8], parsed: &Parsed) -> Result<Vec<u8>, Edi
         log_record::SPAN_ID => parsed.span_id.is_none(),
         _ => true,
     });
+
     let metadata = parsed.metadata.iter().filter(|(name, _)| parsed.labels.get(name.as_bytes()).is_none());
     for (name, value) in parsed.labels.iter().chain(metadata) {
         attributes::append(&mut out, log_record::ATTRIBUTES, name, value);
@@ -47,6 +49,8 @@ pub(crate) fn with_parsed(record: &[u8], parsed: &Parsed) -> Result<Vec<u8>, Edi
     if let Some(id) = &parsed.span_id {
         put_bytes(&mut out, log_record::SPAN_ID, id);
     }
+
+    // These two fields are no part of OTLP. `lifted` removes them after the last stage.
     for (name, _) in parsed.labels.iter() {
         put_bytes(&mut out, log_record::LABEL_NAME, name.as_bytes());
     }

@@ -1,4 +1,5 @@
-//! Selects the log records and spans of a release, and identifies each of them (ADR 33).
+//! Selects the log records and spans of a release, and identifies each of them (ADR 33). A release sends stored
+//! records that a destination has held back, by appending copies of them to the WAL.
 //!
 //! Invariant: a record has the same [`Candidate::key`] in its original frame and in every copy. Records that are equal
 //! in every byte share a key, so the caller must count keys.
@@ -35,8 +36,31 @@ pub struct Selection {
 
 impl Default for Selection {
     fn default() -> Selection {
-        let [namespace, pod, service, search] = Default::default();
-        Selection { trace_id: None, namespace, pod, service, search, time: 0..=u64::MAX }
+        Selection {
+            trace_id: None,
+            namespace: String::new(),
+            pod: String::new(),
+            service: String::new(),
+            search: String::new(),
+            time: 0..=u64::MAX,
+        }
+    }
+}
+
+impl Selection {
+    fn condition(&self, signal: Signal) -> Condition {
+        // These names mean the same for logs and for spans.
+        let names = [
+            (Name::attribute("namespace", Signal::Logs), &self.namespace),
+            (Name::attribute("pod", Signal::Logs), &self.pod),
+            (Name::service(Signal::Logs), &self.service),
+        ];
+        let names = names.into_iter().filter(|(_, value)| !value.is_empty());
+        let mut conditions: Vec<_> = names.map(|(name, value)| Condition::is_one_of(name, [value.clone()])).collect();
+        if !self.search.is_empty() {
+            conditions.push(Query::new(&self.search, signal).into_condition());
+        }
+        Condition::all(conditions)
     }
 }
 
@@ -61,23 +85,11 @@ impl Matcher {
         let finder = |needle: &[u8]| Finder::new(needle).into_owned();
         // A line may have an ID of 64 bits without the zeros that pad it.
         let text = |id: u128| if id >> 64 == 0 { format!("{id:016x}") } else { format!("{id:032x}") };
-        // These names mean the same for logs and for spans.
-        let names = [
-            (Name::attribute("namespace", Signal::Logs), &selection.namespace),
-            (Name::attribute("pod", Signal::Logs), &selection.pod),
-            (Name::service(Signal::Logs), &selection.service),
-        ];
-        let names = names.into_iter().filter(|(_, value)| !value.is_empty());
-        let condition = |signal| {
-            let origin = names.clone().map(|(name, value)| Condition::is_one_of(name, [value.clone()]));
-            let search = (!selection.search.is_empty()).then(|| Query::new(&selection.search, signal).into_condition());
-            Condition::all(origin.chain(search).collect())
-        };
         Matcher {
             trace: selection.trace_id.map(|id| [finder(&id), finder(text(u128::from_be_bytes(id)).as_bytes())]),
             pod: finder(selection.pod.as_bytes()),
-            of_lines: condition(Signal::Logs),
-            of_spans: condition(Signal::Traces),
+            of_lines: selection.condition(Signal::Logs),
+            of_spans: selection.condition(Signal::Traces),
             selection: selection.clone(),
         }
     }
@@ -104,6 +116,7 @@ impl Matcher {
         if !is_of_trace || condition.holds(record) != Ok(true) {
             return false;
         }
+
         let time_in = |number| fixed64(record.content, number).filter(|at| *at != 0);
         let start = if is_span {
             time_in(span::START_TIME_UNIX_NANO)
@@ -111,7 +124,7 @@ impl Matcher {
             time_in(log_record::TIME_UNIX_NANO).or_else(|| time_in(log_record::OBSERVED_TIME_UNIX_NANO))
         }
         .unwrap_or(received_at);
-        let end = time_in(span::END_TIME_UNIX_NANO).filter(|_| is_span).unwrap_or(start).max(start);
+        let end = if is_span { time_in(span::END_TIME_UNIX_NANO).unwrap_or(start).max(start) } else { start };
         start <= *time.end() && end >= *time.start()
     }
 
@@ -142,8 +155,11 @@ impl Matcher {
             let edited = walk(GroupContext::of(signal, frame, content, enrichment), &mut |record| {
                 let is_kept = self.matches_record(record, received_at)
                     && keep(&Candidate { frame, received_at, form: Form::Otlp(record) });
-                part.items += u32::from(is_kept);
-                Ok(if is_kept { FieldEdit::Keep } else { FieldEdit::Drop })
+                if !is_kept {
+                    return Ok(FieldEdit::Drop);
+                }
+                part.items += 1;
+                Ok(FieldEdit::Keep)
             })?;
             if part.items > items_before {
                 put_bytes(

@@ -134,10 +134,12 @@ pub fn applies_to(signal: Signal, selector: &Selector) -> bool {
 
 impl HeldBack {
     fn compile(&self, compiler: &mut Compiler<'_>) -> Option<Condition> {
-        let selected = compiler.condition(&self.selector)?;
-        let percent = f64::from(self.sent_millionths) / 10_000.0;
-        let outside = (self.sent_millionths > 0).then(|| Condition::is_outside_sample(self.signal, percent));
-        Some(Condition::all([selected].into_iter().chain(outside).collect()))
+        let mut conditions = vec![compiler.condition(&self.selector)?];
+        if self.sent_millionths > 0 {
+            let percent = f64::from(self.sent_millionths) / 10_000.0;
+            conditions.push(Condition::is_outside_sample(self.signal, percent));
+        }
+        Some(Condition::all(conditions))
     }
 }
 
@@ -167,6 +169,7 @@ impl Route {
             findings: &mut findings,
         };
         let mut selector = compiler.condition(&settings.selector).unwrap_or_default();
+
         compiler.place = Place::Stage;
         compiler.in_doubt = InDoubt::Spares;
         let rules = settings.held_back.iter().filter(|rule| rule.signal == signal);
@@ -174,6 +177,7 @@ impl Route {
         if !held_back.is_empty() {
             selector = Condition::all(vec![selector, Condition::any(held_back).negated()]);
         }
+
         compiler.place = Place::TenantRule;
         compiler.in_doubt = InDoubt::AsWritten;
         let rules = settings.tenant_rules.iter();
@@ -181,6 +185,7 @@ impl Route {
             rules.filter_map(|(selector, name)| Some((compiler.condition(selector)?, name.clone()))).collect();
         let tenant_fields: Vec<Name> =
             settings.tenant_fields.iter().filter_map(|name| compiler.name("tenant.from", name)).collect();
+
         let mut reads = selector.reads();
         for (condition, _) in &tenant_rules {
             reads.add(condition.reads());
@@ -227,14 +232,15 @@ impl Route {
         self.reads.has_content() || self.reads.has_key(STREAM)
     }
 
-    /// A record of a request that was sent before keeps its tenant where the request does not show enough.
+    /// Returns the target of a record. One that is read back from a request to a backend (`frame.sent_as`) may have
+    /// lost the fields that choose its tenant, and then keeps the tenant of that request.
     pub(crate) fn target(&self, frame: FrameFields<'_>, record: &dyn Record) -> Target {
         if !self.wants(record) {
             return Target::Unwanted;
         }
         let earlier = frame.sent_as.filter(|name| !name.is_empty() && !self.default_tenant.is_empty());
         if frame.sent_as.is_some() && earlier.is_none() && !self.undecided_tenant.is_empty() {
-            // What a sent request does not show is not missing because of its pod.
+            // The undecided tenant is only for unknown pods, so a field that the request has lost gives the default.
             return self.tenant(record, true).unwrap_or_else(|| Target::Tenant(self.default_tenant.clone()));
         }
         let tenant = self.tenant(record, earlier.is_some());
@@ -276,7 +282,10 @@ impl Route {
 
     /// Returns the tenant of a record that the destination wants.
     pub fn wanted_by(&self, record: &dyn Record) -> Option<String> {
-        match self.wants(record).then(|| self.tenant(record, false))?? {
+        if !self.wants(record) {
+            return None;
+        }
+        match self.tenant(record, false)? {
             Target::Tenant(name) | Target::InvalidTenant(name) | Target::ExcessTenant(name) => Some(name),
             Target::Unwanted => None,
         }
@@ -342,6 +351,7 @@ impl Route {
         if targets.all(|target| *target == first) {
             return Ok(Routed::Whole(first));
         }
+
         // This holds the number of each target's records, and the groups that have them.
         let mut places: BTreeMap<&Target, (u32, BTreeSet<usize>)> = BTreeMap::new();
         for (at, group) in groups.iter().enumerate() {
@@ -351,14 +361,16 @@ impl Route {
                 own_groups.insert(at);
             }
         }
+
         let mut parts = BTreeMap::new();
         for (target, (items, own_groups)) in places {
             let mut part = Part { items, ..Part::default() };
             let mut sets = Vec::new();
-            let is_wanted = recipients.wants(target);
-            for group in own_groups.into_iter().filter(|_| is_wanted).map(|at| &groups[at]) {
-                put_bytes(&mut part.body, request::RESOURCE_GROUPS, &group.only(target)?);
-                sets.push(group.shared.enrichment.into());
+            if recipients.wants(target) {
+                for group in own_groups.into_iter().map(|at| &groups[at]) {
+                    put_bytes(&mut part.body, request::RESOURCE_GROUPS, &group.only(target)?);
+                    sets.push(group.shared.enrichment.into());
+                }
             }
             if !intake_meta.resources.is_empty() {
                 part.resources = otlp::table(&sets);
@@ -375,19 +387,22 @@ impl Route {
         // The scope whose attributes alone have decided about the previous record.
         let mut decided_by = None;
         walk(shared, &mut |record| {
-            let scope = Some(record.shared.scope_group.as_ptr_range()).filter(|_| !self.reads.has_content());
-            let scope =
-                if attributes::has_any(record.content, record.attributes(), &self.reads)? { None } else { scope };
-            let is_same = scope.is_some() && scope == decided_by;
-            let target = if is_same { None } else { Some(self.target(shared.frame, record)) };
-            let target = target.map(|target| recipients.redirect(target));
-            decided_by = scope;
-            if let Some(target) = target.filter(|target| runs.last().is_none_or(|run| run.target != *target)) {
-                runs.push(Run { target, len: 0, items: 0 });
+            let depends_on_record =
+                attributes::has_any(record.content, record.attributes(), &self.reads)? || self.reads.has_content();
+            let scope = Some(record.shared.scope_group.as_ptr_range());
+            if depends_on_record || scope != decided_by {
+                let target = recipients.redirect(self.target(shared.frame, record));
+                if runs.last().is_none_or(|run| run.target != target) {
+                    runs.push(Run { target, len: 0, items: 0 });
+                }
             }
+            decided_by = if depends_on_record { None } else { scope };
+
             if let Some(run) = runs.last_mut() {
                 run.len += 1;
-                run.items += u32::from(record.is_effective);
+                if record.is_effective {
+                    run.items += 1;
+                }
             }
             Ok(FieldEdit::Keep)
         })?;
@@ -404,6 +419,7 @@ impl Route {
         if targets.all(|target| target == first) {
             return Routed::Whole(recipients.redirect(first));
         }
+
         // Series share no labels, so their parts are no larger than the request.
         for series in all(request, write_request::TIMESERIES) {
             let target = recipients.redirect(target_of(series));
@@ -415,6 +431,7 @@ impl Route {
                 names.insert(record(series).label(NAME).unwrap_or_default());
             }
         }
+
         for family in all(request, write_request::METADATA) {
             // The series of a family have its name, or its name and a suffix.
             let name = last(family, metric_metadata::METRIC_FAMILY_NAME);

@@ -1,6 +1,9 @@
 //! Reads what tail sampling needs of the spans of a request, and copies those of the kept traces (ADR 41).
 //!
 //! A span without a valid trace ID has the ID 0.
+//!
+//! OpenTelemetry records sampling in the trace state, as in `ot=th:8;rv:9b8233f7e3a151`. A trace is kept if its
+//! randomness (`rv`, or else the last 56 bits of its ID) is at least the threshold (`th`).
 
 use crate::forms::{FrameFields, GroupContext, RecordView};
 use crate::items::{EditResult, walk};
@@ -142,11 +145,17 @@ impl Summariser {
         }
     }
 
-    /// Adds the bits of the further tests that hold to those that are `known`.
+    /// Returns a set with one bit for each test that holds. The tests in `known` are not evaluated again.
     #[inline]
     fn conditions(&self, known: u64, holds: impl Fn(&Compiled) -> bool) -> u64 {
-        let is_new = |(number, test): &(usize, &Compiled)| known >> number & 1 == 0 && holds(test);
-        self.tests.iter().enumerate().filter(is_new).fold(known, |bits, (number, _)| bits | 1 << number)
+        let mut bits = known;
+        for (number, test) in self.tests.iter().enumerate() {
+            let bit = 1 << number;
+            if known & bit == 0 && holds(test) {
+                bits |= bit;
+            }
+        }
+        bits
     }
 
     fn service_hash(&self, shared: GroupContext<'_>, arena: &Arena) -> u64 {
@@ -165,12 +174,16 @@ impl Summariser {
             summary.bytes = u32::try_from(view.content.len()).unwrap_or(u32::MAX);
         }
         if self.needs.route {
+            // One bit marks a root span, and the others are a hash of the service and the span's name.
             summary.route |= xxh3_64_with_seed(head.name, service) as u32 & !Summary::ROOT;
         }
         if self.needs.trace_state && !head.trace_state.is_empty() {
             let state = String::from_utf8_lossy(head.trace_state);
-            let randomness = otel_value(&state, "rv").map(|value| Summary::HAS_RANDOMNESS | value);
-            summary.sampling = randomness.or(otel_value(&state, "th").and(Some(Summary::HAS_THRESHOLD))).unwrap_or(0);
+            summary.sampling = match otel_value(&state, "rv") {
+                Some(randomness) => Summary::HAS_RANDOMNESS | randomness,
+                None if otel_value(&state, "th").is_some() => Summary::HAS_THRESHOLD,
+                None => 0,
+            };
         }
         summary
     }
@@ -292,6 +305,7 @@ fn with_threshold(span: &[u8], threshold: Threshold) -> Option<Vec<u8>> {
         new += &format!(";rv:{:014x}", lowest + xxhash_rust::xxh3::xxh3_64(&id.to_be_bytes()) % (values - lowest));
     }
 
+    // Keep the other values of `ot`, and the other members of the trace state.
     let is_replaced = |pair: &str| pair.starts_with("th:") || stated.is_none() && pair.starts_with("rv:");
     for pair in member(&state, OTEL_KEY).iter().flat_map(|pairs| pairs.split(';')).filter(|it| !is_replaced(it)) {
         new.extend([";", pair]);
@@ -322,7 +336,9 @@ pub fn select(
         let items_before = part.items;
         let edited = walk(GroupContext::of(StageSignal::Traces, frame, content, enrichment), &mut |record| {
             let chosen = choose(trace_id(record.content), &Candidate::otlp(record));
-            part.items += u32::from(chosen.is_some());
+            if chosen.is_some() {
+                part.items += 1;
+            }
             Ok(match chosen {
                 None => FieldEdit::Drop,
                 Some(0) => FieldEdit::Keep,

@@ -40,6 +40,7 @@ impl StagePipeline {
         for rule in self.rules_of(StageSignal::Metrics) {
             rule.kind.describe(frame.sender_tenant, request);
         }
+
         let starts = Starts::of(request);
         let mut kept = false;
         let mut written = 0;
@@ -78,6 +79,8 @@ impl StagePipeline {
             }
             labels.set(&String::from_utf8_lossy(name), &String::from_utf8_lossy(value));
         }
+
+        // The scraper's mark of a new series must be removed, even if no stage changes anything.
         let mut changed = is_new(series);
         let mut edited = None;
         let records = samples(series);
@@ -92,6 +95,7 @@ impl StagePipeline {
             }
             changed |= effect == Effect::Changed;
         }
+
         let series = edited.as_deref().unwrap_or(series);
         if !changed {
             return Ok(FieldEdit::Keep);

@@ -34,7 +34,9 @@ impl SourceLabels {
                 let name = name.replace(|c: char| !c.is_ascii_alphanumeric(), "_");
                 labels.set(&format!("{}{name}", self.prefix), value);
             }
-            self.rules.apply(&mut labels).then_some(())?;
+            if !self.rules.apply(&mut labels) {
+                return None;
+            }
         }
         let visible = labels.iter().filter(|(name, _)| !name.starts_with("__"));
         Some(visible.map(|(name, value)| (name.to_owned(), value.to_owned())).collect())

@@ -65,6 +65,7 @@ impl StoredFrame<'_> {
         self.walk(true, choose)
     }
 
+    /// Calls `choose` for each record. The chosen records are written to the result only if `copies` is set.
     fn walk<'c>(&self, copies: bool, choose: &mut dyn FnMut(&Stored<'_>) -> Choice<'c>) -> Result<Part, EditError> {
         let frame = FrameFields::of(self.source, self.intake_meta);
         let sender = chain(0, [frame.source.as_bytes(), frame.sender_tenant.as_bytes()]);
@@ -123,7 +124,10 @@ impl StoredFrame<'_> {
             let items_before = part.items;
             let edited = walk(shared, &mut |record| {
                 let stored = Stored { form: Form::Otlp(record), sender: chain(sender, [record.shared.scope]) };
-                let edit = match if record.is_effective { choose(&stored) } else { Choice::Keep } {
+                if !record.is_effective {
+                    return Ok(FieldEdit::Keep);
+                }
+                let edit = match choose(&stored) {
                     Choice::Drop => return Ok(FieldEdit::Drop),
                     Choice::Keep => FieldEdit::Keep,
                     Choice::Add(name, value) => {
@@ -132,7 +136,7 @@ impl StoredFrame<'_> {
                         FieldEdit::Put(content)
                     }
                 };
-                part.items += u32::from(record.is_effective);
+                part.items += 1;
                 Ok(edit)
             })?;
             if copies && part.items > items_before {
@@ -148,6 +152,7 @@ impl StoredFrame<'_> {
     }
 }
 
+/// Hashes the parts in order, each with the previous hash as its seed.
 fn chain<'a>(seed: u64, parts: impl IntoIterator<Item = &'a [u8]>) -> u64 {
     parts.into_iter().fold(seed, |hash, part| xxh3_64_with_seed(part, hash))
 }
@@ -238,11 +243,11 @@ impl Stored<'_> {
             Form::Line(_, line) => {
                 let stream = line.stream.map_or("", |stream| stream.name());
                 let own = [stream, line.parsed_level.unwrap_or_default()].map(str::as_bytes);
-                let seed = chain(self.sender, own.into_iter().chain([line.labels.as_bytes()]));
-                of_text(
-                    &line.text,
-                    line.metadata.pairs().fold(seed, |seed, (name, value)| of_text(value, chain(seed, [name]))),
-                )
+                let mut seed = chain(self.sender, own.into_iter().chain([line.labels.as_bytes()]));
+                for (name, value) in line.metadata.pairs() {
+                    seed = of_text(value, chain(seed, [name]));
+                }
+                of_text(&line.text, seed)
             }
             Form::Otlp(record) => {
                 let mut seed = self.sender;

@@ -31,8 +31,8 @@ pub struct RecordStream {
 struct Output {
     stored: Vec<u8>,
     records: u32,
-    /// The last boundary, with the length of `stored` and the number of records at that time.
-    ready: (u64, usize, u32),
+    /// The last boundary, up to which a batch can be taken.
+    ready: Boundary,
     /// The end of the last batch.
     taken: u64,
     /// Whether a parser was in use for any record in `stored`.
@@ -43,6 +43,14 @@ struct Output {
     continued: [Option<Box<(usize, Record<'static>)>>; 3],
     tally: Tally,
     trace: Option<Vec<Traced>>,
+}
+
+/// A position in the source before which all records are complete, with the output that precedes it.
+#[derive(Clone, Copy, Debug, Default)]
+struct Boundary {
+    position: u64,
+    stored_len: usize,
+    records: u32,
 }
 
 /// The result for one assembled record of a sample.
@@ -70,8 +78,12 @@ impl Batch {
     /// Returns the kind and the body of the frame. Records that no parser has seen are written as lines if they can be,
     /// so that older versions can read what a configuration of theirs produces.
     pub fn into_frame(self) -> (FrameKind, Vec<u8>) {
-        let lines = (!self.is_parsed || self.records == 0).then(|| stored::as_lines(&self.stored)).flatten();
-        lines.map_or((FrameKind::LogRecords, self.stored), |lines| (FrameKind::LogChunk, lines))
+        if (!self.is_parsed || self.records == 0)
+            && let Some(lines) = stored::as_lines(&self.stored)
+        {
+            return (FrameKind::LogChunk, lines);
+        }
+        (FrameKind::LogRecords, self.stored)
     }
 }
 
@@ -80,7 +92,8 @@ impl RecordStream {
     /// offset may have been stored.
     pub fn at(offset: u64, is_resumed: bool) -> RecordStream {
         let timeline = Timeline::resumed_at(if is_resumed { offset } else { 0 });
-        let output = Output { ready: (offset, 0, 0), taken: offset, timeline, ..Output::default() };
+        let ready = Boundary { position: offset, stored_len: 0, records: 0 };
+        let output = Output { ready, taken: offset, timeline, ..Output::default() };
         RecordStream { assembler: RecordAssembler::at(offset), output }
     }
 
@@ -95,7 +108,7 @@ impl RecordStream {
 
     /// Whether a batch should be taken before more is pushed.
     pub fn is_full(&self) -> bool {
-        self.output.ready.1 >= BATCH_BYTES
+        self.output.ready.stored_len >= BATCH_BYTES
     }
 
     /// Returns the position after the last source byte that was pushed.
@@ -139,15 +152,15 @@ impl RecordStream {
     /// Removes the records before the last boundary. Returns `None` if the boundary has not moved.
     pub fn take(&mut self) -> Option<Batch> {
         let output = &mut self.output;
-        let (end, len, records) = output.ready;
+        let Boundary { position: end, stored_len, records } = output.ready;
         if end == output.taken {
             output.stored.shrink_to_fit();
             return None;
         }
-        let later = output.stored.split_off(len);
+        let later = output.stored.split_off(stored_len);
         let stored = std::mem::replace(&mut output.stored, later);
         let is_parsed = output.is_parsed;
-        output.ready = (end, 0, 0);
+        output.ready = Boundary { position: end, stored_len: 0, records: 0 };
         output.taken = end;
         output.records -= records;
         output.is_parsed &= output.records > 0;
@@ -182,14 +195,18 @@ impl<'s, 'r> Sink<'s, 'r> {
         let mut rest = &record.text[..];
         let mut number = before;
         loop {
+            // A part ends after `max_lines`, or else with the last line that fits, or else within a line.
             let window = &rest[..rest.len().min(max_bytes + 1)];
-            let line_end = memchr::memchr_iter(b'\n', window).nth(max_lines - 1);
-            let line_end = line_end.or_else(|| memchr::memrchr(b'\n', window).filter(|_| rest.len() > max_bytes));
+            let mut line_end = memchr::memchr_iter(b'\n', window).nth(max_lines - 1);
+            if line_end.is_none() && rest.len() > max_bytes {
+                line_end = memchr::memrchr(b'\n', window);
+            }
             let end = line_end.unwrap_or_else(|| char_boundary(rest, max_bytes));
+
             number += 1;
             part.text = Cow::Borrowed(&rest[..end]);
             part.metadata.set(PART.as_bytes(), itoa::Buffer::new().format(number).as_bytes());
-            rest = &rest[end + usize::from(line_end.is_some())..];
+            rest = if line_end.is_some() { &rest[end + 1..] } else { &rest[end..] };
             part.cut = record.cut && rest.is_empty();
             self.write(&part);
             if rest.is_empty() {
@@ -201,22 +218,32 @@ impl<'s, 'r> Sink<'s, 'r> {
     }
 }
 
+#[inline]
+fn exceeds(text: &[u8], max_lines: usize, max_bytes: usize) -> bool {
+    text.len() > max_bytes || (text.len() >= max_lines && memchr::memchr_iter(b'\n', text).count() >= max_lines)
+}
+
 impl RecordSink for Sink<'_, '_> {
     #[inline]
     fn record(&mut self, Assembled { record, start, is_continued }: Assembled<'_>) {
         let output = &mut *self.output;
         let index = stream_index(record.stream);
         let mut draft = Draft::new(record, start, output.tally.now);
-        let before = output.continued[index].take().map(|earlier| {
+
+        // The rest of a long record has the level, the IDs and the labels of its earlier parts.
+        let mut earlier_parts = None;
+        if let Some(earlier) = output.continued[index].take() {
             let (parts, Record { parsed_level, trace_id, span_id, labels, .. }) = *earlier;
             draft.record = Record { parsed_level, trace_id, span_id, labels, ..std::mem::take(&mut draft.record) };
-            parts
-        });
-        let level = is_continued.then(|| draft.record.level()).flatten();
+            earlier_parts = Some(parts);
+        }
+        let level = if is_continued { draft.record.level() } else { None };
+
         draft.history = output.histories[index];
         let is_kept = self.rules.apply(&mut draft, &mut output.tally);
         output.histories[index] = draft.history;
-        let mut parts = before.unwrap_or(0);
+
+        let mut parts = earlier_parts.unwrap_or(0);
         let written = output.stored.len();
         if is_kept {
             output.is_parsed |= self.has_parser;
@@ -225,25 +252,24 @@ impl RecordSink for Sink<'_, '_> {
             }
             let limits = |multiline: &Multiline| (multiline.max_lines, multiline.max_bytes);
             let (max_lines, max_bytes) = self.rules.multiline().map_or((usize::MAX, MAX_BYTES as usize), limits);
-            let is_over = |text: &[u8]| {
-                text.len() > max_bytes
-                    || text.len() >= max_lines && memchr::memchr_iter(b'\n', text).count() >= max_lines
-            };
-            match self.rules.joining().filter(|_| before.is_some() || is_continued || is_over(&draft.record.text)) {
-                None => self.write(&draft.record),
-                Some(parser) => {
-                    if before.is_none() {
-                        output.tally.fail(parser.name(), Failure::Limit);
-                    }
-                    parts = self.write_parts(&draft.record, parts, max_lines, max_bytes);
+            if let Some(parser) = self.rules.joining()
+                && (earlier_parts.is_some() || is_continued || exceeds(&draft.record.text, max_lines, max_bytes))
+            {
+                if earlier_parts.is_none() {
+                    output.tally.fail(parser.name(), Failure::Limit);
                 }
+                parts = self.write_parts(&draft.record, parts, max_lines, max_bytes);
+            } else {
+                self.write(&draft.record);
             }
         }
+
         if let Output { trace: Some(trace), stored, tally, .. } = self.output {
-            let dropped =
-                (!is_kept).then(|| Record { at: draft.own_time.unwrap_or(draft.record.at), ..draft.record.clone() });
-            let records = stored::records(&stored[written..]).chain(dropped);
-            let records = records.map(Record::into_owned).collect();
+            let mut records: Vec<_> = stored::records(&stored[written..]).map(Record::into_owned).collect();
+            if !is_kept {
+                let at = draft.own_time.unwrap_or(draft.record.at);
+                records.push(Record { at, ..draft.record.clone() }.into_owned());
+            }
             trace.push(Traced { start, records, tally: tally.take(), explanation: draft.explanation });
         }
         if is_continued {
@@ -255,16 +281,16 @@ impl RecordSink for Sink<'_, '_> {
 
     #[inline]
     fn boundary(&mut self, position: u64) {
-        self.output.ready = (position, self.output.stored.len(), self.output.records);
+        self.output.ready = Boundary { position, stored_len: self.output.stored.len(), records: self.output.records };
     }
 
     #[inline]
     fn is_full(&self) -> bool {
-        self.output.ready.1 >= BATCH_BYTES
+        self.output.ready.stored_len >= BATCH_BYTES
     }
 
     #[inline]
     fn held_bytes(&self) -> usize {
-        self.output.stored.len() - self.output.ready.1
+        self.output.stored.len() - self.output.ready.stored_len
     }
 }

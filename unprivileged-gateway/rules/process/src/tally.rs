@@ -95,12 +95,13 @@ impl Tally {
     /// the quota, so that no other sender is affected.
     pub fn refusing(&self, records: u32) -> Option<&Exceeded> {
         let kept = records.saturating_sub(self.dropped_total());
-        self.exceeded.iter().filter(|one| one.retry_after.is_some() && !self.admitted.contains(&one.stage)).find(
-            |one| {
-                self.exceeded.iter().filter(|other| other.stage == one.stage).map(|other| other.records).sum::<u32>()
-                    >= kept
-            },
-        )
+        self.exceeded.iter().find(|one| {
+            one.retry_after.is_some() && !self.admitted.contains(&one.stage) && self.records_above(&one.stage) >= kept
+        })
+    }
+
+    fn records_above(&self, quota: &Arc<str>) -> u32 {
+        self.exceeded.iter().filter(|one| one.stage == *quota).map(|one| one.records).sum()
     }
 
     pub(crate) fn add_to_sums(&mut self, part: Part) {
@@ -146,11 +147,14 @@ impl Tally {
     pub(crate) fn of_rule<'t>(&'t mut self, rule: &'t Rule) -> RuleTally<'t> {
         let is_own = |counts: &RuleCounts| Arc::ptr_eq(&counts.rule, &rule.name);
         // The position differs from the rule's index only if the rules were reloaded meanwhile.
-        let known = self.rules.get(rule.index).is_some_and(is_own).then_some(rule.index);
-        let at = known.or_else(|| self.rules.iter().position(is_own)).unwrap_or_else(|| {
+        let at = if self.rules.get(rule.index).is_some_and(is_own) {
+            rule.index
+        } else if let Some(at) = self.rules.iter().position(is_own) {
+            at
+        } else {
             self.rules.push(RuleCounts { rule: rule.name.clone(), ..RuleCounts::default() });
             self.rules.len() - 1
-        });
+        };
         RuleTally { rule, all: self, at, has_failed: false }
     }
 
@@ -193,7 +197,7 @@ impl RuleTally<'_> {
         }
     }
 
-    /// Ends a record, which stands for this number of them.
+    /// Counts the effect on the current record, and ends it. For a series, `records` is the number of its samples.
     #[inline]
     pub(crate) fn count(&mut self, effect: Effect, records: u32) {
         let RuleCounts { seen, matched, changed, .. } = &mut self.all.rules[self.at];
@@ -210,7 +214,9 @@ impl RuleTally<'_> {
     #[cold]
     pub(crate) fn fail(&mut self, what: &str, why: &dyn Display) {
         let counts = &mut self.all.rules[self.at];
-        counts.failed = counts.failed.saturating_add(u32::from(!self.has_failed));
+        if !self.has_failed {
+            counts.failed = counts.failed.saturating_add(1);
+        }
         self.has_failed = true;
         if self.rule.error_mode != ErrorMode::Silent {
             let example = counts.example.get_or_insert_with(|| format!("{what:.300}: {why}"));

@@ -72,15 +72,19 @@ impl<'r> LineRecord<'r> {
         let is_stream = || keys.clone().any(|key| key == STREAM);
         match self.own {
             OwnPart::Line { record, .. } => {
-                let own = keys.clone().find_map(|key| record.labels.get(key.as_bytes()));
-                let stream = || Some(record.stream.filter(|_| is_stream())?.name().as_bytes());
-                if let Some(value) = own.or_else(stream) {
+                if let Some(value) = keys.clone().find_map(|key| record.labels.get(key.as_bytes())) {
                     return Ok(Some(value));
+                }
+                if let Some(stream) = record.stream
+                    && is_stream()
+                {
+                    return Ok(Some(stream.name().as_bytes()));
                 }
             }
             OwnPart::Unknown { .. } if is_stream() => return Err(Fault::Unknown),
             _ => {}
         }
+
         let of_file = |key| self.labels.iter().find(|(found, value)| found == key && !value.is_empty());
         match keys.clone().find_map(of_file) {
             None if matches!(self.own, OwnPart::Unknown { has_fields: true }) => Err(Fault::Unknown),
@@ -97,7 +101,7 @@ impl<'r> LineRecord<'r> {
         Ok(&[])
     }
 
-    /// Returns the value of a label that is spelt otherwise than a name.
+    /// Returns the value of a label that has another spelling of a name, such as `user.email` for `user_email`.
     fn label_spelt(&self, name: &Name) -> Option<&'r [u8]> {
         let own = if let OwnPart::Line { record, .. } = self.own { spelt(&record.labels, name) } else { None };
         let of_file = || self.labels.iter().find(|(key, value)| name.is_spelt(key.as_bytes()) && !value.is_empty());
@@ -108,7 +112,9 @@ impl<'r> LineRecord<'r> {
     fn hidden(&self, record: &'r record::Record<'r>, name: &Name) -> Option<&'r [u8]> {
         let key = name.hidden_metadata()?;
         let is_same = |other: &[u8]| is_other_spelling(key.as_bytes(), other);
-        self.all_labels().find(|(label, _)| is_same(label.as_bytes()))?;
+        if !self.all_labels().any(|(label, _)| is_same(label.as_bytes())) {
+            return None;
+        }
         record.metadata.pairs().find(|(other, _)| is_same(other)).map(|(_, value)| value)
     }
 
@@ -133,9 +139,11 @@ impl<'r> LineRecord<'r> {
         Ok(Value::Map(Map::Pairs(arena.collect(pairs.map(Ok))?)))
     }
 
-    /// Whether the Collector's receiver for this source has the labels as attributes of each record.
-    pub(super) fn has_labels_as_attributes(&self) -> bool {
-        self.frame.source == "loki" || self.frame.source.starts_with("syslog/")
+    /// Returns the labels if the Collector's receiver for this source has them as attributes of each record.
+    pub(super) fn labels_as_attributes(&self) -> impl Iterator<Item = (&'r str, &'r str)> + use<'r> {
+        let are_attributes = self.frame.source == "loki" || self.frame.source.starts_with("syslog/");
+        let labels = if are_attributes { Some(self.all_labels()) } else { None };
+        labels.into_iter().flatten()
     }
 
     /// Returns the attributes that say which file a line comes from. They cannot be changed.
@@ -150,7 +158,7 @@ impl<'r> LineRecord<'r> {
     }
 
     fn log_attributes<'a>(&'a self, record: &'a record::Record<'a>, arena: &'a Arena) -> Result<Value<'a>, Fault> {
-        let labels = self.has_labels_as_attributes().then(|| self.all_labels()).into_iter().flatten();
+        let labels = self.labels_as_attributes();
         let others = labels.map(|(name, value)| (name.as_bytes(), value.into())).chain(self.file_attributes(record));
         let others = others.filter(|(key, _)| record.metadata.get(key).is_none());
         let pairs = record.metadata.pairs().map(|(key, value)| (key, Value::Text(value))).chain(others);
@@ -207,7 +215,8 @@ impl Record for LineRecord<'_> {
     fn attribute<'a>(&'a self, name: &Name, layer: Layer, _: &'a Arena) -> Result<Option<Value<'a>>, Fault> {
         // A request to Loki has the names of attributes as labels.
         let is_sent = self.frame.sent_as.is_some();
-        let keys = name.keys().chain(is_sent.then(|| name.labels()).into_iter().flatten());
+        let label_names = if is_sent { Some(name.labels()) } else { None };
+        let keys = name.keys().chain(label_names.into_iter().flatten());
         let value = match (layer, self.own) {
             (Layer::Source, _) => self.label(keys)?.or_else(|| self.label_spelt(name)),
             (Layer::Parsed, _) if is_sent => return self.frame.absent(),

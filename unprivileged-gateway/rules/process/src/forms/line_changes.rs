@@ -16,6 +16,7 @@ pub(crate) struct LineChanges {
     pub(crate) labels: Pairs,
     pub(crate) at: Option<u64>,
     text: Option<Vec<u8>>,
+    /// Here and in the IDs, `None` keeps the value and `Some(None)` removes it.
     level: Option<Option<&'static str>>,
     trace_id: Option<Option<[u8; 16]>>,
     span_id: Option<Option<[u8; 8]>>,
@@ -36,6 +37,7 @@ impl LineChanges {
                 (Field::LogTime, Value::Int(at @ 1..)) => changes.at = Some(at as u64),
                 (Field::SeverityText, Value::Text(text)) => changes.level = Some(level::of_value(text)),
                 (Field::SeverityNumber, Value::Int(number @ 1..=24)) => {
+                    // OTLP has four severity numbers for each level.
                     by_number = Some(Some(LEVELS[(number as usize - 1) / 4]))
                 }
                 (Field::LogTraceId, Value::Id(bytes)) => changes.trace_id = Some(id(bytes)),
@@ -53,6 +55,7 @@ impl LineChanges {
         self.labels.push((name.to_owned(), String::from_utf8_lossy(value).into_owned()));
     }
 
+    /// Notes the labels that the new attributes of the resource remove, change or add.
     fn add_resource<'a>(&mut self, line: &LineRecord<'_>, map: Map<'a>, draft: &Draft<'a>) -> Result<(), Fault> {
         let pairs = map.pairs(draft.arena)?;
         let labels = || line.all_labels().filter(|(name, _)| *name != FILENAME);
@@ -60,6 +63,7 @@ impl LineChanges {
         for (name, _) in labels().filter(|(name, _)| !has(name)) {
             self.set_label(name, b"");
         }
+
         for (key, value) in pairs.iter().take(LABELS_MAX) {
             let key = &*String::from_utf8_lossy(key);
             let value = value.to_text(draft.arena)?;
@@ -73,13 +77,15 @@ impl LineChanges {
         if pairs.len() > LABELS_MAX { Err(Fault::TooLarge) } else { Ok(()) }
     }
 
+    /// Notes the new attributes of the record. Those that were labels stay labels, and the others become its metadata.
     fn add_attributes<'a>(&mut self, line: &LineRecord<'_>, map: Map<'a>, draft: &Draft<'a>) -> Result<(), Fault> {
         let OwnPart::Line { record, .. } = line.own else { return Ok(()) };
         let pairs = map.pairs(draft.arena)?;
         if pairs.len() > METADATA_MAX {
             return Err(Fault::TooLarge);
         }
-        let labels = line.has_labels_as_attributes().then(|| line.all_labels()).into_iter().flatten();
+
+        let labels = line.labels_as_attributes();
         let labels: Vec<_> = labels.filter(|(name, _)| record.metadata.get(name.as_bytes()).is_none()).collect();
         for (name, old) in &labels {
             let new = map.get(name.as_bytes(), draft.arena)?.unwrap_or_default().to_text(draft.arena)?;
@@ -87,6 +93,7 @@ impl LineChanges {
                 self.set_label(name, new);
             }
         }
+
         let mut metadata = Fields::default();
         for (key, value) in pairs {
             let text = value.to_text(draft.arena)?;

@@ -170,6 +170,7 @@ impl<'a> RecordView<'a> {
         let [resource, enrichment] = self.resource_maps();
         let maps = if name.prefers_source() { [resource, enrichment, scope] } else { [scope, resource, enrichment] };
 
+        // A name has at most two keys. An array sorts them without an allocation.
         let mut keys: [&str; 2] = [""; 2];
         for (place, key) in keys.iter_mut().zip(name.keys()) {
             *place = key;
@@ -260,9 +261,13 @@ impl Record for RecordView<'_> {
                 Value::Int(METRIC_TYPES.iter().position(|number| *number == self.data).unwrap_or(0) as i64)
             }
             _ => {
-                let whole = self.whole.filter(|_| field.kind() == Type::Messages && field.level() != Level::Point);
                 let Some(place) = place(field, self.data) else { return Ok(Value::Nil) };
-                place.read(field, whole.unwrap_or_else(|| self.message(field.level())), arena)?
+                let message = match self.whole {
+                    // Only the whole span or metric still has its list of events or points.
+                    Some(whole) if field.kind() == Type::Messages && field.level() != Level::Point => whole,
+                    _ => self.message(field.level()),
+                };
+                place.read(field, message, arena)?
             }
         })
     }

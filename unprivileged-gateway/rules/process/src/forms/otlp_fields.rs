@@ -35,7 +35,7 @@ enum Encoding {
 
 #[derive(Clone, Copy)]
 pub(super) struct Place {
-    /// The number of the message within that of the field's level which holds the field, or else 0.
+    /// The field number of the nested message that holds the field, such as a span's status. It is 0 if there is none.
     parent: u32,
     number: u32,
     encoding: Encoding,
@@ -240,20 +240,31 @@ pub(crate) fn rewritten<'a>(
     // A gauge becomes a sum and back, and the fields of a sum are written or removed.
     let place_of = |field| place(field, if new_type.is_some() { metric::SUM } else { data });
     let placed = changes.filter_map(|(field, value)| Some((field, place_of(field)?, value)));
-    let mut replaced = u64::from(new_type.is_some()) << data;
+
+    // These are bit sets of field numbers: the fields that are written anew, and the nested messages among them.
+    let mut replaced: u64 = if new_type.is_some() { 1 << data } else { 0 };
     let mut parents = 0_u64;
     for (field, place, _) in placed.clone() {
-        replaced |= 1 << if place.parent == 0 { place.number } else { place.parent };
-        parents |= u64::from(place.parent != 0) << place.parent;
+        if place.parent == 0 {
+            replaced |= 1 << place.number;
+        } else {
+            replaced |= 1 << place.parent;
+            parents |= 1 << place.parent;
+        }
+        // The two types of a value are a oneof, so each replaces the other.
         if matches!(field, Field::ValueDouble | Field::ValueInt) {
             replaced |= 1 << number_data_point::AS_DOUBLE | 1 << number_data_point::AS_INT;
         }
     }
+
+    // Copy the unchanged fields, and append the changed ones.
     let mut out = Vec::with_capacity(message.len() + 64);
     copy_fields(&mut out, message, |number| number >= u64::BITS || replaced >> number & 1 == 0);
     for (_, place, value) in placed.clone().filter(|(_, place, _)| place.parent == 0) {
         place.write(value, arena, &mut out)?;
     }
+
+    // Do the same within each nested message. Each round takes the lowest number out of the set.
     while parents != 0 {
         let parent = parents.trailing_zeros();
         parents &= parents - 1;

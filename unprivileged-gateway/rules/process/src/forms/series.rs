@@ -138,6 +138,7 @@ pub(crate) fn changed_labels(before: &LabelsBuilder, draft: &Draft<'_>) -> Resul
     for field in [Field::PointAttributes, Field::ResourceAttributes] {
         let Some(Value::Map(map)) = changed(field) else { continue };
         let is_point = field == Field::PointAttributes;
+        // The changed map replaces all labels of its level.
         labels.retain(|name| {
             if is_point { !is_of_point(name.as_bytes()) } else { RESOURCE.iter().all(|(own, _)| *own != name) }
         });

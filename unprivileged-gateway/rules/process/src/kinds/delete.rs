@@ -78,6 +78,7 @@ fn spared_keys(check: &StageValidator<'_>) -> Vec<String> {
             Action::Rename(pairs) => keys.extend(pairs.iter().map(|(_, name)| name.as_str())),
             Action::Transform(groups) => {
                 let statements = groups.iter().flat_map(|group| &group.statements);
+                // Any text between double quotes may be a key, as in `attributes["user"]`.
                 keys.extend(statements.flat_map(|(_, text)| text.split('"').skip(1).step_by(2)));
             }
             _ => {}
@@ -112,7 +113,9 @@ impl Removal<'_> {
             // A stored field with the name itself is removed like a label, since the file may have it too.
             let is_removed = if self.delete.has(name) { !is_stored } else { self.is_copy(name) };
             let new = if is_removed { Some(Vec::new()) } else { self.text(role, value) };
-            changed.extend(new.map(|new| (name.to_vec(), new)));
+            if let Some(new) = new {
+                changed.push((name.to_vec(), new));
+            }
         }
         for (name, value) in &changed {
             if value.is_empty() { fields.remove(name) } else { fields.set(name, value) }
@@ -123,18 +126,19 @@ impl Removal<'_> {
     /// Returns a text without the fields, if it has any.
     fn without_fields(&self, text: &[u8], is_json: bool, parsers: Parsers<'_>) -> Option<Vec<u8>> {
         let has_fields = is_json || !parsers.is_empty() || logs::parse::begins_as_logfmt(text);
+        if !has_fields {
+            return None;
+        }
+
         let mut places: Vec<Place> = Vec::new();
-        for (name, in_texts) in self.delete.names.iter().filter(|_| has_fields) {
-            let is_in_message = |place: &Place| match place.syntax {
-                Syntax::Pair { is_in_string } => is_in_string || is_json,
-                syntax => matches!(syntax, Syntax::Printed | Syntax::Longest { .. }),
-            };
-            let found = in_texts.places(text, parsers).into_iter().filter(|place| !is_in_message(place));
+        for (name, in_texts) in &self.delete.names {
+            let found = in_texts.places(text, parsers).into_iter().filter(|place| !is_in_message(place, is_json));
             let mut found = found.peekable();
             if found.peek().is_some() && !(self.is_label)(name) {
                 places.extend(found);
             }
         }
+
         places.compact_sort_by_key(|place| place.member.start);
         // Neighbours are removed together, so that only one of the separators around them is.
         places.dedup_by(|later, earlier| {
@@ -145,13 +149,24 @@ impl Removal<'_> {
             }
             is_adjacent
         });
+
         let mut edits = Edits::default();
         for place in &places {
             if edits.add(with_separator(text, place), Vec::new()).is_err() {
+                // There are too many fields to remove one by one, so the whole text goes.
                 return Some(Vec::new());
             }
         }
         edits.apply(text)
+    }
+}
+
+/// Whether a place is in the free text of a message, which `delete` leaves alone, rather than a field of the line.
+fn is_in_message(place: &Place, is_json: bool) -> bool {
+    match place.syntax {
+        Syntax::Pair { is_in_string } => is_in_string || is_json,
+        Syntax::Printed | Syntax::Longest { .. } => true,
+        Syntax::Json { .. } | Syntax::Bare => false,
     }
 }
 
@@ -172,7 +187,8 @@ fn with_separator(text: &[u8], place: &Place) -> Range<usize> {
     let after = if is_json { text[end..].trim_ascii_start() } else { &text[end..] };
     let before = if is_json { text[..start].trim_ascii_end() } else { &text[..start] };
     match (after.strip_prefix(separator), before.strip_suffix(separator)) {
-        (Some(rest), _) => start..text.len() - if is_json { rest.trim_ascii_start() } else { rest }.len(),
+        (Some(rest), _) if is_json => start..text.len() - rest.trim_ascii_start().len(),
+        (Some(rest), _) => start..text.len() - rest.len(),
         (None, Some(before)) => before.len()..end,
         (None, None) => start..end,
     }
@@ -227,6 +243,7 @@ impl StageKind for Delete {
             &|name: &WrittenName| (!is_pushed || names_origin(name)) && file_label(line.labels, &name.name).is_some();
         let mut removal =
             Removal { delete: self, parsers: Parsers { of_source: line.parser, of_stages: &self.parsers }, is_label };
+
         let draft = &mut *line.draft;
         let mut has_changed = false;
         if let Some(text) = removal.text(Role::Line, &draft.record.text) {

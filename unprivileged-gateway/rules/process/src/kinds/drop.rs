@@ -27,6 +27,7 @@ impl DropMatching {
             check.error("drop", "has no field, so it would drop every record", help);
         }
         check.compiler.check_contradictions(&[&check.stage().selector, selector]);
+
         let context = check.stage().context;
         let is_of_events =
             |condition: &Condition| context == Some(Level::Event) || condition.reads().level == Level::Event;
@@ -35,7 +36,8 @@ impl DropMatching {
         let records = Condition::any(records);
         let reads = records.reads();
         let is_shared = reads.names.is_empty() && reads.level <= Level::Metric;
-        DropMatching { records, is_shared, events: (!events.is_empty()).then(|| Condition::any(events)) }
+        let events = if events.is_empty() { None } else { Some(Condition::any(events)) };
+        DropMatching { records, is_shared, events }
     }
 
     fn effect(&self, record: &dyn Record, tally: &mut RuleTally<'_>) -> Effect {
@@ -69,9 +71,12 @@ impl StageKind for DropMatching {
     fn otlp(&self, pass: GroupPass<'_, '_>) -> Result<bool, EditError> {
         let mut last = None;
         pass.records(&mut |record, tally| {
+            // The addresses identify the scope and the metric, whose records may reuse the previous result.
             let shared = (record.shared.scope_group.as_ptr(), record.metric.as_ptr());
-            let known = last.filter(|(of, _)| self.is_shared && *of == shared).map(|(_, effect)| effect);
-            let effect = known.unwrap_or_else(|| self.effect(record, tally));
+            let effect = match last {
+                Some((previous, effect)) if self.is_shared && previous == shared => effect,
+                _ => self.effect(record, tally),
+            };
             last = Some((shared, effect));
             if effect == Effect::Dropped { Ok(FieldEdit::Drop) } else { self.without_events(record, tally) }
         })

@@ -129,7 +129,9 @@ impl StageKind for Metric {
             arena.reset();
             let draft = Draft::new(record as &dyn Record, &arena);
             // A redaction may have split the resource.
-            if resource.replace(record.shared.resource_group.as_ptr()) != Some(record.shared.resource_group.as_ptr()) {
+            let current = Some(record.shared.resource_group.as_ptr());
+            if resource != current {
+                resource = current;
                 key.clear();
                 push_values(&mut key, &self.shared, &draft);
             }

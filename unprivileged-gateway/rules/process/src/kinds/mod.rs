@@ -120,5 +120,6 @@ pub(crate) fn compile(action: &Action, options: CompileOptions<'_>, check: &mut 
         Action::Sum(settings) => Some(Arc::new(sum::Sum::new(settings, check))),
         Action::Transform(_) => None,
     };
-    kind.map(|kind| Compiled { selector, kind, error_mode: check.stage().error_mode }).into_iter().collect()
+    let Some(kind) = kind else { return Vec::new() };
+    vec![Compiled { selector, kind, error_mode: check.stage().error_mode }]
 }

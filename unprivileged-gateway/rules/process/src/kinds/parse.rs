@@ -22,7 +22,6 @@ use model::edit::{EditError, FieldEdit};
 use model::proto::otlp::log_record;
 use model::wire::{Fields, Value};
 
-/// A time that is written with whole seconds is less exact than the sender's time within that second.
 const SECOND_NS: u64 = 1_000_000_000;
 
 #[derive(Debug)]
@@ -70,29 +69,43 @@ impl Parse {
                 _ => {}
             }
         }
+
         let is_of_writing = sent_at > 0;
         let received_at = tally.all.now;
         let at = if is_of_writing { sent_at } else { received_at };
         let is_placeholder = tally.rule.has_placeholder_times;
         let reference = Reference { at, is_of_writing, is_placeholder, ..Reference::of_receipt(received_at) };
+
         // The journal gives every line of a service's output the priority `info`.
         let is_journal = view.is_from_journal() == Ok(true);
         let has_no_level =
             severity == 0 && severity_text.is_empty() || is_journal && severity == level::severity_number("info");
-        let sender_level = (!has_no_level).then(|| severity_level(severity as i32, severity_text));
+        let sender_level = if has_no_level { None } else { Some(severity_level(severity as i32, severity_text)) };
+
         let mut parsed = self.parser.parse(text, reference, sender_level, history);
         if let Some(failure) = parsed.failure {
             tally.fail_to_parse(failure);
         }
-        if has_no_level {
-            parsed.level = parsed.level.or_else(|| level::detect(text).filter(|_| self.parser.reads_fields()));
+
+        if has_no_level && parsed.level.is_none() && self.parser.reads_fields() {
+            parsed.level = level::detect(text);
         }
-        parsed.level.take_if(|level| *level == NO_LEVEL);
-        if let Some(level) = parsed.level.filter(|_| is_journal && parsed.labels.get(b"level").is_none()) {
+        if parsed.level == Some(NO_LEVEL) {
+            parsed.level = None;
+        }
+        if let Some(level) = parsed.level
+            && is_journal
+            && parsed.labels.get(b"level").is_none()
+        {
             parsed.labels.set(b"level", level.as_bytes());
         }
-        parsed.at.take_if(|at| at.is_multiple_of(SECOND_NS) && *at / SECOND_NS == sent_at / SECOND_NS);
-        parsed.at = parsed.at.map(|at| timeline.place(Some(at), reference));
+
+        if let Some(at) = parsed.at {
+            // A time that is written with whole seconds is less exact than the sender's time within that second.
+            let is_less_exact = at.is_multiple_of(SECOND_NS) && at / SECOND_NS == sent_at / SECOND_NS;
+            parsed.at = if is_less_exact { None } else { Some(timeline.place(Some(at), reference)) };
+        }
+
         if parsed.is_empty() {
             return Ok(FieldEdit::Keep);
         }

@@ -103,6 +103,7 @@ impl Quota {
         if value.is_empty() && !self.names.is_empty() {
             return true;
         }
+
         let name = &tally.rule.name;
         let wait = self.charge(xxh3_64(value), amount.bytes, hash, tally.all.now).err();
         match wait {
@@ -134,6 +135,7 @@ impl Quota {
         let burst = self.settings.burst_bytes as f64;
         let Values { by_hash, swept_at } = &mut *self.values.lock();
         if by_hash.len() >= VALUES_MAX && !by_hash.contains_key(&value) {
+            // The table is full, so this value has no quota. Make room for later ones, at most once per second.
             if now.abs_diff(*swept_at) < SECOND_NS {
                 return Ok(());
             }
@@ -141,17 +143,20 @@ impl Quota {
             by_hash.retain(|_, excess| excess.after(now, rate) > 0.0);
             return Ok(());
         }
+
         let excess = by_hash.entry(value).or_default();
         // Concurrent requests arrive slightly out of order. A larger step back means that the clock was set.
         let at = if now + SECOND_NS < excess.at { now } else { now.max(excess.at) };
         excess.bytes = excess.after(now, rate);
         excess.at = at;
+
         let is_admitted = if excess.bytes <= burst {
             true
         } else if self.settings.refuses {
             excess.admitted == now
         } else {
-            (hash() as f64 / u64::MAX as f64) < 2.0 - excess.bytes / burst
+            let kept_share = 2.0 - excess.bytes / burst;
+            (hash() as f64 / u64::MAX as f64) < kept_share
         };
         if !is_admitted {
             return Err(Duration::from_secs_f64((excess.bytes - burst) / rate));

@@ -87,6 +87,7 @@ impl StageKind for Relabel {
     fn line(&self, line: &mut LineView<'_, '_>) -> Effect {
         let record = &line.draft.record;
         let decide = || self.rules.apply(&mut labels_of(&line.all_labels(), record.stream).0.edit());
+        // Records without fields of their own have the same labels, so the decision is made once for their stream.
         let is_plain = record.labels.is_empty() && record.metadata.is_empty();
         let is_kept = if is_plain { *line.is_stream_kept.get_or_init(decide) } else { decide() };
 
@@ -135,10 +136,13 @@ fn relabel_record(rules: &Rules, item: &RecordView<'_>) -> Result<FieldEdit, Edi
     if item.shared.signal == StageSignal::Metrics {
         labels.set(NAME, &String::from_utf8_lossy(last(item.metric, metric::NAME)));
     }
+
     let before = labels.clone();
     if !rules.apply(&mut labels) {
         return Ok(FieldEdit::Drop);
     }
+
+    // Write the changed labels back as attributes. An empty value stands for a removed label.
     let removed = before.iter().filter(|(name, _)| labels.get(name).is_empty()).map(|(name, _)| (name, ""));
     let written = labels.iter().filter(|(name, value)| before.get(name) != *value);
     let mut edited: Option<Vec<u8>> = None;
@@ -161,6 +165,7 @@ fn relabel_record(rules: &Rules, item: &RecordView<'_>) -> Result<FieldEdit, Edi
                 })
             })?
         } else if !value.is_empty() || is_shared {
+            // The attribute is new, or overrides one of the resource or the scope.
             let mut content = content.to_vec();
             attributes::append(&mut content, item.attributes(), &String::from_utf8_lossy(attribute), value);
             Some(content)
@@ -168,6 +173,7 @@ fn relabel_record(rules: &Rules, item: &RecordView<'_>) -> Result<FieldEdit, Edi
             edited
         };
     }
+
     let metric_name = labels.get(NAME);
     if item.shared.signal == StageSignal::Metrics && metric_name != before.get(NAME) {
         return Ok(FieldEdit::Moved(metric_name.to_owned(), edited.unwrap_or_else(|| item.content.to_vec())));

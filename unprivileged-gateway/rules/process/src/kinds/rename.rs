@@ -91,6 +91,7 @@ impl AttributeRewrite for Rename {
     }
 }
 
+/// Returns the key of the attribute to rename: the exact name if it occurs, or else its first other spelling.
 fn key_in(message: &[u8], number: u32, name: &WrittenName) -> Result<Option<Vec<u8>>, EditError> {
     let mut found = None;
     attributes::change(message, number, &mut |key, _| {

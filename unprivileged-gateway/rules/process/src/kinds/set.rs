@@ -40,12 +40,12 @@ impl StageKind for Set {
         for new in &self.0 {
             let name = file_label(labels, &new.name).map_or(new.attribute.as_str(), |(name, _)| name);
             changes.push((name.to_owned(), new.value.clone()));
-            let others = labels.iter().filter(|(key, value)| key != name && new.is(key) && !value.is_empty());
-            changes.extend(
-                others
-                    .filter(|(key, _)| !self.names_exactly(key.as_bytes()))
-                    .map(|(key, _)| (key.clone(), new.value.clone())),
-            );
+            for (key, value) in labels {
+                let is_other_spelling = key != name && new.is(key);
+                if is_other_spelling && !value.is_empty() && !self.names_exactly(key.as_bytes()) {
+                    changes.push((key.clone(), new.value.clone()));
+                }
+            }
         }
         changes
     }
@@ -78,7 +78,9 @@ impl AttributeRewrite for Set {
         };
         attributes::change(message, list.number, &mut |name, value| {
             // A name has one value under all of its spellings.
-            if let Some(new) = self.0.iter().find(|new| new.is(name)).filter(|_| !self.names_exactly(name)) {
+            if let Some(new) = self.0.iter().find(|new| new.is(name))
+                && !self.names_exactly(name)
+            {
                 let has_value = *attributes::text_of(value)? == *new.value.as_bytes();
                 return Ok(if has_value {
                     AttributeEdit::Keep
@@ -86,6 +88,8 @@ impl AttributeRewrite for Set {
                     AttributeEdit::Value(new.value.clone().into())
                 });
             }
+
+            // The exact name stays only in the resource, and only with the new value. `resource` adds it if it is gone.
             let stays = !self.names_exactly(name) || list.is_resource && is_same(name, value)?;
             Ok(if stays { AttributeEdit::Keep } else { AttributeEdit::Drop })
         })

@@ -5,6 +5,9 @@
 //! limit stays as it is, and so does one that cannot be added up, such as a quantile.
 //!
 //! An input is identified as it was received, because earlier stages may make the labels of several inputs equal.
+//!
+//! A [`Part`] is what an input adds to a sum, and a [`Shape`] describes that sum. A group is the hash of a metric's
+//! name and one label set, which all series of a classic histogram share.
 
 use super::{Effect, StageKind};
 use crate::StageSignal;
@@ -106,9 +109,9 @@ struct Input<'a> {
     identity: u64,
     records: u32,
     loses_label: bool,
-    /// Returns its samples for the sum of its label set or for the overflow series, in a group.
+    /// `read(is_overflow, group)` returns its samples for the overflow series, or else for the sum of its label set.
     read: &'a dyn Fn(bool, u64) -> Option<Vec<Part>>,
-    /// Returns whether its target did not have it before, and the time at which it has begun.
+    /// Returns `(has_appeared, start_ms)`: whether it is new since the previous scrape, and its start time.
     start: &'a dyn Fn() -> (bool, u64),
 }
 
@@ -180,14 +183,21 @@ impl Sum {
             return false;
         }
 
-        let parts = self.admit(input, is_overflow, if is_overflow { group(true) } else { own }, tally);
-        let Ok(parts) = parts.inspect_err(|why| tally.fail("sum", why)) else { return false };
+        let target_group = if is_overflow { group(true) } else { own };
+        let parts = match self.admit(input, is_overflow, target_group, tally) {
+            Ok(parts) => parts,
+            Err(why) => {
+                tally.fail("sum", &why);
+                return false;
+            }
+        };
         for part in parts {
             tally.all.add_to_sums(part);
         }
         true
     }
 
+    /// Registers an input and returns its samples, or the reason why it cannot be added up.
     fn admit(
         &self,
         input: &Input<'_>,
@@ -199,8 +209,10 @@ impl Sum {
             return Err(Fault::TooLarge);
         }
         let mut parts = (input.read)(is_overflow, group).ok_or(Fault::Invalid(NOT_SUMMABLE))?;
-        if !parts.iter_mut().all(|part| part.receive_at(tally.all.now / 1_000_000)) {
-            return Err(Fault::Invalid(NOT_SUMMABLE));
+        for part in &mut parts {
+            if !part.receive_at(tally.all.now / 1_000_000) {
+                return Err(Fault::Invalid(NOT_SUMMABLE));
+            }
         }
 
         let admission = self.registry().admit_input(input.identity, parts.iter().any(Part::has_value));
@@ -255,15 +267,20 @@ impl Sum {
         let arena = Arena::default();
         let own = texts(point, Field::PointAttributes, &arena)?;
         let resource = texts(point, Field::ResourceAttributes, &arena)?;
+
+        // Choose the attributes that the resource of the sum keeps.
         let is_of_tenant = |name: &str| self.settings.tenant_attributes.iter().any(|it| as_attribute(it) == name);
         let is_identity = |name: &str| IDENTITY.iter().any(|(_, attribute)| *attribute == name);
         // Without its instance, the other attributes of a process would still keep the series apart.
         let joins_instances = self.removed.iter().any(|name| is_of_instance(name));
         let stays = |name: &str| is_identity(name) || is_of_tenant(name) || !(joins_instances && is_of_instance(name));
         let of_resource = resource.iter().copied().filter(|(name, _)| stays(name));
-        // Destinations select by these, and two resources could otherwise have the same series in Prometheus.
+
+        // The namespace and the tenant also become labels of the point. Destinations select by these, and two resources
+        // could otherwise have the same series in Prometheus.
         let is_lifted = |name: &str| (name == NAMESPACE || is_of_tenant(name)) && own.iter().all(|it| it.0 != name);
         let labels = own.iter().chain(resource.iter().filter(|(name, _)| is_lifted(name))).copied();
+
         let all = own.iter().chain(&resource).copied();
         let loses_label = all.clone().any(|(name, _)| self.is_removed(name));
         let identity = of_tenant(point_identity(point, || Some(hash_labels(all)))?, point.shared.frame);
@@ -315,13 +332,14 @@ impl StageKind for Sum {
     }
 
     fn otlp(&self, pass: GroupPass<'_, '_>) -> Result<bool, EditError> {
+        // The shape of the previous point's metric is reused, for as long as the address of the metric is the same.
         let mut last = None;
         pass.records(&mut |point, tally| {
             let place = (point.metric.as_ptr(), point.data);
             last.take_if(|(known, _)| *known != place);
             let (_, metric) = last.get_or_insert_with(|| (place, sum::shape_of_metric(point.metric, point.data)));
-            let metric = metric.as_ref().filter(|_| point.is_effective);
-            let is_taken = metric.and_then(|metric| self.point(point, metric, tally)) == Some(true);
+            let Some(metric) = metric else { return Ok(FieldEdit::Keep) };
+            let is_taken = point.is_effective && self.point(point, metric, tally) == Some(true);
             Ok(if is_taken { FieldEdit::Drop } else { FieldEdit::Keep })
         })
     }

@@ -17,24 +17,30 @@ const BEFORE_IDENTIFIERS: [&str; 5] = ["message-id", "msgid", "in-reply-to", "re
 /// Returns the address around the `@` at the start of a match.
 pub(super) fn email(text: &[u8], found: Range<usize>) -> Option<Range<usize>> {
     let sign = found.start;
+    // Only the valid UTF-8 that touches the sign can belong to the address.
     let before =
         text[sign.saturating_sub(PART_BYTES_MAX)..sign].utf8_chunks().last().filter(|it| it.invalid().is_empty())?;
     let after = text[sign + 1..text.len().min(sign + PART_BYTES_MAX)].utf8_chunks().next()?;
 
     let local = local_part(before.valid());
     let domain = domain(after.valid())?;
+
     let is_of_ssh = SSH_DOMAINS.contains(&domain) && (local.contains('-') || ["zlib", "keepalive"].contains(&local));
     let rest = &after.valid()[domain.len()..];
+    // These are remote paths, such as `git@github.com:org/repo` and `root@example.com:/tmp`.
     let is_login = local == "git" && rest.starts_with([':', '/']) || rest.starts_with(":/") || rest.starts_with(":~");
     // In a URL, an encoded `=` or `?` before the sign leaves nothing for a name.
     let has_name = !local.is_empty() && !["%3d", "%3f"].iter().any(|end| ends_with(local, end));
     let lead = before.valid()[..before.valid().len() - local.len()].trim_end_matches(['<', '=', ':', ' ', '"']);
     let is_identifier = BEFORE_IDENTIFIERS.iter().any(|end| ends_with(lead, end));
 
-    (has_name && !is_of_ssh && !is_login && !is_identifier).then(|| sign - local.len()..sign + 1 + domain.len())
+    if !has_name || is_of_ssh || is_login || is_identifier {
+        return None;
+    }
+    Some(sign - local.len()..sign + 1 + domain.len())
 }
 
-/// It ignores case.
+/// Whether a text ends with `end`, ignoring case.
 fn ends_with(text: &str, end: &str) -> bool {
     text.as_bytes()[text.len().saturating_sub(end.len())..].eq_ignore_ascii_case(end.as_bytes())
 }
@@ -64,6 +70,7 @@ fn domain(after: &str) -> Option<&str> {
         return None;
     }
 
+    // Search from the right for the top-level domain, skipping suffixes as in `example.com.json`.
     let mut has_suffix = false;
     for (dot, _) in name.rmatch_indices('.') {
         let letters = name[dot + 1..].bytes().take_while(u8::is_ascii_alphabetic).count();

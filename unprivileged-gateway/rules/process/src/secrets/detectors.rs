@@ -105,6 +105,7 @@ impl CompiledDetector {
         std::iter::from_fn(move || {
             loop {
                 let found = match self.search.group_count() {
+                    // Group 0, the whole match, is the only one. Otherwise the first group that has matched counts.
                     1 => self.search.matches(&text[at..]).next()?,
                     _ => self.search.all_groups(&text[at..]).next()?.iter().skip(1).flatten().next()?.range(),
                 };

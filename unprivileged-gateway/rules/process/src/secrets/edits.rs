@@ -1,4 +1,7 @@
-//! Replaces parts of a text. Invariant: a text that is valid JSON stays so, unless it is replaced as a whole.
+//! Collects edits of a text, each a range of bytes with its replacement, and applies them together.
+//!
+//! Invariant: a text that is valid JSON stays so, unless it is replaced as a whole. Replacing `1234` in `{"pin":1234}`
+//! would give `{"pin":***}`. In such a case the edits are applied to each JSON token instead: `{"pin":"***"}`.
 
 use expression::VALUE_BYTES_MAX;
 use expression::functions::is_json;
@@ -10,6 +13,7 @@ use std::ops::Range;
 /// What stands for a secret where the configured replacement cannot.
 pub(crate) const MASK: &[u8] = b"***";
 
+/// A text has too many edits, or their replacements are too long.
 #[derive(Debug)]
 pub(crate) struct TooLarge;
 
@@ -17,6 +21,7 @@ pub(crate) struct TooLarge;
 #[derive(Default)]
 pub(crate) struct Edits {
     edits: Vec<Edit>,
+    /// The memory that the edits take, which is limited to [`VALUE_BYTES_MAX`].
     bytes: usize,
 }
 
@@ -26,10 +31,26 @@ struct Edit {
 }
 
 impl Edit {
-    /// A rule may keep a part of its value, in which another rule has found a secret.
-    fn may_keep(&self, secret: &[u8]) -> bool {
+    fn is_within(&self, range: &Range<usize>) -> bool {
+        range.start <= self.range.start && self.range.end <= range.end
+    }
+
+    /// Whether the replacement contains the secret, or is too long to be searched for it.
+    fn may_reveal(&self, secret: &[u8]) -> bool {
         const SEARCHED_BYTES_MAX: usize = 4 << 10;
-        self.with.len() > SEARCHED_BYTES_MAX || !secret.is_empty() && memchr::memmem::find(&self.with, secret).is_some()
+        if self.with.len() > SEARCHED_BYTES_MAX {
+            return true;
+        }
+        !secret.is_empty() && memchr::memmem::find(&self.with, secret).is_some()
+    }
+
+    /// Extends this edit over a later one that overlaps it.
+    fn absorb(&mut self, later: &Edit, text: &[u8]) {
+        // A replacement such as `$1***` keeps a part of the text, in which another rule may have found a secret.
+        if later.range.start > self.range.start && self.may_reveal(&text[later.range.clone()]) {
+            self.with = MASK.to_vec();
+        }
+        self.range.end = self.range.end.max(later.range.end);
     }
 }
 
@@ -63,73 +84,105 @@ impl Edits {
         self.add_all(others, 0)
     }
 
-    /// Returns `None` if nothing changes. Of overlapping replacements, the first covers them all.
+    /// Returns the edited text, or `None` if nothing changes.
     pub(crate) fn apply(mut self, text: &[u8]) -> Option<Vec<u8>> {
-        self.edits.first()?;
+        if self.edits.is_empty() {
+            return None;
+        }
+        self.merge_overlaps(text);
+
+        let edited = splice(text, &self.edits);
+        let replaces_whole_text = self.edits[0].range.len() >= text.trim_ascii().len();
+        let breaks_json = !replaces_whole_text && !is_json(&edited) && is_json(text);
+        let result = if breaks_json { apply_to_json_tokens(text, &self.edits) } else { edited };
+        if result == text { None } else { Some(result) }
+    }
+
+    /// Sorts the edits by their start, the longest first, and merges overlapping ones into the first of them.
+    fn merge_overlaps(&mut self, text: &[u8]) {
         self.edits.compact_sort_by_key(|edit| (edit.range.start, usize::MAX - edit.range.end));
         self.edits.dedup_by(|later, earlier| {
             let overlaps = later.range.start < earlier.range.end;
             if overlaps {
-                if later.range.start > earlier.range.start && earlier.may_keep(&text[later.range.clone()]) {
-                    earlier.with = MASK.to_vec();
-                }
-                earlier.range.end = earlier.range.end.max(later.range.end);
+                earlier.absorb(later, text);
             }
             overlaps
         });
-        let edited = spliced(text, 0..text.len(), self.edits.iter().map(|edit| (edit.range.clone(), &edit.with[..])));
-        let is_whole = self.edits[0].range.len() >= text.trim_ascii().len();
-        let breaks_json = !is_whole && !is_json(&edited) && is_json(text);
-        Some(if breaks_json { within_values(text, &self.edits) } else { edited }).filter(|edited| edited != text)
     }
 }
 
-/// Returns a part of a text with replacements, which must be in order and within it.
-fn spliced<'w>(text: &[u8], part: Range<usize>, edits: impl Iterator<Item = (Range<usize>, &'w [u8])>) -> Vec<u8> {
-    let mut out = Vec::with_capacity(part.len());
-    let mut copied = part.start;
-    for (range, with) in edits {
+/// Applies sorted edits to a text, without regard to its syntax.
+fn splice(text: &[u8], edits: &[Edit]) -> Vec<u8> {
+    let mut out = Vec::with_capacity(text.len());
+    let mut copied = 0;
+    for Edit { range, with } in edits {
         out.extend_from_slice(&text[copied..range.start.max(copied)]);
         out.extend_from_slice(with);
         copied = range.end.max(copied);
     }
-    out.extend_from_slice(&text[copied..part.end]);
+    out.extend_from_slice(&text[copied..]);
     out
 }
 
-/// Applies each replacement to the strings, numbers and literals of valid JSON that it overlaps. What has changed is
-/// written as a string. A key changes only if a replacement lies within it.
-fn within_values(json: &[u8], mut edits: &[Edit]) -> Vec<u8> {
-    let mut changed = Vec::new();
-    for Token { content, is_string, is_key } in tokens(json) {
-        edits = &edits[edits.partition_point(|edit| edit.range.end <= content.start)..];
-        let is_within = |edit: &Edit| content.start <= edit.range.start && edit.range.end <= content.end;
-        let own =
-            edits.iter().take_while(|edit| edit.range.start < content.end).filter(|edit| !is_key || is_within(edit));
-        let mut own = own.peekable();
-        if own.peek().is_none() {
+/// Applies sorted edits to each token of valid JSON that they overlap, and keeps the punctuation between the tokens.
+fn apply_to_json_tokens(json: &[u8], mut edits: &[Edit]) -> Vec<u8> {
+    let mut token_edits = Vec::new();
+    for token in tokens(json) {
+        let ended_before_token = edits.partition_point(|edit| edit.range.end <= token.content.start);
+        edits = &edits[ended_before_token..];
+
+        if let Some(content) = edited_content(json, &token, edits) {
+            // An edited number or literal becomes a string.
+            let with = if token.is_string { content } else { [b"\"", &content[..], b"\""].concat() };
+            token_edits.push(Edit { range: token.content, with });
+        }
+    }
+    splice(json, &token_edits)
+}
+
+/// Returns the new content of a token, or `None` if no edit applies to it. None of `edits` may end before the token.
+fn edited_content(json: &[u8], token: &Token, edits: &[Edit]) -> Option<Vec<u8>> {
+    let Range { start, end } = token.content;
+    let mut out = Vec::new();
+    let mut is_edited = false;
+    let mut at = start;
+
+    for edit in edits.iter().take_while(|edit| edit.range.start < end) {
+        let exceeds_token = !edit.is_within(&token.content);
+        // An edit that spans several members hides their values, and leaves their keys.
+        if exceeds_token && token.is_key {
             continue;
         }
-        let mut written = Vec::new();
-        let mut at = content.start;
-        for edit in own {
-            let with = if is_within(edit) || !edit.with.contains(&b'"') { &edit.with } else { MASK };
-            while at < content.end && at + escape_len(&json[at..]) <= edit.range.start {
-                let len = escape_len(&json[at..]);
-                written.extend_from_slice(&json[at..at + len]);
-                at += len;
-            }
-            let mut quoted = Vec::new();
-            json_string(&mut quoted, with, false);
-            written.extend_from_slice(&quoted[1..quoted.len() - 1]);
-            while at < content.end.min(edit.range.end) {
-                at += escape_len(&json[at..]);
-            }
+        is_edited = true;
+
+        // Copy the text before the edit. Both loops step over whole escapes such as `\n`, so none is cut in two.
+        while at < end && at + escape_len(&json[at..]) <= edit.range.start {
+            let len = escape_len(&json[at..]);
+            out.extend_from_slice(&json[at..at + len]);
+            at += len;
         }
-        written.extend_from_slice(&json[at.min(content.end)..content.end]);
-        changed.push((content, if is_string { written } else { [b"\"", &written[..], b"\""].concat() }));
+
+        let repeats_json_syntax = exceeds_token && edit.with.contains(&b'"');
+        push_json_escaped(&mut out, if repeats_json_syntax { MASK } else { &edit.with });
+
+        // Skip the replaced text.
+        while at < end.min(edit.range.end) {
+            at += escape_len(&json[at..]);
+        }
     }
-    spliced(json, 0..json.len(), changed.iter().map(|(range, with)| (range.clone(), &with[..])))
+
+    if !is_edited {
+        return None;
+    }
+    out.extend_from_slice(&json[at.min(end)..end]);
+    Some(out)
+}
+
+/// Appends a text as the content of a JSON string, without the quotes around it.
+fn push_json_escaped(out: &mut Vec<u8>, text: &[u8]) {
+    let mut quoted = Vec::new();
+    json_string(&mut quoted, text, false);
+    out.extend_from_slice(&quoted[1..quoted.len() - 1]);
 }
 
 /// Returns the length of the escape or the single byte at the start of a string's content.
@@ -148,6 +201,8 @@ pub(crate) fn after_escape(text: &[u8], at: usize) -> usize {
     let Some(start) = (at.saturating_sub(ESCAPE_BYTES_MAX - 1)..at).rfind(|start| text[*start] == b'\\') else {
         return at;
     };
+
+    // The second backslash of `\\` begins no escape.
     let is_escaped = text[..start].iter().rev().take_while(|byte| **byte == b'\\').count() % 2 == 1;
     if is_escaped { at } else { at.max(start + escape_len(&text[start..])) }
 }
@@ -165,16 +220,27 @@ struct Token {
 }
 
 fn tokens(json: &[u8]) -> impl Iterator<Item = Token> {
-    let is_between = |byte: &u8| b"{}[],:".contains(byte) || byte.is_ascii_whitespace();
     let mut at = 0;
-    std::iter::from_fn(move || {
-        at += json[at..].iter().position(|byte| !is_between(byte))?;
-        let is_string = json[at] == b'"';
-        let start = at + usize::from(is_string);
-        let mut rest = &json[start..];
-        let len =
-            if is_string { logs::json::string(&mut rest)?.raw().len() } else { rest.iter().position(is_between)? };
-        at = start + len + usize::from(is_string);
-        Some(Token { content: start..start + len, is_string, is_key: json[at..].trim_ascii_start().starts_with(b":") })
-    })
+    std::iter::from_fn(move || next_token(json, &mut at))
+}
+
+/// Reads the first token at or after `at`, and moves `at` past it.
+fn next_token(json: &[u8], at: &mut usize) -> Option<Token> {
+    let start = *at + json[*at..].iter().position(|byte| !is_between_tokens(byte))?;
+    let is_string = json[start] == b'"';
+    let content = if is_string {
+        let after_quote = start + 1;
+        let len = logs::json::string(&mut &json[after_quote..])?.raw().len();
+        after_quote..after_quote + len
+    } else {
+        start..start + json[start..].iter().position(is_between_tokens)?
+    };
+
+    *at = if is_string { content.end + 1 } else { content.end };
+    let is_key = json[*at..].trim_ascii_start().starts_with(b":");
+    Some(Token { content, is_string, is_key })
+}
+
+fn is_between_tokens(byte: &u8) -> bool {
+    b"{}[],:".contains(byte) || byte.is_ascii_whitespace()
 }

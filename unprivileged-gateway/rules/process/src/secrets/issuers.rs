@@ -32,32 +32,37 @@ const IBAN_LENGTHS: &str = "AD24 AE23 AL28 AT20 AZ28 BA20 BE16 BG22 BH22 BI27 BR
     PL28 PS29 PT25 QA29 RO24 RS22 RU33 SA24 SC31 SD18 SE24 SI19 SK24 SM27 SO23 ST25 SV28 TL23 TN24 TR26 UA29 VA22 VG24 \
     XK20 YE30";
 
-/// Returns the card number with which a match begins.
+/// Returns the card number with which a match begins. `is_named` says that the rule names the field that holds it.
 pub(super) fn card(text: &[u8], found: Range<usize>, is_named: bool) -> Option<Range<usize>> {
     let before = &text[..found.start];
-    let is_named = || is_named || is_called_card(before);
 
     longest_valid(text, found.clone(), |written, digits| {
         let prefix = digits[..4].iter().fold(0, |number, digit| 10 * number + u32::from(digit - b'0'));
         let is_issued =
             NETWORKS.iter().any(|(first, lengths)| first.contains(&prefix) && lengths.contains(&digits.len()));
+        if !is_issued || !has_luhn_digit(digits) {
+            return false;
+        }
+
         // Other lengths are so rare for cards, and so common for IDs, that they need further evidence.
         let is_usual = matches!((digits.len(), prefix / 100), (16, _) | (15, 34 | 37) | (14, 30 | 36 | 38) | (19, 62));
         let is_grouped = written.len() > digits.len();
-        let is_id = || is_identifier(before, &text[found.start + written.len()..], is_grouped);
-
-        is_issued && has_luhn_digit(digits) && ((is_usual || is_grouped) && !is_id() || is_named())
+        let after = &text[found.start + written.len()..];
+        let looks_like_card = (is_usual || is_grouped) && !is_identifier(before, after, is_grouped);
+        looks_like_card || is_named || is_called_card(before)
     })
 }
 
 fn is_called_card(before: &[u8]) -> bool {
     let near = before[before.len().saturating_sub(CONTEXT_BYTES)..].to_ascii_lowercase();
-    let is_card_word = |word: &[u8]| {
-        CARD_WORDS
-            .iter()
-            .any(|known| word == *known || known.len() > 3 && (word.starts_with(known) || word.ends_with(known)))
-    };
     near.split(|byte| !byte.is_ascii_alphabetic()).any(|word| word != b"discard" && is_card_word(word))
+}
+
+/// The longer words also count at the start or the end of another, as in `cardnumber`.
+fn is_card_word(word: &[u8]) -> bool {
+    CARD_WORDS
+        .iter()
+        .any(|known| word == *known || known.len() > 3 && (word.starts_with(known) || word.ends_with(known)))
 }
 
 /// Whether a number is the value of an ID, or a part of a longer name or number.
@@ -66,6 +71,7 @@ fn is_identifier(before: &[u8], after: &[u8], is_grouped: bool) -> bool {
     let continues = matches!(before, [.., next, sign] if is_joined(sign, next))
         || matches!(after, [sign, next, ..] if is_joined(sign, next) || *sign == b'.' && next.is_ascii_digit());
 
+    // Keys such as `userID`, `userId` and `user_id` name an ID, but `PAID` and `paid` do not.
     let signs = before.iter().rev().take(CONTEXT_BYTES).take_while(|byte| b" =:\"'\\".contains(byte)).count();
     let is_key_of_id = match before[..before.len() - signs] {
         [.., other, b'I', b'D'] => !other.is_ascii_uppercase(),
@@ -79,6 +85,7 @@ fn is_identifier(before: &[u8], after: &[u8], is_grouped: bool) -> bool {
 /// Returns the IBAN with which a match begins.
 pub(super) fn iban(text: &[u8], found: Range<usize>, _: bool) -> Option<Range<usize>> {
     longest_valid(text, found, |_, iban| {
+        // The check moves the first four characters to the end, reads A to Z as 10 to 35, and divides by 97.
         let values = iban[4..].iter().chain(&iban[..4]).filter_map(|byte| char::from(*byte).to_digit(36));
         let remainder = values.fold(0, |rest, value| (rest * if value < 10 { 10 } else { 100 } + value) % 97);
 

@@ -76,7 +76,8 @@ impl Key<'_> {
         end
     }
 
-    /// When `bytes_left` is used up, the value is all the remaining text. That keeps the time linear.
+    /// Returns the range of the value, and subtracts its length from `bytes_left`, which all keys of a text share.
+    /// The value that uses up this budget is all the remaining text. That keeps the time linear.
     pub(super) fn longest_value(&self, bytes_left: &mut usize) -> Option<Range<usize>> {
         if *bytes_left == 0 {
             return None;
@@ -91,10 +92,14 @@ impl Key<'_> {
         if *bytes_left == 0 {
             return Some(start..text.len());
         }
-        let string_end = (start..end).find(|at| is_in_string && text[*at] == b'"' && !is_escaped(text, *at));
+        if !is_in_string {
+            return Some(start..end);
+        }
+        let string_end = (start..end).find(|at| text[*at] == b'"' && !is_escaped(text, *at));
         Some(start..string_end.unwrap_or(end))
     }
 
+    /// Tries each form of the table in the header.
     fn value(&self) -> Option<Range<usize>> {
         let text = self.text;
         let (start, end) = (self.start(), self.end());
@@ -122,18 +127,23 @@ impl Key<'_> {
         if next == after {
             return None;
         }
+        // `{"name": "KEY", "value": "a"}`
         if let Some((sign, at)) = after_key_named_value(text, next) {
             return self.value_after(sign, at, quote_at(&text[next..]).is_some());
         }
+        // `--key a`, or `{KEY a}`
         if is_flag && !text[next..].starts_with(b"--") || before.ends_with(b"{") && text[after] == b' ' {
             return self.value_after(Sign::Space, next, quote_len > 0);
         }
+        // `('key', 'a')`, or `(b'key', b'a')`
         let is_pair = quote_len > 0 && (before.ends_with(b"(") || before.ends_with(b"(b"));
         if is_pair { of_literal(text, next) } else { None }
     }
 
+    /// Returns the range of the value that begins at `at`: a string, a list, an object, a block or plain words.
     fn value_after(&self, sign: Sign, at: usize, is_key_quoted: bool) -> Option<Range<usize>> {
         let text = self.text;
+        // The string around the key ends here, or this is PHP's `string(5) "value"`, which `printed` reads.
         if self.is_in_string && is_last_quote(&text[at..]) || text[at..].starts_with(b"string(") {
             return None;
         }
@@ -166,6 +176,7 @@ impl Key<'_> {
         Some(at..at + text[at..end].trim_ascii_end().len())
     }
 
+    /// Returns the end of a value without quotes.
     fn bare_end(&self, sign: Sign, start: usize) -> usize {
         let text = self.text;
         let before = &text[..self.start()];
@@ -178,6 +189,7 @@ impl Key<'_> {
 
         for at in start..text.len() {
             match &text[at..] {
+                // A line break or a colour code ends the value.
                 [b'\n' | b'\r' | 0x1b, ..] => return at,
                 [b'\\', b'n' | b'r', ..] if !is_escaped(text, at) => return at,
                 // This ends a string of the JSON within a string.
@@ -187,11 +199,13 @@ impl Key<'_> {
                     return at;
                 }
                 [b',', b'\n', ..] if is_in_brackets => return at,
+                // So does the end of the string or the brackets around the key.
                 [b'"', ..] if self.is_in_string && !is_escaped(text, at) => return at,
                 [b'\'', rest @ ..] if before.ends_with(b"'") && begins_with_separator(rest) => return at,
                 [b'{' | b'[' | b'(', ..] => depth += 1,
                 [b'}' | b']' | b')', ..] if depth > 0 => depth -= 1,
                 [b'}' | b']' | b')', rest @ ..] if is_in_brackets && begins_with_separator(rest) => return at,
+                // So does the next key, except after a scheme or between the pairs of a header.
                 [b'\t', rest @ ..] if begins_with_key(rest, sign) => return at,
                 [b',' | b';', b' ', rest @ ..] if !is_header && begins_with_key(rest, sign) => return at,
                 [b' ', ..] if needs_word || takes_line || b",;".contains(&text[at - 1]) => needs_word = false,
@@ -280,6 +294,7 @@ fn yaml_block(text: &[u8], at: usize) -> Option<Range<usize>> {
         return None;
     }
     let mut end = line_end(text, at);
+    // This includes the line break before the spaces.
     let indent = &text[end..skip_blanks(text, end + 1)];
     while indent.len() > 1 && text[end..].starts_with(indent) || text[end..].starts_with(b"\n\n") {
         end = line_end(text, end + 1);

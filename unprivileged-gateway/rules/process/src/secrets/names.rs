@@ -15,6 +15,14 @@ fn is_equal(part: &[u8], key: &[u8]) -> bool {
     part.len() == key.len() && part.iter().zip(key).all(is_same)
 }
 
+fn contains_in_order(mut text: &[u8], parts: &[Box<[u8]>]) -> bool {
+    for part in parts.iter().filter(|part| !part.is_empty()) {
+        let Some(at) = text.windows(part.len()).position(|window| is_equal(part, window)) else { return false };
+        text = &text[at + part.len()..];
+    }
+    true
+}
+
 impl NamePattern {
     /// A name without a letter or a digit has no wildcards, because it would match every key.
     pub(crate) fn new(name: &str) -> NamePattern {
@@ -38,16 +46,8 @@ impl NamePattern {
             [only] => is_equal(only, key),
             [first, middle @ .., last] if key.len() >= first.len() + last.len() => {
                 let (start, rest) = key.split_at(first.len());
-                let (mut rest, end) = rest.split_at(rest.len() - last.len());
-                let mut find_next = |part: &[u8]| {
-                    let at = if part.is_empty() {
-                        Some(0)
-                    } else {
-                        rest.windows(part.len()).position(|it| is_equal(part, it))
-                    };
-                    at.inspect(|at| rest = &rest[at + part.len()..]).is_some()
-                };
-                is_equal(first, start) && is_equal(last, end) && middle.iter().all(|part| find_next(part))
+                let (between, end) = rest.split_at(rest.len() - last.len());
+                is_equal(first, start) && is_equal(last, end) && contains_in_order(between, middle)
             }
             _ => false,
         }

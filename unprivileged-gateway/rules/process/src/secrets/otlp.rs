@@ -12,6 +12,7 @@ use model::proto::otlp::{any_value, array_value, key_value_list, log_record, spa
 /// The name under which rules refer to the message of a span's status.
 const STATUS_MESSAGE: &[u8] = b"status.message";
 
+/// The new message, or `None` if it is unchanged.
 pub(crate) type Edited = Result<Option<Vec<u8>>, EditError>;
 
 /// What a text is within its record.
@@ -37,6 +38,7 @@ pub(crate) trait ValueEditor {
     fn text(&mut self, role: Role<'_>, text: &[u8]) -> Option<Vec<u8>>;
 }
 
+/// Replaces invalid UTF-8, which a protobuf string must not contain.
 fn valid(text: Vec<u8>) -> Vec<u8> {
     String::from_utf8_lossy(&text).into_owned().into_bytes()
 }
@@ -56,7 +58,10 @@ fn edit_pairs_below(
     /// A longer path is no name in a rule, and repeating it for each key would take quadratic time.
     const PARENT_BYTES_MAX: usize = 256;
     attributes::change(message, number, &mut |key, value| {
-        let joined = (1..=PARENT_BYTES_MAX).contains(&parent.len()).then(|| [parent, key].join(&b'.'));
+        let joined = match parent.len() {
+            1..=PARENT_BYTES_MAX => Some([parent, key].join(&b'.')),
+            _ => None,
+        };
         let path = joined.as_deref().unwrap_or(key);
         if editor.names(path, key)
             && let edit @ (AttributeEdit::Drop | AttributeEdit::Value(_)) = editor.named(path, key, &text_of(value)?)
@@ -125,20 +130,19 @@ pub(crate) fn edit_record(
     has_copies: bool,
     editor: &mut dyn ValueEditor,
 ) -> Edited {
-    let role = Some(Role::Other).filter(|_| !has_copies);
+    let role = if has_copies { None } else { Some(Role::Other) };
     let record = Editing::new(content).then(|record| edit_pairs(record, view.attributes(), role, editor))?;
     let record = match (view.shared.signal, view.exemplars()) {
-        (StageSignal::Logs, _) => record
-            .then(|record| {
+        (StageSignal::Logs, _) => {
+            let mut record = record.then(|record| {
                 edit_each(record, log_record::BODY, |body| Ok(edit_any(body, b"", Role::Line, editor)?.into()))
-            })?
-            .then(
-                |record| {
-                    if has_copies { edit_pairs(record, log_record::MATCHED_FIELD, None, editor) } else { Ok(None) }
-                },
-            )?
-            .then(|record| edit_text(record, log_record::SEVERITY_TEXT, Role::Other, editor))?
-            .then(|record| edit_text(record, log_record::EVENT_NAME, Role::Other, editor))?,
+            })?;
+            if has_copies {
+                record = record.then(|record| edit_pairs(record, log_record::MATCHED_FIELD, None, editor))?;
+            }
+            record = record.then(|record| edit_text(record, log_record::SEVERITY_TEXT, Role::Other, editor))?;
+            record.then(|record| edit_text(record, log_record::EVENT_NAME, Role::Other, editor))?
+        }
         (StageSignal::Traces, _) => {
             record.then(|span| edit(span, |number, part| Ok(edit_span_part(number, part, editor)?.into())))?
         }
@@ -161,12 +165,14 @@ fn edit_span_part(number: u32, part: &[u8], editor: &mut dyn ValueEditor) -> Edi
         span::NAME => Ok(editor.text(Role::Name, part).map(valid)),
         span::TRACE_STATE => Ok(editor.text(Role::Other, part).map(valid)),
         span::STATUS => edit_each(part, status::MESSAGE, |message| {
-            let is_named = editor.names(STATUS_MESSAGE, STATUS_MESSAGE);
-            Ok(match is_named.then(|| editor.named(STATUS_MESSAGE, STATUS_MESSAGE, message)) {
-                Some(AttributeEdit::Drop) => FieldEdit::Drop,
-                Some(AttributeEdit::Value(text)) => FieldEdit::Put(valid(text)),
-                _ => editor.text(Role::Other, message).map(valid).into(),
-            })
+            if editor.names(STATUS_MESSAGE, STATUS_MESSAGE) {
+                match editor.named(STATUS_MESSAGE, STATUS_MESSAGE, message) {
+                    AttributeEdit::Drop => return Ok(FieldEdit::Drop),
+                    AttributeEdit::Value(text) => return Ok(FieldEdit::Put(valid(text))),
+                    _ => {}
+                }
+            }
+            Ok(editor.text(Role::Other, message).map(valid).into())
         }),
         _ => Ok(None),
     }

@@ -3,6 +3,9 @@
 //! A key is recognised by what surrounds it, as in `"name": value` or `name=value`. That also works for JSON after a
 //! prefix, within a string or cut off, and for logfmt and URLs. [`printed`] has further forms. Paths in JSON and the
 //! groups of an expression are found by the parsers that the record has passed. All of it takes linear time.
+//!
+//! A value without quotes has no certain end, so one key may have several places, which are called its readings. In
+//! `password=two words`, the likely reading is `two`, and the longest is `two words`.
 
 use super::names::NamePattern;
 use super::readable::{self, Colours, Origins, colour_len};
@@ -14,6 +17,7 @@ use std::ops::Range;
 
 /// The maximum length of a colour code that is recognised in front of a key.
 const COLOUR_BYTES_MAX: usize = 24;
+/// The maximum distance that is scanned around a key, such as for the name of its group in `db.password`.
 const GROUP_BYTES_MAX: usize = 128;
 /// The maximum number of dotted parts of a name.
 const KEYS_MAX: usize = 16;
@@ -127,6 +131,7 @@ impl FieldName {
 
         while let Some(start) = self.last_key.find(&lower[from..]).map(|found| from + found) {
             from = start + self.last_key.needle().len();
+            // The key is within a string if an odd number of quotes precedes it. Those before `counted` are known.
             let quotes = memchr::memchr_iter(b'"', &text[counted..from]).filter(|at| !is_escaped(text, counted + at));
             is_in_string ^= quotes.count() % 2 == 1;
             counted = from;
@@ -148,8 +153,10 @@ impl FieldName {
             }
 
             let key = longest::Key { text, place: key, is_in_string };
-            if let Some(value) = key.longest_value(&mut bytes_left) {
-                places.extend(longer_place(&key, value, places[known..].last()));
+            if let Some(value) = key.longest_value(&mut bytes_left)
+                && let Some(longer) = longer_place(&key, value, places[known..].last())
+            {
+                places.push(longer);
             }
         }
         places
@@ -164,23 +171,25 @@ impl FieldName {
             let end = if let Syntax::Longest { likely_len } = syntax { value.start + likely_len } else { member.end };
             is_known[member.start..end].fill(true);
         }
-        let as_written = |place: Place| {
-            let value = origins.written(place.value.clone());
-            let syntax = match place.syntax {
-                Syntax::Json { .. } | Syntax::Pair { .. } => Syntax::Bare,
-                Syntax::Longest { likely_len } => Syntax::Longest {
-                    likely_len: origins.written(place.value.start..place.value.start + likely_len).len(),
-                },
-                other => other,
-            };
-            Place { member: value.clone(), value, syntax }
-        };
 
         let read = readable::read(text, Colours::Removed);
         let places = self.written_places(&read, &read.to_ascii_lowercase());
         let filled = places.into_iter().filter(|place| !place.value.is_empty());
-        filled.map(as_written).filter(|place| !is_known[place.value.start]).collect()
+        filled.map(|place| as_written(place, &origins)).filter(|place| !is_known[place.value.start]).collect()
     }
+}
+
+/// Converts a place in the decoded text to the place of its value in the original text.
+fn as_written(place: Place, origins: &Origins) -> Place {
+    let value = origins.written(place.value.clone());
+    let syntax = match place.syntax {
+        Syntax::Json { .. } | Syntax::Pair { .. } => Syntax::Bare,
+        Syntax::Longest { likely_len } => {
+            Syntax::Longest { likely_len: origins.written(place.value.start..place.value.start + likely_len).len() }
+        }
+        other => other,
+    };
+    Place { member: value.clone(), value, syntax }
 }
 
 /// Returns the place of the longest reading, unless the likely one covers it.
@@ -219,6 +228,7 @@ impl Parsers<'_> {
 
     /// Visits the fields that they read, as parts of `text`. With `only_bare`, JSON and logfmt are skipped.
     pub(crate) fn visit<'t>(self, text: &'t [u8], only_bare: bool, visit: &mut dyn FnMut(&[u8], json::Value<'t>)) {
+        // A parser with a `source` reads a field that another parser has found, instead of the line.
         let of_fields = || self.of_stages.iter().filter(|parser| parser.settings().source.is_some());
         let only_bare = only_bare && of_fields().next().is_none();
         for parser in
@@ -313,49 +323,73 @@ fn has_visibility(after_key: &[u8]) -> bool {
 
 /// Returns the place if the text at `key` is a key with a value.
 fn after_key(text: &[u8], key: Range<usize>, is_in_string: bool) -> Option<Place> {
-    let before = &text[..key.start];
-    if let Some((quote, backslashes)) = quote_at(&text[key.end..]).filter(|(quote, _)| before.ends_with(&[*quote])) {
-        let start = (key.start - 1).checked_sub(backslashes)?;
-        let rest = text[key.end + backslashes + 1..].trim_ascii_start();
-        if text[..start].ends_with(b"[") && has_visibility(rest) {
-            return None;
+    match quote_at(&text[key.end..]) {
+        Some((quote, backslashes)) if text[..key.start].ends_with(&[quote]) => {
+            json_member(text, key, quote, backslashes)
         }
-        let rest = rest
-            .strip_prefix(b":")
-            .or_else(|| rest.strip_prefix(b"=>"))
-            .filter(|_| quote == b'"' || backslashes == 0)?;
-        let at = text.len() - rest.trim_ascii_start().len();
-        if let Some((value, end)) = quoted(text, at).map(|first| printed::continued(text, first)) {
-            return Some(Place { member: start..end, value, syntax: Syntax::Json { unquoted: None } });
-        }
-        let value = at..at + unquoted_len(&text[at..], backslashes);
-        return Some(Place { member: start..value.end, value, syntax: Syntax::Json { unquoted: Some(backslashes) } });
+        _ => pair(text, key, is_in_string),
+    }
+}
+
+/// Reads `"key": value` or `'key' => value`. Within a string, each quote has this number of `backslashes` before it.
+fn json_member(text: &[u8], key: Range<usize>, quote: u8, backslashes: usize) -> Option<Place> {
+    let start = (key.start - 1).checked_sub(backslashes)?;
+    let rest = text[key.end + backslashes + 1..].trim_ascii_start();
+    if text[..start].ends_with(b"[") && has_visibility(rest) {
+        return None;
+    }
+    let rest = rest.strip_prefix(b":").or_else(|| rest.strip_prefix(b"=>"))?;
+    if quote != b'"' && backslashes > 0 {
+        return None;
     }
 
+    let at = text.len() - rest.trim_ascii_start().len();
+    if let Some((value, end)) = quoted(text, at).map(|first| printed::continued(text, first)) {
+        return Some(Place { member: start..end, value, syntax: Syntax::Json { unquoted: None } });
+    }
+    let value = at..at + unquoted_len(&text[at..], backslashes);
+    Some(Place { member: start..value.end, value, syntax: Syntax::Json { unquoted: Some(backslashes) } })
+}
+
+/// Reads `key=value` or `key="value"`.
+fn pair(text: &[u8], key: Range<usize>, is_in_string: bool) -> Option<Place> {
+    let before = &text[..key.start];
     let equals = skip_colours(text, key.end);
     if text.get(equals) != Some(&b'=') || text.get(equals + 1) == Some(&b'>') || !begins_word(text, key.start) {
         return None;
     }
 
     let at = skip_colours(text, equals + 1);
-    let is_in_url = is_in_url(before);
-    let (value, end) =
-        quoted(text, at).filter(|(value, _)| !is_end_of_string(text, value.start, is_in_string)).unwrap_or_else(|| {
-            let in_list = connection_value_end(text, key.start, at);
-            let ends_value = |end: &usize| {
-                let rest = &text[*end..];
-                in_list.map_or(rest[0] <= b' ', |in_list| *end == in_list)
-                    || is_in_url && (b"&#\"".contains(&rest[0]) || rest.starts_with(AMPERSAND))
-                    || rest[0] == b'"' && is_end_of_string(text, end + 1, is_in_string)
-                    || colour_len(rest) > 0
-            };
-            let end = (at..text.len()).find(ends_value).unwrap_or(text.len());
+    let (value, end) = match quoted(text, at) {
+        Some((value, end)) if !is_end_of_string(text, value.start, is_in_string) => (value, end),
+        _ => {
+            let end = unquoted_pair_end(text, key.start, at, is_in_string);
             (at..end, end)
-        });
+        }
+    };
+
     // In logfmt, the keys of a group have its name and a dot before them.
     let is_of_group = |byte: &&u8| before.ends_with(b".") && (byte.is_ascii_alphanumeric() || b"_.-".contains(byte));
     let start = key.start - before.iter().rev().take(GROUP_BYTES_MAX).take_while(is_of_group).count();
     Some(Place { member: start..end, value, syntax: Syntax::Pair { is_in_string } })
+}
+
+/// Returns the end of a value without quotes in logfmt, a URL or a connection string.
+fn unquoted_pair_end(text: &[u8], key_start: usize, value_start: usize, is_in_string: bool) -> usize {
+    let is_in_url = is_in_url(&text[..key_start]);
+    let semicolon = connection_value_end(text, key_start, value_start);
+    for at in value_start..text.len() {
+        let rest = &text[at..];
+        let is_separator = semicolon.map_or(rest[0] <= b' ', |semicolon| at == semicolon);
+        if is_separator
+            || is_in_url && (b"&#\"".contains(&rest[0]) || rest.starts_with(AMPERSAND))
+            || rest[0] == b'"' && is_end_of_string(text, at + 1, is_in_string)
+            || colour_len(rest) > 0
+        {
+            return at;
+        }
+    }
+    text.len()
 }
 
 /// A value of logfmt is one word, but one that Java prints reaches to the next key. A rule is tried on both readings.

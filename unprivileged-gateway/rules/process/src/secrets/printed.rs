@@ -45,23 +45,19 @@ pub(super) fn value(text: &[u8], key: Range<usize>, is_in_string: bool) -> Optio
         at += backslashes + 1;
         let bracket = before[..before.len() - 1].trim_ascii_end().last();
         if matches!(bracket, Some(b'(' | b'[')) && text[at..].starts_with(b",") {
-            // A longer list is more likely one of names.
-            let ends_pair = |value: &Range<usize>| text.get(skip_space(text, value.end + 1)) == Some(&b']');
             let start = skip_space(text, at + 1);
-            // A result that may be discarded must not cost a scan of the whole text.
-            let is_nested = bracket == Some(&b'[') && matches!(text.get(start), Some(b'[' | b'{'));
-            let near = if is_nested { &text[..text.len().min(start + NEAR_BYTES)] } else { text };
-            return of_literal(near, start).filter(|it| bracket == Some(&b'(') || ends_pair(it));
+            return if bracket == Some(&b'(') { of_literal(text, start) } else { last_of_two_items(text, start) };
         }
-        if text[at..].starts_with(b";s:") {
-            return of_literal(text, at + 4 + text[at + 3..].iter().take_while(|it| it.is_ascii_digit()).count());
+        if let Some(length) = text[at..].strip_prefix(b";s:") {
+            let digits = length.iter().take_while(|it| it.is_ascii_digit()).count();
+            return of_literal(text, at + ";s:".len() + digits + ":".len());
         }
     }
 
     let opening = before.iter().rev().find(|byte| !b"\"'\\".contains(byte));
     let is_index = opening == Some(&b'[') && skip_index_end(text, &mut at);
     let sign_at = at + text[at..].iter().take_while(|byte| **byte == b' ').count();
-    let (sign, reach) = match &text[sign_at..] {
+    let (sign_len, reach) = match &text[sign_at..] {
         [b'=', b'>', ..] => (2, Reach::Member),
         [b'=', b'=', ..] | [b':', b':', ..] | [b':', b'/', b'/', ..] => return None,
         [b'=', ..] if is_index && sign_at == at => return Some(sign_at + 1..form_value_end(text, sign_at + 1)),
@@ -69,8 +65,9 @@ pub(super) fn value(text: &[u8], key: Range<usize>, is_in_string: bool) -> Optio
         _ => return None,
     };
 
-    let mut start = sign_at + sign;
-    let has_type = sign == 2 && text[skip_space(text, start)..].starts_with(b"string(");
+    let mut start = sign_at + sign_len;
+    // Skip the type in PHP's `=> string(5) "value"`.
+    let has_type = sign_len == "=>".len() && text[skip_space(text, start)..].starts_with(b"string(");
     if has_type {
         start += text[start..].iter().take(NEAR_BYTES).position(|byte| *byte == b')')? + 1;
     }
@@ -79,15 +76,26 @@ pub(super) fn value(text: &[u8], key: Range<usize>, is_in_string: bool) -> Optio
     if is_in_string && is_last_quote(&text[start..]) {
         return None;
     }
-    of_literal(text, start)
-        .or_else(|| Some(start..bare_end(text, start, reach, is_in_string)))
-        .filter(|it| !it.is_empty())
+    let value = of_literal(text, start).unwrap_or_else(|| start..bare_end(text, start, reach, is_in_string));
+    if value.is_empty() { None } else { Some(value) }
+}
+
+/// Returns the value of `['key', 'value']`, which begins at `start`. A longer list is more likely one of names.
+fn last_of_two_items(text: &[u8], start: usize) -> Option<Range<usize>> {
+    // A result that may be discarded must not cost a scan of the whole text.
+    let is_nested = matches!(text.get(start), Some(b'[' | b'{'));
+    let near = if is_nested { &text[..text.len().min(start + NEAR_BYTES)] } else { text };
+    let value = of_literal(near, start)?;
+    let ends_list = text.get(skip_space(text, value.end + 1)) == Some(&b']');
+    if ends_list { Some(value) } else { None }
 }
 
 /// Returns the end of the value of `key=value` if that is a member of an object, or one of several such lines.
 pub(super) fn member_end(text: &[u8], key_start: usize, start: usize, is_in_string: bool) -> Option<usize> {
-    let near = &text[key_start.saturating_sub(NEAR_BYTES)..key_start];
-    let near = &near[memchr::memrchr(b'"', near).filter(|_| is_in_string).map_or(0, |quote| quote + 1)..];
+    let mut near = &text[key_start.saturating_sub(NEAR_BYTES)..key_start];
+    if is_in_string && let Some(quote) = memchr::memrchr(b'"', near) {
+        near = &near[quote + 1..];
+    }
     let is_member = matches!(near, [.., b'{' | b'[' | b'('] | [.., b',', b' ']) && reach_after(near) == Reach::Member;
     if !is_member && key_start > 0 && !near.ends_with(b"\n") {
         return None;
@@ -143,6 +151,7 @@ pub(super) fn is_in_brackets(before: &[u8]) -> bool {
     opened > closed
 }
 
+/// Returns how far a value reaches, judged by the text before its key.
 fn reach_after(before: &[u8]) -> Reach {
     let near = &before[before.len().saturating_sub(NEAR_BYTES)..];
     let indented = near.iter().rev().position(|byte| !b" \t-".contains(byte)).map(|it| &near[..near.len() - it]);
@@ -178,6 +187,7 @@ pub(super) fn form_value_end(text: &[u8], start: usize) -> usize {
     (start..text.len()).find(|at| ends(&text[*at..])).unwrap_or(text.len())
 }
 
+/// Returns the end of a value without quotes.
 fn bare_end(text: &[u8], start: usize, reach: Reach, is_in_string: bool) -> usize {
     let scheme = SCHEMES.into_iter().find(|scheme| text[start..].starts_with(scheme)).map_or(0, <[u8]>::len);
     let is_separator = |byte: &u8| b" ,;)]}\"\\\r\n".contains(byte);

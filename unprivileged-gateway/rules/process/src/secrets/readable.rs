@@ -51,13 +51,18 @@ impl Origins {
         Origins(origins)
     }
 
-    /// An escape belongs to the result wholly or not at all.
+    /// Returns where a range of the readable text is written. An escape belongs to the result wholly or not at all.
     pub(crate) fn written(&self, range: Range<usize>) -> Range<usize> {
-        let of_byte = |at: usize| {
-            let Origin { start, written, is_escape } = &self.0[self.0.partition_point(|origin| origin.start <= at) - 1];
-            if *is_escape { written.clone() } else { written.start + at - start..written.start + at - start + 1 }
-        };
-        if range.is_empty() { 0..0 } else { of_byte(range.start).start..of_byte(range.end - 1).end }
+        if range.is_empty() { 0..0 } else { self.of_byte(range.start).start..self.of_byte(range.end - 1).end }
+    }
+
+    fn of_byte(&self, at: usize) -> Range<usize> {
+        let origin = &self.0[self.0.partition_point(|origin| origin.start <= at) - 1];
+        if origin.is_escape {
+            return origin.written.clone();
+        }
+        let position = origin.written.start + at - origin.start;
+        position..position + 1
     }
 }
 
@@ -72,9 +77,9 @@ fn walk(text: &[u8], colours: Colours, mut part: impl FnMut(&[u8], Range<usize>)
             (Some(plain @ 1..), _) => (&rest[..plain], plain),
             (_, len @ 1..) => (if colours == Colours::Removed { b"" } else { b" " }, len),
             _ => match escape(rest) {
-                Ok((character, len)) => (character.encode_utf8(&mut buffer).as_bytes(), len),
-                Err((Some(byte), len)) => (&[byte], len),
-                Err((None, len)) => (&rest[..len], len),
+                (Decoded::Character(character), len) => (character.encode_utf8(&mut buffer).as_bytes(), len),
+                (Decoded::Byte(byte), len) => (&[byte], len),
+                (Decoded::NoEscape, len) => (&rest[..len], len),
             },
         };
         if !bytes.is_empty() {
@@ -84,29 +89,39 @@ fn walk(text: &[u8], colours: Colours, mut part: impl FnMut(&[u8], Range<usize>)
     }
 }
 
-/// Returns the character of the escape at the start and its length. The error has a single byte, or else the length
-/// of a text that is no escape.
-fn escape(text: &[u8]) -> Result<(char, usize), (Option<u8>, usize)> {
+enum Decoded {
+    Character(char),
+    Byte(u8),
+    NoEscape,
+}
+
+/// Returns the meaning of the escape at the start of a text, and the number of bytes that were read.
+fn escape(text: &[u8]) -> (Decoded, usize) {
     let backslashes = text.iter().take_while(|byte| **byte == b'\\').count();
-    let rest = &text[backslashes..];
-    let byte = |digits: Option<&[u8]>, len| {
-        digits.and_then(hex::number).map_or((None, backslashes.max(1)), |byte| (Some(byte as u8), len))
-    };
-    match rest.first() {
-        Some(b'%') if backslashes == 0 => Err(byte(rest.get(1..3), 3)),
-        _ if backslashes == 0 => Err((None, 1)),
-        Some(b'x') => Err(byte(rest.get(1..3), backslashes + 3)),
-        Some(b'u') => rest
-            .get(1..5)
-            .and_then(hex::number)
-            .and_then(char::from_u32)
-            .map(|character| (character, backslashes + 5))
-            .ok_or((None, backslashes)),
-        letter => match b"nrtbf\"'/".iter().position(|known| Some(known) == letter) {
-            Some(at) => Ok((char::from(b"\n\r\t\x08\x0c\"'/"[at]), backslashes + 1)),
-            None => Err((None, backslashes)),
-        },
+    let decoded = if backslashes == 0 { percent_escape(text) } else { after_backslashes(&text[backslashes..]) };
+    match decoded {
+        Some((decoded, len)) => (decoded, backslashes + len),
+        None => (Decoded::NoEscape, backslashes.max(1)),
     }
+}
+
+fn percent_escape(text: &[u8]) -> Option<(Decoded, usize)> {
+    let digits = text.strip_prefix(b"%")?.get(..2)?;
+    Some((Decoded::Byte(hex::number(digits)? as u8), 3))
+}
+
+fn after_backslashes(text: &[u8]) -> Option<(Decoded, usize)> {
+    Some(match *text.first()? {
+        b'x' => (Decoded::Byte(hex::number(text.get(1..3)?)? as u8), 3),
+        b'u' => (Decoded::Character(char::from_u32(hex::number(text.get(1..5)?)?)?), 5),
+        b'n' => (Decoded::Byte(b'\n'), 1),
+        b'r' => (Decoded::Byte(b'\r'), 1),
+        b't' => (Decoded::Byte(b'\t'), 1),
+        b'b' => (Decoded::Byte(0x08), 1),
+        b'f' => (Decoded::Byte(0x0c), 1),
+        byte @ (b'"' | b'\'' | b'/') => (Decoded::Byte(byte), 1),
+        _ => return None,
+    })
 }
 
 /// Returns the length of the colour code at the start of a text, which is 0 if there is none.
@@ -119,6 +134,8 @@ pub(crate) fn colour_len(text: &[u8]) -> usize {
         if backslashes == 0 { &[&[ESCAPE]] } else { &[b"u001b", b"u001B", b"x1b", b"x1B", b"033", b"e"] };
     let rest = spellings.iter().find_map(|spelling| text[backslashes..].strip_prefix(*spelling)?.strip_prefix(b"["));
     let Some(rest) = rest else { return 0 };
+
+    // After `ESC[` come parameters such as `1;31`, and one letter.
     let parameters = rest.iter().take(PARAMETER_BYTES_MAX).take_while(|byte| (0x30..0x40).contains(*byte)).count();
     if rest.get(parameters).is_some_and(u8::is_ascii_alphabetic) { text.len() - rest.len() + parameters + 1 } else { 0 }
 }

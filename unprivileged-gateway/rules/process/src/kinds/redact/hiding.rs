@@ -46,7 +46,11 @@ impl<'r> Hiding<'r> {
 
     /// Returns false if no second pass is needed, or if it has been made.
     pub(super) fn begin_second_pass(&mut self) -> bool {
-        self.found.is_some() && !std::mem::replace(&mut self.is_second_pass, true)
+        if self.found.is_none() || self.is_second_pass {
+            return false;
+        }
+        self.is_second_pass = true;
+        true
     }
 
     pub(super) fn report(&self, tally: &mut RuleTally<'_>) {
@@ -55,6 +59,7 @@ impl<'r> Hiding<'r> {
         }
     }
 
+    /// Returns the result of redacting a text. If that has failed, it notes the failure and replaces the whole text.
     fn or_masked(&mut self, text: &[u8], result: Result<Option<Vec<u8>>, TooLarge>) -> Option<Vec<u8>> {
         self.has_failed |= result.is_err();
         result.unwrap_or_else(|TooLarge| Some(self.rules.mask(text)))
@@ -67,7 +72,9 @@ impl<'r> Hiding<'r> {
             return None;
         }
         let result = self.rules.apply(&self.rules.of_line, json);
-        self.or_masked(json, result).inspect(|new| self.note_line(json, new))
+        let new = self.or_masked(json, result)?;
+        self.note_line(json, &new);
+        Some(new)
     }
 
     fn rules_for<'k>(&self, path: &'k [u8], key: &'k [u8]) -> impl Iterator<Item = &'r FieldRule> + use<'r, 'k> {
@@ -98,6 +105,7 @@ impl<'r> Hiding<'r> {
     /// Redacts the value at one place where a named field is written.
     fn at_place(&mut self, rule: &FieldRule, text: &[u8], place: &Place, edits: &mut Edits) -> Result<(), TooLarge> {
         let mut written = &text[place.value.clone()];
+        // The end of such a value is uncertain. All of it is replaced only if the rule would keep none of it.
         if let Syntax::Longest { likely_len } = place.syntax {
             let is_hidden = self.rules.apply(&rule.finders, written)? == Some(self.rules.mask(written));
             // Hashes, copies and the parts that a rule keeps are those of the likely value.
@@ -109,9 +117,10 @@ impl<'r> Hiding<'r> {
             }
         }
 
+        // The decoder of JSON strings reads up to the closing quote.
         let quoted = [written, b"\""].concat();
         let is_escaped = written.contains(&b'\\') && place.syntax == Syntax::Json { unquoted: None };
-        let decoded = logs::json::string(&mut &quoted[..]).filter(|_| is_escaped).map(|value| value.text());
+        let decoded = if is_escaped { logs::json::string(&mut &quoted[..]).map(|value| value.text()) } else { None };
         // The punctuation of a sentence is no part of a value that stands in it.
         let trimmed = written.len() - written.iter().rev().take_while(|byte| b",;.)]}".contains(byte)).count();
         let shorter = match place.syntax {
@@ -120,6 +129,7 @@ impl<'r> Hiding<'r> {
             Syntax::Json { .. } | Syntax::Bare | Syntax::Longest { .. } => None,
         };
 
+        // Try the whole value and then the shorter one, and replace the first that the rule matches.
         for value in [decoded.as_deref().unwrap_or(written)].into_iter().chain(shorter) {
             let Some(mut new) = self.of_field(&rule.finders, value)? else { continue };
             if decoded.is_some() {
@@ -128,6 +138,7 @@ impl<'r> Hiding<'r> {
                 new = escaped[1..escaped.len() - 1].to_vec();
                 self.note_value(written, &new);
             } else if let Syntax::Json { unquoted: Some(backslashes) } = place.syntax {
+                // The replacement becomes a string, unless it is still an object or an array.
                 let quote = [&b"\\".repeat(backslashes)[..], b"\""].concat();
                 let is_nested = written.starts_with(b"{") || written.starts_with(b"[");
                 let stays_nested = is_nested && new.first() == written.first() && new.last() == written.last();
@@ -149,6 +160,7 @@ impl<'r> Hiding<'r> {
             }
         }
         let mut edited = edits.apply(text);
+
         let of_role: &[Finder] = match role {
             Role::Line | Role::Copy(_) => &rules.of_line,
             Role::Name => &rules.of_name,
@@ -169,8 +181,10 @@ impl<'r> Hiding<'r> {
         self.parsers.visit(old, false, &mut |path, value| {
             let written = value.raw();
             let value = value.text();
+            if !seen.insert(path.to_vec()) {
+                return;
+            }
             match new_values.get(path) {
-                _ if !seen.insert(path.to_vec()) => {}
                 Some(new) if *new == value => _ = found.unchanged_fields.insert(path.to_vec()),
                 Some(changed) => _ = found.changed_fields.insert(value.into_owned(), changed.to_vec()),
                 // The line may have lost its format. A value that is still in it is no secret.
@@ -183,29 +197,37 @@ impl<'r> Hiding<'r> {
         }
     }
 
-    fn second_pass(&self, role: Role<'_>, text: &[u8]) -> Result<Option<Vec<u8>>, TooLarge> {
-        let Some(found) = self.found.as_deref() else { return Ok(None) };
+    /// Returns the replacement for a text that was copied out of a line before the rules changed that part of it.
+    fn redacted_copy(&self, found: &Found, role: Role<'_>, text: &[u8]) -> Option<Vec<u8>> {
         let is_copy = match role {
             Role::Copy(name) => !found.unchanged_fields.contains(name),
             _ => role == Role::Line,
         };
-        // An expression may need the text around a value, as `password=\S+` does.
-        let has_left =
-            |(old, new): &(Vec<u8>, Vec<u8>)| memmem::find(old, text).is_some() && memmem::find(new, text).is_none();
-        let has_left = || role != Role::Line && found.lines.iter().any(has_left);
-        let copy = is_copy
-            .then(|| found.changed_fields.get(text).cloned().or_else(|| has_left().then(|| self.rules.mask(text))));
-        let copy = copy.flatten();
+        if !is_copy {
+            return None;
+        }
+        if let Some(new) = found.changed_fields.get(text) {
+            return Some(new.clone());
+        }
+
+        // An expression such as `password=\S+` needs the text around a value, so it matches the line but not the copy.
+        let was_removed_from_line = role != Role::Line
+            && found
+                .lines
+                .iter()
+                .any(|(old, new)| memmem::find(old, text).is_some() && memmem::find(new, text).is_none());
+        if was_removed_from_line { Some(self.rules.mask(text)) } else { None }
+    }
+
+    fn second_pass(&self, role: Role<'_>, text: &[u8]) -> Result<Option<Vec<u8>>, TooLarge> {
+        let Some(found) = self.found.as_deref() else { return Ok(None) };
+        let copy = self.redacted_copy(found, role, text);
         let current = copy.as_deref().unwrap_or(text);
-        let is_word_byte = |at: Option<usize>| at.and_then(|at| current.get(at)).is_some_and(u8::is_ascii_alphanumeric);
-        let follows_code = |at: usize| {
-            matches!(current[..at], [.., b'\\', b'n' | b't' | b'r'] | [.., b'[' | b'0'..=b'9', b'm'] | [.., b'%', _, _])
-        };
+
         let mut edits = Edits::default();
         for (old, new) in &found.values {
             for at in memmem::find_iter(current, old) {
-                let is_word =
-                    (!is_word_byte(at.checked_sub(1)) || follows_code(at)) && !is_word_byte(Some(at + old.len()));
+                let is_word = is_whole_word(&current[..at], &current[at + old.len()..]);
                 let is_key = current.starts_with(b"{") && current[at + old.len()..].starts_with(b"\":");
                 if is_word && !is_key {
                     edits.add(at..at + old.len(), new.clone())?;
@@ -214,6 +236,16 @@ impl<'r> Hiding<'r> {
         }
         Ok(edits.apply(current).or(copy))
     }
+}
+
+/// Whether the text between `before` and `after` is no part of a longer word.
+fn is_whole_word(before: &[u8], after: &[u8]) -> bool {
+    let begins_word = match before {
+        // An escape, a colour code or `%HH` separates words, although it ends with a letter or a digit.
+        [.., b'\\', b'n' | b't' | b'r'] | [.., b'[' | b'0'..=b'9', b'm'] | [.., b'%', _, _] => true,
+        _ => !before.last().is_some_and(u8::is_ascii_alphanumeric),
+    };
+    begins_word && !after.first().is_some_and(u8::is_ascii_alphanumeric)
 }
 
 impl ValueEditor for Hiding<'_> {
@@ -234,7 +266,10 @@ impl ValueEditor for Hiding<'_> {
 
         // What the rule has left of the value may hold other secrets.
         let is_partly_kept = new != self.rules.mask(text);
-        AttributeEdit::Value(is_partly_kept.then(|| self.text(Role::Other, &new)).flatten().unwrap_or(new))
+        if is_partly_kept && let Some(redacted) = self.text(Role::Other, &new) {
+            return AttributeEdit::Value(redacted);
+        }
+        AttributeEdit::Value(new)
     }
 
     fn text(&mut self, role: Role<'_>, text: &[u8]) -> Option<Vec<u8>> {

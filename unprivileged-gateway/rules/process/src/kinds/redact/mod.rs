@@ -2,6 +2,8 @@
 //!
 //! Invariants: a secret that a rule names is replaced wherever it stands in the record, and a text that cannot be
 //! redacted is replaced as a whole. Limitation: the keys of attributes are not redacted.
+//!
+//! This file passes each value of a record to a [`Hiding`]. If that finds a secret, a second pass hides its copies.
 
 mod hiding;
 mod rules;
@@ -62,10 +64,12 @@ impl Redaction {
 
 /// Returns the new value of a label or of a pair of metadata.
 fn pair(editor: &mut dyn ValueEditor, name: &[u8], value: &[u8], role: Role<'_>) -> Option<Vec<u8>> {
-    match editor.names(name, name).then(|| editor.named(name, name, value)) {
-        Some(AttributeEdit::Value(new)) => Some(new),
-        _ => editor.text(role, value),
+    if editor.names(name, name)
+        && let AttributeEdit::Value(new) = editor.named(name, name, value)
+    {
+        return Some(new);
     }
+    editor.text(role, value)
 }
 
 /// Returns whether a value has changed.
@@ -73,7 +77,9 @@ fn edit_fields(fields: &mut Fields<'_>, editor: &mut dyn ValueEditor) -> bool {
     let mut changed = Vec::new();
     for (name, value) in fields.pairs() {
         let role = if name.starts_with(ORIGINAL_LINE.as_bytes()) { Role::Line } else { Role::Copy(name) };
-        changed.extend(pair(editor, name, value, role).map(|new| (name.to_vec(), new)));
+        if let Some(new) = pair(editor, name, value, role) {
+            changed.push((name.to_vec(), new));
+        }
     }
     for (name, value) in &changed {
         fields.set(name, value);
@@ -131,6 +137,8 @@ impl StageKind for Redaction {
             }
         }
         hiding.report(&mut line.tally);
+
+        // If `where` selects single lines, the file's labels are not redacted, so this line overrides them.
         if !line.is_file_selected && !self.rules.are_for_lines() {
             let mut labels = self.labels(line.labels, line.frame);
             labels.retain(|(name, _)| line.draft.record.labels.get(name.as_bytes()).is_none());
@@ -148,8 +156,9 @@ impl StageKind for Redaction {
             for (name, value) in series.series.labels.iter() {
                 let role = if name == NAME { Role::Name } else { Role::Other };
                 let value = changed.get(name).map_or(value.as_bytes(), Vec::as_slice);
-                let new = pair(&mut hiding, name.as_bytes(), value, role);
-                changed.extend(new.map(|new| (name.to_owned(), new)));
+                if let Some(new) = pair(&mut hiding, name.as_bytes(), value, role) {
+                    changed.insert(name.to_owned(), new);
+                }
             }
             if !hiding.begin_second_pass() {
                 break;
@@ -157,12 +166,10 @@ impl StageKind for Redaction {
         }
         hiding.report(&mut series.tally);
         for (name, value) in &changed {
-            // A series is never left as it was, even if the replacements make it too large.
-            let set = |value: &[u8], series: &mut SeriesView<'_>| {
-                series.series.edit_labels(|labels, _| labels.set(name, &String::from_utf8_lossy(value)))
-            };
-            if set(value, series) != Effect::Changed {
-                set(b"", series);
+            let effect = series.series.edit_labels(|labels, _| labels.set(name, &String::from_utf8_lossy(value)));
+            if effect != Effect::Changed {
+                // The replacement has made the series too large. Remove the label, so that the secret does not stay.
+                series.series.edit_labels(|labels, _| labels.set(name, ""));
             }
         }
         if has_exemplar || !changed.is_empty() { Effect::Changed } else { Effect::Unmatched }

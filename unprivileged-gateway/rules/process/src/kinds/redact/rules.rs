@@ -1,4 +1,6 @@
 //! Compiles the keys of `redact`, and applies one of them to one text.
+//!
+//! A text is searched in several readings: as it is written, and with its escapes and colour codes decoded.
 
 use crate::check::StageValidator;
 use crate::secrets::detectors::{CompiledDetector, DETECTORS};
@@ -7,7 +9,7 @@ use crate::secrets::places::FieldName;
 use crate::secrets::readable::{self, Origins};
 use expression::functions::{Template, is_json, matches_max};
 use expression::{ATTRIBUTE_PREFIX, Name};
-use model::pattern::{Pattern, Search};
+use model::pattern::{Budget, Pattern, PatternError, Search};
 use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
@@ -133,6 +135,7 @@ impl Rules {
         }
     }
 
+    /// Returns the finders for one key. Unless `is_anywhere` is set, an expression must match the whole value.
     fn compile(
         &mut self,
         key: &str,
@@ -148,25 +151,46 @@ impl Rules {
             let help = format!("write `[ {expression} ]` for the detector");
             check.warning(key, format!("is a regular expression that matches the word `{expression}`"), help);
         }
-        let budget = &mut *check.compiler.budget;
-        let text =
-            if let Replacement::Text(text) = &self.with { Some(text).filter(|text| text.contains('$')) } else { None };
-        let template =
-            |search: &Search| Some(Template::new(text?.as_bytes(), search, true)).filter(Template::has_groups);
-        let finder = if is_anywhere {
-            Search::new(expression, budget)
-                .map(|search| (template(&search), search))
-                .map(|(template, search)| Finder::Within(search, template))
-        } else {
-            let search = text.and_then(|_| Search::new(&format!("^(?s:{expression})$"), budget).ok());
-            let with_groups = search.and_then(|search| template(&search).map(|template| (search, template)));
-            Pattern::new(expression, budget).map(|pattern| Finder::Whole(pattern, with_groups))
-        };
-        self.has_groups |= matches!(finder, Ok(Finder::Within(_, Some(_)) | Finder::Whole(_, Some(_))));
-        finder.inspect_err(|why| check.compiler.invalid_regex(key, expression, why)).into_iter().collect()
+
+        match self.compile_expression(expression, is_anywhere, check.compiler.budget) {
+            Ok(finder) => {
+                self.has_groups |= matches!(finder, Finder::Within(_, Some(_)) | Finder::Whole(_, Some(_)));
+                vec![finder]
+            }
+            Err(why) => {
+                check.compiler.invalid_regex(key, expression, &why);
+                Vec::new()
+            }
+        }
     }
 
-    /// Whether nothing that records share can change.
+    fn compile_expression(
+        &self,
+        expression: &str,
+        is_anywhere: bool,
+        budget: &mut Budget,
+    ) -> Result<Finder, PatternError> {
+        let template_text = match &self.with {
+            Replacement::Text(text) if text.contains('$') => Some(text),
+            _ => None,
+        };
+        if is_anywhere {
+            let search = Search::new(expression, budget)?;
+            let template = template_text.and_then(|text| template_with_groups(text, &search));
+            return Ok(Finder::Within(search, template));
+        }
+
+        let mut with_groups = None;
+        if let Some(text) = template_text
+            && let Ok(search) = Search::new(&format!("^(?s:{expression})$"), budget)
+            && let Some(template) = template_with_groups(text, &search)
+        {
+            with_groups = Some((search, template));
+        }
+        Ok(Finder::Whole(Pattern::new(expression, budget)?, with_groups))
+    }
+
+    /// Whether there are only rules for `line`, so that resources, scopes and the labels of files cannot change.
     pub(super) fn are_for_lines(&self) -> bool {
         self.of_name.is_empty() && self.of_all.is_empty() && self.of_fields.is_empty()
     }
@@ -204,7 +228,7 @@ impl Rules {
         let mut edits = Edits::default();
         let as_written = |range: Range<usize>| {
             let start = if has_escapes { after_escape(text, range.start) } else { range.start };
-            (if start < range.end { start } else { range.start })..range.end
+            if start < range.end { start..range.end } else { range }
         };
         self.find(finder, text, text, &as_written, &mut edits)?;
         for colours in readable::readings(text) {
@@ -241,6 +265,8 @@ impl Rules {
             Finder::Detector(detector) => return mask_all(&mut detector.find(reading)),
             Finder::Whole(_, Some((search, template))) | Finder::Within(search, Some(template)) => (search, template),
         };
+
+        // The replacement refers to groups, so it is expanded for each match.
         let mut is_found = false;
         for (count, groups) in search.all_groups(reading).enumerate() {
             if count >= matches_max(text) {
@@ -259,6 +285,12 @@ impl Rules {
         // Only a whole value that is invalid UTF-8 can match the pattern and not the search.
         if is_found || matches!(finder, Finder::Within(..)) { Ok(()) } else { edits.add(0..text.len(), MASK.to_vec()) }
     }
+}
+
+/// Returns `None` if the text refers to no group of the expression.
+fn template_with_groups(text: &str, search: &Search) -> Option<Template> {
+    let template = Template::new(text.as_bytes(), search, true);
+    if template.has_groups() { Some(template) } else { None }
 }
 
 fn detectors(key: &str, names: &[String], is_named: bool, check: &mut StageValidator<'_>) -> Vec<Finder> {

@@ -69,6 +69,7 @@ pub(super) fn compile(groups: &[StatementGroup], is_traced: bool, check: &mut St
             }
             statements.push(statement);
         }
+
         let context = context_of(group, &selector, &statements, check);
         let is_of_file = |statement: &&Statement| {
             statement.target_level() == Level::Resource && statement.reads().level <= Level::Resource
@@ -142,6 +143,7 @@ impl Transform {
     fn run<'a>(&'a self, draft: &mut Draft<'a>, tally: &mut RuleTally<'_>) -> Effect {
         let mut effect = Effect::Unmatched;
         for statement in &self.statements {
+            // The result says whether the statement has changed anything, and is `None` if its condition does not hold.
             let result = statement.run(draft);
             effect = effect.max(match result {
                 Ok(None) => Effect::Unmatched,

@@ -1,4 +1,7 @@
 //! Runs a group of statements over one resource of an OTLP request, and encodes again only the messages that change.
+//!
+//! An item is what the statements run for, such as a span, an event or a scope. They may also change the messages that
+//! enclose it, which are written back after their last item. The enrichment is the metadata of the sender's pod.
 
 use super::{RESULT, Transform};
 use crate::effect::Effect;
@@ -40,9 +43,25 @@ struct Run<'r, 't, 'a> {
     /// With `flatten_data`, each item begins with these messages instead of those that earlier items have changed.
     original: Enclosing<'a>,
     enclosing: Enclosing<'a>,
-    /// The size to which the changed records may still grow.
-    space: usize,
+    /// Limits the total size of the changed records.
+    space: Space,
+}
+
+/// The bytes that edited records or copies of a resource may still take, out of `max`.
+struct Space {
+    left: usize,
     max: usize,
+}
+
+impl Space {
+    fn new(max: usize) -> Space {
+        Space { left: max, max }
+    }
+
+    fn take(&mut self, bytes: usize) -> Result<(), EditError> {
+        self.left = self.left.checked_sub(bytes).ok_or(EditError::TooLarge(self.max))?;
+        Ok(())
+    }
 }
 
 /// The new messages after the statements have run for one item.
@@ -100,7 +119,8 @@ fn run_on(
     };
     let received = RecordView::new(shared, &[]);
     let enclosing = original.clone();
-    let mut run = Run { transform, tally, arena: Arena::default(), received, original, enclosing, space: max, max };
+    let mut run =
+        Run { transform, tally, arena: Arena::default(), received, original, enclosing, space: Space::new(max) };
 
     let edited = if transform.context == Level::Resource {
         run.visit(&[])?
@@ -127,6 +147,7 @@ fn split(
     let mut numbers = HashMap::new();
     let mut of_records = Vec::new();
 
+    // This is a trial run. Records whose changes have the same hash get the same part number.
     walk(shared, &mut |record| {
         let mut written = Xxh3::new();
         if transform.context == Level::Event {
@@ -144,7 +165,7 @@ fn split(
 
     let mut parts = Vec::new();
     if numbers.len() > 1 {
-        divide(shared, &of_records, 0..numbers.len(), &mut parts, &mut (max, max))?;
+        divide(shared, &of_records, 0..numbers.len(), &mut parts, &mut Space::new(max))?;
     }
     Ok(parts)
 }
@@ -166,17 +187,17 @@ fn hash_shared_changes(transform: &Transform, view: &RecordView<'_>, tally: &mut
     }
 }
 
-/// Appends one resource for each of the `numbers`. It halves them, so that many parts do not take quadratic time.
-/// `space` has the bytes that the parts may still take, and their limit.
+/// Appends one resource for each part in `numbers`. `of_records` has the number of each record's part.
+/// It halves the range recursively, so that many parts do not take quadratic time.
 fn divide(
     shared: GroupContext<'_>,
     of_records: &[usize],
     numbers: Range<usize>,
     parts: &mut Vec<Vec<u8>>,
-    space: &mut (usize, usize),
+    space: &mut Space,
 ) -> Result<(), EditError> {
     if numbers.len() == 1 {
-        space.0 = space.0.checked_sub(shared.resource_group.len()).ok_or(EditError::TooLarge(space.1))?;
+        space.take(shared.resource_group.len())?;
         parts.push(shared.resource_group.to_vec());
         return Ok(());
     }
@@ -257,6 +278,7 @@ impl<'a> Run<'_, '_, 'a> {
             Ok(edited.into())
         })?;
         let Some(mut changed) = self.changed_parent() else { return Ok(edited) };
+        // The changed span has no events, so they are put back.
         copy_fields(&mut changed, edited.as_deref().unwrap_or(span), |number| number == span::EVENTS);
         Ok(Some(changed))
     }
@@ -273,6 +295,7 @@ impl<'a> Run<'_, '_, 'a> {
             edit_each(data, metric_data::DATA_POINTS, |point| Ok(self.visit(point)?.into()))
         })?;
         let Some(changed) = self.changed_parent() else { return Ok(edited) };
+        // The changed metric has no points, so they are put back.
         edit_data(&changed, |number, header| {
             let mut data = header.to_vec();
             for old in all(edited.as_deref().unwrap_or(metric), number) {
@@ -299,6 +322,7 @@ impl<'a> Run<'_, '_, 'a> {
             tally.count(Effect::Unmatched, 1);
             return Ok(None);
         }
+
         arena.reset();
         let mut draft = Draft::new(&view, arena);
         let effect = transform.run(&mut draft, tally);
@@ -310,6 +334,7 @@ impl<'a> Run<'_, '_, 'a> {
         drop(draft);
         let changed = changed.inspect_err(|fault| tally.fail(RESULT, fault)).unwrap_or_default();
         tally.count(effect, 1);
+
         let Enclosing { resource, enrichment, scope, resource_schema, scope_schema, parent } = enclosing;
         for (message, new) in [
             (parent, changed.parent),
@@ -324,16 +349,20 @@ impl<'a> Run<'_, '_, 'a> {
             }
         }
         let bytes = changed.item.as_ref().map_or(0, Vec::len);
-        self.space = self.space.checked_sub(bytes).ok_or(EditError::TooLarge(self.max))?;
+        self.space.take(bytes)?;
         Ok(changed.item)
     }
 }
 
 impl Changed {
+    /// Encodes the message of each level in which the draft has changed a field.
     fn of<'a>(view: &RecordView<'a>, draft: &Draft<'a>, context: Level) -> Result<Changed, Fault> {
         let of_level = |level: Level| draft.changes().iter().copied().filter(move |(field, _)| field.level() == level);
         let edited = |level, message| {
-            of_level(level).next().map(|_| rewritten(message, view.data, of_level(level), draft.arena)).transpose()
+            if of_level(level).next().is_none() {
+                return Ok(None);
+            }
+            rewritten(message, view.data, of_level(level), draft.arena).map(Some)
         };
         let text = |wanted: Field| {
             let (_, value) = draft.changes().iter().find(|(field, _)| *field == wanted)?;
@@ -356,13 +385,16 @@ impl Changed {
             }
             _ => changed.item = edited(context, view.content)?,
         }
+
         if of_level(Level::Resource).next().is_some() {
             let mut changes: Vec<_> = of_level(Level::Resource).collect();
-            for change in changes.iter_mut().filter(|_| !view.shared.enrichment.is_empty()) {
-                let (Field::ResourceAttributes, Value::Map(all)) = *change else { continue };
-                let (own, enrichment) = split_enrichment(view, all, draft.arena)?;
-                change.1 = Value::Map(own);
-                changed.enrichment = Some(enrichment);
+            if !view.shared.enrichment.is_empty() {
+                for (field, value) in &mut changes {
+                    let (Field::ResourceAttributes, Value::Map(all)) = (*field, *value) else { continue };
+                    let (own, enrichment) = split_enrichment(view, all, draft.arena)?;
+                    *value = Value::Map(own);
+                    changed.enrichment = Some(enrichment);
+                }
             }
             changed.resource = Some(rewritten(view.shared.resource, 0, changes.into_iter(), draft.arena)?);
         }
