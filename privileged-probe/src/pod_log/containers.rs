@@ -4,11 +4,12 @@
 //! describes a container is passed to the parser sandbox unread ([`crate::container_details`]), and again whenever it
 //! has changed. The last known details stay in use if that file disappears or cannot be read.
 
-use super::find::{FOUND_MAX, LogRoot, ScanResult, join};
+use super::docker_names::{DOCKER_LOG, PODMAN_DIR, PODMAN_LOG};
+use super::found::{FOUND_MAX, ScanResult};
 use super::identity::{FileLocation, modified_ns};
 use super::links;
-use super::names::top_level;
-use super::open_files::Name;
+use super::log_root::LogRoot;
+use super::names::{Name, join, top_level};
 use super::safe_open::{Refusal, Root};
 use crate::container_details::REPLY_BYTES_MAX;
 use crate::parser_sandbox::Sandbox;
@@ -21,35 +22,13 @@ use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-const ID_DIGITS: usize = 64;
-const DOCKER_LOG: &[u8] = b"-json.log";
 const DOCKER_CONFIG: &[u8] = b"config.v2.json";
-const PODMAN_DIR: &[u8] = b"userdata";
-const PODMAN_LOG: &[u8] = b"ctr.log";
 /// Podman lists the containers that were started with `--rm` in the second file.
 const PODMAN_LISTS: [&[u8]; 2] = [b"containers.json", b"volatile-containers.json"];
 /// All files wait for a reply, which usually takes a few milliseconds.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 /// The time for which the sandbox is not asked after it has failed to reply.
 const PAUSE_AFTER_TIMEOUT: Duration = Duration::from_secs(20);
-
-fn is_id(name: &[u8]) -> bool {
-    name.len() == ID_DIGITS && name.iter().all(u8::is_ascii_hexdigit)
-}
-
-/// Returns the name of the live file if `name` is that of a container's live or rotated file.
-pub(super) fn log_base(name: &[u8]) -> Option<&[u8]> {
-    let rest = match name.split_at_checked(ID_DIGITS) {
-        Some((id, rest)) if is_id(id) => rest.strip_prefix(DOCKER_LOG),
-        _ => name.strip_prefix(PODMAN_LOG),
-    }?;
-    matches!(rest, [] | [b'.', b'0'..=b'9', ..]).then(|| &name[..name.len() - rest.len()])
-}
-
-/// Returns whether a directory of this name, `depth` levels below the root, may hold log files.
-pub(super) fn is_directory(depth: usize, name: &[u8]) -> bool {
-    depth == 0 && is_id(name) || depth == 1 && name == PODMAN_DIR
-}
 
 /// Adds the files of all containers below the root `index` to the scan.
 pub(super) fn scan(scanned: &mut ScanResult, places: &[LogRoot], index: usize, root: &Root) {

@@ -5,8 +5,9 @@
 //! to `.1`, `.2` and so on, with `.gz` if it compresses. These files are reported as `N.log.1` and so on. They are
 //! found by name, because Docker lets group 0 enter its directories but not list them.
 
-use super::find::{FoundFile, LogRoot, ScanResult};
-use super::open_files::Name;
+use super::found::{FoundFile, ScanResult};
+use super::log_root::LogRoot;
+use super::names::Name;
 use super::safe_open::Refusal;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path};

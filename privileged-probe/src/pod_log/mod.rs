@@ -11,47 +11,45 @@
 mod compressed;
 mod containers;
 mod content;
+mod docker_names;
 mod find;
+mod found;
 mod glob;
 mod identity;
 mod links;
+mod log_root;
 mod names;
+mod now;
 mod open_files;
+mod options;
 mod positions;
 mod safe_open;
 mod sent_tails;
 mod shares;
+mod sink;
 mod tailed;
 mod watch;
 
 pub use crate::container_mounts::ContainerRoot;
 pub use glob::{Exclusion, GlobError, split_at_commas};
+pub use options::{DOCKER, DOCKER_ROOT, Options, PODS, PODS_ROOT, SetOptions, StartAt};
+pub use sink::LogSink;
 
-use crate::outbox::Outbox;
 use crate::parser_sandbox::Sandbox;
-use find::{Kind, LogRoot};
 use glob::Glob;
-use ipc::{Closed, Count, Intervals, Opened, Status};
+use ipc::Count;
+use log_root::{Kind, LogRoot};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use now::Now;
 use open_files::{Counts, FILES_MAX, OpenFiles};
 use positions::{Positions, Unsaved};
 use shares::Shares;
-use std::collections::BTreeMap;
-use std::os::fd::BorrowedFd;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use watch::{Changes, Watch};
 
-/// The default root, to which container runtimes write their logs.
-pub const PODS_ROOT: &str = "/var/log/pods";
-/// The name of the set that the logs of all pods belong to.
-pub const PODS: &str = "pods";
-/// The default of `--containers`.
-pub const DOCKER_ROOT: &str = "/var/lib/docker/containers";
-/// The name of the set that the logs of Docker's and Podman's containers belong to.
-pub const DOCKER: &str = "docker";
 /// The interval between full scans, regardless of inotify events.
 const SCAN_INTERVAL_MS: u64 = 5_000;
 /// The minimum interval between scans that are triggered by created, renamed or deleted files.
@@ -69,40 +67,6 @@ const OTHER_FILES: u64 = 512;
 /// The maximum length of the NAME in `--files NAME=GLOB`.
 const NAME_BYTES_MAX: usize = 63;
 
-#[derive(Clone, Debug, Default)]
-pub struct Options {
-    /// The values of `--log-root`. If there are none, [`PODS_ROOT`] is used.
-    pub roots: Vec<PathBuf>,
-    /// The values of `--files NAME=GLOB`.
-    pub files: Vec<(String, String)>,
-    /// The settings of the sets in `files`, of [`PODS`] and of [`DOCKER`], by name.
-    pub sets: BTreeMap<String, SetOptions>,
-    /// The values of `--link-root`.
-    pub link_roots: Vec<PathBuf>,
-    /// The values of `--containers`.
-    pub containers: Vec<ContainerRoot>,
-    /// The directory that stores the positions.
-    pub state: PathBuf,
-}
-
-/// What to skip of one set of files.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct SetOptions {
-    pub exclude: Vec<Exclusion>,
-    pub start_at: StartAt,
-    /// The content of a new file is skipped if it was last modified longer ago than this.
-    pub max_age: Option<Duration>,
-}
-
-/// Where to start in the files that exist when a set is first seen.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum StartAt {
-    #[default]
-    Beginning,
-    End,
-}
-
 /// An error that disables the log reader.
 #[derive(Debug, thiserror::Error)]
 pub enum LogsError {
@@ -111,82 +75,6 @@ pub enum LogsError {
     Files { name: String, why: String },
     #[error("failed to start the threads that read network file systems: {0}")]
     Threads(std::io::Error),
-}
-
-/// The consumer of log bytes; implemented by [`Outbox`].
-pub trait LogSink {
-    /// Announces a file; its bytes follow.
-    fn opened(&self, opened: Opened);
-    /// Announces that no more bytes of a file follow.
-    fn closed(&self, closed: Closed);
-    /// Returns whether `len` more bytes may be queued.
-    fn has_log_space(&self, len: usize) -> bool;
-    /// Queues the bytes at `offset` of a file; see [`ipc::LogBytes`]. Returns `false` if the sink is stopping.
-    fn log_bytes(&self, file: u32, offset: u64, bytes: Vec<u8>, has_more: bool) -> bool;
-    /// Returns the file numbers and end offsets that became durable since the last call.
-    fn take_durable(&self) -> Vec<(u32, u64)>;
-    /// Returns a descriptor that is readable when there is a new acknowledgement.
-    fn durable_fd(&self) -> BorrowedFd<'_>;
-    fn stopping(&self) -> bool;
-    /// Returns a descriptor that is readable once the reader should stop.
-    fn stop_fd(&self) -> BorrowedFd<'_>;
-    fn status(&self, change: &mut dyn FnMut(&mut Status));
-    fn intervals(&self) -> Intervals {
-        Intervals::default()
-    }
-}
-
-impl LogSink for Outbox {
-    fn opened(&self, opened: Opened) {
-        Outbox::opened(self, opened);
-    }
-    fn closed(&self, closed: Closed) {
-        Outbox::closed(self, closed);
-    }
-    fn has_log_space(&self, len: usize) -> bool {
-        Outbox::has_log_space(self, len)
-    }
-    fn log_bytes(&self, file: u32, offset: u64, bytes: Vec<u8>, has_more: bool) -> bool {
-        Outbox::log_bytes(self, file, offset, bytes, has_more)
-    }
-    fn take_durable(&self) -> Vec<(u32, u64)> {
-        Outbox::take_durable(self)
-    }
-    fn durable_fd(&self) -> BorrowedFd<'_> {
-        Outbox::durable_fd(self)
-    }
-    fn stopping(&self) -> bool {
-        Outbox::stopping(self)
-    }
-    fn stop_fd(&self) -> BorrowedFd<'_> {
-        Outbox::stop_fd(self)
-    }
-    fn status(&self, change: &mut dyn FnMut(&mut Status)) {
-        Outbox::status(self, change);
-    }
-    fn intervals(&self) -> Intervals {
-        Outbox::intervals(self)
-    }
-}
-
-/// The monotonic and wall-clock time, read once per round.
-#[derive(Clone, Copy, Debug)]
-struct Now {
-    /// Monotonic milliseconds.
-    mono: u64,
-    /// Unix nanoseconds.
-    wall: i128,
-}
-
-impl Now {
-    fn wall_s(self) -> u64 {
-        u64::try_from(self.wall / 1_000_000_000).unwrap_or(0)
-    }
-
-    /// Returns the milliseconds elapsed since `then`, which is in Unix nanoseconds.
-    fn age_ms(self, then: i128) -> u64 {
-        u64::try_from((self.wall - then) / 1_000_000).unwrap_or(0)
-    }
 }
 
 /// Tails the configured log files.

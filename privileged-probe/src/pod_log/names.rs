@@ -5,10 +5,17 @@
 /// The suffixes of unsupported compression formats that log rotation can produce.
 const OTHER_COMPRESSION: [&[u8]; 6] = [b".xz", b".zst", b".bz2", b".lz4", b".zip", b".Z"];
 
+/// The index of a root, and a path relative to that root.
+pub(super) type Name = (usize, Vec<u8>);
+
+pub(super) fn join(dir: &[u8], name: &[u8]) -> Vec<u8> {
+    if dir.is_empty() { name.to_vec() } else { [dir, b"/", name].concat() }
+}
+
 /// Returns the path of a container log without the suffix of a rotated file.
 pub(super) fn container_log(path: &[u8]) -> &[u8] {
     let name = file_name(path);
-    let base = ipc::container_log_base(name).or_else(|| super::containers::log_base(name));
+    let base = ipc::container_log_base(name).or_else(|| super::docker_names::log_base(name));
     &path[..path.len() - name.len() + base.unwrap_or(name).len()]
 }
 

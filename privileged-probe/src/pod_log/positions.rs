@@ -8,7 +8,7 @@
 //! followed by its little-endian CRC32C. `contents` has one item for each of `entries`. Storage format 1 has only the
 //! first two keys. A release ignores the keys that it does not know.
 
-use super::find::FOUND_MAX;
+use super::found::FOUND_MAX;
 use super::identity::Id;
 use super::sent_tails::{self, SentTail, SentTails};
 use crate::gzip::Survey;

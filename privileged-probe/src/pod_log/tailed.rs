@@ -6,7 +6,7 @@
 //! flushes. A run of at least [`HOLE_BYTES_MIN`] NUL bytes that fills the end of a chunk is skipped as a whole.
 
 use super::compressed::Compressed;
-use super::find::FoundFile;
+use super::found::FoundFile;
 use super::identity::{FileLocation, Head, Id, modified_ns};
 use super::shares::GuardedFile;
 use super::watch::Writer;

@@ -4,8 +4,9 @@
 //! watch or a queue overflow delays lines by seconds but never loses them. Only the events show whether the writer
 //! of a plain file still has it open ([`Writer`]).
 
-use super::find::{FOUND_MAX, LogRoot, join};
-use super::open_files::Name;
+use super::found::FOUND_MAX;
+use super::log_root::LogRoot;
+use super::names::{Name, join};
 use nix::errno::Errno;
 use nix::sys::inotify::{AddWatchFlags, InitFlags, Inotify, InotifyEvent, WatchDescriptor};
 use std::collections::{HashMap, HashSet};

@@ -5,8 +5,9 @@
 
 use super::{Inode, OpenFiles};
 use crate::pod_log::compressed::Compressed;
+use crate::pod_log::now::Now;
+use crate::pod_log::sink::LogSink;
 use crate::pod_log::tailed::TailedFile;
-use crate::pod_log::{LogSink, Now};
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io::{self, ErrorKind};
 

@@ -5,12 +5,13 @@
 
 use super::{Inode, Name, OpenFiles};
 use crate::pod_log::compressed::Compressed;
-use crate::pod_log::find::{FoundFile, ScanResult};
+use crate::pod_log::found::{FoundFile, ScanResult};
 use crate::pod_log::identity::FileLocation;
 use crate::pod_log::names::{container_log, is_gzip};
+use crate::pod_log::now::Now;
 use crate::pod_log::safe_open::Refusal;
+use crate::pod_log::sink::LogSink;
 use crate::pod_log::tailed::TailedFile;
-use crate::pod_log::{LogSink, Now};
 use std::cmp::Reverse;
 use std::collections::HashSet;
 

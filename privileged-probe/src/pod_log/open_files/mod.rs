@@ -19,13 +19,15 @@ mod unacked;
 
 use super::compressed::Decompressor;
 use super::containers::Descriptions;
-use super::find::{FoundFile, LogRoot};
+use super::found::FoundFile;
 use super::identity::Id;
-use super::names::container_log;
+use super::log_root::LogRoot;
+use super::names::{Name, container_log};
+use super::now::Now;
 use super::positions::Positions;
 use super::shares::is_hang;
+use super::sink::LogSink;
 use super::tailed::{PIECE_BYTES, TailedFile};
-use super::{LogSink, Now};
 use crate::parser_sandbox::Sandbox;
 use send::Turns;
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
@@ -43,8 +45,6 @@ const MOVED_QUIET_MS: u64 = 10_000;
 
 /// Device and inode.
 type Inode = (u64, u64);
-/// The index of a root, and a path relative to that root.
-pub(super) type Name = (usize, Vec<u8>);
 /// Counts by reason.
 pub(super) type Counts = BTreeMap<&'static str, u64>;
 

@@ -5,8 +5,9 @@
 //! deleted or rewritten, after [`IDLE_MS`], or when its descriptor is needed.
 
 use super::{Inode, OpenFiles};
+use crate::pod_log::now::Now;
 use crate::pod_log::shares::is_hang;
-use crate::pod_log::{LogSink, Now};
+use crate::pod_log::sink::LogSink;
 
 const IDLE_MS: u64 = 24 * 3_600_000;
 

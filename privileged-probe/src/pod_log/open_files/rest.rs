@@ -5,7 +5,7 @@
 //! still has the file open, or if the file ends at a block boundary. It never waits longer than [`REST_WAIT_MAX_MS`].
 
 use super::{Name, OpenFiles};
-use crate::pod_log::Now;
+use crate::pod_log::now::Now;
 use crate::pod_log::tailed::TailedFile;
 use crate::pod_log::watch::Writer;
 use std::collections::{HashMap, HashSet};

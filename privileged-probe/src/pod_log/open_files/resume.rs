@@ -14,12 +14,13 @@ use crate::gzip::{OFFSETS_MAX, Survey};
 use crate::pod_log::content::has_cr_line_ends;
 use crate::pod_log::identity::{Head, Id, id_of};
 use crate::pod_log::names::{container_log, is_named_after};
+use crate::pod_log::now::Now;
 use crate::pod_log::positions::FilePosition;
 use crate::pod_log::safe_open::Refusal;
 use crate::pod_log::shares::is_hang;
+use crate::pod_log::sink::LogSink;
 use crate::pod_log::tailed::{CHUNK_BYTES, TailedFile};
 use crate::pod_log::watch::Writer;
-use crate::pod_log::{LogSink, Now};
 use std::io::{self, ErrorKind};
 
 /// The delay before a waiting file is checked again.

@@ -4,12 +4,14 @@
 //! does not fit into the outbox stays in the files.
 
 use super::{Inode, Name, OpenFiles, is_live};
-use crate::pod_log::find::Kind;
 use crate::pod_log::identity::{Head, Id};
+use crate::pod_log::log_root::Kind;
 use crate::pod_log::names::top_level;
+use crate::pod_log::now::Now;
+use crate::pod_log::options::DOCKER;
 use crate::pod_log::shares::is_hang;
+use crate::pod_log::sink::LogSink;
 use crate::pod_log::tailed::{Chunk, End, PIECE_BYTES, Stream, TailedFile};
-use crate::pod_log::{DOCKER, LogSink, Now};
 use ipc::{Closed, Mark, Opened, Root, Text};
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::io::ErrorKind;

@@ -6,11 +6,12 @@
 
 use super::rest::REST_WAIT_MAX_MS;
 use super::{Name, OpenFiles};
-use crate::pod_log::find::ScanResult;
+use crate::pod_log::found::ScanResult;
 use crate::pod_log::identity::Head;
+use crate::pod_log::now::Now;
+use crate::pod_log::options::StartAt;
 use crate::pod_log::safe_open::Refusal;
 use crate::pod_log::tailed::TailedFile;
-use crate::pod_log::{Now, StartAt};
 use std::collections::HashSet;
 use std::io;
 

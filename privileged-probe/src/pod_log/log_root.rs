@@ -1,0 +1,273 @@
+//! A root is a configured directory tree with log files. It decides which names in it are wanted, and looks them up.
+
+use super::docker_names;
+use super::found::{FOUND_MAX, FoundFile};
+use super::glob::{LevelSet, Levels};
+use super::identity::{FileLocation, modified_ns};
+use super::names::{container_log, file_name, has_other_compression, join};
+use super::options::{DOCKER, PODS, SetOptions};
+use super::safe_open::{Refusal, Root, reject_reason};
+use super::shares::{Access, Shares, is_hang};
+use crate::container_mounts::ContainerRoot;
+use std::ffi::OsStr;
+use std::io::{self, ErrorKind};
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Component, Path, PathBuf};
+use std::sync::Arc;
+
+/// The maximum length of a chain of symlinks.
+const LINKS_MAX: usize = 4;
+/// The maximum number of directory levels below a root.
+pub(super) const DEPTH_MAX: usize = 32;
+/// The number of directory levels above a container's files: the pod and the container.
+pub(super) const POD_DEPTH: usize = 2;
+
+/// What a root holds.
+#[derive(Debug)]
+pub(super) enum Kind {
+    Pods,
+    /// The containers of Docker or Podman ([`super::containers`]).
+    Docker(ContainerRoot),
+    /// The files of the set `name` that match one of the patterns.
+    Files {
+        name: String,
+        patterns: Vec<Levels>,
+    },
+    /// The targets of links below a pod root ([`super::links`]). It is not scanned.
+    Links,
+}
+
+/// The directory tree of one `--log-root`, `--containers` or `--link-root`, or of the patterns of one set that begin
+/// alike.
+#[derive(Debug)]
+pub(super) struct LogRoot {
+    pub(super) kind: Kind,
+    pub(super) options: SetOptions,
+    path: PathBuf,
+    /// The open directory, or `None` while it does not exist.
+    pub(super) root: Option<Root>,
+    /// Whether the last attempt to open the directory timed out.
+    pub(super) is_hung: bool,
+    shares: Arc<Shares>,
+    /// The access for opening the directory, whose path may lead to a share through a symlink.
+    opening: Access,
+}
+
+/// Whether a name in a directory is of interest as a file, and as a directory.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Wanted {
+    pub(super) file: bool,
+    pub(super) directory: bool,
+}
+
+/// A directory with the state of each pattern of its root.
+pub(super) struct Listing<'a> {
+    place: &'a LogRoot,
+    dir: &'a [u8],
+    pub(super) depth: usize,
+    states: Vec<(&'a Levels, LevelSet)>,
+}
+
+impl<'a> Listing<'a> {
+    pub(super) fn new(place: &'a LogRoot, dir: &'a [u8]) -> Listing<'a> {
+        let depth = if dir.is_empty() { 0 } else { dir.split(|b| *b == b'/').count() };
+        let states = place.patterns().iter().map(|levels| (levels, levels.after(dir))).collect();
+        Listing { place, dir, depth, states }
+    }
+
+    pub(super) fn wants(&self, name: &[u8]) -> Wanted {
+        let mut wanted = Wanted::default();
+        if self.place.is_pods() {
+            // A pod directory may begin with a dot. The gateway labels it `invalid`.
+            wanted.directory = self.depth < POD_DEPTH;
+            wanted.file = !wanted.directory && ipc::container_log_base(name).is_some() && !name.ends_with(b".tmp");
+        }
+        if self.place.is_docker() {
+            wanted.directory = docker_names::is_directory(self.depth, name);
+            wanted.file = self.depth > 0 && docker_names::log_base(name).is_some();
+        }
+        for (levels, state) in &self.states {
+            let state = levels.step(*state, name);
+            wanted.file |= levels.is_match(state);
+            wanted.directory |= levels.may_contain(state);
+        }
+        let exclude = &self.place.options.exclude;
+        if (wanted.file || wanted.directory) && !exclude.is_empty() {
+            let path = self.place.absolute(&join(self.dir, name));
+            let path = path.as_os_str().as_bytes();
+            // The rotated files of a container are skipped together with its live file.
+            let live = self.place.has_containers().then(|| container_log(path));
+            let covers = |path: &[u8]| exclude.iter().any(|exclusion| exclusion.covers_file(path));
+            wanted.file = wanted.file && !covers(path) && !live.is_some_and(covers);
+            wanted.directory = wanted.directory && !exclude.iter().any(|exclusion| exclusion.covers_directory(path));
+        }
+        wanted
+    }
+}
+
+impl LogRoot {
+    pub(super) fn new(kind: Kind, path: &Path, options: SetOptions, shares: &Arc<Shares>) -> LogRoot {
+        let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+        let opening = shares.new_access();
+        let shares = shares.clone();
+        LogRoot { kind, options, path, root: None, is_hung: false, shares, opening }
+    }
+
+    pub(super) fn is_pods(&self) -> bool {
+        matches!(self.kind, Kind::Pods)
+    }
+
+    pub(super) fn is_docker(&self) -> bool {
+        matches!(self.kind, Kind::Docker(_))
+    }
+
+    /// Returns whether a container runtime writes and rotates the root's files.
+    pub(super) fn has_containers(&self) -> bool {
+        self.is_pods() || self.is_docker()
+    }
+
+    pub(super) fn is_link_root(&self) -> bool {
+        matches!(self.kind, Kind::Links)
+    }
+
+    /// Returns whether the root holds plain files, as opposed to containers' logs.
+    pub(super) fn is_plain(&self) -> bool {
+        matches!(self.kind, Kind::Files { .. })
+    }
+
+    /// Returns the name of the set to which the root's files belong.
+    pub(super) fn set(&self) -> Option<&str> {
+        match &self.kind {
+            Kind::Pods => Some(PODS),
+            Kind::Docker(_) => Some(DOCKER),
+            Kind::Files { name, .. } => Some(name),
+            Kind::Links => None,
+        }
+    }
+
+    pub(super) fn patterns(&self) -> &[Levels] {
+        if let Kind::Files { patterns, .. } = &self.kind { patterns } else { &[] }
+    }
+
+    /// Reopens the root by its path. Returns whether it is a different directory than before.
+    pub(super) fn open(&mut self) -> io::Result<bool> {
+        let path = if let Kind::Docker(root) = &self.kind { root.readable_path() } else { self.path.clone() };
+        let shares = self.shares.clone();
+        let known = self.root.as_ref().and_then(|root| shares.of(&root.real_path(b"")));
+        let access = shares.of(&path).or(known).unwrap_or_else(|| self.opening.clone());
+        let opened = access.run(move || Root::open(&path, shares)).and_then(|opened| opened);
+        self.is_hung = opened.as_ref().is_err_and(is_hang);
+        match opened {
+            Ok(root) => {
+                let is_other = self.root.as_ref().is_none_or(|before| !before.is_same(&root));
+                self.root = Some(root);
+                Ok(is_other)
+            }
+            Err(e) => {
+                // Keep an open root whose path is no longer accessible, unless the directory is gone.
+                self.root.take_if(|_| matches!(e.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory));
+                Err(e)
+            }
+        }
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Returns the part of an absolute path below the root, which may be named with or without its symlinks.
+    pub(super) fn strip_root<'a>(&self, path: &'a Path) -> Option<&'a Path> {
+        path.strip_prefix(&self.path).ok().or_else(|| path.strip_prefix(self.root.as_ref()?.real_path(b"")).ok())
+    }
+
+    /// Returns the absolute form of a path that is relative to the root.
+    pub(super) fn absolute(&self, dir: &[u8]) -> PathBuf {
+        if dir.is_empty() { self.path.clone() } else { self.path.join(OsStr::from_bytes(dir)) }
+    }
+
+    /// Returns the path of `name` in `dir` if a scan would look at it.
+    pub(super) fn wanted(&self, dir: &[u8], name: &[u8], is_directory: bool) -> Option<Vec<u8>> {
+        let wanted = Listing::new(self, dir).wants(name);
+        (if is_directory { wanted.directory } else { wanted.file }).then(|| join(dir, name))
+    }
+
+    /// Returns the file at `path`, if there is one. `index` is the index of this root.
+    pub(super) fn find(&self, index: usize, path: &[u8]) -> Result<Option<FoundFile>, Refusal> {
+        let Some(root) = &self.root else { return Ok(None) };
+        let mut target: Option<Vec<u8>> = None;
+        for _ in 0..=LINKS_MAX {
+            let at = target.as_deref().unwrap_or(path);
+            let Some(meta) = root.stat_beneath(at)? else { return Ok(None) };
+            match reject_reason(&meta, !self.is_plain()) {
+                Some(Refusal::Link) if self.is_plain() => target = Some(self.follow(at).ok_or(Refusal::Link)?),
+                // A pattern often matches a directory, which is not worth a warning.
+                Some(Refusal::Directory) if self.is_plain() => return Ok(None),
+                Some(refusal) => return Err(refusal),
+                None if has_other_compression(path) => return Err(Refusal::Compression),
+                None => {
+                    return Ok(Some(FoundFile {
+                        place: index,
+                        path: path.to_vec(),
+                        target: target.map(|target| (index, target)),
+                        rotations: 0,
+                        location: FileLocation::of(&meta),
+                        size: meta.len(),
+                        changed: modified_ns(&meta),
+                    }));
+                }
+            }
+        }
+        Err(Refusal::Link)
+    }
+
+    /// Returns a symlink's directory relative to the root, and its absolute target.
+    pub(super) fn link_target<'a>(&self, link: &'a [u8]) -> Option<(&'a [u8], PathBuf)> {
+        let dir = &link[..(link.len() - file_name(link).len()).saturating_sub(1)];
+        Some((dir, self.absolute(dir).join(self.root.as_ref()?.read_link(link)?)))
+    }
+
+    /// Returns a symlink's target if it is beneath the symlink's directory. This is safe because a user who can create
+    /// the symlink can also rename the target.
+    fn follow(&self, link: &[u8]) -> Option<Vec<u8>> {
+        let (dir, target) = self.link_target(link)?;
+        let beneath = target.strip_prefix(self.absolute(dir)).ok()?;
+        let stays = beneath.components().all(|part| matches!(part, Component::Normal(_) | Component::CurDir));
+        stays.then(|| join(dir, beneath.as_os_str().as_bytes()))
+    }
+
+    /// Returns advice for the operator about a refused path.
+    pub(super) fn remedy(&self, path: &[u8], why: Refusal) -> String {
+        match why {
+            Refusal::Denied if self.is_docker() => crate::container_mounts::REMEDY.into(),
+            Refusal::Link | Refusal::Outside if self.is_docker() => "symlinks are not followed here".into(),
+            Refusal::Link | Refusal::Outside => match self.link_target(path) {
+                Some((_, target)) if self.is_pods() => format!(
+                    "this symlink to {target:?} is not followed; if Docker runs the containers, pass its directory, \
+                     such as /var/lib/docker/containers, with --link-root"
+                ),
+                Some((_, target)) => {
+                    format!("this symlink is not followed; use its target {target:?} in a --files pattern")
+                }
+                None => {
+                    "the path contains a symlink, which is not followed; use its target in a --files pattern".into()
+                }
+            },
+            Refusal::TooMany(names) => format!(
+                "this directory exceeds the limit of {FOUND_MAX} files or directories per scan by {names}; \
+                 narrow the pattern or remove old files"
+            ),
+            Refusal::TooDeep => format!("only {DEPTH_MAX} levels of directories are searched; add a longer pattern"),
+            Refusal::Binary => "the file does not begin with text; skip it with --exclude".into(),
+            Refusal::Hung => "the file system does not respond; reading continues when it does".into(),
+            Refusal::Compression => {
+                "only gzip compression is supported; rotate with gzip, or exclude these files from the pattern".into()
+            }
+            Refusal::Denied => "grant read permission to the probe's user or one of its groups".into(),
+            Refusal::HardLink => "a container log must not have hard links; remove the other links".into(),
+            Refusal::Fifo | Refusal::Socket | Refusal::Device | Refusal::Directory => {
+                "only regular files are read".into()
+            }
+            Refusal::Other => "the probe retries every few seconds; check the open file limit and the disk".into(),
+        }
+    }
+}
