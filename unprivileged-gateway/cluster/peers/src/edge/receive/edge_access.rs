@@ -2,7 +2,7 @@
 
 use super::node_owners::{NodeOwners, names_of};
 use super::partial_frames::PartialFrames;
-use super::signal_receiver::refused;
+use super::responses::refused;
 use super::trust::ListenerTrust;
 use super::unpacker::Histories;
 use crate::edge_registry::EdgeRegistry;

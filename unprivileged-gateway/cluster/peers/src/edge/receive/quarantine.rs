@@ -4,14 +4,14 @@
 //! member still holds.
 
 use super::super::message_reader::{MessageReader, ReceivedMessage};
-use super::signal_receiver::{SendingNode, refused};
-use super::{SessionContext, session};
+use super::context::SessionContext;
+use super::responses::{refused, send_final};
 use crate::wire::{Ack, Begin, Frame, Message, Reason, Refused};
 use futures_util::FutureExt;
 use quinn::{RecvStream, SendStream};
 use std::time::Duration;
 use telemetry::now_ns;
-use wal::{NewFrame, Stream};
+use wal::{NewFrame, NodeId, Stream};
 
 /// A sync is awaited after this many appended bytes.
 const UNSYNCED_BYTES_MAX: usize = 1 << 20;
@@ -20,28 +20,28 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(
     context: &SessionContext,
-    origin: &SendingNode,
+    node: NodeId,
     begin: Begin,
     mut inbox: MessageReader<RecvStream>,
     mut out: SendStream,
 ) {
-    if let Err(refused) = receive_frames(context, origin, begin, &mut inbox, &mut out).await {
-        tracing::warn!(node = %origin.node, why = refused.why, "refused the quarantined records of a leaving member");
-        session::send_final(&mut out, Message::Refused(refused)).await;
+    if let Err(refused) = receive_frames(context, node, begin, &mut inbox, &mut out).await {
+        tracing::warn!(%node, why = refused.why, "refused the quarantined records of a leaving member");
+        send_final(&mut out, Message::Refused(refused)).await;
     }
 }
 
 async fn receive_frames(
     context: &SessionContext,
-    origin: &SendingNode,
+    node: NodeId,
     begin: Begin,
     inbox: &mut MessageReader<RecvStream>,
     out: &mut SendStream,
 ) -> Result<(), Refused> {
     let quarantine = context.store.quarantine();
-    let stream = Stream::Gateway(origin.node, begin.epoch);
+    let stream = Stream::Gateway(node, begin.epoch);
     let unavailable = |why: String| refused(Reason::Unavailable, RETRY_AFTER, why);
-    let begun = quarantine.log().begin_epoch(origin.node, begin.epoch, begin.first, begin.next, now_ns());
+    let begun = quarantine.log().begin_epoch(node, begin.epoch, begin.first, begin.next, now_ns());
     begun.map_err(|e| unavailable(e.to_string()))?;
     let mut next = begin.next;
     let mut acked = begin.next;
@@ -67,7 +67,7 @@ async fn receive_frames(
             // The only destination is the operator's cursor, which needs no registration.
             Message::Waiting(_) => {}
             Message::Frame(Frame { seq, items, raw_len, codec, .. }) if seq == next => {
-                let stamp = wal::FrameOrigin::Gateway { node: origin.node, epoch: begin.epoch, seq };
+                let stamp = wal::FrameOrigin::Gateway { node, epoch: begin.epoch, seq };
                 let parts = [&payload[..]];
                 let origin = Some(&stamp);
                 let frame = NewFrame {

@@ -4,10 +4,11 @@
 //! At the maximum connection age or at shutdown, no further frame is read, and the synced frames are acknowledged.
 
 use super::super::message_reader::{MessageReader, ReceivedMessage};
+use super::context::{PeerAuth, SessionContext};
 use super::edge_access::{Credentials, REVOKED};
 use super::node_connections::NodeSlot;
+use super::responses::send_final;
 use super::signal_receiver::{self, SendingNode};
-use super::{CLOSED, PeerAuth, SessionContext};
 use crate::cluster_auth::Role;
 use crate::query::links::Registration;
 use crate::query::members;
@@ -39,6 +40,8 @@ const ISSUED_MAX: Duration = Duration::from_secs(5);
 /// A connection's maximum age is up to a tenth shorter, so that edges that connected together do not reconnect
 /// together.
 const AGE_JITTER: f64 = 0.1;
+/// The close code of an orderly end.
+pub(super) const CLOSED: VarInt = VarInt::from_u32(0);
 /// The close code after a refusal.
 const REFUSED: VarInt = VarInt::from_u32(1);
 
@@ -353,11 +356,4 @@ async fn send_progress(
     let upto = context.store.quarantine().log().node_progress(hello.node).synced;
     reported.extend(Message::Held(StoredUpTo { signal: QUARANTINE, upto }).bytes(0));
     control.out.write_all(&reported).await.map_err(|e| e.to_string())
-}
-
-/// Writes a message and waits until it was read.
-pub(super) async fn send_final(out: &mut SendStream, message: Message) {
-    if out.write_all(&message.bytes(0)).await.is_ok() && out.finish().is_ok() {
-        let _ = out.stopped().await;
-    }
 }

@@ -1,6 +1,7 @@
 //! The listener for other gateways as a component.
 
-use super::{Binder, Parts};
+use super::context::Parts;
+use super::listener::Binder;
 use crate::query::Queries;
 use component::{Component, Endpoint, PrepareError, Prepared, Role, Task};
 use config::{Config, EdgeReceiver};

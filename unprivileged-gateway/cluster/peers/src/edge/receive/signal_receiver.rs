@@ -6,8 +6,10 @@
 
 use super::super::message_reader::{MessageReader, ReadFailure, ReceivedMessage};
 use super::super::{frame_work, hop_limit_message};
+use super::context::{PeerAuth, SessionContext};
+use super::quarantine;
+use super::responses::{refused, send_final};
 use super::unpacker::{UnpackFailure, Unpacker};
-use super::{PeerAuth, SessionContext, quarantine, session};
 use crate::wire::{
     Ack, Begin, Frame, Gap, HOPS_MAX, Message, Open, QUARANTINE, RANGES_MAX, Ready, Reason, Refused, WAITING_MAX,
 };
@@ -115,11 +117,11 @@ pub(super) async fn run(
         _ => return context.telemetry.edges().refused(Reason::Malformed.name()),
     };
     if let (QUARANTINE, PeerAuth::Members { .. }) = (begin.signal, &context.listener) {
-        return quarantine::run(&context, &origin, begin, inbox, out).await;
+        return quarantine::run(&context, origin.node, begin, inbox, out).await;
     }
     let Some(signal) = Signal::ALL.get(usize::from(begin.signal)).copied() else {
         let refused = refused(Reason::Unserved, UNSERVED, "the core does not support this signal".into());
-        return session::send_final(&mut out, Message::Refused(refused)).await;
+        return send_final(&mut out, Message::Refused(refused)).await;
     };
     let _turn = origin.turns[signal as usize][usize::from(is_ahead)].lock().await;
     let Some(log) = context.store.log(signal) else {
@@ -128,13 +130,13 @@ pub(super) async fn run(
              on the edge"
         );
         context.telemetry.edges().refused(Reason::Unserved.name());
-        return session::send_final(&mut out, Message::Refused(refused(Reason::Unserved, UNSERVED, why))).await;
+        return send_final(&mut out, Message::Refused(refused(Reason::Unserved, UNSERVED, why))).await;
     };
     let waiting = match context.listener {
         PeerAuth::Edges(_) => Incoming::default(),
         PeerAuth::Members { .. } => match waiting(&context, signal, &mut inbox).await {
             Ok(waiting) => waiting,
-            Err(refused) => return session::send_final(&mut out, Message::Refused(refused)).await,
+            Err(refused) => return send_final(&mut out, Message::Refused(refused)).await,
         },
     };
     let rounds = log.committer.rounds();
@@ -191,10 +193,6 @@ async fn waiting(
     let adopted = tokio::task::spawn_blocking(move || store.admit(signal, &ids).map_err(|refusal| refusal.message));
     let adopted = adopted.await.unwrap_or_else(|e| Err(e.to_string()));
     adopted.map_err(|why| refused(Reason::Unavailable, RETRY_AFTER, why))
-}
-
-pub(super) fn refused(reason: Reason, after: Duration, why: String) -> Refused {
-    Refused { reason, after_ms: u32::try_from(after.as_millis()).unwrap_or(u32::MAX), at: 0, why }
 }
 
 fn malformed(why: &Malformed) -> End {
@@ -466,7 +464,7 @@ impl SignalReceiver {
                 "refused records of an edge; the edge keeps them"
             );
             self.context.telemetry.edges().refused(refused.reason.name());
-            let sending = session::send_final(&mut self.out, Message::Refused(refused));
+            let sending = send_final(&mut self.out, Message::Refused(refused));
             let _ = timeout(WRITE_TIMEOUT, sending).await;
         } else {
             let _ = self.out.finish();

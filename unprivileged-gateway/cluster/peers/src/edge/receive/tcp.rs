@@ -1,6 +1,7 @@
 //! Serves an edge that reaches the core through a [`Tunnel`] on TCP.
 
-use super::{SessionContext, session};
+use super::context::SessionContext;
+use super::session;
 use crate::tunnel::Tunnel;
 use quinn::{Endpoint, EndpointConfig, Incoming, TokioRuntime};
 use std::io;

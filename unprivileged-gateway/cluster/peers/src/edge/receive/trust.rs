@@ -2,7 +2,7 @@
 //!
 //! With joining, a client may come without a certificate, and can then only ask for one.
 
-use super::ListenError;
+use super::errors::ListenError;
 use crate::join::{Authority, CORE_NAME};
 use crate::wire::ALPN;
 use config::EdgeReceiver;

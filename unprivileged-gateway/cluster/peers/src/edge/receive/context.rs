@@ -1,0 +1,90 @@
+//! What the sessions of one listener share. A session serves one connection of an edge or a member.
+
+use super::edge_access::EdgeAccess;
+use super::node_connections::NodeConnections;
+use crate::cluster_auth::ClusterAuth;
+use crate::orphans::OrphanedLogs;
+use crate::query::Queries;
+use crate::wire::BUNDLE_BYTES_MAX;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+use store::Store;
+use store::budget::Budget;
+use telemetry::Telemetry;
+use telemetry::source::Source;
+use tokio::sync::Semaphore;
+use wal::NodeId;
+
+/// The maximum number of TCP connections that have not begun their QUIC handshake. They keep out no edge over UDP.
+pub(super) const OPENING_TUNNELS_MAX: usize = 256;
+/// The memory budget is divided by this to get the maximum size of a decompressed bundle.
+const BUNDLE_SHARE: u64 = 16;
+
+/// The parts of the gateway that a listener uses.
+pub struct Parts<'a> {
+    pub store: &'a Store,
+    pub telemetry: &'a Telemetry,
+    pub budget: &'a Budget,
+    pub queries: &'a Queries,
+    pub storage: &'a Path,
+    pub name: &'a str,
+}
+
+/// How a peer authenticates.
+pub(super) enum PeerAuth {
+    Edges(Box<EdgeAccess>),
+    Members { cluster_auth: ClusterAuth, orphans: OrphanedLogs },
+}
+
+/// The state that all sessions share.
+pub(super) struct SessionContext {
+    pub(super) store: Store,
+    pub(super) telemetry: Telemetry,
+    pub(super) budget: Budget,
+    pub(super) queries: Queries,
+    pub(super) listener: PeerAuth,
+    pub(super) connections: NodeConnections,
+    pub(super) node: NodeId,
+    pub(super) name: String,
+    pub(super) max_age: Duration,
+    pub(super) tunnel_turns: Arc<Semaphore>,
+    /// A reload has put another listener on the same address, so the edges of ending sessions should reconnect.
+    pub(super) is_replaced: AtomicBool,
+}
+
+impl SessionContext {
+    pub(super) fn new(
+        parts: &Parts<'_>,
+        listener: PeerAuth,
+        connections: NodeConnections,
+        max_age: Duration,
+    ) -> Arc<Self> {
+        Arc::new(SessionContext {
+            store: parts.store.clone(),
+            telemetry: parts.telemetry.clone(),
+            budget: parts.budget.clone(),
+            queries: parts.queries.clone(),
+            listener,
+            connections,
+            node: parts.store.directory().node(),
+            name: parts.name.to_owned(),
+            max_age,
+            tunnel_turns: Arc::new(Semaphore::new(OPENING_TUNNELS_MAX)),
+            is_replaced: AtomicBool::new(false),
+        })
+    }
+
+    /// Returns the maximum content size of a bundle, so that one bundle uses only a part of the memory budget.
+    pub(super) fn bundles(&self) -> u32 {
+        (self.budget.limit() / BUNDLE_SHARE).min(BUNDLE_BYTES_MAX as u64) as u32
+    }
+
+    pub(super) fn source(&self) -> Source {
+        match self.listener {
+            PeerAuth::Edges(_) => Source::Edge,
+            PeerAuth::Members { .. } => Source::HandOver,
+        }
+    }
+}
