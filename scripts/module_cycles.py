@@ -4,6 +4,8 @@
 A module includes its submodules, which may use each other freely. A name that the crate's root re-exports counts as a
 use of the module that defines it. Test code may use any module. Arguments restrict the check to the crates in
 directories of these names.
+
+The modules within each of `DIRECTORIES` are checked in the same way, and must use nothing that its `mod.rs` defines.
 """
 
 import re
@@ -15,6 +17,7 @@ from rust_source import ROOT, blank, code_of, end_of_group, files, line_of
 
 # The readers of `convert` all write to one `Conversion`, which calls them in turn.
 EXEMPT = {"convert"}
+DIRECTORIES = ["privileged-probe/src/pod_log", "unprivileged-gateway/cluster/peers/src/edge/receive"]
 TEST_ONLY = re.compile(r"#\[cfg\((?:any\()?test\b[^\]]*\][^;{]*[;{]")
 # For each module, the modules that it uses, each with the first place of use.
 Graph = dict[str, dict[str, str]]
@@ -52,9 +55,18 @@ def is_test_file(path: Path) -> bool:
     return any(re.fullmatch(r"(\w+_)?(tests|testing)", part) for part in path.with_suffix("").parts)
 
 
+def crate_of(root_file: Path) -> Path:
+    return next(directory.parent for directory in root_file.parents if directory.name == "src")
+
+
 def graph_of(root_file: Path, sources: list[Path]) -> Graph:
     owners = owners_of_names(without_tests(code_of(root_file.read_text())))
     graph: Graph = {module: {} for module in owners.values()}
+    root_path = "::".join(["crate", *root_file.parent.relative_to(crate_of(root_file) / "src").parts])
+    is_directory = root_file.name == "mod.rs"
+    if is_directory:
+        graph["mod.rs"] = dict.fromkeys(graph, str(root_file.relative_to(ROOT)))
+
     for source in sources:
         if not source.is_relative_to(root_file.parent):
             continue
@@ -64,9 +76,9 @@ def graph_of(root_file: Path, sources: list[Path]) -> Graph:
             continue
         depth = len(path.parts) - (path.name == "mod.rs")
         code = without_tests(code_of(source.read_text()))
-        for found in re.finditer(rf"(?<![\w:])(?<!\(in )(?:crate::|(?:super::){{{depth}}})", code):
+        for found in re.finditer(rf"(?<![\w:])(?<!\(in )(?:{root_path}::|(?:super::){{{depth}}})", code):
             for name in first_segments(code, found.end()):
-                used = owners.get(name, module)
+                used = owners.get(name, "mod.rs" if is_directory and name != "super" else module)
                 if used != module:
                     graph[module].setdefault(used, f"{source.relative_to(ROOT)}:{line_of(code, found.start())}")
     return graph
@@ -99,8 +111,8 @@ def main() -> int:
     sources = files()
     roots = [source for source in sources if source.name in ("lib.rs", "main.rs") and source.parent.name == "src"]
     count = 0
-    for root_file in roots:
-        crate = root_file.parent.parent.name
+    for root_file in roots + [ROOT / directory / "mod.rs" for directory in DIRECTORIES]:
+        crate = crate_of(root_file).name
         if crate in EXEMPT or (sys.argv[1:] and crate not in sys.argv[1:]):
             continue
         graph = graph_of(root_file, sources)
@@ -109,7 +121,7 @@ def main() -> int:
             print(f"{crate}: these modules form a cycle; move what they share into a module below them")
             for module, used in zip(cycle, [*cycle[1:], cycle[0]], strict=True):
                 print(f"    {graph[module][used]}: {module} uses {used}")
-    print(f"{count} cycles between the modules of {len(roots)} crates")
+    print(f"{count} cycles between the modules of {len(roots)} crates and {len(DIRECTORIES)} directories")
     return 1 if count else 0
 
 
