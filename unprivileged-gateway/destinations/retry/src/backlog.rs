@@ -107,14 +107,19 @@ impl<R: Request> Backlog<R> {
         let before = self.groups.len();
         match only {
             None => self.groups.retain(|id, group| group.prune(*id, now)),
-            Some(id) if self.groups.get_mut(&id).is_some_and(|group| !group.prune(id, now)) => {
-                self.groups.remove(&id);
+            Some(id) => {
+                if let Some(group) = self.groups.get_mut(&id)
+                    && !group.prune(id, now)
+                {
+                    self.groups.remove(&id);
+                }
             }
-            Some(_) => {}
         }
         if self.groups.len() > REQUESTS_MAX * 4 {
             self.groups.retain(|_, group| group.requests > 0);
         }
+
+        // Rebuilding the union reads every group, so it waits for a full pass. A stale queue only costs a search.
         if self.groups.len() < before && (only.is_none() || self.groups.is_empty()) {
             self.isolated_queues = self.groups.values().flat_map(|group| group.queues.iter().copied()).collect();
         }

@@ -1,10 +1,14 @@
 //! The engine's interface, and the choice of the next request. [`crate::outcome`] handles the responses.
+//!
+//! An *entry* is a request in the backlog. A source that fails is *isolated*: its entries form a *group* with a queue
+//! of its own. A *trial* is a request with one record, which shows whether the destination accepts anything. A
+//! *control* is a trial that repeats a record which was accepted before.
 
 use crate::backlog::{Backlog, BacklogKey};
 use crate::budget::Budgets;
 use crate::entry::{Entry, EntryState};
 use crate::evidence::Precedents;
-use crate::group::{GroupId, IsolatedGroup, SAMPLES};
+use crate::group::{GroupId, SAMPLES};
 use crate::health::{FIRST_PAUSE, Health, WORKING_FOR};
 use crate::sieve::Sieve;
 use crate::trial::take_record;
@@ -81,7 +85,9 @@ pub(crate) enum Purpose<R> {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Slot {
+    /// The request counts against [`Options::concurrency`].
     Ordinary,
+    /// The request is of a failing source, and counts against [`SUSPECTS_IN_FLIGHT_MAX`].
     Suspect,
     Trial,
 }
@@ -243,28 +249,37 @@ impl<R: Request> Engine<R> {
 
     /// Returns the requests that are proven to fail, without waiting for [`Options::patience`] to expire.
     pub fn withdraw_proven(&mut self, now: Instant) -> Vec<Settled<R>> {
-        self.withdraw_entries(|engine, entry| {
-            let Engine { backlog, health, .. } = engine;
-            let group = entry.group.map(|id| &backlog.groups[&id]).filter(|_| !health.is_down);
-            let is_proven = entry.is_single() && entry.failures.confirmed >= health.noise.proof(false);
-            // A known reason, such as the age of samples, proves nothing about the requests that were not sent yet.
-            let group = group.filter(|group| group.last_failure.is_some());
-            // Neither does a single record that fails repeatedly and blocks those after it.
-            let fails_entirely =
-                |group: &IsolatedGroup| group.failed_records >= SAMPLES && group.fails_entirely(&health.noise, now);
-            group.is_some_and(|group| is_proven || fails_entirely(group))
-        })
+        self.withdraw_entries(|engine, entry| engine.is_proven_to_fail(entry, now))
+    }
+
+    fn is_proven_to_fail(&self, entry: &Entry<R>, now: Instant) -> bool {
+        let Some(id) = entry.group else { return false };
+        let group = &self.backlog.groups[&id];
+        // A known reason, such as the age of samples, proves nothing about the requests that were not sent yet.
+        let has_known_reason = group.last_failure.is_none();
+        if self.health.is_down || has_known_reason {
+            return false;
+        }
+
+        let noise = &self.health.noise;
+        if entry.is_single() && entry.failures.confirmed >= noise.proof(false) {
+            return true;
+        }
+        // One record that fails repeatedly proves nothing about those after it, so different ones must have failed.
+        group.failed_records >= SAMPLES && group.fails_entirely(noise, now)
     }
 
     fn withdraw_entries(&mut self, is_chosen: impl Fn(&Self, &Entry<R>) -> bool) -> Vec<Settled<R>> {
         let chosen =
             self.backlog.entries.iter().filter(|(_, entry)| !entry.state.is_in_flight() && is_chosen(self, entry));
         let keys: Vec<BacklogKey> = chosen.map(|(key, _)| *key).collect();
-        let withdraw = |key: BacklogKey| {
-            let request = self.backlog.remove(key)?.request;
-            Some(Settled { request, fate: Fate::Withdrawn, is_last: !self.backlog.holds(key.offset) })
-        };
-        keys.into_iter().filter_map(withdraw).collect()
+
+        let mut withdrawn = Vec::new();
+        for key in keys {
+            let Some(Entry { request, .. }) = self.backlog.remove(key) else { continue };
+            withdrawn.push(Settled { request, fate: Fate::Withdrawn, is_last: !self.backlog.holds(key.offset) });
+        }
+        withdrawn
     }
 
     pub fn next(&mut self, now: Instant) -> Next<R> {
@@ -279,8 +294,10 @@ impl<R: Request> Engine<R> {
         if let Some(until) = self.health.paused_until.filter(|until| *until > now) {
             return Next::Wait(Some(until));
         }
+
         let mut wake = None;
         while let Some((key, slot)) = self.choose(now, &mut wake) {
+            // Each of these calls may replace the entry with its parts, among which the next round chooses.
             let is_replaced = self.backlog.route(key, now) || self.backlog.separate(key) || self.sift(key, now);
             if !is_replaced && !self.split_if_large(key) {
                 let entry = &self.backlog.entries[&key];
@@ -289,6 +306,7 @@ impl<R: Request> Engine<R> {
                 return self.send(request, Purpose::Entry(key), slot, retries, now);
             }
         }
+
         match self.trial_at(now) {
             Some(at) if at <= now => self.trial(now).unwrap_or(Next::Wait(wake)),
             Some(at) => Next::Wait(Some(wake.map_or(at, |wake| at.min(wake)))),
@@ -299,48 +317,59 @@ impl<R: Request> Engine<R> {
     /// Returns the first entry that may be sent now. `wake` is lowered to the times at which others may be sent.
     fn choose(&mut self, now: Instant, wake: &mut Option<Instant>) -> Option<(BacklogKey, Slot)> {
         let concurrency = self.options.concurrency.min(self.health.concurrency);
-        let has_slot = [self.in_flight[0] < concurrency, self.in_flight[1] < SUSPECTS_IN_FLIGHT_MAX];
+        let has_ordinary_slot = self.in_flight[Slot::Ordinary as usize] < concurrency;
+        let has_suspect_slot = self.in_flight[Slot::Suspect as usize] < SUSPECTS_IN_FLIGHT_MAX;
         let is_isolating = !self.backlog.groups.is_empty();
-        if self.health.is_down || !has_slot[0] && !is_isolating {
+        if self.health.is_down || (!has_ordinary_slot && !is_isolating) {
             return None;
         }
-        // The queues of earlier places, and those of the current place, whose entries do not wait for each other.
+
+        // An entry waits for the earlier entries in its queues, except for those at its own place in the backlog.
+        // So the queues of a place are collected in `current`, and are `blocked` only from the next place on.
         let mut blocked = HashSet::new();
         let mut current = Vec::new();
         let mut place = (0, 0);
         let mut waiting = 0;
-        let mut chosen = None;
         for (key, entry) in &self.backlog.entries {
-            if std::mem::replace(&mut place, (key.offset, key.place)) != place {
+            if place != (key.offset, key.place) {
+                place = (key.offset, key.place);
                 blocked.extend(current.drain(..));
             }
-            let own = current.len();
+            let own_queues_from = current.len();
             current.extend(self.queues(entry));
             if entry.state.is_in_flight() {
                 continue;
             }
-            if current[own..].iter().any(|queue| blocked.contains(queue)) {
+            if current[own_queues_from..].iter().any(|queue| blocked.contains(queue)) {
                 waiting += 1;
                 if waiting >= BLOCKED_MAX && !is_isolating {
                     break;
                 }
                 continue;
             }
-            let is_failing =
-                |id| entry.is_suspect() || self.health.noise.explains(self.backlog.groups[&id].failures.confirmed);
-            let slot = if entry.group.is_some_and(is_failing) { Slot::Suspect } else { Slot::Ordinary };
-            match self.ready_at(*key, entry, now).filter(|at| *at > now) {
-                Some(at) => *wake = Some(wake.map_or(at, |wake| at.min(wake))),
-                None if has_slot[slot as usize] => {
-                    chosen = Some((*key, slot));
-                    break;
-                }
-                None => {}
+
+            if let Some(at) = self.ready_at(*key, entry, now)
+                && at > now
+            {
+                *wake = Some(wake.map_or(at, |wake| at.min(wake)));
+                continue;
+            }
+            let slot = self.slot_for(entry);
+            let is_free = if slot == Slot::Suspect { has_suspect_slot } else { has_ordinary_slot };
+            if is_free {
+                return Some((*key, slot));
             }
         }
-        chosen
+        None
     }
 
+    fn slot_for(&self, entry: &Entry<R>) -> Slot {
+        let Some(id) = entry.group else { return Slot::Ordinary };
+        let is_failing = entry.is_suspect() || self.health.noise.explains(self.backlog.groups[&id].failures.confirmed);
+        if is_failing { Slot::Suspect } else { Slot::Ordinary }
+    }
+
+    /// Returns the queues in which an entry must wait for its turn. There are none if its order does not matter.
     fn queues<'a>(&self, entry: &'a Entry<R>) -> impl Iterator<Item = Queue> + 'a {
         let is_ordered = match self.options.order {
             Order::Strict => true,
@@ -351,7 +380,8 @@ impl<R: Request> Engine<R> {
             Order::Any => entry.group.is_some_and(|id| self.backlog.groups[&id].affordable_at().is_some()),
         };
         let ordinary = if is_ordered && entry.group.is_none() { entry.request.queues() } else { &[] };
-        ordinary.iter().copied().map(Queue::Ordinary).chain(entry.group.filter(|_| is_ordered).map(Queue::Group))
+        let group = if is_ordered { entry.group } else { None };
+        ordinary.iter().copied().map(Queue::Ordinary).chain(group.map(Queue::Group))
     }
 
     /// Returns the time before which an entry must not be sent.
@@ -367,8 +397,11 @@ impl<R: Request> Engine<R> {
             .pace
             .as_ref()
             .map(|pace| pace.due.min(self.health.deadline(entry.waiting_since, self.options.patience)));
-        let affordable = group.affordable_at().filter(|_| !self.is_overdue(key, entry, now));
-        retry_at.max(paced).max(affordable)
+        let ready_at = retry_at.max(paced);
+        match group.affordable_at() {
+            Some(at) if !self.is_overdue(key, entry, now) => ready_at.max(Some(at)),
+            _ => ready_at,
+        }
     }
 
     /// Whether the time or the memory for searching an isolated entry is used up.
@@ -396,6 +429,11 @@ impl<R: Request> Engine<R> {
     /// Returns when the next trial is due, if one is needed.
     fn trial_at(&self, now: Instant) -> Option<Instant> {
         let Health { is_down, awaits_proof, trial_at, succeeded_at, .. } = self.health;
+        let is_needed = is_down || awaits_proof;
+        if !is_needed || self.in_flight[Slot::Trial as usize] > 0 {
+            return None;
+        }
+
         // The search for a trial record reads the whole backlog, so ordinary traffic gets time to provide the proof
         // first.
         let idle = match self.control {
@@ -404,15 +442,14 @@ impl<R: Request> Engine<R> {
             Some(_) if self.options.is_idempotent => FIRST_PAUSE,
             _ => WORKING_FOR,
         };
-        let is_needed = (is_down || awaits_proof) && self.in_flight[Slot::Trial as usize] == 0;
-        is_needed.then(|| trial_at.or(succeeded_at.map(|at| at + idle)).unwrap_or(now))
+        Some(trial_at.or(succeeded_at.map(|at| at + idle)).unwrap_or(now))
     }
 
     fn trial(&mut self, now: Instant) -> Option<Next<R>> {
         let Health { is_down, trials, last_failure, .. } = self.health;
         // A repeated record may be stored twice, so that is the last resort unless the destination ignores duplicates.
         let may_repeat = self.options.is_idempotent || !self.has_capacity();
-        let is_turn = if !is_down {
+        let is_control_due = if !is_down {
             trials % 2 == 0
         } else if last_failure == Failure::Unreachable {
             false
@@ -421,10 +458,14 @@ impl<R: Request> Engine<R> {
         } else {
             (trials + 1).is_multiple_of(CONTROL_EVERY)
         };
-        if let Some(control) = self.control.take_if(|_| may_repeat && is_turn) {
+        if may_repeat
+            && is_control_due
+            && let Some(control) = self.control.take()
+        {
             let (request, _) = take_record(&control, control.records().len().saturating_sub(1));
             return Some(self.send(request, Purpose::Control, Slot::Trial, trials, now));
         }
+
         let (key, index) = self.backlog.choose_trial(trials, last_failure, self.options.order, &mut self.rng)?;
         let (request, rest) = take_record(&self.backlog.entries[&key].request, index);
         Some(self.send(request, Purpose::Trial { key, rest }, Slot::Trial, trials + 1, now))

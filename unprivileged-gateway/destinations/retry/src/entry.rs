@@ -57,6 +57,7 @@ pub(crate) enum Sifted {
     No,
     /// The destination has accepted all of them before.
     Accepted,
+    /// At least one of them is new, or was refused before.
     Doubtful,
     /// The request is half of one that was refused.
     Half,

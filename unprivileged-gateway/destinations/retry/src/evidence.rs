@@ -51,8 +51,12 @@ impl Failures {
     pub(crate) fn add(&mut self, serials: Serials) -> bool {
         let is_confirmed = self.can_confirm(serials);
         self.count = self.count.saturating_add(1);
-        self.confirmed += u32::from(is_confirmed);
-        self.unconfirmed = if is_confirmed { 0 } else { self.unconfirmed.saturating_add(1) };
+        if is_confirmed {
+            self.confirmed += 1;
+            self.unconfirmed = 0;
+        } else {
+            self.unconfirmed = self.unconfirmed.saturating_add(1);
+        }
         self.previous = Some(serials.sent);
         is_confirmed
     }
@@ -81,6 +85,7 @@ impl Noise {
         self.failures_per_accepted += (sample - self.failures_per_accepted) / NOISE_WINDOW;
     }
 
+    /// The probability that an attempt fails by chance.
     fn share(&self) -> f64 {
         self.failures_per_accepted / (1.0 + self.failures_per_accepted)
     }

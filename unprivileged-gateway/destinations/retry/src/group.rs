@@ -3,6 +3,10 @@
 //! A source with series has up to two groups. The first holds all of its records while a failing series is searched
 //! for. The second holds only the series that have failed alone, so that the others can share requests with other
 //! sources again.
+//!
+//! *Credit* is a token bucket that paces failures: each failed request costs some, and time and accepted requests
+//! restore it. A *single* is a request with one record. A failure has a *known reason* if its verdict is
+//! [`crate::Verdict::Invalid`]; it is then passed as `None` instead of a [`Failure`].
 
 use crate::evidence::{Failures, Noise};
 use crate::health::{FIRST_PAUSE, LEARNT_BYTES_MIN, backoff, requested_pause};
@@ -70,6 +74,7 @@ pub(crate) struct IsolatedGroup {
     accepted_at: Option<Instant>,
     /// Whether other requests were accepted between its failures, so that they do not indicate an outage.
     pub(crate) is_explained: bool,
+    /// Whether one of its requests has been split into [`SAMPLES`], which is done only once.
     pub(crate) is_sampled: bool,
     credit: f64,
     credit_at: Instant,
@@ -116,21 +121,31 @@ impl IsolatedGroup {
 
     /// Adds the credit that has accrued.
     pub(crate) fn refill(&mut self, now: Instant) {
-        let elapsed = now.saturating_duration_since(std::mem::replace(&mut self.credit_at, now));
+        let elapsed = now.saturating_duration_since(self.credit_at);
+        self.credit_at = now;
         self.credit = (self.credit + elapsed.as_secs_f64() * CREDIT_PER_S).min(CREDIT_MAX);
     }
 
     /// Returns when the group can pay for another failure, or `None` if it can now.
     pub(crate) fn affordable_at(&self) -> Option<Instant> {
-        (self.credit < 1.0).then(|| self.credit_at + Duration::from_secs_f64((1.001 - self.credit) / CREDIT_PER_S))
+        if self.credit >= 1.0 {
+            return None;
+        }
+        // The target is slightly above 1, so that rounding cannot leave the credit just short.
+        let missing = 1.001 - self.credit;
+        Some(self.credit_at + Duration::from_secs_f64(missing / CREDIT_PER_S))
     }
 
     /// Records a failure that took `took`. The caller has added it to [`IsolatedGroup::failures`].
     pub(crate) fn failed(&mut self, failure: Option<Failure>, is_single: bool, took: Duration, now: Instant) {
         let cost = 1.0 + took.div_duration_f64(COST_PERIOD);
         self.credit = (self.credit - cost).max(0.0);
-        let singles = if failure.is_none() { &mut self.invalid_singles } else { &mut self.failed_singles };
-        *singles += usize::from(is_single);
+        if is_single {
+            match failure {
+                None => self.invalid_singles += 1,
+                Some(_) => self.failed_singles += 1,
+            }
+        }
         self.last_failure = failure;
         self.failed_at = now;
     }
@@ -185,9 +200,11 @@ impl IsolatedGroup {
         let pace = self.pace.get_or_insert(first);
         pace.refusals += 1;
         pace.bytes_per_s = throttle.bytes_per_s.or(pace.bytes_per_s);
+
         let halved = if pace.refusals > 1 { (bytes / 2).max(LEARNT_BYTES_MIN) } else { usize::MAX };
         let one_second = pace.bytes_per_s.and_then(|rate| usize::try_from(rate).ok()).unwrap_or(usize::MAX);
         pace.request_bytes = pace.request_bytes.min(halved).min(one_second);
+
         let default_pause = backoff(FIRST_PAUSE * 4, pace.refusals, rng);
         pace.due = now + requested_pause(throttle.retry_after, rng).unwrap_or(default_pause);
         pace.until = pace.due + THROTTLE_FOR;

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 /// The number of trials with only a minimal pause. They find a good record if other records cause the failures.
 const QUICK_TRIALS: u32 = 24;
+/// The number of such trials while the destination is up, or only unavailable.
 const QUICK_TRIALS_FEW: u32 = 4;
 pub(crate) const QUICK_PAUSE: Duration = Duration::from_millis(4);
 pub(crate) const FIRST_PAUSE: Duration = Duration::from_millis(100);
@@ -52,8 +53,10 @@ pub(crate) struct Health {
     pub(crate) failures_in_a_row: u32,
     /// After an outage the concurrency begins at one, so that many gateways do not overload the destination together.
     pub(crate) concurrency: usize,
-    /// The learnt size limit, and the requests that were accepted since it last changed.
-    learnt_bytes: (usize, u32),
+    /// The size limit of requests that was learnt from failures.
+    learnt_bytes: usize,
+    /// The requests that were accepted since `learnt_bytes` was last set.
+    accepted_at_limit: u32,
 }
 
 impl Health {
@@ -71,7 +74,8 @@ impl Health {
             recovered_at: None,
             failures_in_a_row: 0,
             concurrency: usize::MAX,
-            learnt_bytes: (usize::MAX, 0),
+            learnt_bytes: usize::MAX,
+            accepted_at_limit: 0,
         }
     }
 
@@ -104,16 +108,21 @@ impl Health {
         self.works(now);
         self.serials.accepted = self.serials.accepted.max(serial);
         self.noise.accepted(failures);
-        let (bytes, accepted) = self.learnt_bytes;
-        self.learnt_bytes = if accepted < RAISE_AFTER { (bytes, accepted + 1) } else { (bytes.saturating_mul(2), 0) };
+        if self.accepted_at_limit < RAISE_AFTER {
+            self.accepted_at_limit += 1;
+        } else {
+            self.set_limit(self.learnt_bytes.saturating_mul(2));
+        }
     }
 
     /// Records a failure that no isolated source explains.
     pub(crate) fn failed(&mut self, failed: Failed, now: Instant, rng: &mut Rng) {
         self.failures_in_a_row = self.failures_in_a_row.saturating_add(1);
-        let limited = (failed.failure == Failure::Limited).then(|| backoff(FIRST_PAUSE, self.failures_in_a_row, rng));
-        let pause = requested_pause(failed.retry_after, rng).or(limited);
-        self.paused_until = self.paused_until.max(pause.map(|pause| now + pause));
+        let is_limited = failed.failure == Failure::Limited;
+        let default_pause = if is_limited { Some(backoff(FIRST_PAUSE, self.failures_in_a_row, rng)) } else { None };
+        if let Some(pause) = requested_pause(failed.retry_after, rng).or(default_pause) {
+            self.paused_until = self.paused_until.max(Some(now + pause));
+        }
         self.is_down |= self.failures_in_a_row > self.noise.unlikely_run(false);
     }
 
@@ -129,16 +138,21 @@ impl Health {
         self.trial_at = Some(now + requested_pause(failed.retry_after, rng).unwrap_or(default_pause));
         if failed.failure == Failure::TooLarge {
             // Even one record is too large, so the size was not the cause.
-            self.learnt_bytes = (usize::MAX, 0);
+            self.set_limit(usize::MAX);
         }
     }
 
     /// Limits the next requests to this size.
     pub(crate) fn learn_limit(&mut self, bytes: usize) {
-        self.learnt_bytes = (self.learnt_bytes.0.min(bytes), 0);
+        self.set_limit(self.learnt_bytes.min(bytes));
+    }
+
+    fn set_limit(&mut self, bytes: usize) {
+        self.learnt_bytes = bytes;
+        self.accepted_at_limit = 0;
     }
 
     pub(crate) fn request_bytes(&self, options: &Options) -> usize {
-        self.learnt_bytes.0.min(options.request_bytes)
+        self.learnt_bytes.min(options.request_bytes)
     }
 }

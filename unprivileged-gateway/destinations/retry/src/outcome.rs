@@ -1,4 +1,12 @@
 //! Handles responses. A request is stored, retried, split or rejected.
+//!
+//! - A failure is *confirmed* if another request was accepted since the previous one. Enough of them are *proof*.
+//! - A request is a *suspect* once it has failed more often than by chance, and *explained* once its confirmed failures
+//!   rule out an outage. The *search* splits a suspect until it has found the records at fault.
+//! - A source has a *precedent* if its records were lately rejected for the same response. It then needs less proof.
+//! - A request is *overdue* when the time or the memory for its search is used up.
+//!
+//! A function that returns `Option<(R, Fate)>` either settles its entry, or puts it or its parts back into the backlog.
 
 use crate::backlog::{BacklogKey, REQUESTS_MAX};
 use crate::engine::Purpose;
@@ -74,27 +82,33 @@ impl<R: Request> Engine<R> {
         if let Verdict::Failed(failed) = verdict {
             self.health.last_failure = failed.failure;
         }
-        let (key, rest) = match (purpose, &verdict) {
-            (Purpose::Entry(key), _) => (key, None),
-            (Purpose::Trial { key, rest }, _) => (key, rest),
-            (Purpose::Control, _) => {
+        let (key, rest) = match purpose {
+            Purpose::Entry(key) => (key, None),
+            Purpose::Trial { key, rest } => (key, rest),
+            Purpose::Control => {
                 self.control_responded(request, serial, &verdict, now);
                 return Vec::new();
             }
         };
+
         // The entry still counts against the memory here.
         let was_full = !self.has_capacity();
         let is_overdue = self.backlog.entries.get(&key).is_some_and(|entry| self.is_overdue(key, entry, now));
         let Some(mut entry) = self.backlog.remove(key) else { return Vec::new() };
-        let is_withdrawn = std::mem::replace(&mut entry.state, EntryState::Ready) == EntryState::Withdrawing;
+        let is_withdrawn = entry.state == EntryState::Withdrawing;
+        entry.state = EntryState::Ready;
         if entry.group.is_some_and(|id| self.backlog.groups[&id].is_explained) {
             entry.blame = Blame::Explained;
         }
-        if let Some(rest) = rest.filter(|_| !matches!(verdict, Verdict::Failed(_))) {
+        // Unless a trial has failed, the verdict applies to its one record, and the rest of the entry keeps waiting.
+        if let Some(rest) = rest
+            && !matches!(verdict, Verdict::Failed(_))
+        {
             let record = entry.part(request);
             self.backlog.insert(key, Entry { request: rest, ..entry });
             entry = record;
         }
+
         let group = entry.group;
         let took = now.saturating_duration_since(sent_at);
         let failures = entry.failures.count;
@@ -133,23 +147,25 @@ impl<R: Request> Engine<R> {
             }
             Verdict::Failed(failed) if is_trial => {
                 self.health.trial_failed(failed, now, &mut self.rng);
-                entry.failed_at = entry.failed_at.or((!failed.is_general).then_some(now));
-                if !entry.is_explained() || failed.is_general || failed.failure == Failure::Unreachable {
-                    self.health.failed(failed, now, &mut self.rng);
+                if !failed.is_general {
+                    entry.failed_at.get_or_insert(now);
                 }
+                self.count_against_destination(&entry, failed, now);
                 settled.extend(self.put_back(key, entry, response(Some(failed))));
             }
             Verdict::Failed(failed) => {
-                let confirmed = entry.failures.confirmed + u32::from(entry.failures.can_confirm(self.health.serials));
+                let mut confirmed = entry.failures.confirmed;
+                if entry.failures.can_confirm(self.health.serials) {
+                    confirmed += 1;
+                }
                 if entry.is_suspect() && self.health.noise.explains(confirmed) {
                     entry.blame = Blame::Explained;
                 }
-                if !entry.is_explained() || failed.is_general || failed.failure == Failure::Unreachable {
-                    self.health.failed(failed, now, &mut self.rng);
-                }
+                self.count_against_destination(&entry, failed, now);
                 settled.extend(self.failed(key, entry, response(Some(failed)), now));
             }
         }
+
         if group.is_some() {
             self.backlog.prune(group, now);
         }
@@ -159,6 +175,14 @@ impl<R: Request> Engine<R> {
         settled.into_iter().enumerate().map(settle).collect()
     }
 
+    /// Counts a failure as a sign of an outage, unless the entry's records explain it.
+    fn count_against_destination(&mut self, entry: &Entry<R>, failed: Failed, now: Instant) {
+        if !entry.is_explained() || failed.is_general || failed.failure == Failure::Unreachable {
+            self.health.failed(failed, now, &mut self.rng);
+        }
+    }
+
+    /// Handles the response to a repeated record, and keeps that record for the next time if it is still valid.
     fn control_responded(&mut self, request: R, serial: u64, verdict: &Verdict<R>, now: Instant) {
         match *verdict {
             Verdict::Stored => {
@@ -203,8 +227,9 @@ impl<R: Request> Engine<R> {
             return Some((entry.request, Fate::OverLimit));
         }
         let (part_of, sources) = number(entry.request.records().iter().map(|record| record.source));
-        let parts = (sources.len() > 1).then(|| entry.request.partition(&part_of, sources.len())).flatten();
+        let parts = if sources.len() > 1 { entry.request.partition(&part_of, sources.len()) } else { None };
         let parts = parts.unwrap_or_else(|| vec![entry.request.clone()]);
+        // A request that lists no records counts as source 0.
         for (request, source) in parts.into_iter().zip(sources.into_iter().chain([0])) {
             let bytes = request.bytes();
             let mut part = entry.part(request);
@@ -234,7 +259,9 @@ impl<R: Request> Engine<R> {
         if response.is_withdrawn {
             return self.put_back(key, entry, response);
         }
-        if let Some(request) = (why.cause == Cause::Extras).then(|| entry.request.without_extras()).flatten() {
+        if why.cause == Cause::Extras
+            && let Some(request) = entry.request.without_extras()
+        {
             return self.put_back(key, Entry { request, ..entry }, response);
         }
 
@@ -245,8 +272,11 @@ impl<R: Request> Engine<R> {
         }
     }
 
+    /// Retries a failed request if its size or the destination may be the cause, and otherwise continues the search.
     fn failed(&mut self, key: BacklogKey, mut entry: Entry<R>, response: Response, now: Instant) -> Option<(R, Fate)> {
-        entry.failed_at = entry.failed_at.or((!response.is_general()).then_some(now));
+        if !response.is_general() {
+            entry.failed_at.get_or_insert(now);
+        }
         let failure = response.failure();
         if failure == Some(Failure::TooLarge) && response.is_general() && !entry.is_single() {
             self.health.learn_limit(entry.request.bytes().div_ceil(2));
@@ -257,6 +287,7 @@ impl<R: Request> Engine<R> {
             entry.state = self.pause(&entry, response, now).unwrap_or(EntryState::Ready);
             return self.put_back(key, entry, response);
         }
+
         let is_confirmed = entry.failures.add(self.health.serials);
         let bytes = entry.request.bytes();
         let is_large = !entry.is_single() && !entry.is_explained() && bytes > LEARNT_BYTES_MIN;
@@ -354,12 +385,15 @@ impl<R: Request> Engine<R> {
     fn without_failed_series(&self, entry: &Entry<R>, records: &[Record]) -> Option<Vec<R>> {
         let group = self.backlog.groups.get(&entry.group?)?;
         let (part_of, parts) = number(records.iter().map(|record| group.has_failed_alone(record)));
-        (parts.len() == 2).then(|| entry.request.partition(&part_of, 2))?
+        if parts.len() == 2 { entry.request.partition(&part_of, 2) } else { None }
     }
 
     /// Keeps the series of a request apart from now on, so that the search continues with their next samples.
     fn suspect_series(&mut self, entry: &mut Entry<R>, records: &[Record], now: Instant) {
-        let Some(first) = records.first().filter(|_| self.options.order == Order::Strict) else { return };
+        if self.options.order != Order::Strict {
+            return;
+        }
+        let Some(first) = records.first() else { return };
         let group = self.backlog.isolate(entry, GroupId::Streams(first.source), now);
         if group.has_room_for_streams() {
             for record in records {
@@ -407,14 +441,15 @@ impl<R: Request> Engine<R> {
 
     /// Whether the records of a source are known to cause this response. Only then does their search have a budget.
     fn is_known_cause(&self, source: u64, response: Response, now: Instant) -> bool {
-        let has_precedent = || self.precedents.contains(source, response.hash(), now);
-        response.failure().is_none_or(|failure| !failure.is_transient() && has_precedent())
+        let Some(failure) = response.failure() else { return true };
+        !failure.is_transient() && self.precedents.contains(source, response.hash(), now)
     }
 
     fn is_spent(&self, source: u64, response: Response, now: Instant) -> bool {
         self.is_known_cause(source, response, now) && self.budgets.is_spent(source, now)
     }
 
+    /// Chooses the next step of the search for a suspect. One without a group still has several sources.
     fn decide(&self, entry: &Entry<R>, records: &[Record], response: Response, now: Instant) -> Step {
         let Some(group) = entry.group.map(|id| &self.backlog.groups[&id]) else { return Step::Split };
         let noise = &self.health.noise;
@@ -425,24 +460,33 @@ impl<R: Request> Engine<R> {
         let fails_entirely = group.fails_with_all(records, noise, now) && (is_overdue || failure.is_none());
         let is_exhausted = group.affordable_at().is_some() || self.backlog.entries.len() >= 2 * REQUESTS_MAX;
         let is_spent = self.is_spent(source, response, now);
-        let is_flood = fails_entirely || is_overdue && is_exhausted || is_spent;
-        if !entry.is_single() && !fails_entirely {
+        let is_search_over = fails_entirely || (is_overdue && is_exhausted) || is_spent;
+
+        let may_have_valid_records = !entry.is_single() && !fails_entirely;
+        if may_have_valid_records {
+            if !is_search_over {
+                return Step::Split;
+            }
+            // Without a precedent the request may fail for its size, and then its parts would be accepted.
             let awaits_precedent = group.failed_singles() > 0 && entry.failures.confirmed < noise.proof(false);
-            match failure {
-                _ if !is_flood => return Step::Split,
-                // Without a precedent the request may fail for its size, and then its parts would be accepted.
-                Some(_) if !has_precedent && awaits_precedent => return Step::Retry,
-                _ if !has_precedent && !is_spent || failure == Some(Failure::TooLarge) => return Step::Split,
-                _ => {}
+            if failure.is_some() && !has_precedent && awaits_precedent {
+                return Step::Retry;
+            }
+            let may_give_up = has_precedent || is_spent;
+            if !may_give_up || failure == Some(Failure::TooLarge) {
+                return Step::Split;
             }
         }
-        let is_proven = entry.failures.confirmed >= noise.proof(has_precedent || fails_entirely)
-            || is_flood && has_precedent && self.health.has_succeeded_within(EXPLAINED_FOR, now)
-            || failure == Some(Failure::Refused) && self.is_left_over(entry);
+
+        let has_own_proof = entry.failures.confirmed >= noise.proof(has_precedent || fails_entirely);
+        let is_proven = has_own_proof
+            || (is_search_over && has_precedent && self.health.has_succeeded_within(EXPLAINED_FOR, now))
+            || (failure == Some(Failure::Refused) && self.is_left_over(entry));
         match failure {
-            Some(failure) if !is_proven || failure.is_transient() && !is_overdue => Step::Retry,
-            _ if entry.is_single() || fails_entirely => Step::Reject,
-            _ => Step::GiveUp,
+            Some(_) if !is_proven => Step::Retry,
+            Some(failure) if failure.is_transient() && !is_overdue => Step::Retry,
+            _ if may_have_valid_records => Step::GiveUp,
+            _ => Step::Reject,
         }
     }
 
@@ -458,11 +502,14 @@ impl<R: Request> Engine<R> {
             && self.backlog.entries.values().all(has_failed_alone)
     }
 
+    /// Returns whether an entry is to be split into sample series instead of halves, which a group does only once.
     fn begin_sampling(&mut self, entry: &Entry<R>) -> bool {
-        let group = entry.group.and_then(|id| self.backlog.groups.get_mut(&id));
-        group.is_some_and(|group| {
-            group.failures.count >= SAMPLE_AFTER && !std::mem::replace(&mut group.is_sampled, true)
-        })
+        let Some(group) = entry.group.and_then(|id| self.backlog.groups.get_mut(&id)) else { return false };
+        if group.is_sampled || group.failures.count < SAMPLE_AFTER {
+            return false;
+        }
+        group.is_sampled = true;
+        true
     }
 
     /// Returns the state of an entry that has to pause before its next attempt.
@@ -471,6 +518,7 @@ impl<R: Request> Engine<R> {
         if let Some(pause) = requested_pause(failed.retry_after, &mut self.rng) {
             return Some(EntryState::Pausing { soon: now + pause, due: now + pause });
         }
+
         let is_limited = failed.failure == Failure::Limited;
         let first = match (entry.is_explained() && self.health.noise.explains(entry.failures.count), is_limited) {
             (true, _) => WORKING_FOR,
@@ -479,16 +527,17 @@ impl<R: Request> Engine<R> {
         };
         let due = backoff(first, entry.failures.unconfirmed, &mut self.rng);
         let beyond_proof = entry.failures.confirmed.saturating_sub(self.health.noise.proof(false));
+
         // A round-robin load balancer could route every attempt between two accepted requests to a broken replica. A
         // run of attempts without a pause reaches each replica.
         let Failures { confirmed, unconfirmed, .. } = entry.failures;
         // Under a rate limit, such runs are sent only when a single record keeps failing.
-        if (!is_limited || entry.is_single() && confirmed > RUN_EVERY)
-            && confirmed % RUN_EVERY == RUN_EVERY - 1
-            && unconfirmed < RUN_LENGTH
-        {
+        let may_run = !is_limited || (entry.is_single() && confirmed > RUN_EVERY);
+        let is_in_run = confirmed % RUN_EVERY == RUN_EVERY - 1 && unconfirmed < RUN_LENGTH;
+        if may_run && is_in_run {
             return None;
         }
+
         let soon = if is_limited || beyond_proof > 0 {
             backoff(FIRST_PAUSE, beyond_proof, &mut self.rng)
         } else {

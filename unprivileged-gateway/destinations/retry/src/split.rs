@@ -1,4 +1,6 @@
 //! Splits requests to find the records that fail, to fit a size limit, and to separate isolated sources.
+//!
+//! A split is described by `part_of`, which gives each record the number of its part; see [`Request::partition`].
 
 use crate::backlog::{Backlog, BacklogKey};
 use crate::entry::{Blame, Entry, Extent};
@@ -12,22 +14,29 @@ use std::time::Instant;
 pub(crate) fn number<T: Copy + Eq + Hash>(items: impl Iterator<Item = T>) -> (Vec<usize>, Vec<T>) {
     let mut known = HashMap::new();
     let mut values = Vec::new();
-    let mut number_of = |value: T| {
-        *known.entry(value).or_insert_with(|| {
-            values.push(value);
-            values.len() - 1
-        })
-    };
-    (items.map(&mut number_of).collect(), values)
+    let mut numbers = Vec::with_capacity(items.size_hint().0);
+    for item in items {
+        let number = *known.entry(item).or_insert(values.len());
+        if number == values.len() {
+            values.push(item);
+        }
+        numbers.push(number);
+    }
+    (numbers, values)
 }
 
 /// Assigns records to two halves of similar size, so that records with the same key stay together.
 fn halves_by(records: &[Record], key: impl Fn(&Record) -> u64) -> Option<Vec<usize>> {
     let (numbers, keys) = number(records.iter().map(key));
-    let last = keys.len().checked_sub(1).filter(|last| *last > 0)?;
+    if keys.len() < 2 {
+        return None;
+    }
+
     let mut sorted = numbers.clone();
-    let median = *sorted.select_nth_unstable(numbers.len() / 2).1;
-    Some(numbers.iter().map(|number| usize::from(*number >= median.clamp(1, last))).collect())
+    let (_, &mut median, _) = sorted.select_nth_unstable(numbers.len() / 2);
+    // Each half gets at least one key.
+    let second_half_from = median.clamp(1, keys.len() - 1);
+    Some(numbers.iter().map(|number| if *number < second_half_from { 0 } else { 1 }).collect())
 }
 
 impl<R: Request> Backlog<R> {
@@ -35,12 +44,18 @@ impl<R: Request> Backlog<R> {
     /// inserted as a single record.
     pub(crate) fn insert_halves(&mut self, key: BacklogKey, entry: Entry<R>, records: &[Record]) {
         let by_key = halves_by(records, |record| record.source).or_else(|| halves_by(records, |record| record.stream));
+        // Halves without a common stream share a place in the backlog. The halves of one stream must be sent in order,
+        // so each gets half of the entry's places, and the second begins `step` places later.
         let step = if by_key.is_some() { 0 } else { entry.span / 2 };
-        let in_order = || (0..records.len()).map(|i| usize::from(i >= records.len() / 2)).collect();
-        let part_of = by_key.or_else(|| (records.len() > 1 && step > 0).then(in_order));
+        let part_of = if step > 0 && records.len() > 1 {
+            Some((0..records.len()).map(|i| if i < records.len() / 2 { 0 } else { 1 }).collect())
+        } else {
+            by_key
+        };
         let Some(halves) = part_of.and_then(|part_of| entry.request.partition(&part_of, 2)) else {
             return self.insert(key, Entry { extent: entry.extent.max(Extent::Single), ..entry });
         };
+
         for (half, place) in halves.into_iter().zip([key.place, key.place + step]) {
             let span = if step > 0 { step } else { entry.span };
             let mut key = key;
@@ -53,15 +68,19 @@ impl<R: Request> Backlog<R> {
     /// show whether all series of a source fail or only some.
     pub(crate) fn insert_samples(&mut self, key: BacklogKey, entry: Entry<R>, records: &[Record]) {
         let (numbers, streams) = number(records.iter().map(|record| record.stream));
-        let Some(step) = Some(streams.len() / SAMPLES).filter(|step| *step > 1) else {
+        let step = streams.len() / SAMPLES;
+        if step <= 1 {
             return self.insert_halves(key, entry, records);
-        };
+        }
+
+        // Every `step`th series is a sample with a part of its own, and part `SAMPLES` takes all others.
         // They are counted from the end, where a scrape has `up` and the other series that the gateway writes itself.
-        let part = |number: &usize| match streams.len() - 1 - number {
-            back if back % step == 0 => (back / step).min(SAMPLES),
-            _ => SAMPLES,
-        };
-        match entry.request.partition(&numbers.iter().map(part).collect::<Vec<_>>(), SAMPLES + 1) {
+        let part_of: Vec<usize> = numbers
+            .iter()
+            .map(|number| streams.len() - 1 - number)
+            .map(|from_end| if from_end % step == 0 { (from_end / step).min(SAMPLES) } else { SAMPLES })
+            .collect();
+        match entry.request.partition(&part_of, SAMPLES + 1) {
             Some(parts) => {
                 for part in parts {
                     self.insert(key, entry.part(part));
@@ -75,32 +94,26 @@ impl<R: Request> Backlog<R> {
     pub(crate) fn route(&mut self, key: BacklogKey, now: Instant) -> bool {
         let Some(entry) = self.entries.get(&key).filter(|entry| self.may_hold_isolated(entry)) else { return false };
         let current = entry.group;
-        // A record passes through its source's group first, because earlier records of its series may be waiting there.
-        let group_of = |record: &Record| {
-            let source = GroupId::Source(record.source);
-            let streams = GroupId::Streams(record.source);
-            if current.is_none() && self.groups.contains_key(&source) {
-                return Some(source);
-            }
-            let is_isolated = self.groups.get(&streams).is_some_and(|group| group.streams.contains_key(&record.stream));
-            if is_isolated { Some(streams) } else { current }
-        };
-        let (part_of, groups) = number(entry.request.records().iter().map(group_of));
+        let (part_of, groups) = number(entry.request.records().iter().map(|record| self.group_of(record, current)));
         let parts = match groups[..] {
             [] => None,
-            [only] => (only != current).then(|| vec![entry.request.clone()]),
+            [only] if only == current => None,
+            [_] => Some(vec![entry.request.clone()]),
             _ => entry.request.partition(&part_of, groups.len()),
         };
-        let Some((parts, entry)) = parts.and_then(|parts| Some((parts, self.remove(key)?))) else { return false };
+        let Some(parts) = parts else { return false };
+
+        let Some(entry) = self.remove(key) else { return false };
         for (request, group) in parts.into_iter().zip(groups) {
             let mut part = entry.part(request);
-            match group.filter(|_| group != current) {
-                Some(id) => drop(self.isolate(&mut part, id, now)),
+            if group != current
+                && let Some(id) = group
+            {
+                self.isolate(&mut part, id, now);
+            } else {
                 // The records that were removed are the likely cause of its failures.
-                None => {
-                    part.blame = Blame::None;
-                    part.failed_at = None;
-                }
+                part.blame = Blame::None;
+                part.failed_at = None;
             }
             self.insert(key, part);
         }
@@ -110,6 +123,18 @@ impl<R: Request> Backlog<R> {
         true
     }
 
+    /// Returns the group to which a record belongs that is now in the group `current`.
+    fn group_of(&self, record: &Record, current: Option<GroupId>) -> Option<GroupId> {
+        let source = GroupId::Source(record.source);
+        let streams = GroupId::Streams(record.source);
+        // A record passes through its source's group first, because earlier records of its series may be waiting there.
+        if current.is_none() && self.groups.contains_key(&source) {
+            return Some(source);
+        }
+        let is_isolated = self.groups.get(&streams).is_some_and(|group| group.streams.contains_key(&record.stream));
+        if is_isolated { Some(streams) } else { current }
+    }
+
     /// Splits off the [`Request::solitary_sources`] of an entry. Returns whether there were any.
     pub(crate) fn separate(&mut self, key: BacklogKey) -> bool {
         let Some(request) = self.entries.get(&key).map(|entry| &entry.request) else { return false };
@@ -117,10 +142,16 @@ impl<R: Request> Backlog<R> {
         if solitary.is_empty() {
             return false;
         }
+
+        // All other sources become `None`, and so share one part.
         let sources = request.records().into_iter().map(|record| record.source);
         let (part_of, parts) = number(sources.map(|source| solitary.contains(&source).then_some(source)));
-        let parts = (parts.len() > 1).then(|| request.partition(&part_of, parts.len())).flatten();
-        let Some((parts, entry)) = parts.and_then(|parts| Some((parts, self.remove(key)?))) else { return false };
+        if parts.len() <= 1 {
+            return false;
+        }
+
+        let Some(parts) = request.partition(&part_of, parts.len()) else { return false };
+        let Some(entry) = self.remove(key) else { return false };
         for part in parts {
             self.insert(key, entry.part(part));
         }

@@ -4,7 +4,7 @@
 //! leaves the backlog unchanged, so an outage of any length splits nothing.
 
 use crate::backlog::{Backlog, BacklogKey};
-use crate::{Failure, Order, Request};
+use crate::{Failure, Order, Record, Request};
 use fastrand::Rng;
 use std::collections::HashMap;
 
@@ -18,10 +18,41 @@ struct Candidates {
     count: u64,
 }
 
+/// The streams that a pass over the backlog has seen so far.
+#[derive(Default)]
+struct SeenStreams(HashMap<u64, SeenStream>);
+
+struct SeenStream {
+    first_time_s: u64,
+    /// The number of its records that are too new to overtake the first one.
+    beyond_window: u32,
+}
+
+impl SeenStreams {
+    /// Adds the next record of the backlog, and returns whether the order allows sending it now.
+    fn admit(&mut self, record: &Record, order: Order, failure: Failure) -> bool {
+        let is_only_stream = self.0.len() == 1;
+        let Some(stream) = self.0.get_mut(&record.stream) else {
+            self.0.insert(record.stream, SeenStream { first_time_s: record.time_s, beyond_window: 0 });
+            return true;
+        };
+        match order {
+            Order::Strict => false,
+            Order::Within(window) if record.time_s <= stream.first_time_s.saturating_add(window.as_secs()) => true,
+            // If a single stream has only failing records within the window, nothing else can end the wait.
+            Order::Within(_) => {
+                stream.beyond_window += 1;
+                is_only_stream && stream.beyond_window == 1 && !failure.is_transient()
+            }
+            Order::Any => true,
+        }
+    }
+}
+
 /// Returns a request with record `index` alone, and one with the other records, if there are any.
 pub fn take_record<R: Request>(request: &R, index: usize) -> (R, Option<R>) {
-    let part_of: Vec<usize> = (0..request.records().len()).map(|i| usize::from(i != index)).collect();
-    let parts = (part_of.len() > 1).then(|| request.partition(&part_of, 2)).flatten();
+    let part_of: Vec<usize> = (0..request.records().len()).map(|i| if i == index { 0 } else { 1 }).collect();
+    let parts = if part_of.len() > 1 { request.partition(&part_of, 2) } else { None };
     match parts.map(<[R; 2]>::try_from) {
         Some(Ok([record, rest])) => (record, Some(rest)),
         _ => (request.clone(), None),
@@ -33,46 +64,41 @@ impl<R: Request> Backlog<R> {
     pub(crate) fn choose_trial(&self, trial: u32, failure: Failure, order: Order, rng: &mut Rng) -> Option<Candidate> {
         let mut sources = Vec::<Candidates>::new();
         let mut numbers = HashMap::new();
-        // For each stream this holds the time of its first record, and how many records were too late for it.
-        let mut streams: HashMap<u64, (u64, u32)> = HashMap::new();
+        let mut streams = SeenStreams::default();
         for (key, entry) in &self.entries {
             let is_throttled = entry.group.is_some_and(|id| self.groups[&id].pace.is_some());
             let mut records = entry.request.records();
-            records.resize(records.len().max(1), Default::default());
+            if records.is_empty() {
+                records.push(Record::default());
+            }
             for (index, record) in records.iter().enumerate() {
-                let is_first = !streams.contains_key(&record.stream);
-                let is_only = streams.len() == 1;
-                let (first_s, too_late) = streams.entry(record.stream).or_insert((record.time_s, 0));
-                let may_overtake = match order {
-                    Order::Strict => false,
-                    Order::Within(window) if record.time_s <= first_s.saturating_add(window.as_secs()) => true,
-                    // If a single stream has only failing records within the window, nothing else can end the wait.
-                    Order::Within(_) => {
-                        *too_late += 1;
-                        is_only && *too_late == 1 && !failure.is_transient()
-                    }
-                    Order::Any => true,
-                };
-                if entry.state.is_in_flight() || is_throttled || !(is_first || may_overtake) {
+                let is_in_order = streams.admit(record, order, failure);
+                if entry.state.is_in_flight() || is_throttled || !is_in_order {
                     continue;
                 }
                 let candidate = (*key, index);
                 if failure == Failure::Unreachable {
                     return Some(candidate);
                 }
+
                 let number = *numbers.entry(record.source).or_insert_with(|| {
                     sources.push(Candidates { first: candidate, random: candidate, count: 0 });
                     sources.len() - 1
                 });
                 let source = &mut sources[number];
                 source.count += 1;
+                // This is reservoir sampling: each record of the source is equally likely to remain.
                 if rng.u64(..source.count) == 0 {
                     source.random = candidate;
                 }
             }
         }
-        let round = (trial as usize).checked_div(sources.len())?;
-        // The newest source is tried second, because failing records collect at the front.
+        if sources.is_empty() {
+            return None;
+        }
+
+        // The turns alternate between the oldest and the newest sources, because failing records collect at the front.
+        let round = trial as usize / sources.len();
         let turn = trial as usize % sources.len();
         let source = &sources[if turn.is_multiple_of(2) { turn / 2 } else { sources.len() - 1 - turn / 2 }];
         Some(if round == 0 { source.first } else { source.random })

@@ -84,10 +84,12 @@ fn block(parts: &[&[u8]]) -> Option<Vec<u8>> {
 
 /// Compresses a frame from a bundle again if the edge had stored it compressed.
 pub fn recompress(codec: Codec, raw: Bytes) -> (Codec, Bytes) {
-    match if codec == Codec::Lz4 { block(&[&raw]) } else { None } {
-        Some(block) => (Codec::Lz4, block.into()),
-        None => (Codec::Raw, raw),
+    if codec == Codec::Lz4
+        && let Some(block) = block(&[&raw])
+    {
+        return (Codec::Lz4, block.into());
     }
+    (Codec::Raw, raw)
 }
 
 /// Returns a frame with changed intake metadata. `change` returns whether it has changed anything.

@@ -6,6 +6,9 @@
 //!
 //! Rolling, snapshots and deletion run on the same thread between groups. A panic here aborts the process, since the
 //! state in memory would be ahead of the disk.
+//!
+//! A *group* is the buffer of all records that were appended since the last commit. To *roll* is to begin a new
+//! segment. The *reserve* is a file that is deleted on a full disk, so that cursors can still be written.
 
 use crate::group::{CommitGroup, PADDED_BLOCKS_MIN, RunningTotals, SegmentRef};
 use crate::log::{AppendState, Committer, Inner, LAGGING_TAILS, Log, Registry};
@@ -107,7 +110,8 @@ impl Inner {
     }
 
     pub(crate) fn check_writable(&self, c: &Committer) -> Result<(), CommitFailed> {
-        c.write_error.clone().map_or(Ok(()), |why| Err(CommitFailed { log: self.name.clone(), why }))
+        let Some(why) = c.write_error.clone() else { return Ok(()) };
+        Err(CommitFailed { log: self.name.clone(), why })
     }
 
     fn roll_due(&self, c: &Committer, now: u64) -> bool {
@@ -147,13 +151,15 @@ impl Inner {
         let mut registry = self.registry.lock();
         let totals = intake.totals;
         if roll {
-            let mut group = self.add_segment_header(&mut intake, &mut registry, &place, now, &mut begun);
+            let (mut group, segment) = self.add_segment_header(&mut intake, &mut registry, &place, now);
+            begun = Some(segment);
             if let Some(failed) = failed {
                 group.rewrite_from(failed);
             }
             group.rewrite_from(&intake.group);
             intake.group = group;
         }
+
         let cursors: Vec<(u64, Cursor)> =
             registry.by_uid.values().filter(|d| d.has_unsaved_cursor()).map(|d| (d.uid, d.cursor)).collect();
         // A copy in the page cache costs more than the write and the sync, so it is made only if it will soon be read.
@@ -162,6 +168,7 @@ impl Inner {
         if group.buf.is_empty() && c.state_records.is_empty() && cursors.is_empty() {
             return Ok(None);
         }
+
         for (kind, payload) in &c.state_records {
             group.push_state(*kind, payload, self.epoch, &totals, now);
         }
@@ -173,13 +180,17 @@ impl Inner {
                 group.push_state(kind::CURSOR, &state::cursor_payload(*uid, cursor), self.epoch, &totals, now);
             }
         }
-        let is_worthwhile = |block_bytes: &usize| group.buf.len() >= PADDED_BLOCKS_MIN * block_bytes;
-        let block_bytes = c.file.as_ref().and_then(|file| file.block_bytes()).filter(is_worthwhile);
-        let is_direct = block_bytes.filter(|_| !is_read_from_disk).is_some_and(|block_bytes| {
+
+        let mut is_direct = false;
+        if let Some(block_bytes) = c.file.as_ref().and_then(|file| file.block_bytes())
+            && group.buf.len() >= PADDED_BLOCKS_MIN * block_bytes
+            && !is_read_from_disk
+        {
             group.pad(block_bytes, self.epoch, &totals, now);
-            group.is_aligned(block_bytes)
-        });
-        group.state_synced(if roll { 0 } else { c.end });
+            is_direct = group.is_aligned(block_bytes);
+        }
+        group.set_synced_offset(if roll { 0 } else { c.end });
+
         let spare = intake.spares.pop().unwrap_or_default();
         let next = intake.group.next_group(spare);
         let group = std::mem::replace(&mut intake.group, next);
@@ -212,15 +223,13 @@ impl Inner {
         registry: &mut Registry,
         place: &SegmentRef,
         now: u64,
-        begun: &mut Option<Segment>,
-    ) -> CommitGroup {
+    ) -> (CommitGroup, Segment) {
         let mut visible = self.visible.lock();
         let expired_before = self.aged_until(state::FILE_MEMORY_NS, now + 1);
         state::prune(&mut visible.marks, expired_before);
         state::prune(&mut intake.marks, expired_before);
         let (buf, segment) =
             segment_header(self, place, &visible.segments, intake.totals.next_seq, visible.totals, now);
-        *begun = Some(segment);
         let mut group = CommitGroup::new(*place, 0, 0, buf);
         // Sequence numbers are never reused, so the next one comes from the intake; the counts cover synced frames
         // only.
@@ -228,7 +237,7 @@ impl Inner {
         let payload = state::snapshot(&totals, &registry.by_uid, &visible.marks);
         group.push_state(kind::SNAPSHOT, &payload, self.epoch, &visible.totals, now);
         group.records_at = group.buf.len();
-        group
+        (group, segment)
     }
 
     /// Writes and syncs the group, and syncs the directory if the segment is new.
@@ -264,6 +273,7 @@ impl Inner {
             c.opened_at = now;
             c.holds_frames = true;
         }
+
         let before = self.synced_seq.load(Acquire);
         assert!(totals.next_seq >= before, "{}: the synced sequence number would decrease from {before}", self.name);
         let mut registry = self.registry.lock();
@@ -278,10 +288,13 @@ impl Inner {
         }
         let passed = registry.passed();
         drop(registry);
+
         let mut visible = self.visible.lock();
-        visible.rolls += u64::from(begun.is_some());
         visible.commits += 1;
-        visible.segments.extend(begun);
+        if let Some(segment) = begun {
+            visible.rolls += 1;
+            visible.segments.push(segment);
+        }
         for seen in &group.seen {
             seen.apply(&mut visible.marks);
         }
@@ -293,6 +306,7 @@ impl Inner {
             s.points.extend_from_slice(&group.points);
             s.last_time = now;
         }
+
         let frames = group.frames;
         let bytes = group.buf.len() as u64;
         let spares = visible.publish(group, totals.next_seq, self.tail_bytes, passed);
@@ -300,6 +314,7 @@ impl Inner {
         // This must precede the unlock, because a reader of a frame may check immediately whether it is synced.
         self.synced_seq.store(totals.next_seq, Release);
         drop(visible);
+
         if !spares.is_empty() {
             let mut intake = self.intake.lock();
             intake.spares.extend(spares);
@@ -327,6 +342,7 @@ impl Inner {
         if full {
             self.release_reserve(c);
         }
+
         let retry = self.take_group(c, now, true, pending.as_ref().map(|l| &l.group));
         let second_error = match retry {
             Ok(Some(retry)) => match self.write_and_sync(c, &retry) {
@@ -383,15 +399,15 @@ impl Inner {
             for d in registry.by_uid.values_mut().filter(|d| d.cursor.seq > from) {
                 d.cursor = end;
             }
-        }
-        if from < next && is_write_failure {
-            visible.refused.push((from, next));
-            if visible.refused.len() > REFUSED_MAX {
-                visible.refused.remove(0);
+
+            if from < next {
+                visible.refused.push((from, next));
+                if visible.refused.len() > REFUSED_MAX {
+                    visible.refused.remove(0);
+                }
+                self.synced_seq.store(next, Release);
             }
-            self.synced_seq.store(next, Release);
-        }
-        if is_write_failure {
+
             intake.marks = visible.marks.clone();
             intake.totals = RunningTotals { next_seq: next, ..visible.totals };
             intake.group = CommitGroup::new(c.place, c.end, c.end, BytesMut::new());

@@ -31,6 +31,8 @@ pub fn keep_newest(backlogs: &[(&Log, u64)], bytes: u64) -> Result<Vec<u64>, Rea
     // If the frames since a time exceed the limit by themselves, the older ones are dropped without being read.
     let exceeds = |time: &u64| positions.iter().map(|backlog| backlog.bytes_since(*time)).sum::<u64>() > bytes;
     let dropped_before = times[..times.partition_point(exceeds)].last().copied().unwrap_or(0);
+
+    // From there on, the oldest frame of all backlogs is dropped until the rest fits.
     let mut scans = Vec::new();
     for ((log, from), backlog) in backlogs.iter().zip(&positions) {
         scans.push(Scan::new(log, backlog.last_before(dropped_before).unwrap_or(*from), backlog.end)?);
@@ -71,15 +73,20 @@ impl Log {
     /// the WAL.
     pub fn first_since(&self, from: u64, since: u64) -> Result<u64, ReadError> {
         let visible = self.0.visible.lock();
-        // A segment's frames were received before the next segment was created. A lost header has time 0, and a
-        // decreasing time means that the clock was changed. Neither proves anything about the frames.
-        let expired =
-            visible.segments.windows(2).skip_while(|pair| pair[1].first_seq <= from).take_while(|pair| {
-                (1..=pair[1].first_time).contains(&pair[0].first_time) && pair[1].first_time < since
-            });
-        let start = expired.last().map_or(from, |pair| pair[1].first_seq);
+        let mut start = from;
+        for pair in visible.segments.windows(2).skip_while(|pair| pair[1].first_seq <= from) {
+            let (segment, next) = (&pair[0], &pair[1]);
+            // A segment's frames were received before the next segment was created. A lost header has time 0, and a
+            // decreasing time means that the clock was changed. Neither proves anything about the frames.
+            let are_times_reliable = segment.first_time > 0 && segment.first_time <= next.first_time;
+            if !are_times_reliable || next.first_time >= since {
+                break;
+            }
+            start = next.first_seq;
+        }
         let end = visible.totals;
         drop(visible);
+
         let mut scan = Scan::new(self, start, end)?;
         while scan.head().is_some_and(|head| head.appended_at < since) {
             scan.advance()?;
@@ -97,20 +104,26 @@ struct KnownPositions {
 impl KnownPositions {
     fn of(log: &Log, from: u64) -> KnownPositions {
         let visible = log.0.visible.lock();
-        let mut known = Vec::new();
-        let mut latest = 0;
+        let mut positions = KnownPositions { known: Vec::new(), end: visible.totals };
         for segment in visible.segments.iter().filter(|segment| segment.upper > from) {
-            // A segment may be created long before its first frame, or after it if recovery copied that frame.
-            let start = (segment.first_seq, segment.bytes_before, segment.first_time);
-            let points = segment.points.iter().map(|p| (p.seq, p.bytes_before, p.appended_at));
-            for (seq, bytes_before, time) in points.chain(segment.points.is_empty().then_some(start)) {
-                if (from..visible.totals.next_seq).contains(&seq) {
-                    latest = time.max(latest);
-                    known.push(Position { seq, bytes_before, appended_at: latest });
-                }
+            for point in &segment.points {
+                positions.add(from, point.seq, point.bytes_before, point.appended_at);
+            }
+            // This is only a fallback, because a segment may be created long before its first frame, or after it if
+            // recovery copied that frame.
+            if segment.points.is_empty() {
+                positions.add(from, segment.first_seq, segment.bytes_before, segment.first_time);
             }
         }
-        KnownPositions { known, end: visible.totals }
+        positions
+    }
+
+    /// Appends the position of frame `seq` if that is in the backlog, which begins at `from`.
+    fn add(&mut self, from: u64, seq: u64, bytes_before: u64, time: u64) {
+        if (from..self.end.next_seq).contains(&seq) {
+            let latest = self.known.last().map_or(0, |last| last.appended_at);
+            self.known.push(Position { seq, bytes_before, appended_at: time.max(latest) });
+        }
     }
 
     /// Returns a lower bound of the payload bytes that were appended at or after `time`.

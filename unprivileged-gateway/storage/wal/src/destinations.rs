@@ -78,10 +78,11 @@ impl Log {
         let mut c = inner.committer.lock();
         let new: Vec<_> = to.iter().filter(|destination| self.cursor(&destination.id()).is_none()).collect();
         let earliest = from.iter().filter_map(|id| self.cursor(id)).min_by_key(|cursor| cursor.seq);
-        let is_covered = |earliest: &Cursor| {
-            !new.is_empty() || to.iter().filter_map(|it| self.cursor(&it.id())).any(|cursor| cursor.seq <= earliest.seq)
-        };
-        let Some(earliest) = earliest.filter(is_covered) else { return };
+        let Some(earliest) = earliest else { return };
+        // Without a new destination, only one that has not passed `earliest` would keep the backlog.
+        if new.is_empty() && to.iter().filter_map(|it| self.cursor(&it.id())).all(|cursor| cursor.seq > earliest.seq) {
+            return;
+        }
 
         for destination in new {
             inner.add_at(&mut c, destination, earliest, now, true);
@@ -100,19 +101,24 @@ impl Log {
         inner.check_writable(&c)?;
         let uid = inner.registry.lock().find(d).map(|r| r.uid);
         let Some(uid) = uid else { return Ok(DroppedBacklog::default()) };
+
         let queued = c.state_records.len();
         let forgotten = inner.delete_destination(&mut c, uid);
-        inner.commit_locked(&mut c, now).map(|_| forgotten).inspect_err(|_| {
+        if let Err(error) = inner.commit_locked(&mut c, now) {
+            // The removal was not written, so it is undone.
             c.state_records.truncate(queued);
             let mut registry = inner.registry.lock();
-            let restored = registry.leaving.pop();
-            registry.by_uid.extend(restored.map(|r| (r.uid, r)));
-        })
+            if let Some(restored) = registry.leaving.pop() {
+                registry.by_uid.insert(restored.uid, restored);
+            }
+            return Err(error);
+        }
+        Ok(forgotten)
     }
 }
 
 impl Inner {
-    /// Returns the discarded destinations.
+    /// Adds, renames and discards destinations in memory, and queues their records. Returns the discarded ones.
     fn register_destination(
         &self,
         c: &mut Committer,
@@ -122,6 +128,7 @@ impl Inner {
         let ids: Vec<DestinationId> = wanted.iter().map(Destination::id).collect();
         for d in wanted {
             let known = self.registry.lock().find(&d.id()).map(|r| (r.uid, r.on_remove));
+            // A previous name that is still configured belongs to another destination, so that is no rename.
             let old = d.was.as_ref().map(|was| DestinationId::new(&d.kind, was)).filter(|old| !ids.contains(old));
             let renamed = old.and_then(|old| self.registry.lock().find(&old).map(|r| r.uid));
             match (known, renamed) {
@@ -134,6 +141,7 @@ impl Inner {
                 (None, None) => self.add(c, d, now, true),
             }
         }
+
         let mut discarded = Vec::new();
         for r in self.registry.lock().by_uid.values_mut() {
             r.configured = ids.contains(&r.id());

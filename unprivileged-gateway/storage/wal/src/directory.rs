@@ -110,9 +110,12 @@ impl Directory {
     ) -> Result<Directory, DirectoryError> {
         let unwritable = |source| DirectoryError::of_write(path, source);
         RealDisk::open(path).map_err(unwritable)?;
-        if let Some(fs) = volatile(path).filter(|_| !options.allow_volatile) {
+        if let Some(fs) = volatile(path)
+            && !options.allow_volatile
+        {
             return Err(DirectoryError::Volatile { path: path.into(), fs });
         }
+
         let lock = take_lock(path)?;
         let node = match load(path, "identity", IDENTITY_MAGIC)? {
             Some(b) => NodeId(b),
@@ -124,6 +127,7 @@ impl Directory {
                 NodeId(id)
             }
         };
+
         // A lost counter is harmless, because the random half makes the epoch unique.
         let last = load(path, "epoch", EPOCH_MAGIC).unwrap_or_default().unwrap_or_default();
         let mut t = Take(&last);
@@ -206,9 +210,9 @@ pub(crate) fn load(path: &Path, name: &'static str, magic: [u8; 4]) -> Result<Op
         Err(source) => return Err(DirectoryError::Unwritable { path, source }),
     };
     let whole = b.len() == 24 && b[..4] == magic && crc32c::crc32c(&b[..20]).to_le_bytes() == b[20..];
-    match b.get(4..20).and_then(|v| v.try_into().ok()).filter(|_| whole) {
-        Some(v) => Ok(Some(v)),
-        None => Err(DirectoryError::Corrupt { path, what: "invalid length, magic number or checksum" }),
+    match b.get(4..20).and_then(|value| value.try_into().ok()) {
+        Some(value) if whole => Ok(Some(value)),
+        _ => Err(DirectoryError::Corrupt { path, what: "invalid length, magic number or checksum" }),
     }
 }
 

@@ -135,7 +135,7 @@ impl Disk for RealDisk {
     }
 }
 
-/// An append of up to this size allocates so many bytes ahead.
+/// An append of up to this size allocates [`AHEAD_BYTES`] in advance.
 const SMALL_APPEND_BYTES: u64 = 16 << 10;
 const AHEAD_BYTES: u64 = 256 << 10;
 

@@ -6,6 +6,8 @@
 //!
 //! Limitations: the two newest segments with a snapshot stay. Where overwriting needs free blocks, as on btrfs and ZFS,
 //! the tail stays hidden until there is space.
+//!
+//! The *tail* consists of the intact records that recovery has found after the last offset that is known to be synced.
 
 use crate::commit::is_full;
 use crate::log::{Committer, Inner};
@@ -15,15 +17,25 @@ use crate::segment;
 use crate::state::{Cursor, oldest_needed};
 use std::io;
 
+/// Returns the offset after the last record that the tail has in a segment, or 0 if it has none there.
+fn tail_end(recovered: &RecoveredLog, segment: u64) -> u64 {
+    let records = recovered.tail.iter().filter(|record| record.segment == segment);
+    records.map(|record| record.at + record.header.record_bytes() as u64).max().unwrap_or(0)
+}
+
+/// Returns the number of the second newest segment with a usable snapshot, or 0 if there is none.
+fn second_newest_snapshot(recovered: &RecoveredLog) -> u64 {
+    let Some(newest) = recovered.base else { return 0 };
+    let readable = recovered.segments.iter().filter(|segment| segment.end > 0 && segment.nonce.is_some());
+    readable.rev().filter(|segment| segment.n <= newest).nth(1).map_or(0, |segment| segment.n)
+}
+
 impl Inner {
     /// Makes the tail durable in its own segment, so that readers may see it.
     ///
     /// The bytes are written again before the sync, because after a failed sync they may be in the page cache only.
     pub(crate) fn sync_tail_in_place(&self, recovered: &mut RecoveredLog) -> io::Result<()> {
-        let tail_end = |n: u64| {
-            recovered.tail.iter().filter(|t| t.segment == n).map(|t| t.at + t.header.record_bytes() as u64).max()
-        };
-        let ends: Vec<u64> = recovered.segments.iter().map(|s| tail_end(s.n).unwrap_or(0).max(s.end)).collect();
+        let ends: Vec<u64> = recovered.segments.iter().map(|s| tail_end(recovered, s.n).max(s.end)).collect();
         for (s, end) in recovered.segments.iter().zip(&ends).filter(|(s, end)| s.end < **end) {
             let file = self.disk.open(&segment::name(s.n))?;
             for at in (s.end..*end).step_by(COPY_BYTES) {
@@ -34,6 +46,7 @@ impl Inner {
             file.sync_data()?;
         }
         self.disk.sync_dir()?;
+
         for (s, end) in recovered.segments.iter_mut().zip(ends) {
             s.end = end;
         }
@@ -52,13 +65,19 @@ impl Inner {
         if saved.as_ref().is_err_and(|error| !is_full(error)) {
             return;
         }
-        let mut with_snapshot =
-            recovered.segments.iter().rev().filter(|s| s.end > 0 && s.nonce.is_some() && Some(s.n) <= recovered.base);
-        let keep = with_snapshot.nth(1).map_or(0, |s| s.n);
+
+        let keep_from = second_newest_snapshot(recovered);
         let needed_seq = passed.seq.min(self.pinned_seq.load(std::sync::atomic::Ordering::Acquire));
-        let delivered = recovered.segments.iter().take_while(|s| s.n < keep && s.upper <= needed_seq);
-        let deleted = delivered.take_while(|s| self.remove_segment(c, s.n)).count();
+        let mut deleted = 0;
+        for segment in &recovered.segments {
+            let is_needed = segment.n >= keep_from || segment.upper > needed_seq;
+            if is_needed || !self.remove_segment(c, segment.n) {
+                break;
+            }
+            deleted += 1;
+        }
         recovered.segments.drain(..deleted);
+
         if saved.is_err() && deleted > 0 {
             let _ = self.save_marker(&marker);
         }

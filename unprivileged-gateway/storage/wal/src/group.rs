@@ -34,12 +34,27 @@ pub(crate) struct FramePosition {
     pub(crate) appended_at: u64,
 }
 
+impl FramePosition {
+    /// The position of the frame that has this header and is at `offset` in its segment.
+    pub(crate) fn of(header: &Header, offset: u64) -> FramePosition {
+        let Header { seq, items_before, bytes_before, appended_at, .. } = *header;
+        FramePosition { seq, offset, items_before, bytes_before, appended_at }
+    }
+}
+
 /// Totals over all frames appended so far.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub(crate) struct RunningTotals {
     pub(crate) next_seq: u64,
     pub(crate) items: u64,
     pub(crate) bytes: u64,
+}
+
+impl RunningTotals {
+    /// The totals of all frames before the record with this header.
+    pub(crate) fn before(header: &Header) -> RunningTotals {
+        RunningTotals { next_seq: header.seq, items: header.items_before, bytes: header.bytes_before }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -56,14 +71,19 @@ pub(crate) struct CommitGroup {
     pub(crate) payload_bytes: u64,
     pub(crate) first_seq: u64,
     pub(crate) first_time: u64,
+    /// The source ranges that its frames and gaps cover. They enter the synced watermarks after the commit.
     pub(crate) seen: Vec<ReceivedRange>,
+    /// The position of one frame in every [`POINT_EVERY_BYTES`].
     pub(crate) points: Vec<FramePosition>,
     /// The [`crate::NewFrame::original`] of each frame that has one, by ascending sequence number.
     pub(crate) originals: Vec<(u64, Bytes)>,
     /// The size of the previous group, which this one will probably reach too.
     expected_bytes: usize,
+    /// The segment offset of the last point of an earlier group.
     last_point: Option<u64>,
+    /// The segment offset of the group's last sync marker.
     last_marker: Option<u64>,
+    /// The index in `buf` of the group's first sync marker.
     first_marker: Option<usize>,
 }
 
@@ -101,6 +121,7 @@ impl CommitGroup {
         }
         let capacity = if needed <= self.expected_bytes { self.expected_bytes * 5 / 4 } else { needed * 3 / 2 };
         let mut buf = BytesMut::with_capacity(capacity + BLOCK_BYTES);
+        // The bytes up to the next address that is a multiple of the block size are skipped.
         let unaligned = buf.as_ptr().addr().wrapping_neg() % BLOCK_BYTES;
         buf.resize(unaligned, 0);
         buf.advance(unaligned);
@@ -145,6 +166,7 @@ impl CommitGroup {
         self.buf.extend_from_slice(&marker.bytes());
     }
 
+    /// Appends a record whose payload is `parts`. With `rehash`, the header's hash is replaced by that of the payload.
     pub(crate) fn push(&mut self, header: &Header, ext: &[u8], parts: &[&[u8]], totals: &RunningTotals, rehash: bool) {
         let payload: usize = parts.iter().map(|p| p.len()).sum();
         self.reserve(CommitGroup::cost(ext.len(), payload) as usize);
@@ -160,13 +182,7 @@ impl CommitGroup {
             self.payload_bytes += payload as u64;
             let last = self.points.last().map(|p| p.offset).or(self.last_point);
             if last.is_none_or(|p| at - p >= POINT_EVERY_BYTES) {
-                self.points.push(FramePosition {
-                    seq: header.seq,
-                    offset: at,
-                    items_before: header.items_before,
-                    bytes_before: header.bytes_before,
-                    appended_at: header.appended_at,
-                });
+                self.points.push(FramePosition::of(header, at));
             }
         }
         let header = Header { synced: self.synced, ..header.clone() };
@@ -211,9 +227,8 @@ impl CommitGroup {
             let body = at + header.payload_at();
             let next = at + header.record_bytes();
             if matches!(header.kind, kind::FRAME | kind::GAP) {
-                let totals =
-                    RunningTotals { next_seq: header.seq, items: header.items_before, bytes: header.bytes_before };
-                self.push(&header, &b[at + record::HEADER_BYTES..body], &[&b[body..next]], &totals, false);
+                let ext = &b[at + record::HEADER_BYTES..body];
+                self.push(&header, ext, &[&b[body..next]], &RunningTotals::before(&header), false);
             }
             at = next;
         }
@@ -221,7 +236,7 @@ impl CommitGroup {
     }
 
     /// Stores the current synced offset, which is the end of the previous group, in the group's first marker.
-    pub(crate) fn state_synced(&mut self, synced: u64) {
+    pub(crate) fn set_synced_offset(&mut self, synced: u64) {
         self.synced = synced;
         let Some(at) = self.first_marker else { return };
         let slot = &mut self.buf[at..at + MARKER_BYTES];

@@ -2,6 +2,9 @@
 //!
 //! Each frame carries the destinations that already have it. [`HandOverReader::ack`] returns the cursor movement for
 //! each destination ([`CursorAdvance`]); the caller applies it. Intake and delivery must have stopped.
+//!
+//! Frames are sent one *epoch*, which is one start of this node, at a time. A *hole* is a range of unreadable frames. A
+//! *gap* tells the other node that a range of sequence numbers will not be sent.
 
 use crate::frame::Frame;
 use crate::log::Log;
@@ -170,6 +173,7 @@ impl HandOverReader {
         if batch.frames.is_empty() && batch.skipped.is_empty() {
             return Ok(None);
         }
+
         // A hole with no frame after it belongs to the current epoch.
         let epoch = batch.frames.first().map_or(self.log.0.epoch, |frame| frame.epoch);
         let synced = self.destinations.iter().filter_map(|d| self.log.cursor_synced(&d.id)).map(|c| c.seq).min();
@@ -195,6 +199,7 @@ impl HandOverReader {
                 // Frames that no destination needs are acknowledged too, but only after they were announced.
                 return Ok(batch.gap(batch.passed, 0).unwrap_or(HandOverItem::Wait));
             }
+
             if let Some(skipped) = batch.holes.pop_front() {
                 batch.passed = batch.passed.max(skipped.to);
                 self.unacked.push_back(unacked_hole(&skipped));
@@ -203,6 +208,7 @@ impl HandOverReader {
                 }
                 continue;
             }
+
             let Some(frame) = batch.frames.pop_front() else {
                 let ReadBatch { frames, skipped } = batch.reader.read(READ_BYTES)?;
                 batch.ended = frames.is_empty() && skipped.is_empty();
@@ -214,17 +220,18 @@ impl HandOverReader {
                 batch.ended = true;
                 continue;
             }
+
             let done = bits(&self.destinations, |d| frame.seq < d.from || frame.is_done(&d.id));
-            if done != all_destinations {
-                if let Some(gap) = batch.gap(frame.seq, 0) {
-                    batch.frames.push_front(frame);
-                    return Ok(gap);
-                }
-                batch.next = frame.seq + 1;
+            let is_needed = done != all_destinations;
+            if is_needed && let Some(gap) = batch.gap(frame.seq, 0) {
+                // The frames that were skipped are announced first, and the next call returns this one.
+                batch.frames.push_front(frame);
+                return Ok(gap);
             }
             batch.passed = frame.seq + 1;
             self.unacked.push_back(unacked_frame(&self.destinations, &frame));
-            if done != all_destinations {
+            if is_needed {
+                batch.next = frame.seq + 1;
                 return Ok(HandOverItem::Frame { frame, done });
             }
         }
@@ -251,13 +258,13 @@ impl HandOverReader {
                 CursorAdvance { id: d.id.clone(), upto: end, items: 0, sent: 0, bytes: 0, damaged: 0, excluded: 0 };
             for sent in acked.iter().filter(|sent| sent.end > d.from) {
                 movement.items += sent.items;
-                match (sent.damaged, sent.excluded.checked_shr(at as u32).is_some_and(|bits| bits & 1 == 1)) {
-                    (true, _) => movement.damaged += sent.items,
-                    (false, true) => movement.excluded += sent.items,
-                    (false, false) => {
-                        movement.sent += sent.items;
-                        movement.bytes += sent.bytes;
-                    }
+                if sent.damaged {
+                    movement.damaged += sent.items;
+                } else if sent.excluded & bit(at) != 0 {
+                    movement.excluded += sent.items;
+                } else {
+                    movement.sent += sent.items;
+                    movement.bytes += sent.bytes;
                 }
             }
             d.from = end;
@@ -267,9 +274,13 @@ impl HandOverReader {
     }
 }
 
+/// Returns the bit of the destination with this index, or 0 from [`DESTINATIONS_MAX`] on.
+fn bit(index: usize) -> u64 {
+    1_u64.checked_shl(index as u32).unwrap_or_default()
+}
+
 /// Returns a mask with a bit for each destination that `is_selected` accepts.
 fn bits(destinations: &[PendingDestination], is_selected: impl Fn(&PendingDestination) -> bool) -> u64 {
-    let bit = |at: usize| 1_u64.checked_shl(at as u32).unwrap_or_default();
     destinations.iter().enumerate().filter(|(_, d)| is_selected(d)).fold(0, |all, (at, _)| all | bit(at))
 }
 
@@ -285,12 +296,13 @@ fn unacked_hole(skipped: &Skipped) -> UnackedFrame {
 }
 
 impl EpochReader {
-    /// Returns the gap up to `to`, or `None` if it is empty.
+    /// Returns the gap up to `to`, which then counts as reported, or `None` if it is empty.
     fn gap(&mut self, to: u64, damaged: u64) -> Option<HandOverItem> {
         let from = self.next;
-        (to > from).then(|| {
-            self.next = to;
-            HandOverItem::Gap { from, to, damaged }
-        })
+        if to <= from {
+            return None;
+        }
+        self.next = to;
+        Some(HandOverItem::Gap { from, to, damaged })
     }
 }

@@ -18,6 +18,11 @@ const CACHE_BYTES: u64 = 4 << 20;
 /// After this many rebuilds in one process the index stays disabled.
 const REBUILDS_MAX: u64 = 8;
 
+/// The kind of key whose numbers are a segment, its nonce and a sequence number. The value is that frame's position.
+const POSITION: u8 = b'p';
+/// The kind of key whose numbers are a segment and its nonce. It exists once the whole segment is indexed.
+const WALKED: u8 = b's';
+
 /// The index of all WALs in a storage directory.
 pub struct Index {
     path: PathBuf,
@@ -61,8 +66,8 @@ impl Index {
 
     /// Returns a position at or before `seq` in a segment. The caller must verify it.
     pub(crate) fn place(&self, log: &str, segment: u64, nonce: u64, seq: u64) -> Option<FramePosition> {
-        let first = key(b'p', log, &[segment, nonce, 0]);
-        let last = key(b'p', log, &[segment, nonce, seq]);
+        let first = key(POSITION, log, &[segment, nonce, 0]);
+        let last = key(POSITION, log, &[segment, nonce, seq]);
         let (k, v) = self.with(|db| db.range(first..=last).next_back().transpose())??;
         let mut t = Take(verified_value(&k, &v)?);
         Some(FramePosition {
@@ -76,22 +81,23 @@ impl Index {
 
     /// Whether [`Index::update`] has read this segment to its end.
     pub(crate) fn is_walked(&self, log: &str, segment: u64, nonce: u64) -> bool {
-        let k = key(b's', log, &[segment, nonce]);
+        let k = key(WALKED, log, &[segment, nonce]);
         self.with(|db| db.get(&k)).flatten().is_some_and(|v| verified_value(&k, &v).is_some())
     }
 
     /// Records that all positions of this segment are indexed.
     pub(crate) fn set_walked(&self, log: &str, segment: u64, nonce: u64) {
-        let k = key(b's', log, &[segment, nonce]);
+        let k = key(WALKED, log, &[segment, nonce]);
         self.with(|db| db.insert(&k, with_checksum(&k, &[])));
     }
 
+    /// Stores those of a segment's frame positions that are not indexed yet.
     pub(crate) fn write_points(&self, log: &str, s: &Segment, nonce: u64, points: &[FramePosition]) {
         let indexed_end = self.indexed_up_to.lock().get(&(log.to_string(), s.n)).copied().unwrap_or(0);
         let mut batch = sled::Batch::default();
         let mut last = None;
         for p in points.iter().filter(|p| p.offset >= indexed_end) {
-            let k = key(b'p', log, &[s.n, nonce, p.seq]);
+            let k = key(POSITION, log, &[s.n, nonce, p.seq]);
             let mut v = Vec::new();
             for n in [p.offset, p.items_before, p.bytes_before, p.appended_at] {
                 v.u64(n);
@@ -106,8 +112,9 @@ impl Index {
         }
     }
 
+    /// Removes the keys of the segments before number `oldest`.
     pub(crate) fn forget_deleted(&self, log: &str, oldest: u64) {
-        for kind in [b's', b'p'] {
+        for kind in [WALKED, POSITION] {
             let first = key(kind, log, &[0]);
             let last = key(kind, log, &[oldest]);
             self.with(|db| {

@@ -23,20 +23,23 @@ impl Index {
         let name = log.0.name.clone();
         let segments = log.0.visible.lock().segments.clone();
         self.forget_deleted(&name, segments.first().map_or(0, |s| s.n));
-        let mut left = 0_usize;
-        for s in &segments {
-            let Some(nonce) = s.nonce.filter(|_| s.upper > s.first_seq) else { continue };
-            let walked = !s.points.is_empty();
-            if walked {
-                self.write_points(&name, s, nonce, &s.points);
-            } else if !self.is_walked(&name, s.n, nonce) {
-                left += 1;
-                if left == 1 {
-                    self.walk(log, &name, s, nonce);
+
+        let mut has_walked = false;
+        let mut remaining = 0;
+        for segment in segments.iter().filter(|segment| segment.upper > segment.first_seq) {
+            let Some(nonce) = segment.nonce else { continue };
+            if !segment.points.is_empty() {
+                self.write_points(&name, segment, nonce, &segment.points);
+            } else if !self.is_walked(&name, segment.n, nonce) {
+                if has_walked {
+                    remaining += 1;
+                } else {
+                    self.walk(log, &name, segment, nonce);
+                    has_walked = true;
                 }
             }
         }
-        left.saturating_sub(1)
+        remaining
     }
 
     /// Indexes a segment by reading all of it.
@@ -58,8 +61,6 @@ impl Index {
 
 fn add_point(points: &mut Vec<FramePosition>, at: u64, h: &Header) {
     if points.last().is_none_or(|p| at - p.offset >= POINT_EVERY_BYTES) {
-        let items_before = h.items_before;
-        let bytes_before = h.bytes_before;
-        points.push(FramePosition { seq: h.seq, offset: at, items_before, bytes_before, appended_at: h.appended_at });
+        points.push(FramePosition::of(h, at));
     }
 }

@@ -3,6 +3,9 @@
 //! Invariants: `append` only fills the current [`crate::group`]; only the result of `commit` allows an acknowledgement;
 //! readers see nothing past the synced end. Locks are taken in the order `committer`, `intake`, `registry`, `visible`.
 //! Appends are serialised by one lock.
+//!
+//! A *frame* is the payload of one request, and `items` are the telemetry records in it. The *open group* buffers the
+//! frames until the next commit. `marks` are the [`Watermark`]s by which a frame that is sent twice is recognised.
 
 use crate::disk::{Disk, DiskFile};
 use crate::group::{CommitGroup, RunningTotals, SegmentRef};
@@ -225,7 +228,9 @@ pub(crate) struct Committer {
     pub(crate) end: u64,
     pub(crate) opened_at: u64,
     pub(crate) holds_frames: bool,
+    /// The highest segment number that has been used.
     pub(crate) newest: u64,
+    /// Whether the name of a new segment is not yet synced.
     pub(crate) dir_dirty: bool,
     /// Whether the removal of a segment is not yet synced.
     pub(crate) removal_pending: bool,
@@ -246,6 +251,7 @@ pub(crate) struct Committer {
     pub(crate) reserve_bytes: u64,
     /// The kind and payload of each state record that is written with the next group.
     pub(crate) state_records: Vec<(u8, Vec<u8>)>,
+    /// Deleted segments that have reappeared after a power cut, and must be removed again.
     pub(crate) stale_segments: Vec<u64>,
 }
 
@@ -292,8 +298,8 @@ impl Log {
         self.append_frame(frame, None, Room::BeyondShare)
     }
 
-    /// Like [`Log::append_beyond_cap`], and also while the disk is full but for the reserve. It is for a frame that
-    /// must be stored before a larger one can be deleted.
+    /// Like [`Log::append_beyond_cap`], but on a full disk it may also use the space of the released reserve. It is for
+    /// a frame that must be stored before a larger one can be deleted.
     pub fn append_into_reserve(&self, frame: NewFrame<'_>) -> Result<Appended, Refused> {
         self.append_frame(frame, None, Room::Reserve)
     }
@@ -341,9 +347,11 @@ impl Log {
         }
         let hash = hasher.digest128();
         let original = frame.original.map(Bytes::copy_from_slice);
+
         let mut intake = inner.intake.lock();
+        let may_use_reserve = room == Room::Reserve && intake.lacks_only_reserve;
         if let Some(why) = &intake.closed
-            && !(room == Room::Reserve && intake.lacks_only_reserve)
+            && !may_use_reserve
         {
             return Err(Refused::Closed { log: inner.name.clone(), why: why.clone() });
         }
@@ -355,16 +363,20 @@ impl Log {
         if let Some(origin) = frame.origin
             && let Some(appended) =
                 check_origin(&intake.marks, origin, || inner.synced_covers(origin), intake.totals.next_seq)
-            && !(frame.may_overtake && matches!(appended, Appended::Rewind { .. }))
         {
-            return Ok(appended);
+            let is_overtaking = frame.may_overtake && matches!(appended, Appended::Rewind { .. });
+            if !is_overtaking {
+                return Ok(appended);
+            }
         }
+
         let ext = record::write_ext(frame.origin, frame.done);
         if ext.len() > u16::MAX as usize {
             return Err(Refused::TooLarge { log: inner.name.clone(), bytes: ext.len(), max: u16::MAX as usize });
         }
-        let companion_cost = companion.map_or(0, |_| CommitGroup::cost(0, companion_bytes));
+        let companion_cost = if companion.is_some() { CommitGroup::cost(0, companion_bytes) } else { 0 };
         inner.check_capacity(&intake, CommitGroup::cost(ext.len(), payload) + companion_cost, is_capped)?;
+
         let totals = intake.totals;
         let header = Header {
             kind: kind::FRAME,
@@ -385,7 +397,9 @@ impl Log {
             payload_crc: 0,
         };
         intake.group.push(&header, &ext, frame.parts, &totals, false);
-        intake.group.originals.extend(original.map(|original| (totals.next_seq, original)));
+        if let Some(original) = original {
+            intake.group.originals.push((totals.next_seq, original));
+        }
         if let Some(origin) = frame.origin {
             let seen = ReceivedRange::of(origin, frame.appended_at);
             seen.apply(&mut intake.marks);
@@ -585,6 +599,8 @@ impl Log {
         let payload = crate::state::gap_payload(&seen);
         let totals = intake.totals;
         intake.group.push_state(kind::GAP, &payload, inner.epoch, &totals, now);
+
+        // The reason must not reach the watermark, whose text is the journal's cursor.
         let seen = ReceivedRange { text: String::new(), ..seen };
         seen.apply(&mut intake.marks);
         intake.group.seen.push(seen);
@@ -651,8 +667,9 @@ fn check_origin(
             mark.contiguous_end().filter(|end| from > *end).map(|to| Appended::Rewind { to })
         }
         FrameOrigin::LogBytes { .. } => {
-            let (a, b) = mark.trim(from, to);
-            ((a, b) != (from, to)).then_some(Appended::Trim { from: a, to: b })
+            let (new_from, new_to) = mark.trim(from, to);
+            let is_all_new = new_from == from && new_to == to;
+            if is_all_new { None } else { Some(Appended::Trim { from: new_from, to: new_to }) }
         }
         FrameOrigin::Stack { .. } | FrameOrigin::Journal { .. } => None,
     }

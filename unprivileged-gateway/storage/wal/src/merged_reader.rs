@@ -29,15 +29,28 @@ impl MergedItem {
 }
 
 /// Merges shards into one sequence, oldest frame first. Each shard keeps its own order.
-pub struct MergedReader(Vec<(Reader, VecDeque<MergedItem>)>);
+pub struct MergedReader(Vec<Shard>);
+
+struct Shard {
+    reader: Reader,
+    /// The items that were read, but not yet returned.
+    queue: VecDeque<MergedItem>,
+}
 
 impl FromIterator<Reader> for MergedReader {
     fn from_iter<I: IntoIterator<Item = Reader>>(readers: I) -> MergedReader {
-        MergedReader(readers.into_iter().map(|reader| (reader, VecDeque::new())).collect())
+        MergedReader(readers.into_iter().map(|reader| Shard { reader, queue: VecDeque::new() }).collect())
     }
 }
 
 impl MergedReader {
+    /// Takes the oldest queued item, with the index of its shard. A skipped range has no time, and so comes first.
+    fn pop_oldest(&mut self) -> Option<(usize, MergedItem)> {
+        let waiting = self.0.iter_mut().enumerate().filter(|(_, shard)| !shard.queue.is_empty());
+        let (index, shard) = waiting.min_by_key(|(_, shard)| shard.queue[0].frame().map(|frame| frame.appended_at))?;
+        Some((index, shard.queue.pop_front()?))
+    }
+
     /// Reads about `max_bytes` of payload, and returns each item with the index of its reader. The result is empty if
     /// all readers have caught up. An error loses no items.
     pub fn read(&mut self, max_bytes: usize) -> Result<Vec<(usize, MergedItem)>, ReadError> {
@@ -46,7 +59,7 @@ impl MergedReader {
         let mut bytes = 0;
         let mut caught_up = vec![false; self.0.len()];
         while bytes < max_bytes {
-            for ((reader, queue), caught_up) in self.0.iter_mut().zip(&mut caught_up) {
+            for (Shard { reader, queue }, caught_up) in self.0.iter_mut().zip(&mut caught_up) {
                 if !queue.is_empty() || *caught_up {
                     continue;
                 }
@@ -59,11 +72,8 @@ impl MergedReader {
                 queue.extend(batch.frames.into_iter().map(MergedItem::Frame));
                 *caught_up = queue.is_empty();
             }
-            let queues = self.0.iter_mut().map(|(_, queue)| queue).enumerate().filter(|(_, queue)| !queue.is_empty());
-            let oldest = queues.min_by_key(|(_, queue)| queue[0].frame().map(|frame| frame.appended_at));
-            let Some((shard, item)) = oldest.and_then(|(shard, queue)| Some((shard, queue.pop_front()?))) else {
-                break;
-            };
+
+            let Some((shard, item)) = self.pop_oldest() else { break };
             bytes += item.frame().map_or(0, |frame| frame.payload.len()).max(1);
             items.push((shard, item));
         }

@@ -4,6 +4,9 @@
 //! synced and renamed before the directory is synced. Invariant: the tail is not visible before that. If the disk
 //! rejects writes, the WAL opens with its intake closed; [`crate::full_disk`] describes what it can still do on a full
 //! disk.
+//!
+//! The *tail* consists of the intact records after the last offset that is known to be synced. A WAL is *frozen* if a
+//! later version has written one of its segments; it is then only read.
 
 use crate::commit::{AbortOnPanic, is_full, segment_header};
 use crate::disk::Disk;
@@ -123,6 +126,7 @@ impl Log {
 }
 
 impl Inner {
+    /// Runs recovery and begins a segment. If that cannot be written, the report says why the intake is closed.
     pub(crate) fn restart(&self, c: &mut Committer, now: u64) -> io::Result<Recovery> {
         let mut recovered = recover::run(&*self.disk)?;
         let mut report = recovered.report.clone();
@@ -130,12 +134,13 @@ impl Inner {
         c.stale_segments.clone_from(&recovered.stale_numbers);
         c.start_unknown_at_oldest |= matches!(report.state, StateFound::PartlyDamaged | StateFound::Lost);
         c.with_snapshot = recovered.clean.clone();
-        let first = c.newest == 0;
+        let is_first_open = c.newest == 0;
         c.newest = c.newest.max(recovered.newest);
-        if first {
+        if is_first_open {
             report.damaged.extend(self.missing_before_oldest(&recovered));
         }
         self.restore_destinations(&mut recovered.state);
+
         let created = match &recovered.frozen {
             Some(why) => Err(io::Error::other(why.clone())),
             None => self.begin_segment(c, &mut recovered, now),
@@ -145,7 +150,12 @@ impl Inner {
                 c.write_error = None;
                 self.remove_markers(None);
                 self.take_over(c, recovered, Some(segment));
-                (!self.take_reserve(c)).then(|| "the disk is full, so the reserve cannot be allocated".to_string())
+                let has_reserve = self.take_reserve(c);
+                if has_reserve {
+                    None
+                } else {
+                    Some("the disk is full, so the reserve cannot be allocated".to_string())
+                }
             }
             Err(e) => {
                 let why = match (c.frozen, is_full(&e)) {
@@ -154,7 +164,8 @@ impl Inner {
                     (false, false) => format!("failed to create a segment ({e})"),
                 };
                 c.write_error = Some(why.clone());
-                if first {
+                // A failed `reopen` keeps the state in memory, but at the start there is none yet.
+                if is_first_open {
                     if is_full(&e)
                         && !recovered.tail.is_empty()
                         && let Err(error) = self.sync_tail_in_place(&mut recovered)
@@ -170,6 +181,7 @@ impl Inner {
                 Some(why)
             }
         };
+
         self.intake.lock().closed.clone_from(&closed);
         let registry = self.registry.lock();
         let mut visible = self.visible.lock();
@@ -202,6 +214,7 @@ impl Inner {
         for seen in recovered.tail.iter().filter_map(|t| t.seen.as_ref()) {
             seen.apply(&mut with_tail.marks);
         }
+
         let attempt = |c: &mut Committer, recovered: &RecoveredLog| {
             self.begin_with_tail(c, recovered, &with_tail, now).inspect_err(|_| drop(self.disk.remove(TEMPORARY)))
         };
@@ -213,7 +226,10 @@ impl Inner {
             }
             created = attempt(c, recovered);
         }
-        created.inspect(|_| recovered.state = with_tail)
+        if created.is_ok() {
+            recovered.state = with_tail;
+        }
+        created
     }
 
     /// Writes the segment header, snapshot and tail, and makes them durable before any reader sees them.
@@ -230,10 +246,10 @@ impl Inner {
         let place = SegmentRef { segment: n, nonce: (c.nonce)(), previous, previous_end };
         let first = recovered.tail.iter().find(|t| t.header.kind == kind::FRAME).map(|t| &t.header);
         let after = RunningTotals { next_seq: state.next_seq, items: state.items, bytes: state.bytes };
-        let before =
-            first.map_or(after, |h| RunningTotals { next_seq: h.seq, items: h.items_before, bytes: h.bytes_before });
+        let before = first.map_or(after, RunningTotals::before);
         let (buf, mut segment) = segment_header(self, &place, &recovered.segments, state.next_seq, before, now);
         let new_header = SegmentHeader::read(&buf).map(|(new_header, _)| new_header);
+
         let file = self.disk.create(TEMPORARY)?;
         let mut group = CommitGroup::new(place, 0, 0, buf);
         group.push_state(kind::SNAPSHOT, &state.snapshot(), self.epoch, &before, now);
@@ -248,7 +264,7 @@ impl Inner {
             let h = &t.header;
             let ext = &b[HEADER_BYTES..h.payload_at()];
             let payload = &b[h.payload_at()..];
-            let totals = RunningTotals { next_seq: h.seq, items: h.items_before, bytes: h.bytes_before };
+            let totals = RunningTotals::before(h);
             // The frames of a group have consecutive numbers, which those of a torn tail need not have.
             let follows_hole = h.kind == kind::FRAME && group.frames > 0 && h.seq != group.first_seq + group.frames;
             if follows_hole || group.buf.len() >= COPY_BYTES {
@@ -259,6 +275,7 @@ impl Inner {
             group.push(h, ext, &[payload], &totals, false);
         }
         file.write_all_at(&group.buf, group.base)?;
+
         if let Some(new_header) = new_header {
             // The size is known only now. The rename follows the sync, so a reader may rely on this field.
             file.write_all_at(&SegmentHeader { synced_before_rename: group.end(), ..new_header }.bytes(), 0)?;
@@ -269,6 +286,7 @@ impl Inner {
         self.disk.sync_dir()?;
         self.disk.rename(TEMPORARY, &segment::name(n))?;
         self.disk.sync_dir()?;
+
         segment.points.extend_from_slice(&group.points);
         segment.end = group.end();
         segment.file_bytes = segment.end;
@@ -293,9 +311,10 @@ impl Inner {
         state.next_seq = state.next_seq.max(intake.totals.next_seq);
         let totals = RunningTotals { next_seq: state.next_seq, items: state.items, bytes: state.bytes };
         // A tail that could not be copied stays hidden from readers.
-        let hidden = tail.iter().map(|t| &t.header).find(|h| h.kind == kind::FRAME && begun.is_none());
-        let visible_totals =
-            hidden.map_or(totals, |h| RunningTotals { next_seq: h.seq, items: h.items_before, bytes: h.bytes_before });
+        let uncopied = if begun.is_none() { &tail[..] } else { &[] };
+        let first_hidden = uncopied.iter().map(|record| &record.header).find(|header| header.kind == kind::FRAME);
+        let visible_totals = first_hidden.map_or(totals, RunningTotals::before);
+
         for (uid, stored) in state.destinations {
             let synced = Some(stored.cursor);
             registry.by_uid.entry(uid).or_insert(stored).synced = synced;
@@ -303,10 +322,13 @@ impl Inner {
         intake.totals = totals;
         intake.marks = state.marks.clone();
         intake.group = CommitGroup::new(c.place, c.end, c.end, BytesMut::new());
+
         visible.marks = state.marks;
         visible.totals = visible_totals;
         visible.segments = segments;
-        visible.segments.extend(begun);
+        if let Some(segment) = begun {
+            visible.segments.push(segment);
+        }
         while visible.remove_oldest_group_if(|_, _| true).is_some() {}
         visible.known_positions.clear();
         visible.rolls += 1;

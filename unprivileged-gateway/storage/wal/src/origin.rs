@@ -136,6 +136,7 @@ impl FrameOrigin {
         }
     }
 
+    /// Returns `Some(None)` for a frame without an origin, and `None` if the bytes are invalid.
     pub(crate) fn read(t: &mut Take<'_>) -> Option<Option<FrameOrigin>> {
         Some(match t.u8()? {
             0 => None,
@@ -148,7 +149,7 @@ impl FrameOrigin {
     }
 }
 
-fn read_epoch(t: &mut Take<'_>) -> Option<Epoch> {
+pub(crate) fn read_epoch(t: &mut Take<'_>) -> Option<Epoch> {
     Some(Epoch { counter: t.u64()?, random: t.u64()? })
 }
 
@@ -229,14 +230,16 @@ impl Watermark {
         }
         let mut from = from;
         let mut to = to;
-        let at = self.ranges.partition_point(|r| r.1 < from);
-        let mut upto = at;
-        while let Some(&(a, b)) = self.ranges.get(upto).filter(|r| r.0 <= to) {
-            from = from.min(a);
-            to = to.max(b);
-            upto += 1;
+        let first_merged = self.ranges.partition_point(|&(_, end)| end < from);
+        let mut after_merged = first_merged;
+        while let Some(&(start, end)) = self.ranges.get(after_merged)
+            && start <= to
+        {
+            from = from.min(start);
+            to = to.max(end);
+            after_merged += 1;
         }
-        self.ranges.splice(at..upto, [(from, to)]);
+        self.ranges.splice(first_merged..after_merged, [(from, to)]);
     }
     /// The first part of `[from, to)` that is not stored yet.
     pub(crate) fn trim(&self, mut from: u64, mut to: u64) -> (u64, u64) {

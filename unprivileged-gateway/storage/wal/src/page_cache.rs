@@ -23,6 +23,7 @@ const USUAL_PAGE_BYTES: u64 = 4096;
 pub(crate) struct ReadPages(Range<u64>);
 
 impl ReadPages {
+    /// Notes a read. Pages are deactivated when a batch is complete, or when reading continues somewhere else.
     pub(crate) fn add(&mut self, file: &File, read: Range<u64>) {
         if !(self.0.start..=self.0.end).contains(&read.start) {
             self.deactivate(file);

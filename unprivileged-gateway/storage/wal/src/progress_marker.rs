@@ -12,6 +12,7 @@ pub(crate) fn marker_name(newest_segment: u64, passed: &Cursor) -> String {
     format!("{newest_segment:x}-{:x}-{:x}-{:x}{MARKER_SUFFIX}", passed.seq, passed.items, passed.bytes)
 }
 
+/// Reverses [`marker_name`].
 pub(crate) fn parse_marker(name: &str) -> Option<(u64, Cursor)> {
     let mut numbers = name.strip_suffix(MARKER_SUFFIX)?.split('-').map(|hex| u64::from_str_radix(hex, 16).ok());
     let mut next = || numbers.next().flatten();

@@ -67,12 +67,14 @@ pub struct Reader {
     disk: Option<SegmentCursor>,
     /// Whether unreadable bytes were skipped since the last intact frame.
     gap_ahead: bool,
+    /// A frame from the disk that follows a hole, and so has to wait for the next batch.
     kept: Option<Box<ScannedRecord>>,
     /// The segments opened since the last frame, so that none is opened twice for the same sequence number.
     tried: Vec<u64>,
-    /// The position at which the last read from memory stopped: the group's first sequence number and the offset of its
-    /// next record.
-    resume: (u64, usize),
+    /// The first sequence number of the group in which the last read from memory stopped.
+    resume_group: u64,
+    /// The offset of the next record in that group.
+    resume_at: usize,
 }
 
 struct SegmentCursor {
@@ -95,6 +97,7 @@ struct DiskPosition {
     nonce: Option<u64>,
     at: u64,
     end: u64,
+    /// The frame at `at`, if the segment table lists it.
     known: Option<FramePosition>,
 }
 
@@ -114,7 +117,8 @@ impl Log {
             gap_ahead: false,
             kept: None,
             tried: Vec::new(),
-            resume: (0, 0),
+            resume_group: 0,
+            resume_at: 0,
         }
     }
 
@@ -188,29 +192,33 @@ impl Reader {
     }
 
     fn disk_source(&self, visible: &VisibleState) -> ReadSource {
-        let s = &visible.segments;
-        let current = self.disk.as_ref().and_then(|d| s.iter().find(|x| x.n == d.segment));
-        if let (Some(disk), Some(x)) = (&self.disk, current)
-            && (disk.scanner.at < x.end || self.kept.is_some())
+        if let Some(disk) = &self.disk
+            && let Some(open) = visible.segments.iter().find(|segment| segment.n == disk.segment)
+            && (disk.scanner.at < open.end || self.kept.is_some())
         {
             return ReadSource::Disk(DiskPosition {
-                segment: x.n,
+                segment: open.n,
                 nonce: Some(disk.nonce),
                 at: disk.scanner.at,
-                end: x.end,
+                end: open.end,
                 known: None,
             });
         }
-        let behind = self.disk.as_ref().map_or(0, |d| d.segment);
-        let is_untried = |x: &&Segment| x.end > 0 && x.n != behind && !self.tried.contains(&x.n);
-        let holds = s.iter().rev().filter(is_untried).find(|x| x.first_seq <= self.next && self.next < x.upper);
-        let next = || s.iter().filter(is_untried).find(|x| x.n > behind && x.upper > self.next);
-        let Some(x) = holds.or_else(next) else {
+
+        let Some(segment) = self.next_segment(&visible.segments) else {
             return ReadSource::CaughtUp { next: visible.totals.next_seq, items: visible.totals.items };
         };
-        let point = x.points.iter().rev().find(|p| p.seq <= self.next);
-        let at = point.map_or(x.data_at, |p| p.offset);
-        ReadSource::Disk(DiskPosition { segment: x.n, nonce: x.nonce, at, end: x.end, known: point.copied() })
+        let known = segment.points.iter().rev().find(|point| point.seq <= self.next).copied();
+        let at = known.map_or(segment.data_at, |point| point.offset);
+        ReadSource::Disk(DiskPosition { segment: segment.n, nonce: segment.nonce, at, end: segment.end, known })
+    }
+
+    /// Chooses the newest untried segment that may hold the next frame, or else the oldest one with later frames.
+    fn next_segment<'a>(&self, segments: &'a [Segment]) -> Option<&'a Segment> {
+        let finished = self.disk.as_ref().map_or(0, |disk| disk.segment);
+        let mut untried = segments.iter().filter(|s| s.end > 0 && s.n != finished && !self.tried.contains(&s.n));
+        let holding = untried.clone().rfind(|segment| (segment.first_seq..segment.upper).contains(&self.next));
+        holding.or_else(|| untried.find(|segment| segment.n > finished && segment.upper > self.next))
     }
 
     /// Moves to the synced end, and reports the frames before it if they were unreadable.
@@ -237,6 +245,7 @@ impl Reader {
         let deleted = !is_needed && self.inner.visible.lock().segments.first().is_some_and(|s| to <= s.first_seq);
         self.count_damage(if deleted { "deleted" } else { "frames" });
         let why = if deleted { SkipReason::Deleted } else { SkipReason::Damaged };
+
         cursors.sort_by_key(|cursor| cursor.seq);
         let mut rest = Skipped { from: self.next, to, items, why };
         let items_at_end = self.items.unwrap_or(0) + items;
@@ -256,8 +265,9 @@ impl Reader {
         }
     }
 
+    /// Adds frames of a group in memory to the batch. Returns false if the batch must end here, because a hole follows.
     fn walk_memory(&mut self, chunk: &SyncedGroup, batch: &mut ReadBatch, bytes_left: &mut usize) -> bool {
-        let from = if self.resume.0 == chunk.first_seq { self.resume.1 } else { chunk.records_at };
+        let from = if self.resume_group == chunk.first_seq { self.resume_at } else { chunk.records_at };
         for (at, h) in frames_from(chunk, from) {
             if h.seq < self.next {
                 continue;
@@ -265,7 +275,8 @@ impl Reader {
             if !self.check_gap(&h, batch) {
                 return false;
             }
-            self.resume = (chunk.first_seq, at + h.record_bytes());
+            self.resume_group = chunk.first_seq;
+            self.resume_at = at + h.record_bytes();
             self.take(&h, chunk.frame(at, &h), batch, bytes_left);
             if *bytes_left == 0 {
                 break;
@@ -277,6 +288,7 @@ impl Reader {
         true
     }
 
+    /// Like [`Reader::walk_memory`], for a segment file.
     fn walk_disk(
         &mut self,
         on_disk: &DiskPosition,
@@ -292,24 +304,26 @@ impl Reader {
             return Ok(true);
         };
         if self.disk.as_ref().is_none_or(|d| d.segment != segment) {
-            let opened = self.open(segment, nonce, at, end);
-            let is_deleted = opened.as_ref().is_err_and(|e| e.source.kind() == ErrorKind::NotFound);
-            if opened.is_ok() || is_deleted {
-                self.tried.push(segment);
-            }
-            if is_deleted {
-                // The segment was deleted after the table was read. Its frames are reported as missing with the next
-                // frame. A reader that begins in it cannot tell that from the numbers of records.
-                self.gap_ahead = true;
-                return Ok(true);
-            }
-            let mut disk = opened?;
+            let mut disk = match self.open(segment, nonce, at, end) {
+                Ok(disk) => disk,
+                Err(error) if error.source.kind() == ErrorKind::NotFound => {
+                    // The segment was deleted after the table was read. Its frames are reported as missing with the
+                    // next frame. A reader that begins in it cannot tell that from the numbers of records.
+                    self.tried.push(segment);
+                    self.gap_ahead = true;
+                    return Ok(true);
+                }
+                Err(error) => return Err(error),
+            };
+            self.tried.push(segment);
             let known = known.or_else(|| self.look_up(&mut disk));
             self.disk = Some(disk);
             if let Some(p) = known.filter(|p| p.seq == self.next) {
                 self.items.get_or_insert(p.items_before);
             }
         }
+
+        // The positions before the first and after the last frame are remembered, because a cursor may stop there.
         let mut first = None;
         let mut last = None;
         while *bytes_left > 0 {
@@ -323,7 +337,8 @@ impl Reader {
                 self.kept = Some(r);
                 return Ok(false);
             }
-            first.get_or_insert_with(|| point(r.at, &r.header));
+
+            first.get_or_insert_with(|| FramePosition::of(&r.header, r.at));
             let ScannedRecord { at: offset, header, ext, payload, .. } = *r;
             let bytes_before = header.bytes_before + payload.len() as u64;
             let seq = header.seq + 1;
@@ -419,11 +434,4 @@ impl Reader {
         self.items = Some(h.items_before + u64::from(h.items));
         batch.frames.push(frame);
     }
-}
-
-fn point(offset: u64, h: &Header) -> FramePosition {
-    let seq = h.seq;
-    let items_before = h.items_before;
-    let bytes_before = h.bytes_before;
-    FramePosition { seq, offset, items_before, bytes_before, appended_at: h.appended_at }
 }

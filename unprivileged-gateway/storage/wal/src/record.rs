@@ -12,6 +12,10 @@ pub(crate) const MAGIC: [u8; 4] = *b"BHr1";
 pub(crate) const MARKER_MAGIC: [u8; 8] = *b"BHsync1\n";
 /// The size of a record header without its extension.
 pub(crate) const HEADER_BYTES: usize = 104;
+// The offsets of the header's last three fields, which are filled in after the payload has been copied.
+const HASH_AT: usize = 80;
+const PAYLOAD_CRC_AT: usize = 96;
+const HEADER_CRC_AT: usize = 100;
 /// The size of a sync marker.
 pub(crate) const MARKER_BYTES: usize = 80;
 /// The maximum distance between sync markers. It bounds the loss after damage.
@@ -64,6 +68,7 @@ pub(crate) struct Header {
     pub(crate) codec: Codec,
     pub(crate) hops: u8,
     pub(crate) payload_len: u32,
+    /// The length of the extension, which lies between the header and the payload; see [`write_ext`].
     pub(crate) ext_len: u16,
     /// The synced offset of the segment when the record was written.
     pub(crate) synced: u64,
@@ -123,24 +128,26 @@ pub(crate) fn write(
     buf.u64(header.appended_at);
     buf.u64(header.items_before);
     buf.u64(header.bytes_before);
-    buf.put(&[0; 24]);
+    buf.put(&[0; HEADER_BYTES - HASH_AT]);
     buf.put(ext);
     for part in parts {
         buf.put(part);
     }
+
     let sum = seed(nonce, offset);
     let body = start + HEADER_BYTES + ext.len();
     let payload_crc = crc32c::crc32c_append(sum, &buf[body..]);
     let hash = if rehash { xxhash_rust::xxh3::xxh3_128(&buf[body..]) } else { header.hash };
-    buf[start + 80..start + 96].copy_from_slice(&hash.to_le_bytes());
-    buf[start + 96..start + 100].copy_from_slice(&payload_crc.to_le_bytes());
+    buf[start + HASH_AT..start + PAYLOAD_CRC_AT].copy_from_slice(&hash.to_le_bytes());
+    buf[start + PAYLOAD_CRC_AT..start + HEADER_CRC_AT].copy_from_slice(&payload_crc.to_le_bytes());
     let crc = header_crc(sum, &buf[start..body]);
-    buf[start + 100..start + 104].copy_from_slice(&crc.to_le_bytes());
+    buf[start + HEADER_CRC_AT..start + HEADER_BYTES].copy_from_slice(&crc.to_le_bytes());
 }
 
 /// Computes the checksum over the fixed part, without the checksum field, and the extension.
 fn header_crc(sum: u32, header_and_ext: &[u8]) -> u32 {
-    crc32c::crc32c_append(crc32c::crc32c_append(sum, &header_and_ext[..100]), &header_and_ext[HEADER_BYTES..])
+    let fixed_crc = crc32c::crc32c_append(sum, &header_and_ext[..HEADER_CRC_AT]);
+    crc32c::crc32c_append(fixed_crc, &header_and_ext[HEADER_BYTES..])
 }
 
 /// Parses the header at the start of `b` without verifying its checksum. Returns `None` if it cannot be a header.
@@ -193,7 +200,7 @@ pub(crate) fn peek(b: &[u8]) -> Option<Header> {
 pub(crate) fn check_header(b: &[u8], nonce: u64, offset: u64) -> Option<Header> {
     let header = peek(b)?;
     let whole = b.get(..header.payload_at())?;
-    let stored = u32::from_le_bytes(whole[100..104].try_into().ok()?);
+    let stored = u32::from_le_bytes(whole[HEADER_CRC_AT..HEADER_BYTES].try_into().ok()?);
     (header_crc(seed(nonce, offset), whole) == stored).then_some(header)
 }
 

@@ -5,9 +5,12 @@
 //! offset are the tail, which no reader may see before it has been copied and synced again. Only the last segment is
 //! read, so the time of a restart does not depend on the backlog. Limitation: damage in older segments is found only
 //! when they are read.
+//!
+//! The *base* is the segment with the newest intact snapshot. A segment's *stated* end is the one that a later segment
+//! records for it. A *hole* is a range of unreadable bytes; its frames count as *torn* if it is in the tail.
 
 use crate::disk::{Disk, DiskFile};
-use crate::group::{FramePosition, POINT_EVERY_BYTES};
+use crate::group::{FramePosition, POINT_EVERY_BYTES, RunningTotals};
 use crate::origin::ReceivedRange;
 use crate::progress_marker::apply_markers;
 use crate::record::{self, HEADER_BYTES, Header, kind};
@@ -92,6 +95,7 @@ pub(crate) struct RecoveredLog {
     /// The highest segment number ever seen.
     pub(crate) newest: u64,
     pub(crate) tail: Vec<UnsyncedRecord>,
+    /// The reason why the WAL may only be read, if a later version has written one of its segments.
     pub(crate) frozen: Option<String>,
     pub(crate) report: Recovery,
 }
@@ -112,6 +116,7 @@ pub(crate) fn run(disk: &dyn Disk) -> io::Result<RecoveredLog> {
         // An interrupted recovery left this file. Nothing in it was ever visible to a reader.
         let _ = disk.remove(TEMPORARY);
     }
+
     let mut numbers: Vec<u64> = names.iter().filter_map(|n| segment::number(n)).collect();
     numbers.sort_unstable();
     let mut recovered = RecoveredLog { newest: numbers.last().copied().unwrap_or(0), ..RecoveredLog::default() };
@@ -122,6 +127,7 @@ pub(crate) fn run(disk: &dyn Disk) -> io::Result<RecoveredLog> {
     }
     drop_stale_segments(&mut segment_files, &mut recovered);
     recovered.report.segments = segment_files.len();
+
     let base = find_base(&segment_files, &ends);
     let mut walk = Walk { state: LiveState { next_seq: 1, ..LiveState::default() }, ..Walk::default() };
     for (i, segment_file) in segment_files.iter().enumerate() {
@@ -134,19 +140,20 @@ pub(crate) fn run(disk: &dyn Disk) -> io::Result<RecoveredLog> {
             ));
         }
         let stated = ends.get(&segment_file.n).copied();
-        let known = base.is_some_and(|b| segment_file.n < b) && stated.is_some();
-        let s = if known {
-            segment_from_header(segment_file, stated.unwrap_or(0))
-        } else {
-            walk.segment(segment_file, stated, base, i)
+        let is_before_base = base.is_some_and(|base| segment_file.n < base);
+        let segment = match stated {
+            Some(end) if is_before_base => segment_from_header(segment_file, end),
+            _ => walk.segment(segment_file, stated, base, i),
         };
-        recovered.segments.push(s);
+        recovered.segments.push(segment);
     }
+
     apply_markers(&names, recovered.newest, &mut walk.state);
     finish(&mut recovered, walk, base, &segment_files);
     Ok(recovered)
 }
 
+/// Opens segment `n` and reads its header. The ends that it states for earlier segments are added to `ends`.
 pub(crate) fn open_segment_file(disk: &dyn Disk, n: u64, ends: &mut BTreeMap<u64, u64>) -> io::Result<SegmentFile> {
     let file = disk.open(&segment::name(n))?;
     let bytes = file.len()?;
@@ -158,7 +165,9 @@ pub(crate) fn open_segment_file(disk: &dyn Disk, n: u64, ends: &mut BTreeMap<u64
     match SegmentHeader::read(&head).filter(|(h, _)| h.segment == n) {
         Some((header, len)) => {
             ends.extend(header.ends.iter().map(|(k, v)| (*k, *v)));
-            segment_file.nonce = (header.understood() != Compatibility::Not).then_some(header.nonce);
+            if header.understood() != Compatibility::Not {
+                segment_file.nonce = Some(header.nonce);
+            }
             segment_file.data_at = len;
             segment_file.header = Some(header);
         }
@@ -247,6 +256,14 @@ struct UnreadableRange {
     to: Option<u64>,
 }
 
+/// A hole at the end of a segment, so that no later record shows how many frames it held.
+struct OpenHole {
+    first_seq: u64,
+    bytes: u64,
+    in_tail: bool,
+}
+
+/// The findings of reading segments record by record, oldest first.
 #[derive(Default)]
 struct Walk {
     state: LiveState,
@@ -254,10 +271,9 @@ struct Walk {
     torn: Vec<SeqRange>,
     damaged: Vec<SeqRange>,
     unreadable: u64,
-    /// The holes at the ends of segments: the first missing sequence number, the size, and whether the hole is in the
-    /// tail.
-    open: Vec<(u64, u64, bool)>,
+    open: Vec<OpenHole>,
     frames_seen: bool,
+    /// The index of the first segment of which more than the header was read.
     first_walked: Option<usize>,
     /// The offset after the base snapshot.
     snapshot_end: u64,
@@ -266,6 +282,7 @@ struct Walk {
 }
 
 impl Walk {
+    /// Reads all records of a segment, replays them from the base on, and returns its entry for the segment table.
     fn segment(&mut self, segment_file: &SegmentFile, stated: Option<u64>, base: Option<u64>, index: usize) -> Segment {
         self.first_walked.get_or_insert(index);
         let synced_at_rename = segment_file.header.as_ref().map_or(0, |h| h.synced_before_rename);
@@ -273,12 +290,13 @@ impl Walk {
         let mut s = segment_from_header(segment_file, end);
         let Some(nonce) = segment_file.nonce else {
             if segment_file.bytes > 0 && end > 0 {
-                self.open.push((self.state.next_seq, segment_file.bytes, true));
+                self.open.push(OpenHole { first_seq: self.state.next_seq, bytes: segment_file.bytes, in_tail: true });
                 self.unreadable += segment_file.bytes;
             }
             s.end = stated.unwrap_or(0);
             return s;
         };
+
         let replay = base.is_none_or(|b| segment_file.n >= b);
         let mut scanner = Scanner::new(segment_file.file.clone(), segment_file.n, nonce, segment_file.data_at, end);
         let mut expected_seq = if segment_file.header.is_some() { s.first_seq } else { 0 };
@@ -313,8 +331,9 @@ impl Walk {
                     if replay {
                         self.replay(segment_file, &r, base);
                     }
+                    // A record belongs to the tail until a later one shows that it was synced.
                     if !matches!(r.header.kind, kind::SNAPSHOT | kind::PADDING) {
-                        let seen = received_range(&r).filter(|_| replay);
+                        let seen = if replay { received_range(&r) } else { None };
                         let file = segment_file.file.clone();
                         let header = r.header.clone();
                         self.tail.push(UnsyncedRecord { segment: segment_file.n, file, at: r.at, header, seen });
@@ -323,6 +342,7 @@ impl Walk {
             }
             self.remove_synced_from_tail(first_tail, stated.unwrap_or(synced));
         }
+
         let synced = stated.unwrap_or(synced);
         self.remove_synced_from_tail(first_tail, synced);
         self.classify_holes(holes, synced);
@@ -399,7 +419,7 @@ impl Walk {
                     list.push(SeqRange { from: hole.from, to });
                 }
                 Some(_) => {}
-                None => self.open.push((hole.from, hole.bytes, in_tail)),
+                None => self.open.push(OpenHole { first_seq: hole.from, bytes: hole.bytes, in_tail }),
             }
         }
     }
@@ -417,6 +437,7 @@ fn received_range(r: &scan::ScannedRecord) -> Option<ReceivedRange> {
     }
 }
 
+/// Ends the holes that are still open at `seq`, the first sequence number that is readable after them.
 fn close_hole(holes: &mut [UnreadableRange], seq: u64) {
     for hole in holes.iter_mut().rev() {
         if hole.to.is_some() {
@@ -429,26 +450,28 @@ fn close_hole(holes: &mut [UnreadableRange], seq: u64) {
 fn note_point(s: &mut Segment, at: u64, h: &Header) {
     s.last_time = s.last_time.max(h.appended_at);
     if s.points.last().is_none_or(|p| at - p.offset >= POINT_EVERY_BYTES) {
-        let items_before = h.items_before;
-        let bytes_before = h.bytes_before;
-        s.points.push(FramePosition { seq: h.seq, offset: at, items_before, bytes_before, appended_at: h.appended_at });
+        s.points.push(FramePosition::of(h, at));
     }
 }
 
+/// Moves the findings of the walk into `recovered` and its report.
 fn finish(recovered: &mut RecoveredLog, mut walk: Walk, base: Option<u64>, segment_files: &[SegmentFile]) {
+    // A cursor proves that the frames before it have existed, even if they are unreadable now.
     let cursors: Vec<_> = walk.state.destinations.values().map(|d| d.cursor).collect();
     for c in cursors {
         walk.count(c.seq, c.items, c.bytes);
     }
+
     // Skip as many sequence numbers as the unreadable bytes could have held.
-    let skipped: u64 = walk.open.iter().map(|(_, bytes, _)| bytes / HEADER_BYTES as u64 + 1).sum();
+    let skipped: u64 = walk.open.iter().map(|hole| hole.bytes / HEADER_BYTES as u64 + 1).sum();
     walk.state.next_seq += skipped;
     let mut torn = std::mem::take(&mut walk.torn);
     let mut damaged = std::mem::take(&mut walk.damaged);
-    for (from, _, in_tail) in &walk.open {
-        let list = if *in_tail { &mut torn } else { &mut damaged };
-        list.push(SeqRange { from: (*from).max(1), to: walk.state.next_seq });
+    for hole in &walk.open {
+        let list = if hole.in_tail { &mut torn } else { &mut damaged };
+        list.push(SeqRange { from: hole.first_seq.max(1), to: walk.state.next_seq });
     }
+
     if recovered.frozen.is_some() {
         // This WAL is never written, so the tail cannot be copied and is read in place.
         walk.remove_synced_from_tail(0, u64::MAX);
@@ -456,6 +479,7 @@ fn finish(recovered: &mut RecoveredLog, mut walk: Walk, base: Option<u64>, segme
             s.end = s.end.max(walk.whole_ends.get(&s.n).copied().unwrap_or(0));
         }
     }
+
     // Frames are sorted and deduplicated. State records follow them in their original order.
     let (mut frames, others): (Vec<_>, Vec<_>) = walk.tail.into_iter().partition(|t| t.header.kind == kind::FRAME);
     frames.sort_by_key(|t| t.header.seq);
@@ -465,6 +489,7 @@ fn finish(recovered: &mut RecoveredLog, mut walk: Walk, base: Option<u64>, segme
     bound_upper(&mut recovered.segments, walk.first_walked, &walk.state);
     recovered.clean =
         recovered.segments.iter().filter(|s| Some(s.n) == base && s.end >= walk.snapshot_end).map(|s| s.n).collect();
+
     let newest = segment_files.last().map(|p| p.n);
     recovered.report.state = match base {
         _ if segment_files.is_empty() => StateFound::Empty,
@@ -486,15 +511,17 @@ fn finish(recovered: &mut RecoveredLog, mut walk: Walk, base: Option<u64>, segme
 /// One whose header is lost is assumed to be empty and to directly precede its successor.
 fn bound_upper(segments: &mut [Segment], first_walked: Option<usize>, state: &LiveState) {
     let walked = first_walked.unwrap_or(segments.len());
-    let mut next = (state.next_seq, state.items, state.bytes);
+    let mut next = RunningTotals { next_seq: state.next_seq, items: state.items, bytes: state.bytes };
     for (i, s) in segments.iter_mut().enumerate().rev() {
         if i < walked || s.nonce.is_none() {
-            s.upper = s.upper.max(next.0);
+            s.upper = s.upper.max(next.next_seq);
         }
         if s.first_seq == 0 {
-            (s.first_seq, s.items_before, s.bytes_before) = next;
+            s.first_seq = next.next_seq;
+            s.items_before = next.items;
+            s.bytes_before = next.bytes;
         }
         s.upper = s.upper.max(s.first_seq);
-        next = (s.first_seq, s.items_before, s.bytes_before);
+        next = RunningTotals { next_seq: s.first_seq, items: s.items_before, bytes: s.bytes_before };
     }
 }

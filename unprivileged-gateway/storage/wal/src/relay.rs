@@ -3,6 +3,8 @@
 //! Frames arrive through [`Log::append`] with their [`FrameOrigin`](crate::FrameOrigin). Limitation: a storage
 //! directory that is restored from an old backup reuses sequence numbers, so its new frames are mistaken for
 //! duplicates.
+//!
+//! An *epoch* is one start of the other node. Each is a [`Stream`], whose [`Watermark`] lists the stored ranges.
 
 use crate::log::{Log, Refused};
 use crate::origin::{Epoch, NodeId, Stream, Watermark};
@@ -20,14 +22,23 @@ fn end(mark: Option<Watermark>) -> u64 {
     mark.and_then(|mark| mark.contiguous_end()).unwrap_or_default()
 }
 
+/// Returns the end of the stored range that contains `first`, or `first` itself if that is not stored.
+fn end_from(mark: Option<Watermark>, first: u64) -> u64 {
+    let ranges = mark.unwrap_or_default().ranges;
+    ranges.into_iter().find(|(from, to)| (*from..*to).contains(&first)).map_or(first, |(_, to)| to)
+}
+
 impl Log {
     /// Prepares to receive one epoch from another node. Nothing below `first` will be sent again, so earlier epochs
     /// that end below it are forgotten. This node or another has already acknowledged the frames from `first` to
     /// `next`.
     pub fn begin_epoch(&self, node: NodeId, epoch: Epoch, first: u64, next: u64, now: u64) -> Result<(), Refused> {
         let stream = Stream::Gateway(node, epoch);
-        self.forget_streams(&|s, mark| match s {
-            Stream::Gateway(of, other) if *of == node && *other != epoch => mark.end().is_some_and(|end| end > first),
+        // The streams for which the closure returns true are kept.
+        self.forget_streams(&|known, mark| match known {
+            Stream::Gateway(sender, other_epoch) if *sender == node && *other_epoch != epoch => {
+                mark.end().is_some_and(|end| end > first)
+            }
             _ => true,
         });
         self.set_stream_start(&stream, first);
@@ -44,11 +55,10 @@ impl Log {
 
     /// Like [`Log::stream_progress`], for the frames from `first` on, which have overtaken earlier ones.
     pub fn progress_from(&self, stream: &Stream, first: u64) -> StreamProgress {
-        let end = |mark: Option<Watermark>| {
-            let ranges = mark.unwrap_or_default().ranges;
-            ranges.into_iter().find(|(from, to)| (*from..*to).contains(&first)).map_or(first, |(_, to)| to)
-        };
-        StreamProgress { synced: end(self.synced_watermark(stream)), appended: end(self.watermark(stream)) }
+        StreamProgress {
+            synced: end_from(self.synced_watermark(stream), first),
+            appended: end_from(self.watermark(stream), first),
+        }
     }
 
     /// Returns how far another node's WAL is stored, across all its epochs. Every frame below that is here or is needed

@@ -41,6 +41,7 @@ pub(crate) struct Scanner {
     nonce: u64,
     pub(crate) at: u64,
     pub(crate) end: u64,
+    /// The bytes that were last read from the file, beginning at offset `window_at`.
     window: Bytes,
     window_at: u64,
 }
@@ -64,6 +65,7 @@ impl Scanner {
         if next > self.end {
             return self.resync(at);
         }
+
         let ext = self.get(at + HEADER_BYTES as u64, header.ext_len as usize).unwrap_or_default();
         let payload = self.get(at + header.payload_at() as u64, header.payload_len as usize).unwrap_or_default();
         let whole = payload.len() == header.payload_len as usize;
@@ -122,11 +124,13 @@ impl Scanner {
             if b.len() < MARKER_BYTES || at + b.len() as u64 >= self.end {
                 return self.end;
             }
+            // The windows overlap, so that a marker across their boundary is found.
             at += (b.len() - MARKER_BYTES + 1) as u64;
         }
         self.end
     }
 
+    /// Returns exactly `len` bytes at `at`, or `None` if the segment ends before that.
     fn get(&mut self, at: u64, len: usize) -> Option<Bytes> {
         if at + len as u64 > self.end {
             return None;
@@ -146,7 +150,10 @@ impl Scanner {
         }
         let from = (at - self.window_at) as usize;
         let to = (from + len).min(self.window.len());
-        (from < to || len == 0).then(|| self.window.slice(from.min(to)..to))
+        if from >= to && len > 0 {
+            return None;
+        }
+        Some(self.window.slice(from.min(to)..to))
     }
 }
 

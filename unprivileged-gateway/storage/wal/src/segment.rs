@@ -22,10 +22,14 @@ const MUST_UNDERSTAND_KNOWN: u32 = 0;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SegmentHeader {
+    /// A mask of features that a version which does not know them may ignore.
     pub(crate) ignore_safe: u32,
+    /// A mask of features with which such a version may only read.
     pub(crate) read_safe: u32,
+    /// A mask of features with which such a version must not read the segment.
     pub(crate) must_understand: u32,
     pub(crate) node: NodeId,
+    /// A random number that seeds the checksums of the segment's records.
     pub(crate) nonce: u64,
     pub(crate) segment: u64,
     pub(crate) epoch: Epoch,
@@ -188,6 +192,7 @@ fn find(bytes: &[u8], what: &[u8; 8]) -> Option<usize> {
 /// An entry of the segment table.
 #[derive(Clone, Debug)]
 pub(crate) struct Segment {
+    /// The number in the segment's file name.
     pub(crate) n: u64,
     /// The nonce, or `None` if neither the segment header nor a marker is readable.
     pub(crate) nonce: Option<u64>,
@@ -203,6 +208,7 @@ pub(crate) struct Segment {
     pub(crate) bytes_before: u64,
     pub(crate) first_time: u64,
     pub(crate) last_time: u64,
+    /// The position of about one frame per MiB. It is empty if this process has not written or recovered the frames.
     pub(crate) points: Vec<FramePosition>,
 }
 

@@ -45,6 +45,7 @@ impl Log {
         let mut items_end = visible.totals.items;
         let mut sealed_at = None;
         let mut segments = Vec::with_capacity(visible.segments.len());
+        // The newest comes first, because each segment ends where its successor begins.
         for segment in visible.segments.iter().rev() {
             let seqs = segment.first_seq..segment.upper.min(seq_end);
             if !seqs.is_empty() {

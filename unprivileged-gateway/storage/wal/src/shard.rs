@@ -11,8 +11,12 @@ pub fn shard_name(log: &str, shard: usize) -> String {
 
 /// Reverses [`shard_name`]. A name without a valid shard number is shard 0.
 pub fn split_shard_name(name: &str) -> (&str, usize) {
-    let numbered = name.split_once('.').filter(|(_, number)| !number.starts_with(['0', '+']));
-    numbered.and_then(|(log, number)| Some((log, number.parse::<u8>().ok()?.into()))).unwrap_or((name, 0))
+    let Some((log, number)) = name.split_once('.') else { return (name, 0) };
+    match number.parse::<u8>() {
+        // `parse` also accepts "01" and "+1", which `shard_name` never writes.
+        Ok(shard) if !number.starts_with(['0', '+']) => (log, shard.into()),
+        _ => (name, 0),
+    }
 }
 
 impl NodeId {

@@ -36,6 +36,7 @@ struct Inode {
     durable: Vec<u8>,
     /// Sectors written since the last sync, with every version they have had.
     dirty: BTreeMap<usize, Vec<Vec<u8>>>,
+    /// Every length that the file has had since the last sync.
     lengths: BTreeSet<usize>,
     lost_by_failed_sync: bool,
     /// Allocated bytes; they count against the capacity and need no memory here.
@@ -223,6 +224,7 @@ impl Inode {
         (self.now.len() as u64).max(self.reserved)
     }
 
+    /// Simulates a power cut: picks one of the file's lengths, and for each dirty sector one version or none.
     fn cut(&mut self, p: &mut DiskState) {
         let mut lengths: Vec<usize> = self.lengths.iter().copied().collect();
         lengths.push(self.durable.len());
@@ -258,8 +260,9 @@ impl Inode {
         }
     }
 
-    fn sync(&mut self, p: &mut DiskState, whole: bool) {
-        if whole {
+    /// Makes the dirty sectors durable. A sync that fails writes only a random part of them.
+    fn sync(&mut self, p: &mut DiskState, succeeds: bool) {
+        if succeeds {
             if self.lost_by_failed_sync {
                 // The failed sectors are clean in the cache but were never written, so a later sync ignores them.
                 let dirty = std::mem::take(&mut self.dirty);
@@ -299,6 +302,7 @@ impl DiskState {
         self.next_node
     }
 
+    /// Returns a random number below `n`.
     fn below(&mut self, n: usize) -> usize {
         // xorshift64*.
         self.random ^= self.random >> 12;

@@ -61,6 +61,19 @@ struct LogShare {
     shards: AtomicU64,
 }
 
+impl LogShare {
+    fn new(name: &str, max: u64, shards: u64) -> LogShare {
+        let divisor = if name == QUARANTINE { QUARANTINE_DIVISOR } else { GUARANTEE_DIVISOR };
+        LogShare {
+            name: name.to_string(),
+            guarantee: max / divisor,
+            used: AtomicU64::new(0),
+            used_by_shard: Mutex::default(),
+            shards: AtomicU64::new(shards),
+        }
+    }
+}
+
 /// The size limit that all WALs of a storage directory share.
 #[derive(Debug)]
 pub struct Space {
@@ -77,15 +90,9 @@ impl Space {
 
     /// Like [`Space::new`], but the WALs in `later` may be activated by a reload; see [`Space::activate`].
     pub fn with_later(max: u64, logs: &[&str], later: &[&str]) -> Arc<Space> {
-        let part = |name: &&str, shards| LogShare {
-            name: name.to_string(),
-            guarantee: max / if *name == QUARANTINE { QUARANTINE_DIVISOR } else { GUARANTEE_DIVISOR },
-            used: AtomicU64::new(0),
-            used_by_shard: Mutex::default(),
-            shards: AtomicU64::new(shards),
-        };
-        let now = logs.iter().filter(|name| split_shard_name(name).1 == 0).map(|name| part(name, 1));
-        let parts = now.chain(later.iter().map(|name| part(name, 0))).collect();
+        let first_shards = logs.iter().filter(|name| split_shard_name(name).1 == 0);
+        let active = first_shards.map(|name| LogShare::new(name, max, 1));
+        let parts = active.chain(later.iter().map(|name| LogShare::new(name, max, 0))).collect();
         Arc::new(Space { max, parts, retain_limit: AtomicU64::new(u64::MAX) })
     }
 
@@ -147,8 +154,12 @@ impl Space {
     /// that part.
     pub fn capacity(&self, log: &str) -> u64 {
         let shared_used = |p: &LogShare| p.used.load(Relaxed).saturating_sub(p.guarantee);
-        let (guaranteed, taken) =
-            self.active_shares().fold((0, 0), |(all, taken), p| (all + p.guarantee, taken + shared_used(p)));
+        let mut guaranteed = 0;
+        let mut taken = 0;
+        for share in self.active_shares() {
+            guaranteed += share.guarantee;
+            taken += shared_used(share);
+        }
         let shared = self.max.saturating_sub(guaranteed + reserve_of(self.max));
         self.part(log).map_or(0, |p| p.guarantee + shared_used(p) + shared.saturating_sub(taken))
     }

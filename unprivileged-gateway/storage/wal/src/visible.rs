@@ -59,6 +59,7 @@ impl SyncedGroup {
 #[derive(Default)]
 pub(crate) struct VisibleState {
     pub(crate) segments: Vec<Segment>,
+    /// The most recent groups, oldest first. A group holds the records of one commit.
     pub(crate) chunks: VecDeque<Arc<SyncedGroup>>,
     /// The memory that `chunks` hold, and the part of it that their records fill.
     pub(crate) chunk_bytes: usize,
@@ -70,6 +71,7 @@ pub(crate) struct VisibleState {
     /// The totals of the synced frames.
     pub(crate) totals: RunningTotals,
     pub(crate) marks: Watermarks,
+    /// The half-open ranges of sequence numbers that were refused after a failed write.
     pub(crate) refused: Vec<(u64, u64)>,
     pub(crate) damage: BTreeMap<&'static str, u64>,
     /// The exact positions that readers have passed, by sequence number.
@@ -124,22 +126,18 @@ impl VisibleState {
             return Some(*p);
         }
         let chunk = self.chunks.iter().find(|c| c.first_seq <= seq && seq < c.next_seq)?;
-        frames_of(chunk).find(|(_, h)| h.seq >= seq).map(|(at, h)| FramePosition {
-            seq,
-            offset: chunk.base + at as u64,
-            items_before: h.items_before,
-            bytes_before: h.bytes_before,
-            appended_at: h.appended_at,
-        })
+        let (at, header) = frames_of(chunk).find(|(_, header)| header.seq >= seq)?;
+        Some(FramePosition { seq, ..FramePosition::of(&header, chunk.base + at as u64) })
     }
 
     /// Estimates the records and bytes before a cursor that moves by `items` to a position that is not known exactly.
     pub(crate) fn estimate(&self, cursor: &Cursor, items: u64) -> (u64, u64) {
         let items = (cursor.items + items).min(self.totals.items);
-        let left = items - cursor.items.min(items);
-        let all = self.totals.items.saturating_sub(cursor.items).max(1);
-        let bytes = self.totals.bytes.saturating_sub(cursor.bytes);
-        (items, cursor.bytes + (u128::from(bytes) * u128::from(left) / u128::from(all)) as u64)
+        let passed_items = items.saturating_sub(cursor.items);
+        let backlog_items = self.totals.items.saturating_sub(cursor.items).max(1);
+        let backlog_bytes = self.totals.bytes.saturating_sub(cursor.bytes);
+        let passed_bytes = u128::from(backlog_bytes) * u128::from(passed_items) / u128::from(backlog_items);
+        (items, cursor.bytes + passed_bytes as u64)
     }
 
     pub(crate) fn waiting(&self, cursor: &Cursor) -> Waiting {
@@ -148,7 +146,7 @@ impl VisibleState {
         }
         let items = self.totals.items.saturating_sub(cursor.items);
         let bytes = self.totals.bytes.saturating_sub(cursor.bytes);
-        let oldest_appended_at = self.time_at(cursor.seq).filter(|_| items > 0 || bytes > 0);
+        let oldest_appended_at = if items > 0 || bytes > 0 { self.time_at(cursor.seq) } else { None };
         Waiting { items, bytes, oldest_appended_at }
     }
 
@@ -187,6 +185,7 @@ impl VisibleState {
         if group.frames == 0 {
             return spares;
         }
+
         let passed = self.followed_from.map_or(passed, |seq| seq.min(passed));
         let CommitGroup { first_seq, base, records_at, originals, .. } = group;
         let (capacity, bytes) = if group.buf.len() * COPY_OUT_RATIO < group.buf.capacity() {
@@ -210,18 +209,25 @@ impl VisibleState {
             bytes,
             originals,
         }));
-        // Each commit needs one buffer. If it takes that of a finished group, the memory follows the readers' lag.
-        while let Some(old) = self.remove_oldest_group_if(|all, old| {
-            if old.next_seq > passed {
-                return all.filled_bytes > limit || all.chunk_bytes > NEEDED_MEMORY_FACTOR * limit;
-            }
-            all.chunk_bytes > limit || spares.is_empty() && all.chunk_bytes - old.capacity >= limit / KEPT_DIVISOR
-        }) {
+
+        while let Some(old) =
+            self.remove_oldest_group_if(|state, oldest| state.should_evict(oldest, limit, passed, spares.is_empty()))
+        {
+            // A buffer can be reused only if no reader still refers to it.
             if let Some(Ok(buf)) = Arc::into_inner(old).map(|c| c.bytes.try_into_mut()) {
                 spares.extend(reusable_buffer(buf));
             }
         }
         spares
+    }
+
+    fn should_evict(&self, oldest: &SyncedGroup, limit: usize, passed: u64, needs_buffer: bool) -> bool {
+        let is_needed = oldest.next_seq > passed;
+        if is_needed {
+            return self.filled_bytes > limit || self.chunk_bytes > NEEDED_MEMORY_FACTOR * limit;
+        }
+        // Each commit needs one buffer. If it takes that of a finished group, the memory follows the readers' lag.
+        self.chunk_bytes > limit || (needs_buffer && self.chunk_bytes - oldest.capacity >= limit / KEPT_DIVISOR)
     }
 
     pub(crate) fn remove_oldest_group_if(

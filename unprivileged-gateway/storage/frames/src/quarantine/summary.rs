@@ -3,6 +3,9 @@
 //! The totals cover the unresolved items from the operator's cursor to the end. An update reads only new frames, but
 //! recounts everything after a new marker. The summary uses one [`Count`] per MiB or 1,024 items, and 16 bytes per item
 //! resolved since the quarantine was last empty.
+//!
+//! An *item* holds records that were rejected together. It is *resolved* once it is replayed or purged. A *marker* is a
+//! later frame that resolves items or renames their destination.
 
 use super::{Markers, frames, open, quarantine_start};
 use std::collections::{BTreeSet, VecDeque};
@@ -18,6 +21,7 @@ const BYTES_MAX: u64 = 1 << 20;
 pub struct Count {
     /// The sequence number of the first item.
     from: u64,
+    /// The number of items.
     pub pieces: u64,
     pub records: u64,
     /// The size of the rejected data, without headers.
@@ -48,7 +52,7 @@ impl Summary {
     pub fn update(&mut self, view: &LogView) {
         let start = quarantine_start(view);
         if start >= view.next_seq {
-            // Markers refer to earlier items.
+            // The quarantine is empty. Markers refer only to earlier items, so they can be forgotten too.
             (self.counts, self.markers, self.destinations) = Default::default();
         }
         loop {
@@ -59,6 +63,7 @@ impl Summary {
             if self.markers.count() == known {
                 break;
             }
+            // A new marker may change items that are already counted, so counting starts again.
             (self.upto, self.counts, self.destinations) = Default::default();
         }
         self.begin_at(start, view);
@@ -103,14 +108,14 @@ impl Summary {
 
     fn count(&mut self, frame: &Frame) -> Count {
         let nothing = Count { from: frame.seq, ..Count::default() };
-        match open(&frame.payload).filter(|_| !self.is_handled(frame)) {
-            Some((header, bytes)) => {
-                let header = self.markers.renamed(frame.seq, header);
-                self.destinations.insert(header.destination);
-                Count { pieces: 1, records: header.items, bytes: bytes.len() as u64, ..nothing }
-            }
-            None => nothing,
+        let Some((header, bytes)) = open(&frame.payload) else { return nothing };
+        if self.is_handled(frame) {
+            return nothing;
         }
+
+        let header = self.markers.renamed(frame.seq, header);
+        self.destinations.insert(header.destination);
+        Count { pieces: 1, records: header.items, bytes: bytes.len() as u64, ..nothing }
     }
 
     /// Removes the items below the operator's cursor from the totals.
@@ -118,6 +123,8 @@ impl Summary {
         while self.counts.get(1).is_some_and(|next| next.from <= start) {
             self.counts.pop_front();
         }
+
+        // If the cursor is inside the first count, the items after it are counted again.
         let end = self.counts.get(1).map_or(self.upto, |next| next.from);
         if self.counts.front().is_some_and(|first| first.from < start) {
             let mut rest = Count { from: start, ..Count::default() };

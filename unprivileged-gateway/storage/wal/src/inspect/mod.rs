@@ -14,12 +14,12 @@ mod walk;
 pub use verify::{RANGES_MAX, SegmentCheck, Verified};
 pub use walk::{Entry, Found, LocatedRecord, Unreadable, Walk};
 
-use crate::directory::{self, Directory, DirectoryError};
+use crate::directory::{self, Directory};
 use crate::disk::{Disk, DiskFile, RealDisk, RealFile};
 use crate::group::FramePosition;
 use crate::index::Index;
 use crate::log::Log;
-use crate::origin::{Epoch, NodeId};
+use crate::origin::{Epoch, NodeId, read_epoch};
 use crate::recover::{self, RecoveredLog, SegmentFile, StateFound};
 use crate::segment::{self, Compatibility};
 use crate::state::{Cursor, DestinationId, OnRemove, RegisteredDestination};
@@ -114,22 +114,22 @@ impl Inspection {
     fn list_directory(path: &Path) -> Result<Inspection, InspectError> {
         let mut inspection =
             Inspection { path: path.into(), node: None, epoch: None, problems: Vec::new(), logs: Vec::new() };
-        let mut value_or_report = |found: Result<Option<[u8; 16]>, DirectoryError>| match found {
-            Ok(bytes) => bytes,
-            Err(e) => {
-                inspection.problems.push(e.to_string());
-                None
-            }
-        };
-        let node = value_or_report(directory::load(path, "identity", directory::IDENTITY_MAGIC)).map(NodeId);
-        let epoch = value_or_report(directory::load(path, "epoch", directory::EPOCH_MAGIC)).and_then(|b| {
-            let mut t = Take(&b);
-            Some(Epoch { counter: t.u64()?, random: t.u64()? })
-        });
-        inspection.node = node;
-        inspection.epoch = epoch;
+        inspection.node = inspection.load_or_report("identity", directory::IDENTITY_MAGIC).map(NodeId);
+        let epoch = inspection.load_or_report("epoch", directory::EPOCH_MAGIC);
+        inspection.epoch = epoch.and_then(|bytes| read_epoch(&mut Take(&bytes)));
         inspection.logs = logs_in(path).map_err(|source| InspectError::Unreadable { path: path.into(), source })?;
         Ok(inspection)
+    }
+
+    /// Reads one of the directory's own files, and adds an error to `problems`.
+    fn load_or_report(&mut self, name: &'static str, magic: [u8; 4]) -> Option<[u8; 16]> {
+        match directory::load(&self.path, name, magic) {
+            Ok(bytes) => bytes,
+            Err(error) => {
+                self.problems.push(error.to_string());
+                None
+            }
+        }
     }
 
     /// Checks that no process has locked the directory since it was listed.
@@ -164,14 +164,16 @@ fn logs_in(path: &Path) -> io::Result<Vec<String>> {
             names.push(name);
         }
     }
-    const ORDER: [&str; 4] = ["logs", "traces", "metrics", "profiles"];
-    let sort_key = |name: &String| {
-        let (log, shard) = crate::split_shard_name(name);
-        let other = ORDER.len() + usize::from(name == crate::space::QUARANTINE);
-        (ORDER.iter().position(|known| *known == log).unwrap_or(other), shard)
-    };
     names.sort_by(|a, b| sort_key(a).cmp(&sort_key(b)).then(a.cmp(b)));
     Ok(names)
+}
+
+/// Orders the signals first and the quarantine last, and the shards of each by their number.
+fn sort_key(name: &str) -> (usize, usize) {
+    const SIGNALS: [&str; 4] = ["logs", "traces", "metrics", "profiles"];
+    let (log, shard) = crate::split_shard_name(name);
+    let other = if name == crate::space::QUARANTINE { SIGNALS.len() + 1 } else { SIGNALS.len() };
+    (SIGNALS.iter().position(|signal| *signal == log).unwrap_or(other), shard)
 }
 
 /// A directory that opens its files read-only and rejects every change.
@@ -298,11 +300,13 @@ impl LogView {
             segment_files.push(recover::open_segment_file(&*disk, s.n, &mut ends)?);
         }
         for (segment_file, s) in segment_files.iter().zip(&recovered.segments) {
+            // If a later segment states where this one ends, everything up to there was synced.
             let stated = ends.get(&segment_file.n).copied();
             let end = stated.unwrap_or(segment_file.bytes);
             let synced = if stated.is_some() { end } else { s.end.min(end) };
             spans.push(SegmentRange::new(segment_file, s, end, synced));
         }
+
         let RecoveredLog { state, report, stale_numbers, frozen, .. } = recovered;
         Ok(LogView {
             name: name.into(),
@@ -379,11 +383,14 @@ impl LogView {
         }
         let items = self.items.saturating_sub(cursor.items);
         let bytes = self.payload_bytes.saturating_sub(cursor.bytes);
-        let frame = |found| match found {
+        if items == 0 && bytes == 0 {
+            return Waiting::default();
+        }
+
+        let oldest_appended_at = self.walk(cursor.seq).find_map(|found| match found {
             Found::Record(LocatedRecord { entry: Entry::Frame(frame), .. }) => Some(frame.appended_at),
             _ => None,
-        };
-        let oldest_appended_at = (items > 0 || bytes > 0).then(|| self.walk(cursor.seq).find_map(frame)).flatten();
+        });
         Waiting { items, bytes, oldest_appended_at }
     }
 

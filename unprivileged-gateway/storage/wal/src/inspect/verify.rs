@@ -42,12 +42,21 @@ impl LogView {
         let deleted = segments.iter().take_while(|s| matches!(self.disk.contains(&s.info.file), Ok(false))).count();
         let remaining = &segments[deleted..];
         let needed = self.oldest_needed();
-        let (first_seq, items_before) =
+
+        // Records are expected from the oldest segment on, or from a cursor that still needs an earlier one.
+        let (first_seq, mut expected_from) =
             remaining.first().map_or((self.next_seq, self.items), |s| (s.info.first_seq, s.info.items_before));
-        let first_read = remaining.iter().find_map(|s| s.items_before_first_frame);
-        let missing_from = needed.filter(|cursor| cursor.seq < first_seq).map(|cursor| cursor.items);
-        let start = first_read.into_iter().chain(missing_from).fold(items_before, u64::min);
-        self.items.saturating_sub(start + remaining.iter().map(|s| s.items).sum::<u64>())
+        if let Some(first_read) = remaining.iter().find_map(|s| s.items_before_first_frame) {
+            expected_from = expected_from.min(first_read);
+        }
+        if let Some(cursor) = needed
+            && cursor.seq < first_seq
+        {
+            expected_from = expected_from.min(cursor.items);
+        }
+
+        let read: u64 = remaining.iter().map(|s| s.items).sum();
+        self.items.saturating_sub(expected_from + read)
     }
 
     fn oldest_needed(&self) -> Option<Cursor> {
@@ -111,7 +120,11 @@ impl Verified {
 
     fn unreadable(&mut self, u: Unreadable) {
         let bytes = u.to - u.from;
-        *(if u.was_synced { &mut self.damaged_bytes } else { &mut self.torn_bytes }) += bytes;
+        if u.was_synced {
+            self.damaged_bytes += bytes;
+        } else {
+            self.torn_bytes += bytes;
+        }
         self.segments[u.segment].unreadable_bytes += bytes;
         self.stretches_found += 1;
         if self.stretches.len() < RANGES_MAX {

@@ -98,6 +98,7 @@ pub struct Walk<'a> {
     /// The next frame has at least this number.
     next: u64,
     repeated: u64,
+    /// The index of the first segment that has not been opened.
     next_span: usize,
     open: Vec<Source>,
 }
@@ -126,28 +127,18 @@ impl<'a> Walk<'a> {
         let segment = self.next_span;
         self.next_span += 1;
         let span = self.view.spans.get(segment)?;
-        let whole_segment = |why: String| {
-            let found = Unreadable {
-                segment,
-                file: span.info.file.clone(),
-                from: 0,
-                to: span.info.end,
-                was_synced: span.info.synced > 0,
-                why,
-            };
-            (span.info.end > 0).then_some(Found::Unreadable(found))
-        };
         let Some(nonce) = span.nonce else {
-            return whole_segment(match span.info.cover {
-                HeaderCondition::Later => "written by a later version in a format that this version cannot read".into(),
-                _ => "neither its segment header nor a sync marker can be read".into(),
-            });
+            let why = match span.info.cover {
+                HeaderCondition::Later => "written by a later version in a format that this version cannot read",
+                _ => "neither its segment header nor a sync marker can be read",
+            };
+            return unreadable_segment(segment, span, why);
         };
         let file = match self.view.disk.open(&span.info.file) {
             Ok(file) => file,
             // The segment was delivered and deleted after the inspection began.
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => return None,
-            Err(e) => return whole_segment(format!("cannot be opened: {e}")),
+            Err(e) => return unreadable_segment(segment, span, &format!("cannot be opened: {e}")),
         };
         let mut scanner = Scanner::new(file, span.n, nonce, span.data_at, span.info.end);
         if self.from > span.info.first_seq {
@@ -207,12 +198,15 @@ impl Iterator for Walk<'_> {
 
     fn next(&mut self) -> Option<Found> {
         loop {
+            // First, every open segment is read up to its next frame.
             if let Some(i) = self.open.iter().position(|s| s.head.is_none()) {
                 match self.step(i) {
                     Some(found) => return Some(found),
                     None => continue,
                 }
             }
+
+            // Then the next segment is opened, if it may hold a frame that comes before all of those.
             let seq = |s: &Source| s.head.as_ref().map_or(u64::MAX, |r| r.header.seq);
             let lowest = self.open.iter().enumerate().map(|(i, s)| (seq(s), i)).min();
             let unopened = self.view.spans.get(self.next_span);
@@ -222,6 +216,8 @@ impl Iterator for Walk<'_> {
                     None => continue,
                 }
             }
+
+            // Finally, the lowest frame is returned, unless another segment has already supplied it.
             let (_, i) = lowest?;
             let source = &mut self.open[i];
             let Some(r) = source.head.take() else { continue };
@@ -233,6 +229,11 @@ impl Iterator for Walk<'_> {
             return Some(locate(source.segment, &self.view.spans[source.segment], &r));
         }
     }
+}
+
+/// Reports a whole segment as unreadable, unless it is empty.
+fn unreadable_segment(segment: usize, span: &SegmentRange, why: &str) -> Option<Found> {
+    if span.info.end == 0 { None } else { Some(unreadable(segment, span, 0, span.info.end, why)) }
 }
 
 fn unreadable(segment: usize, span: &SegmentRange, from: u64, to: u64, why: &str) -> Found {
