@@ -2,6 +2,9 @@
 //!
 //! Methods return `WouldBlock` until the reply has arrived. A file has at most one process. Inspecting and reading each
 //! have their own [`JOBS_MAX`] slots, so a long read does not delay detecting that another file was already read.
+//!
+//! To inspect a file is to get its [`Head`], or its [`Survey`]: the size of its content, and hashes of the bytes before
+//! given offsets.
 
 use super::identity::Head;
 use crate::fingerprint::HEAD_BYTES;
@@ -119,13 +122,20 @@ impl Compressed {
 
     /// Returns the output of a request once it has `len` bytes or the process has exited.
     fn receive(&mut self, file: &File, request: Request, len: usize) -> io::Result<&[u8]> {
+        // A job for another request is dropped first, which frees its slot.
         let running = self.job.take().filter(|job| job.request == request);
-        let job = self.job.insert(running.map_or_else(|| self.decompressor.start(file, request), Ok)?);
+        let job = match running {
+            Some(job) => job,
+            None => self.decompressor.start(file, request)?,
+        };
+        let job = self.job.insert(job);
+
         let missing = len.saturating_sub(job.bytes.len());
         (&job.pipe).take(missing as u64).read_to_end(&mut job.bytes)?;
         Ok(&job.bytes)
     }
 
+    /// Counts a process that gave no complete reply. Returns `WouldBlock` while another attempt is allowed.
     fn fail(&mut self) -> io::Error {
         self.job = None;
         self.failures += 1;

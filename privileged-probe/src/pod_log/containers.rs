@@ -25,7 +25,7 @@ use std::time::{Duration, Instant};
 const DOCKER_CONFIG: &[u8] = b"config.v2.json";
 /// Podman lists the containers that were started with `--rm` in the second file.
 const PODMAN_LISTS: [&[u8]; 2] = [b"containers.json", b"volatile-containers.json"];
-/// All files wait for a reply, which usually takes a few milliseconds.
+/// No log file is read during the wait for a reply, which usually takes a few milliseconds.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 /// The time for which the sandbox is not asked after it has failed to reply.
 const PAUSE_AFTER_TIMEOUT: Duration = Duration::from_secs(20);
@@ -34,23 +34,25 @@ const PAUSE_AFTER_TIMEOUT: Duration = Duration::from_secs(20);
 pub(super) fn scan(scanned: &mut ScanResult, places: &[LogRoot], index: usize, root: &Root) {
     let place = &places[index];
     let mut ids = Vec::new();
-    let mut beyond = 0;
+    let mut over_limit = 0;
     let listed = root.list(b"", |name, _| match place.wanted(b"", name, true) {
         Some(id) if ids.len() < FOUND_MAX => ids.push(id),
-        other => beyond += usize::from(other.is_some()),
+        Some(_) => over_limit += 1,
+        None => {}
     });
     match listed {
         Ok(()) => scanned.watched.push((index, Vec::new())),
         Err(refusal) => scanned.refused.push(((index, Vec::new()), refusal)),
     }
+
     for id in ids {
         if scanned.files.len() + scanned.refused.len() >= FOUND_MAX {
-            beyond += 1;
+            over_limit += 1;
             continue;
         }
-        let own = join(&id, PODMAN_DIR);
-        let (dir, live) = match root.stat_beneath(&own) {
-            Ok(Some(_)) => (own, PODMAN_LOG.to_vec()),
+        let podman_dir = join(&id, PODMAN_DIR);
+        let (dir, live) = match root.stat_beneath(&podman_dir) {
+            Ok(Some(_)) => (podman_dir, PODMAN_LOG.to_vec()),
             _ => (id.clone(), [&id, DOCKER_LOG].concat()),
         };
         if let Some(live) = place.wanted(&dir, &live, false).map(|path| (index, path)) {
@@ -61,8 +63,8 @@ pub(super) fn scan(scanned: &mut ScanResult, places: &[LogRoot], index: usize, r
         }
         scanned.watched.push((index, dir));
     }
-    if beyond > 0 {
-        scanned.refused.push(((index, Vec::new()), Refusal::TooMany(beyond)));
+    if over_limit > 0 {
+        scanned.refused.push(((index, Vec::new()), Refusal::TooMany(over_limit)));
     }
 }
 
@@ -92,11 +94,17 @@ impl Descriptions {
 
     /// Returns the container of the log file at `path` as it is now, or `None` if the root `index` has no containers.
     pub(super) fn of(&mut self, places: &[LogRoot], index: usize, path: &[u8]) -> Option<Container> {
-        let place = Some(&places[index]).filter(|place| place.is_docker())?;
+        let place = &places[index];
+        if !place.is_docker() {
+            return None;
+        }
+
         let key = (index, top_level(path).to_vec());
         let id = String::from_utf8_lossy(top_level(path)).into_owned();
         let mut known = self.known.remove(&key).unwrap_or_default();
-        if let Some(root) = place.root.as_ref().filter(|_| self.paused_until.is_none_or(|at| at <= Instant::now())) {
+        if let Some(root) = &place.root
+            && self.paused_until.is_none_or(|at| at <= Instant::now())
+        {
             let is_podman = path[id.len()..].starts_with(&[b"/", PODMAN_DIR].concat());
             let sources =
                 if is_podman { PODMAN_LISTS.map(<[u8]>::to_vec).into() } else { vec![join(&key.1, DOCKER_CONFIG)] };
@@ -107,12 +115,14 @@ impl Descriptions {
         Some(Container { id, details })
     }
 
+    /// Reads the details from the first of the files `sources` that has them, unless none of these has changed.
     fn refresh(&mut self, known: &mut Known, root: &Root, sources: &[Vec<u8>], id: &str) {
         let version = |meta: Metadata| (FileLocation::of(&meta), meta.len(), modified_ns(&meta));
         let versions = Some(sources.iter().map(|path| root.stat_beneath(path).ok().flatten().map(version)).collect());
         if known.read_from == versions {
             return;
         }
+
         let mut found = None;
         for (file, _) in sources.iter().filter_map(|path| root.open_file(path, true).ok().flatten()) {
             let pipe = file.descriptor().and_then(|file| self.sandbox.describe_container(file, id));
@@ -126,13 +136,16 @@ impl Descriptions {
                 break;
             }
         }
+
         if found.is_none() && known.read_from.is_none() {
             self.unreadable += 1;
             let file = root.real_path(&sources[0]);
             let remedy = crate::container_mounts::REMEDY;
             tracing::warn!(id, ?file, remedy, "cannot read the details of a container; it is named by its ID");
         }
-        known.details = found.unwrap_or_else(|| std::mem::take(&mut known.details));
+        if let Some(details) = found {
+            known.details = details;
+        }
         known.read_from = versions;
     }
 

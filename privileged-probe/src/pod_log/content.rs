@@ -21,13 +21,20 @@ pub(super) fn is_binary(head: &[u8]) -> bool {
     if Mark::of(head).is_some() || line_end.is_some_and(is_text_line) {
         return false;
     }
+
+    // The mask has one bit for each unusual control character that occurs.
     let controls = head.iter().filter(|byte| is_unusual(**byte)).fold(0u32, |seen, byte| seen | (1 << byte));
-    let is_utf8 = !std::str::from_utf8(head).is_err_and(|error| error.error_len().is_some());
+    // A character that is cut off at the end of `head` is not invalid.
+    let has_invalid_utf8 = std::str::from_utf8(head).is_err_and(|error| error.error_len().is_some());
+    let looks_compressed = controls.count_ones() >= CONTROLS_MIN && has_invalid_utf8;
+
     // A crash leaves NUL bytes between lines. Padding follows other bytes.
     let paddings = head.windows(4).filter(|run| matches!(run, [before, 0, 0, 0] if !b"\0\n".contains(before))).count();
-    let is_padded = paddings > usize::from(line_end.is_some());
+    let paddings_allowed = if line_end.is_some() { 1 } else { 0 };
     let nuls = head.iter().filter(|byte| **byte == 0).count();
-    (controls.count_ones() >= CONTROLS_MIN && !is_utf8) || (is_padded && nuls * 4 >= head.len())
+    let has_fixed_fields = paddings > paddings_allowed && nuls * 4 >= head.len();
+
+    looks_compressed || has_fixed_fields
 }
 
 /// Returns whether carriage returns end the lines of a file that begins with `sample`.

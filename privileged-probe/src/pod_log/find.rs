@@ -28,50 +28,56 @@ pub(super) fn scan(places: &[LogRoot]) -> ScanResult {
     scanned
 }
 
+/// Adds the wanted files and directories below `places[index]` to the scan. `root` is its open directory.
 fn walk(scanned: &mut ScanResult, places: &[LogRoot], index: usize, root: &Root) {
     let place = &places[index];
     let mut dirs: Vec<Vec<u8>> = vec![Vec::new()];
-    let mut listings = 1;
+    let mut attempts = 1;
     while let Some(dir) = dirs.pop() {
         let listing = Listing::new(place, &dir);
         if listing.depth > DEPTH_MAX {
             scanned.refused.push(((index, dir.clone()), Refusal::TooDeep));
             continue;
         }
-        let mut beyond = 0;
-        let mut names = 0;
+
+        let mut over_limit = 0;
+        let mut names_hash = 0;
         let mut is_hung = false;
-        let before = (scanned.files.len(), scanned.refused.len(), scanned.watched.len());
+        let files_before = scanned.files.len();
+        let refused_before = scanned.refused.len();
+        let watched_before = scanned.watched.len();
         let listed = root.list(&dir, |name, entry| {
-            names ^= xxh3_64(name);
+            names_hash ^= xxh3_64(name);
             let wanted = listing.wants(name);
             if wanted.directory && entry != EntryType::Other {
                 if scanned.watched.len() + dirs.len() + scanned.refused.len() < FOUND_MAX {
                     dirs.push(join(&dir, name))
                 } else {
-                    beyond += 1;
+                    over_limit += 1;
                 }
             }
             if wanted.file && scanned.files.len() + scanned.refused.len() >= FOUND_MAX {
-                beyond += 1;
+                over_limit += 1;
             } else if wanted.file {
                 is_hung |= add_file(scanned, places, (index, join(&dir, name))).is_err();
             }
         });
+
         let is_container = place.is_pods() && listing.depth == POD_DEPTH;
-        if is_container && listings < LISTINGS_MAX && names != hash_of_names(root, &dir) {
+        if is_container && attempts < LISTINGS_MAX && names_hash != hash_of_names(root, &dir) {
             // A rotation between listing and `stat` hides a file, and the later files would be read before it. List
             // again.
-            scanned.files.truncate(before.0);
-            scanned.refused.truncate(before.1);
-            scanned.watched.truncate(before.2);
+            scanned.files.truncate(files_before);
+            scanned.refused.truncate(refused_before);
+            scanned.watched.truncate(watched_before);
             dirs.push(dir);
-            listings += 1;
+            attempts += 1;
             continue;
         }
-        listings = 1;
-        if beyond > 0 {
-            scanned.refused.push(((index, dir.clone()), Refusal::TooMany(beyond)));
+        attempts = 1;
+
+        if over_limit > 0 {
+            scanned.refused.push(((index, dir.clone()), Refusal::TooMany(over_limit)));
         }
         if is_hung {
             scanned.refused.push(((index, dir.clone()), Refusal::Hung));
@@ -89,8 +95,9 @@ fn walk(scanned: &mut ScanResult, places: &[LogRoot], index: usize, root: &Root)
 
 /// Adds a file or its refusal to the scan. Fails if its share hangs, which is reported once for the whole directory.
 fn add_file(scanned: &mut ScanResult, places: &[LogRoot], name: Name) -> Result<(), Refusal> {
-    let added = match places[name.0].find(name.0, &name.1) {
-        Err(Refusal::Link) if places[name.0].is_pods() => links::follow(places, &name, scanned),
+    let (index, path) = &name;
+    let added = match places[*index].find(*index, path) {
+        Err(Refusal::Link) if places[*index].is_pods() => links::follow(places, &name, scanned),
         found => found.map(|found| scanned.files.extend(found)),
     };
     match added {

@@ -9,6 +9,7 @@ pub(super) const FOUND_MAX: usize = 65_536;
 
 #[derive(Clone, Debug)]
 pub(super) struct FoundFile {
+    /// The index of the root below which the file was found.
     pub(super) place: usize,
     /// The path relative to the root.
     pub(super) path: Vec<u8>,

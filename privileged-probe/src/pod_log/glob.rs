@@ -47,8 +47,12 @@ pub(super) struct LevelSet(u64);
 
 impl Levels {
     fn new(names: &[&str], matches_hidden: bool) -> Levels {
-        let file = (names.last() == Some(&"**")).then_some(&"*");
-        Levels { levels: names.iter().chain(file).map(|name| name.as_bytes().to_vec()).collect(), matches_hidden }
+        let mut levels: Vec<Vec<u8>> = names.iter().map(|name| name.as_bytes().to_vec()).collect();
+        // A trailing `**` stands for `**/*`.
+        if names.last() == Some(&"**") {
+            levels.push(b"*".to_vec());
+        }
+        Levels { levels, matches_hidden }
     }
 
     pub(super) fn is_recursive(&self) -> bool {
@@ -61,16 +65,28 @@ impl Levels {
         names.fold(self.with_skips(1), |state, name| self.step(state, name))
     }
 
+    /// Returns the state after one more component of a path.
     pub(super) fn step(&self, state: LevelSet, name: &[u8]) -> LevelSet {
-        let fits = |level: &[u8]| if self.matches_hidden { fits_any(level, name) } else { fits(level, name) };
-        let matched = self.levels.iter().enumerate().filter(|(at, level)| state.0 & (1 << at) != 0 && fits(level));
-        self.with_skips(matched.fold(0, |next, (at, level)| next | (1 << (at + usize::from(level != ANY_DEPTH)))))
+        let matches = if self.matches_hidden { fits_any } else { fits };
+        let mut next = 0;
+        for (at, level) in self.levels.iter().enumerate() {
+            if state.0 & (1 << at) != 0 && matches(level, name) {
+                // A `**` may match the next name too.
+                let next_level = if level == ANY_DEPTH { at } else { at + 1 };
+                next |= 1 << next_level;
+            }
+        }
+        self.with_skips(next)
     }
 
     /// Adds the levels that follow a `**`, which may match no directory at all.
-    fn with_skips(&self, bits: u64) -> LevelSet {
-        let recursive = self.levels.iter().enumerate().filter(|(_, level)| *level == ANY_DEPTH);
-        LevelSet(recursive.fold(bits, |bits, (at, _)| bits | ((bits & (1 << at)) << 1)))
+    fn with_skips(&self, mut bits: u64) -> LevelSet {
+        for (at, level) in self.levels.iter().enumerate() {
+            if level == ANY_DEPTH && bits & (1 << at) != 0 {
+                bits |= 1 << (at + 1);
+            }
+        }
+        LevelSet(bits)
     }
 
     /// Returns whether a file at this state matches.
@@ -101,21 +117,27 @@ impl Glob {
             return Err(GlobError::NotAbsolute { pattern: pattern.to_owned() });
         }
         let alternatives = expand(pattern)?;
+        let mut globs = Vec::new();
+        for text in &alternatives {
+            globs.push(Glob::parse_alternative(text, pattern)?);
+        }
         // Files whose names contain the braces match too.
-        let literal = (alternatives != [pattern]).then_some((pattern, true));
-        let all = alternatives.iter().map(|text| (text.as_str(), false)).chain(literal);
-        all.map(|(text, has_literal_braces)| {
-            let names = names_of(text, pattern)?;
-            let fixed = names.iter().take_while(|name| !name.contains(['*', '?', '['])).count();
-            // The last level is the file name, so it never belongs to the root.
-            let (fixed, levels) = names.split_at(fixed.min(names.len().saturating_sub(1)));
-            if levels.is_empty() || levels.len() > LEVELS_MAX {
-                return Err(GlobError::Levels { pattern: pattern.to_owned() });
-            }
-            let root = fixed.iter().fold(PathBuf::from("/"), |path, name| path.join(name));
-            Ok(Glob { root, levels: Levels::new(levels, false), has_literal_braces })
-        })
-        .collect()
+        if alternatives != [pattern] {
+            globs.push(Glob { has_literal_braces: true, ..Glob::parse_alternative(pattern, pattern)? });
+        }
+        Ok(globs)
+    }
+
+    fn parse_alternative(text: &str, pattern: &str) -> Result<Glob, GlobError> {
+        let names = names_of(text, pattern)?;
+        let fixed = names.iter().take_while(|name| !name.contains(['*', '?', '['])).count();
+        // The last level is the file name, so it never belongs to the root.
+        let (fixed, levels) = names.split_at(fixed.min(names.len().saturating_sub(1)));
+        if levels.is_empty() || levels.len() > LEVELS_MAX {
+            return Err(GlobError::Levels { pattern: pattern.to_owned() });
+        }
+        let root = fixed.iter().fold(PathBuf::from("/"), |path, name| path.join(name));
+        Ok(Glob { root, levels: Levels::new(levels, false), has_literal_braces: false })
     }
 }
 
@@ -130,18 +152,22 @@ pub struct Exclusion {
 impl Exclusion {
     /// Parses an absolute pattern, one that begins with `**/`, or one for the file name alone.
     pub fn parse(pattern: &str) -> Result<Exclusion, GlobError> {
-        let parse = |text: &String| {
+        let mut alternatives = Vec::new();
+        for text in &expand(pattern)? {
             let is_name = !text.is_empty() && !text.contains('/');
             if !(is_name || text.starts_with('/') || text.starts_with("**/")) {
                 return Err(GlobError::ExclusionStart { pattern: pattern.to_owned() });
             }
-            let names: Vec<&str> = is_name.then_some("**").into_iter().chain(names_of(text, pattern)?).collect();
-            match names.len() {
-                1..=EXCLUSION_LEVELS_MAX => Ok(Levels::new(&names, true)),
-                _ => Err(GlobError::ExclusionLevels { pattern: pattern.to_owned() }),
+
+            let mut names = names_of(text, pattern)?;
+            if is_name {
+                names.insert(0, "**");
             }
-        };
-        let alternatives = expand(pattern)?.iter().map(parse).collect::<Result<_, _>>()?;
+            if names.is_empty() || names.len() > EXCLUSION_LEVELS_MAX {
+                return Err(GlobError::ExclusionLevels { pattern: pattern.to_owned() });
+            }
+            alternatives.push(Levels::new(&names, true));
+        }
         Ok(Exclusion { pattern: pattern.to_owned(), alternatives })
     }
 
@@ -152,6 +178,7 @@ impl Exclusion {
     /// Returns whether everything below a directory is skipped, so that it need not be listed.
     pub(super) fn covers_directory(&self, path: &[u8]) -> bool {
         self.alternatives.iter().any(|levels| match &levels.levels[..] {
+            // The pattern ends in `**/*`, and the directory has reached that `**`.
             [before @ .., depth, name] if depth == ANY_DEPTH && name == b"*" => {
                 levels.after(path).0 & (1 << before.len()) != 0
             }
@@ -172,10 +199,17 @@ fn names_of<'a>(text: &'a str, pattern: &str) -> Result<Vec<&'a str>, GlobError>
 /// Returns the index of the brace that closes the one at the start of `text`.
 fn closing_brace(text: &[u8]) -> Option<usize> {
     let mut depth = 0;
-    text.iter().position(|byte| {
-        depth += i32::from(*byte == b'{') - i32::from(*byte == b'}');
-        depth == 0
-    })
+    for (at, byte) in text.iter().enumerate() {
+        match byte {
+            b'{' => depth += 1,
+            b'}' => depth -= 1,
+            _ => {}
+        }
+        if depth == 0 {
+            return Some(at);
+        }
+    }
+    None
 }
 
 /// Splits a text at the commas that are not within a pair of braces.
@@ -186,7 +220,10 @@ pub fn split_at_commas(text: &str) -> Vec<&str> {
     while let Some(byte) = text.as_bytes().get(at) {
         match byte {
             b'{' => at += closing_brace(&text.as_bytes()[at..]).unwrap_or(0),
-            b',' => parts.push(&text[std::mem::replace(&mut from, at + 1)..at]),
+            b',' => {
+                parts.push(&text[from..at]);
+                from = at + 1;
+            }
             _ => {}
         }
         at += 1;
@@ -202,7 +239,8 @@ fn expand(pattern: &str) -> Result<Vec<String>, GlobError> {
     while let Some(text) = pending.pop() {
         let group = text.match_indices('{').find_map(|(open, _)| {
             let close = open + closing_brace(&text.as_bytes()[open..])?;
-            Some((open, close, split_at_commas(&text[open + 1..close]))).filter(|(_, _, parts)| parts.len() > 1)
+            let parts = split_at_commas(&text[open + 1..close]);
+            if parts.len() > 1 { Some((open, close, parts)) } else { None }
         });
         match group {
             Some((open, close, parts)) => {
@@ -229,7 +267,8 @@ fn fits_any(pattern: &[u8], name: &[u8]) -> bool {
     // The backtracking point: the pattern index after the last star, and the name index at which matching resumed.
     let mut star: Option<(usize, usize)> = None;
     while n < name.len() {
-        let one = match pattern.get(p) {
+        // The pattern index after the element that matches `name[n]`, or `None` at a mismatch.
+        let matched = match pattern.get(p) {
             Some(b'*') => {
                 star = Some((p + 1, n));
                 p += 1;
@@ -243,7 +282,7 @@ fn fits_any(pattern: &[u8], name: &[u8]) -> bool {
             Some(&c) => (c == name[n]).then_some(p + 1),
             None => None,
         };
-        match (one, star) {
+        match (matched, star) {
             (Some(next), _) => {
                 p = next;
                 n += 1;

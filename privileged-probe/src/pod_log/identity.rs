@@ -70,6 +70,8 @@ impl Head {
     /// Creates the head from the first [`HEAD_BYTES`] of a file.
     pub(super) fn new(bytes: &[u8]) -> Head {
         let line = bytes.split_inclusive(|b| *b == b'\n').next().unwrap_or_default().to_vec();
+
+        // Without a byte order mark, UTF-16 is recognised by a two-byte newline and the absence of NUL characters.
         let units = bytes.as_chunks::<2>().0;
         let ends_lines = |order: &ByteOrder| units.contains(&order.newline()) && !units.contains(&[0, 0]);
         let utf16 = match Mark::of(bytes) {
@@ -97,7 +99,7 @@ impl Head {
             return ipc::whole_lines(self.utf16, offset, bytes);
         }
         // A carriage return at the very end may be the first half of CR LF.
-        let certain = &bytes[..bytes.len().saturating_sub(usize::from(has_more))];
+        let certain = if has_more { &bytes[..bytes.len().saturating_sub(1)] } else { bytes };
         ipc::whole_lines(self.utf16, offset, bytes).max(ipc::whole_cr_lines(self.utf16, offset, certain))
     }
 }

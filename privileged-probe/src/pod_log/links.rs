@@ -19,8 +19,13 @@ const ATTEMPTS_MAX: usize = 8;
 
 /// Adds the files behind the link `name` to the scan.
 pub(super) fn follow(places: &[LogRoot], name: &Name, scanned: &mut ScanResult) -> Result<(), Refusal> {
-    let (_, target) = places[name.0].link_target(&name.1).ok_or(Refusal::Link)?;
-    let target = beneath_link_root(places, &target).filter(|_| name.1.ends_with(b".log")).ok_or(Refusal::Link)?;
+    let (index, path) = name;
+    let (_, target) = places[*index].link_target(path).ok_or(Refusal::Link)?;
+    let target = beneath_link_root(places, &target).ok_or(Refusal::Link)?;
+    if !path.ends_with(b".log") {
+        return Err(Refusal::Link);
+    }
+
     scanned.files.extend(settled_files_of(places, name, &target)?);
     scanned.watched.push(target);
     Ok(())
@@ -50,16 +55,7 @@ fn beneath_link_root(places: &[LogRoot], target: &Path) -> Option<Name> {
 
 /// Returns the live file and the rotated ones, newest first.
 fn files_of(places: &[LogRoot], link: &Name, target: &Name) -> Result<Vec<FoundFile>, Refusal> {
-    let find = |suffix: &str, rotations: u32| -> Result<Option<FoundFile>, Refusal> {
-        let with_suffix = |path: &[u8]| [path, suffix.as_bytes()].concat();
-        Ok(places[target.0].find(target.0, &with_suffix(&target.1))?.map(|found| FoundFile {
-            place: link.0,
-            path: with_suffix(&link.1),
-            target: Some((target.0, found.path)),
-            rotations,
-            ..found
-        }))
-    };
+    let find = |suffix: &str, rotations| find_with_suffix(places, link, target, suffix, rotations);
     let mut files = Vec::from_iter(find("", 0)?);
     for number in 1..=ROTATED_MAX {
         // Docker writes an archive in place, and removes the plain file once the archive is complete.
@@ -67,10 +63,25 @@ fn files_of(places: &[LogRoot], link: &Name, target: &Name) -> Result<Vec<FoundF
             Some(plain) => files.push(plain),
             None => files.extend(find(&format!(".{number}.gz"), number)?),
         }
-        // One number is missing while the files are renamed.
-        if number >= files.last().map_or(0, |found| found.rotations) + 2 {
+        // One number is missing while the files are renamed, so only two missing ones end the search.
+        let last_found = files.last().map_or(0, |found| found.rotations);
+        if number >= last_found + 2 {
             break;
         }
     }
     Ok(files)
+}
+
+/// Looks up the target's path with `suffix`, and reports that file under the link's path with the same suffix.
+fn find_with_suffix(
+    places: &[LogRoot],
+    (link_root, link_path): &Name,
+    (target_root, target_path): &Name,
+    suffix: &str,
+    rotations: u32,
+) -> Result<Option<FoundFile>, Refusal> {
+    let with_suffix = |path: &[u8]| [path, suffix.as_bytes()].concat();
+    let Some(found) = places[*target_root].find(*target_root, &with_suffix(target_path))? else { return Ok(None) };
+    let target = Some((*target_root, found.path));
+    Ok(Some(FoundFile { place: *link_root, path: with_suffix(link_path), target, rotations, ..found }))
 }

@@ -1,4 +1,7 @@
 //! A root is a configured directory tree with log files. It decides which names in it are wanted, and looks them up.
+//!
+//! Variables call a [`LogRoot`] a `place`, to tell it from its open directory, the [`Root`]. A set is a named group of
+//! files with common options. A share is a file system that may hang, such as NFS, and is called through an [`Access`].
 
 use super::docker_names;
 use super::found::{FOUND_MAX, FoundFile};
@@ -91,14 +94,16 @@ impl<'a> Listing<'a> {
             wanted.file |= levels.is_match(state);
             wanted.directory |= levels.may_contain(state);
         }
+
         let exclude = &self.place.options.exclude;
         if (wanted.file || wanted.directory) && !exclude.is_empty() {
             let path = self.place.absolute(&join(self.dir, name));
             let path = path.as_os_str().as_bytes();
             // The rotated files of a container are skipped together with its live file.
-            let live = self.place.has_containers().then(|| container_log(path));
             let covers = |path: &[u8]| exclude.iter().any(|exclusion| exclusion.covers_file(path));
-            wanted.file = wanted.file && !covers(path) && !live.is_some_and(covers);
+            if wanted.file && (covers(path) || (self.place.has_containers() && covers(container_log(path)))) {
+                wanted.file = false;
+            }
             wanted.directory = wanted.directory && !exclude.iter().any(|exclusion| exclusion.covers_directory(path));
         }
         wanted
@@ -153,9 +158,10 @@ impl LogRoot {
     pub(super) fn open(&mut self) -> io::Result<bool> {
         let path = if let Kind::Docker(root) = &self.kind { root.readable_path() } else { self.path.clone() };
         let shares = self.shares.clone();
-        let known = self.root.as_ref().and_then(|root| shares.of(&root.real_path(b"")));
-        let access = shares.of(&path).or(known).unwrap_or_else(|| self.opening.clone());
-        let opened = access.run(move || Root::open(&path, shares)).and_then(|opened| opened);
+        let previous_access = self.root.as_ref().and_then(|root| shares.of(&root.real_path(b"")));
+        let access = shares.of(&path).or(previous_access).unwrap_or_else(|| self.opening.clone());
+
+        let opened = access.run(move || Root::open(&path, shares)).flatten();
         self.is_hung = opened.as_ref().is_err_and(is_hang);
         match opened {
             Ok(root) => {
@@ -165,7 +171,9 @@ impl LogRoot {
             }
             Err(e) => {
                 // Keep an open root whose path is no longer accessible, unless the directory is gone.
-                self.root.take_if(|_| matches!(e.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory));
+                if matches!(e.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) {
+                    self.root = None;
+                }
                 Err(e)
             }
         }
@@ -188,7 +196,8 @@ impl LogRoot {
     /// Returns the path of `name` in `dir` if a scan would look at it.
     pub(super) fn wanted(&self, dir: &[u8], name: &[u8], is_directory: bool) -> Option<Vec<u8>> {
         let wanted = Listing::new(self, dir).wants(name);
-        (if is_directory { wanted.directory } else { wanted.file }).then(|| join(dir, name))
+        let is_wanted = if is_directory { wanted.directory } else { wanted.file };
+        if is_wanted { Some(join(dir, name)) } else { None }
     }
 
     /// Returns the file at `path`, if there is one. `index` is the index of this root.

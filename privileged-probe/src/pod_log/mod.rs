@@ -132,11 +132,14 @@ impl LogTailer {
         let is_full_poll = timers.full_poll.is_due(now, millis(intervals.poll));
         if is_full_poll {
             timers.full_poll.record_run(now);
-            changes.has_names |= self.shares.refresh() && self.reopen_roots();
+            let have_mounts_changed = self.shares.refresh();
+            if have_mounts_changed {
+                changes.needs_scan |= self.reopen_roots();
+            }
             self.files.poll_all(sink, now);
         }
 
-        let mut is_scan_pending = changes.has_names;
+        let mut is_scan_pending = changes.needs_scan;
         let scan_interval = if is_scan_pending { SCAN_MIN_INTERVAL_MS } else { SCAN_INTERVAL_MS };
         if timers.full_scan.is_due(now, scan_interval) {
             self.scan_roots(sink, changes, now);
@@ -158,7 +161,7 @@ impl LogTailer {
             self.files.apply_closed(std::mem::take(&mut changes.closed_elsewhere));
         }
         has_more_work |= self.files.advance(sink, now);
-        changes.has_names |= self.files.wants_scan();
+        changes.needs_scan |= self.files.wants_scan();
         // Before the first scan, the status would report that no bytes wait.
         if is_full_poll {
             self.update_status(sink);
@@ -183,7 +186,7 @@ impl LogTailer {
     fn scan_roots(&mut self, sink: &impl LogSink, changes: &mut Changes, now: Now) {
         self.reopen_roots();
         let mut scanned = find::scan(&self.files.places);
-        changes.has_names = self.watch.set(&self.files.places, std::mem::take(&mut scanned.watched));
+        changes.needs_scan = self.watch.set(&self.files.places, std::mem::take(&mut scanned.watched));
         self.files.apply_scan(scanned, sink, now);
     }
 
@@ -249,7 +252,7 @@ impl LogTailer {
         fds.extend(self.files.pipes().map(|pipe| PollFd::new(pipe, PollFlags::POLLIN)));
 
         // While changes wait for their timer, further inotify events would only cause useless rounds.
-        let has_pending_changes = changes.has_names || !changes.written.is_empty();
+        let has_pending_changes = changes.needs_scan || !changes.written.is_empty();
         if !has_pending_changes && let Some(fd) = self.watch.fd() {
             fds.push(PollFd::new(fd, PollFlags::POLLIN));
         }
@@ -257,7 +260,7 @@ impl LogTailer {
         let intervals = sink.intervals();
         let timeout = if has_more_work {
             Duration::ZERO
-        } else if changes.has_names || self.files.is_waiting() {
+        } else if changes.needs_scan || self.files.is_waiting() {
             WAITING_INTERVAL
         } else if has_pending_changes {
             timers.written.remaining(self.now(), intervals.read)

@@ -7,6 +7,9 @@
 //! The file holds a MessagePack map `{version, entries, contents, gzip_since, flushes, sets, first_sizes, in_doubt}`,
 //! followed by its little-endian CRC32C. `contents` has one item for each of `entries`. Storage format 1 has only the
 //! first two keys. A release ignores the keys that it does not know.
+//!
+//! The gateway recognises bytes by their ID, *generation* and offset, so a file gets a new generation when its offsets
+//! may hold other bytes than before. The *tail* at an offset is a hash of the bytes just before it.
 
 use super::found::FOUND_MAX;
 use super::identity::Id;
@@ -63,8 +66,8 @@ pub(super) struct FilePosition {
     pub(super) truncated: Option<u64>,
     /// Whether the bytes were sent as part of another file. The position no longer applies once this file grows.
     pub(super) is_copy: bool,
-    /// The offsets from `end` on before which text was sent as a line although it has no newline, or was skipped.
-    /// They are in ascending order.
+    /// The offsets at which a line begins although no newline precedes it, because the text before was sent as it was,
+    /// or skipped. They are in ascending order, and none is below `end`.
     pub(super) flushes: Vec<u64>,
 }
 
@@ -185,6 +188,7 @@ impl Positions {
             sent_tails: None,
             unsaved: Unsaved::Nothing,
         };
+
         let path = dir.join(NAME);
         let stored = match read(&path) {
             Ok(stored) => stored,
@@ -199,24 +203,28 @@ impl Positions {
                 return (positions, Some(warning));
             }
         };
+
         positions.gzip_since = stored.gzip_since.unwrap_or_else(|| fs::metadata(&path).map_or(0, |meta| meta.mtime()));
         positions.sets = stored.sets;
         positions.in_doubt = stored.in_doubt;
         positions.first_sizes = stored.first_sizes.into_iter().collect();
+
         let mut contents = stored.contents.into_iter();
         let mut flushes: HashMap<Id, Vec<u64>> = stored.flushes.into_iter().collect();
-        for (key, generation, end, high, ended, seen, Bytes(path)) in stored.entries {
+        for (key, generation, end, highest_read, ended, seen, Bytes(path)) in stored.entries {
             let (id, last, content, tail, truncated, is_copy, is_flushed) = contents.next().unwrap_or_default();
             let id = id.unwrap_or(key);
             let last_generation = last.max(generation);
-            let given = end;
+            // An earlier release stored only whether there was a flush at `highest_read`.
+            let flushes =
+                flushes.remove(&key).unwrap_or_else(|| if is_flushed { vec![highest_read] } else { Vec::new() });
             let position = FilePosition {
                 id,
                 generation,
                 last_generation,
                 end,
-                sent_end: given,
-                highest_read: high,
+                sent_end: end,
+                highest_read,
                 ended,
                 seen,
                 path,
@@ -224,13 +232,13 @@ impl Positions {
                 tail,
                 truncated,
                 is_copy,
-                flushes: flushes.remove(&key).unwrap_or_else(|| is_flushed.then_some(high).into_iter().collect()),
+                flushes,
             };
             if seen.saturating_add(RETENTION_S) >= now {
                 positions.entries.insert(key, position);
             }
         }
-        positions.index();
+        positions.rebuild_by_content();
         (positions, None)
     }
 
@@ -273,9 +281,11 @@ impl Positions {
         if self.entries.len() >= ENTRIES_MAX && !self.entries.contains_key(&key) {
             self.forget_oldest();
         }
+
         let before = self.entries.get(&key);
         position.path.truncate(PATH_BYTES_MAX);
         position.last_generation = position.generation.max(before.map_or(0, |before| before.last_generation));
+
         let content = before.and_then(|before| before.content);
         if content != position.content {
             if let Some(keys) = content.and_then(|content| self.by_content.get_mut(&content)) {
@@ -285,6 +295,7 @@ impl Positions {
                 self.by_content.entry(content).or_default().push(key);
             }
         }
+
         if before != Some(&position) {
             self.unsaved = Unsaved::More;
         }
@@ -308,7 +319,7 @@ impl Positions {
         }
     }
 
-    /// Like [`Positions::change`], for sending and acknowledging bytes.
+    /// Like [`Positions::change`], but the next save is less urgent if only offsets have changed.
     pub(super) fn advance(&mut self, key: &Id, change: impl FnOnce(&mut FilePosition)) {
         let Some(position) = self.entries.get_mut(key).filter(|position| position.highest_read != TOMBSTONE) else {
             return;
@@ -325,7 +336,10 @@ impl Positions {
         let path = path.get(..PATH_BYTES_MAX).unwrap_or(path);
         let Some(position) = self.current(key) else { return };
         if position.path != path {
-            self.change(key, |position| (position.path, position.seen) = (path.to_vec(), now));
+            self.change(key, |position| {
+                position.path = path.to_vec();
+                position.seen = now;
+            });
         } else if position.seen + SEEN_EVERY_S <= now {
             self.advance(key, |position| position.seen = now);
         }
@@ -338,10 +352,10 @@ impl Positions {
         for (_, id) in seen.into_iter().take(ENTRIES_MAX / 8) {
             self.entries.remove(&id);
         }
-        self.index();
+        self.rebuild_by_content();
     }
 
-    fn index(&mut self) {
+    fn rebuild_by_content(&mut self) {
         let mut known: Vec<_> = self.entries.iter().filter_map(|(key, p)| Some((p.seen, *key, p.content?))).collect();
         known.sort_unstable();
         self.by_content.clear();

@@ -2,7 +2,7 @@
 //!
 //! [`Root::open_file`] resolves paths with `openat2` beneath the root and follows no symlink. It checks the file's type
 //! before and after a non-blocking open. Hard links are refused beneath a pod root, but are read among plain files.
-//! Every call goes through the [`Access`] of its path, so a share that hangs yields [`Refusal::Hung`].
+//! Every call goes through the [`Access`] of its path, so a network share that hangs yields [`Refusal::Hung`].
 
 use super::shares::{Access, GuardedFile, Shares};
 use nix::dir::{Dir, OwningIter, Type};
@@ -90,9 +90,11 @@ impl Root {
         let flags = OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC;
         let dir = File::from(nix::fcntl::open(path, flags, Mode::empty())?);
         let meta = dir.metadata()?;
-        // A detached mount has no other path than that of its descriptor.
-        let real_path = std::fs::read_link(format!("/proc/self/fd/{}", dir.as_raw_fd())).ok();
-        let real_path = real_path.filter(|_| !path.starts_with("/proc/self/fd")).unwrap_or(path.to_owned());
+        let real_path = match std::fs::read_link(format!("/proc/self/fd/{}", dir.as_raw_fd())) {
+            Ok(resolved) if !path.starts_with("/proc/self/fd") => resolved,
+            // A detached mount has no other path than that of its descriptor.
+            _ => path.to_owned(),
+        };
         let access = shares.of(&real_path).unwrap_or_default();
         Ok(Root { fd: Arc::new(dir.into()), real_path, inode: (meta.dev(), meta.ino()), shares, access })
     }
@@ -131,8 +133,10 @@ impl Root {
     /// Calls `each` with every name of a directory beneath the root.
     pub(super) fn list(&self, dir: &[u8], mut each: impl FnMut(&[u8], EntryType)) -> Result<(), Refusal> {
         let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_NONBLOCK;
-        let open = move |root: &OwnedFd, dir: &[u8]| resolve(root, dir, flags).and_then(Dir::from_fd).map_err(refusal);
-        let (mut names, mut rest) = self.call(dir, move |root, dir| Ok(next_names(open(root, dir)?.into_iter())))?;
+        let (mut names, mut rest) = self.call(dir, move |root, dir| {
+            let opened = resolve(root, dir, flags).and_then(Dir::from_fd).map_err(refusal)?;
+            Ok(next_names(opened.into_iter()))
+        })?;
         loop {
             for (name, kind) in names.iter().filter(|(name, _)| name != b"." && name != b"..") {
                 each(name, *kind);
@@ -155,7 +159,10 @@ impl Root {
     /// file no longer exists.
     pub(super) fn open_file(&self, path: &[u8], refuse_hard_links: bool) -> OpenResult {
         let Some(meta) = self.stat_beneath(path)? else { return Ok(None) };
-        reject_reason(&meta, refuse_hard_links).map_or_else(|| self.open_checked(path, refuse_hard_links), Err)
+        if let Some(refusal) = reject_reason(&meta, refuse_hard_links) {
+            return Err(refusal);
+        }
+        self.open_checked(path, refuse_hard_links)
     }
 
     /// Performs the second half of [`Root::open_file`], which detects a file that was swapped in after the first check.
@@ -170,7 +177,10 @@ impl Root {
                 Err(e) => return Err(refusal(e)),
             };
             let meta = file.metadata().map_err(|_| Refusal::Other)?;
-            reject_reason(&meta, refuse_hard_links).map_or(Ok(Some((file, meta))), Err)
+            match reject_reason(&meta, refuse_hard_links) {
+                Some(refusal) => Err(refusal),
+                None => Ok(Some((file, meta))),
+            }
         })?;
         Ok(opened.map(|(file, meta)| (GuardedFile::new(file, self.access(path)), meta)))
     }
@@ -183,8 +193,13 @@ fn resolve(root: &OwnedFd, path: &[u8], flags: OFlag) -> Result<OwnedFd, Errno> 
     let how = OpenHow::new().flags(flags | OFlag::O_CLOEXEC).resolve(resolve);
     let path = if path.is_empty() { OsStr::new(".") } else { OsStr::from_bytes(path) };
     // EAGAIN means that a directory was renamed during the kernel's path walk, so retry.
-    let attempt = || openat2(root, path, how);
-    (0..RETRIES).map(|_| attempt()).find(|r| !matches!(r, Err(Errno::EAGAIN))).unwrap_or(Err(Errno::EAGAIN))
+    for _ in 0..RETRIES {
+        match openat2(root, path, how) {
+            Err(Errno::EAGAIN) => {}
+            result => return result,
+        }
+    }
+    Err(Errno::EAGAIN)
 }
 
 /// Reads some names of a directory, and returns the directory if it may have more.

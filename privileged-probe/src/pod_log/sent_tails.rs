@@ -21,6 +21,7 @@ pub(super) struct SentTail {
     pub(super) key: Id,
     pub(super) generation: u32,
     pub(super) offset: u64,
+    /// The hash of the bytes just before `offset`.
     pub(super) tail: u64,
 }
 

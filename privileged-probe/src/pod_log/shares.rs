@@ -73,6 +73,7 @@ impl Access {
         if self.is_hung() {
             return Err(hang());
         }
+
         let (reply, replies) = mpsc::channel();
         let theirs = share.clone();
         let job = move || {
@@ -88,13 +89,17 @@ impl Access {
             }
         };
         share.jobs.send(Box::new(job)).map_err(|_| hang())?;
-        replies.recv_timeout(PATIENCE).or_else(|_| {
-            let mut hung = lock(&share.hung);
-            replies.try_recv().map_err(|_| {
-                *hung = Some(Vec::new());
-                hang()
-            })
-        })
+        if let Ok(result) = replies.recv_timeout(PATIENCE) {
+            return Ok(result);
+        }
+
+        // The result may have arrived between the timeout and this lock.
+        let mut hung = lock(&share.hung);
+        if let Ok(result) = replies.try_recv() {
+            return Ok(result);
+        }
+        *hung = Some(Vec::new());
+        Err(hang())
     }
 }
 
@@ -117,7 +122,10 @@ impl GuardedFile {
 
     /// Returns the descriptor, in order to pass it to another process.
     pub(super) fn descriptor(&self) -> io::Result<&Arc<File>> {
-        self.file.as_ref().filter(|_| !self.is_hung()).ok_or_else(|| ErrorKind::TimedOut.into())
+        match &self.file {
+            Some(file) if !self.is_hung() => Ok(file),
+            _ => Err(ErrorKind::TimedOut.into()),
+        }
     }
 
     pub(super) fn call<T: Send + 'static>(
@@ -133,7 +141,8 @@ impl Drop for GuardedFile {
     fn drop(&mut self) {
         let (Some(file), Some(share)) = (self.file.take(), &self.access.0) else { return };
         if let Some(closing) = lock(&share.hung).as_mut() {
-            return closing.push(file);
+            closing.push(file);
+            return;
         }
         // After a timeout the worker still closes the file.
         let _ = self.access.run(move || drop(file));
@@ -193,7 +202,8 @@ impl Shares {
     }
 
     fn read_table(&self) {
-        let (Some(mut table), mut text) = (self.table.as_ref(), Vec::new()) else { return };
+        let Some(mut table) = self.table.as_ref() else { return };
+        let mut text = Vec::new();
         if table.rewind().and_then(|()| table.read_to_end(&mut text)).is_err() {
             return;
         }
@@ -215,6 +225,8 @@ fn share_in(line: &[u8]) -> Option<(&[u8], PathBuf)> {
     if LOCAL.iter().any(|local| local.as_bytes() == kind) {
         return None;
     }
+
+    // The kernel writes some bytes of a path as a backslash and three octal digits.
     let mut path = Vec::new();
     loop {
         let (byte, rest) = match escaped {

@@ -4,6 +4,8 @@
 //! starts [`TAIL_BYTES`] early and checks that those bytes are unchanged, so new content is never read at an old
 //! position. Chunks end at a newline, except for lines longer than [`PIECE_BYTES`] and a last line that the caller
 //! flushes. A run of at least [`HOLE_BYTES_MIN`] NUL bytes that fills the end of a chunk is skipped as a whole.
+//!
+//! Such a run is a *hole*. The *tail* at an offset is the [`TAIL_BYTES`] before it, and an *archive* is a `.gz` file.
 
 use super::compressed::Compressed;
 use super::found::FoundFile;
@@ -50,6 +52,7 @@ pub(super) struct Stream {
 }
 
 pub(super) struct TailedFile {
+    /// The index of the root below which the file was found.
     pub(super) place: usize,
     /// The path relative to the root, as last seen.
     pub(super) path: Vec<u8>,
@@ -73,15 +76,14 @@ pub(super) struct TailedFile {
     stated_size: OnceCell<Option<u32>>,
     /// The number of leading NUL bytes.
     start: u64,
-    /// The stream offset at which a run of NUL bytes was found, and the offset on disk up to which it was searched.
-    hole: (u64, u64),
+    hole: HoleSearch,
     pub(super) writer: Writer,
     /// Whether the size or the last growth is a whole number of blocks.
     pub(super) ends_at_block: bool,
     /// Whether the file has changed since it was opened.
     pub(super) has_changed: bool,
     /// Whether the unread bytes contain no complete line.
-    pub(super) is_in_line: bool,
+    pub(super) awaits_line_end: bool,
     /// What the gateway was last told about further text. It is `None` if that was said of an earlier file.
     pub(super) announced_more: Option<bool>,
     /// When the file lost its name, and when its successor appeared, in monotonic milliseconds.
@@ -90,6 +92,15 @@ pub(super) struct TailedFile {
     /// When the content was first seen, and when it last changed, in monotonic milliseconds.
     pub(super) new_since: Option<u64>,
     pub(super) changed_at: u64,
+}
+
+/// The progress of the search for the end of a hole, which may take several calls.
+#[derive(Default)]
+struct HoleSearch {
+    /// The offset in the stream at which the hole begins.
+    begins_at: u64,
+    /// The offset on disk that the search has reached.
+    searched_to: u64,
 }
 
 pub(super) enum Chunk {
@@ -134,11 +145,11 @@ impl TailedFile {
             allocated_bytes: meta.blocks() * STAT_BLOCK_BYTES,
             stated_size: OnceCell::new(),
             start: 0,
-            hole: (0, 0),
+            hole: HoleSearch::default(),
             writer: Writer::Unknown,
             ends_at_block: meta.len().is_multiple_of(BLOCK_BYTES),
             has_changed: false,
-            is_in_line: false,
+            awaits_line_end: false,
             announced_more: Some(false),
             gone_since: None,
             next_since: None,
@@ -155,12 +166,14 @@ impl TailedFile {
                 compressed.pause();
             }
         }
+
         let meta = self.file.call(File::metadata)?;
         let modified = modified_ns(&meta);
         self.links = meta.nlink();
         if (meta.len(), modified) == (self.len, self.modified) {
             return Ok(false);
         }
+
         if meta.len() != self.len {
             let sizes = [meta.len(), meta.len().saturating_sub(self.len)];
             self.ends_at_block = sizes.iter().any(|size| *size > 0 && size.is_multiple_of(BLOCK_BYTES));
@@ -170,7 +183,7 @@ impl TailedFile {
         self.stated_size.take();
         self.modified = modified;
         self.changed_at = now;
-        self.is_in_line = false;
+        self.awaits_line_end = false;
         self.has_changed = true;
         if self.stream.is_none()
             && let Some(compressed) = &mut self.compressed
@@ -194,7 +207,7 @@ impl TailedFile {
 
     /// Returns whether a read may return data.
     pub(super) fn is_ready(&self) -> bool {
-        self.stream.is_some() && self.unread() > 0 && !self.is_in_line
+        self.stream.is_some() && self.unread() > 0 && !self.awaits_line_end
     }
 
     pub(super) fn is_deleted(&self) -> bool {
@@ -216,9 +229,15 @@ impl TailedFile {
 
     /// Returns the uncompressed size in the trailer of an archive, which is modulo 4 GiB.
     pub(super) fn stated_size(&self) -> Option<u32> {
-        self.compressed.as_ref()?;
-        let read = || pread(&self.file, self.len.saturating_sub(4), 4).ok()?.try_into().ok().map(u32::from_le_bytes);
-        *self.stated_size.get_or_init(read)
+        match self.compressed {
+            Some(_) => *self.stated_size.get_or_init(|| self.read_gzip_trailer()),
+            None => None,
+        }
+    }
+
+    fn read_gzip_trailer(&self) -> Option<u32> {
+        let bytes = pread(&self.file, self.len.saturating_sub(4), 4).ok()?;
+        Some(u32::from_le_bytes(bytes.try_into().ok()?))
     }
 
     /// Like [`TailedFile::unread`], but also for an archive that has not been surveyed.
@@ -283,10 +302,11 @@ impl TailedFile {
 
     /// Reads the first line again if it was incomplete. Returns whether it has grown.
     pub(super) fn complete_head(&mut self) -> bool {
-        let is_plain = self.compressed.is_none();
-        let Some(stream) = self.stream.as_mut().filter(|stream| is_plain && !stream.head.is_complete()) else {
+        let Some(stream) = &mut self.stream else { return false };
+        if self.compressed.is_some() || stream.head.is_complete() {
             return false;
-        };
+        }
+
         let line = pread(&self.file, self.start, HEAD_BYTES).map(|bytes| Head::new(&bytes).line).unwrap_or_default();
         let has_grown = line.len() > stream.head.line.len() && line.starts_with(&stream.head.line);
         if has_grown {
@@ -314,7 +334,10 @@ impl TailedFile {
 
     /// Returns whether the content that was read has been replaced.
     pub(super) fn is_rewritten(&self) -> io::Result<bool> {
-        let Some(stream) = self.stream.as_ref().filter(|_| self.compressed.is_none()) else { return Ok(false) };
+        if self.compressed.is_some() {
+            return Ok(false);
+        }
+        let Some(stream) = &self.stream else { return Ok(false) };
         let line = &stream.head.line;
         Ok(pread(&self.file, self.start, line.len())? != *line || self.tail_at(stream.at)? != stream.tail)
     }
@@ -322,8 +345,8 @@ impl TailedFile {
     /// Removes and returns the stream, so that the content is identified again.
     pub(super) fn take_stream(&mut self) -> Option<Stream> {
         self.start = 0;
-        self.hole = (0, 0);
-        self.is_in_line = false;
+        self.hole = HoleSearch::default();
+        self.awaits_line_end = false;
         self.new_since = None;
         if let Some(compressed) = &mut self.compressed {
             compressed.reset();
@@ -335,39 +358,47 @@ impl TailedFile {
     pub(super) fn read(&mut self, end: End) -> io::Result<Chunk> {
         let unread = self.unread();
         let Some(at) = self.stream.as_ref().map(|stream| stream.at) else { return Ok(Chunk::Nothing) };
-        let before = at.min(TAIL_BYTES as u64) as usize;
-        let from = at - before as u64;
+        let tail_len = at.min(TAIL_BYTES as u64) as usize;
+        let from = at - tail_len as u64;
+
+        // The larger size is tried only if a normal chunk has no line end.
         for max_len in [CHUNK_BYTES, PIECE_BYTES] {
             let len = unread.min(max_len as u64) as usize;
-            let mut bytes = self.content(from, before + len)?;
+            let mut bytes = self.content(from, tail_len + len)?;
             let Some(Stream { head, tail, .. }) = &self.stream else { break };
             let begins_alike = from > 0 || bytes.iter().zip(&head.line).all(|(now, then)| now == then);
-            if bytes.len() < before + len || tail_hash(&bytes[..before]) != *tail || !begins_alike {
+            if bytes.len() < tail_len + len || tail_hash(&bytes[..tail_len]) != *tail || !begins_alike {
                 return Ok(Chunk::Rewritten);
             }
+
             let has_more = (len as u64) < unread;
-            let (taken, is_rest) = match head.whole_lines(at, &bytes[before..], has_more) {
+            let (taken, is_rest) = match head.whole_lines(at, &bytes[tail_len..], has_more) {
                 Some(lines) => (lines, false),
-                None => match text_before_hole(head, &bytes[before..]) {
+                None => match text_before_hole(head, &bytes[tail_len..]) {
                     Some(0) => return self.skip_hole(at, &bytes, len, end),
+                    // Text before a hole counts as a line, unless the writer may still overwrite the NUL bytes.
                     Some(text) if end != End::Open || self.hole_end(at + text as u64)?.is_some() => (text, true),
                     Some(_) => break,
+                    // The line is too long, and is split.
                     None if len == PIECE_BYTES => (len, false),
                     None if has_more => continue,
                     None if end != End::Open => (len, true),
                     None => break,
                 },
             };
-            bytes.truncate(before + taken);
+
+            bytes.truncate(tail_len + taken);
             if let Some(stream) = &mut self.stream {
                 stream.at = at + taken as u64;
                 stream.tail = tail_hash(&bytes);
             }
             // Copy to a buffer of the exact size, because it is kept until the gateway acknowledges it.
-            let bytes = bytes[before..].to_vec();
+            let bytes = bytes[tail_len..].to_vec();
             return Ok(if is_rest { Chunk::Rest(bytes) } else { Chunk::Lines(bytes) });
         }
-        self.is_in_line = true;
+
+        // The unread bytes are an unfinished line.
+        self.awaits_line_end = true;
         Ok(Chunk::Nothing)
     }
 
@@ -377,15 +408,15 @@ impl TailedFile {
         if self.compressed.is_some() {
             return Ok(Some(offset));
         }
-        if self.hole.0 != offset || self.hole.1 < self.start + offset {
-            self.hole = (offset, self.start + offset);
+        if self.hole.begins_at != offset || self.hole.searched_to < self.start + offset {
+            self.hole = HoleSearch { begins_at: offset, searched_to: self.start + offset };
         }
-        if !pass_nuls(&self.file, &mut self.hole.1)? {
+        if !pass_nuls(&self.file, &mut self.hole.searched_to)? {
             return Ok(None);
         }
         // A program that has reserved the space may have filled it during the search.
         let is_hole = leading_nuls(&pread(&self.file, self.start + offset, HOLE_BYTES_MIN)?).is_none();
-        Ok(is_hole.then(|| self.hole.1 - self.start))
+        Ok(is_hole.then(|| self.hole.searched_to - self.start))
     }
 
     /// Skips the NUL bytes at `at`. `bytes` holds the tail before them and the first `len` of them.
@@ -395,7 +426,7 @@ impl TailedFile {
             Some(to) => (to, self.tail_at(to)?),
             None if end == End::Final => (self.size(), self.tail_at(self.size())?),
             None => {
-                self.is_in_line = true;
+                self.awaits_line_end = true;
                 return Ok(Chunk::Nothing);
             }
         };

@@ -31,7 +31,7 @@ pub(super) enum Writer {
 #[derive(Debug, Default)]
 pub(super) struct Changes {
     /// Whether files were created, deleted or renamed.
-    pub(super) has_names: bool,
+    pub(super) needs_scan: bool,
     pub(super) written: HashSet<Name>,
     /// The latest state of the writers of plain files.
     pub(super) writers: HashMap<Name, Writer>,
@@ -71,23 +71,26 @@ impl Watch {
             | AddWatchFlags::IN_DELETE
             | AddWatchFlags::IN_DELETE_SELF
             | AddWatchFlags::IN_MODIFY;
+
         let before = std::mem::take(&mut self.dirs);
-        for name in names.into_iter().take(WATCHES_MAX) {
-            let place = &places[name.0];
+        for (index, dir) in names.into_iter().take(WATCHES_MAX) {
+            let place = &places[index];
             let Some(root) = &place.root else { continue };
             let mut flags = flags;
             // Only the root may be a symlink.
-            flags.set(AddWatchFlags::IN_DONT_FOLLOW, !name.1.is_empty());
+            flags.set(AddWatchFlags::IN_DONT_FOLLOW, !dir.is_empty());
             flags.set(AddWatchFlags::IN_ONLYDIR, !place.is_link_root());
             flags.set(AddWatchFlags::IN_CLOSE_WRITE, place.is_plain());
             let inotify = inotify.clone();
-            let path = root.real_path(&name.1);
-            match root.access(&name.1).run(move || inotify.add_watch(&path, flags)) {
-                Ok(Ok(watch)) => self.dirs.entry(watch).or_default().push(name),
+            let path = root.real_path(&dir);
+            match root.access(&dir).run(move || inotify.add_watch(&path, flags)) {
+                Ok(Ok(watch)) => self.dirs.entry(watch).or_default().push((index, dir)),
+                // The directory is gone, or its file system does not respond.
                 Ok(Err(Errno::ENOENT | Errno::ENOTDIR)) | Err(_) => {}
                 Ok(Err(_)) => self.refused += 1,
             }
         }
+
         for watch in before.keys().filter(|watch| !self.dirs.contains_key(watch)) {
             // This fails if the directory was deleted, which also removed the watch.
             let _ = inotify.rm_watch(*watch);
@@ -98,43 +101,54 @@ impl Watch {
     /// Adds the queued events that concern log files to `changes`.
     pub(super) fn read(&self, places: &[LogRoot], changes: &mut Changes) {
         let Some(inotify) = &self.inotify else { return };
-        for InotifyEvent { wd, mask, name, .. } in (0..READS_MAX).map_while(|_| inotify.read_events().ok()).flatten() {
-            let watched = self.dirs.get(&wd).into_iter().flatten();
-            let Some(name) = name else {
-                // The event concerns the watched directory itself, or a file beneath a link root.
-                if mask.contains(AddWatchFlags::IN_MODIFY) {
-                    changes.written.extend(watched.cloned());
-                } else {
-                    changes.has_names = true;
+        for _ in 0..READS_MAX {
+            let Ok(events) = inotify.read_events() else { return };
+            for event in events {
+                self.apply_event(event, places, changes);
+            }
+        }
+    }
+
+    fn apply_event(
+        &self,
+        InotifyEvent { wd, mask, name, .. }: InotifyEvent,
+        places: &[LogRoot],
+        changes: &mut Changes,
+    ) {
+        let is_write = mask.contains(AddWatchFlags::IN_MODIFY);
+        let is_close = mask.contains(AddWatchFlags::IN_CLOSE_WRITE);
+        let watched = self.dirs.get(&wd).into_iter().flatten();
+        let Some(name) = name else {
+            // The event concerns the watched directory itself, or a file beneath a link root.
+            if is_write {
+                changes.written.extend(watched.cloned());
+            } else {
+                changes.needs_scan = true;
+            }
+            return;
+        };
+
+        for (index, dir) in watched {
+            let place = &places[*index];
+            match place.wanted(dir, name.as_bytes(), mask.contains(AddWatchFlags::IN_ISDIR)) {
+                Some(path) if is_write => {
+                    if place.is_plain() {
+                        changes.note_writer((*index, path.clone()), Writer::Open);
+                    }
+                    changes.written.insert((*index, path));
                 }
-                continue;
-            };
-            for (index, dir) in watched {
-                let place = &places[*index];
-                let is_directory = mask.contains(AddWatchFlags::IN_ISDIR);
-                match place.wanted(dir, name.as_bytes(), is_directory) {
-                    Some(path) if mask.contains(AddWatchFlags::IN_MODIFY) => {
-                        if place.is_plain() {
-                            changes.note_writer((*index, path.clone()), Writer::Open);
-                        }
-                        changes.written.insert((*index, path));
+                Some(path) if is_close => changes.note_writer((*index, path), Writer::Closed),
+                // The name was created, deleted or renamed.
+                Some(path) => {
+                    changes.needs_scan = true;
+                    if let Some((name, writer)) = changes.writers.remove_entry(&(*index, path)) {
+                        changes.renamed_writers.entry(name).or_insert(writer);
                     }
-                    Some(path) if mask.contains(AddWatchFlags::IN_CLOSE_WRITE) => {
-                        changes.note_writer((*index, path), Writer::Closed);
-                    }
-                    Some(path) => {
-                        changes.has_names = true;
-                        if let Some((name, writer)) = changes.writers.remove_entry(&(*index, path)) {
-                            changes.renamed_writers.entry(name).or_insert(writer);
-                        }
-                    }
-                    None if mask.contains(AddWatchFlags::IN_CLOSE_WRITE)
-                        && changes.closed_elsewhere.len() < FOUND_MAX =>
-                    {
-                        changes.closed_elsewhere.insert((*index, join(dir, name.as_bytes())));
-                    }
-                    None => {}
                 }
+                None if is_close && changes.closed_elsewhere.len() < FOUND_MAX => {
+                    changes.closed_elsewhere.insert((*index, join(dir, name.as_bytes())));
+                }
+                None => {}
             }
         }
     }

@@ -2,6 +2,8 @@
 //!
 //! Only the probe can free that space, and `du` does not show it. A deleted file is closed if its archive is open, and
 //! the oldest ones are given up when their file system becomes short of space. Their unread bytes are counted.
+//!
+//! An archive is the `.gz` file that a rotation makes of a log file before it deletes it.
 
 use super::{Inode, OpenFiles};
 use crate::pod_log::compressed::Compressed;
@@ -11,9 +13,9 @@ use crate::pod_log::tailed::TailedFile;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io::{self, ErrorKind};
 
-/// Deleted files leave the size of their file system divided by this free. A kubelet evicts pods below 10 to 15 %.
+/// Deleted files must leave 1/N of their file system free. A kubelet evicts pods below 10 to 15 %.
 const FREE_DIVISOR: u64 = 5;
-/// If others have used that space, deleted files may still take what is left divided by this.
+/// If other files have used that space, deleted files may still take 1/N of what is left.
 const REMAINDER_DIVISOR: u64 = 20;
 /// The time after its deletion during which a file may wait for the comparison with an archive.
 const COMPARING_MS: u64 = 3_000;
@@ -27,7 +29,7 @@ pub(in crate::pod_log) struct Unread {
     pub(in crate::pod_log) deleted: u64,
 }
 
-/// `available` is the space that would be free without the deleted files.
+/// Returns the space that deleted files may take on a file system. `available` would be free without them.
 fn allowed_bytes(available: u64, size: u64) -> u64 {
     available.saturating_sub(size / FREE_DIVISOR).max(available / REMAINDER_DIVISOR)
 }
@@ -35,21 +37,23 @@ fn allowed_bytes(available: u64, size: u64) -> u64 {
 impl OpenFiles {
     pub(in crate::pod_log) fn unread_bytes(&self) -> Unread {
         let mut unread = Unread::default();
-        for (inode, file) in self.open.iter().filter(|(_, file)| !file.is_in_line) {
+        for (inode, file) in self.open.iter().filter(|(_, file)| !file.awaits_line_end) {
             let total = if file.is_deleted() { &mut unread.deleted } else { &mut unread.named };
-            *total += if self.is_read(*inode, file) { 0 } else { file.unread_text() };
+            if !self.is_read(*inode, file) {
+                *total += file.unread_text();
+            }
         }
         let unopened = self.queued.iter().filter(|found| !self.closed.contains_key(&found.location.inode()));
         unread.named += unopened.map(|found| found.size).sum::<u64>();
         unread
     }
 
-    /// Call it when a round has not sent all that could be read.
+    /// Closes deleted files that take too many descriptors or too much space. Call it when reading is behind.
     pub(super) fn limit_deleted(&mut self, sink: &dyn LogSink, now: Now) {
         let comparing = self.close_archived(sink, now);
         let held = self.held_files();
 
-        // New files need descriptors too.
+        // While new files wait for a descriptor, deleted ones may hold only half of all descriptors.
         let excess = if self.queued.is_empty() { 0 } else { held.len().saturating_sub(self.files_max.div_ceil(2)) };
         for inode in &held[..excess] {
             self.give_up(*inode, "open_files", sink, now);
@@ -123,9 +127,11 @@ impl OpenFiles {
         for inode in self.held_files() {
             let file = &self.open[&inode];
             let is_recent = file.gone_since.is_some_and(|since| now.mono < since + COMPARING_MS);
-            let Some(archives) = by_size.get(&(file.len as u32)).filter(|_| file.compressed.is_none()) else {
+            if file.compressed.is_some() {
                 continue;
-            };
+            }
+            // A gzip trailer has the size modulo 4 GiB.
+            let Some(archives) = by_size.get(&(file.len as u32)) else { continue };
             for archive in archives {
                 match self.is_archive_of(*archive, inode) {
                     Ok(true) => {
@@ -153,7 +159,7 @@ impl OpenFiles {
                 return Ok(false);
             }
         } else {
-            // The archive is surveyed when it is resolved.
+            // Both must end with the same bytes. The hash of those is known once `resume` has examined the archive.
             let survey = archive.compressed.as_ref().and_then(Compressed::surveyed).ok_or(ErrorKind::WouldBlock)?;
             if survey.is_damaged || survey.tails.get(&file.size()) != Some(&file.tail_at(file.size())?) {
                 return Ok(false);

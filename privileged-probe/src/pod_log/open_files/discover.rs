@@ -2,6 +2,8 @@
 //!
 //! When all descriptors are in use, the files that have been idle longest are closed. A write to such a file reopens
 //! it.
+//!
+//! The parent module defines the terms, such as place, group and position.
 
 use super::{Inode, Name, OpenFiles};
 use crate::pod_log::compressed::Compressed;
@@ -19,30 +21,13 @@ use std::collections::HashSet;
 const EVICT_ONE_IN: usize = 16;
 
 impl OpenFiles {
-    pub(in crate::pod_log) fn apply_scan(&mut self, mut scanned: ScanResult, sink: &dyn LogSink, now: Now) {
+    pub(in crate::pod_log) fn apply_scan(&mut self, scanned: ScanResult, sink: &dyn LogSink, now: Now) {
         self.scans += 1;
         self.is_scan_stale = false;
         self.note_first_sizes(&scanned);
-        // Sort a container's files in reading order, and a file before the symlinks to it.
-        scanned.files.sort_by(|a, b| scan_order(a).cmp(&scan_order(b)));
-        let mut seen: HashSet<Inode> = HashSet::with_capacity(scanned.files.len());
-        // An inode may be reused during a scan, so only the birth time shows that two names lead to one file.
-        let mut locations: HashSet<FileLocation> = HashSet::with_capacity(scanned.files.len());
-        self.by_name.clear();
-        self.queued.clear();
-        for found in scanned.files {
-            let inode = found.location.inode();
-            if locations.insert(found.location) {
-                seen.insert(inode);
-                self.by_name.extend(found.target.clone().map(|target| (target, inode)));
-                self.by_name.insert((found.place, found.path.clone()), inode);
-                let state = (found.size, found.changed);
-                self.apply_found(inode, found, now);
-                if self.open.get(&inode).is_some_and(|file| (file.len, file.modified) != state) {
-                    self.poll(inode, sink, now);
-                }
-            }
-        }
+        let seen = self.apply_found_files(scanned.files, sink, now);
+
+        // Forget the files that the scan has not seen. Those that are open are still read to their end.
         self.closed.retain(|inode, _| seen.contains(inode));
         self.by_key.retain(|_, inode| seen.contains(inode) || self.open.contains_key(inode));
         self.descriptions.retain(self.open.values().map(|file| (file.place, &file.path[..])));
@@ -52,10 +37,12 @@ impl OpenFiles {
             self.mark_gone(inode, now);
             self.poll(inode, sink, now);
         }
+
         let several = self.groups.iter().filter(|(_, files)| files.len() > 1);
         for group in several.map(|(group, _)| group.clone()).collect::<Vec<_>>() {
             self.sort_group(&group, now);
         }
+
         let refused: HashSet<&Name> = scanned.refused.iter().map(|(name, _)| name).collect();
         self.refusals.retain(|(name, _)| refused.contains(name) || self.by_name.contains_key(name));
         for (name, why) in scanned.refused {
@@ -63,8 +50,36 @@ impl OpenFiles {
         }
     }
 
+    /// Updates the known files, and queues the new ones. Returns the inodes of all of them.
+    fn apply_found_files(&mut self, mut files: Vec<FoundFile>, sink: &dyn LogSink, now: Now) -> HashSet<Inode> {
+        // Sort a container's files in reading order, and a file before the symlinks to it.
+        files.sort_by(|a, b| scan_order(a).cmp(&scan_order(b)));
+        let mut seen: HashSet<Inode> = HashSet::with_capacity(files.len());
+        // An inode may be reused during a scan, so only the birth time shows that two names lead to one file.
+        let mut locations: HashSet<FileLocation> = HashSet::with_capacity(files.len());
+        self.by_name.clear();
+        self.queued.clear();
+
+        for found in files {
+            let inode = found.location.inode();
+            if locations.insert(found.location) {
+                seen.insert(inode);
+                if let Some(target) = &found.target {
+                    self.by_name.insert(target.clone(), inode);
+                }
+                self.by_name.insert((found.place, found.path.clone()), inode);
+                let state = (found.size, found.changed);
+                self.apply_found(inode, found, now);
+                if self.open.get(&inode).is_some_and(|file| (file.len, file.modified) != state) {
+                    self.poll(inode, sink, now);
+                }
+            }
+        }
+        seen
+    }
+
     fn apply_found(&mut self, inode: Inode, found: FoundFile, now: Now) {
-        let (key, is_new) = match (self.open.get_mut(&inode), self.closed.get(&inode)) {
+        let key = match (self.open.get_mut(&inode), self.closed.get(&inode)) {
             (Some(file), _) => {
                 file.gone_since = None;
                 if file.place != found.place {
@@ -72,30 +87,31 @@ impl OpenFiles {
                 }
                 file.path.clone_from(&found.path);
                 found.rank().clone_into(&mut file.rank);
-                (file.stream.as_ref().map(|stream| stream.key), false)
+                file.stream.as_ref().map(|stream| stream.key)
             }
-            (None, Some(closed)) if (closed.len, closed.modified) == (found.size, found.changed) => (closed.key, false),
-            (None, _) => (None, true),
+            (None, Some(closed)) if (closed.len, closed.modified) == (found.size, found.changed) => closed.key,
+            (None, _) => {
+                self.queued.push_back(found);
+                return;
+            }
         };
         if let Some(key) = key {
             self.positions.seen(&key, &found.path, now.wall_s());
-        }
-        if is_new {
-            self.queued.push_back(found);
         }
     }
 
     /// Handles a notification that a file was written to.
     pub(in crate::pod_log) fn written(&mut self, name: &Name, sink: &dyn LogSink, now: Now) {
+        let (index, path) = name;
         let Some(&inode) = self.by_name.get(name) else { return };
         if self.open.contains_key(&inode) {
             self.poll(inode, sink, now);
-        } else if self.places[name.0].is_link_root() {
+        } else if self.places[*index].is_link_root() {
             // Only a scan finds the link that leads to this file.
             self.is_scan_stale = true;
         } else if let Some(closed) = self.closed.get_mut(&inode)
             && closed.len != u64::MAX
-            && let Ok(Some(found)) = self.places[name.0].find(name.0, &name.1)
+            && let Ok(Some(found)) = self.places[*index].find(*index, path)
             && found.location.inode() == inode
         {
             // This impossible size makes the file queue only once. The next scan queues it again if it is still closed.
@@ -113,10 +129,12 @@ impl OpenFiles {
     /// Opens queued files while descriptors are available. Returns whether the queue became shorter.
     pub(in crate::pod_log) fn open_queued(&mut self, sink: &dyn LogSink, now: Now) -> bool {
         let before = self.queued.len();
-        while !self.queued.is_empty()
-            && (self.len() < self.files_max || self.evict_moved() || self.evict(sink, now))
-            && let Some(found) = self.queued.pop_front()
-        {
+        while !self.queued.is_empty() {
+            let has_descriptor = self.len() < self.files_max || self.evict_moved() || self.evict(sink, now);
+            if !has_descriptor {
+                break;
+            }
+            let Some(found) = self.queued.pop_front() else { break };
             self.open_file(found, now);
         }
         self.queued.len() < before
@@ -132,6 +150,7 @@ impl OpenFiles {
             Ok(None) | Err(Refusal::Hung) => return self.postpone_later_files(&found),
             Err(why) => return self.refuse((found.place, found.path), why),
         };
+
         let mut file = TailedFile::new(&found, file, &meta, now.mono);
         // Two rotations after the scan, a new file may have both the name and the inode of the one that was found.
         if place.has_containers() && file.location != found.location {
@@ -142,7 +161,8 @@ impl OpenFiles {
         if self.open.contains_key(&inode) {
             return;
         }
-        // The container may be removed before its file is read.
+
+        // Cache the details of the container now, because it may be removed before its file is read.
         self.descriptions.of(&self.places, found.place, &found.path);
         let name = if place.has_containers() { container_log(&found.path) } else { &found.path };
         let group = group_of(found.place, name);
@@ -150,11 +170,10 @@ impl OpenFiles {
         file.group = group;
         file.order = self.opened;
         file.scan = self.scans;
+
         let key = self.closed.remove(&inode).and_then(|closed| closed.key);
-        if key
-            .and_then(|key| self.positions.get(&key))
-            .is_some_and(|known| !known.ended && known.highest_read <= file.len)
-        {
+        let position = key.and_then(|key| self.positions.get(&key));
+        if position.is_some_and(|known| !known.ended && known.highest_read <= file.len) {
             // The file was closed only to free its descriptor, so it needs no second scan.
             file.scan = 0;
         }
@@ -196,6 +215,7 @@ impl OpenFiles {
         !idle.is_empty()
     }
 
+    /// Counts and logs a file that is not read, once for each reason.
     pub(super) fn refuse(&mut self, name: Name, why: Refusal) {
         let place = &self.places[name.0];
         if self.refusals.insert((name.clone(), why.name())) {
@@ -213,7 +233,9 @@ fn group_of(place: usize, name: &[u8]) -> Vec<u8> {
 
 fn scan_order(found: &FoundFile) -> impl Ord {
     let log = container_log(&found.path);
-    (found.target.is_some(), found.place, log, log == found.path, Reverse(found.rotations), &found.path)
+    let is_link = found.target.is_some();
+    let is_live = log == found.path;
+    (is_link, found.place, log, is_live, Reverse(found.rotations), &found.path)
 }
 
 #[cfg(test)]

@@ -7,6 +7,12 @@
 //!
 //! A container's file is announced only after all its earlier files are closed. A position belongs to at most one open
 //! file, and at most [`FILES_MAX`] files are open. The work per chunk does not depend on the number of files.
+//!
+//! Terms:
+//! - A *place* is a configured root directory, and `file.place` is its index.
+//! - A *group* is the files that have had one name, such as a container's live file and its rotated ones.
+//! - A *position* records how far some content has been read. It is stored under a *key*.
+//! - A file is *unresolved* until its position is known. It is then *announced* to the gateway, and has a *stream*.
 
 mod deleted;
 mod discover;
@@ -153,7 +159,7 @@ impl OpenFiles {
 
     /// Returns whether any file is waiting for a timeout.
     pub(super) fn is_waiting(&self) -> bool {
-        self.needs_save || !(self.unresolved.is_empty() && self.ending.is_empty() && self.queued.is_empty())
+        self.needs_save || !self.unresolved.is_empty() || !self.ending.is_empty() || !self.queued.is_empty()
     }
 
     /// Saves the positions. The files that waited for it are read even if that fails, because the worst result is a
@@ -205,16 +211,18 @@ impl OpenFiles {
 
     fn poll(&mut self, inode: Inode, sink: &dyn LogSink, now: Now) {
         let Some(file) = self.open.get_mut(&inode) else { return };
-        let polled = file.poll(now.mono).and_then(|is_changed| Ok((is_changed, is_changed && file.is_rewritten()?)));
-        match polled {
-            Ok((_, true)) => self.rewritten(inode, sink, now),
-            Ok((true, false)) if file.stream.is_none() => _ = self.unresolved.entry(inode).or_default(),
-            Ok(_) => {}
+        match poll_change(file, now) {
+            Ok(Change::Rewritten) => self.rewritten(inode, sink, now),
+            Ok(Change::Modified) if file.stream.is_none() => _ = self.unresolved.entry(inode).or_default(),
+            Ok(Change::Modified | Change::Unchanged) => {}
             Err(e) => return self.unreadable(inode, &e, sink, now),
         }
+
         let can_flush = self.open.get(&inode).is_some_and(|file| self.can_flush(file, now));
         let Some(file) = self.open.get_mut(&inode) else { return };
-        file.is_in_line &= !can_flush;
+        if can_flush {
+            file.awaits_line_end = false;
+        }
         if file.is_deleted() {
             self.mark_gone(inode, now);
         }
@@ -224,17 +232,21 @@ impl OpenFiles {
     /// Restarts a rewritten file from its beginning. The old position is kept in case a copy of the old content
     /// appears.
     fn rewritten(&mut self, inode: Inode, sink: &dyn LogSink, now: Now) {
+        let Some(file) = self.open.get_mut(&inode) else { return };
         // A read may detect the rewrite before a poll does. An error here recurs when the file is resolved.
-        let _ = self.open.get_mut(&inode).map(|file| file.poll(now.mono));
-        let Some(stream) = self.open.get_mut(&inode).and_then(TailedFile::take_stream) else { return };
+        let _ = file.poll(now.mono);
+        let Some(stream) = file.take_stream() else { return };
         self.close_stream(&stream, "truncated", false, sink);
         self.retire(stream.key, u64::try_from(self.open[&inode].modified).ok());
         self.unresolved.insert(inode, 0);
     }
 
     fn unreadable(&mut self, inode: Inode, error: &io::Error, sink: &dyn LogSink, now: Now) {
-        // The next poll tries a share again.
-        let Some(file) = self.open.get(&inode).filter(|_| !is_hang(error)) else { return };
+        // A file system that does not respond is retried at the next poll.
+        if is_hang(error) {
+            return;
+        }
+        let Some(file) = self.open.get(&inode) else { return };
         let path = self.places[file.place].absolute(&file.path);
         tracing::warn!(?path, %error, "cannot read a log file; retrying when it changes or the probe restarts");
         *self.refused.entry("unreadable").or_default() += 1;
@@ -284,11 +296,17 @@ impl OpenFiles {
             inodes.sort_by_key(|inode| self.open.get(inode).map(|file| (is_live(file), &file.rank, file.order)));
             for (at, inode) in inodes.iter().enumerate() {
                 let Some(file) = self.open.get_mut(inode) else { continue };
-                file.next_since = (at + 1 < inodes.len()).then(|| file.next_since.unwrap_or(now.mono));
-                if file.next_since.is_some() {
+                let has_successor = at + 1 < inodes.len();
+                if has_successor {
+                    file.next_since.get_or_insert(now.mono);
                     self.ending.insert(*inode);
+                } else {
+                    file.next_since = None;
                 }
-                for compressed in file.compressed.iter_mut().filter(|_| at > 0) {
+                // Only the first file is being read, so the others need no decompression process.
+                if at > 0
+                    && let Some(compressed) = &mut file.compressed
+                {
                     compressed.pause();
                 }
             }
@@ -301,10 +319,15 @@ impl OpenFiles {
 
     /// Whether the file can no longer grow.
     fn is_final(&self, file: &TailedFile, now: Now) -> bool {
+        if file.is_hung() {
+            return false;
+        }
+        if file.compressed.is_some() {
+            return true;
+        }
+
         let is_quiet = |since: u64, ms: u64| now.mono.saturating_sub(since.max(file.changed_at)) >= ms;
         match (file.next_since, file.gone_since) {
-            _ if file.is_hung() => false,
-            _ if file.compressed.is_some() => true,
             (Some(since), _) => is_quiet(since, ROTATED_QUIET_MS) || now.age_ms(file.modified) >= ROTATED_QUIET_MS,
             (_, Some(since)) if file.is_deleted() => is_quiet(since, DELETED_QUIET_MS),
             (_, Some(since)) => is_quiet(since, MOVED_QUIET_MS) && (file.unread() == 0 || self.has_waited(file, now)),
@@ -321,9 +344,11 @@ impl OpenFiles {
     fn close_finished(&mut self, sink: &dyn LogSink, now: Now) -> bool {
         let can_end = |file: &TailedFile| file.next_since.or(file.gone_since).is_some() || file.compressed.is_some();
         self.ending.retain(|inode| self.open.get(inode).is_some_and(can_end));
+
         let is_due = |file: &TailedFile| !file.is_ready() && self.is_final(file, now);
         let resolved = self.ending.iter().copied().filter(|inode| !self.unresolved.contains_key(inode));
         let due: Vec<Inode> = resolved.filter(|inode| self.open.get(inode).is_some_and(is_due)).collect();
+
         let before = self.open.len();
         for inode in due {
             self.poll(inode, sink, now);
@@ -334,14 +359,17 @@ impl OpenFiles {
                 self.set_aside(inode, sink, now);
                 continue;
             }
+
             let is_deleted = file.is_deleted() && file.next_since.is_none();
             // An editor saves a file as a new one with the same name, which continues at this position.
-            let is_replaced =
-                is_deleted && self.by_name.get(&(file.place, file.path.clone())).is_some_and(|now| *now != inode);
-            let reason = match () {
-                () if file.is_damaged() => ipc::DAMAGED,
-                () if is_deleted => "deleted",
-                () => "rotated",
+            let is_replaced = is_deleted
+                && self.by_name.get(&(file.place, file.path.clone())).is_some_and(|current| *current != inode);
+            let reason = if file.is_damaged() {
+                ipc::DAMAGED
+            } else if is_deleted {
+                "deleted"
+            } else {
+                "rotated"
             };
             self.close_file(inode, reason, !is_replaced, sink, now);
         }
@@ -372,10 +400,13 @@ impl OpenFiles {
         self.unresolved.remove(&inode);
         if file.gone_since.is_none() {
             self.closed.insert(inode, ClosedFile { len: file.len, modified: file.modified, key });
-            self.by_key.extend(key.map(|key| (key, inode)));
+            if let Some(key) = key {
+                self.by_key.insert(key, inode);
+            }
         }
         self.sort_group(&file.group, now);
 
+        // The gateway may still expect more text, so the next file of the group must tell it whether there is any.
         if file.announced_more != Some(false)
             && let Some(next) = self.groups.get(&file.group).and_then(|group| self.open.get_mut(group.first()?))
         {
@@ -387,8 +418,22 @@ impl OpenFiles {
     fn holder(&self, key: &Id) -> Option<Inode> {
         let inode = self.by_key.get(key)?;
         let open = self.open.get(inode).and_then(|file| file.stream.as_ref()).map(|stream| stream.key);
-        (open.or_else(|| self.closed.get(inode)?.key) == Some(*key)).then_some(*inode)
+        let current_key = open.or_else(|| self.closed.get(inode)?.key)?;
+        if current_key == *key { Some(*inode) } else { None }
     }
+}
+
+enum Change {
+    Unchanged,
+    Modified,
+    Rewritten,
+}
+
+fn poll_change(file: &mut TailedFile, now: Now) -> io::Result<Change> {
+    if !file.poll(now.mono)? {
+        return Ok(Change::Unchanged);
+    }
+    Ok(if file.is_rewritten()? { Change::Rewritten } else { Change::Modified })
 }
 
 /// Returns whether a file still has the name under which it is written.

@@ -25,15 +25,23 @@ impl OpenFiles {
     /// Continues with the moved files that have grown, and closes those that are no longer worth a descriptor.
     pub(super) fn poll_moved(&mut self, now: Now) {
         for (inode, mut file) in std::mem::take(&mut self.moved) {
-            match file.poll(now.mono).and_then(|_| Ok(file.unread() > 0 && !file.is_rewritten()?)) {
+            let has_grown = file.poll(now.mono).and_then(|_| Ok(file.unread() > 0 && !file.is_rewritten()?));
+            match has_grown {
                 Ok(true) => {
                     file.take_stream();
                     self.ending.insert(inode);
                     self.insert(inode, file, now);
                 }
-                Ok(false) if file.is_deleted() || file.unread() > 0 || now.mono - file.changed_at >= IDLE_MS => {}
-                Err(e) if !is_hang(&e) => {}
-                _ => _ = self.moved.insert(inode, file),
+                Ok(false) => {
+                    let is_rewritten = file.unread() > 0;
+                    if !file.is_deleted() && !is_rewritten && now.mono - file.changed_at < IDLE_MS {
+                        self.moved.insert(inode, file);
+                    }
+                }
+                Err(error) if is_hang(&error) => {
+                    self.moved.insert(inode, file);
+                }
+                Err(_) => drop(file),
             }
         }
     }

@@ -19,7 +19,7 @@ const CLOSED_BLOCK_QUIET_MS: u64 = 15_000;
 pub(super) const REST_WAIT_MAX_MS: u64 = 600_000;
 
 impl OpenFiles {
-    /// Passes the states of writers to the open files. The others stay in `writers` while their files may be opened.
+    /// Moves each entry of `writers` to its open file. An entry without one is kept while files wait to be opened.
     pub(in crate::pod_log) fn apply_writers(&mut self, writers: &mut HashMap<Name, Writer>) {
         writers.retain(|name, writer| match self.by_name.get(name).and_then(|inode| self.open.get_mut(inode)) {
             Some(file) => {

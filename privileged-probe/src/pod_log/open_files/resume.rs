@@ -5,6 +5,10 @@
 //! Two programs may write identical bytes, so using another file's position also requires evidence of rotation: the
 //! file is compressed, is named after the other or has replaced it, or the other was just truncated. If in doubt, the
 //! file is read again, because duplicate lines are better than lost ones.
+//!
+//! To *resolve* a file is to make this decision. A *position* records how far some content has been read, and its
+//! *holder* is the file that has this content now. The *tail* at an offset is a hash of the bytes just before it. A
+//! [`Survey`] has the size of a file, and its tails at the offsets that were asked for.
 
 use super::rest::LINE_QUIET_MS;
 use super::skip::Skip;
@@ -75,21 +79,27 @@ struct ResumeIds {
 impl OpenFiles {
     /// Resolves all files that are due. Returns whether any was announced or closed.
     pub(super) fn resolve_all(&mut self, sink: &dyn LogSink, now: Now) -> bool {
-        let due = self.unresolved.iter().filter(|(_, at)| **at <= now.mono);
-        let due = due.filter_map(|(inode, _)| Some((*inode, self.open.get(inode)?)));
-        let due = due.filter(|(inode, file)| !(self.is_of_container(file) && self.is_blocked(*inode, file)));
-        let mut due: Vec<(u64, Inode)> = due.map(|(inode, file)| (file.order, inode)).collect();
+        let mut due: Vec<(u64, Inode)> = Vec::new();
+        for (inode, _) in self.unresolved.iter().filter(|(_, retry_at)| **retry_at <= now.mono) {
+            let Some(file) = self.open.get(inode) else { continue };
+            let must_wait = self.is_of_container(file) && self.is_blocked(*inode, file);
+            if !must_wait {
+                due.push((file.order, *inode));
+            }
+        }
         due.sort_unstable();
+
         let before = self.unresolved.len();
         for (_, inode) in due {
-            match self.resolve(inode, sink, now).or_else(|e| if is_hang(&e) { Ok(()) } else { Err(e) }) {
-                Ok(()) => {
+            match self.resolve(inode, sink, now) {
+                Err(e) if e.kind() == ErrorKind::WouldBlock => _ = self.stalled.insert(inode),
+                Err(e) if !is_hang(&e) => self.unreadable(inode, &e, sink, now),
+                // The file is still unresolved if it has to wait, or if its file system does not respond.
+                _ => {
                     if let Some(at) = self.unresolved.get_mut(&inode) {
                         *at = now.mono + RETRY_MS;
                     }
                 }
-                Err(e) if e.kind() == ErrorKind::WouldBlock => _ = self.stalled.insert(inode),
-                Err(e) => self.unreadable(inode, &e, sink, now),
             }
         }
         self.unresolved.len() < before
@@ -100,25 +110,25 @@ impl OpenFiles {
         let Some(mut head) = self.read_head(inode, now)? else { return Ok(()) };
         let file = &self.open[&inode];
         let keys = self.keys(file, &head);
-        let is_free = |key: &Id| self.holder(key).is_none_or(|holder| !self.open.contains_key(&holder));
-        let own = [keys.own, keys.early].into_iter().chain(keys.is_unique.then_some(keys.content));
-        let own: Vec<Id> = own.filter(|key| self.positions.current(key).is_some() && is_free(key)).collect();
+        let own = self.own_positions(&keys);
         if let Some(key) = own.iter().find(|key| self.was_read_whole(file, key)) {
             self.release(inode, Some(*key), now);
             return Ok(());
         }
+
         let others = self.candidates(file, &keys, now);
         let skip = self.skip(file, &head, now)?;
-        if let Some(Skip { end: None, reason }) = skip.filter(|_| own.is_empty() && others.is_empty()) {
+        if let Some(Skip { end: None, reason }) = skip
+            && own.is_empty()
+            && others.is_empty()
+        {
             // Nothing was read that this archive could continue, so it need not be decompressed.
             *self.dropped.entry(reason).or_default() += file.len;
             self.release(inode, None, now);
             return Ok(());
         }
-        let known =
-            own.iter().chain(others.iter().filter(|key| is_free(key))).filter_map(|key| self.positions.get(key));
-        let offsets = known.flat_map(|position| [position.highest_read, position.sent_end]);
-        let offsets: Vec<u64> = offsets.chain(skip.and_then(|skip| skip.end)).collect();
+
+        let offsets = self.offsets_to_survey(&own, &others, skip);
         let Some(file) = self.open.get_mut(&inode) else { return Ok(()) };
         let survey = file.survey(&offsets)?;
         if survey.is_damaged && quiet_ms(file, now) < COMPRESSING_MS {
@@ -127,9 +137,11 @@ impl OpenFiles {
         if !self.decide_line_ends(inode, &mut head, now)? {
             return Ok(());
         }
+
         let key = match own.iter().find(|key| self.positions.get(key).is_some_and(|known| known.fits(&survey))) {
             Some(key) => *key,
             None => {
+                // The file is new or was rewritten, but it may be a copy of another one.
                 for key in own.iter().filter(|key| **key != keys.content) {
                     self.retire(*key, None);
                 }
@@ -142,10 +154,32 @@ impl OpenFiles {
                 key
             }
         };
+
         // The size from the first scan must not apply to later content of the file.
         self.positions.first_sizes.remove(&keys.early);
         self.begin(inode, ResumeIds { key, content: keys.content }, head, &survey, sink, now);
         Ok(())
+    }
+
+    /// Returns those of a file's keys that have a position which no open file holds.
+    fn own_positions(&self, keys: &Keys) -> Vec<Id> {
+        let all: &[Id] = if keys.is_unique { &[keys.own, keys.early, keys.content] } else { &[keys.own, keys.early] };
+        all.iter().copied().filter(|key| self.positions.current(key).is_some() && !self.has_open_holder(key)).collect()
+    }
+
+    fn has_open_holder(&self, key: &Id) -> bool {
+        self.holder(key).is_some_and(|holder| self.open.contains_key(&holder))
+    }
+
+    /// Returns the offsets whose tails are needed to compare a file with these positions, and to continue reading.
+    fn offsets_to_survey(&self, own: &[Id], others: &[Id], skip: Option<Skip>) -> Vec<u64> {
+        let keys = own.iter().chain(others.iter().filter(|key| !self.has_open_holder(key)));
+        let positions = keys.filter_map(|key| self.positions.get(key));
+        let mut offsets: Vec<u64> = positions.flat_map(|position| [position.highest_read, position.sent_end]).collect();
+        if let Some(Skip { end: Some(end), .. }) = skip {
+            offsets.push(end);
+        }
+        offsets
     }
 
     /// Returns the head of a file, or `None` if the file cannot be identified yet.
@@ -161,6 +195,7 @@ impl OpenFiles {
         if is_compressed && !self.places[file.place].has_containers() && quiet_ms(file, now) < SETTLE_MS {
             return Ok(None);
         }
+
         let head = file.head(|key| self.positions.current(key).is_some())?;
         if head.line.is_empty() && !is_compressed {
             self.unresolved.remove(&inode);
@@ -173,9 +208,10 @@ impl OpenFiles {
             self.release(inode, None, now);
             return Ok(None);
         }
+
         file.new_since.get_or_insert(now.mono);
         let may_have_lines = head.is_complete() || head.line.contains(&b'\r');
-        Ok((may_have_lines || self.can_flush(&self.open[&inode], now)).then_some(head))
+        if may_have_lines || self.can_flush(&self.open[&inode], now) { Ok(Some(head)) } else { Ok(None) }
     }
 
     /// Decides whether carriage returns end the lines of a file. Returns `false` if the file has to wait.
@@ -228,8 +264,10 @@ impl OpenFiles {
     }
 
     fn keys(&self, file: &TailedFile, head: &Head) -> Keys {
-        let name = self.places[file.place].set().filter(|_| !self.is_of_container(file));
-        let set = name.map_or(container_log(&file.path), str::as_bytes);
+        let set = match self.places[file.place].set() {
+            Some(name) if !self.is_of_container(file) => name.as_bytes(),
+            _ => container_log(&file.path),
+        };
         Keys {
             content: id_of(&[set, b"\0", &head.line]),
             own: file.location.id(&head.line),
@@ -240,7 +278,10 @@ impl OpenFiles {
 
     /// Returns whether a compressed file was fully read before it was compressed, which is usual after a rotation.
     fn was_read_whole(&self, file: &TailedFile, key: &Id) -> bool {
-        let Some(position) = self.positions.get(key).filter(|_| file.compressed.is_some()) else { return false };
+        if file.compressed.is_none() {
+            return false;
+        }
+        let Some(position) = self.positions.get(key) else { return false };
         (position.ended || self.unacked.is_ending(position)) && file.states_size(position.sent_end)
     }
 
@@ -251,31 +292,29 @@ impl OpenFiles {
         let others = alike.filter(|(key, _)| ![keys.own, keys.early].contains(key));
         let (related, unrelated): (Vec<_>, Vec<_>) = others.partition(|(_, other)| is_related(file, other, now));
         // An open file may still be truncated.
-        let is_open = |key: &Id| self.holder(key).is_some_and(|holder| self.open.contains_key(&holder));
-        let open = unrelated.into_iter().filter(|(key, _)| is_open(key));
+        let open = unrelated.into_iter().filter(|(key, _)| self.has_open_holder(key));
         related.into_iter().chain(open).map(|(key, _)| key).take(CANDIDATES_MAX).collect()
     }
 
     /// Assigns a position to a file that has none, and returns its key. Returns `None` if the file has to wait.
     fn assign(&mut self, verdict: Verdict, keys: &Keys, head: &Head, survey: &Survey, now: Now) -> Option<Id> {
-        let (key, id) = match () {
-            () if keys.is_unique && self.positions.get(&keys.content).is_none() => (keys.content, keys.content),
-            () if head.is_complete() => (keys.own, keys.own),
-            () => (keys.early, keys.own),
+        let (key, id) = if keys.is_unique && self.positions.get(&keys.content).is_none() {
+            (keys.content, keys.content)
+        } else if head.is_complete() {
+            (keys.own, keys.own)
+        } else {
+            (keys.early, keys.own)
         };
         let generation = [key, id].iter().map(|key| self.positions.next_generation(key)).max().unwrap_or(0);
         let fresh = FilePosition { id, generation, ..FilePosition::default() };
+
         match verdict {
             Verdict::Wait => return None,
             Verdict::Continues(other) => self.transfer(other, key),
             Verdict::Duplicate => {
                 let end = survey.size;
-                let given = survey.size;
-                let high = survey.size;
-                self.positions.put(
-                    key,
-                    FilePosition { end, sent_end: given, highest_read: high, ended: true, is_copy: true, ..fresh },
-                );
+                let copy = FilePosition { end, sent_end: end, highest_read: end, ended: true, is_copy: true, ..fresh };
+                self.positions.put(key, copy);
             }
             Verdict::New => {
                 self.positions.put(key, FilePosition { seen: now.wall_s(), ..fresh });
@@ -292,6 +331,7 @@ impl OpenFiles {
         Some(key)
     }
 
+    /// Decides whether a file is a copy of the content of one of the positions `others`.
     fn compare(&self, file: &TailedFile, keys: &Keys, others: &[Id], survey: &Survey, now: Now) -> Verdict {
         if others.is_empty() || survey.size == 0 {
             return Verdict::New;
@@ -299,42 +339,40 @@ impl OpenFiles {
         if !self.is_of_container(file) && age_ms(file, now) < SETTLE_MS {
             return Verdict::Wait;
         }
+
+        // An orphan is a position whose file is gone or was rewritten, so that a copy may take it over.
         let mut orphans: Vec<(Id, &FilePosition)> = Vec::new();
         for (key, other) in others.iter().filter_map(|key| Some((*key, self.positions.current(key)?))) {
             let holder = self.holder(&key);
-            let verdict = match holder.and_then(|holder| self.open.get(&holder)) {
-                Some(original) => self.compare_open(file, original, other, survey, now),
-                None if holder.is_some() || other.is_copy => {
-                    // Until its bytes are durable, the copy is needed in case the original is truncated.
-                    let is_needed = other.end < other.sent_end && !self.is_of_container(file);
-                    let verdict = if is_needed { Verdict::Wait } else { Verdict::Duplicate };
-                    (other.fits(survey) && other.sent_end == survey.size).then_some(verdict)
+            if let Some(original) = holder.and_then(|holder| self.open.get(&holder)) {
+                if let Some(verdict) = self.compare_open(file, original, other, survey, now) {
+                    return verdict;
                 }
-                None => {
-                    orphans.push((key, other));
-                    None
-                }
-            };
-            if let Some(verdict) = verdict {
-                return verdict;
+            } else if holder.is_none() && !other.is_copy {
+                orphans.push((key, other));
+            } else if other.fits(survey) && other.sent_end == survey.size {
+                // Until its bytes are durable, the copy is needed in case the original is truncated.
+                let is_needed = other.end < other.sent_end && !self.is_of_container(file);
+                return if is_needed { Verdict::Wait } else { Verdict::Duplicate };
             }
         }
-        if let Some((key, _)) =
-            orphans.iter().filter(|(_, other)| other.fits(survey)).max_by_key(|(_, other)| other.highest_read)
-        {
+
+        let fitting = orphans.iter().filter(|(_, other)| other.fits(survey));
+        if let Some((key, _)) = fitting.max_by_key(|(_, other)| other.highest_read) {
             return Verdict::Continues(*key);
         }
+
         // The tail hash is unknown for a copy that is shorter than the position. This happens if lines were written
         // between copy and truncation, or if a `.gz` file is truncated.
-        let is_shorter_copy = |other: &FilePosition| {
+        let is_container_archive = keys.is_unique && file.compressed.is_some();
+        for (key, other) in orphans {
             let is_expected =
                 other.was_truncated_within(TRUNCATED_S, now.wall_s()) && is_named_after(&file.path, &other.path);
-            survey.size < other.highest_read && (is_expected || keys.is_unique && file.compressed.is_some())
-        };
-        orphans
-            .iter()
-            .find(|(_, other)| is_shorter_copy(other))
-            .map_or(Verdict::New, |(key, _)| Verdict::Continues(*key))
+            if survey.size < other.highest_read && (is_expected || is_container_archive) {
+                return Verdict::Continues(key);
+            }
+        }
+        Verdict::New
     }
 
     /// Compares a file with one that is being read. Returns `None` if it is not a copy of that file.
@@ -347,25 +385,28 @@ impl OpenFiles {
         now: Now,
     ) -> Option<Verdict> {
         // A container's other open files wait for this one, so it cannot wait for them.
-        let wait = (!self.is_of_container(file)).then_some(Verdict::Wait);
+        let can_wait = !self.is_of_container(file);
         let is_related = is_related(file, position, now);
         if original.is_deleted() || original.compressed.is_some() {
-            return wait.filter(|_| is_related);
+            return if can_wait && is_related { Some(Verdict::Wait) } else { None };
         }
+
         let is_prefix = original.tail_at(survey.size).is_ok_and(|tail| survey.tails.get(&survey.size) == Some(&tail));
         if original.is_rewritten().unwrap_or(false) {
-            return wait;
+            return if can_wait { Some(Verdict::Wait) } else { None };
         }
         // With the same path, the original was renamed and this is its successor.
         if !is_prefix || original.path == file.path {
             return None;
         }
+
         let is_growing = now.mono.saturating_sub(file.changed_at) < SETTLE_MS;
         if is_related {
-            wait.filter(|_| is_growing || position.end < survey.size).or(Some(Verdict::Duplicate))
-        } else {
-            wait.filter(|_| is_growing && age_ms(file, now) < COPYING_MS)
+            let must_wait = can_wait && (is_growing || position.end < survey.size);
+            return Some(if must_wait { Verdict::Wait } else { Verdict::Duplicate });
         }
+        let may_be_copying = is_growing && age_ms(file, now) < COPYING_MS;
+        if can_wait && may_be_copying { Some(Verdict::Wait) } else { None }
     }
 
     /// Continues reading at the position `ids.key`, if there is anything to read.
@@ -381,6 +422,7 @@ impl OpenFiles {
             position.end = position.end.min(survey.size);
             position.sent_end = position.sent_end.min(survey.size);
         }
+
         let tail_at = |offset| survey.tails.get(&offset).copied().unwrap_or_else(|| tail_hash(b""));
         let tail = tail_at(position.sent_end);
         let is_over = position.ended && position.end == survey.size;

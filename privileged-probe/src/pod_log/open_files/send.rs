@@ -2,6 +2,9 @@
 //!
 //! Each pod sends one chunk per turn, as does each file within a pod, so a busy pod cannot starve a quiet one. What
 //! does not fit into the outbox stays in the files.
+//!
+//! To *announce* a file is to send [`Opened`], which begins a *stream* of contiguous bytes. A *hole* is a run of NUL
+//! bytes that is skipped. A *group* is the files that have had one name, in reading order.
 
 use super::{Inode, Name, OpenFiles, is_live};
 use crate::pod_log::identity::{Head, Id};
@@ -69,6 +72,7 @@ impl OpenFiles {
         let number = self.next_number;
         let at = position.sent_end;
         self.next_number = self.next_number.wrapping_add(1);
+
         let place = &self.places[file.place];
         let container = self.descriptions.of(&self.places, file.place, &file.path);
         let of_set =
@@ -96,6 +100,7 @@ impl OpenFiles {
                 has_cr_line_ends: head.has_cr_line_ends,
             },
         });
+
         file.stream = Some(Stream { number, key, head, at, tail, skipped: 0, container });
         self.unacked.opened(number, key, position);
         self.by_key.insert(key, inode);
@@ -121,16 +126,22 @@ impl OpenFiles {
                 return false;
             }
             let Some(inode) = self.turns.pop() else { return false };
-            let may_send = |file: &&TailedFile| !self.is_blocked(inode, file) && !self.unsaved.contains(&inode);
-            let Some(file) = self.open.get(&inode).filter(|file| file.is_ready()).filter(may_send) else { continue };
+            let Some(file) = self.open.get(&inode) else { continue };
+            if !file.is_ready() || self.is_blocked(inode, file) || self.unsaved.contains(&inode) {
+                continue;
+            }
+
             let group = self.groups.get(&file.group).cloned().unwrap_or_default();
-            let end = match () {
-                () if self.is_final(file, now) => End::Final,
-                () if self.has_waited(file, now) => End::Quiet,
-                () => End::Open,
+            let end = if self.is_final(file, now) {
+                End::Final
+            } else if self.has_waited(file, now) {
+                End::Quiet
+            } else {
+                End::Open
             };
             self.announce_changed_container(inode, sink);
             self.sent_at = now.mono;
+
             match self.open.get_mut(&inode).map_or(Ok(Chunk::Nothing), |file| file.read(end)) {
                 Ok(Chunk::Rest(bytes)) if end != End::Final => self.flush(inode, bytes, sink),
                 Ok(Chunk::Lines(bytes) | Chunk::Rest(bytes)) => self.send_chunk(inode, bytes, false, sink),
@@ -164,12 +175,17 @@ impl OpenFiles {
         for woken in std::mem::take(&mut self.woken) {
             let Some(file) = self.open.get(&woken) else { continue };
             let first = self.groups.get(&file.group).and_then(|group| group.first());
-            let inode = first.copied().filter(|_| self.is_of_container(file)).unwrap_or(woken);
+            // Of the files of a container, only the first has been announced.
+            let inode = match first {
+                Some(first) if self.is_of_container(file) => *first,
+                _ => woken,
+            };
 
             let has_more = self.has_more_text(inode);
             if let Some(TailedFile { stream: Some(stream), announced_more, .. }) = self.open.get_mut(&inode)
-                && announced_more.replace(has_more) != Some(has_more)
+                && *announced_more != Some(has_more)
             {
+                *announced_more = Some(has_more);
                 sink.log_bytes(stream.number, stream.at - stream.skipped, Vec::new(), has_more);
             }
         }
@@ -215,6 +231,7 @@ impl OpenFiles {
         let len = bytes.len() as u64;
         self.announce_after_hole(inode, len, sink);
         self.update_content(inode);
+
         let has_more = self.has_more_text(inode);
         let Some(file) = self.open.get_mut(&inode) else { return };
         let Some(stream) = &file.stream else { return };
@@ -222,6 +239,7 @@ impl OpenFiles {
         if self.places[file.place].is_plain() {
             self.positions.note_tail(&stream.key, stream.at, stream.tail);
         }
+
         // A stopping outbox refuses the bytes. They stay unacknowledged and are read again after a restart.
         sink.log_bytes(stream.number, stream.at - len, bytes, has_more);
         self.read_bytes += len;

@@ -3,6 +3,8 @@
 //! Both apply only to a file of which nothing was read yet. The file gets a position at its end, so later writes are
 //! read, and copies and archives of it are recognised. The sizes that the first scan of a set finds are saved with the
 //! set's name, so a restart neither sends the old content nor skips what was written since.
+//!
+//! A set is a named group of files with common options. A directory is *unlisted* until the first scan of it succeeds.
 
 use super::rest::REST_WAIT_MAX_MS;
 use super::{Name, OpenFiles};
@@ -29,19 +31,18 @@ impl OpenFiles {
     pub(super) fn note_first_sizes(&mut self, scanned: &ScanResult) {
         let hung = scanned.refused.iter().filter(|(_, why)| *why == Refusal::Hung).map(|(dir, _)| dir);
         let hung: Vec<&Name> = hung.collect();
+        // Forget the sizes of files that are gone. A scan with a hung directory does not show which those are.
         if hung.is_empty() && !self.positions.first_sizes.is_empty() {
             let present: HashSet<_> = scanned.files.iter().map(|found| found.location.id(b"")).collect();
             self.positions.first_sizes.retain(|id, _| present.contains(id));
         }
-        let sets = self.places.iter().enumerate().filter_map(|(index, place)| Some((index, place.set()?)));
-        let new: Vec<(usize, &str)> = sets.filter(|(_, set)| !self.positions.sets.contains(*set)).collect();
-        let from_end = new.iter().filter(|(index, _)| self.places[*index].options.start_at == StartAt::End);
-        self.unlisted.extend(from_end.map(|(index, _)| (*index, Vec::new())));
-        self.needs_save |= !new.is_empty();
-        self.positions.sets.extend(new.into_iter().map(|(_, set)| set.to_owned()));
-        let is_unlisted =
-            |index, path: &[u8]| self.unlisted.iter().any(|dir| dir.0 == index && is_within(path, &dir.1));
-        for found in scanned.files.iter().filter(|found| found.size > 0 && is_unlisted(found.place, &found.path)) {
+
+        self.register_new_sets();
+
+        for found in &scanned.files {
+            if found.size == 0 || !is_within_any(&self.unlisted, found.place, &found.path) {
+                continue;
+            }
             let inode = found.location.inode();
             if !self.open.contains_key(&inode) && !self.closed.contains_key(&inode) {
                 self.positions.first_sizes.entry(found.location.id(b"")).or_insert(found.size);
@@ -49,7 +50,21 @@ impl OpenFiles {
             }
         }
         // The files on a share that hangs are old too, so its first listing is still to come.
-        self.unlisted = hung.into_iter().filter(|dir| is_unlisted(dir.0, &dir.1)).cloned().collect();
+        self.unlisted =
+            hung.into_iter().filter(|(index, dir)| is_within_any(&self.unlisted, *index, dir)).cloned().collect();
+    }
+
+    /// Records the sets that were never scanned before. The roots of those that start at the end become unlisted.
+    fn register_new_sets(&mut self) {
+        let sets = self.places.iter().enumerate().filter_map(|(index, place)| Some((index, place.set()?)));
+        let new: Vec<(usize, &str)> = sets.filter(|(_, set)| !self.positions.sets.contains(*set)).collect();
+        for (index, set) in new {
+            if self.places[index].options.start_at == StartAt::End {
+                self.unlisted.push((index, Vec::new()));
+            }
+            self.positions.sets.insert(set.to_owned());
+            self.needs_save = true;
+        }
     }
 
     /// Returns what to skip of a file if it turns out to be new.
@@ -62,15 +77,23 @@ impl OpenFiles {
             None if is_old => (file.len, "max_age"),
             None => return Ok(None),
         };
-        let end = file.size().saturating_sub(file.len - size);
-        let end = match () {
-            () if file.compressed.is_some() => None,
+        if file.compressed.is_some() {
+            return Ok(Some(Skip { end: None, reason }));
+        }
+
+        // `size` and `len` are sizes on disk, but offsets exclude leading NUL bytes.
+        let written_since = file.len - size;
+        let mut end = file.size().saturating_sub(written_since);
+        if !is_old && age_ms < REST_WAIT_MAX_MS {
             // The writer may be in the middle of a line, which is then read as a whole.
-            () if !is_old && age_ms < REST_WAIT_MAX_MS => Some(file.line_start(head, end)?),
-            () => Some(end),
-        };
-        Ok(Some(Skip { end, reason }))
+            end = file.line_start(head, end)?;
+        }
+        Ok(Some(Skip { end: Some(end), reason }))
     }
+}
+
+fn is_within_any(dirs: &[Name], root: usize, path: &[u8]) -> bool {
+    dirs.iter().any(|(dir_root, dir)| *dir_root == root && is_within(path, dir))
 }
 
 fn is_within(path: &[u8], dir: &[u8]) -> bool {

@@ -3,6 +3,9 @@
 //! One stream may be announced several times, for example after a line without a newline was sent. The gateway can keep
 //! bytes of an earlier announcement while it releases those of a later one, so a position follows the oldest
 //! announcement that is not settled. The work per acknowledgement does not depend on the number of files.
+//!
+//! A stream is the content of one log file, and its position is the stored offset from which a restart reads it. An
+//! announcement is the part between an [`ipc::Opened`] and its [`ipc::Closed`], and has a number of its own.
 
 use crate::pod_log::identity::Id;
 use crate::pod_log::positions::{FilePosition, Positions};
