@@ -3,6 +3,8 @@
 //! [`store::hand_over`] decides what is sent. The successor authenticates, and reports its destinations and the frames
 //! that it already has. Its side is in `receive/`, and `leave/` chooses it. One connection carries all signals of a
 //! shard.
+//!
+//! The successor *offers* its destinations, and the [`Agreement`] says which of our backlogs they take.
 
 use super::message_reader::{MessageReader, ReadFailure, ReceivedMessage};
 use crate::cluster_auth::{self, ANY_NAME, ClusterAuth, MemberKey, PeerMismatch, Role};
@@ -21,8 +23,8 @@ use quinn::{Connection, Endpoint, RecvStream, SendStream, VarInt};
 use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::time::Duration;
+use store::Store;
 use store::hand_over::{Agreement, Offer, Outgoing};
-use store::{SignalLog, Store};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 use wal::{DESTINATIONS_MAX, HandOverItem, NodeId, ReadError};
@@ -108,6 +110,7 @@ impl SuccessorConnection {
             let node = |shard| agreement.sender(store.directory().node().of_shard(shard));
             let connect = |shard| ShardConnection::connect(at, cluster_auth, store, node(shard), name);
             let shards = try_join_all((0..store.shard_count()).map(connect)).await?;
+
             let offered = shards[0].offers.as_ref().map(|offers| Agreement::new(store, offers)).unwrap_or_default();
             let is_agreed = offered.sender(store.directory().node()) == agreement.sender(store.directory().node());
             agreement = offered;
@@ -125,11 +128,12 @@ impl SuccessorConnection {
     /// Marks the frames that the successor already has as delivered, and returns their number of records. It must be
     /// called before any of them is sent elsewhere.
     pub fn apply_known(&self, store: &Store, scope: HandOverScope) -> Result<u64, ReadError> {
-        let apply = |(mut outgoing, to): (Outgoing<'_>, &ShardConnection)| {
-            let held = to.held[usize::from(number_of(&outgoing))];
-            outgoing.skip_to(held)
-        };
-        self.outgoing(store, scope).into_iter().map(apply).sum()
+        let mut records = 0;
+        for (mut outgoing, shard) in self.outgoing(store, scope) {
+            let held = shard.held[usize::from(number_of(&outgoing))];
+            records += outgoing.skip_to(held)?;
+        }
+        Ok(records)
     }
 
     /// Hands over the backlog of each WAL. It is cancel safe, because acknowledged frames are marked as delivered.
@@ -142,9 +146,10 @@ impl SuccessorConnection {
         };
         let results = join_all(self.outgoing(store, scope).into_iter().map(transfer)).await;
         let mut errors: Vec<TransferError> = results.into_iter().filter_map(Result::err).collect();
-        let left_behind = self.agreement.left_behind(store).into_iter();
-        errors
-            .extend(left_behind.map(|id| refused(format!("it has no destination {id}, or none for all its signals"))));
+        for id in self.agreement.left_behind(store) {
+            errors.push(refused(format!("it has no destination {id}, or none for all its signals")));
+        }
+
         let outcome = match &errors[..] {
             [] => HandOverOutcome::All,
             errors if errors.iter().any(|error| error.broken) => HandOverOutcome::Broken,
@@ -155,20 +160,27 @@ impl SuccessorConnection {
 
     /// Reports the backlog that remains on this volume, and closes the connections.
     pub async fn finish(self, mut remains: Option<UndeliveredRest>) {
+        // Only the first shard sends the report.
         join_all(self.shards.into_iter().map(|shard| shard.finish(remains.take()))).await;
     }
 
     /// Returns each WAL with its connection.
     fn outgoing<'a>(&self, store: &'a Store, scope: HandOverScope) -> Vec<(Outgoing<'a>, &ShardConnection)> {
-        let of_signal = |shard: &'a SignalLog| {
-            Some((Outgoing::of_signal(store, shard, &self.agreement), self.shards.get(shard.shard)?))
-        };
-        let quarantine =
-            (scope == HandOverScope::Quarantine).then(|| (Outgoing::of_quarantine(store), &self.shards[0]));
-        store.logs().filter_map(of_signal).chain(quarantine).collect()
+        let mut wals = Vec::new();
+        for log in store.logs() {
+            let outgoing = Outgoing::of_signal(store, log, &self.agreement);
+            if let Some(shard) = self.shards.get(log.shard) {
+                wals.push((outgoing, shard));
+            }
+        }
+        if scope == HandOverScope::Quarantine {
+            wals.push((Outgoing::of_quarantine(store), &self.shards[0]));
+        }
+        wals
     }
 }
 
+/// Returns the number by which the protocol names a WAL.
 fn number_of(outgoing: &Outgoing<'_>) -> u8 {
     outgoing.signal().map_or(QUARANTINE, |signal| signal as u8)
 }
@@ -192,6 +204,7 @@ impl ShardConnection {
         timeout(WELCOME_MAX, handshake).await.map_err(|_| HandshakeError::TimedOut)?
     }
 
+    /// Exchanges proofs of the cluster key, and reads the positions and offers of the successor.
     async fn introduce(
         endpoint: Endpoint,
         connection: Connection,
@@ -205,8 +218,9 @@ impl ShardConnection {
         let key_proof = cluster_auth.prove_key(key, &connection, node).ok_or(HandshakeError::NoKeyingMaterial)?;
         let hello =
             Hello { version: VERSION, node, epoch: store.directory().epoch(), name: name.to_owned(), queries: None };
-        let reported = [Message::Hello(hello).bytes(0), Message::KeyProof(key_proof).bytes(0)].concat();
-        control.write_all(&reported).await?;
+        let greeting = [Message::Hello(hello).bytes(0), Message::KeyProof(key_proof).bytes(0)].concat();
+        control.write_all(&greeting).await?;
+
         let mut responses = MessageReader::new(from, None);
         let welcome = match next(&mut responses).await? {
             Message::Welcome(welcome) => welcome,
@@ -217,6 +231,7 @@ impl ShardConnection {
             return Err(HandshakeError::NoKeyProof);
         };
         cluster_auth.verify_peer(&connection, Role::Successor, node, &theirs)?;
+
         let mut held = [0; Signal::ALL.len() + 1];
         for _ in 0..held.len() {
             let Message::Held(reported) = next(&mut responses).await? else {
@@ -226,6 +241,7 @@ impl ShardConnection {
                 *held = reported.upto;
             }
         }
+
         let mut offers = Vec::new();
         for _ in 0..welcome.offers.unwrap_or_default() {
             let Message::Offer(offer) = next(&mut responses).await? else { return Err(HandshakeError::NoOffers) };
@@ -304,18 +320,20 @@ async fn transfer_wal(transfer: Outgoing<'_>, connection: &Connection) -> Result
             waiting.len()
         )));
     }
+
     let in_flight = HandOverStream { transfer: RefCell::new(transfer), acked: Notify::new() };
     loop {
-        let opening = in_flight.transfer.borrow_mut().open().map_err(refused)?;
-        let Some(wal::EpochRange { epoch, first, next, last }) = opening else { return Ok(()) };
+        let range = in_flight.transfer.borrow_mut().open().map_err(refused)?;
+        let Some(wal::EpochRange { epoch, first, next, last }) = range else { return Ok(()) };
         let (out, from) = connection.open_bi().await.map_err(broken)?;
-        let mut reported = Message::Begin(Begin { signal, epoch, first, next, last }).bytes(0);
+        let mut opening = Message::Begin(Begin { signal, epoch, first, next, last }).bytes(0);
         for (at, id) in waiting.iter().enumerate() {
             let last = at + 1 == waiting.len();
-            reported.extend(Message::Waiting(PendingDestination { id: id.clone(), last }).bytes(0));
+            opening.extend(Message::Waiting(PendingDestination { id: id.clone(), last }).bytes(0));
         }
+
         let (written, read_result) =
-            tokio::join!(in_flight.write(out, reported), in_flight.read(MessageReader::new(from, None)));
+            tokio::join!(in_flight.write(out, opening), in_flight.read(MessageReader::new(from, None)));
         // The peer's reason is more useful than the stream's error.
         read_result.and(written)?;
         if !in_flight.transfer.borrow().is_acknowledged() {

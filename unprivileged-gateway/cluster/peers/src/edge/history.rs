@@ -64,11 +64,15 @@ impl HistorySender<'_> {
         let connect = |shard| ShardConnection::connect(at, cluster_auth, store, node(shard), name);
         let shards = timeout_at(until, try_join_all((0..store.shard_count()).map(connect))).await;
         let shards = shards.map_err(|_| HistoryError::TimedOut)??;
+
         let result = if shards.iter().all(|shard| shard.takes_history) {
             let epoch = store.directory().epoch();
             let streams =
                 histories.iter_mut().map(|history| send_wal(&shards[history.shard].connection, epoch, history));
-            timeout_at(until, join_all(streams)).await.map_or(Err(HistoryError::TimedOut), Result::from_iter)
+            match timeout_at(until, join_all(streams)).await {
+                Ok(results) => results.into_iter().collect(),
+                Err(_) => Err(HistoryError::TimedOut),
+            }
         } else {
             Err(HistoryError::OlderVersion)
         };
@@ -101,6 +105,7 @@ async fn send_wal(connection: &Connection, epoch: Epoch, history: &mut History) 
     let begin = Begin { signal: history.signal as u8, epoch, first: FIRST_SEQ, next: FIRST_SEQ, last: FIRST_SEQ };
     let listed = PendingDestination { id: history::destination().to_string(), last: true };
     out.write_all(&[Message::Begin(begin).bytes(0), Message::Waiting(listed).bytes(0)].concat()).await?;
+
     let progress = RefCell::new(Progress { history, segment_ends: VecDeque::new(), acknowledged: FIRST_SEQ });
     let (written, read) = tokio::join!(write(out, &progress), read(MessageReader::new(from, None), &progress));
     // The successor's reason is more useful than the stream's error.

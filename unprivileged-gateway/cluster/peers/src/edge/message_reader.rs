@@ -1,6 +1,8 @@
 //! Reads messages from a stream, reserving memory from the budget before each body.
 //!
 //! [`MessageReader::next`] is cancel-safe. A stalled message holds its memory for at most [`STALL_MAX`].
+//!
+//! A message has a header of a fixed size, a body with its fields, and then its payload, which is called the bulk.
 
 use crate::wire::{HEAD_BYTES, Message, MessageHeader};
 use bytes::{BufMut, Bytes, BytesMut};
@@ -85,11 +87,11 @@ impl<R: AsyncRead + Unpin> MessageReader<R> {
                 ReadState::Bulk(message, bulk) => {
                     let bulk = *bulk;
                     // A bundle or a pack is briefly in memory twice, compressed and decompressed.
-                    let open = match message {
+                    let decompressed = match message {
                         Message::Bundle(bundle) | Message::Pack(bundle) => bundle.content as usize,
                         _ => 0,
                     };
-                    self.reserve_memory(bulk, open).await?;
+                    self.reserve_memory(bulk, decompressed).await?;
                     self.fill(bulk).await?;
                     let payload = self.bytes.split_to(bulk).freeze();
                     self.bytes = BytesMut::new();
@@ -102,19 +104,17 @@ impl<R: AsyncRead + Unpin> MessageReader<R> {
         }
     }
 
-    async fn reserve_memory(&mut self, bulk: usize, open: usize) -> Result<(), ReadFailure> {
-        let Some(budget) = self.budget.as_ref().filter(|_| bulk > 0) else {
-            return match bulk {
-                0 => Ok(()),
-                _ => Err(ReadFailure::Malformed(Malformed {
-                    part: "message of the edge protocol",
-                    what: "unexpected payload on this stream",
-                    at: 0,
-                })),
-            };
+    async fn reserve_memory(&mut self, bulk: usize, decompressed: usize) -> Result<(), ReadFailure> {
+        if bulk == 0 {
+            return Ok(());
+        }
+        let Some(budget) = &self.budget else {
+            let what = "unexpected payload on this stream";
+            return Err(ReadFailure::Malformed(Malformed { part: "message of the edge protocol", what, at: 0 }));
         };
+
         let permit = self.permit.get_or_insert_with(|| budget.permit(BudgetShare::Ingest));
-        let wanted = (bulk + open) as u64;
+        let wanted = (bulk + decompressed) as u64;
         while permit.bytes() < wanted {
             match permit.grow(wanted - permit.bytes(), SPACE_TIMEOUT).await {
                 Ok(()) => self.progressed_at = Instant::now(),

@@ -86,8 +86,9 @@ impl EdgeAccess {
             return Err(refused(Reason::Name, AFTER_REVOCATION, REVOKED.to_owned()));
         }
 
-        let (owners, registry, names) =
-            (self.shared.owners.clone(), self.registry().clone(), credentials.names.clone());
+        let owners = self.shared.owners.clone();
+        let registry = self.registry().clone();
+        let names = credentials.names.clone();
         let admit = move || owners.admit(node, &names, &|owner| registry.is_vacated(owner)).map_err(|e| e.to_string());
         let admitted = tokio::task::spawn_blocking(admit).await.unwrap_or_else(|error| Err(error.to_string()));
         admitted.map_err(|why| refused(Reason::Name, AFTER_REFUSAL / 2, why))
@@ -110,13 +111,15 @@ impl EdgeAccess {
         let certificate = certificate.map_err(|error| deny(name, &error))?;
 
         self.wait_for_members().await?;
-        // Asking first keeps a used token from blocking the edge that has used it at another member.
+        // A claim binds the token to this edge's key. The other members' claims are fetched first, so that a reused
+        // token cannot block the edge that has joined with it at another member.
         let claim = || self.registry().claim(name, token.invited_ms, &request.public_key);
         self.queries.fetch_edge_decisions().await;
         claim().map_err(|error| deny(name, &error))?;
         self.queries.publish_edge_decision(name).await.map_err(|error| {
             refused(Reason::Unavailable, AFTER_REFUSAL, format!("it cannot record the token as used: {error}"))
         })?;
+        // Check again, because another member may have accepted the same token meanwhile.
         claim().map_err(|error| deny(name, &error))?;
 
         tracing::info!(%address, name, "an edge has joined");

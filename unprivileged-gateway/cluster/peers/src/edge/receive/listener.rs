@@ -123,7 +123,7 @@ fn server_configs(trust: &ListenerTrust) -> Result<ServerConfigs, ListenError> {
     Ok(ServerConfigs { quic, tunnel: configs.tunnel.into() })
 }
 
-/// Never returns without a listener. It is cancel safe.
+/// Accepts the next connection, or waits forever if there is no listener. It is cancel safe.
 async fn accept_tcp(listener: Option<&TcpListener>) -> (TcpStream, SocketAddr) {
     let Some(listener) = listener else { return std::future::pending().await };
     loop {
@@ -193,6 +193,7 @@ impl Listener {
         if let Some(configs) = &self.configs {
             self.endpoint.set_server_config(Some(configs.quic.clone()));
         }
+
         let mut sessions = JoinSet::new();
         let sessions_end = CancellationToken::new();
         let mut reload_check = tokio::time::interval(tls::CHECK_EVERY);
@@ -206,7 +207,10 @@ impl Listener {
                 }
                 Some(_) = sessions.join_next(), if !sessions.is_empty() => continue,
                 accepted = accept_tcp(self.tcp.as_deref()) => {
-                    if let Some((turn, configs)) = self.turn_for(accepted.1, sessions.len()).zip(self.configs.clone()) {
+                    let (_, address) = accepted;
+                    if let Some(turn) = self.turn_for(address, sessions.len())
+                        && let Some(configs) = self.configs.clone()
+                    {
                         sessions.spawn(tcp::serve(self.context.clone(), configs, accepted, turn, sessions_end.clone()));
                     }
                     continue;
@@ -220,6 +224,7 @@ impl Listener {
         }
 
         drop(self.tcp);
+        // `last_user` is `None` if the next listener shares the endpoint, which must then stay open.
         let last_user = match self.context.listener {
             PeerAuth::Edges(_) => Arc::into_inner(self.endpoint),
             // No reload replaces this listener. Its supervisor holds a clone only to restart it after a panic.
@@ -229,21 +234,25 @@ impl Listener {
         if let Some(endpoint) = &last_user {
             endpoint.set_server_config(None);
         }
+
         sessions_end.cancel();
         let all = async { while sessions.join_next().await.is_some() {} };
         if tokio::time::timeout(DRAIN, all).await.is_err() {
             tracing::warn!("some edges did not get their last acknowledgement; they will resend");
         }
+
         let Some(endpoint) = last_user else { return };
         endpoint.close(CLOSED, b"the gateway has shut down");
         let _ = tokio::time::timeout(CLOSE_TIMEOUT, endpoint.wait_idle()).await;
     }
 
+    /// Returns how many of the running sessions are neither admitted nor still opening their tunnel.
     fn in_handshake(&self, sessions: usize) -> usize {
         let opening_tunnels = OPENING_TUNNELS_MAX - self.context.tunnel_turns.available_permits();
         sessions.saturating_sub(self.context.connections.count() as usize + opening_tunnels)
     }
 
+    /// Returns the permit to open a tunnel, or `None` if the TCP connection is refused.
     fn turn_for(&self, tcp_peer: SocketAddr, sessions: usize) -> Option<OwnedSemaphorePermit> {
         let turn = self.context.tunnel_turns.clone().try_acquire_owned();
         let turn = turn.inspect_err(|_| self.context.telemetry.edges().refused("crowded")).ok()?;

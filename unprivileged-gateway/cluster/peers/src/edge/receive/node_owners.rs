@@ -17,6 +17,8 @@ pub(super) const FILE: &str = "edges";
 const NODES_MAX: usize = 65_536;
 /// The maximum length of a name. DNS allows 253 bytes.
 const NAME_BYTES_MAX: usize = 512;
+/// A line has the 32 digits of a node ID, a space, a name and a newline.
+const LINE_BYTES_MAX: usize = NAME_BYTES_MAX + 34;
 
 /// Why a node is not admitted under this certificate.
 #[derive(Debug, thiserror::Error)]
@@ -56,6 +58,7 @@ impl NodeOwners {
         let file = || self.path.display().to_string();
         let disk = |source| OwnershipError::Disk { file: file(), source };
         let contents = self.read().map_err(disk)?;
+
         let id = node.to_string();
         let lines = || contents.lines().filter_map(|line| line.split_once(' '));
         if let Some(owner) = lines().rfind(|(of, _)| *of == id).map(|(_, owner)| owner.trim().to_owned()) {
@@ -66,6 +69,7 @@ impl NodeOwners {
                 return Err(OwnershipError::Owned { node, owner, name: names.join(", "), file: file() });
             }
         }
+
         if lines().count() >= NODES_MAX {
             return Err(OwnershipError::Crowded { file: file() });
         }
@@ -79,7 +83,7 @@ impl NodeOwners {
     fn read(&self) -> io::Result<String> {
         let mut bytes = Vec::new();
         match File::open(&self.path) {
-            Ok(file) => file.take((NODES_MAX * (NAME_BYTES_MAX + 34)) as u64).read_to_end(&mut bytes)?,
+            Ok(file) => file.take((NODES_MAX * LINE_BYTES_MAX) as u64).read_to_end(&mut bytes)?,
             Err(e) if e.kind() == io::ErrorKind::NotFound => 0,
             Err(e) => return Err(e),
         };
@@ -91,7 +95,7 @@ impl NodeOwners {
         let mut file = File::options().append(true).create(true).open(&self.path)?;
         file.write_all(line.as_bytes())?;
         file.sync_data()?;
-        if let (true, Some(directory)) = (is_new, self.path.parent()) {
+        if is_new && let Some(directory) = self.path.parent() {
             File::open(directory)?.sync_all()?;
         }
         Ok(())

@@ -32,8 +32,13 @@ pub(super) struct PartialFrames(Arc<Directory>);
 struct Directory {
     path: PathBuf,
     bytes_max: u64,
-    /// The final size of each file, and when it last grew.
-    files: Mutex<BTreeMap<PathBuf, (u64, Instant)>>,
+    files: Mutex<BTreeMap<PathBuf, Reservation>>,
+}
+
+struct Reservation {
+    /// The final size of the file.
+    bytes: u64,
+    grown_at: Instant,
 }
 
 /// The file of one stream. Its methods block.
@@ -47,7 +52,10 @@ impl PartialFrames {
     pub(super) fn open(storage: &Path, storage_max: u64) -> PartialFrames {
         let path = storage.join(DIRECTORY);
         let entries = fs::read_dir(&path).into_iter().flatten().flatten();
-        let files = entries.filter_map(|entry| Some((entry.path(), (entry.metadata().ok()?.len(), Instant::now()))));
+        let files = entries.filter_map(|entry| {
+            let bytes = entry.metadata().ok()?.len();
+            Some((entry.path(), Reservation { bytes, grown_at: Instant::now() }))
+        });
 
         let bytes_max = (storage_max / SPACE_SHARE).max(PAYLOAD_BYTES_MAX as u64);
         PartialFrames(Arc::new(Directory { files: Mutex::new(files.collect()), path, bytes_max }))
@@ -110,6 +118,7 @@ impl PartialFile {
         }
     }
 
+    /// Checks that the file holds `piece.after`, which is the part of the payload that precedes the piece.
     fn check_order(&self, piece: &Piece) -> io::Result<()> {
         if piece.after.bytes > 0 && self.held() != piece.after {
             return Err(io::Error::new(ErrorKind::InvalidData, "the earlier pieces of the frame are missing"));
@@ -124,16 +133,17 @@ impl PartialFile {
             fs::create_dir_all(path)?;
         }
 
-        while files.values().map(|(bytes, _)| bytes).sum::<u64>() + bytes > *bytes_max {
-            let oldest = files.iter().min_by_key(|(_, (_, at))| *at).filter(|(_, (_, at))| at.elapsed() > IN_USE_FOR);
-            let Some(oldest) = oldest.map(|(path, _)| path.clone()) else {
+        while files.values().map(|file| file.bytes).sum::<u64>() + bytes > *bytes_max {
+            let oldest = files.iter().min_by_key(|(_, file)| file.grown_at);
+            let unused = oldest.filter(|(_, file)| file.grown_at.elapsed() > IN_USE_FOR);
+            let Some(oldest) = unused.map(|(path, _)| path.clone()) else {
                 let _ = fs::remove_file(&self.path);
                 return Err(io::Error::other("too many large frames are arriving at once; raise its storage.max"));
             };
             files.remove(&oldest);
             let _ = fs::remove_file(oldest);
         }
-        files.insert(self.path.clone(), (bytes, Instant::now()));
+        files.insert(self.path.clone(), Reservation { bytes, grown_at: Instant::now() });
         Ok(())
     }
 }
@@ -175,7 +185,7 @@ mod tests {
 
         first.add(&large, b"a").unwrap();
         assert!(second.add(&large, b"a").is_err());
-        frames.0.files.lock().get_mut(&first.path).unwrap().1 -= 2 * IN_USE_FOR;
+        frames.0.files.lock().get_mut(&first.path).unwrap().grown_at -= 2 * IN_USE_FOR;
         second.add(&large, b"a").unwrap();
         assert_eq!([first, second].map(|file| file.held().bytes), [0, 1]);
     }

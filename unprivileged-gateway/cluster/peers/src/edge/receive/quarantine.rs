@@ -43,10 +43,12 @@ async fn receive_frames(
     let unavailable = |why: String| refused(Reason::Unavailable, RETRY_AFTER, why);
     let begun = quarantine.log().begin_epoch(node, begin.epoch, begin.first, begin.next, now_ns());
     begun.map_err(|e| unavailable(e.to_string()))?;
+
     let mut next = begin.next;
     let mut acked = begin.next;
     let mut unsynced = 0;
     loop {
+        // Take the messages that have already arrived. Sync and acknowledge before waiting for another one.
         let ready = if unsynced < UNSYNCED_BYTES_MAX { inbox.next().now_or_never() } else { None };
         let arrived = match ready {
             Some(arrived) => arrived,
@@ -63,6 +65,7 @@ async fn receive_frames(
             }
         };
         let Ok(Some(ReceivedMessage { message, payload, .. })) = arrived else { break };
+
         match message {
             // The only destination is the operator's cursor, which needs no registration.
             Message::Waiting(_) => {}
@@ -91,6 +94,7 @@ async fn receive_frames(
             _ => return Err(refused(Reason::Order, RETRY_AFTER, format!("expected quarantine frame {next}"))),
         }
     }
+
     if next > acked {
         quarantine.reached(&stream, next).await.map_err(|refusal| unavailable(refusal.message))?;
         let _ = out.write_all(&Message::Durable(Ack { upto: next }).bytes(0)).await;

@@ -2,6 +2,9 @@
 //! one stream for each signal.
 //!
 //! At the maximum connection age or at shutdown, no further frame is read, and the synced frames are acknowledged.
+//!
+//! On the listener for members of the cluster, the peer proves the cluster key instead, and then hands over its backlog
+//! or sends queries.
 
 use super::super::message_reader::{MessageReader, ReceivedMessage};
 use super::context::{PeerAuth, SessionContext};
@@ -20,6 +23,7 @@ use crate::wire::{
 use api::NodeReport;
 use model::signal::Signal;
 use quinn::{Connection, Incoming, RecvStream, SendStream, VarInt};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -68,11 +72,8 @@ pub(super) async fn run(context: Arc<SessionContext>, incoming: Incoming, stoppe
     let handshake = async { incoming.accept()?.await };
     let connection = match timeout(HANDSHAKE_MAX, handshake).await {
         Ok(Ok(connection)) => connection,
-        other => {
-            let why = other.map_or("timed out".to_owned(), |e| e.map_or_else(|e| e.to_string(), |_| String::new()));
-            tracing::warn!(%address, why, "refused a gateway: the handshake failed");
-            return context.telemetry.edges().refused("handshake");
-        }
+        Ok(Err(error)) => return report_failed_handshake(&context, address, &error.to_string()),
+        Err(_) => return report_failed_handshake(&context, address, "timed out"),
     };
     if let PeerAuth::Members { cluster_auth, .. } = &context.listener
         && members::is_for_queries(&connection)
@@ -87,6 +88,7 @@ pub(super) async fn run(context: Arc<SessionContext>, incoming: Incoming, stoppe
 
     let (mut control, hello) = match (timeout(HANDSHAKE_MAX, first_message(&connection)).await, &context.listener) {
         (Ok(Some((control, Message::Hello(hello)))), _) => (control, hello),
+        // An edge that joins gets only its certificate on this connection.
         (Ok(Some((mut control, Message::CertificateRequest(request)))), PeerAuth::Edges(edges)) => {
             match edges.join(&connection, &request).await {
                 Ok(certificate) => {
@@ -122,6 +124,11 @@ pub(super) async fn run(context: Arc<SessionContext>, incoming: Incoming, stoppe
     let why = serve(&context, &connection, &mut control, &admitted, stopped).await;
     context.telemetry.edges().left(&node);
     tracing::info!(%address, node, name, why, "an edge has disconnected");
+}
+
+fn report_failed_handshake(context: &SessionContext, address: SocketAddr, why: &str) {
+    tracing::warn!(%address, why, "refused a gateway: the handshake failed");
+    context.telemetry.edges().refused("handshake");
 }
 
 async fn refuse(context: &SessionContext, connection: &Connection, mut control: Control, refused: Refused) {
@@ -185,14 +192,19 @@ async fn admit(
         return Err(refused(Reason::Version, 60_000, why));
     }
 
-    let (mut credentials, mut name, mut name_label, mut own_proof) =
-        (Credentials::default(), String::new(), None, None);
+    let mut credentials = Credentials::default();
+    let mut name = String::new();
+    let mut name_label = None;
+    let mut own_proof = None;
     match &context.listener {
         PeerAuth::Edges(edges) => {
             credentials = edges.credentials(connection);
             name = edges.admit(hello.node, &credentials).await?;
-            let label = edges.name_label.as_ref().map(|label| NameLabel::new(label, &name).map(Arc::new));
-            name_label = label.transpose().map_err(|error| refused(Reason::Name, 60_000, error.to_string()))?;
+            if let Some(label) = &edges.name_label {
+                let label =
+                    NameLabel::new(label, &name).map_err(|error| refused(Reason::Name, 60_000, error.to_string()))?;
+                name_label = Some(Arc::new(label));
+            }
         }
         PeerAuth::Members { cluster_auth, .. } => {
             let Ok(Ok(Some(ReceivedMessage { message: Message::KeyProof(key_proof), .. }))) =
@@ -220,7 +232,7 @@ async fn revocation(context: &SessionContext, credentials: &Credentials) {
     while !edges.is_revoked(credentials) && changes.changed().await.is_ok() {}
 }
 
-/// Sends Welcome, and to a leaving member also what this one has and takes.
+/// Sends Welcome, and to a leaving member also the positions that are stored here and our destinations.
 async fn welcome(context: &SessionContext, control: &mut Control, admitted: &Admitted) -> Result<(), String> {
     let is_member = matches!(context.listener, PeerAuth::Members { .. });
     let offers = if is_member { context.store.offers() } else { Vec::new() };

@@ -3,6 +3,9 @@
 //! Invariant: a frame and its origin's sequence number are one WAL record, so the WAL itself records the progress
 //! ([`store::Store::reach`]). Packs are appended frame by frame. A refused frame ends the stream, and the edge
 //! resumes at the last acknowledgement.
+//!
+//! A member that leaves the cluster sends its backlog in the same way, and also its *history*, the delivered records
+//! that it retains. A stream is *ahead* if it carries new frames while another stream carries the older backlog.
 
 use super::super::message_reader::{MessageReader, ReadFailure, ReceivedMessage};
 use super::super::{frame_work, hop_limit_message};
@@ -50,10 +53,15 @@ const UNSERVED: Duration = Duration::from_secs(30);
 #[derive(Clone)]
 pub(super) struct SendingNode {
     pub(super) node: NodeId,
-    /// These locks allow one stream per signal, and one more that is ahead of it. The next stream waits until the
-    /// previous one has finished.
-    pub(super) turns: Arc<[[Mutex<()>; 2]; 4]>,
+    pub(super) turns: Arc<[StreamLocks; Signal::ALL.len()]>,
     pub(super) name_label: Option<Arc<NameLabel>>,
+}
+
+/// Allows one stream of each kind for a signal. The next stream waits until the previous one has finished.
+#[derive(Default)]
+pub(super) struct StreamLocks {
+    backlog: Mutex<()>,
+    ahead: Mutex<()>,
 }
 
 enum End {
@@ -87,10 +95,12 @@ struct SignalReceiver {
     is_ahead: bool,
     node: NodeId,
     name_label: Option<Arc<NameLabel>>,
+    /// The destinations that wait for the frames of a leaving member.
     waiting: Incoming,
     stream: Stream,
     inbox: MessageReader<RecvStream>,
     out: SendStream,
+    /// Changes after each commit of the WAL.
     rounds: watch::Receiver<u64>,
     /// The sequence number that is expected next.
     next: u64,
@@ -98,7 +108,7 @@ struct SignalReceiver {
     appended: VecDeque<UnsyncedFrames>,
     unsynced: u64,
     history_bytes: u64,
-    front: Option<PendingFrame>,
+    pending: Option<PendingFrame>,
     unpacker: Unpacker,
 }
 
@@ -123,7 +133,10 @@ pub(super) async fn run(
         let refused = refused(Reason::Unserved, UNSERVED, "the core does not support this signal".into());
         return send_final(&mut out, Message::Refused(refused)).await;
     };
-    let _turn = origin.turns[signal as usize][usize::from(is_ahead)].lock().await;
+
+    let locks = &origin.turns[signal as usize];
+    let lock = if is_ahead { &locks.ahead } else { &locks.backlog };
+    let _turn = lock.lock().await;
     let Some(log) = context.store.log(signal) else {
         let why = format!(
             "the core has no destination for {signal}; configure one on the core, or remove {signal} from `signals` \
@@ -134,11 +147,12 @@ pub(super) async fn run(
     };
     let waiting = match context.listener {
         PeerAuth::Edges(_) => Incoming::default(),
-        PeerAuth::Members { .. } => match waiting(&context, signal, &mut inbox).await {
+        PeerAuth::Members { .. } => match read_destinations(&context, signal, &mut inbox).await {
             Ok(waiting) => waiting,
             Err(refused) => return send_final(&mut out, Message::Refused(refused)).await,
         },
     };
+
     let rounds = log.committer.rounds();
     let node = origin.node;
     let stream = Stream::Gateway(node, begin.epoch);
@@ -156,7 +170,7 @@ pub(super) async fn run(
         appended: VecDeque::new(),
         unsynced: 0,
         history_bytes: 0,
-        front: None,
+        pending: None,
         unpacker: Unpacker::default(),
         name_label: origin.name_label.clone(),
         is_ahead,
@@ -171,7 +185,7 @@ pub(super) async fn run(
 }
 
 /// Reads the destinations of a leaving node's frames, and registers them in the WAL.
-async fn waiting(
+async fn read_destinations(
     context: &Arc<SessionContext>,
     signal: Signal,
     inbox: &mut MessageReader<RecvStream>,
@@ -200,6 +214,7 @@ fn malformed(why: &Malformed) -> End {
 }
 
 impl SignalReceiver {
+    /// Registers the stream in the WAL, and tells an edge that sends packs what the core already has.
     async fn begin(&mut self, has_packs: bool) -> Result<(), End> {
         let SessionContext { store, budget, listener, .. } = &*self.context;
         let Begin { epoch, first, next, .. } = self.begin;
@@ -207,7 +222,10 @@ impl SignalReceiver {
             let begun = store.begin_relay(self.signal, self.node, epoch, first, next);
             begun.map_err(|refusal| self.refusal(&refusal, 0, 0))?;
         }
-        let (true, PeerAuth::Edges(edges)) = (has_packs, listener) else { return Ok(()) };
+        if !has_packs {
+            return Ok(());
+        }
+        let PeerAuth::Edges(edges) = listener else { return Ok(()) };
 
         let ranges = store.synced_watermark(self.signal, &self.stream).unwrap_or_default().ranges;
         if self.is_ahead && ranges.len() >= RANGES_MAX {
@@ -231,17 +249,18 @@ impl SignalReceiver {
     async fn serve(&mut self, leaving: &CancellationToken) -> Result<(), End> {
         loop {
             self.append_pending().await?;
-            while self.front.is_none() && self.unsynced < UNSYNCED_MAX && self.unpack().await? {
+            while self.pending.is_none() && self.unsynced < UNSYNCED_MAX && self.unpack().await? {
                 self.append_pending().await?;
                 tokio::task::yield_now().await;
             }
-            let can_read = self.front.is_none() && self.unpacker.is_empty() && self.unsynced < UNSYNCED_MAX;
-            let due = self.front.is_some() || !self.appended.is_empty();
-            let slow = self.front.as_ref().map_or_else(Instant::now, |front| front.since) + DISK_TIMEOUT;
+
+            let can_read = self.pending.is_none() && self.unpacker.is_empty() && self.unsynced < UNSYNCED_MAX;
+            let awaits_commit = self.pending.is_some() || !self.appended.is_empty();
+            let disk_deadline = self.pending.as_ref().map_or_else(Instant::now, |pending| pending.since) + DISK_TIMEOUT;
             tokio::select! {
                 () = leaving.cancelled() => return Err(End::Leaving),
-                _ = self.rounds.changed(), if due => self.acknowledge().await?,
-                () = tokio::time::sleep_until(slow), if self.front.is_some() => {
+                _ = self.rounds.changed(), if awaits_commit => self.acknowledge().await?,
+                () = tokio::time::sleep_until(disk_deadline), if self.pending.is_some() => {
                     let why = format!("the disk of the core's {} WAL is too slow", self.signal);
                     return Err(End::Refused(refused(Reason::Unavailable, RETRY_AFTER, why)));
                 }
@@ -287,6 +306,7 @@ impl SignalReceiver {
         }
     }
 
+    /// Makes a message the next one to append. A frame first gets the edge's name as a label, if that is configured.
     async fn make_pending(
         &mut self,
         ReceivedMessage { mut message, mut payload, permit }: ReceivedMessage,
@@ -303,14 +323,14 @@ impl SignalReceiver {
             })?;
         }
 
-        self.front = Some(PendingFrame { message, payload, since: Instant::now(), _permit: permit });
+        self.pending = Some(PendingFrame { message, payload, since: Instant::now(), _permit: permit });
         Ok(())
     }
 
-    /// Appends the frame at the front of the queue. It stays there while the disk is slow.
+    /// Appends the pending frame or gap. A frame stays pending while the disk is slow.
     async fn append_pending(&mut self) -> Result<(), End> {
-        let Some(front) = self.front.take() else { return Ok(()) };
-        match &front.message {
+        let Some(pending) = self.pending.take() else { return Ok(()) };
+        match &pending.message {
             Message::Frame(frame) => {
                 self.in_order(frame.seq, frame.seq.saturating_add(1))?;
                 // A hand-over is not a hop, because its sender exits and cannot form a loop.
@@ -321,16 +341,17 @@ impl SignalReceiver {
                         ..refused(Reason::UnacceptableFrame, Duration::ZERO, hop_limit_message())
                     }));
                 }
-                self.check_space_for_history(frame, front.payload.len() as u64)?;
-                match self.relay(*frame, front.payload.clone()).await {
+
+                self.check_space_for_history(frame, pending.payload.len() as u64)?;
+                match self.relay(*frame, pending.payload.clone()).await {
                     Ok(new) => {
-                        let bytes = front.payload.len() as u64;
+                        let bytes = pending.payload.len() as u64;
                         let items = if new { frame.items.into() } else { 0 };
                         self.next = frame.seq + 1;
                         self.unsynced += bytes;
                         self.appended.push_back(UnsyncedFrames { end: self.next, items, bytes });
                     }
-                    Err(refusal) if refusal.reason == RefusalReason::DiskSlow => self.front = Some(front),
+                    Err(refusal) if refusal.reason == RefusalReason::DiskSlow => self.pending = Some(pending),
                     Err(refusal) => return Err(self.refusal(&refusal, frame.seq, frame.items.into())),
                 }
             }
@@ -357,10 +378,11 @@ impl SignalReceiver {
         })
     }
 
+    /// Appends a frame to the WAL. Returns false for a duplicate.
     async fn relay(&mut self, frame: Frame, payload: Bytes) -> Result<bool, Refusal> {
         let SignalReceiver { signal, source, node, is_ahead, begin: Begin { epoch, .. }, .. } = *self;
         let Frame { seq, items, codec, raw_len, .. } = frame;
-        let hops = frame.hops + u8::from(source == Source::Edge);
+        let hops = if source == Source::Edge { frame.hops + 1 } else { frame.hops };
         let done = self.waiting.done(frame.done);
         let store = self.context.store.clone();
 
@@ -409,6 +431,7 @@ impl SignalReceiver {
         End::Refused(Refused { at, ..refused(reason, after, refusal.message.clone()) })
     }
 
+    /// Returns how far the frames of this stream are appended and synced.
     fn reach(&self) -> StreamProgress {
         if self.is_ahead {
             self.context.store.reach_from(self.signal, &self.stream, self.begin.next)
@@ -453,6 +476,7 @@ impl SignalReceiver {
             }
         };
         let _ = timeout(SETTLE_MAX, settle).await;
+
         if let End::Refused(refused) = end {
             let node = self.node;
             let signal = self.signal;

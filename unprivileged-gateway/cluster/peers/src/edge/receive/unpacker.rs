@@ -2,6 +2,9 @@
 //!
 //! Invariant: a history, a decompressed pack and an assembled frame are all reserved in the memory budget before they
 //! are allocated. The histories of all streams take at most a quarter of it.
+//!
+//! A *bundle* or a *pack* is several messages that are compressed together. A pack may refer to the *history*, the end
+//! of the earlier packs of its stream. A frame that is too large for one pack arrives in *pieces*.
 
 use super::super::bundle::BundleReader;
 use super::super::message_reader::{ReadFailure, ReceivedMessage};
@@ -22,7 +25,7 @@ const METRICS_HISTORY_BYTES: usize = 256 << 10;
 const HISTORY_BYTES: usize = 32 << 10;
 /// The memory budget is divided by this to get the size of all histories.
 const HISTORIES_SHARE: u64 = 4;
-/// A stream gets at most what is left of that divided by this, so that later ones get some too.
+/// A stream gets at most 1/N of the memory that is left for histories, so that later ones get some too.
 const GRANT_SHARE: usize = 32;
 const MEMORY_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -118,7 +121,7 @@ impl Unpacker {
     /// Returns the next frame or gap of the open bundle or pack, or `None` after the last.
     pub(super) async fn next(&mut self) -> Result<Option<ReceivedMessage>, UnpackFailure> {
         while let Some((reader, _)) = &mut self.opened {
-            let (mut frame, payload, permit) = match reader.next()? {
+            let (mut frame, mut payload, permit) = match reader.next()? {
                 None => break,
                 Some((Message::Frame(frame), payload)) => (frame, payload, None),
                 Some((Message::Piece(piece), bytes)) => match self.collect(piece, bytes).await? {
@@ -128,7 +131,7 @@ impl Unpacker {
                 Some((message, payload)) => return Ok(Some(ReceivedMessage { message, payload, permit: None })),
             };
 
-            let mut payload = payload;
+            // A payload that has arrived uncompressed is compressed again for the WAL.
             if payload.len() == frame.raw_len as usize {
                 (frame.codec, payload) = frame_codec::recompress(frame.codec, payload);
             }
@@ -147,8 +150,14 @@ impl Unpacker {
             return Err(malformed("a piece exceeds its frame").into());
         }
 
-        let held = memory.iter().map(|(_, permit)| permit).chain(self.opened.iter().flat_map(|(_, permit)| permit));
-        let wanted = total + held.map(Permit::bytes).sum::<u64>();
+        // The whole frame must fit into the budget together with what this stream already holds.
+        let mut wanted = total;
+        if let Some((_, history_permit)) = memory {
+            wanted += history_permit.bytes();
+        }
+        if let Some((_, Some(pack_permit))) = &self.opened {
+            wanted += pack_permit.bytes();
+        }
         if wanted > budget.limit() {
             let why = BudgetExceeded::Never { wanted, limit: budget.limit() }.to_string();
             let message = Box::new(Message::Frame(piece.frame));
@@ -157,12 +166,14 @@ impl Unpacker {
 
         let file = file.clone();
         if end < total {
-            return blocking(move || file.add(&piece, &bytes)).await.map(|()| None);
+            blocking(move || file.add(&piece, &bytes)).await?;
+            return Ok(None);
         }
 
         let permit = budget.take(BudgetShare::Ingest, total, MEMORY_TIMEOUT).await;
         let permit =
             permit.map_err(|error| UnpackFailure::Unavailable(format!("the core is short of memory: {error}")))?;
-        Ok(Some((blocking(move || file.complete(&piece, &bytes)).await?.into(), permit)))
+        let payload = blocking(move || file.complete(&piece, &bytes)).await?;
+        Ok(Some((payload.into(), permit)))
     }
 }

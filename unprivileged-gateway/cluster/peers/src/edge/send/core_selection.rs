@@ -33,9 +33,8 @@ impl CoreSelector {
         let mut ranked = found.to_vec();
         ranked.compact_sort_by_key(|address| std::cmp::Reverse(self.weight(*address)));
         ranked.dedup();
-        let is_all_dropped = self.gone_since.is_some_and(|since| now.duration_since(since) >= STICKY_FOR);
         match self.at.filter(|at| ranked.contains(at)) {
-            Some(at) if !self.drains && !is_all_dropped => Some(at),
+            Some(at) if !self.may_move(now) => Some(at),
             Some(at) => {
                 // The others are tried in turn, and then this one again, because it may be the only one running.
                 let others: Vec<SocketAddr> = ranked.into_iter().filter(|other| *other != at).chain([at]).collect();
@@ -43,6 +42,11 @@ impl CoreSelector {
             }
             None => ranked.get(self.failures % ranked.len().max(1)).copied(),
         }
+    }
+
+    /// Whether the last core has announced its shutdown, or has been unreachable for too long.
+    fn may_move(&self, now: Instant) -> bool {
+        self.drains || self.gone_since.is_some_and(|since| now.duration_since(since) >= STICKY_FOR)
     }
 
     /// Implements rendezvous hashing, so that adding or removing an address moves only its own edges.
@@ -66,7 +70,7 @@ impl CoreSelector {
     pub(super) fn failed(&mut self, now: Instant) {
         self.gone_since.get_or_insert(now);
         // While the edge waits for its own core, it does not advance in the list of the other cores.
-        if self.at.is_none() || self.drains || self.gone_since.is_some_and(|s| now.duration_since(s) >= STICKY_FOR) {
+        if self.at.is_none() || self.may_move(now) {
             self.failures += 1;
         }
     }

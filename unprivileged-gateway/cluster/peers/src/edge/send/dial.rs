@@ -197,7 +197,8 @@ impl Dialer {
         let (address, endpoint, tunnel) = match path {
             Path::Udp => {
                 let socket = transport::socket_for(address).and_then(|socket| TokioRuntime.wrap_udp_socket(socket));
-                (address, socket.and_then(|socket| self.endpoint(socket, path, address)).map_err(unreachable)?, None)
+                let endpoint = socket.and_then(|socket| self.endpoint(socket, path, address)).map_err(unreachable)?;
+                (address, endpoint, None)
             }
             Path::Tcp => {
                 let opened = timeout(RESPONSE_MAX, self.open_tunnel(address)).await;
@@ -314,6 +315,7 @@ pub(super) fn explained(error: &ConnectionError) -> String {
         ConnectionError::Reset => "the core was restarted".to_owned(),
         ConnectionError::LocallyClosed => "the connection was closed".to_owned(),
         ConnectionError::ApplicationClosed(closed) => String::from_utf8_lossy(&closed.reason).into_owned(),
+        // QUIC reports TLS alerts with the codes 0x100 to 0x1ff.
         ConnectionError::ConnectionClosed(closed) if u64::from(closed.error_code) & !0xff == 0x100 => {
             format!(
                 "the core rejected our certificate ({closed}); check that it is signed by a CA in the core's \

@@ -3,6 +3,9 @@
 //! Frames go into packs ([`Packer`]) if the core accepts those, and else into bundles on a slow path
 //! ([`InFlight::update_path`]). On such a path only enough is queued to keep the connection busy. The congestion window
 //! reveals it after some round trips.
+//!
+//! Packs and bundles both compress several frames together; bundles are the older format. A *gap* tells the core that a
+//! range of sequence numbers has no frames for it.
 
 use super::super::bundle::BundleBuilder;
 use super::packer::Packer;
@@ -65,6 +68,13 @@ struct Sent {
     since: Instant,
 }
 
+/// A frame or gap that becomes a [`Sent`] when its pack is finished.
+struct PackEntry {
+    end: u64,
+    appended_at: u64,
+    records: Records,
+}
+
 pub(super) struct InFlight {
     pub(super) epoch: Epoch,
     /// The number after the last one that was queued or added to `bundle_builder`.
@@ -80,17 +90,18 @@ pub(super) struct InFlight {
     pub(super) written_end: u64,
     /// The stream accepts no more frames, usually because the next ones belong to another epoch.
     pub(super) ends: bool,
-    width: PathCapacity,
+    capacity: PathCapacity,
     packer: Option<Packer>,
     /// Whether every frame is packed, whatever the path.
     is_metered: bool,
-    /// The frames and gaps whose last message is in the open pack: their end, time of append and records.
-    in_pack: Vec<(u64, u64, Records)>,
+    /// The frames and gaps whose last message is in the open pack.
+    in_pack: Vec<PackEntry>,
     /// The size of the finished packs that is not yet counted with a frame.
     uncounted_bytes: u64,
     /// This is set while data waits for a slow path to a core that accepts bundles.
     bundle_builder: Option<BundleBuilder>,
-    packed: Vec<(Frame, u64)>,
+    /// The frames in the open bundle, each with the number of records that were removed from it.
+    in_bundle: Vec<(Frame, u64)>,
     /// Reading pauses when this many bytes are unacknowledged.
     unacked_max: u64,
     /// The number of records sent in packs and bundles since the last report.
@@ -113,7 +124,8 @@ impl PathCapacity {
         if !is_small {
             *self = PathCapacity::default();
         } else if waits {
-            self.is_narrow |= now - *self.since.get_or_insert(now) >= path.rtt * ROUNDS;
+            let since = *self.since.get_or_insert(now);
+            self.is_narrow |= now - since >= path.rtt * ROUNDS;
         } else {
             self.since = None;
         }
@@ -134,13 +146,13 @@ impl InFlight {
             written_frames: 0,
             written_end: begin.next,
             ends: false,
-            width: PathCapacity::default(),
+            capacity: PathCapacity::default(),
             packer: None,
             is_metered: false,
             in_pack: Vec::new(),
             uncounted_bytes: 0,
             bundle_builder: None,
-            packed: Vec::new(),
+            in_bundle: Vec::new(),
             unacked_max: u64::MAX,
             bundled: 0,
         }
@@ -171,9 +183,9 @@ impl InFlight {
     /// core accepts none.
     pub(super) fn update_path(&mut self, path: &PathStats, more: u64, bundles: usize, now: Instant) {
         let waits = self.queued - self.acked + more > 2 * path.cwnd;
-        let is_small = self.width.update_path(path, waits, now);
-        self.bundle_builder = (bundles > 0 && self.packer.is_none() && waits && self.width.is_narrow)
-            .then(|| BundleBuilder::new(bundles));
+        let is_small = self.capacity.update_path(path, waits, now);
+        let should_bundle = bundles > 0 && self.packer.is_none() && waits && self.capacity.is_narrow;
+        self.bundle_builder = if should_bundle { Some(BundleBuilder::new(bundles)) } else { None };
         // This limit is enough for a core with a slow disk. Frames that are held back can be bundled with later ones.
         self.unacked_max = if is_small { QUEUE_MAX + 8 * path.cwnd } else { u64::MAX };
     }
@@ -185,7 +197,7 @@ impl InFlight {
     pub(super) async fn frame(&mut self, frame: Frame, unwanted: u64) {
         self.next = frame.seq + 1;
         if let Some(packer) = &mut self.packer
-            && (self.is_metered || self.width.is_narrow || packer.can_afford(&frame))
+            && (self.is_metered || self.capacity.is_narrow || packer.can_afford(&frame))
             && let Some(messages) = packer.messages(&frame, frame_header(&frame))
         {
             for (message, payload) in messages {
@@ -197,7 +209,8 @@ impl InFlight {
             }
             self.bundled += u64::from(frame.items);
             let records = Records { unwanted, ..Records::new(Outcome::Sent, frame.items.into()) };
-            return self.in_pack.push((self.next, frame.appended_at, records));
+            self.in_pack.push(PackEntry { end: self.next, appended_at: frame.appended_at, records });
+            return;
         }
 
         if let Some(bundle_builder) = &mut self.bundle_builder
@@ -210,7 +223,8 @@ impl InFlight {
             if let Some(bundle_builder) = &mut self.bundle_builder {
                 bundle_builder.add(frame_header(&frame), &raw);
             }
-            return self.packed.push((frame, unwanted));
+            self.in_bundle.push((frame, unwanted));
+            return;
         }
         self.flush();
         self.send_single(frame, unwanted);
@@ -230,7 +244,7 @@ impl InFlight {
         self.uncounted_bytes += pack.len() as u64;
         self.put(pack);
 
-        for (end, appended_at, mut records) in std::mem::take(&mut self.in_pack) {
+        for PackEntry { end, appended_at, mut records } in std::mem::take(&mut self.in_pack) {
             if records.outcome == Outcome::Sent {
                 records.bytes = std::mem::take(&mut self.uncounted_bytes);
             }
@@ -242,16 +256,19 @@ impl InFlight {
     pub(super) fn flush(&mut self) {
         self.flush_pack();
 
-        let frames = std::mem::take(&mut self.packed);
-        let Some(bundle_builder) = self.bundle_builder.as_mut().filter(|_| !frames.is_empty()) else { return };
-        let Some((bundle, compressed)) =
-            bundle_builder.compress(frames.iter().map(|(frame, _)| frame.payload.len()).sum())
-        else {
+        let frames = std::mem::take(&mut self.in_bundle);
+        if frames.is_empty() {
+            return;
+        }
+        let Some(bundle_builder) = &mut self.bundle_builder else { return };
+        let unbundled_bytes = frames.iter().map(|(frame, _)| frame.payload.len()).sum();
+        let Some((bundle, compressed)) = bundle_builder.compress(unbundled_bytes) else {
             for (frame, unwanted) in frames {
                 self.send_single(frame, unwanted);
             }
             return;
         };
+
         let mut bytes = compressed.len() as u64;
         self.put(Message::Bundle(bundle).bytes(compressed.len()).into());
         self.put(compressed);
@@ -285,10 +302,11 @@ impl InFlight {
 
         // Delivered and unwanted records count in our ledger, but are not missing at the core.
         let missed = if matches!(records.outcome, Outcome::Unwanted | Outcome::Sent) { 0 } else { records.items };
-        let gap = Message::Gap(Gap { from: std::mem::replace(&mut self.next, to), to, records: missed, cause });
+        let gap = Message::Gap(Gap { from: self.next, to, records: missed, cause });
+        self.next = to;
         if self.packer.is_some() && (self.is_metered || !self.in_pack.is_empty()) {
             self.pack(&gap, &[]);
-            self.in_pack.push((to, 0, records));
+            self.in_pack.push(PackEntry { end: to, appended_at: 0, records });
         } else {
             self.flush();
             self.put(gap.bytes(0).into());

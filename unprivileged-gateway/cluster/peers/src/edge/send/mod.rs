@@ -124,11 +124,10 @@ impl EdgeSettings {
             telemetry.edges().sends(id.as_str(), &all_signals);
 
             let open = |(signal, settings)| SignalSender::new(&store.shards(signal)[shard], &store, settings, &stop);
-            if let Some(senders) = signals.into_iter().map(open).collect() {
-                EdgeSender { id, senders, telemetry, is_metered, core: None }
-                    .run(connector, longest_pause, &stop)
-                    .await;
-            }
+            let senders: Option<Vec<SignalSender>> = signals.into_iter().map(open).collect();
+            let Some(senders) = senders else { return };
+            let sender = EdgeSender { id, senders, telemetry, is_metered, core: None };
+            sender.run(connector, longest_pause, &stop).await;
         })))
     }
 
@@ -163,7 +162,9 @@ impl Component for EdgeSettings {
         let rate_limit = self.to.common.max_rate.map(RateLimit::new);
         let mut tasks = Vec::new();
         for shard in 0..services.store.shard_count() {
-            tasks.extend(self.task(services, shard, rate_limit.as_ref(), stop)?);
+            if let Some(task) = self.task(services, shard, rate_limit.as_ref(), stop)? {
+                tasks.push(task);
+            }
         }
 
         let mut watch = StallWatch::new(services.store.clone(), self.recipient.id().clone(), STALLED_AFTER);
@@ -199,7 +200,10 @@ impl EdgeSender {
                     pause
                 }
             };
-            stop.run_until_cancelled(self.while_dropping(tokio::time::timeout(pause, connector.joined_anew()))).await;
+
+            // A new certificate ends the pause early.
+            let pausing = tokio::time::timeout(pause, connector.joined_anew());
+            stop.run_until_cancelled(self.while_dropping(pausing)).await;
         }
     }
 

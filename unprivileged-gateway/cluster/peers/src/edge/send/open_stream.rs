@@ -39,8 +39,11 @@ pub(super) enum End {
 pub(super) enum Interruption {
     Pause(Duration),
     Refused(Refused),
-    /// The core has acknowledged up to the first number, and only the frames below the second were sent.
-    InvalidAck(u64, u64),
+    /// The core has acknowledged frames that were not sent. Both numbers are exclusive ends.
+    InvalidAck {
+        acknowledged: u64,
+        sent: u64,
+    },
     End(End),
 }
 
@@ -64,6 +67,7 @@ pub(super) enum Step {
 /// What all streams of one signal share.
 pub(super) struct StreamContext {
     pub(super) log: Log,
+    /// Changes after each commit of the WAL.
     pub(super) rounds: watch::Receiver<u64>,
     pub(super) schedule: Arc<Schedule>,
     pub(super) rate_limit: Option<RateLimit>,
@@ -153,7 +157,8 @@ impl<'a> OpenStream<'a> {
     pub(super) fn note_read(&mut self, is_at_end: bool) {
         if is_at_end {
             self.next_read = NextRead::AfterCommit;
-            self.read_bytes = self.context.log.end().1;
+            let (_, total_bytes) = self.context.log.end();
+            self.read_bytes = total_bytes;
         } else {
             self.has_reported_idle = false;
         }
@@ -169,7 +174,8 @@ impl<'a> OpenStream<'a> {
             if self.in_flight.is_idle() && self.in_flight.ends {
                 return Ok(Step::Finished);
             }
-            if self.in_flight.is_idle() && !std::mem::replace(&mut self.has_reported_idle, true) {
+            if self.in_flight.is_idle() && !self.has_reported_idle {
+                self.has_reported_idle = true;
                 return Ok(Step::Idle);
             }
 
@@ -185,7 +191,11 @@ impl<'a> OpenStream<'a> {
         let StreamContext { schedule, rate_limit, stop, .. } = self.context;
         let now = telemetry::now();
         let queue = &mut self.in_flight.queue;
-        if let Some((limit, first)) = rate_limit.as_ref().zip(queue.front_mut()).filter(|_| self.turn.is_none()) {
+        // With a rate limit, one chunk is written in each turn. A chunk that is too large for a turn is split.
+        if self.turn.is_none()
+            && let Some(limit) = rate_limit
+            && let Some(first) = queue.front_mut()
+        {
             self.turn = Some(limit.take_turn(first.len().min(limit.turn_bytes()), now));
             if first.len() > limit.turn_bytes() {
                 let part = first.split_to(limit.turn_bytes());
@@ -219,12 +229,14 @@ impl<'a> OpenStream<'a> {
             Event::MayWrite => {}
             Event::Wrote(Ok(written)) => {
                 self.in_flight.wrote(written.bytes, written.chunks);
-                self.turn.take_if(|_| written.chunks > 0);
+                if written.chunks > 0 {
+                    self.turn = None;
+                }
             }
             // The core has stopped reading, and sends the reason on its side of the stream.
             Event::Wrote(Err(WriteError::Stopped(_))) => self.in_flight.give_up(),
             Event::Response(Ok(Some(Message::Durable(ack)))) if ack.upto > self.in_flight.written_end => {
-                return Err(Interruption::InvalidAck(ack.upto, self.in_flight.written_end));
+                return Err(Interruption::InvalidAck { acknowledged: ack.upto, sent: self.in_flight.written_end });
             }
             Event::Response(Ok(Some(Message::Durable(ack)))) => return Ok(Some(ack)),
             Event::Response(Ok(Some(Message::Refused(refused)))) => return Err(Interruption::Refused(refused)),
@@ -238,7 +250,8 @@ impl<'a> OpenStream<'a> {
     fn schedule_read(&mut self) {
         let StreamContext { log, schedule, .. } = self.context;
         let now = telemetry::now();
-        let has_gathered = log.end().1.saturating_sub(self.read_bytes) >= GATHERED_BYTES_MAX;
+        let (_, total_bytes) = log.end();
+        let has_gathered = total_bytes.saturating_sub(self.read_bytes) >= GATHERED_BYTES_MAX;
 
         let due = match self.next_read {
             NextRead::Now => return,
@@ -250,7 +263,8 @@ impl<'a> OpenStream<'a> {
                 batch => {
                     let appended_at = batch.ok().and_then(|batch| Some(batch.frames.first()?.appended_at)).unwrap_or(0);
                     let age = Duration::from_nanos(telemetry::now_ns().saturating_sub(appended_at));
-                    // A source that has itself waited for the deadline appends just after it.
+                    // A source that has itself waited for a deadline appends just after it. Adding `LINGER` to the age
+                    // keeps its frame from waiting for the next deadline too.
                     let since = now.checked_sub((age + LINGER).min(schedule.max_delay())).unwrap_or(now);
                     schedule.deadline(since).max(now) + LINGER
                 }

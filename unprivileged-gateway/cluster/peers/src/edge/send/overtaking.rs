@@ -28,7 +28,7 @@ const REFUSED_PAUSE: Duration = Duration::from_secs(30);
 
 pub(super) struct Overtaking {
     store: Store,
-    /// The value of `fresh_first`.
+    /// The value of `fresh_first`. A backlog that is older than this is not overtaken.
     window: Option<Duration>,
     /// The frames ahead of the cursor that a core has acknowledged, or that it does not need.
     held: RefCell<Vec<Range<u64>>>,
@@ -62,8 +62,9 @@ impl Overtaking {
 
     /// Never returns. A lost connection is noticed by the backlog's stream, whose owner then drops this future.
     pub(super) async fn run(&self, source: &Arc<FrameSource>, context: &StreamContext, link: &dyn Link, epoch: Epoch) {
-        let Some(window) = self.window.filter(|_| context.core.takes_packs) else {
-            return std::future::pending().await;
+        let window = match self.window {
+            Some(window) if context.core.takes_packs => window,
+            _ => return std::future::pending().await,
         };
 
         let mut rounds = context.rounds.clone();
@@ -80,9 +81,10 @@ impl Overtaking {
     }
 
     fn is_needed(&self, source: &FrameSource, context: &StreamContext, window: Duration) -> bool {
+        let min_age = context.schedule.max_delay() + LATE_AFTER;
         context.log.waiting(&source.id).bytes >= BACKLOG_BYTES_MIN
             && !self.store.is_filling(source.signal)
-            && (context.schedule.max_delay() + LATE_AFTER..=window).contains(&backlog_age(source, context))
+            && (min_age..=window).contains(&backlog_age(source, context))
     }
 
     fn save_held(&self, source: &FrameSource, context: &StreamContext) {
@@ -116,7 +118,13 @@ impl Overtaking {
                     let batch = source.read(&mut reader)?;
                     stream.note_read(batch.frames.is_empty());
                     let must_end = backlog_age(source, context) > window || self.store.is_filling(source.signal);
-                    if is_reached || must_end || !enqueue(source, &mut stream, batch).await {
+                    if is_reached || must_end {
+                        stream.in_flight.ends = true;
+                        continue;
+                    }
+
+                    let is_queued = enqueue(source, &mut stream, batch).await;
+                    if !is_queued {
                         stream.in_flight.ends = true;
                     }
                 }
@@ -152,6 +160,7 @@ async fn enqueue(source: &Arc<FrameSource>, stream: &mut OpenStream<'_>, batch: 
 
     for mut frame in batch.frames {
         let end = frame.seq + 1;
+        // Declare the unused sequence numbers before this frame, if there are any.
         in_flight.gap(frame.seq, Cause::Unused, Records::new(Outcome::Unwanted, 0));
 
         let is_excluded = source.exclusion(&mut frame).is_some();

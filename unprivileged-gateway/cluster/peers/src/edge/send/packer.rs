@@ -46,8 +46,8 @@ impl Packer {
         }
     }
 
-    /// Returns whether a frame is worth packing on a fast link. The others count too, because packing a small share of
-    /// a busy stream would cost CPU time and save little.
+    /// Returns whether a frame is worth packing on a fast link. Frames that are not packed use up the allowance too,
+    /// because packing a small share of a busy stream would cost CPU time and save little.
     pub(super) fn can_afford(&mut self, frame: &Frame) -> bool {
         let now = telemetry::now();
         let elapsed = now.saturating_duration_since(self.refilled_at);
@@ -74,8 +74,10 @@ impl Packer {
         }
 
         let hash = xxhash_rust::xxh3::xxh3_64(&payload);
-        let held = Some(std::mem::take(&mut self.partial)).filter(|partial| partial.hash == hash);
-        let start = held.map(|partial| partial.bytes as usize).filter(|bytes| *bytes < payload.len()).unwrap_or(0);
+        let held = std::mem::take(&mut self.partial);
+        let can_continue = held.hash == hash && (held.bytes as usize) < payload.len();
+        let start = if can_continue { held.bytes as usize } else { 0 };
+
         let piece = |at: usize| {
             let piece = Piece { frame: header, total: payload.len() as u32, after: Partial { hash, bytes: at as u32 } };
             (Message::Piece(piece), payload.slice(at..payload.len().min(at + PAYLOAD_BYTES_MAX)))
@@ -95,7 +97,10 @@ impl Packer {
 
     /// Returns the open pack with its header, or `None` if it is empty.
     pub(super) fn finish(&mut self) -> Option<Bytes> {
-        let content = Some(std::mem::take(&mut self.content)).filter(|content| !content.is_empty())?;
+        let content = std::mem::take(&mut self.content);
+        if content.is_empty() {
+            return None;
+        }
         let compressed = self.history.compress(&content, ZSTD_LEVEL).expect("zstd fails only without memory");
 
         let header = Message::Pack(Bundle { content: content.len() as u32 }).bytes(compressed.len());

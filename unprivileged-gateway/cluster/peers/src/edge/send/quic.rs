@@ -125,7 +125,7 @@ impl QuicConnector {
             return Ok(accepted);
         }
 
-        // The interval of keep-alives cannot change within a connection.
+        // This old core needs more frequent keep-alives, and their interval cannot change within a connection.
         accepted.dialed.finish().await;
         self.introduce(self.dialer.paths()).await
     }
@@ -243,6 +243,7 @@ impl QuicConnector {
         }
 
         let mut backoff = Backoff::new(RETURN_FIRST, RETURN_MAX);
+        // Each pause that ends with the tunnel still open is followed by one attempt.
         while timeout(backoff.pause(), tunnel.connection.closed()).await.is_err() {
             let mut attempt = std::pin::pin!(self.introduce(&[Path::Udp]));
             let result = tokio::select! {

@@ -4,6 +4,8 @@
 //! Sequence numbers without a frame for this core are declared as gaps. Retries read the WAL again. A stream carries
 //! one epoch, and the next stream begins when all of it is acknowledged. Records beyond `max_age` or `at_most` are
 //! dropped even while there is no core.
+//!
+//! An *epoch* is one run of the process that stored the frames. The *ledger* has the destination's counters and health.
 
 use super::frame_source::FrameSource;
 use super::in_flight::{InFlight, Records, no_request};
@@ -100,7 +102,7 @@ impl SignalSender {
                 core: CoreAbilities::default(),
             },
             // A backend rejects the older samples of a series, and deltas must be added up in order.
-            overtaking: Overtaking::new(store, fresh_first.filter(|_| log.signal != Signal::Metrics)),
+            overtaking: Overtaking::new(store, if log.signal == Signal::Metrics { None } else { fresh_first }),
             reading: ledger.begin_reading(),
             ledger,
             epoch: store.directory().epoch(),
@@ -126,6 +128,8 @@ impl SignalSender {
         self.failed(why, pause);
     }
 
+    /// Reports the last failure to connect again once there is a backlog.
+    ///
     /// A ledger forgets a failure while it has no backlog, and the next attempt to connect may be minutes away.
     fn repeat_outage(&self) {
         let has_backlog = || self.context.log.waiting(&self.source.id).items > 0;
@@ -161,7 +165,7 @@ impl SignalSender {
 
             let pause = match interruption {
                 Interruption::End(end) => return end,
-                Interruption::InvalidAck(upto, sent) => return self.distrust(upto, sent, link),
+                Interruption::InvalidAck { acknowledged, sent } => return self.distrust(acknowledged, sent, link),
                 Interruption::Refused(refused) => self.refused(refused),
                 Interruption::Pause(pause) => pause,
             };
@@ -190,7 +194,7 @@ impl SignalSender {
         self.context.log.cursor(&self.source.id).unwrap_or_default().seq
     }
 
-    /// Moves the cursor to the ledger's floor. The core learns of it from the beginning of the next stream.
+    /// Moves the cursor past the expired frames, which lie below the ledger's floor. The next stream tells the core.
     async fn drop_expired(&self) {
         let mut reader = self.context.log.reader(self.cursor());
         while reader.position() < self.ledger.floor() && !self.context.stop.is_cancelled() {
@@ -230,9 +234,12 @@ impl SignalSender {
             return self.source.expiry(frame).map(|records| (records, Cause::Excluded));
         }
 
-        let sent =
-            |(wanted, unwanted): (Frame, u64)| Records { unwanted, ..Records::new(Outcome::Sent, wanted.items.into()) };
-        Some((self.source.select(frame.clone()).map_or_else(|unwanted| unwanted, sent), Cause::Delivered))
+        // The core already has this frame, so its records only need to be counted.
+        let records = match self.source.select(frame.clone()) {
+            Ok((wanted, unwanted)) => Records { unwanted, ..Records::new(Outcome::Sent, wanted.items.into()) },
+            Err(all_unwanted) => all_unwanted,
+        };
+        Some((records, Cause::Delivered))
     }
 
     async fn send_streams(&self, link: &dyn Link) -> Interruption {
@@ -391,6 +398,7 @@ impl SignalSender {
     async fn enqueue_frame(&self, in_flight: &mut InFlight, mut frame: Frame) -> Result<(), End> {
         let backlog = &self.source.backlog;
         let end = frame.seq + 1;
+        // Declare the unused sequence numbers before this frame, if there are any.
         in_flight.gap(frame.seq, Cause::Unused, Records::new(Outcome::Unwanted, 0));
 
         if let Some((records, cause)) = self.skipped(&mut frame) {
