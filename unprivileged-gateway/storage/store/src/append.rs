@@ -303,8 +303,10 @@ impl Store {
 
     /// Slows a sender while delivery lacks CPU time.
     async fn wait_for_delivery(&self, incoming: &IncomingFrame) -> Result<(), Refusal> {
-        let shard = self.shards(incoming.signal).get(self.choose_shard(incoming));
-        let Some(shard) = shard.filter(|_| incoming.source.is_listener()) else { return Ok(()) };
+        if !incoming.source.is_listener() {
+            return Ok(());
+        }
+        let Some(shard) = self.shards(incoming.signal).get(self.choose_shard(incoming)) else { return Ok(()) };
 
         if shard.intake_pace.admit(incoming.body.iter().map(Bytes::len).sum()).await {
             return Ok(());

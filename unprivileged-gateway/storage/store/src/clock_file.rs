@@ -1,4 +1,7 @@
 //! Keeps the steady clock across restarts, in a file of `storage.path` (ADR 46).
+//!
+//! The wall clock *steps* when it is set to another time, and the steady clock does not follow. A *period* is the time
+//! between two steps, in which the offset between the two clocks is constant.
 
 use crate::Store;
 use serde::{Deserialize, Serialize};
@@ -47,8 +50,13 @@ pub(crate) fn restore(directory: &Directory, clock: &SteadyClock, is_simulated: 
     let file = directory.volume().disk("").read_file(FILE).unwrap_or_default();
     let SavedClock { periods, boot } = serde_json::from_slice(&file).unwrap_or_default();
 
-    let same_boot = boot.zip(Boot::read()).filter(|(then, now)| then.id == now.id && !is_simulated);
-    let elapsed = same_boot.and_then(|(then, now)| Duration::try_from_secs_f64(now.seconds - then.seconds).ok());
+    // The uptime shows how long ago the file was saved, unless the machine has rebooted.
+    let elapsed = match (boot, Boot::read()) {
+        (Some(then), Some(now)) if then.id == now.id && !is_simulated => {
+            Duration::try_from_secs_f64(now.seconds - then.seconds).ok()
+        }
+        _ => None,
+    };
     let periods = periods.into_iter().map(|(from, until, offset)| Period { from, until, offset }).collect();
     clock.restore(periods, elapsed, SAVE_EVERY);
 }

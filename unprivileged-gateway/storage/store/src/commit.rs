@@ -286,8 +286,9 @@ impl Worker {
             }
 
             let may_wait = self.schedule.is_relaxed() && written_at.elapsed() < self.schedule.cursor_delay();
-            if is_stopping || is_urgent || !(may_wait && self.has_only_cursors()) {
-                written_at = if self.commit(commit_started) { commit_started } else { written_at };
+            let is_due = is_stopping || is_urgent || !may_wait || !self.has_only_cursors();
+            if is_due && self.commit(commit_started) {
+                written_at = commit_started;
             }
             if had_paused_reader {
                 self.ended.notify();

@@ -26,7 +26,7 @@ pub fn destinations_of(config: &Config, signal: Signal) -> Vec<Destination> {
     out
 }
 
-/// Returns the done set of a new frame, for `intake: false` and for tail sampling.
+/// Returns the destinations that must skip each new frame, because of `intake: false` or tail sampling.
 pub(super) fn draining(config: &Config, signal: Signal) -> Vec<DestinationId> {
     configured(config, signal)
         .filter(|(_, _, c)| !c.intake)

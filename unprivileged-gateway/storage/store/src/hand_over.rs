@@ -41,15 +41,21 @@ impl Agreement {
         let mut agreement = Agreement::default();
         let own = store.offers();
         for Offer { signal, id, was } in &own {
-            let theirs = || offers.iter().filter(|it| it.signal == *signal && it.id.kind() == id.kind());
-            let is_taken = |offer: &&Offer| own.iter().any(|it| it.signal == *signal && it.id == offer.id);
-            let is_renamed = |offer: &&Offer| !is_taken(offer) && (offer.was == id.name() || offer.id.name() == was);
-            if theirs().any(|offer| offer.id == *id) {
+            let theirs: Vec<&Offer> =
+                offers.iter().filter(|offer| offer.signal == *signal && offer.id.kind() == id.kind()).collect();
+            if theirs.iter().any(|offer| offer.id == *id) {
                 continue;
             }
-            match theirs().find(is_renamed) {
-                Some(offer) => drop(agreement.renamed.insert((*signal, id.clone()), offer.id.clone())),
-                None => drop(agreement.refused.insert((*signal, id.clone()))),
+
+            // Either member may be the one that has renamed the destination.
+            let renamed = theirs.iter().find(|offer| {
+                let is_taken = own.iter().any(|other| other.signal == *signal && other.id == offer.id);
+                !is_taken && (offer.was == id.name() || offer.id.name() == was)
+            });
+            if let Some(offer) = renamed {
+                agreement.renamed.insert((*signal, id.clone()), offer.id.clone());
+            } else {
+                agreement.refused.insert((*signal, id.clone()));
             }
         }
         agreement
@@ -94,7 +100,7 @@ pub struct Outgoing<'a> {
     shard: Option<&'a SignalLog>,
     reader: HandOverReader,
     names: Vec<DestinationId>,
-    /// Some destinations may have passed a frame that another one still needs.
+    /// The rules to write into each frame, for those destinations that have already passed it.
     rules: Option<HandedRules>,
 }
 
@@ -232,16 +238,20 @@ impl Store {
     pub fn admit(&self, signal: Signal, ids: &[DestinationId]) -> Result<Incoming, Refusal> {
         let shard = self.log_for(signal)?;
         let configured = shard.configured.load();
-        let current_name = |id: &DestinationId| {
-            let has_replaced = |it: &&wal::Destination| {
-                it.kind == id.kind() && it.was.as_deref() == Some(id.name()) && !ids.contains(&it.id())
-            };
-            let renamed = configured.iter().find(has_replaced).filter(|_| !shard.is_configured(id));
-            renamed.map_or_else(|| id.clone(), wal::Destination::id)
-        };
-        let listed: Vec<DestinationId> = ids.iter().map(current_name).collect();
+        let mut listed = Vec::new();
+        for id in ids {
+            let renamed = configured
+                .iter()
+                .find(|own| own.kind == id.kind() && own.was.as_deref() == Some(id.name()) && !ids.contains(&own.id()));
+            match renamed {
+                Some(renamed) if !shard.is_configured(id) => listed.push(renamed.id()),
+                _ => listed.push(id.clone()),
+            }
+        }
+
         let backlogs: Vec<DestinationId> = listed.iter().filter(|id| id.kind() != VIEW.0).cloned().collect();
         shard.log.adopt(&backlogs, now_ns()).map_err(|error| unavailable(RefusalReason::Closed, error.to_string()))?;
+
         let registered = shard.log.stats().destinations.into_iter().map(|destination| destination.id);
         let others = registered.filter(|id| id.kind() != VIEW.0 && !listed.contains(id)).collect();
         Ok(Incoming { listed, others })

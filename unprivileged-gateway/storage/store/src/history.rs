@@ -54,6 +54,7 @@ pub struct History {
     rules: Arc<HandedRules>,
     /// The segments that the successor does not have yet, oldest first.
     remaining: Vec<SegmentInfo>,
+    /// The oldest segment that the successor has synced.
     taken: Option<SegmentInfo>,
     end_seq: u64,
 }
@@ -90,21 +91,30 @@ impl History {
     /// Returns the frames of a segment that were not part of the backlog, each with its bits of `done`.
     pub fn frames(&self, segment: &SegmentInfo) -> io::Result<impl Iterator<Item = (Frame, u64)> + use<>> {
         let cursors = self.cursors.clone();
-        let is_backlog = move |frame: &Frame| cursors.iter().any(|(id, seq)| frame.seq >= *seq && !frame.is_done(id));
         let view = destination();
         let rules = self.rules.clone();
         let clock = self.clock.clone();
-        let prepared = move |frame: Frame| {
+
+        let frames = self.log.read_segment(segment, segment.offsets.clone())?;
+        Ok(frames.filter_map(move |(_, frame)| {
+            let is_backlog = cursors.iter().any(|(id, seq)| frame.seq >= *seq && !frame.is_done(id));
+            if is_backlog {
+                return None;
+            }
             let is_old = frame.is_done(&view) || clock.age_of(frame.appended_at) > LIVE;
-            (!is_copy(&frame) || rules.has_copy(&frame)).then(|| (rules.prepare(frame), u64::from(is_old)))
-        };
-        let frames = self.log.read_segment(segment, segment.offsets.clone())?.map(|(_, frame)| frame);
-        Ok(frames.filter(move |frame| !is_backlog(frame)).filter_map(prepared))
+            if is_copy(&frame) && !rules.has_copy(&frame) {
+                return None;
+            }
+            let done_bits = u64::from(is_old);
+            Some((rules.prepare(frame), done_bits))
+        }))
     }
 
     /// Records that the successor has synced the newest remaining segment.
     pub fn confirm_segment(&mut self) {
-        self.taken = self.remaining.pop().or(self.taken.take());
+        if let Some(segment) = self.remaining.pop() {
+            self.taken = Some(segment);
+        }
     }
 
     /// Returns the time in Unix milliseconds up to which records have stayed behind, or 0 if none have.
@@ -135,12 +145,16 @@ impl Store {
     }
 
     pub fn save_handed_over(&self, histories: &[History]) -> io::Result<()> {
-        let ranges = |history: &History| {
+        let mut all = HandedOver::new();
+        for history in histories {
             let mut ranges = history.log.handed_over();
-            ranges.extend(history.taken.as_ref().map(|oldest| oldest.seqs.start..history.end_seq));
-            (history.log.name().to_owned(), ranges)
-        };
-        let all: HandedOver = histories.iter().map(ranges).filter(|(_, ranges)| !ranges.is_empty()).collect();
+            if let Some(oldest) = &history.taken {
+                ranges.push(oldest.seqs.start..history.end_seq);
+            }
+            if !ranges.is_empty() {
+                all.insert(history.log.name().to_owned(), ranges);
+            }
+        }
         if all.is_empty() {
             return Ok(());
         }

@@ -197,6 +197,7 @@ impl Store {
         let io = |source| StoreError::Io { path: path.clone(), source };
         clock_file::restore(&directory, telemetry.clock(), !commits.has_threads);
         let derived = derived::Derived::open(&directory, config, telemetry.clock()).map_err(io)?;
+
         let space = Space::with_later(config.storage.max, &[QUARANTINE], &Signal::ALL.map(Signal::name));
         let intake_shards = config.storage.shards.into();
         // The reserve of each WAL depends on the number of active ones.
@@ -212,6 +213,7 @@ impl Store {
             tail_bytes,
             derived: &derived,
         };
+
         let log = location.open(QUARANTINE, 0, Retention::default())?;
         log.register(&[QuarantineLog::retaining_destination()], now_ns())
             .map_err(|source| StoreError::Register { log: QUARANTINE.into(), source })?;
@@ -220,6 +222,7 @@ impl Store {
             .then(|| indexer::Indexer::start(directory.path().into(), vec![log.clone()], commits.schedule.clone()));
         let own_commits = CommitSettings { ended: Arc::default(), ..commits.clone() };
         let quarantine = QuarantineLog::with_commits(log, &config.node.name, own_commits, telemetry.clone());
+
         let store = Store(Arc::new(Inner {
             space,
             logs: Signal::ALL.map(|signal| (signal, OnceLock::new())).into(),
@@ -242,6 +245,7 @@ impl Store {
             reconfiguring: Mutex::default(),
             directory,
         }));
+
         store.open_signals(config).inspect_err(|_| store.close())?;
         store.replay_derived();
         store.0.derived.resume(store.telemetry().clock().now_ms());
@@ -484,31 +488,31 @@ impl SignalLog {
         // This fails only for a WAL of a later version, which has not been opened.
         let Ok(registration) = self.log.register(&wanted, now_ns()) else { return };
         self.report_registration(&registration, telemetry);
+
         let known = self.ledgers();
-        // A ledger continues unless its destination was replaced, or was removed and added again.
-        let existing_ledger = |d: &wal::DestinationStats| {
-            let ledger = known.get(&d.id).filter(|_| before.contains(&d.id))?;
-            let same = || **ledger.account().info() == destination_config::info_of(config, &d.id, signal);
-            (!d.configured || same()).then(|| ledger.clone())
-        };
-        let ledger = |d: wal::DestinationStats| {
-            let ledger = existing_ledger(&d).unwrap_or_else(|| {
-                let account = telemetry.register(destination_config::info_of(config, &d.id, signal));
-                let before = telemetry.processed_so_far().remove(&signal).unwrap_or_default();
-                let counted = ProgressFiles::new(store, &self.log, &d.id).read().counted;
-                Arc::new(Ledger::new(d.id.clone(), signal, &self.log, account, before, counted, telemetry.clock()))
-            });
-            (d.id, ledger)
-        };
+        let mut ledgers = Ledgers::new();
         // A sampler has a ledger of its own kind.
-        let delivering = self.log.stats().destinations.into_iter().filter(|d| d.id.kind() != SAMPLER);
-        let ledgers: Ledgers = delivering.map(ledger).collect();
+        for destination in self.log.stats().destinations.into_iter().filter(|d| d.id.kind() != SAMPLER) {
+            // A ledger continues unless its destination was replaced, or was removed and added again.
+            let id = destination.id;
+            let ledger = if let Some(ledger) = known.get(&id)
+                && before.contains(&id)
+                && (!destination.configured
+                    || **ledger.account().info() == destination_config::info_of(config, &id, signal))
+            {
+                ledger.clone()
+            } else {
+                Arc::new(self.new_ledger(&id, config, store))
+            };
+            ledgers.insert(id, ledger);
+        }
         for old in known.values().filter(|old| ledgers.get(&old.id).is_none_or(|new| !Arc::ptr_eq(old, new))) {
             // A delivery loop that has not stopped in time must not move the cursor behind the new ledger's back.
             old.begin_reading();
         }
         self.ledgers.store(Arc::new(ledgers));
         progress::remove_unused(store, self);
+
         self.draining.store(Arc::new(destination_config::draining(config, signal)));
         self.served.store(!wanted.is_empty(), Ordering::Relaxed);
         let is_forwarded = config.send.edge.values().any(|edge| edge.signals.contains(&signal));
@@ -517,18 +521,25 @@ impl SignalLog {
         self.keeps_originals.store(is_compressed, Ordering::Relaxed);
         self.compresses.store(is_forwarded || config.storage.compress, Ordering::Relaxed);
         self.configured.store(Arc::new(wanted));
-        for id in self
-            .log
-            .unconfigured()
-            .iter()
-            .filter(|id| self.shard == 0 && id.kind() != SAMPLER && !was_unconfigured.contains(id))
-        {
+
+        for id in self.log.unconfigured() {
+            if self.shard != 0 || id.kind() == SAMPLER || was_unconfigured.contains(&id) {
+                continue;
+            }
             tracing::warn!(
-                destination = %id, %signal, records = self.log.waiting(id).items,
+                destination = %id, %signal, records = self.log.waiting(&id).items,
                 "a destination is no longer configured, and its backlog is kept until the WAL fills; configure it \
                  again, or remove it with `gateway wal forget`"
             );
         }
+    }
+
+    fn new_ledger(&self, id: &DestinationId, config: &Config, store: &Store) -> Ledger {
+        let telemetry = store.telemetry();
+        let account = telemetry.register(destination_config::info_of(config, id, self.signal));
+        let processed = telemetry.processed_so_far().remove(&self.signal).unwrap_or_default();
+        let counted = ProgressFiles::new(store, &self.log, id).read().counted;
+        Ledger::new(id.clone(), self.signal, &self.log, account, processed, counted, telemetry.clock())
     }
 
     fn report_registration(&self, registration: &wal::Registration, telemetry: &Telemetry) {

@@ -12,8 +12,10 @@ use model::envelope::{FrameKind, IntakeMetadata};
 impl Stages {
     /// Returns the processed entries of a request, or `None` if the stage `line` does not apply to it.
     pub fn entries_of(&self, incoming: &IncomingFrame) -> Option<Result<ReceivedLogs, Refusal>> {
-        let is_sent = incoming.kind == FrameKind::OtlpLogs && incoming.source.is_listener();
-        Some(self.entries.as_ref().filter(|_| is_sent)?.convert(incoming))
+        if incoming.kind != FrameKind::OtlpLogs || !incoming.source.is_listener() {
+            return None;
+        }
+        Some(self.entries.as_ref()?.convert(incoming))
     }
 }
 

@@ -4,6 +4,9 @@
 //! and those that were delivered ahead of the cursor. The range is read only when its whole size would be a problem,
 //! and each frame only once.
 //!
+//! [`keep_newest`] uses the measurements to apply `at_most`, and [`free_space`] to move a few needed spans out of old
+//! segments. Both act through a *floor*: the sequence number below which the delivery loop skips all frames.
+//!
 //! Invariant: a frame that has not been measured counts as empty, so nothing is dropped because of it.
 //!
 //! Limitation: only spans are moved. Backends reject logs and samples that arrive long after newer ones.
@@ -28,18 +31,20 @@ use wal::{DestinationId, Frame, Outcome, ReadError};
 
 /// The maximum size of the frames that one check reads for a destination and a WAL.
 const READ_BYTES_MAX: u64 = 256 << 20;
-/// A stretch ends at this size, or when its needed part is `at_most` divided by the other number.
-const STRETCH_BYTES: u64 = 1 << 20;
-const STRETCHES_IN_LIMIT: u64 = 256;
-/// A stretch knows the shares of this many tenants. The rest of it is needed as long as any tenant lacks it.
+/// A group ends at this size.
+const GROUP_BYTES: u64 = 1 << 20;
+/// A group also ends when its needed part is `at_most` divided by this number.
+const GROUPS_IN_LIMIT: u64 = 256;
+/// A group knows the shares of this many tenants. The rest of it is needed as long as any tenant lacks it.
 const TENANTS_MAX: usize = 32;
-/// From this fill level on, the needed spans are moved if they are at most their range divided by the other number.
+/// The fill level of a WAL from which needed spans are moved.
 const MOVED_FROM: f64 = 0.6;
+/// Spans are moved only out of a range of frames that is at least this many times their size.
 const MOVED_DIVISOR: u64 = 4;
 
-/// Consecutive frames.
+/// Consecutive frames that are measured together, and are dropped or moved together.
 #[derive(Clone, Default)]
-struct Stretch {
+struct FrameGroup {
     start_seq: u64,
     end_seq: u64,
     appended_at: u64,
@@ -49,7 +54,7 @@ struct Stretch {
     by_tenant: BTreeMap<String, u64>,
 }
 
-impl Stretch {
+impl FrameGroup {
     fn add_tenants(&mut self, by_tenant: BTreeMap<String, u64>) {
         for (tenant, bytes) in by_tenant {
             self.needed_bytes += bytes;
@@ -80,9 +85,10 @@ impl Stretch {
 #[derive(Default)]
 pub(crate) struct Measured {
     routing: Routing,
-    stretches: VecDeque<Stretch>,
+    groups: VecDeque<FrameGroup>,
 }
 
+/// The key is the name of the WAL and the destination.
 pub(crate) type MeasuredBacklogs = BTreeMap<(String, DestinationId), Measured>;
 
 /// The backlog of one destination in one WAL.
@@ -110,34 +116,41 @@ impl Backlog<'_> {
         store: &Store,
         config: &Config,
         to: DestinationRef<'_>,
-    ) -> Result<VecDeque<Stretch>, ReadError> {
-        let mut stretches = self.measure(store, config, to)?;
+    ) -> Result<VecDeque<FrameGroup>, ReadError> {
+        let mut groups = self.measure(store, config, to)?;
         let runs = self.progress(store);
         let routing = to.routing();
-        for stretch in &mut stretches {
-            let undelivered = runs.iter().map(|run| stretch.undelivered_bytes(run, &routing));
-            stretch.needed_bytes = undelivered.fold(stretch.needed_bytes, u64::min);
+        for group in &mut groups {
+            let undelivered = runs.iter().map(|run| group.undelivered_bytes(run, &routing));
+            group.needed_bytes = undelivered.fold(group.needed_bytes, u64::min);
         }
-        Ok(stretches)
+        Ok(groups)
     }
 
-    /// Measures the frames that are new, and returns the stretches from the start of the backlog on.
-    fn measure(&self, store: &Store, config: &Config, to: DestinationRef<'_>) -> Result<VecDeque<Stretch>, ReadError> {
+    /// Measures the frames that are new, and returns the groups from the start of the backlog on.
+    fn measure(
+        &self,
+        store: &Store,
+        config: &Config,
+        to: DestinationRef<'_>,
+    ) -> Result<VecDeque<FrameGroup>, ReadError> {
         let Backlog { shard, ledger } = self;
         let mut all = store.0.measured_backlogs.lock();
-        let Measured { routing, stretches } = all.entry((shard.log.name().to_owned(), ledger.id.clone())).or_default();
-        if std::mem::replace(routing, to.routing()) != *routing {
-            stretches.clear();
+        let Measured { routing, groups } = all.entry((shard.log.name().to_owned(), ledger.id.clone())).or_default();
+        let current_routing = to.routing();
+        if *routing != current_routing {
+            groups.clear();
         }
+        *routing = current_routing;
         let start = self.start();
-        stretches.retain(|stretch| stretch.end_seq > start);
+        groups.retain(|group| group.end_seq > start);
 
         let recipient = Recipient::new(config, &ledger.id);
         let route = routing.route().and_then(|settings| Route::new(&settings, shard.signal).ok());
         let whole = WholeRecords::new(&ledger.id, &file_lines::labels(config), shard.signal);
-        let needed_max = to.common().at_most.map_or(u64::MAX, |bytes| bytes / STRETCHES_IN_LIMIT);
+        let needed_max = to.common().at_most.map_or(u64::MAX, |bytes| bytes / GROUPS_IN_LIMIT);
 
-        let mut reader = shard.log.search_reader(stretches.back().map_or(start, |last| last.end_seq));
+        let mut reader = shard.log.search_reader(groups.back().map_or(start, |last| last.end_seq));
         let mut read_bytes = 0;
         while read_bytes < READ_BYTES_MAX {
             let batch = reader.read(BATCH_BYTES)?;
@@ -146,25 +159,27 @@ impl Backlog<'_> {
             }
             for mut frame in batch.frames {
                 let bytes = frame.payload.len() as u64;
-                let open = stretches.pop_back_if(|last| last.bytes < STRETCH_BYTES && last.needed_bytes < needed_max);
-                let new = Stretch { start_seq: frame.seq, appended_at: frame.appended_at, ..Stretch::default() };
-                let mut stretch = open.unwrap_or(new);
-                stretch.end_seq = frame.seq + 1;
-                stretch.bytes += bytes;
+                let open = groups.pop_back_if(|last| last.bytes < GROUP_BYTES && last.needed_bytes < needed_max);
+                let new = FrameGroup { start_seq: frame.seq, appended_at: frame.appended_at, ..FrameGroup::default() };
+                let mut group = open.unwrap_or(new);
+                group.end_seq = frame.seq + 1;
+                group.bytes += bytes;
 
-                match &route {
-                    _ if exclusion(&recipient, &mut frame).is_some() => {}
-                    Some(route) if !is_copy(&frame) => match wanted_bytes(&whole, route, &frame) {
-                        Some(by_tenant) => stretch.add_tenants(by_tenant),
-                        None => stretch.needed_bytes += bytes,
-                    },
-                    _ => stretch.needed_bytes += bytes,
+                if exclusion(&recipient, &mut frame).is_none() {
+                    if let Some(route) = &route
+                        && !is_copy(&frame)
+                        && let Some(by_tenant) = wanted_bytes(&whole, route, &frame)
+                    {
+                        group.add_tenants(by_tenant);
+                    } else {
+                        group.needed_bytes += bytes;
+                    }
                 }
-                stretches.push_back(stretch);
+                groups.push_back(group);
                 read_bytes += bytes;
             }
         }
-        Ok(stretches.clone())
+        Ok(groups.clone())
     }
 }
 
@@ -172,7 +187,8 @@ impl Backlog<'_> {
 fn wanted_bytes(whole: &WholeRecords, route: &Route, frame: &Frame) -> Option<BTreeMap<String, u64>> {
     let mut all = 0;
     let mut wanted = BTreeMap::<String, u64>::new();
-    for part in whole.assemble(frame, &mut file_lines::assembler(0, OTLP_LINE_BYTES)).0 {
+    let (parts, _) = whole.assemble(frame, &mut file_lines::assembler(0, OTLP_LINE_BYTES));
+    for part in parts {
         let Some(part) = whole.open(&part) else { continue };
         part.stored().visit(&mut |record| {
             all += record.bytes() as u64 + 1;
@@ -181,10 +197,15 @@ fn wanted_bytes(whole: &WholeRecords, route: &Route, frame: &Frame) -> Option<BT
             }
         });
     }
+    if all == 0 {
+        return None;
+    }
+
+    // Each tenant gets its share of the stored size, which may be compressed.
     for bytes in wanted.values_mut() {
         *bytes = *bytes * frame.payload.len() as u64 / all;
     }
-    (all > 0).then_some(wanted)
+    Some(wanted)
 }
 
 /// Whether the WALs may have much that a destination does not get.
@@ -204,12 +225,13 @@ pub(crate) fn keep_newest(
     let mut measured = backlogs.iter().map(|it| it.undelivered(store, config, to)).collect::<Result<Vec<_>, _>>()?;
     let mut floors: Vec<u64> = backlogs.iter().map(Backlog::start).collect();
 
-    let mut needed: u64 = measured.iter().flatten().map(|stretch| stretch.needed_bytes).sum();
+    let mut needed: u64 = measured.iter().flatten().map(|group| group.needed_bytes).sum();
     while needed > at_most {
         let oldest = (0..measured.len()).filter_map(|at| Some((measured[at].front()?.appended_at, at))).min();
-        let Some((at, stretch)) = oldest.and_then(|(_, at)| Some((at, measured[at].pop_front()?))) else { break };
-        needed -= stretch.needed_bytes;
-        floors[at] = stretch.end_seq;
+        let Some((_, at)) = oldest else { break };
+        let Some(group) = measured[at].pop_front() else { break };
+        needed -= group.needed_bytes;
+        floors[at] = group.end_seq;
     }
     Ok(floors)
 }
@@ -254,21 +276,23 @@ fn move_needed(
     let others = log.stats().destinations.into_iter().filter(|other| holds_space(&other.id));
     let useful_until = others.map(|other| other.cursor.seq).min().unwrap_or(u64::MAX);
 
+    // Find the longest start of the backlog that frees whole segments, and of which little is needed.
     let segment_bytes = store.space().segment_bytes(log.name());
-    let mut range = Stretch::default();
+    let mut range = FrameGroup::default();
     let mut end_seq = None;
-    for stretch in backlog.measure(store, config, to)?.into_iter().take_while(|it| it.end_seq <= useful_until) {
-        range.bytes += stretch.bytes;
-        range.needed_bytes += stretch.needed_bytes;
+    for group in backlog.measure(store, config, to)?.into_iter().take_while(|it| it.end_seq <= useful_until) {
+        range.bytes += group.bytes;
+        range.needed_bytes += group.needed_bytes;
         if range.bytes > READ_BYTES_MAX || range.needed_bytes > store.space().max() / 32 {
             break;
         }
         if range.bytes >= 2 * segment_bytes && range.needed_bytes <= range.bytes / MOVED_DIVISOR {
-            end_seq = Some(stretch.end_seq);
+            end_seq = Some(group.end_seq);
         }
     }
     let Some(end_seq) = end_seq else { return Ok(()) };
 
+    // Copy its needed spans, and raise the floor whenever a batch of copies is synced.
     let recipient = Recipient::new(config, &ledger.id);
     let copier = Copier::new(store, shard, recipient.clone(), &to.routing(), &file_lines::labels(config));
     let mut reader = log.search_reader(backlog.start());
@@ -289,7 +313,10 @@ fn move_needed(
             shard.committer.wake(0, true);
         }
         let is_synced = copies.iter().all(|seq| log.outcome(*seq) == Outcome::Synced);
-        ledger.drop_below(passed.filter(|_| is_synced).ok_or("the copies are not synced")?, DropRule::Moved);
+        match passed {
+            Some(seq) if is_synced => ledger.drop_below(seq, DropRule::Moved),
+            _ => return Err("the copies are not synced".into()),
+        }
     }
     Ok(())
 }

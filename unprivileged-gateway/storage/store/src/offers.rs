@@ -29,17 +29,17 @@ fn file_name(destination: &str) -> String {
 impl Store {
     /// Returns the table of the destination `prometheus/NAME`. The first call may block on the disk.
     pub fn offered(&self, name: &str) -> SharedTable {
-        let load = || {
-            let disk = self.directory().volume().disk("");
-            let saved = disk.read_file(&file_name(name)).ok()?;
-            Table::decode(&saved)
-        };
         let mut tables = self.0.offers.0.lock();
-        let new = || Offered { table: Arc::new(load().unwrap_or_default().into()), writer: None };
-        tables.entry(name.to_owned()).or_insert_with(new).table.clone()
+        let offered = tables.entry(name.to_owned()).or_insert_with(|| {
+            let saved = self.directory().volume().disk("").read_file(&file_name(name)).ok();
+            let table = saved.and_then(|bytes| Table::decode(&bytes)).unwrap_or_default();
+            Offered { table: Arc::new(Mutex::new(table)), writer: None }
+        });
+        offered.table.clone()
     }
 
-    /// A start that fails never gets here, and so keeps the files.
+    /// Forgets the tables of removed destinations, empties those whose settings have changed, and deletes the files
+    /// that have been loaded. A start that fails never gets here, and so keeps the files.
     pub(crate) fn configure_offers(&self, config: &Config) {
         self.0.offers.0.lock().retain(|name, offered| {
             let Some(offer) = config.send.prometheus.get(name) else { return false };

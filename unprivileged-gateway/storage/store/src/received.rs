@@ -61,7 +61,10 @@ impl ReceivedLogs {
 
     /// Returns how a stage wants the lines with these labels joined. The source does that before it adds them.
     pub fn multiline(&self, labels: &Pairs) -> Option<Multiline> {
-        let pipeline = Some(&self.stages.pipeline).filter(|pipeline| pipeline.joins_lines())?;
+        let pipeline = &self.stages.pipeline;
+        if !pipeline.joins_lines() {
+            return None;
+        }
         let frame = FrameFields::of(&self.intake_meta.source, &self.intake_meta);
         pipeline
             .for_file(FileSource { frame, has_fields: true, known: labels, ..FileSource::default() })
@@ -74,6 +77,7 @@ impl ReceivedLogs {
         let frame = FrameFields::of(&self.intake_meta.source, &self.intake_meta);
         let source = FileSource { frame, has_fields: true, known: &labels, ..FileSource::default() };
         let rules = self.stages.pipeline.for_file(source);
+
         let mut body = Vec::new();
         let mut items = 0;
         let mut timeline = Timeline::default();
@@ -92,6 +96,7 @@ impl ReceivedLogs {
                 items += 1;
             }
         }
+
         let labels = rules.labels_over(&labels);
         self.push_frame(labels, vec![body.into()], items);
     }
@@ -141,6 +146,7 @@ impl ReceivedLogs {
         if let Some(refusal) = refusal_by_rules(&self.tally, self.source, self.records, store.telemetry()) {
             return Err(refusal);
         }
+
         while let Some(frame) = self.frames.front() {
             let is_last = self.frames.len() == 1;
             let appended = if is_last {
@@ -157,6 +163,7 @@ impl ReceivedLogs {
             self.frames.pop_front();
         }
 
+        // The last frame has carried the measured values. If there was no frame, they are stored alone.
         let alone = Contribution { measured: [&self.tally.measured, &[]], ..Contribution::default() };
         if let AppendResult::New(receipt) = store.contribute_alone(alone, None, None, self.source)? {
             self.last = Some(receipt);

@@ -26,8 +26,10 @@ pub fn is_copy(frame: &Frame) -> bool {
 /// Returns a frame as another gateway gets it. A copy loses its address, which means nothing there, and stays marked as
 /// released.
 pub fn forwarded(frame: Frame) -> Frame {
-    let decoded = is_copy(&frame).then(|| envelope::decode(&frame.payload).ok()).flatten();
-    let Some((kind, intake_meta, raw)) = decoded else { return frame };
+    if !is_copy(&frame) {
+        return frame;
+    }
+    let Ok((kind, intake_meta, raw)) = envelope::decode(&frame.payload) else { return frame };
     let header = envelope::header(kind, &IntakeMetadata { released: Some(String::new()), ..intake_meta });
     let payload = Bytes::from([&header, raw].concat());
     Frame { raw_len: payload.len() as u32, payload, ..frame }
@@ -76,7 +78,11 @@ impl Recipient {
 
     /// Whether the frame is a copy for another destination.
     pub fn is_foreign(&self, frame: &Frame) -> bool {
-        let is_own = |name: &str| self.was.iter().chain([&self.id]).any(|own| own.as_str() == name);
-        addressee(frame.codec, &frame.payload).is_some_and(|name| !is_own(name))
+        addressee(frame.codec, &frame.payload).is_some_and(|name| !self.is_named(name))
+    }
+
+    /// Whether `name`, given as `KIND/NAME`, is the destination's current or previous name.
+    pub(crate) fn is_named(&self, name: &str) -> bool {
+        self.id.as_str() == name || self.was.as_ref().is_some_and(|was| was.as_str() == name)
     }
 }

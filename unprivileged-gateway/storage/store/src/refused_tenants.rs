@@ -49,7 +49,7 @@ impl RefusedTenants {
     fn refused_in(&self, frame: &Frame) -> Option<String> {
         let mut census = Census { refused: &self.names, first_refused: None, has_other: false };
         self.router.route(frame, &mut LineAssembler::new(0, 0), &mut census, &mut Split::default());
-        census.first_refused.filter(|_| !census.has_other)
+        if census.has_other { None } else { census.first_refused }
     }
 }
 
@@ -76,8 +76,10 @@ impl SignalLog {
     fn set_refused_tenants(&self, destination: &DestinationId, refused: Option<&Arc<RefusedTenants>>) {
         self.refused_tenants.rcu(|all| {
             let mut all = BTreeMap::clone(all);
-            all.remove(destination);
-            all.extend(refused.map(|refused| (destination.clone(), refused.clone())));
+            match refused {
+                Some(refused) => all.insert(destination.clone(), refused.clone()),
+                None => all.remove(destination),
+            };
             all
         });
     }

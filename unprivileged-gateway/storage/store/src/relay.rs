@@ -55,6 +55,7 @@ impl Store {
         if source == Source::Edge && frame.has_too_many_records() {
             return Err(too_large(TOO_MANY_RECORDS.to_owned()));
         }
+
         // A backlog that is handed over is what `intake: false` lets a destination finish.
         let draining = if source == Source::HandOver { Default::default() } else { signal_log.draining.load_full() };
         let both: Vec<DestinationId>;
@@ -65,18 +66,25 @@ impl Store {
                 &both
             }
         };
+
         let origin = FrameOrigin::Gateway { node: frame.node, epoch: frame.epoch, seq: frame.seq };
         let is_forwarded = signal_log.is_forwarded.load(Ordering::Relaxed);
         let is_copy = recipient::addressee(frame.codec, frame.payload).is_some();
         let is_old = !frame.done.is_empty() && frame.done.contains(&history::destination().delivered());
-        let spans = (signal == Signal::Traces && !is_copy && !is_old)
-            .then(|| self.0.derived.spans.of_relayed(frame, source, is_forwarded));
-        let (spans, marked) = spans.flatten().unzip();
-        let marked = marked.flatten();
+        let (spans, marked) = if signal == Signal::Traces
+            && !is_copy
+            && !is_old
+            && let Some((spans, marked)) = self.0.derived.spans.of_relayed(frame, source, is_forwarded)
+        {
+            (Some(spans), marked)
+        } else {
+            (None, None)
+        };
         let (payload, codec, raw_len) = match &marked {
             Some(marked) => (&marked.bytes[..], marked.codec, marked.raw_len),
             None => (frame.payload, frame.codec, frame.raw_len),
         };
+
         let new = NewFrame {
             parts: &[payload],
             items: frame.items,
@@ -89,15 +97,18 @@ impl Store {
             may_overtake: frame.is_ahead,
             ..NewFrame::default()
         };
+
         let appended = self.contribute(Contribution::default(), spans, true, |companion| {
             let append = || match companion {
                 Some(companion) => signal_log.log.append_with(new, companion),
                 None => signal_log.log.append(new),
             };
+            // The position of a released copy must be noted first, so that later releases find it.
             let appended = if is_copy { self.0.releases.notes.cover(&signal_log.log, append) } else { Ok(append()) };
             let appended = appended.map_err(|error| unavailable(RefusalReason::DiskFailed, error.to_string()))?;
             Ok(AppendResult::of(signal_log, appended.map_err(|refused| self.refusal(signal_log, &refused))?))
         });
+
         match appended? {
             AppendResult::New(_) => {
                 signal_log.committer.wake(signal_log.log.pending().bytes, true);

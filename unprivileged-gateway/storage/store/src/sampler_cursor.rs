@@ -1,4 +1,7 @@
 //! The cursors of tail sampling, and the marks by which a destination leaves new frames to its sampler (ADR 41).
+//!
+//! Each frame is stored with a *done set*, which lists the cursors that skip it. A destination with tail sampling skips
+//! all new spans. Its sampler reads them with a cursor of its own, and appends copies of those that it keeps.
 
 use config::{Config, DestinationRef};
 use model::signal::Signal;
@@ -14,7 +17,10 @@ pub(crate) fn cursor_of(destination: &DestinationId) -> DestinationId {
 
 /// Returns the destination of a sampler's cursor, or `None` for any other cursor.
 pub(crate) fn destination_of(cursor: &DestinationId) -> Option<DestinationId> {
-    let (kind, name) = cursor.name().split_once('.').filter(|_| cursor.kind() == SAMPLER)?;
+    if cursor.kind() != SAMPLER {
+        return None;
+    }
+    let (kind, name) = cursor.name().split_once('.')?;
     Some(DestinationId::new(kind, name))
 }
 
@@ -42,8 +48,10 @@ pub(crate) fn marks(config: &Config, signal: Signal) -> impl Iterator<Item = Des
     config.send.all().filter(move |(_, to)| is_sampled(*to, signal)).filter_map(move |(name, to)| {
         let id = DestinationId::new(to.kind().name(), name);
         match (to.common().intake, signal) {
+            // The destination takes no new records, so its sampler skips them too.
             (false, _) => Some(cursor_of(&id)),
             (true, Signal::Traces) => Some(id.delivered()),
+            // Logs are sent directly, and the sampler only adds lines that were held back.
             (true, _) => None,
         }
     })

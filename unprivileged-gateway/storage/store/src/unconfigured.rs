@@ -54,6 +54,7 @@ impl SignalLog {
         let configured = self.configured.load();
         let cursors = configured.iter().filter(|to| to.kind != VIEW.0).filter_map(|to| self.log.cursor(&to.id()));
         let end = cursors.chain([start]).min_by_key(|cursor| cursor.seq).unwrap_or(start);
+
         for id in self.log.unconfigured() {
             let Some(cursor) = self.log.cursor(&id).filter(|cursor| cursor.seq < end.seq) else { continue };
             let items = end.items.saturating_sub(cursor.items);
@@ -63,6 +64,7 @@ impl SignalLog {
                 self.log.advance(&id, end.seq, items, end.seq);
                 continue;
             };
+
             if ledger.account().dropped(self.signal, NOT_CONFIGURED) == 0 {
                 tracing::warn!(
                     destination = %id, signal = %self.signal,
@@ -82,8 +84,8 @@ impl Store {
     /// Returns the destinations of the last configuration, unless an earlier version or a new directory has none.
     pub(crate) fn previous_destinations(&self) -> Option<BTreeSet<String>> {
         let file = self.directory().volume().disk("").read_file(CONFIGURED_FILE).ok()?;
-        Some(String::from_utf8(file).ok()?.lines().map(str::to_owned).collect::<BTreeSet<_>>())
-            .filter(|it| !it.is_empty())
+        let names: BTreeSet<String> = String::from_utf8(file).ok()?.lines().map(str::to_owned).collect();
+        if names.is_empty() { None } else { Some(names) }
     }
 
     /// Saves the names of the configured destinations if they differ from `previous`.

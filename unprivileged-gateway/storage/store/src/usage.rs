@@ -24,23 +24,17 @@ pub(super) fn count(frame: &IncomingFrame, usage: &Usage) {
     let add = |names: [&str; 3], amount| usage.add(frame.signal, names, amount, meta.received_at / 1_000_000);
     let whole = Amount { bytes: frame.body.iter().map(|part| part.len() as u64).sum(), records: frame.items.into() };
     let top_level = |field| frame.body.iter().flat_map(move |part| children(part, field));
+
     match (frame.kind, &meta.file) {
         (FrameKind::OtlpLogs | FrameKind::OtlpTraces | FrameKind::OtlpMetrics, _) => {
             let is_single = top_level(request::RESOURCE_GROUPS).nth(1).is_none();
             for (at, resource) in top_level(request::RESOURCE_GROUPS).enumerate() {
-                let attributes = children(resource, resource_group::RESOURCE)
-                    .flat_map(|resource| children(resource, resource::ATTRIBUTES));
-                let pairs = attributes.filter_map(|pair| {
-                    let key = children(pair, key_value::KEY).next()?;
-                    let known = known_key(key)?;
-                    Some((known, text(children(pair, key_value::VALUE).next()?, any_value::STRING_VALUE)?))
-                });
                 let amount = if is_single {
                     whole
                 } else {
                     Amount { bytes: resource.len() as u64, records: records(frame.kind, resource) }
                 };
-                add(names(meta.enrichment_of(at).chain(pairs)), amount);
+                add(names(meta.enrichment_of(at).chain(naming_attributes(resource))), amount);
             }
         }
         (FrameKind::Series, _) if meta.is_pushed() => {
@@ -62,13 +56,22 @@ pub(super) fn count(frame: &IncomingFrame, usage: &Usage) {
         (_, Some(file)) => {
             let info = LogFileInfo::new(file, &meta.enrichment);
             let namespace = info.pod.as_ref().map(|pod| &*pod.namespace).or(info.written_label("namespace"));
-            add(
-                [info.service().unwrap_or(&info.root), namespace.unwrap_or_default(), names(meta.enrichment_of(0))[2]],
-                whole,
-            );
+            let service = info.service().unwrap_or(&info.root);
+            let [_, _, application] = names(meta.enrichment_of(0));
+            add([service, namespace.unwrap_or_default(), application], whole);
         }
         (_, None) => add(names(meta.enrichment_of(0)), whole),
     }
+}
+
+/// Returns those string attributes of an encoded `Resource{Logs,Spans,Metrics}` that are among [`KEYS`].
+fn naming_attributes(group: &[u8]) -> impl Iterator<Item = (&str, &str)> {
+    let attributes = children(group, resource_group::RESOURCE).flat_map(|it| children(it, resource::ATTRIBUTES));
+    attributes.filter_map(|pair| {
+        let key = known_key(children(pair, key_value::KEY).next()?)?;
+        let value = children(pair, key_value::VALUE).next()?;
+        Some((key, text(value, any_value::STRING_VALUE)?))
+    })
 }
 
 /// Returns the service, namespace and application. A later pair overrides an earlier one with the same key.
@@ -101,16 +104,16 @@ fn records(kind: FrameKind, resource: &[u8]) -> u64 {
     const WITH_POINTS: [u32; 5] =
         [metric::GAUGE, metric::SUM, metric::HISTOGRAM, metric::EXPONENTIAL_HISTOGRAM, metric::SUMMARY];
     let items = children(resource, resource_group::SCOPE_GROUPS).flat_map(|scope| children(scope, scope_group::ITEMS));
-    let points = |metric| {
-        WITH_POINTS
-            .into_iter()
-            .flat_map(move |field| children(metric, field))
-            .flat_map(|data| children(data, metric_data::DATA_POINTS))
-    };
-    (if kind == FrameKind::OtlpMetrics { items.flat_map(points).count() } else { items.count() }) as u64
+    if kind != FrameKind::OtlpMetrics {
+        return items.count() as u64;
+    }
+
+    let data = items.flat_map(|metric| WITH_POINTS.into_iter().flat_map(move |field| children(metric, field)));
+    data.flat_map(|data| children(data, metric_data::DATA_POINTS)).count() as u64
 }
 
-fn children(message: &[u8], field: u32) -> impl Iterator<Item = &[u8]> {
+/// Returns the values of a length-delimited field of a protobuf message.
+pub(crate) fn children(message: &[u8], field: u32) -> impl Iterator<Item = &[u8]> {
     Fields(message).readable().filter_map(move |found| match found {
         (number, Value::Bytes(bytes)) if number == field => Some(bytes),
         _ => None,

@@ -91,11 +91,16 @@ fn report_intake(store: &Store, refusing: &mut [bool]) {
 /// Limits `storage.retain` while the file system is short of space.
 fn check_disk(store: &Store, config: &Config) {
     let config::Storage { path, max, retain, .. } = &config.storage;
-    let Some(disk) = (!retain.is_empty()).then(|| nix::sys::statvfs::statvfs(path).ok()).flatten() else { return };
+    if retain.is_empty() {
+        return;
+    }
+    let Ok(disk) = nix::sys::statvfs::statvfs(path) else { return };
+
     let free = disk.blocks_available() * disk.fragment_size();
     let size = disk.blocks() * disk.fragment_size();
     let limit_bytes = retention_limit(free, size);
-    if store.space().limit_retention(limit_bytes) >= *max && limit_bytes < *max {
+    let previous_limit = store.space().limit_retention(limit_bytes);
+    if previous_limit >= *max && limit_bytes < *max {
         tracing::info!(free_bytes = free, limit_bytes, "the disk is short of space, which limits storage.retain");
     }
 }

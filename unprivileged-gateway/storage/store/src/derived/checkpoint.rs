@@ -1,5 +1,8 @@
 //! Saves all derived metrics with their positions in the WALs, and continues from there at the start.
 //!
+//! A *position* is the first frame of a WAL that the saved state does not include. The WAL is *pinned* there, so that a
+//! start can apply the later entries of the [`super::journal`] again.
+//!
 //! Invariant: the WALs keep every frame after the saved positions, and all frames before them are synced.
 //!
 //! The file is a sequence of blocks, each after its length as a little-endian u32, and ends with the XXH3-64 of those.
@@ -70,8 +73,38 @@ impl Saved {
         let position = self.span_positions.get(log).or_else(|| self.positions.as_ref()?.get(log));
         position.copied().unwrap_or(u64::MAX)
     }
+
+    /// Whether a WAL needs a new checkpoint. `may_release` says that [`RELEASE_RATE`] allows one.
+    fn is_outdated(&self, log: &wal::Log, space: &wal::Space, may_release: bool) -> bool {
+        let name = log.name();
+        let (_, total_bytes) = log.end();
+        let grown = total_bytes.saturating_sub(self.passed_bytes.get(name).copied().unwrap_or(0));
+        let factor = match space.pressure(name).fraction {
+            NEARLY_FULL_FROM.. => 0,
+            URGENT_FROM.. => 1,
+            _ => GROWTH_FACTOR,
+        };
+
+        let is_closed = grown > 0 && log.stats().closed.is_some();
+        let is_overdue = may_release && log.is_held_by_pin();
+        is_closed || is_overdue || grown >= space.segment_bytes(name).max(factor * self.file_bytes)
+    }
 }
 
+/// Adds the values in the journal before the positions `until`, or all that are left.
+fn replay_values(measured: &mut Measured, journals: &mut [Entries], until: Option<&Positions>) {
+    for entries in journals {
+        let end_seq = entries.end_seq(until);
+        while let Some(entry) = entries.next_before(end_seq) {
+            for (stage, values) in &entry.measured {
+                measured.instruments.add(stage, values, entry.at);
+                measured.has_changed = true;
+            }
+        }
+    }
+}
+
+/// Splits the file into its blocks. Returns `None` if the checksum is wrong.
 fn blocks(file: &Bytes) -> Option<impl Iterator<Item = Bytes>> {
     let (mut rest, checksum) = file.split_last_chunk()?;
     if xxh3_64(rest) != u64::from_le_bytes(*checksum) {
@@ -144,36 +177,25 @@ impl Store {
             self.replay_spans(&span_positions, &positions);
         }
 
-        let entries = |log: &wal::Log| Some(Entries::new(log, *positions.get(log.name())?));
-        let mut of_values: Vec<Entries> = self.logs().filter_map(|shard| entries(&shard.log)).collect();
+        let mut journals: Vec<Entries> = self.logs().filter_map(|shard| Entries::new(&shard.log, &positions)).collect();
 
         let Sums { summer, .. } = &mut *derived.sums.lock();
-        let Measured { instruments, has_changed, .. } = &mut *derived.measured.lock();
-        let mut add_values = |instruments: &mut metrics::derived::Instruments, until: Option<&Positions>| {
-            for entries in &mut of_values {
-                let until = until.map_or(u64::MAX, |until| until.get(&entries.name).copied().unwrap_or(0));
-                while let Some(entry) = entries.next_before(until) {
-                    for (stage, values) in &entry.measured {
-                        instruments.add(stage, values, entry.at);
-                        *has_changed = true;
-                    }
-                }
-            }
-        };
+        let measured = &mut *derived.measured.lock();
 
-        let mut steps = self.log(Signal::Metrics).and_then(|shard| entries(&shard.log));
+        // Values are in all WALs, and exports only in that of metrics. Each export says which values preceded it.
+        let mut steps = self.log(Signal::Metrics).and_then(|shard| Entries::new(&shard.log, &positions));
         while let Some(entry) = steps.as_mut().and_then(|steps| steps.next_before(u64::MAX)) {
             if let Some(change) = entry.sums {
                 derived.apply(summer, change);
             }
             if !entry.exported.is_empty() {
-                add_values(instruments, Some(&entry.positions));
+                replay_values(measured, &mut journals, Some(&entry.positions));
             }
             for stage in &entry.exported {
-                instruments.export(stage, entry.at, &mut Vec::new());
+                measured.instruments.export(stage, entry.at, &mut Vec::new());
             }
         }
-        add_values(instruments, None);
+        replay_values(measured, &mut journals, None);
     }
 
     pub(super) fn positions(&self) -> Positions {
@@ -185,21 +207,12 @@ impl Store {
     pub fn save_derived_if_due(&self) {
         let saved = self.0.derived.saved.lock();
         let may_release = saved.written_at.is_none_or(|at| (now() - at).as_secs() > saved.file_bytes / RELEASE_RATE);
-        let is_due = |shard: &crate::SignalLog| {
-            let name = shard.log.name();
-            let grown = shard.log.end().1.saturating_sub(saved.passed_bytes.get(name).copied().unwrap_or(0));
-            let factor = match self.space().pressure(name).fraction {
-                NEARLY_FULL_FROM.. => 0,
-                URGENT_FROM.. => 1,
-                _ => GROWTH_FACTOR,
-            };
-            let is_closed = grown > 0 && shard.log.stats().closed.is_some();
-            let is_overdue = may_release && shard.log.is_held_by_pin();
-            is_closed || is_overdue || grown >= self.space().segment_bytes(name).max(factor * saved.file_bytes)
+        let is_due = match saved.failed_at {
+            Some(failed_at) => now() - failed_at >= RETRY_AFTER,
+            None if saved.positions.is_none() => false,
+            None => self.logs().any(|shard| saved.is_outdated(&shard.log, self.space(), may_release)),
         };
-
-        let is_retry = saved.failed_at.map(|at| now() - at >= RETRY_AFTER);
-        if is_retry.unwrap_or_else(|| saved.positions.is_some() && self.logs().any(is_due)) {
+        if is_due {
             drop(saved);
             self.save_derived();
         }
@@ -278,6 +291,7 @@ impl Store {
             shard.committer.wake(0, true);
             let _synced = committed.map_err(io::Error::other)?;
         }
+
         file.extend(xxh3_64(&file).to_le_bytes());
         derived.disk.replace_file(FILE, &file, Durability::Synced)?;
         match derived.disk.remove(EARLIER_FILE) {

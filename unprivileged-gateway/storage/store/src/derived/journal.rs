@@ -2,6 +2,8 @@
 //!
 //! Such a frame has no records. It is marked like a copy for a destination that does not exist, so every other reader
 //! skips it.
+//!
+//! An *input* is what one request adds to the metrics. A *step* is any other change of their state, such as an export.
 
 use crate::reader::BATCH_BYTES;
 use crate::{frame_codec, recipient};
@@ -15,7 +17,7 @@ use wal::{Codec, Frame, Log, Reader};
 
 const ADDRESSEE: &str = "derived";
 
-/// The first sequence number of each WAL that something does not cover.
+/// For each WAL by its name, the first sequence number that a checkpoint or an export does not include.
 pub(super) type Positions = BTreeMap<String, u64>;
 
 /// The content of one frame. The tags must not change.
@@ -84,7 +86,8 @@ pub(super) struct SpanStep {
 pub(super) fn pack(message: &impl Message, out: &mut Vec<u8>) {
     let encoded = message.encode_to_vec();
     let block = frame_codec::compress(FrameKind::Derived, true, &[&encoded]);
-    out.extend(block.as_ref().map_or(0, |_| encoded.len() as u32).to_le_bytes());
+    let length = if block.is_some() { encoded.len() as u32 } else { 0 };
+    out.extend(length.to_le_bytes());
     out.extend(block.unwrap_or(encoded));
 }
 
@@ -119,7 +122,7 @@ impl Entry {
 
 /// Reads the entries of one WAL in order.
 pub(super) struct Entries {
-    pub(super) name: String,
+    name: String,
     reader: Reader,
     /// The frames that have been read, with the next one last.
     ahead: Vec<Frame>,
@@ -127,8 +130,18 @@ pub(super) struct Entries {
 }
 
 impl Entries {
-    pub(super) fn new(log: &Log, from: u64) -> Entries {
-        Entries { name: log.name().to_owned(), reader: log.search_reader(from), ahead: Vec::new(), previous: None }
+    /// Starts at the WAL's position in `from`. Returns `None` if it has none.
+    pub(super) fn new(log: &Log, from: &Positions) -> Option<Entries> {
+        let reader = log.search_reader(*from.get(log.name())?);
+        Some(Entries { name: log.name().to_owned(), reader, ahead: Vec::new(), previous: None })
+    }
+
+    /// Returns the limit for [`Entries::next_before`] that stops at these positions. Without any, it never stops.
+    pub(super) fn end_seq(&self, until: Option<&Positions>) -> u64 {
+        match until {
+            Some(positions) => positions.get(&self.name).copied().unwrap_or(0),
+            None => u64::MAX,
+        }
     }
 
     /// Returns the next entry if its sequence number is below `until`.

@@ -54,6 +54,7 @@ impl Schedule {
         Schedule { due: old.map_or(due, |old| old.due.min(due)), interval }
     }
 
+    /// Returns whether an export is due, and if so schedules the next one.
     pub(crate) fn take_turn(&mut self, is_forced: bool) -> bool {
         let is_due = is_forced || self.due <= now();
         if is_due {
@@ -63,6 +64,7 @@ impl Schedule {
     }
 }
 
+/// The state of the stages `metric`.
 struct Measured {
     instruments: Instruments,
     schedules: BTreeMap<String, Schedule>,
@@ -73,6 +75,7 @@ struct Measured {
     signals: BTreeSet<Signal>,
 }
 
+/// The state of the stages `sum`.
 struct Sums {
     summer: Summer,
     /// The labels that each stage `sum` removes, separated by commas.
@@ -287,7 +290,7 @@ impl Store {
         result
     }
 
-    /// `entry` has what span metrics need of the same request.
+    /// Does the part of [`Store::contribute`] for `metric` and `sum`. `entry` already has the part for span metrics.
     fn add_to_stages(
         &self,
         contribution: Contribution<'_>,
@@ -296,7 +299,7 @@ impl Store {
     ) -> Result<AppendResult, Refusal> {
         let derived = &self.0.derived;
         if !derived.needs(&contribution) {
-            return append(entry.spans.is_some().then(|| entry.payload()).as_deref());
+            return if entry.spans.is_some() { append(Some(&entry.payload())) } else { append(None) };
         }
 
         let Contribution { measured, summed } = contribution;
@@ -347,7 +350,9 @@ impl Store {
         source: Source,
     ) -> Result<AppendResult, Refusal> {
         let log = log.or_else(|| self.log_for(Signal::Metrics).ok());
-        if let Some(log) = log.filter(|_| spans.is_some() || self.0.derived.needs(&contribution)) {
+        if let Some(log) = log
+            && (spans.is_some() || self.0.derived.needs(&contribution))
+        {
             self.check_capacity(log, source)?;
         }
         self.contribute(contribution, spans, false, |payload| {
@@ -425,7 +430,9 @@ impl Store {
         while frames.peek().is_some() {
             let mut appended: Vec<AppendedExport> = Vec::new();
             let mut bytes = 0;
-            while let Some(frame) = frames.next_if(|_| bytes < SYNC_BYTES) {
+            while bytes < SYNC_BYTES
+                && let Some(frame) = frames.next()
+            {
                 let export = AppendedExport::of(&frame, self.append(&frame, None));
                 bytes += export.bytes as usize;
                 appended.push(export);

@@ -25,12 +25,11 @@ pub(super) struct SpanState {
 
 impl SpanState {
     pub(super) fn new(has_view: bool) -> SpanState {
-        let (calls, schedules, unwritten) = Default::default();
         SpanState {
             analyzer: Analyzer::new(fastrand::u64(..), has_view),
-            calls,
-            schedules,
-            unwritten,
+            calls: CallSettings::default(),
+            schedules: [None; 2],
+            unwritten: Vec::new(),
             has_changed: false,
         }
     }
@@ -41,7 +40,9 @@ impl SpanState {
             analyzer.receive(&step.received, at);
         }
         if !step.sent_traces.is_empty() {
-            analyzer.take_foreign(|trace| step.sent_traces.binary_search(&trace).ok().and(Some(0)), usize::MAX, at);
+            // These halves have already been sent, so they are taken for an arbitrary member and discarded.
+            let owner = |trace| if step.sent_traces.binary_search(&trace).is_ok() { Some(0) } else { None };
+            analyzer.take_foreign(owner, usize::MAX, at);
         }
 
         if step.expires_all {
@@ -63,17 +64,23 @@ impl SpanState {
 
     fn count_again(&mut self, input: &SpanInput, at: u64) {
         let Ok(frame) = frame_codec::decode(&input.payload) else { return };
-        let marks = [(input.is_in_span_metrics, Counted::SPAN_METRICS), (input.is_in_graph, Counted::SERVICE_GRAPH)];
-        let counted =
-            marks.into_iter().filter(|(is_set, _)| *is_set).fold(Counted::default(), |all, (_, it)| all.with(it));
-        let stored = input.has_dropped.then_some(&[][..]);
+        let mut counted = Counted::default();
+        if input.is_in_span_metrics {
+            counted = counted.with(Counted::SPAN_METRICS);
+        }
+        if input.is_in_graph {
+            counted = counted.with(Counted::SERVICE_GRAPH);
+        }
+
+        // The journal does not say which spans were dropped, so none counts as stored.
+        let stored: Option<&[u8]> = if input.has_dropped { Some(&[]) } else { None };
         self.analyzer.read(&Input { request: &frame.raw, intake_meta: &frame.intake_meta, stored, counted }, at);
     }
 
     /// Counts the requests before these positions, or all that are left.
     fn count_until(&mut self, inputs: &mut [Entries], until: Option<&Positions>) {
         for entries in inputs {
-            let until = until.map_or(u64::MAX, |until| until.get(&entries.name).copied().unwrap_or(0));
+            let until = entries.end_seq(until);
             while let Some(entry) = entries.next_before(until) {
                 if let Some(input) = &entry.spans {
                     self.count_again(input, entry.at);
@@ -86,9 +93,8 @@ impl SpanState {
 impl Store {
     /// Applies the requests from the positions `counted` on, and the steps from `positions` on.
     pub(super) fn replay_spans(&self, counted: &Positions, positions: &Positions) {
-        let entries = |log: &wal::Log, from: &Positions| Some(Entries::new(log, *from.get(log.name())?));
-        let mut inputs: Vec<Entries> = self.logs().filter_map(|shard| entries(&shard.log, counted)).collect();
-        let mut steps = self.log(Signal::Metrics).and_then(|shard| entries(&shard.log, positions));
+        let mut inputs: Vec<Entries> = self.logs().filter_map(|shard| Entries::new(&shard.log, counted)).collect();
+        let mut steps = self.log(Signal::Metrics).and_then(|shard| Entries::new(&shard.log, positions));
 
         let state = &mut *self.0.derived.spans.state.lock();
         while let Some(entry) = steps.as_mut().and_then(|steps| steps.next_before(u64::MAX)) {

@@ -1,5 +1,8 @@
 //! Runs the sums of this gateway: writes their points, and exchanges their samples with the other members.
 //!
+//! One member *owns* each sum. For the others it is *foreign*, and they send their samples to the owner. Members also
+//! exchange [`News`], which say what their stages `sum` have admitted.
+//!
 //! Invariant: the changes of the sums are applied in the order of their frames in the WAL of metrics.
 
 use super::journal::Entry;
@@ -14,6 +17,14 @@ use telemetry::source::Source;
 /// The samples and points that wait may take the memory of the sums divided by this.
 const BACKLOG_DIVISOR: usize = 5;
 
+/// What has become of another member's batch.
+enum BatchOutcome {
+    Refused,
+    /// The batch has no samples, so its sender need not wait for a sync.
+    Applied,
+    Appended(Receipt),
+}
+
 impl Store {
     /// Whether this gateway has a stage `sum`, and so can own sums.
     pub fn sums_series(&self) -> bool {
@@ -27,7 +38,8 @@ impl Store {
         derived.is_behind.store(summer.backlog_bytes() > backlog_max, Relaxed);
 
         let mut registry = derived.registry.lock();
-        let was_full = std::mem::replace(is_full, summer.bytes() + registry.bytes() >= *bytes_max - backlog_max);
+        let was_full = *is_full;
+        *is_full = summer.bytes() + registry.bytes() >= *bytes_max - backlog_max;
         registry.set_full(*is_full);
         if *is_full && !was_full && *bytes_max > 0 {
             tracing::warn!("the sums have used up their memory, so new series pass unchanged; raise `memory.state`");
@@ -75,6 +87,7 @@ impl Store {
         self.follow_owners(&|_| false, false);
     }
 
+    /// Sets aside the sums and samples that other members own now. Returns whether this member has given up any sum.
     fn follow_owners(&self, is_foreign: &dyn Fn(u64) -> bool, is_shared: bool) -> bool {
         let now_ms = self.telemetry().clock().now_ms();
         let sums = &mut *self.0.derived.sums.lock();
@@ -85,7 +98,11 @@ impl Store {
 
         let change = sums.summer.plan_owners(is_foreign, now_ms);
         let releases = change.releases_sums();
-        !change.is_empty() && self.change_sums(sums, change).is_ok() && releases
+        if change.is_empty() {
+            return false;
+        }
+        let is_applied = self.change_sums(sums, change).is_ok();
+        is_applied && releases
     }
 
     pub fn sums_were_taken(&self, batch: &Batch) {
@@ -99,38 +116,40 @@ impl Store {
     /// Adds the bytes of another member's [`Batch`]. Returns whether they are synced.
     pub async fn receive_sums(&self, batch: &[u8]) -> bool {
         match self.add_batch(batch) {
-            Some(Some(receipt)) => {
+            BatchOutcome::Refused => false,
+            BatchOutcome::Applied => true,
+            BatchOutcome::Appended(receipt) => {
                 self.urge(receipt);
                 self.wait_synced(receipt).await.is_ok()
             }
-            other => other.is_some(),
         }
     }
 
-    /// Returns `None` if the batch is refused, and otherwise the receipt of its samples if it has any.
-    fn add_batch(&self, batch: &[u8]) -> Option<Option<Receipt>> {
+    fn add_batch(&self, batch: &[u8]) -> BatchOutcome {
         let derived = &self.0.derived;
-        let log = self.log_for(Signal::Metrics).ok()?;
-        self.check_capacity_below(log, SCRAPE_SKIPPED_FROM).ok()?;
+        let Ok(log) = self.log_for(Signal::Metrics) else { return BatchOutcome::Refused };
+        if self.check_capacity_below(log, SCRAPE_SKIPPED_FROM).is_err() {
+            return BatchOutcome::Refused;
+        }
         let now_ms = self.telemetry().clock().now_ms();
-        let mut change = Summer::plan_batch(batch, now_ms)?;
+        let Some(mut change) = Summer::plan_batch(batch, now_ms) else { return BatchOutcome::Refused };
 
         let sums = &mut *derived.sums.lock();
         if sums.stages.is_empty() || !derived.is_saved.load(Relaxed) {
-            return None;
+            return BatchOutcome::Refused;
         }
         if !change.is_worth_storing() {
             derived.apply(&mut sums.summer, change);
-            return Some(None);
+            return BatchOutcome::Applied;
         }
 
         if sums.holds_samples(now_ms) {
             sums.summer.hold_all(&mut change);
         }
         let has_samples = change.has_parts();
-        let receipt = self.change_sums(sums, change).ok()?;
+        let Ok(receipt) = self.change_sums(sums, change) else { return BatchOutcome::Refused };
         log.committer.wake(log.log.pending().bytes, has_samples);
-        Some(has_samples.then_some(receipt))
+        if has_samples { BatchOutcome::Appended(receipt) } else { BatchOutcome::Applied }
     }
 
     /// Appends the points that are due. While the WAL is full, they stay due.

@@ -1,5 +1,6 @@
 //! The attributes that identify the origin of a resource, and the rules for matching them to a pod.
 
+use crate::usage::children;
 use model::proto::otlp::{any_value, key_value, resource, resource_group};
 use model::wire::{Fields, Value};
 use pods::object::Pod;
@@ -32,14 +33,8 @@ impl<'a> Identity<'a> {
     /// Reads the resource of a `Resource{Logs,Spans,Metrics}`, and passes the name of each attribute to `seen`.
     pub(super) fn of_resource(content: &'a [u8], mut seen: impl FnMut(&[u8])) -> Identity<'a> {
         let mut identity = Identity::default();
-        let messages = |bytes, number: u32| {
-            Fields(bytes).readable().filter_map(move |field| match field {
-                (found, Value::Bytes(message)) if found == number => Some(message),
-                _ => None,
-            })
-        };
-        for pair in messages(content, resource_group::RESOURCE).flat_map(|bytes| messages(bytes, resource::ATTRIBUTES))
-        {
+        let resources = children(content, resource_group::RESOURCE);
+        for pair in resources.flat_map(|bytes| children(bytes, resource::ATTRIBUTES)) {
             let mut name: &[u8] = &[];
             let mut any: &[u8] = &[];
             for field in Fields(pair).readable() {
@@ -101,15 +96,20 @@ impl<'a> Identity<'a> {
 
     /// Whether the resource can be that of `pod`, which has the connection's address.
     pub(super) fn may_come_from(&self, pod: &Pod) -> bool {
-        let is_own = |ip| pod.has_address(ip) || ip.is_loopback();
-        let is_own_host = self.names_host_of(pod) || address(self.host).is_some_and(|ip| pod.has_address(ip));
-        let is_near = || {
-            ["", "localhost", &pod.node].contains(&self.host)
-                || address(self.host).is_some_and(|ip| ip.is_loopback() || pod.host_ip == Some(ip))
-        };
-        // Under cgroup v2 several SDKs report the id of the pod's sandbox, which the API does not show.
+        let has_own_ip = address(self.ip).is_none_or(|ip| pod.has_address(ip) || ip.is_loopback());
+        if !self.fits(pod) || !has_own_ip {
+            return false;
+        }
+        // The host name suffices, because under cgroup v2 several SDKs report the id of the pod's sandbox as their
+        // container, and the API does not show that id.
+        if self.names_host_of(pod) || address(self.host).is_some_and(|ip| pod.has_address(ip)) {
+            return true;
+        }
+
+        let may_be_on_node = ["", "localhost", &pod.node].contains(&self.host)
+            || address(self.host).is_some_and(|ip| ip.is_loopback() || pod.host_ip == Some(ip));
         let has_own_container = self.container_id.is_empty() || pod.container_by_id(self.container_id).is_some();
-        self.fits(pod) && address(self.ip).is_none_or(is_own) && (is_own_host || is_near() && has_own_container)
+        may_be_on_node && has_own_container
     }
 
     /// `host.name` without a domain of the form `SUBDOMAIN.NAMESPACE.svc...`, and the namespace in that domain.
@@ -124,11 +124,14 @@ impl<'a> Identity<'a> {
     /// Whether `host.name` is the pod's own host name.
     pub(super) fn names_host_of(&self, pod: &Pod) -> bool {
         let is_own = |host: &str| *pod.meta.key.name == *host || pod.own_hostname() == Some(host);
-        !self.host.is_empty()
-            && (is_own(self.host) || {
-                let (host, namespace) = self.short_host();
-                is_own(host) && is_absent_or(namespace, &pod.meta.key.namespace)
-            })
+        if self.host.is_empty() {
+            return false;
+        }
+        if is_own(self.host) {
+            return true;
+        }
+        let (host, namespace) = self.short_host();
+        is_own(host) && is_absent_or(namespace, &pod.meta.key.namespace)
     }
 
     /// Returns the index of the resource's container, matched by id, by name, or as the pod's only container.

@@ -72,6 +72,7 @@ impl LogFileMetadata {
             (POD_UID, is_static.then(|| pod.meta.uid.clone())),
         ];
         let pairs = pairs.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)));
+
         let chosen = self.pods.chosen().for_target(MetadataTarget::PodLogs);
         let chosen = chosen.iter().flat_map(|chosen| chosen.attributes(pod));
         FileMetadata {
@@ -91,10 +92,13 @@ impl LogFileMetadata {
             }
             return must_wait;
         }
-        let is_late = || first && self.pods.is_watched() && self.pods.by_uid(&file.uid).is_none();
-        if !(self.pods.is_expected() || is_late()) {
+
+        let may_be_reported_soon =
+            self.pods.is_expected() || (first && self.pods.is_watched() && self.pods.by_uid(&file.uid).is_none());
+        if !may_be_reported_soon {
             return false;
         }
+
         let now = Instant::now();
         if self.next_wait_from.is_some_and(|from| now < from) {
             return false;

@@ -36,6 +36,7 @@ const _: () = assert!(KNOWN + RULES_MAX <= u64::BITS as usize);
 pub(super) struct Wanted<'a> {
     /// A bit for each of [`known_attributes`].
     mask: u32,
+    /// The rules of `kubernetes.metadata`, by which the operator chooses further attributes.
     chosen: Option<&'a Selection<'a>>,
 }
 
@@ -44,7 +45,9 @@ impl<'a> Wanted<'a> {
     pub(super) fn new(signal: Signal, listed: Option<u32>, chosen: Option<&'a Selection<'a>>) -> Wanted<'a> {
         // The application's name is the last of the built-in attributes.
         let app_bit: u32 = 1 << (BUILT_IN.len() - 1);
-        let mut mask = listed.unwrap_or((app_bit - 1) | if signal == Signal::Logs { app_bit } else { 0 });
+        let other_built_in_bits = app_bit - 1;
+        let default = if signal == Signal::Logs { other_built_in_bits | app_bit } else { other_built_in_bits };
+        let mut mask = listed.unwrap_or(default);
         if chosen.is_some_and(|chosen| chosen_bit(chosen, APP_ATTRIBUTE.as_bytes()).is_some()) {
             mask &= !app_bit;
         }
@@ -71,6 +74,7 @@ impl<'a> Wanted<'a> {
 }
 
 impl AttributeSet {
+    /// Adds an attribute to the set, if it is one of the wanted ones.
     pub(super) fn note(&mut self, name: &[u8], wanted: Wanted<'_>) {
         if let Some((at, _)) = wanted.known().find(|(_, known)| known.as_bytes() == name) {
             self.0 |= 1 << at;
@@ -184,8 +188,11 @@ pub(super) fn app(pod: &Pod) -> Option<&str> {
 /// Returns the name of a pod's Deployment. Its ReplicaSet is named `DEPLOYMENT-HASH`.
 fn deployment(pod: &Pod) -> Option<&str> {
     let (kind, name) = pod.controller.as_ref()?;
+    if kind != "ReplicaSet" {
+        return None;
+    }
     let hash = pod.meta.labels.get(TEMPLATE_HASH)?;
-    name.strip_suffix(hash.as_str())?.strip_suffix('-').filter(|_| kind == "ReplicaSet")
+    name.strip_suffix(hash.as_str())?.strip_suffix('-')
 }
 
 /// A parsed image reference, such as `registry:5000/shop/cart` and `1.4`.

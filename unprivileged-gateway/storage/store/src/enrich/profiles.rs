@@ -41,11 +41,16 @@ pub fn missing_labels<S: AsRef<str>>(finder: &mut PodFinder<'_>, labels: &[(S, S
 /// Returns the [`missing_labels`] of each profile of an OTLP request, in order.
 pub fn of_request(finder: &mut PodFinder<'_>, profiles: &[LabelledProfile]) -> Vec<Vec<(String, String)>> {
     let mut bytes = 0;
-    let fits = |labels: &Vec<(String, String)>| {
-        bytes += size_of_val(labels) + size_of_labels(labels);
-        bytes <= ADDED_BYTES_MAX
-    };
-    profiles.iter().map(|profile| missing_labels(finder, &profile.labels)).take_while(fits).collect()
+    let mut added = Vec::new();
+    for profile in profiles {
+        let labels = missing_labels(finder, &profile.labels);
+        bytes += size_of_val(&labels) + size_of_labels(&labels);
+        if bytes > ADDED_BYTES_MAX {
+            break;
+        }
+        added.push(labels);
+    }
+    added
 }
 
 /// Returns the memory used by `labels`, in bytes.

@@ -51,7 +51,9 @@ pub struct ContainerRelabel {
     /// The name under which dropped records are counted.
     pub name: String,
     target: MetadataTarget,
+    /// The rules that apply before those of any job.
     first: RuleList,
+    /// The first of these lists that keeps a container gives it its labels.
     jobs: Vec<RuleList>,
     pods: PodIndex,
     by_file: Mutex<HashMap<String, Cached>>,
@@ -72,8 +74,11 @@ struct Cached {
 
 impl RuleList {
     fn new(rules: &[Relabel]) -> Result<RuleList, RuleError> {
+        let compiled = Rules::new(&rules.iter().map(Relabel::rule).collect::<Vec<_>>())?;
+
         let mut of_path = OF_PATH.to_vec();
-        let reads_path = |rule: &Relabel| {
+        let mut reads_path_by_rule = Vec::new();
+        for rule in rules {
             let reads_others =
                 matches!(rule.action, RelabelAction::LabelMap | RelabelAction::KeepEqual | RelabelAction::DropEqual);
             let reads_path = !reads_others && rule.source_labels.iter().all(|name| of_path.contains(&name.as_str()));
@@ -84,16 +89,20 @@ impl RuleList {
                 RelabelAction::LabelMap => of_path.retain(|name| name.starts_with("__")),
                 _ => of_path.retain(|name| *name != rule.target_label),
             }
-            reads_path
-        };
-        let compiled = Rules::new(&rules.iter().map(Relabel::rule).collect::<Vec<_>>())?;
-        Ok(RuleList { rules: compiled, reads_path: rules.iter().map(reads_path).collect() })
+            reads_path_by_rule.push(reads_path);
+        }
+        Ok(RuleList { rules: compiled, reads_path: reads_path_by_rule })
     }
 
     /// Returns whether the labels are kept. `may_drop` is asked with whether the dropping rule reads only the path.
     fn apply(&self, labels: &mut LabelsBuilder, may_drop: impl Fn(bool) -> bool) -> bool {
-        let mut rules = self.reads_path.iter().enumerate();
-        rules.all(|(at, reads_path)| self.rules.apply_one(at, labels) || !may_drop(*reads_path))
+        for (at, reads_path) in self.reads_path.iter().enumerate() {
+            let is_kept = self.rules.apply_one(at, labels);
+            if !is_kept && may_drop(*reads_path) {
+                return false;
+            }
+        }
+        true
     }
 }
 
@@ -194,14 +203,20 @@ impl ContainerRelabel {
                 describe(&mut labels, pod, container, port);
             }
 
-            let common = self.first.apply(&mut labels, may_drop).then(|| labels.finish())?;
+            if !self.first.apply(&mut labels, may_drop) {
+                return None;
+            }
+            let common = labels.finish();
             if self.jobs.is_empty() {
                 return Some(common);
             }
-            self.jobs.iter().find_map(|job| {
+            for job in &self.jobs {
                 let mut labels = common.edit();
-                job.apply(&mut labels, may_drop).then(|| labels.finish())
-            })
+                if job.apply(&mut labels, may_drop) {
+                    return Some(labels.finish());
+                }
+            }
+            None
         })?;
 
         let public = kept.iter().filter(|(name, _)| !name.starts_with("__"));

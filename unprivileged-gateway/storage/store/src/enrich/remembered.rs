@@ -94,6 +94,7 @@ impl RememberedPods {
             watched.retain(|(pod, _)| *pod.node == self.node);
         }
 
+        // Every known pod counts as deleted, unless the watch still has it.
         let mut next = self.by_uid.clone();
         for entry in next.values_mut() {
             entry.deleted_ms.get_or_insert(now_ms);
@@ -106,6 +107,7 @@ impl RememberedPods {
 
         let mut kept: Vec<(String, Entry)> = next.into_iter().collect();
         kept.retain(|(_, entry)| entry.deleted_ms.is_none_or(|at| now_ms.saturating_sub(at) < KEPT_MS));
+        // Existing pods come first, and then the most recently deleted ones.
         kept.compact_sort_by_key(|(_, entry)| u64::MAX - entry.deleted_ms.unwrap_or(u64::MAX));
         let next: BTreeMap<String, Entry> = kept.into_iter().take(PODS_MAX).collect();
 

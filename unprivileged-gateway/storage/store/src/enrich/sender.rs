@@ -49,7 +49,7 @@ pub struct PodFinder<'a> {
     needs_container: bool,
     /// The pods that were found, if a rule depends on them.
     pub(super) found: Option<Vec<Arc<Pod>>>,
-    /// The pods that resources have named in vain, in the same case.
+    /// The pods that resources have named but that are unknown. They too are collected only if a rule depends on them.
     pub(super) unknown: Vec<Subject>,
 }
 
@@ -59,6 +59,7 @@ enum Named {
     Several,
 }
 
+/// A pod and how it was found, or the reason why none was.
 type Found = Result<(Arc<Pod>, Attribution), Attribution>;
 
 impl<'a> PodFinder<'a> {
@@ -137,8 +138,10 @@ impl<'a> PodFinder<'a> {
             Err(why) => {
                 self.counts.add(why);
                 self.has_other_origin = true;
-                if self.found.is_some() {
-                    self.unknown.extend(identity.stated_pod().map(Subject::Stated));
+                if self.found.is_some()
+                    && let Some(hash) = identity.stated_pod()
+                {
+                    self.unknown.push(Subject::Stated(hash));
                 }
                 None
             }
@@ -191,10 +194,17 @@ impl<'a> PodFinder<'a> {
     fn by_connection(&mut self, identity: &Identity<'_>) -> Result<Arc<Pod>, Attribution> {
         let Self { pods, sender, waiting_since, .. } = *self;
         let peer = self.peer.get_or_insert_with(|| {
-            let owner = (sender.via != Via::Forwarded).then(|| pods.by_address(sender.address, waiting_since));
-            owner.filter(|owner| !matches!(owner, AddressOwner::Pod(_, role) if role.forwards(sender.via)))
+            if sender.via == Via::Forwarded {
+                return None;
+            }
+            match pods.by_address(sender.address, waiting_since) {
+                AddressOwner::Pod(_, role) if role.forwards(sender.via) => None,
+                owner => Some(owner),
+            }
         });
-        let pod = pod_of(peer.as_ref().ok_or(Attribution::Forwarded)?, &mut self.needs_starting_pod)?;
+        let Some(owner) = peer else { return Err(Attribution::Forwarded) };
+
+        let pod = pod_of(owner, &mut self.needs_starting_pod)?;
         if identity.may_come_from(pod) {
             return Ok(pod.clone());
         }

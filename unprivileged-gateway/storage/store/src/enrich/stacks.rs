@@ -26,11 +26,15 @@ pub struct Container {
 /// Looks up a container by its id or its pod's uid; either may be empty. Returns `None` if the pod is unknown, or has
 /// several containers and none matches `id`.
 pub fn container(pods: &PodIndex, id: &str, uid: &str) -> Option<Container> {
-    let known = |text: &str| !text.is_empty();
-    let by_id = Some(id).filter(|id| known(id)).and_then(|id| pods.by_container(id));
-    let pod: Arc<Pod> = by_id.or_else(|| Some(uid).filter(|uid| known(uid)).and_then(|uid| pods.by_uid(uid)))?;
-    let container = pod.containers.get(pod.container_by_id(id).or_else(|| pod.only_container())?)?;
-    let service = SERVICE.iter().find_map(|name| pod.meta.annotations.get(*name)).filter(|name| known(name));
+    let mut pod = if id.is_empty() { None } else { pods.by_container(id) };
+    if pod.is_none() && !uid.is_empty() {
+        pod = pods.by_uid(uid);
+    }
+    let pod = pod?;
+
+    let index = pod.container_by_id(id).or_else(|| pod.only_container())?;
+    let container = pod.containers.get(index)?;
+    let service = SERVICE.iter().find_map(|name| pod.meta.annotations.get(*name)).filter(|name| !name.is_empty());
     Some(Container {
         pod: pod.clone(),
         container: container.clone(),

@@ -73,10 +73,18 @@ impl Attributor {
         let since = Instant::now();
         let mut permit = None;
         loop {
-            let (result, mut finder) = PodFinder::run(pods, sender, permit.is_some().then_some(since), true, work);
-            // Each subject is asked for, so that one watch covers all of them.
-            let subjects = std::mem::take(&mut finder.unknown).into_iter().chain([Subject::Address(sender.address)]);
-            let lacks_pod = finder.may_lack_pod() && subjects.filter(|it| pods.must_wait_for(it.clone())).count() > 0;
+            // The request has a permit from its first wait on.
+            let waiting_since = if permit.is_some() { Some(since) } else { None };
+            let (result, mut finder) = PodFinder::run(pods, sender, waiting_since, true, work);
+
+            let unknown = std::mem::take(&mut finder.unknown);
+            let mut lacks_pod = false;
+            if finder.may_lack_pod() {
+                // The loop does not stop early: each subject is asked for, so that one watch covers all of them.
+                for subject in unknown.into_iter().chain([Subject::Address(sender.address)]) {
+                    lacks_pod |= pods.must_wait_for(subject);
+                }
+            }
             let lacks_object = finder.found.iter().flatten().any(|pod| pods.must_wait_for_objects(target, Some(pod)));
             let lacks_list = !pods.is_watched() && pods.must_wait_for_list();
             if !lacks_pod && !lacks_object && !lacks_list {
@@ -87,6 +95,7 @@ impl Attributor {
                 finder.counts.wait = permit.map(|_| outcome);
                 return Ok((result, finder.counts));
             }
+
             permit = permit.or_else(|| self.waiting_bytes.try_acquire_many(weight(bytes)).ok());
             if permit.is_none() || !pods.is_watched() || since.elapsed() >= REQUIRED_WAIT_MAX {
                 let message =
@@ -134,6 +143,7 @@ impl Attributor {
             finder.counts.wait = Some(PodWait::NoMemory);
             return (result, finder.counts);
         };
+
         let mut changes = pods.changes();
         loop {
             let now = Instant::now();
@@ -144,6 +154,7 @@ impl Attributor {
             let _ = timeout_at(until, changes.changed()).await;
             sleep_until(until.min(now + RETRY_INTERVAL)).await;
         }
+
         // A new pod may soon report a contested address, and its first request must be allowed to wait again.
         if finder.is_complete() || finder.is_contested() {
             pods.end_wait(sender.address);

@@ -37,6 +37,7 @@ impl Ledger {
         self.announce_rejections(&health, now);
         self.announce_drops(now);
         self.announce_quarantine(health.is_quarantine_full, now);
+
         let destination = &self.id;
         let signal = self.signal;
         let suspects = health.suspects.as_ref().filter(|suspects| suspects.others_accepted);
@@ -49,6 +50,7 @@ impl Ledger {
                  run `gateway wal set-aside {destination}` to quarantine them"
             );
         }
+
         let has_backlog = self.backlog().records > 0;
         let line = self.announced.lock().outages.due(has_backlog, now);
         // The lines above already report these two conditions, and name their cause.
@@ -96,13 +98,13 @@ impl Ledger {
             ),
             OutageLine::Continues { duration, failed, accepted } => {
                 let health = self.health();
-                let (message, error) = match (health.refusal, health.last_error) {
-                    (Some(refusal), _) if accepted == 0 => ("destination still refuses everything", refusal.text),
-                    (_, error) => {
-                        let message =
-                            if accepted == 0 { "destination is still down" } else { "destination fails some requests" };
-                        (message, error.unwrap_or_default().text)
-                    }
+                let last_error = health.last_error.unwrap_or_default().text;
+                let (message, error) = if accepted > 0 {
+                    ("destination fails some requests", last_error)
+                } else if let Some(refusal) = health.refusal {
+                    ("destination still refuses everything", refusal.text)
+                } else {
+                    ("destination is still down", last_error)
                 };
                 tracing::warn!(
                     %destination, %signal, shard, duration_s = duration.as_secs(), backlog_records, backlog_bytes,
@@ -151,6 +153,7 @@ impl Ledger {
         }
         announced.is_quarantine_full = is_full;
         drop(announced);
+
         let destination = &self.id;
         let signal = self.signal;
         let shard = self.shard;

@@ -2,6 +2,9 @@
 //!
 //! While one tenant holds the cursor back, the records of the others are counted beyond it. The next reader finds them
 //! again. It either knows that they are finished, or sends them once more.
+//!
+//! So a reader starts with a *credit*: the number of those records. Only their number is known, so each record that it
+//! sends is assumed to be a repeat, and is not counted, until the credit is used up.
 
 use super::Counts;
 
@@ -26,14 +29,18 @@ impl Credit {
     }
 
     pub(super) fn deduct(&mut self, counts: &Counts) -> NewRecords {
+        // Records that the reader has skipped as finished use the credit first.
         let known = counts.earlier.min(self.records);
         self.records -= known;
+
         // If the credit is used up, the records that were taken for repeats were new after all.
         let released = (counts.earlier - known).min(self.withheld);
         self.withheld -= released;
+
         let repeated = counts.sent.min(self.records);
         self.records -= repeated;
         self.withheld += repeated;
+
         // After a crash, a few finished records have no credit. Nothing confirms them in this run.
         let unknown = counts.earlier - known - released;
         NewRecords { sent: counts.sent - repeated + released, unwanted: counts.unwanted + unknown }

@@ -26,10 +26,11 @@ impl Totals {
     pub(super) fn due(&mut self, name: &str, total: u64, now: Instant) -> Option<u64> {
         let known = self.0.get(name).copied();
         let increase = total.saturating_sub(known.map_or(0, |(_, before)| before));
-        (increase > 0 && known.is_none_or(|(at, _)| is_time_to_repeat(at, now))).then(|| {
-            self.0.insert(name.to_owned(), (now, total));
-            increase
-        })
+        if increase == 0 || known.is_some_and(|(logged_at, _)| !is_time_to_repeat(logged_at, now)) {
+            return None;
+        }
+        self.0.insert(name.to_owned(), (now, total));
+        Some(increase)
     }
 }
 

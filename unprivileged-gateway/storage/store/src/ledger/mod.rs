@@ -238,6 +238,7 @@ impl Ledger {
         self.acts_in(pause);
         let is_refusal = state == DestinationState::Refused;
         self.announce_failure(&text, is_refusal);
+
         let now_ms = unix_ms();
         let mut health = self.health.lock();
         health.state = state;
@@ -330,6 +331,7 @@ impl Ledger {
         for tenant in &mut tenants {
             tenant.text = truncated(&tenant.text);
         }
+
         let before = std::mem::replace(&mut self.health.lock().failing_tenants, tenants.clone());
         let is_in = |list: &[FailingTenant], tenant: &FailingTenant| list.iter().any(|other| other.name == tenant.name);
         let destination = &self.id;
@@ -347,6 +349,7 @@ impl Ledger {
         self.set_aside.store(true, Ordering::Relaxed);
     }
 
+    /// Returns whether [`Ledger::set_aside`] has been called, and clears that request.
     pub fn accepts_set_aside(&self) -> bool {
         self.set_aside.swap(false, Ordering::Relaxed)
     }

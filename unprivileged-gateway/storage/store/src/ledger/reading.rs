@@ -1,5 +1,8 @@
 //! Moves a destination's cursor together with its counts.
 //!
+//! Records may finish out of order, so some are counted *ahead* of the cursor. A new reader starts at the cursor and
+//! meets them again. Its [`Credit`] keeps them from being counted twice.
+//!
 //! Invariant: one reader at a time moves the cursor. A thread that has hung and was replaced may continue later, and
 //! its steps are ignored.
 
@@ -22,6 +25,7 @@ pub struct Counted {
 
 #[derive(Debug, Default)]
 pub(super) struct CurrentReader {
+    /// It increases with each new reader. Only the [`Reading`] with this number may move the cursor.
     number: u64,
     credit: Credit,
     /// The position up to which this reader or an earlier one has read.
@@ -112,7 +116,9 @@ impl Ledger {
             unwanted: new.unwanted,
             cut: counts.cut,
         };
+
         let lost = counts.records() - counts.sent - counts.earlier - counts.unwanted;
+        // These records after the old cursor have an outcome. Those that the step does not pass remain ahead.
         let counted = self.ahead.load(Relaxed) + new.sent + new.unwanted + lost;
         self.account.record_finished(self.signal, &finished, || {
             self.log.advance(&self.id, step.seq, step.items, step.sent_upto);
@@ -123,6 +129,7 @@ impl Ledger {
             self.recounted.fetch_add(unused, Relaxed);
             self.ahead.store(ahead - unused, Relaxed);
         });
+
         if counted < step.items {
             self.unaccounted(step.items - counted);
         }

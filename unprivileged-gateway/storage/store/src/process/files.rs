@@ -73,17 +73,22 @@ impl FileParsers {
                 .map_err(|error| StagesError::Parser { path: path.clone(), error })?;
             configured.insert(path, parser);
         }
+
         let stream_labels = file_lines::labels(config);
         let labels = stream_labels.for_conditions();
         let settings = Settings { format: Format::None, unwrap: true, ..Settings::default() };
         let unwrapping = Parser::new("logs.docker", &settings, &[], &mut budget).ok().map(Arc::new);
+
         let edges = config.send.all().filter(|(_, to)| to.kind() == DestinationKind::Edge);
         let mut routes = edges.filter_map(|(_, to)| Route::new(&to.routing().route()?, Signal::Logs).ok());
         let is_reordered = config.send.edge.values().any(|edge| edge.common.fresh_first.is_some());
         let needs_records = is_reordered || routes.any(|route| route.reads_lines());
-        let settings = needs_records.then_some(Settings { unwrap: false, ..settings });
-        let splitting = settings.and_then(|settings| Parser::new("send.edge", &settings, &[], &mut budget).ok());
-        let splitting = splitting.map(Arc::new);
+        let splitting = if needs_records {
+            Parser::new("send.edge", &Settings { unwrap: false, ..settings }, &[], &mut budget).ok().map(Arc::new)
+        } else {
+            None
+        };
+
         let pods = pods.clone();
         Ok(FileParsers { configured, annotated: Mutex::default(), unwrapping, splitting, labels, stream_labels, pods })
     }
@@ -95,7 +100,7 @@ impl FileParsers {
             _ => format!("logs.files.{root}.parse"),
         };
         let chosen = self.configured.get(&path).or_else(|| self.configured.get("logs.parse")).cloned().flatten();
-        chosen.or_else(|| self.unwrapping.clone().filter(|_| root == DOCKER))
+        if chosen.is_none() && root == DOCKER { self.unwrapping.clone() } else { chosen }
     }
 
     /// Returns `None` if the file's pod has no annotation.
@@ -104,6 +109,7 @@ impl FileParsers {
         let pod = self.pods.by_uid(&path.uid)?;
         let annotations = &pod.meta.annotations;
         let text = annotations.get(&*format!("{ANNOTATION}.{}", path.container)).or(annotations.get(ANNOTATION))?;
+
         let key = xxhash_rust::xxh3::xxh3_128(text.as_bytes());
         let mut annotated = self.annotated.lock();
         if annotated.len() >= ANNOTATIONS_MAX && !annotated.contains_key(&key) {

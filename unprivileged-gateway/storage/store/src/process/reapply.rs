@@ -25,6 +25,7 @@ impl Stages {
         if decoded.kind == FrameKind::LogRecords {
             return self.reapply_to_lines(whole);
         }
+
         let incoming = IncomingFrame {
             signal,
             kind: decoded.kind,
@@ -52,6 +53,7 @@ impl Stages {
             ..FileSource::default()
         };
         let rules = self.pipeline.for_file(source);
+
         let mut tally = Tally::of(stored.intake_meta);
         let mut body = Vec::new();
         let mut items = 0;
@@ -62,6 +64,7 @@ impl Stages {
                 items += 1;
             }
         }
+
         let mut file = stored.intake_meta.file.clone().unwrap_or_default();
         file.labels = rules.labels_over(&file.labels);
         let intake_meta = IntakeMetadata { file: Some(file), ..stored.intake_meta.clone() };

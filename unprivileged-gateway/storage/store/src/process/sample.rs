@@ -95,6 +95,7 @@ pub fn records(config: &Config, sample: &Sample<'_>, now: u64) -> Result<SampleR
             file_sets: logs.files.keys().cloned().collect(),
         });
     };
+
     if let Some(text) = sample.parse {
         logs.remove_source_parsers();
         logs.parse = Some(Parse::read(text).map_err(|why| SampleError::Settings { why })?);
@@ -102,15 +103,16 @@ pub fn records(config: &Config, sample: &Sample<'_>, now: u64) -> Result<SampleR
     for stage in &mut config.process {
         stage.forget_key_file();
     }
-    let wrapped = (file.root == PODS).then(|| as_container_log(sample.text, now)).flatten();
+
+    let wrapped = if file.root == PODS { as_container_log(sample.text, now) } else { None };
     let stages = Stages::traced(&config, &Default::default(), wrapped.is_some())?;
     let text = wrapped.unwrap_or_else(|| sample.text.to_vec());
-    let (source, traced) = stages.trace(&LogFileInfo::new(&file, &[]), &text, now);
+    let (source, mut traced) = stages.trace(&LogFileInfo::new(&file, &[]), &text, now);
+
     let source = Arc::new(source);
     let labels = file_lines::labels(&config);
     let mut records = Vec::new();
     let mut newlines = (0..text.len()).filter(|at| text[*at] == b'\n').peekable();
-    let mut traced = traced;
     let mut line_number = 1;
     traced.compact_sort_by_key(|one| one.start);
     for Traced { start, records: parts, tally, explanation } in traced {
@@ -121,8 +123,6 @@ pub fn records(config: &Config, sample: &Sample<'_>, now: u64) -> Result<SampleR
             let line = Line { source: source.clone(), record };
             let (own_labels, metadata) = labels.of_line(&line);
             let owned = line.metadata.iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
-            // The path of a sample is made up.
-            let real = |pairs: Vec<(String, String)>| pairs.into_iter().filter(|(name, _)| name != "filename");
             let has_own_time = line.at.abs_diff(now) > text.len() as u64;
             let read = explanation.unwrap_or_default();
             let unparsed_time = match (line.stream, has_own_time) {
@@ -130,6 +130,7 @@ pub fn records(config: &Config, sample: &Sample<'_>, now: u64) -> Result<SampleR
                 (None, true) => "the record before",
                 (None, false) => "the moment of reading",
             };
+
             records.push(SampleRecord {
                 line_number,
                 time: cri::time_text(line.at).to_string(),
@@ -140,8 +141,8 @@ pub fn records(config: &Config, sample: &Sample<'_>, now: u64) -> Result<SampleR
                 level: line.level().map(str::to_owned),
                 trace_id: line.trace_id.map(|id| hex::encode(&id)),
                 span_id: line.span_id.map(|id| hex::encode(&id)),
-                labels: real(own_labels).collect(),
-                metadata: real(metadata).chain(owned).collect::<BTreeMap<_, _>>(),
+                labels: without_filename(own_labels).collect(),
+                metadata: without_filename(metadata).chain(owned).collect::<BTreeMap<_, _>>(),
                 line: String::from_utf8_lossy(&line.text).into_owned(),
                 dropped_by: tally.dropped.first().map(|(stage, _)| stage.to_string()),
                 failures: failures(&tally),
@@ -150,6 +151,11 @@ pub fn records(config: &Config, sample: &Sample<'_>, now: u64) -> Result<SampleR
         }
     }
     Ok(SampleResponse { records })
+}
+
+/// Omits the path, because that of a sample is made up.
+fn without_filename(pairs: Vec<(String, String)>) -> impl Iterator<Item = (String, String)> {
+    pairs.into_iter().filter(|(name, _)| name != "filename")
 }
 
 fn origin(origin: Origin) -> Option<String> {

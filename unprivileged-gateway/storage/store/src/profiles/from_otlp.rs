@@ -50,17 +50,16 @@ pub fn from_otlp(request: &[u8]) -> Result<Vec<LabelledProfile>, Malformed> {
     let mut bytes_left = output_max(request);
     for resource in data.resource_profiles {
         let attributes = resource.resource.unwrap_or_default().attributes;
-        for profile in resource
-            .scope_profiles
-            .iter()
-            .flat_map(|scope| &scope.profiles)
-            .filter(|profile| !profile.samples.is_empty())
-        {
-            let (out, strings, copied) = Default::default();
-            converted.push(
-                Converter { dictionary, bytes_left: &mut bytes_left, out, strings, copied }
-                    .convert(&attributes, profile)?,
-            );
+        let profiles = resource.scope_profiles.iter().flat_map(|scope| &scope.profiles);
+        for profile in profiles.filter(|profile| !profile.samples.is_empty()) {
+            let converter = Converter {
+                dictionary,
+                bytes_left: &mut bytes_left,
+                out: pprof::Profile::default(),
+                strings: HashMap::new(),
+                copied: HashSet::new(),
+            };
+            converted.push(converter.convert(&attributes, profile)?);
         }
     }
     Ok(converted)
@@ -103,6 +102,7 @@ impl<'a> Converter<'a> {
             sample_type = CPU_TIME;
             scale = profile.period.max(1);
         }
+
         self.out.sample_types = vec![self.value_type(sample_type)?];
         self.out.period_type = self.value_type(period_type)?;
         self.out.time_ns = profile.time_unix_nano;
@@ -122,8 +122,11 @@ impl<'a> Converter<'a> {
             let key = if attribute.key.is_empty() { self.text(attribute.key_strindex)? } else { &attribute.key };
             let value = self.text_of(&attribute.value)?;
             self.spend(ENTRY_BYTES + key.len() + value.len())?;
-            labels.extend((!value.is_empty()).then(|| (label_name(key), value.to_owned())));
+            if !value.is_empty() {
+                labels.insert(label_name(key), value.to_owned());
+            }
         }
+
         let name = match sample_type {
             "cpu" => ::pprof::CPU,
             "alloc_objects" | "alloc_space" | "inuse_objects" | "inuse_space" => {
@@ -141,6 +144,7 @@ impl<'a> Converter<'a> {
         let stack = &entry(&self.dictionary.stack_table, sample.stack_index)?.location_indices;
         self.spend(ENTRY_BYTES + 8 * stack.len() + size_of::<pprof::Label>() * sample.attribute_indices.len())?;
         let location_ids = stack.iter().map(|index| self.location(*index)).collect::<Result<_, _>>()?;
+
         let mut labels = Vec::new();
         for index in &sample.attribute_indices {
             let attribute = entry(&self.dictionary.attribute_table, *index)?;
@@ -148,7 +152,9 @@ impl<'a> Converter<'a> {
                 if let Some(AnyValue { value: Some(Value::IntValue(number)) }) = attribute.value { number } else { 0 };
             let key = self.intern(&label_name(self.text(attribute.key_strindex)?))?;
             let text = self.intern(self.text_of(&attribute.value)?)?;
-            labels.extend((text != 0 || number != 0).then_some(pprof::Label { key, text, number }));
+            if text != 0 || number != 0 {
+                labels.push(pprof::Label { key, text, number });
+            }
         }
         if sample.link_index != 0
             && let Ok(span) = entry(&self.dictionary.link_table, sample.link_index)?.span_id[..].try_into()
@@ -156,6 +162,7 @@ impl<'a> Converter<'a> {
             let text = self.intern(&format!("{:016x}", u64::from_be_bytes(span)))?;
             labels.push(pprof::Label { key: self.intern("span_id")?, text, number: 0 });
         }
+
         // Without values, each timestamp counts once.
         let value = sample
             .values
@@ -235,6 +242,7 @@ impl<'a> Converter<'a> {
         }
     }
 
+    /// Returns the name and the unit of a type.
     fn type_of(&self, value_type: Option<otlp::ValueType>) -> Result<[&'a str; 2], Malformed> {
         let value_type = value_type.unwrap_or_default();
         Ok([self.text(value_type.type_strindex)?, self.text(value_type.unit_strindex)?])
@@ -249,7 +257,9 @@ impl<'a> Converter<'a> {
         self.spend(text.len())?;
         let next = self.strings.len() as u64;
         let index = *self.strings.entry(text.to_owned()).or_insert(next);
-        self.out.strings.extend((index == next).then(|| text.into()));
+        if index == next {
+            self.out.strings.push(text.into());
+        }
         Ok(index)
     }
 

@@ -23,11 +23,13 @@ pub fn to_otlp(labels: &[(String, String)], gzip: &[u8]) -> Result<Vec<u8>, Malf
     if source.sample_types.len() > SAMPLE_TYPES_MAX {
         return Err(malformed("more than 16 sample types"));
     }
+
     let mut dictionary = Dictionary::of(&source);
     let cpu = source.sample_types.iter().position(|value_type| dictionary.names(value_type) == CPU_TIME);
     // Go's CPU profiles hold the same samples as a count and as time.
     let columns = (0..source.sample_types.len()).filter(|column| cpu.is_none_or(|cpu| cpu == *column));
     let profiles = columns.map(|column| dictionary.profile(&source, column)).collect();
+
     let attribute = |(name, value): &(String, String)| KeyValue {
         key: attribute_name(name).unwrap_or(name).to_owned(),
         value: Some(AnyValue { value: Some(Value::StringValue(value.clone())) }),
@@ -60,6 +62,7 @@ fn indices(ids: impl Iterator<Item = u64>) -> impl Fn(u64) -> i32 {
 #[derive(Default)]
 struct Dictionary {
     tables: otlp::ProfilesDictionary,
+    /// The index in the attribute table for the key, text and number of each pprof label.
     attributes: HashMap<(u64, u64, i64), i32>,
     added_strings: HashMap<&'static str, i32>,
 }
@@ -101,7 +104,7 @@ impl Dictionary {
 
     fn add_mapping(&mut self, mapping: &pprof::Mapping) {
         let build_id = pprof::Label { key: self.string(BUILD_ID) as u64, text: mapping.build_id, number: 0 };
-        let attribute_indices = (mapping.build_id != 0).then(|| self.attribute(&build_id)).into_iter().collect();
+        let attribute_indices = if mapping.build_id == 0 { Vec::new() } else { vec![self.attribute(&build_id)] };
         self.tables.mapping_table.push(otlp::Mapping {
             memory_start: mapping.start,
             memory_limit: mapping.limit,
@@ -111,12 +114,15 @@ impl Dictionary {
         });
     }
 
+    /// Converts the values of the sample type with the index `column`.
     fn profile(&mut self, source: &pprof::Profile, column: usize) -> otlp::Profile {
         let value_type =
             |of: &pprof::ValueType| otlp::ValueType { type_strindex: of.name as i32, unit_strindex: of.unit as i32 };
         let value = |sample: &pprof::Sample| sample.values.get(column).copied().unwrap_or(0);
-        let is_countable = [&source.sample_types[column], &source.period_type].map(|of| self.names(of))
-            == [CPU_TIME; 2]
+
+        // CPU time becomes a number of samples if each value is a whole number of periods.
+        let is_countable = self.names(&source.sample_types[column]) == CPU_TIME
+            && self.names(&source.period_type) == CPU_TIME
             && source.samples.iter().all(|sample| value(sample).checked_rem(source.period) == Some(0));
         let (sample_type, unit) = if is_countable {
             let [type_strindex, unit_strindex] = SAMPLE_COUNT.map(|text| self.string(text));
@@ -124,15 +130,16 @@ impl Dictionary {
         } else {
             (value_type(&source.sample_types[column]), 1)
         };
-        let sample = |(sample, stack_index): (&pprof::Sample, i32)| otlp::Sample {
-            stack_index,
-            attribute_indices: sample.labels.iter().map(|label| self.attribute(label)).collect(),
-            values: vec![value(sample) / unit],
-            ..Default::default()
-        };
+
+        let mut samples = Vec::new();
+        for (sample, stack_index) in source.samples.iter().zip(1..).filter(|(sample, _)| value(sample) != 0) {
+            let attribute_indices = sample.labels.iter().map(|label| self.attribute(label)).collect();
+            let values = vec![value(sample) / unit];
+            samples.push(otlp::Sample { stack_index, attribute_indices, values, ..Default::default() });
+        }
         otlp::Profile {
             sample_type: Some(sample_type),
-            samples: source.samples.iter().zip(1..).filter(|(sample, _)| value(sample) != 0).map(sample).collect(),
+            samples,
             time_unix_nano: source.time_ns,
             duration_nano: source.duration_ns,
             period_type: Some(value_type(&source.period_type)),

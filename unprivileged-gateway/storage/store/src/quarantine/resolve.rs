@@ -40,8 +40,10 @@ pub struct Selection {
 impl Selection {
     /// Returns the header and the rejected bytes of an item, if it is selected.
     pub fn of<'a>(&self, item: &'a StoredItem) -> Option<&'a (Header, Bytes)> {
-        let is_named = |header: &Header| self.destination.as_ref().is_none_or(|d| d.as_str() == header.destination);
-        item.content.as_ref().filter(|(header, _)| self.id.is_none_or(|id| id == item.frame.seq) && is_named(header))
+        let content @ (header, _) = item.content.as_ref()?;
+        let has_id = self.id.is_none_or(|id| id == item.frame.seq);
+        let has_destination = self.destination.as_ref().is_none_or(|id| id.as_str() == header.destination);
+        if has_id && has_destination { Some(content) } else { None }
     }
 }
 
@@ -59,8 +61,10 @@ pub fn unresolved(view: &LogView) -> impl Iterator<Item = StoredItem> {
     for frame in frames(view, start) {
         markers.read(frame.seq, &frame.payload);
     }
+
     frames(view, start).filter_map(move |frame| {
-        if markers.read(frame.seq, &frame.payload) || markers.is_resolved(frame.hash) {
+        let is_marker = markers.read(frame.seq, &frame.payload);
+        if is_marker || markers.is_resolved(frame.hash) {
             return None;
         }
         let content = open(&frame.payload)
@@ -74,7 +78,9 @@ pub struct Resolver<'a> {
     quarantine: &'a QuarantineLog,
     /// The sequence number and the running total of records up to which everything is resolved.
     released: (u64, u64),
+    /// Whether an item has stayed unresolved. The cursor cannot pass it.
     has_kept_any: bool,
+    /// The hashes of the resolved items after that one, for the next marker.
     hashes: Vec<u128>,
     saved_at: Instant,
 }
@@ -95,6 +101,7 @@ impl<'a> Resolver<'a> {
             (true, true) => self.hashes.push(frame.hash),
             (true, false) => {}
         }
+
         let is_due = self.saved_at.elapsed() >= SAVE_EVERY || self.hashes.len() >= HASHES_MAX;
         if is_due { self.save().map(|()| true) } else { Ok(false) }
     }
@@ -117,7 +124,8 @@ impl<'a> Resolver<'a> {
             self.quarantine.mark_resolved(&self.hashes)?;
             self.hashes.clear();
         }
-        self.quarantine.release_up_to(self.released.0, self.released.1);
+        let (seq, items_before) = self.released;
+        self.quarantine.release_up_to(seq, items_before);
         self.saved_at = Instant::now();
         Ok(())
     }
@@ -147,6 +155,7 @@ impl QuarantineLog {
         if held.saturating_sub(needed) < GARBAGE_BYTES_MIN.max(held / GARBAGE_DIVISOR) {
             return Ok(());
         }
+
         let roll = || log.roll(now_ns()).map_err(|e| refusal(RefusalReason::Closed, e.to_string()));
         // The copies must not share a segment with the items that will be deleted.
         roll()?;
@@ -158,6 +167,7 @@ impl QuarantineLog {
                 self.release_up_to(item.frame.seq + 1, item.frame.items_before + u64::from(item.frame.items));
             }
         }
+
         self.sync_now(copies)?;
         self.release_up_to(view.next_seq, view.items);
         // A segment is deleted once two newer ones exist.

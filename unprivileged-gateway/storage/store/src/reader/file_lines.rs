@@ -95,18 +95,16 @@ impl<'a> Chunk<'a> {
         place: &mut Option<Place>,
         take: &mut dyn FnMut(Line<'_>) -> bool,
     ) -> bool {
-        let file = self.decoded.intake_meta.file.as_ref().filter(|_| self.decoded.kind == FrameKind::LogChunk);
-        let seq = self.frame.seq;
-        let received_at = self.decoded.intake_meta.received_at;
-        let clock = clock_id(self.frame);
-        let Some(file) = file else {
-            return self.close_overdue(assembler, take)
-                || self.decoded.kind == FrameKind::LogRecords && self.walk_records(place, take);
+        let file = match (self.decoded.kind, &self.decoded.intake_meta.file) {
+            (FrameKind::LogChunk, Some(file)) => file,
+            (FrameKind::LogRecords, _) => return self.close_overdue(assembler, take) || self.walk_records(place, take),
+            _ => return self.close_overdue(assembler, take),
         };
+
         let chunk = FileChunk {
-            seq,
-            received_at,
-            clock_id: clock,
+            seq: self.frame.seq,
+            received_at: self.decoded.intake_meta.received_at,
+            clock_id: clock_id(self.frame),
             file,
             enrichment: &self.decoded.intake_meta.enrichment,
             raw: &self.decoded.raw,
@@ -126,10 +124,16 @@ impl<'a> Chunk<'a> {
     pub(crate) fn close_overdue(&self, assembler: &mut LineAssembler, take: &mut dyn FnMut(Line<'_>) -> bool) -> bool {
         let intake_meta = &self.decoded.intake_meta;
         let clock = clock_id(self.frame);
-        // The idle marker applies to all open lines.
-        let is_idle_marker = is_idle_marker(&self.decoded) && clock == 0;
-        assembler.advance_time(self.frame.seq, intake_meta.received_at, (!is_idle_marker).then_some(clock));
-        std::iter::from_fn(|| assembler.closed()).any(|line| !take(line))
+        // This gateway's idle marker applies to all open lines, and any other frame only to those of its clock.
+        let only_clock = if is_idle_marker(&self.decoded) && clock == 0 { None } else { Some(clock) };
+        assembler.advance_time(self.frame.seq, intake_meta.received_at, only_clock);
+
+        while let Some(line) = assembler.closed() {
+            if !take(line) {
+                return true;
+            }
+        }
+        false
     }
 
     fn walk_records(&self, place: &mut Option<Place>, take: &mut dyn FnMut(Line<'_>) -> bool) -> bool {

@@ -35,7 +35,7 @@ pub struct Progress {
     pub repeats: RepeatRules,
 }
 
-/// How far the tenants have got that one version of the rules chooses.
+/// The delivery position of each tenant, under one version of the rules that assign records to tenants.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Generation {
@@ -69,8 +69,9 @@ impl Generation {
     /// Returns how many of these frames are not finished for a tenant.
     pub(crate) fn unfinished_frames(&self, tenant: &str, seqs: &Range<u64>) -> u64 {
         let start = self.position(tenant).clamp(seqs.start, seqs.end);
-        let overlap = |other: &Range<u64>| other.end.min(seqs.end).saturating_sub(other.start.max(start));
-        (seqs.end - start).saturating_sub(self.overtaken.get(tenant).into_iter().flatten().map(overlap).sum())
+        let overtaken = self.overtaken.get(tenant).into_iter().flatten();
+        let finished = overtaken.map(|range| range.end.min(seqs.end).saturating_sub(range.start.max(start))).sum();
+        (seqs.end - start).saturating_sub(finished)
     }
 
     /// Returns the highest number of these frames that are not finished for any one tenant.
@@ -97,16 +98,23 @@ impl Generation {
         }
         overtaken.retain(|name, ranges| {
             ranges.retain(|seqs| seqs.end > self.position(name));
-            ranges.sort_unstable_by_key(|seqs| seqs.start);
-            ranges.dedup_by(|later, earlier| {
-                let is_joined = later.start <= earlier.end;
-                earlier.end = if is_joined { earlier.end.max(later.end) } else { earlier.end };
-                is_joined
-            });
+            join_ranges(ranges);
             !ranges.is_empty()
         });
         self.overtaken = overtaken;
     }
+}
+
+/// Sorts ranges, and joins those that touch or overlap.
+fn join_ranges(ranges: &mut Vec<Range<u64>>) {
+    ranges.sort_unstable_by_key(|seqs| seqs.start);
+    ranges.dedup_by(|later, earlier| {
+        let is_joined = later.start <= earlier.end;
+        if is_joined {
+            earlier.end = earlier.end.max(later.end);
+        }
+        is_joined
+    });
 }
 
 /// The files of one destination in one WAL.
@@ -156,6 +164,8 @@ pub fn read_old(store: &Store, log: &Log, id: &DestinationId, current: &Generati
     let name = format!("{}.{}.json", id.as_str().replace('/', "."), log.name());
     let bytes = store.directory().volume().disk(OLD_DIRECTORY).read_file(&name).ok()?;
     let OldFile { owner, upto, behind } = serde_json::from_slice(&bytes).ok()?;
+
+    // The file identifies its owner by a hash of the registration and the rules.
     let registered = log.stats().destinations.into_iter().find(|known| known.id == *id);
     let registered_at = registered.map(|known| known.registered_at);
     let rules = format!("{registered_at:?} {} {:?}", old_description(&current.routing)?, current.labels);

@@ -58,9 +58,15 @@ pub struct Window {
     /// The own time of the first record with each content.
     first_times: HashMap<u64, u64>,
     counts: HashMap<u64, u64>,
-    /// Frames with the second occurrences of the counted records, and the hashes of those.
-    carriers: Vec<Arc<(Vec<u64>, Frame)>>,
+    carriers: Vec<Arc<Carrier>>,
     bytes: usize,
+}
+
+/// A frame with the second occurrences of some records. They are sent with their counts when the window ends.
+struct Carrier {
+    frame: Frame,
+    /// The hash of each of its records, in order.
+    hashes: Vec<u64>,
 }
 
 impl Window {
@@ -103,15 +109,20 @@ impl RepeatRules {
     /// Returns the rules of a run that begins at `cursor`, after one that has read up to `read_upto`.
     pub fn followed_by(self, routing: &Routing, cursor: u64, read_upto: u64) -> RepeatRules {
         let new = RepeatRules::of(routing);
-        let replaced = (self.current != new.current).then(|| (read_upto, self.current.clone()));
-        let mut between: Vec<_> = self.past().chain(replaced).filter(|(upto, _)| cursor < *upto).collect();
+        let mut between: Vec<_> = self.past().collect();
+        if self.current != new.current {
+            between.push((read_upto, self.current));
+        }
+        between.retain(|(upto, _)| cursor < *upto);
         if new.current.is_none() && between.iter().all(|(_, rules)| rules.is_none()) {
             return new;
         }
 
         // Earlier versions know only the first change.
         let earlier = between.first().and_then(|(upto, rules)| Some((*upto, rules.clone()?)));
-        between.drain(..usize::from(earlier.is_some()));
+        if earlier.is_some() {
+            between.remove(0);
+        }
         RepeatRules { earlier, between, ..new }
     }
 
@@ -151,7 +162,10 @@ impl Compiled {
 
     /// Returns the hash that equal records share, if a record is merged. Only those that are sent together are equal.
     fn identity(&self, record: &Stored<'_>) -> Option<u64> {
-        let tenant = self.selected.wants(record.record()).then(|| self.destination.wanted_by(record.record()))??;
+        if !self.selected.wants(record.record()) {
+            return None;
+        }
+        let tenant = self.destination.wanted_by(record.record())?;
         Some(xxh3_64_with_seed(tenant.as_bytes(), record.identity(self.ignores_digits)))
     }
 }
@@ -178,18 +192,18 @@ impl Repeats {
     /// Removes the window and returns it, if a frame ends it. Frames may be slightly out of order.
     fn take_ended(&self, window: &mut Window, frame: &Frame) -> Option<Window> {
         let ends_at = window.ends_at()?;
-        let is_stop = || frame_codec::open(frame).is_ok_and(|it| is_idle_marker(&it) && it.intake_meta.peer == STOP);
-        let is_within =
-            (ends_at.saturating_sub(2 * INTERVAL_MAX.as_nanos() as u64)..ends_at).contains(&frame.appended_at);
-        (!is_within || frame.items == 0 && is_stop()).then(|| std::mem::take(window))
+        let earliest = ends_at.saturating_sub(2 * INTERVAL_MAX.as_nanos() as u64);
+        if (earliest..ends_at).contains(&frame.appended_at) && !is_stop_marker(frame) {
+            return None;
+        }
+        Some(std::mem::take(window))
     }
 
     /// Returns whether a record of a frame is a repeat, and the hash that equal records share.
     fn note(&self, window: &mut Window, record: &Stored<'_>, frame: &Frame) -> (Occurrence, u64) {
         let rules = self.earlier.iter().find(|(upto, _)| frame.seq < *upto).map_or(&self.current, |(_, rules)| rules);
-        let Some((rules, content)) = rules.as_ref().and_then(|it| Some((it, it.identity(record)?))) else {
-            return (Occurrence::First, 0);
-        };
+        let Some(rules) = rules else { return (Occurrence::First, 0) };
+        let Some(content) = rules.identity(record) else { return (Occurrence::First, 0) };
 
         // A backlog arrives at once, but its records may be hours apart.
         let at = record.time_ns();
@@ -204,6 +218,7 @@ impl Repeats {
             *count += 1;
             return (Occurrence::Later, hash);
         }
+
         if window.seen.len() >= SEEN_MAX {
             window.seen.clear();
             window.first_times.retain(|content, _| window.counts.contains_key(content));
@@ -229,6 +244,7 @@ impl Repeats {
             merged.frames.push(frame);
             return merged;
         }
+
         if window.ends_at == 0 {
             window.first_seq = lines.first_needed_frame().unwrap_or(frame.seq);
         }
@@ -238,7 +254,9 @@ impl Repeats {
             let rest = self.whole.open(&frame).and_then(|whole| self.without_repeats(&whole, window));
             let rest = rest.unwrap_or_else(|| frame.clone());
             merged.repeats += u64::from(frame.items.saturating_sub(rest.items));
-            merged.frames.extend((rest.items > 0).then_some(rest));
+            if rest.items > 0 {
+                merged.frames.push(rest);
+            }
         }
         merged
     }
@@ -252,39 +270,45 @@ impl Repeats {
     fn without_repeats(&self, whole: &WholeFrame<'_>, window: &mut Window) -> Option<Frame> {
         let mut occurrences = Vec::new();
         whole.stored().visit(&mut |record| occurrences.push(self.note(window, record, whole.frame)));
-        let select = |is_chosen: &dyn Fn(usize) -> bool| {
-            let mut numbers = 0..;
-            let mut choose =
-                |_: &Stored<'_>| if numbers.next().is_some_and(is_chosen) { Choice::Keep } else { Choice::Drop };
-            whole.stored().select(&mut choose).ok().map(|part| whole.with_part(part))
-        };
 
-        let hashes: Vec<u64> = occurrences.iter().filter(|it| it.0 == Occurrence::Second).map(|it| it.1).collect();
+        let seconds = occurrences.iter().filter(|(occurrence, _)| *occurrence == Occurrence::Second);
+        let hashes: Vec<u64> = seconds.map(|(_, hash)| *hash).collect();
         if !hashes.is_empty() {
-            let carrier = select(&|number| occurrences.get(number).is_some_and(|it| it.0 == Occurrence::Second))?;
-            window.bytes += carrier.payload.len();
-            window.carriers.push(Arc::new((hashes, carrier)));
+            let frame = select_occurrences(whole, &occurrences, Occurrence::Second)?;
+            window.bytes += frame.payload.len();
+            window.carriers.push(Arc::new(Carrier { frame, hashes }));
         }
 
-        let is_first = |number: usize| occurrences.get(number).is_none_or(|it| it.0 == Occurrence::First);
-        if (0..occurrences.len()).all(is_first) { None } else { select(&is_first) }
+        if occurrences.iter().all(|(occurrence, _)| *occurrence == Occurrence::First) {
+            return None;
+        }
+        select_occurrences(whole, &occurrences, Occurrence::First)
     }
 
     /// Returns a carrier with its counts, in the place of the frame that has ended its window.
-    fn counted(
-        &self,
-        (hashes, carrier): &(Vec<u64>, Frame),
-        counts: &HashMap<u64, u64>,
-        ending: &Frame,
-    ) -> Option<Frame> {
-        let whole = self.whole.open(carrier)?;
-        let counts: Vec<String> = hashes.iter().map(|hash| counts[hash].to_string()).collect();
+    fn counted(&self, carrier: &Carrier, counts: &HashMap<u64, u64>, ending: &Frame) -> Option<Frame> {
+        let whole = self.whole.open(&carrier.frame)?;
+        let counts: Vec<String> = carrier.hashes.iter().map(|hash| counts[hash].to_string()).collect();
         let mut counts = counts.iter();
         let mut add_count =
             |_: &Stored<'_>| counts.next().map_or(Choice::Keep, |count| Choice::Add(REPEAT_COUNT, count));
         let part = whole.stored().select(&mut add_count).ok()?;
         Some(Frame { seq: ending.seq, appended_at: ending.appended_at, ..whole.with_part(part) })
     }
+}
+
+fn is_stop_marker(frame: &Frame) -> bool {
+    frame.items == 0 && frame_codec::open(frame).is_ok_and(|it| is_idle_marker(&it) && it.intake_meta.peer == STOP)
+}
+
+/// Returns a frame with only the `wanted` occurrences. `noted` has the result of [`Repeats::note`] for each record.
+fn select_occurrences(whole: &WholeFrame<'_>, noted: &[(Occurrence, u64)], wanted: Occurrence) -> Option<Frame> {
+    let mut occurrences = noted.iter().map(|(occurrence, _)| *occurrence);
+    let part = whole.stored().select(&mut |_| {
+        let occurrence = occurrences.next().unwrap_or(Occurrence::First);
+        if occurrence == wanted { Choice::Keep } else { Choice::Drop }
+    });
+    Some(whole.with_part(part.ok()?))
 }
 
 /// Ends a window while no frames arrive.

@@ -109,23 +109,29 @@ impl Store {
         if let Some((_, progress)) = jobs.iter().find(|(known, _)| *known == job) {
             return progress.clone();
         }
+
         let nodes = vec![NodeAnswer { name: config.node.name.clone(), ..NodeAnswer::default() }];
         let (sender, progress) = watch::channel(ReleaseResponse { is_running: true, nodes, ..Default::default() });
         let reporter = Reporter(sender);
-        let is_running = |(_, job): &(u64, Progress)| job.borrow().is_running;
-        if jobs.iter().filter(|job| is_running(job)).count() >= RUNNING_MAX {
+        let running = jobs.iter().filter(|(_, progress)| progress.borrow().is_running).count();
+        if running >= RUNNING_MAX {
             reporter.finish(Some(format!("{RUNNING_MAX} other releases are in progress; retry later")));
             return progress;
         }
-        if let Some(oldest) = jobs.iter().position(|job| !is_running(job)).filter(|_| jobs.len() >= REMEMBERED_MAX) {
-            jobs.remove(oldest);
+
+        if jobs.len() >= REMEMBERED_MAX
+            && let Some(oldest_finished) = jobs.iter().position(|(_, progress)| !progress.borrow().is_running)
+        {
+            jobs.remove(oldest_finished);
         }
         jobs.push_back((job, progress.clone()));
+
         let store = self.clone();
         let runtime = tokio::runtime::Handle::current();
         let spawned = std::thread::Builder::new().name("release".into()).spawn(move || {
             let _turn = store.0.releases.turn.lock();
             let error = search::run(&store, &runtime, &config, &request, &frames, &reporter.0).err();
+
             let ReleaseResponse { logs, spans, is_cut, .. } = *reporter.0.borrow();
             let Selection { trace_id, namespace, pod, service, .. } = &request.selection;
             let trace_id = trace_id.map(|id| format!("{:032x}", u128::from_be_bytes(id)));

@@ -1,6 +1,10 @@
 //! Keeps the file `releases.json`, which says where each WAL has copies, and which rules each destination had when
 //! it passed a frame.
 //!
+//! A release appends copies of held-back records to the WAL, and reads the earlier copies so that it sends no record
+//! twice. New copies are *unlisted*: the file only says from where on they may be. [`Notes::copies`] later finds them,
+//! and lists their ranges.
+//!
 //! Invariant: before a copy is appended, the synced file covers its position, by a range or by `unlisted_from`. Only
 //! the copies say what has been released, so a crash at any point neither loses nor repeats a release.
 //!
@@ -57,9 +61,9 @@ struct Selection(
 pub(super) struct History {
     /// The first sequence number that the destination has had.
     since: u64,
-    /// They are listed oldest first. No record before the first one is known to be held back.
+    /// The versions of `where` and `hold_back`, oldest first. No record before the first is known to be held back.
     selectors: Vec<Selection>,
-    /// The same for `repeats`, `write_relabel` and `tail_sampling`.
+    /// The versions of `repeats`, `write_relabel` and `tail_sampling`.
     reductions: Changes,
     /// The names under which earlier copies may be addressed.
     former_names: Vec<String>,
@@ -69,7 +73,11 @@ pub(super) struct History {
 fn extend<T: Default + PartialEq>(list: &mut Vec<(u64, T)>, position: u64, rules: T, stored: &Range<u64>) {
     // A position beyond the end belongs to a WAL that has been removed.
     list.retain(|(from, _)| *from <= stored.end);
-    if list.last().map_or(rules != T::default(), |(_, last)| *last != rules) {
+    let has_changed = match list.last() {
+        Some((_, last)) => *last != rules,
+        None => rules != T::default(),
+    };
+    if has_changed {
         list.retain(|(from, _)| *from < position);
         list.push((position, rules));
     }
@@ -101,19 +109,23 @@ impl History {
     }
 
     pub(super) fn timeline(&self, id: &DestinationId) -> Timeline {
-        let changes = self.selectors.iter().map(|Selection(from, ..)| *from);
-        let changes = changes.chain(self.reductions.iter().map(|(from, _)| *from)).chain([self.since]);
-        let rules_at = |seq: u64| {
-            let Selection(_, selector, hold_back) =
-                self.selectors.iter().rfind(|Selection(from, ..)| *from <= seq).cloned().unwrap_or_default();
-            let (_, reductions) = self.reductions.iter().rfind(|(from, _)| *from <= seq).cloned().unwrap_or_default();
-            (seq, AppliedRules { selector, hold_back, ..reductions })
-        };
-        let former = self.former_names.iter().filter_map(|name| name.split_once('/'));
-        Timeline {
-            names: [id.clone()].into_iter().chain(former.map(|(kind, name)| DestinationId::new(kind, name))).collect(),
-            changes: changes.collect::<BTreeSet<u64>>().into_iter().map(rules_at).collect(),
+        let mut positions = BTreeSet::from([self.since]);
+        positions.extend(self.selectors.iter().map(|Selection(from, ..)| *from));
+        positions.extend(self.reductions.iter().map(|(from, _)| *from));
+        let changes = positions.into_iter().map(|seq| (seq, self.rules_at(seq))).collect();
+
+        let mut names = vec![id.clone()];
+        for (kind, name) in self.former_names.iter().filter_map(|name| name.split_once('/')) {
+            names.push(DestinationId::new(kind, name));
         }
+        Timeline { names, changes }
+    }
+
+    fn rules_at(&self, seq: u64) -> AppliedRules {
+        let selection = self.selectors.iter().rfind(|Selection(from, ..)| *from <= seq);
+        let Selection(_, selector, hold_back) = selection.cloned().unwrap_or_default();
+        let (_, reductions) = self.reductions.iter().rfind(|(from, _)| *from <= seq).cloned().unwrap_or_default();
+        AppliedRules { selector, hold_back, ..reductions }
     }
 }
 
@@ -182,6 +194,7 @@ impl Notes {
             let notes = state.wals.entry(shard.log.name().to_owned()).or_default();
             let before = notes.clone();
             let stored = stats.oldest_seq..stats.next_seq;
+
             let mut known = std::mem::take(&mut notes.destinations);
             for destination in &stats.destinations {
                 let was = Recipient::new(config, &destination.id).was.map(|was| was.to_string());
@@ -192,14 +205,22 @@ impl Notes {
                     let since = if notes.lists_all { position } else { 0 };
                     let history = history.get_or_insert_with(|| History { since, ..History::default() });
                     // A member that still had the old name may hand frames over.
-                    history.former_names.extend(was.filter(|was| !history.former_names.contains(was)));
+                    if let Some(was) = was
+                        && !history.former_names.contains(&was)
+                    {
+                        history.former_names.push(was);
+                    }
 
                     // Usage assumes that rules which were never recorded have always applied. A release must not.
                     let is_releasable = matches!(shard.signal, Signal::Logs | Signal::Traces);
-                    history.apply(to, if is_releasable { position } else { since }, since, &stored);
+                    let selects_from = if is_releasable { position } else { since };
+                    history.apply(to, selects_from, since, &stored);
                 }
-                notes.destinations.extend(history.map(|history| (destination.id.to_string(), history)));
+                if let Some(history) = history {
+                    notes.destinations.insert(destination.id.to_string(), history);
+                }
             }
+
             notes.lists_all = true;
             notes.unlisted_from = if state.is_damaged { Some(0) } else { notes.unlisted_from };
             notes.unlisted_from = notes.unlisted_from.map(|from| from.min(stored.end));
@@ -223,6 +244,7 @@ impl Notes {
             state.is_unsaved = true;
         }
         self.save(state).map_err(|error| SaveError { path: self.path.clone(), error })?;
+
         let appended = append();
         state.wals.entry(log.name().to_owned()).or_default().last_copy = log.stats().next_seq - 1;
         Ok(appended)
@@ -234,6 +256,7 @@ impl Notes {
         let listed = self.state.lock().wals.get(log.name()).map(|notes| (notes.copies.clone(), notes.unlisted_from));
         let (mut copies, unlisted_from) = listed.unwrap_or_default();
         let Some(from) = unlisted_from else { return Ok(copies) };
+
         let mut reader = log.reader(from);
         let stats = log.stats();
         while reader.position() < stats.synced_seq {
@@ -248,17 +271,19 @@ impl Notes {
                 }
             }
         }
+
         copies.retain(|range| range.end > stats.oldest_seq);
         if let Some(excess) = copies.len().checked_sub(RANGES_MAX) {
             copies[excess].start = copies[0].start;
             copies.drain(..excess);
         }
+
         let state = &mut *self.state.lock();
         let end = reader.position().max(stats.synced_seq);
         let notes = state.wals.entry(log.name().to_owned()).or_default();
-        // A hand-over may have appended a copy meanwhile.
         notes.copies = copies.clone();
-        notes.unlisted_from = (notes.last_copy >= end).then_some(end);
+        // A hand-over may have appended a copy meanwhile.
+        notes.unlisted_from = if notes.last_copy >= end { Some(end) } else { None };
         state.is_unsaved = true;
         self.save_or_warn(state);
         Ok(copies)

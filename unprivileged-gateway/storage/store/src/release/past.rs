@@ -1,7 +1,12 @@
-//! Tells under which rules a destination has passed each stored frame, for releases and for the figures of usage.
+//! Finds the rules that a destination had when it passed a stored frame.
 //!
-//! The rules of this gateway's own frames come from its [`super::notes`]. A member that leaves writes its rules into
-//! the retained frames that it hands over, so its successor knows them even if it has never had these rules itself.
+//! A reload can change the rules, so today's configuration does not say which of the stored records were sent.
+//! Releases and the usage figures need to know that. The rules of a frame come from one of two places:
+//!
+//! - *Own* rules apply to the frames that this gateway delivers. [`super::notes`] records each change with its position
+//!   in the WAL, and the list of those changes is the destination's [`Timeline`].
+//! - *Inherited* rules apply to the frames that another member has delivered, and has handed over when it left. That
+//!   member has written its rules into each frame's metadata, as JSON.
 
 use crate::{Store, frame_codec};
 use config::{Conditions, HoldBack, Relabel, Repeats, Routing};
@@ -16,6 +21,7 @@ const INHERITED_MAX: usize = 64;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AppliedRules {
+    /// The destination's `where`.
     #[serde(skip_serializing_if = "Conditions::is_empty")]
     pub selector: Conditions,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -39,26 +45,40 @@ impl AppliedRules {
 /// destination did not exist before the first.
 pub(super) type Changes = Vec<(u64, AppliedRules)>;
 
+/// The names and the rules that one destination has had in one WAL.
 pub struct Timeline {
     /// The destination's ID, followed by its former ones.
     pub(crate) names: Vec<DestinationId>,
     pub(crate) changes: Changes,
 }
 
-/// The compiled rules of one destination for the frames of one WAL.
+/// Looks up the rules of one destination for the frames of one WAL.
+///
+/// `T` is the form into which the caller compiles [`AppliedRules`], such as a route that can test records.
 pub struct PastRules<T> {
+    /// The destination's ID, followed by its former ones.
     names: Vec<DestinationId>,
-    own: Vec<(u64, Option<T>)>,
-    /// The rules of other members by their text.
+    /// The versions of this gateway's rules, oldest first.
+    own: Vec<Version<T>>,
+    /// A cache of the compiled rules of other members. The key is the JSON in the frame.
     inherited: BTreeMap<String, Option<T>>,
     compile: Compile<T>,
+}
+
+/// Rules that apply from `first_seq` until the next version begins.
+struct Version<T> {
+    first_seq: u64,
+    compiled: Option<T>,
 }
 
 type Compile<T> = Box<dyn Fn(&AppliedRules) -> Option<T>>;
 
 impl<T> PastRules<T> {
+    /// `compile` may return `None` for rules that the caller has no use for. Lookups of those rules then return `None`.
     pub fn new(timeline: Timeline, compile: impl Fn(&AppliedRules) -> Option<T> + 'static) -> Self {
-        let own = timeline.changes.iter().map(|(from, rules)| (*from, compile(rules))).collect();
+        let changes = timeline.changes.iter();
+        let own =
+            changes.map(|(first_seq, rules)| Version { first_seq: *first_seq, compiled: compile(rules) }).collect();
         PastRules { names: timeline.names, own, inherited: BTreeMap::new(), compile: Box::new(compile) }
     }
 
@@ -69,30 +89,48 @@ impl<T> PastRules<T> {
 
     /// Returns this gateway's own rules at a position.
     pub fn at(&mut self, seq: u64) -> Option<&mut T> {
-        self.own.iter_mut().rfind(|(from, _)| *from <= seq)?.1.as_mut()
+        let version = self.own.iter_mut().rfind(|version| version.first_seq <= seq)?;
+        version.compiled.as_mut()
     }
 
-    /// Returns `None` if the destination never had the frame. Another member's frame without rules was sent whole.
+    /// Returns the own or inherited rules of a frame, or `None` if the destination never had the frame.
     pub fn of(&mut self, frame: &Frame) -> Option<&mut T> {
-        if !self.names.iter().any(|id| frame.is_done(id)) {
+        // A frame is stored as "done" for the destinations to which this gateway must not send it.
+        let is_done = self.names.iter().any(|id| frame.is_done(id));
+        if !is_done {
             return self.at(frame.seq);
         }
 
         let was_delivered = self.names.iter().any(|id| frame.was_delivered(id));
-        let text = was_delivered.then(|| frame_codec::open(frame).ok())??.intake_meta.rules;
-        if self.inherited.len() >= INHERITED_MAX && !self.inherited.contains_key(&text) {
+        if !was_delivered {
+            // The frame has arrived while the destination had `intake: false`.
+            return None;
+        }
+
+        let json = frame_codec::open(frame).ok()?.intake_meta.rules;
+        self.inherited_rules(json)
+    }
+
+    /// Compiles the rules in another member's frame, unless they are cached.
+    fn inherited_rules(&mut self, json: String) -> Option<&mut T> {
+        if self.inherited.len() >= INHERITED_MAX && !self.inherited.contains_key(&json) {
             self.inherited.pop_first();
         }
-        let compile = |text: &String| {
-            let mut all = by_destination(text);
-            (self.compile)(&self.names.iter().find_map(|id| all.remove(id.as_str())).unwrap_or_default())
-        };
-        self.inherited.entry(text).or_insert_with_key(compile).as_mut()
+
+        let compiled = self.inherited.entry(json).or_insert_with_key(|json| {
+            let mut all = by_destination(json);
+            let rules = self.names.iter().find_map(|id| all.remove(id.as_str()));
+            // A destination that is not listed had no rules, and has got every record.
+            (self.compile)(&rules.unwrap_or_default())
+        });
+        compiled.as_mut()
     }
 
     /// Returns the rules that are compiled so far, this gateway's newest ones last.
     pub fn all(&mut self) -> impl DoubleEndedIterator<Item = &mut T> {
-        self.inherited.values_mut().chain(self.own.iter_mut().map(|(_, rules)| rules)).flatten()
+        let inherited = self.inherited.values_mut().filter_map(Option::as_mut);
+        let own = self.own.iter_mut().filter_map(|version| version.compiled.as_mut());
+        inherited.chain(own)
     }
 }
 
@@ -102,6 +140,7 @@ impl Store {
     }
 }
 
-pub(crate) fn by_destination(text: &str) -> BTreeMap<String, AppliedRules> {
-    serde_json::from_str(text).unwrap_or_default()
+/// Parses the rules in a frame's metadata. The keys are `KIND/NAME`. Empty or invalid JSON gives an empty map.
+pub(crate) fn by_destination(json: &str) -> BTreeMap<String, AppliedRules> {
+    serde_json::from_str(json).unwrap_or_default()
 }

@@ -3,6 +3,9 @@
 //! A record is copied if the destination's rules of that time rejected it, if it meets today's conditions that
 //! `release_ignores` does not name, and if no earlier copy has it. A release keeps one batch of frames and the keys of
 //! the earlier copies in memory.
+//!
+//! [`run`] starts a [`ShardSearch`] for each WAL. Its [`RecordFinder`] finds the records that the request selects, each
+//! [`Target`] says whether its destination still lacks them, and the [`CopyWriter`] appends the copies.
 
 use super::target::Target;
 use super::{FrameRange, FrameSearch, ReleaseRequest};
@@ -40,7 +43,7 @@ const TIME_MAX: Duration = Duration::from_secs(600);
 /// A release waits for the sync of its copies whenever they have this size.
 const UNSYNCED_BYTES_MAX: usize = 1 << 20;
 
-/// Receives each frame that is read, and the number of damaged records before it.
+/// Receives `(Some(frame), 0)` for each frame, and `(None, lost_records)` for each damaged range.
 type FrameVisitor<'a> = &'a mut dyn FnMut(Option<&Frame>, u64) -> Result<ControlFlow<()>, String>;
 
 pub(crate) fn read_frames(log: &Log, seqs: Range<u64>, visit: FrameVisitor<'_>) -> Result<(), String> {
@@ -77,11 +80,14 @@ pub(super) fn run(
     let all = config.send.all().map(|(name, to)| (DestinationId::new(to.kind().name(), name), to));
     let is_named = |id: &DestinationId| request.destination.is_empty() || request.destination == id.as_str();
     let destinations: Vec<(DestinationId, DestinationRef<'_>)> = all.filter(|(id, _)| is_named(id)).collect();
-    for (id, to) in destinations.iter().filter(|_| request.rule.is_empty()) {
-        if to.routing().release_route().is_some() || to.tail_sampling().is_some() {
-            list(progress, id);
+    if request.rule.is_empty() {
+        for (id, to) in &destinations {
+            if to.routing().release_route().is_some() || to.tail_sampling().is_some() {
+                ensure_row(progress, id);
+            }
         }
     }
+
     let matcher = Matcher::new(&request.selection);
     let files = file_lines::labels(config).for_conditions();
     let finder = RecordFinder { matcher: &matcher, files: &files };
@@ -96,19 +102,21 @@ pub(super) fn run(
             if targets.is_empty() {
                 continue;
             }
+
             let oldest = shard.log.reader(0).read(1).map_err(unreadable)?;
             let held_since_ms = oldest.frames.first().map(|frame| frame.appended_at / 1_000_000);
             progress.send_modify(|response| {
                 let node = &mut response.nodes[0];
                 node.held_since_ms = node.held_since_ms.into_iter().chain(held_since_ms).min();
             });
-            let unsynced = (!request.is_dry_run).then(Vec::new);
+
+            let unsynced = if request.is_dry_run { None } else { Some(Vec::new()) };
             let writer = CopyWriter { store, runtime, shard, progress, unsynced, unsynced_bytes: 0 };
             let mut search = ShardSearch { finder, targets, writer, allowance, deadline };
             let assembler = file_lines::assembler(file_lines::open_line_bytes(config), OTLP_LINE_BYTES);
             search.run(&frames(signal, &shard.log)?, &assembler)?;
             for target in search.targets.iter().filter(|target| target.has_rules()) {
-                list(progress, &target.id);
+                ensure_row(progress, &target.id);
             }
             allowance = search.allowance;
         }
@@ -117,7 +125,7 @@ pub(super) fn run(
 }
 
 /// Adds a destination to the result unless it is there, and returns its row.
-fn list(progress: &watch::Sender<ReleaseResponse>, id: &DestinationId) -> usize {
+fn ensure_row(progress: &watch::Sender<ReleaseResponse>, id: &DestinationId) -> usize {
     let mut row = 0;
     progress.send_if_modified(|ReleaseResponse { destinations, .. }| {
         row = destinations.iter().position(|known| known.destination == id.as_str()).unwrap_or(destinations.len());
@@ -176,10 +184,12 @@ impl RecordFinder<'_> {
         let kind = chunk.decoded.kind;
         let intake_meta = &chunk.decoded.intake_meta;
         let raw = &chunk.decoded.raw[..];
+
         // The configuration may give a plain file any label, and a trace ID may be split between two chunks.
         let has_pod = self.matcher.has_pod(&payload)
             || intake_meta.file.as_ref().is_some_and(|file| self.files.files.contains_key(&file.root));
         let may_match = has_pod && (kind == FrameKind::LogChunk || self.matcher.has_trace(raw));
+
         let mut lines = Lines { finder: self, closing: intake_meta, targets, keep, file: None, extracts: Vec::new() };
         chunk.close_overdue(assembler, &mut |line| lines.add(&line, true));
         let signal = match kind {
@@ -191,6 +201,7 @@ impl RecordFinder<'_> {
                 return Some(lines.extracts);
             }
         };
+
         let Lines { targets, keep, mut extracts, .. } = lines;
         let source = intake_meta.source_name(kind);
         let fields = FrameFields::of(&source, intake_meta);
@@ -209,30 +220,44 @@ impl RecordFinder<'_> {
 /// Collects the selected lines that one frame holds or closes.
 struct Lines<'a, 'k> {
     finder: RecordFinder<'a>,
+    /// The metadata of the frame that is being read.
     closing: &'a IntakeMetadata,
     targets: Range<usize>,
     keep: Keep<'k>,
-    /// The file of the last line, the metadata and the labels of its lines, and the index of its first extract.
-    file: Option<(Arc<LogFileInfo>, IntakeMetadata, Pairs, usize)>,
+    file: Option<CurrentFile>,
     extracts: Vec<Extract>,
+}
+
+/// The file of the most recent line, and what all of its lines share.
+struct CurrentFile {
+    source: Arc<LogFileInfo>,
+    labels: Pairs,
+    intake_meta: IntakeMetadata,
+    /// The extracts from this index on hold lines of this file.
+    first_extract: usize,
 }
 
 impl Lines<'_, '_> {
     /// Always returns `true`, so that a walk continues.
     fn add(&mut self, line: &Line<'_>, is_of_chunk: bool) -> bool {
-        self.file.take_if(|(source, ..)| !Arc::ptr_eq(source, &line.source));
-        let (_, intake_meta, labels, first) = self.file.get_or_insert_with(|| {
-            let source = &line.source;
-            let labels = labels_of(self.finder.files, &line.source);
-            (source.clone(), metadata_of_lines(self.closing, source), labels, self.extracts.len())
+        self.file.take_if(|file| !Arc::ptr_eq(&file.source, &line.source));
+        let CurrentFile { intake_meta, labels, first_extract, .. } = self.file.get_or_insert_with(|| CurrentFile {
+            source: line.source.clone(),
+            labels: labels_of(self.finder.files, &line.source),
+            intake_meta: metadata_of_lines(self.closing, &line.source),
+            first_extract: self.extracts.len(),
         });
+
         let fields = FrameFields::of(&intake_meta.source, intake_meta);
         if !self.finder.matcher.matches_line(fields, line, labels) {
             return true;
         }
         let record = Candidate::line(fields, intake_meta.received_at, line, labels);
-        for target in self.targets.clone().filter(|target| (self.keep)(*target, &record, is_of_chunk)) {
-            let known = (*first..self.extracts.len()).find(|at| self.extracts[*at].target == target);
+        for target in self.targets.clone() {
+            if !(self.keep)(target, &record, is_of_chunk) {
+                continue;
+            }
+            let known = (*first_extract..self.extracts.len()).find(|at| self.extracts[*at].target == target);
             let at = known.unwrap_or_else(|| {
                 let kind = FrameKind::LogRecords;
                 let intake_meta = intake_meta.clone();
@@ -262,12 +287,15 @@ impl ShardSearch<'_> {
         let notes = &self.writer.store.0.releases.notes;
         let mut copies = notes.copies(log).map_err(unreadable)?;
         // The copies of a sampler are not listed. Like all others, they lie after their originals.
-        if let Some(first) = ranges.first().filter(|_| self.targets.iter().any(|target| target.is_sampled())) {
+        if let Some(first) = ranges.first()
+            && self.targets.iter().any(Target::is_sampled)
+        {
             copies = std::iter::once(first.seqs.start..log.stats().synced_seq).collect();
         }
         for range in copies {
             read_frames(log, range, &mut |frame, _| self.note_copy(frame, assembler))?;
         }
+
         let searched = ranges.iter().try_for_each(|range| self.copy_range(range, assembler.new_empty()));
         let synced = self.writer.sync();
         // Listing the new copies now saves the next release from reading everything that arrives until then.
@@ -286,12 +314,14 @@ impl ShardSearch<'_> {
                 false
             });
             // Records that an edge has released are routed as released ones already.
-            match frame.filter(|frame| mark(frame.codec, &frame.payload).is_none()) {
-                Some(frame) if frame.seq >= range.seqs.start => return self.copy_from(frame, &mut assembler),
-                earlier => {
-                    if let Some(chunk) = earlier.and_then(Chunk::open) {
-                        chunk.read_open_lines(&mut assembler);
-                    }
+            if let Some(frame) = frame
+                && mark(frame.codec, &frame.payload).is_none()
+            {
+                if frame.seq >= range.seqs.start {
+                    return self.copy_from(frame, &mut assembler);
+                }
+                if let Some(chunk) = Chunk::open(frame) {
+                    chunk.read_open_lines(&mut assembler);
                 }
             }
             Ok(ControlFlow::Continue(()))
@@ -343,10 +373,14 @@ impl ShardSearch<'_> {
                 released_earlier += 1;
                 return false;
             }
-            is_cut |= self.allowance == 0;
-            self.allowance = self.allowance.saturating_sub(1);
-            !is_cut
+            if self.allowance == 0 {
+                is_cut = true;
+                return false;
+            }
+            self.allowance -= 1;
+            true
         });
+
         self.writer.progress.send_if_modified(|response| {
             response.released_earlier += released_earlier;
             response.unreadable += if extracts.is_none() { frame.items.into() } else { 0 };
@@ -366,20 +400,28 @@ struct CopyWriter<'a> {
     runtime: &'a Handle,
     shard: &'a SignalLog,
     progress: &'a watch::Sender<ReleaseResponse>,
-    /// The receipt, the row and the number of records of each copy that is not counted yet. A dry run has `None`.
-    unsynced: Option<Vec<(Receipt, usize, u64)>>,
+    /// The copies that are not counted yet. It is `None` in a dry run, which appends nothing.
+    unsynced: Option<Vec<UnsyncedCopy>>,
     unsynced_bytes: usize,
+}
+
+struct UnsyncedCopy {
+    receipt: Receipt,
+    /// The index of its destination in the response.
+    row: usize,
+    records: u64,
 }
 
 impl CopyWriter<'_> {
     fn append(&mut self, target: &Target, original: &Frame, extract: Extract) -> Result<(), String> {
         let items = extract.items;
         let bytes = extract.body.len();
-        let row = list(self.progress, &target.id);
+        let row = ensure_row(self.progress, &target.id);
         let Some(unsynced) = &mut self.unsynced else {
             self.count(row, items.into());
             return Ok(());
         };
+
         let store = self.store;
         let SignalLog { log, committer, .. } = self.shard;
         store.check_capacity_below(self.shard, PUSH_REFUSED_FROM).map_err(|refusal| refusal.message)?;
@@ -389,7 +431,8 @@ impl CopyWriter<'_> {
         let Appended::New { seq } = appended.map_err(|refused| refused.to_string())? else {
             unreachable!("a frame without an origin is always new")
         };
-        unsynced.push((Receipt::new(self.shard, seq), row, items.into()));
+
+        unsynced.push(UnsyncedCopy { receipt: Receipt::new(self.shard, seq), row, records: items.into() });
         committer.wake(log.pending().bytes, true);
         self.unsynced_bytes += bytes;
         if self.unsynced_bytes >= UNSYNCED_BYTES_MAX { self.sync() } else { Ok(()) }
@@ -397,7 +440,8 @@ impl CopyWriter<'_> {
 
     fn sync(&mut self) -> Result<(), String> {
         self.unsynced_bytes = 0;
-        for (receipt, row, records) in self.unsynced.as_mut().map(std::mem::take).unwrap_or_default() {
+        let Some(unsynced) = &mut self.unsynced else { return Ok(()) };
+        for UnsyncedCopy { receipt, row, records } in std::mem::take(unsynced) {
             self.runtime.block_on(self.store.wait_synced(receipt)).map_err(|refusal| refusal.message)?;
             self.count(row, records);
         }
@@ -413,7 +457,8 @@ impl CopyWriter<'_> {
             response.logs += logs;
             response.spans += spans;
             let ledger = self.shard.ledgers().values().find(|ledger| ledger.id.as_str() == own.destination).cloned();
-            if let Some(ledger) = ledger.filter(|_| self.unsynced.is_some()) {
+            let is_dry_run = self.unsynced.is_none();
+            if !is_dry_run && let Some(ledger) = ledger {
                 ledger.account().released(self.shard.signal, records);
             }
         });

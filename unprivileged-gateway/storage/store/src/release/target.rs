@@ -14,6 +14,7 @@ use std::collections::HashMap;
 use std::rc::Rc;
 use wal::{DestinationId, Frame, Log};
 
+/// One destination during a release. Call [`Target::begin`] for each frame, and then ask about its records.
 pub(super) struct Target {
     pub(super) id: DestinationId,
     /// Whether it is another gateway, which gets a chunk of a file whole if it may want any of its lines.
@@ -30,13 +31,28 @@ pub(super) struct Target {
     released: HashMap<u64, u32>,
 }
 
-/// The rules of one time.
+/// One version of a destination's rules, compiled.
 struct Routes {
+    /// This route wants the records that were sent.
     sent: Route,
-    /// If a release is limited to some rules, the `where` of that time, and the route that has only these rules.
-    limit: Option<[Route; 2]>,
+    /// Without a limit, all other records can be released.
+    limit: Option<Limit>,
 }
 
+/// Limits a release to the records that certain rules of `hold_back` have held.
+struct Limit {
+    only_where: Route,
+    /// A route with only those rules. It wants the records that they do not hold.
+    only_hold_back: Route,
+}
+
+impl Limit {
+    fn includes(&self, record: &Candidate<'_>) -> bool {
+        record.is_wanted(&self.only_where) && !record.is_wanted(&self.only_hold_back)
+    }
+}
+
+/// Which records of a frame were held back.
 enum Held {
     Nothing,
     /// The sampler holds back every span that it does not copy.
@@ -57,7 +73,10 @@ impl Routes {
     /// compiled count as such. An empty `rule` stands for all.
     fn new(rules: &AppliedRules, signal: Signal, rule: &str, overrides_where: bool) -> Option<Routes> {
         let compile = |routing: Routing| Route::new(&routing.route().unwrap_or_default(), signal).ok();
-        let sent = compile(rules.routing()).filter(|_| !rules.selector.is_empty() || !rules.hold_back.is_empty())?;
+        let sent = compile(rules.routing())?;
+        if rules.selector.is_empty() && rules.hold_back.is_empty() {
+            return None;
+        }
         if overrides_where && rule.is_empty() {
             return Some(Routes { sent, limit: None });
         }
@@ -67,8 +86,9 @@ impl Routes {
         if hold_back.is_empty() {
             return None;
         }
-        let selected = compile(Routing { selector: rules.selector.clone(), ..Routing::default() })?;
-        Some(Routes { sent, limit: Some([selected, compile(Routing { hold_back, ..Routing::default() })?]) })
+        let only_where = compile(Routing { selector: rules.selector.clone(), ..Routing::default() })?;
+        let only_hold_back = compile(Routing { hold_back, ..Routing::default() })?;
+        Some(Routes { sent, limit: Some(Limit { only_where, only_hold_back }) })
     }
 }
 
@@ -97,7 +117,11 @@ impl Target {
         let compile = move |rules: &AppliedRules| Routes::new(rules, signal, &name, overrides_where).map(Rc::new);
         let mut past = PastRules::new(store.timeline(&shard.log, id), compile);
         let has_rules = past.all().next().is_some();
-        let may_have_held = has_rules || if sampling.is_some() { rule.is_empty() } else { may_inherit };
+        let may_have_held = match sampling {
+            // What a sampler holds back belongs to no rule.
+            Some(_) => has_rules || rule.is_empty(),
+            None => has_rules || may_inherit,
+        };
 
         // The WAL does not say which of the spans that a rule selects the sampler would have kept.
         let is_unknown = !rule.is_empty() && sampling.as_ref().is_some_and(|sampling| sampling.holds_spans);
@@ -158,8 +182,7 @@ impl Target {
                 let Routes { sent, limit } = &**routes;
                 let is_whole = self.gets_whole_chunks && is_of_chunk;
                 let was_sent = if is_whole { record.is_file_wanted(sent) } else { record.is_wanted(sent) };
-                let is_within = |[selected, rest]: &[Route; 2]| record.is_wanted(selected) && !record.is_wanted(rest);
-                !was_sent && limit.as_ref().is_none_or(is_within)
+                !was_sent && limit.as_ref().is_none_or(|limit| limit.includes(record))
             }
         };
         is_held && record.is_wanted(&self.binding)
@@ -175,6 +198,12 @@ impl Target {
 
     /// Whether an earlier copy has the record. Each record of a copy accounts for one original.
     pub(super) fn take_released(&mut self, record: &Candidate<'_>) -> bool {
-        self.released.get_mut(&record.key()).filter(|count| **count > 0).map(|count| *count -= 1).is_some()
+        match self.released.get_mut(&record.key()) {
+            Some(count) if *count > 0 => {
+                *count -= 1;
+                true
+            }
+            _ => false,
+        }
     }
 }

@@ -1,4 +1,7 @@
 //! Copies the records of chosen traces from the frames of one WAL to its end, addressed to one destination.
+//!
+//! A destination with tail sampling skips the original spans, which are stored as if they were already delivered to it,
+//! and gets these copies instead. Of logs it gets the originals, and copies of the lines that it has held back.
 
 use crate::intake::Refusal;
 use crate::reader::file_lines::{self, OTLP_LINE_BYTES};
@@ -25,6 +28,7 @@ use wal::{Appended, DestinationId, Frame};
 pub enum FrameRole {
     /// The destination gets it directly, or not at all.
     Foreign,
+    /// The sampler has to decide which of its records are sent.
     Undecided,
     /// An edge has released it, so all of it is sent.
     Released,
@@ -51,8 +55,9 @@ pub struct Copier {
     shard: usize,
     recipient: Recipient,
     cursor: DestinationId,
-    /// The destination's `where`, and the part of it that `release_ignores` does not override.
+    /// The destination's `where`.
     route: Option<Route>,
+    /// The part of `route` that also applies to released records, because `release_ignores` does not name it.
     binding: Option<Route>,
     files: FileLabels,
     everything: Matcher,
@@ -97,7 +102,7 @@ impl Copier {
         &self.cursor
     }
 
-    /// It also marks the frame under the destination's current name.
+    /// Classifies a frame. If the destination was renamed, this also updates the frame's done set to the new name.
     pub fn role(&self, frame: &mut Frame) -> FrameRole {
         self.recipient.follow_rename(frame);
         let is_released = mark(frame.codec, &frame.payload).is_some();
@@ -108,6 +113,7 @@ impl Copier {
         };
         // Retained frames that are handed over list only the local view.
         let is_old = || frame.is_done(&DestinationId::new(VIEW.0, VIEW.1));
+
         if is_direct || is_copy(frame) || is_excluded(&self.cursor) || is_old() {
             FrameRole::Foreign
         } else if frame.is_done(&self.cursor) {
@@ -126,15 +132,22 @@ impl Copier {
 
     /// Returns the chosen records that the destination wants. For logs, `choose` sees only lines that are held back.
     fn extract(&self, frame: &Frame, choose: Chooser<'_>) -> Option<Vec<Extract>> {
-        if self.signal == Signal::Logs {
-            let finder = RecordFinder { matcher: &self.everything, files: &self.files };
-            let (route, binding) = self.route.as_ref().zip(self.binding.as_ref())?;
-            let mut assembler = file_lines::assembler(0, OTLP_LINE_BYTES);
-            return finder.extract(frame, &mut assembler, 0..1, &mut |_, line, is_of_chunk| {
-                let id = line.trace_id().filter(|_| !is_of_chunk && !line.is_wanted(route) && line.is_wanted(binding));
-                id.and_then(|id| choose(id, line)).is_some()
-            });
-        }
+        if self.signal == Signal::Logs { self.extract_lines(frame, choose) } else { self.extract_spans(frame, choose) }
+    }
+
+    fn extract_lines(&self, frame: &Frame, choose: Chooser<'_>) -> Option<Vec<Extract>> {
+        let finder = RecordFinder { matcher: &self.everything, files: &self.files };
+        let route = self.route.as_ref()?;
+        let binding = self.binding.as_ref()?;
+        let mut assembler = file_lines::assembler(0, OTLP_LINE_BYTES);
+        finder.extract(frame, &mut assembler, 0..1, &mut |_, line, is_of_chunk| {
+            let Some(id) = line.trace_id() else { return false };
+            let is_releasable = !is_of_chunk && !line.is_wanted(route) && line.is_wanted(binding);
+            is_releasable && choose(id, line).is_some()
+        })
+    }
+
+    fn extract_spans(&self, frame: &Frame, choose: Chooser<'_>) -> Option<Vec<Extract>> {
         let decoded = frame_codec::open(frame).ok().filter(|decoded| decoded.kind == FrameKind::OtlpTraces)?;
         let intake_meta = &decoded.intake_meta;
         let source = intake_meta.source_name(decoded.kind);
@@ -143,18 +156,19 @@ impl Copier {
         } else {
             self.route.as_ref()
         };
-        let part = process::sampling::select(
-            FrameFields::of(&source, intake_meta),
-            &decoded.raw,
-            intake_meta,
-            &mut |id, span| choose(id, span).filter(|_| route.is_none_or(|route| span.is_wanted(route))),
-        );
+
+        let fields = FrameFields::of(&source, intake_meta);
+        let part = process::sampling::select(fields, &decoded.raw, intake_meta, &mut |id, span| {
+            let choice = choose(id, span)?;
+            if route.is_none_or(|route| span.is_wanted(route)) { Some(choice) } else { None }
+        });
         let part = part.ok()?;
-        let extract = |part: process::route::Part| {
-            let intake_meta = IntakeMetadata { resources: part.resources, ..intake_meta.clone() };
-            Extract { target: 0, kind: decoded.kind, intake_meta, body: part.body, items: part.items }
-        };
-        Some(Some(part).filter(|part| part.items > 0).map(extract).into_iter().collect())
+        if part.items == 0 {
+            return Some(Vec::new());
+        }
+
+        let intake_meta = IntakeMetadata { resources: part.resources, ..intake_meta.clone() };
+        Some(vec![Extract { target: 0, kind: decoded.kind, intake_meta, body: part.body, items: part.items }])
     }
 
     /// Shows `choose` the records of a frame that a copy could have.
@@ -165,10 +179,11 @@ impl Copier {
     /// Returns the traces whose records an earlier member has sent from an inherited frame, if the frame says so. They
     /// are the sorted low halves of their keys.
     pub fn sent_from(&self, frame: &Frame) -> Option<Vec<u32>> {
-        let is_own =
-            |name: &String| self.recipient.was.iter().chain([self.destination()]).any(|id| id.as_str() == name);
-        let decoded = frame.is_done(&self.cursor).then(|| frame_codec::open(frame).ok())??;
-        decoded.intake_meta.sent.into_iter().find(|(name, _)| is_own(name)).map(|(_, keys)| keys)
+        if !frame.is_done(&self.cursor) {
+            return None;
+        }
+        let sent = frame_codec::open(frame).ok()?.intake_meta.sent;
+        sent.into_iter().find(|(name, _)| self.recipient.is_named(name)).map(|(_, keys)| keys)
     }
 
     /// Appends the chosen records of a frame. Returns `None` if the frame cannot be read.

@@ -61,8 +61,12 @@ impl Journal {
         for chunk in chunks {
             chunk.write(&mut bytes);
         }
+
         let (mut begun_ms, mut length) = self.end();
-        let file = match self.open.take().filter(|_| now_ms < begun_ms + FILE_MS) {
+        if self.open.is_some() && now_ms >= begun_ms + FILE_MS {
+            self.open = None;
+        }
+        let file = match self.open.take() {
             Some(file) => file,
             None => {
                 begun_ms = now_ms.max(begun_ms + 1);
@@ -73,6 +77,7 @@ impl Journal {
                 file
             }
         };
+
         file.write_all_at(&bytes, length)?;
         file.sync_data()?;
         self.files.insert(begun_ms, length + bytes.len() as u64);
@@ -82,20 +87,24 @@ impl Journal {
 
     /// Returns the next chunks, which are all of one file, and moves the position behind them.
     pub fn read(&self, position: &mut JournalPosition) -> io::Result<Vec<Chunk>> {
-        let unread = |(begun_ms, length): (&u64, &u64)| {
-            let offset = if *begun_ms == position.0 { position.1 } else { 0 };
-            (offset < *length).then_some((*begun_ms, offset, *length))
-        };
-        let Some((begun_ms, offset, length)) = self.files.range(position.0..).find_map(unread) else {
-            *position = self.end();
-            return Ok(Vec::new());
-        };
-        let mut bytes = vec![0; (length - offset).min(READ_BYTES) as usize];
-        self.disk.open(&file_name(begun_ms))?.read_at(&mut bytes, offset)?;
-        let mut rest = &bytes[..];
-        let chunks: Vec<Chunk> = std::iter::from_fn(|| Chunk::read(&mut rest)).collect();
-        *position = (begun_ms, if chunks.is_empty() { length } else { offset + (bytes.len() - rest.len()) as u64 });
-        Ok(chunks)
+        let (first_file, first_offset) = *position;
+        for (&begun_ms, &length) in self.files.range(first_file..) {
+            let offset = if begun_ms == first_file { first_offset } else { 0 };
+            if offset >= length {
+                continue;
+            }
+
+            let mut bytes = vec![0; (length - offset).min(READ_BYTES) as usize];
+            self.disk.open(&file_name(begun_ms))?.read_at(&mut bytes, offset)?;
+            let mut rest = &bytes[..];
+            let chunks: Vec<Chunk> = std::iter::from_fn(|| Chunk::read(&mut rest)).collect();
+            // If no chunk is readable, the rest of the file is skipped.
+            let next_offset = if chunks.is_empty() { length } else { offset + (bytes.len() - rest.len()) as u64 };
+            *position = (begun_ms, next_offset);
+            return Ok(chunks);
+        }
+        *position = self.end();
+        Ok(Vec::new())
     }
 
     /// Returns the name of the policy that has kept a trace since a time.
@@ -128,10 +137,13 @@ impl Journal {
 
     /// Removes the files that have ended before `useful_ms`, and those before `needed_ms` that exceed a size.
     pub fn trim(&mut self, useful_ms: u64, needed_ms: u64, bytes_max: u64) {
-        while let Some(begun_ms) = self.begun_ms().filter(|_| self.files.len() > 1) {
-            let is_too_large = || self.files.values().sum::<u64>() > bytes_max;
+        while self.files.len() > 1
+            && let Some(begun_ms) = self.begun_ms()
+        {
             let ended_ms = begun_ms + FILE_MS;
-            if ended_ms >= needed_ms || ended_ms >= useful_ms && !is_too_large() {
+            let is_needed = ended_ms >= needed_ms;
+            let is_useful = ended_ms >= useful_ms;
+            if is_needed || (is_useful && self.files.values().sum::<u64>() <= bytes_max) {
                 return;
             }
             // A file that cannot be removed is found again at the next start.

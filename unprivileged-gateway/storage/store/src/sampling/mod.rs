@@ -50,13 +50,16 @@ impl Store {
                 }
             }
         }
+
         let volume = self.directory().volume();
         for name in volume.directories(SAMPLER) {
             let sampled = || config.send.otlp.iter().filter(|(_, to)| to.tail_sampling.is_some());
+            if sampled().any(|(own, _)| *own == name) {
+                continue;
+            }
             let path = format!("{SAMPLER}/{name}");
             // The files only help with late spans, so a failure loses nothing.
             let _ = match sampled().find(|(_, to)| to.common.was.as_ref() == Some(&name)) {
-                _ if sampled().any(|(own, _)| *own == name) => continue,
                 Some((new, _)) => volume.rename_directory(&path, &format!("{SAMPLER}/{new}")),
                 None => volume.remove_directory(&path),
             };
@@ -67,36 +70,43 @@ impl Store {
     /// It blocks on the disk, and returns whether it has succeeded.
     pub(crate) fn keep_undecided(&self, shard: &SignalLog, cursor: &DestinationId) -> bool {
         let Some(destination) = destination_of(cursor) else { return false };
-        let is_its = |to: &Recipient| to.was.iter().chain([to.id()]).any(|id| *id == destination);
-        let configured = self.0.selections.lock().iter().find(|it| is_its(&it.recipient)).cloned();
+        let configured =
+            self.0.selections.lock().iter().find(|it| it.recipient.is_named(destination.as_str())).cloned();
         let configured = configured.map(|it| (it.recipient, it.routing));
         let (recipient, routing) = configured.unwrap_or_else(|| (Recipient::named(&destination), Routing::default()));
-        let copy_all = || -> Result<(), Box<dyn std::error::Error>> {
-            let copier = Copier::new(self, shard, recipient.clone(), &routing, &FileLabels::default());
-            let is_needed = shard.signal == Signal::Traces && shard.log.cursor(recipient.id()).is_some();
-            let mut reader = shard.log.reader(shard.log.cursor(cursor).unwrap_or_default().seq);
-            let _synced = shard.log.commit(now_ns())?;
-            loop {
-                let mut frames = reader.read(BATCH_BYTES)?.frames;
-                if frames.is_empty() {
-                    return Ok(());
-                }
-                let items = frames.iter().map(|frame| u64::from(frame.items)).sum();
-                let is_last = reader.position() >= shard.log.stats().synced_seq;
-                frames.retain_mut(|frame| is_needed && copier.role(frame).is_undecided());
-                for frame in &frames {
-                    copier.copy(frame, &mut |_, _| Some(0)).map_err(|refusal| refusal.message)?;
-                }
-                let _synced = shard.log.commit(now_ns())?;
-                shard.log.advance(cursor, reader.position(), items, 0);
-                if frames.is_empty() && is_last {
-                    return Ok(());
-                }
-            }
-        };
-        let result = copy_all();
+
+        let result = copy_undecided(&Copier::new(self, shard, recipient, &routing, &FileLabels::default()), cursor);
         shard.committer.wake(0, true);
-        let log = |error| tracing::error!(%destination, %error, "cannot send the spans that wait for tail sampling");
-        result.map_err(log).is_ok()
+        if let Err(error) = &result {
+            tracing::error!(%destination, %error, "cannot send the spans that wait for tail sampling");
+        }
+        result.is_ok()
+    }
+}
+
+/// Moves `cursor` to the end of the WAL. It passes each batch only after the copies of its undecided spans are synced.
+fn copy_undecided(copier: &Copier, cursor: &DestinationId) -> Result<(), Box<dyn std::error::Error>> {
+    let shard = copier.shard();
+    let is_needed = shard.signal == Signal::Traces && shard.log.cursor(copier.destination()).is_some();
+    let mut reader = shard.log.reader(shard.log.cursor(cursor).unwrap_or_default().seq);
+    let _synced = shard.log.commit(now_ns())?;
+    loop {
+        let mut frames = reader.read(BATCH_BYTES)?.frames;
+        if frames.is_empty() {
+            return Ok(());
+        }
+        let items = frames.iter().map(|frame| u64::from(frame.items)).sum();
+        let is_last = reader.position() >= shard.log.stats().synced_seq;
+
+        frames.retain_mut(|frame| is_needed && copier.role(frame).is_undecided());
+        for frame in &frames {
+            copier.copy(frame, &mut |_, _| Some(0)).map_err(|refusal| refusal.message)?;
+        }
+
+        let _synced = shard.log.commit(now_ns())?;
+        shard.log.advance(cursor, reader.position(), items, 0);
+        if frames.is_empty() && is_last {
+            return Ok(());
+        }
     }
 }

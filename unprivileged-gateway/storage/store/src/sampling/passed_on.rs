@@ -1,4 +1,4 @@
-//! Notes in each frame that a leaving member hands over of which traces its samplers have sent records (ADR 41).
+//! Lists, for each frame that a leaving member hands over, the traces whose records its samplers have sent (ADR 41).
 //!
 //! The successor then sends the records of a trace that is kept later, and none twice.
 //!
@@ -48,31 +48,32 @@ pub(crate) struct AppliedDecisions {
     passed_seq: u64,
     /// No late decision concerns the frames before this time of the wall clock.
     since_ns: u64,
+    /// The keys of the kept traces whose records have been copied.
     keys: HashSet<u64>,
 }
 
 impl AppliedDecisions {
     /// The samplers must have stopped.
     pub(crate) fn all(store: &Store, shard: &SignalLog) -> Vec<AppliedDecisions> {
+        if !matches!(shard.signal, Signal::Traces | Signal::Logs) {
+            return Vec::new();
+        }
+        let selections = store.0.selections.lock();
+        selections.iter().filter_map(|selection| AppliedDecisions::read(store, shard, selection)).collect()
+    }
+
+    /// Returns `None` if the destination has no sampler in this WAL, or its journal is unreadable.
+    fn read(store: &Store, shard: &SignalLog, selection: &Selection) -> Option<AppliedDecisions> {
+        let Selection { recipient, routing, files, sampler } = selection;
         let clock = store.telemetry().clock();
-        let of_selection = |Selection { recipient, routing, files, sampler }: &Selection| {
-            let (name, late_window) = sampler.as_ref()?;
-            let copier = Copier::new(store, shard, recipient.clone(), routing, files);
-            let passed_seq = shard.log.cursor(copier.cursor())?.seq;
+        let (name, late_window) = sampler.as_ref()?;
+        let copier = Copier::new(store, shard, recipient.clone(), routing, files);
+        let passed_seq = shard.log.cursor(copier.cursor())?.seq;
 
-            let window = *late_window + MARGIN;
-            let since_ms = clock.now_ms().saturating_sub(2 * window.as_millis() as u64);
-            let keys = Journal::open(store.sampler_files(name)).applied_since(since_ms).ok()?;
-            Some(AppliedDecisions {
-                copier,
-                passed_seq,
-                since_ns: clock.earliest_within(window.as_nanos() as u64),
-                keys,
-            })
-        };
-
-        let is_sampled = matches!(shard.signal, Signal::Traces | Signal::Logs);
-        store.0.selections.lock().iter().filter(|_| is_sampled).filter_map(of_selection).collect()
+        let window = *late_window + MARGIN;
+        let since_ms = clock.now_ms().saturating_sub(2 * window.as_millis() as u64);
+        let keys = Journal::open(store.sampler_files(name)).applied_since(since_ms).ok()?;
+        Some(AppliedDecisions { copier, passed_seq, since_ns: clock.earliest_within(window.as_nanos() as u64), keys })
     }
 
     /// Returns the entry of [`model::envelope::IntakeMetadata::sent`], if the sampler has passed the frame.

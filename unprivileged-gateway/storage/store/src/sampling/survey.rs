@@ -68,6 +68,7 @@ impl Store {
         let logs = self.shards(Signal::Traces).iter().map(|shard| &shard.log);
         let mut segments: Vec<_> = logs.flat_map(|log| log.segments().into_iter().map(move |it| (log, it))).collect();
         segments.sort_by_key(|(_, segment)| std::cmp::Reverse(segment.sealed_at.unwrap_or(u64::MAX)));
+
         for (log, segment) in segments {
             let sealed_ms = segment.sealed_at.map_or(u64::MAX, |at| at / 1_000_000);
             if sealed_ms < from_ms {
@@ -77,6 +78,7 @@ impl Store {
                 sample.from_ms = sealed_ms;
                 break;
             }
+
             // A segment that has been deleted meanwhile is no longer stored.
             let frames = log.read_segment(&segment, segment.offsets.clone()).into_iter().flatten();
             for (_, frame) in frames.filter(|(_, frame)| !is_copy(frame) && !log.is_handed_over(frame.seq)) {

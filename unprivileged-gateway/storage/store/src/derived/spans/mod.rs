@@ -1,5 +1,8 @@
 //! Passes accepted trace requests to the [`Analyzer`], and appends the metrics that it produces (ADR 29).
 //!
+//! The *halves* of a call are its client span and its server span. Members exchange them, so that one member has both.
+//! A *step* is a change of the state other than a request: such an exchange, an expiry of halves, or an export.
+//!
 //! Invariant: a request is counted once, and only after its sync, so one that is refused and sent again counts once.
 //! Its frame records the metrics that it is counted in, and later gateways skip those. An entry of the journal is in
 //! the same commit, and the requests of each WAL are counted in order, so a position says which of them a state has.
@@ -50,6 +53,34 @@ struct Unsynced {
     spans: SpanRequest,
 }
 
+impl Unsynced {
+    fn outcome(&self, store: &Store) -> Outcome {
+        self.receipt.map_or(Outcome::Synced, |receipt| store.outcome(receipt))
+    }
+}
+
+/// The held requests in the order of their appends.
+#[derive(Default)]
+struct UnsyncedQueue {
+    requests: VecDeque<Unsynced>,
+    bytes: usize,
+}
+
+impl UnsyncedQueue {
+    /// Whether the oldest request must leave, because its sync has ended or the queue is too large.
+    fn is_due(&self, store: &Store) -> bool {
+        let Some(oldest) = self.requests.front() else { return false };
+        oldest.outcome(store) != Outcome::Pending || self.bytes > UNSYNCED_BYTES_MAX
+    }
+}
+
+fn joined_body(frame: &IncomingFrame) -> Bytes {
+    match &frame.body[..] {
+        [only] => only.clone(),
+        several => several.concat().into(),
+    }
+}
+
 impl SpanRequest {
     fn bytes(&self) -> usize {
         size_of::<Unsynced>() + self.request.len() + self.stored.as_ref().map_or(0, Bytes::len)
@@ -59,8 +90,7 @@ impl SpanRequest {
 /// The locks are taken in the order of the fields.
 pub(crate) struct Spans {
     pub(super) state: Mutex<SpanState>,
-    /// The held requests in the order of their appends, and their size.
-    unsynced: Mutex<(VecDeque<Unsynced>, usize)>,
+    unsynced: Mutex<UnsyncedQueue>,
     /// The metrics that are configured.
     counts: Mutex<Counted>,
     has_view: bool,
@@ -96,19 +126,17 @@ impl Spans {
         if incoming.kind != FrameKind::OtlpTraces || !self.is_active() {
             return None;
         }
-        let body = |frame: &IncomingFrame| match &frame.body[..] {
-            [only] => only.clone(),
-            several => several.concat().into(),
-        };
+
         let kept = processed.modified.as_ref().unwrap_or(incoming);
-        let of_kept = |stored| SpanRequest { request: body(kept), stored, intake_meta: kept.intake_meta.clone() };
-        if processed.tally.dropped_total() == 0 {
-            return Some(of_kept(None));
+        // Dropped spans are counted too, unless they cannot be redacted.
+        if processed.tally.dropped_total() > 0
+            && let Ok(edited) = stages.edit_spans(incoming)
+        {
+            let all = edited.as_ref().unwrap_or(incoming);
+            let stored = Some(joined_body(kept));
+            return Some(SpanRequest { request: joined_body(all), stored, intake_meta: all.intake_meta.clone() });
         }
-        // If the dropped spans cannot be redacted, only the others are counted.
-        let Ok(edited) = stages.edit_spans(incoming) else { return Some(of_kept(None)) };
-        let all = edited.as_ref().unwrap_or(incoming);
-        Some(SpanRequest { request: body(all), stored: Some(body(kept)), intake_meta: all.intake_meta.clone() })
+        Some(SpanRequest { request: joined_body(kept), stored: None, intake_meta: kept.intake_meta.clone() })
     }
 
     /// Returns what to count of another gateway's frame. If `is_forwarded`, it also returns the payload to store
@@ -130,14 +158,16 @@ impl Spans {
             // The leaving member has counted them, even those of its edges, which it has not marked.
             intake_meta.counted = Counted::ALL;
         }
-        let marked = (is_forwarded && !intake_meta.counted.has(self.counts())).then(|| {
+
+        let mut marked = None;
+        if is_forwarded && !intake_meta.counted.has(self.counts()) {
             let counted = intake_meta.counted.with(self.counts());
             let whole =
                 [&envelope::header(kind, &IntakeMetadata { counted, ..intake_meta.clone() }), &raw[..]].concat();
             let raw_len = whole.len() as u32;
             let (codec, bytes) = frame_codec::recompress(frame.codec, whole.into());
-            MarkedPayload { codec, raw_len, bytes }
-        });
+            marked = Some(MarkedPayload { codec, raw_len, bytes });
+        }
         Some((SpanRequest { request: raw, stored: None, intake_meta }, marked))
     }
 
@@ -173,7 +203,7 @@ impl Spans {
         // Only the journal needs the order, and without the lock the shards append in parallel.
         let in_order = (!self.counts().is_empty()).then(|| self.unsynced.lock());
         let result = append()?;
-        let (queue, bytes) = &mut *in_order.unwrap_or_else(|| self.unsynced.lock());
+        let mut unsynced = in_order.unwrap_or_else(|| self.unsynced.lock());
 
         let receipt = match result {
             AppendResult::New(receipt) => Some(receipt),
@@ -181,8 +211,8 @@ impl Spans {
             // The request is a repeat, or will be sent again.
             _ => return Ok(result),
         };
-        *bytes += spans.bytes();
-        queue.push_back(Unsynced { receipt, at, spans });
+        unsynced.bytes += spans.bytes();
+        unsynced.requests.push_back(Unsynced { receipt, at, spans });
         Ok(result)
     }
 }
@@ -212,20 +242,18 @@ impl Store {
     /// Counts the held requests that are synced by now, and forgets those that the disk has refused.
     pub(crate) fn count_synced_spans(&self) {
         let spans = &self.0.derived.spans;
-        let outcome = |held: &Unsynced| held.receipt.map_or(Outcome::Synced, |receipt| self.outcome(receipt));
-        let is_due = |(queue, bytes): &(VecDeque<Unsynced>, usize)| {
-            queue.front().is_some_and(|held| outcome(held) != Outcome::Pending || *bytes > UNSYNCED_BYTES_MAX)
-        };
-
-        while is_due(&spans.unsynced.lock()) {
+        while spans.unsynced.lock().is_due(self) {
             // A request leaves the queue and is counted under one lock, so that the positions match the state.
             let mut state = spans.state.lock();
             let mut unsynced = spans.unsynced.lock();
-            let Some(held) = is_due(&unsynced).then(|| unsynced.0.pop_front()).flatten() else { return };
-            unsynced.1 -= held.spans.bytes();
+            if !unsynced.is_due(self) {
+                return;
+            }
+            let Some(held) = unsynced.requests.pop_front() else { return };
+            unsynced.bytes -= held.spans.bytes();
             drop(unsynced);
 
-            if outcome(&held) != Outcome::Refused {
+            if held.outcome(self) != Outcome::Refused {
                 let SpanRequest { request, stored, intake_meta } = &held.spans;
                 let input = Input { request, intake_meta, stored: stored.as_deref(), counted: intake_meta.counted };
                 state.analyzer.read(&input, held.at);
@@ -240,7 +268,7 @@ impl Store {
         let unsynced = self.0.derived.spans.unsynced.lock();
         let shards = self.shards(Signal::Traces).iter().chain(self.shards(Signal::Metrics));
         let position = |shard: &crate::SignalLog| {
-            let first_held = unsynced.0.iter().find_map(|held| held.receipt?.seq_in(shard));
+            let first_held = unsynced.requests.iter().find_map(|held| held.receipt?.seq_in(shard));
             (shard.log.name().to_owned(), first_held.unwrap_or_else(|| shard.log.end().0))
         };
         shards.map(position).collect()
@@ -278,7 +306,11 @@ impl Store {
             let state = &mut *self.0.derived.spans.state.lock();
             let at = now_ns();
             let traces = RefCell::new(BTreeSet::new());
-            let noting_owner = |trace| owner(trace).inspect(|_| _ = traces.borrow_mut().insert(trace));
+            let noting_owner = |trace| {
+                let member = owner(trace)?;
+                traces.borrow_mut().insert(trace);
+                Some(member)
+            };
             let batches = state.analyzer.take_foreign(noting_owner, bytes_max, at);
             if batches.is_empty() || !self.journals_halves() {
                 return batches;
@@ -346,7 +378,8 @@ impl Store {
         let statistics = state.analyzer.statistics();
         self.telemetry().span_metrics().update(statistics);
 
-        if !state.unwritten.is_empty() || statistics.waiting != waiting && self.journals_halves() {
+        let has_expired_halves = statistics.waiting != waiting;
+        if !state.unwritten.is_empty() || (has_expired_halves && self.journals_halves()) {
             self.journal_step(state, step, at);
         }
         std::mem::take(&mut state.unwritten)

@@ -1,6 +1,9 @@
 //! Adds pod metadata to the resources of an OTLP request.
 //!
 //! It takes one pass over the attributes of each resource; records are skipped by their length.
+//!
+//! The request itself is not changed. The result is a table of numbered attribute sets, which says for each resource in
+//! turn which set it gets. The number 0 stands for no attributes.
 
 use super::identity::Identity;
 use super::names::{self, AttributeSet, Wanted};
@@ -56,28 +59,30 @@ pub fn metadata(finder: &mut PodFinder<'_>, signal: Signal, request: &[u8]) -> R
             lacks_objects |= pod.as_ref().is_some_and(|pod| pods.lacks_objects(target, Some(pod)));
         }
 
-        let set = pod.map_or(0, |pod| {
-            let container = identity.container_in(&pod);
-            let key = (Arc::as_ptr(&pod), container, present);
-            if let Some((set, _)) = sets.get(&key) {
-                return *set;
-            }
+        let Some(pod) = pod else {
+            table.next(0);
+            continue;
+        };
+        let container = identity.container_in(&pod);
+        let key = (Arc::as_ptr(&pod), container, present);
+        if let Some((set, _)) = sets.get(&key) {
+            table.next(*set);
+            continue;
+        }
 
-            // Annotations can name any attribute, so the key does not say which of those the resource has.
-            let mut annotated = wanted.annotated(&pod);
-            let is_reusable = annotated.is_empty();
-            if !is_reusable {
-                Identity::of_resource(content, |own| annotated.retain(|(name, _)| name.as_bytes() != own));
-            }
+        // Annotations can name any attribute, so the key does not say which of those the resource has.
+        let mut annotated = wanted.annotated(&pod);
+        let is_reusable = annotated.is_empty();
+        if !is_reusable {
+            Identity::of_resource(content, |own| annotated.retain(|(name, _)| name.as_bytes() != own));
+        }
 
-            let container = container.and_then(|at| pod.containers.get(at));
-            let set = table.add(names::attributes(&pod, container, &annotated, wanted, present));
-            // An SDK sends one resource, which then needs no map.
-            if is_reusable && !fields.0.is_empty() {
-                sets.insert(key, (set, pod));
-            }
-            set
-        });
+        let container = container.and_then(|at| pod.containers.get(at));
+        let set = table.add(names::attributes(&pod, container, &annotated, wanted, present));
+        // An SDK sends one resource, which then needs no map.
+        if is_reusable && !fields.0.is_empty() {
+            sets.insert(key, (set, pod));
+        }
         table.next(set);
     }
 
