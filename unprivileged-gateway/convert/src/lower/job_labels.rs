@@ -1,6 +1,8 @@
-//! Tells scrape jobs apart that led to different destinations, if their `job` is not known.
+//! Keeps the routing of scrape jobs that had different destinations, if their `job` label cannot tell them apart.
 //!
-//! Their targets get a label, by which the destinations select, and which each destination removes before it sends.
+//! A [`Flow`] is a source of the old configuration with the destinations that it led to. The targets of each flow get
+//! the label [`MARKER`]. The destinations select by that label, and remove it before they send.
+//!
 //! Limitation: only remote write can remove it, and every scraped source must be able to have rules.
 
 use crate::graph::{DestinationKind, Flow, Graph, Signal, SourceName, Test, exactly};
@@ -10,10 +12,10 @@ use crate::yaml_output::{Map, Yaml};
 
 pub(super) fn add_if_needed(graph: &mut Graph, flows: &mut [Flow]) {
     let scrapes: Vec<&mut Flow> = flows.iter_mut().filter(|flow| flow.is_from(&SourceName::Scrape)).collect();
-    let is_needed = scrapes.iter().any(|one| scrapes.iter().any(|other| one.to != other.to && !one.is_apart(other)));
     let job_count: usize = scrapes.iter().map(|flow| flow.jobs.len()).sum();
     let scraped_count = graph.sources.all().iter().filter(|source| source.id.kind.is_scraped()).count();
-    if !is_needed || job_count != scraped_count || !can_carry_label(graph) {
+    let all_can_have_rules = job_count == scraped_count;
+    if !is_routing_ambiguous(&scrapes) || !all_can_have_rules || !can_carry_label(graph) {
         return;
     }
 
@@ -25,7 +27,15 @@ pub(super) fn add_if_needed(graph: &mut Graph, flows: &mut [Flow]) {
         }
         flow.mark = Some(vec![Test::new(MARKER, exactly(&flow.id))]);
     }
+    remove_label_before_sending(graph);
+}
 
+/// Whether two flows have different destinations, although no condition separates their series.
+fn is_routing_ambiguous(flows: &[&mut Flow]) -> bool {
+    flows.iter().any(|one| flows.iter().any(|other| one.to != other.to && !one.is_apart(other)))
+}
+
+fn remove_label_before_sending(graph: &mut Graph) {
     let mut removal = Map::default();
     removal.put("action", Yaml::word("labeldrop"));
     removal.put("regex", Yaml::word(MARKER));
@@ -42,6 +52,7 @@ pub(super) fn add_if_needed(graph: &mut Graph, flows: &mut [Flow]) {
 /// Whether the label would reach all destinations of metrics, and they could remove it.
 fn can_carry_label(graph: &Graph) -> bool {
     for source in graph.sources.all() {
+        // One more label could exceed the job's limit.
         if source.section.keys.map(&["limits"]).is_some_and(|limits| limits.get("labels").is_some()) {
             return false;
         }
@@ -49,7 +60,8 @@ fn can_carry_label(graph: &Graph) -> bool {
             return false;
         }
     }
-    let mut of_metrics = graph.destinations.all().iter().filter(|to| to.signals.contains(&Signal::Metrics));
-    of_metrics.all(|to| to.id.kind == DestinationKind::RemoteWrite || !to.has_series)
-        && !graph.steps.of(Signal::Metrics, 0).any(|step| step.action.may_change(MARKER))
+
+    let mut destinations = graph.destinations.all().iter().filter(|to| to.signals.contains(&Signal::Metrics));
+    let all_can_remove_it = destinations.all(|to| to.id.kind == DestinationKind::RemoteWrite || !to.has_series);
+    all_can_remove_it && !graph.steps.of(Signal::Metrics, 0).any(|step| step.action.may_change(MARKER))
 }

@@ -36,8 +36,13 @@ pub(crate) fn series_fit(request: &[u8]) -> bool {
 
 /// The limits also apply to the resources, scopes and metrics that enclose the records.
 pub(crate) fn otlp_fits(kind: RequestKind, request: &[u8]) -> bool {
+    if request.len() <= SMALL_BYTES {
+        return true;
+    }
     let path: &[&[u32]] = if kind == RequestKind::Metrics { &POINTS } else { &LOGS_OR_SPANS };
-    request.len() <= SMALL_BYTES || records_fit(kind.shape(), request, path, &mut [records_max(request); POINTS.len()])
+    // `POINTS` is the longer path, so this has an entry for each level of either.
+    let mut remaining = [records_max(request); POINTS.len()];
+    records_fit(kind.shape(), request, path, &mut remaining)
 }
 
 /// Yields the length-delimited fields that a schema knows, with their numbers and types.
@@ -51,27 +56,35 @@ fn known_fields<'a>(
     })
 }
 
-/// Returns false if less than `count` remains.
+/// Subtracts `count` from `remaining`, or returns false if less than that remains.
 fn take(remaining: &mut usize, count: usize) -> bool {
     let Some(rest) = remaining.checked_sub(count) else { return false };
     *remaining = rest;
     true
 }
 
-/// `path` leads to the records, and `remaining` has the number of messages that each of its levels may still have.
+/// Whether a protobuf message is within the limits. For each level of nesting from here down to the records, `path` has
+/// the numbers of the fields that lead there, and `remaining` the number of messages that are still allowed.
 fn records_fit(schema: &MessageSchema, message: &[u8], path: &[&[u32]], remaining: &mut [usize]) -> bool {
     let is_small = message.len() <= SMALL_BYTES;
     if is_small && path.is_empty() {
         return true;
     }
 
-    let mut values = RECORDS_MAX;
-    known_fields(schema, message).all(|(number, field, content)| match (field, path) {
-        (FieldType::Message(inner), [numbers, below @ ..]) if numbers.contains(&number) => {
-            take(&mut remaining[0], 1) && records_fit(inner, content, below, &mut remaining[1..])
+    let mut remaining_values = RECORDS_MAX;
+    for (number, field, content) in known_fields(schema, message) {
+        let fits = match (field, path) {
+            // The field is a record, or encloses records.
+            (FieldType::Message(inner), [numbers, below @ ..]) if numbers.contains(&number) => {
+                take(&mut remaining[0], 1) && records_fit(inner, content, below, &mut remaining[1..])
+            }
+            _ => is_small || values_fit(field, content, NESTING_MAX, &mut remaining_values),
+        };
+        if !fits {
+            return false;
         }
-        _ => is_small || values_fit(field, content, NESTING_MAX, &mut values),
-    })
+    }
+    true
 }
 
 /// Counts the attributes, events, buckets and other values in a field, down to a depth of `levels`.
@@ -82,6 +95,7 @@ fn values_fit(field: &FieldType, content: &[u8], levels: u32, remaining: &mut us
                 && known_fields(schema, content)
                     .all(|(_, field, inner)| values_fit(field, inner, levels - 1, remaining))
         }
+        // Each byte of a packed list may be a value.
         FieldType::Varints => take(remaining, content.len()),
         _ => true,
     }

@@ -1,7 +1,7 @@
 //! The addresses and warnings that the gateway prints when it has started.
 
 use component::Endpoint;
-use config::{Auth, Config, Listener, Loaded, Secret};
+use config::{Auth, Config, Loaded, Secret};
 use model::signal::Signal;
 use std::io::IsTerminal;
 use store::Store;
@@ -25,7 +25,8 @@ pub(crate) fn link(config: &Config, base: &str, token: &Secret) -> String {
 /// the terminal of a container, which its runtime writes to the log.
 fn may_show_token() -> bool {
     let is_container = std::process::id() == 1 || std::env::var_os("KUBERNETES_SERVICE_HOST").is_some();
-    std::env::var_os(SHOW_TOKEN).is_some_and(|value| value == "1") || std::io::stdout().is_terminal() && !is_container
+    let is_requested = std::env::var_os(SHOW_TOKEN).is_some_and(|value| value == "1");
+    is_requested || (std::io::stdout().is_terminal() && !is_container)
 }
 
 /// Prints the startup summary on stdout. It is meant for people; programs should read `/api/v1/status`.
@@ -35,28 +36,35 @@ pub(crate) fn banner(loaded: &Loaded, store: &Store, url: &str, listeners: &[End
         if loaded.built_in() { "running without a configuration; no data leaves this machine" } else { "running" };
     let listener_of = |source| listeners.iter().find(|endpoint| endpoint.source == source);
     let address_of = |source| listener_of(source).map_or("off".to_owned(), |local| local.address.to_string());
+
     println!("gateway {}  {state}", env!("CARGO_PKG_VERSION"));
     println!("  web UI      {url}");
     println!("  OTLP        grpc {}   http {}", address_of(Source::OtlpGrpc), address_of(Source::OtlpHttp));
-    for same in listeners.chunk_by(|one, other| one.label == other.label).filter(|same| same[0].label != "OTLP") {
-        let urls: Vec<&str> = same.iter().map(|endpoint| endpoint.url.as_str()).collect();
-        println!("  {:<11} {}{}", same[0].label, urls.join(", "), same[0].remark);
+    // The other listeners get one line for each label.
+    for group in listeners.chunk_by(|one, other| one.label == other.label) {
+        let Endpoint { label, remark, .. } = &group[0];
+        if *label != "OTLP" {
+            let urls: Vec<&str> = group.iter().map(|endpoint| endpoint.url.as_str()).collect();
+            println!("  {label:<11} {}{remark}", urls.join(", "));
+        }
     }
     println!("  WAL         {} (at most {})", config.storage.path.display(), format_size(config.storage.max));
+
     for destination in config.sent_without_tls() {
         println!("  no TLS      {destination}");
     }
     for open in open_listeners(config) {
         println!("  no auth     {open}");
     }
-    let expected =
-        [Signal::Logs, Signal::Traces].into_iter().chain(listener_of(Source::RemoteWrite).map(|_| Signal::Metrics));
-    let unserved: Vec<&str> =
-        expected.filter(|it| store.log(*it).is_none() && !store.is_measured(*it)).map(Signal::name).collect();
+    let unserved = unserved_signals(store, listener_of(Source::RemoteWrite).is_some());
     if !unserved.is_empty() {
         println!("  disabled    {}: no destination is configured and local_view is off", unserved.join(", "));
     }
-    if let (true, Some(endpoint)) = (loaded.built_in(), listener_of(Source::OtlpHttp).map(|local| local.address)) {
+
+    if loaded.built_in()
+        && let Some(listener) = listener_of(Source::OtlpHttp)
+    {
+        let endpoint = listener.address;
         println!("  try         OTEL_EXPORTER_OTLP_ENDPOINT=http://{endpoint} your-app");
         println!("              gateway demo --endpoint http://{endpoint}");
     }
@@ -64,12 +72,25 @@ pub(crate) fn banner(loaded: &Loaded, store: &Store, url: &str, listeners: &[End
     let _ = std::io::Write::flush(&mut std::io::stdout());
 }
 
+/// Returns the names of the signals that senders may push, but which are neither stored nor turned into metrics.
+fn unserved_signals(store: &Store, receives_remote_write: bool) -> Vec<&'static str> {
+    let mut signals = vec![Signal::Logs, Signal::Traces];
+    if receives_remote_write {
+        signals.push(Signal::Metrics);
+    }
+    signals.retain(|&signal| store.log(signal).is_none() && !store.is_measured(signal));
+    signals.into_iter().map(Signal::name).collect()
+}
+
 /// Describes the non-loopback listeners that have `auth: none`.
 fn open_listeners(config: &Config) -> Vec<String> {
-    let is_open =
-        |it: &Listener<'_>| it.is_reachable() && it.access.as_ref().is_some_and(|access| *access.auth == Auth::Open);
-    let line = |Listener { key, address, .. }| format!("{key} {address}: accepts every client (auth: none)");
-    config.listeners().into_iter().filter(is_open).map(line).collect()
+    let mut lines = Vec::new();
+    for listener in config.listeners() {
+        if listener.is_reachable() && listener.access.as_ref().is_some_and(|access| *access.auth == Auth::Open) {
+            lines.push(format!("{} {}: accepts every client (auth: none)", listener.key, listener.address));
+        }
+    }
+    lines
 }
 
 fn format_size(bytes: u64) -> String {

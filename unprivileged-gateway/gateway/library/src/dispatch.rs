@@ -32,15 +32,13 @@ pub fn main(before_serving: fn()) -> ExitCode {
         Invocation::Test { request, files, format } => {
             exit_code(commands::test::run(&request, &files, format, &SystemEnvironment, &mut stdout(), &mut stderr()))
         }
-        Invocation::Parse { request, sample } => {
-            match (!request.files.is_empty()).then(|| load(&request)).transpose() {
-                Ok(loaded) => {
-                    let config = loaded.as_ref().map(|loaded| &loaded.config);
-                    exit_code(commands::parse::run(config, &sample, &mut stdout(), &mut stderr()))
-                }
-                Err(code) => code,
-            }
+        Invocation::Parse { request, sample } if request.files.is_empty() => {
+            exit_code(commands::parse::run(None, &sample, &mut stdout(), &mut stderr()))
         }
+        Invocation::Parse { request, sample } => match load(&request) {
+            Ok(loaded) => exit_code(commands::parse::run(Some(&loaded.config), &sample, &mut stdout(), &mut stderr())),
+            Err(code) => code,
+        },
         Invocation::ConfigSchema => exit_code(configuration::config_schema(&mut stdout())),
         Invocation::ConfigPrint { request, explain } => {
             exit_code(configuration::config_print(&request, explain, &SystemEnvironment, &mut stdout(), &mut stderr()))
@@ -61,7 +59,8 @@ pub fn main(before_serving: fn()) -> ExitCode {
         Invocation::Edges { request, verb, format } => {
             // A token is made from the files, and not by the running gateway.
             let is_invitation = matches!(verb, Some(cli::EdgesCommand::Invite { .. }));
-            match if is_invitation { load_installed(&request) } else { locate(&request) } {
+            let loaded = if is_invitation { load_installed(&request) } else { locate(&request) };
+            match loaded {
                 Ok(loaded) => {
                     exit_code(commands::edges::run(&loaded.config, verb.as_ref(), format, &mut stdout(), &mut stderr()))
                 }

@@ -1,7 +1,9 @@
 //! Connects the reader of Kubernetes events to the WAL.
 //!
-//! The entries of a batch are followed by an empty frame for each position, in the same group commit. The WAL keeps
-//! that position like a journal's cursor, so a gateway that restarts knows its last batch even if the Lease does not.
+//! One gateway is elected with a Kubernetes Lease to read the events. A *position* says how far it has read, and is
+//! saved in that Lease. The WAL saves it too: the entries of a batch are followed by an empty frame for each position,
+//! in the same group commit. That frame uses the mechanism for cursors of the systemd journal. So a gateway that
+//! restarts knows its last batch even if the Lease does not.
 
 use component::{Component, PrepareError, Prepared, Role, Task};
 use config::Config;
@@ -33,7 +35,10 @@ pub(crate) struct EventSettings {
 
 impl EventSettings {
     pub(crate) fn of(config: &Config) -> Option<EventSettings> {
-        let logs = config.logs.as_ref().filter(|_| !destinations_of(config, Signal::Logs).is_empty())?;
+        let logs = config.logs.as_ref()?;
+        if destinations_of(config, Signal::Logs).is_empty() {
+            return None;
+        }
         let kubernetes = config.kubernetes.clone()?;
         Some(EventSettings { kubernetes, events: logs.events.clone()?, node: config.node.name.clone() })
     }
@@ -56,6 +61,7 @@ impl Component for EventSettings {
         let mut labels = self.events.labels.clone();
         labels.entry("job".to_owned()).or_insert_with(|| JOB.to_owned());
         labels.retain(|_, value| !value.is_empty());
+
         let reader = EventReader {
             kubernetes: self.kubernetes.clone(),
             settings: self.events.clone(),
@@ -66,7 +72,7 @@ impl Component for EventSettings {
         };
         let stop = stop.clone();
         let work = async move {
-            // The reader returns at once outside of Kubernetes.
+            // The reader returns at once outside of Kubernetes, but a task that ends early counts as failed.
             reader.run(stop.clone()).await;
             stop.cancelled().await;
         };
@@ -85,6 +91,7 @@ impl WalSink {
         let received_at = now_ns();
         let name = Source::Events.name();
         let intake_meta = IntakeMetadata { received_at, peer: name.into(), source: name.into(), ..Default::default() };
+
         let mut by_namespace: BTreeMap<&str, Vec<Record<'_>>> = BTreeMap::new();
         for Entry { namespace, at, level, line } in entries {
             let at = at.unwrap_or(received_at);
@@ -92,33 +99,41 @@ impl WalSink {
             let record = Record { at, text, parsed_level: Some(level), ..Record::default() };
             by_namespace.entry(namespace).or_default().push(record);
         }
+
         let mut logs = ReceivedLogs::new(&self.store, Source::Events, intake_meta.clone());
         for (namespace, records) in by_namespace {
-            let own = ("namespace".to_owned(), namespace.to_owned());
-            logs.add(self.labels.clone().into_iter().chain([own]).collect(), records);
+            let namespace_label = ("namespace".to_owned(), namespace.to_owned());
+            logs.add(self.labels.clone().into_iter().chain([namespace_label]).collect(), records);
         }
-        let mut last = logs.append(&self.store)?;
+        let mut last_receipt = logs.append(&self.store)?;
+
         for (key, position) in positions {
-            let journal = stream_id(key);
-            let mark = self.store.log(Signal::Logs).and_then(|logs| logs.log.watermark(&Stream::Journal(journal)));
-            let seq = mark.and_then(|mark| mark.contiguous_end()).unwrap_or(0);
-            let frame = IncomingFrame {
-                signal: Signal::Logs,
-                kind: FrameKind::OtlpLogs,
-                items: 0,
-                intake_meta: intake_meta.clone(),
-                body: Vec::new(),
-                source: Source::Events,
-                origin: Some(FrameOrigin::Journal { journal, seq, cursor: position.to_string() }),
-            };
+            let frame = self.position_frame(key, *position, &intake_meta);
             // If the WAL refuses only this frame, the entries are stored, and the Lease still gets the position.
-            if let Ok(AppendResult::New(receipt)) = self.store.append(&frame, last) {
-                last = Some(receipt);
+            if let Ok(AppendResult::New(receipt)) = self.store.append(&frame, last_receipt) {
+                last_receipt = Some(receipt);
             }
         }
-        match last {
+        match last_receipt {
             Some(receipt) => self.store.wait_synced(receipt).await,
             None => Ok(()),
+        }
+    }
+
+    /// Returns an empty frame that stores `position` as the cursor of the stream for `key`.
+    fn position_frame(&self, key: &str, position: u64, intake_meta: &IntakeMetadata) -> IncomingFrame {
+        let journal = stream_id(key);
+        // The frame takes the stream's next sequence number, so that it does not count as a duplicate.
+        let watermark = self.store.log(Signal::Logs).and_then(|logs| logs.log.watermark(&Stream::Journal(journal)));
+        let seq = watermark.and_then(|watermark| watermark.contiguous_end()).unwrap_or(0);
+        IncomingFrame {
+            signal: Signal::Logs,
+            kind: FrameKind::OtlpLogs,
+            items: 0,
+            intake_meta: intake_meta.clone(),
+            body: Vec::new(),
+            source: Source::Events,
+            origin: Some(FrameOrigin::Journal { journal, seq, cursor: position.to_string() }),
         }
     }
 }

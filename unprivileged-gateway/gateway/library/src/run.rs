@@ -3,7 +3,11 @@
 //! The WAL is recovered before any listener is bound, and all listeners are bound before any component starts. On
 //! SIGTERM or Ctrl-C the gateway reports that it is not ready and keeps serving for `shutdown_delay`. Then it stops the
 //! listeners and the destinations, hands over its backlog if it is leaving, and leaves the cluster. Finally it commits
-//! the last group and exits with 0.
+//! the last writes to the WAL and exits with 0.
+//!
+//! [`serve`] calls the three steps: [`open`], [`start`] and [`drain`]. [`Parts`] holds what a reload can change, and a
+//! [`Plan`] is a configuration that is prepared for it. A *hand-over* moves the backlog of a member that leaves for
+//! good to another member. Tasks are stopped by dropping the guard of their `CancellationToken`.
 
 use crate::background;
 use crate::banner::banner;
@@ -76,6 +80,7 @@ async fn serve(loaded: Loaded, request: Request) -> Result<(), Failure> {
     if let Some(auth) = &opened.cluster_auth {
         leave::reconcile_after_restart(&loaded.config, &opened.services.store, auth).await;
     }
+
     let mut terminate = listen_for(SignalKind::terminate())?;
     let mut interrupt = listen_for(SignalKind::interrupt())?;
     let running = start(opened, &loaded, request, hang_up).await?;
@@ -84,6 +89,7 @@ async fn serve(loaded: Loaded, request: Request) -> Result<(), Failure> {
         _ = interrupt.recv() => false,
         () = running.leave_signal.triggered() => true,
     };
+
     running.systemd.stopping();
     running.status.set_phase(Phase::Draining);
     // A second signal skips the rest of the delay.
@@ -99,15 +105,18 @@ async fn serve(loaded: Loaded, request: Request) -> Result<(), Failure> {
 struct Opened {
     services: SharedServices,
     active_config: Arc<ArcSwap<Config>>,
+    /// Dropping it cancels `services.stopped`.
     stop: DropGuard,
     http: TcpListener,
     parts: Parts,
     plan: Plan,
     hand_over_listener: Option<edge::receive::Listener>,
     cluster_auth: Option<edge::ClusterAuth>,
+    /// Runs the gossip protocol, if this gateway is a member of a cluster.
     engine: Option<Engine>,
 }
 
+/// Recovers the WAL, binds all sockets, and prepares the components.
 fn open(loaded: &Loaded) -> Result<Opened, Failure> {
     let config = Arc::new(loaded.config.clone());
     let active_config = Arc::new(ArcSwap::new(config.clone()));
@@ -118,6 +127,8 @@ fn open(loaded: &Loaded) -> Result<Opened, Failure> {
     let watched = kubernetes::WatchOutputs::default();
     let http = net::bind::listen("http.listen", config.http.listen).map_err(unavailable)?;
     let http_address = http.local_addr().map_err(unavailable)?;
+
+    // Prepare the traffic with other gateways.
     let cluster_auth = edge::ClusterAuth::open(active_config.clone())
         .map_err(|e| Failure(Exit::Config, format!("cluster.key_file: {e}")))?;
     let edges = EdgeRegistry::open(&config.storage.path, telemetry.clone());
@@ -133,32 +144,39 @@ fn open(loaded: &Loaded) -> Result<Opened, Failure> {
         storage: &config.storage.path,
         name: &config.node.name,
     };
-    let hand_over_listener = cluster_auth
-        .as_ref()
-        .map(|cluster_auth| leave::HandOverListener::open(&config, cluster_auth, &edge_parts))
-        .transpose();
-    let (hand_over_listener, undelivered) = hand_over_listener.map_err(unavailable)?.unzip();
-    let (cluster, engine) = Cluster::open(&config, http_address, undelivered).map_err(|e| match e {
+    let (hand_over_listener, hand_over_info) = match &cluster_auth {
+        Some(auth) => {
+            let (listener, info) = leave::HandOverListener::open(&config, auth, &edge_parts).map_err(unavailable)?;
+            (Some(listener), Some(info))
+        }
+        None => (None, None),
+    };
+    let (cluster, engine) = Cluster::open(&config, http_address, hand_over_info).map_err(|e| match e {
         OpenError::Bind(_) => unavailable(&e),
         _ => Failure(Exit::Config, e.to_string()),
     })?;
     queries.connect_samplers(store.samplers(), cluster.clone());
+
     let status = Status::new(&config, store.clone(), budget.clone(), watched.clone(), cluster.clone());
     let pods = watched.pods.clone();
     if config.kubernetes.is_some() {
+        // Incoming records and readiness wait for the first list of pods.
         pods.expect();
         watched.status.expect();
     }
-    let mut shared = listener::ListenerContext::new(budget.clone(), Arc::new(telemetry.clone()));
+
+    // Create the state of the sources, which outlives reloads.
+    let mut listener_context = listener::ListenerContext::new(budget.clone(), Arc::new(telemetry.clone()));
     let members = cluster.clone();
     let remote_write = remote_write::RemoteWriteState::new(move || members.is_member_leaving());
     if config.receive.remote_write.is_some() {
         remote_write.recover(&store);
     }
     let probe = config.probe.as_ref().map(|probe| probe::ProbeState::new(&probe.socket, telemetry.clone()));
-    shared.numbers = probe.as_ref().map(|probe| probe.connections().clone());
+    listener_context.numbers = probe.as_ref().map(|probe| probe.connections().clone());
     let targets =
         Targets { registry: watched.registry.clone(), profiles: watched.profiles.clone(), ..Targets::default() };
+
     let stopped = CancellationToken::new();
     let stop = stopped.clone().drop_guard();
     let listener_threads = listener::start_threads(store.clone())
@@ -167,10 +185,11 @@ fn open(loaded: &Loaded) -> Result<Opened, Failure> {
         store: store.clone(),
         budget: budget.clone(),
         pods,
-        context: shared,
+        context: listener_context,
         threads: listener_threads,
         shutdown: stopped.clone(),
     };
+
     let services = SharedServices {
         store,
         budget,
@@ -205,6 +224,7 @@ struct Running {
     active_config: Arc<ArcSwap<Config>>,
     cluster_auth: Option<edge::ClusterAuth>,
     systemd: Systemd,
+    /// Dropping it stops `tasks` and the supervisor.
     stop: DropGuard,
     leave_signal: leave::LeaveSignal,
     keep_alive: listener::KeepAlive,
@@ -215,6 +235,7 @@ struct Running {
     supervisor: tokio::task::JoinHandle<()>,
 }
 
+/// Starts the components, the web UI, the cluster's tasks and the supervisor, and reports that the gateway is ready.
 async fn start(
     opened: Opened,
     loaded: &Loaded,
@@ -236,8 +257,11 @@ async fn start(
 
     // The pods must be known before the probe's first lines arrive.
     let has_pod_logs = config.kubernetes.is_some() && config.probe.is_some();
-    let remembered =
-        has_pod_logs.then(|| RememberedPods::open(store.directory().path(), &config.node.name, &services.watched.pods));
+    let remembered = if has_pod_logs {
+        Some(RememberedPods::open(store.directory().path(), &config.node.name, &services.watched.pods))
+    } else {
+        None
+    };
 
     parts.apply(plan, &config).await;
     let context = background::Context { services, config: active_config.clone() };
@@ -250,7 +274,7 @@ async fn start(
     let mut membership_tasks = tokio::task::JoinSet::new();
     let departed = CancellationToken::new();
     let depart = departed.clone().drop_guard();
-    // With `transport: http` the other members reach this one on the admin port.
+    // With `transport: http` the other members reach this one on the admin port, so it stays open until departure.
     let (group, until) = if cluster.over_http() { (&mut membership_tasks, &departed) } else { (&mut tasks, &stopped) };
     group.spawn(web_ui.admin.serve(web_ui.listener, web_ui.tls, until.clone().cancelled_owned()));
     if let Some(auth) = cluster_auth.clone() {
@@ -271,6 +295,7 @@ async fn start(
         Reloader { request, config: active_config.clone(), parts, admin, telemetry, systemd: systemd.clone(), reloads };
     let reloading = reloader.run(reload_requests, hang_up, stopped.clone());
     let supervising = watched("supervisor", store.telemetry().clone(), stopped, reloading);
+    // A reload blocks on the disk, so the supervisor gets a thread of its own.
     let runtime = tokio::runtime::Handle::current();
     let supervisor = tokio::task::spawn_blocking(move || runtime.block_on(supervising));
     Ok(Running {
@@ -303,6 +328,7 @@ async fn delay_shutdown(running: &Running) {
     tokio::time::sleep(delay).await;
 }
 
+/// Stops the components, hands over the backlog if the gateway leaves for good, and closes the WAL.
 async fn drain(running: Running, config: &Config, is_leave_requested: bool) -> Result<(), Failure> {
     let Running {
         store,
@@ -317,12 +343,13 @@ async fn drain(running: Running, config: &Config, is_leave_requested: bool) -> R
         supervisor,
         ..
     } = running;
-    let until = tokio::time::Instant::now() + leave::GRACE;
+
+    let leave_deadline = tokio::time::Instant::now() + leave::GRACE;
     tracing::info!("shutting down; finishing requests in flight and keeping the WAL");
     cluster.deactivate();
     drop(stop);
-    let drained = tokio::time::timeout(DRAIN_TIMEOUT, async { while tasks.join_next().await.is_some() {} });
-    let (drained, why) = tokio::join!(drained, leave::LeaveReason::find(config, is_leave_requested));
+    let drained = tokio::time::timeout(DRAIN_TIMEOUT, wait_for_all(&mut tasks));
+    let (drained, leave_reason) = tokio::join!(drained, leave::LeaveReason::find(config, is_leave_requested));
     if drained.is_err() {
         tracing::warn!(
             "some requests did not finish within {} s; their senders must retry them",
@@ -330,8 +357,9 @@ async fn drain(running: Running, config: &Config, is_leave_requested: bool) -> R
         );
     }
     supervisor.await.map_err(|e| Failure(Exit::Failed, format!("failed to stop the components: {e}")))?;
+
     let config = active_config.load_full();
-    let hand_over = match (why, &cluster_auth) {
+    let hand_over = match (leave_reason, &cluster_auth) {
         (Some(reason), Some(cluster_auth)) => {
             tracing::info!("leaving the cluster permanently: {reason}");
             if let Err(error) = store.open_unserved(&config) {
@@ -345,23 +373,29 @@ async fn drain(running: Running, config: &Config, is_leave_requested: bool) -> R
                 queries: &queries,
                 reason,
             }
-            .leave(until)
+            .leave(leave_deadline)
             .await
         }
         // No other member takes over the backlog.
         _ => leave::check_undelivered(&config, &store),
     };
+
     drop(depart);
-    let _ =
-        tokio::time::timeout(DEPARTURE_TIMEOUT, async { while membership_tasks.join_next().await.is_some() {} }).await;
+    let _ = tokio::time::timeout(DEPARTURE_TIMEOUT, wait_for_all(&mut membership_tasks)).await;
+
+    // The WAL is closed even if the hand-over has failed.
     let closing = tokio::task::spawn_blocking(move || {
         store.close();
-        let unsure = hand_over?;
-        leave::remove_hand_over_file(&config, &store, unsure);
+        let keep_file = hand_over?;
+        leave::remove_hand_over_file(&config, &store, keep_file);
         Ok(())
     });
     let closed = closing.await.map_err(|e| Failure(Exit::Failed, format!("failed to close the WAL: {e}")))?;
     closed.map_err(|lost: leave::RecordsLost| Failure(Exit::Failed, lost.to_string()))
+}
+
+async fn wait_for_all(tasks: &mut tokio::task::JoinSet<()>) {
+    while tasks.join_next().await.is_some() {}
 }
 
 /// The listener of the web UI and the API, bound and ready to serve.
@@ -394,6 +428,7 @@ impl AdminListener {
         let base = format!("{}://{address}", if tls.is_some() { "https" } else { "http" });
         let url = crate::banner::link(&loaded.config, &base, &token);
         reloads.change(|config_status| config_status.ui_address = Some(base.clone()));
+
         let role = if cluster.is_alone() { "node" } else { "cluster" };
         let parts = admin::AdminContext {
             telemetry: telemetry.clone(),
@@ -424,11 +459,11 @@ fn storage(e: StoreError) -> Failure {
     Failure(Exit::Storage, e.to_string())
 }
 
+/// Returns both ends of the channel through which the API requests reloads.
 fn reloads(loaded: &Loaded, request: &Request) -> (ReloadHandle, ReloadRequests) {
     let mut config_status = admin::reloads::ConfigStatus {
         at_start: loaded.explain(),
         overrides: request.overrides.clone(),
-
         ..Default::default()
     };
     config_status.set_loaded(loaded);

@@ -1,4 +1,8 @@
 //! Takes snapshots of the gateway's current state: WALs, destinations, memory and readiness.
+//!
+//! In the names of this file, a *log* is a WAL. A signal is *served* if it has one, which may consist of several
+//! *shards*. Each shard has a *ledger* for each destination, with its counters and its health. A snapshot merges them
+//! into one row per WAL and one per destination.
 
 use config::Config;
 use discovery::kubernetes;
@@ -69,6 +73,7 @@ impl Status {
         self.0.phase.store(phase as u8, Ordering::SeqCst);
     }
 
+    /// Collects the reasons `why` the gateway is not ready, and `notes` that only warn. It updates `is_full`.
     fn ready(&self, logs: &[LogStatus]) -> Ready {
         let mut why = Vec::new();
         match self.0.phase.load(Ordering::SeqCst) {
@@ -80,25 +85,30 @@ impl Status {
         why.extend(self.0.cluster.awaited());
 
         // A closed quarantine does not affect readiness, because no sender writes to it.
-        let served = || logs.iter().filter(|log| log.served && log.name != QUARANTINE);
+        let served: Vec<&LogStatus> = logs.iter().filter(|log| is_signal_wal(log)).collect();
         let path = &self.0.path;
-        for log in served() {
-            why.extend(log.closed.as_ref().map(|closed| format!("the {} WAL in {path} is closed: {closed}", log.name)));
+        for log in &served {
+            if let Some(reason) = &log.closed {
+                why.push(format!("the {} WAL in {path} is closed: {reason}", log.name));
+            }
         }
 
-        // One full signal must not take the gateway away from the senders of the others.
-        let limit = store::PUSH_REFUSED_FROM - if self.0.is_full.load(Ordering::Relaxed) { READY_MARGIN } else { 0.0 };
-        let full: Vec<&LogStatus> = served().filter(|log| log.fill >= limit).collect();
-        let is_full = !full.is_empty() && full.len() == served().count();
+        // The gateway stays ready until all WALs are full, so that it still gets the other signals.
+        let was_full = self.0.is_full.load(Ordering::Relaxed);
+        let limit = if was_full { store::PUSH_REFUSED_FROM - READY_MARGIN } else { store::PUSH_REFUSED_FROM };
+        let is_full = !served.is_empty() && served.iter().all(|log| log.fill >= limit);
         self.0.is_full.store(is_full, Ordering::Relaxed);
 
         let mut notes: Vec<String> = self.0.cluster.notice().into_iter().collect();
-        let describe = |log: &LogStatus| {
+        for log in served.iter().filter(|log| log.fill >= limit && log.closed.is_none()) {
             let effect = if log.fill >= store::PUSH_REFUSED_FROM { " and refuses new records" } else { "" };
-            format!("the {} WAL in {path} is {:.0} % full{effect}", log.name, log.fill * 100.0)
-        };
-        let open = full.into_iter().filter(|log| log.closed.is_none());
-        if is_full { &mut why } else { &mut notes }.extend(open.map(describe));
+            let message = format!("the {} WAL in {path} is {:.0} % full{effect}", log.name, log.fill * 100.0);
+            if is_full {
+                why.push(message);
+            } else {
+                notes.push(message);
+            }
+        }
         Ready { why, notes }
     }
 }
@@ -111,11 +121,8 @@ impl StatusSource for Status {
             .map(|signal| log_status(signal.name(), store.shards(signal).iter().map(|shard| &shard.log), store))
             .collect();
         logs.push(log_status(QUARANTINE, [store.quarantine().log()], store));
-        let worst = |l: &LogStatus| match &l.closed {
-            Some(_) => StorageState::Closed,
-            None => StorageState::of_fill(l.fill),
-        };
-        let state = logs.iter().filter(|l| l.served && l.name != QUARANTINE).map(worst).max().unwrap_or_default();
+
+        let state = logs.iter().filter(|log| is_signal_wal(log)).map(storage_state).max().unwrap_or_default();
         let processed = store.processed();
         StatusSnapshot {
             ready: self.ready(&logs),
@@ -137,6 +144,14 @@ impl StatusSource for Status {
     }
 }
 
+fn is_signal_wal(log: &LogStatus) -> bool {
+    log.served && log.name != QUARANTINE
+}
+
+fn storage_state(log: &LogStatus) -> StorageState {
+    if log.closed.is_some() { StorageState::Closed } else { StorageState::of_fill(log.fill) }
+}
+
 /// Sums the statistics of a WAL's shards. A WAL without shards is reported as not served.
 fn log_status<'a>(name: &'static str, shards: impl IntoIterator<Item = &'a wal::Log>, store: &Store) -> LogStatus {
     shards.into_iter().map(wal::Log::stats).fold(LogStatus { name, ..LogStatus::default() }, |sum, stats| LogStatus {
@@ -152,6 +167,7 @@ fn log_status<'a>(name: &'static str, shards: impl IntoIterator<Item = &'a wal::
 }
 
 /// Returns one row per destination, with the worst state of all its signals and shards.
+/// It also clears the failures of the ledgers that have no backlog any more.
 fn destinations(store: &Store, processed: &Processed) -> Vec<DestinationStatus> {
     let mut rows: BTreeMap<String, DestinationStatus> = BTreeMap::new();
     let empty = BTreeMap::new();
@@ -171,12 +187,15 @@ fn destinations(store: &Store, processed: &Processed) -> Vec<DestinationStatus> 
                 ledgers: Vec::new(),
                 condition: Condition { pace: ledger.account().pace(Instant::now()), ..Condition::default() },
             });
+
+            // The shards of a signal are adjacent, and the snapshot at the first of them covers them all.
             if row.ledgers.last().is_none_or(|row_ledger| row_ledger.signal != served.signal) {
                 row.ledgers.push(ledger.snapshot(store.shards(served.signal), processed));
             }
             if row.ledgers.last().is_some_and(|row_ledger| row_ledger.waiting.records == 0) {
                 ledger.settled();
             }
+
             let mut health = health_among_shards(ledger, store);
             if !*configured {
                 health.state = DestinationState::Removed;
@@ -193,6 +212,8 @@ fn destinations(store: &Store, processed: &Processed) -> Vec<DestinationStatus> 
             merge_health(&mut row.condition, health);
         }
     }
+
+    // The local view comes last.
     let mut rows: Vec<DestinationStatus> = rows.into_values().collect();
     rows.compact_sort_by_key(|r| (r.info.kind == VIEW.0, r.info.label()));
     rows
@@ -203,10 +224,15 @@ fn destinations(store: &Store, processed: &Processed) -> Vec<DestinationStatus> 
 fn health_among_shards(ledger: &Ledger, store: &Store) -> Health {
     let mut health = ledger.health();
     let Some(refusal) = &health.refusal else { return health };
-    let has_culprit = health.suspects.as_ref().is_some_and(|suspects| suspects.others_accepted);
+
+    // Suspects are the records on which the destination keeps failing.
+    let only_suspects_fail = health.suspects.as_ref().is_some_and(|suspects| suspects.others_accepted);
     let shards = store.shards(ledger.signal).iter().filter_map(|shard| shard.ledger(&ledger.id));
-    let accepted_at_ms = shards.filter_map(|shard| shard.health().accepted_at_ms).max();
-    if accepted_at_ms.is_some_and(|at_ms| is_recent(at_ms, unix_ms()) && (has_culprit || at_ms > refusal.since_ms)) {
+    let last_accepted = shards.filter_map(|shard| shard.health().accepted_at_ms).max();
+    let Some(accepted_at_ms) = last_accepted else { return health };
+
+    let has_accepted_since_refusal = accepted_at_ms > refusal.since_ms;
+    if is_recent(accepted_at_ms, unix_ms()) && (only_suspects_fail || has_accepted_since_refusal) {
         health.refusal = None;
         if health.state == DestinationState::Refused {
             health.state = DestinationState::Retrying;
@@ -217,6 +243,7 @@ fn health_among_shards(ledger: &Ledger, store: &Store) -> Health {
 
 /// Merges the health of one signal and shard into the destination's condition.
 fn merge_health(all: &mut Condition, one: Health) {
+    // Keep the newest rejection for each reason, with the total number of records.
     for (reason, rejection) in one.rejections {
         let known = all.rejections.entry(reason).or_default();
         let records = known.records + rejection.records;
@@ -225,11 +252,13 @@ fn merge_health(all: &mut Condition, one: Health) {
         }
         known.records = records;
     }
+
     // Prefer suspects whose destination accepts other records.
     let weight = |suspects: &Suspects| (suspects.others_accepted, suspects.records);
     if one.suspects.as_ref().map(weight) > all.suspects.as_ref().map(weight) {
         all.suspects = one.suspects;
     }
+
     match (&mut all.refusal, one.refusal) {
         (Some(known), Some(refusal)) => {
             known.since_ms = known.since_ms.min(refusal.since_ms);
@@ -240,6 +269,7 @@ fn merge_health(all: &mut Condition, one: Health) {
         (known @ None, refusal) => *known = refusal,
         (Some(_), None) => {}
     }
+
     all.is_quarantine_full |= one.is_quarantine_full;
     all.accepted_at_ms = all.accepted_at_ms.max(one.accepted_at_ms);
     all.limited.extend(one.limited);
@@ -252,6 +282,7 @@ fn merge_health(all: &mut Condition, one: Health) {
     all.failing_since_ms = all.failing_since_ms.into_iter().chain(one.failing_since_ms).min();
 }
 
+/// A worse state has a higher rank.
 fn rank(state: DestinationState) -> u8 {
     match state {
         DestinationState::Idle => 0,

@@ -4,7 +4,7 @@
 //! restart, but a full disk or an unreachable backend does not.
 
 use nix::time::{ClockId, clock_gettime};
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
@@ -28,23 +28,15 @@ impl Systemd {
         Systemd::of(|name| std::env::var_os(name), std::process::id())
     }
 
+    /// Connects to `NOTIFY_SOCKET`. `variable` reads the environment, and `pid` is the ID of this process.
     fn of(variable: impl Fn(&str) -> Option<OsString>, pid: u32) -> Systemd {
         let Some(path) = variable("NOTIFY_SOCKET").filter(|path| !path.is_empty()) else { return Systemd::default() };
-        let address = match path.as_bytes().strip_prefix(b"@") {
-            Some(name) => SocketAddr::from_abstract_name(name),
-            None => SocketAddr::from_pathname(&path),
-        };
-        let connected = address.and_then(|address| {
-            let socket = UnixDatagram::unbound()?;
-            socket.connect_addr(&address)?;
-            socket.set_write_timeout(Some(NOTIFY_TIMEOUT))?;
-            Ok(socket)
-        });
-        let socket = connected
+        let socket = connect(&path)
             .inspect_err(|e| {
                 tracing::warn!("cannot connect to systemd's notification socket {}: {e}", path.to_string_lossy());
             })
             .ok();
+
         let number = |name: &str| variable(name)?.to_str()?.parse::<u64>().ok();
         // Child processes inherit the variables, so WATCHDOG_PID identifies the process that they apply to.
         let ours = number("WATCHDOG_PID").is_none_or(|watchdog_pid| watchdog_pid == u64::from(pid));
@@ -80,7 +72,11 @@ impl Systemd {
 
     /// Feeds the watchdog as long as `source` returns snapshots in time. Returns immediately if there is no watchdog.
     pub async fn run_watchdog(self, source: Arc<dyn StatusSource>) {
-        let (Some(interval), true) = (self.watchdog, self.socket.is_some()) else { return };
+        let Some(interval) = self.watchdog else { return };
+        if self.socket.is_none() {
+            return;
+        }
+
         let mut ticks = tokio::time::interval(interval / 2);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -98,10 +94,23 @@ impl Systemd {
     }
 
     fn notify(&self, message: &str) {
-        if let Some(Err(e)) = self.socket.as_ref().map(|socket| socket.send(message.as_bytes())) {
+        let Some(socket) = &self.socket else { return };
+        if let Err(e) = socket.send(message.as_bytes()) {
             tracing::warn!("failed to send {:?} to systemd: {e}", message.lines().next().unwrap_or_default());
         }
     }
+}
+
+/// A leading `@` names a socket in the abstract namespace.
+fn connect(path: &OsStr) -> std::io::Result<UnixDatagram> {
+    let address = match path.as_bytes().strip_prefix(b"@") {
+        Some(name) => SocketAddr::from_abstract_name(name)?,
+        None => SocketAddr::from_pathname(path)?,
+    };
+    let socket = UnixDatagram::unbound()?;
+    socket.connect_addr(&address)?;
+    socket.set_write_timeout(Some(NOTIFY_TIMEOUT))?;
+    Ok(socket)
 }
 
 /// Joins the lines of `text`, because systemd would read each line as a separate variable.

@@ -3,7 +3,7 @@
 use pods::object::Pod;
 use std::sync::Arc;
 
-/// Returns a sentence that names one of some pods, and counts the others.
+/// Returns a sentence that names the first pod by name, counts the others, and ends with `what`.
 pub(crate) fn notice<'a>(pods: impl Iterator<Item = &'a Arc<Pod>>, what: &str) -> Option<String> {
     let names: Vec<_> = pods.map(|pod| (&pod.meta.key.namespace, &pod.meta.key.name)).collect();
     let (namespace, name) = names.iter().min()?;
@@ -39,6 +39,7 @@ fn is_valid(field: &str, value: &str) -> bool {
         "port" => value.parse::<u16>().is_ok(),
         // `HTTP` is ignored too, but it is the default.
         "scheme" => value == "https" || value.eq_ignore_ascii_case("http"),
+        // This is `scrape`. The callers pass only the pods for which `may_enable` holds, so `false` does not get here.
         _ => value == "true",
     }
 }

@@ -1,5 +1,8 @@
 //! Finds the nodes that should have a collector, from the pods alone.
 //!
+//! A node should have one if the collector's DaemonSet has made a pod for it, or if another pod shows that the node has
+//! no taint that would keep the collector away.
+//!
 //! Limitation: if the DaemonSet has not created a node's pod, that node is found only if it has no taint, and the
 //! DaemonSet no selector.
 
@@ -13,19 +16,22 @@ pub fn expected_nodes(pods: &[Arc<Pod>], namespace: &str, daemon_set: &str, on_a
     let mut nodes = BTreeSet::new();
     for pod in pods {
         if pod.controller == controller && *pod.meta.key.namespace == *namespace {
+            // A pod that is not scheduled yet names its node only in its affinity.
             nodes.insert(pod.placement.wanted_node.as_ref().unwrap_or(&pod.node).clone());
         } else if on_all_nodes && shows_untainted_node(pod) {
             nodes.insert(pod.node.clone());
         }
     }
+
     for pod in pods.iter().filter(|pod| pod.placement.is_for_windows) {
         nodes.remove(&pod.node);
     }
+    // Other unscheduled pods have added an empty name.
     nodes.remove("");
     nodes
 }
 
-/// A static pod runs whatever taints its node has.
+/// Whether the pod could not run on a node with a taint. A static pod, which has `mirror`, runs despite any taint.
 fn shows_untainted_node(pod: &Pod) -> bool {
     !pod.placement.tolerates_taints && pod.mirror.is_none() && !pod.has_ended()
 }

@@ -6,7 +6,8 @@ use crate::object::Pod;
 /// Returns the warning about a pod, unless its earlier version has had the same one.
 pub fn new_warning(pod: &Pod, earlier: Option<&Pod>) -> Option<String> {
     let found = warning(pod)?;
-    (earlier.and_then(warning).as_ref() != Some(&found)).then_some(found)
+    let is_repeated = earlier.and_then(warning).is_some_and(|previous| previous == found);
+    if is_repeated { None } else { Some(found) }
 }
 
 fn warning(pod: &Pod) -> Option<String> {

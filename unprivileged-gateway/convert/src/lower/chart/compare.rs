@@ -1,4 +1,4 @@
-//! Summarises what the old release and the new one deploy, and reports each difference.
+//! Summarises what the old Helm release (Alloy's chart) and the new one (ours) deploy, and reports each difference.
 //!
 //! The new summary is read from the written values after Helm's merge with the chart's defaults, so it does not depend
 //! on what the conversion meant to write. Limitation: it models the charts' templates, and does not render them.
@@ -36,7 +36,7 @@ pub(super) struct Deployment {
     service_types: Names,
     host_ports: Names,
     ingress_hosts: Names,
-    /// A DaemonSet has none.
+    /// The number of replicas or the limits of autoscaling, as the report words them. A DaemonSet has none.
     replicas: Option<String>,
     privileges: Names,
     takes_profiles: bool,
@@ -91,8 +91,8 @@ impl Deployment {
         if is_on(values, "gateway/enabled") {
             new.replicas = text(values, "gateway/replicas");
             if let Some(scaling) = block(values, "gateway/autoscaling").filter(|it| is_on(it, "enabled")) {
-                new.replicas =
-                    Some(scaled(["min", "max", "cpu", "memory"].map(|key| text(scaling, key).unwrap_or_default())));
+                let limits = ["min", "max", "cpu", "memory"].map(|key| text(scaling, key).unwrap_or_default());
+                new.replicas = Some(describe_autoscaling(limits));
             }
         }
         if is_on(values, "collector/enabled") {
@@ -117,7 +117,8 @@ impl Deployment {
         }
     }
 
-    /// Values often list the ports of OTLP although nothing listens there. Both charts expose the web UI's port.
+    /// Whether a port counts in the comparison. Those of OTLP and of the web UI count only if a receiver listens there,
+    /// because values often list the former without using them, and both charts expose the latter.
     fn is_in_use(&self, port: &Body) -> bool {
         let target = text(port, "targetPort").or(text(port, "port")).unwrap_or_default();
         self.listening_ports.contains(&target) || !["4317", "4318", OWN_PORT].contains(&target.as_str())
@@ -172,13 +173,13 @@ fn old_replicas(values: &Body) -> Option<String> {
     for path in ["controller/autoscaling/horizontal", "controller/autoscaling"] {
         if let Some(scaling) = block(values, path).filter(|scaling| is_on(scaling, "enabled")) {
             let limits = super::AUTOSCALING.map(|(key, _, default)| text(scaling, key).unwrap_or(default.to_string()));
-            return Some(scaled(limits));
+            return Some(describe_autoscaling(limits));
         }
     }
     Some(text(values, "controller/replicas").unwrap_or_else(|| "1".to_owned()))
 }
 
-fn scaled([min, max, cpu, memory]: [String; 4]) -> String {
+fn describe_autoscaling([min, max, cpu, memory]: [String; 4]) -> String {
     format!("between {min} and {max} (cpu: {cpu}, memory: {memory})")
 }
 
@@ -198,6 +199,7 @@ fn old_privileges(values: &Body, alloy: &Body) -> Names {
     privileges
 }
 
+/// Adds the port of every listen address in the settings, at any depth.
 fn add_listening_ports(settings: &Body, ports: &mut Names) {
     for entry in &settings.0 {
         if let Some(inner) = entry.body() {
@@ -217,6 +219,7 @@ fn listed(names: &Names) -> String {
     Vec::from_iter(names.iter().map(String::as_str)).join(", ")
 }
 
+/// Turns the converter's output into its type for input, so that the same functions can read both.
 fn reread(keys: &Map) -> Option<Body> {
     let mut yaml = String::new();
     keys.write(0, &mut yaml);
@@ -231,6 +234,7 @@ fn block<'a>(values: &'a Body, path: &str) -> Option<&'a Body> {
     find(values, path).and_then(Setting::body)
 }
 
+/// Returns the text at a path such as `service/type`, up to its first variable.
 fn text(values: &Body, path: &str) -> Option<String> {
     Some(peek(values, path)?.opening().to_owned())
 }

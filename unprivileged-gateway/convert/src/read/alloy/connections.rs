@@ -1,4 +1,7 @@
 //! Finds the connections between the converted components, and looks each of them up in the table of verified ones.
+//!
+//! Components are identified by their index in the graph. A *transparent* processor, such as `batch`, changes no
+//! record, so its neighbours count as connected.
 
 use super::graph::ComponentGraph;
 use super::{AlloyConversion, DEBUG_OUTPUTS};
@@ -11,30 +14,44 @@ const INPUTS: [(&str, &str); 4] =
     [("targets", "targets"), ("path_targets", "targets"), ("join", "targets"), ("relabel_rules", "rules")];
 
 pub(super) fn check_all(alloy: &mut AlloyConversion<'_>) {
-    let graph = alloy.graph;
-    let converted = &(&alloy.done | &alloy.tracker.used) - &alloy.beside.components;
+    let handled = &alloy.done | &alloy.tracker.used;
+    // Some components stay in an Alloy that runs beside the gateway.
+    let converted = &handled - &alloy.beside.components;
     for &at in &converted {
-        let component = &graph.components[at];
-        for (key, carried) in INPUTS {
-            let Some(setting) = component.body.peek(key) else { continue };
-            for from in graph.named_in(&setting.value).into_iter().filter(|from| alloy.tracker.used.contains(from)) {
-                check(&mut alloy.conversion, graph.part(at), carried, &graph.components[from].kind, &component.kind);
-            }
-        }
+        check_inputs(alloy, at);
+        check_outputs(alloy, at, &converted);
+    }
+}
 
-        if processor(graph, at).is_some_and(is_transparent) {
-            continue;
+/// Checks the connections over which a component gets targets or rules.
+fn check_inputs(alloy: &mut AlloyConversion<'_>, at: usize) {
+    let graph = alloy.graph;
+    let component = &graph.components[at];
+    for (key, carried) in INPUTS {
+        let Some(setting) = component.body.peek(key) else { continue };
+        for from in graph.named_in(&setting.value).into_iter().filter(|from| alloy.tracker.used.contains(from)) {
+            check(&mut alloy.conversion, graph.part(at), carried, &graph.components[from].kind, &component.kind);
         }
-        for signal in graph.arriving(at) {
-            let mut next = following(graph, at, signal, is_transparent);
-            if processor(graph, at).is_none() {
-                // What an exporter sends also depends on the form that the receiver has given to the records.
-                next.extend(following(graph, at, signal, |_| true));
-            }
-            for to in next.intersection(&converted).map(|to| graph.components[*to].kind.as_str()) {
-                if !DEBUG_OUTPUTS.contains(&to) {
-                    check(&mut alloy.conversion, graph.part(at), signal.word(), &component.kind, to);
-                }
+    }
+}
+
+/// Checks the connections over which a component sends records.
+fn check_outputs(alloy: &mut AlloyConversion<'_>, at: usize, converted: &BTreeSet<usize>) {
+    let graph = alloy.graph;
+    let component = &graph.components[at];
+    if processor(graph, at).is_some_and(is_transparent) {
+        return;
+    }
+    for signal in graph.arriving(at) {
+        let mut next = following(graph, at, signal, is_transparent);
+        if processor(graph, at).is_none() {
+            // What an exporter sends also depends on the form that the receiver has given to the records.
+            // So also check the connections that skip all processors.
+            next.extend(following(graph, at, signal, |_| true));
+        }
+        for to in next.intersection(converted).map(|to| graph.components[*to].kind.as_str()) {
+            if !DEBUG_OUTPUTS.contains(&to) {
+                check(&mut alloy.conversion, graph.part(at), signal.word(), &component.kind, to);
             }
         }
     }

@@ -1,7 +1,8 @@
 //! Keeps Alloy's order of rules and defaults.
 //!
 //! Alloy fills in `job`, the path and the like after `discovery.relabel`, where they are empty. The gateway sets them
-//! before its rules, as Prometheus does. Where the rules could tell the difference, others restore Alloy's order.
+//! before its rules, as Prometheus does. Where that would change the result, the converter adds rules that clear
+//! the default before the user's rules, and fill it in again after them.
 
 use super::relabel::{may_write, replace};
 use crate::graph::exactly;
@@ -15,7 +16,7 @@ pub(crate) const PATH: &str = "__path__";
 pub(crate) struct Defaults(pub(crate) Vec<(String, Text)>);
 
 impl Defaults {
-    /// Returns those of a component with these converted settings.
+    /// Returns the defaults of a `prometheus.scrape` with these converted settings.
     pub(crate) fn of_scrape(settings: &Map, job: &Text) -> Defaults {
         let mut all = vec![("job".to_owned(), job.clone())];
         for (name, key, default) in [
@@ -41,15 +42,18 @@ impl Defaults {
         let (mut before, mut after) = (Vec::new(), Vec::new());
         for (name, value) in self.0.iter().filter(|(name, _)| depend_on(&rules, name)) {
             if reads(&rules, name) {
-                // A target's own value stays.
+                // Clear the label only if it equals the default, so that a target's own value stays.
                 before.push(rewrite(name, with_words(value, exactly), "".into()));
             }
-            after.push(rewrite(name, "".into(), with_words(value, |words| words.replace('$', "$$"))));
+            // Fill it in if it is empty. In a replacement, `$` must be escaped.
+            let replacement = with_words(value, |words| words.replace('$', "$$"));
+            after.push(rewrite(name, "".into(), replacement));
         }
         [before, rules, after].concat()
     }
 }
 
+/// Applies `change` to the literal pieces of a text, and keeps its variables.
 fn with_words(text: &Text, change: fn(&str) -> String) -> Text {
     let pieces = text.0.iter().map(|piece| match piece {
         Piece::Words(words) => Piece::Words(change(words)),
@@ -58,6 +62,7 @@ fn with_words(text: &Text, change: fn(&str) -> String) -> Text {
     Text(pieces.collect())
 }
 
+/// Returns a rule that sets the label `name` to `replacement` if its value matches `regex`.
 fn rewrite(name: &str, regex: Text, replacement: Text) -> Yaml {
     let mut rule = replace(Some(name), name, Some(Yaml::Text(replacement)));
     rule.put("regex", Yaml::Text(regex));
@@ -76,12 +81,27 @@ fn reads(rules: &[Yaml], name: &str) -> bool {
     })
 }
 
+/// Estimates whether a label that the rule writes can be empty afterwards.
 fn may_leave_empty(rule: &Yaml) -> bool {
-    let [action, regex, replacement] = [("action", "replace"), ("regex", "(.*)"), ("replacement", "$1")]
-        .map(|(key, default)| rule.map().and_then(|rule| rule.get(key)).map_or(Some(default), Yaml::plain));
-    match (action, regex, replacement) {
-        (Some("labelmap"), ..) | (Some("replace"), Some("(.+)" | "(https?)"), Some("$1" | "${1}")) => false,
-        (Some("replace"), _, Some(text)) => text.is_empty() || text.starts_with('$') && !text.contains(['/', ':', '-']),
-        _ => true,
+    match setting_or(rule, "action", "replace") {
+        Some("replace") => {}
+        Some("labelmap") => return false,
+        _ => return true,
+    }
+    let Some(replacement) = setting_or(rule, "replacement", "$1") else { return true };
+
+    let is_group_never_empty = matches!(setting_or(rule, "regex", "(.*)"), Some("(.+)" | "(https?)"));
+    if is_group_never_empty && matches!(replacement, "$1" | "${1}") {
+        return false;
+    }
+    let may_be_only_groups = replacement.starts_with('$') && !replacement.contains(['/', ':', '-']);
+    replacement.is_empty() || may_be_only_groups
+}
+
+/// Returns a setting of a rule or its default, or `None` if the setting is not plain text.
+fn setting_or<'a>(rule: &'a Yaml, key: &str, default: &'a str) -> Option<&'a str> {
+    match rule.map().and_then(|rule| rule.get(key)) {
+        Some(value) => value.plain(),
+        None => Some(default),
     }
 }

@@ -8,6 +8,9 @@
 //! select everything. That of another node is ignored, so that different versions work together.
 
 /// Declares structs of parameters. `#[parameter(...)]` sets fields of the [`Declaration`].
+///
+/// It emits each struct as written, and implements [`Parameters::add_fields`] by calling that method on every field,
+/// with the field's name and doc comment.
 macro_rules! parameters {
     ($($(#[$meta:meta])* pub struct $name:ident {
         $($(#[doc = $doc:literal])* $(#[parameter($($key:ident = $value:literal),*)])? pub $field:ident: $type:ty,)*
@@ -69,11 +72,12 @@ pub use {operations::*, records::*};
 
 /// The name of a parameter that stands for all names with the prefix `label.`.
 const ANY_LABEL: &str = "label.NAME";
-/// The web UI marks some of its requests with these names.
+/// The web UI marks some of its requests with these parameters, which the gateway ignores.
 const MARKS: [&str; 2] = ["held", "baseline"];
 /// The maximum number of parameters with a value in one request.
 pub const PARAMETERS_MAX: usize = 100;
 
+/// What is known of a parameter apart from its type and value.
 #[derive(Clone, Copy, Default)]
 pub struct Declaration {
     pub name: &'static str,
@@ -127,6 +131,7 @@ pub enum ParameterError {
 }
 
 pub trait Parameters: Clone + Default {
+    /// A single value adds itself under `declaration`. A struct ignores `declaration`, and adds each of its fields.
     fn add_fields<'a>(&'a mut self, declaration: Declaration, fields: &mut Vec<Field<'a>>);
 
     /// Returns the fields that a caller may set.
@@ -160,11 +165,13 @@ impl Parameters for () {
     fn add_fields<'a>(&'a mut self, _: Declaration, _: &mut Vec<Field<'a>>) {}
 }
 
+/// Whether it is no error if this parameter is unknown or repeated.
 fn is_ignored(name: &str, caller: Caller) -> bool {
     let is_mark = caller == Caller::ReadingClient && MARKS.contains(&name);
     caller == Caller::Node || is_mark || name == "token" || name.starts_with('_')
 }
 
+/// Sets the fields from a query string, and checks that all required ones are given.
 fn decode(fields: &mut [Field<'_>], query: &str, caller: Caller) -> Result<(), ParameterError> {
     if caller == Caller::ChangingClient
         && let Some(name) = query.split('&').find(|pair| !pair.is_empty() && !pair.contains('='))
@@ -175,7 +182,7 @@ fn decode(fields: &mut [Field<'_>], query: &str, caller: Caller) -> Result<(), P
     let mut given: Vec<(String, String)> = Vec::new();
     for (name, text) in form_urlencoded::parse(query.as_bytes()).into_owned() {
         let declared_name = if name.starts_with(value::LABEL_PREFIX) { ANY_LABEL } else { &name };
-        // The empty value of a label is a filter too.
+        // An empty parameter counts as absent, except for a label, whose empty value is a filter too.
         if text.is_empty() && declared_name != ANY_LABEL {
             if caller == Caller::ChangingClient && fields.iter().any(|field| field.declaration.name == name) {
                 return Err(ParameterError::WithoutValue(name));
@@ -185,6 +192,8 @@ fn decode(fields: &mut [Field<'_>], query: &str, caller: Caller) -> Result<(), P
         if given.len() == PARAMETERS_MAX {
             return Err(ParameterError::TooMany);
         }
+
+        // Check for a repeated name. Labels may repeat, and pass because `given` has them under their full names.
         match given.iter().find(|(earlier, _)| earlier == declared_name) {
             Some((_, first)) if *first == text || is_ignored(&name, caller) => continue,
             // `gateway logs --follow` repeats this name, and means the first value.
@@ -193,13 +202,7 @@ fn decode(fields: &mut [Field<'_>], query: &str, caller: Caller) -> Result<(), P
             None => {}
         }
 
-        let mut is_known = false;
-        for field in fields.iter_mut().filter(|field| field.declaration.name == declared_name) {
-            is_known = true;
-            if field.value.set(&name, &text).is_none() {
-                return Err(ParameterError::Invalid { name, text, expected: field.value.kind() });
-            }
-        }
+        let is_known = set_fields(fields, declared_name, &name, &text)?;
         if !is_known && !text.is_empty() && !is_ignored(&name, caller) {
             let known = fields.iter().map(|field| field.declaration.name).collect();
             return Err(ParameterError::Unknown { name, known });
@@ -213,6 +216,19 @@ fn decode(fields: &mut [Field<'_>], query: &str, caller: Caller) -> Result<(), P
         }
     }
     Ok(())
+}
+
+/// Sets all fields that are declared as `declared_name`, and returns whether there are any.
+fn set_fields(fields: &mut [Field<'_>], declared_name: &str, name: &str, text: &str) -> Result<bool, ParameterError> {
+    let mut is_known = false;
+    for field in fields.iter_mut().filter(|field| field.declaration.name == declared_name) {
+        is_known = true;
+        if field.value.set(name, text).is_none() {
+            let expected = field.value.kind();
+            return Err(ParameterError::Invalid { name: name.to_owned(), text: text.to_owned(), expected });
+        }
+    }
+    Ok(is_known)
 }
 
 fn encode(fields: &[Field<'_>]) -> String {

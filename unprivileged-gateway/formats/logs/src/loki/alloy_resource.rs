@@ -1,5 +1,9 @@
 //! Renders a resource and a scope once for all their records in Alloy's format.
 //!
+//! In that format, an OTLP log record becomes a line of JSON that ends with its resource and its scope. A *hint* is an
+//! attribute such as `loki.format` that changes the conversion. `enriched` is the encoded resource, including the
+//! attributes that the gateway has added.
+//!
 //! Invariant: the lines and labels are those of [`alloy::encode`], byte for byte. A record is left to that function if
 //! it has a hint or a level of its own, repeats a field, or needs to be truncated.
 
@@ -14,6 +18,8 @@ use std::sync::{Arc, OnceLock};
 const SEVERITIES: usize = 25;
 /// Most programs log at no more levels than this.
 const USUAL_LEVELS: usize = 3;
+/// The bytes that a label takes in memory besides its name and its value.
+const LABEL_OVERHEAD: usize = 48;
 
 /// The rendered labels of a stream, and their hash.
 pub(super) type StreamKey = (Arc<str>, u64);
@@ -22,7 +28,7 @@ pub(super) type StreamKey = (Arc<str>, u64);
 pub(super) struct AlloyResource {
     /// The labels apart from the level.
     raw_labels: RawLabels,
-    /// The member `resources`, after a comma.
+    /// The part `,"resources":{...}` of a line.
     json: Vec<u8>,
     /// The stream of each severity, or `None` if its labels exceed a limit.
     streams: Box<[OnceLock<Option<StreamKey>>; SEVERITIES]>,
@@ -30,7 +36,7 @@ pub(super) struct AlloyResource {
 
 pub(super) struct AlloyScope<'a> {
     pub(super) resource: &'a AlloyResource,
-    /// The end that all its lines have.
+    /// The JSON of the resource and the scope, with which every line of this scope ends.
     end: Vec<u8>,
 }
 
@@ -43,6 +49,7 @@ pub(super) struct Written {
 impl AlloyResource {
     /// Returns `None` if the labels or the format of its records depend on more than their severity.
     pub(super) fn new(enriched: &[u8], options: &Options) -> Option<AlloyResource> {
+        // `read` takes a record, a resource and a scope, of which this file passes one at a time.
         let mut parts = alloy::read(&[], enriched, &[]).ok()?;
         if parts.resource.iter().any(|(key, _)| matches!(*key, ATTRIBUTE_LABELS | FORMAT | b"level")) {
             return None;
@@ -56,7 +63,7 @@ impl AlloyResource {
 
     /// Estimates its memory.
     pub(super) fn bytes(&self) -> usize {
-        let labels: usize = self.raw_labels.iter().map(|(name, value)| name.len() + value.len() + 48).sum();
+        let labels: usize = self.raw_labels.iter().map(|(name, value)| name.len() + value.len() + LABEL_OVERHEAD).sum();
         self.json.capacity() + size_of_val(&*self.streams) + (1 + USUAL_LEVELS) * labels
     }
 
@@ -67,7 +74,8 @@ impl AlloyResource {
         Some(AlloyScope { resource: self, end })
     }
 
-    /// `enriched` and `options` must be those that it was made from.
+    /// Returns the stream for a severity, and renders it at its first use. `enriched` and `options` must be those that
+    /// were passed to [`AlloyResource::new`].
     pub(super) fn stream(&self, severity: i32, enriched: &[u8], options: &Options) -> Option<&StreamKey> {
         let slot = self.streams.get(usize::try_from(severity).ok()?)?;
         slot.get_or_init(|| self.render_stream(severity, enriched, options)).as_ref()
@@ -80,7 +88,10 @@ impl AlloyResource {
             raw.insert(b"level".to_vec(), alloy::level_name(severity));
         }
         let labels = alloy::stream_labels(&map_pairs(enriched).ok()?, &raw, options).ok()?;
-        let (labels, None) = labels.finish(&options.limits) else { return None };
+        let (labels, violation) = labels.finish(&options.limits);
+        if violation.is_some() {
+            return None;
+        }
         Some((labels.as_str().into(), labels_hash(&labels)))
     }
 }

@@ -1,5 +1,9 @@
 //! The forms in which an [`Analyzer`] and its input are stored, so that it can continue after a crash.
 //!
+//! The analyzer derives metrics from spans. Its state is its series and its *halves*: the client or server spans that
+//! wait for their partner. Its input is stored as OTLP requests that are reduced to the fields that it reads. After a
+//! crash the caller restores the state, replays the later input, and calls [`Analyzer::resume`].
+//!
 //! Limitation: exemplars are not saved.
 
 use super::half::{self, Half};
@@ -15,7 +19,7 @@ use serde::{Deserialize, Serialize};
 const PART_SERIES: usize = 4_096;
 const PART_HALVES_BYTES: usize = 1 << 20;
 
-/// One part of a saved state, in MessagePack. `Start` comes first.
+/// One part of a saved state, in MessagePack. `Start` comes first. `S` is a slice or a `Vec` of [`Series`].
 #[derive(Serialize, Deserialize)]
 enum Part<S> {
     Start { seed: u64, settings: Box<Settings> },
@@ -43,6 +47,7 @@ impl Analyzer {
         out
     }
 
+    /// Returns the tables of span metrics and of the service graph. `Part::Series` has an index into this array.
     fn tables(&mut self) -> [Option<&mut Table>; 2] {
         [self.span_metrics.as_mut().map(|it| &mut it.table), self.outputs.graph.as_mut().map(|it| &mut it.table)]
     }
@@ -54,11 +59,14 @@ impl Analyzer {
 
         for (index, table) in self.tables().into_iter().enumerate() {
             let Some(table) = table else { continue };
-            for series in table.series.chunks(PART_SERIES).chain([&[][..]]) {
+            for series in table.series.chunks(PART_SERIES) {
                 write(Part::Series { table: index, exported_at: table.exported_at, series });
             }
+            // An empty part saves `exported_at` even if the table has no series.
+            write(Part::Series { table: index, exported_at: table.exported_at, series: &[] });
         }
 
+        // Halves are saved in the format in which they are sent to another member. Its number, 0, is not used.
         let halves = self.pairing.halves().filter(|half| half.is_exported).map(|half| (0, half.clone()));
         for batch in half::batches(halves.collect(), PART_HALVES_BYTES, now) {
             write(Part::Halves { at: now, batch: batch.bytes });
@@ -81,7 +89,7 @@ impl Analyzer {
             }
             Part::Halves { at, batch } => {
                 for half in half::read_batch(&batch, &mut self.parties, self.settings.calls.wait_ns, at)? {
-                    // A batch counts as a move to another member.
+                    // Encoding has added a hop, although the half has not moved to another member.
                     let half = Half { hops: half.hops.saturating_sub(1), ..half };
                     self.pairing.add(half, &self.settings.calls, &mut self.outputs, at);
                 }
@@ -93,6 +101,7 @@ impl Analyzer {
     /// Call it when the input of the earlier process has been read again. The halves begin their wait anew, because
     /// their partners could not arrive while no process ran.
     pub fn resume(&mut self, now: u64) {
+        // Discard what the replay has produced apart from the series.
         self.take_facts();
         self.outputs.statistics = Statistics::default();
         for half in self.pairing.halves() {
@@ -131,13 +140,15 @@ impl Level {
     }
 }
 
+/// Copies the fields of a protobuf message that metrics need, and descends into those of which they need a part.
 fn copy_essentials(level: Level, message: &[u8], names: &Names, out: &mut Vec<u8>) {
     let mut fields = Fields(message);
     loop {
         let rest = fields.0;
         let Some(Ok((number, value))) = fields.next() else { return };
         if level.needs(number, &value, names) {
-            out.extend_from_slice(&rest[..rest.len() - fields.0.len()]);
+            let field_len = rest.len() - fields.0.len();
+            out.extend_from_slice(&rest[..field_len]);
         } else if let (Some(inner), Value::Bytes(content)) = (level.inner(number), value) {
             let opened = wire::open(out, number);
             copy_essentials(inner, content, names, out);

@@ -1,4 +1,8 @@
-//! Pairs calls and adds up series across the cluster, and writes all derived metrics.
+//! Periodically writes the metrics that are derived from records: span metrics, the service graph and those of stages.
+//!
+//! A *call* between two services has two *halves*, its client span and its server span, which may arrive at different
+//! members of a cluster. Before each export, halves and series are forwarded to the member that owns them, which pairs
+//! the halves and adds up the series.
 //!
 //! The store holds the series and their settings, so neither a reload nor a restart of this component resets them.
 
@@ -15,6 +19,7 @@ const TICK: Duration = Duration::from_millis(500);
 #[derive(Clone)]
 pub struct DerivedMetrics {
     store: Store,
+    /// Whether this gateway is in a cluster.
     is_member: bool,
     /// The lock also allows only one export at a time.
     forwarder: Arc<Mutex<CallForwarder>>,
@@ -45,6 +50,7 @@ impl DerivedMetrics {
             // Exports fall due by the clock, also while no record arrives.
             tokio::time::sleep(TICK).await;
         } else {
+            // Nothing is derived until a reload, so an idle gateway may sleep longer.
             self.store.schedule().next_check(2 * TICK).await;
         }
     }
@@ -58,6 +64,7 @@ impl DerivedMetrics {
         }
     }
 
+    /// `is_final` is set at shutdown, when the export must not wait for its interval.
     async fn export(&self, is_final: bool) {
         let mut forwarder = self.forwarder.lock().await;
         forwarder.forward().await;

@@ -17,13 +17,15 @@ pub(super) type FileVersions = Vec<(PathBuf, Option<FileVersion>)>;
 
 /// Returns the versions of the files that `request` would read, and of `others`.
 pub(super) fn versions(request: &Request, others: &[PathBuf]) -> FileVersions {
-    let yaml_files_in = |path: &Path| {
-        let mut files = config::slow_file::list(path, usize::MAX, is_yaml).ok()?;
-        files.compact_sort_by(Ord::cmp);
-        Some(files)
-    };
-    let named = request.files.iter().flat_map(|path| yaml_files_in(path).unwrap_or_else(|| vec![path.clone()]));
+    let named = request.files.iter().flat_map(|path| config_files_at(path));
     named.chain(others.iter().cloned()).map(|path| (path.clone(), FileVersion::of(&path))).collect()
+}
+
+/// Returns the YAML files of a directory in order, or `path` itself if it cannot be listed.
+fn config_files_at(path: &Path) -> Vec<PathBuf> {
+    let Ok(mut files) = config::slow_file::list(path, usize::MAX, is_yaml) else { return vec![path.to_owned()] };
+    files.compact_sort_by(Ord::cmp);
+    files
 }
 
 fn is_yaml(path: &Path) -> bool {

@@ -23,6 +23,7 @@ use telemetry::{Telemetry, unix_ms};
 use tokio::signal::unix::Signal;
 use tokio_util::sync::CancellationToken;
 
+/// The trigger of a reload that polling has caused, as the process log names it.
 const FILE_CHANGE: &str = "a changed file";
 /// A reload fails if its files cannot be read within this time.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(10);
@@ -58,16 +59,22 @@ impl Reloader {
                 // Network file systems send no events for a change, so the files are polled.
                 () = tokio::time::sleep_until(poll_at.into()) => (FILE_CHANGE, None),
             };
+
+            // A poll leads to a reload only if the files have changed and are stable.
             if trigger == FILE_CHANGE {
                 let is_due = watch.is_due(self.file_versions());
                 if watch.has_changed() {
+                    // An idle gateway polls rarely, but the poll that confirms a change should come soon.
                     schedule.note_activity();
                 }
-                poll_at = schedule.next_check_at(files::POLL_INTERVAL).max(Instant::now() + files::POLL_INTERVAL / 2);
+                let next_check = schedule.next_check_at(files::POLL_INTERVAL);
+                // Two polls in quick succession could both see a half-written file.
+                poll_at = next_check.max(Instant::now() + files::POLL_INTERVAL / 2);
                 if !is_due {
                     continue;
                 }
             }
+
             self.systemd.reloading();
             watch.read(self.file_versions());
             let Some(loaded) = stopped.run_until_cancelled(load(self.request.clone())).await else { break };
@@ -75,6 +82,7 @@ impl Reloader {
                 Ok(loaded) => self.apply(&loaded, trigger).await,
                 Err(error) => Err(self.refuse(trigger, error)),
             };
+
             let state = match &result {
                 Ok(_) => "serving".to_owned(),
                 Err(_) => "serving; reload failed, keeping the previous configuration".to_owned(),
@@ -99,6 +107,7 @@ impl Reloader {
         let changed = self.parts.apply(plan, &config).await;
         self.admin.set_authorization(&config.http);
         self.config.store(Arc::new(config));
+
         self.telemetry.config_loaded(&fingerprint(loaded));
         self.reloads.change(|status| {
             status.set_loaded(loaded);
@@ -123,9 +132,11 @@ impl Reloader {
 
 async fn load(request: Request) -> Result<Loaded, ReloadError> {
     let loading = tokio::task::spawn_blocking(move || config::load(&request, &SystemEnvironment));
-    let loaded = tokio::time::timeout(LOAD_TIMEOUT, loading).await;
-    let loaded = loaded.map_err(|_| ReloadError::TimedOut(LOAD_TIMEOUT.as_secs()))?;
-    loaded.map_err(ReloadError::Panicked)?.map_err(ReloadError::Invalid)
+    match tokio::time::timeout(LOAD_TIMEOUT, loading).await {
+        Ok(Ok(loaded)) => loaded.map_err(ReloadError::Invalid),
+        Ok(Err(panic)) => Err(ReloadError::Panicked(panic)),
+        Err(_elapsed) => Err(ReloadError::TimedOut(LOAD_TIMEOUT.as_secs())),
+    }
 }
 
 /// Describes the result of a reload, one line per change.

@@ -1,5 +1,8 @@
 //! Runs the parts that a configuration describes: its components, its stages, and its destinations in the WALs.
 //!
+//! A *component*, such as a listener or a delivery loop, is restarted by the supervisor when its settings change. The
+//! *stages* are the rules of `process`. They and the other settings of the shared services are replaced in place.
+//!
 //! Invariant: [`Parts::plan`] does everything that can fail, and has no effect besides opening the WAL of a signal that
 //! had no destination. [`Parts::apply`] cannot fail, so a reload applies completely or not at all.
 
@@ -45,6 +48,7 @@ pub struct SharedServices {
     pub cluster: Cluster,
     pub queries: peers::query::Queries,
     pub targets: Targets,
+    /// What the watches of the Kubernetes API have found, such as the pods.
     pub watched: kubernetes::WatchOutputs,
     /// This is `None` if no probe is configured.
     pub probe: Option<probe::ProbeState>,
@@ -86,6 +90,28 @@ impl SharedServices {
         scrape::add_components(&mut all, config, &scraping);
         all
     }
+
+    /// Gives the services their new settings. The supervisor calls it between stopping the outdated components and
+    /// starting the new ones.
+    fn switch_to(&self, config: &Config, stages: Arc<Stages>) {
+        let SharedServices { store, targets, watched, .. } = self;
+        store.reconfigure(config);
+
+        // Choose the metadata of pods that records get, and that the stages need.
+        watched.pods.chosen().announce_rules(&config.metadata_rules().into());
+        let attributes = config.kubernetes.clone().unwrap_or_default().attributes;
+        for (_, target, names) in attributes.by_target() {
+            watched.pods.chosen().set_attributes(target, names);
+        }
+        watched.pods.require(stages.pod_needs(config));
+        store.process(stages);
+
+        // Only remote write 2.0 and OTLP carry the start times of scraped series.
+        let needs_start_times = config.send.remote_write.values().any(|to| to.protocol == 2)
+            || config.send.otlp.values().any(|to| to.series);
+        targets.start_timestamps.store(needs_start_times, Ordering::Relaxed);
+        targets.has_sums.store(store.sums_series(), Ordering::Relaxed);
+    }
 }
 
 /// Why a valid configuration cannot be used.
@@ -119,7 +145,8 @@ pub struct Parts {
     span_metrics: Option<SpanMetrics>,
     service_graph: Option<ServiceGraph>,
     pub derived_metrics: DerivedMetrics,
-    /// Whether a destination has had `repeats`. Its last window stays open after a reload has removed them.
+    /// Whether a destination has merged repeated lines (`repeats`) since the start. Its last counts must be sent at
+    /// shutdown, even if a reload has removed the setting.
     has_repeats: bool,
 }
 
@@ -152,29 +179,19 @@ impl Parts {
 
     /// Applies the plan of `config`, and returns the names of the parts that have changed. It blocks on the disk.
     pub async fn apply(&mut self, plan: Plan, config: &Config) -> Vec<String> {
-        let SharedServices { store, targets, watched, .. } = &self.services;
-        let switch = || {
-            store.reconfigure(config);
-            watched.pods.chosen().announce_rules(&config.metadata_rules().into());
-            let attributes = config.kubernetes.clone().unwrap_or_default().attributes;
-            for (_, target, names) in attributes.by_target() {
-                watched.pods.chosen().set_attributes(target, names);
-            }
-            watched.pods.require(plan.stages.pod_needs(config));
-            store.process(plan.stages);
-            let needs_start_times = config.send.remote_write.values().any(|to| to.protocol == 2)
-                || config.send.otlp.values().any(|to| to.series);
-            targets.start_timestamps.store(needs_start_times, Ordering::Relaxed);
-            targets.has_sums.store(store.sums_series(), Ordering::Relaxed);
-        };
+        let switch = || self.services.switch_to(config, plan.stages);
         let mut changed = self.supervisor.apply(plan.components, switch).await;
         self.has_repeats |= config.send.all().any(|(_, to)| to.common().repeats.is_some());
-        let sections = [
-            ("process", update(&mut self.process, &config.process)),
-            ("span_metrics", update(&mut self.span_metrics, &config.span_metrics)),
-            ("service_graph", update(&mut self.service_graph, &config.service_graph)),
-        ];
-        changed.extend(sections.into_iter().filter(|(_, has_changed)| *has_changed).map(|(name, _)| name.to_owned()));
+
+        if update(&mut self.process, &config.process) {
+            changed.push("process".to_owned());
+        }
+        if update(&mut self.span_metrics, &config.span_metrics) {
+            changed.push("span_metrics".to_owned());
+        }
+        if update(&mut self.service_graph, &config.service_graph) {
+            changed.push("service_graph".to_owned());
+        }
         changed
     }
 
@@ -185,18 +202,24 @@ impl Parts {
     /// Stops all components: sources first, then destinations.
     pub(super) async fn end(mut self) {
         let until = Instant::now() + STOP_TIMEOUT;
+
+        // End all batching delays and request a sync, so that the sources can finish.
         self.services.store.schedule().hurry();
         for log in self.services.store.logs() {
             log.committer.wake(0, true);
         }
         self.supervisor.stop_sources(until).await;
+
+        // Write what is still being counted, and give the destinations a moment to send it.
         if self.has_repeats {
             self.services.store.end_repeats();
         }
         let _ = timeout_at(until, self.derived_metrics.flush()).await;
-        let _ = timeout_at(until.min(Instant::now() + FINAL_DRAIN), drain_destinations(&self.services.store)).await;
-        // A destination that is left behind cannot save how far it has got, so it gets its time in any case.
+        let drain_until = until.min(Instant::now() + FINAL_DRAIN);
+        let _ = timeout_at(drain_until, drain_destinations(&self.services.store)).await;
+        // Destinations get a new timeout, because one that is abandoned cannot save its progress.
         self.supervisor.stop_destinations(Instant::now() + STOP_TIMEOUT).await;
+
         if !self.supervisor.finish_requests(until).await {
             tracing::warn!("some requests did not finish before shutdown; their senders must retry them");
         }
@@ -207,31 +230,41 @@ impl Parts {
     }
 }
 
-/// Returns whether the value has changed.
+/// Sets `active` to `new`, and returns whether that has changed it.
 fn update<T: Clone + PartialEq>(active: &mut T, new: &T) -> bool {
     std::mem::replace(active, new.clone()) != *new
 }
 
 /// Waits until every healthy destination has sent its backlog. Destinations that are failing or far behind are skipped.
 async fn drain_destinations(store: &Store) {
-    let is_healthy = |state| matches!(state, DestinationState::Ok | DestinationState::Idle);
-    let has_backlog = |log: &SignalLog| {
-        let behind = |d: &wal::DestinationStats| {
-            let is_small = (1..=FINAL_DRAIN_BYTES_MAX).contains(&d.waiting.bytes);
-            is_small
-                && d.configured
-                && d.id.kind() != VIEW.0
-                && log.ledger(&d.id).is_some_and(|ledger| is_healthy(ledger.health().state))
-        };
-        // The frames of a commit that is in progress are neither pending nor in a backlog.
-        let has_unsynced = log.log.is_writable() && log.log.stats().synced_seq < log.log.end().0;
-        has_unsynced || log.log.stats().destinations.iter().any(behind)
-    };
     // Scraped samples wait for a group commit, so trigger one now.
     for log in store.logs() {
         log.committer.wake(usize::MAX, true);
     }
-    while store.logs().any(has_backlog) {
+    while store.logs().any(has_records_to_drain) {
         tokio::time::sleep(DRAIN_POLL_INTERVAL).await;
     }
+}
+
+fn has_records_to_drain(shard: &SignalLog) -> bool {
+    let wal = &shard.log;
+    // The frames of a commit that is in progress are not in any backlog yet.
+    if wal.is_writable() {
+        let synced_seq = wal.stats().synced_seq;
+        let (next_seq, _) = wal.end();
+        if synced_seq < next_seq {
+            return true;
+        }
+    }
+    wal.stats().destinations.iter().any(|destination| is_worth_waiting_for(shard, destination))
+}
+
+fn is_worth_waiting_for(shard: &SignalLog, destination: &wal::DestinationStats) -> bool {
+    let has_small_backlog = (1..=FINAL_DRAIN_BYTES_MAX).contains(&destination.waiting.bytes);
+    let is_local_view = destination.id.kind() == VIEW.0;
+    if !has_small_backlog || !destination.configured || is_local_view {
+        return false;
+    }
+    let Some(ledger) = shard.ledger(&destination.id) else { return false };
+    matches!(ledger.health().state, DestinationState::Ok | DestinationState::Idle)
 }

@@ -1,6 +1,7 @@
 //! Warns about input that is valid, but is ignored or does not mean what its author probably thinks.
 //!
 //! These checks follow the schema through the YAML tree, so each applies in every section that has such a value.
+//! The *shape* of a value is the part of the schema that describes it.
 
 mod nulls;
 mod values;
@@ -13,13 +14,24 @@ use crate::schema::{self, Schema};
 use crate::validate::{join, shape_of_condition};
 use crate::yaml_tree::Entry;
 
-/// Returns the path of a setting that follows a comma in the value of `--set`, as Helm would accept it.
+/// Returns the path of a setting that follows a comma in the value of `--set`, as `c.d` does in `--set a.b=1,c.d=2`.
+/// Helm would read two assignments there, but the gateway reads one.
 pub(super) fn second_assignment(value: &str) -> Option<&str> {
     if value.trim_start().starts_with(['"', '\'', '{', '[']) {
         return None;
     }
-    let mut paths = value.split(',').skip(1).filter_map(|part| Some(part.split_once('=')?.0.trim()));
-    paths.find(|path| path.contains('.') && path.split('.').try_fold(schema::root(), shape_of_key).is_some())
+    for part in value.split(',').skip(1) {
+        let Some((path, _)) = part.split_once('=') else { continue };
+        let path = path.trim();
+        if path.contains('.') && is_known_setting(path) {
+            return Some(path);
+        }
+    }
+    None
+}
+
+fn is_known_setting(path: &str) -> bool {
+    path.split('.').try_fold(schema::root(), shape_of_key).is_some()
 }
 
 /// Returns the shape that applies if the value is a map or a list.

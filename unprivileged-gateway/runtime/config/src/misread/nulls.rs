@@ -1,4 +1,6 @@
 //! Warns about a `key: null` that removes nothing, where it hides a misspelt key or changes what a condition selects.
+//!
+//! The configuration is merged from *layers*, such as several files. `key: null` removes what an earlier layer has set.
 
 use super::{below, collection, shape_of_entry, shape_of_item};
 use crate::finding::{BoundedFindings, Finding, Severity};
@@ -16,6 +18,7 @@ pub(crate) fn check_nulls(layers: &[Node]) -> Vec<Finding> {
     walk.findings.all
 }
 
+/// What encloses the visited node.
 #[derive(Clone, Copy, Default)]
 struct Within {
     condition: bool,
@@ -48,18 +51,23 @@ impl Walk {
             if let Some(inner) = inner {
                 self.visit(&entry.node, inner, &path, within);
             }
-            if inner.is_some() && !within.condition || self.findings.is_full(Severity::Warning) {
+
+            // For a known setting outside of conditions, `null` is never suspicious.
+            let is_ordinary_setting = inner.is_some() && !within.condition;
+            if is_ordinary_setting || self.findings.is_full(Severity::Warning) {
                 continue;
             }
-            let is_null = matches!(entry.node.value, Value::Removed);
-            if is_null && !has_copied_keys && !self.removable.contains(&path) {
-                self.findings.push(if within.condition {
-                    untested(entry, &path)
-                } else {
-                    unknown(entry, shape, &path)
-                });
-            } else if !is_null && !within.list {
-                self.removable.insert(path);
+            if !matches!(entry.node.value, Value::Removed) {
+                if !within.list {
+                    self.removable.insert(path);
+                }
+                continue;
+            }
+
+            let removes_something = has_copied_keys || self.removable.contains(&path);
+            if !removes_something {
+                let warning = if within.condition { untested(entry, &path) } else { unknown(entry, shape, &path) };
+                self.findings.push(warning);
             }
         }
     }

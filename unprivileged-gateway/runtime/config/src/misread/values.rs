@@ -20,6 +20,7 @@ pub(crate) fn check_values(tree: &Node) -> Vec<Finding> {
 
 #[derive(Default)]
 struct Walk {
+    /// Limits the cost of compiling the rules' regular expressions.
     budget: Budget,
     findings: BoundedFindings,
 }
@@ -28,8 +29,9 @@ impl Walk {
     fn visit(&mut self, node: &Node, shape: &Schema, path: &str) {
         match (&node.value, shape) {
             (_, Schema::Conditions(_)) => {}
-            (Value::Scalar(scalar), _) => self.text(node, &scalar.text, shape, path),
-            (_, Schema::Struct { fields, .. }) if fields.contains_key("modulus") => self.rule(node, shape, path),
+            (Value::Scalar(scalar), _) => self.check_text(node, &scalar.text, shape, path),
+            // Only a relabelling rule has the key `modulus`.
+            (_, Schema::Struct { fields, .. }) if fields.contains_key("modulus") => self.check_rule(node, shape, path),
             (Value::Map(entries), _) => {
                 for entry in entries {
                     let Some(inner) = shape_of_entry(shape, entry) else { continue };
@@ -50,7 +52,7 @@ impl Walk {
         self.findings.push(Finding::warning(path, Some(node.place), format!("`{path}` {why}")).help(help));
     }
 
-    fn text(&mut self, node: &Node, text: &str, shape: &Schema, path: &str) {
+    fn check_text(&mut self, node: &Node, text: &str, shape: &Schema, path: &str) {
         let is_path = matches!(shape, Schema::Text(Form::Path | Form::PathOrEmpty));
         // An unexpanded `${NAME}` has a warning of its own.
         if is_path && text.starts_with(['~', '$']) && !text.starts_with("${") {
@@ -70,7 +72,8 @@ impl Walk {
         }
     }
 
-    fn rule(&mut self, node: &Node, shape: &Schema, path: &str) {
+    fn check_rule(&mut self, node: &Node, shape: &Schema, path: &str) {
+        // Skip an invalid rule, which validation reports.
         let walked = walk_part(node, shape, path);
         if !walked.findings.is_empty() || !walked.invalid_paths.is_empty() {
             return;
@@ -89,14 +92,15 @@ impl Walk {
             self.warn(node, path, "has no `source_labels`, so it drops either everything or nothing", help);
         }
         if matches!(rule.action, RelabelAction::Replace | RelabelAction::LabelMap) {
-            self.template(node, path, &rule, "target_label", &rule.target_label);
+            self.check_template(node, path, &rule, "target_label", &rule.target_label);
             if rule.replacement != default.replacement {
-                self.template(node, path, &rule, "replacement", &rule.replacement);
+                self.check_template(node, path, &rule, "replacement", &rule.replacement);
             }
         }
     }
 
-    fn template(&mut self, node: &Node, path: &str, rule: &Relabel, key: &str, text: &str) {
+    /// Warns about a mistaken reference to a group of the rule's `regex` in `text`, which is the value of `key`.
+    fn check_template(&mut self, node: &Node, path: &str, rule: &Relabel, key: &str, text: &str) {
         if text.contains(['$', '\\'])
             && let Some(entry) = node.entry(key)
             && let Ok(regex) = Search::new(&rule.regex, &mut self.budget)
@@ -109,7 +113,9 @@ impl Walk {
     }
 }
 
+/// Whether an entry of `no_proxy` is neither `*`, an address, a network nor a domain.
 fn exempts_nothing(entry: &str) -> bool {
+    // Remove the port. An IPv6 address can have one only after a closing bracket.
     let host = match entry.rsplit_once(':') {
         Some((host, port)) if port.parse::<u16>().is_ok() && (host.ends_with(']') || !host.contains(':')) => host,
         _ => entry,

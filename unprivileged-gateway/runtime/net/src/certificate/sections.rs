@@ -47,9 +47,12 @@ impl Sections {
         const UNFINISHED: &str = "begins a section that has no END line; copy all of it again";
         let (label, rest) = section.split_once(DASHES).ok_or(UNFINISHED)?;
         let (body, rest) = rest.split_once(&format!("{DASHES}END {label}{DASHES}")).ok_or(UNFINISHED)?;
+        if body.contains(DASHES) {
+            return Err(UNFINISHED);
+        }
+
         match label {
-            _ if body.contains(DASHES) => return Err(UNFINISHED),
-            // A list may follow a comment that has no line end.
+            // A list that was appended to a comment without a line end has `#` only before BEGIN. It still counts.
             "X509 CRL" if !is_commented_out || !body.contains('#') => self.lists.push(decode(body)?),
             _ if is_commented_out || UNRELATED.iter().any(|end| label.ends_with(end)) => {}
             "CERTIFICATE" => self.certificates.push(decode(body)?.into()),
@@ -59,6 +62,7 @@ impl Sections {
     }
 }
 
+/// Returns the text after its first line, or an error if that line looks like a damaged or wrongly encoded section.
 fn skip_comment(text: &str) -> Result<&str, &'static str> {
     let (line, rest) = text.split_once(['\n', '\r']).unwrap_or((text, ""));
     if line.contains(|c: char| c.is_ascii_control() && c != '\t') {

@@ -1,11 +1,11 @@
-//! Makes up containers from the rules that will judge them.
+//! Generates example containers, on which the original relabelling rules and the converted ones are compared.
 //!
-//! One has no labels and annotations, and one has only those that the `keep` rules demand. Further ones also match one
-//! other rule, match all that write labels, or have no port.
+//! A container is the set of meta labels that Kubernetes discovery would give it. To make it match a rule, the labels
+//! that the rule reads are set to an *example*: a text that is generated from the rule's regular expression.
 
 use metrics::relabel::{Action, Rule};
 use model::pod_metadata::META_PREFIX;
-use regex_syntax::hir::{Class, Hir, HirKind};
+use regex_syntax::hir::{Class, ClassUnicode, Hir, HirKind};
 use std::collections::BTreeMap;
 
 pub(super) type LabelSet = BTreeMap<String, String>;
@@ -78,6 +78,7 @@ impl Container {
     }
 }
 
+/// Returns four general containers, and one for each rule that needs other labels to match.
 pub(super) fn made_up(rules: &[Rule]) -> Vec<Container> {
     let mut plain: LabelSet = PLAIN.map(|(name, value)| (format!("{META_PREFIX}{name}"), value.to_owned())).into();
     plain.insert("__address__".to_owned(), "10.0.0.1:8".to_owned());
@@ -109,9 +110,11 @@ fn matching(mut labels: LabelSet, rules: &[Rule], is_chosen: impl Fn(usize, &Rul
         let Ok(expression) = regex_syntax::parse(&rule.regex) else { continue };
         let example = example_of(&expression);
         if rule.action == Action::LabelMap {
+            // The expression of `labelmap` matches the name of a label, and not its value.
             set(&mut labels, &example.replace(ANY, "x"), ANY);
         }
 
+        // A rule matches the values of its source labels, joined by its separator.
         let mut values = example.splitn(rule.source_labels.len(), &rule.separator);
         for name in &rule.source_labels {
             set(&mut labels, origin(name, &rules[..at]), values.next().unwrap_or(ANY));
@@ -120,14 +123,21 @@ fn matching(mut labels: LabelSet, rules: &[Rule], is_chosen: impl Fn(usize, &Rul
     labels
 }
 
+/// Sets a meta label to an example. Other labels are ignored, because discovery does not provide them.
 fn set(labels: &mut LabelSet, name: &str, example: &str) {
     let Some(short) = name.strip_prefix(META_PREFIX) else { return };
     let is_always_set = PLAIN.iter().any(|(plain, _)| *plain == short);
-    if example == ANY && labels.contains_key(name) || example.is_empty() && is_always_set {
+    let already_matches = example == ANY && labels.contains_key(name);
+    let is_impossible = example.is_empty() && is_always_set;
+    if already_matches || is_impossible {
         return;
     }
-    let fixed = FIXED.iter().find(|(fixed, _)| *fixed == short);
-    labels.insert(name.to_owned(), fixed.map_or_else(|| example.replace(ANY, "x"), |(_, value)| (*value).to_owned()));
+
+    let value = match FIXED.iter().find(|(fixed, _)| *fixed == short) {
+        Some((_, value)) => (*value).to_owned(),
+        None => example.replace(ANY, "x"),
+    };
+    labels.insert(name.to_owned(), value);
 }
 
 /// Returns the label from which earlier rules have copied this one.
@@ -147,12 +157,9 @@ fn example_of(expression: &Hir) -> String {
     let mut example = match expression.kind() {
         HirKind::Empty | HirKind::Look(_) | HirKind::Class(Class::Bytes(_)) => String::new(),
         HirKind::Literal(literal) => String::from_utf8_lossy(&literal.0).into_owned(),
-        HirKind::Class(Class::Unicode(class)) => {
-            let has = |wanted: &char| class.iter().any(|range| (range.start()..=range.end()).contains(wanted));
-            let first = class.iter().map(|range| range.start());
-            ANY.chars().chain(['x', '8']).chain(first).find(has).into_iter().collect()
-        }
+        HirKind::Class(Class::Unicode(class)) => example_of_class(class),
         HirKind::Repetition(repetition) => match example_of(&repetition.sub) {
+            // This is `.*` or the like.
             any if any == ANY && repetition.min == 0 => any,
             once => once.repeat((repetition.min as usize).min(EXAMPLE_BYTES_MAX)),
         },
@@ -162,4 +169,14 @@ fn example_of(expression: &Hir) -> String {
     };
     example.truncate(example.floor_char_boundary(EXAMPLE_BYTES_MAX));
     example
+}
+
+/// Returns one character of a class. It prefers [`ANY`], which only wide classes such as `.` contain.
+fn example_of_class(class: &ClassUnicode) -> String {
+    for preferred in ANY.chars().chain(['x', '8']) {
+        if class.iter().any(|range| (range.start()..=range.end()).contains(&preferred)) {
+            return preferred.to_string();
+        }
+    }
+    class.iter().next().map(|range| range.start().to_string()).unwrap_or_default()
 }

@@ -30,7 +30,7 @@ pub(crate) enum Consumer<'a> {
     Api(&'a str),
 }
 
-/// Compares the rules before a component with their conversion.
+/// Compares the `old` relabelling rules, whose targets went to `consumer`, with the `new` ones that they have become.
 pub(crate) fn rules(
     conversion: &mut Conversion,
     part: SourceSection<'_>,
@@ -42,31 +42,41 @@ pub(crate) fn rules(
     if conversion.compared_steps > STEPS_MAX {
         return not_verified(conversion, part, "the configuration has too many rules");
     }
+
     let old: Vec<Rule> = old.iter().map(|rule| old_rule(rule.body)).collect();
     let new: Vec<Rule> = new.iter().map(new_rule).collect();
     let containers = containers::made_up(&old);
-    if report_differences(conversion, part, consumer, &containers, [&old, &new]) {
+    let is_any_selected = report_differences(conversion, part, consumer, &containers, &old, &new);
+    if is_any_selected {
         return;
     }
 
-    // No container passes a filter on a computed label, such as a shard. What both sides share can be left out.
-    let is_shared_filter = |rule: &Rule| FILTERS.contains(&rule.action) && old.contains(rule) && new.contains(rule);
-    let [old, new] = [&old, &new].map(|all| Vec::from_iter(all.iter().filter(|it| !is_shared_filter(it)).cloned()));
-    if !report_differences(conversion, part, consumer, &containers, [&old, &new]) {
+    // A filter on a computed label, such as a shard, may drop all containers. Retry without the shared filters.
+    let old_rest = without_shared_filters(&old, &new);
+    let new_rest = without_shared_filters(&new, &old);
+    let is_any_selected = report_differences(conversion, part, consumer, &containers, &old_rest, &new_rest);
+    if !is_any_selected {
         not_verified(conversion, part, "its rules select none of the made-up containers");
     }
 }
 
+fn without_shared_filters(rules: &[Rule], other_side: &[Rule]) -> Vec<Rule> {
+    let is_shared_filter = |rule: &Rule| FILTERS.contains(&rule.action) && other_side.contains(rule);
+    rules.iter().filter(|rule| !is_shared_filter(rule)).cloned().collect()
+}
+
+/// Reports the first difference in each label.
 /// Returns whether the old or the new rules have selected any container. Invalid rules select none.
 fn report_differences(
     conversion: &mut Conversion,
     part: SourceSection<'_>,
     consumer: Consumer<'_>,
     containers: &[Container],
-    rules: [&[Rule]; 2],
+    old: &[Rule],
+    new: &[Rule],
 ) -> bool {
     const FIX: &str = "correct the rules in `relabel`, and try them with `gateway test`";
-    let [Ok(old), Ok(new)] = rules.map(Rules::new) else { return false };
+    let (Ok(old), Ok(new)) = (Rules::new(old), Rules::new(new)) else { return false };
 
     let mut reported = BTreeSet::new();
     let mut is_any_selected = false;
@@ -76,9 +86,11 @@ fn report_differences(
         is_any_selected |= before.is_some() || after.is_some();
 
         for (name, difference) in differences(before.as_ref(), after.as_ref()) {
+            if !reported.insert(name.clone()) {
+                continue;
+            }
             let what = format!("for {}, {difference}", container.description);
             match name.as_str() {
-                _ if !reported.insert(name.clone()) => {}
                 // It names the same file by another path.
                 "filename" => conversion.changed(part, what, ""),
                 _ => conversion.lost(part, part.at, what, FIX),
@@ -156,7 +168,8 @@ impl Consumer<'_> {
             return Some(labels);
         };
         labels.retain(|name, _| !name.starts_with("__meta_") && !name.starts_with("__tmp"));
-        labels.contains_key("__address__").then_some(labels)
+        // A target without an address is not scraped.
+        if labels.contains_key("__address__") { Some(labels) } else { None }
     }
 }
 
@@ -166,6 +179,7 @@ fn fill(labels: &mut LabelSet, defaults: &Defaults) {
     }
 }
 
+/// Returns the labels after the rules, or `None` if the rules drop the target.
 fn applied(rules: &Rules, before: &LabelSet) -> Option<LabelSet> {
     let mut labels = LabelsBuilder::default();
     for (name, value) in before {
@@ -179,6 +193,7 @@ fn applied(rules: &Rules, before: &LabelSet) -> Option<LabelSet> {
 
 /// `*` stays within a directory, and `**` does not.
 fn matches_glob(pattern: &str, path: &str) -> bool {
+    // Escape everything, and then translate the wildcards, the `{a,b}` and the `[a-z]` into a regular expression.
     let expression = regex_syntax::escape(&pattern.replace("//", "/"));
     let expression = expression.replace(r"/\*\*/", "/(?:.*/)?").replace(r"\*", "[^/]*").replace(r"\?", "[^/]");
     let expression = expression.replace(r"\{", "(?:").replace(',', "|").replace(r"\}", ")");
@@ -186,6 +201,7 @@ fn matches_glob(pattern: &str, path: &str) -> bool {
     model::pattern::Pattern::new(&expression, &mut Default::default()).is_ok_and(|pattern| pattern.is_match(path))
 }
 
+/// Returns the text with [`VARIABLE`] in place of each variable.
 fn with_variables(text: &Text) -> String {
     text.0.iter().map(|piece| if let Piece::Words(words) = piece { words } else { VARIABLE }).collect()
 }
