@@ -114,6 +114,7 @@ impl Index {
 
     /// Removes the keys of the segments before number `oldest`.
     pub(crate) fn forget_deleted(&self, log: &str, oldest: u64) {
+        self.indexed_up_to.lock().retain(|(name, segment), _| name != log || *segment >= oldest);
         for kind in [WALKED, POSITION] {
             let first = key(kind, log, &[0]);
             let last = key(kind, log, &[oldest]);

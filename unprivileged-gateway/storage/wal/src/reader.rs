@@ -156,7 +156,12 @@ impl Reader {
                     false
                 }
                 ReadSource::Memory(chunk) => self.walk_memory(&chunk, &mut batch, &mut bytes_left),
-                ReadSource::Disk(on_disk) => self.walk_disk(&on_disk, &mut batch, &mut bytes_left)?,
+                ReadSource::Disk(on_disk) => match self.walk_disk(&on_disk, &mut batch, &mut bytes_left) {
+                    Ok(more) => more,
+                    Err(error) if batch.frames.is_empty() && batch.skipped.is_empty() => return Err(error),
+                    // The position has passed the batch, so it must be returned. The next read meets the error again.
+                    Err(_) => false,
+                },
             };
             if !more || bytes_left == 0 {
                 break;

@@ -64,6 +64,7 @@ struct DiskState {
     capacity: Option<u64>,
     read_only: bool,
     bad_reads: BTreeSet<(u64, usize)>,
+    unopenable: Option<String>,
     block_bytes: Option<usize>,
     direct_writes: u64,
 }
@@ -172,6 +173,11 @@ impl SimulatedDisk {
             }
         }
         offset < node.now.len()
+    }
+
+    /// Makes opening one file fail, as it does while the process has too many open files. `None` ends that.
+    pub fn fail_opens(&self, name: Option<&str>) {
+        self.0.lock().unopenable = name.map(str::to_owned);
     }
 
     /// Makes all further reads of this 4 KiB block fail.
@@ -365,6 +371,9 @@ impl Disk for SimulatedDisk {
     }
 
     fn open(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
+        if self.0.lock().unopenable.as_deref() == Some(name) {
+            return Err(io::Error::other("too many open files"));
+        }
         Ok(Arc::new(SimulatedFile { disk: self.clone(), node: self.node_of(name)? }))
     }
 

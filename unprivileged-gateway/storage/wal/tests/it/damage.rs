@@ -139,6 +139,22 @@ fn a_lost_segment_header_loses_nothing() {
 }
 
 #[test]
+fn no_frame_is_skipped_while_the_next_segment_cannot_be_opened() {
+    let disk = written();
+    let (log, _) = try_open(&disk, 2);
+    for (name, _) in &segments(&disk)[1..3] {
+        let mut reader = log.reader(1);
+        disk.fail_opens(Some(name));
+        let mut frames = reader.read(usize::MAX).map(|batch| batch.frames).unwrap_or_default();
+        assert!(reader.read(usize::MAX).is_err());
+
+        disk.fail_opens(None);
+        frames.extend(reader.read(usize::MAX).unwrap().frames);
+        assert_eq!(frames.len() as u64, FRAMES, "{name}");
+    }
+}
+
+#[test]
 fn unreadable_blocks_truncation_and_missing_files_are_reported() {
     let disk = written();
     let files = segments(&disk);
