@@ -56,6 +56,12 @@ impl Delete {
         }
     }
 
+    /// The name of a metric is deleted only by its exact spelling.
+    fn has_series_label(&self, key: &[u8]) -> bool {
+        let is_named = self.names.iter().any(|(name, _)| name.label.as_bytes() == key || name.name.has_key(key));
+        is_named || (key != NAME.as_bytes() && self.has(key))
+    }
+
     fn has(&self, key: &[u8]) -> bool {
         let is_spared = || self.spared.iter().any(|spared| spared.as_bytes() == key);
 
@@ -258,12 +264,7 @@ impl StageKind for Delete {
     }
 
     fn series(&self, SeriesView { series, .. }: &mut SeriesView<'_>) -> Effect {
-        let is_deleted = |key: &[u8]| {
-            self.names.iter().any(|(name, FieldName { pattern, .. })| {
-                let is_matched = pattern.has_wildcard() && key != NAME.as_bytes() && pattern.matches(key);
-                name.label.as_bytes() == key || name.name.has_key(key) || is_matched
-            })
-        };
+        let is_deleted = |key: &[u8]| self.has_series_label(key);
         let has_exemplar = series.edit_exemplars(|exemplar| {
             edit_each(exemplar, exemplar::LABELS, |one| {
                 Ok(if is_deleted(last(one, label::NAME)) { FieldEdit::Drop } else { FieldEdit::Keep })

@@ -402,6 +402,27 @@ fn relabelling_renames_the_metric_of_some_points() {
 }
 
 #[test]
+fn a_secret_leaves_a_series_in_any_case_and_also_its_exemplars() {
+    use model::proto::remote_write::{exemplar, label, time_series, write_request};
+    let field = |number: u32, content: &[u8]| [&[model::wire::len_key(number), content.len() as u8], content].concat();
+    let pair = |name: &[u8], value: &[u8]| [field(label::NAME, name), field(label::VALUE, value)].concat();
+    let series = [
+        field(time_series::LABELS, &pair(b"Password", b"hunter22")),
+        field(time_series::LABELS, &pair(b"__name__", b"logins")),
+        field(time_series::SAMPLES, &[]),
+        field(time_series::EXEMPLARS, &field(exemplar::LABELS, &pair(b"url", b"/login/hunter22"))),
+    ];
+    let raw = field(write_request::TIMESERIES, &series.concat());
+    let text_after = |action| {
+        let result = pipeline(&[stage(StageSignal::Metrics, &[], action)]).series(&raw, &enriched(), MAX).unwrap();
+        String::from_utf8_lossy(&result.body.unwrap()).into_owned()
+    };
+
+    assert!(text_after(Action::Redact(owned(&[("password", ".+")]), stars())).contains("/login/***"));
+    assert!(!text_after(Action::Delete(vec!["password".into()])).contains("Password"));
+}
+
+#[test]
 fn stages_edit_and_drop_series() {
     let mut writer = SeriesWriter::new(&[("job", "node"), ("instance", "n1")]);
     for (name, device) in [("go_gc_seconds", "x"), ("disk", "sda"), ("disk", "sdb"), ("net", "eth0")] {

@@ -150,9 +150,10 @@ impl StageKind for Redaction {
 
     fn series(&self, series: &mut SeriesView<'_>) -> Effect {
         let mut hiding = self.hiding(None);
-        let has_exemplar = series.series.edit_exemplars(|exemplar| edit_exemplar(exemplar, &mut hiding));
+        let mut has_exemplar = false;
         let mut changed: BTreeMap<String, Vec<u8>> = BTreeMap::new();
         loop {
+            has_exemplar |= series.series.edit_exemplars(|exemplar| edit_exemplar(exemplar, &mut hiding));
             for (name, value) in series.series.labels.iter() {
                 let role = if name == NAME { Role::Name } else { Role::Other };
                 let value = changed.get(name).map_or(value.as_bytes(), Vec::as_slice);
