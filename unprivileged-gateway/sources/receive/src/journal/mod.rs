@@ -199,7 +199,7 @@ impl JournalReader {
 
     /// Reads until journalctl exits or the gateway stops, and returns the reason. The child is always reaped.
     fn follow(&self, mut child: Child, stored: Option<String>, labels: &mut EntryLabels) -> String {
-        let (Some(out), Some(err)) = (child.stdout.take(), child.stderr.take()) else {
+        let (Some(out), Some(mut err)) = (child.stdout.take(), child.stderr.take()) else {
             return "the output pipes of journalctl are missing".into();
         };
         let (entries, received) = sync_channel(ENTRIES_WAITING);
@@ -208,7 +208,9 @@ impl JournalReader {
         let reader = reader.spawn(move || read(out, &wanted, stored, &entries));
         let stderr_reader = std::thread::Builder::new().name("journal-errors".into()).spawn(move || {
             let mut text = String::new();
-            let _ = err.take(STDERR_BYTES_MAX).read_to_string(&mut text);
+            let _ = err.by_ref().take(STDERR_BYTES_MAX).read_to_string(&mut text);
+            // If the pipe were closed, the next warning would end journalctl with SIGPIPE.
+            let _ = std::io::copy(&mut err, &mut std::io::sink());
             text
         });
 

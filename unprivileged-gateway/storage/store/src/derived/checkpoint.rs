@@ -286,7 +286,11 @@ impl Store {
             write_sums(change);
         }
 
-        for shard in self.logs().filter(|shard| shard.log.stats().synced_seq < positions[shard.log.name()]) {
+        for shard in self.logs() {
+            // A WAL that a reload has just opened has no position, and no frames to sync.
+            if positions.get(shard.log.name()).is_none_or(|end| shard.log.stats().synced_seq >= *end) {
+                continue;
+            }
             let committed = shard.log.commit(now_ns());
             shard.committer.wake(0, true);
             let _synced = committed.map_err(io::Error::other)?;

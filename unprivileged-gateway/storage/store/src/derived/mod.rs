@@ -401,7 +401,7 @@ impl Store {
             }
             self.telemetry().span_metrics().update_stages(instruments.statistics());
             entry.positions = self.positions();
-            let last = |log: &SignalLog| Some(Receipt::new(log, entry.positions[log.log.name()].checked_sub(1)?));
+            let last = |log: &SignalLog| Some(Receipt::new(log, entry.positions.get(log.log.name())?.checked_sub(1)?));
             (exports, self.logs().filter_map(last).collect::<Vec<_>>())
         };
         if exports.is_empty() {

@@ -333,12 +333,11 @@ impl ValueVisitor<'_> {
 
     /// Writes an integer in the field's wire type, whichever JSON notation it had.
     fn integer<E: Error>(self, value: i128) -> Result<(), E> {
-        let wrong = self.wrong::<E>();
         macro_rules! fit {
             ($kind:ty) => {
                 match <$kind>::try_from(value) {
                     Ok(value) => value,
-                    Err(_) => return Err(wrong),
+                    Err(_) => return Err(self.wrong()),
                 }
             };
         }
@@ -385,7 +384,7 @@ impl ValueVisitor<'_> {
                 self.fixed(value.to_le_bytes());
             }
             Type::Double => self.fixed((value as f64).to_le_bytes()),
-            _ => return Err(wrong),
+            _ => return Err(self.wrong()),
         }
         Ok(())
     }
