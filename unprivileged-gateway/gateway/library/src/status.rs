@@ -300,7 +300,7 @@ mod tests {
     use config::{FakeEnvironment, Request, load};
     use model::envelope::{FrameKind, IntakeMetadata};
     use std::time::Duration;
-    use store::intake::{IncomingFrame, Intake};
+    use store::intake::{FrameSink, IncomingFrame};
     use telemetry::Telemetry;
     use telemetry::source::Source;
 

@@ -11,7 +11,7 @@ use model::signal::Signal;
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use store::intake::{IncomingFrame, Intake};
+use store::intake::{FrameSink, IncomingFrame};
 use telemetry::source::Source;
 use telemetry::{Telemetry, now_ns};
 use tokio::time::MissedTickBehavior;
@@ -50,7 +50,7 @@ struct PreviousScrape {
     hashes: HashSet<u64>,
 }
 
-impl<I: Intake> LocalScrape<I> {
+impl<I: FrameSink> LocalScrape<I> {
     /// Scrapes now and then at each interval, until `stop` is cancelled.
     pub(super) async fn run(self, interval: Duration, stop: CancellationToken) {
         let mut ticks = tokio::time::interval(interval);
@@ -276,7 +276,7 @@ mod tests {
         written: watch::Sender<usize>,
     }
 
-    impl Intake for FakeIntake {
+    impl FrameSink for FakeIntake {
         fn serves(&self, _: Signal) -> bool {
             true
         }

@@ -19,7 +19,7 @@ use model::signal::Signal;
 use std::borrow::Cow;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
-use store::intake::{IncomingFrame, Intake, Refusal};
+use store::intake::{FrameSink, IncomingFrame, Refusal};
 use telemetry::Telemetry;
 use telemetry::source::Source;
 use tokio::time::Instant;
@@ -63,7 +63,7 @@ struct ScrapeRecord {
     sums: ScrapeCounts,
 }
 
-impl<I: Intake> TargetTask for MetricsScraper<I> {
+impl<I: FrameSink> TargetTask for MetricsScraper<I> {
     type Memory = ScrapeState;
 
     async fn fetch(&self, scrape: &ScheduledScrape, state: &mut ScrapeState) -> Result<(), ScrapeFailure> {
@@ -142,7 +142,7 @@ impl<I: Intake> TargetTask for MetricsScraper<I> {
     }
 }
 
-impl<I: Intake> MetricsScraper<I> {
+impl<I: FrameSink> MetricsScraper<I> {
     /// Counts the samples that a successful scrape has skipped, and sets the target's warning. Fails if all samples
     /// were skipped.
     fn report_skipped(

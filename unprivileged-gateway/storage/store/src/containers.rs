@@ -37,9 +37,3 @@ impl KnownContainers {
         Some(known.details.clone())
     }
 }
-
-impl crate::Store {
-    pub fn containers(&self) -> &KnownContainers {
-        &self.0.containers
-    }
-}

@@ -8,13 +8,14 @@
 //! the successor sends the frame to no other.
 
 use crate::handed_rules::HandedRules;
-use crate::intake::{Refusal, RefusalReason, unavailable};
+use crate::incoming::{Refusal, RefusalReason, unavailable};
 use crate::ledger::{CursorStep, Outcome};
 use crate::reader::progress::ProgressFiles;
 use crate::sampler_cursor::SAMPLER;
-use crate::{INTAKE_OFF, SignalLog, Store, VIEW};
+use crate::{INTAKE_OFF, Releases, SignalLog, Store, VIEW};
 use model::signal::Signal;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use telemetry::now_ns;
 use wal::{CursorAdvance, DestinationId, EpochRange, HandOverItem, HandOverReader, InvalidAck, Log, NodeId, ReadError};
 
@@ -75,10 +76,10 @@ impl Agreement {
 
     /// Keeps all spans that wait for a sampler which the successor does not have, so that they follow their
     /// destination. It blocks on the disk.
-    pub fn settle_samplers(&self, store: &Store) {
+    pub fn settle_samplers(&self, releases: &Arc<Releases>) {
         for (signal, cursor) in self.refused.iter().filter(|(_, id)| id.kind() == SAMPLER) {
-            for shard in store.shards(*signal) {
-                store.keep_undecided(shard, cursor);
+            for shard in releases.store().shards(*signal) {
+                releases.keep_undecided(shard, cursor);
             }
         }
     }
@@ -105,12 +106,12 @@ pub struct Outgoing<'a> {
 }
 
 impl<'a> Outgoing<'a> {
-    pub fn of_signal(store: &'a Store, shard: &'a SignalLog, agreement: &Agreement) -> Outgoing<'a> {
+    pub fn of_signal(releases: &'a Arc<Releases>, shard: &'a SignalLog, agreement: &Agreement) -> Outgoing<'a> {
         let key = |id: &DestinationId| (shard.signal, id.clone());
         let reader = HandOverReader::of(&shard.log, |id| id.kind() != VIEW.0 && !agreement.refused.contains(&key(id)));
         let names = reader.destinations().map(|id| agreement.renamed.get(&key(id)).unwrap_or(id).clone()).collect();
-        let rules = (shard.signal != Signal::Metrics).then(|| HandedRules::of(store, shard));
-        Outgoing { store, log: &shard.log, shard: Some(shard), reader, names, rules }
+        let rules = (shard.signal != Signal::Metrics).then(|| HandedRules::of(releases, shard));
+        Outgoing { store: releases.store(), log: &shard.log, shard: Some(shard), reader, names, rules }
     }
 
     pub fn of_quarantine(store: &'a Store) -> Outgoing<'a> {

@@ -6,10 +6,11 @@
 use crate::frame_codec::with_metadata;
 use crate::recipient::addressee;
 use crate::release::past::{AppliedRules, Timeline, by_destination};
+use crate::release::sampling::AppliedDecisions;
 use crate::sampler_cursor::{SAMPLER, cursor_of};
-use crate::sampling::AppliedDecisions;
-use crate::{SignalLog, Store, VIEW};
+use crate::{Releases, SignalLog, VIEW};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use wal::{DestinationId, Frame};
 
 /// What a leaving member knows about the frames of one WAL that its destinations have passed.
@@ -39,17 +40,17 @@ impl DestinationPast {
 }
 
 impl HandedRules {
-    pub(crate) fn of(store: &Store, shard: &SignalLog) -> HandedRules {
+    pub(crate) fn of(releases: &Arc<Releases>, shard: &SignalLog) -> HandedRules {
         let log = &shard.log;
         let all = log.stats().destinations;
         let mut destinations = Vec::new();
         for wal::DestinationStats { id, cursor, .. } in &all {
             let has_sampler = all.iter().any(|other| other.id == cursor_of(id));
             if ![VIEW.0, SAMPLER].contains(&id.kind()) && !has_sampler {
-                destinations.push(DestinationPast { cursor_seq: cursor.seq, timeline: store.timeline(log, id) });
+                destinations.push(DestinationPast { cursor_seq: cursor.seq, timeline: releases.timeline(log, id) });
             }
         }
-        HandedRules { destinations, samplers: AppliedDecisions::all(store, shard) }
+        HandedRules { destinations, samplers: AppliedDecisions::all(releases, shard) }
     }
 
     /// Whether a copy is one that the successor needs in order to release no record twice.

@@ -8,9 +8,9 @@
 //! not search the segments that it has handed over, so no record counts twice.
 
 use crate::handed_rules::HandedRules;
-use crate::intake::{Refusal, RefusalReason, unavailable};
+use crate::incoming::{Refusal, RefusalReason, unavailable};
 use crate::release::is_copy;
-use crate::{SignalLog, Store, VIEW};
+use crate::{Releases, SignalLog, Store, VIEW};
 use model::signal::Signal;
 use std::collections::BTreeMap;
 use std::io;
@@ -61,7 +61,8 @@ pub struct History {
 
 impl History {
     /// It must be called before the backlog is handed over.
-    pub fn of(store: &Store) -> Vec<History> {
+    pub fn of(releases: &Arc<Releases>) -> Vec<History> {
+        let store = releases.store();
         let of_shard = |shard: &SignalLog| {
             let log = shard.log.clone();
             let stats = log.stats();
@@ -72,7 +73,7 @@ impl History {
                 signal: shard.signal,
                 shard: shard.shard,
                 cursors: destinations.map(|destination| (destination.id, destination.cursor.seq)).collect(),
-                rules: Arc::new(HandedRules::of(store, shard)),
+                rules: Arc::new(HandedRules::of(releases, shard)),
                 end_seq: remaining.last().map_or(0, |segment| segment.seqs.end),
                 remaining,
                 taken: None,

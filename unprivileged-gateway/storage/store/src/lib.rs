@@ -1,9 +1,12 @@
-//! The store: the WALs of each signal, and the write path into them.
+//! The WALs of each signal, and the write path into them. [`Storage`] opens the four parts, each of which uses only
+//! those below it:
 //!
-//! Invariant: [`Store::append_and_sync`] succeeds only after the [`commit`] thread has synced the frame. Before that,
-//! the frame passes [`enrich`] and [`process`], and [`budget`] bounds its memory. A [`Ledger`] counts its outcome for
-//! each destination, [`QuarantineLog`] keeps rejected records, and [`reader`] supports the delivery loops.
-//! [`derived`] makes metrics of the accepted records, and [`release`] sends records that a `where` has held back.
+//! - [`Intake`] takes the frames of sources, after [`enrich`], and applies [`process`]. [`budget`] bounds their memory.
+//! - [`Derived`] makes metrics of the accepted records.
+//! - [`Releases`] sends records that a rule or a sampler has held back.
+//! - [`Store`] has the WALs, a [`Ledger`] for each destination, and the [`QuarantineLog`] of rejected records.
+//!
+//! Invariant: [`Intake::append_and_sync`] succeeds only after the [`commit`] thread has synced the frame.
 //!
 //! Logs and traces have `storage.shards` WALs, the other signals one. Non-OTLP data goes to the first shard (ADR 23).
 //!
@@ -11,8 +14,8 @@
 //!
 //! # Where to start
 //!
-//! - `append.rs` appends a frame, and `commit.rs` syncs at the pace of `commit_window.rs`. `intake.rs` is the interface
-//!   of the sources.
+//! - `append.rs` appends a frame, and `commit.rs` syncs at the pace of `commit_window.rs`. `incoming.rs` is the
+//!   interface of the sources.
 //! - `ledger/mod.rs` counts the records of each destination, and `quarantine/resolve.rs` purges rejected ones.
 //! - `reader/router.rs` splits frames by tenant, `reader/repeats.rs` merges repeated lines, and `release/search.rs`
 //!   finds held-back records.
@@ -32,11 +35,11 @@ pub mod enrich;
 pub mod hand_over;
 mod handed_rules;
 pub mod history;
+mod incoming;
 mod indexer;
 pub mod intake;
 mod intake_pace;
 mod ledger;
-mod loki_entries;
 pub mod name_label;
 mod needed;
 pub mod offers;
@@ -46,31 +49,32 @@ pub mod profiles;
 pub mod quarantine;
 mod read_pause;
 pub mod reader;
-pub mod received;
 mod recipient;
 mod refused_tenants;
 mod relay;
 pub mod release;
 mod retention;
 mod sampler_cursor;
-pub mod sampling;
 pub mod schedule;
+mod storage;
 mod unconfigured;
 mod usage;
 pub mod watch;
 
-pub use append::{AppendResult, PUSH_REFUSED_FROM, Receipt, SCRAPE_SKIPPED_FROM, SubmitResult};
+pub use append::{AppendResult, PUSH_REFUSED_FROM, Receipt, SCRAPE_SKIPPED_FROM};
 pub use commit::Committer;
-pub use derived::spans;
+pub use derived::{Derived, spans};
 pub use destination_config::{VIEW, destinations_of};
 pub use frames::frame_codec;
+pub use intake::{Intake, SubmitResult, received};
 pub use ledger::{AT_MOST, INTAKE_OFF, MAX_AGE, NOT_CONFIGURED, QUARANTINE_FULL};
 pub use ledger::{Counted, Counts, CursorStep, DropRule, Health, Ledger, Outcome, Reading};
 pub use quarantine::{QuarantineItem, QuarantineLog};
 pub use relay::Relayed;
+pub use release::{Releases, sampling};
+pub use storage::Storage;
 pub use watch::watch;
 
-use crate::process::Stages;
 use crate::reader::progress::{self, ProgressFiles};
 use crate::sampler_cursor::SAMPLER;
 use arc_swap::ArcSwap;
@@ -80,10 +84,8 @@ use model::signal::Signal;
 use parking_lot::Mutex;
 use retention::Retention;
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 use telemetry::{Processed, Telemetry, now_ns};
 use wal::QUARANTINE;
 use wal::{DestinationId, Directory, DirectoryError, Log, LogOptions, Space};
@@ -91,8 +93,6 @@ use wal::{DestinationId, Directory, DirectoryError, Log, LogOptions, Space};
 /// The rule under which the backlog of a destination with `on_remove: discard` is counted when it is removed.
 pub const DISCARDED: &str = "discarded";
 
-/// How long startup waits for an exiting process to release the storage directory.
-const LOCK_WAIT: Duration = Duration::from_secs(1);
 /// Each WAL keeps at most the memory budget divided by this number in memory.
 const TAIL_DIVISOR: u64 = 8;
 
@@ -147,16 +147,7 @@ struct Inner {
     indexer_thread: Option<indexer::Indexer>,
     path: String,
     telemetry: Telemetry,
-    /// The stages that frames pass before they are appended.
-    stages: ArcSwap<Stages>,
-    derived: derived::Derived,
     clock_file: Mutex<clock_file::ClockFile>,
-    offers: offers::Offers,
-    containers: containers::KnownContainers,
-    releases: release::Releases,
-    samplers: sampling::Samplers,
-    /// The conditions of each destination, for the records that a sampler has left when it has stopped.
-    selections: Mutex<Vec<sampling::Selection>>,
     measured_backlogs: Mutex<needed::MeasuredBacklogs>,
     commits: CommitSettings,
     /// The size of the newest frames that each WAL keeps in memory for its readers.
@@ -165,29 +156,13 @@ struct Inner {
     reconfiguring: Mutex<()>,
 }
 
-/// A cheaply cloneable handle to all WALs.
+/// A cheaply cloneable handle to the WALs, their ledgers and the quarantine.
 #[derive(Clone)]
 pub struct Store(Arc<Inner>);
 
 impl Store {
-    /// Opens the storage directory, recovers the WALs, registers the destinations and starts the commit threads.
-    ///
-    /// Nothing is acknowledged before the registrations are synced. On a full disk, a WAL opens with its intake closed.
-    pub fn open(config: &Config, telemetry: Telemetry) -> Result<Store, StoreError> {
-        let directory = open_directory(&config.storage.path)?;
-        let commits = CommitSettings::new(config.storage.commit_window, config.node.max_delay);
-        Store::open_in(directory, config, commits, telemetry)
-    }
-
-    /// Opens a store that has no threads. The caller commits each WAL with [`Committer::commit_now`].
-    #[cfg(any(test, feature = "testing"))]
-    pub fn simulated(directory: Directory, config: &Config, telemetry: Telemetry) -> Result<Store, StoreError> {
-        let commits =
-            CommitSettings { has_threads: false, ..CommitSettings::new(Duration::ZERO, config.node.max_delay) };
-        Store::open_in(directory, config, commits, telemetry)
-    }
-
-    fn open_in(
+    /// Opens only the quarantine. The WALs of the signals follow with [`Store::open_where`].
+    fn open(
         directory: Directory,
         config: &Config,
         commits: CommitSettings,
@@ -196,8 +171,6 @@ impl Store {
         let path = directory.path().display().to_string();
         let io = |source| StoreError::Io { path: path.clone(), source };
         clock_file::restore(&directory, telemetry.clock(), !commits.has_threads);
-        let derived = derived::Derived::open(&directory, config, telemetry.clock()).map_err(io)?;
-
         let space = Space::with_later(config.storage.max, &[QUARANTINE], &Signal::ALL.map(Signal::name));
         let intake_shards = config.storage.shards.into();
         // The reserve of each WAL depends on the number of active ones.
@@ -211,7 +184,7 @@ impl Store {
             telemetry: &telemetry,
             commits: &commits,
             tail_bytes,
-            derived: &derived,
+            pinned_seq: &|_| u64::MAX,
         };
 
         let log = location.open(QUARANTINE, 0, Retention::default())?;
@@ -231,14 +204,7 @@ impl Store {
             indexer_thread: indexer.transpose().map_err(io)?,
             path: path.clone(),
             telemetry,
-            stages: ArcSwap::default(),
-            derived,
             clock_file: Mutex::default(),
-            offers: offers::Offers::default(),
-            containers: containers::KnownContainers::default(),
-            releases: release::Releases::open(&directory),
-            samplers: sampling::Samplers::default(),
-            selections: Mutex::default(),
             measured_backlogs: Mutex::default(),
             commits,
             tail_bytes,
@@ -246,31 +212,18 @@ impl Store {
             directory,
         }));
 
-        store.open_signals(config).inspect_err(|_| store.close())?;
-        store.replay_derived();
-        store.0.derived.resume(store.telemetry().clock().now_ms());
-        store.reconfigure(config);
-        store.save_clock();
         Ok(store)
     }
 
-    /// Opens the WAL of each signal that `config` serves for the first time. It accepts nothing before
-    /// [`Store::reconfigure`].
-    pub fn open_signals(&self, config: &Config) -> Result<(), StoreError> {
-        self.open_where(config, &|signal| serves(config, signal))
-    }
-
-    /// Opens the WALs that an earlier configuration has left on the disk, so that their backlogs can be handed over.
-    pub fn open_unserved(&self, config: &Config) -> Result<(), StoreError> {
-        let directories = self.directory().volume().directories("");
-        self.open_where(config, &|signal| directories.iter().any(|name| name == signal.name()))?;
-        self.reconfigure(config);
-        Ok(())
-    }
-
-    fn open_where(&self, config: &Config, is_wanted: &dyn Fn(Signal) -> bool) -> Result<(), StoreError> {
-        let Inner { directory, space, logs, telemetry, commits, indexer_thread, intake_shards, derived, .. } = &*self.0;
-        let location = LogLocation { directory, space, telemetry, commits, tail_bytes: self.0.tail_bytes, derived };
+    /// Opens the wanted WALs that are not open yet. `pinned_seq` gives the first frame that each must keep.
+    fn open_where(
+        &self,
+        config: &Config,
+        is_wanted: &dyn Fn(Signal) -> bool,
+        pinned_seq: &dyn Fn(&str) -> u64,
+    ) -> Result<(), StoreError> {
+        let Inner { directory, space, logs, telemetry, commits, indexer_thread, intake_shards, .. } = &*self.0;
+        let location = LogLocation { directory, space, telemetry, commits, tail_bytes: self.0.tail_bytes, pinned_seq };
         for (signal, slot) in logs.iter().filter(|(signal, slot)| slot.get().is_none() && is_wanted(**signal)) {
             let shards = location.signal(*signal, *intake_shards, Retention::of(config, *signal))?;
             if let Some(indexer) = indexer_thread {
@@ -283,10 +236,8 @@ impl Store {
         Ok(())
     }
 
-    /// Registers the destinations of `config`, whose signals must be open. The registration is synced on return unless
-    /// the disk fails. The delivery loop of a removed, renamed or replaced destination must have stopped.
-    pub fn reconfigure(&self, config: &Config) {
-        let _guard = self.0.reconfiguring.lock();
+    /// Gives each destination of `config` its cursors and ledgers. The caller holds the lock `reconfiguring`.
+    fn register_destinations(&self, config: &Config) {
         let previous = self.previous_destinations();
         for signal in Signal::ALL {
             let mut absent = Vec::new();
@@ -303,29 +254,10 @@ impl Store {
             }
         }
         self.save_destinations(previous.as_ref());
-        self.retire_samplers(config);
-        self.0.releases.notes.follow(self, config);
-        self.configure_spans(config);
-        self.configure_derived(config);
-        self.configure_offers(config);
-        watch::limit_backlogs(self, config);
-        self.quarantine().follow_renames(config);
-    }
-
-    /// Sets the stages for subsequent frames; frames in progress use the previous ones.
-    pub fn process(&self, stages: Arc<Stages>) {
-        stages.announce(&self.0.telemetry);
-        stages.pipeline.attach(&self.0.derived.registry);
-        self.0.stages.store(stages);
     }
 
     pub fn schedule(&self) -> &Arc<schedule::Schedule> {
         &self.0.commits.schedule
-    }
-
-    /// Returns the current stages, for the source that assembles the records of files.
-    pub fn stages(&self) -> Arc<Stages> {
-        self.0.stages.load_full()
     }
 
     /// Returns the records that stages have dropped since startup. They are in no WAL, but every ledger counts them.
@@ -379,9 +311,8 @@ impl Store {
         &self.0.directory
     }
 
-    /// Commits the pending frames and stops the commit threads. Call it after intake and delivery have stopped.
-    pub fn close(&self) {
-        self.0.releases.close();
+    /// Commits the pending frames and stops the commit threads.
+    fn close(&self) {
         if let Some(indexer) = &self.0.indexer_thread {
             indexer.stop();
         }
@@ -399,7 +330,7 @@ struct LogLocation<'a> {
     telemetry: &'a Telemetry,
     commits: &'a CommitSettings,
     tail_bytes: usize,
-    derived: &'a derived::Derived,
+    pinned_seq: &'a dyn Fn(&str) -> u64,
 }
 
 impl LogLocation<'_> {
@@ -417,7 +348,7 @@ impl LogLocation<'_> {
         options.roll_age_ns = self.commits.schedule.roll_age().as_nanos() as u64;
         options.retain_ns = retain.all_ns;
         options.recent = retain.recent;
-        options.pinned_seq = self.derived.pinned_seq(name);
+        options.pinned_seq = (self.pinned_seq)(name);
         let clock = self.telemetry.clock().clone();
         options.earliest_time = Some(Box::new(move |age_ns| clock.earliest_within(age_ns)));
         let begun = std::time::Instant::now();
@@ -561,17 +492,6 @@ impl SignalLog {
                 why,
                 "failed to save the destinations; they are active and will be saved when the disk is writable"
             );
-        }
-    }
-}
-
-/// Opens the storage directory. It waits briefly for the lock, because a killed process takes a moment to exit.
-fn open_directory(path: &Path) -> Result<Directory, DirectoryError> {
-    let begun = std::time::Instant::now();
-    loop {
-        match Directory::open(path, &mut || fastrand::u64(..)) {
-            Err(DirectoryError::InUse { .. }) if begun.elapsed() < LOCK_WAIT => std::thread::sleep(LOCK_WAIT / 20),
-            result => return result,
         }
     }
 }

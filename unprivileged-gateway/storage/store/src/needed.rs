@@ -17,9 +17,9 @@ use crate::reader::file_lines::{self, OTLP_LINE_BYTES};
 use crate::reader::progress::{Generation, ProgressFiles};
 use crate::reader::whole::WholeRecords;
 use crate::recipient::{Recipient, is_copy};
+use crate::release::sampling::Copier;
 use crate::sampler_cursor::SAMPLER;
-use crate::sampling::Copier;
-use crate::{DropRule, Ledger, SignalLog, Store, VIEW};
+use crate::{DropRule, Ledger, Releases, SignalLog, Store, VIEW};
 use config::{Config, DestinationKind, DestinationRef, Routing};
 use model::signal::Signal;
 use process::route::Route;
@@ -244,12 +244,13 @@ fn can_move(to: DestinationRef<'_>) -> bool {
 
 /// Copies the few spans that a destination needs from its oldest segments to the end of a WAL that is filling, so that
 /// those segments can be deleted.
-pub(crate) fn free_space(store: &Store, config: &Config, to: DestinationRef<'_>, backlog: &Backlog<'_>) {
+pub(crate) fn free_space(releases: &Arc<Releases>, config: &Config, to: DestinationRef<'_>, backlog: &Backlog<'_>) {
+    let store = releases.store();
     let shard = backlog.shard;
     if shard.signal == Signal::Traces
         && can_move(to)
         && store.space().pressure(shard.log.name()).fraction >= MOVED_FROM
-        && let Err(error) = move_needed(store, config, to, backlog)
+        && let Err(error) = move_needed(releases, config, to, backlog)
     {
         let destination = &backlog.ledger.id;
         tracing::debug!(%destination, %error, "cannot free the space of unneeded spans, will retry");
@@ -257,11 +258,12 @@ pub(crate) fn free_space(store: &Store, config: &Config, to: DestinationRef<'_>,
 }
 
 fn move_needed(
-    store: &Store,
+    releases: &Arc<Releases>,
     config: &Config,
     to: DestinationRef<'_>,
     backlog: &Backlog<'_>,
 ) -> Result<(), Box<dyn Error>> {
+    let store = releases.store();
     let Backlog { shard, ledger } = backlog;
     let log = &shard.log;
     // This must not wait until the cursor has reached the previous floor. A cursor passes only whole batches, so it
@@ -294,7 +296,7 @@ fn move_needed(
 
     // Copy its needed spans, and raise the floor whenever a batch of copies is synced.
     let recipient = Recipient::new(config, &ledger.id);
-    let copier = Copier::new(store, shard, recipient.clone(), &to.routing(), &file_lines::labels(config));
+    let copier = Copier::new(releases, shard, recipient.clone(), &to.routing(), &file_lines::labels(config));
     let mut reader = log.search_reader(backlog.start());
     while reader.position() < end_seq {
         let batch = reader.read(BATCH_BYTES)?;

@@ -13,8 +13,10 @@ use wal::Durability;
 
 pub type SharedTable = Arc<Mutex<Table>>;
 
-#[derive(Default)]
-pub(crate) struct Offers(Mutex<BTreeMap<String, Offered>>);
+pub struct Offers {
+    store: Store,
+    tables: Mutex<BTreeMap<String, Offered>>,
+}
 
 struct Offered {
     table: SharedTable,
@@ -26,12 +28,16 @@ fn file_name(destination: &str) -> String {
     format!("offered-{destination}.bin")
 }
 
-impl Store {
+impl Offers {
+    pub(crate) fn new(store: &Store) -> Offers {
+        Offers { store: store.clone(), tables: Mutex::default() }
+    }
+
     /// Returns the table of the destination `prometheus/NAME`. The first call may block on the disk.
-    pub fn offered(&self, name: &str) -> SharedTable {
-        let mut tables = self.0.offers.0.lock();
+    pub fn table(&self, name: &str) -> SharedTable {
+        let mut tables = self.tables.lock();
         let offered = tables.entry(name.to_owned()).or_insert_with(|| {
-            let saved = self.directory().volume().disk("").read_file(&file_name(name)).ok();
+            let saved = self.store.directory().volume().disk("").read_file(&file_name(name)).ok();
             let table = saved.and_then(|bytes| Table::decode(&bytes)).unwrap_or_default();
             Offered { table: Arc::new(Mutex::new(table)), writer: None }
         });
@@ -40,14 +46,14 @@ impl Store {
 
     /// Forgets the tables of removed destinations, empties those whose settings have changed, and deletes the files
     /// that have been loaded. A start that fails never gets here, and so keeps the files.
-    pub(crate) fn configure_offers(&self, config: &Config) {
-        self.0.offers.0.lock().retain(|name, offered| {
+    pub(crate) fn configure(&self, config: &Config) {
+        self.tables.lock().retain(|name, offered| {
             let Some(offer) = config.send.prometheus.get(name) else { return false };
             // The address does not affect the series.
             let writer = RemoteWrite { url: String::new(), ..offer.writer.clone() };
             match offered.writer.replace(writer) {
                 // There is usually no file.
-                None => _ = self.directory().volume().disk("").remove(&file_name(name)),
+                None => _ = self.store.directory().volume().disk("").remove(&file_name(name)),
                 // The old series would stay beside those with the new labels.
                 old if old != offered.writer => *offered.table.lock() = Table::default(),
                 Some(_) => {}
@@ -57,9 +63,9 @@ impl Store {
     }
 
     /// Writes the tables to the disk for the next start. Call it after the destinations have stopped. It blocks.
-    pub fn save_offers(&self) {
-        let disk = self.directory().volume().disk("");
-        for (name, Offered { table, .. }) in self.0.offers.0.lock().iter() {
+    pub fn save(&self) {
+        let disk = self.store.directory().volume().disk("");
+        for (name, Offered { table, .. }) in self.tables.lock().iter() {
             if let Err(error) = disk.replace_file(&file_name(name), &table.lock().encode(), Durability::Synced) {
                 tracing::warn!(%error, name, "failed to save the offered series; each returns with its next sample");
             }

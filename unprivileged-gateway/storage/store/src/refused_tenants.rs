@@ -4,7 +4,7 @@
 //! and only if its request has no record of another tenant.
 
 use crate::SignalLog;
-use crate::intake::{IncomingFrame, Refusal, RefusalClass, RefusalReason};
+use crate::incoming::{IncomingFrame, Refusal, RefusalClass, RefusalReason};
 use crate::reader::router::{Router, Split};
 use logs::chunk::join::LineAssembler;
 use process::route::{Recipients, Target};

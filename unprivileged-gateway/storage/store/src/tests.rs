@@ -1,6 +1,6 @@
 //! Tests of the rules that concern a whole store. The store has a simulated disk, and commits only when it is told to.
 
-use crate::intake::{IncomingFrame, RefusalReason};
+use crate::incoming::{IncomingFrame, RefusalReason};
 use crate::reader::backlog::Backlog;
 use crate::reader::router::Router;
 use crate::reader::stall::StallWatch;

@@ -1,7 +1,7 @@
 //! Attributes a stored frame to its senders. Only resources and labels are read; records are counted only in a request
 //! of several resources.
 
-use crate::intake::IncomingFrame;
+use crate::incoming::IncomingFrame;
 use logs::file::LogFileInfo;
 use model::envelope::FrameKind;
 use model::proto::otlp::{any_value, key_value, metric, metric_data, request, resource, resource_group, scope_group};

@@ -7,7 +7,7 @@
 //! drops and counts the records.
 
 use crate::needed::{self, Backlog};
-use crate::{DropRule, PUSH_REFUSED_FROM, Store};
+use crate::{DropRule, PUSH_REFUSED_FROM, Releases, Store};
 use arc_swap::ArcSwap;
 use config::{Config, DestinationRef};
 use model::signal::Signal;
@@ -25,19 +25,20 @@ const SHORT_DIVISOR: u64 = 5;
 const RETAINED_DIVISOR: u64 = 4;
 
 /// Runs until `stopped` is cancelled.
-pub async fn watch(store: Store, config: Arc<ArcSwap<Config>>, stopped: CancellationToken) {
+pub async fn watch(releases: Arc<Releases>, config: Arc<ArcSwap<Config>>, stopped: CancellationToken) {
+    let store = releases.store();
     let mut refusing = [false; Signal::ALL.len()];
     let schedule = store.schedule().clone();
     while !stopped.is_cancelled() {
-        report_intake(&store, &mut refusing);
-        note_backlogs(&store);
+        report_intake(store, &mut refusing);
+        note_backlogs(store);
 
-        let logs = store.clone();
+        let releases = releases.clone();
         let config = config.load_full();
         // Finding a position in an old segment may read from disk.
         let round = tokio::task::spawn_blocking(move || {
-            check_destinations(&logs, &config);
-            check_disk(&logs, &config);
+            check_destinations(&releases, &config);
+            check_disk(releases.store(), &config);
         });
         if let Err(e) = round.await {
             tracing::error!(error = %e, "the periodic check of the destinations failed, will retry");
@@ -110,13 +111,14 @@ fn retention_limit(free: u64, size: u64) -> u64 {
 }
 
 /// Limits the backlogs, writes the log lines that are due, and counts the quarantine. It may read from the disk.
-pub fn check_destinations(store: &Store, config: &Config) {
+pub fn check_destinations(releases: &Arc<Releases>, config: &Config) {
+    let store = releases.store();
     let now = telemetry::now();
     store.save_clock();
     limit_backlogs(store, config);
     for (name, to) in config.send.all() {
         for backlog in backlogs_of(store, &DestinationId::new(to.kind().name(), name)) {
-            needed::free_space(store, config, to, &backlog);
+            needed::free_space(releases, config, to, &backlog);
         }
     }
     for signal in Signal::ALL {
@@ -192,7 +194,7 @@ fn backlogs_of<'a>(store: &'a Store, id: &DestinationId) -> impl Iterator<Item =
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::intake::{IncomingFrame, Intake};
+    use crate::incoming::{FrameSink, IncomingFrame};
     use crate::reader::progress::{Generation, Progress, ProgressFiles};
     use crate::{DISCARDED, Ledger};
     use config::{FakeEnvironment, Request, load};

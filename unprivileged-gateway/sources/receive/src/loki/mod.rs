@@ -44,7 +44,7 @@ use protocol::{Endpoint, Outcome};
 use std::net::IpAddr;
 use std::sync::Arc;
 use store::Store;
-use store::intake::Intake;
+use store::intake::FrameSink;
 use store::received::ReceivedLogs;
 use telemetry::now_ns;
 use telemetry::source::Source;

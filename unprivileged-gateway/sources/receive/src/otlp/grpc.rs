@@ -23,7 +23,7 @@ use std::net::IpAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use store::enrich::Sender;
-use store::intake::Intake;
+use store::intake::FrameSink;
 use telemetry::source::Source;
 use tonic::{Code, Status};
 
@@ -48,7 +48,7 @@ pub(super) async fn respond<I, B>(
     request: Request<B>,
 ) -> Response<ResponseBody>
 where
-    I: Intake,
+    I: FrameSink,
     B: Body<Data = Bytes> + Unpin,
     B::Error: Display,
 {
@@ -105,7 +105,7 @@ async fn export<I, B>(
     call: &mut Call<'_>,
 ) -> Result<Accepted, RequestError>
 where
-    I: Intake,
+    I: FrameSink,
     B: Body<Data = Bytes> + Unpin,
     B::Error: Display,
 {

@@ -18,7 +18,7 @@ use prost::Message;
 use std::fmt::Display;
 use std::net::IpAddr;
 use store::enrich::Sender;
-use store::intake::Intake;
+use store::intake::FrameSink;
 use telemetry::source::Source;
 
 /// The encoding of a request and its response.
@@ -48,7 +48,7 @@ pub(super) async fn respond<I, B>(
     request: Request<B>,
 ) -> Response<Full<Bytes>>
 where
-    I: Intake,
+    I: FrameSink,
     B: Body<Data = Bytes> + Unpin,
     B::Error: Display,
 {
@@ -67,7 +67,7 @@ where
 
 async fn route<I, B>(shared: &ReceiverContext<I>, peer: IpAddr, request: Request<B>) -> Response<Full<Bytes>>
 where
-    I: Intake,
+    I: FrameSink,
     B: Body<Data = Bytes> + Unpin,
     B::Error: Display,
 {
@@ -96,7 +96,7 @@ where
 type Rejection = Box<Response<Full<Bytes>>>;
 
 /// Runs all checks that do not need the body.
-fn check_head<I: Intake, B>(
+fn check_head<I: FrameSink, B>(
     shared: &ReceiverContext<I>,
     request: &Request<B>,
     signal: Option<Signal>,
@@ -112,7 +112,7 @@ fn check_head<I: Intake, B>(
 }
 
 /// Runs the checks that do not depend on the encoding, and returns the signal and the sender's tenant.
-pub(super) fn admit<I: Intake, B>(
+pub(super) fn admit<I: FrameSink, B>(
     shared: &ReceiverContext<I>,
     request: &Request<B>,
     signal: Option<Signal>,
@@ -173,7 +173,7 @@ async fn export<I, B>(
     call: &mut Call<'_>,
 ) -> Result<Accepted, RequestError>
 where
-    I: Intake,
+    I: FrameSink,
     B: Body<Data = Bytes> + Unpin,
     B::Error: Display,
 {

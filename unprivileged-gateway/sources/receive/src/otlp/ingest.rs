@@ -21,7 +21,7 @@ use std::fmt::Display;
 use std::net::IpAddr;
 use store::enrich::profiles::{missing_labels, split_name};
 use store::enrich::{PodFinder, Sender};
-use store::intake::{IncomingFrame, Intake};
+use store::intake::{FrameSink, IncomingFrame};
 use telemetry::now_ns;
 use telemetry::source::Source;
 
@@ -34,7 +34,7 @@ pub(super) async fn respond<I, B>(
     request: Request<B>,
 ) -> Response<Full<Bytes>>
 where
-    I: Intake,
+    I: FrameSink,
     B: Body<Data = Bytes> + Unpin,
     B::Error: Display,
 {
@@ -61,7 +61,7 @@ async fn store_profile<I, B>(
     call: &mut Call<'_>,
 ) -> Result<(), RequestError>
 where
-    I: Intake,
+    I: FrameSink,
     B: Body<Data = Bytes> + Unpin,
     B::Error: Display,
 {

@@ -34,7 +34,7 @@ use request::ReceiverContext;
 use std::net::IpAddr;
 use std::sync::Arc;
 use store::enrich::Attributor;
-use store::intake::Intake;
+use store::intake::FrameSink;
 use telemetry::source::Source;
 use tokio_util::sync::CancellationToken;
 
@@ -42,7 +42,7 @@ fn bind_to(
     config: &config::Otlp,
     hosts: &[String],
     pods: PodIndex,
-    intake: impl Intake,
+    intake: impl FrameSink,
     shared: &ListenerContext,
 ) -> Result<Bound, BindError> {
     let context = ReceiverContext {
@@ -57,7 +57,7 @@ fn bind_to(
     listener::bind(&config.receiver(), shared, Http(Arc::new(context)))
 }
 
-impl<I: Intake> Handler for ReceiverContext<I> {
+impl<I: FrameSink> Handler for ReceiverContext<I> {
     type Body = Either<Full<Bytes>, grpc::ResponseBody>;
 
     fn source(key: &str) -> Source {

@@ -21,7 +21,7 @@ use std::sync::Arc;
 use store::budget::Budget;
 use store::enrich::otlp::RequestMetadata;
 use store::enrich::{Attributor, PodFinder, Sender};
-use store::intake::{IncomingFrame, Intake, Refusal};
+use store::intake::{FrameSink, IncomingFrame, Refusal};
 use store::profiles::LabelledProfile;
 use store::{enrich, profiles};
 use telemetry::now_ns;
@@ -75,7 +75,7 @@ pub(super) struct Caller {
     pub(super) tenant: String,
 }
 
-impl<I: Intake> ReceiverContext<I> {
+impl<I: FrameSink> ReceiverContext<I> {
     /// Resolves once the request is synced. Its bytes stay charged to the budget until then. `repair` holds the repairs
     /// of the conversion from JSON.
     pub(super) async fn offer(

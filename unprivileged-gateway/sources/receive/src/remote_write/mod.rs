@@ -42,7 +42,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 use store::Store;
-use store::intake::{IncomingFrame, Intake, Refusal, RefusalClass, RefusalReason};
+use store::intake::{FrameSink, IncomingFrame, Refusal, RefusalClass, RefusalReason};
 use telemetry::now_ns;
 use telemetry::source::Source;
 use tokio_util::sync::CancellationToken;
@@ -83,7 +83,7 @@ impl RemoteWriteState {
 fn bind_to(
     config: &RemoteWriteReceiver,
     state: RemoteWriteState,
-    intake: impl Intake,
+    intake: impl FrameSink,
     shared: &ListenerContext,
 ) -> Result<Bound, BindError> {
     let receiver = Receiver {
@@ -105,7 +105,7 @@ struct Receiver<I> {
     max_request: usize,
 }
 
-impl<I: Intake> Handler for Receiver<I> {
+impl<I: FrameSink> Handler for Receiver<I> {
     type Body = Full<Bytes>;
 
     fn source(_: &str) -> Source {
@@ -134,7 +134,7 @@ impl<I: Intake> Handler for Receiver<I> {
     }
 }
 
-impl<I: Intake> Receiver<I> {
+impl<I: FrameSink> Receiver<I> {
     /// Reads, converts and stores one request.
     async fn write(
         &self,

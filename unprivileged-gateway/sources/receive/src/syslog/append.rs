@@ -11,7 +11,7 @@ use model::signal::Signal;
 use process::Pairs;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use store::intake::{Intake, Refusal, RefusalClass};
+use store::intake::{FrameSink, Refusal, RefusalClass};
 use store::received::ReceivedLogs;
 use store::{PUSH_REFUSED_FROM, Receipt, SCRAPE_SKIPPED_FROM, Store};
 use telemetry::{Telemetry, now_ns};

@@ -11,7 +11,7 @@ use model::envelope::{FrameKind, IntakeMetadata};
 use model::signal::Signal;
 use pprof::PreviousProfile;
 use std::sync::Arc;
-use store::intake::{IncomingFrame, Intake};
+use store::intake::{FrameSink, IncomingFrame};
 use telemetry::Telemetry;
 use telemetry::scrape::PullTarget;
 use telemetry::source::Source;
@@ -41,7 +41,7 @@ fn program(target: &Target) -> String {
     }
 }
 
-impl<I: Intake> TargetTask for Puller<I> {
+impl<I: FrameSink> TargetTask for Puller<I> {
     type Memory = PullState;
 
     async fn fetch(&self, scrape: &ScheduledScrape, state: &mut PullState) -> Result<(), ScrapeFailure> {
@@ -65,7 +65,7 @@ impl<I: Intake> TargetTask for Puller<I> {
     async fn target_removed(&self, _: &ScheduledScrape, _: PullState) {}
 }
 
-impl<I: Intake> Puller<I> {
+impl<I: FrameSink> Puller<I> {
     async fn pull(&self, scrape: &ScheduledScrape, state: &mut PullState) -> Result<(), ScrapeFailure> {
         let watched = &scrape.watched;
         let bad = |text: &str| ScrapeFailure::Target(text.to_owned());

@@ -9,7 +9,6 @@
 
 use super::journal::{Entries, Positions, pack, unpack};
 use super::{Derived, Measured, Sums};
-use crate::Store;
 use bytes::Bytes;
 use metrics::sum::{Change, Summer};
 use model::signal::Signal;
@@ -165,28 +164,26 @@ impl Derived {
     pub(crate) fn pinned_seq(&self, log: &str) -> u64 {
         self.saved.lock().pinned_seq(log)
     }
-}
 
-impl Store {
     /// Applies the frames after the saved positions. It must precede every append.
-    pub(crate) fn replay_derived(&self) {
-        let derived = &self.0.derived;
-        let Some(positions) = derived.saved.lock().positions.clone() else { return };
-        let span_positions = derived.saved.lock().span_positions.clone();
+    pub(crate) fn replay(&self) {
+        let Some(positions) = self.saved.lock().positions.clone() else { return };
+        let span_positions = self.saved.lock().span_positions.clone();
         if !span_positions.is_empty() {
             self.replay_spans(&span_positions, &positions);
         }
 
-        let mut journals: Vec<Entries> = self.logs().filter_map(|shard| Entries::new(&shard.log, &positions)).collect();
+        let mut journals: Vec<Entries> =
+            self.store.logs().filter_map(|shard| Entries::new(&shard.log, &positions)).collect();
 
-        let Sums { summer, .. } = &mut *derived.sums.lock();
-        let measured = &mut *derived.measured.lock();
+        let Sums { summer, .. } = &mut *self.sums.lock();
+        let measured = &mut *self.measured.lock();
 
         // Values are in all WALs, and exports only in that of metrics. Each export says which values preceded it.
-        let mut steps = self.log(Signal::Metrics).and_then(|shard| Entries::new(&shard.log, &positions));
+        let mut steps = self.store.log(Signal::Metrics).and_then(|shard| Entries::new(&shard.log, &positions));
         while let Some(entry) = steps.as_mut().and_then(|steps| steps.next_before(u64::MAX)) {
             if let Some(change) = entry.sums {
-                derived.apply(summer, change);
+                self.apply(summer, change);
             }
             if !entry.exported.is_empty() {
                 replay_values(measured, &mut journals, Some(&entry.positions));
@@ -199,37 +196,36 @@ impl Store {
     }
 
     pub(super) fn positions(&self) -> Positions {
-        self.logs().map(|shard| (shard.log.name().to_owned(), shard.log.end().0)).collect()
+        self.store.logs().map(|shard| (shard.log.name().to_owned(), shard.log.end().0)).collect()
     }
 
     /// Saves the state if the WALs would otherwise keep too much or too long, or if the last attempt has failed.
     /// It may block.
-    pub fn save_derived_if_due(&self) {
-        let saved = self.0.derived.saved.lock();
+    pub fn save_if_due(&self) {
+        let saved = self.saved.lock();
         let may_release = saved.written_at.is_none_or(|at| (now() - at).as_secs() > saved.file_bytes / RELEASE_RATE);
         let is_due = match saved.failed_at {
             Some(failed_at) => now() - failed_at >= RETRY_AFTER,
             None if saved.positions.is_none() => false,
-            None => self.logs().any(|shard| saved.is_outdated(&shard.log, self.space(), may_release)),
+            None => self.store.logs().any(|shard| saved.is_outdated(&shard.log, self.store.space(), may_release)),
         };
         if is_due {
             drop(saved);
-            self.save_derived();
+            self.save();
         }
     }
 
     /// Saves the state, or removes the file if there is none. It blocks.
-    pub fn save_derived(&self) {
-        let derived = &self.0.derived;
-        let mut saved = derived.saved.lock();
-        let result = if derived.is_empty() { self.remove_checkpoint(&saved) } else { self.write_checkpoint() };
+    pub fn save(&self) {
+        let mut saved = self.saved.lock();
+        let result = if self.is_empty() { self.remove_checkpoint(&saved) } else { self.write_checkpoint() };
 
         match result {
             Ok(new) => {
-                for shard in self.logs() {
+                for shard in self.store.logs() {
                     shard.log.pin(new.pinned_seq(shard.log.name()));
                 }
-                derived.is_saved.store(new.positions.is_some(), Relaxed);
+                self.is_saved.store(new.positions.is_some(), Relaxed);
                 *saved = new;
             }
             Err(error) => {
@@ -241,7 +237,7 @@ impl Store {
     }
 
     fn remove_checkpoint(&self, saved: &Saved) -> io::Result<Saved> {
-        let disk = &self.0.derived.disk;
+        let disk = &self.disk;
         if saved.positions.is_some() {
             disk.remove(FILE).and_then(|()| disk.sync_dir())?;
         }
@@ -249,7 +245,6 @@ impl Store {
     }
 
     fn write_checkpoint(&self) -> io::Result<Saved> {
-        let derived = &self.0.derived;
         let mut file = Vec::new();
         let mut write = |block: Block| {
             let mut packed = Vec::new();
@@ -258,20 +253,20 @@ impl Store {
             file.extend(packed);
         };
 
-        let mut spans = derived.spans.state.lock();
+        let mut spans = self.spans.state.lock();
         let mut span_positions = Positions::new();
-        if !derived.spans.counts().is_empty() {
+        if !self.spans.counts().is_empty() {
             span_positions = self.counted_positions(&spans);
             write(Block { span_positions: span_positions.clone(), ..Block::default() });
             spans.analyzer.save(now_ns(), |part| write(Block { spans: Some(part), ..Block::default() }));
         }
 
         // No frame with derived values or steps is appended while all three are locked.
-        let sums = derived.sums.lock();
-        let measured = derived.measured.lock();
+        let sums = self.sums.lock();
+        let measured = self.measured.lock();
         let positions = self.positions();
         drop(spans);
-        let passed_bytes = self.logs().map(|shard| (shard.log.name().to_owned(), shard.log.end().1)).collect();
+        let passed_bytes = self.store.logs().map(|shard| (shard.log.name().to_owned(), shard.log.end().1)).collect();
         write(Block { positions: positions.clone(), stages: sums.stages.clone(), ..Block::default() });
         for part in measured.instruments.save() {
             write(Block { instruments: Some(part), ..Block::default() });
@@ -279,14 +274,14 @@ impl Store {
         drop(measured);
 
         let mut write_sums = |change| write(Block { sums: Some(change), ..Block::default() });
-        sums.summer.save(self.telemetry().clock().now_ms(), &mut write_sums);
+        sums.summer.save(self.store.telemetry().clock().now_ms(), &mut write_sums);
         drop(sums);
-        let admitted = derived.registry.lock().all();
+        let admitted = self.registry.lock().all();
         for change in admitted.into_iter().map(Change::of_news) {
             write_sums(change);
         }
 
-        for shard in self.logs() {
+        for shard in self.store.logs() {
             // A WAL that a reload has just opened has no position, and no frames to sync.
             if positions.get(shard.log.name()).is_none_or(|end| shard.log.stats().synced_seq >= *end) {
                 continue;
@@ -297,10 +292,10 @@ impl Store {
         }
 
         file.extend(xxh3_64(&file).to_le_bytes());
-        derived.disk.replace_file(FILE, &file, Durability::Synced)?;
-        match derived.disk.remove(EARLIER_FILE) {
+        self.disk.replace_file(FILE, &file, Durability::Synced)?;
+        match self.disk.remove(EARLIER_FILE) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            result => result.and_then(|()| derived.disk.sync_dir())?,
+            result => result.and_then(|()| self.disk.sync_dir())?,
         }
         Ok(Saved {
             positions: Some(positions),

@@ -1,6 +1,7 @@
 //! Holds the series of the stages `metric` and `sum` and those of [`spans`], and appends their points (ADR 45).
 //!
-//! The series live here and not in the stages, so they survive a reload.
+//! The series live here and not in the stages, so they survive a reload. [`Derived`] owns them and its checkpoint. It
+//! may append to the WALs of [`Store`], read them at a start and pin their frames, but it never moves a cursor.
 //!
 //! Invariant: what a request adds to them is appended together with its records, as a frame of the [`journal`], so one
 //! sync covers both. A [`checkpoint`] and the frames after it give the same series again after a crash.
@@ -15,7 +16,7 @@ mod sums;
 
 use crate::append::{PENDING_BYTES_MAX, SUM_PEER};
 use crate::contribution::Contribution;
-use crate::intake::{IncomingFrame, Refusal, RefusalReason, unavailable};
+use crate::incoming::{IncomingFrame, Refusal, RefusalReason, unavailable};
 use crate::{AppendResult, Receipt, SignalLog, Store};
 use config::Config;
 use journal::Entry;
@@ -24,7 +25,6 @@ use metrics::sum::{self, Change, Identity, Registry, Summer};
 use model::envelope::{FrameKind, IntakeMetadata};
 use model::signal::Signal;
 use parking_lot::Mutex;
-use process::Tally;
 use spans::{SpanRequest, Spans};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -32,8 +32,8 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 use telemetry::source::Source;
-use telemetry::{SteadyClock, now, now_ns};
-use wal::{Directory, Disk, NewFrame};
+use telemetry::{now, now_ns};
+use wal::{Disk, NewFrame};
 
 /// Sums that a start has restored write no point for this long, so that the senders can repeat their requests.
 const RESUME_MS: u64 = 10_000;
@@ -97,8 +97,12 @@ impl Sums {
     }
 }
 
-/// The locks are taken in the order of the fields.
-pub(crate) struct Derived {
+/// Passes a frame of points through the stages, and appends it.
+type Append<'a> = &'a (dyn Fn(&IncomingFrame) -> Result<AppendResult, Refusal> + Sync);
+
+/// The metrics that are derived from records. The locks are taken in the order of the fields.
+pub struct Derived {
+    store: Store,
     saved: Mutex<checkpoint::Saved>,
     pub(crate) spans: Arc<Spans>,
     sums: Mutex<Sums>,
@@ -127,7 +131,9 @@ impl AppendedExport {
 }
 
 impl Derived {
-    pub(crate) fn open(directory: &Directory, config: &Config, clock: &SteadyClock) -> std::io::Result<Derived> {
+    pub(crate) fn open(store: &Store, config: &Config) -> std::io::Result<Derived> {
+        let directory = store.directory();
+        let clock = store.telemetry().clock();
         let own = directory.node().to_string();
         let cluster = config.cluster.as_ref().filter(|cluster| cluster.enabled);
         let shared = cluster.map_or_else(|| own.clone(), |cluster| cluster.name.clone());
@@ -148,6 +154,7 @@ impl Derived {
             signals: BTreeSet::new(),
         };
         let derived = Derived {
+            store: store.clone(),
             saved: Mutex::default(),
             spans: Arc::new(Spans::new(config)),
             sums: Mutex::new(sums),
@@ -233,21 +240,22 @@ fn metrics_frame(kind: FrameKind, meta: IntakeMetadata, request: Vec<u8>, items:
     }
 }
 
-impl Store {
+impl Derived {
     /// Applies the stages of `config`, and saves the state, which the journal could not otherwise continue. It blocks.
-    pub(crate) fn configure_derived(&self, config: &Config) {
+    pub(crate) fn configure(&self, config: &Config) {
+        self.configure_spans(config);
         self.configure_sums(config);
         self.configure_measured(config);
-        self.save_derived();
+        self.save();
     }
 
     fn configure_sums(&self, config: &Config) {
         let without = |stage: &config::Stage| Some((stage.name.clone(), stage.sum.as_ref()?.without.join(",")));
-        let sums = &mut *self.0.derived.sums.lock();
+        let sums = &mut *self.sums.lock();
         let earlier = std::mem::replace(&mut sums.stages, config.process.iter().filter_map(without).collect());
         for (stage, labels) in &earlier {
             if sums.stages.get(stage) != Some(labels) {
-                sums.summer.end_gauges(stage, self.telemetry().clock().now_ms());
+                sums.summer.end_gauges(stage, self.store.telemetry().clock().now_ms());
             }
         }
 
@@ -256,20 +264,15 @@ impl Store {
     }
 
     fn configure_measured(&self, config: &Config) {
-        let Measured { instruments, schedules, ended, signals, .. } = &mut *self.0.derived.measured.lock();
+        let Measured { instruments, schedules, ended, signals, .. } = &mut *self.measured.lock();
         *signals = config.process.iter().filter(|it| it.metric.is_some()).map(|it| it.signal.signal()).collect();
-        ended.extend(instruments.configure(config.instruments(&self.directory().node().to_string()), now_ns()));
+        ended.extend(instruments.configure(config.instruments(&self.store.directory().node().to_string()), now_ns()));
 
         let schedule = |stage: &config::Stage| {
             let old = schedules.get(&stage.name).copied();
             Some((stage.name.clone(), Schedule::after(old, stage.metric.as_ref()?.interval)))
         };
         *schedules = config.process.iter().filter_map(schedule).collect();
-    }
-
-    /// Counts what the rules did to the records of a frame. Call it after the append.
-    pub fn count_processed(&self, tally: &Tally, signal: Signal) {
-        crate::process::count(tally, signal, self.telemetry());
     }
 
     /// Calls `append` with the payload of the journal's frame for a request, if it needs one, and counts the request
@@ -284,27 +287,27 @@ impl Store {
         let Some(spans) = spans else { return self.add_to_stages(contribution, Entry::default(), append) };
 
         let at = now_ns();
-        let entry = Entry { spans: self.0.derived.spans.input_of(&spans, has_frame), at, ..Entry::default() };
-        let result = self.0.derived.spans.hold(spans, at, || self.add_to_stages(contribution, entry, append));
+        let entry = Entry { spans: self.spans.input_of(&spans, has_frame), at, ..Entry::default() };
+        let result = self.spans.hold(spans, at, || self.add_to_stages(contribution, entry, append));
         self.count_synced_spans();
         result
     }
 
-    /// Does the part of [`Store::contribute`] for `metric` and `sum`. `entry` already has the part for span metrics.
+    /// Does the part of [`Derived::contribute`] for `metric` and `sum`. `entry` already has the part for span metrics.
     fn add_to_stages(
         &self,
         contribution: Contribution<'_>,
         entry: Entry,
         append: impl FnOnce(Option<&[u8]>) -> Result<AppendResult, Refusal>,
     ) -> Result<AppendResult, Refusal> {
-        let derived = &self.0.derived;
-        if !derived.needs(&contribution) {
+        if !self.needs(&contribution) {
             return if entry.spans.is_some() { append(Some(&entry.payload())) } else { append(None) };
         }
 
         let Contribution { measured, summed } = contribution;
-        if !derived.is_saved.load(Relaxed) {
-            let message = format!("cannot save the sums and metrics of `process` in {}; see the log", self.0.path);
+        if !self.is_saved.load(Relaxed) {
+            let message =
+                format!("cannot save the sums and metrics of `process` in {}; see the log", self.store.0.path);
             return Err(unavailable(RefusalReason::DiskFailed, message));
         }
 
@@ -315,7 +318,7 @@ impl Store {
             let entry = Entry { measured: values.collect(), at, ..entry };
             let payload = entry.payload();
 
-            let mut state = derived.measured.lock();
+            let mut state = self.measured.lock();
             let result = append(Some(&payload))?;
             if let AppendResult::New(_) = result {
                 state.has_changed = true;
@@ -326,8 +329,8 @@ impl Store {
             return Ok(result);
         }
 
-        let now_ms = self.telemetry().clock().now_ms();
-        let sums = &mut *derived.sums.lock();
+        let now_ms = self.store.telemetry().clock().now_ms();
+        let sums = &mut *self.sums.lock();
         let mut change = sums.summer.plan_samples(summed, sums.is_shared, now_ms);
         if sums.holds_samples(now_ms) {
             sums.summer.hold_all(&mut change);
@@ -349,11 +352,11 @@ impl Store {
         log: Option<&SignalLog>,
         source: Source,
     ) -> Result<AppendResult, Refusal> {
-        let log = log.or_else(|| self.log_for(Signal::Metrics).ok());
+        let log = log.or_else(|| self.store.log_for(Signal::Metrics).ok());
         if let Some(log) = log
-            && (spans.is_some() || self.0.derived.needs(&contribution))
+            && (spans.is_some() || self.needs(&contribution))
         {
-            self.check_capacity(log, source)?;
+            self.store.check_capacity(log, source)?;
         }
         self.contribute(contribution, spans, false, |payload| {
             let (Some(log), Some(payload)) = (log, payload) else { return Ok(AppendResult::Dropped) };
@@ -365,30 +368,23 @@ impl Store {
     fn append_entry(&self, log: &SignalLog, payload: &[u8], is_urgent: bool) -> Result<Receipt, Refusal> {
         let raw_len = payload.len() as u32;
         let frame = NewFrame { parts: &[payload], raw_len, appended_at: now_ns(), ..NewFrame::default() };
-        let appended = log.log.append_beyond_cap(frame).map_err(|refused| self.refusal(log, &refused))?;
+        let appended = log.log.append_beyond_cap(frame).map_err(|refused| self.store.refusal(log, &refused))?;
         log.committer.wake(log.log.pending().bytes, is_urgent);
 
         let wal::Appended::New { seq } = appended else { unreachable!("a frame without an origin is always new") };
         Ok(Receipt::new(log, seq))
     }
 
-    /// Appends the metrics of the stages that are due, or with `is_last` all that have changed. Calls must not overlap,
-    /// because the points of a series must stay in order.
-    pub async fn export_stage_metrics(&self, is_last: bool) {
-        self.export_measured(is_last).await;
-        self.export_sums().await;
-    }
-
     /// The deltas of an interval would be lost with a frame that is refused, so exports wait for space.
     fn is_export_blocked(&self) -> bool {
-        let Ok(shard) = self.log_for(Signal::Metrics) else { return false };
-        self.check_capacity(shard, Source::Process).is_err() || shard.log.stats().closed.is_some()
+        let Ok(shard) = self.store.log_for(Signal::Metrics) else { return false };
+        self.store.check_capacity(shard, Source::Process).is_err() || shard.log.stats().closed.is_some()
     }
 
-    async fn export_measured(&self, is_last: bool) {
+    pub(crate) async fn export_measured(&self, is_last: bool, append: Append<'_>) {
         let mut entry = Entry { at: now_ns(), ..Entry::default() };
         let (exports, receipts) = {
-            let Measured { instruments, schedules, ended, has_changed, .. } = &mut *self.0.derived.measured.lock();
+            let Measured { instruments, schedules, ended, has_changed, .. } = &mut *self.measured.lock();
             let is_forced = is_last && std::mem::take(has_changed);
             let is_blocked = self.is_export_blocked();
 
@@ -399,10 +395,10 @@ impl Store {
                     entry.exported.push(stage.clone());
                 }
             }
-            self.telemetry().span_metrics().update_stages(instruments.statistics());
+            self.store.telemetry().span_metrics().update_stages(instruments.statistics());
             entry.positions = self.positions();
             let last = |log: &SignalLog| Some(Receipt::new(log, entry.positions.get(log.log.name())?.checked_sub(1)?));
-            (exports, self.logs().filter_map(last).collect::<Vec<_>>())
+            (exports, self.store.logs().filter_map(last).collect::<Vec<_>>())
         };
         if exports.is_empty() {
             return;
@@ -410,12 +406,12 @@ impl Store {
 
         // A point must not include values that a crash could take back.
         for receipt in receipts {
-            self.urge(receipt);
-            let _ = self.wait_synced(receipt).await;
+            self.store.urge(receipt);
+            let _ = self.store.wait_synced(receipt).await;
         }
         let frames = exports.into_iter().map(|export| frame_of(export, Source::Process)).collect();
-        self.append_derived_then(frames, || {
-            if let Ok(log) = self.log_for(Signal::Metrics) {
+        self.append_derived_then(frames, append, || {
+            if let Ok(log) = self.store.log_for(Signal::Metrics) {
                 // If this fails, so have the frames, and a restart writes their values again.
                 let _ = self.append_entry(log, &entry.payload(), false);
             }
@@ -425,7 +421,7 @@ impl Store {
 
     /// Appends frames and waits for their syncs. A frame that is refused is dropped and counted.
     /// It calls `after_last` before it waits for the last sync.
-    async fn append_derived_then(&self, frames: Vec<IncomingFrame>, after_last: impl Fn()) {
+    async fn append_derived_then(&self, frames: Vec<IncomingFrame>, append: Append<'_>, after_last: impl Fn()) {
         let mut frames = frames.into_iter().peekable();
         while frames.peek().is_some() {
             let mut appended: Vec<AppendedExport> = Vec::new();
@@ -433,7 +429,7 @@ impl Store {
             while bytes < SYNC_BYTES
                 && let Some(frame) = frames.next()
             {
-                let export = AppendedExport::of(&frame, self.append(&frame, None));
+                let export = AppendedExport::of(&frame, append(&frame));
                 bytes += export.bytes as usize;
                 appended.push(export);
             }
@@ -450,16 +446,20 @@ impl Store {
             let synced = match result {
                 Ok(AppendResult::New(receipt)) => {
                     // The next export, and the calls for other members, wait for this one.
-                    self.urge(receipt);
-                    self.wait_synced(receipt).await
+                    self.store.urge(receipt);
+                    self.store.wait_synced(receipt).await
                 }
                 other => other.map(drop),
             };
             match synced {
-                Ok(()) => self.telemetry().accepted(source, Signal::Metrics, items, bytes),
+                Ok(()) => self.store.telemetry().accepted(source, Signal::Metrics, items, bytes),
                 Err(refusal) => {
                     let source = source.name();
-                    self.telemetry().dropped(Signal::Metrics, &format!("{source}_{}", refusal.reason.name()), items);
+                    self.store.telemetry().dropped(
+                        Signal::Metrics,
+                        &format!("{source}_{}", refusal.reason.name()),
+                        items,
+                    );
                     tracing::warn!("dropping {items} points of `{source}`: {refusal}");
                 }
             }

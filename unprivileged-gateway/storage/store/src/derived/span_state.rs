@@ -3,9 +3,10 @@
 //! Invariant: the same requests and steps in the same order give the same series. A step that exports precedes its
 //! points in the WAL, so after a crash between the two, those points are written again.
 
+use super::Derived;
 use super::Schedule;
 use super::journal::{Entries, Entry, Positions, SpanInput, SpanStep};
-use crate::{Store, frame_codec};
+use crate::frame_codec;
 use metrics::spans::{Analyzer, CallSettings, Export, Input};
 use model::counted::Counted;
 use model::signal::Signal;
@@ -90,13 +91,14 @@ impl SpanState {
     }
 }
 
-impl Store {
+impl Derived {
     /// Applies the requests from the positions `counted` on, and the steps from `positions` on.
     pub(super) fn replay_spans(&self, counted: &Positions, positions: &Positions) {
-        let mut inputs: Vec<Entries> = self.logs().filter_map(|shard| Entries::new(&shard.log, counted)).collect();
-        let mut steps = self.log(Signal::Metrics).and_then(|shard| Entries::new(&shard.log, positions));
+        let mut inputs: Vec<Entries> =
+            self.store.logs().filter_map(|shard| Entries::new(&shard.log, counted)).collect();
+        let mut steps = self.store.log(Signal::Metrics).and_then(|shard| Entries::new(&shard.log, positions));
 
-        let state = &mut *self.0.derived.spans.state.lock();
+        let state = &mut *self.spans.state.lock();
         while let Some(entry) = steps.as_mut().and_then(|steps| steps.next_before(u64::MAX)) {
             if let Entry { span_step: Some(step), positions, at, .. } = &entry {
                 state.count_until(&mut inputs, Some(positions));

@@ -5,10 +5,11 @@
 //!
 //! Invariant: the changes of the sums are applied in the order of their frames in the WAL of metrics.
 
+use super::Derived;
 use super::journal::Entry;
 use super::{Sums, frame_of_sums};
-use crate::intake::Refusal;
-use crate::{AppendResult, Receipt, SCRAPE_SKIPPED_FROM, Store};
+use crate::incoming::Refusal;
+use crate::{AppendResult, Receipt, SCRAPE_SKIPPED_FROM};
 use metrics::sum::{Batch, Change, Due, News, Summer};
 use model::signal::Signal;
 use std::sync::atomic::Ordering::Relaxed;
@@ -25,19 +26,18 @@ enum BatchOutcome {
     Appended(Receipt),
 }
 
-impl Store {
+impl Derived {
     /// Whether this gateway has a stage `sum`, and so can own sums.
     pub fn sums_series(&self) -> bool {
-        !self.0.derived.sums.lock().stages.is_empty()
+        !self.sums.lock().stages.is_empty()
     }
 
     /// Lets the stages and the intake know how much memory the sums use.
     pub(super) fn note_memory(&self, Sums { summer, bytes_max, is_full, .. }: &mut Sums) {
-        let derived = &self.0.derived;
         let backlog_max = *bytes_max / BACKLOG_DIVISOR;
-        derived.is_behind.store(summer.backlog_bytes() > backlog_max, Relaxed);
+        self.is_behind.store(summer.backlog_bytes() > backlog_max, Relaxed);
 
-        let mut registry = derived.registry.lock();
+        let mut registry = self.registry.lock();
         let was_full = *is_full;
         *is_full = summer.bytes() + registry.bytes() >= *bytes_max - backlog_max;
         registry.set_full(*is_full);
@@ -49,17 +49,17 @@ impl Store {
     /// Appends a change that no sender waits for, and applies it.
     fn change_sums(&self, sums: &mut Sums, change: Change) -> Result<Receipt, Refusal> {
         let mut entry = Entry::of_sums(change);
-        let receipt = self.append_entry(self.log_for(Signal::Metrics)?, &entry.payload(), false)?;
-        self.0.derived.apply(&mut sums.summer, entry.sums.take().unwrap_or_default());
+        let receipt = self.append_entry(self.store.log_for(Signal::Metrics)?, &entry.payload(), false)?;
+        self.apply(&mut sums.summer, entry.sums.take().unwrap_or_default());
         self.note_memory(sums);
         Ok(receipt)
     }
 
     /// Stores what the stages have admitted since the last call, and returns it for the other members.
     pub fn take_sum_news(&self) -> Vec<News> {
-        let registry = &self.0.derived.registry;
-        let mut all = registry.lock().advance(self.telemetry().clock().now_ms());
-        if let Ok(log) = self.log_for(Signal::Metrics) {
+        let registry = &self.registry;
+        let mut all = registry.lock().advance(self.store.telemetry().clock().now_ms());
+        if let Ok(log) = self.store.log_for(Signal::Metrics) {
             for news in &all {
                 // The next samples are admitted again if this is lost.
                 let _ = self.append_entry(log, &Entry::of_sums(Change::of_news(news.clone())).payload(), false);
@@ -71,15 +71,15 @@ impl Store {
 
     /// Returns all that the stages have admitted, for a member that has not been told.
     pub fn all_sum_news(&self) -> Vec<News> {
-        self.0.derived.registry.lock().all()
+        self.registry.lock().all()
     }
 
     /// Returns the samples and sums that other members own, which stay here until [`Store::sums_were_taken`]. `owner`
     /// is `None` for this member. The flag says whether further sums are to follow.
     pub fn foreign_sums(&self, owner: &dyn Fn(u64) -> Option<usize>, bytes_max: usize) -> (Vec<Batch>, bool) {
         let has_released = self.follow_owners(&|group| owner(group).is_some(), true);
-        let now_ms = self.telemetry().clock().now_ms();
-        (self.0.derived.sums.lock().summer.batches(owner, bytes_max, now_ms), has_released)
+        let now_ms = self.store.telemetry().clock().now_ms();
+        (self.sums.lock().summer.batches(owner, bytes_max, now_ms), has_released)
     }
 
     /// Keeps all samples from now on, because no other member takes any.
@@ -89,8 +89,8 @@ impl Store {
 
     /// Sets aside the sums and samples that other members own now. Returns whether this member has given up any sum.
     fn follow_owners(&self, is_foreign: &dyn Fn(u64) -> bool, is_shared: bool) -> bool {
-        let now_ms = self.telemetry().clock().now_ms();
-        let sums = &mut *self.0.derived.sums.lock();
+        let now_ms = self.store.telemetry().clock().now_ms();
+        let sums = &mut *self.sums.lock();
         sums.is_shared = is_shared;
         if sums.holds_samples(now_ms) {
             return false;
@@ -106,7 +106,7 @@ impl Store {
     }
 
     pub fn sums_were_taken(&self, batch: &Batch) {
-        let sums = &mut *self.0.derived.sums.lock();
+        let sums = &mut *self.sums.lock();
         if self.change_sums(sums, batch.accepted.clone()).is_err() {
             // After a crash the batch is then sent again, and its owner recognises it.
             sums.summer.apply(batch.accepted.clone());
@@ -119,27 +119,26 @@ impl Store {
             BatchOutcome::Refused => false,
             BatchOutcome::Applied => true,
             BatchOutcome::Appended(receipt) => {
-                self.urge(receipt);
-                self.wait_synced(receipt).await.is_ok()
+                self.store.urge(receipt);
+                self.store.wait_synced(receipt).await.is_ok()
             }
         }
     }
 
     fn add_batch(&self, batch: &[u8]) -> BatchOutcome {
-        let derived = &self.0.derived;
-        let Ok(log) = self.log_for(Signal::Metrics) else { return BatchOutcome::Refused };
-        if self.check_capacity_below(log, SCRAPE_SKIPPED_FROM).is_err() {
+        let Ok(log) = self.store.log_for(Signal::Metrics) else { return BatchOutcome::Refused };
+        if self.store.check_capacity_below(log, SCRAPE_SKIPPED_FROM).is_err() {
             return BatchOutcome::Refused;
         }
-        let now_ms = self.telemetry().clock().now_ms();
+        let now_ms = self.store.telemetry().clock().now_ms();
         let Some(mut change) = Summer::plan_batch(batch, now_ms) else { return BatchOutcome::Refused };
 
-        let sums = &mut *derived.sums.lock();
-        if sums.stages.is_empty() || !derived.is_saved.load(Relaxed) {
+        let sums = &mut *self.sums.lock();
+        if sums.stages.is_empty() || !self.is_saved.load(Relaxed) {
             return BatchOutcome::Refused;
         }
         if !change.is_worth_storing() {
-            derived.apply(&mut sums.summer, change);
+            self.apply(&mut sums.summer, change);
             return BatchOutcome::Applied;
         }
 
@@ -153,10 +152,10 @@ impl Store {
     }
 
     /// Appends the points that are due. While the WAL is full, they stay due.
-    pub(super) async fn export_sums(&self) {
-        let now_ms = self.telemetry().clock().now_ms();
+    pub(crate) async fn export_sums(&self) {
+        let now_ms = self.store.telemetry().clock().now_ms();
         let mut due = {
-            let sums = &mut *self.0.derived.sums.lock();
+            let sums = &mut *self.sums.lock();
             self.note_memory(sums);
             if now_ms < sums.resumes_ms {
                 return;
@@ -182,18 +181,17 @@ impl Store {
     }
 
     fn append_next_sums(&self, due: &mut Due, now_ms: u64) -> Option<super::AppendedExport> {
-        let derived = &self.0.derived;
-        let log = self.log_for(Signal::Metrics).ok().filter(|log| log.log.stats().closed.is_none())?;
-        self.check_capacity(log, Source::Process).ok()?;
+        let log = self.store.log_for(Signal::Metrics).ok().filter(|log| log.log.stats().closed.is_none())?;
+        self.store.check_capacity(log, Source::Process).ok()?;
 
-        let sums = &mut *derived.sums.lock();
-        let mut export = sums.summer.export(due, &derived.registry.lock(), sums.is_full, now_ms)?;
+        let sums = &mut *self.sums.lock();
+        let mut export = sums.summer.export(due, &self.registry.lock(), sums.is_full, now_ms)?;
         let payload = Entry::of_sums(std::mem::take(&mut export.change)).payload();
         let frame = frame_of_sums(export);
         let result = if frame.items == 0 {
             self.append_entry(log, &payload, false).map(AppendResult::New)
         } else {
-            self.append_finished(log, &frame, &payload)
+            self.store.append_finished(log, &frame, &payload)
         };
         Some(super::AppendedExport::of(&frame, result))
     }

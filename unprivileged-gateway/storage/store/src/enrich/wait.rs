@@ -7,7 +7,7 @@
 //! If a rule depends on the pod, a request is refused while the API server cannot say who has sent it.
 
 use super::sender::{PodFinder, Sender};
-use crate::intake::{Refusal, RefusalReason, unavailable};
+use crate::incoming::{Refusal, RefusalReason, unavailable};
 use model::pod_metadata::MetadataTarget;
 use pods::{PodIndex, Subject};
 use std::time::Duration;

@@ -15,7 +15,7 @@ pub mod sample;
 pub use error::{ParserError, StagesError};
 
 use crate::enrich::relabel::ContainerRelabel;
-use crate::intake::{IncomingFrame, Refusal, RefusalClass, RefusalReason};
+use crate::incoming::{IncomingFrame, Refusal, RefusalClass, RefusalReason};
 use bytes::Bytes;
 use config::Config;
 use files::FileParsers;

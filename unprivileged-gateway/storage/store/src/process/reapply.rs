@@ -4,7 +4,7 @@
 //! it has replaced the line.
 
 use super::Stages;
-use crate::intake::IncomingFrame;
+use crate::incoming::IncomingFrame;
 use crate::reader::whole::WholeFrame;
 use logs::file::LogFileInfo;
 use logs::record::stored;

@@ -1,5 +1,5 @@
 use super::*;
-use crate::intake::Intake;
+use crate::incoming::FrameSink;
 use crate::{AppendResult, Store, SubmitResult};
 use config::{FakeEnvironment, Request, load};
 use model::attributes::put;

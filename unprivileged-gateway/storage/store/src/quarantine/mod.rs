@@ -15,7 +15,7 @@ pub use purge::{PURGED, preview_purge};
 pub use resolve::{Resolver, Selection, StoredItem, unresolved};
 
 use crate::commit::{CommitSettings, Committer};
-use crate::intake::{Refusal, RefusalClass, RefusalReason};
+use crate::incoming::{Refusal, RefusalClass, RefusalReason};
 use bytes::Bytes;
 use config::Config;
 use frames::quarantine::{EncodeError, head, markers, retaining_destination};

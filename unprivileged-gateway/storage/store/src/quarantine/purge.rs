@@ -1,7 +1,7 @@
 //! `gateway wal quarantine purge`: deletes quarantined items permanently, and counts them as dropped.
 
 use super::{Header, QuarantineLog, Resolver, Selection, unresolved};
-use crate::intake::Refusal;
+use crate::incoming::Refusal;
 use api::{PurgeResponse, PurgedItems};
 use model::signal::Signal;
 use std::collections::BTreeMap;

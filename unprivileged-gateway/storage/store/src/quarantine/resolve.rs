@@ -11,7 +11,7 @@
 //! disk, and only one [`Resolver`] may exist at a time.
 
 use super::{Header, Markers, QuarantineLog, encoding_failed, frame, head, markers, open, refusal};
-use crate::intake::{Refusal, RefusalReason};
+use crate::incoming::{Refusal, RefusalReason};
 use bytes::Bytes;
 use frames::quarantine::{frames, quarantine_start};
 use std::time::{Duration, Instant};

@@ -3,7 +3,7 @@
 //!
 //! Invariant: a rejected record has an outcome only when the quarantine has synced it, or an operator's rule drops it.
 
-use crate::intake::RefusalReason;
+use crate::incoming::RefusalReason;
 use crate::recipient::Recipient;
 use crate::{DropRule, INTAKE_OFF, Ledger, Outcome, QUARANTINE_FULL, QuarantineItem, QuarantineLog, Store};
 use config::OnQuarantineFull;

@@ -4,11 +4,15 @@
 //! delivered, retried and handed over like any backlog. [`search`] makes the copies, and [`notes`] has what it needs to
 //! send no record twice.
 //!
+//! [`Releases`] also serves tail [`sampling`], which copies records in the same way. It may read the WALs of [`Store`],
+//! append copies, and move the cursors of samplers, but never that of a destination.
+//!
 //! Invariants: one release runs at a time, and a record is reported only after its copy is synced. A release runs on a
 //! thread of its own, and continues if its client goes away.
 
 mod notes;
 pub(crate) mod past;
+pub mod sampling;
 pub(crate) mod search;
 mod target;
 
@@ -57,7 +61,12 @@ pub type FrameSearch = Box<dyn Fn(Signal, &wal::Log) -> Result<Vec<FrameRange>, 
 /// The result of a release on this node so far. It is final once `is_running` is false.
 pub type Progress = watch::Receiver<ReleaseResponse>;
 
-pub(crate) struct Releases {
+/// Sends held-back and sampled records.
+pub struct Releases {
+    store: Store,
+    samplers: sampling::Samplers,
+    /// The conditions of each destination, for the records that a sampler has left when it has stopped.
+    selections: Mutex<Vec<sampling::Selection>>,
     pub(crate) notes: Notes,
     /// The recent releases by their IDs, oldest first.
     jobs: Mutex<VecDeque<(u64, Progress)>>,
@@ -67,9 +76,26 @@ pub(crate) struct Releases {
 }
 
 impl Releases {
-    pub(crate) fn open(storage: &wal::Directory) -> Releases {
-        let (jobs, turn, is_closed) = Default::default();
-        Releases { notes: Notes::open(storage), jobs, turn, is_closed }
+    pub(crate) fn open(store: &Store) -> Releases {
+        Releases {
+            store: store.clone(),
+            samplers: sampling::Samplers::default(),
+            selections: Mutex::default(),
+            notes: Notes::open(store.directory()),
+            jobs: Mutex::default(),
+            turn: Mutex::default(),
+            is_closed: AtomicBool::default(),
+        }
+    }
+
+    /// Follows the destinations of `config`, which the store must have registered.
+    pub(crate) fn configure(self: &Arc<Self>, config: &Config) {
+        self.retire_samplers(config);
+        self.notes.follow(&self.store, config);
+    }
+
+    pub fn store(&self) -> &Store {
+        &self.store
     }
 
     pub(crate) fn close(&self) {
@@ -102,10 +128,16 @@ impl Drop for Reporter {
     }
 }
 
-impl Store {
+impl Releases {
     /// Starts a release, unless one with the ID `job` is known. It must be called within a Tokio runtime.
-    pub fn release(&self, job: u64, config: Arc<Config>, request: ReleaseRequest, frames: FrameSearch) -> Progress {
-        let mut jobs = self.0.releases.jobs.lock();
+    pub fn start(
+        self: &Arc<Self>,
+        job: u64,
+        config: Arc<Config>,
+        request: ReleaseRequest,
+        frames: FrameSearch,
+    ) -> Progress {
+        let mut jobs = self.jobs.lock();
         if let Some((_, progress)) = jobs.iter().find(|(known, _)| *known == job) {
             return progress.clone();
         }
@@ -126,11 +158,11 @@ impl Store {
         }
         jobs.push_back((job, progress.clone()));
 
-        let store = self.clone();
+        let releases = self.clone();
         let runtime = tokio::runtime::Handle::current();
         let spawned = std::thread::Builder::new().name("release".into()).spawn(move || {
-            let _turn = store.0.releases.turn.lock();
-            let error = search::run(&store, &runtime, &config, &request, &frames, &reporter.0).err();
+            let _turn = releases.turn.lock();
+            let error = search::run(&releases, &runtime, &config, &request, &frames, &reporter.0).err();
 
             let ReleaseResponse { logs, spans, is_cut, .. } = *reporter.0.borrow();
             let Selection { trace_id, namespace, pod, service, .. } = &request.selection;

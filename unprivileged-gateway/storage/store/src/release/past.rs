@@ -8,7 +8,7 @@
 //! - *Inherited* rules apply to the frames that another member has delivered, and has handed over when it left. That
 //!   member has written its rules into each frame's metadata, as JSON.
 
-use crate::{Store, frame_codec};
+use crate::{Releases, frame_codec};
 use config::{Conditions, HoldBack, Relabel, Repeats, Routing};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -134,9 +134,9 @@ impl<T> PastRules<T> {
     }
 }
 
-impl Store {
+impl Releases {
     pub fn timeline(&self, log: &Log, destination: &DestinationId) -> Timeline {
-        self.0.releases.notes.history(log, destination.as_str()).timeline(destination)
+        self.notes.history(log, destination.as_str()).timeline(destination)
     }
 }
 

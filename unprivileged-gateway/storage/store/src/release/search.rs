@@ -14,7 +14,7 @@ use crate::reader::BATCH_BYTES;
 use crate::reader::file_lines::{self, Chunk, OTLP_LINE_BYTES};
 use crate::reader::router::{labels_of, metadata_of_lines};
 use crate::recipient::{addressee, mark};
-use crate::{Receipt, SignalLog, Store, frame_codec};
+use crate::{Receipt, Releases, SignalLog, frame_codec};
 use api::{DestinationRelease, ReleaseResponse};
 use config::{Config, DestinationRef};
 use logs::chunk::FileLabels;
@@ -70,7 +70,7 @@ fn unreadable(error: impl std::fmt::Display) -> String {
 
 /// Runs one release, and keeps `progress` current. The error is phrased for the operator.
 pub(super) fn run(
-    store: &Store,
+    releases: &Releases,
     runtime: &Handle,
     config: &Config,
     request: &ReleaseRequest,
@@ -94,10 +94,10 @@ pub(super) fn run(
     let deadline = Instant::now() + TIME_MAX;
     for signal in [Signal::Traces, Signal::Logs] {
         let mut allowance = RECORDS_MAX;
-        for shard in store.shards(signal) {
+        for shard in releases.store.shards(signal) {
             let targets = destinations
                 .iter()
-                .filter_map(|(id, to)| Target::new(store, shard, id, *to, &request.rule, config.cluster.is_some()));
+                .filter_map(|(id, to)| Target::new(releases, shard, id, *to, &request.rule, config.cluster.is_some()));
             let targets: Vec<Target> = targets.collect();
             if targets.is_empty() {
                 continue;
@@ -111,7 +111,7 @@ pub(super) fn run(
             });
 
             let unsynced = if request.is_dry_run { None } else { Some(Vec::new()) };
-            let writer = CopyWriter { store, runtime, shard, progress, unsynced, unsynced_bytes: 0 };
+            let writer = CopyWriter { releases, runtime, shard, progress, unsynced, unsynced_bytes: 0 };
             let mut search = ShardSearch { finder, targets, writer, allowance, deadline };
             let assembler = file_lines::assembler(file_lines::open_line_bytes(config), OTLP_LINE_BYTES);
             search.run(&frames(signal, &shard.log)?, &assembler)?;
@@ -284,7 +284,7 @@ struct ShardSearch<'a> {
 impl ShardSearch<'_> {
     fn run(&mut self, ranges: &[FrameRange], assembler: &LineAssembler) -> Result<(), String> {
         let log = &self.writer.shard.log;
-        let notes = &self.writer.store.0.releases.notes;
+        let notes = &self.writer.releases.notes;
         let mut copies = notes.copies(log).map_err(unreadable)?;
         // The copies of a sampler are not listed. Like all others, they lie after their originals.
         if let Some(first) = ranges.first()
@@ -329,7 +329,7 @@ impl ShardSearch<'_> {
     }
 
     fn check_limits(&self) -> Result<(), String> {
-        if self.writer.store.0.releases.is_closed.load(Ordering::Relaxed) {
+        if self.writer.releases.is_closed.load(Ordering::Relaxed) {
             return Err("the gateway is stopping; repeat the release when it runs again".into());
         }
         if Instant::now() >= self.deadline {
@@ -396,7 +396,7 @@ impl ShardSearch<'_> {
 
 /// Appends copies, and counts them once they are synced.
 struct CopyWriter<'a> {
-    store: &'a Store,
+    releases: &'a Releases,
     runtime: &'a Handle,
     shard: &'a SignalLog,
     progress: &'a watch::Sender<ReleaseResponse>,
@@ -422,12 +422,12 @@ impl CopyWriter<'_> {
             return Ok(());
         };
 
-        let store = self.store;
+        let releases = self.releases;
         let SignalLog { log, committer, .. } = self.shard;
-        store.check_capacity_below(self.shard, PUSH_REFUSED_FROM).map_err(|refusal| refusal.message)?;
+        releases.store.check_capacity_below(self.shard, PUSH_REFUSED_FROM).map_err(|refusal| refusal.message)?;
         // The original may be within the limit for one frame only because it is compressed.
         let append = || append_copy(&target.id, original, extract, |copy| log.append_beyond_cap(copy));
-        let appended = store.0.releases.notes.cover(log, append).map_err(|error| error.to_string())?;
+        let appended = releases.notes.cover(log, append).map_err(|error| error.to_string())?;
         let Appended::New { seq } = appended.map_err(|refused| refused.to_string())? else {
             unreachable!("a frame without an origin is always new")
         };
@@ -442,7 +442,7 @@ impl CopyWriter<'_> {
         self.unsynced_bytes = 0;
         let Some(unsynced) = &mut self.unsynced else { return Ok(()) };
         for UnsyncedCopy { receipt, row, records } in std::mem::take(unsynced) {
-            self.runtime.block_on(self.store.wait_synced(receipt)).map_err(|refusal| refusal.message)?;
+            self.runtime.block_on(self.releases.store.wait_synced(receipt)).map_err(|refusal| refusal.message)?;
             self.count(row, records);
         }
         Ok(())

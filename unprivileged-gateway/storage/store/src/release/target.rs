@@ -5,7 +5,7 @@
 
 use super::{AppliedRules, PastRules};
 use crate::sampler_cursor::{cursor_of, is_sampled};
-use crate::{SignalLog, Store};
+use crate::{Releases, SignalLog};
 use config::{DestinationKind, DestinationRef, Routing};
 use model::signal::Signal;
 use process::release::Candidate;
@@ -96,7 +96,7 @@ impl Target {
     /// Returns `None` if the destination does not get the signal of this WAL, or cannot have held any of it back.
     /// `may_inherit` says whether the WAL may have frames of a member that has left.
     pub(super) fn new(
-        store: &Store,
+        releases: &Releases,
         shard: &SignalLog,
         id: &DestinationId,
         to: DestinationRef<'_>,
@@ -115,7 +115,7 @@ impl Target {
 
         let name = rule.to_owned();
         let compile = move |rules: &AppliedRules| Routes::new(rules, signal, &name, overrides_where).map(Rc::new);
-        let mut past = PastRules::new(store.timeline(&shard.log, id), compile);
+        let mut past = PastRules::new(releases.timeline(&shard.log, id), compile);
         let has_rules = past.all().next().is_some();
         let may_have_held = match sampling {
             // What a sampler holds back belongs to no rule.

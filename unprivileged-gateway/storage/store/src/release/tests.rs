@@ -1,6 +1,6 @@
 use super::*;
 use crate::Relayed;
-use crate::intake::{IncomingFrame, Intake};
+use crate::incoming::{FrameSink, IncomingFrame};
 use crate::reader::file_lines::Chunk;
 use crate::reader::router::Router;
 use config::{FakeEnvironment, Request, load};

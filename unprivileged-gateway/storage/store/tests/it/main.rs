@@ -7,7 +7,7 @@ use model::signal::Signal;
 use serde_json::Value;
 use std::sync::{Arc, Once};
 use std::time::{Duration, Instant};
-use store::intake::{IncomingFrame, Intake};
+use store::intake::{FrameSink, IncomingFrame};
 use store::{DropRule, Ledger, Store};
 use telemetry::source::Source;
 use telemetry::{DestinationState, FinishedRecords, Suspects, Telemetry, logging};

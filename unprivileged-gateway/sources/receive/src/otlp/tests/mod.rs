@@ -97,7 +97,7 @@ impl FakeIntake {
     }
 }
 
-impl Intake for FakeIntake {
+impl FrameSink for FakeIntake {
     fn serves(&self, signal: Signal) -> bool {
         self.0.serves.contains(&signal)
     }

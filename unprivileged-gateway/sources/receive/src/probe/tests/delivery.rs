@@ -2,7 +2,7 @@
 
 use super::*;
 use model::envelope::FrameKind as Envelope;
-use store::intake::{IncomingFrame, Intake};
+use store::intake::{FrameSink, IncomingFrame};
 use telemetry::source::Source;
 
 #[test]

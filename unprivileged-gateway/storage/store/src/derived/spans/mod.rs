@@ -11,9 +11,10 @@
 
 use super::journal::{Entry, Positions, SpanInput, SpanStep};
 use super::span_state::SpanState;
+use super::{Append, Derived};
 use super::{Schedule, frame_of};
 use crate::frame_codec::{self, DecodedFrame};
-use crate::intake::{IncomingFrame, Refusal};
+use crate::incoming::{IncomingFrame, Refusal};
 use crate::process::{ProcessedFrame, Stages};
 use crate::{AppendResult, Receipt, Relayed, Store};
 use bytes::Bytes;
@@ -223,11 +224,11 @@ pub(crate) struct MarkedPayload {
     pub(crate) bytes: Bytes,
 }
 
-impl Store {
+impl Derived {
     /// Applies `span_metrics` and `service_graph`. A section whose series are unchanged keeps its counts.
     pub(crate) fn configure_spans(&self, config: &Config) {
-        let settings = config.span_settings(&self.directory().node().to_string());
-        let spans = &self.0.derived.spans;
+        let settings = config.span_settings(&self.store.directory().node().to_string());
+        let spans = &self.spans;
         *spans.counts.lock() = settings.counts();
         let state = &mut *spans.state.lock();
         state.calls = settings.calls.clone();
@@ -241,19 +242,19 @@ impl Store {
 
     /// Counts the held requests that are synced by now, and forgets those that the disk has refused.
     pub(crate) fn count_synced_spans(&self) {
-        let spans = &self.0.derived.spans;
-        while spans.unsynced.lock().is_due(self) {
+        let spans = &self.spans;
+        while spans.unsynced.lock().is_due(&self.store) {
             // A request leaves the queue and is counted under one lock, so that the positions match the state.
             let mut state = spans.state.lock();
             let mut unsynced = spans.unsynced.lock();
-            if !unsynced.is_due(self) {
+            if !unsynced.is_due(&self.store) {
                 return;
             }
             let Some(held) = unsynced.requests.pop_front() else { return };
             unsynced.bytes -= held.spans.bytes();
             drop(unsynced);
 
-            if held.outcome(self) != Outcome::Refused {
+            if held.outcome(&self.store) != Outcome::Refused {
                 let SpanRequest { request, stored, intake_meta } = &held.spans;
                 let input = Input { request, intake_meta, stored: stored.as_deref(), counted: intake_meta.counted };
                 state.analyzer.read(&input, held.at);
@@ -265,8 +266,8 @@ impl Store {
 
     /// Returns the first frame of each WAL whose spans the locked state lacks.
     pub(super) fn counted_positions(&self, _locked: &SpanState) -> Positions {
-        let unsynced = self.0.derived.spans.unsynced.lock();
-        let shards = self.shards(Signal::Traces).iter().chain(self.shards(Signal::Metrics));
+        let unsynced = self.spans.unsynced.lock();
+        let shards = self.store.shards(Signal::Traces).iter().chain(self.store.shards(Signal::Metrics));
         let position = |shard: &crate::SignalLog| {
             let first_held = unsynced.requests.iter().find_map(|held| held.receipt?.seq_in(shard));
             (shard.log.name().to_owned(), first_held.unwrap_or_else(|| shard.log.end().0))
@@ -276,34 +277,34 @@ impl Store {
 
     /// Appends a step that has just been applied to the locked state. If that fails, a crash undoes the step.
     fn journal_step(&self, state: &SpanState, step: SpanStep, at: u64) -> Option<Receipt> {
-        let log = self.log_for(Signal::Metrics).ok()?;
+        let log = self.store.log_for(Signal::Metrics).ok()?;
         let entry = Entry { span_step: Some(step), positions: self.counted_positions(state), at, ..Entry::default() };
         self.append_entry(log, &entry.payload(), false).ok()
     }
 
     /// Whether the journal needs the steps of halves, and has space for them.
     fn journals_halves(&self) -> bool {
-        self.0.derived.spans.counts().has(Counted::SERVICE_GRAPH) && !self.is_export_blocked()
+        self.spans.counts().has(Counted::SERVICE_GRAPH) && !self.is_export_blocked()
     }
 
     async fn sync_step(&self, receipt: Option<Receipt>) {
         if let Some(receipt) = receipt {
-            self.urge(receipt);
+            self.store.urge(receipt);
             // The state in memory has the step, so a failed sync matters only if a crash follows.
-            let _ = self.wait_synced(receipt).await;
+            let _ = self.store.wait_synced(receipt).await;
         }
     }
 
     /// Whether this gateway pairs the halves of calls, for the service graph or the local view.
     pub fn pairs_calls(&self) -> bool {
-        self.0.derived.spans.has_view || self.0.derived.spans.counts().has(Counted::SERVICE_GRAPH)
+        self.spans.has_view || self.spans.counts().has(Counted::SERVICE_GRAPH)
     }
 
     /// See [`Analyzer::take_foreign`]. The removal is synced, so that a crash lets no second member count a call.
     pub async fn take_foreign_halves(&self, owner: impl Fn(u64) -> Option<usize>, bytes_max: usize) -> Vec<Batch> {
         self.count_synced_spans();
         let (batches, receipt) = {
-            let state = &mut *self.0.derived.spans.state.lock();
+            let state = &mut *self.spans.state.lock();
             let at = now_ns();
             let traces = RefCell::new(BTreeSet::new());
             let noting_owner = |trace| {
@@ -326,7 +327,7 @@ impl Store {
     /// See [`Analyzer::receive`]. It returns when the halves are synced.
     pub async fn receive_halves(&self, batch: &[u8]) -> bool {
         let receipt = {
-            let state = &mut *self.0.derived.spans.state.lock();
+            let state = &mut *self.spans.state.lock();
             let at = now_ns();
             let is_accepted = state.analyzer.receive(batch, at);
             state.has_changed |= batch != Batch::EMPTY;
@@ -341,21 +342,21 @@ impl Store {
 
     /// Resolves the halves whose time is up, and appends the metrics that are due. With `is_last`, all that have
     /// changed are due. Calls must not overlap, because the points of a series must stay in order.
-    pub async fn export_span_metrics(&self, is_last: bool) {
-        let spans = &self.0.derived.spans;
+    pub(crate) async fn export_span_metrics(&self, is_last: bool, append: Append<'_>) {
+        let spans = &self.spans;
         self.count_synced_spans();
         let exports = self.take_due_points(is_last);
         spans.new_facts.notify_one();
 
         let frames = exports.into_iter().map(|export| frame_of(export, Source::SpanMetrics)).collect();
-        self.append_derived_then(frames, || {
+        self.append_derived_then(frames, append, || {
             self.journal_step(&spans.state.lock(), SpanStep { has_written: true, ..SpanStep::default() }, now_ns());
         })
         .await;
     }
 
     fn take_due_points(&self, is_last: bool) -> Vec<Export> {
-        let state = &mut *self.0.derived.spans.state.lock();
+        let state = &mut *self.spans.state.lock();
         let is_blocked = self.is_export_blocked();
         let is_forced = is_last && std::mem::take(&mut state.has_changed);
         let is_due = |schedule: &mut Option<Schedule>| {
@@ -366,7 +367,7 @@ impl Store {
             expires: true,
 
             // A member may never return. Another gateway keeps its halves, whose partners may come after the restart.
-            expires_all: is_last && self.0.derived.spans.is_member,
+            expires_all: is_last && self.spans.is_member,
             exports_span_metrics,
             exports_graph,
             ..SpanStep::default()
@@ -376,7 +377,7 @@ impl Store {
         let waiting = state.analyzer.statistics().waiting;
         state.apply(&step, at);
         let statistics = state.analyzer.statistics();
-        self.telemetry().span_metrics().update(statistics);
+        self.store.telemetry().span_metrics().update(statistics);
 
         let has_expired_halves = statistics.waiting != waiting;
         if !state.unwritten.is_empty() || (has_expired_halves && self.journals_halves()) {
@@ -387,7 +388,7 @@ impl Store {
 
     /// Returns the source of the requests and calls that the local view counts. There may be only one.
     pub fn subscribe_to_spans(&self) -> Subscription {
-        Subscription { spans: self.0.derived.spans.clone(), taken_at: None }
+        Subscription { spans: self.spans.clone(), taken_at: None }
     }
 }
 

@@ -227,7 +227,7 @@ async fn a_frame_with_too_many_spans_is_refused_from_an_edge_and_never_read_from
 
     let member = Member::new();
     let refusal = member.store.relay(Signal::Traces, Source::Edge, &frame).unwrap_err();
-    assert_eq!(refusal.class, crate::intake::RefusalClass::Invalid);
+    assert_eq!(refusal.class, crate::incoming::RefusalClass::Invalid);
     assert_eq!(member.store.relay(Signal::Traces, Source::HandOver, &frame), Ok(true));
     member.sync();
     assert!(frame_codec::open(&member.frames(Signal::Traces)[0]).is_err());

@@ -24,7 +24,7 @@ use std::os::unix::fs::{FileExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use store::budget::Budget;
-use store::intake::{IncomingFrame, Intake};
+use store::intake::{FrameSink, IncomingFrame};
 use store::operations::FORGET_RULE;
 use store::{QuarantineItem, Store};
 use telemetry::Telemetry;

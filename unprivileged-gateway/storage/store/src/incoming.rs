@@ -1,4 +1,4 @@
-//! The interface between sources and the store: a source hands [`IncomingFrame`] to an [`Intake`].
+//! The interface between sources and the store: a source hands [`IncomingFrame`] to a [`FrameSink`].
 
 use bytes::Bytes;
 use model::envelope::{FrameKind, IntakeMetadata};
@@ -110,7 +110,7 @@ impl fmt::Display for Refusal {
 }
 
 /// The write path into the WAL that receivers use.
-pub trait Intake: Clone + Send + Sync + 'static {
+pub trait FrameSink: Clone + Send + Sync + 'static {
     /// Whether the signal has a destination or the local view. If not, its requests are refused.
     fn serves(&self, signal: Signal) -> bool;
 
@@ -122,7 +122,7 @@ pub trait Intake: Clone + Send + Sync + 'static {
     /// Resolves only after the `fdatasync` that covers the frame. After an error, nothing of the frame was stored.
     fn accept(&self, incoming: IncomingFrame) -> impl Future<Output = Result<(), Refusal>> + Send;
 
-    /// Like [`Intake::accept`]. `original` is the compressed form of the frame's body, which a destination may send.
+    /// Like [`FrameSink::accept`]. `original` is the compressed form of the frame's body, which a destination may send.
     fn accept_compressed(
         &self,
         incoming: IncomingFrame,

@@ -3,9 +3,9 @@
 //! The stages before it see the OTLP record, and those after it see the entry. The entries are stored like those of
 //! Loki's push API. The records of other sources pass all stages in their own form.
 
-use crate::intake::{IncomingFrame, Refusal, RefusalClass, RefusalReason};
+use super::received::ReceivedLogs;
+use crate::incoming::{IncomingFrame, Refusal, RefusalClass, RefusalReason};
 use crate::process::{EntryStages, GROWTH_BYTES_MAX, Stages};
-use crate::received::ReceivedLogs;
 use logs::loki::{AlloyStreamsError, alloy_streams};
 use model::envelope::{FrameKind, IntakeMetadata};
 

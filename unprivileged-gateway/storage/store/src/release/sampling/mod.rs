@@ -21,7 +21,7 @@ pub use survey::Sample;
 use crate::reader::BATCH_BYTES;
 use crate::recipient::Recipient;
 use crate::sampler_cursor::{SAMPLER, destination_of};
-use crate::{SignalLog, Store};
+use crate::{Releases, SignalLog};
 use config::{Config, Routing};
 use logs::chunk::FileLabels;
 use model::signal::Signal;
@@ -29,20 +29,20 @@ use std::sync::Arc;
 use telemetry::now_ns;
 use wal::{DestinationId, Disk};
 
-impl Store {
+impl Releases {
     pub fn samplers(&self) -> &Samplers {
-        &self.0.samplers
+        &self.samplers
     }
 
     /// Returns the directory of the sampler of the OTLP destination with this name.
     pub fn sampler_files(&self, name: &str) -> Arc<dyn Disk> {
-        self.directory().volume().disk(&format!("{SAMPLER}/{name}"))
+        self.store.directory().volume().disk(&format!("{SAMPLER}/{name}"))
     }
 
     /// Removes the cursors of the samplers that are no longer configured, and the files of all but the configured ones.
-    pub(crate) fn retire_samplers(&self, config: &Config) {
-        *self.0.selections.lock() = config.send.all().map(|(name, to)| Selection::of(config, name, to)).collect();
-        for shard in self.logs() {
+    pub(crate) fn retire_samplers(self: &Arc<Self>, config: &Config) {
+        *self.selections.lock() = config.send.all().map(|(name, to)| Selection::of(config, name, to)).collect();
+        for shard in self.store.logs() {
             for cursor in shard.log.unconfigured().iter().filter(|id| id.kind() == SAMPLER) {
                 if self.keep_undecided(shard, cursor) {
                     // After a failure, the cursor is found again at the next reload or start.
@@ -51,7 +51,7 @@ impl Store {
             }
         }
 
-        let volume = self.directory().volume();
+        let volume = self.store.directory().volume();
         for name in volume.directories(SAMPLER) {
             let sampled = || config.send.otlp.iter().filter(|(_, to)| to.tail_sampling.is_some());
             if sampled().any(|(own, _)| *own == name) {
@@ -68,10 +68,9 @@ impl Store {
 
     /// Copies all spans that a sampler has not decided, and moves its cursor to the end. The sampler must have stopped.
     /// It blocks on the disk, and returns whether it has succeeded.
-    pub(crate) fn keep_undecided(&self, shard: &SignalLog, cursor: &DestinationId) -> bool {
+    pub(crate) fn keep_undecided(self: &Arc<Self>, shard: &SignalLog, cursor: &DestinationId) -> bool {
         let Some(destination) = destination_of(cursor) else { return false };
-        let configured =
-            self.0.selections.lock().iter().find(|it| it.recipient.is_named(destination.as_str())).cloned();
+        let configured = self.selections.lock().iter().find(|it| it.recipient.is_named(destination.as_str())).cloned();
         let configured = configured.map(|it| (it.recipient, it.routing));
         let (recipient, routing) = configured.unwrap_or_else(|| (Recipient::named(&destination), Routing::default()));
 

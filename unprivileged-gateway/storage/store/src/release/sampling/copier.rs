@@ -3,12 +3,12 @@
 //! A destination with tail sampling skips the original spans, which are stored as if they were already delivered to it,
 //! and gets these copies instead. Of logs it gets the originals, and copies of the lines that it has held back.
 
-use crate::intake::Refusal;
+use crate::incoming::Refusal;
 use crate::reader::file_lines::{self, OTLP_LINE_BYTES};
 use crate::recipient::{Recipient, is_copy, mark};
 use crate::release::search::{Extract, RecordFinder, append_copy, read_frames};
 use crate::sampler_cursor::cursor_of;
-use crate::{SCRAPE_SKIPPED_FROM, SignalLog, Store, VIEW, frame_codec};
+use crate::{Releases, SCRAPE_SKIPPED_FROM, SignalLog, VIEW, frame_codec};
 use config::Routing;
 use logs::chunk::FileLabels;
 use model::envelope::{FrameKind, IntakeMetadata};
@@ -20,6 +20,7 @@ use process::sampling::Chooser;
 use sampling::TraceId;
 use std::collections::HashMap;
 use std::ops::ControlFlow;
+use std::sync::Arc;
 use telemetry::SteadyClock;
 use wal::{Appended, DestinationId, Frame};
 
@@ -50,7 +51,7 @@ pub struct Copied {
 }
 
 pub struct Copier {
-    store: Store,
+    releases: Arc<Releases>,
     signal: Signal,
     shard: usize,
     recipient: Recipient,
@@ -66,7 +67,7 @@ pub struct Copier {
 impl Copier {
     /// `routing` must be valid, as it is in a checked configuration.
     pub fn new(
-        store: &Store,
+        releases: &Arc<Releases>,
         shard: &SignalLog,
         recipient: Recipient,
         routing: &Routing,
@@ -74,7 +75,7 @@ impl Copier {
     ) -> Copier {
         let compile = |settings| Route::new(&settings, shard.signal).ok();
         Copier {
-            store: store.clone(),
+            releases: releases.clone(),
             signal: shard.signal,
             shard: shard.shard,
             cursor: cursor_of(recipient.id()),
@@ -87,11 +88,11 @@ impl Copier {
     }
 
     pub fn shard(&self) -> &SignalLog {
-        &self.store.shards(self.signal)[self.shard]
+        &self.releases.store.shards(self.signal)[self.shard]
     }
 
     pub fn clock(&self) -> &SteadyClock {
-        self.store.telemetry().clock()
+        self.releases.store.telemetry().clock()
     }
 
     pub fn destination(&self) -> &DestinationId {
@@ -193,12 +194,12 @@ impl Copier {
         let mut copied = Copied::default();
         for extract in extracts {
             // Senders are refused earlier, so that there is room for the copies that free the WAL.
-            self.store.check_capacity_below(shard, SCRAPE_SKIPPED_FROM)?;
+            self.releases.store.check_capacity_below(shard, SCRAPE_SKIPPED_FROM)?;
             copied.records += u64::from(extract.items);
             match append_copy(self.destination(), frame, extract, |copy| shard.log.append_into_reserve(copy)) {
                 Ok(Appended::New { seq }) => copied.seqs.push(seq),
                 Ok(_) => unreachable!("a frame without an origin is always new"),
-                Err(refused) => return Err(self.store.refusal(shard, &refused)),
+                Err(refused) => return Err(self.releases.store.refusal(shard, &refused)),
             }
         }
         Ok(Some(copied))
@@ -208,7 +209,7 @@ impl Copier {
     /// release runs, or if the WAL cannot be read.
     pub fn released(&self, from: u64, is_wanted: &dyn Fn(TraceId) -> bool) -> Option<HashMap<u64, u32>> {
         let log = &self.shard().log;
-        let releases = &self.store.0.releases;
+        let releases = &self.releases;
         let _turn = releases.turn.try_lock()?;
         let mut keys = HashMap::new();
         for range in releases.notes.copies(log).ok()? {

@@ -3,7 +3,7 @@
 //! Every node samples by the same hash, so the traces of the sample are whole.
 
 use crate::recipient::is_copy;
-use crate::{Store, frame_codec};
+use crate::{Releases, frame_codec};
 use model::envelope::FrameKind;
 use model::signal::Signal;
 use process::FrameFields;
@@ -61,11 +61,11 @@ impl Sample {
     }
 }
 
-impl Store {
+impl Releases {
     /// Reads the spans that have arrived since `from_ms`, the newest segment first, until the deadline. It blocks.
     pub fn survey(&self, summariser: &Summariser, from_ms: u64, deadline: Instant) -> Sample {
         let mut sample = Sample { from_ms, ..Sample::default() };
-        let logs = self.shards(Signal::Traces).iter().map(|shard| &shard.log);
+        let logs = self.store.shards(Signal::Traces).iter().map(|shard| &shard.log);
         let mut segments: Vec<_> = logs.flat_map(|log| log.segments().into_iter().map(move |it| (log, it))).collect();
         segments.sort_by_key(|(_, segment)| std::cmp::Reverse(segment.sealed_at.unwrap_or(u64::MAX)));
 

@@ -6,7 +6,7 @@
 
 use super::{Copier, FrameRole, Journal};
 use crate::recipient::Recipient;
-use crate::{SignalLog, Store};
+use crate::{Releases, SignalLog};
 use config::{Config, DestinationRef, Routing};
 use logs::chunk::FileLabels;
 use model::signal::Signal;
@@ -54,25 +54,25 @@ pub(crate) struct AppliedDecisions {
 
 impl AppliedDecisions {
     /// The samplers must have stopped.
-    pub(crate) fn all(store: &Store, shard: &SignalLog) -> Vec<AppliedDecisions> {
+    pub(crate) fn all(releases: &Arc<Releases>, shard: &SignalLog) -> Vec<AppliedDecisions> {
         if !matches!(shard.signal, Signal::Traces | Signal::Logs) {
             return Vec::new();
         }
-        let selections = store.0.selections.lock();
-        selections.iter().filter_map(|selection| AppliedDecisions::read(store, shard, selection)).collect()
+        let selections = releases.selections.lock();
+        selections.iter().filter_map(|selection| AppliedDecisions::read(releases, shard, selection)).collect()
     }
 
     /// Returns `None` if the destination has no sampler in this WAL, or its journal is unreadable.
-    fn read(store: &Store, shard: &SignalLog, selection: &Selection) -> Option<AppliedDecisions> {
+    fn read(releases: &Arc<Releases>, shard: &SignalLog, selection: &Selection) -> Option<AppliedDecisions> {
         let Selection { recipient, routing, files, sampler } = selection;
-        let clock = store.telemetry().clock();
+        let clock = releases.store.telemetry().clock();
         let (name, late_window) = sampler.as_ref()?;
-        let copier = Copier::new(store, shard, recipient.clone(), routing, files);
+        let copier = Copier::new(releases, shard, recipient.clone(), routing, files);
         let passed_seq = shard.log.cursor(copier.cursor())?.seq;
 
         let window = *late_window + MARGIN;
         let since_ms = clock.now_ms().saturating_sub(2 * window.as_millis() as u64);
-        let keys = Journal::open(store.sampler_files(name)).applied_since(since_ms).ok()?;
+        let keys = Journal::open(releases.sampler_files(name)).applied_since(since_ms).ok()?;
         Some(AppliedDecisions { copier, passed_seq, since_ns: clock.earliest_within(window.as_nanos() as u64), keys })
     }
 

@@ -6,9 +6,9 @@
 //! Limitation: if the WAL fills up between two frames of a request, the sender repeats the earlier ones too.
 
 use crate::contribution::Contribution;
-use crate::intake::{IncomingFrame, Refusal};
+use crate::incoming::{IncomingFrame, Refusal};
 use crate::process::{Stages, refusal_by_rules};
-use crate::{AppendResult, Receipt, Store};
+use crate::{AppendResult, Intake, Receipt};
 use bytes::Bytes;
 use logs::multiline::Multiline;
 use logs::parse::History;
@@ -39,8 +39,8 @@ pub struct ReceivedLogs {
 
 impl ReceivedLogs {
     /// `intake_meta` has the time of receipt, the peer, the name of the source and the sender's tenant.
-    pub fn new(store: &Store, source: Source, intake_meta: IntakeMetadata) -> ReceivedLogs {
-        ReceivedLogs::after(Tally::of(&intake_meta), store.stages(), source, intake_meta)
+    pub fn new(intake: &Intake, source: Source, intake_meta: IntakeMetadata) -> ReceivedLogs {
+        ReceivedLogs::after(Tally::of(&intake_meta), intake.stages(), source, intake_meta)
     }
 
     /// Continues a request to which earlier stages have done what `tally` says.
@@ -142,17 +142,17 @@ impl ReceivedLogs {
 
     /// Appends the frames without waiting for their sync, and returns the receipt of the last one, if any. After an
     /// error, another call appends the rest.
-    pub fn append(&mut self, store: &Store) -> Result<Option<Receipt>, Refusal> {
-        if let Some(refusal) = refusal_by_rules(&self.tally, self.source, self.records, store.telemetry()) {
+    pub fn append(&mut self, intake: &Intake) -> Result<Option<Receipt>, Refusal> {
+        if let Some(refusal) = refusal_by_rules(&self.tally, self.source, self.records, intake.store.telemetry()) {
             return Err(refusal);
         }
 
         while let Some(frame) = self.frames.front() {
             let is_last = self.frames.len() == 1;
             let appended = if is_last {
-                store.append_processed(frame, self.last, &self.tally)
+                intake.append_processed(frame, self.last, &self.tally)
             } else {
-                store.append(frame, self.last)
+                intake.append(frame, self.last)
             };
             if let AppendResult::New(receipt) = appended? {
                 self.last = Some(receipt);
@@ -165,17 +165,17 @@ impl ReceivedLogs {
 
         // The last frame has carried the measured values. If there was no frame, they are stored alone.
         let alone = Contribution { measured: [&self.tally.measured, &[]], ..Contribution::default() };
-        if let AppendResult::New(receipt) = store.contribute_alone(alone, None, None, self.source)? {
+        if let AppendResult::New(receipt) = intake.derived.contribute_alone(alone, None, None, self.source)? {
             self.last = Some(receipt);
         }
-        store.count_processed(&self.tally.take(), Signal::Logs);
+        intake.count_processed(&self.tally.take(), Signal::Logs);
         Ok(self.last)
     }
 
     /// Resolves when all frames are synced.
-    pub async fn accept(mut self, store: &Store) -> Result<(), Refusal> {
-        match self.append(store)? {
-            Some(receipt) => store.wait_synced(receipt).await,
+    pub async fn accept(mut self, intake: &Intake) -> Result<(), Refusal> {
+        match self.append(intake)? {
+            Some(receipt) => intake.store.wait_synced(receipt).await,
             None => Ok(()),
         }
     }

@@ -1,0 +1,121 @@
+//! Opens, reconfigures and closes everything that lives in the storage directory, in the order that the parts need.
+//!
+//! Invariant: the derived metrics are restored before any frame is appended, and their checkpoint is read before the
+//! WALs are opened, because it says which frames those must keep.
+
+use crate::commit::CommitSettings;
+use crate::containers::KnownContainers;
+use crate::offers::Offers;
+use crate::{Derived, Intake, Releases, Store, StoreError, serves, watch};
+use config::Config;
+use model::signal::Signal;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+use telemetry::Telemetry;
+use wal::{Directory, DirectoryError};
+
+/// How long startup waits for an exiting process to release the storage directory.
+const LOCK_WAIT: Duration = Duration::from_secs(1);
+
+/// Handles to all parts. A component should keep only those that it needs.
+#[derive(Clone)]
+pub struct Storage {
+    pub store: Store,
+    pub intake: Intake,
+    pub derived: Arc<Derived>,
+    pub releases: Arc<Releases>,
+    pub offers: Arc<Offers>,
+    pub containers: Arc<KnownContainers>,
+}
+
+impl Storage {
+    /// Opens the storage directory, recovers the WALs, registers the destinations and starts the commit threads.
+    ///
+    /// Nothing is acknowledged before the registrations are synced. On a full disk, a WAL opens with its intake closed.
+    pub fn open(config: &Config, telemetry: Telemetry) -> Result<Storage, StoreError> {
+        let directory = open_directory(&config.storage.path)?;
+        let commits = CommitSettings::new(config.storage.commit_window, config.node.max_delay);
+        let store = Store::open(directory, config, commits, telemetry)?;
+        Storage::restore(&store, config).inspect_err(|_| store.close())
+    }
+
+    /// Opens storage that has no threads. The caller commits each WAL with [`crate::Committer::commit_now`].
+    #[cfg(any(test, feature = "testing"))]
+    pub fn simulated(directory: Directory, config: &Config, telemetry: Telemetry) -> Result<Storage, StoreError> {
+        let commits =
+            CommitSettings { has_threads: false, ..CommitSettings::new(Duration::ZERO, config.node.max_delay) };
+        let store = Store::open(directory, config, commits, telemetry)?;
+        Storage::restore(&store, config).inspect_err(|_| store.close())
+    }
+
+    fn restore(store: &Store, config: &Config) -> Result<Storage, StoreError> {
+        let derived = match Derived::open(store, config) {
+            Ok(derived) => Arc::new(derived),
+            Err(source) => return Err(StoreError::Io { path: store.0.path.clone(), source }),
+        };
+        let releases = Arc::new(Releases::open(store));
+        let storage = Storage {
+            store: store.clone(),
+            intake: Intake::new(store.clone(), derived.clone(), releases.clone()),
+            derived,
+            releases,
+            offers: Arc::new(Offers::new(store)),
+            containers: Arc::default(),
+        };
+
+        storage.open_signals(config)?;
+        storage.derived.replay();
+        storage.derived.resume(store.telemetry().clock().now_ms());
+        storage.reconfigure(config);
+        store.save_clock();
+        Ok(storage)
+    }
+
+    /// Opens the WAL of each signal that `config` serves for the first time. It accepts nothing before
+    /// [`Storage::reconfigure`].
+    pub fn open_signals(&self, config: &Config) -> Result<(), StoreError> {
+        self.open_where(config, &|signal| serves(config, signal))
+    }
+
+    /// Opens the WALs that an earlier configuration has left on the disk, so that their backlogs can be handed over.
+    pub fn open_unserved(&self, config: &Config) -> Result<(), StoreError> {
+        let directories = self.store.directory().volume().directories("");
+        self.open_where(config, &|signal| directories.iter().any(|name| name == signal.name()))?;
+        self.reconfigure(config);
+        Ok(())
+    }
+
+    fn open_where(&self, config: &Config, is_wanted: &dyn Fn(Signal) -> bool) -> Result<(), StoreError> {
+        self.store.open_where(config, is_wanted, &|log| self.derived.pinned_seq(log))
+    }
+
+    /// Registers the destinations of `config`, whose signals must be open. The registration is synced on return unless
+    /// the disk fails. The delivery loop of a removed, renamed or replaced destination must have stopped.
+    pub fn reconfigure(&self, config: &Config) {
+        let _guard = self.store.0.reconfiguring.lock();
+        self.store.register_destinations(config);
+        self.releases.configure(config);
+        self.derived.configure(config);
+        self.offers.configure(config);
+        watch::limit_backlogs(&self.store, config);
+        self.store.quarantine().follow_renames(config);
+    }
+
+    /// Commits the pending frames and stops the commit threads. Call it after intake and delivery have stopped.
+    pub fn close(&self) {
+        self.releases.close();
+        self.store.close();
+    }
+}
+
+/// Opens the storage directory. It waits briefly for the lock, because a killed process takes a moment to exit.
+fn open_directory(path: &Path) -> Result<Directory, DirectoryError> {
+    let begun = std::time::Instant::now();
+    loop {
+        match Directory::open(path, &mut || fastrand::u64(..)) {
+            Err(DirectoryError::InUse { .. }) if begun.elapsed() < LOCK_WAIT => std::thread::sleep(LOCK_WAIT / 20),
+            result => return result,
+        }
+    }
+}
