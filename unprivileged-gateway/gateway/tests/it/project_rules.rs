@@ -21,6 +21,17 @@ const LAYERS: [&[&str]; 12] = [
 ];
 /// This layer and those below it have no runtime, network or clock.
 const FIRST_PURE_LAYER: usize = 7;
+/// The layers of the directories in ARCHITECTURE.md, from top to bottom.
+const DIRECTORY_LAYERS: [&[&str]; 8] = [
+    &["gateway"],
+    &["explore"],
+    &["cluster"],
+    &["sources", "destinations"],
+    &["storage", "convert"],
+    &["runtime"],
+    &["rules"],
+    &["formats", "algorithms"],
+];
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").canonicalize().expect("the workspace is two directories up")
@@ -83,6 +94,27 @@ fn a_crate_uses_only_lower_layers() {
             let mut forbidden = LAYERS[..=depth].concat();
             forbidden.retain(|other| other != package && found.contains(*other));
             assert!(forbidden.is_empty(), "{package} must not depend on {forbidden:?}");
+        }
+    }
+}
+
+/// Returns the directory below `unprivileged-gateway/` that holds a library, and the depth of its layer.
+fn directory_of<'a>(package: &str, manifest: &'a str) -> Option<(&'a str, usize)> {
+    let (_, path) = manifest.split_once(&format!("\n{package} = {{ path = \"unprivileged-gateway/"))?;
+    let directory = path.split(['/', '"']).next()?;
+    let depth = DIRECTORY_LAYERS.iter().position(|layer| layer.contains(&directory));
+    Some((directory, depth.unwrap_or_else(|| panic!("add {directory}/ to the layers, here and in ARCHITECTURE.md"))))
+}
+
+#[test]
+fn a_directory_uses_only_lower_layers() {
+    let manifest = std::fs::read_to_string(root().join("Cargo.toml")).expect("the workspace has a manifest");
+    // The program itself may use everything, and the last layer is shared with the probe.
+    for package in LAYERS[1..LAYERS.len() - 1].concat() {
+        let (own, own_depth) = directory_of(package, &manifest).expect("the manifest lists every library");
+        for dependency in tree(package) {
+            let Some((other, depth)) = directory_of(&dependency, &manifest) else { continue };
+            assert!(other == own || depth > own_depth, "{package} in {own}/ must not use {dependency} in {other}/");
         }
     }
 }
