@@ -16,6 +16,7 @@ use net::http::SetupError;
 use retry::Order;
 use std::sync::Arc;
 use std::time::Duration;
+use store::offers::Offers;
 use store::reader::file_lines;
 use store::{Ledger, Store};
 
@@ -126,12 +127,14 @@ pub(crate) struct ConnectContext<'a> {
     pub(crate) signal: Signal,
     /// It is `None` while a configuration is only checked.
     pub(crate) store: Option<&'a Store>,
+    /// It is set only for a delivery loop.
+    pub(crate) offers: Option<&'a Offers>,
     /// If it is set, HTTP requests go there and not to the network.
     pub(crate) transport: Option<&'a Arc<dyn Transport>>,
 }
 
 impl<'a> ConnectContext<'a> {
     pub(crate) fn new(id: &'a str, to: DestinationRef<'a>, signal: Signal) -> ConnectContext<'a> {
-        ConnectContext { id, to, signal, store: None, transport: None }
+        ConnectContext { id, to, signal, store: None, offers: None, transport: None }
     }
 }

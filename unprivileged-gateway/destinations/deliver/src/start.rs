@@ -18,6 +18,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use store::budget::Budget;
+use store::offers::Offers;
 use store::reader::backlog::Backlog;
 use store::reader::progress::{Generation, Progress, ProgressFiles, read_old};
 use store::reader::rate_limit::RateLimit;
@@ -34,14 +35,15 @@ const STALLED_AFTER: Duration = Duration::from_secs(30);
 #[derive(Clone)]
 pub struct DeliveryServices {
     pub store: Store,
+    pub offers: Arc<Offers>,
     pub budget: Budget,
     /// If it is set, all requests go there and not to the network.
     pub transport: Option<Arc<dyn Transport>>,
 }
 
 impl DeliveryServices {
-    pub fn new(store: Store, budget: Budget) -> DeliveryServices {
-        DeliveryServices { store, budget, transport: None }
+    pub fn new(store: Store, offers: Arc<Offers>, budget: Budget) -> DeliveryServices {
+        DeliveryServices { store, offers, budget, transport: None }
     }
 }
 
@@ -90,9 +92,10 @@ impl DeliverySettings {
         let number = shard.shard;
         let destination = kinds::of(self.id().as_str(), self.to())?;
         let context = EncoderContext { settings: self, store: &services.store, signal };
+        let offers = Some(&*services.offers);
         let transport = services.transport.as_ref();
         let checked = Checked {
-            connection: destination.connect(ConnectContext { transport, ..context.for_connection() })?,
+            connection: destination.connect(ConnectContext { offers, transport, ..context.for_connection() })?,
             router: self.router(signal).map_err(|error| context.error(error))?,
             encoders: destination.encoders(context)?,
             policy: DeliveryPolicy::new(destination, self, signal),

@@ -120,7 +120,7 @@ async fn round(app: &App, scope: Scope, job: u64, query: &ReleaseSelection) -> R
     if let Some(id) = request.selection.trace_id.filter(|_| !request.is_dry_run) {
         app.released_traces.add(id);
     }
-    let mut progress = store.release(job, config, request, frames);
+    let mut progress = app.parts.wal.releases()?.start(job, config, request, frames);
     let others = nodes::ask(app, scope, Method::POST, PATH, &for_other_nodes(job, query).encode());
     let own = async { drop(timeout(ROUND, progress.wait_for(|response| !response.is_running)).await) };
     let ((), answers) = tokio::join!(own, others.collect::<Vec<_>>());

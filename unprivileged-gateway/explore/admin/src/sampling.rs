@@ -33,11 +33,11 @@ const RELEASE_POLICY: &str = "_release";
 
 /// Lets the samplers find the earlier records of a trace in the search index.
 pub(super) fn offer_index(app: &Arc<App>) {
-    let Ok((store, _)) = app.parts.wal.store() else { return };
+    let Ok(releases) = app.parts.wal.releases() else { return };
     // The index belongs to the store, so it must not keep the app alive.
     let weak = Arc::downgrade(app);
     let runtime = tokio::runtime::Handle::current();
-    store.samplers().set_index(Box::new(move |signal, log, traces| {
+    releases.samplers().set_index(Box::new(move |signal, log, traces| {
         let app = weak.upgrade();
         let search = runtime.spawn(async move {
             let app = app?;
@@ -56,11 +56,12 @@ pub(super) async fn decisions(
     let id = id.ok_or_else(|| ApiError::bad("trace_id must have 32 hexadecimal digits, and must not be zero"))?;
     let ended_ms = query.ended_ms;
     let (store, config) = app.parts.wal.store()?;
+    let releases = app.parts.wal.releases()?;
     let find = move || {
         let mut destinations = Vec::new();
         for status in store.telemetry().sampling().all() {
             let name = status.destination.split_once('/').map_or("", |(_, name)| name);
-            let journal = Journal::open(store.sampler_files(name));
+            let journal = Journal::open(releases.sampler_files(name));
             let wait = config.send.otlp.get(name).and_then(|to| Some(to.tail_sampling.as_ref()?.decision_wait));
             let wait_ms = wait.unwrap_or_default().as_millis() as u64;
             // The journal has the times of the steady clock.
@@ -101,12 +102,12 @@ pub(super) async fn preview(
     let CompiledSampling { rules, summariser } = settings.compiled().map_err(|error| invalid(&error))?;
     let from_ms = query.from_ms.unwrap_or(unix_ms().saturating_sub(DEFAULT_RANGE_MS));
     let scope = query.scope.unwrap_or(Scope::Cluster);
-    let (store, _) = app.parts.wal.store()?;
+    let releases = app.parts.wal.releases()?;
     let turn = app.wal_searches.clone().try_acquire_owned();
     let turn = turn.map_err(|_| ApiError::busy("too many searches are running; retry later"))?;
     let own = blocking(move || {
         let _turn = turn;
-        store.survey(&summariser.with_bytes(), from_ms, Instant::now() + READ_TIME)
+        releases.survey(&summariser.with_bytes(), from_ms, Instant::now() + READ_TIME)
     });
     if query.part {
         return Ok(Response::new(Body::from(own.await?.encode(unix_ms()).encode_to_vec())));

@@ -76,6 +76,14 @@ pub trait WalAdmin: Send + Sync + 'static {
         Err(no_wal())
     }
 
+    fn releases(&self) -> Result<Arc<store::Releases>, ApiError> {
+        Err(no_wal())
+    }
+
+    fn stages(&self) -> Result<Arc<store::process::Stages>, ApiError> {
+        Err(no_wal())
+    }
+
     fn store(&self) -> Result<(store::Store, Arc<config::Config>), ApiError> {
         Err(no_wal())
     }

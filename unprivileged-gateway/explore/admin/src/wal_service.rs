@@ -12,9 +12,10 @@ use deliver::replay::retained::{self, TimeRange};
 use http::StatusCode;
 use model::signal::Signal;
 use std::sync::{Arc, Mutex, MutexGuard};
-use store::Store;
 use store::operations::{FORGET_RULE, ForgetError, ReadError, listed, signal_of};
+use store::process::Stages;
 use store::quarantine::{Selection, preview_purge};
+use store::{Releases, Storage, Store};
 use telemetry::{Suspects, Telemetry};
 use wal::DestinationId;
 use wal::inspect::LogView;
@@ -27,22 +28,22 @@ fn failed(e: ReadError) -> ApiError {
 }
 
 pub struct StoreAdmin {
-    store: Store,
+    storage: Storage,
     config: Arc<ArcSwap<Config>>,
     telemetry: Telemetry,
     replaying: ReplayLock,
 }
 
 impl StoreAdmin {
-    pub fn new(store: Store, config: Arc<ArcSwap<Config>>, telemetry: Telemetry) -> StoreAdmin {
-        StoreAdmin { store, config, telemetry, replaying: ReplayLock::default() }
+    pub fn new(storage: Storage, config: Arc<ArcSwap<Config>>, telemetry: Telemetry) -> StoreAdmin {
+        StoreAdmin { storage, config, telemetry, replaying: ReplayLock::default() }
     }
 
     /// Applies pending renames first, because a request may arrive before the store has applied `was` to the
     /// quarantine.
     fn renamed_quarantine(&self, config: &Config) -> Result<LogView, ApiError> {
-        self.store.quarantine().follow_renames(config);
-        self.store.quarantine_view().map_err(failed)
+        self.storage.store.quarantine().follow_renames(config);
+        self.storage.store.quarantine_view().map_err(failed)
     }
 
     fn lock_replay(&self) -> Result<MutexGuard<'_, ()>, ApiError> {
@@ -52,26 +53,34 @@ impl StoreAdmin {
 }
 
 impl WalAdmin for StoreAdmin {
+    fn releases(&self) -> Result<Arc<Releases>, ApiError> {
+        Ok(self.storage.releases.clone())
+    }
+
+    fn stages(&self) -> Result<Arc<Stages>, ApiError> {
+        Ok(self.storage.intake.stages())
+    }
+
     fn store(&self) -> Result<(Store, Arc<Config>), ApiError> {
-        Ok((self.store.clone(), self.config.load_full()))
+        Ok((self.storage.store.clone(), self.config.load_full()))
     }
 
     fn stats(&self) -> Result<WalStatsResponse, ApiError> {
-        wal_reports::stats(&self.store).map_err(failed)
+        wal_reports::stats(&self.storage.store).map_err(failed)
     }
 
     fn quarantine(&self, limit: usize, before: Option<u64>) -> Result<QuarantineResponse, ApiError> {
-        wal_reports::quarantine_list(&self.store, limit, before).map_err(failed)
+        wal_reports::quarantine_list(&self.storage.store, limit, before).map_err(failed)
     }
 
     fn quarantined(&self, id: u64) -> Result<QuarantineItemResponse, ApiError> {
-        let item = wal_reports::quarantine_show(&self.store, id).map_err(failed)?;
+        let item = wal_reports::quarantine_show(&self.storage.store, id).map_err(failed)?;
         item.ok_or_else(|| ApiError::missing(format!("no quarantined item has the ID {id}")))
     }
 
     fn forget(&self, kind: &str, name: &str) -> Result<ForgetResponse, ApiError> {
         let id = DestinationId::new(kind, name);
-        let dropped = self.store.forget(&id, &self.config.load()).map_err(|e| {
+        let dropped = self.storage.store.forget(&id, &self.config.load()).map_err(|e| {
             let status = match e {
                 ForgetError::Unknown { .. } => StatusCode::NOT_FOUND,
                 ForgetError::Configured { .. } | ForgetError::NotOpen { .. } => StatusCode::CONFLICT,
@@ -92,9 +101,10 @@ impl WalAdmin for StoreAdmin {
     }
 
     fn set_aside(&self, destination: &DestinationId) -> Result<SetAsideResponse, ApiError> {
-        let ledgers: Vec<_> = self.store.logs().filter_map(|log| log.ledger(destination)).collect();
+        let ledgers: Vec<_> = self.storage.store.logs().filter_map(|log| log.ledger(destination)).collect();
         if ledgers.is_empty() {
             let known = self
+                .storage
                 .store
                 .logs()
                 .flat_map(|log| log.ledgers().keys().map(DestinationId::to_string).collect::<Vec<_>>());
@@ -134,10 +144,11 @@ impl WalAdmin for StoreAdmin {
         let config = self.config.load_full();
         let mut rows = Vec::new();
         for signal in retained::signals(&config, destination).map_err(|e| ApiError::missing(e.to_string()))? {
-            if only_signal.is_some_and(|only_signal| only_signal != signal) || self.store.log(signal).is_none() {
+            if only_signal.is_some_and(|only_signal| only_signal != signal) || self.storage.store.log(signal).is_none()
+            {
                 continue;
             }
-            let task = retained::replay(&self.store, &config, destination, signal, range);
+            let task = retained::replay(&self.storage.store, &config, destination, signal, range);
             let row = tokio::runtime::Handle::current().block_on(task);
             let row = row.map_err(|e| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, e.to_string()))?;
             tracing::info!(%destination, %signal, sent = row.sent, refused = row.refused, "replayed retained records");
@@ -150,7 +161,7 @@ impl WalAdmin for StoreAdmin {
         let _guard = self.lock_replay()?;
         let config = self.config.load_full();
         let view = self.renamed_quarantine(&config)?;
-        let task = replay(&self.store, &config, &view, selection);
+        let task = replay(&self.storage.store, &config, &view, selection);
         let rows = tokio::runtime::Handle::current().block_on(task).map_err(|e| {
             let text = format!("{e}; items that were sent but not yet marked as delivered will be sent again");
             ApiError::new(StatusCode::SERVICE_UNAVAILABLE, text)
@@ -167,16 +178,16 @@ impl WalAdmin for StoreAdmin {
         if !is_confirmed {
             return Ok(preview_purge(&view, selection));
         }
-        let purged = self.store.quarantine().purge(&view, selection);
+        let purged = self.storage.store.quarantine().purge(&view, selection);
         purged.map_err(|e| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, format!("the purge is incomplete: {e}")))
     }
 
     fn verify(&self) -> Result<VerifyResponse, ApiError> {
-        wal_reports::verify(&self.store).map_err(failed)
+        wal_reports::verify(&self.storage.store).map_err(failed)
     }
 
     fn export(&self, log: &str, from: u64) -> Result<ExportResponse, ApiError> {
-        let page = wal_reports::export(&self.store, log, from).map_err(failed)?;
+        let page = wal_reports::export(&self.storage.store, log, from).map_err(failed)?;
         page.ok_or_else(|| ApiError::missing(format!("the storage directory has no WAL named {log}")))
     }
 }

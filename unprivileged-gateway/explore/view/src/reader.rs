@@ -23,7 +23,7 @@ use store::reader::BATCH_BYTES;
 use store::reader::backlog::READ_RETRY_DELAY;
 use store::reader::file_lines::IdleLineTimer;
 use store::{CursorStep, Outcome};
-use store::{Ledger, SignalLog, Store, VIEW};
+use store::{Derived, Ledger, SignalLog, Store, VIEW};
 use telemetry::now_ns;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -40,6 +40,7 @@ const BATCH_DELAY_MAX: Duration = Duration::from_millis(250);
 pub struct Readers {
     config: Arc<ArcSwap<Config>>,
     store: Store,
+    derived: Arc<Derived>,
     view: Option<View>,
     searcher: Searcher,
     has_started: AtomicBool,
@@ -47,7 +48,13 @@ pub struct Readers {
 
 impl Readers {
     /// Without a view, only the WALs of logs and traces that retain records are read.
-    pub fn new(config: Arc<ArcSwap<Config>>, store: Store, view: Option<View>, searcher: Searcher) -> Readers {
+    pub fn new(
+        config: Arc<ArcSwap<Config>>,
+        store: Store,
+        derived: Arc<Derived>,
+        view: Option<View>,
+        searcher: Searcher,
+    ) -> Readers {
         if let Some(view) = &view {
             // The view shows the same series that the first remote-write destination gets.
             let config = config.load();
@@ -57,7 +64,7 @@ impl Readers {
             view.restore_baselines(&storage.directory);
             view.read_from(storage);
         }
-        Readers { config, store, view, searcher, has_started: AtomicBool::new(false) }
+        Readers { config, store, derived, view, searcher, has_started: AtomicBool::new(false) }
     }
 
     /// Whether [`Readers::tasks`] has any task.
@@ -86,7 +93,7 @@ impl Readers {
             let figures = FiguresReader {
                 directory: Storage::of(store, &config).directory,
                 logs: store.shards(Signal::Traces).iter().map(|shard| shard.log.clone()).collect(),
-                subscription: store.subscribe_to_spans(),
+                subscription: self.derived.subscribe_to_spans(),
                 view: view.clone(),
                 stop: stop.clone(),
             };

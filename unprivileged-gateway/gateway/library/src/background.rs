@@ -42,8 +42,14 @@ pub(crate) fn start(
         start("hand-over listener", one_task(&listener, Listener::serve))?;
     }
 
-    let SharedServices { store, searcher, .. } = &context.services;
-    let readers = Readers::new(context.config.clone(), store.clone(), view.clone(), searcher.clone());
+    let SharedServices { storage, searcher, .. } = &context.services;
+    let readers = Readers::new(
+        context.config.clone(),
+        storage.store.clone(),
+        storage.derived.clone(),
+        view.clone(),
+        searcher.clone(),
+    );
     if readers.has_work() {
         let name = if view.is_some() { "local_view" } else { "search index" };
         start(name, Box::new(move |stop| readers.tasks(&stop)))?;
@@ -65,7 +71,7 @@ where
 }
 
 async fn enforce_storage_limits(Context { services, config }: Context, stop: CancellationToken) {
-    store::watch(services.store, config, stop).await;
+    store::watch(services.storage.releases, config, stop).await;
 }
 
 async fn watch_certificates(Context { services, config }: Context, stop: CancellationToken) {
@@ -73,21 +79,26 @@ async fn watch_certificates(Context { services, config }: Context, stop: Cancell
 }
 
 async fn keep_roster(Context { services, .. }: Context, stop: CancellationToken) {
-    services.queries.keep_roster(services.cluster, services.store, stop).await;
+    services.queries.keep_roster(services.cluster, services.storage.store, stop).await;
 }
 
 async fn keep_edges(Context { services, config }: Context, stop: CancellationToken) {
     let has_listener = move || config.load().receive.edge.is_some();
-    services.queries.keep_edges(services.cluster, services.store, has_listener, stop).await;
+    services.queries.keep_edges(services.cluster, services.storage.store, has_listener, stop).await;
 }
 
 async fn report_to_fleet(Context { services, config }: Context, stop: CancellationToken) {
-    let SharedServices { store, telemetry, queries, .. } = services;
-    let reporter = Reporter { node: store.directory().node(), telemetry, queries, schedule: store.schedule().clone() };
+    let SharedServices { storage, telemetry, queries, .. } = services;
+    let reporter = Reporter {
+        node: storage.store.directory().node(),
+        telemetry,
+        queries,
+        schedule: storage.store.schedule().clone(),
+    };
     stop.run_until_cancelled(reporter.run(config)).await;
 }
 
 async fn show_own_traces(Context { services, config }: Context, view: View, stop: CancellationToken) {
     let node = config.load().node.name.clone();
-    view::own_traces::run(services.telemetry, view, node, services.store.schedule(), stop).await;
+    view::own_traces::run(services.telemetry, view, node, services.storage.store.schedule(), stop).await;
 }

@@ -4,7 +4,7 @@ use component::Endpoint;
 use config::{Auth, Config, Loaded, Secret};
 use model::signal::Signal;
 use std::io::IsTerminal;
-use store::Store;
+use store::Intake;
 use telemetry::source::Source;
 
 /// `make run` sets this variable, so that it shows the link even if its output is redirected.
@@ -30,7 +30,7 @@ fn may_show_token() -> bool {
 }
 
 /// Prints the startup summary on stdout. It is meant for people; programs should read `/api/v1/status`.
-pub(crate) fn banner(loaded: &Loaded, store: &Store, url: &str, listeners: &[Endpoint]) {
+pub(crate) fn banner(loaded: &Loaded, intake: &Intake, url: &str, listeners: &[Endpoint]) {
     let config: &Config = &loaded.config;
     let state =
         if loaded.built_in() { "running without a configuration; no data leaves this machine" } else { "running" };
@@ -56,7 +56,7 @@ pub(crate) fn banner(loaded: &Loaded, store: &Store, url: &str, listeners: &[End
     for open in open_listeners(config) {
         println!("  no auth     {open}");
     }
-    let unserved = unserved_signals(store, listener_of(Source::RemoteWrite).is_some());
+    let unserved = unserved_signals(intake, listener_of(Source::RemoteWrite).is_some());
     if !unserved.is_empty() {
         println!("  disabled    {}: no destination is configured and local_view is off", unserved.join(", "));
     }
@@ -73,12 +73,12 @@ pub(crate) fn banner(loaded: &Loaded, store: &Store, url: &str, listeners: &[End
 }
 
 /// Returns the names of the signals that senders may push, but which are neither stored nor turned into metrics.
-fn unserved_signals(store: &Store, receives_remote_write: bool) -> Vec<&'static str> {
+fn unserved_signals(intake: &Intake, receives_remote_write: bool) -> Vec<&'static str> {
     let mut signals = vec![Signal::Logs, Signal::Traces];
     if receives_remote_write {
         signals.push(Signal::Metrics);
     }
-    signals.retain(|&signal| store.log(signal).is_none() && !store.is_measured(signal));
+    signals.retain(|&signal| intake.store().log(signal).is_none() && !intake.is_measured(signal));
     signals.into_iter().map(Signal::name).collect()
 }
 

@@ -15,7 +15,7 @@ use model::signal::Signal;
 use std::collections::BTreeMap;
 use store::intake::{IncomingFrame, Refusal};
 use store::received::ReceivedLogs;
-use store::{AppendResult, Store, destinations_of};
+use store::{AppendResult, Intake, destinations_of};
 use telemetry::source::Source;
 use telemetry::{Telemetry, now_ns};
 use tokio_util::sync::CancellationToken;
@@ -45,7 +45,7 @@ impl EventSettings {
 }
 
 impl Component for EventSettings {
-    type Services = (Store, Status);
+    type Services = (Intake, Status);
     const ROLE: Role = Role::Source;
 
     fn name(&self) -> String {
@@ -57,7 +57,7 @@ impl Component for EventSettings {
     }
 
     fn prepare(&self, services: &Self::Services, stop: &CancellationToken) -> Result<Prepared, PrepareError> {
-        let (store, status) = services.clone();
+        let (intake, status) = services.clone();
         let mut labels = self.events.labels.clone();
         labels.entry("job".to_owned()).or_insert_with(|| JOB.to_owned());
         labels.retain(|_, value| !value.is_empty());
@@ -65,8 +65,8 @@ impl Component for EventSettings {
         let reader = EventReader {
             kubernetes: self.kubernetes.clone(),
             settings: self.events.clone(),
-            identity: format!("{}_{}", self.node, store.directory().node()),
-            sink: WalSink { telemetry: store.telemetry().clone(), store, labels },
+            identity: format!("{}_{}", self.node, intake.store().directory().node()),
+            sink: WalSink { telemetry: intake.store().telemetry().clone(), intake, labels },
             status,
             timing: Timing::default(),
         };
@@ -81,7 +81,7 @@ impl Component for EventSettings {
 }
 
 struct WalSink {
-    store: Store,
+    intake: Intake,
     telemetry: Telemetry,
     labels: BTreeMap<String, String>,
 }
@@ -100,22 +100,22 @@ impl WalSink {
             by_namespace.entry(namespace).or_default().push(record);
         }
 
-        let mut logs = ReceivedLogs::new(&self.store, Source::Events, intake_meta.clone());
+        let mut logs = ReceivedLogs::new(&self.intake, Source::Events, intake_meta.clone());
         for (namespace, records) in by_namespace {
             let namespace_label = ("namespace".to_owned(), namespace.to_owned());
             logs.add(self.labels.clone().into_iter().chain([namespace_label]).collect(), records);
         }
-        let mut last_receipt = logs.append(&self.store)?;
+        let mut last_receipt = logs.append(&self.intake)?;
 
         for (key, position) in positions {
             let frame = self.position_frame(key, *position, &intake_meta);
             // If the WAL refuses only this frame, the entries are stored, and the Lease still gets the position.
-            if let Ok(AppendResult::New(receipt)) = self.store.append(&frame, last_receipt) {
+            if let Ok(AppendResult::New(receipt)) = self.intake.append(&frame, last_receipt) {
                 last_receipt = Some(receipt);
             }
         }
         match last_receipt {
-            Some(receipt) => self.store.wait_synced(receipt).await,
+            Some(receipt) => self.intake.store().wait_synced(receipt).await,
             None => Ok(()),
         }
     }
@@ -124,7 +124,8 @@ impl WalSink {
     fn position_frame(&self, key: &str, position: u64, intake_meta: &IntakeMetadata) -> IncomingFrame {
         let journal = stream_id(key);
         // The frame takes the stream's next sequence number, so that it does not count as a duplicate.
-        let watermark = self.store.log(Signal::Logs).and_then(|logs| logs.log.watermark(&Stream::Journal(journal)));
+        let watermark =
+            self.intake.store().log(Signal::Logs).and_then(|logs| logs.log.watermark(&Stream::Journal(journal)));
         let seq = watermark.and_then(|watermark| watermark.contiguous_end()).unwrap_or(0);
         IncomingFrame {
             signal: Signal::Logs,
@@ -153,7 +154,7 @@ impl EventSink for WalSink {
     }
 
     fn stored_position(&self, key: &str) -> Option<u64> {
-        self.store.synced_watermark(Signal::Logs, &Stream::Journal(stream_id(key)))?.text.parse().ok()
+        self.intake.store().synced_watermark(Signal::Logs, &Stream::Journal(stream_id(key)))?.text.parse().ok()
     }
 }
 

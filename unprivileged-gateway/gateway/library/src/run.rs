@@ -35,7 +35,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use store::budget::Budget;
 use store::enrich::remembered::RememberedPods;
-use store::{Store, StoreError};
+use store::{Storage, StoreError};
 use telemetry::Telemetry;
 use tokio::net::TcpListener;
 use tokio::signal;
@@ -78,7 +78,7 @@ async fn serve(loaded: Loaded, request: Request) -> Result<(), Failure> {
     let hang_up = listen_for(SignalKind::hangup())?;
     let opened = open(&loaded)?;
     if let Some(auth) = &opened.cluster_auth {
-        leave::reconcile_after_restart(&loaded.config, &opened.services.store, auth).await;
+        leave::reconcile_after_restart(&loaded.config, &opened.services.storage.releases, auth).await;
     }
 
     let mut terminate = listen_for(SignalKind::terminate())?;
@@ -122,7 +122,7 @@ fn open(loaded: &Loaded) -> Result<Opened, Failure> {
     let active_config = Arc::new(ArcSwap::new(config.clone()));
     let telemetry = Telemetry::new();
     telemetry.config_loaded(&reload::fingerprint(loaded));
-    let store = Store::open(&config, telemetry.clone()).map_err(storage)?;
+    let storage = Storage::open(&config, telemetry.clone()).map_err(storage_failure)?;
     let budget = Budget::new(config.memory.budget);
     let watched = kubernetes::WatchOutputs::default();
     let http = net::bind::listen("http.listen", config.http.listen).map_err(unavailable)?;
@@ -133,11 +133,11 @@ fn open(loaded: &Loaded) -> Result<Opened, Failure> {
         .map_err(|e| Failure(Exit::Config, format!("cluster.key_file: {e}")))?;
     let edges = EdgeRegistry::open(&config.storage.path, telemetry.clone());
     let edges = edges.map_err(|error| Failure(Exit::Storage, error.to_string()))?;
-    let queries = Queries::with_edges(store.directory().node(), cluster_auth.clone(), edges);
+    let queries = Queries::with_edges(storage.store.directory().node(), cluster_auth.clone(), edges);
     queries.restore_roster(&config.storage.path);
-    store.restore_handed_over();
+    storage.store.restore_handed_over();
     let edge_parts = edge::receive::Parts {
-        store: &store,
+        intake: &storage.intake,
         telemetry: &telemetry,
         budget: &budget,
         queries: &queries,
@@ -155,9 +155,9 @@ fn open(loaded: &Loaded) -> Result<Opened, Failure> {
         OpenError::Bind(_) => unavailable(&e),
         _ => Failure(Exit::Config, e.to_string()),
     })?;
-    queries.connect_samplers(store.samplers(), cluster.clone());
+    queries.connect_samplers(storage.releases.samplers(), cluster.clone());
 
-    let status = Status::new(&config, store.clone(), budget.clone(), watched.clone(), cluster.clone());
+    let status = Status::new(&config, storage.store.clone(), budget.clone(), watched.clone(), cluster.clone());
     let pods = watched.pods.clone();
     if config.kubernetes.is_some() {
         // Incoming records and readiness wait for the first list of pods.
@@ -170,7 +170,7 @@ fn open(loaded: &Loaded) -> Result<Opened, Failure> {
     let members = cluster.clone();
     let remote_write = remote_write::RemoteWriteState::new(move || members.is_member_leaving());
     if config.receive.remote_write.is_some() {
-        remote_write.recover(&store);
+        remote_write.recover(&storage.store);
     }
     let probe = config.probe.as_ref().map(|probe| probe::ProbeState::new(&probe.socket, telemetry.clone()));
     listener_context.numbers = probe.as_ref().map(|probe| probe.connections().clone());
@@ -179,10 +179,10 @@ fn open(loaded: &Loaded) -> Result<Opened, Failure> {
 
     let stopped = CancellationToken::new();
     let stop = stopped.clone().drop_guard();
-    let listener_threads = listener::start_threads(store.clone())
+    let listener_threads = listener::start_threads(storage.store.clone())
         .map_err(|e| Failure(Exit::Failed, format!("failed to start the listener threads: {e}")))?;
     let listeners = ListenerServices {
-        store: store.clone(),
+        storage: storage.clone(),
         budget: budget.clone(),
         pods,
         context: listener_context,
@@ -191,7 +191,7 @@ fn open(loaded: &Loaded) -> Result<Opened, Failure> {
     };
 
     let services = SharedServices {
-        store,
+        storage,
         budget,
         status,
         telemetry,
@@ -208,7 +208,7 @@ fn open(loaded: &Loaded) -> Result<Opened, Failure> {
     };
     let parts = Parts::new(services.clone());
     let plan = parts.plan(&config).map_err(|error| match error {
-        PlanError::Store(error) => storage(error),
+        PlanError::Store(error) => storage_failure(error),
         PlanError::Component(StartError { role: Role::Listener, error }) => unavailable(error),
         PlanError::Component(_) | PlanError::Stages(_) => Failure(Exit::Config, error.to_string()),
     })?;
@@ -217,7 +217,7 @@ fn open(loaded: &Loaded) -> Result<Opened, Failure> {
 
 /// Everything that [`drain`] has to stop and wait for.
 struct Running {
-    store: Store,
+    storage: Storage,
     status: Status,
     cluster: Cluster,
     queries: Queries,
@@ -244,7 +244,7 @@ async fn start(
 ) -> Result<Running, Failure> {
     let Opened { services, active_config, stop, http, mut parts, plan, hand_over_listener, cluster_auth, engine } =
         opened;
-    let SharedServices { store, status, telemetry, cluster, queries, stopped, .. } = services.clone();
+    let SharedServices { storage, status, telemetry, cluster, queries, stopped, .. } = services.clone();
     let keep_alive = services.listeners.context.keep_alive.clone();
     let config = active_config.load_full();
     let http_address = http.local_addr().map_err(unavailable)?;
@@ -258,7 +258,7 @@ async fn start(
     // The pods must be known before the probe's first lines arrive.
     let has_pod_logs = config.kubernetes.is_some() && config.probe.is_some();
     let remembered = if has_pod_logs {
-        Some(RememberedPods::open(store.directory().path(), &config.node.name, &services.watched.pods))
+        Some(RememberedPods::open(storage.store.directory().path(), &config.node.name, &services.watched.pods))
     } else {
         None
     };
@@ -267,7 +267,7 @@ async fn start(
     let context = background::Context { services, config: active_config.clone() };
     background::start(&mut parts, &context, view, remembered, hand_over_listener)
         .map_err(|error| Failure(Exit::Failed, error.to_string()))?;
-    banner(loaded, &store, &web_ui.url, &addresses);
+    banner(loaded, &storage.intake, &web_ui.url, &addresses);
 
     let mut tasks = tokio::task::JoinSet::new();
     let admin = web_ui.admin.clone();
@@ -294,12 +294,12 @@ async fn start(
     let reloader =
         Reloader { request, config: active_config.clone(), parts, admin, telemetry, systemd: systemd.clone(), reloads };
     let reloading = reloader.run(reload_requests, hang_up, stopped.clone());
-    let supervising = watched("supervisor", store.telemetry().clone(), stopped, reloading);
+    let supervising = watched("supervisor", storage.store.telemetry().clone(), stopped, reloading);
     // A reload blocks on the disk, so the supervisor gets a thread of its own.
     let runtime = tokio::runtime::Handle::current();
     let supervisor = tokio::task::spawn_blocking(move || runtime.block_on(supervising));
     Ok(Running {
-        store,
+        storage,
         status,
         cluster,
         queries,
@@ -331,7 +331,7 @@ async fn delay_shutdown(running: &Running) {
 /// Stops the components, hands over the backlog if the gateway leaves for good, and closes the WAL.
 async fn drain(running: Running, config: &Config, is_leave_requested: bool) -> Result<(), Failure> {
     let Running {
-        store,
+        storage,
         cluster,
         queries,
         active_config,
@@ -362,12 +362,12 @@ async fn drain(running: Running, config: &Config, is_leave_requested: bool) -> R
     let hand_over = match (leave_reason, &cluster_auth) {
         (Some(reason), Some(cluster_auth)) => {
             tracing::info!("leaving the cluster permanently: {reason}");
-            if let Err(error) = store.open_unserved(&config) {
+            if let Err(error) = storage.open_unserved(&config) {
                 tracing::error!(%error, "failed to open a WAL that has no destinations; it is not handed over");
             }
             leave::LeavingNode {
                 config: &config,
-                store: &store,
+                releases: &storage.releases,
                 cluster_auth,
                 cluster: &cluster,
                 queries: &queries,
@@ -377,7 +377,7 @@ async fn drain(running: Running, config: &Config, is_leave_requested: bool) -> R
             .await
         }
         // No other member takes over the backlog.
-        _ => leave::check_undelivered(&config, &store),
+        _ => leave::check_undelivered(&config, &storage.store),
     };
 
     drop(depart);
@@ -385,9 +385,9 @@ async fn drain(running: Running, config: &Config, is_leave_requested: bool) -> R
 
     // The WAL is closed even if the hand-over has failed.
     let closing = tokio::task::spawn_blocking(move || {
-        store.close();
+        storage.close();
         let keep_file = hand_over?;
-        leave::remove_hand_over_file(&config, &store, keep_file);
+        leave::remove_hand_over_file(&config, &storage.store, keep_file);
         Ok(())
     });
     let closed = closing.await.map_err(|e| Failure(Exit::Failed, format!("failed to close the WAL: {e}")))?;
@@ -417,7 +417,7 @@ impl AdminListener {
         active_config: &Arc<ArcSwap<Config>>,
         leave: leave::LeaveSignal,
     ) -> Result<AdminListener, Failure> {
-        let SharedServices { store, status, telemetry, probe, targets, cluster, queries, searcher, .. } = services;
+        let SharedServices { storage, status, telemetry, probe, targets, cluster, queries, searcher, .. } = services;
         let http = &loaded.config.http;
         let address = listener.local_addr().map_err(unavailable)?;
         let tls = match &http.tls {
@@ -440,8 +440,12 @@ impl AdminListener {
             pods: services.watched.pods.clone(),
             cluster: cluster.clone(),
             queries: queries.clone(),
-            wal: Arc::new(StoreAdmin::new(store.clone(), active_config.clone(), telemetry.clone())),
-            node: NodeInfo { name: loaded.config.node.name.clone(), id: store.directory().node().to_string(), role },
+            wal: Arc::new(StoreAdmin::new(storage.clone(), active_config.clone(), telemetry.clone())),
+            node: NodeInfo {
+                name: loaded.config.node.name.clone(),
+                id: storage.store.directory().node().to_string(),
+                role,
+            },
             reloads: reloads.clone(),
             http: http.clone(),
             token,
@@ -455,7 +459,7 @@ fn unavailable(e: impl std::fmt::Display) -> Failure {
     Failure(Exit::Unavailable, e.to_string())
 }
 
-fn storage(e: StoreError) -> Failure {
+fn storage_failure(e: StoreError) -> Failure {
     Failure(Exit::Storage, e.to_string())
 }
 

@@ -315,19 +315,19 @@ mod tests {
         std::fs::write(&file, text).expect("written");
         let request = Request { files: vec![file], ..Request::default() };
         let config = load(&request, &FakeEnvironment::default()).unwrap_or_else(|e| panic!("{e}")).config;
-        let store = Store::open(&config, Telemetry::new()).expect("a fresh store opens");
+        let storage = store::Storage::open(&config, Telemetry::new()).expect("a fresh store opens");
         let intake_meta = IntakeMetadata::default();
         let body = vec![vec![7_u8; 100].into()];
         let signal = Signal::Logs;
         let kind = FrameKind::OtlpLogs;
         let source = Source::OtlpHttp;
         let frame = IncomingFrame { signal, kind, items: 1, intake_meta, body, source, origin: None };
-        store.accept(frame).await.expect("there is space");
+        storage.intake.accept(frame).await.expect("there is space");
         let ledger = |shard: usize| {
-            store.shards(signal)[shard].ledger(&wal::DestinationId::new("loki", "logs")).expect("registered")
+            storage.store.shards(signal)[shard].ledger(&wal::DestinationId::new("loki", "logs")).expect("registered")
         };
         let summary = || {
-            let row = destinations(&store, &Processed::new()).remove(0);
+            let row = destinations(&storage.store, &Processed::new()).remove(0);
             (row.state, row.condition.refusal.and_then(|refusal| refusal.status), row.condition.is_quarantine_full)
         };
 
@@ -341,6 +341,6 @@ mod tests {
         assert_eq!(summary(), (DestinationState::Retrying, None, false));
         ledger(0).quarantine_full(true);
         assert_eq!(summary(), (DestinationState::Stopped, None, true));
-        store.close();
+        storage.close();
     }
 }

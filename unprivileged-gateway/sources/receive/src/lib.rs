@@ -37,7 +37,7 @@ pub fn add_components(
     all.add(loki::LokiSettings::of(config), services);
     all.add(syslog::SyslogSettings::of(config), services);
     all.add(offer::OfferListener::all(config), services);
-    all.add(journal::JournalSettings::of(config), &services.store);
+    all.add(journal::JournalSettings::of(config), &services.storage.intake);
     if let Some(state) = probe {
         all.add(probe::ProbeSettings::of(config), &(services.clone(), state.clone()));
     }

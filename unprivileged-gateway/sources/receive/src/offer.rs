@@ -28,9 +28,9 @@ use std::pin::Pin;
 use std::sync::{Arc, OnceLock, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
-use store::Store;
 use store::budget::{Budget, BudgetShare, Permit};
 use store::offers::SharedTable;
+use store::{Storage, Store};
 use telemetry::source::Source;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -250,10 +250,10 @@ impl Component for OfferListener {
 
     fn prepare(&self, services: &ListenerServices, stop: &CancellationToken) -> Result<Prepared, PrepareError> {
         let OfferListener { name, settings } = self;
-        let ListenerServices { store, budget, context, .. } = services;
+        let ListenerServices { storage: Storage { store, offers, .. }, budget, context, .. } = services;
         let receiver = settings.receiver(name);
         let writer = PageWriter {
-            table: store.offered(name),
+            table: offers.table(name),
             clock: store.telemetry().clock().clone(),
             limits: settings.limits(),
             options: settings.page_options(),

@@ -22,7 +22,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use store::budget::Budget;
-use store::{Store, destinations_of};
+use store::containers::KnownContainers;
+use store::{Intake, destinations_of};
 use telemetry::source::Source;
 use telemetry::{StatusSource, now_ns};
 use tokio_util::sync::CancellationToken;
@@ -30,7 +31,8 @@ use tokio_util::sync::CancellationToken;
 /// What scraping shares with the rest of the gateway.
 #[derive(Clone)]
 pub struct ScrapeServices {
-    pub store: Store,
+    pub intake: Intake,
+    pub containers: KnownContainers,
     pub budget: Budget,
     pub status: Arc<dyn StatusSource>,
     pub owner: Arc<dyn TargetOwnership>,
@@ -106,13 +108,13 @@ impl Component for LocalMetrics {
     }
 
     fn prepare(&self, services: &ScrapeServices, stop: &CancellationToken) -> Result<Prepared, PrepareError> {
-        let telemetry = services.store.telemetry();
+        let telemetry = services.intake.store().telemetry();
         let mut targets: Vec<(Duration, Arc<dyn LocalTarget>)> = Vec::new();
         if let Some(settings) = self.host.clone() {
             targets.push((settings.interval, Arc::new(Host::new(settings, telemetry.clone()))));
         }
         if let Some(settings) = self.containers.clone() {
-            let known = services.store.containers().clone();
+            let known = services.containers.clone();
             targets.push((settings.interval, Arc::new(Containers::new(settings, known))));
         }
         if let Some(interval) = self.own {
@@ -127,7 +129,7 @@ impl Component for LocalMetrics {
                 target,
                 instance,
                 ends_series,
-                intake: services.store.clone(),
+                intake: services.intake.clone(),
                 telemetry: telemetry.clone(),
             };
             tasks.push(Task::shared(scrape.run(interval, stop.clone())));
@@ -264,11 +266,11 @@ impl Component for Scrapes {
 
     fn prepare(&self, services: &ScrapeServices, stop: &CancellationToken) -> Result<Prepared, PrepareError> {
         let Targets { registry, loop_status, start_timestamps, has_sums, .. } = services.targets.clone();
-        let telemetry = services.store.telemetry().clone();
+        let telemetry = services.intake.store().telemetry().clone();
         let owner = services.owner.clone();
         let task = Arc::new(MetricsScraper {
             client: services.client().clone(),
-            intake: services.store.clone(),
+            intake: services.intake.clone(),
             telemetry: telemetry.clone(),
             keep_created_timestamps: start_timestamps,
             has_sums,
@@ -299,8 +301,8 @@ impl Component for Pulls {
 
     fn prepare(&self, services: &ScrapeServices, stop: &CancellationToken) -> Result<Prepared, PrepareError> {
         let client = Client::new(services.budget.clone(), DnsResolver::system());
-        let telemetry = services.store.telemetry().clone();
-        let task = Arc::new(profiles::Puller { client, intake: services.store.clone(), telemetry });
+        let telemetry = services.intake.store().telemetry().clone();
+        let task = Arc::new(profiles::Puller { client, intake: services.intake.clone(), telemetry });
         let registry = services.watched.profiles.clone();
         let owner = services.owner.clone();
         let loop_status = services.targets.pull_status.clone();

@@ -98,8 +98,10 @@ impl Store {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Storage;
     use config::{FakeEnvironment, Request, load};
     use telemetry::Telemetry;
+    use telemetry::source::Source;
 
     const NODE: NodeId = NodeId([3; 16]);
 
@@ -107,16 +109,16 @@ mod tests {
         Epoch { counter, random: 7 }
     }
 
-    fn store(dir: &std::path::Path) -> Store {
+    fn store(dir: &std::path::Path) -> Storage {
         let file = dir.join("gateway.yaml");
         let text = format!("storage: {{ path: '{}', max: 64MiB }}\nlocal_view: {{}}\n", dir.join("wal").display());
         std::fs::write(&file, text).expect("failed to write the configuration");
         let request = Request { files: vec![file], ..Request::default() };
         let loaded = load(&request, &FakeEnvironment::default()).unwrap_or_else(|e| panic!("{e}"));
-        Store::open(&loaded.config, Telemetry::new()).expect("failed to open the store")
+        Storage::open(&loaded.config, Telemetry::new()).expect("failed to open the store")
     }
 
-    fn append_frames(store: &Store, epoch: Epoch, seq: u64) -> Result<bool, &'static str> {
+    fn append_frames(storage: &Storage, epoch: Epoch, seq: u64) -> Result<bool, &'static str> {
         let payload = b"letter";
         let frame = Relayed {
             node: NODE,
@@ -130,33 +132,40 @@ mod tests {
             payload,
             is_ahead: false,
         };
-        store.relay(Signal::Logs, Source::Edge, &frame).map_err(|refusal| refusal.reason.name())
+        storage.intake.relay(Signal::Logs, Source::Edge, &frame).map_err(|refusal| refusal.reason.name())
     }
 
     #[test]
     fn only_finished_epochs_are_forgotten() {
         let dir = tempfile::tempdir().expect("failed to create a temporary directory");
-        let store = store(dir.path());
-        let appended = |counter| store.reach(Signal::Logs, &Stream::Gateway(NODE, epoch_of(counter))).appended;
-        let begin = |counter, first, next| store.begin_relay(Signal::Logs, NODE, epoch_of(counter), first, next);
+        let storage = store(dir.path());
+        let appended = |counter| storage.store.reach(Signal::Logs, &Stream::Gateway(NODE, epoch_of(counter))).appended;
+        let begin =
+            |counter, first, next| storage.store.begin_relay(Signal::Logs, NODE, epoch_of(counter), first, next);
         assert!(begin(1, 5, 5).is_ok());
         assert_eq!(
-            [5, 6, 5, 8].map(|seq| append_frames(&store, epoch_of(1), seq)),
+            [5, 6, 5, 8].map(|seq| append_frames(&storage, epoch_of(1), seq)),
             [Ok(true), Ok(true), Ok(false), Err("order")]
         );
         // The edge has restarted. Its synced cursor lags our acknowledgement, so the old epoch may be sent again.
         assert!(begin(2, 6, 7).is_ok());
-        assert_eq!(append_frames(&store, epoch_of(2), 7), Ok(true));
+        assert_eq!(append_frames(&storage, epoch_of(2), 7), Ok(true));
         assert_eq!((appended(1), appended(2)), (7, 8));
-        assert_eq!(append_frames(&store, epoch_of(1), 6), Ok(false));
+        assert_eq!(append_frames(&storage, epoch_of(1), 6), Ok(false));
         // The edge's cursor has now passed the old epoch.
         assert!(begin(2, 8, 8).is_ok());
-        let _ = store.log(Signal::Logs).expect("logs should be served").log.commit(now_ns()).expect("failed to commit");
+        let _ = storage
+            .store
+            .log(Signal::Logs)
+            .expect("logs should be served")
+            .log
+            .commit(now_ns())
+            .expect("failed to commit");
         assert!(begin(2, 8, 8).is_ok());
         assert_eq!((appended(1), appended(2)), (0, 8));
         // Frames that another core has acknowledged in the meantime are not expected here.
         assert!(begin(2, 9, 20).is_ok());
-        assert_eq!([19, 20].map(|seq| append_frames(&store, epoch_of(2), seq)), [Ok(false), Ok(true)]);
-        store.close();
+        assert_eq!([19, 20].map(|seq| append_frames(&storage, epoch_of(2), seq)), [Ok(false), Ok(true)]);
+        storage.close();
     }
 }

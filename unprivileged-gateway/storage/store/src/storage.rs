@@ -26,7 +26,7 @@ pub struct Storage {
     pub derived: Arc<Derived>,
     pub releases: Arc<Releases>,
     pub offers: Arc<Offers>,
-    pub containers: Arc<KnownContainers>,
+    pub containers: KnownContainers,
 }
 
 impl Storage {
@@ -61,7 +61,7 @@ impl Storage {
             derived,
             releases,
             offers: Arc::new(Offers::new(store)),
-            containers: Arc::default(),
+            containers: KnownContainers::default(),
         };
 
         storage.open_signals(config)?;

@@ -4,7 +4,7 @@ use crate::incoming::{IncomingFrame, RefusalReason};
 use crate::reader::backlog::Backlog;
 use crate::reader::router::Router;
 use crate::reader::stall::StallWatch;
-use crate::{Counts, CursorStep, Ledger, Outcome, QuarantineItem, SignalLog, Store, SubmitResult};
+use crate::{Counts, CursorStep, Ledger, Outcome, QuarantineItem, SignalLog, Storage, SubmitResult};
 use config::Config;
 use futures_util::FutureExt;
 use logs::chunk::FileLabels;
@@ -35,13 +35,13 @@ fn config(names: &[&str], mut settings: Value) -> Config {
     config
 }
 
-fn open_on(volume: &SimulatedVolume, config: &Config) -> Store {
+fn open_on(volume: &SimulatedVolume, config: &Config) -> Storage {
     let directory =
         Directory::simulated(volume.clone(), NodeId([1; 16]), Epoch { counter: 1, random: fastrand::u64(..) });
-    Store::simulated(directory, config, Telemetry::new()).unwrap()
+    Storage::simulated(directory, config, Telemetry::new()).unwrap()
 }
 
-fn open(config: &Config) -> Store {
+fn open(config: &Config) -> Storage {
     open_on(&SimulatedVolume::new(1), config)
 }
 
@@ -49,12 +49,12 @@ fn id(name: &str) -> DestinationId {
     DestinationId::new("otlp", name)
 }
 
-fn shard(store: &Store, signal: Signal) -> &SignalLog {
-    &store.shards(signal)[0]
+fn shard(storage: &Storage, signal: Signal) -> &SignalLog {
+    &storage.store.shards(signal)[0]
 }
 
-fn ledger(store: &Store, signal: Signal) -> Arc<Ledger> {
-    shard(store, signal).ledger(&id("a")).unwrap()
+fn ledger(storage: &Storage, signal: Signal) -> Arc<Ledger> {
+    shard(storage, signal).ledger(&id("a")).unwrap()
 }
 
 fn request(signal: Signal, body: Vec<u8>) -> IncomingFrame {
@@ -71,9 +71,9 @@ fn request(signal: Signal, body: Vec<u8>) -> IncomingFrame {
     }
 }
 
-fn store_frame(store: &Store, frame: &IncomingFrame) {
-    store.append(frame, None).unwrap();
-    shard(store, frame.signal).committer.commit_now();
+fn store_frame(storage: &Storage, frame: &IncomingFrame) {
+    storage.intake.append(frame, None).unwrap();
+    shard(storage, frame.signal).committer.commit_now();
 }
 
 /// Returns the beginning of a line of a pod in `namespace`.
@@ -108,7 +108,7 @@ fn logs_of(namespaces: &[&str]) -> IncomingFrame {
 }
 
 /// Returns a store whose destination has a tenant for each namespace, and its router.
-fn with_tenants() -> (Store, Arc<Router>) {
+fn with_tenants() -> (Storage, Arc<Router>) {
     let config = config(&["a"], json!({ "tenant": { "from": ["namespace"], "default": "others" } }));
     let (_, destination) = config.send.all().next().unwrap();
     let router = Router::new(&id("a"), &destination.routing(), &FileLabels::default(), Signal::Logs).unwrap().unwrap();
@@ -117,34 +117,34 @@ fn with_tenants() -> (Store, Arc<Router>) {
 
 #[test]
 fn a_duplicate_is_acknowledged_only_once_its_original_is_synced() {
-    let store = open(&config(&["a"], json!({})));
-    store.append(&unfinished_line("shop", 1), None).unwrap();
-    let mut retry = pin!(store.append_and_sync(unfinished_line("shop", 1)));
+    let storage = open(&config(&["a"], json!({})));
+    storage.intake.append(&unfinished_line("shop", 1), None).unwrap();
+    let mut retry = pin!(storage.intake.append_and_sync(unfinished_line("shop", 1)));
     assert_eq!(retry.as_mut().now_or_never(), None);
-    shard(&store, Signal::Logs).committer.commit_now();
+    shard(&storage, Signal::Logs).committer.commit_now();
     assert_eq!(retry.now_or_never(), Some(Ok(SubmitResult::Duplicate)));
 }
 
 #[test]
 fn a_reader_that_was_replaced_moves_nothing() {
-    let store = open(&config(&["a"], json!({})));
-    store_frame(&store, &logs_of(&["shop"]));
-    let ledger = ledger(&store, Signal::Logs);
+    let storage = open(&config(&["a"], json!({})));
+    store_frame(&storage, &logs_of(&["shop"]));
+    let ledger = ledger(&storage, Signal::Logs);
     let readings = [ledger.begin_reading(), ledger.begin_reading()];
     let mut step = CursorStep { counts: Counts::of(Outcome::Sent, 1), ..CursorStep::default() };
     step.extend(2, 1);
     let sent_after = |reading: crate::Reading| {
         reading.pass(&step, 2);
-        ledger.snapshot(store.shards(Signal::Logs), &Default::default()).sent
+        ledger.snapshot(storage.store.shards(Signal::Logs), &Default::default()).sent
     };
     assert_eq!(readings.map(sent_after), [0, 1]);
 }
 
 #[test]
 fn a_stall_is_noticed_in_a_signal_after_those_that_have_no_backlog() {
-    let store = open(&config(&["a"], json!({})));
-    store_frame(&store, &request(Signal::Traces, vec![0; 10]));
-    let mut watch = StallWatch::new(store, id("a"), Duration::from_secs(60));
+    let storage = open(&config(&["a"], json!({})));
+    store_frame(&storage, &request(Signal::Traces, vec![0; 10]));
+    let mut watch = StallWatch::new(storage.store, id("a"), Duration::from_secs(60));
     assert_eq!(watch.check(), None);
     telemetry::clock::simulate(telemetry::now() + Duration::from_secs(61), telemetry::now_ns());
     assert_eq!(watch.check().unwrap(), "it has made no attempt for 61 s: 1 records of traces wait");
@@ -153,33 +153,34 @@ fn a_stall_is_noticed_in_a_signal_after_those_that_have_no_backlog() {
 #[tokio::test(start_paused = true)]
 async fn a_disk_error_does_not_count_as_a_full_quarantine() {
     let volume = SimulatedVolume::new(1);
-    let store = open_on(&volume, &config(&["a"], json!({})));
+    let storage = open_on(&volume, &config(&["a"], json!({})));
     volume.directory("quarantine").set_read_only(true);
     let item = QuarantineItem::new(&id("a"), Signal::Logs, 1, "refused", "no", "otlp").with_payload("x".into(), 1);
     let items = [item];
-    let ledger = ledger(&store, Signal::Logs);
-    let backlog = Backlog::new(&store, ledger.clone(), config::OnQuarantineFull::Drop, CancellationToken::new());
+    let ledger = ledger(&storage, Signal::Logs);
+    let backlog =
+        Backlog::new(&storage.store, ledger.clone(), config::OnQuarantineFull::Drop, CancellationToken::new());
     let mut keeping = pin!(backlog.quarantine(&items, 1));
     assert_eq!(keeping.as_mut().now_or_never(), None);
-    store.quarantine().committer().commit_now();
+    storage.store.quarantine().committer().commit_now();
     assert_eq!(keeping.now_or_never(), None, "the item should wait for the disk");
     assert!(ledger.health().last_error.unwrap().text.starts_with("quarantine: "));
 }
 
 #[test]
 fn a_backlog_that_is_handed_over_is_not_for_the_destinations_that_only_the_successor_has() {
-    let store = open(&config(&["a", "b"], json!({})));
-    let incoming = store.admit(Signal::Logs, &[id("a")]).unwrap();
+    let storage = open(&config(&["a", "b"], json!({})));
+    let incoming = storage.store.admit(Signal::Logs, &[id("a")]).unwrap();
     assert_eq!(incoming.done(0), [id("b").delivered()]);
 }
 
 #[test]
 fn a_destination_without_intake_takes_a_backlog_and_no_new_records() {
-    let store = open(&config(&["a"], json!({ "intake": false })));
+    let storage = open(&config(&["a"], json!({ "intake": false })));
     for (sender, source) in [(1, Source::HandOver), (2, Source::Edge)] {
         let node = wal::NodeId([sender; 16]);
         let epoch = wal::Epoch { counter: 1, random: 7 };
-        store.begin_relay(Signal::Logs, node, epoch, 0, 0).unwrap();
+        storage.store.begin_relay(Signal::Logs, node, epoch, 0, 0).unwrap();
         let codec = wal::Codec::Raw;
         let frame = crate::Relayed {
             node,
@@ -193,23 +194,23 @@ fn a_destination_without_intake_takes_a_backlog_and_no_new_records() {
             payload: b"x",
             is_ahead: false,
         };
-        assert!(store.relay(Signal::Logs, source, &frame).unwrap());
+        assert!(storage.intake.relay(Signal::Logs, source, &frame).unwrap());
     }
-    store_frame(&store, &request(Signal::Logs, vec![0]));
-    let frames = shard(&store, Signal::Logs).log.reader(0).read(usize::MAX).unwrap().frames;
+    store_frame(&storage, &request(Signal::Logs, vec![0]));
+    let frames = shard(&storage, Signal::Logs).log.reader(0).read(usize::MAX).unwrap().frames;
     assert_eq!(frames.iter().map(|frame| frame.is_done(&id("a"))).collect::<Vec<_>>(), [false, true, true]);
 }
 
 #[test]
 fn an_unconfigured_destination_loses_only_what_no_configured_one_keeps() {
-    let store = open(&config(&["a", "gone"], json!({})));
-    store.reconfigure(&config(&["a"], json!({})));
+    let storage = open(&config(&["a", "gone"], json!({})));
+    storage.reconfigure(&config(&["a"], json!({})));
     for _ in 0..40 {
-        store_frame(&store, &request(Signal::Logs, vec![0; 20 << 10]));
+        store_frame(&storage, &request(Signal::Logs, vec![0; 20 << 10]));
     }
-    let log = &shard(&store, Signal::Logs).log;
+    let log = &shard(&storage, Signal::Logs).log;
     log.advance(&id("a"), 3, 2, 3);
-    store.limit_unconfigured(Signal::Logs, 2.0);
+    storage.store.limit_unconfigured(Signal::Logs, 2.0);
     assert_eq!(log.waiting(&id("gone")).items, 38);
 }
 
@@ -219,39 +220,39 @@ fn a_new_shard_also_keeps_records_for_a_destination_that_is_not_configured_now()
     open_on(&volume, &config(&["a", "gone"], json!({}))).close();
     let mut config = config(&["a"], json!({}));
     config.storage.shards = 2;
-    assert_eq!(open_on(&volume, &config).shards(Signal::Logs)[1].log.unconfigured(), [id("gone")]);
+    assert_eq!(open_on(&volume, &config).store.shards(Signal::Logs)[1].log.unconfigured(), [id("gone")]);
 }
 
 #[test]
 fn at_most_applies_to_the_sum_of_all_signals() {
     let mut config = config(&["a"], json!({ "at_most": "100KiB" }));
     config.storage.max = 64 << 20;
-    let store = open(&config);
+    let storage = open(&config);
     for signal in [Signal::Logs, Signal::Traces].repeat(4) {
-        store_frame(&store, &request(signal, vec![0; 20 << 10]));
+        store_frame(&storage, &request(signal, vec![0; 20 << 10]));
     }
-    crate::watch::check_destinations(&store, &config);
-    assert!(ledger(&store, Signal::Logs).floor() > 1);
+    crate::watch::check_destinations(&storage.releases, &config);
+    assert!(ledger(&storage, Signal::Logs).floor() > 1);
 }
 
 #[test]
 fn a_request_is_refused_only_if_all_of_its_tenants_are() {
-    let (store, router) = with_tenants();
-    shard(&store, Signal::Logs).refuse_tenants(&id("a"), &router, ["full".to_owned()].into());
-    let refusal = |namespaces| store.append(&logs_of(namespaces), None).err().map(|refusal| refusal.reason);
+    let (storage, router) = with_tenants();
+    shard(&storage, Signal::Logs).refuse_tenants(&id("a"), &router, ["full".to_owned()].into());
+    let refusal = |namespaces| storage.intake.append(&logs_of(namespaces), None).err().map(|refusal| refusal.reason);
     assert_eq!(refusal(&["full", "full"]), Some(RefusalReason::TenantFull));
     assert_eq!((refusal(&["full", "shop"]), refusal(&["shop"])), (None, None));
 }
 
 #[test]
 fn the_lines_that_one_frame_closes_go_to_the_tenants_of_their_own_files() {
-    let (store, router) = with_tenants();
+    let (storage, router) = with_tenants();
     let mut late = logs_of(&["late"]);
     late.intake_meta.received_at = 60_000_000_000;
     for frame in [unfinished_line("shop", 1), unfinished_line("bank", 2), late] {
-        store_frame(&store, &frame);
+        store_frame(&storage, &frame);
     }
-    let frames = shard(&store, Signal::Logs).log.reader(0).read(usize::MAX).unwrap().frames;
+    let frames = shard(&storage, Signal::Logs).log.reader(0).read(usize::MAX).unwrap().frames;
     let parts = router.split(&frames, &mut LineAssembler::new(1 << 20, 1 << 20));
     assert!(parts.into_keys().eq(["bank", "late", "shop"].map(|name| Target::Tenant(name.to_owned()))));
 }
@@ -260,7 +261,7 @@ fn the_lines_that_one_frame_closes_go_to_the_tenants_of_their_own_files() {
 fn unwanted_spans_are_passed_over_although_the_cursor_is_below_the_previous_floor() {
     let mut config = config(&["a"], json!({ "signals": ["traces"], "where": { "service": "wanted" } }));
     config.storage.max = 32 << 20;
-    let store = open(&config);
+    let storage = open(&config);
     // These are the fields from the name of a span up to the request.
     let mut body = vec![b'x'; 200_000];
     for field in [5, 2, 2, 1] {
@@ -269,12 +270,12 @@ fn unwanted_spans_are_passed_over_although_the_cursor_is_below_the_previous_floo
     }
 
     for fill_level in [0.6, 0.8] {
-        while store.space().pressure("traces").fraction < fill_level {
-            store_frame(&store, &request(Signal::Traces, body.clone()));
+        while storage.store.space().pressure("traces").fraction < fill_level {
+            store_frame(&storage, &request(Signal::Traces, body.clone()));
         }
-        crate::watch::check_destinations(&store, &config);
+        crate::watch::check_destinations(&storage.releases, &config);
 
-        let end = shard(&store, Signal::Traces).log.stats().synced_seq;
-        assert_eq!(ledger(&store, Signal::Traces).floor(), end, "at the fill level {fill_level}");
+        let end = shard(&storage, Signal::Traces).log.stats().synced_seq;
+        assert_eq!(ledger(&storage, Signal::Traces).floor(), end, "at the fill level {fill_level}");
     }
 }

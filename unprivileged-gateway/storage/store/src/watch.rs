@@ -196,7 +196,7 @@ mod tests {
     use super::*;
     use crate::incoming::{FrameSink, IncomingFrame};
     use crate::reader::progress::{Generation, Progress, ProgressFiles};
-    use crate::{DISCARDED, Ledger};
+    use crate::{DISCARDED, Ledger, Storage};
     use config::{FakeEnvironment, Request, load};
     use model::envelope::{FrameKind, IntakeMetadata};
     use std::path::Path;
@@ -217,18 +217,19 @@ mod tests {
         load(&request, &FakeEnvironment::default()).unwrap_or_else(|e| panic!("{e}")).config
     }
 
-    async fn append(store: &Store, signal: Signal, bytes: usize, minutes_ago: u64) {
+    async fn append(storage: &Storage, signal: Signal, bytes: usize, minutes_ago: u64) {
         let kind = if signal == Signal::Logs { FrameKind::OtlpLogs } else { FrameKind::OtlpTraces };
         let received_at = now_ns() - minutes_ago * MINUTE_NS;
         let intake_meta = IntakeMetadata { received_at, ..IntakeMetadata::default() };
         let body = vec![vec![7_u8; bytes].into()];
         let incoming =
             IncomingFrame { signal, kind, items: 1, intake_meta, body, source: Source::OtlpHttp, origin: None };
-        store.accept(incoming).await.expect("failed to append the frame");
+        storage.intake.accept(incoming).await.expect("failed to append the frame");
     }
 
-    fn ledger(store: &Store, name: &str, signal: Signal) -> Arc<Ledger> {
-        store
+    fn ledger(storage: &Storage, name: &str, signal: Signal) -> Arc<Ledger> {
+        storage
+            .store
             .log(signal)
             .and_then(|log| log.ledger(&DestinationId::new("otlp", name)))
             .expect("the destination should be registered")
@@ -243,63 +244,63 @@ mod tests {
     async fn at_most_drops_the_oldest_records_of_a_busy_and_a_quiet_signal_alike() {
         let dir = tempfile::tempdir().expect("failed to create a temporary directory");
         let config = configured(dir.path(), Some("at_most: 6MiB"));
-        let store = Store::open(&config, Telemetry::new()).expect("failed to open the store");
-        let floors = |name| [Signal::Logs, Signal::Traces].map(|signal| ledger(&store, name, signal).floor());
+        let storage = Storage::open(&config, Telemetry::new()).expect("failed to open the store");
+        let floors = |name| [Signal::Logs, Signal::Traces].map(|signal| ledger(&storage, name, signal).floor());
         for (rounds, expected) in [(50, [0, 0]), (30, [20, 19])] {
             for _ in 0..rounds {
-                append(&store, Signal::Logs, 100 << 10, 0).await;
-                append(&store, Signal::Traces, 10, 0).await;
+                append(&storage, Signal::Logs, 100 << 10, 0).await;
+                append(&storage, Signal::Traces, 10, 0).await;
             }
-            check_destinations(&store, &config);
+            check_destinations(&storage.releases, &config);
             // 6 MiB hold 61 of the large frames, and the small ones between and before them.
             assert_eq!(floors("limited"), expected);
         }
         assert_eq!(floors("unlimited"), [0, 0]);
-        store.close();
+        storage.close();
     }
 
     #[tokio::test(flavor = "multi_thread")]
     async fn at_most_does_not_count_what_has_overtaken_the_backlog() {
         let dir = tempfile::tempdir().expect("failed to create a temporary directory");
         let config = configured(dir.path(), Some("at_most: 4MiB, fresh_first: 1h"));
-        let store = Store::open(&config, Telemetry::new()).expect("failed to open the store");
-        let limited = ledger(&store, "limited", Signal::Logs);
+        let storage = Storage::open(&config, Telemetry::new()).expect("failed to open the store");
+        let limited = ledger(&storage, "limited", Signal::Logs);
         let progress =
             Progress { generations: vec![Generation::of_overtaken(vec![5..15, 16..26])], ..Progress::default() };
-        let files = ProgressFiles::new(&store, &store.shards(Signal::Logs)[0].log, &limited.id);
+        let files = ProgressFiles::new(&storage.store, &storage.store.shards(Signal::Logs)[0].log, &limited.id);
         files.write(&progress).expect("failed to write the progress");
 
         // Ten of these frames fit, and twenty have been delivered.
         for (frames, floor) in [(30, 0), (2, 3)] {
             for _ in 0..frames {
-                append(&store, Signal::Logs, 400 << 10, 0).await;
+                append(&storage, Signal::Logs, 400 << 10, 0).await;
             }
-            check_destinations(&store, &config);
+            check_destinations(&storage.releases, &config);
             assert_eq!(limited.floor(), floor);
         }
-        store.close();
+        storage.close();
     }
 
     #[tokio::test(flavor = "multi_thread")]
     async fn max_age_is_in_place_after_a_start_and_a_reload_and_spares_younger_records() {
         let dir = tempfile::tempdir().expect("failed to create a temporary directory");
         let config = configured(dir.path(), Some("max_age: 20m"));
-        let first = Store::open(&config, Telemetry::new()).expect("failed to open the store");
+        let first = Storage::open(&config, Telemetry::new()).expect("failed to open the store");
         for minutes_ago in [60, 21, 19, 30, 0] {
             append(&first, Signal::Logs, 10, minutes_ago).await;
         }
-        check_destinations(&first, &config);
+        check_destinations(&first.releases, &config);
         assert_eq!(ledger(&first, "limited", Signal::Logs).floor(), 3);
         first.close();
         drop(first);
 
-        let store = Store::open(&config, Telemetry::new()).expect("failed to reopen the store");
-        let rules = |name| [1, 2, 3, 4, 5].map(|seq| ledger(&store, name, Signal::Logs).drop_rule(seq));
+        let storage = Storage::open(&config, Telemetry::new()).expect("failed to reopen the store");
+        let rules = |name| [1, 2, 3, 4, 5].map(|seq| ledger(&storage, name, Signal::Logs).drop_rule(seq));
         let expired = Some("max_age");
         assert_eq!((rules("limited"), rules("unlimited")), ([expired, expired, None, None, None], [None; 5]));
-        store.reconfigure(&configured(dir.path(), Some("max_age: 10m")));
+        storage.reconfigure(&configured(dir.path(), Some("max_age: 10m")));
         assert_eq!(rules("limited"), [expired, expired, expired, expired, None]);
-        store.close();
+        storage.close();
     }
 
     #[tokio::test(flavor = "multi_thread")]
@@ -312,14 +313,14 @@ mod tests {
         };
 
         set_clocks(0, 0);
-        let store = Store::open(&config, Telemetry::new()).expect("failed to open the store");
-        append(&store, Signal::Logs, 10, 0).await;
+        let storage = Storage::open(&config, Telemetry::new()).expect("failed to open the store");
+        append(&storage, Signal::Logs, 10, 0).await;
         for (passed, shown, floor) in [(1, 1, 0), (2, 600, 0), (19, 617, 0), (23, 621, 2)] {
             set_clocks(passed, shown);
-            check_destinations(&store, &config);
-            assert_eq!(ledger(&store, "limited", Signal::Logs).floor(), floor, "after {passed} minutes");
+            check_destinations(&storage.releases, &config);
+            assert_eq!(ledger(&storage, "limited", Signal::Logs).floor(), floor, "after {passed} minutes");
         }
-        store.close();
+        storage.close();
     }
 
     #[tokio::test(flavor = "multi_thread")]
@@ -328,15 +329,15 @@ mod tests {
         let telemetry = Telemetry::new();
         let mut config = configured(dir.path(), Some("on_remove: discard"));
         config.local_view = Some(config::LocalView::default());
-        let store = Store::open(&config, telemetry.clone()).expect("failed to open the store");
+        let storage = Storage::open(&config, telemetry.clone()).expect("failed to open the store");
         for signal in [Signal::Logs, Signal::Logs, Signal::Traces] {
-            append(&store, signal, 10, 0).await;
+            append(&storage, signal, 10, 0).await;
         }
         for _ in 0..2 {
-            store.reconfigure(&configured(dir.path(), None));
+            storage.reconfigure(&configured(dir.path(), None));
             let dropped = [Signal::Logs, Signal::Traces].map(|s| telemetry.dropped_by_rule(s, &Default::default()));
             assert_eq!(dropped, [2, 1].map(|records| [(DISCARDED.to_owned(), records)].into()));
         }
-        store.close();
+        storage.close();
     }
 }

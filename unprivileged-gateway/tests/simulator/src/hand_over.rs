@@ -1,9 +1,10 @@
 //! Carries the frames of a hand-over between two stores, as the connection between two members does.
 
 use futures_util::FutureExt;
+use std::sync::Arc;
 use store::hand_over::{Agreement, Outgoing};
 use store::history::{self, History};
-use store::{Relayed, SignalLog, Store};
+use store::{Intake, Relayed, Releases, SignalLog, Store};
 use telemetry::source::Source;
 use wal::{Epoch, HandOverItem, NodeId, Stream};
 
@@ -17,32 +18,33 @@ fn sender(leaving: &Store, agreement: &Agreement, shard: &SignalLog) -> NodeId {
 }
 
 /// Passes the frames that the successor already has.
-pub(crate) fn reconcile(leaving: &Store, successor: &Store) {
-    let agreement = Agreement::new(leaving, &successor.offers());
-    for shard in leaving.logs() {
-        let held = successor.stored_up_to(shard.signal, sender(leaving, &agreement, shard)).now_or_never();
+pub(crate) fn reconcile(leaving: &Arc<Releases>, successor: &Intake) {
+    let agreement = Agreement::new(leaving.store(), &successor.store().offers());
+    for shard in leaving.store().logs() {
+        let held =
+            successor.store().stored_up_to(shard.signal, sender(leaving.store(), &agreement, shard)).now_or_never();
         let _ = Outgoing::of_signal(leaving, shard, &agreement).skip_to(held.unwrap_or_default());
     }
 }
 
 /// Returns whether the whole backlog was transferred, except for destinations that the successor does not have.
-pub(crate) fn transfer(leaving: &Store, successor: &Store, interruption: &mut Interruption) -> bool {
-    let agreement = Agreement::new(leaving, &successor.offers());
+pub(crate) fn transfer(leaving: &Arc<Releases>, successor: &Intake, interruption: &mut Interruption) -> bool {
+    let agreement = Agreement::new(leaving.store(), &successor.store().offers());
     let transfer = |shard| {
         let outgoing = Outgoing::of_signal(leaving, shard, &agreement);
-        transfer_wal(outgoing, shard, sender(leaving, &agreement, shard), successor, interruption)
+        transfer_wal(outgoing, shard, sender(leaving.store(), &agreement, shard), successor, interruption)
     };
-    leaving.logs().map(transfer).filter(Option::is_none).count() == 0
+    leaving.store().logs().map(transfer).filter(Option::is_none).count() == 0
 }
 
 /// Gives the successor all retained records.
-pub(crate) fn transfer_history(histories: &[History], successor: &Store) {
+pub(crate) fn transfer_history(histories: &[History], successor: &Intake) {
     for history in histories {
         let signal = history.signal;
         let node = NodeId(fastrand::u128(..).to_le_bytes());
         let epoch = Epoch::default();
-        let incoming = successor.admit(signal, &[history::destination()]).unwrap();
-        successor.begin_relay(signal, node, epoch, 1, 1).unwrap();
+        let incoming = successor.store().admit(signal, &[history::destination()]).unwrap();
+        successor.store().begin_relay(signal, node, epoch, 1, 1).unwrap();
         let frames = history.segments().into_iter().flat_map(|it| history.frames(&it).unwrap());
         for (seq, (wal::Frame { items, codec, raw_len, hops, payload, .. }, done)) in (1..).zip(frames) {
             let done = &incoming.done(done);
@@ -50,7 +52,7 @@ pub(crate) fn transfer_history(histories: &[History], successor: &Store) {
                 Relayed { node, epoch, seq, items, codec, raw_len, hops, done, payload: &payload, is_ahead: false };
             successor.relay(signal, Source::HandOver, &frame).unwrap();
         }
-        successor.log(signal).unwrap().committer.commit_now();
+        successor.store().log(signal).unwrap().committer.commit_now();
     }
 }
 
@@ -58,21 +60,21 @@ fn transfer_wal(
     mut outgoing: Outgoing<'_>,
     shard: &SignalLog,
     node: NodeId,
-    successor: &Store,
+    successor: &Intake,
     interruption: &mut Interruption,
 ) -> Option<()> {
     let signal = shard.signal;
     while let Some(range) = outgoing.open().ok()? {
-        let incoming = successor.admit(signal, outgoing.destinations()).ok()?;
+        let incoming = successor.store().admit(signal, outgoing.destinations()).ok()?;
         let epoch = range.epoch;
         let stream = Stream::Gateway(node, epoch);
-        successor.begin_relay(signal, node, epoch, range.first, range.next).ok()?;
+        successor.store().begin_relay(signal, node, epoch, range.first, range.next).ok()?;
         let mut next = range.next;
         let mut is_refused = false;
         while !is_refused {
             match outgoing.next_item().ok()? {
                 HandOverItem::Gap { from, to, .. } => {
-                    is_refused = successor.declare_gap(signal, &stream, from, to, "delivered").is_err();
+                    is_refused = successor.store().declare_gap(signal, &stream, from, to, "delivered").is_err();
                     next = if is_refused { next } else { to };
                 }
                 HandOverItem::Frame { frame, done } => {
@@ -97,8 +99,8 @@ fn transfer_wal(
                 HandOverItem::Wait | HandOverItem::End => break,
             }
         }
-        successor.log(signal)?.committer.commit_now();
-        outgoing.ack(successor.reach(signal, &stream).synced.min(next)).unwrap();
+        successor.store().log(signal)?.committer.commit_now();
+        outgoing.ack(successor.store().reach(signal, &stream).synced.min(next)).unwrap();
         if is_refused || !outgoing.is_acknowledged() {
             return None;
         }

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 use store::budget::Budget;
-use store::{Receipt, Store, StoreError};
+use store::{Receipt, Storage, Store, StoreError};
 use telemetry::{LedgerSnapshot, Telemetry};
 use wal::simulated_volume::SimulatedVolume;
 use wal::{DestinationId, Directory, Epoch, NodeId};
@@ -38,7 +38,7 @@ pub(crate) struct Member {
 pub(crate) struct Process {
     pub(crate) number: usize,
     pub(crate) config: Config,
-    pub(crate) store: Store,
+    pub(crate) storage: Storage,
     pub(crate) services: DeliveryServices,
     edge_services: EdgeServices,
     pub(crate) supervisor: Supervisor,
@@ -73,7 +73,7 @@ impl Member {
         let epoch = Epoch { counter: self.starts, random: fastrand::u64(..) };
         let directory = Directory::simulated(self.volume.clone(), self.node, epoch);
         let telemetry = Telemetry::new();
-        let store = Store::simulated(directory, &config, telemetry.clone())?;
+        let storage = Storage::simulated(directory, &config, telemetry.clone())?;
         let number = oracle.lock().begin_process();
         let transport = Arc::new(Network { process: number, oracle: oracle.clone() });
         let budget = Budget::new(config.memory.budget);
@@ -81,9 +81,14 @@ impl Member {
         Ok(Process {
             number,
             config,
-            edge_services: EdgeServices { store: store.clone(), transport: transport.clone() },
-            services: DeliveryServices { store: store.clone(), budget, transport: Some(transport) },
-            store,
+            edge_services: EdgeServices { store: storage.store.clone(), transport: transport.clone() },
+            services: DeliveryServices {
+                store: storage.store.clone(),
+                offers: storage.offers.clone(),
+                budget,
+                transport: Some(transport),
+            },
+            storage,
             is_exhausted: spawner.is_exhausted.clone(),
             supervisor: Supervisor::new(spawner, telemetry),
             unsynced: Vec::new(),
@@ -105,19 +110,19 @@ impl Process {
     }
 
     pub(crate) fn commit(&self) {
-        for shard in self.store.logs() {
+        for shard in self.storage.store.logs() {
             shard.committer.commit_now();
         }
-        self.store.quarantine().committer().commit_now();
+        self.storage.store.quarantine().committer().commit_now();
     }
 
     pub(crate) fn ledgers(&self) -> Vec<(DestinationId, LedgerSnapshot)> {
-        ledgers(&self.store)
+        ledgers(&self.storage.store)
     }
 
     /// Whether any WAL has records beyond a cursor.
     pub(crate) fn has_backlog(&self) -> bool {
-        self.store.logs().flat_map(|shard| shard.log.stats().destinations).any(|it| it.waiting.items > 0)
+        self.storage.store.logs().flat_map(|shard| shard.log.stats().destinations).any(|it| it.waiting.items > 0)
     }
 }
 

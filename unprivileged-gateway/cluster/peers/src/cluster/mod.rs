@@ -110,7 +110,7 @@ struct Membership {
     node: Mutex<Node>,
     gossip: Arc<transport::GossipTransport>,
     /// The receiver of the halves of calls that other members send.
-    store: OnceLock<store::Store>,
+    derived: OnceLock<Arc<store::Derived>>,
     /// Wakes the engine after the node was used elsewhere and may have new effects.
     wakeup: Notify,
     /// Counts finished exchanges, so that a task can wait for one.
@@ -238,7 +238,7 @@ impl Cluster {
             config: cluster.clone(),
             node: Mutex::new(node),
             gossip: wire.clone(),
-            store: OnceLock::new(),
+            derived: OnceLock::new(),
             wakeup: Notify::new(),
             received: watch::Sender::new(0),
             origin: Instant::now(),

@@ -22,9 +22,10 @@ use quinn::crypto::rustls::NoInitialCipherSuite;
 use quinn::{Connection, Endpoint, RecvStream, SendStream, VarInt};
 use std::cell::RefCell;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
-use store::Store;
 use store::hand_over::{Agreement, Offer, Outgoing};
+use store::{Releases, Store};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 use wal::{DESTINATIONS_MAX, HandOverItem, NodeId, ReadError};
@@ -101,9 +102,10 @@ impl SuccessorConnection {
     pub async fn connect(
         at: SocketAddr,
         cluster_auth: &ClusterAuth,
-        store: &Store,
+        releases: &Arc<Releases>,
         name: &str,
     ) -> Result<SuccessorConnection, HandshakeError> {
+        let store = releases.store();
         // The node ID of a connection depends on the agreement, and that on the offers, which come over a connection.
         let mut agreement = Agreement::default();
         for _ in 0..AGREEMENT_ATTEMPTS {
@@ -117,7 +119,7 @@ impl SuccessorConnection {
             let connection =
                 SuccessorConnection { name: shards[0].successor.clone(), shards, agreement: agreement.clone() };
             if is_agreed {
-                agreement.settle_samplers(store);
+                agreement.settle_samplers(releases);
                 return Ok(connection);
             }
             connection.finish(None).await;
@@ -127,9 +129,9 @@ impl SuccessorConnection {
 
     /// Marks the frames that the successor already has as delivered, and returns their number of records. It must be
     /// called before any of them is sent elsewhere.
-    pub fn apply_known(&self, store: &Store, scope: HandOverScope) -> Result<u64, ReadError> {
+    pub fn apply_known(&self, releases: &Arc<Releases>, scope: HandOverScope) -> Result<u64, ReadError> {
         let mut records = 0;
-        for (mut outgoing, shard) in self.outgoing(store, scope) {
+        for (mut outgoing, shard) in self.outgoing(releases, scope) {
             let held = shard.held[usize::from(number_of(&outgoing))];
             records += outgoing.skip_to(held)?;
         }
@@ -138,15 +140,15 @@ impl SuccessorConnection {
 
     /// Hands over the backlog of each WAL. It is cancel safe, because acknowledged frames are marked as delivered.
     /// Returns the outcome and, if data remains, the reason.
-    pub async fn transfer(&self, store: &Store, scope: HandOverScope) -> (HandOverOutcome, String) {
+    pub async fn transfer(&self, releases: &Arc<Releases>, scope: HandOverScope) -> (HandOverOutcome, String) {
         let transfer = async |(outgoing, to): (Outgoing<'_>, &ShardConnection)| {
             let name = outgoing.name().to_owned();
             let result = transfer_wal(outgoing, &to.connection).await;
             result.map_err(|error| TransferError { text: format!("{name}: {}", error.text), ..error })
         };
-        let results = join_all(self.outgoing(store, scope).into_iter().map(transfer)).await;
+        let results = join_all(self.outgoing(releases, scope).into_iter().map(transfer)).await;
         let mut errors: Vec<TransferError> = results.into_iter().filter_map(Result::err).collect();
-        for id in self.agreement.left_behind(store) {
+        for id in self.agreement.left_behind(releases.store()) {
             errors.push(refused(format!("it has no destination {id}, or none for all its signals")));
         }
 
@@ -165,16 +167,16 @@ impl SuccessorConnection {
     }
 
     /// Returns each WAL with its connection.
-    fn outgoing<'a>(&self, store: &'a Store, scope: HandOverScope) -> Vec<(Outgoing<'a>, &ShardConnection)> {
+    fn outgoing<'a>(&self, releases: &'a Arc<Releases>, scope: HandOverScope) -> Vec<(Outgoing<'a>, &ShardConnection)> {
         let mut wals = Vec::new();
-        for log in store.logs() {
-            let outgoing = Outgoing::of_signal(store, log, &self.agreement);
+        for log in releases.store().logs() {
+            let outgoing = Outgoing::of_signal(releases, log, &self.agreement);
             if let Some(shard) = self.shards.get(log.shard) {
                 wals.push((outgoing, shard));
             }
         }
         if scope == HandOverScope::Quarantine {
-            wals.push((Outgoing::of_quarantine(store), &self.shards[0]));
+            wals.push((Outgoing::of_quarantine(releases.store()), &self.shards[0]));
         }
         wals
     }

@@ -26,7 +26,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use store::history::History;
-use store::{Store, VIEW};
+use store::{Releases, Store, VIEW};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
@@ -130,7 +130,7 @@ impl HandOverListener {
         let at = SocketAddr::new(ip, cluster.hand_over_port);
         let listener = Listener::bind_hand_over(at, cluster_auth.clone(), orphans.clone(), parts)?;
         let port = listener.local_addr().map_or(0, |at| at.port());
-        let store = parts.store.clone();
+        let store = parts.intake.store().clone();
         let is_ephemeral = config.storage.ephemeral;
         // An ephemeral disk is deleted with the member, so it never holds an orphaned backlog.
         let backlog = move || {
@@ -148,7 +148,7 @@ impl HandOverListener {
 /// A member that leaves permanently. Its receivers and delivery loops have already stopped.
 pub struct LeavingNode<'a> {
     pub config: &'a Config,
-    pub store: &'a Store,
+    pub releases: &'a Arc<Releases>,
     pub cluster_auth: &'a ClusterAuth,
     /// The cluster's engine must still run, so that members that start from now on are found.
     pub cluster: &'a Cluster,
@@ -176,14 +176,14 @@ pub struct RecordsLost {
 impl LeavingNode<'_> {
     /// Hands over the backlog and logs the result. Fails if records will be lost with an ephemeral disk.
     pub async fn leave(&self, until: Instant) -> Result<KeepHandOverFile, RecordsLost> {
-        let mut histories = History::of(self.store);
+        let mut histories = History::of(self.releases);
         let (UndeliveredRest { records, bytes, .. }, unsure) = self.hand_over(until).await;
         if records == 0 {
-            let _ = tokio::time::timeout(ANNOUNCE_TIMEOUT, self.store.samplers().announce_departure()).await;
+            let _ = tokio::time::timeout(ANNOUNCE_TIMEOUT, self.releases.samplers().announce_departure()).await;
             self.hand_over_history(&mut histories, until - ANNOUNCE_TIMEOUT).await;
         }
         self.announce(&histories).await;
-        check_undelivered(self.config, self.store)?;
+        check_undelivered(self.config, self.releases.store())?;
         if records > 0 {
             let path = self.config.storage.path.display();
             tracing::error!(
@@ -202,14 +202,18 @@ impl LeavingNode<'_> {
         if histories.iter().all(|history| history.segments().is_empty()) {
             return;
         }
-        let sender = HistorySender { cluster_auth: self.cluster_auth, store: self.store, name: &self.config.node.name };
+        let sender = HistorySender {
+            cluster_auth: self.cluster_auth,
+            store: self.releases.store(),
+            name: &self.config.node.name,
+        };
         match sender.send(successor.at, histories, until).await {
             Ok(()) => tracing::info!("handed the retained records over to {}", successor.name),
             Err(why) => {
                 tracing::warn!("searches will miss retained records that {} has not taken: {why}", successor.name)
             }
         }
-        if let Err(error) = self.store.save_handed_over(histories) {
+        if let Err(error) = self.releases.store().save_handed_over(histories) {
             tracing::warn!(%error, "cannot note the hand-over; if this volume returns, its records count twice");
         }
     }
@@ -238,14 +242,14 @@ impl LeavingNode<'_> {
         let mut is_wait_logged = false;
         let mut successor: Option<SuccessorConnection> = None;
         loop {
-            let rest = UndeliveredRest { life: self.cluster.incarnation(), ..waiting(self.store) };
+            let rest = UndeliveredRest { life: self.cluster.incarnation(), ..waiting(self.releases.store()) };
             // On a persistent disk the quarantine stays, for an operator to inspect.
-            let kept = if self.config.storage.ephemeral { self.store.quarantine().kept() } else { 0 };
+            let kept = if self.config.storage.ephemeral { self.releases.store().quarantine().kept() } else { 0 };
             leaving.offer(successors());
             match leaving.step(begun.elapsed(), rest.records + kept > 0) {
                 LeaveStep::Meet(next) => {
                     let met =
-                        SuccessorConnection::connect(next.at, self.cluster_auth, self.store, &self.config.node.name)
+                        SuccessorConnection::connect(next.at, self.cluster_auth, self.releases, &self.config.node.name)
                             .await;
                     leaving.connected(begun.elapsed(), met.is_ok());
                     match met {
@@ -270,7 +274,7 @@ impl LeavingNode<'_> {
                         leaving.finished_attempt(begun.elapsed(), outcome);
                     }
                     let before = rest.records;
-                    let rest = waiting(self.store).records;
+                    let rest = waiting(self.releases.store()).records;
                     tracing::info!(records = before.saturating_sub(rest), rest, "handed over to {}", successor.name);
                 }
                 LeaveStep::Wait(pause) => {
@@ -299,8 +303,8 @@ impl LeavingNode<'_> {
     /// Returns `None` if the deadline passes first.
     async fn give(&self, successor: &SuccessorConnection, until: Instant) -> Option<HandOverOutcome> {
         let scope = hand_over_scope(self.config);
-        let (outcome, why) = match successor.apply_known(self.store, scope) {
-            Ok(_) => timeout_at(until, successor.transfer(self.store, scope)).await.ok()?,
+        let (outcome, why) = match successor.apply_known(self.releases, scope) {
+            Ok(_) => timeout_at(until, successor.transfer(self.releases, scope)).await.ok()?,
             Err(why) => (HandOverOutcome::Refused, why.to_string()),
         };
         if outcome != HandOverOutcome::All {
@@ -364,7 +368,7 @@ impl HandOverFile {
 
 /// Marks the frames that a successor accepted before the restart as delivered. It must run at startup before anything
 /// is sent, and does nothing without a hand-over record.
-pub async fn reconcile_after_restart(config: &Config, store: &Store, cluster_auth: &ClusterAuth) {
+pub async fn reconcile_after_restart(config: &Config, releases: &Arc<Releases>, cluster_auth: &ClusterAuth) {
     let hand_over_file = HandOverFile::of(config);
     let until = Instant::now() + RECONCILE_TIMEOUT;
     let mut returning = ReturnPlan::new(hand_over_file.read());
@@ -372,7 +376,7 @@ pub async fn reconcile_after_restart(config: &Config, store: &Store, cluster_aut
         match returning.step() {
             ReturnStep::Query { name, at } => {
                 let late = |_| Err("timed out".to_owned());
-                match timeout_at(until, query(at, config, store, cluster_auth)).await.unwrap_or_else(late) {
+                match timeout_at(until, query(at, config, releases, cluster_auth)).await.unwrap_or_else(late) {
                     Ok((successor, records)) => {
                         tracing::info!(
                             successor,
@@ -388,7 +392,9 @@ pub async fn reconcile_after_restart(config: &Config, store: &Store, cluster_aut
                     ),
                 }
             }
-            ReturnStep::Keep => returning.cursors_saved(timeout_at(until, store.wait_cursors_synced()).await.is_ok()),
+            ReturnStep::Keep => {
+                returning.cursors_saved(timeout_at(until, releases.store().wait_cursors_synced()).await.is_ok())
+            }
             ReturnStep::Forget => hand_over_file.remove(),
             ReturnStep::Begin => return,
         }
@@ -398,13 +404,13 @@ pub async fn reconcile_after_restart(config: &Config, store: &Store, cluster_aut
 async fn query(
     at: SocketAddr,
     config: &Config,
-    store: &Store,
+    releases: &Arc<Releases>,
     cluster_auth: &ClusterAuth,
 ) -> Result<(String, u64), String> {
-    let successor = SuccessorConnection::connect(at, cluster_auth, store, &config.node.name).await;
+    let successor = SuccessorConnection::connect(at, cluster_auth, releases, &config.node.name).await;
     let successor = successor.map_err(|e| e.to_string())?;
     let settled =
-        successor.apply_known(store, hand_over_scope(config)).map(|records| (successor.name.clone(), records));
+        successor.apply_known(releases, hand_over_scope(config)).map(|records| (successor.name.clone(), records));
     successor.finish(None).await;
     settled.map_err(|e| e.to_string())
 }

@@ -24,7 +24,7 @@ use model::signal::Signal;
 use sampler::Sampler;
 use std::sync::Arc;
 use std::time::Duration;
-use store::Store;
+use store::Releases;
 use store::reader::file_lines;
 use store::release::Recipient;
 use tokio_util::sync::CancellationToken;
@@ -84,24 +84,24 @@ fn followers_of(config: &Config, sampled: &DestinationId) -> Vec<(Recipient, Rou
 }
 
 impl Component for SamplerSettings {
-    type Services = Store;
+    type Services = Arc<Releases>;
     const ROLE: Role = Role::Destination;
 
     fn name(&self) -> String {
         format!("{}.tail_sampling", self.sampled.0.section())
     }
 
-    fn prepare(&self, store: &Store, stop: &CancellationToken) -> Result<Prepared, PrepareError> {
+    fn prepare(&self, releases: &Arc<Releases>, stop: &CancellationToken) -> Result<Prepared, PrepareError> {
         let compiled = self.sampling.compiled()?;
 
         let settings = self.clone();
-        let store = store.clone();
+        let releases = releases.clone();
         let stop = stop.clone();
-        let run = async move || Sampler::new(settings, compiled, store).run(stop).await;
+        let run = async move || Sampler::new(settings, compiled, releases).run(stop).await;
         Ok(Task::thread(format!("sampler/{}", self.id().name()), run).into())
     }
 
-    fn remove(&self, store: &Store) {
-        store.telemetry().sampling().remove(self.id().as_str());
+    fn remove(&self, releases: &Arc<Releases>) {
+        releases.store().telemetry().sampling().remove(self.id().as_str());
     }
 }

@@ -22,7 +22,7 @@ use sampling::{Doubt, Node, Roll, Rules, TraceId, key};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use store::Store;
+use store::Releases;
 use store::reader::BATCH_BYTES;
 use store::sampling::{Copier, Journal, Peer};
 use tokio::time::{sleep, timeout};
@@ -47,7 +47,7 @@ struct Upstream {
 
 pub(super) struct Sampler {
     settings: SamplerSettings,
-    store: Store,
+    releases: Arc<Releases>,
     files: Arc<dyn Disk>,
     rules: Rules,
     summariser: Summariser,
@@ -68,10 +68,10 @@ pub(super) struct Sampler {
 }
 
 impl Sampler {
-    pub(super) fn new(settings: SamplerSettings, compiled: CompiledSampling, store: Store) -> Sampler {
+    pub(super) fn new(settings: SamplerSettings, compiled: CompiledSampling, releases: Arc<Releases>) -> Sampler {
         let CompiledSampling { rules, summariser } = compiled;
-        let now_ms = store.telemetry().clock().now_ms();
-        let files = store.sampler_files(settings.id().name());
+        let now_ms = releases.store().telemetry().clock().now_ms();
+        let files = releases.sampler_files(settings.id().name());
         // Versions up to 0.4 have written this file.
         let _ = files.remove("partings.json");
         let roll: Roll = serde_json::from_slice(&files.read_file(ROLL_FILE).unwrap_or_default()).unwrap_or_default();
@@ -80,13 +80,13 @@ impl Sampler {
         let of_logs = settings.followers.iter().map(|follower| (Signal::Logs, follower));
         let mut streams = Vec::new();
         for (signal, (recipient, routing)) in [(Signal::Traces, &settings.sampled)].into_iter().chain(of_logs) {
-            for shard in store.shards(signal) {
-                let copier = Copier::new(&store, shard, recipient.clone(), routing, &settings.files);
+            for shard in releases.store().shards(signal) {
+                let copier = Copier::new(&releases, shard, recipient.clone(), routing, &settings.files);
                 streams.push(Stream::new(copier, files.clone(), &rules, now_ms));
             }
         }
 
-        let mut status = store.telemetry().sampling().get(settings.id().as_str()).unwrap_or_default();
+        let mut status = releases.store().telemetry().sampling().get(settings.id().as_str()).unwrap_or_default();
         status.destination = settings.id().to_string();
         status.ledgers.retain(|ledger| streams.iter().any(|stream| is_of(ledger, stream)));
         for name in rules.policies.iter().filter(|policy| !policy.drops).map(|policy| &policy.name) {
@@ -100,13 +100,13 @@ impl Sampler {
         let mut sampler = Sampler {
             node: Node::new(settings.node.clone(), life, rules.clone(), roll.clone(), now_ms),
             feed: Feed::new(settings.id().name(), &rules),
-            reporters: store.shards(Signal::Traces).iter().map(|_| Reporter::default()).collect(),
+            reporters: releases.store().shards(Signal::Traces).iter().map(|_| Reporter::default()).collect(),
             upstream: BTreeMap::new(),
             saved_roll: roll,
             round_ms: 0,
             tidy_ms: 0,
             settings,
-            store,
+            releases,
             files,
             rules,
             summariser,
@@ -124,7 +124,7 @@ impl Sampler {
     }
 
     pub(super) async fn run(mut self, stop: CancellationToken) {
-        let mut inbox = self.store.samplers().open_inbox(self.settings.id().name());
+        let mut inbox = self.releases.samplers().open_inbox(self.settings.id().name());
         loop {
             let pause_ms = self.turn(self.now_ms());
             tokio::select! {
@@ -162,7 +162,7 @@ impl Sampler {
         }
 
         let has_more = self.pass(now_ms);
-        if let Some(peers) = self.store.samplers().peers() {
+        if let Some(peers) = self.releases.samplers().peers() {
             self.feed.send(peers, &mut self.node, &self.kept, false, now_ms);
         }
         if now_ms.abs_diff(self.tidy_ms) >= TIDY_EVERY_MS {
@@ -190,7 +190,7 @@ impl Sampler {
     }
 
     fn follow_members(&mut self, now_ms: u64) {
-        let peers = self.store.samplers().peers().map(|peers| peers.list()).unwrap_or_default();
+        let peers = self.releases.samplers().peers().map(|peers| peers.list()).unwrap_or_default();
         let member = |peer: &Peer| if let Peer::Member(name) = peer { Some(name.clone()) } else { None };
         self.node.set_members(&peers.iter().filter_map(member).collect::<Vec<_>>(), now_ms);
         self.feed.set_nodes(peers);
@@ -199,7 +199,7 @@ impl Sampler {
     }
 
     fn now_ms(&self) -> u64 {
-        self.store.telemetry().clock().now_ms()
+        self.releases.store().telemetry().clock().now_ms()
     }
 
     /// Returns the keys of the kept traces whose earlier records may not have been copied.
@@ -255,7 +255,7 @@ impl Sampler {
 
     fn find_late(&mut self, traces: impl Iterator<Item = (TraceId, u64)>) {
         // The time comes from the spans, whose clocks may be ahead of the steady one.
-        let offset_ms = self.store.telemetry().clock().offset_ms().min(0);
+        let offset_ms = self.releases.store().telemetry().clock().offset_ms().min(0);
         for (id, since_ms) in traces {
             for stream in &mut self.streams {
                 let ranges = stream.passed.ranges(key(id), since_ms.saturating_add_signed(offset_ms)).collect();
@@ -284,7 +284,7 @@ impl Sampler {
             let is_decided: &dyn Fn(&Frame) -> bool =
                 if stream.signal() == Signal::Traces { &is_span_decided } else { &is_line_decided };
             let ledger = ledger_of(status, stream);
-            stream.late.search(&stream.copier, self.store.samplers());
+            stream.late.search(&stream.copier, self.releases.samplers());
             let gate = Gate { is_decided, applied_after_ms: rules.patience_ms + 3 * rules.round_ms() };
             match stream.pass(&gate, kept, ledger, now_ms) {
                 Ok(has_frames) => match stream.copy_late(kept, ledger) {
@@ -369,16 +369,16 @@ impl Sampler {
         self.status.memory_bytes = (self.node.judge().memory_bytes() + self.kept.memory_bytes() + filters) as u64;
         self.status.open_traces = self.node.judge().open_traces() as u64;
         let decided_ms = self.node.decided_ms();
-        let offset_ms = self.store.telemetry().clock().offset_ms();
+        let offset_ms = self.releases.store().telemetry().clock().offset_ms();
         self.status.decided_until_ms = if decided_ms > 0 { decided_ms.saturating_add_signed(-offset_ms) } else { 0 };
         self.status.missing_members = self.node.missing_members(now_ms);
         self.status.exchanged_bytes += std::mem::take(&mut self.feed.sent_bytes);
-        self.store.telemetry().sampling().set(self.status.clone());
+        self.releases.store().telemetry().sampling().set(self.status.clone());
     }
 
     /// Repeats the last messages until all nodes have every decision, which this member may never send again.
     async fn send_last(&mut self, now_ms: u64) {
-        let samplers = self.store.samplers().clone();
+        let samplers = self.releases.samplers().clone();
         let Some(peers) = samplers.peers() else { return };
         self.feed.begin_stop(&peers.list(), &self.kept, now_ms);
         while !self.feed.has_stopped() {
@@ -401,7 +401,7 @@ impl Sampler {
             loop {
                 for stream in &mut self.streams {
                     stream.close(now_ms);
-                    stream.late.search(&stream.copier, self.store.samplers());
+                    stream.late.search(&stream.copier, self.releases.samplers());
                     let ledger = ledger_of(&mut self.status, stream);
                     // What is left is noted below, and is copied by the next process or by the successor.
                     let _ = stream.copy_late(&self.kept, ledger);
@@ -420,7 +420,7 @@ impl Sampler {
         self.kept.write(Vec::new(), self.streams.iter().all(|stream| stream.late.is_idle()), now_ms);
         self.kept.note_progress(self.unfinished(), now_ms);
         let destination = self.settings.id().name().to_owned();
-        self.store.samplers().leave_farewell(Message { destination, ..self.node.farewell() });
+        self.releases.samplers().leave_farewell(Message { destination, ..self.node.farewell() });
     }
 }
 

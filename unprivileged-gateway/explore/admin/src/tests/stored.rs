@@ -5,12 +5,12 @@ use super::*;
 use arc_swap::ArcSwap;
 use config::{FakeEnvironment, load};
 use model::envelope::FrameKind;
-use store::Store;
+use store::Storage;
 use store::intake::IncomingFrame;
 use view::reader::Readers;
 
 pub(super) struct Stored {
-    store: Store,
+    storage: Storage,
     view: View,
     stop: CancellationToken,
     _directory: tempfile::TempDir,
@@ -26,13 +26,21 @@ impl Stored {
         let request = config::Request { files: vec![file], ..Default::default() };
         let config = load(&request, &FakeEnvironment::default()).unwrap_or_else(|error| panic!("{error}")).config;
 
-        let store = Store::open(&config, Telemetry::new()).unwrap();
+        let storage = Storage::open(&config, Telemetry::new()).unwrap();
         let stop = CancellationToken::new();
         let config = Arc::new(ArcSwap::from_pointee(config));
-        for task in Readers::new(config, store.clone(), Some(view.clone()), Searcher::default()).tasks(&stop) {
+        for task in Readers::new(
+            config,
+            storage.store.clone(),
+            storage.derived.clone(),
+            Some(view.clone()),
+            Searcher::default(),
+        )
+        .tasks(&stop)
+        {
             task.spawn_thread();
         }
-        Stored { store, view: view.clone(), stop, _directory: directory }
+        Stored { storage, view: view.clone(), stop, _directory: directory }
     }
 
     /// Stores an OTLP request with this number of records, and waits until the view has seen it.
@@ -44,7 +52,7 @@ impl Stored {
         let body = vec![request.into()];
         let source = Source::OtlpGrpc;
         let frame = IncomingFrame { signal, kind, items, intake_meta: intake_meta(), body, source, origin: None };
-        self.store.append_and_sync(frame).await.unwrap();
+        self.storage.intake.append_and_sync(frame).await.unwrap();
         testkit::eventually("the view has seen the request", Duration::from_secs(30), || seen() == expected);
     }
 }
@@ -52,6 +60,6 @@ impl Stored {
 impl Drop for Stored {
     fn drop(&mut self) {
         self.stop.cancel();
-        self.store.close();
+        self.storage.close();
     }
 }

@@ -24,11 +24,13 @@ pub(crate) fn range(query: &SurveyRange) -> Result<Range<u64>, ApiError> {
 }
 
 async fn own_sums(app: &App, survey: &Survey) -> Result<Sums, ApiError> {
-    let (store, config) = app.parts.wal.store()?;
+    let (_, config) = app.parts.wal.store()?;
+    let releases = app.parts.wal.releases()?;
+    let stages = app.parts.wal.stages()?;
     let survey = survey.clone();
     app.parts
         .searcher
-        .run(move |turn| view::usage::survey(&store, &config, &survey, turn))
+        .run(move |turn| view::usage::survey(&releases, &stages, &config, &survey, turn))
         .await?
         .map_err(ApiError::bad)
 }

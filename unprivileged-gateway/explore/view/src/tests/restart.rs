@@ -4,7 +4,7 @@ use super::*;
 use config::{Config, FakeEnvironment, Request, load};
 use model::envelope::FrameKind;
 use model::signal::Signal;
-use store::Store;
+use store::Storage;
 use store::intake::IncomingFrame;
 use telemetry::source::Source;
 use telemetry::{Telemetry, now_ns, unix_ms};
@@ -24,7 +24,7 @@ fn config(directory: &std::path::Path) -> Config {
 
 /// Stores a trace of `orders` that was received `age_s` seconds ago. Its spans have failed, so that the trend of errors
 /// counts them.
-async fn store_trace(store: &Store, age_s: u64, spans: Vec<Span>) {
+async fn store_trace(storage: &Storage, age_s: u64, spans: Vec<Span>) {
     let status = Some(Status { code: 2, ..Status::default() });
     let end_time_unix_nano = now_ns() - age_s * SECOND;
     let start_time_unix_nano = end_time_unix_nano - SECOND;
@@ -41,7 +41,8 @@ async fn store_trace(store: &Store, age_s: u64, spans: Vec<Span>) {
     let signal = Signal::Traces;
     let kind = FrameKind::OtlpTraces;
     let source = Source::OtlpGrpc;
-    store
+    storage
+        .intake
         .append_and_sync(IncomingFrame { signal, kind, items, intake_meta, body, source, origin: None })
         .await
         .unwrap();
@@ -53,30 +54,36 @@ async fn requests_and_calls_in_the_window_are_counted_once_after_a_restart() {
     let config = config(directory.path());
     let request = |trace, name: &str| Span { name: name.into(), ..span(trace, 1, 0, 0, 10) };
     let call = Span { kind: CLIENT, attributes: attributes(&[("partner", "bank")]), ..span(3, 2, 1, 0, 5) };
-    let before = Store::open(&config, Telemetry::new()).unwrap();
+    let before = Storage::open(&config, Telemetry::new()).unwrap();
     store_trace(&before, 600, vec![request(1, "too old")]).await;
     store_trace(&before, 120, vec![request(2, "before")]).await;
     store_trace(&before, 20, vec![request(3, "before"), call]).await;
     let is_in_window = |shard: &store::SignalLog| {
         crate::seek::first_since(&shard.log, now_ns() - 300 * SECOND) < shard.log.stats().synced_seq
     };
-    assert!(before.shards(Signal::Traces).iter().all(is_in_window), "each shard should have a recent trace");
+    assert!(before.store.shards(Signal::Traces).iter().all(is_in_window), "each shard should have a recent trace");
     before.close();
     drop(before);
 
     // The listeners may store a request before the readers start.
-    let store = Store::open(&config, Telemetry::new()).unwrap();
+    let storage = Storage::open(&config, Telemetry::new()).unwrap();
     let view = View::new(64 << 20, Duration::from_secs(900));
-    store_trace(&store, 0, vec![request(4, "after")]).await;
+    store_trace(&storage, 0, vec![request(4, "after")]).await;
     let config = Arc::new(arc_swap::ArcSwap::from_pointee(config));
-    let readers = reader::Readers::new(config, store.clone(), Some(view.clone()), Default::default());
+    let readers = reader::Readers::new(
+        config,
+        storage.store.clone(),
+        storage.derived.clone(),
+        Some(view.clone()),
+        Default::default(),
+    );
 
     // The second round is a restart of the component, which must not count the window again.
     let mut expected = vec!["after", "before"];
     for (id, route) in [(5, "last"), (6, "resumed")] {
         let stop = CancellationToken::new();
         let threads: Vec<_> = readers.tasks(&stop).into_iter().map(component::Task::spawn_thread).collect();
-        store_trace(&store, 0, vec![request(id, route)]).await;
+        store_trace(&storage, 0, vec![request(id, route)]).await;
         let page = testkit::eventually("the last request is counted", Duration::from_secs(30), || {
             service_page(&view, "orders", route, unix_ms()).ok()
         });
@@ -92,5 +99,5 @@ async fn requests_and_calls_in_the_window_are_counted_once_after_a_restart() {
             thread.join().unwrap();
         }
     }
-    store.close();
+    storage.close();
 }

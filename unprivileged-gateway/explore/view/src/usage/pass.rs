@@ -18,7 +18,7 @@ use model::signal::Signal;
 use process::stored::Stored;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
-use store::Store;
+use store::Releases;
 use store::reader::whole::{WholeFrame, WholeRecords};
 use store::release::{PastRules, is_copy};
 use wal::{DestinationId, Frame, Log};
@@ -162,15 +162,15 @@ impl Pass {
         files: &FileLabels,
         (signal, side): (Signal, usize),
         from_ns: u64,
-        past: Option<(&Store, &Log)>,
+        past: Option<(&Releases, &Log)>,
     ) -> Result<Pass, String> {
         let recipient = |(name, delivery): (&String, &Delivery)| {
             let (kind, name) = name.split_once('/').unwrap_or_default();
             let id = DestinationId::new(kind, name);
-            let past_rules = |(store, log): (&Store, &Log)| {
+            let past_rules = |(releases, log): (&Releases, &Log)| {
                 let (own_id, delivery, files) = (id.clone(), delivery.clone(), files.clone());
                 let compile = move |rules: &_| Outlet::new(&own_id, &delivery.with(rules), signal, &files, false).ok();
-                PastRules::new(store.timeline(log, &id), compile)
+                PastRules::new(releases.timeline(log, &id), compile)
             };
 
             Ok(Recipient {

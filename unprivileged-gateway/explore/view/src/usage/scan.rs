@@ -22,12 +22,12 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use store::Store;
 use store::derived::{frame_of, frame_of_sums};
 use store::intake::IncomingFrame;
 use store::process::Stages;
 use store::reader::file_lines::{self, OTLP_LINE_BYTES};
 use store::reader::whole::WholeRecords;
+use store::{Releases, Store};
 use telemetry::source::Source;
 use wal::{Codec, DestinationId, Frame, Log, SegmentInfo};
 
@@ -142,13 +142,15 @@ struct Scan<'a> {
 
 /// Returns this node's sums, or why the change is invalid. It blocks.
 pub fn survey(
-    store: &Store,
+    releases: &Releases,
+    stages: &Stages,
     config: &Config,
     survey: &Survey,
     turn: &mut Turn<'_>,
 ) -> Result<Result<Sums, String>, Stopped> {
     let files = file_lines::labels(config);
-    let mut scan = match Scan::new(store, config, survey, &files) {
+    let store = releases.store();
+    let mut scan = match Scan::new(releases, config, survey, &files) {
         Ok(scan) => scan,
         Err(why) => return Ok(Err(why)),
     };
@@ -172,7 +174,7 @@ pub fn survey(
     let from_ms = scan.sums.held_from_ms.values().copied().min().unwrap_or(0).max(survey.range.start);
     scan.count_made_series(survey.range.end.saturating_sub(from_ms));
     let overflow = |it: process::Overflow| SeriesOverflow { stage: it.stage, metric: it.metric, label: it.label };
-    scan.sums.overflows.extend(store.stages().overflows().into_iter().map(overflow));
+    scan.sums.overflows.extend(stages.overflows().into_iter().map(overflow));
     if scan.trial.is_none() {
         list_rules(store, config, &mut scan.sums);
     }
@@ -200,7 +202,7 @@ fn held_from_ms(store: &Store, signal: Signal) -> Option<u64> {
 }
 
 impl<'a> Scan<'a> {
-    fn new(store: &Store, config: &Config, survey: &Survey, files: &'a FileLabels) -> Result<Scan<'a>, String> {
+    fn new(releases: &Releases, config: &Config, survey: &Survey, files: &'a FileLabels) -> Result<Scan<'a>, String> {
         let now_ms = telemetry::unix_ms();
         let mut old = deliveries(config);
         let mut sums = Sums::default();
@@ -223,8 +225,8 @@ impl<'a> Scan<'a> {
         let mut passes = BTreeMap::new();
         let is_sent = |signal: &Signal| old.values().chain(new.values()).any(|to| to.signals.contains(signal));
         for signal in signals.into_iter().filter(|signal| trial.is_some() || is_sent(signal)) {
-            for (at, shard) in store.shards(signal).iter().enumerate() {
-                let past = trial.is_none().then_some((store, &shard.log));
+            for (at, shard) in releases.store().shards(signal).iter().enumerate() {
+                let past = trial.is_none().then_some((releases, &shard.log));
                 let pass = |side, deliveries| Pass::new(config, deliveries, files, (signal, side), from_ns, past);
                 passes.insert((signal, at), [pass(0, &old)?, pass(1, &new)?]);
             }

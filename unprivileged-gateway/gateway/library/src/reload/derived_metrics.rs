@@ -4,12 +4,12 @@
 //! members of a cluster. Before each export, halves and series are forwarded to the member that owns them, which pairs
 //! the halves and adds up the series.
 //!
-//! The store holds the series and their settings, so neither a reload nor a restart of this component resets them.
+//! [`Derived`] holds the series and their settings, so neither a reload nor a restart of this component resets them.
 
 use peers::cluster::{CallForwarder, Cluster};
 use std::sync::Arc;
 use std::time::Duration;
-use store::Store;
+use store::{Derived, Intake};
 use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 
@@ -18,7 +18,8 @@ const TICK: Duration = Duration::from_millis(500);
 
 #[derive(Clone)]
 pub struct DerivedMetrics {
-    store: Store,
+    intake: Intake,
+    derived: Arc<Derived>,
     /// Whether this gateway is in a cluster.
     is_member: bool,
     /// The lock also allows only one export at a time.
@@ -26,10 +27,11 @@ pub struct DerivedMetrics {
 }
 
 impl DerivedMetrics {
-    pub(super) fn new(store: &Store, cluster: &Cluster) -> DerivedMetrics {
-        let forwarder = CallForwarder::new(cluster.clone(), store.clone(), store.telemetry().clone());
+    pub(super) fn new(intake: &Intake, derived: &Arc<Derived>, cluster: &Cluster) -> DerivedMetrics {
+        let forwarder = CallForwarder::new(cluster.clone(), derived.clone(), intake.store().telemetry().clone());
         DerivedMetrics {
-            store: store.clone(),
+            intake: intake.clone(),
+            derived: derived.clone(),
             is_member: !cluster.is_alone(),
             forwarder: Arc::new(Mutex::new(forwarder)),
         }
@@ -38,20 +40,20 @@ impl DerivedMetrics {
     pub async fn run(self, stop: CancellationToken) {
         while stop.run_until_cancelled(self.next_tick()).await.is_some() {
             self.export(false).await;
-            let store = self.store.clone();
-            if let Err(error) = tokio::task::spawn_blocking(move || store.save_derived_if_due()).await {
+            let derived = self.derived.clone();
+            if let Err(error) = tokio::task::spawn_blocking(move || derived.save_if_due()).await {
                 tracing::error!(%error, "failed to save the derived metrics, will retry");
             }
         }
     }
 
     async fn next_tick(&self) {
-        if self.store.may_derive() || self.is_member {
+        if self.intake.may_derive() || self.is_member {
             // Exports fall due by the clock, also while no record arrives.
             tokio::time::sleep(TICK).await;
         } else {
             // Nothing is derived until a reload, so an idle gateway may sleep longer.
-            self.store.schedule().next_check(2 * TICK).await;
+            self.intake.store().schedule().next_check(2 * TICK).await;
         }
     }
 
@@ -68,7 +70,7 @@ impl DerivedMetrics {
     async fn export(&self, is_final: bool) {
         let mut forwarder = self.forwarder.lock().await;
         forwarder.forward().await;
-        self.store.export_span_metrics(is_final).await;
-        self.store.export_stage_metrics(is_final).await;
+        self.intake.export_span_metrics(is_final).await;
+        self.intake.export_stage_metrics(is_final).await;
     }
 }

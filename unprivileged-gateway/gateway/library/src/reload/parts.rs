@@ -26,7 +26,7 @@ use std::time::Duration;
 use store::budget::Budget;
 use store::process::{Stages, StagesError};
 use store::schedule::Schedule;
-use store::{SignalLog, Store, StoreError, VIEW};
+use store::{SignalLog, Storage, Store, StoreError, VIEW};
 use telemetry::{DestinationState, Telemetry};
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
@@ -41,7 +41,7 @@ const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The services that the components share. Reloads do not replace them.
 #[derive(Clone)]
 pub struct SharedServices {
-    pub store: Store,
+    pub storage: Storage,
     pub budget: Budget,
     pub status: Status,
     pub telemetry: Telemetry,
@@ -63,24 +63,26 @@ pub struct SharedServices {
 impl SharedServices {
     /// Returns every component of a configuration.
     fn components(&self, config: &Config) -> Components {
-        let SharedServices { store, budget, queries, watched, .. } = self;
+        let SharedServices { storage, budget, queries, watched, .. } = self;
+        let Storage { store, intake, releases, offers, containers, .. } = storage;
         let mut all = Components::default();
-        all.add(DeliverySettings::all(config), &DeliveryServices::new(store.clone(), budget.clone()));
-        all.add(SamplerSettings::all(config), store);
+        all.add(DeliverySettings::all(config), &DeliveryServices::new(store.clone(), offers.clone(), budget.clone()));
+        all.add(SamplerSettings::all(config), releases);
         let transport = Arc::new(Quic { queries: queries.clone(), telemetry: self.telemetry.clone() });
         all.add(EdgeSettings::all(config), &EdgeServices { store: store.clone(), transport });
 
         receive::add_components(&mut all, config, &self.listeners, &self.remote_write, self.probe.as_ref());
         let edges = EdgeListenerServices {
             binder: self.edges.clone(),
-            store: store.clone(),
+            intake: intake.clone(),
             budget: budget.clone(),
             queries: queries.clone(),
         };
         all.add(EdgeListenerSettings::of(config), &edges);
-        all.add(EventSettings::of(config), &(store.clone(), watched.status.clone()));
+        all.add(EventSettings::of(config), &(intake.clone(), watched.status.clone()));
         let scraping = ScrapeServices {
-            store: store.clone(),
+            intake: intake.clone(),
+            containers: containers.clone(),
             budget: budget.clone(),
             status: Arc::new(self.status.clone()),
             owner: Arc::new(self.cluster.clone()),
@@ -94,8 +96,8 @@ impl SharedServices {
     /// Gives the services their new settings. The supervisor calls it between stopping the outdated components and
     /// starting the new ones.
     fn switch_to(&self, config: &Config, stages: Arc<Stages>) {
-        let SharedServices { store, targets, watched, .. } = self;
-        store.reconfigure(config);
+        let SharedServices { storage, targets, watched, .. } = self;
+        storage.reconfigure(config);
 
         // Choose the metadata of pods that records get, and that the stages need.
         watched.pods.chosen().announce_rules(&config.metadata_rules().into());
@@ -104,13 +106,13 @@ impl SharedServices {
             watched.pods.chosen().set_attributes(target, names);
         }
         watched.pods.require(stages.pod_needs(config));
-        store.process(stages);
+        storage.intake.set_stages(stages);
 
         // Only remote write 2.0 and OTLP carry the start times of scraped series.
         let needs_start_times = config.send.remote_write.values().any(|to| to.protocol == 2)
             || config.send.otlp.values().any(|to| to.series);
         targets.start_timestamps.store(needs_start_times, Ordering::Relaxed);
-        targets.has_sums.store(store.sums_series(), Ordering::Relaxed);
+        targets.has_sums.store(storage.derived.sums_series(), Ordering::Relaxed);
     }
 }
 
@@ -158,7 +160,11 @@ impl Parts {
             span_metrics: None,
             service_graph: None,
             has_repeats: false,
-            derived_metrics: DerivedMetrics::new(&services.store, &services.cluster),
+            derived_metrics: DerivedMetrics::new(
+                &services.storage.intake,
+                &services.storage.derived,
+                &services.cluster,
+            ),
             services,
         }
     }
@@ -173,7 +179,7 @@ impl Parts {
     /// Prepares a configuration. It blocks on the disk.
     pub fn plan(&self, config: &Config) -> Result<Plan, PlanError> {
         let stages = Stages::new(config, &self.services.watched.pods)?;
-        self.services.store.open_signals(config)?;
+        self.services.storage.open_signals(config)?;
         Ok(Plan { components: self.supervisor.plan(self.services.components(config))?, stages })
     }
 
@@ -196,7 +202,7 @@ impl Parts {
     }
 
     pub(super) fn schedule(&self) -> Arc<Schedule> {
-        self.services.store.schedule().clone()
+        self.services.storage.store.schedule().clone()
     }
 
     /// Stops all components: sources first, then destinations.
@@ -204,19 +210,19 @@ impl Parts {
         let until = Instant::now() + STOP_TIMEOUT;
 
         // End all batching delays and request a sync, so that the sources can finish.
-        self.services.store.schedule().hurry();
-        for log in self.services.store.logs() {
+        self.services.storage.store.schedule().hurry();
+        for log in self.services.storage.store.logs() {
             log.committer.wake(0, true);
         }
         self.supervisor.stop_sources(until).await;
 
         // Write what is still being counted, and give the destinations a moment to send it.
         if self.has_repeats {
-            self.services.store.end_repeats();
+            self.services.storage.store.end_repeats();
         }
         let _ = timeout_at(until, self.derived_metrics.flush()).await;
         let drain_until = until.min(Instant::now() + FINAL_DRAIN);
-        let _ = timeout_at(drain_until, drain_destinations(&self.services.store)).await;
+        let _ = timeout_at(drain_until, drain_destinations(&self.services.storage.store)).await;
         // Destinations get a new timeout, because one that is abandoned cannot save its progress.
         self.supervisor.stop_destinations(Instant::now() + STOP_TIMEOUT).await;
 
@@ -225,8 +231,8 @@ impl Parts {
         }
         // The metrics of the last requests wait in the WAL for the next start or the hand-over.
         let _ = timeout_at(until + FINAL_DRAIN, self.derived_metrics.flush()).await;
-        self.services.store.save_derived();
-        self.services.store.save_offers();
+        self.services.storage.derived.save();
+        self.services.storage.offers.save();
     }
 }
 

@@ -17,7 +17,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::thread::JoinHandle;
 use std::time::Duration;
 use store::intake::IncomingFrame;
-use store::{Ledger, Store, quarantine};
+use store::{Ledger, Storage, quarantine};
 use telemetry::source::Source;
 use telemetry::{LedgerSnapshot, Telemetry};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -48,7 +48,7 @@ impl SeriesPlan {
 }
 
 pub(crate) struct SeriesSource {
-    store: Store,
+    storage: Storage,
     stop: DropGuard,
     threads: Vec<JoinHandle<()>>,
     /// The file that lists the synced records, one `TARGET ROUND` per line.
@@ -81,15 +81,19 @@ impl SeriesSource {
         std::fs::write(&file, text).expect("the configuration is written");
         let request = Request { files: vec![file], ..Request::default() };
         let loaded = load(&request, &FakeEnvironment::default()).unwrap_or_else(|e| panic!("{e}"));
-        let store = Store::open(&loaded.config, Telemetry::new()).expect("the store opens");
+        let storage = Storage::open(&loaded.config, Telemetry::new()).expect("the store opens");
         let stopped = CancellationToken::new();
         let stop = stopped.clone().drop_guard();
-        let services = DeliveryServices::new(store.clone(), store::budget::Budget::new(loaded.config.memory.budget));
+        let services = DeliveryServices::new(
+            storage.store.clone(),
+            storage.offers.clone(),
+            store::budget::Budget::new(loaded.config.memory.budget),
+        );
         let prepare = |settings: DeliverySettings| settings.prepare(&services, &stopped).unwrap().tasks;
         let threads = DeliverySettings::all(&loaded.config).flat_map(prepare).map(Task::spawn_thread).collect();
         // Skip any round that an earlier process may have started.
         let next = synced(dir).iter().map(|(_, round)| round + 2).max().unwrap_or(0);
-        SeriesSource { store, stop, threads, synced: dir.join("synced"), next: AtomicU32::new(next) }
+        SeriesSource { storage, stop, threads, synced: dir.join("synced"), next: AtomicU32::new(next) }
     }
 
     fn frame(plan: &SeriesPlan, target: u32, round: u32, late: &[u32]) -> IncomingFrame {
@@ -116,14 +120,14 @@ impl SeriesSource {
 
     /// Works like [`SeriesSource::feed`], without the delay with which scrapes wait for a larger commit.
     pub(crate) async fn feed_at_once(&self, plan: &SeriesPlan, round: u32) {
-        let commit = async { self.store.shards(Signal::Metrics)[0].committer.wake(usize::MAX, true) };
+        let commit = async { self.storage.store.shards(Signal::Metrics)[0].committer.wake(usize::MAX, true) };
         tokio::join!(self.feed(plan, round), commit);
     }
 
     /// Appends one scrape of every target, and waits until all are synced.
     pub(crate) async fn feed(&self, plan: &SeriesPlan, round: u32) {
-        let appends =
-            (0..plan.targets).map(|target| self.store.append_and_sync(SeriesSource::frame(plan, target, round, &[])));
+        let appends = (0..plan.targets)
+            .map(|target| self.storage.intake.append_and_sync(SeriesSource::frame(plan, target, round, &[])));
         for result in futures_util::future::join_all(appends).await {
             result.expect("space in the WAL");
         }
@@ -131,7 +135,11 @@ impl SeriesSource {
 
     /// Appends one scrape of one target, in which the `late` series have the time of round 0.
     pub(crate) async fn feed_late(&self, plan: &SeriesPlan, target: u32, round: u32, late: &[u32]) {
-        self.store.append_and_sync(SeriesSource::frame(plan, target, round, late)).await.expect("space in the WAL");
+        self.storage
+            .intake
+            .append_and_sync(SeriesSource::frame(plan, target, round, late))
+            .await
+            .expect("space in the WAL");
     }
 
     /// Appends an OTLP metrics request with the given receive time.
@@ -146,7 +154,7 @@ impl SeriesSource {
             source: Source::OtlpHttp,
             origin: None,
         };
-        self.store.append_and_sync(frame).await.expect("space in the WAL");
+        self.storage.intake.append_and_sync(frame).await.expect("space in the WAL");
     }
 
     /// Appends an encoded series record from the given target.
@@ -167,21 +175,21 @@ impl SeriesSource {
             source,
             origin: None,
         };
-        self.store.append_and_sync(frame).await.expect("space in the WAL");
+        self.storage.intake.append_and_sync(frame).await.expect("space in the WAL");
     }
 
     pub(crate) fn destination(&self) -> Arc<Ledger> {
-        let served = self.store.log(Signal::Metrics).expect("metrics are served");
+        let served = self.storage.store.log(Signal::Metrics).expect("metrics are served");
         served.ledgers()[&DestinationId::new("remote_write", "sink")].clone()
     }
 
     pub(crate) fn next_seq(&self) -> u64 {
-        self.store.log(Signal::Metrics).expect("metrics are served").log.stats().next_seq
+        self.storage.store.log(Signal::Metrics).expect("metrics are served").log.stats().next_seq
     }
 
     /// Returns the reason, labels and record count of each quarantined item.
     pub(crate) fn quarantined(&self) -> Vec<(String, String, u64)> {
-        let batch = self.store.quarantine().log().reader(0).read(64 << 20).expect("quarantine can be read");
+        let batch = self.storage.store.quarantine().log().reader(0).read(64 << 20).expect("quarantine can be read");
         let opened = batch.frames.iter().filter_map(|frame| quarantine::open(&frame.payload));
         opened.map(|(header, _)| (header.reason, header.labels, header.items)).collect()
     }
@@ -196,9 +204,9 @@ impl SeriesSource {
     }
 
     pub(crate) fn ledger(&self) -> LedgerSnapshot {
-        let served = self.store.log(Signal::Metrics).expect("metrics are served");
+        let served = self.storage.store.log(Signal::Metrics).expect("metrics are served");
         served.ledgers()[&DestinationId::new("remote_write", "sink")]
-            .snapshot(self.store.shards(Signal::Metrics), &Default::default())
+            .snapshot(self.storage.store.shards(Signal::Metrics), &Default::default())
     }
 
     /// Waits up to a minute for the backlog to drain, and returns the ledger.
@@ -212,12 +220,12 @@ impl SeriesSource {
 
     pub(crate) async fn stop(self) {
         self.stop.token().cancel();
-        let SeriesSource { threads, store, .. } = self;
+        let SeriesSource { threads, storage, .. } = self;
         let end = move || {
             for thread in threads {
                 thread.join().expect("no panic");
             }
-            store.close();
+            storage.close();
         };
         tokio::task::spawn_blocking(end).await.expect("no panic");
     }

@@ -29,7 +29,7 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 use store::intake::IncomingFrame;
-use store::{Store, SubmitResult, destinations_of};
+use store::{Intake, SubmitResult, destinations_of};
 use telemetry::source::Source;
 use telemetry::{Telemetry, now_ns};
 use tokio::runtime::Handle;
@@ -83,7 +83,7 @@ impl JournalSettings {
 }
 
 impl Component for JournalSettings {
-    type Services = Store;
+    type Services = Intake;
     const ROLE: Role = Role::Source;
 
     fn name(&self) -> String {
@@ -94,14 +94,14 @@ impl Component for JournalSettings {
         vec![Source::Journal]
     }
 
-    fn prepare(&self, store: &Store, stop: &CancellationToken) -> Result<Prepared, PrepareError> {
-        let tasks: Result<Vec<Task>, PrepareError> = self.0.iter().map(|source| source.task(store, stop)).collect();
+    fn prepare(&self, intake: &Intake, stop: &CancellationToken) -> Result<Prepared, PrepareError> {
+        let tasks: Result<Vec<Task>, PrepareError> = self.0.iter().map(|source| source.task(intake, stop)).collect();
         Ok(tasks?.into())
     }
 }
 
 impl SourceSettings {
-    fn task(&self, store: &Store, stop: &CancellationToken) -> Result<Task, PrepareError> {
+    fn task(&self, intake: &Intake, stop: &CancellationToken) -> Result<Task, PrepareError> {
         let source = JournalSource { name: self.name.as_deref(), settings: &self.journal };
         let path = source.path();
         let labels = EntryLabels::new(&self.journal).map_err(|bad| format!("`{path}.relabel`: {}", bad.why))?;
@@ -113,8 +113,8 @@ impl SourceSettings {
             path,
             stored_name: source.stored_name(),
             stream: stream(source),
-            store: store.clone(),
-            telemetry: store.telemetry().clone(),
+            intake: intake.clone(),
+            telemetry: intake.store().telemetry().clone(),
             stop: stop.clone(),
             runtime: Handle::current(),
         };
@@ -140,7 +140,7 @@ struct JournalReader {
     path: String,
     stored_name: String,
     stream: [u8; 16],
-    store: Store,
+    intake: Intake,
     telemetry: Telemetry,
     stop: CancellationToken,
     runtime: Handle,
@@ -151,7 +151,7 @@ impl JournalReader {
         let mut backoff = Backoff::new(RETRY_FIRST, RETRY_MAX);
         while !self.stop.is_cancelled() {
             let began = Instant::now();
-            let mark = self.store.synced_watermark(Signal::Logs, &Stream::Journal(self.stream));
+            let mark = self.intake.store().synced_watermark(Signal::Logs, &Stream::Journal(self.stream));
             let cursor = mark.map(|mark| mark.text).filter(|cursor| !cursor.is_empty());
             let why = match self.spawn(cursor.as_deref()) {
                 Ok(child) => self.follow(child, cursor, &mut labels),
@@ -248,7 +248,7 @@ impl JournalReader {
         let mut last_entry = Instant::now();
         let mut reading_clock = ReadingClock::new(last_entry);
         loop {
-            let due_at = |first: Instant| self.store.schedule().deadline(first);
+            let due_at = |first: Instant| self.intake.store().schedule().deadline(first);
             let poll = if last_entry.elapsed() < QUIET_AFTER { POLL_INTERVAL } else { QUIET_POLL_INTERVAL };
             let wait = batch_began.map_or(poll, |at| due_at(at).saturating_duration_since(Instant::now()).min(poll));
             let next = received.recv_timeout(wait);
@@ -312,7 +312,7 @@ impl JournalReader {
         let len = body.len() as u64;
         let mut backoff = Backoff::new(RETRY_FIRST, RETRY_MAX);
         loop {
-            let mark = self.store.synced_watermark(Signal::Logs, &Stream::Journal(self.stream));
+            let mark = self.intake.store().synced_watermark(Signal::Logs, &Stream::Journal(self.stream));
             let seq = mark.and_then(|m| m.contiguous_end()).unwrap_or(0);
             let frame = IncomingFrame {
                 signal: Signal::Logs,
@@ -329,7 +329,7 @@ impl JournalReader {
                 source: Source::Journal,
                 origin: Some(FrameOrigin::Journal { journal: self.stream, seq, cursor: cursor.to_owned() }),
             };
-            match self.runtime.block_on(self.store.append_and_sync(frame)) {
+            match self.runtime.block_on(self.intake.append_and_sync(frame)) {
                 Ok(SubmitResult::New) => {
                     self.telemetry.accepted(Source::Journal, Signal::Logs, batch.len() as u64, len);
                     self.count_drops(batch);

@@ -6,6 +6,7 @@ use otlp_types::logs::LogsData;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::thread::JoinHandle;
+use store::Storage;
 use tokio_util::sync::DropGuard;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -75,7 +76,7 @@ fn write_with(
 
 struct Node {
     dir: tempfile::TempDir,
-    store: Store,
+    storage: Storage,
     telemetry: Telemetry,
 }
 
@@ -84,8 +85,8 @@ impl Node {
         let dir = tempfile::tempdir().expect("the directory is created");
         std::fs::create_dir(dir.path().join("j")).expect("the directory is created");
         let telemetry = Telemetry::new();
-        let store = Store::open(&Node::config(dir.path(), ""), telemetry.clone()).expect("the store opens");
-        Node { dir, store, telemetry }
+        let storage = Storage::open(&Node::config(dir.path(), ""), telemetry.clone()).expect("the store opens");
+        Node { dir, storage, telemetry }
     }
 
     fn config(dir: &Path, more: &str) -> Config {
@@ -111,7 +112,7 @@ impl Node {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
         let entered = runtime.enter();
         let settings = JournalSettings::of(&config).expect("the journal is configured");
-        let task = settings.prepare(&self.store, &stopped).expect("the settings are valid").tasks.pop();
+        let task = settings.prepare(&self.storage.intake, &stopped).expect("the settings are valid").tasks.pop();
         let Some(Task::Blocking { work, .. }) = task else { panic!("the reader should have a thread") };
         drop(entered);
         let thread = std::thread::spawn(move || {
@@ -123,7 +124,7 @@ impl Node {
 
     /// Returns all messages in the WAL, in order.
     fn messages(&self) -> Vec<String> {
-        let log = &self.store.log(Signal::Logs).expect("logs have a WAL").log;
+        let log = &self.storage.store.log(Signal::Logs).expect("logs have a WAL").log;
         let mut reader = log.reader(0);
         let mut out = Vec::new();
         loop {
@@ -170,7 +171,7 @@ fn a_growing_journal_is_read_exactly_once_across_restarts() {
     let expected: Vec<String> =
         (0..1_800).map(|i| format!("Some(AnyValue {{ value: Some(StringValue(\"entry {i}\")) }})")).collect();
     assert_eq!(messages, expected);
-    node.store.close();
+    node.storage.close();
 }
 
 #[test]
@@ -217,7 +218,7 @@ fn the_reader_stops_while_it_retries_a_missing_directory() {
     std::thread::sleep(POLL_INTERVAL);
     stop.token().cancel();
     thread.join().expect("the reader stops although journalctl fails");
-    node.store.close();
+    node.storage.close();
 }
 
 #[test]

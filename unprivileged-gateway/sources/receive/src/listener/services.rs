@@ -4,7 +4,7 @@ use super::connection::{DRAIN, REPLACED_DRAIN};
 use super::{Bound, ListenerContext, LocalAddress};
 use component::{Endpoint, Prepared, Task};
 use pods::PodIndex;
-use store::Store;
+use store::Storage;
 use store::budget::Budget;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 /// What the sources of this crate share with the rest of the gateway.
 #[derive(Clone)]
 pub struct ListenerServices {
-    pub store: Store,
+    pub storage: Storage,
     pub budget: Budget,
     pub pods: PodIndex,
     pub context: ListenerContext,

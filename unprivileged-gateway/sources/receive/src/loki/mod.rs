@@ -43,7 +43,7 @@ use net::bind::BindError;
 use protocol::{Endpoint, Outcome};
 use std::net::IpAddr;
 use std::sync::Arc;
-use store::Store;
+use store::Intake;
 use store::intake::FrameSink;
 use store::received::ReceivedLogs;
 use telemetry::now_ns;
@@ -65,9 +65,9 @@ pub enum OpenError {
 }
 
 /// Opens the listener, or returns why that is impossible.
-pub fn bind(config: &LokiReceiver, store: Store, shared: &ListenerContext) -> Result<Bound, OpenError> {
+pub fn bind(config: &LokiReceiver, intake: Intake, shared: &ListenerContext) -> Result<Bound, OpenError> {
     let receiver = Receiver {
-        store,
+        intake,
         shared: shared.clone(),
         authorizer: Authorizer::new(&config.receiver()),
         labels: LabelCache::new(config.label_keys().compile("").map_err(OpenError::Relabel)?),
@@ -79,7 +79,7 @@ pub fn bind(config: &LokiReceiver, store: Store, shared: &ListenerContext) -> Re
 }
 
 struct Receiver {
-    store: Store,
+    intake: Intake,
     shared: ListenerContext,
     authorizer: Authorizer,
     labels: LabelCache,
@@ -116,7 +116,7 @@ impl Receiver {
         call: &mut Call<'_>,
     ) -> Result<Outcome, RequestError> {
         let tenant = self.authorizer.admit(request.headers())?;
-        if !self.store.serves(Signal::Logs) {
+        if !self.intake.serves(Signal::Logs) {
             let text = "logs have no destination; configure a destination or the local view";
             return Err(RequestError::Unserved(text.into()));
         }
@@ -130,7 +130,7 @@ impl Receiver {
         let peer = peer.to_canonical().to_string();
         let source = SOURCE.name().to_owned();
         let intake_meta = IntakeMetadata { received_at, peer, source, tenant, ..IntakeMetadata::default() };
-        let mut logs = ReceivedLogs::new(&self.store, SOURCE, intake_meta);
+        let mut logs = ReceivedLogs::new(&self.intake, SOURCE, intake_meta);
         let Decoded { streams, dropped, skipped, is_repaired, .. } = decoded;
         for stream in streams {
             logs.add_stored(stream.labels, stream.parts, stream.entries);
@@ -138,12 +138,12 @@ impl Receiver {
         logs.dropped(&self.drop_rule, dropped);
         let stored = logs.records();
 
-        let store = self.store.clone();
+        let intake = self.intake.clone();
         let counters = self.shared.counters.clone();
         // A disconnect cancels this future but not the append, so a separate task records the result.
         let storing = tokio::spawn(async move {
             let _memory = memory;
-            logs.accept(&store).await.map_err(|refusal| RequestError::Refused(refusal, stored))?;
+            logs.accept(&intake).await.map_err(|refusal| RequestError::Refused(refusal, stored))?;
             counters.accepted(SOURCE, Signal::Logs, stored, request_bytes);
             for (flaw, skipped) in &skipped {
                 counters.refused(SOURCE, Some(Signal::Logs), flaw.reason(), skipped.count);
@@ -236,7 +236,7 @@ impl Component for LokiSettings {
     }
 
     fn prepare(&self, services: &Self::Services, stop: &CancellationToken) -> Result<Prepared, PrepareError> {
-        let bound = bind(&self.0, services.store.clone(), &services.context)?;
+        let bound = bind(&self.0, services.storage.intake.clone(), &services.context)?;
         Ok(services.serve(bound, stop, |local| local.endpoint(local.url() + PATH, "Loki push")))
     }
 }

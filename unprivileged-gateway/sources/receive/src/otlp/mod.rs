@@ -106,8 +106,13 @@ impl Component for OtlpSettings {
     }
 
     fn prepare(&self, services: &Self::Services, stop: &CancellationToken) -> Result<Prepared, PrepareError> {
-        let bound =
-            bind_to(&self.receiver, &self.hosts, services.pods.clone(), services.store.clone(), &services.context)?;
+        let bound = bind_to(
+            &self.receiver,
+            &self.hosts,
+            services.pods.clone(),
+            services.storage.intake.clone(),
+            &services.context,
+        )?;
         Ok(services.serve(bound, stop, |local| local.endpoint(local.url(), "OTLP")))
     }
 }

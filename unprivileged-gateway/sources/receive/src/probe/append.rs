@@ -22,7 +22,7 @@ use store::enrich::lines::{FileMetadata, LogFileMetadata};
 use store::intake::{Refusal, RefusalClass, RefusalReason};
 use store::process::Stages;
 use store::process::files::ANNOTATION;
-use store::{AppendResult, Receipt, SignalLog, Store};
+use store::{AppendResult, Intake, Receipt, SignalLog};
 use telemetry::source::Source;
 use telemetry::{FileFault, Telemetry, now_ns};
 use wal::Stream;
@@ -40,7 +40,7 @@ pub(super) enum BlockedReason {
 
 /// One attempt to append the front of the queue.
 pub(super) struct AppendAttempt<'a> {
-    pub(super) store: &'a Store,
+    pub(super) intake: &'a Intake,
     pub(super) telemetry: &'a Telemetry,
     pub(super) log: &'a SignalLog,
     pub(super) names: &'a mut LogFileMetadata,
@@ -72,7 +72,7 @@ impl AppendAttempt<'_> {
                 Err(BlockedReason::AwaitsMetadata)
             }
             QueuedFrame::Window { seq, start, origin, pieces, unreadable } => {
-                let stages = self.store.stages();
+                let stages = self.intake.stages();
                 let rules = stages.cpu_profile_rules.as_ref();
                 if let Some(labels) = stacks::labels(origin, self.names.pods(), rules) {
                     for piece in pieces.iter_mut() {
@@ -100,7 +100,7 @@ impl AppendAttempt<'_> {
         if file.pod.as_ref().is_some_and(|pod| self.names.should_wait(pod, *offset == 0, self.since)) {
             return Err(BlockedReason::AwaitsMetadata);
         }
-        let stages = self.store.stages();
+        let stages = self.intake.stages();
         let (names, dropped_by) = self.names_of(&stages, file, context);
         let chosen = stages.for_file(&file.info(context, &names));
         if chosen.has_invalid_annotation {
@@ -181,10 +181,10 @@ impl AppendAttempt<'_> {
         BuiltFrame { frame, file, offset, len, tally }: &BuiltFrame,
     ) -> Result<(), BlockedReason> {
         self.close_file_gap(file, *offset)?;
-        match self.store.append_processed(frame, *self.last, tally).map_err(blocked)? {
+        match self.intake.append_processed(frame, *self.last, tally).map_err(blocked)? {
             AppendResult::New(receipt) => {
                 self.count(receipt, frame.source, u64::from(frame.items) + u64::from(tally.dropped_total()), *len);
-                self.store.count_processed(tally, Signal::Logs);
+                self.intake.count_processed(tally, Signal::Logs);
             }
             AppendResult::Duplicate(receipt) => self.note(receipt),
             // The next connection begins at the stored position, with new records.
@@ -215,7 +215,7 @@ impl AppendAttempt<'_> {
             self.close_file_gap(file, *offset)?;
             let len = len_max.min(bytes.len());
             let (frame, is_misread) = file.chunk(chunk_context, names, *offset, bytes.slice(..len));
-            let appended = match self.store.append(&frame, *self.last) {
+            let appended = match self.intake.append(&frame, *self.last) {
                 Err(e) if e.class == RefusalClass::Invalid && len > PIECE_BYTES_MIN => {
                     len_max = file.cut(*offset, &bytes[..len]);
                     continue;
@@ -278,7 +278,7 @@ impl AppendAttempt<'_> {
 
     /// Readers need an end marker only for a file whose bytes are stored as they are.
     fn close(&mut self, file: &LogFile, closed: &Closed, chunk_context: &ChunkContext) -> Result<(), BlockedReason> {
-        let stages = self.store.stages();
+        let stages = self.intake.stages();
         let (names, dropped_by) = self.names_of(&stages, file, chunk_context);
         self.records.closed(&stages, file, &closed.reason);
         self.built_frames()?;
@@ -288,7 +288,7 @@ impl AppendAttempt<'_> {
         {
             return Ok(());
         }
-        match self.store.append(&file.last(chunk_context, &names, closed), *self.last).map_err(blocked)? {
+        match self.intake.append(&file.last(chunk_context, &names, closed), *self.last).map_err(blocked)? {
             AppendResult::New(receipt) | AppendResult::Duplicate(receipt) => self.note(receipt),
             AppendResult::Trim { .. } | AppendResult::Rewind { .. } | AppendResult::Dropped => {}
         }
@@ -315,7 +315,7 @@ impl AppendAttempt<'_> {
                 let (stream, from, _) = origin.range();
                 self.close_gap(&stream, 1, from, |_| Gap { what: String::new(), amount: 0 })?;
             }
-            match self.store.append(piece, *self.last) {
+            match self.intake.append(piece, *self.last) {
                 Ok(AppendResult::New(receipt)) => {
                     let bytes = piece.body.iter().map(|b| b.len() as u64).sum();
                     self.count(receipt, piece.source, piece.items.into(), bytes);

@@ -13,8 +13,9 @@ use pprof::Limits;
 use retry::Backoff;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
-use store::Store;
+use store::Intake;
 use store::budget::Budget;
+use store::containers::KnownContainers;
 use store::enrich::lines::{LogFileMetadata, TIMEOUT};
 use telemetry::Telemetry;
 use telemetry::source::Source;
@@ -37,7 +38,8 @@ pub struct Setup {
     pub containers: ContainerRules,
     /// The configured length of a profiling window.
     pub window: Option<Duration>,
-    pub store: Store,
+    pub intake: Intake,
+    pub known_containers: KnownContainers,
     pub budget: Budget,
     pub telemetry: Telemetry,
     /// The source of Kubernetes metadata for the records. It is empty outside Kubernetes.
@@ -90,7 +92,7 @@ impl Component for ProbeSettings {
     }
 
     fn prepare(&self, services: &Self::Services, stop: &CancellationToken) -> Result<Prepared, PrepareError> {
-        let (ListenerServices { store, budget, pods, .. }, probe_state) = services.clone();
+        let (ListenerServices { storage, budget, pods, .. }, probe_state) = services.clone();
         let containers = ContainerRules::new(&self.docker.clone().unwrap_or_default());
         let setup = Setup {
             socket: self.socket.clone(),
@@ -98,8 +100,9 @@ impl Component for ProbeSettings {
             sources: self.sources.clone(),
             containers: containers.map_err(|bad| format!("`logs.docker.relabel`: {}", bad.why))?,
             window: self.window,
-            telemetry: store.telemetry().clone(),
-            store,
+            telemetry: storage.store.telemetry().clone(),
+            intake: storage.intake,
+            known_containers: storage.containers,
             budget,
             lines: LogFileMetadata::new(pods, TIMEOUT),
             stop: stop.clone(),
@@ -111,11 +114,12 @@ impl Component for ProbeSettings {
 
 impl Setup {
     pub(super) async fn run(self, probe_state: ProbeState) {
-        let Setup { socket, node, sources, containers, window, store, budget, telemetry, lines, stop } = self;
+        let Setup { socket, node, sources, containers, window, intake, budget, telemetry, lines, stop, .. } = self;
         let limits = Limits::default();
         let reported = Default::default();
         let mut context = ProbeContext {
-            store,
+            intake,
+            known_containers: self.known_containers,
             telemetry,
             probe_state,
             node,

@@ -13,8 +13,9 @@ use model::signal::Signal;
 use pprof::Limits;
 use std::collections::BTreeSet;
 use std::time::Duration;
-use store::Store;
+use store::Intake;
 use store::budget::Permit;
+use store::containers::KnownContainers;
 use store::enrich::lines::LogFileMetadata;
 use telemetry::{FileFault, ProbeGap, Telemetry, now_ns};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadHalf, WriteHalf};
@@ -67,7 +68,8 @@ enum Event {
 
 /// The state that is kept across connections.
 pub(super) struct ProbeContext {
-    pub(super) store: Store,
+    pub(super) intake: Intake,
+    pub(super) known_containers: KnownContainers,
     pub(super) telemetry: Telemetry,
     pub(super) probe_state: ProbeState,
     /// The node's name, which is a label of profiles.
@@ -134,7 +136,7 @@ pub(super) async fn run<S: AsyncRead + AsyncWrite>(
 
     let pods_changed = context.lines.pods().changes();
     let files = AnnouncedFiles::new(context.sources.clone(), context.containers.on_host(&hello.host));
-    let intervals = hello.takes_delay.then(|| Intervals::of(context.store.schedule().max_delay()));
+    let intervals = hello.takes_delay.then(|| Intervals::of(context.intake.store().schedule().max_delay()));
     let session = Session {
         context,
         reader,
@@ -182,9 +184,9 @@ impl<S: AsyncRead + AsyncWrite> Session<'_, S> {
     /// Sends the initial acknowledgements. The one for logs is 0, because the watermark of each file records its stored
     /// bytes.
     async fn send_initial_acks(&mut self) -> Result<(), Disconnect> {
-        let watermark = self.context.store.synced_watermark(Signal::Profiles, &Stream::Stack(self.start));
+        let watermark = self.context.intake.store().synced_watermark(Signal::Profiles, &Stream::Stack(self.start));
         let last_stored = watermark.and_then(|mark| mark.contiguous_end()).map_or(0, |end| end.saturating_sub(1));
-        let delay = self.intervals.map(|_| Ack::delay(self.context.store.schedule().max_delay()));
+        let delay = self.intervals.map(|_| Ack::delay(self.context.intake.store().schedule().max_delay()));
         self.send([Ack::new(StreamId::Logs, 0), Ack::new(StreamId::Profiles, last_stored)].into_iter().chain(delay))
             .await
     }
@@ -221,10 +223,10 @@ impl<S: AsyncRead + AsyncWrite> Session<'_, S> {
 
         let event = tokio::select! {
             () = self.stop.cancelled() => Event::Stop,
-            synced = self.logs.acknowledged(&context.store, &context.telemetry) => {
+            synced = self.logs.acknowledged(context.intake.store(), &context.telemetry) => {
                 Event::Synced(StreamId::Logs, synced?)
             }
-            synced = self.profiles.acknowledged(&context.store, &context.telemetry) => {
+            synced = self.profiles.acknowledged(context.intake.store(), &context.telemetry) => {
                 Event::Synced(StreamId::Profiles, synced?)
             }
             received = self.reader.next(), if has_capacity => Event::Received(Box::new(received?)),
@@ -243,7 +245,7 @@ impl<S: AsyncRead + AsyncWrite> Session<'_, S> {
         if self.last_frame.elapsed() < intervals.poll + STALLED_AFTER {
             // A probe that reads less often needs more time to continue a record.
             let elapsed = elapsed.mul_f64((4 * TICK).div_duration_f64(intervals.read).min(1.0));
-            self.logs.advance(&self.context.store, elapsed);
+            self.logs.advance(&self.context.intake, elapsed);
         }
     }
 
@@ -258,7 +260,7 @@ impl<S: AsyncRead + AsyncWrite> Session<'_, S> {
                 tracing::warn!(missing.what, "data from the probe is missing; recording the gap");
                 telemetry.probe().gap(gap, missing.amount);
             };
-            let refusal = queue.append(&context.store, telemetry, &mut context.lines, &mut report_gap)?;
+            let refusal = queue.append(&context.intake, telemetry, &mut context.lines, &mut report_gap)?;
 
             let why = refusal.map(|refusal| refusal.message);
             if let Some(why) = &why
@@ -301,7 +303,7 @@ impl<S: AsyncRead + AsyncWrite> Session<'_, S> {
     fn handle_opened(&mut self, opened: &Opened) -> Result<(), String> {
         let file = self.files.open(opened)?;
         if let Some(container) = &opened.container {
-            self.context.store.containers().add(&container.id, &container.details);
+            self.context.known_containers.add(&container.id, &container.details);
         }
 
         if !self.context.sources.contains_key(&file.root) {
@@ -401,7 +403,7 @@ impl<S: AsyncRead + AsyncWrite> Session<'_, S> {
     /// Returns false if the signal has no WAL. Its frames are then not acknowledged, so the probe keeps them and
     /// reports any that it drops.
     fn is_served(&mut self, signal: Signal) -> bool {
-        let served = self.context.store.log(signal).is_some();
+        let served = self.context.intake.store().log(signal).is_some();
         if !served {
             let text = format!(
                 "the probe sends {signal}, but they have no destination; configure a destination or the local view"

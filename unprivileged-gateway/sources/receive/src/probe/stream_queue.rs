@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 use store::budget::Permit;
 use store::enrich::lines::LogFileMetadata;
 use store::intake::Refusal;
-use store::{Receipt, Store};
+use store::{Intake, Receipt, Store};
 use telemetry::Telemetry;
 use telemetry::source::Source;
 
@@ -191,12 +191,12 @@ impl StreamQueue {
 
     /// Counts time in which the probe could have sent further lines, and queues the records that are complete by then.
     /// The time does not count while the WAL is behind, because the probe then stops reading.
-    pub(super) fn advance(&mut self, store: &Store, elapsed: Duration) {
+    pub(super) fn advance(&mut self, intake: &Intake, elapsed: Duration) {
         if self.is_waiting() || self.urgent_since.is_some_and(|since| since.elapsed() > SLOW_SYNC) {
             return;
         }
 
-        self.records.advance(&store.stages(), elapsed.as_nanos() as u64);
+        self.records.advance(&intake.stages(), elapsed.as_nanos() as u64);
         if !self.records.pending.frames.is_empty() {
             self.enqueue(QueuedFrame::Expired, None);
         }
@@ -206,18 +206,18 @@ impl StreamQueue {
     /// if any. A frame that waits for its pod's metadata blocks the queue too, but without a refusal.
     pub(super) fn append(
         &mut self,
-        store: &Store,
+        intake: &Intake,
         telemetry: &Telemetry,
         names: &mut LogFileMetadata,
         emit: &mut dyn FnMut(Gap),
     ) -> Result<Option<Refusal>, Disconnect> {
-        let Some(log) = store.log(self.signal) else { return Ok(None) };
+        let Some(log) = intake.store().log(self.signal) else { return Ok(None) };
 
         while let Some(front) = self.waiting.front_mut() {
             let bytes_before = front.item.bytes();
             let since = front.queued_at;
             let mut attempt = AppendAttempt {
-                store,
+                intake,
                 telemetry,
                 log,
                 names,
@@ -258,10 +258,10 @@ impl StreamQueue {
                 self.unacknowledged.push_back(AppendedEntry { seq, totals: done.appended, keeps, bytes: done.bytes });
                 self.unacknowledged_bytes += done.bytes;
             }
-            self.urge_if_needed(store);
+            self.urge_if_needed(intake.store());
         }
 
-        self.urge_if_needed(store);
+        self.urge_if_needed(intake.store());
         Ok(None)
     }
 

@@ -312,7 +312,7 @@ impl Component for RemoteWriteSettings {
 
     fn prepare(&self, services: &Self::Services, stop: &CancellationToken) -> Result<Prepared, PrepareError> {
         let (services, state) = services;
-        let bound = bind_to(&self.0, state.clone(), services.store.clone(), &services.context)?;
+        let bound = bind_to(&self.0, state.clone(), services.storage.intake.clone(), &services.context)?;
         Ok(services.serve(bound, stop, |local| component::Endpoint {
             remark: " (remote write)",
             ..local.endpoint(local.url() + PATH, "Prometheus")

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use store::intake::{FrameSink, Refusal, RefusalClass};
 use store::received::ReceivedLogs;
-use store::{PUSH_REFUSED_FROM, Receipt, SCRAPE_SKIPPED_FROM, Store};
+use store::{Intake, PUSH_REFUSED_FROM, Receipt, SCRAPE_SKIPPED_FROM, Store};
 use telemetry::{Telemetry, now_ns};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -30,7 +30,7 @@ pub(super) struct Appender {
     source: String,
     section: String,
     collector: Arc<Collector>,
-    store: Store,
+    intake: Intake,
     telemetry: Telemetry,
 }
 
@@ -47,11 +47,11 @@ impl Appender {
         name: &str,
         section: &str,
         collector: Arc<Collector>,
-        store: Store,
+        intake: Intake,
         telemetry: Telemetry,
     ) -> Self {
         telemetry.dropped(Signal::Logs, NOT_STORED, 0);
-        Appender { source: format!("syslog/{name}"), section: section.to_owned(), collector, store, telemetry }
+        Appender { source: format!("syslog/{name}"), section: section.to_owned(), collector, intake, telemetry }
     }
 
     /// Runs until the messages that were added before `is_read` was cancelled are synced. When `give_up` has resolved,
@@ -80,7 +80,7 @@ impl Appender {
 
             let appended = self.append(batch, &give_up).await;
             if !appended.is_empty() {
-                syncs.spawn(count_when_synced(appended, self.store.clone(), self.telemetry.clone()));
+                syncs.spawn(count_when_synced(appended, self.intake.store().clone(), self.telemetry.clone()));
             }
             while syncs.try_join_next().is_some() {}
             if is_last {
@@ -93,7 +93,7 @@ impl Appender {
     /// Moves the messages that are to be joined out of a batch.
     fn join(&self, batch: &mut Batch, joining: &mut [Joining; 2]) {
         let intake_meta = IntakeMetadata { source: self.source.clone(), ..IntakeMetadata::default() };
-        let rules = ReceivedLogs::new(&self.store, SOURCE, intake_meta);
+        let rules = ReceivedLogs::new(&self.intake, SOURCE, intake_meta);
         batch.groups.retain(|group| {
             let Some(multiline) = rules.multiline(&group.labels) else { return true };
             joining[group.transport as usize].add(group, &multiline);
@@ -102,8 +102,8 @@ impl Appender {
     }
 
     fn wal_room(&self) -> Room {
-        match self.store.space().pressure(Signal::Logs.name()).fraction {
-            _ if !self.store.serves(Signal::Logs) => Room::None,
+        match self.intake.store().space().pressure(Signal::Logs.name()).fraction {
+            _ if !self.intake.serves(Signal::Logs) => Room::None,
             ..PUSH_REFUSED_FROM => Room::Ample,
             ..SCRAPE_SKIPPED_FROM => Room::Reserve,
             _ => Room::None,
@@ -112,7 +112,7 @@ impl Appender {
 
     async fn append(&self, batch: Batch, give_up: &(impl Future<Output = ()> + Clone)) -> Vec<Appended> {
         self.telemetry.accepted(SOURCE, Signal::Logs, batch.tally.dropped_total().into(), 0);
-        self.store.count_processed(&batch.tally, Signal::Logs);
+        self.intake.count_processed(&batch.tally, Signal::Logs);
         let received_at = now_ns();
         let mut appended = Vec::with_capacity(batch.groups.len());
         let mut lost_records = 0;
@@ -121,7 +121,7 @@ impl Appender {
             let peer = sender.to_canonical().to_string();
             let source = self.source.clone();
             let intake_meta = IntakeMetadata { received_at, peer, source, ..IntakeMetadata::default() };
-            let mut logs = ReceivedLogs::new(&self.store, SOURCE, intake_meta);
+            let mut logs = ReceivedLogs::new(&self.intake, SOURCE, intake_meta);
             logs.add_stored(Pairs::clone(&labels), vec![body.into()], records);
             match self.append_until(&mut logs, give_up).await {
                 Ok(receipt) => appended.push(Appended { receipt, records, message_bytes }),
@@ -145,7 +145,7 @@ impl Appender {
         give_up: &(impl Future<Output = ()> + Clone),
     ) -> Result<Option<Receipt>, Refusal> {
         loop {
-            let refusal = match logs.append(&self.store) {
+            let refusal = match logs.append(&self.intake) {
                 Err(refusal) if refusal.class != RefusalClass::Invalid => refusal,
                 result => return result,
             };

@@ -41,7 +41,7 @@ use futures_util::future::{Shared, join};
 use metrics::relabel::RuleError;
 use net::bind::BindError;
 use std::sync::Arc;
-use store::Store;
+use store::Intake;
 use telemetry::Telemetry;
 use telemetry::source::Source;
 use tokio_util::sync::CancellationToken;
@@ -70,7 +70,7 @@ pub enum SettingsError {
 pub fn bind(
     name: &str,
     config: &SyslogReceiver,
-    store: Store,
+    intake: Intake,
     telemetry: Telemetry,
     shared: &ListenerContext,
 ) -> Result<Bound, OpenError> {
@@ -96,7 +96,7 @@ pub fn bind(
     }
 
     let addresses = udp.iter().chain(&tcp).flat_map(|bound| bound.addresses.clone()).collect();
-    let appender = Appender::new(name, &access.section, collector, store, telemetry);
+    let appender = Appender::new(name, &access.section, collector, intake, telemetry);
     Ok(Bound::new(addresses, async move |stop: Stop| {
         let stop = stop.shared();
         let is_read = CancellationToken::new();
@@ -143,8 +143,9 @@ impl Component for SyslogSettings {
     }
 
     fn prepare(&self, services: &Self::Services, stop: &CancellationToken) -> Result<Prepared, PrepareError> {
-        let store = &services.store;
-        let bound = bind(&self.name, &self.receiver, store.clone(), store.telemetry().clone(), &services.context)?;
+        let intake = &services.storage.intake;
+        let bound =
+            bind(&self.name, &self.receiver, intake.clone(), intake.store().telemetry().clone(), &services.context)?;
         Ok(services.serve(bound, stop, |local| local.endpoint(url(local), "syslog")))
     }
 }

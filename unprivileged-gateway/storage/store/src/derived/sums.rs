@@ -74,7 +74,7 @@ impl Derived {
         self.registry.lock().all()
     }
 
-    /// Returns the samples and sums that other members own, which stay here until [`Store::sums_were_taken`]. `owner`
+    /// Returns the samples and sums that other members own, which stay here until [`Derived::sums_were_taken`]. `owner`
     /// is `None` for this member. The flag says whether further sums are to follow.
     pub fn foreign_sums(&self, owner: &dyn Fn(u64) -> Option<usize>, bytes_max: usize) -> (Vec<Batch>, bool) {
         let has_released = self.follow_owners(&|group| owner(group).is_some(), true);

@@ -292,12 +292,14 @@ impl FrameSink for Intake {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{Storage, frame_codec};
     use config::{FakeEnvironment, Request, load};
     use model::envelope::FrameKind;
     use telemetry::Telemetry;
-    use wal::{FileKey, FrameOrigin};
+    use telemetry::source::Source;
+    use wal::{Codec, FileKey, FrameOrigin, Stream};
 
-    fn store(dir: &std::path::Path, compress: bool) -> Store {
+    fn store(dir: &std::path::Path, compress: bool) -> Storage {
         let file = dir.join("gateway.yaml");
         let storage = dir.join("storage");
         let text = format!(
@@ -307,7 +309,7 @@ mod tests {
         std::fs::write(&file, text).expect("failed to write the configuration");
         let request = Request { files: vec![file], ..Request::default() };
         let loaded = load(&request, &FakeEnvironment::default()).unwrap_or_else(|e| panic!("{e}"));
-        Store::open(&loaded.config, Telemetry::new()).expect("failed to open the store")
+        Storage::open(&loaded.config, Telemetry::new()).expect("failed to open the store")
     }
 
     fn chunk(offset: u64, bytes: &'static str) -> IncomingFrame {
@@ -327,20 +329,23 @@ mod tests {
     async fn frames_with_an_origin_are_deduplicated_across_restarts() {
         let dir = tempfile::tempdir().expect("failed to create a temporary directory");
         let first = store(dir.path(), false);
-        assert_eq!(first.append_and_sync(chunk(0, "0123\n")).await, Ok(SubmitResult::New));
-        assert_eq!(first.append_and_sync(chunk(0, "0123\n")).await, Ok(SubmitResult::Duplicate));
-        assert_eq!(first.append_and_sync(chunk(2, "23\n56\n")).await, Ok(SubmitResult::Trim { from: 5, to: 8 }));
-        assert!(first.accept(chunk(2, "23\n56\n")).await.is_err(), "a partly stored frame must not be acknowledged");
+        assert_eq!(first.intake.append_and_sync(chunk(0, "0123\n")).await, Ok(SubmitResult::New));
+        assert_eq!(first.intake.append_and_sync(chunk(0, "0123\n")).await, Ok(SubmitResult::Duplicate));
+        assert_eq!(first.intake.append_and_sync(chunk(2, "23\n56\n")).await, Ok(SubmitResult::Trim { from: 5, to: 8 }));
+        assert!(
+            first.intake.accept(chunk(2, "23\n56\n")).await.is_err(),
+            "a partly stored frame must not be acknowledged"
+        );
         first.close();
         drop(first);
         let second = store(dir.path(), false);
         let stream = Stream::File(FileKey { id: [7; 16], generation: 1 });
-        assert_eq!(second.synced_watermark(Signal::Logs, &stream).and_then(|m| m.contiguous_end()), Some(5));
-        assert_eq!(second.append_and_sync(chunk(0, "0123\n")).await, Ok(SubmitResult::Duplicate));
-        let appended = [second.append(&chunk(5, "56\n"), None), second.append(&chunk(8, "89\n"), None)];
+        assert_eq!(second.store.synced_watermark(Signal::Logs, &stream).and_then(|m| m.contiguous_end()), Some(5));
+        assert_eq!(second.intake.append_and_sync(chunk(0, "0123\n")).await, Ok(SubmitResult::Duplicate));
+        let appended = [second.intake.append(&chunk(5, "56\n"), None), second.intake.append(&chunk(8, "89\n"), None)];
         for appended in appended {
             let Ok(AppendResult::New(receipt)) = appended else { panic!("{appended:?}") };
-            assert_eq!(second.wait_synced(receipt).await, Ok(()));
+            assert_eq!(second.store.wait_synced(receipt).await, Ok(()));
         }
         second.close();
     }
@@ -351,9 +356,10 @@ mod tests {
         let lines = &*"a line\n".repeat(1000).leak();
         let mut frames = Vec::new();
         for (offset, compress) in [(0, false), (7000, true), (14_000, false)] {
-            let store = store(dir.path(), compress);
-            assert_eq!(store.append_and_sync(chunk(offset, lines)).await, Ok(SubmitResult::New));
-            frames = store
+            let storage = store(dir.path(), compress);
+            assert_eq!(storage.intake.append_and_sync(chunk(offset, lines)).await, Ok(SubmitResult::New));
+            frames = storage
+                .store
                 .log(Signal::Logs)
                 .expect("logs should be served")
                 .log
@@ -361,7 +367,7 @@ mod tests {
                 .read(usize::MAX)
                 .expect("failed to read the WAL")
                 .frames;
-            store.close();
+            storage.close();
         }
         assert!(frames.iter().map(|frame| frame.codec).eq([Codec::Raw, Codec::Lz4, Codec::Raw]));
         assert!(frames.iter().all(|frame| frame_codec::open(frame).is_ok_and(|opened| opened.raw == lines)));

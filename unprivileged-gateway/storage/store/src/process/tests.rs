@@ -1,6 +1,6 @@
 use super::*;
 use crate::incoming::FrameSink;
-use crate::{AppendResult, Store, SubmitResult};
+use crate::{AppendResult, Storage, SubmitResult};
 use config::{FakeEnvironment, Request, load};
 use model::attributes::put;
 use model::envelope::{FileRef, IntakeMetadata};
@@ -22,12 +22,12 @@ fn config(dir: &Path, stages: &str) -> Config {
     load(&request, &FakeEnvironment::default()).unwrap_or_else(|e| panic!("{e}")).config
 }
 
-fn store(dir: &Path, stages: &str, pods: &PodIndex) -> (Store, Telemetry) {
+fn store(dir: &Path, stages: &str, pods: &PodIndex) -> (Storage, Telemetry) {
     let config = config(dir, stages);
     let telemetry = Telemetry::new();
-    let store = Store::open(&config, telemetry.clone()).expect("failed to open the store");
-    store.process(Stages::new(&config, pods).expect("failed to compile the stages"));
-    (store, telemetry)
+    let storage = Storage::open(&config, telemetry.clone()).expect("failed to open the store");
+    storage.intake.set_stages(Stages::new(&config, pods).expect("failed to compile the stages"));
+    (storage, telemetry)
 }
 
 /// Returns an OTLP request with one record per line.
@@ -55,8 +55,8 @@ fn request(lines: &[&str]) -> IncomingFrame {
 }
 
 /// Returns the record count, file and text of every frame in the WAL.
-fn frames(store: &Store) -> Vec<(u32, Option<FileRef>, String)> {
-    let log = &store.log(Signal::Logs).expect("logs should be served").log;
+fn frames(storage: &Storage) -> Vec<(u32, Option<FileRef>, String)> {
+    let log = &storage.store.log(Signal::Logs).expect("logs should be served").log;
     let read = log.reader(0).read(1 << 20).expect("failed to read the WAL");
     let opened = read.frames.iter().map(|frame| {
         let decoded = crate::frame_codec::open(frame).expect("failed to decode the frame");
@@ -68,51 +68,54 @@ fn frames(store: &Store) -> Vec<(u32, Option<FileRef>, String)> {
 #[tokio::test]
 async fn dropped_records_are_acknowledged_counted_and_not_stored() {
     let dir = tempfile::tempdir().expect("failed to create a temporary directory");
-    let (store, telemetry) = store(dir.path(), STAGES, &PodIndex::default());
+    let (storage, telemetry) = store(dir.path(), STAGES, &PodIndex::default());
     assert_eq!(
         telemetry.processed_so_far()[&Signal::Logs],
         [("noise".to_owned(), 0)].into(),
         "the counter should start at zero"
     );
-    assert_eq!(store.append(&request(&["noise 1", "noise 2"]), None), Ok(AppendResult::Dropped));
-    assert_eq!(store.append_and_sync(request(&["noise 3"])).await, Ok(SubmitResult::New));
-    assert_eq!(store.accept(request(&["noise 4", "card 12345678"])).await, Ok(()));
-    let frames = frames(&store);
+    assert_eq!(storage.intake.append(&request(&["noise 1", "noise 2"]), None), Ok(AppendResult::Dropped));
+    assert_eq!(storage.intake.append_and_sync(request(&["noise 3"])).await, Ok(SubmitResult::New));
+    assert_eq!(storage.intake.accept(request(&["noise 4", "card 12345678"])).await, Ok(()));
+    let frames = frames(&storage);
     let [(1, None, text)] = &frames[..] else { panic!("{frames:?}") };
     assert!(text.contains("card ***") && !text.contains("1234") && !text.contains("noise"), "{text:?}");
     assert_eq!(telemetry.processed_so_far()[&Signal::Logs]["noise"], 4);
-    store.close();
+    storage.close();
 }
 
 #[tokio::test]
 async fn the_journal_continues_after_dropped_entries() {
     let dir = tempfile::tempdir().expect("failed to create a temporary directory");
-    let (store, _) = store(dir.path(), STAGES, &PodIndex::default());
+    let (storage, _) = store(dir.path(), STAGES, &PodIndex::default());
     let entries = |seq, cursor: &str, lines: &[&str]| {
         let origin = Some(FrameOrigin::Journal { journal: [5; 16], seq, cursor: cursor.to_owned() });
         IncomingFrame { source: telemetry::source::Source::Journal, origin, ..request(lines) }
     };
-    assert_eq!(store.append_and_sync(entries(0, "a", &["noise 1", "noise 2"])).await, Ok(SubmitResult::New));
+    assert_eq!(storage.intake.append_and_sync(entries(0, "a", &["noise 1", "noise 2"])).await, Ok(SubmitResult::New));
     let mark = || {
-        store.synced_watermark(Signal::Logs, &Stream::Journal([5; 16])).expect("the journal should have a watermark")
+        storage
+            .store
+            .synced_watermark(Signal::Logs, &Stream::Journal([5; 16]))
+            .expect("the journal should have a watermark")
     };
     assert_eq!((mark().text.as_str(), mark().contiguous_end()), ("a", Some(1)));
-    assert_eq!(store.append_and_sync(entries(1, "b", &["hello"])).await, Ok(SubmitResult::New));
+    assert_eq!(storage.intake.append_and_sync(entries(1, "b", &["hello"])).await, Ok(SubmitResult::New));
     assert_eq!(mark().text, "b");
-    let items: Vec<u32> = frames(&store).iter().map(|frame| frame.0).collect();
+    let items: Vec<u32> = frames(&storage).iter().map(|frame| frame.0).collect();
     assert_eq!(items, [0, 1]);
-    store.close();
+    storage.close();
 }
 
 #[tokio::test]
 async fn the_parser_of_the_journal_runs_before_the_stages_and_not_for_other_senders() {
     let dir = tempfile::tempdir().expect("failed to create a temporary directory");
     let rules = format!("logs: {{ journal: {{ parse: {{ format: logfmt, line: msg }} }} }}\n{STAGES}");
-    let (store, _) = store(dir.path(), &rules, &PodIndex::default());
+    let (storage, _) = store(dir.path(), &rules, &PodIndex::default());
     let entry = IncomingFrame { source: Source::Journal, ..request(&["msg=noise"]) };
-    assert_eq!(store.append(&entry, None), Ok(AppendResult::Dropped));
-    assert!(matches!(store.append(&request(&["msg=noise"]), None), Ok(AppendResult::New(_))));
-    store.close();
+    assert_eq!(storage.intake.append(&entry, None), Ok(AppendResult::Dropped));
+    assert!(matches!(storage.intake.append(&request(&["msg=noise"]), None), Ok(AppendResult::New(_))));
+    storage.close();
 }
 
 #[test]

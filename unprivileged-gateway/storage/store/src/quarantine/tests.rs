@@ -1,7 +1,7 @@
 //! Tests of storing, listing and purging large numbers of items in the quarantine.
 
 use super::*;
-use crate::Store;
+use crate::Storage;
 use config::{FakeEnvironment, Request, load};
 use frames::quarantine::frames;
 use otlp_types::logs::{LogsData, ResourceLogs, ScopeLogs};
@@ -10,7 +10,7 @@ use render::log_json;
 
 struct Fixture {
     _dir: tempfile::TempDir,
-    store: Store,
+    storage: Storage,
 }
 
 impl Fixture {
@@ -28,17 +28,17 @@ impl Fixture {
         std::fs::write(&file, text).expect("failed to write the configuration");
         let request = Request { files: vec![file], ..Request::default() };
         let config = load(&request, &FakeEnvironment::default()).unwrap_or_else(|e| panic!("{e}")).config;
-        let store = Store::open(&config, Telemetry::new()).expect("failed to open the store");
-        Fixture { _dir: dir, store }
+        let storage = Storage::open(&config, Telemetry::new()).expect("failed to open the store");
+        Fixture { _dir: dir, storage }
     }
 
     fn view(&self) -> LogView {
-        LogView::live(self.store.quarantine().log()).expect("failed to read the quarantine")
+        LogView::live(self.storage.store.quarantine().log()).expect("failed to read the quarantine")
     }
 
     /// Returns the listed ids, newest first, and the total number of items.
     fn list(&self, limit: usize, before: Option<u64>) -> (Vec<u64>, u64) {
-        let mut summary = self.store.quarantine().summary();
+        let mut summary = self.storage.store.quarantine().summary();
         let list = log_json::quarantine_list(&self.view(), &mut summary, limit, before);
         (list.items.iter().map(|item| item.id).collect(), list.total)
     }
@@ -46,7 +46,7 @@ impl Fixture {
 
 impl Drop for Fixture {
     fn drop(&mut self) {
-        self.store.close();
+        self.storage.close();
     }
 }
 
@@ -62,7 +62,7 @@ fn piece_of(name: &str, n: u64, bytes: usize) -> QuarantineItem {
 #[tokio::test]
 async fn many_items_share_few_syncs_and_none_is_stored_twice() {
     let fixture = Fixture::new();
-    let quarantine = fixture.store.quarantine();
+    let quarantine = fixture.storage.store.quarantine();
     let items: Vec<QuarantineItem> = (0..3_000).map(|n| piece(n, 300)).collect();
     let before = quarantine.log().stats().commits;
     quarantine.keep_all(&items).await.expect("failed to append to the quarantine");
@@ -79,7 +79,7 @@ async fn many_items_share_few_syncs_and_none_is_stored_twice() {
 #[ignore = "slow"]
 async fn listing_a_few_of_many_items_reads_little() {
     let fixture = Fixture::new();
-    let quarantine = fixture.store.quarantine();
+    let quarantine = fixture.storage.store.quarantine();
     let mut read = Vec::new();
     for total in [1_000, 20_000] {
         let more: Vec<QuarantineItem> = (quarantine.kept()..total).map(|n| piece(n, 300)).collect();
@@ -99,7 +99,7 @@ async fn listing_a_few_of_many_items_reads_little() {
 #[tokio::test]
 async fn totals_and_pages_exclude_resolved_and_released_items() {
     let fixture = Fixture::new();
-    let quarantine = fixture.store.quarantine();
+    let quarantine = fixture.storage.store.quarantine();
     let items: Vec<QuarantineItem> = (1..=3_000).map(|n| piece(n, 10)).collect();
     quarantine.keep_all(&items).await.expect("failed to append to the quarantine");
     assert_eq!(fixture.list(2, None), (vec![3_000, 2_999], 3_000));
@@ -136,7 +136,7 @@ fn source_seqs(view: &LogView) -> Vec<u64> {
 #[tokio::test]
 async fn a_full_quarantine_refuses_new_items_and_keeps_the_old_ones() {
     let fixture = Fixture::within("16MiB");
-    let quarantine = fixture.store.quarantine();
+    let quarantine = fixture.storage.store.quarantine();
     let items: Vec<QuarantineItem> = (0..200).map(|n| piece(n, 100 << 10)).collect();
     assert_eq!(quarantine.keep_all(&items).await.map_err(|refusal| refusal.reason), Err(RefusalReason::Full));
     let kept: Vec<u64> = (0..200).filter(|n| items[*n as usize].is_kept()).collect();
@@ -151,8 +151,8 @@ async fn a_purge_frees_a_full_quarantine_although_its_oldest_item_stays() {
     // With the signals' WALs full, the quarantine has only its guarantee, which is less than one segment.
     for is_crowded in [false, true] {
         let fixture = Fixture::within("16MiB");
-        let quarantine = fixture.store.quarantine();
-        for log in fixture.store.logs().filter(|_| is_crowded) {
+        let quarantine = fixture.storage.store.quarantine();
+        for log in fixture.storage.store.logs().filter(|_| is_crowded) {
             log.log.register(&[wal::Destination::default()], 1).expect("failed to write to the WAL");
             while log.log.append(frame(&[&[7; 64 << 10]], 1, 1)).is_ok() {
                 let _ = log.log.commit(1).expect("failed to write to the WAL");
@@ -181,7 +181,7 @@ async fn a_purge_frees_a_full_quarantine_although_its_oldest_item_stays() {
 #[tokio::test]
 async fn an_item_that_is_larger_than_the_quarantine_fits_once_that_is_empty() {
     let fixture = Fixture::within("16MiB");
-    let quarantine = fixture.store.quarantine();
+    let quarantine = fixture.storage.store.quarantine();
     let large = piece(2, 9 << 20);
     quarantine.store(&piece(1, 10)).await.expect("failed to append to the quarantine");
     assert_eq!(quarantine.store(&large).await.map_err(|refusal| refusal.reason), Err(RefusalReason::Full));
@@ -194,16 +194,16 @@ async fn an_item_that_is_larger_than_the_quarantine_fits_once_that_is_empty() {
 async fn a_small_item_with_very_many_records_is_shown_as_base64() {
     let dir = tempfile::tempdir().unwrap();
     let storage = config::Storage { path: dir.path().join("storage"), ..Default::default() };
-    let store = Store::open(&config::Config { storage, ..Default::default() }, Telemetry::new()).unwrap();
+    let storage = Storage::open(&config::Config { storage, ..Default::default() }, Telemetry::new()).unwrap();
     for (records, encoding) in [(5_000, "otlp"), (100_000, "base64")] {
         let scope_logs = vec![ScopeLogs { log_records: vec![Default::default(); records], ..Default::default() }];
         let request = LogsData { resource_logs: vec![ResourceLogs { scope_logs, ..Default::default() }] };
         let item = QuarantineItem::new(&DestinationId::new("otlp", "a"), Signal::Logs, 1, "refused", "no", "otlp");
-        store.quarantine().store(&item.with_payload(request.encode_to_vec().into(), 1)).await.unwrap();
-        let view = LogView::live(store.quarantine().log()).unwrap();
+        storage.store.quarantine().store(&item.with_payload(request.encode_to_vec().into(), 1)).await.unwrap();
+        let view = LogView::live(storage.store.quarantine().log()).unwrap();
         let shown =
             log_json::quarantine_show(&view, &mut Summary::default(), frames(&view, 0).last().unwrap().seq).unwrap();
         assert_eq!(shown.payload["encoding"], encoding);
     }
-    store.close();
+    storage.close();
 }

@@ -1,8 +1,8 @@
 use super::*;
-use crate::Relayed;
 use crate::incoming::{FrameSink, IncomingFrame};
 use crate::reader::file_lines::Chunk;
 use crate::reader::router::Router;
+use crate::{Relayed, Storage};
 use config::{FakeEnvironment, Request, load};
 use logs::chunk::join::LineAssembler;
 use model::envelope::{FileRef, FrameKind, IntakeMetadata};
@@ -18,7 +18,7 @@ const TRACE: &str = "0af7651916cd43dd8448eb211c80319c";
 
 /// A store with one destination, which gets the container log of one pod.
 struct Node {
-    store: Store,
+    storage: Storage,
     config: Arc<Config>,
     id: DestinationId,
     offset: u64,
@@ -37,11 +37,11 @@ impl Node {
         std::fs::write(&file, text).unwrap();
         let request = Request { files: vec![file], ..Request::default() };
         let config = load(&request, &FakeEnvironment::default()).unwrap_or_else(|e| panic!("{e}")).config;
-        Node { store: Store::open(&config, Telemetry::new()).unwrap(), config: config.into(), id, offset: 0 }
+        Node { storage: Storage::open(&config, Telemetry::new()).unwrap(), config: config.into(), id, offset: 0 }
     }
 
     fn log(&self) -> &Log {
-        &self.store.log(Signal::Logs).unwrap().log
+        &self.storage.store.log(Signal::Logs).unwrap().log
     }
 
     fn frames(&self) -> Vec<Frame> {
@@ -58,7 +58,8 @@ impl Node {
         let source = Source::Probe;
         let items = bytes.lines().count() as u32;
         let body = vec![bytes.to_owned().into()];
-        self.store
+        self.storage
+            .intake
             .accept(IncomingFrame { signal, kind, items, intake_meta, body, source, origin: None })
             .await
             .unwrap();
@@ -69,7 +70,7 @@ impl Node {
         let end = self.log().stats().synced_seq;
         let waiting = self.log().waiting(&self.id).items;
         self.log().advance(&self.id, end, waiting, end);
-        self.store.close();
+        self.storage.close();
     }
 
     /// Releases a trace, or else the whole pod.
@@ -82,7 +83,7 @@ impl Node {
         let namespace = "shop".to_owned();
         let selection = Selection { trace_id: trace_id(trace), namespace, pod, ..Selection::default() };
         let request = ReleaseRequest { selection, ..ReleaseRequest::default() };
-        self.store.release(job, self.config.clone(), request, Box::new(move |_, _| Ok(vec![range.clone()])))
+        self.storage.releases.start(job, self.config.clone(), request, Box::new(move |_, _| Ok(vec![range.clone()])))
     }
 
     async fn release(&self, trace: &str) -> ReleaseResponse {
@@ -138,7 +139,7 @@ async fn a_line_that_spans_chunks_is_released_whole_and_once() {
     let overlapping = node.release("").await;
     assert_eq!((overlapping.logs, overlapping.released_earlier), (1, 1));
     assert_eq!(node.released(), [&traced, "DEBUG other"]);
-    node.store.close();
+    node.storage.close();
 }
 
 #[tokio::test]
@@ -153,7 +154,7 @@ async fn only_the_lines_that_end_in_the_found_frames_are_released() {
     let seq = node.frames()[0].seq;
     finished(node.start_in(new_job(), "", FrameRange { seqs: seq + 1..seq + 2, read_from: Some(seq) })).await;
     assert_eq!(node.released(), ["DEBUG within"]);
-    node.store.close();
+    node.storage.close();
 }
 
 #[tokio::test]
@@ -165,7 +166,7 @@ async fn equal_lines_are_each_released_once() {
         assert_eq!(node.release("").await.logs, 2);
     }
     assert_eq!((node.release("").await.logs, node.released().len()), (0, 4));
-    node.store.close();
+    node.storage.close();
 }
 
 #[tokio::test]
@@ -174,7 +175,7 @@ async fn releases_at_the_same_time_share_the_records_and_a_job_runs_once() {
     let mut node = Node::open(dir.path(), "main", HOLDS_DEBUG);
     node.write(&lines(&["DEBUG tick"; 1_000])).await;
     let all: Vec<Progress> = {
-        let _turn = node.store.0.releases.turn.lock();
+        let _turn = node.storage.releases.turn.lock();
         (0..=RUNNING_MAX as u64).map(|job| node.start(job, "")).collect()
     };
     let mut logs = 0;
@@ -187,7 +188,7 @@ async fn releases_at_the_same_time_share_the_records_and_a_job_runs_once() {
     }
     assert_eq!((logs, node.released().len()), (1_000, 1_000));
     assert_eq!(errors, ["16 other releases are in progress; retry later"]);
-    node.store.close();
+    node.storage.close();
 }
 
 #[tokio::test]
@@ -202,7 +203,7 @@ async fn a_release_that_is_cut_continues_when_it_is_repeated() {
         let response = node.release("").await;
         assert_eq!((response.logs, response.is_cut), expected);
     }
-    node.store.close();
+    node.storage.close();
 }
 
 #[tokio::test]
@@ -216,7 +217,7 @@ async fn what_was_sent_under_an_earlier_where_or_name_is_not_released() {
     }
     let node = Node::open(dir.path(), "main", HOLDS_DEBUG);
     node.release("").await;
-    node.store.close();
+    node.storage.close();
     drop(node);
     let renamed = Node::open(dir.path(), "new", &format!("was: main, {HOLDS_DEBUG}"));
     assert_eq!(renamed.released(), ["DEBUG 2", "DEBUG 3", "INFO 3"]);
@@ -224,7 +225,7 @@ async fn what_was_sent_under_an_earlier_where_or_name_is_not_released() {
     let node = Node::open(dir.path(), "new", HOLDS_DEBUG);
     let response = node.release("").await;
     assert_eq!((response.logs, response.released_earlier), (0, 3));
-    node.store.close();
+    node.storage.close();
 }
 
 #[tokio::test]
@@ -233,12 +234,12 @@ async fn damaged_notes_cause_no_duplicates() {
     let mut node = Node::open(dir.path(), "main", HOLDS_DEBUG);
     node.write(&lines(&["DEBUG 1"])).await;
     assert_eq!(node.release("").await.logs, 1);
-    node.store.close();
+    node.storage.close();
     drop(node);
     std::fs::write(dir.path().join("releases.json"), "{\"logs\":").unwrap();
     let node = Node::open(dir.path(), "main", HOLDS_DEBUG);
     assert_eq!(node.release("").await.released_earlier, 1);
-    node.store.close();
+    node.storage.close();
 }
 
 #[tokio::test]
@@ -251,20 +252,20 @@ async fn a_successor_knows_the_copies_that_were_handed_over_even_after_a_restart
     let node = NodeId([1; 16]);
     let epoch = Epoch::default();
     let delivered = [leaving.id.delivered()];
-    successor.store.begin_relay(Signal::Logs, node, epoch, 1, 1).unwrap();
+    successor.storage.store.begin_relay(Signal::Logs, node, epoch, 1, 1).unwrap();
     for Frame { seq, items, codec, raw_len, payload, .. } in leaving.frames() {
         let done = if seq == 1 { &delivered[..] } else { &[] };
         let frame =
             Relayed { node, epoch, seq, items, codec, raw_len, hops: 0, done, payload: &payload, is_ahead: false };
-        assert_eq!(successor.store.relay(Signal::Logs, Source::HandOver, &frame), Ok(true));
+        assert_eq!(successor.storage.intake.relay(Signal::Logs, Source::HandOver, &frame), Ok(true));
     }
     for node in [leaving, successor] {
-        node.store.close();
+        node.storage.close();
     }
     let successor = Node::open(dirs[1].path(), "main", HOLDS_DEBUG);
     successor.release("").await;
     assert_eq!(successor.released(), [&format!("DEBUG {TRACE}"), "DEBUG waiting"]);
-    successor.store.close();
+    successor.storage.close();
 }
 
 #[tokio::test]
@@ -278,6 +279,6 @@ async fn a_chunk_that_another_gateway_got_whole_is_not_released_to_it() {
         let mut node = Node::sending(dir.path(), DestinationId::new("edge", "core"), &keys);
         node.write(&lines(&["DEBUG 1"])).await;
         assert_eq!(node.release("").await.logs, expected, "{selector}");
-        node.store.close();
+        node.storage.close();
     }
 }

@@ -8,7 +8,7 @@ use serde_json::Value;
 use std::sync::{Arc, Once};
 use std::time::{Duration, Instant};
 use store::intake::{FrameSink, IncomingFrame};
-use store::{DropRule, Ledger, Store};
+use store::{DropRule, Ledger, Storage};
 use telemetry::source::Source;
 use telemetry::{DestinationState, FinishedRecords, Suspects, Telemetry, logging};
 use wal::DestinationId;
@@ -19,7 +19,7 @@ const REFUSAL: &str = "HTTP 400 from http://127.0.0.1:1/push: 400 The plain HTTP
 /// One destination with a backlog of seven records.
 struct Fixture {
     ledger: Arc<Ledger>,
-    store: Store,
+    storage: Storage,
     _dir: tempfile::TempDir,
 }
 
@@ -36,7 +36,7 @@ impl Fixture {
         std::fs::write(&file, text).expect("failed to write the configuration");
         let request = Request { files: vec![file], ..Request::default() };
         let config = load(&request, &FakeEnvironment::default()).unwrap_or_else(|e| panic!("{e}")).config;
-        let store = Store::open(&config, Telemetry::new()).expect("failed to open the store");
+        let storage = Storage::open(&config, Telemetry::new()).expect("failed to open the store");
         let (signal, frame) = if kind == "loki" {
             (Signal::Logs, FrameKind::OtlpLogs)
         } else {
@@ -46,12 +46,13 @@ impl Fixture {
         let body = vec![vec![7_u8; 100].into()];
         let source = Source::OtlpHttp;
         let frame = IncomingFrame { signal, kind: frame, items: 7, intake_meta, body, source, origin: None };
-        store.accept(frame).await.expect("failed to append the frame");
-        let ledger = store
+        storage.intake.accept(frame).await.expect("failed to append the frame");
+        let ledger = storage
+            .store
             .log(signal)
             .and_then(|log| log.ledger(&DestinationId::new(kind, name)))
             .expect("the destination should be registered");
-        Fixture { ledger, store, _dir: dir }
+        Fixture { ledger, storage, _dir: dir }
     }
 
     /// Returns the fields of the log lines about this destination.
@@ -73,7 +74,7 @@ impl Fixture {
 
 impl Drop for Fixture {
     fn drop(&mut self) {
-        self.store.close();
+        self.storage.close();
     }
 }
 

@@ -10,7 +10,7 @@ use serde_json::{from_value, json};
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 use store::process::Stages;
-use store::{AppendResult, Store};
+use store::{AppendResult, Storage};
 use telemetry::Telemetry;
 use wal::simulated_volume::SimulatedVolume;
 use wal::{DestinationId, Directory, Epoch, NodeId};
@@ -29,7 +29,7 @@ const HOUR_NS: u64 = 3_600_000_000_000;
 struct Member {
     volume: SimulatedVolume,
     starts: u64,
-    store: Option<Store>,
+    storage: Option<Storage>,
     /// The time of its next start. It is `u64::MAX` once it has left.
     start_ms: u64,
     /// The first frame of its metrics that the backend does not have.
@@ -54,18 +54,18 @@ pub(super) struct World {
 }
 
 /// Runs a future of a store, whose WALs are committed whenever it waits.
-fn finish<T>(store: &Store, work: impl Future<Output = T>) -> T {
+fn finish<T>(storage: &Storage, work: impl Future<Output = T>) -> T {
     let mut work = std::pin::pin!(work);
     loop {
         match work.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(result) => return result,
-            Poll::Pending => commit(store),
+            Poll::Pending => commit(storage),
         }
     }
 }
 
-fn commit(store: &Store) {
-    for shard in store.logs() {
+fn commit(storage: &Storage) {
+    for shard in storage.store.logs() {
         shard.committer.commit_now();
     }
 }
@@ -108,7 +108,7 @@ impl World {
         while self.now_ms < END_MS {
             self.set_clocks();
             for number in 0..self.members.len() {
-                if self.members[number].store.is_none() && self.members[number].start_ms <= self.now_ms {
+                if self.members[number].storage.is_none() && self.members[number].start_ms <= self.now_ms {
                     self.start(number);
                 }
             }
@@ -154,15 +154,15 @@ impl World {
         config
     }
 
-    fn configure(&self, store: &Store) {
+    fn configure(&self, storage: &Storage) {
         let config = self.config();
-        store.reconfigure(&config);
-        store.process(Stages::new(&config, &Default::default()).unwrap());
+        storage.reconfigure(&config);
+        storage.intake.set_stages(Stages::new(&config, &Default::default()).unwrap());
     }
 
     fn join(&mut self) {
         let volume = SimulatedVolume::new(self.rng.u64(..));
-        self.members.push(Member { volume, starts: 0, store: None, start_ms: self.now_ms, delivered_seq: 0 });
+        self.members.push(Member { volume, starts: 0, storage: None, start_ms: self.now_ms, delivered_seq: 0 });
     }
 
     fn start(&mut self, number: usize) {
@@ -171,20 +171,20 @@ impl World {
         member.starts += 1;
         let epoch = Epoch { counter: member.starts, random: fastrand::u64(..) };
         let directory = Directory::simulated(member.volume.clone(), NodeId([number as u8 + 1; 16]), epoch);
-        let store = Store::simulated(directory, &self.config(), Telemetry::new()).unwrap();
-        self.configure(&store);
+        let storage = Storage::simulated(directory, &self.config(), Telemetry::new()).unwrap();
+        self.configure(&storage);
 
         for (_, other) in self.running() {
-            for news in other.all_sum_news() {
-                assert!(finish(&store, store.receive_sums(&metrics::sum::batch_of(news))));
+            for news in other.derived.all_sum_news() {
+                assert!(finish(&storage, storage.derived.receive_sums(&metrics::sum::batch_of(news))));
             }
         }
-        self.members[number].store = Some(store);
+        self.members[number].storage = Some(storage);
         self.exchange(number, &self.running());
     }
 
-    fn running(&self) -> Vec<(usize, Store)> {
-        self.members.iter().enumerate().filter_map(|(number, it)| Some((number, it.store.clone()?))).collect()
+    fn running(&self) -> Vec<(usize, Storage)> {
+        self.members.iter().enumerate().filter_map(|(number, it)| Some((number, it.storage.clone()?))).collect()
     }
 
     fn produce(&mut self) {
@@ -199,16 +199,16 @@ impl World {
     /// Each pod sends some of its requests to one member. Now and then, that member crashes before it responds.
     fn send(&mut self) {
         for pod in 0..PODS {
-            let Some((number, store)) = self.rng.choice(self.running()) else { return };
+            let Some((number, storage)) = self.rng.choice(self.running()) else { return };
             for _ in 0..if self.now_ms < self.pods[pod].offline_until_ms { 0 } else { 12 } {
                 let Some(request) = self.pods[pod].queue.front() else { break };
-                let Ok(AppendResult::New(receipt)) = store.append(&request.frame(), None) else { break };
+                let Ok(AppendResult::New(receipt)) = storage.intake.append(&request.frame(), None) else { break };
                 if self.is_calm() && self.rng.u16(..300) == 0 {
                     self.end(number, "crashes during a request");
                     break;
                 }
 
-                finish(&store, store.wait_synced(receipt)).unwrap();
+                finish(&storage, storage.store.wait_synced(receipt)).unwrap();
                 self.model.acknowledged.extend(self.pods[pod].queue.pop_front().map(|request| request.adds));
             }
         }
@@ -224,7 +224,7 @@ impl World {
     /// Returns the time until the next fault.
     fn cause_fault(&mut self) -> u64 {
         let running = self.running();
-        let Some((number, store)) = self.rng.choice(running.clone()).filter(|_| self.is_calm()) else { return 0 };
+        let Some((number, storage)) = self.rng.choice(running.clone()).filter(|_| self.is_calm()) else { return 0 };
         match self.rng.u8(..6) {
             0 => self.end(number, "crashes"),
             1 => {
@@ -239,7 +239,7 @@ impl World {
             }
             3 => {
                 self.reloads += 1;
-                self.configure(&store);
+                self.configure(&storage);
             }
             4 => {
                 self.ahead_ns = HOUR_NS - self.ahead_ns;
@@ -260,11 +260,11 @@ impl World {
 
     fn stop(&mut self, number: usize) {
         let mut others = self.running();
-        let Some((_, store)) = others.extract_if(.., |(other, _)| *other == number).next() else { return };
+        let Some((_, storage)) = others.extract_if(.., |(other, _)| *other == number).next() else { return };
         self.exchange(number, &others);
-        finish(&store, store.export_stage_metrics(true));
-        store.save_derived();
-        commit(&store);
+        finish(&storage, storage.intake.export_stage_metrics(true));
+        storage.derived.save();
+        commit(&storage);
         self.deliver(number);
     }
 
@@ -273,7 +273,7 @@ impl World {
         self.trace(format_args!("m{number} {how}, for {lasts_ms} ms"));
         let is_power_cut = self.rng.bool();
         let member = &mut self.members[number];
-        member.store = None;
+        member.storage = None;
         member.start_ms = self.now_ms + lasts_ms;
         for disk in member.volume.disks() {
             if is_power_cut { disk.power_cut() } else { disk.restart_process() }
@@ -281,25 +281,25 @@ impl World {
     }
 
     /// Sends the news of a member, and what the others among the `owners` own.
-    fn exchange(&self, number: usize, owners: &[(usize, Store)]) {
-        let Some(store) = &self.members[number].store else { return };
-        let news = store.take_sum_news();
-        let others: Vec<&Store> = owners.iter().filter(|(other, _)| *other != number).map(|(_, it)| it).collect();
+    fn exchange(&self, number: usize, owners: &[(usize, Storage)]) {
+        let Some(storage) = &self.members[number].storage else { return };
+        let news = storage.derived.take_sum_news();
+        let others: Vec<&Storage> = owners.iter().filter(|(other, _)| *other != number).map(|(_, it)| it).collect();
         if others.is_empty() {
-            return store.keep_sums();
+            return storage.derived.keep_sums();
         }
         for (other, news) in others.iter().flat_map(|other| news.iter().map(move |news| (other, news))) {
-            assert!(finish(other, other.receive_sums(&metrics::sum::batch_of(news.clone()))));
+            assert!(finish(other, other.derived.receive_sums(&metrics::sum::batch_of(news.clone()))));
         }
 
         let owner = |group: u64| {
             let score = |at: &usize| Rng::with_seed(group ^ owners[*at].0 as u64).u64(..);
             (0..owners.len()).max_by_key(score).filter(|at| owners[*at].0 != number)
         };
-        for batch in store.foreign_sums(&owner, 2_000).0 {
+        for batch in storage.derived.foreign_sums(&owner, 2_000).0 {
             let other = &owners[batch.member].1;
-            assert!(finish(other, other.receive_sums(&batch.bytes)));
-            store.sums_were_taken(&batch);
+            assert!(finish(other, other.derived.receive_sums(&batch.bytes)));
+            storage.derived.sums_were_taken(&batch);
         }
     }
 
@@ -308,19 +308,19 @@ impl World {
         for (number, _) in &running {
             self.exchange(*number, &running);
         }
-        for (number, store) in &running {
-            finish(store, store.export_stage_metrics(false));
-            store.save_derived_if_due();
-            store::watch::check_destinations(store, &Config::default());
-            commit(store);
+        for (number, storage) in &running {
+            finish(storage, storage.intake.export_stage_metrics(false));
+            storage.derived.save_if_due();
+            store::watch::check_destinations(&storage.releases, &Config::default());
+            commit(storage);
             self.deliver(*number);
         }
     }
 
     /// Gives the new metrics of a member to the backend, and lets its WALs delete everything.
     fn deliver(&mut self, number: usize) {
-        let Member { store: Some(store), delivered_seq, .. } = &mut self.members[number] else { return };
-        let mut reader = store.log(Signal::Metrics).unwrap().log.search_reader(*delivered_seq);
+        let Member { storage: Some(storage), delivered_seq, .. } = &mut self.members[number] else { return };
+        let mut reader = storage.store.log(Signal::Metrics).unwrap().log.search_reader(*delivered_seq);
         while let Some(frames) = Some(reader.read(1 << 20).unwrap().frames).filter(|frames| !frames.is_empty()) {
             for frame in frames {
                 self.model.deliver(&frame);
@@ -329,7 +329,7 @@ impl World {
         }
 
         let id = DestinationId::new("otlp", "all");
-        for shard in store.logs() {
+        for shard in storage.store.logs() {
             shard.log.advance(&id, shard.log.stats().synced_seq, shard.log.waiting(&id).items, 0);
         }
     }

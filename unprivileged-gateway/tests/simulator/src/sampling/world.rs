@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use store::budget::Budget;
 use store::history::History;
-use store::{AppendResult, Store};
+use store::{AppendResult, Storage};
 use telemetry::{Telemetry, now_ns};
 use tokio::time::{Instant, sleep};
 use wal::simulated_volume::SimulatedVolume;
@@ -52,7 +52,7 @@ impl Totals {
 struct Member {
     volume: SimulatedVolume,
     starts: u64,
-    process: Option<(Store, Supervisor)>,
+    process: Option<(Storage, Supervisor)>,
     /// The time of its next start, or of the last one while it runs. It is `u64::MAX` once it has left.
     start_ms: u64,
 }
@@ -138,18 +138,18 @@ impl World {
         self.check()
     }
 
-    fn stores(&self) -> impl Iterator<Item = (usize, &Store)> {
+    fn stores(&self) -> impl Iterator<Item = (usize, &Storage)> {
         self.members.iter().enumerate().filter_map(|(number, it)| Some((number, &it.process.as_ref()?.0)))
     }
 
     fn commit(&self) {
-        for shard in self.stores().flat_map(|(_, store)| store.logs()) {
+        for shard in self.stores().flat_map(|(_, storage)| storage.store.logs()) {
             shard.committer.commit_now();
         }
     }
 
     fn has_backlog(&self) -> bool {
-        let destinations = self.stores().flat_map(|(_, it)| it.logs()).flat_map(|it| it.log.stats().destinations);
+        let destinations = self.stores().flat_map(|(_, it)| it.store.logs()).flat_map(|it| it.log.stats().destinations);
         destinations.into_iter().any(|it| it.waiting.items > 0)
     }
 
@@ -178,34 +178,42 @@ impl World {
         member.start_ms = now_ms;
         let epoch = Epoch { counter: member.starts, random: fastrand::u64(..) };
         let directory = Directory::simulated(member.volume.clone(), NodeId([number as u8 + 1; 16]), epoch);
-        let store = Store::simulated(directory, &config, Telemetry::new()).unwrap();
+        let storage = Storage::simulated(directory, &config, Telemetry::new()).unwrap();
         let network = || Network { member: number, shared: self.shared.clone(), seen: Mutex::default() };
-        store.samplers().set_peers(Box::new(network()));
-        self.shared.lock().running.insert(number, store.samplers().clone());
+        storage.releases.samplers().set_peers(Box::new(network()));
+        self.shared.lock().running.insert(number, storage.releases.samplers().clone());
         let budget = Budget::new(config.memory.budget);
-        let services = DeliveryServices { store: store.clone(), budget, transport: Some(Arc::new(network())) };
+        let services = DeliveryServices {
+            store: storage.store.clone(),
+            offers: storage.offers.clone(),
+            budget,
+            transport: Some(Arc::new(network())),
+        };
         let mut wanted = Components::default();
         wanted.add(DeliverySettings::all(&config), &services);
-        wanted.add(SamplerSettings::all(&config), &store);
-        let mut supervisor = Supervisor::new(self.tasks.spawner(number), store.telemetry().clone());
+        wanted.add(SamplerSettings::all(&config), &storage.releases);
+        let mut supervisor = Supervisor::new(self.tasks.spawner(number), storage.store.telemetry().clone());
         let plan = supervisor.plan(wanted).unwrap();
         self.tasks.drive(supervisor.apply(plan, || ()), || ()).await;
-        self.members[number].process = Some((store, supervisor));
+        self.members[number].process = Some((storage, supervisor));
     }
 
     /// Gives each span to a random member that is ready. A span for which there is none is never acknowledged.
     fn send(&mut self, due: std::ops::Range<usize>) {
         let now_ms = self.now_ms();
         let ready = self.stores().filter(|(number, _)| self.members[*number].start_ms + READY_MS <= now_ms);
-        let ready: Vec<(usize, Store)> = ready.map(|(number, store)| (number, store.clone())).collect();
+        let ready: Vec<(usize, Storage)> = ready.map(|(number, storage)| (number, storage.clone())).collect();
         let receivers: Vec<usize> = due.clone().map(|_| self.rng.usize(..ready.len().max(1))).collect();
-        for (at, (number, store)) in ready.iter().enumerate() {
+        for (at, (number, storage)) in ready.iter().enumerate() {
             let ids = due.clone().zip(&receivers).filter(|(_, receiver)| **receiver == at).map(|(id, _)| id);
             let ids: Vec<usize> = ids.collect();
             let spans: Vec<(usize, &Span)> = ids.iter().map(|id| (*id, &self.spans[*id])).collect();
             if !spans.is_empty() {
                 self.trace(format_args!("m{number} gets {spans:?}"));
-                assert!(matches!(store.append(&traces::frame(&spans, now_ns()), None), Ok(AppendResult::New(_))));
+                assert!(matches!(
+                    storage.intake.append(&traces::frame(&spans, now_ns()), None),
+                    Ok(AppendResult::New(_))
+                ));
             }
             for id in ids {
                 self.spans[id].holder = Some(Holder { member: *number, since_ms: now_ms });
@@ -226,8 +234,8 @@ impl World {
                 let seconds = *self.rng.choice(&[-3_600, -20, 20, 86_400]).unwrap();
                 self.trace(format_args!("the clock steps by {seconds} s"));
                 self.tasks.step_clock(seconds);
-                for (_, store) in self.stores() {
-                    store::watch::check_destinations(store, &Config::default());
+                for (_, storage) in self.stores() {
+                    store::watch::check_destinations(&storage.releases, &Config::default());
                 }
             }
             kind @ 0..=2 => {
@@ -255,9 +263,9 @@ impl World {
     }
 
     async fn stop(&mut self, number: usize) {
-        let Some((store, supervisor)) = &mut self.members[number].process else { return };
+        let Some((storage, supervisor)) = &mut self.members[number].process else { return };
         let commit = || {
-            for shard in store.logs().filter(|it| it.log.pending().frames > 0) {
+            for shard in storage.store.logs().filter(|it| it.log.pending().frames > 0) {
                 shard.committer.commit_now();
             }
         };
@@ -295,11 +303,15 @@ impl World {
         }
 
         let [leaving, successor] = [number, successor].map(|it| self.members[it].process.as_ref().unwrap().0.clone());
-        let histories = History::of(&leaving);
-        assert!(hand_over::transfer(&leaving, &successor, &mut Interruption { after_frames: usize::MAX }));
-        let announced = tokio::time::timeout(Duration::from_secs(1), leaving.samplers().announce_departure());
+        let histories = History::of(&leaving.releases);
+        assert!(hand_over::transfer(
+            &leaving.releases,
+            &successor.intake,
+            &mut Interruption { after_frames: usize::MAX }
+        ));
+        let announced = tokio::time::timeout(Duration::from_secs(1), leaving.releases.samplers().announce_departure());
         let _ = self.tasks.drive(announced, || ()).await;
-        hand_over::transfer_history(&histories, &successor);
+        hand_over::transfer_history(&histories, &successor.intake);
         self.end(number, false);
         self.members[number].start_ms = u64::MAX;
         if !is_replaced && (self.is_roll_out || self.rng.bool()) && self.shared.lock().cut_off.is_empty() {

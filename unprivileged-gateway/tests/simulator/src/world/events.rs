@@ -106,16 +106,16 @@ impl World<'_> {
         let settings = Settings { shards: self.members[member].settings.shards, ..self.settings.clone() };
         let Some(mut process) = self.members[member].process.take() else { return };
         let config = settings.config(member);
-        if process.store.open_signals(&config).is_ok() {
+        if process.storage.open_signals(&config).is_ok() {
             let plan = process.plan(&config, settings.tenants_max).unwrap();
             let oracle = self.oracle.clone();
             let before = std::mem::replace(&mut self.members[member].settings, settings);
             oracle.lock().configured(self.members.iter().map(|member| &member.settings).chain([&before]));
-            let Process { store, number, supervisor, .. } = &mut process;
+            let Process { storage, number, supervisor, .. } = &mut process;
             let switch = || {
-                oracle.lock().check_ledgers(*number, &crate::member::ledgers(store));
-                store.reconfigure(&config);
-                oracle.lock().ledgers_restarted(*number, &crate::member::ledgers(store));
+                oracle.lock().check_ledgers(*number, &crate::member::ledgers(&storage.store));
+                storage.reconfigure(&config);
+                oracle.lock().ledgers_restarted(*number, &crate::member::ledgers(&storage.store));
             };
             World::drive(&mut self.tasks, &stores, supervisor.apply(plan, switch)).await;
             process.config = config;
@@ -146,7 +146,7 @@ impl World<'_> {
         let interrupted_at = self.members[member].interrupted_at.take();
         let successor = self.members[member].successor.take().and_then(|it| self.members[it].process.as_ref());
         if let Some(successor) = successor {
-            hand_over::reconcile(&process.store, &successor.store);
+            hand_over::reconcile(&process.storage.releases, &successor.storage.intake);
             self.oracle.lock().handed_over(process.number, &process.ledgers());
         } else if let Some(at) = interrupted_at {
             self.oracle.lock().note_unreconciled(at);
@@ -167,7 +167,7 @@ impl World<'_> {
     /// Ends the process of a member that has stopped.
     fn end(&mut self, member: usize) {
         if let Some(process) = &self.members[member].process {
-            process.store.close();
+            process.storage.close();
         }
         self.kill(member);
     }
@@ -194,10 +194,13 @@ impl World<'_> {
         let runs = |other: &usize| *other != member && self.members[*other].process.is_some();
         let successor = (0..self.members.len()).find(runs)?;
         let [leaving, taking] = [member, successor].map(|number| self.members[number].process.as_ref().unwrap());
-        leaving.store.open_unserved(&leaving.config).ok()?;
-        hand_over::reconcile(&leaving.store, &taking.store);
-        let is_complete =
-            hand_over::transfer(&leaving.store, &taking.store, &mut Interruption { after_frames: frames });
+        leaving.storage.open_unserved(&leaving.config).ok()?;
+        hand_over::reconcile(&leaving.storage.releases, &taking.storage.intake);
+        let is_complete = hand_over::transfer(
+            &leaving.storage.releases,
+            &taking.storage.intake,
+            &mut Interruption { after_frames: frames },
+        );
         let mut oracle = self.oracle.lock();
         oracle.trace(|| format!("member {member} hands over to {successor}; complete: {is_complete}"));
         oracle.handed_over(leaving.number, &leaving.ledgers());
@@ -218,13 +221,13 @@ impl World<'_> {
         }
         self.stop(member).await;
         let successor = self.hand_over(member, usize::MAX);
-        let store = self.members[member].process.as_ref().unwrap().store.clone();
+        let store = self.members[member].process.as_ref().unwrap().storage.store.clone();
         if successor.is_some() {
             self.empty_quarantine(&store);
         }
         self.end(member);
         let Some(successor) = successor else { return };
-        let offers = self.members[successor].process.as_ref().unwrap().store.offers();
+        let offers = self.members[successor].process.as_ref().unwrap().storage.store.offers();
         for id in Agreement::new(&store, &offers).left_behind(&store) {
             let backend = Destination::backend_of(id.as_str()).unwrap();
             if self.members[successor].settings.destinations[backend].is_configured {
@@ -248,7 +251,7 @@ impl World<'_> {
         let Some(process) = &mut self.members[member].process else { return };
         process.supervisor.check();
         let mut oracle = self.oracle.lock();
-        if process.store.telemetry().components().all().iter().all(|component| component.problem.is_none()) {
+        if process.storage.store.telemetry().components().all().iter().all(|component| component.problem.is_none()) {
             oracle.violate("all components are healthy after a panic".into());
         }
         oracle.setback(Setback::Crash);

@@ -111,7 +111,7 @@ impl World<'_> {
 
     fn append(&mut self, member: usize, frame: &IncomingFrame, ids: Vec<usize>) -> bool {
         let Some(process) = &mut self.members[member].process else { return false };
-        let result = process.store.append(frame, None);
+        let result = process.storage.intake.append(frame, None);
         let mut oracle = self.oracle.lock();
         oracle.trace(|| {
             format!("member {member} gets {ids:?} as {:?} of {:?}: {result:?}", frame.kind, frame.intake_meta.peer)
@@ -137,14 +137,15 @@ impl World<'_> {
         let mut oracle = self.oracle.lock();
         let mut is_synced = true;
         for (receipt, ids) in std::mem::take(&mut process.unsynced) {
-            if process.store.wait_synced(receipt).now_or_never() != Some(Ok(())) {
+            if process.storage.store.wait_synced(receipt).now_or_never() != Some(Ok(())) {
                 is_synced = false;
                 continue;
             }
             let has = |shard: &SignalLog, backend| {
                 shard.log.stats().destinations.iter().any(|it| Destination::backend_of(it.id.as_str()) == Some(backend))
             };
-            let is_registered = |backend| process.store.shards(receipt.signal).iter().all(|shard| has(shard, backend));
+            let is_registered =
+                |backend| process.storage.store.shards(receipt.signal).iter().all(|shard| has(shard, backend));
             let is_registered: Vec<bool> = (0..self.settings.destinations.len()).map(is_registered).collect();
             for id in ids {
                 oracle.acknowledge(id, &is_registered);

@@ -132,7 +132,7 @@ impl World<'_> {
     }
 
     fn stores(&self) -> Vec<Store> {
-        self.members.iter().flat_map(|member| &member.process).map(|process| process.store.clone()).collect()
+        self.members.iter().flat_map(|member| &member.process).map(|process| process.storage.store.clone()).collect()
     }
 
     /// Runs the members until `work` is finished.
@@ -163,7 +163,7 @@ impl World<'_> {
                 self.commit(number);
             }
             let Some(process) = &mut self.members[number].process else { continue };
-            store::watch::check_destinations(&process.store, &process.config);
+            store::watch::check_destinations(&process.storage.releases, &process.config);
             process.supervisor.check();
             self.check(number);
         }
@@ -181,7 +181,7 @@ impl World<'_> {
         // Each delivery loop may exceed its share by a few of the largest requests.
         let load = &self.scenario.load;
         let largest = (load.records_max * (load.padding_max + 400) + 1_000) as u64;
-        let loops: usize = process.store.logs().map(|shard| shard.ledgers().len()).sum();
+        let loops: usize = process.storage.store.logs().map(|shard| shard.ledgers().len()).sum();
         if bytes > process.config.memory.budget + loops as u64 * 8 * largest {
             oracle.violate(format!("delivery has {bytes} bytes of a budget of {}", process.config.memory.budget));
         }

@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
-use store::Store;
+use store::Intake;
 use store::budget::Budget;
 use telemetry::Telemetry;
 use telemetry::source::Source;
@@ -24,7 +24,7 @@ const BUNDLE_SHARE: u64 = 16;
 
 /// The parts of the gateway that a listener uses.
 pub struct Parts<'a> {
-    pub store: &'a Store,
+    pub intake: &'a Intake,
     pub telemetry: &'a Telemetry,
     pub budget: &'a Budget,
     pub queries: &'a Queries,
@@ -40,7 +40,7 @@ pub(super) enum PeerAuth {
 
 /// The state that all sessions share.
 pub(super) struct SessionContext {
-    pub(super) store: Store,
+    pub(super) intake: Intake,
     pub(super) telemetry: Telemetry,
     pub(super) budget: Budget,
     pub(super) queries: Queries,
@@ -62,13 +62,13 @@ impl SessionContext {
         max_age: Duration,
     ) -> Arc<Self> {
         Arc::new(SessionContext {
-            store: parts.store.clone(),
+            intake: parts.intake.clone(),
             telemetry: parts.telemetry.clone(),
             budget: parts.budget.clone(),
             queries: parts.queries.clone(),
             listener,
             connections,
-            node: parts.store.directory().node(),
+            node: parts.intake.store().directory().node(),
             name: parts.name.to_owned(),
             max_age,
             tunnel_turns: Arc::new(Semaphore::new(OPENING_TUNNELS_MAX)),

@@ -141,7 +141,7 @@ impl Parts<'_> {
     fn shared_state(&self) -> SharedState {
         SharedState {
             owners: NodeOwners::new(self.storage),
-            partial_frames: PartialFrames::open(self.storage, self.store.space().max()),
+            partial_frames: PartialFrames::open(self.storage, self.intake.store().space().max()),
             histories: Histories::new(self.budget),
         }
     }
@@ -166,7 +166,7 @@ impl Listener {
             transport::socket(SocketAddr::new(at.ip(), 0))
         });
         let socket = socket.map_err(|error| HandOverListenError::Bind { ip: at.ip(), error })?;
-        let secret = parts.store.directory().node().0;
+        let secret = parts.intake.store().directory().node().0;
         let endpoint = Endpoint::new(transport::listening(&secret), Some(server), socket, Arc::new(TokioRuntime));
         let members = PeerAuth::Members { cluster_auth, orphans };
         let context = SessionContext::new(parts, members, parts.connections(), MEMBER_AGE);

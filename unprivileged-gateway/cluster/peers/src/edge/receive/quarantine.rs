@@ -38,7 +38,7 @@ async fn receive_frames(
     inbox: &mut MessageReader<RecvStream>,
     out: &mut SendStream,
 ) -> Result<(), Refused> {
-    let quarantine = context.store.quarantine();
+    let quarantine = context.intake.store().quarantine();
     let stream = Stream::Gateway(node, begin.epoch);
     let unavailable = |why: String| refused(Reason::Unavailable, RETRY_AFTER, why);
     let begun = quarantine.log().begin_epoch(node, begin.epoch, begin.first, begin.next, now_ns());

@@ -235,7 +235,7 @@ async fn revocation(context: &SessionContext, credentials: &Credentials) {
 /// Sends Welcome, and to a leaving member also the positions that are stored here and our destinations.
 async fn welcome(context: &SessionContext, control: &mut Control, admitted: &Admitted) -> Result<(), String> {
     let is_member = matches!(context.listener, PeerAuth::Members { .. });
-    let offers = if is_member { context.store.offers() } else { Vec::new() };
+    let offers = if is_member { context.intake.store().offers() } else { Vec::new() };
     let welcome = Message::Welcome(Welcome {
         version: VERSION,
         node: context.node,
@@ -361,11 +361,11 @@ async fn send_progress(
 ) -> Result<(), String> {
     let mut reported = Message::KeyProof(own_proof).bytes(0);
     for signal in Signal::ALL {
-        let upto = timeout(SETTLE_MAX, context.store.stored_up_to(signal, hello.node)).await;
+        let upto = timeout(SETTLE_MAX, context.intake.store().stored_up_to(signal, hello.node)).await;
         let upto = upto.map_err(|_| format!("timed out waiting for the disk of the {signal} WAL"))?;
         reported.extend(Message::Held(StoredUpTo { signal: signal as u8, upto }).bytes(0));
     }
-    let upto = context.store.quarantine().log().node_progress(hello.node).synced;
+    let upto = context.intake.store().quarantine().log().node_progress(hello.node).synced;
     reported.extend(Message::Held(StoredUpTo { signal: QUARANTINE, upto }).bytes(0));
     control.out.write_all(&reported).await.map_err(|e| e.to_string())
 }

@@ -5,7 +5,7 @@ use super::listener::Binder;
 use crate::query::Queries;
 use component::{Component, Endpoint, PrepareError, Prepared, Role, Task};
 use config::{Config, EdgeReceiver};
-use store::Store;
+use store::Intake;
 use store::budget::Budget;
 use telemetry::source::Source;
 use tokio_util::sync::CancellationToken;
@@ -21,7 +21,7 @@ pub struct EdgeListenerSettings {
 #[derive(Clone)]
 pub struct EdgeListenerServices {
     pub binder: Binder,
-    pub store: Store,
+    pub intake: Intake,
     pub budget: Budget,
     pub queries: Queries,
 }
@@ -45,9 +45,9 @@ impl Component for EdgeListenerSettings {
     }
 
     fn prepare(&self, services: &EdgeListenerServices, stop: &CancellationToken) -> Result<Prepared, PrepareError> {
-        let EdgeListenerServices { binder, store, budget, queries } = services;
-        let storage = store.directory().path();
-        let parts = Parts { store, telemetry: store.telemetry(), budget, queries, storage, name: &self.node };
+        let EdgeListenerServices { binder, intake, budget, queries } = services;
+        let storage = intake.store().directory().path();
+        let parts = Parts { intake, telemetry: intake.store().telemetry(), budget, queries, storage, name: &self.node };
         let listener = binder.bind(&self.receiver, &parts)?;
         let addresses =
             [(listener.local_addr(), " (QUIC, with certificates)"), (listener.tcp_addr(), " (the same over TCP)")];

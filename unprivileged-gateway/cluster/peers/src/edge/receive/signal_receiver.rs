@@ -137,7 +137,7 @@ pub(super) async fn run(
     let locks = &origin.turns[signal as usize];
     let lock = if is_ahead { &locks.ahead } else { &locks.backlog };
     let _turn = lock.lock().await;
-    let Some(log) = context.store.log(signal) else {
+    let Some(log) = context.intake.store().log(signal) else {
         let why = format!(
             "the core has no destination for {signal}; configure one on the core, or remove {signal} from `signals` \
              on the edge"
@@ -203,7 +203,7 @@ async fn read_destinations(
             _ => return Err(refused(Reason::Malformed, RETRY_AFTER, "expected the list of destinations".into())),
         }
     }
-    let store = context.store.clone();
+    let store = context.intake.store().clone();
     let adopted = tokio::task::spawn_blocking(move || store.admit(signal, &ids).map_err(|refusal| refusal.message));
     let adopted = adopted.await.unwrap_or_else(|e| Err(e.to_string()));
     adopted.map_err(|why| refused(Reason::Unavailable, RETRY_AFTER, why))
@@ -216,7 +216,8 @@ fn malformed(why: &Malformed) -> End {
 impl SignalReceiver {
     /// Registers the stream in the WAL, and tells an edge that sends packs what the core already has.
     async fn begin(&mut self, has_packs: bool) -> Result<(), End> {
-        let SessionContext { store, budget, listener, .. } = &*self.context;
+        let SessionContext { intake, budget, listener, .. } = &*self.context;
+        let store = intake.store();
         let Begin { epoch, first, next, .. } = self.begin;
         if !self.is_ahead {
             let begun = store.begin_relay(self.signal, self.node, epoch, first, next);
@@ -372,7 +373,7 @@ impl SignalReceiver {
             return Ok(());
         }
         // No record is at risk, so this is not counted as a refusal.
-        let checked = self.context.store.check_space_for_history(self.signal, before);
+        let checked = self.context.intake.store().check_space_for_history(self.signal, before);
         checked.map_err(|refusal| {
             End::Refused(Refused { at: frame.seq, ..refused(Reason::Full, RETRY_AFTER, refusal.message) })
         })
@@ -384,19 +385,20 @@ impl SignalReceiver {
         let Frame { seq, items, codec, raw_len, .. } = frame;
         let hops = if source == Source::Edge { frame.hops + 1 } else { frame.hops };
         let done = self.waiting.done(frame.done);
-        let store = self.context.store.clone();
+        let intake = self.context.intake.clone();
 
         let relay = move || {
             let relayed =
                 Relayed { node, epoch, seq, items, codec, raw_len, hops, done: &done, payload: &payload, is_ahead };
-            store.relay(signal, source, &relayed)
+            intake.relay(signal, source, &relayed)
         };
         frame_work::run(raw_len, relay).await
     }
 
     fn gap(&mut self, gap: &Gap) -> Result<(), End> {
         self.in_order(gap.from, gap.to)?;
-        let declared = self.context.store.declare_gap(self.signal, &self.stream, gap.from, gap.to, gap.cause.name());
+        let declared =
+            self.context.intake.store().declare_gap(self.signal, &self.stream, gap.from, gap.to, gap.cause.name());
         declared.map_err(|refusal| self.refusal(&refusal, 0, 0))?;
         if gap.records > 0 {
             let node = self.node;
@@ -434,9 +436,9 @@ impl SignalReceiver {
     /// Returns how far the frames of this stream are appended and synced.
     fn reach(&self) -> StreamProgress {
         if self.is_ahead {
-            self.context.store.reach_from(self.signal, &self.stream, self.begin.next)
+            self.context.intake.store().reach_from(self.signal, &self.stream, self.begin.next)
         } else {
-            self.context.store.reach(self.signal, &self.stream)
+            self.context.intake.store().reach(self.signal, &self.stream)
         }
     }
 

@@ -92,7 +92,7 @@ async fn every_shard_of_an_edge_arrives_once_across_its_restarts() {
                 edge.offer(signal, n, body(n, 500)).await;
             }
         }
-        assert!(edge.store.shards(Signal::Logs).iter().filter(|shard| shard.log.stats().items > 0).count() > 2);
+        assert!(edge.storage.store.shards(Signal::Logs).iter().filter(|shard| shard.log.stats().items > 0).count() > 2);
         if round == 2 {
             eventually_async("everything is delivered", TIMEOUT, || {
                 Signal::ALL.iter().all(|of| edge.ledger(*of).waiting.records == 0)

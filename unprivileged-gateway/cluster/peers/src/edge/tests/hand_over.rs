@@ -36,7 +36,7 @@ impl Gateway {
         let budget = Budget::new(32 << 20);
         let orphans = OrphanedLogs::open(&self.config.storage.path, std::time::Duration::MAX);
         let parts = Parts {
-            store: &self.store,
+            intake: &self.storage.intake,
             telemetry: &self.telemetry,
             budget: &budget,
             queries: &Default::default(),
@@ -52,15 +52,15 @@ impl Gateway {
 
     fn ledger_of(&self, signal: Signal, id: &str) -> telemetry::LedgerSnapshot {
         let (kind, name) = id.split_once('/').expect("the ID has the form kind/name");
-        let log = self.store.log(signal).expect("the signal has a WAL");
+        let log = self.storage.store.log(signal).expect("the signal has a WAL");
         let ledger = log.ledger(&DestinationId::new(kind, name)).expect("the destination is registered");
-        ledger.snapshot(self.store.shards(signal), &Default::default())
+        ledger.snapshot(self.storage.store.shards(signal), &Default::default())
     }
 
     /// Returns the node and text of each quarantined item, newest first.
     fn quarantined(&self) -> Vec<(String, String)> {
-        let mut summary = self.store.quarantine().summary();
-        let view = self.store.quarantine_view().expect("the quarantine is readable");
+        let mut summary = self.storage.store.quarantine().summary();
+        let view = self.storage.store.quarantine_view().expect("the quarantine is readable");
         let list = render::log_json::quarantine_list(&view, &mut summary, 10, None);
         list.items.into_iter().map(|item| (item.node, item.text)).collect()
     }
@@ -81,29 +81,44 @@ async fn the_backlog_reaches_the_successor_once_with_its_done_sets() {
     }
     leaving_node.offer(Signal::Traces, 7, body(1, 3 << 20)).await;
     // Destination `a` has received the first two frames, and `b` none.
-    let log = leaving_node.store.log(Signal::Logs).expect("the signal has a WAL").log.clone();
+    let log = leaving_node.storage.store.log(Signal::Logs).expect("the signal has a WAL").log.clone();
     log.advance(&DestinationId::new("loki", "a"), 3, 3, 0);
     // Three items are quarantined, and the middle one has been replayed.
     for text in ["first", "sent", "second"] {
-        leaving_node.store.quarantine().store(&refused(text)).await.unwrap_or_else(|e| panic!("{}", e.message));
+        leaving_node.storage.store.quarantine().store(&refused(text)).await.unwrap_or_else(|e| panic!("{}", e.message));
     }
-    let pieces =
-        leaving_node.store.quarantine().log().reader(0).read(usize::MAX).expect("the quarantine is readable").frames;
-    leaving_node.store.quarantine().mark_resolved(&[pieces[1].hash]).unwrap_or_else(|e| panic!("{}", e.message));
-    successor.store.quarantine().store(&refused("its own")).await.unwrap_or_else(|e| panic!("{}", e.message));
+    let pieces = leaving_node
+        .storage
+        .store
+        .quarantine()
+        .log()
+        .reader(0)
+        .read(usize::MAX)
+        .expect("the quarantine is readable")
+        .frames;
+    leaving_node
+        .storage
+        .store
+        .quarantine()
+        .mark_resolved(&[pieces[1].hash])
+        .unwrap_or_else(|e| panic!("{}", e.message));
+    successor.storage.store.quarantine().store(&refused("its own")).await.unwrap_or_else(|e| panic!("{}", e.message));
     // A restart sees only the synced state.
     let directory = tempfile::tempdir().expect("the directory is created");
     let before = directory.path().join("before");
-    let one = SuccessorConnection::connect(address, &ours, &leaving_node.store, "leaver")
+    let one = SuccessorConnection::connect(address, &ours, &leaving_node.storage.releases, "leaver")
         .await
         .unwrap_or_else(|e| panic!("{e}"));
     assert_eq!(
-        (one.name.as_str(), one.apply_known(&leaving_node.store, HandOverScope::Quarantine).map_err(|e| e.to_string())),
+        (
+            one.name.as_str(),
+            one.apply_known(&leaving_node.storage.releases, HandOverScope::Quarantine).map_err(|e| e.to_string())
+        ),
         ("successor", Ok(0))
     );
     copy(&leaving_node.config.storage.path, &before);
     assert_eq!(
-        one.transfer(&leaving_node.store, HandOverScope::Quarantine).await,
+        one.transfer(&leaving_node.storage.releases, HandOverScope::Quarantine).await,
         (HandOverOutcome::All, String::new())
     );
     for (signal, id) in [(Signal::Logs, "loki/a"), (Signal::Logs, "loki/b"), (Signal::Traces, "otlp/t")] {
@@ -114,7 +129,7 @@ async fn the_backlog_reaches_the_successor_once_with_its_done_sets() {
     let a = || vec!["+loki/a".to_owned()];
     assert_eq!(done, [(1, a()), (2, a()), (3, vec![]), (4, vec![])]);
     assert_eq!(successor.frames(Signal::Traces)[0].payload.len(), leaving_node.frames(Signal::Traces)[0].payload.len());
-    assert_eq!(leaving_node.store.quarantine().kept(), 0);
+    assert_eq!(leaving_node.storage.store.quarantine().kept(), 0);
     let quarantined = [("leaver", "second"), ("leaver", "first"), ("successor", "its own")];
     assert_eq!(successor.quarantined(), quarantined.map(|(node, text)| (node.to_owned(), text.to_owned())));
     one.finish(Some(wire::UndeliveredRest { records: 5, bytes: 50, life: 1 })).await;
@@ -126,16 +141,20 @@ async fn the_backlog_reaches_the_successor_once_with_its_done_sets() {
     std::fs::rename(&before, scenario.dir.path().join("leaver")).expect("the directory is renamed");
     let (again, ours) = scenario.member("leaver", "a key of all members", SENDS);
     assert_eq!(again.waits(Signal::Logs, "loki/b"), 10);
-    let one =
-        SuccessorConnection::connect(address, &ours, &again.store, "leaver").await.unwrap_or_else(|e| panic!("{e}"));
+    let one = SuccessorConnection::connect(address, &ours, &again.storage.releases, "leaver")
+        .await
+        .unwrap_or_else(|e| panic!("{e}"));
     assert_eq!(
-        one.apply_known(&again.store, HandOverScope::Quarantine).map_err(|e| e.to_string()),
+        one.apply_known(&again.storage.releases, HandOverScope::Quarantine).map_err(|e| e.to_string()),
         Ok(20),
         "17 records of the backlog and 3 quarantined items"
     );
     assert_eq!((again.waits(Signal::Logs, "loki/b"), again.waits(Signal::Traces, "otlp/t")), (0, 0));
     again.offer(Signal::Logs, 20, body(9, 100)).await;
-    assert_eq!(one.transfer(&again.store, HandOverScope::Quarantine).await, (HandOverOutcome::All, String::new()));
+    assert_eq!(
+        one.transfer(&again.storage.releases, HandOverScope::Quarantine).await,
+        (HandOverOutcome::All, String::new())
+    );
     let items: Vec<u32> = successor.frames(Signal::Logs).iter().map(|f| f.items).collect();
     assert_eq!(items, [1, 2, 3, 4, 20]);
     assert_eq!(successor.quarantined().len(), 3, "no item is stored twice");
@@ -158,11 +177,17 @@ async fn every_shard_is_handed_over_once_also_after_an_interruption() {
             leaver.offer(Signal::Logs, n, body(n, 100)).await;
         }
         copy(&directory, &before);
-        let one = SuccessorConnection::connect(address, &ours, &leaver.store, "leaver")
+        let one = SuccessorConnection::connect(address, &ours, &leaver.storage.releases, "leaver")
             .await
             .expect("the connection succeeds");
-        assert_eq!(one.apply_known(&leaver.store, HandOverScope::Waiting).map_err(|e| e.to_string()), Ok(known));
-        assert_eq!(one.transfer(&leaver.store, HandOverScope::Waiting).await, (HandOverOutcome::All, String::new()));
+        assert_eq!(
+            one.apply_known(&leaver.storage.releases, HandOverScope::Waiting).map_err(|e| e.to_string()),
+            Ok(known)
+        );
+        assert_eq!(
+            one.transfer(&leaver.storage.releases, HandOverScope::Waiting).await,
+            (HandOverOutcome::All, String::new())
+        );
         assert_eq!(leaver.waits(Signal::Logs, "loki/a"), 0);
         one.finish(None).await;
         leaver.end(Vec::new()).await;
@@ -180,7 +205,7 @@ async fn a_peer_with_another_key_is_refused() {
     let (successor, theirs) = scenario.member("successor", "a key of all members", SENDS);
     let (address, _, _listening) = successor.listen(&theirs);
     let (leaving_node, ours) = scenario.member("stranger", "another key altogether", SENDS);
-    let refused = SuccessorConnection::connect(address, &ours, &leaving_node.store, "stranger").await.err();
+    let refused = SuccessorConnection::connect(address, &ours, &leaving_node.storage.releases, "stranger").await.err();
     assert!(refused.is_some_and(|error| error.to_string().contains("key of this cluster")));
     assert_eq!(successor.refused("key"), 1);
     leaving_node.end(Vec::new()).await;

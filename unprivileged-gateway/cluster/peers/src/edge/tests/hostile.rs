@@ -271,7 +271,7 @@ async fn frames_that_no_core_can_accept_are_quarantined_and_block_nothing() {
         payload: b"letter",
         is_ahead: false,
     };
-    edge.store.relay(Signal::Logs, Source::Edge, &far).expect("the frame is accepted");
+    edge.storage.intake.relay(Signal::Logs, Source::Edge, &far).expect("the frame is accepted");
     // This frame exceeds the core's whole memory budget, even when it is compressed.
     let noise = (0..1u32 << 18).flat_map(|i| xxhash_rust::xxh3::xxh3_64(&i.to_le_bytes()).to_le_bytes());
     edge.offer(Signal::Logs, 4, noise.collect()).await;

@@ -6,7 +6,7 @@ use wal::{DestinationId, NewFrame};
 
 /// Stores a frame of `items` records that was received now. Those of [`Gateway::offer`] were received in 1970.
 fn store_young(edge: &Gateway, items: u32, done: &[DestinationId]) {
-    let log = &edge.store.log(Signal::Logs).expect("logs have a WAL").log;
+    let log = &edge.storage.store.log(Signal::Logs).expect("logs have a WAL").log;
     let now = telemetry::now_ns();
     let header = model::envelope::header(FrameKind::OtlpLogs, &IntakeMetadata::default());
     let raw_len = header.len() as u32;
@@ -48,7 +48,7 @@ async fn records_expire_while_no_core_responds() {
     for items in 1..=3 {
         store_young(&edge, items, &[]);
     }
-    let ledgers = edge.store.log(Signal::Logs).expect("logs have a WAL").ledgers();
+    let ledgers = edge.storage.store.log(Signal::Logs).expect("logs have a WAL").ledgers();
     for ledger in ledgers.values() {
         ledger.drop_below(3, DropRule::MaxAge);
     }

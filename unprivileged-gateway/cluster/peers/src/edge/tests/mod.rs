@@ -18,7 +18,7 @@ use std::fmt::Write;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use store::Store;
+use store::Storage;
 use store::budget::Budget;
 use store::intake::IncomingFrame;
 use telemetry::Telemetry;
@@ -55,7 +55,7 @@ struct TestSetup {
 
 /// A gateway without listeners and web UI.
 struct Gateway {
-    store: Store,
+    storage: Storage,
     telemetry: Telemetry,
     config: Config,
     stop: DropGuard,
@@ -82,8 +82,8 @@ impl TestSetup {
         let request = Request { files: vec![file], ..Request::default() };
         let config = load(&request, &FakeEnvironment::default()).unwrap_or_else(|e| panic!("{e}")).config;
         let telemetry = Telemetry::new();
-        let store = Store::open(&config, telemetry.clone()).expect("the store opens");
-        Gateway { store, telemetry, config, stop: CancellationToken::new().drop_guard() }
+        let storage = Storage::open(&config, telemetry.clone()).expect("the store opens");
+        Gateway { storage, telemetry, config, stop: CancellationToken::new().drop_guard() }
     }
 
     /// Starts a core on `port`, or on any port for 0.
@@ -109,7 +109,7 @@ impl TestSetup {
         let mut edge = core.config.receive.edge.clone().expect("receive.edge is configured");
         change(&mut edge);
         let parts = Parts {
-            store: &core.store,
+            intake: &core.storage.intake,
             telemetry: &core.telemetry,
             budget: &Budget::new(budget),
             queries: &Default::default(),
@@ -141,8 +141,9 @@ impl Gateway {
     /// Starts the sender threads, which run until `stop` is set.
     fn send(&self) -> Vec<std::thread::JoinHandle<()>> {
         use component::Component;
-        let quic = super::send::Quic { queries: Default::default(), telemetry: self.store.telemetry().clone() };
-        let services = super::send::EdgeServices { store: self.store.clone(), transport: std::sync::Arc::new(quic) };
+        let quic = super::send::Quic { queries: Default::default(), telemetry: self.storage.store.telemetry().clone() };
+        let services =
+            super::send::EdgeServices { store: self.storage.store.clone(), transport: std::sync::Arc::new(quic) };
         let prepare =
             |settings: super::send::EdgeSettings| settings.prepare(&services, self.stop.token()).unwrap().tasks;
         super::send::EdgeSettings::all(&self.config).flat_map(prepare).map(component::Task::spawn_thread).collect()
@@ -162,12 +163,12 @@ impl Gateway {
         };
         let body = vec![body.into()];
         let frame = IncomingFrame { signal, kind, items: n, intake_meta, body, source: Source::OtlpGrpc, origin: None };
-        self.store.append_and_sync(frame).await.unwrap_or_else(|e| panic!("{e}"));
+        self.storage.intake.append_and_sync(frame).await.unwrap_or_else(|e| panic!("{e}"));
     }
 
     /// Returns all frames in the WAL of a signal.
     fn frames(&self, signal: Signal) -> Vec<Frame> {
-        let mut reader = self.store.log(signal).expect("the signal has a WAL").log.reader(0);
+        let mut reader = self.storage.store.log(signal).expect("the signal has a WAL").log.reader(0);
         let mut frames = Vec::new();
         loop {
             let batch = reader.read(1 << 20).expect("the WAL is readable");
@@ -189,16 +190,16 @@ impl Gateway {
     }
 
     fn ledger(&self, signal: Signal) -> telemetry::LedgerSnapshot {
-        let log = self.store.log(signal).expect("the signal has a WAL");
+        let log = self.storage.store.log(signal).expect("the signal has a WAL");
         log.ledgers()
             .values()
             .next()
             .expect("the signal has a destination")
-            .snapshot(self.store.shards(signal), &Default::default())
+            .snapshot(self.storage.store.shards(signal), &Default::default())
     }
 
     fn last_error(&self, signal: Signal) -> String {
-        let log = self.store.log(signal).expect("the signal has a WAL");
+        let log = self.storage.store.log(signal).expect("the signal has a WAL");
         let health = log.ledgers().values().next().expect("the signal has a destination").health();
         health.last_error.map(|e| e.text).unwrap_or_default()
     }
@@ -209,12 +210,12 @@ impl Gateway {
 
     async fn end(self, threads: Vec<std::thread::JoinHandle<()>>) {
         self.stop.token().cancel();
-        let store = self.store;
+        let storage = self.storage;
         let closed = tokio::task::spawn_blocking(move || {
             for t in threads {
                 t.join().expect("the sender stops cleanly");
             }
-            store.close();
+            storage.close();
         });
         closed.await.expect("the store closes");
     }

@@ -24,7 +24,7 @@ impl Gateway {
     }
 
     fn store_received_ago(&self, items: u32, body: &[u8], age: Duration) {
-        let log = &self.store.log(Signal::Logs).expect("logs have a WAL").log;
+        let log = &self.storage.store.log(Signal::Logs).expect("logs have a WAL").log;
         let header = model::envelope::header(FrameKind::OtlpLogs, &IntakeMetadata::default());
         let raw_len = (header.len() + body.len()) as u32;
         let appended_at = telemetry::now_ns() - age.as_nanos() as u64;

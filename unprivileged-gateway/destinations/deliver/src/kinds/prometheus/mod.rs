@@ -49,7 +49,7 @@ impl Destination for config::Offer {
         Ok(Arc::new(TableWriter {
             destination: context.id.to_owned(),
             url: context.to.url(),
-            table: context.store.map(|store| store.offered(name)).unwrap_or_default(),
+            table: context.offers.map(|offers| offers.table(name)).unwrap_or_default(),
             limits: self.settings.limits(),
             telemetry: context.store.map_or_else(Telemetry::new, |store| store.telemetry().clone()),
             swept_ms: AtomicU64::new(0),

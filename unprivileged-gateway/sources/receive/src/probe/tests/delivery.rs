@@ -125,7 +125,7 @@ fn a_gap_is_declared_counted_and_passed() {
     let text = String::from_utf8(stats).expect("the text is UTF-8");
     assert!(text.contains("bulkhead_probe_gaps_total{stream=\"log_bytes\"} 100"), "{text}");
     assert!(text.contains("bulkhead_probe_gaps_total{stream=\"stacks\"} 4"), "{text}");
-    let mark = gateway.store.synced_watermark(Signal::Profiles, &wal::Stream::Stack([1; 16]));
+    let mark = gateway.storage.store.synced_watermark(Signal::Profiles, &wal::Stream::Stack([1; 16]));
     assert_eq!(mark.and_then(|m| m.contiguous_end()), Some(7), "nothing is requested again");
     gateway.end();
 }
@@ -157,7 +157,7 @@ fn fill(gateway: &Gateway) {
             source: Source::OtlpHttp,
             origin: None,
         };
-        if runtime.block_on(gateway.store.accept(frame)).is_err() {
+        if runtime.block_on(gateway.storage.intake.accept(frame)).is_err() {
             return;
         }
     }
@@ -182,7 +182,7 @@ fn a_full_wal_keeps_the_probe_waiting_in_order_and_the_other_stream_continues() 
         "retries of a frame are not counted"
     );
     // Advancing the destination's cursor frees space.
-    let log = &gateway.store.log(Signal::Logs).expect("logs have a WAL").log;
+    let log = &gateway.storage.store.log(Signal::Logs).expect("logs have a WAL").log;
     let loki = wal::DestinationId::new("loki", "logs");
     let upto = log.stats().synced_seq;
     log.advance(&loki, upto, 1, upto);

@@ -53,12 +53,12 @@ fn windows_of_one_probe_start_are_stored_exactly_once_across_starts_of_the_gatew
         drop(connection);
         gateway.end();
     }
-    let (store, _) = fixture.store(&fixture.storage);
-    let stored = windows(&held(&store, Signal::Profiles));
+    let (storage, _) = fixture.store(&fixture.storage);
+    let stored = windows(&held(&storage, Signal::Profiles));
     let distinct: BTreeSet<u64> = stored.iter().copied().collect();
     assert_eq!(stored.len(), distinct.len(), "a window was stored twice: {stored:?}");
     assert!(stored.windows(2).all(|w| w[0] + 1 == w[1]), "windows are missing or out of order: {stored:?}");
-    store.close();
+    storage.close();
 }
 
 #[test]
@@ -148,8 +148,8 @@ fn a_window_too_large_for_one_profile_is_stored_in_pieces_and_each_piece_once() 
     assert_eq!(origins.last(), Some(&last), "the window's own number comes with the last piece");
 
     let fixture = TestStorage::new();
-    let (store, telemetry) = fixture.store(&fixture.storage);
-    let mut again = |store: &Store| {
+    let (storage, telemetry) = fixture.store(&fixture.storage);
+    let mut again = |storage: &Storage| {
         let mut queue = super::super::stream_queue::StreamQueue::new(Signal::Profiles, true);
         let pieces =
             super::super::stacks::window(&head, &table.encode(), &from, limits).expect("the window is valid").pieces;
@@ -161,13 +161,13 @@ fn a_window_too_large_for_one_profile_is_stored_in_pieces_and_each_piece_once() 
             unreadable: false,
         };
         queue.push(item, Budget::new(1 << 20).permit(store::budget::BudgetShare::Ingest));
-        assert!(matches!(queue.append(store, &telemetry, &mut names, &mut |_| ()), Ok(None)));
+        assert!(matches!(queue.append(&storage.intake, &telemetry, &mut names, &mut |_| ()), Ok(None)));
     };
-    again(&store);
-    again(&store);
-    store.close();
-    drop(store);
-    let (store, _) = fixture.store(&fixture.storage);
-    assert_eq!(held(&store, Signal::Profiles).len(), 4);
-    store.close();
+    again(&storage);
+    again(&storage);
+    storage.close();
+    drop(storage);
+    let (storage, _) = fixture.store(&fixture.storage);
+    assert_eq!(held(&storage, Signal::Profiles).len(), 4);
+    storage.close();
 }

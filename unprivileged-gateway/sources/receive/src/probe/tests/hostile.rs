@@ -7,9 +7,10 @@ use proptest::prelude::*;
 use tokio::io::AsyncWriteExt;
 use tokio_util::sync::CancellationToken;
 
-fn gateway(store: &Store, telemetry: &Telemetry) -> ProbeContext {
+fn gateway(storage: &Storage, telemetry: &Telemetry) -> ProbeContext {
     ProbeContext {
-        store: store.clone(),
+        intake: storage.intake.clone(),
+        known_containers: storage.containers.clone(),
         telemetry: telemetry.clone(),
         probe_state: ProbeState::new(Path::new("/none"), telemetry.clone()),
         node: "n".into(),
@@ -23,7 +24,7 @@ fn gateway(store: &Store, telemetry: &Telemetry) -> ProbeContext {
 }
 
 /// Runs a session that receives these bytes and then the end of the stream.
-fn run_session(store: &Store, telemetry: &Telemetry, budget: &Budget, bytes: &[u8]) -> (Disconnect, bool) {
+fn run_session(storage: &Storage, telemetry: &Telemetry, budget: &Budget, bytes: &[u8]) -> (Disconnect, bool) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("the runtime starts");
     runtime.block_on(async {
         let (ours, mut theirs) = tokio::io::duplex(bytes.len().max(4096));
@@ -31,7 +32,7 @@ fn run_session(store: &Store, telemetry: &Telemetry, budget: &Budget, bytes: &[u
         theirs.write_all(bytes).await.expect("the pipe is open");
         theirs.shutdown().await.expect("the pipe is open");
         let budget = budget.clone();
-        let mut gateway = gateway(store, telemetry);
+        let mut gateway = gateway(storage, telemetry);
         let session = run(&mut gateway, |from| FrameReader::new(from, budget), ours, stopped);
         tokio::time::timeout(TIMEOUT, session).await.expect("the session ends")
     })
@@ -58,11 +59,11 @@ fn script() -> Vec<u8> {
 #[test]
 fn invalid_bytes_only_close_the_connection() {
     let fixture = TestStorage::new();
-    let (store, telemetry) = fixture.store(&fixture.storage);
+    let (storage, telemetry) = fixture.store(&fixture.storage);
     let budget = Budget::new(16 << 20);
     let honest = script();
     assert_eq!(
-        run_session(&store, &telemetry, &budget, &honest),
+        run_session(&storage, &telemetry, &budget, &honest),
         (Disconnect::Gone("the probe closed the connection".into()), true)
     );
     let config = ProptestConfig { cases: 400, failure_persistence: None, ..ProptestConfig::default() };
@@ -84,17 +85,17 @@ fn invalid_bytes_only_close_the_connection() {
                 } else {
     noise
     };
-            let (end, _) = run_session(&store, &telemetry, &budget, &bytes);
+            let (end, _) = run_session(&storage, &telemetry, &budget, &bytes);
             prop_assert!(matches!(end, Disconnect::Gone(_) | Disconnect::Broken(_)), "{end:?}");
             prop_assert_eq!(budget.used(), 0);
         });
-    store.close();
+    storage.close();
 }
 
 #[test]
 fn frames_out_of_order_and_files_never_announced_are_rejected() {
     let fixture = TestStorage::new();
-    let (store, telemetry) = fixture.store(&fixture.storage);
+    let (storage, telemetry) = fixture.store(&fixture.storage);
     let budget = Budget::new(16 << 20);
     let bytes = |frames: &[(u64, Message)]| {
         let mut out = Vec::new();
@@ -115,21 +116,21 @@ fn frames_out_of_order_and_files_never_announced_are_rejected() {
         ("second Hello", vec![(0, Message::Hello(hello(1)))]),
     ];
     for (why, frames) in cases {
-        let (end, greeted) = run_session(&store, &telemetry, &budget, &bytes(&frames));
+        let (end, greeted) = run_session(&storage, &telemetry, &budget, &bytes(&frames));
         assert!(greeted && matches!(&end, Disconnect::Broken(text) if text.contains(why)), "{why}: {end:?}");
     }
     let mut far = bytes(&[(0, open(1, 1))]);
     ipc::write_frame(&mut far, 1, &wild, b"x\n").expect("the frame is encoded");
-    assert!(matches!(run_session(&store, &telemetry, &budget, &far).0, Disconnect::Broken(_)));
+    assert!(matches!(run_session(&storage, &telemetry, &budget, &far).0, Disconnect::Broken(_)));
     let mut late = Vec::new();
     ipc::write_frame(&mut late, 0, &Message::Status(Box::default()), b"").expect("the frame is encoded");
-    assert!(matches!(run_session(&store, &telemetry, &budget, &late), (Disconnect::Broken(_), false)));
+    assert!(matches!(run_session(&storage, &telemetry, &budget, &late), (Disconnect::Broken(_), false)));
     let mut other = Vec::new();
     let newer = Hello { version: VERSION + 1, ..hello(1) };
     ipc::write_frame(&mut other, 0, &Message::Hello(newer), b"").expect("the frame is encoded");
-    let (end, _) = run_session(&store, &telemetry, &budget, &other);
+    let (end, _) = run_session(&storage, &telemetry, &budget, &other);
     assert!(matches!(&end, Disconnect::Broken(text) if text.contains("update both")), "{end:?}");
-    store.close();
+    storage.close();
 }
 
 #[test]

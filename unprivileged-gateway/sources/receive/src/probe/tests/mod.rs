@@ -21,7 +21,7 @@ use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
-use store::Store;
+use store::Storage;
 use store::budget::Budget;
 use store::enrich::lines::LogFileMetadata;
 use telemetry::Telemetry;
@@ -39,7 +39,7 @@ pub(super) struct TestStorage {
 
 /// A store and the client that feeds it.
 pub(super) struct Gateway {
-    pub(super) store: Store,
+    pub(super) storage: Storage,
     pub(super) telemetry: Telemetry,
     pub(super) probe_state: ProbeState,
     pub(super) pods: PodIndex,
@@ -58,7 +58,7 @@ impl TestStorage {
         self.dir.path().join("probe.sock")
     }
 
-    pub(super) fn store(&self, storage: &Path) -> (Store, Telemetry) {
+    pub(super) fn store(&self, storage: &Path) -> (Storage, Telemetry) {
         let file = self.dir.path().join("gateway.yaml");
         let text = format!(
             "storage: {{ path: '{}', max: 64MiB }}\nsend:\n  loki: {{ logs: {{ url: 'http://127.0.0.1:9' }} }}\n\
@@ -69,11 +69,11 @@ impl TestStorage {
         let request = Request { files: vec![file], ..Request::default() };
         let loaded = load(&request, &FakeEnvironment::default()).unwrap_or_else(|e| panic!("{e}"));
         let telemetry = Telemetry::new();
-        (Store::open(&loaded.config, telemetry.clone()).expect("the store opens"), telemetry)
+        (Storage::open(&loaded.config, telemetry.clone()).expect("the store opens"), telemetry)
     }
 
     pub(super) fn gateway(&self, storage: &Path) -> Gateway {
-        let (store, telemetry) = self.store(storage);
+        let (storage, telemetry) = self.store(storage);
         let stopped = CancellationToken::new();
         let stop = stopped.clone().drop_guard();
         let pods = PodIndex::default();
@@ -83,7 +83,8 @@ impl TestStorage {
             sources: [("pods".to_owned(), None)].into(),
             containers: super::ContainerRules::new(&Default::default()).expect("the default rules are valid"),
             window: None,
-            store: store.clone(),
+            intake: storage.intake.clone(),
+            known_containers: storage.containers.clone(),
             budget: Budget::new(64 << 20),
             telemetry: telemetry.clone(),
             lines: LogFileMetadata::new(pods.clone(), TIMEOUT),
@@ -93,7 +94,7 @@ impl TestStorage {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let running = setup.run(probe_state.clone());
         let thread = std::thread::spawn(move || runtime.block_on(running));
-        Gateway { store, telemetry, probe_state, pods, stop, thread }
+        Gateway { storage, telemetry, probe_state, pods, stop, thread }
     }
 }
 
@@ -109,12 +110,12 @@ impl Gateway {
     pub(super) fn end(self) {
         self.stop.token().cancel();
         self.thread.join().expect("the client does not panic");
-        self.store.close();
+        self.storage.close();
     }
 
     /// Returns the intake metadata and raw bytes of every frame in a signal's WAL.
     pub(super) fn held(&self, signal: Signal) -> Vec<(IntakeMetadata, Vec<u8>)> {
-        held(&self.store, signal)
+        held(&self.storage, signal)
     }
 
     /// Returns the text of all stored chunks, in WAL order.
@@ -124,8 +125,8 @@ impl Gateway {
     }
 }
 
-pub(super) fn held(store: &Store, signal: Signal) -> Vec<(IntakeMetadata, Vec<u8>)> {
-    let mut reader = store.log(signal).expect("the signal has a WAL").log.reader(0);
+pub(super) fn held(storage: &Storage, signal: Signal) -> Vec<(IntakeMetadata, Vec<u8>)> {
+    let mut reader = storage.store.log(signal).expect("the signal has a WAL").log.reader(0);
     let mut out = Vec::new();
     loop {
         let batch = reader.read(1 << 20).expect("the WAL is readable");

@@ -23,12 +23,12 @@ impl Gateway {
             .expect("the rules are written");
         let request = Request { files: vec![file], ..Request::default() };
         let loaded = load(&request, &FakeEnvironment::default()).unwrap_or_else(|e| panic!("{e}"));
-        self.store.process(Stages::new(&loaded.config, &self.pods).expect("the rules are valid"));
+        self.storage.intake.set_stages(Stages::new(&loaded.config, &self.pods).expect("the rules are valid"));
     }
 
     /// Returns the text of each record as a destination reads it.
     fn records(&self) -> Vec<String> {
-        let log = &self.store.log(Signal::Logs).expect("logs have a WAL").log;
+        let log = &self.storage.store.log(Signal::Logs).expect("logs have a WAL").log;
         let mut assembler = logs::chunk::join::LineAssembler::new(1 << 20, 1 << 20);
         let mut texts = Vec::new();
         for frame in log.reader(0).read(usize::MAX).expect("the WAL is readable").frames {
@@ -139,7 +139,7 @@ fn a_record_is_not_repeated_if_a_crash_has_lost_the_empty_frame_of_the_rotated_f
     let intake_meta = IntakeMetadata::default();
     let body = vec![body.into()];
     let frame = store::intake::IncomingFrame { signal, kind, items: 1, intake_meta, body, source, origin };
-    gateway.store.append(&frame, None).expect("the frame is appended");
+    gateway.storage.intake.append(&frame, None).expect("the frame is appended");
     let mut connection = probe.greet(1);
     connection.open_log(1, 7, 0);
     connection.exchange(1, 1, 0, &cri(&["ERROR a"]));

@@ -1,6 +1,7 @@
 //! Tests that spans are counted once, through failed syncs, hand-overs and crashes.
 
 use super::*;
+use crate::Storage;
 use config::{FakeEnvironment, Request, load};
 use opentelemetry_proto::tonic::collector::metrics::v1::ExportMetricsServiceRequest;
 use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue, any_value};
@@ -16,7 +17,7 @@ const SENDER: (NodeId, Epoch) = (NodeId([3; 16]), Epoch { counter: 1, random: 7 
 
 /// A store whose traces are synced only by [`Member::sync`].
 struct Member {
-    store: Store,
+    storage: Storage,
     directory: Arc<TempDir>,
 }
 
@@ -38,17 +39,17 @@ impl Member {
         let send = "send: { otlp: { all: { endpoint: 'http://127.0.0.1:1', signals: [ traces, metrics ] } } }";
         std::fs::write(&file, [&storage, send, "span_metrics: {}", "service_graph: {}"].join("\n")).unwrap();
         let loaded = load(&Request { files: vec![file], ..Request::default() }, &FakeEnvironment::default());
-        let store = Store::open(&loaded.unwrap_or_else(|e| panic!("{e}")).config, Telemetry::new()).unwrap();
+        let storage = Storage::open(&loaded.unwrap_or_else(|e| panic!("{e}")).config, Telemetry::new()).unwrap();
         let (node, epoch) = SENDER;
-        store.begin_relay(Signal::Traces, node, epoch, 0, 0).unwrap();
-        store.shards(Signal::Traces)[0].committer.stop();
-        let member = Member { store, directory };
+        storage.store.begin_relay(Signal::Traces, node, epoch, 0, 0).unwrap();
+        storage.store.shards(Signal::Traces)[0].committer.stop();
+        let member = Member { storage, directory };
         member.sync();
         member
     }
 
     fn log(&self, signal: Signal) -> &Log {
-        &self.store.shards(signal)[0].log
+        &self.storage.store.shards(signal)[0].log
     }
 
     fn frames(&self, signal: Signal) -> Vec<Frame> {
@@ -78,7 +79,7 @@ impl Member {
         let intake_meta = IntakeMetadata { received_at: now_ns(), ..IntakeMetadata::default() };
         let body = vec![request(spans).into()];
         let frame = IncomingFrame { signal, kind, items: spans, intake_meta, body, source, origin: None };
-        self.store.append(&frame, None).unwrap();
+        self.storage.intake.append(&frame, None).unwrap();
     }
 
     /// Appends another gateway's frame, and returns whether it is new.
@@ -88,12 +89,12 @@ impl Member {
         let raw_len = payload.len() as u32;
         let frame =
             Relayed { node, epoch, seq, items: 1, codec, raw_len, hops: 1, done: &[], payload, is_ahead: false };
-        self.store.relay(Signal::Traces, source, &frame).unwrap()
+        self.storage.intake.relay(Signal::Traces, source, &frame).unwrap()
     }
 
     /// Exports the metrics, and returns the numbers of spans and of calls in them.
     async fn counted(&self) -> [i64; 2] {
-        self.store.export_span_metrics(true).await;
+        self.storage.intake.export_span_metrics(true).await;
         let decode = |frame: Frame| ExportMetricsServiceRequest::decode(frame_codec::open(&frame).unwrap().raw);
         let resources = self.frames(Signal::Metrics).into_iter().flat_map(|it| decode(it).unwrap().resource_metrics);
         let metrics: Vec<_> = resources.flat_map(|it| it.scope_metrics).flat_map(|it| it.metrics).collect();
@@ -108,7 +109,7 @@ impl Member {
 
 impl Drop for Member {
     fn drop(&mut self) {
-        self.store.close();
+        self.storage.close();
     }
 }
 
@@ -177,7 +178,7 @@ async fn every_span_counts_once_after_a_crash_wherever_the_state_was_saved() {
                 _ => assert!(member.relay(Source::Edge, 0, &of_edge(10))),
             }
             if step == saved_after {
-                member.store.save_derived();
+                member.storage.derived.save();
             }
         }
         member.sync();
@@ -194,11 +195,11 @@ async fn a_waiting_half_survives_a_crash_only_on_the_member_that_has_it() {
 
     assert_eq!(sender.counted().await, [3, 0], "an orderly stop keeps the halves");
     let sender = sender.crash().crash();
-    for batch in sender.store.take_foreign_halves(|_| Some(1), 1 << 20).await {
-        assert!(owner.store.receive_halves(&batch.bytes).await);
+    for batch in sender.storage.derived.take_foreign_halves(|_| Some(1), 1 << 20).await {
+        assert!(owner.storage.derived.receive_halves(&batch.bytes).await);
     }
     for (member, expected) in [(sender.crash(), [3, 0]), (owner.crash(), [0, 3])] {
-        member.store.0.derived.spans.state.lock().analyzer.expire_all(now_ns());
+        member.storage.derived.spans.state.lock().analyzer.expire_all(now_ns());
         assert_eq!(member.counted().await, expected);
     }
 }
@@ -226,9 +227,9 @@ async fn a_frame_with_too_many_spans_is_refused_from_an_edge_and_never_read_from
     };
 
     let member = Member::new();
-    let refusal = member.store.relay(Signal::Traces, Source::Edge, &frame).unwrap_err();
+    let refusal = member.storage.intake.relay(Signal::Traces, Source::Edge, &frame).unwrap_err();
     assert_eq!(refusal.class, crate::incoming::RefusalClass::Invalid);
-    assert_eq!(member.store.relay(Signal::Traces, Source::HandOver, &frame), Ok(true));
+    assert_eq!(member.storage.intake.relay(Signal::Traces, Source::HandOver, &frame), Ok(true));
     member.sync();
     assert!(frame_codec::open(&member.frames(Signal::Traces)[0]).is_err());
 }

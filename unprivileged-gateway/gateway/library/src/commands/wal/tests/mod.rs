@@ -26,7 +26,7 @@ use std::sync::Arc;
 use store::budget::Budget;
 use store::intake::{FrameSink, IncomingFrame};
 use store::operations::FORGET_RULE;
-use store::{QuarantineItem, Store};
+use store::{QuarantineItem, Storage};
 use telemetry::Telemetry;
 use telemetry::source::Source as IntakeSource;
 use tempfile::TempDir;
@@ -58,18 +58,18 @@ impl TestGateway {
         load(&request, &FakeEnvironment::default()).unwrap_or_else(|e| panic!("{e}"))
     }
 
-    fn store(&self, send: &str) -> (Store, Telemetry) {
+    fn store(&self, send: &str) -> (Storage, Telemetry) {
         let telemetry = Telemetry::new();
-        (Store::open(&self.loaded(send).config, telemetry.clone()).unwrap(), telemetry)
+        (Storage::open(&self.loaded(send).config, telemetry.clone()).unwrap(), telemetry)
     }
 
     /// Stores 20 requests of two log lines each, an invalid frame and three quarantined items.
-    async fn fill(&self) -> Store {
-        let (store, _) = self.store(OLD);
+    async fn fill(&self) -> Storage {
+        let (storage, _) = self.store(OLD);
         for i in 0..20 {
-            append(&store, request(i).encode_to_vec().into(), 2).await;
+            append(&storage, request(i).encode_to_vec().into(), 2).await;
         }
-        append(&store, "no protobuf".into(), 1).await;
+        append(&storage, "no protobuf".into(), 1).await;
         let id = DestinationId::new("loki", "logs");
         let item = |seq, reason, format| QuarantineItem::new(&id, Signal::Logs, seq, reason, "too\u{7}long", format);
         let labels = "{app=\"a\"}".to_owned();
@@ -77,14 +77,14 @@ impl TestGateway {
         let otlp = item(4, "partly_stored", "otlp").with_payload(request(4).encode_to_vec().into(), 2);
         let push = item(5, "partly_stored", "loki").with_payload(push(), 1);
         for item in [line, otlp, push] {
-            store.quarantine().store(&item).await.unwrap();
+            storage.store.quarantine().store(&item).await.unwrap();
         }
-        store
+        storage
     }
 
     async fn filled(&self) {
-        let store = self.fill().await;
-        store.close();
+        let storage = self.fill().await;
+        storage.close();
     }
 
     fn run(&self, send: &str, command: &WalCommand) -> CommandOutput {
@@ -92,13 +92,13 @@ impl TestGateway {
     }
 }
 
-async fn append(store: &Store, body: bytes::Bytes, items: u32) {
+async fn append(storage: &Storage, body: bytes::Bytes, items: u32) {
     let intake_meta = IntakeMetadata { received_at: now_ns(), peer: "127.0.0.1:7".into(), ..IntakeMetadata::default() };
     let kind = FrameKind::OtlpLogs;
     let signal = Signal::Logs;
     let source = IntakeSource::OtlpHttp;
     let frame = IncomingFrame { signal, kind, items, intake_meta, body: vec![body], source, origin: None };
-    store.accept(frame).await.unwrap();
+    storage.intake.accept(frame).await.unwrap();
 }
 
 fn request(i: u64) -> LogsData {
@@ -333,7 +333,7 @@ async fn verify_and_export_report_damage_and_exit_with_one() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unreachable_lock_holder_is_reported_with_its_pid() {
     let fixture = TestGateway::new();
-    let store = fixture.fill().await;
+    let storage = fixture.fill().await;
     tokio::task::block_in_place(|| {
         for command in [stats(Format::Text), verify(Format::Text), export(), forget_command("loki/old"), list()] {
             let outcome = fixture.run(NEW, &command);
@@ -342,8 +342,8 @@ async fn an_unreachable_lock_holder_is_reported_with_its_pid() {
             assert!(outcome.err.contains("127.0.0.1:9"), "{}", outcome.err);
         }
     });
-    store.close();
-    drop(store);
+    storage.close();
+    drop(storage);
     std::fs::remove_dir_all(fixture.storage()).unwrap();
     let outcome = tokio::task::block_in_place(|| fixture.run(NEW, &stats(Format::Text)));
     assert_eq!(outcome.exit, Exit::Storage);
@@ -379,17 +379,18 @@ async fn offline_forget_persists_and_rejects_configured_destinations() {
         assert_eq!(destination(&value, "logs", "loki/old"), &Value::Null);
         assert_eq!(destination(&value, "logs", "loki/logs")["waiting"]["records"], 41);
     });
-    let (store, _) = fixture.store(NEW);
-    let names: Vec<String> = store.logs().flat_map(|l| l.log.stats().destinations).map(|d| d.id.to_string()).collect();
+    let (storage, _) = fixture.store(NEW);
+    let names: Vec<String> =
+        storage.store.logs().flat_map(|l| l.log.stats().destinations).map(|d| d.id.to_string()).collect();
     assert_eq!(names, ["loki/logs"]);
-    store.close();
+    storage.close();
 }
 
 /// Starts a gateway's admin server on a free port, and writes that port into the configuration.
-async fn serving(fixture: &mut TestGateway, http: &str, send: &str) -> (Store, Telemetry, oneshot::Sender<()>) {
+async fn serving(fixture: &mut TestGateway, http: &str, send: &str) -> (Storage, Telemetry, oneshot::Sender<()>) {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     fixture.more = format!("http: {{ listen: '{}'{http} }}\n", listener.local_addr().unwrap());
-    let (store, telemetry) = fixture.store(send);
+    let (storage, telemetry) = fixture.store(send);
     let loaded = fixture.loaded(send);
     let config = Arc::new(loaded.config.clone());
     let tls = config.http.tls.as_ref().map(|files| net::tls::Server::load(files, &[net::tls::ALPN_HTTP1]).unwrap());
@@ -399,7 +400,7 @@ async fn serving(fixture: &mut TestGateway, http: &str, send: &str) -> (Store, T
         telemetry: telemetry.clone(),
         status: Arc::new(Status::new(
             &config,
-            store.clone(),
+            storage.store.clone(),
             Budget::new(1 << 20),
             Default::default(),
             cluster.clone(),
@@ -410,7 +411,7 @@ async fn serving(fixture: &mut TestGateway, http: &str, send: &str) -> (Store, T
         targets: Default::default(),
         cluster,
         queries: Default::default(),
-        wal: Arc::new(StoreAdmin::new(store.clone(), Arc::new(ArcSwap::new(config.clone())), telemetry.clone())),
+        wal: Arc::new(StoreAdmin::new(storage.clone(), Arc::new(ArcSwap::new(config.clone())), telemetry.clone())),
         node: NodeInfo::default(),
         reloads: ReloadHandle::new(Default::default()).0,
         http: config.http.clone(),
@@ -421,7 +422,7 @@ async fn serving(fixture: &mut TestGateway, http: &str, send: &str) -> (Store, T
     tokio::spawn(admin.serve(listener, tls, async {
         let _ = closing.await;
     }));
-    (store, telemetry, open)
+    (storage, telemetry, open)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -431,7 +432,7 @@ async fn a_running_gateway_gives_the_same_results_as_its_directory() {
     let (offline_export, kept) = tokio::task::block_in_place(|| {
         (fixture.run(NEW, &export()).lines(), fixture.run(NEW, &export_quarantine()).lines())
     });
-    let (store, telemetry, _open) = serving(&mut fixture, "", NEW).await;
+    let (storage, telemetry, _open) = serving(&mut fixture, "", NEW).await;
     tokio::task::block_in_place(|| {
         let value = fixture.run(NEW, &stats(Format::Json)).json();
         assert_eq!(value["pid"], std::process::id());
@@ -459,7 +460,7 @@ async fn a_running_gateway_gives_the_same_results_as_its_directory() {
     });
     let dropped = telemetry.dropped_by_rule(Signal::Logs, &Default::default());
     assert_eq!(dropped.get(FORGET_RULE), Some(&41));
-    store.close();
+    storage.close();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -467,7 +468,7 @@ async fn a_gateway_with_another_directory_is_not_mistaken_for_the_lock_holder() 
     let mut holder = TestGateway::new();
     let mut other = TestGateway::new();
     let held = holder.fill().await;
-    let (store, _, _open) = serving(&mut other, ", auth: none", NEW).await;
+    let (storage, _, _open) = serving(&mut other, ", auth: none", NEW).await;
     holder.more = other.more.clone();
     // One process acts as both gateways, so write a different PID into the first lock file.
     std::fs::write(holder.storage().join("lock"), "1\n").unwrap();
@@ -477,7 +478,7 @@ async fn a_gateway_with_another_directory_is_not_mistaken_for_the_lock_holder() 
     let outcome = tokio::task::block_in_place(|| other.run(NEW, &stats(Format::Text)));
     assert_eq!(outcome.exit, Exit::Success, "auth: none needs no token");
     held.close();
-    store.close();
+    storage.close();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -492,7 +493,7 @@ async fn over_https_only_the_configured_certificate_is_trusted() {
     let cert = pem("a.crt");
     let key = pem("a.key");
     let tls = format!(", tls: {{ cert_file: '{}', key_file: '{}' }}", cert.display(), key.display());
-    let (store, _, _open) = serving(&mut fixture, &tls, NEW).await;
+    let (storage, _, _open) = serving(&mut fixture, &tls, NEW).await;
     let outcome = tokio::task::block_in_place(|| fixture.run(NEW, &stats(Format::Text)));
     assert_eq!((outcome.exit, outcome.err.as_str()), (Exit::Success, ""));
     std::fs::copy(fixture.dir.path().join("b.crt"), &cert).unwrap();
@@ -503,5 +504,5 @@ async fn over_https_only_the_configured_certificate_is_trusted() {
     mutual.config.http.auth = Auth::Mtls;
     let outcome = tokio::task::block_in_place(|| run_command(&mutual, &stats(Format::Text)));
     assert!(outcome.exit == Exit::Unavailable && outcome.err.contains("client certificate"), "{}", outcome.err);
-    store.close();
+    storage.close();
 }

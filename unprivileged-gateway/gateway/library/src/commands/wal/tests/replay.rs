@@ -71,7 +71,7 @@ async fn backends() -> (Sink, String) {
 async fn replay_delivers_items_that_are_now_accepted_and_keeps_the_rest() {
     let (sink, send) = backends().await;
     let mut fixture = TestGateway::new();
-    let (store, _, _open) = serving(&mut fixture, "", &send).await;
+    let (storage, _, _open) = serving(&mut fixture, "", &send).await;
     let raw_frame =
         [&envelope::header(FrameKind::OtlpLogs, &IntakeMetadata::default()), &request(2).encode_to_vec()[..]].concat();
     let labels = "{__name__=\"process_cpu\", service_name=\"a \\\"b\\\"\"}";
@@ -85,7 +85,7 @@ async fn replay_delivers_items_that_are_now_accepted_and_keeps_the_rest() {
         quarantine_item("pyroscope/p", Signal::Profiles, "pprof", labels, profile()),
     ];
     for item in &items {
-        store.quarantine().store(item).await.unwrap();
+        storage.store.quarantine().store(item).await.unwrap();
     }
     let total = |fixture: &TestGateway| fixture.run(&send, &list()).json()["total"].as_u64().unwrap();
 
@@ -139,7 +139,7 @@ async fn replay_delivers_items_that_are_now_accepted_and_keeps_the_rest() {
     assert_eq!(sink.series(|series| series.at(identity([("__name__", "up")].into_iter()), 7)), Some(1f64.to_bits()));
     let profiles = sink.profiles();
     assert!(format!("{profiles:?}").contains("a \\\"b\\\""), "{profiles:?}");
-    store.close();
+    storage.close();
 }
 
 fn purge(destination: Option<&str>, id: Option<u64>, yes: bool) -> WalCommand {
@@ -169,27 +169,27 @@ async fn a_purge_deletes_only_when_confirmed_with_and_without_a_gateway() {
         let outcome = fixture.run(NEW, &replay(None, None));
         assert!(outcome.exit == Exit::Unavailable && outcome.err.contains("start it"), "{outcome:?}");
     });
-    let (store, telemetry, _open) = serving(&mut fixture, "", NEW).await;
+    let (storage, telemetry, _open) = serving(&mut fixture, "", NEW).await;
     tokio::task::block_in_place(|| purges(&fixture, 1, "1 record"));
     let dropped = telemetry.dropped_by_rule(Signal::Logs, &Default::default());
-    assert_eq!((dropped.get(store::quarantine::PURGED), store.quarantine().kept()), (Some(&1), 1));
-    store.close();
+    assert_eq!((dropped.get(store::quarantine::PURGED), storage.store.quarantine().kept()), (Some(&1), 1));
+    storage.close();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn retained_records_are_replayed_from_the_given_time() {
     let (sink, send) = backends().await;
     let mut fixture = TestGateway::new();
-    let (store, _, _open) = serving(&mut fixture, "", &send).await;
+    let (storage, _, _open) = serving(&mut fixture, "", &send).await;
     for i in 0..10 {
-        append(&store, request(i).encode_to_vec().into(), 2).await;
+        append(&storage, request(i).encode_to_vec().into(), 2).await;
     }
     let middle = now_ns();
     for i in 10..20 {
-        append(&store, request(i).encode_to_vec().into(), 2).await;
+        append(&storage, request(i).encode_to_vec().into(), 2).await;
     }
     // The records are retained even after they have been delivered.
-    let log = &store.log(Signal::Logs).unwrap().log;
+    let log = &storage.store.log(Signal::Logs).unwrap().log;
     log.advance(&DestinationId::new("loki", "logs"), 21, 40, 21);
     let replay_retained =
         |to: &str| WalCommand::Replay { destination: to.to_owned(), since: None, until: None, signal: None };
@@ -209,7 +209,7 @@ async fn retained_records_are_replayed_from_the_given_time() {
     });
     let config = fixture.loaded(&send).config;
     let span = TimeRange { from: middle, to: u64::MAX };
-    let row = retained::replay(&store, &config, &DestinationId::new("loki", "logs"), Signal::Logs, span).await;
+    let row = retained::replay(&storage.store, &config, &DestinationId::new("loki", "logs"), Signal::Logs, span).await;
     let row = row.map_err(|e| e.to_string());
     assert_eq!((row.map(|row| row.sent), arrived(&sink)), (Ok(20), 60));
     sink.fault(Fault { status: Some(400), ..Fault::default() });
@@ -219,27 +219,27 @@ async fn retained_records_are_replayed_from_the_given_time() {
         "{outcome:?}"
     );
     assert_eq!(
-        (arrived(&sink), store.quarantine().kept()),
+        (arrived(&sink), storage.store.quarantine().kept()),
         (60, 0),
         "records that are still in the WAL are not quarantined"
     );
-    store.close();
+    storage.close();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_quarantine_empties_whatever_the_replay_order() {
     let (_sink, send) = backends().await;
     let mut fixture = TestGateway::new();
-    let (store, _, _open) = serving(&mut fixture, "", &send).await;
+    let (storage, _, _open) = serving(&mut fixture, "", &send).await;
     for _ in 0..3 {
         let item = quarantine_item("loki/logs", Signal::Logs, "loki", "{app=\"a\"}", push().to_vec());
-        store.quarantine().store(&item).await.unwrap();
+        storage.store.quarantine().store(&item).await.unwrap();
     }
     for (id, kept) in [(Some(3), 2), (Some(1), 1), (None, 0)] {
         let outcome = tokio::task::block_in_place(|| fixture.run(&send, &replay(None, id)));
-        assert_eq!((outcome.exit, store.quarantine().kept()), (Exit::Success, kept), "{id:?}: {outcome:?}");
+        assert_eq!((outcome.exit, storage.store.quarantine().kept()), (Exit::Success, kept), "{id:?}: {outcome:?}");
     }
-    store.close();
+    storage.close();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -249,16 +249,16 @@ async fn items_follow_their_destination_through_renames_and_a_reuse_of_the_name(
     let loki = |name: &str, was: &str| format!("send: {{ loki: {{ {name}: {{ {url}, {was} }} }} }}\n");
     let item = |to: &str| quarantine_item(to, Signal::Logs, "loki", "{app=\"a\"}", push().to_vec());
     let mut fixture = TestGateway::new();
-    let (store, _) = fixture.store(&loki("a", ""));
-    store.quarantine().store(&item("loki/a")).await.unwrap();
-    store.reconfigure(&fixture.loaded(&loki("b", "was: a")).config);
-    store.quarantine().store(&item("loki/b")).await.unwrap();
-    store.reconfigure(&fixture.loaded(&loki("c", "was: b")).config);
+    let (storage, _) = fixture.store(&loki("a", ""));
+    storage.store.quarantine().store(&item("loki/a")).await.unwrap();
+    storage.reconfigure(&fixture.loaded(&loki("b", "was: a")).config);
+    storage.store.quarantine().store(&item("loki/b")).await.unwrap();
+    storage.reconfigure(&fixture.loaded(&loki("c", "was: b")).config);
     // The old name is reused for another backend.
-    store.quarantine().store(&item("loki/a")).await.unwrap();
-    store.quarantine().store(&item("loki/flood").with_payload(vec![7; 100 << 10].into(), 1)).await.unwrap();
-    store.close();
-    drop(store);
+    storage.store.quarantine().store(&item("loki/a")).await.unwrap();
+    storage.store.quarantine().store(&item("loki/flood").with_payload(vec![7; 100 << 10].into(), 1)).await.unwrap();
+    storage.close();
+    drop(storage);
 
     let send = loki("c", "");
     let names = |fixture: &TestGateway| {
@@ -276,10 +276,10 @@ async fn items_follow_their_destination_through_renames_and_a_reuse_of_the_name(
         assert_eq!((names(&fixture), fixture.run(&send, &show(1)).exit), ("loki/c loki/c loki/a".into(), Exit::Failed));
     });
     let send = loki("d", "was: c");
-    let (store, _, _open) = serving(&mut fixture, "", &send).await;
+    let (storage, _, _open) = serving(&mut fixture, "", &send).await;
     tokio::task::block_in_place(|| {
         assert_eq!(fixture.run(&send, &replay(Some("loki/d"), None)).out, "loki/d: sent 2 items (2 records)\n");
         assert_eq!(fixture.run(&send, &list()).json()["items"][0]["destination"], "loki/a");
     });
-    store.close();
+    storage.close();
 }

@@ -28,10 +28,10 @@ fn fails_on_a_record(ledger: &Ledger) {
 #[tokio::test(flavor = "multi_thread")]
 async fn records_that_a_destination_fails_on_are_set_aside_on_request_only() {
     let mut fixture = TestGateway::new();
-    let (store, _, _open) = serving(&mut fixture, "", NEW).await;
-    let log = store.log(Signal::Logs).unwrap();
+    let (storage, _, _open) = serving(&mut fixture, "", NEW).await;
+    let log = storage.store.log(Signal::Logs).unwrap();
     let ledger = log.ledger(&DestinationId::new("loki", "logs")).unwrap();
-    append(&store, request(1).encode_to_vec().into(), 2).await;
+    append(&storage, request(1).encode_to_vec().into(), 2).await;
     tokio::task::block_in_place(|| {
         let outcome = fixture.run(NEW, &set_aside("loki/logs"));
         assert!(outcome.exit == Exit::Failed && outcome.err.contains("nothing to set aside"), "{outcome:?}");
@@ -48,17 +48,17 @@ async fn records_that_a_destination_fails_on_are_set_aside_on_request_only() {
         ledger.suspects(None);
         assert!(!ledger.accepts_set_aside(), "the request does not apply to later suspects");
     });
-    store.close();
+    storage.close();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_status_describes_the_failure_and_is_idle_once_the_backlog_is_empty() {
     let mut fixture = TestGateway::new();
-    let (store, _, _open) = serving(&mut fixture, "", NEW).await;
-    let log = store.log(Signal::Logs).unwrap();
+    let (storage, _, _open) = serving(&mut fixture, "", NEW).await;
+    let log = storage.store.log(Signal::Logs).unwrap();
     let id = DestinationId::new("loki", "logs");
     let ledger = log.ledger(&id).unwrap();
-    append(&store, request(1).encode_to_vec().into(), 2).await;
+    append(&storage, request(1).encode_to_vec().into(), 2).await;
     tokio::task::block_in_place(|| {
         fails_on_a_record(&ledger);
         ledger.rejected("refused", 3, "HTTP 400: too old", "{app=\"a\"}");
@@ -81,5 +81,5 @@ async fn the_status_describes_the_failure_and_is_idle_once_the_backlog_is_empty(
         assert_eq!(shown["next_try_ms"], Value::Null);
         assert_eq!(shown["rejections"].as_array().unwrap().len(), 1, "past rejections are still listed");
     });
-    store.close();
+    storage.close();
 }
