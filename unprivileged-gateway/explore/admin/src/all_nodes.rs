@@ -160,7 +160,7 @@ fn problem(status: &StatusResponse, condition: Option<String>) -> Option<NodePro
         return Some(at_risk(format!("its WAL is in the state `{}`", status.storage.state)));
     }
 
-    let backends = || status.destinations.iter().filter(|to| to.kind != store::VIEW.0);
+    let backends = || status.destinations.iter().filter(|to| store::Role::of_kind(&to.kind) != store::Role::View);
     let of_backend = |is_affected: fn(&DestinationStatus) -> bool, text: fn(&DestinationStatus) -> String| {
         backends().find(|to| is_affected(to)).map(|to| format!("{}/{}: {}", to.kind, to.name, text(to)))
     };

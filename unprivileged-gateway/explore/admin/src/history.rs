@@ -130,7 +130,12 @@ fn gauges(telemetry: &Telemetry, snapshot: &StatusSnapshot) -> BTreeMap<Arc<str>
 /// Returns the size of the backlog. Destinations share the bytes of a WAL, so each WAL counts once, with its slowest
 /// destination. The local view is excluded.
 fn waiting_bytes(snapshot: &StatusSnapshot) -> u64 {
-    let backends = || snapshot.destinations.iter().filter(|destination| destination.info.kind != "view");
+    let backends = || {
+        snapshot
+            .destinations
+            .iter()
+            .filter(|destination| store::Role::of_kind(&destination.info.kind) != store::Role::View)
+    };
     let slowest = |signal: Signal| {
         let ledgers = backends().flat_map(|destination| &destination.ledgers);
         ledgers.filter(|ledger| ledger.signal == signal).map(|ledger| ledger.waiting.bytes).max().unwrap_or(0)

@@ -6,7 +6,7 @@
 use api::DroppedByRule;
 use model::signal::Signal;
 use std::collections::BTreeMap;
-use store::{AT_MOST, MAX_AGE, QUARANTINE_FULL, VIEW};
+use store::{AT_MOST, MAX_AGE, QUARANTINE_FULL, Role};
 use telemetry::{
     Condition, DestinationState, DestinationStatus, FailingTenant, Refusal, Rejection, Suspects, is_recent,
 };
@@ -81,7 +81,9 @@ fn state(status: &DestinationStatus, now_ms: u64) -> String {
     }
     if waiting == 0 {
         let has_finished_any = totals.sent + totals.quarantined + totals.dropped + totals.damaged + totals.unwanted > 0;
-        let is_new = !has_finished_any && status.condition.rejections.is_empty() && status.info.kind != VIEW.0;
+        let is_new = !has_finished_any
+            && status.condition.rejections.is_empty()
+            && Role::of_kind(&status.info.kind) != Role::View;
         return if is_new { "nothing to send yet" } else { "no backlog" }.to_owned();
     }
     if status.condition.is_quarantine_full {

@@ -23,11 +23,11 @@ use store::reader::BATCH_BYTES;
 use store::reader::backlog::READ_RETRY_DELAY;
 use store::reader::file_lines::IdleLineTimer;
 use store::{CursorStep, Outcome};
-use store::{Derived, Ledger, SignalLog, Store, VIEW};
+use store::{Derived, Ledger, SignalLog, Store, view_id};
 use telemetry::now_ns;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-use wal::{DestinationId, Frame, Log, MergedItem, MergedReader, SkipReason};
+use wal::{Frame, Log, MergedItem, MergedReader, SkipReason};
 
 /// The interval at which old records expire while nothing arrives.
 const EXPIRE_EVERY: Duration = Duration::from_secs(5);
@@ -142,7 +142,7 @@ struct Shard {
 
 impl Shard {
     fn new(shard: &SignalLog, has_view: bool) -> Shard {
-        let id = DestinationId::new(VIEW.0, VIEW.1);
+        let id = view_id();
         let log = shard.log.clone();
 
         let (ledger, counted_from) = if has_view {

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::time::Instant;
 use store::budget::{Budget, BudgetShare};
-use store::{Health, Ledger, Store, VIEW};
+use store::{Health, Ledger, Role, Store};
 use telemetry::{
     Condition, DestinationState, DestinationStatus, LogStatus, MemoryStatus, Processed, Ready, StatusSnapshot,
     StatusSource, StorageState, StorageStatus, Suspects, is_recent, unix_ms,
@@ -215,7 +215,7 @@ fn destinations(store: &Store, processed: &Processed) -> Vec<DestinationStatus> 
 
     // The local view comes last.
     let mut rows: Vec<DestinationStatus> = rows.into_values().collect();
-    rows.compact_sort_by_key(|r| (r.info.kind == VIEW.0, r.info.label()));
+    rows.compact_sort_by_key(|r| (Role::of_kind(&r.info.kind) == Role::View, r.info.label()));
     rows
 }
 

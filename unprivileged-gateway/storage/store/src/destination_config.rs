@@ -1,12 +1,10 @@
 //! Derives from the configuration the destinations of each signal and the labels of their ledgers.
 
+use crate::{Role, view_id};
 use config::{Common, Config, DestinationKind, DestinationRef, Protocol, mask_url};
 use model::signal::Signal;
 use telemetry::{DestinationInfo, ExportProtocol};
 use wal::{Destination, DestinationId, OnRemove, StartAt};
-
-/// The kind and name of the local view. It is registered like a destination, but its backlog is evicted for space.
-pub const VIEW: (&str, &str) = ("view", "local");
 
 /// Returns the configured destinations of a signal, including the local view and the samplers.
 pub fn destinations_of(config: &Config, signal: Signal) -> Vec<Destination> {
@@ -14,10 +12,11 @@ pub fn destinations_of(config: &Config, signal: Signal) -> Vec<Destination> {
         configured(config, signal).map(|(kind, name, common)| destination(kind, name, common)).collect();
     out.extend(crate::sampler_cursor::cursors(config, signal));
     if config.local_view.is_some() {
+        let view = view_id();
         // The view rereads its window at startup regardless of its cursor, and needs no backlog once it is disabled.
         out.push(Destination {
-            kind: VIEW.0.into(),
-            name: VIEW.1.into(),
+            kind: view.kind().into(),
+            name: view.name().into(),
             from: StartAt::Now,
             was: None,
             on_remove: OnRemove::Discard,
@@ -61,7 +60,11 @@ pub(super) fn info_of(config: &Config, id: &DestinationId, signal: Signal) -> De
     let (kind, name) = id.as_str().split_once('/').unwrap_or((id.as_str(), ""));
     let orphan = DestinationInfo::orphan(kind, name, vec![signal]);
     let Some(to) = config.send.find(id.as_str()) else {
-        return if kind == VIEW.0 { DestinationInfo { signals: Signal::ALL.to_vec(), ..orphan } } else { orphan };
+        return if Role::of_kind(kind) == Role::View {
+            DestinationInfo { signals: Signal::ALL.to_vec(), ..orphan }
+        } else {
+            orphan
+        };
     };
     let wire = match to {
         DestinationRef::Loki(_) => ExportProtocol::LokiPush,

@@ -11,8 +11,7 @@ use crate::handed_rules::HandedRules;
 use crate::incoming::{Refusal, RefusalReason, unavailable};
 use crate::ledger::{CursorStep, Outcome};
 use crate::reader::progress::ProgressFiles;
-use crate::sampler_cursor::SAMPLER;
-use crate::{INTAKE_OFF, Releases, SignalLog, Store, VIEW};
+use crate::{INTAKE_OFF, Releases, Role, SignalLog, Store};
 use model::signal::Signal;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -77,7 +76,7 @@ impl Agreement {
     /// Keeps all spans that wait for a sampler which the successor does not have, so that they follow their
     /// destination. It blocks on the disk.
     pub fn settle_samplers(&self, releases: &Arc<Releases>) {
-        for (signal, cursor) in self.refused.iter().filter(|(_, id)| id.kind() == SAMPLER) {
+        for (signal, cursor) in self.refused.iter().filter(|(_, id)| Role::of(id) == Role::Sampler) {
             for shard in releases.store().shards(*signal) {
                 releases.keep_undecided(shard, cursor);
             }
@@ -108,7 +107,8 @@ pub struct Outgoing<'a> {
 impl<'a> Outgoing<'a> {
     pub fn of_signal(releases: &'a Arc<Releases>, shard: &'a SignalLog, agreement: &Agreement) -> Outgoing<'a> {
         let key = |id: &DestinationId| (shard.signal, id.clone());
-        let reader = HandOverReader::of(&shard.log, |id| id.kind() != VIEW.0 && !agreement.refused.contains(&key(id)));
+        let reader =
+            HandOverReader::of(&shard.log, |id| Role::of(id) != Role::View && !agreement.refused.contains(&key(id)));
         let names = reader.destinations().map(|id| agreement.renamed.get(&key(id)).unwrap_or(id).clone()).collect();
         let rules = (shard.signal != Signal::Metrics).then(|| HandedRules::of(releases, shard));
         Outgoing { store: releases.store(), log: &shard.log, shard: Some(shard), reader, names, rules }
@@ -212,7 +212,7 @@ pub struct Incoming {
 impl Incoming {
     /// Whether the frames are those of [`crate::history`].
     pub fn is_history(&self) -> bool {
-        self.listed.first().is_some_and(|id| id.kind() == VIEW.0)
+        self.listed.first().is_some_and(|id| Role::of(id) == Role::View)
     }
 
     /// Returns the destinations that do not need a frame, for [`crate::Relayed::done`].
@@ -227,7 +227,9 @@ impl Store {
     pub fn offers(&self) -> Vec<Offer> {
         let mut offers = Vec::new();
         for shard in self.logs().filter(|shard| shard.shard == 0) {
-            for destination in shard.configured.load().iter().filter(|destination| destination.kind != VIEW.0) {
+            for destination in
+                shard.configured.load().iter().filter(|destination| Role::of_kind(&destination.kind) != Role::View)
+            {
                 let was = destination.was.clone().unwrap_or_default();
                 offers.push(Offer { signal: shard.signal, id: destination.id(), was });
             }
@@ -250,11 +252,11 @@ impl Store {
             }
         }
 
-        let backlogs: Vec<DestinationId> = listed.iter().filter(|id| id.kind() != VIEW.0).cloned().collect();
+        let backlogs: Vec<DestinationId> = listed.iter().filter(|id| Role::of(id) != Role::View).cloned().collect();
         shard.log.adopt(&backlogs, now_ns()).map_err(|error| unavailable(RefusalReason::Closed, error.to_string()))?;
 
         let registered = shard.log.stats().destinations.into_iter().map(|destination| destination.id);
-        let others = registered.filter(|id| id.kind() != VIEW.0 && !listed.contains(id)).collect();
+        let others = registered.filter(|id| Role::of(id) != Role::View && !listed.contains(id)).collect();
         Ok(Incoming { listed, others })
     }
 }

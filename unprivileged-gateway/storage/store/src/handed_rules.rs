@@ -7,8 +7,8 @@ use crate::frame_codec::with_metadata;
 use crate::recipient::addressee;
 use crate::release::past::{AppliedRules, Timeline, by_destination};
 use crate::release::sampling::AppliedDecisions;
-use crate::sampler_cursor::{SAMPLER, cursor_of};
-use crate::{Releases, SignalLog, VIEW};
+use crate::sampler_cursor::cursor_of;
+use crate::{Releases, Role, SignalLog};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use wal::{DestinationId, Frame};
@@ -46,7 +46,7 @@ impl HandedRules {
         let mut destinations = Vec::new();
         for wal::DestinationStats { id, cursor, .. } in &all {
             let has_sampler = all.iter().any(|other| other.id == cursor_of(id));
-            if ![VIEW.0, SAMPLER].contains(&id.kind()) && !has_sampler {
+            if Role::of(id) == Role::Destination && !has_sampler {
                 destinations.push(DestinationPast { cursor_seq: cursor.seq, timeline: releases.timeline(log, id) });
             }
         }

@@ -10,7 +10,7 @@
 use crate::handed_rules::HandedRules;
 use crate::incoming::{Refusal, RefusalReason, unavailable};
 use crate::release::is_copy;
-use crate::{Releases, SignalLog, Store, VIEW};
+use crate::{Releases, Role, SignalLog, Store, view_id};
 use model::signal::Signal;
 use std::collections::BTreeMap;
 use std::io;
@@ -34,7 +34,7 @@ type HandedOver = BTreeMap<String, Vec<Range<u64>>>;
 
 /// A stream of history lists only this destination. Its bit in `done` marks a frame that is too old for the local view.
 pub fn destination() -> DestinationId {
-    DestinationId::new(VIEW.0, VIEW.1)
+    view_id()
 }
 
 /// Whether the local view should show a frame.
@@ -66,7 +66,8 @@ impl History {
         let of_shard = |shard: &SignalLog| {
             let log = shard.log.clone();
             let stats = log.stats();
-            let destinations = stats.destinations.into_iter().filter(|destination| destination.id.kind() != VIEW.0);
+            let destinations =
+                stats.destinations.into_iter().filter(|destination| Role::of(&destination.id) != Role::View);
             let mut remaining = log.segments();
             remaining.retain(|segment| !log.is_handed_over(segment.seqs.end - 1));
             History {
@@ -168,7 +169,8 @@ impl Store {
     pub fn check_space_for_history(&self, signal: Signal, taken_bytes: u64) -> Result<(), Refusal> {
         let log = &self.log_for(signal)?.log;
         let capacity = self.space().capacity(signal.name());
-        let destinations = log.stats().destinations.into_iter().filter(|destination| destination.id.kind() != VIEW.0);
+        let destinations =
+            log.stats().destinations.into_iter().filter(|destination| Role::of(&destination.id) != Role::View);
         let why = if !log.retains() {
             "does not retain them (storage.retain)"
         } else if destinations.map(|destination| destination.waiting.bytes).max() > Some(capacity / BACKLOG_DIVISOR) {

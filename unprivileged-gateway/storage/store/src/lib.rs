@@ -54,6 +54,7 @@ mod refused_tenants;
 mod relay;
 pub mod release;
 mod retention;
+mod role;
 mod sampler_cursor;
 pub mod schedule;
 mod storage;
@@ -64,7 +65,7 @@ pub mod watch;
 pub use append::{AppendResult, PUSH_REFUSED_FROM, Receipt, SCRAPE_SKIPPED_FROM};
 pub use commit::Committer;
 pub use derived::{Derived, spans};
-pub use destination_config::{VIEW, destinations_of};
+pub use destination_config::destinations_of;
 pub use frames::frame_codec;
 pub use intake::{Intake, SubmitResult, received};
 pub use ledger::{AT_MOST, INTAKE_OFF, MAX_AGE, NOT_CONFIGURED, QUARANTINE_FULL};
@@ -72,11 +73,11 @@ pub use ledger::{Counted, Counts, CursorStep, DropRule, Health, Ledger, Outcome,
 pub use quarantine::{QuarantineItem, QuarantineLog};
 pub use relay::Relayed;
 pub use release::{Releases, sampling};
+pub use role::{Role, view_id};
 pub use storage::Storage;
 pub use watch::watch;
 
 use crate::reader::progress::{self, ProgressFiles};
-use crate::sampler_cursor::SAMPLER;
 use arc_swap::ArcSwap;
 use commit::CommitSettings;
 use config::Config;
@@ -249,7 +250,7 @@ impl Store {
                 }
                 shard.register(config, self);
                 if shard.shard == 0 {
-                    absent.extend(shard.log.unconfigured().into_iter().filter(|id| id.kind() != SAMPLER));
+                    absent.extend(shard.log.unconfigured().into_iter().filter(|id| Role::of(id) != Role::Sampler));
                 }
             }
         }
@@ -423,7 +424,7 @@ impl SignalLog {
         let known = self.ledgers();
         let mut ledgers = Ledgers::new();
         // A sampler has a ledger of its own kind.
-        for destination in self.log.stats().destinations.into_iter().filter(|d| d.id.kind() != SAMPLER) {
+        for destination in self.log.stats().destinations.into_iter().filter(|d| Role::of(&d.id) != Role::Sampler) {
             // A ledger continues unless its destination was replaced, or was removed and added again.
             let id = destination.id;
             let ledger = if let Some(ledger) = known.get(&id)
@@ -454,7 +455,7 @@ impl SignalLog {
         self.configured.store(Arc::new(wanted));
 
         for id in self.log.unconfigured() {
-            if self.shard != 0 || id.kind() == SAMPLER || was_unconfigured.contains(&id) {
+            if self.shard != 0 || Role::of(&id) == Role::Sampler || was_unconfigured.contains(&id) {
                 continue;
             }
             tracing::warn!(
@@ -476,7 +477,7 @@ impl SignalLog {
     fn report_registration(&self, registration: &wal::Registration, telemetry: &Telemetry) {
         let log = self.log.name();
         // The local view only displays records, so nothing is lost when it is switched off.
-        for (destination, backlog) in registration.discarded.iter().filter(|(id, _)| id.kind() != VIEW.0) {
+        for (destination, backlog) in registration.discarded.iter().filter(|(id, _)| Role::of(id) != Role::View) {
             let records = backlog.items;
             let bytes = backlog.bytes;
             tracing::warn!(

@@ -18,8 +18,7 @@ use crate::reader::progress::{Generation, ProgressFiles};
 use crate::reader::whole::WholeRecords;
 use crate::recipient::{Recipient, is_copy};
 use crate::release::sampling::Copier;
-use crate::sampler_cursor::SAMPLER;
-use crate::{DropRule, Ledger, Releases, SignalLog, Store, VIEW};
+use crate::{DropRule, Ledger, Releases, Role, SignalLog, Store};
 use config::{Config, DestinationKind, DestinationRef, Routing};
 use model::signal::Signal;
 use process::route::Route;
@@ -273,7 +272,8 @@ fn move_needed(
     }
 
     let holds_space = |id: &DestinationId| {
-        id.kind() == SAMPLER || id.kind() != VIEW.0 && !config.send.find(id.as_str()).is_some_and(can_move)
+        Role::of(id) == Role::Sampler
+            || Role::of(id) != Role::View && !config.send.find(id.as_str()).is_some_and(can_move)
     };
     let others = log.stats().destinations.into_iter().filter(|other| holds_space(&other.id));
     let useful_until = others.map(|other| other.cursor.seq).min().unwrap_or(u64::MAX);

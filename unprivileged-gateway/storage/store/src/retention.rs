@@ -1,6 +1,6 @@
 //! Decides which delivered records a WAL keeps for searches.
 
-use crate::{VIEW, destinations_of};
+use crate::{Role, destinations_of};
 use config::Config;
 use model::signal::Signal;
 use std::time::Duration;
@@ -21,7 +21,7 @@ impl Retention {
         let mut retention = Retention { all_ns: ns(requested), ..Retention::default() };
         let Some(view) = &config.local_view else { return retention };
 
-        if destinations_of(config, signal).iter().all(|destination| destination.kind == VIEW.0) {
+        if destinations_of(config, signal).iter().all(|destination| Role::of_kind(&destination.kind) == Role::View) {
             // The WAL has the only copy of these records.
             retention.all_ns = ns(requested.max(view.window));
         } else if matches!(signal, Signal::Logs | Signal::Traces) {

@@ -3,12 +3,10 @@
 //! Each frame is stored with a *done set*, which lists the cursors that skip it. A destination with tail sampling skips
 //! all new spans. Its sampler reads them with a cursor of its own, and appends copies of those that it keeps.
 
+use crate::role::{Role, SAMPLER};
 use config::{Config, DestinationRef};
 use model::signal::Signal;
 use wal::{Destination, DestinationId};
-
-/// The kind under which a sampler's cursor is registered, and the directory of the samplers' files.
-pub(crate) const SAMPLER: &str = "sampling";
 
 /// Returns the ID of the cursor before which the records of a destination are decided.
 pub(crate) fn cursor_of(destination: &DestinationId) -> DestinationId {
@@ -17,7 +15,7 @@ pub(crate) fn cursor_of(destination: &DestinationId) -> DestinationId {
 
 /// Returns the destination of a sampler's cursor, or `None` for any other cursor.
 pub(crate) fn destination_of(cursor: &DestinationId) -> Option<DestinationId> {
-    if cursor.kind() != SAMPLER {
+    if Role::of(cursor) != Role::Sampler {
         return None;
     }
     let (kind, name) = cursor.name().split_once('.')?;

@@ -5,7 +5,7 @@
 //! disk anyway. With `storage.reroute_backlog`, a destination that replaces it takes over its backlog instead.
 
 use crate::ledger::{Counts, CursorStep, NOT_CONFIGURED, Outcome};
-use crate::{SignalLog, Store, VIEW};
+use crate::{Role, SignalLog, Store};
 use config::DestinationKind;
 use model::signal::Signal;
 use std::collections::BTreeSet;
@@ -52,7 +52,10 @@ impl SignalLog {
     /// Drops the records of the unconfigured destinations that precede `start`.
     fn shorten_unconfigured(&self, start: Cursor, telemetry: &Telemetry) {
         let configured = self.configured.load();
-        let cursors = configured.iter().filter(|to| to.kind != VIEW.0).filter_map(|to| self.log.cursor(&to.id()));
+        let cursors = configured
+            .iter()
+            .filter(|to| Role::of_kind(&to.kind) != Role::View)
+            .filter_map(|to| self.log.cursor(&to.id()));
         let end = cursors.chain([start]).min_by_key(|cursor| cursor.seq).unwrap_or(start);
 
         for id in self.log.unconfigured() {

@@ -26,7 +26,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use store::history::History;
-use store::{Releases, Store, VIEW};
+use store::{Releases, Role, Store};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
@@ -331,7 +331,8 @@ pub fn check_undelivered(config: &Config, store: &Store) -> Result<KeepHandOverF
 /// Returns the backlog, which is the sum over the slowest destination of each WAL.
 fn waiting(store: &Store) -> UndeliveredRest {
     store.logs().fold(UndeliveredRest { records: 0, bytes: 0, life: 0 }, |sum, log| {
-        let slow = log.log.stats().destinations.into_iter().filter(|d| d.id.kind() != VIEW.0).map(|d| d.waiting);
+        let slow =
+            log.log.stats().destinations.into_iter().filter(|d| Role::of(&d.id) != Role::View).map(|d| d.waiting);
         let slowest = slow.max_by_key(|waiting| waiting.items).unwrap_or_default();
         UndeliveredRest { records: sum.records + slowest.items, bytes: sum.bytes + slowest.bytes, ..sum }
     })

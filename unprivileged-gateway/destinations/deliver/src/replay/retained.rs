@@ -12,7 +12,7 @@ use net::http::SetupError;
 use std::time::Duration;
 use store::reader::BATCH_BYTES;
 use store::release::Recipient;
-use store::{Store, VIEW, destinations_of};
+use store::{Role, Store, destinations_of};
 use wal::inspect::LogView;
 use wal::{DestinationId, MergedItem, MergedReader, ReadError};
 
@@ -54,7 +54,7 @@ pub fn signals(config: &Config, id: &DestinationId) -> Result<Vec<Signal>, Repla
         Some(DestinationKind::RemoteWrite) => Some("remote-write receivers reject samples that are out of order"),
         Some(DestinationKind::Prometheus) => Some("it shows only the newest sample of each series"),
         Some(DestinationKind::Edge) => Some("the receiving gateway would discard them as duplicates"),
-        _ if id.kind() == VIEW.0 => Some("the local view reads the WAL directly"),
+        _ if Role::of(id) == Role::View => Some("the local view reads the WAL directly"),
         _ => None,
     };
     if let Some(why) = why {

@@ -26,7 +26,7 @@ use std::time::Duration;
 use store::budget::Budget;
 use store::process::{Stages, StagesError};
 use store::schedule::Schedule;
-use store::{SignalLog, Storage, Store, StoreError, VIEW};
+use store::{SignalLog, Storage, Store, StoreError};
 use telemetry::{DestinationState, Telemetry};
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
@@ -267,7 +267,7 @@ fn has_records_to_drain(shard: &SignalLog) -> bool {
 
 fn is_worth_waiting_for(shard: &SignalLog, destination: &wal::DestinationStats) -> bool {
     let has_small_backlog = (1..=FINAL_DRAIN_BYTES_MAX).contains(&destination.waiting.bytes);
-    let is_local_view = destination.id.kind() == VIEW.0;
+    let is_local_view = store::Role::of(&destination.id) == store::Role::View;
     if !has_small_backlog || !destination.configured || is_local_view {
         return false;
     }

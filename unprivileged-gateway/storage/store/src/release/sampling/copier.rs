@@ -8,7 +8,7 @@ use crate::reader::file_lines::{self, OTLP_LINE_BYTES};
 use crate::recipient::{Recipient, is_copy, mark};
 use crate::release::search::{Extract, RecordFinder, append_copy, read_frames};
 use crate::sampler_cursor::cursor_of;
-use crate::{Releases, SCRAPE_SKIPPED_FROM, SignalLog, VIEW, frame_codec};
+use crate::{Releases, SCRAPE_SKIPPED_FROM, SignalLog, frame_codec, view_id};
 use config::Routing;
 use logs::chunk::FileLabels;
 use model::envelope::{FrameKind, IntakeMetadata};
@@ -113,7 +113,7 @@ impl Copier {
             _ => is_released || is_excluded(self.destination()),
         };
         // Retained frames that are handed over list only the local view.
-        let is_old = || frame.is_done(&DestinationId::new(VIEW.0, VIEW.1));
+        let is_old = || frame.is_done(&view_id());
 
         if is_direct || is_copy(frame) || is_excluded(&self.cursor) || is_old() {
             FrameRole::Foreign

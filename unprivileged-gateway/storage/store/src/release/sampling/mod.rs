@@ -20,7 +20,8 @@ pub use survey::Sample;
 
 use crate::reader::BATCH_BYTES;
 use crate::recipient::Recipient;
-use crate::sampler_cursor::{SAMPLER, destination_of};
+use crate::role::{Role, SAMPLER};
+use crate::sampler_cursor::destination_of;
 use crate::{Releases, SignalLog};
 use config::{Config, Routing};
 use logs::chunk::FileLabels;
@@ -43,7 +44,7 @@ impl Releases {
     pub(crate) fn retire_samplers(self: &Arc<Self>, config: &Config) {
         *self.selections.lock() = config.send.all().map(|(name, to)| Selection::of(config, name, to)).collect();
         for shard in self.store.logs() {
-            for cursor in shard.log.unconfigured().iter().filter(|id| id.kind() == SAMPLER) {
+            for cursor in shard.log.unconfigured().iter().filter(|id| Role::of(id) == Role::Sampler) {
                 if self.keep_undecided(shard, cursor) {
                     // After a failure, the cursor is found again at the next reload or start.
                     let _ = shard.log.forget(cursor, now_ns());
