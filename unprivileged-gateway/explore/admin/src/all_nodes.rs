@@ -13,7 +13,6 @@ use api::{AllNodes, DestinationStatus, FleetNode, NodeHealth, NodeProblem, NodeS
 use axum::extract::State;
 use axum::response::Response;
 use http::StatusCode;
-use model::sort::CompactSort;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -85,7 +84,7 @@ pub(super) async fn refresh(app: &App) {
 
     let fleet = app.parts.telemetry.fleet();
     let mut reports = fleet.nodes(Instant::now());
-    reports.compact_sort_by_key(|node| node.report_age_ms);
+    reports.sort_by_key(|node| node.report_age_ms);
     for node in reports {
         // A silent node that is not down has been removed, or has come back with another disk.
         errors.remove(&node.report.name);
@@ -102,7 +101,7 @@ pub(super) async fn refresh(app: &App) {
 
     all.count = problems.len() as u64;
     all.problems.extend(problems.into_iter().filter_map(|(name, problem)| Some(NodeProblem { name, ..problem? })));
-    all.problems.compact_sort_by_key(|problem| !problem.is_at_risk);
+    all.problems.sort_by_key(|problem| !problem.is_at_risk);
     all.with_problems = all.problems.len() as u64;
     all.problems.truncate(PROBLEMS_MAX);
     *app.other_nodes.latest.lock() = Some((Instant::now(), all));

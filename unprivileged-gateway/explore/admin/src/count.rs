@@ -18,7 +18,6 @@ use axum::extract::State;
 use axum::response::Response;
 use http::StatusCode;
 use model::signal::Signal;
-use model::sort::CompactSort;
 use peers::query::Signals;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -241,7 +240,7 @@ pub(super) async fn total(app: &App, query: &RoundParameters) -> Result<(Sums, S
     let Total { sums, mut searched, unfinished } = total;
     searched.has_more = !unfinished.is_empty();
     searched.reached_ms = unfinished.values().map(|node| node.reached_ms).max().unwrap_or(0);
-    searched.nodes[1..].compact_sort_by(|a, b| a.name.cmp(&b.name));
+    searched.nodes[1..].sort_by(|a, b| a.name.cmp(&b.name));
     Ok((sums, searched))
 }
 

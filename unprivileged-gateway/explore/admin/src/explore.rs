@@ -10,7 +10,6 @@ use api::parameters::{
 use axum::extract::State;
 use axum::response::Response;
 use http::{StatusCode, Uri};
-use model::sort::CompactSort;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::SemaphorePermit;
@@ -82,7 +81,7 @@ pub(super) async fn logs(State(app): State<Arc<App>>, Query(query): Query<LogsPa
     let _permit = search_permit(&app).await?;
     let mut result = blocking(move || view.search(&search)).await?;
     if query.sort == Some(LineSort::Time) {
-        result.lines.compact_sort_by_key(|line| std::cmp::Reverse(line.ts_ns.parse::<u64>().ok()));
+        result.lines.sort_by_cached_key(|line| std::cmp::Reverse(line.ts_ns.parse::<u64>().ok()));
     }
     Ok(json(StatusCode::OK, &result))
 }

@@ -13,7 +13,6 @@ use axum::extract::State;
 use axum::response::Response;
 use futures_util::StreamExt;
 use http::{Method, StatusCode, Uri};
-use model::sort::CompactSort;
 use std::sync::Arc;
 
 pub(super) async fn forget(
@@ -47,7 +46,7 @@ pub(super) async fn forget(
             add(&mut logs, dropped);
         }
     }
-    nodes[1..].compact_sort_by(|a, b| a.name.cmp(&b.name));
+    nodes[1..].sort_by(|a, b| a.name.cmp(&b.name));
     Ok(json(StatusCode::OK, &ForgetResponse { nodes, ..ForgetResponse::new(&destination, logs) }))
 }
 

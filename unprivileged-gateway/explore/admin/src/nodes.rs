@@ -9,7 +9,6 @@ use futures_util::stream::{self, BoxStream, StreamExt};
 use http::{Method, Request};
 use hyper::service::Service as _;
 use hyper_util::service::TowerToHyperService;
-use model::sort::CompactSort;
 use peers::query::{ApiRequest, Past, RESPONSE_BYTES_MAX, Reach, Reply, Signals};
 use std::sync::Arc;
 
@@ -129,7 +128,7 @@ impl Gathering {
 
     /// Returns this node, and then the others by name.
     pub(super) fn nodes(mut self) -> Vec<NodeAnswer> {
-        self.nodes[1..].compact_sort_by(|a, b| a.name.cmp(&b.name));
+        self.nodes[1..].sort_by(|a, b| a.name.cmp(&b.name));
         self.nodes
     }
 }

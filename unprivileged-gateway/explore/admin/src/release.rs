@@ -17,7 +17,6 @@ use axum::response::Response;
 use futures_util::StreamExt;
 use http::{Method, StatusCode};
 use model::quantity::parse_duration;
-use model::sort::CompactSort;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
@@ -257,7 +256,7 @@ pub(super) async fn alertmanager(
         alerts.iter().filter_map(|alert| selection_of(alert, window)).collect();
     let mut response = AlertReleaseResponse { ignored: (alerts.len() - selections.len()) as u64, ..Default::default() };
     // The newest alerts come first, because earlier notifications have had the older ones.
-    selections.compact_sort_by_key(|(start_ms, selection)| (std::cmp::Reverse(*start_ms), selection.encode()));
+    selections.sort_by_cached_key(|(start_ms, selection)| (std::cmp::Reverse(*start_ms), selection.encode()));
     let mut seen = std::collections::HashSet::new();
     selections.retain(|(_, selection)| seen.insert(selection.encode()));
     response.omitted = selections.len().saturating_sub(SELECTIONS_MAX) as u64;

@@ -18,7 +18,6 @@ use axum::extract::State;
 use axum::response::Response;
 use futures_util::{FutureExt, StreamExt, stream};
 use http::{Method, StatusCode};
-use model::sort::CompactSort;
 use serde_json::value::RawValue;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -116,7 +115,7 @@ async fn gather(app: &App, query: &PartParameters) -> Result<(Part, Order), ApiE
     }
 
     // The parts arrive in any order, so the nodes are sorted by name, with this node first.
-    merged.nodes.compact_sort_by_key(|node| (node.name != app.parts.node.name, node.name.clone()));
+    merged.nodes.sort_by_cached_key(|node| (node.name != app.parts.node.name, node.name.clone()));
     Ok((merged, paging.order))
 }
 

@@ -9,7 +9,6 @@ use api::{CountGroup, SelectionResponse};
 use axum::extract::State;
 use axum::response::Response;
 use http::StatusCode;
-use model::sort::CompactSort;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use telemetry::unix_ms;
@@ -66,9 +65,7 @@ pub(super) async fn compare(
     }
 
     let mut names: Vec<_> = by_name.into_iter().filter(|(_, count)| *count > 0).collect();
-    names.compact_sort_by_key(|((.., have_failed), count)| {
-        std::cmp::Reverse((*have_failed && *count >= FAILED_MIN, *count))
-    });
+    names.sort_by_key(|((.., have_failed), count)| std::cmp::Reverse((*have_failed && *count >= FAILED_MIN, *count)));
     let [selected, compared] = [usize::MAX, NAMES_MAX].map(|most| names.iter().take(most).map(|it| it.1).sum());
     let suspect = |((service, name, have_failed), count)| {
         let search = search(&query, min_ms, max_ms);

@@ -15,7 +15,6 @@ use api::{ChangesResponse, ComparedSide, ReplicasResponse, Searched};
 use axum::extract::State;
 use axum::response::Response;
 use http::StatusCode;
-use model::sort::CompactSort;
 use std::ops::Range;
 use std::sync::Arc;
 use telemetry::unix_ms;
@@ -96,7 +95,7 @@ async fn versions(
             versions.push((version.clone(), time(first)..time(last + 1)));
         }
     }
-    versions.compact_sort_by_key(|(_, range)| (range.start, range.end));
+    versions.sort_by_key(|(_, range)| (range.start, range.end));
     Ok(versions)
 }
 

@@ -17,7 +17,6 @@ use axum::extract::State;
 use axum::response::Response;
 use http::StatusCode;
 use model::signal::Signal;
-use model::sort::CompactSort;
 use peers::query::Signals;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
@@ -128,7 +127,7 @@ async fn page(app: &App, path: &str, filters: &str, records: Records, query: Arr
     page.next = cursor_of(next, &responding)?;
     let time = |record: &RawValue| serde_json::from_str::<Timed<'_>>(record.get()).ok()?.ts_ns.parse::<u64>().ok();
     let mut timed: Vec<_> = page.records.drain(..).map(|record| (time(&record), record)).collect();
-    timed.compact_sort_by_key(|(at, _)| *at);
+    timed.sort_by_key(|(at, _)| *at);
     page.records = timed.into_iter().map(|(_, record)| record).collect();
     Ok(json(StatusCode::OK, &page))
 }

@@ -6,7 +6,6 @@ use crate::instance::NAME_BYTES_MAX;
 use api::{FieldValue, FieldValues, LogLine};
 use expression::query::{Query, field_term};
 use model::signal::Signal;
-use model::sort::CompactSort;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
@@ -95,7 +94,7 @@ impl Fields {
         let listed = |(name, counts): (String, BTreeMap<String, u64>)| {
             let (records, distinct) = (counts.values().sum(), counts.len() as u64);
             let mut counts: Vec<(String, u64)> = counts.into_iter().filter(|(value, _)| !value.is_empty()).collect();
-            counts.compact_sort_by_key(|(_, records)| Reverse(*records));
+            counts.sort_by_key(|(_, records)| Reverse(*records));
             let value =
                 |(value, records): (String, u64)| FieldValue { term: field_term(&name, &value), value, records };
             let values = counts.into_iter().take(VALUES_SHOWN).map(value).collect();
@@ -103,7 +102,7 @@ impl Fields {
         };
 
         let mut fields: Vec<FieldValues> = self.counts.into_iter().map(listed).collect();
-        fields.compact_sort_by_key(|field| {
+        fields.sort_by_key(|field| {
             let is_constant = field.distinct == 1 && field.records == examined;
             let is_unique = 2 * field.distinct > field.records;
             (is_constant, is_unique, Reverse(field.records))
@@ -115,7 +114,7 @@ impl Fields {
 /// Returns the names of the fields that a search tests.
 pub fn named_in(search: &str, signal: Signal) -> Vec<String> {
     let mut names = Query::new(search, signal).keys;
-    names.compact_sort_by(Ord::cmp);
+    names.sort();
     names.dedup();
     names
 }

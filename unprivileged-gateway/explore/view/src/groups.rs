@@ -12,7 +12,6 @@ use api::{CountGroup, CountResponse, Searched};
 use expression::query::Lookup;
 use expression::{Arena, Draft, Field, Record};
 use model::signal::Signal;
-use model::sort::CompactSort;
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 
@@ -68,7 +67,7 @@ impl Groups {
     /// Returns the `limit` largest groups.
     pub fn into_response(self, grouping: &Grouping, limit: usize, searched: Searched) -> CountResponse {
         let mut groups: Vec<(String, Group)> = self.by_key.into_iter().collect();
-        groups.compact_sort_by(|a, b| b.1.counts.records.cmp(&a.1.counts.records).then_with(|| a.0.cmp(&b.0)));
+        groups.sort_by(|a, b| b.1.counts.records.cmp(&a.1.counts.records).then_with(|| a.0.cmp(&b.0)));
         let is_cut = self.others.counts.records > 0;
         let mut all = self.others;
         for (_, group) in &groups {

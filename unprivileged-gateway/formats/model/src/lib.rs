@@ -37,7 +37,6 @@ pub mod quantity;
 pub mod record_limit;
 pub mod signal;
 pub mod snappy;
-pub mod sort;
 pub mod tenant;
 pub mod visible;
 pub mod wire;

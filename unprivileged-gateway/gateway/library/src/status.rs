@@ -7,7 +7,6 @@
 use config::Config;
 use discovery::kubernetes;
 use model::signal::Signal;
-use model::sort::CompactSort;
 use peers::cluster::Cluster;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -215,7 +214,7 @@ fn destinations(store: &Store, processed: &Processed) -> Vec<DestinationStatus> 
 
     // The local view comes last.
     let mut rows: Vec<DestinationStatus> = rows.into_values().collect();
-    rows.compact_sort_by_key(|r| (Role::of_kind(&r.info.kind) == Role::View, r.info.label()));
+    rows.sort_by_cached_key(|r| (Role::of_kind(&r.info.kind) == Role::View, r.info.label()));
     rows
 }
 

@@ -4,7 +4,6 @@
 
 use crate::mask::{comment_cut, mask, safe_key, unparsed_line_cuts};
 use crate::source::{Layer, Place, Source, Sources};
-use model::sort::CompactSort;
 use model::visible::is_hidden;
 use serde::Serialize;
 use std::fmt::Write;
@@ -95,7 +94,7 @@ impl Findings {
         for finding in &mut all {
             finding.path = safe_key(&finding.path);
         }
-        all.compact_sort_by_key(|finding| {
+        all.sort_by_cached_key(|finding| {
             (finding.place.is_none(), finding.place, finding.severity, finding.path.clone())
         });
         all.dedup();

@@ -14,7 +14,6 @@ use crate::validate::walk;
 use crate::yaml_tree::{self, Entry, Node, Value};
 use crate::{BUDGET_BYTES_DEFAULT, Config, Findings, PROBE_SOCKET, check, misread, schema};
 use model::quantity::print_size;
-use model::sort::CompactSort;
 use std::path::{Path, PathBuf};
 
 /// The maximum size of a configuration file.
@@ -213,7 +212,7 @@ impl Loader<'_> {
         };
         let visible = |path: &PathBuf| path.file_name().is_some_and(|name| !name.to_string_lossy().starts_with('.'));
         let mut files: Vec<PathBuf> = entries.iter().map(std::fs::DirEntry::path).filter(visible).collect();
-        files.compact_sort_by(Ord::cmp);
+        files.sort();
         for other in files.iter().filter(|path| is_misnamed_yaml(path)) {
             let finding = Finding::warning("", None, format!("{} is ignored", other.display()));
             self.findings.push(finding.help("only *.yaml files are read from a directory; rename it"));

@@ -8,7 +8,6 @@ use crate::histogram::Histogram;
 use crate::remote_storage::RemoteStorage;
 use crate::snapshot::{BacklogTotals, LedgerSnapshot, RecordsAndBytes};
 use model::signal::Signal;
-use model::sort::CompactSort;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
@@ -218,7 +217,7 @@ impl Destination {
                 }
             }
         }
-        times.compact_sort_by(f64::total_cmp);
+        times.sort_by(f64::total_cmp);
         let p99 = times.get((times.len() * 99).div_ceil(100).checked_sub(1)?)?;
         Some(Pace { records_per_s: sent as f64 / span_s, p99_ms: p99 * 1000.0 })
     }

@@ -66,7 +66,6 @@ pub use spans::{Commit, SERVICE as OWN_SERVICE};
 
 use crate::source::Source;
 use model::signal::Signal;
-use model::sort::CompactSort;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -499,7 +498,7 @@ impl Telemetry {
         let count = commits.count;
         let mut recent = commits.recent_s.iter().copied().collect::<Vec<f64>>();
         drop(commits);
-        recent.compact_sort_by(f64::total_cmp);
+        recent.sort_by(f64::total_cmp);
         let at = |share: f64| {
             let rank = (recent.len() as f64 * share).ceil() as usize;
             recent.get(rank.saturating_sub(1)).map_or(0.0, |seconds| seconds * 1000.0)

@@ -8,7 +8,6 @@ use crate::exposition::{Family, Labels};
 use crate::histogram::Histogram;
 use crate::labels::component;
 use metrics::scrape::ScrapeCounts;
-use model::sort::CompactSort;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -92,7 +91,7 @@ impl Summary {
     /// Adds this summary to the families for its quantiles, sum and count.
     fn print(&self, labels: &Labels, [quantiles, sum, count]: &mut [Family; 3]) {
         let mut recent: Vec<f64> = self.recent_s.iter().copied().collect();
-        recent.compact_sort_by(f64::total_cmp);
+        recent.sort_by(f64::total_cmp);
         for (text, share) in QUANTILES {
             let rank = (recent.len() as f64 * share).ceil() as usize;
             if let Some(value) = recent.get(rank.saturating_sub(1)) {

@@ -7,7 +7,6 @@
 use crate::exposition::Family;
 use api::SenderUsage;
 use model::signal::Signal;
-use model::sort::CompactSort;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap};
 use std::hash::{BuildHasher, RandomState};
@@ -124,7 +123,7 @@ impl Usage {
             row.records_per_s += recent.records as f64 / seconds;
         }
         let mut rows: Vec<SenderUsage> = rows.into_values().collect();
-        rows.compact_sort_by(|a, b| b.bytes_per_s.total_cmp(&a.bytes_per_s).then(b.bytes.cmp(&a.bytes)));
+        rows.sort_by(|a, b| b.bytes_per_s.total_cmp(&a.bytes_per_s).then(b.bytes.cmp(&a.bytes)));
         rows
     }
 
@@ -132,7 +131,7 @@ impl Usage {
     fn exposed(&self) -> Vec<(Signal, [String; 3], Amount)> {
         let Senders { by_hash, unexposed, .. } = &mut *self.senders.lock();
         let mut senders: Vec<&mut Sender> = by_hash.values_mut().filter(|sender| sender.names != OTHER).collect();
-        senders.compact_sort_by_key(|sender| std::cmp::Reverse((sender.total.bytes, sender.exposed.is_some())));
+        senders.sort_by_key(|sender| std::cmp::Reverse((sender.total.bytes, sender.exposed.is_some())));
         for sender in senders.iter_mut().skip(EXPOSED_MAX) {
             sender.exposed = None;
         }

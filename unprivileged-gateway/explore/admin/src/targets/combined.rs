@@ -9,7 +9,6 @@ use crate::nodes::{Gathering, InvalidResponse, from_json};
 use crate::{App, blocking};
 use api::parameters::{Parameters, Scope, TargetState, TargetsParameters};
 use api::{ScrapeJob, TargetsData, TargetsResponse};
-use model::sort::CompactSort;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -100,7 +99,7 @@ pub(super) async fn list(
     let mut seen = BTreeSet::new();
     let mut add_rows = |sum: &mut TargetsData, page: TargetsData| {
         sum.active_targets.extend(page.active_targets);
-        sum.active_targets.compact_sort_by(|a, b| a.owner.cmp(&b.owner));
+        sum.active_targets.sort_by(|a, b| a.owner.cmp(&b.owner));
         sum.active_targets.truncate(limit);
         // Members that share a job all drop the same targets.
         let dropped = page.dropped_targets.into_iter();

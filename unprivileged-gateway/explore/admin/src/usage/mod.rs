@@ -15,7 +15,6 @@ use axum::extract::State;
 use axum::response::Response;
 use http::StatusCode;
 use model::signal::Signal;
-use model::sort::CompactSort;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use telemetry::usage::DIMENSIONS;
@@ -53,7 +52,7 @@ pub(super) async fn usage(
         }
         rows = sums.into_values().collect();
         nodes = others.nodes();
-        rows.compact_sort_by(|a, b| b.bytes_per_s.total_cmp(&a.bytes_per_s).then(b.bytes.cmp(&a.bytes)));
+        rows.sort_by(|a, b| b.bytes_per_s.total_cmp(&a.bytes_per_s).then(b.bytes.cmp(&a.bytes)));
     }
     for row in &mut rows {
         row.cost_per_month = price.map(|price| price * row.bytes_per_s * MONTH_S / 1e9);

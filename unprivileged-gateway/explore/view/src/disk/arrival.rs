@@ -15,7 +15,6 @@ use crate::{MergedProfile, ProfileQuery};
 use api::StoredPage;
 use model::otlp::RequestKind;
 use model::signal::Signal;
-use model::sort::CompactSort;
 use serde_json::value::{RawValue, to_raw_value};
 use std::sync::Arc;
 use store::reader::BATCH_BYTES;
@@ -226,7 +225,7 @@ pub fn page(
         walker.walk(frame, &mut collector).then(|| walker.read_from())
     })?;
     if signal == Signal::Logs {
-        page.records.compact_sort_by_key(|(at, _)| *at);
+        page.records.sort_by_key(|(at, _)| *at);
     }
     let Page { records, next, has_more, unreadable, held_since_ms, .. } = page;
     let records = records.into_iter().map(|(_, record)| record).collect();

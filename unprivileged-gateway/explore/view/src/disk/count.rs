@@ -20,7 +20,6 @@ use crate::services::replay::{Replay, ServiceRange};
 use api::Searched;
 use model::otlp::RequestKind;
 use model::signal::Signal;
-use model::sort::CompactSort;
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 use std::ops::Range;
@@ -137,7 +136,7 @@ pub(super) fn round(
     let mut count = Count::new(request, storage, aggregation, signal);
     let mut remaining: Vec<&Indexed> = segments.iter().filter(|indexed| indexed.segment.begun_at < cursor).collect();
     remaining.retain(|indexed| indexed.entry.as_ref().is_none_or(|entry| count.latest_time(&entry.table).is_some()));
-    remaining.compact_sort_by_key(|indexed| std::cmp::Reverse(indexed.segment.begun_at));
+    remaining.sort_by_key(|indexed| std::cmp::Reverse(indexed.segment.begun_at));
 
     // The cursor cannot tell apart segments with the same start time, so they are counted in the same round.
     let mut walkers = HashMap::new();

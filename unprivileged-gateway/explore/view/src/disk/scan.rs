@@ -16,7 +16,6 @@ use super::walk::{Head, Sender, Visitor, Walker};
 use super::worker::{Stopped, Turn};
 use bloom::Selected;
 use model::otlp::RequestKind;
-use model::sort::CompactSort;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -185,7 +184,7 @@ impl Scan<'_> {
             }
         }
 
-        visits.compact_sort_by_key(|visit| visit.from);
+        visits.sort_by_key(|visit| visit.from);
         visits
     }
 

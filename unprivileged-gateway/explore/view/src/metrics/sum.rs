@@ -9,7 +9,6 @@
 use super::points::{POINTS_MAX, median_interval, rates};
 use super::{Labels, RESPONSE_SERIES_MAX, RangeQuery, label_of};
 use api::RangeSeries;
-use model::sort::CompactSort;
 use std::collections::BTreeMap;
 
 /// As in Prometheus, a value is never continued for longer than this.
@@ -89,7 +88,7 @@ fn quantiles<'a, S>(
 ) -> Vec<Values> {
     let bound = |bucket: &(&Labels, S)| label_of(bucket.0, BOUND).parse::<f64>().unwrap_or(f64::NAN);
     buckets.retain(|bucket| !bound(bucket).is_nan());
-    buckets.compact_sort_by(|a, b| bound(a).total_cmp(&bound(b)));
+    buckets.sort_by(|a, b| bound(a).total_cmp(&bound(b)));
     let (finite, infinite) = buckets.split_at(buckets.partition_point(|bucket| bound(bucket) < f64::INFINITY));
     let all = total(infinite);
     let mut results = vec![vec![None; all.len()]; quantiles.len()];

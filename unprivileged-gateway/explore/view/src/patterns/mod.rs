@@ -20,7 +20,6 @@ use crate::instance::NAME_BYTES_MAX;
 use crate::value::head;
 use api::{CoveredRange, LogPattern, PatternsResponse};
 use expression::{Arena, Field, Record};
-use model::sort::CompactSort;
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -271,7 +270,7 @@ impl Patterns {
     pub(crate) fn find_with_exceptions(&self) -> (Vec<Found>, u64) {
         let mut texts: Vec<Counted<'_>> = self.rows.iter().filter_map(|(key, row)| counted(key, row)).collect();
         // The order decides which texts get a pattern when the limit is reached, so it must not depend on chance.
-        texts.compact_sort_by(|a, b| {
+        texts.sort_by(|a, b| {
             (b.row.count, b.words.len())
                 .cmp(&(a.row.count, a.words.len()))
                 .then_with(|| (a.shape, &a.words).cmp(&(b.shape, &b.words)))
@@ -310,9 +309,8 @@ impl Patterns {
 
     pub fn into_response(self, covers: CoveredRange) -> PatternsResponse {
         let (mut patterns, other) = self.find();
-        patterns.compact_sort_by(|a, b| {
-            b.count.cmp(&a.count).then_with(|| (&a.pattern, &a.filter).cmp(&(&b.pattern, &b.filter)))
-        });
+        patterns
+            .sort_by(|a, b| b.count.cmp(&a.count).then_with(|| (&a.pattern, &a.filter).cmp(&(&b.pattern, &b.filter))));
         let matched = patterns.iter().fold(other, |sum, pattern| sum.saturating_add(pattern.count));
         PatternsResponse { covers, matched, sampled: self.is_estimate, other, patterns, searched: None }
     }
@@ -372,7 +370,7 @@ fn learn<'a>(texts: &[Counted<'a>]) -> HashMap<Shape<'a>, Vec<Words<'a>>> {
 
     let sorted = |patterns: Vec<(Words<'a>, bool)>| {
         let mut patterns: Vec<Words<'_>> = patterns.into_iter().map(|(pattern, _)| pattern).collect();
-        patterns.compact_sort_by_key(|pattern| pattern.iter().filter(|word| word.text == VARIABLE).count());
+        patterns.sort_by_cached_key(|pattern| pattern.iter().filter(|word| word.text == VARIABLE).count());
         patterns
     };
     shapes.into_iter().map(|(shape, patterns)| (shape, sorted(patterns))).collect()
@@ -387,7 +385,7 @@ fn longer_than_cut(shape: Shape<'_>, cut: &Words<'_>, shapes: &HashMap<Shape<'_>
         |other: &Shape<'_>| (other.0, other.1, other.3) == (shape.0, shape.1, shape.3) && other.2 >= shape.2;
     let others = shapes.iter().filter(|(other, _)| is_related(other)).flat_map(|(_, patterns)| patterns);
     let mut longer: Vec<String> = others.filter(|other| *other != cut && overlap(&start, other)).map(text_of).collect();
-    longer.compact_sort_by(Ord::cmp);
+    longer.sort();
     longer
 }
 

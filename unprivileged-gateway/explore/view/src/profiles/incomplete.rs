@@ -5,7 +5,6 @@
 
 use api::IncompleteSamples;
 use ipc::stacks::UnwindEnd;
-use model::sort::CompactSort;
 use pprof::{Frame, LocationKind, Profile, Sample};
 use std::collections::BTreeMap;
 
@@ -87,7 +86,7 @@ impl Incomplete {
     pub(super) fn into_parts(self) -> (u64, Vec<IncompleteSamples>) {
         let total = self.0.values().fold(0, |sum, samples| samples.saturating_add(sum));
         let mut parts: Vec<_> = self.0.into_iter().filter(|(_, samples)| *samples > 0).map(explained).collect();
-        parts.compact_sort_by_key(|part| std::cmp::Reverse(part.samples));
+        parts.sort_by_key(|part| std::cmp::Reverse(part.samples));
         parts.truncate(SHOWN_MAX);
         (total, parts)
     }

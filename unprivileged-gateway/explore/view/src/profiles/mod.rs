@@ -20,7 +20,6 @@ use api::{CoveredRange, CpuTimeline, Instance, ProcessGroup, ProcessSamples, Pro
 use condense::LIBRARY_PATHS;
 use model::Malformed;
 use model::envelope::IntakeMetadata;
-use model::sort::CompactSort;
 use pprof::{LocationKind, Profile};
 use sources::{Provenance, counted_once};
 use std::collections::{BTreeMap, VecDeque};
@@ -254,7 +253,7 @@ fn samples_by_process(profile: &Profile<'_>, resident_kib: &[(u32, u32)]) -> Vec
     };
 
     let mut rows: Vec<ProcessSamples> = by_pid.into_iter().map(to_row).collect();
-    rows.compact_sort_by_key(|row| (std::cmp::Reverse(row.samples), row.pid));
+    rows.sort_by_key(|row| (std::cmp::Reverse(row.samples), row.pid));
     rows
 }
 
@@ -339,7 +338,7 @@ impl GroupTotals {
             }
         }
 
-        processes.compact_sort_by_key(|process| (std::cmp::Reverse(process.samples), process.pid));
+        processes.sort_by_key(|process| (std::cmp::Reverse(process.samples), process.pid));
         let omitted = processes.len().saturating_sub(PROCESSES_MAX);
         processes.truncate(PROCESSES_MAX);
 
@@ -372,7 +371,7 @@ fn processes(
 
     let mut groups: Vec<ProcessGroup> =
         totals_by_labels.into_iter().map(|(labels, totals)| totals.into_group(labels, services)).collect();
-    groups.compact_sort_by(|a, b| b.samples.cmp(&a.samples).then_with(|| a.service.cmp(&b.service)));
+    groups.sort_by(|a, b| b.samples.cmp(&a.samples).then_with(|| a.service.cmp(&b.service)));
     let omitted = groups.len().saturating_sub(GROUPS_MAX);
     groups.truncate(GROUPS_MAX);
 

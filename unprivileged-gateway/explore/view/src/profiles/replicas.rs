@@ -4,7 +4,6 @@
 
 use super::Window;
 use api::{Instance, Replica};
-use model::sort::CompactSort;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -54,7 +53,7 @@ pub(super) fn of(windows: &[Arc<Window>], range: Range<u64>) -> Vec<Replica> {
     let is_outlived = |row: &Replica| lasting.iter().any(|it| it.contains(&row.first_ms) && it.contains(&row.last_ms));
     rows.retain(|row| !(is_brief(row) && is_outlived(row)));
 
-    rows.compact_sort_by_key(|row| std::cmp::Reverse(row.resident_bytes));
+    rows.sort_by_key(|row| std::cmp::Reverse(row.resident_bytes));
     rows.truncate(REPLICAS_MAX);
     rows
 }
@@ -93,7 +92,7 @@ fn replica(node: &str, instance: &Instance, processes: &[Process], range: &Range
 /// Returns the times at which a process began after all earlier ones had ended.
 fn restarts<'a>(processes: impl Iterator<Item = &'a Process>) -> Vec<u64> {
     let mut seen: Vec<&Range<u64>> = processes.map(|process| &process.seen).collect();
-    seen.compact_sort_by_key(|seen| (seen.start, seen.end));
+    seen.sort_by_key(|seen| (seen.start, seen.end));
     let mut restarts = Vec::new();
     let mut earlier: Option<Range<u64>> = None;
     for next in seen {

@@ -7,7 +7,6 @@
 use super::{PROBE_PREFIX, ProfileQuery, Window};
 use api::ProfileSource;
 use model::envelope::{FrameKind, IntakeMetadata};
-use model::sort::CompactSort;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::ops::Range;
@@ -119,7 +118,7 @@ impl Coverage {
         let own = window.from_ns..window.to_ns.max(window.from_ns.saturating_add(1));
         let mut overlapping: Vec<_> =
             sampled.into_iter().flatten().filter(|time| time.start < own.end && own.start < time.end).collect();
-        overlapping.compact_sort_by_key(|time| time.start);
+        overlapping.sort_by_key(|time| time.start);
 
         let mut covered_ns = 0;
         let mut reached = own.start;

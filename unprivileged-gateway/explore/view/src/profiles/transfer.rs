@@ -6,7 +6,6 @@
 use super::sources::{Provenance, counted_once};
 use super::{MergedProfile, ProfileLabels, ProfileMerger, ProfileQuery, Window, processes, timeline};
 use api::{CoveredRange, Instance, ProcessSamples, ProcessesResponse, Replica};
-use model::sort::CompactSort;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
@@ -120,12 +119,12 @@ impl ProfileSum {
 
     /// Returns the pods and processes that have run in a time range, which the query must have selected.
     pub fn replicas(&mut self, from_ms: u64, to_ms: u64) -> Vec<Replica> {
-        self.summaries.compact_sort_by_key(|window| window.from_ns);
+        self.summaries.sort_by_key(|window| window.from_ns);
         super::replicas::of(&counted_once(&self.summaries, &self.query), from_ms..to_ms)
     }
 
     pub fn processes(mut self) -> ProcessesResponse {
-        self.summaries.compact_sort_by_key(|window| window.from_ns);
+        self.summaries.sort_by_key(|window| window.from_ns);
         processes(&self.summaries, &self.query, self.covers, &BTreeMap::new())
     }
 }

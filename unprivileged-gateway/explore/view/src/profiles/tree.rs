@@ -3,7 +3,6 @@
 //! A tree that is too large loses its smallest nodes, which never orphans a child. While it is built it holds at most
 //! [`BUILD_NODES_MAX`] nodes; beyond that a stack ends at its last known frame.
 
-use model::sort::CompactSort;
 use pprof::{Frame, LocationKind, Profile, Sample, UNKNOWN};
 use std::collections::HashMap;
 
@@ -153,7 +152,7 @@ impl Tree {
     pub(super) fn prune(self, max_nodes: usize) -> FlameGraph {
         let mut largest: Vec<u32> = (0..self.nodes.len() as u32).collect();
         // Ties are broken by age, because a parent is older than its child.
-        largest.compact_sort_by_key(|i| (std::cmp::Reverse(self.nodes[*i as usize].total), *i));
+        largest.sort_by_key(|i| (std::cmp::Reverse(self.nodes[*i as usize].total), *i));
         let cut = largest.len().saturating_sub(max_nodes);
         largest.truncate(max_nodes);
         largest.sort_unstable();

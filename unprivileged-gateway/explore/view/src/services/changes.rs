@@ -6,7 +6,6 @@
 use crate::patterns::Patterns;
 use api::{Change, ChangeKind, ChangeUnit, ProfileResponse, Replica, ServiceResponse};
 use expression::query::field_term;
-use model::sort::CompactSort;
 use std::collections::BTreeMap;
 
 /// OpenTelemetry has renamed the attribute of an HTTP status.
@@ -77,7 +76,7 @@ impl Tallies {
         let mut changes: Vec<Change> = by_name.into_iter().filter_map(change).collect();
         let size = |change: &Change| (change.after - change.before).abs();
         let is_old = |change: &Change| change.before > 0.0;
-        changes.compact_sort_by(|a, b| is_old(a).cmp(&is_old(b)).then(size(b).total_cmp(&size(a))));
+        changes.sort_by(|a, b| is_old(a).cmp(&is_old(b)).then(size(b).total_cmp(&size(a))));
         changes.truncate(LISTED_MAX);
         changes
     }

@@ -13,7 +13,6 @@ use api::{NodeKind, NodeName};
 use expression::statement::normalise;
 use metrics::spans::Analyzer;
 use model::hex;
-use model::sort::CompactSort;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
@@ -202,7 +201,7 @@ impl Evidence {
         }
 
         let mut traces: Vec<_> = ranges.into_iter().collect();
-        traces.compact_sort_by_key(|(_, range)| std::cmp::Reverse(*range));
+        traces.sort_by_key(|(_, range)| std::cmp::Reverse(*range));
         let search = |traces: &[(&str, (u64, u64))]| WantedTraces {
             ids: traces.iter().map(|(id, _)| (*id).to_owned()).collect(),
             from_ms: traces.iter().map(|(_, range)| range.0).min().unwrap_or(0),

@@ -8,7 +8,6 @@ use super::{Snapshot, UNKNOWN_PEER};
 use crate::counts::Counts;
 use api::{Call, Figures, MapNode, NodeKind, NodeName, ServiceChange, ServiceMapResponse};
 use expression::query::{field_term, phrase};
-use model::sort::CompactSort;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
@@ -64,7 +63,7 @@ impl Snapshot<'_> {
                 });
             }
         }
-        calls.compact_sort_by(|a, b| by_urgency(&a.figures, &b.figures));
+        calls.sort_by(|a, b| by_urgency(&a.figures, &b.figures));
         calls
     }
 

@@ -8,7 +8,6 @@ use super::baseline::{FAILURES_MIN, FailureBaseline, LatencyBaseline};
 use super::periods::{Clock, MINUTE_MS, Periods};
 use crate::counts::Counts;
 use api::Symptom;
-use model::sort::CompactSort;
 use serde::{Deserialize, Serialize};
 
 /// A period within a mark is calm if it has few failures, and less than this share of those that the share of the worst
@@ -144,7 +143,7 @@ impl Baselines<'_> {
         let open = &covered[covered.partition_point(|(number, _)| *number < first_open)..];
         let mut runs: Vec<Run> = settled.iter().copied().chain(self.current_runs(open, clock)).collect();
         runs.retain(|run| run.until_ms > clock.covered_from_ms());
-        runs.compact_sort_by_key(|run| (run.symptom, run.since_ms));
+        runs.sort_by_key(|run| (run.symptom, run.since_ms));
         runs.dedup_by(|later, earlier| {
             let is_same = later.symptom == earlier.symptom && later.since_ms <= earlier.until_ms;
             if is_same {

@@ -30,7 +30,6 @@ use api::{Instance, NodeKind, NodeName, ServiceChange, ServiceResponse, ServiceS
 use causes::Incidents;
 use evidence::Evidence;
 use metrics::spans::{Call, Connection, Facts, Kind};
-use model::sort::CompactSort;
 use periods::{MINUTE_MS, POINTS, Periods};
 use serde::{Deserialize, Serialize};
 use service::{Readings, Service};
@@ -379,7 +378,7 @@ impl Snapshot<'_> {
                 row.slower_until_ms = cause.until_ms;
             }
         }
-        services.compact_sort_by_key(|row| {
+        services.sort_by_cached_key(|row| {
             let is_origin = causes.iter().any(|cause| cause.service == row.name);
             (row.change, !is_origin, row.errors_since_ms.is_none(), row.p95_ms.is_none())
         });
@@ -396,7 +395,7 @@ impl Snapshot<'_> {
     ) -> Option<ServiceResponse> {
         let service = self.service(name)?;
         let mut routes: Vec<_> = service.routes.iter().filter_map(|(name, _)| service.route(name)).collect();
-        routes.compact_sort_by(|a, b| map::by_urgency(&a.figures, &b.figures));
+        routes.sort_by(|a, b| map::by_urgency(&a.figures, &b.figures));
         let node = NodeName { kind: NodeKind::Service, name: name.to_owned() };
         let Incidents { mut causes, mut unexplained, .. } = causes::find(self, evidence);
         for list in [&mut causes, &mut unexplained] {

@@ -7,7 +7,6 @@ use crate::instance::NAME_BYTES_MAX;
 use crate::span::{SpanResource, first_text};
 use crate::value::head;
 use api::Start;
-use model::sort::CompactSort;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -58,7 +57,7 @@ impl Starts {
     pub(super) fn since(&self, from_ms: u64, first_ms: u64) -> Vec<Start> {
         let mut instances: Vec<((u64, u64), &str)> =
             self.0.iter().map(|((version, _), times)| (*times, &**version)).collect();
-        instances.compact_sort_by(Ord::cmp);
+        instances.sort();
         let running_ms = instances.first().map_or(0, |((at_ms, _), _)| first_ms.max(*at_ms).saturating_add(GRACE_MS));
         let mut last_seen: BTreeMap<&str, u64> = BTreeMap::new();
         let mut previous = "";

@@ -14,7 +14,6 @@ use crate::counts::Counts;
 use api::{NodeName, Symptom};
 use expression::REQUEST_NAME;
 use expression::query::field_term;
-use model::sort::CompactSort;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
@@ -198,7 +197,7 @@ impl Snapshot<'_> {
     /// Returns what is marked, the largest changes first.
     pub(super) fn suspects(&self) -> Vec<Suspect> {
         let largest = |mut suspects: Vec<Suspect>, count| {
-            suspects.compact_sort_by(|a, b| b.excess.total_cmp(&a.excess));
+            suspects.sort_by(|a, b| b.excess.total_cmp(&a.excess));
             suspects.into_iter().take(count)
         };
         let of = |symptom| self.services.iter().flat_map(|service| service.suspects(symptom)).collect();
@@ -214,7 +213,7 @@ impl Snapshot<'_> {
     /// Returns the marked calls, the largest changes first.
     pub(super) fn marked_calls(&self) -> Vec<Suspect> {
         let mut all: Vec<Suspect> = self.services.iter().flat_map(Readings::marked_calls).collect();
-        all.compact_sort_by(|a, b| a.symptom.cmp(&b.symptom).then(b.excess.total_cmp(&a.excess)));
+        all.sort_by(|a, b| a.symptom.cmp(&b.symptom).then(b.excess.total_cmp(&a.excess)));
         all.truncate(CALLS_MAX);
         all
     }
@@ -302,7 +301,7 @@ impl Readings<'_> {
             return self.suspects_of(symptom, "", &self.service.requests, &self.requests);
         }
 
-        routes.compact_sort_by(|a, b| b[0].excess.total_cmp(&a[0].excess));
+        routes.sort_by(|a, b| b[0].excess.total_cmp(&a[0].excess));
         routes.into_iter().take(ROUTES_MAX).flatten().collect()
     }
 
@@ -310,7 +309,7 @@ impl Readings<'_> {
     fn suspects_of(&self, symptom: Symptom, route: &str, track: &Track, reading: &Reading) -> Vec<Suspect> {
         let marks = reading.marks.iter().filter(|mark| mark.symptom == symptom);
         let mut suspects: Vec<Suspect> = marks.filter_map(|mark| self.suspect(route, track, mark)).collect();
-        suspects.compact_sort_by(|a, b| b.excess.total_cmp(&a.excess));
+        suspects.sort_by(|a, b| b.excess.total_cmp(&a.excess));
         suspects.truncate(MARKS_MAX);
         suspects
     }

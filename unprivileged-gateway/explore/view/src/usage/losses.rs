@@ -1,6 +1,5 @@
 //! What a change takes from one destination: the different messages, and the parents of the spans that remain.
 
-use model::sort::CompactSort;
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
@@ -78,7 +77,7 @@ impl Messages {
     pub(super) fn sorted(&self) -> Vec<(&str, u64)> {
         let taken = self.taken.iter().filter(|(_, records)| **records > 0);
         let mut taken: Vec<(&str, u64)> = taken.map(|(key, records)| (key.as_str(), *records as u64)).collect();
-        taken.compact_sort_by_key(|(key, records)| (std::cmp::Reverse(*records), *key));
+        taken.sort_by_key(|(key, records)| (std::cmp::Reverse(*records), *key));
         taken
     }
 }

@@ -11,7 +11,6 @@ use api::{
 };
 use config::{Config, Prices};
 use model::signal::Signal;
-use model::sort::CompactSort;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
@@ -94,7 +93,7 @@ impl Scale {
 
 fn largest(mut causes: Vec<UsageCause>) -> Vec<UsageCause> {
     causes.retain(|cause| !cause.name.is_empty() && !is_empty(&cause.figures));
-    causes.compact_sort_by(|a, b| (rank(&a.figures), &a.id).cmp(&(rank(&b.figures), &b.id)));
+    causes.sort_by(|a, b| (rank(&a.figures), &a.id).cmp(&(rank(&b.figures), &b.id)));
     causes.truncate(CAUSES_MAX);
     causes
 }
@@ -192,7 +191,7 @@ impl Flow {
                 earlier_values: scale.earlier_ms.map(|_| earlier.count()),
             });
             let mut labels: Vec<UsageLabel> = labels.filter(|label| label.values > 1).collect();
-            labels.compact_sort_by_key(|label| Reverse(label.values));
+            labels.sort_by_key(|label| Reverse(label.values));
             causes.push(UsageCause { labels, ..cause(split(key), String::new(), Counts::of(row)) });
         }
         largest(causes)
@@ -277,7 +276,7 @@ impl Sums {
         };
         let mut savings: Vec<RuleSaving> = all.into_iter().map(saving).collect();
         savings.retain(|saving| saving.is_active || saving.records + saving.released > 0);
-        savings.compact_sort_by_key(|saving| Reverse(saving.bytes));
+        savings.sort_by_key(|saving| Reverse(saving.bytes));
         savings
     }
 
@@ -313,7 +312,7 @@ impl Sums {
             };
             let mut senders: Vec<UsageSender> = flow.by_sender().into_iter().map(sender).collect();
             senders.retain(|sender| !is_empty(&sender.figures));
-            senders.compact_sort_by_key(|it| (rank(&it.figures), it.namespace.clone(), it.service.clone()));
+            senders.sort_by_cached_key(|it| (rank(&it.figures), it.namespace.clone(), it.service.clone()));
             let figures = scale.figures(flow.total(), 0);
             let causes = flow.causes(&destination, &scale);
             let attributes = flow.attributes(&destination, &scale);
@@ -322,7 +321,7 @@ impl Sums {
         }
         flows.retain(|flow| !is_empty(&flow.figures));
         let cost = |flow: &UsageFlow| flow.figures.cost_per_month.unwrap_or(0.0);
-        flows.compact_sort_by(|a, b| cost(b).total_cmp(&cost(a)).then(b.figures.bytes.cmp(&a.figures.bytes)));
+        flows.sort_by(|a, b| cost(b).total_cmp(&cost(a)).then(b.figures.bytes.cmp(&a.figures.bytes)));
         UsageCauses {
             from_ms: survey.range.start,
             to_ms: survey.range.end,

@@ -17,7 +17,6 @@ use metrics::derived::Instruments;
 use metrics::sum::{Identity, Summer};
 use model::envelope::{self, FrameKind};
 use model::signal::Signal;
-use model::sort::CompactSort;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Range;
 use std::sync::Arc;
@@ -84,7 +83,7 @@ fn pieces(store: &Store, signal: Signal, range: &Range<u64>, side: usize) -> Vec
         let piece = |segment| Piece { signal, shard, log: log.clone(), segment, range: range.clone(), side };
         pieces.extend(log.segments().into_iter().filter(overlaps).map(piece));
     }
-    pieces.compact_sort_by_key(|piece| std::cmp::Reverse(piece.segment.begun_at));
+    pieces.sort_by_key(|piece| std::cmp::Reverse(piece.segment.begun_at));
     pieces
 }
 
@@ -169,7 +168,7 @@ pub fn survey(
         scan.sums.held_from_ms.extend(held_from_ms(store, signal).map(|from_ms| (signal, from_ms)));
     }
     // The small segments leave the rest of their time to the large ones.
-    all.compact_sort_by_key(Piece::bytes);
+    all.sort_by_key(Piece::bytes);
     scan.count_amounts(&all, started + SERIES_TIME + AMOUNTS_TIME, turn)?;
     let from_ms = scan.sums.held_from_ms.values().copied().min().unwrap_or(0).max(survey.range.start);
     scan.count_made_series(survey.range.end.saturating_sub(from_ms));

@@ -10,7 +10,6 @@ use crate::patterns::Patterns;
 use crate::value::head;
 use api::SeriesOverflow;
 use model::signal::Signal;
-use model::sort::CompactSort;
 use process::stored::Stored;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -193,7 +192,7 @@ impl Flow {
         if self.rows.len() > rows_max {
             let kept = self.kept();
             let mut rows: Vec<(String, Row)> = self.rows.drain().collect();
-            rows.compact_sort_by_key(|(_, row)| std::cmp::Reverse(row.weight()));
+            rows.sort_by_cached_key(|(_, row)| std::cmp::Reverse(row.weight()));
             let smaller = rows.split_off(rows_max);
             self.rows.extend(rows);
             for (key, row) in smaller {

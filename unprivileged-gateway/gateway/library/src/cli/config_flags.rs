@@ -5,7 +5,6 @@ use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, CommandFactory};
 use config::load::UNKNOWN_VARIABLE;
 use config::{Finding, Layer, Override, OverrideValue, Request};
-use model::sort::CompactSort;
 use std::cell::LazyCell;
 use std::ffi::{OsStr, OsString};
 use std::path::PathBuf;
@@ -72,7 +71,7 @@ pub(super) fn request(args: ConfigArgs, matches: &ArgMatches, variables: impl It
     let sets = if from_variable("set") { args.set.iter().flat_map(lines).collect() } else { args.set };
     let sets = sets.into_iter().filter(|text| !text.trim().is_empty());
     overrides.extend(sets.map(|text| given("set", "--set", OverrideValue::Set(text))));
-    overrides.compact_sort_by_key(|given| given.layer);
+    overrides.sort_by_key(|given| given.layer);
     Request { files: args.config, overrides, notices }
 }
 

@@ -8,7 +8,6 @@ use config::secret::read_file;
 use config::server::{Auth, ServerTls};
 use config::{ClientTls, Config, DestinationRef, DestinationTls, SecretSource};
 use futures_util::future::join_all;
-use model::sort::CompactSort;
 use net::certificate::{Pem, TlsError};
 use peers::join::{Authority, Identity, Token};
 use serde::Serialize;
@@ -263,7 +262,7 @@ fn backends(config: &Config) -> Vec<PreflightResult> {
     let results = results.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
     let mut results = results
         .unwrap_or_else(|e| vec![result("send".to_owned(), Err(format!("failed to start the async runtime: {e}")))]);
-    results.compact_sort_by(|a, b| a.path.cmp(&b.path));
+    results.sort_by(|a, b| a.path.cmp(&b.path));
     results
 }
 

@@ -6,7 +6,6 @@
 
 use config::FileVersion;
 use config::Request;
-use model::sort::CompactSort;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -24,7 +23,7 @@ pub(super) fn versions(request: &Request, others: &[PathBuf]) -> FileVersions {
 /// Returns the YAML files of a directory in order, or `path` itself if it cannot be listed.
 fn config_files_at(path: &Path) -> Vec<PathBuf> {
     let Ok(mut files) = config::slow_file::list(path, usize::MAX, is_yaml) else { return vec![path.to_owned()] };
-    files.compact_sort_by(Ord::cmp);
+    files.sort();
     files
 }
 

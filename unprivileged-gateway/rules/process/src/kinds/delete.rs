@@ -25,7 +25,6 @@ use model::aliases::ALIASES;
 use model::edit::{EditError, FieldEdit, edit_each, last};
 use model::labels::NAME;
 use model::proto::remote_write::{exemplar, label};
-use model::sort::CompactSort;
 use std::ops::Range;
 
 #[derive(Debug)]
@@ -145,7 +144,7 @@ impl Removal<'_> {
             }
         }
 
-        places.compact_sort_by_key(|place| place.member.start);
+        places.sort_by_key(|place| place.member.start);
         // Neighbours are removed together, so that only one of the separators around them is.
         places.dedup_by(|later, earlier| {
             let between = text.get(earlier.member.end..later.member.start).map(<[u8]>::trim_ascii);

@@ -6,7 +6,6 @@
 use expression::VALUE_BYTES_MAX;
 use expression::functions::is_json;
 use model::any_value::json_string;
-use model::sort::CompactSort;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
@@ -100,7 +99,7 @@ impl Edits {
 
     /// Sorts the edits by their start, the longest first, and merges overlapping ones into the first of them.
     fn merge_overlaps(&mut self, text: &[u8]) {
-        self.edits.compact_sort_by_key(|edit| (edit.range.start, usize::MAX - edit.range.end));
+        self.edits.sort_by_key(|edit| (edit.range.start, usize::MAX - edit.range.end));
         self.edits.dedup_by(|later, earlier| {
             let overlaps = later.range.start < earlier.range.end;
             if overlaps {

@@ -7,7 +7,6 @@
 
 use crate::hop::Role;
 use crate::object::Pod;
-use model::sort::CompactSort;
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::hash::{BuildHasher, RandomState};
@@ -237,7 +236,7 @@ impl Index {
             self.delete(&pod.meta.uid, now, Lifecycle::Ended);
         }
         // Of two pods with the same address, the newer one owns it.
-        pods.compact_sort_by(|a, b| (!a.has_ended(), &a.started).cmp(&(!b.has_ended(), &b.started)));
+        pods.sort_by(|a, b| (!a.has_ended(), &a.started).cmp(&(!b.has_ended(), &b.started)));
         for pod in pods {
             self.insert(pod, now, Lifecycle::Ended);
         }

@@ -9,7 +9,6 @@ mod unheard;
 
 use crate::exposition::Family;
 use api::{FleetNode, NODE_REPORT_INTERVAL, NodeReport, NodeState};
-use model::sort::CompactSort;
 use parking_lot::Mutex;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -284,7 +283,7 @@ impl Fleet {
 
         let mut rows: Vec<FleetNode> = nodes.iter().map(|(id, node)| node.row(id, now)).collect();
         self.mark_claimed_twice(&mut rows);
-        rows.compact_sort_by_key(|FleetNode { state, report, .. }| {
+        rows.sort_by_cached_key(|FleetNode { state, report, .. }| {
             (Reverse((*state, report.lost_records, report.lost_bytes)), report.name.clone())
         });
         rows

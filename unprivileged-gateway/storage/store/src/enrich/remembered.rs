@@ -4,7 +4,6 @@
 //! open behind a full WAL, so a deleted pod is kept for [`KEPT_MS`]. Limitation: at most [`PODS_MAX`] pods are kept.
 //! A missing or damaged file only makes the conditions on deleted pods undecided.
 
-use model::sort::CompactSort;
 use pods::PodIndex;
 use pods::object::Pod;
 use serde::{Deserialize, Serialize};
@@ -108,7 +107,7 @@ impl RememberedPods {
         let mut kept: Vec<(String, Entry)> = next.into_iter().collect();
         kept.retain(|(_, entry)| entry.deleted_ms.is_none_or(|at| now_ms.saturating_sub(at) < KEPT_MS));
         // Existing pods come first, and then the most recently deleted ones.
-        kept.compact_sort_by_key(|(_, entry)| u64::MAX - entry.deleted_ms.unwrap_or(u64::MAX));
+        kept.sort_by_key(|(_, entry)| u64::MAX - entry.deleted_ms.unwrap_or(u64::MAX));
         let next: BTreeMap<String, Entry> = kept.into_iter().take(PODS_MAX).collect();
 
         let has_changed = next != self.by_uid;

@@ -16,7 +16,6 @@ pub use step::{Counts, CursorStep, Outcome};
 use crate::SignalLog;
 use announce::Announced;
 use model::signal::Signal;
-use model::sort::CompactSort;
 use parking_lot::Mutex;
 use reading::CurrentReader;
 use std::collections::BTreeMap;
@@ -326,7 +325,7 @@ impl Ledger {
 
     /// Sets the tenants that the destination currently fails on, and logs those that begin or cease to.
     pub fn failing_tenants(&self, mut tenants: Vec<FailingTenant>) {
-        tenants.compact_sort_by_key(|tenant| tenant.since_ms);
+        tenants.sort_by_key(|tenant| tenant.since_ms);
         tenants.truncate(LIMITED_MAX);
         for tenant in &mut tenants {
             tenant.text = truncated(&tenant.text);

@@ -15,7 +15,6 @@ use logs::record::Line;
 use model::envelope::FileRef;
 use model::file_roots::PODS;
 use model::hex;
-use model::sort::CompactSort;
 use process::stream::{RecordStream, Traced};
 use process::{Step, StepResult, Tally};
 use std::collections::BTreeMap;
@@ -114,7 +113,7 @@ pub fn records(config: &Config, sample: &Sample<'_>, now: u64) -> Result<SampleR
     let mut records = Vec::new();
     let mut newlines = (0..text.len()).filter(|at| text[*at] == b'\n').peekable();
     let mut line_number = 1;
-    traced.compact_sort_by_key(|one| one.start);
+    traced.sort_by_key(|one| one.start);
     for Traced { start, records: parts, tally, explanation } in traced {
         while newlines.next_if(|at| (*at as u64) < start).is_some() {
             line_number += 1;

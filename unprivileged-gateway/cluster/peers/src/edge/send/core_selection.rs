@@ -4,7 +4,6 @@
 //! minute without its core, because only that core recognises duplicates. A core with a new address counts as another
 //! core.
 
-use model::sort::CompactSort;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 use wal::NodeId;
@@ -31,7 +30,7 @@ impl CoreSelector {
     /// Returns the address to try next, or `None` if `found` is empty.
     pub(super) fn select(&self, found: &[SocketAddr], now: Instant) -> Option<SocketAddr> {
         let mut ranked = found.to_vec();
-        ranked.compact_sort_by_key(|address| std::cmp::Reverse(self.weight(*address)));
+        ranked.sort_by_cached_key(|address| std::cmp::Reverse(self.weight(*address)));
         ranked.dedup();
         match self.at.filter(|at| ranked.contains(at)) {
             Some(at) if !self.may_move(now) => Some(at),

@@ -17,7 +17,6 @@ use expression::query::SetMatch;
 use model::envelope::{self, FrameKind, IntakeMetadata};
 use model::hex;
 use model::signal::Signal;
-use model::sort::CompactSort;
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
 use std::sync::Arc;
@@ -148,8 +147,8 @@ impl View {
         }
 
         match query.order {
-            TraceOrder::Newest => rows.compact_sort_by_key(|trace| Reverse(trace.start)),
-            TraceOrder::Slowest => rows.compact_sort_by_key(|trace| Reverse(trace.ranked_duration())),
+            TraceOrder::Newest => rows.sort_by_key(|trace| Reverse(trace.start)),
+            TraceOrder::Slowest => rows.sort_by_key(|trace| Reverse(trace.ranked_duration())),
         }
         TracesResponse {
             covers,
@@ -180,7 +179,7 @@ impl View {
             return None;
         }
 
-        found.compact_sort_by_key(|span| (span.start, Reverse(span.end)));
+        found.sort_by_key(|span| (span.start, Reverse(span.end)));
         let shown: Vec<api::Span> = found.iter().map(HeldSpan::shown).collect();
         let spans = {
             let buffers = self.buffers();
@@ -366,7 +365,7 @@ fn sample_of_each_period(traces: &mut [&Trace]) -> Vec<TraceSummary> {
     let first_ms = traces.iter().map(received_ms).min().unwrap_or(0);
     let last_ms = traces.iter().map(received_ms).max().unwrap_or(0);
     let width_ms = ((last_ms - first_ms) / (COLUMNS * COLUMN_MS) + 1) * COLUMN_MS;
-    traces.compact_sort_by_key(|trace| (received_ms(trace) / width_ms, trace.ranked_duration()));
+    traces.sort_by_cached_key(|trace| (received_ms(trace) / width_ms, trace.ranked_duration()));
 
     let mut sample = Vec::new();
     for column in traces.chunk_by(|a, b| received_ms(a) / width_ms == received_ms(b) / width_ms) {

@@ -7,7 +7,6 @@ use super::tree::{Tree, service_node};
 use super::{Examined, figures, lines, text};
 use api::{Cause, IncidentLine, LineKind, NodeName, RouteName, Symptom};
 use expression::query::field_term;
-use model::sort::CompactSort;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -36,7 +35,7 @@ pub(super) fn leading(group: &[&Examined<'_>]) -> Option<Suspect> {
     // The mark of another route may span several marks of this one.
     let mut of_route: Vec<&Suspect> = group.iter().map(|one| one.suspect).collect();
     of_route.retain(|suspect| suspect.has_same_requests(nearest.suspect));
-    of_route.compact_sort_by_key(|suspect| suspect.since_ms);
+    of_route.sort_by_key(|suspect| suspect.since_ms);
     of_route.into_iter().cloned().reduce(Suspect::followed_by)
 }
 
@@ -154,7 +153,7 @@ fn add_affected(snapshot: &Snapshot<'_>, group: &[&Examined<'_>], cause: &mut Ca
         );
     }
     let mut services: Vec<&str> = sizes.keys().copied().collect();
-    services.compact_sort_by_key(|name| Reverse(sizes[name]));
+    services.sort_by_cached_key(|name| Reverse(sizes[name]));
     cause.routes = routes.into_iter().collect();
 
     cause.text = match (cause.wait_ms, &cause.routes[..]) {

@@ -8,7 +8,6 @@ use super::shares::{Account, Comparison};
 use super::tree::Tree;
 use super::{Examined, figures, text};
 use api::{IncidentLine, LineKind, Symptom};
-use model::sort::CompactSort;
 
 const SHARE_MIN: f64 = 0.05;
 /// A wait includes the difference between two clocks, which only normal traces can take out.
@@ -52,7 +51,7 @@ pub(super) fn ranked(snapshot: &Snapshot<'_>, examined: &Examined<'_>, bad: &[&T
             lines.push(line);
         }
     }
-    lines.compact_sort_by(|a, b| b.share.total_cmp(&a.share));
+    lines.sort_by(|a, b| b.share.total_cmp(&a.share));
     lines
 }
 

@@ -17,7 +17,6 @@ use super::evidence::{Evidence, Outline, Requests, SETTLED_MS};
 use super::suspects::Suspect;
 use super::times::TimeSearch;
 use api::{Cause, IncidentLine, NodeKind, NodeName, Symptom};
-use model::sort::CompactSort;
 use std::cmp::Reverse;
 use tree::Tree;
 pub(super) use tree::service_node;
@@ -68,7 +67,7 @@ pub(super) fn find(snapshot: &Snapshot<'_>, evidence: &Evidence) -> Incidents {
         }
     }
 
-    found.compact_sort_by_key(|(cause, size)| (cause.until_ms.is_some(), cause.symptom, Reverse(*size as u64)));
+    found.sort_by_key(|(cause, size)| (cause.until_ms.is_some(), cause.symptom, Reverse(*size as u64)));
     let (causes, unexplained) = found.into_iter().map(|(cause, _)| cause).partition(describe::has_difference);
     Incidents { causes, unexplained, time_searches }
 }
@@ -85,7 +84,7 @@ fn of_requests(snapshot: &Snapshot<'_>, evidence: &Evidence) -> (Vec<(Cause, f64
         .iter()
         .filter_map(|(suspect, requests)| examine(snapshot, evidence, suspect, requests))
         .collect();
-    all.compact_sort_by_key(|one| (one.first_line.is_none(), one.suspect.since_ms));
+    all.sort_by_key(|one| (one.first_line.is_none(), one.suspect.since_ms));
 
     let mut groups: Vec<Vec<&Examined<'_>>> = Vec::new();
     for one in &all {
@@ -105,7 +104,7 @@ fn of_requests(snapshot: &Snapshot<'_>, evidence: &Evidence) -> (Vec<(Cause, f64
             time_searches.push(TimeSearch { suspect: leading, services });
         }
     }
-    time_searches.compact_sort_by_key(|search| Reverse(search.suspect.requests));
+    time_searches.sort_by_key(|search| Reverse(search.suspect.requests));
     (found, time_searches)
 }
 

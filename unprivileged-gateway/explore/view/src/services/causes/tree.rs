@@ -7,7 +7,6 @@
 use super::super::Snapshot;
 use super::super::evidence::Outline;
 use api::{NodeKind, NodeName};
-use model::sort::CompactSort;
 use std::collections::{HashMap, HashSet};
 
 /// Deeper spans count as part of their ancestor. This also ends a cycle of parents.
@@ -170,7 +169,7 @@ impl<'a> Builder<'a, '_> {
         } else {
             self.add_calls(span, span, depth, &mut calls);
         }
-        calls.compact_sort_by_key(|call| call.end);
+        calls.sort_by_key(|call| call.end);
         Request { span, calls }
     }
 

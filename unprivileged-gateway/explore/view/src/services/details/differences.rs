@@ -12,7 +12,6 @@ use api::{Comparison, Difference, Route};
 use expression::REQUEST_NAME;
 use expression::query::field_term;
 use expression::{Arena, Map};
-use model::sort::CompactSort;
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -113,7 +112,7 @@ impl Requests {
     }
 
     fn keep_frequent(&mut self, bytes_max: usize) {
-        self.values.compact_sort_by(|a, b| b.1.len().cmp(&a.1.len()).then_with(|| a.0.cmp(&b.0)));
+        self.values.sort_by(|a, b| b.1.len().cmp(&a.1.len()).then_with(|| a.0.cmp(&b.0)));
         let mut bytes = 0;
         self.values.retain(|((key, value), indexes)| {
             bytes += key.len() + value.len() + 16 + size_of_val(&indexes[..]);
@@ -143,7 +142,7 @@ impl Requests {
     /// Returns the comparisons of the failed and of the slow requests, and the duration above which a request is slow.
     pub(super) fn compare(&self, route: &Route) -> (Comparison, Comparison, Option<f64>) {
         let mut durations: Vec<f64> = self.outcomes.iter().map(|(ms, _)| f64::from(*ms)).collect();
-        durations.compact_sort_by(f64::total_cmp);
+        durations.sort_by(f64::total_cmp);
         let p95_ms = durations.get((95 * durations.len()).div_ceil(100).saturating_sub(1)).copied();
         // During a slowdown the p95 may itself be slow, and would leave most slow requests among the others.
         let slow_above_ms = route.figures.slow_above_ms.or(p95_ms);
@@ -208,7 +207,7 @@ fn comparison(route: &Route, requests: &Requests, is_chosen: &[Option<bool>], sk
         })
         .collect();
     let rank = |key: &str| PREFERRED.iter().position(|preferred| *preferred == key).unwrap_or(PREFERRED.len());
-    candidates.compact_sort_by(|a, b| b.0.total_cmp(&a.0).then(rank(&a.1.0).cmp(&rank(&b.1.0))).then(a.1.cmp(b.1)));
+    candidates.sort_by(|a, b| b.0.total_cmp(&a.0).then(rank(&a.1.0).cmp(&rank(&b.1.0))).then(a.1.cmp(b.1)));
     let mut shown: Vec<(&(String, String), &Vec<u32>)> = Vec::new();
     for (_, pair, indexes) in candidates {
         // A value must make a difference among the requests that have an earlier value, or among those that lack it.

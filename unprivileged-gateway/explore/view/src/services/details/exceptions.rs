@@ -14,7 +14,6 @@ use crate::span::EXCEPTION_FIELD;
 use crate::value::head;
 use api::ExceptionGroup;
 use expression::query::{field_term, phrase};
-use model::sort::CompactSort;
 use regex::Regex;
 use std::collections::{HashMap, HashSet};
 use std::sync::LazyLock;
@@ -121,7 +120,7 @@ pub(super) fn group<'a>(
 }
 
 fn sort(rows: &mut [ExceptionGroup]) {
-    rows.compact_sort_by(|a, b| b.traces.max(b.lines).cmp(&a.traces.max(a.lines)).then_with(|| a.name.cmp(&b.name)));
+    rows.sort_by(|a, b| b.traces.max(b.lines).cmp(&a.traces.max(a.lines)).then_with(|| a.name.cmp(&b.name)));
 }
 
 /// Adds the groups of another node.

@@ -6,7 +6,6 @@ use crate::services::periods::POINTS;
 use api::Statement;
 use expression::STATEMENT_NAME;
 use expression::statement::{id, normalise};
-use model::sort::CompactSort;
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 
@@ -84,7 +83,7 @@ fn rank(rows: &mut Vec<Measured>) {
     for row in rows.iter_mut() {
         row.update();
     }
-    rows.compact_sort_by(|a, b| b.row.total_ms.total_cmp(&a.row.total_ms).then_with(|| a.row.text.cmp(&b.row.text)));
+    rows.sort_by(|a, b| b.row.total_ms.total_cmp(&a.row.total_ms).then_with(|| a.row.text.cmp(&b.row.text)));
     rows.truncate(MEASURED_MAX);
 }
 
@@ -129,7 +128,7 @@ pub(super) fn slowest(rows: Vec<Measured>, requests: &[u64]) -> Vec<Statement> {
         }
     };
     let mut rows: Vec<Statement> = rows.into_iter().map(shown).collect();
-    rows.compact_sort_by(|a, b| b.added_ms.unwrap_or(0.0).total_cmp(&a.added_ms.unwrap_or(0.0)));
+    rows.sort_by(|a, b| b.added_ms.unwrap_or(0.0).total_cmp(&a.added_ms.unwrap_or(0.0)));
     rows.truncate(SHOWN_MAX);
     rows
 }

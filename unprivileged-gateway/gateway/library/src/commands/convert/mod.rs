@@ -13,7 +13,6 @@ use crate::cli::{ConvertRequest, Exit};
 use compare::{Comparison, compare};
 use config::{Scrape, read_section, text_file};
 use convert::{INPUT_BYTES_MAX, Input, Surroundings};
-use model::sort::CompactSort;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use target_lists::SavedTargets;
@@ -118,7 +117,7 @@ fn read(path: &Path) -> Result<Vec<Input>, String> {
     let entries = std::fs::read_dir(path).and_then(Iterator::collect::<Result<Vec<_>, _>>).map_err(read_error)?;
     let mut files: Vec<PathBuf> = entries.iter().map(std::fs::DirEntry::path).collect();
     files.retain(|file| file.extension().is_some_and(|extension| extension == "alloy") && file.is_file());
-    files.compact_sort_by(Ord::cmp);
+    files.sort();
     if files.is_empty() {
         return Err(format!("the directory {} contains no *.alloy files", path.display()));
     }

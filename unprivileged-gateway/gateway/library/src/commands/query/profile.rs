@@ -8,7 +8,6 @@ use crate::commands::text::Alignment::{Left, Right};
 use crate::commands::text::{counted, printable, table};
 use api::{ProfileResponse, ProfileSource, Searched, ServicesResponse};
 use bytes::Bytes;
-use model::sort::CompactSort;
 use serde_json::Value;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
@@ -210,7 +209,7 @@ fn functions(tree: &ProfileResponse, query: &ProfileQuery) -> io::Result<Vec<u8>
     if query.sort == ProfileOrder::Total {
         sums.retain(|(_, sum)| 2 * sum.in_trunk <= sum.total);
     }
-    sums.compact_sort_by_key(|(_, sum)| {
+    sums.sort_by_key(|(_, sum)| {
         std::cmp::Reverse(if query.sort == ProfileOrder::Total { (sum.total, sum.own) } else { (sum.own, sum.total) })
     });
     let share = |count| percent(count, tree);

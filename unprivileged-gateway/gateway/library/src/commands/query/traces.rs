@@ -8,7 +8,6 @@ use crate::commands::client::{Client, WithJson};
 use crate::commands::text::Alignment::{Left, Right};
 use crate::commands::text::{printable, table};
 use api::{TraceDecision, TraceDecisions, TraceState};
-use model::sort::CompactSort;
 use serde_json::{Map, Value};
 use std::collections::{HashMap, HashSet};
 use std::io::{self, Write};
@@ -116,7 +115,7 @@ pub(super) fn show(
     each_page(client, &path, listing, query.tail, err, |spans| {
         if let Some(count) = query.slowest {
             slowest.extend(spans.iter().map(line));
-            slowest.compact_sort_by(Ord::cmp);
+            slowest.sort();
             slowest.truncate(count.into());
         } else if id.is_none() || is_json {
             spans.iter().try_for_each(|span| writeln!(out, "{}", line(span).1))?;
@@ -158,7 +157,7 @@ fn sampling(TraceDecision { destination: to, state, policy }: &TraceDecision) ->
 
 /// Prints each span once, even if it was stored twice, has no parent or is its own ancestor.
 fn tree(mut spans: Vec<Span>, out: &mut dyn Write) -> io::Result<()> {
-    spans.compact_sort_by_key(|span| span.start);
+    spans.sort_by_key(|span| span.start);
     let Some(start) = spans.first().map(|span| span.start) else { return Ok(()) };
     let mut children: HashMap<&str, Vec<&Span>> = HashMap::new();
     for span in &spans {

@@ -8,7 +8,6 @@ use super::{Client, CommandResult, Failure, SHORT_TIMEOUT, Source, unavailable};
 use crate::cli::Exit;
 use crate::commands::text::counted;
 use api::{ExportResponse, ExportedFrame, UnreadableRange};
-use model::sort::CompactSort;
 use model::visible::Escaping;
 use render::{frame_json, log_json};
 use std::fs::OpenOptions;
@@ -35,7 +34,7 @@ pub(super) fn logs(
     let names = source.log_names()?;
     let is_wanted = |log: &&str| signal_of(log).is_some_and(|of| signal.is_none_or(|wanted| wanted == of.name()));
     let mut wanted: Vec<&str> = names.iter().map(String::as_str).filter(is_wanted).collect();
-    wanted.compact_sort_by_key(|log| signal_of(log));
+    wanted.sort_by_cached_key(|log| signal_of(log));
     let mut line = |stored: &ExportedFrame, out: &mut dyn Write| line(out, &frame_json::line(stored));
     export(source, &wanted, output, &mut line, out, err)
 }

@@ -7,7 +7,6 @@ use crate::tree::Expr;
 use crate::value::MapBuilder;
 use crate::{Fault, Type, Value};
 use memchr::memmem;
-use model::sort::CompactSort;
 use std::cmp::Ordering;
 
 pub(super) const FUNCTIONS: &[Function] = &[
@@ -111,7 +110,7 @@ fn sort<'a>(call: &Arguments<'_, 'a>) -> Result<Value<'a>, Fault> {
     };
     let mut keyed = call.arena.collect(items.iter().map(|item| Ok((key(*item)?, *item))))?.to_vec();
     let is_descending = call.text_or(1, b"asc")? == b"desc";
-    keyed.compact_sort_by(|(left, _), (right, _)| {
+    keyed.sort_by(|(left, _), (right, _)| {
         let order = match (left, right) {
             (Value::Double(left), Value::Double(right)) => left.total_cmp(right),
             _ => left.order(*right).unwrap_or(Ordering::Equal),
@@ -125,7 +124,7 @@ fn to_key_value_string<'a>(call: &Arguments<'_, 'a>) -> Result<Value<'a>, Fault>
     let delimiters = [call.text_or(1, b"=")?, call.text_or(2, b" ")?];
     let mut pairs = call.pairs(0)?.to_vec();
     if call.bool_or(3, false)? {
-        pairs.compact_sort_by_key(|(key, _)| *key);
+        pairs.sort_by_key(|(key, _)| *key);
     }
     let quoted = |text: &[u8]| {
         let escaped = text.split(|byte| *byte == b'"').collect::<Vec<_>>().join(&b"\\\""[..]);
