@@ -3,7 +3,6 @@
 //! Decisions only accumulate, so the members of a core merge theirs in any order. They are synced before they take
 //! effect for the one who has asked. The list of edges is saved with them, but may be a minute old.
 
-use crate::private_file;
 use api::FleetNode;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -11,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
+use store::private_file;
 use telemetry::{Telemetry, unix_ms};
 use tokio::sync::watch;
 

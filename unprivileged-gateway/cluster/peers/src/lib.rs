@@ -18,7 +18,6 @@ pub mod fleet;
 pub mod join;
 pub mod leave;
 mod orphans;
-mod private_file;
 pub mod query;
 mod transport;
 mod tunnel;

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use telemetry::unix_ms;
+use wal::{Disk, Durability, RealDisk};
 
 /// The name of the file in `storage.path`.
 const FILE: &str = "backlogs.json";
@@ -58,7 +59,7 @@ pub struct OrphanedLogs(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
-    file: PathBuf,
+    directory: PathBuf,
     orphaned_after: Duration,
     origin: Instant,
     state: Mutex<Backlogs>,
@@ -80,7 +81,7 @@ impl OrphanedLogs {
         let list = ::cluster::OrphanedLogs::restore(lines.map(KnownBacklog::from));
         let origin = Instant::now();
         let state = Mutex::new(Backlogs { list, saved: Vec::new(), saved_at: origin });
-        OrphanedLogs(Arc::new(Inner { file: storage.join(FILE), orphaned_after, origin, state }))
+        OrphanedLogs(Arc::new(Inner { directory: storage.to_owned(), orphaned_after, origin, state }))
     }
 
     /// Records the backlog that a leaving member has declared.
@@ -146,13 +147,17 @@ impl OrphanedLogs {
         state.saved = state.list.known().cloned().collect();
         state.saved_at = Instant::now();
         let text = serde_json::to_vec_pretty(&state.saved.iter().map(StoredBacklog::from).collect::<Vec<_>>());
-        let file = &self.0.file;
-        let fresh = self.0.file.with_extension("new");
-        match std::fs::write(&fresh, text.unwrap_or_default()).and_then(|()| std::fs::rename(&fresh, file)) {
+        let file = self.0.directory.join(FILE);
+        match self.write(&text.unwrap_or_default()) {
             // The old file's entries are now in the new file.
             Ok(()) => drop(std::fs::remove_file(file.with_file_name(DECLARED_FILE))),
             Err(error) => tracing::warn!(%error, file = %file.display(), "cannot write the list of backlogs"),
         }
+    }
+
+    fn write(&self, bytes: &[u8]) -> std::io::Result<()> {
+        let disk: &dyn Disk = &RealDisk::open(&self.0.directory)?;
+        disk.replace_file(FILE, bytes, Durability::Cached)
     }
 }
 

@@ -4,9 +4,9 @@
 
 use config::Secret;
 use rustls::crypto::ring::default_provider;
-use std::fs::{File, OpenOptions, Permissions};
-use std::io::{self, Read, Write};
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::fs::{File, Permissions};
+use std::io::{self, Read};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 /// The name of the token file in `storage.path`.
@@ -37,7 +37,7 @@ pub fn token(dir: &Path) -> Result<Secret, TokenError> {
     let mut bytes = [0; TOKEN_BYTES];
     default_provider().secure_random.fill(&mut bytes).map_err(|_| TokenError::Random)?;
     let text: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-    write(dir, &path, &text).map_err(failed)?;
+    store::private_file::replace(&path, format!("{text}\n").as_bytes()).map_err(failed)?;
     Ok(Secret::new(text))
 }
 
@@ -59,20 +59,6 @@ fn read(path: &Path) -> io::Result<Option<Secret>> {
     let text = text.trim();
     let is_complete = text.len() >= TOKEN_CHARS_MIN && text.bytes().all(|byte| byte.is_ascii_alphanumeric());
     Ok(is_complete.then(|| Secret::new(text)))
-}
-
-/// Writes a temporary file and renames it, so that a crash cannot leave a partial token.
-fn write(dir: &Path, path: &Path, text: &str) -> io::Result<()> {
-    let temporary = dir.join(format!("{TOKEN_FILE}.new"));
-    match std::fs::remove_file(&temporary) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(OWNER_ONLY).open(&temporary)?;
-    writeln!(file, "{text}")?;
-    file.sync_all()?;
-    std::fs::rename(&temporary, path)?;
-    File::open(dir)?.sync_all()
 }
 
 #[cfg(test)]

@@ -15,11 +15,10 @@ use model::signal::Signal;
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use telemetry::SteadyClock;
-use wal::{DestinationId, Frame, Log, SegmentInfo};
+use wal::{DestinationId, Durability, Frame, Log, SegmentInfo};
 
 /// The file in `storage.path` that lists the sequence numbers of each WAL that another member has taken over.
 const FILE: &str = "history.json";
@@ -130,13 +129,9 @@ impl History {
 }
 
 impl Store {
-    fn history_file(&self) -> PathBuf {
-        self.directory().path().join(FILE)
-    }
-
     /// Marks the segments that an earlier process has handed over. Without the file, they are only found twice.
     pub fn restore_handed_over(&self) {
-        let file = std::fs::read(self.history_file()).unwrap_or_default();
+        let file = std::fs::read(self.directory().path().join(FILE)).unwrap_or_default();
         let mut all: HandedOver = serde_json::from_slice(&file).unwrap_or_default();
         for SignalLog { log, .. } in self.logs() {
             let stats = log.stats();
@@ -160,9 +155,7 @@ impl Store {
         if all.is_empty() {
             return Ok(());
         }
-        let fresh = self.history_file().with_extension("new");
-        std::fs::write(&fresh, serde_json::to_vec(&all)?)?;
-        std::fs::rename(fresh, self.history_file())
+        self.directory().volume().disk("").replace_file(FILE, &serde_json::to_vec(&all)?, Durability::Cached)
     }
 
     /// Fails if a WAL that has taken `taken_bytes` of a member's history has no space for more.

@@ -44,6 +44,7 @@ pub mod name_label;
 mod needed;
 pub mod offers;
 pub mod operations;
+pub mod private_file;
 pub mod process;
 pub mod profiles;
 pub mod quarantine;

@@ -5,7 +5,6 @@
 
 use super::CORE_NAME;
 use super::token::{InvalidName, SIGNATURE_BYTES, Token, check_name};
-use crate::private_file;
 use config::EdgeJoin;
 use net::certificate::provider;
 use rcgen::{
@@ -22,6 +21,7 @@ use rustls::sign::CertifiedKey;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
+use store::private_file;
 
 /// The name of the generated secret in `storage.path`.
 const FILE: &str = "join.key";

@@ -1,7 +1,6 @@
 //! The edge's side of joining: its key, its certificate and the key of its core, in one file of `storage.path`.
 
 use super::Token;
-use crate::private_file;
 use crate::wire::{ALPN, CertificateRequest};
 use model::{base64, hex};
 use net::certificate::{PinnedKey, provider};
@@ -11,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use store::private_file;
 
 /// The bytes of a `SubjectPublicKeyInfo` that precede an Ed25519 key (RFC 8410).
 const KEY_INFO_PREFIX: [u8; 12] = [0x30, 0x2a, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 3, 0x21, 0];

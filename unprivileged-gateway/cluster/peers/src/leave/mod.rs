@@ -352,13 +352,7 @@ impl HandOverFile {
 
     /// Replaces the file atomically, and syncs it before returning.
     fn write(&self, note: &HandOverRecord) -> io::Result<()> {
-        use io::Write as _;
-        let fresh = self.0.with_extension("new");
-        let mut file = std::fs::File::create(&fresh)?;
-        file.write_all(note.text().as_bytes())?;
-        file.sync_all()?;
-        std::fs::rename(&fresh, &self.0)?;
-        self.0.parent().map_or(Ok(()), |directory| std::fs::File::open(directory)?.sync_all())
+        store::private_file::replace(&self.0, note.text().as_bytes())
     }
 
     fn remove(&self) {

@@ -6,12 +6,13 @@ use super::{Channel, Queries, members};
 use crate::cluster::{Cluster, MISSED_FOR, OtherMember};
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 use store::Store;
 use telemetry::unix_ms;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
+use wal::Durability;
 
 /// The name of the file in `storage.path`.
 const FILE: &str = "nodes.json";
@@ -38,7 +39,6 @@ impl Queries {
 
     /// Runs until it is stopped.
     pub async fn keep_roster(self, cluster: Cluster, store: Store, stop: CancellationToken) {
-        let file = store.directory().path().join(FILE);
         let mut refresh_at = Instant::now();
         let mut asked = Vec::new();
         let keep = async {
@@ -55,7 +55,7 @@ impl Queries {
                     join_all(unasked.map(async |member| (member.incarnation, self.exchange(member, None).await)));
                 let replies = replies.await;
                 if is_due || has_new_node || !replies.is_empty() {
-                    self.save(file.clone()).await;
+                    self.save(&store).await;
                 }
                 // A member that has just joined may not respond yet, but one that refuses is not asked all the time.
                 asked.extend(replies.into_iter().filter(|(_, is_settled)| *is_settled).map(|(life, _)| life));
@@ -69,7 +69,7 @@ impl Queries {
         };
         stop.run_until_cancelled(keep).await;
         self.note_present(&cluster, Duration::MAX);
-        self.save(file).await;
+        self.save(&store).await;
     }
 
     /// Returns the other members that are present, and whether any node is new.
@@ -116,16 +116,13 @@ impl Queries {
     }
 
     /// A failure is only logged, because the other members have the list too.
-    async fn save(&self, file: PathBuf) {
+    async fn save(&self, store: &Store) {
         let saved = Saved { saved_ms: unix_ms(), nodes: self.0.roster.lock().clone() };
         if saved.nodes == Roster::default() {
             return;
         }
-        let write = move || {
-            let fresh = file.with_extension("new");
-            std::fs::write(&fresh, serde_json::to_vec(&saved)?)?;
-            std::fs::rename(fresh, file)
-        };
+        let disk = store.directory().volume().disk("");
+        let write = move || disk.replace_file(FILE, &serde_json::to_vec(&saved)?, Durability::Cached);
         if let Ok(Err(error)) = tokio::task::spawn_blocking(write).await {
             tracing::debug!(%error, "cannot write the list of nodes");
         }

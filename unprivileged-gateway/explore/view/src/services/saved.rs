@@ -9,6 +9,7 @@ use crate::View;
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
+use wal::{Disk, Durability, RealDisk};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 const FILE: &str = "baselines";
@@ -31,10 +32,10 @@ impl View {
     pub(crate) fn save_baselines(&self, directory: &Path) -> io::Result<()> {
         let baselines = self.buffers().services.baselines();
         let encoded = rmp_serde::to_vec(&baselines).map_err(io::Error::other)?;
-        let temporary = directory.join(FILE).with_extension("tmp");
+        // `RealDisk::open` would create the directory with a sync.
         std::fs::DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
-        std::fs::write(&temporary, [&checksum(&encoded)[..], &encoded].concat())?;
-        std::fs::rename(temporary, directory.join(FILE))
+        let disk: &dyn Disk = &RealDisk::open(directory)?;
+        disk.replace_file(FILE, &[&checksum(&encoded)[..], &encoded].concat(), Durability::Cached)
     }
 
     /// Does nothing if the view already has services, as it does after a reload.

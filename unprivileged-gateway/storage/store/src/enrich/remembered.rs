@@ -8,8 +8,7 @@ use pods::PodIndex;
 use pods::object::Pod;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -119,12 +118,7 @@ impl RememberedPods {
     }
 
     fn save(&self) -> io::Result<()> {
-        let unfinished = self.path.with_extension("new");
-        let mut file =
-            std::fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(&unfinished)?;
-        file.write_all(&serde_json::to_vec(&self.by_uid)?)?;
-        file.sync_data()?;
-        std::fs::rename(unfinished, &self.path)
+        crate::private_file::replace(&self.path, &serde_json::to_vec(&self.by_uid)?)
     }
 }
 

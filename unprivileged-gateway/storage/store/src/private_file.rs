@@ -1,4 +1,4 @@
-//! Writes the files in `storage.path` that hold a key or a decision about trust.
+//! Writes the files in `storage.path` that only their owner may read, such as keys.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -7,7 +7,7 @@ use std::path::Path;
 
 /// Replaces a file, and returns when that is synced. Only the owner of the directory can read it, even if root has
 /// written it.
-pub(crate) fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
+pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let directory = File::open(path.parent().filter(|parent| *parent != Path::new("")).unwrap_or(Path::new(".")))?;
     let new = path.with_extension("new");
 
