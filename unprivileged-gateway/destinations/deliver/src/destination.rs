@@ -17,6 +17,7 @@ use retry::Order;
 use std::sync::Arc;
 use std::time::Duration;
 use store::offers::Offers;
+use store::quarantine::ItemFormat;
 use store::reader::file_lines;
 use store::{Ledger, Store};
 
@@ -28,8 +29,8 @@ const LIMITED_REQUEST_BYTES_MIN: usize = 64 << 10;
 
 /// It is implemented by the settings of each kind.
 pub(crate) trait Destination {
-    /// Returns the name under which the quarantine stores this kind's requests. It is part of the storage format.
-    fn request_format(&self) -> &'static str;
+    /// Returns the format in which the quarantine stores this kind's requests.
+    fn request_format(&self) -> ItemFormat;
 
     /// Changes what differs from the defaults.
     fn adjust_policy(&self, _policy: &mut DeliveryPolicy, _signal: Signal) {}

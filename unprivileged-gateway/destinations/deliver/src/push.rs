@@ -13,6 +13,7 @@ use model::otlp::RequestKind;
 use retry::{Record, Request};
 use std::ops::Range;
 use std::sync::Arc;
+use store::quarantine::ItemFormat;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The maximum number of streams that are listed in a message.
@@ -168,14 +169,14 @@ impl Push {
     }
 
     /// Returns the format and the bytes that the quarantine stores. `format` is that of the destination's requests.
-    pub(crate) fn for_quarantine(&self, format: &'static str) -> (&'static str, Bytes) {
+    pub(crate) fn for_quarantine(&self, format: ItemFormat) -> (ItemFormat, Bytes) {
         let Form::Series(protocol, parts) = &self.form else { return (format, self.body.clone()) };
 
         let plain: Bytes = parts.iter().flat_map(|entry| entry.part.plain(*protocol)).collect();
         if plain.len() >= COMPRESS_FROM_BYTES
             && let Ok(compressed) = snap::raw::Encoder::new().compress_vec(&plain)
         {
-            return ("remote_write", compressed.into());
+            return (ItemFormat::RemoteWrite, compressed.into());
         }
         (format, plain)
     }

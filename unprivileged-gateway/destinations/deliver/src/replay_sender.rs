@@ -22,7 +22,7 @@ use retry::{Backoff, Failure, Meaning};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use store::Store;
-use store::quarantine::Header;
+use store::quarantine::{Header, ItemFormat};
 use store::reader::router::{Parts, Router};
 use wal::{Codec, DestinationId, Epoch, Frame};
 
@@ -62,7 +62,7 @@ pub struct ReplaySender {
     signal: Signal,
     connection: Arc<dyn Connection>,
     encoder: Box<dyn Encoder>,
-    request_format: &'static str,
+    request_format: ItemFormat,
     router: Option<Router>,
     files: Arc<FileLabels>,
     assembler: LineAssembler,
@@ -168,11 +168,11 @@ impl ReplaySender {
 
     /// Returns the requests for a quarantined item, each with its tenant.
     fn requests_of(&mut self, header: &Header, bytes: &Bytes) -> Result<Vec<(String, Bytes)>, String> {
-        let mut format = header.format.as_str();
+        let mut format = ItemFormat::from_name(&header.format).ok_or_else(|| self.cannot_send(header))?;
         let mut bytes = bytes.clone();
-        if format == "remote_write" {
+        if format == ItemFormat::RemoteWrite {
             bytes = snap::raw::Decoder::new().decompress_vec(&bytes).map_err(|e| e.to_string())?.into();
-            format = "series";
+            format = ItemFormat::Series;
         }
         let Some(mut parts) = self.router.as_ref().and_then(|router| router.reroute(format, &bytes, &header.tenant))
         else {
@@ -192,7 +192,7 @@ impl ReplaySender {
     fn requests_of_part(
         &mut self,
         header: &Header,
-        format: &str,
+        format: ItemFormat,
         bytes: &Bytes,
         tenant: String,
     ) -> Result<Vec<(String, Bytes)>, String> {
@@ -200,18 +200,21 @@ impl ReplaySender {
             return Ok(vec![(tenant, self.encoder.restore_request(bytes)?)]);
         }
 
-        let unknown = || format!("an item in the format {:?} cannot be sent to {}", header.format, self.id);
-        let frames = vec![frame(header, bytes).ok_or_else(unknown)?];
+        let frames = vec![frame(header, format, bytes).ok_or_else(|| self.cannot_send(header))?];
         self.assembler = self.assembler.new_empty();
         // Only a whole frame has all that is needed to choose its tenants again.
         let split =
-            if header.format == "frame" { self.split(&frames) } else { [(Target::Tenant(tenant), frames)].into() };
+            if format == ItemFormat::Frame { self.split(&frames) } else { [(Target::Tenant(tenant), frames)].into() };
         let mut requests = Vec::new();
         for (target, frames) in split {
             let tenant = tenant_of(target)?;
             requests.extend(self.encode(header, &frames)?.into_iter().map(|request| (tenant.clone(), request)));
         }
         Ok(requests)
+    }
+
+    fn cannot_send(&self, header: &Header) -> String {
+        format!("an item in the format {:?} cannot be sent to {}", header.format, self.id)
     }
 
     /// Encodes the frames of a quarantined item. Fails if one is malformed or still exceeds a limit.
@@ -271,24 +274,26 @@ async fn retry_for(
 }
 
 /// Converts an item to a frame of its signal's WAL. Returns `None` if the WAL never stores that format.
-fn frame(header: &Header, bytes: &Bytes) -> Option<Frame> {
+fn frame(header: &Header, format: ItemFormat, bytes: &Bytes) -> Option<Frame> {
     let with_envelope = |kind, enrichment| {
         let intake_meta = IntakeMetadata { received_at: header.at, enrichment, ..IntakeMetadata::default() };
         Bytes::from([&envelope::header(kind, &intake_meta), &bytes[..]].concat())
     };
-    let payload = match (header.format.as_str(), header.signal.as_str()) {
-        ("frame", _) => bytes.clone(),
-        ("otlp", "logs") => with_envelope(FrameKind::OtlpLogs, Vec::new()),
-        ("otlp", "traces") => with_envelope(FrameKind::OtlpTraces, Vec::new()),
-        ("otlp", "metrics") => with_envelope(FrameKind::OtlpMetrics, Vec::new()),
-        ("pprof", _) => {
+    let payload = match (format, header.signal.as_str()) {
+        (ItemFormat::Frame, _) => bytes.clone(),
+        (ItemFormat::Otlp, "logs") => with_envelope(FrameKind::OtlpLogs, Vec::new()),
+        (ItemFormat::Otlp, "traces") => with_envelope(FrameKind::OtlpTraces, Vec::new()),
+        (ItemFormat::Otlp, "metrics") => with_envelope(FrameKind::OtlpMetrics, Vec::new()),
+        (ItemFormat::Pprof, _) => {
             let labels: Labels = header.labels.parse().ok()?;
             with_envelope(
                 FrameKind::Pprof,
                 labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
             )
         }
-        _ => return None,
+        (ItemFormat::Otlp | ItemFormat::Line, _) => return None,
+        // These are requests that only their own kind of destination takes.
+        (ItemFormat::Loki | ItemFormat::Pyroscope | ItemFormat::RemoteWrite | ItemFormat::Series, _) => return None,
     };
     Some(Frame {
         seq: header.seq,

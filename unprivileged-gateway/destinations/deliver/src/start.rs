@@ -19,6 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use store::budget::Budget;
 use store::offers::Offers;
+use store::quarantine::ItemFormat;
 use store::reader::backlog::Backlog;
 use store::reader::progress::{Generation, Progress, ProgressFiles, read_old};
 use store::reader::rate_limit::RateLimit;
@@ -76,7 +77,7 @@ struct Checked {
     router: Option<Router>,
     encoders: Encoders,
     policy: DeliveryPolicy,
-    request_format: &'static str,
+    request_format: ItemFormat,
     rate_limit: Option<RateLimit>,
 }
 

@@ -54,6 +54,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use store::Committer;
 use store::budget::DeliveryMemory;
+use store::quarantine::ItemFormat;
 use store::reader::backlog::Backlog;
 use store::reader::file_lines::IdleLineTimer;
 use store::reader::rate_limit::RateLimit;
@@ -84,7 +85,7 @@ pub(crate) struct Setup {
     pub(crate) rounds: watch::Receiver<u64>,
     pub(crate) connection: Arc<dyn Connection>,
     /// The format of a rejected request in the quarantine.
-    pub(crate) request_format: &'static str,
+    pub(crate) request_format: ItemFormat,
     pub(crate) rate_limit: Option<RateLimit>,
     /// See [`crate::DeliverySettings::unconfirmed_bytes`].
     pub(crate) unconfirmed_bytes: u64,

@@ -246,7 +246,7 @@ impl DestinationLoop {
         }
 
         let (format, payload) = push.for_quarantine(self.setup.request_format);
-        let item = QuarantineItem::new(&self.setup.id, self.setup.signal, push.seqs.start, reason, text, format);
+        let item = QuarantineItem::new(&self.setup.id, self.setup.signal, push.seqs.start, reason, text, format.name());
         let item = item.with_tenant(name).with_labels(push.source()).with_payload(payload, items);
         self.quarantine(item, push.seqs.end - 1, Owner::Portion(name.clone(), push.portion));
     }

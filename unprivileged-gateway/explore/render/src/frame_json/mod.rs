@@ -9,6 +9,7 @@ mod records;
 
 use api::{Epoch, ExportedFrame};
 use bytes::Bytes;
+use frames::quarantine::ItemFormat;
 use frames::{frame_codec, quarantine};
 use metrics::series::Part;
 use model::attributes;
@@ -244,17 +245,20 @@ fn quarantined_payload(header: &quarantine::Header, bytes: &Bytes, limit: usize)
         return undecoded();
     }
     let signal = Signal::ALL.into_iter().find(|s| s.name() == header.signal);
-    match header.format.as_str() {
-        "line" => match std::str::from_utf8(bytes) {
+    let Some(format) = ItemFormat::from_name(&header.format) else { return undecoded() };
+    match format {
+        ItemFormat::Line => match std::str::from_utf8(bytes) {
             Ok(text) => Payload::Text(text.to_owned()),
             Err(_) => undecoded(),
         },
-        "otlp" => signal.and_then(|signal| otlp(signal, bytes).ok()).unwrap_or_else(undecoded),
-        "loki" => decompress(bytes, limit).and_then(loki::Push::new).map_or_else(undecoded, Payload::Loki),
-        "remote_write" => decompress(bytes, limit).and_then(|raw| series(&raw.into()).ok()).unwrap_or_else(undecoded),
-        "series" => series(bytes).unwrap_or_else(|_| undecoded()),
-        "frame" => Payload::Frame(Box::new(Contents::open(bytes, limit))),
-        _ => undecoded(),
+        ItemFormat::Otlp => signal.and_then(|signal| otlp(signal, bytes).ok()).unwrap_or_else(undecoded),
+        ItemFormat::Loki => decompress(bytes, limit).and_then(loki::Push::new).map_or_else(undecoded, Payload::Loki),
+        ItemFormat::RemoteWrite => {
+            decompress(bytes, limit).and_then(|raw| series(&raw.into()).ok()).unwrap_or_else(undecoded)
+        }
+        ItemFormat::Series => series(bytes).unwrap_or_else(|_| undecoded()),
+        ItemFormat::Frame => Payload::Frame(Box::new(Contents::open(bytes, limit))),
+        ItemFormat::Pprof | ItemFormat::Pyroscope => undecoded(),
     }
 }
 

@@ -3,7 +3,7 @@
 //! For Loki, that is the line and its structured metadata, which repeats the attributes of the resource for each line.
 //! For all others it is the encoded record, and the first record of a resource or a scope also counts for that.
 
-use config::{Config, DestinationRef};
+use config::{Config, DestinationKind};
 use logs::chunk::{FileLabels, otlp};
 use logs::file::LogFileInfo;
 use logs::loki::{MetadataVisitor, Meter, Options, RecordParts};
@@ -38,11 +38,11 @@ impl Format {
     pub(super) fn of(config: &Config, id: &DestinationId, files: &FileLabels) -> Format {
         let files = Arc::new(files.clone());
         let options = match config.send.find(id.as_str()) {
-            Some(DestinationRef::Loki(loki)) => Some(loki.encoder_options(files.clone())),
-            None if id.kind() == config::DestinationKind::Loki.name() => {
+            Some(to) => to.loki_options(files.clone()),
+            None if DestinationKind::from_name(id.kind()).is_some_and(DestinationKind::takes_loki_entries) => {
                 Some(Options { files: files.clone(), ..Options::default() })
             }
-            _ => None,
+            None => None,
         };
         Format { loki: options.map(|options| Box::new(Meter::new(options))), files }
     }

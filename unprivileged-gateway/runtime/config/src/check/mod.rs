@@ -295,11 +295,9 @@ fn ports(config: &Config, checker: &mut Checker<'_>) {
 fn forwarding_loops(config: &Config, checker: &mut Checker<'_>) {
     let listeners = config.receivers().into_iter().flat_map(|receiver| receiver.addresses);
     let listeners: Vec<SocketAddr> = listeners.map(|(_, address)| address).filter(|it| it.port() != 0).collect();
-    let otlp = config.send.otlp.iter().map(|(name, to)| (format!("send.otlp.{name}"), "endpoint", &to.endpoint));
-    let series =
-        config.send.remote_write.iter().map(|(name, to)| (format!("send.remote_write.{name}"), "url", &to.url));
-    let loki = config.send.loki.iter().map(|(name, to)| (format!("send.loki.{name}"), "url", &to.url));
-    for (path, key, url) in otlp.chain(series).chain(loki) {
+    for (name, to) in config.send.all() {
+        let Some((key, url)) = to.address_that_may_loop() else { continue };
+        let path = format!("send.{}.{name}", to.kind());
         let Some((host, port)) = host_and_port(url) else { continue };
         let address: Option<IpAddr> =
             if host == "localhost" { Some(Ipv4Addr::LOCALHOST.into()) } else { host.parse().ok() };

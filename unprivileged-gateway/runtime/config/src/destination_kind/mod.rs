@@ -8,9 +8,11 @@ mod table;
 
 use crate::routing::{Routing, TenantChoice};
 use crate::{Common, EdgeDestination, Loki, Offer, OtlpDestination, Pyroscope, RemoteWrite, Tenant};
+use logs::chunk::FileLabels;
 use model::signal::Signal;
 use settings::KindSettings;
 use std::fmt;
+use std::sync::Arc;
 
 // A row has the key below `send`, the name of the variant, and the type of the settings.
 table::destination_kinds! {
@@ -26,6 +28,24 @@ table::destination_kinds! {
     prometheus: Prometheus(Offer),
     /// Other gateways that receive records of any signal over QUIC, by name.
     edge: Edge(EdgeDestination),
+}
+
+impl DestinationKind {
+    /// Whether it takes profiles that were received through Pyroscope's `/ingest`.
+    pub fn takes_ingest(self) -> bool {
+        match self {
+            Self::Pyroscope | Self::Edge => true,
+            Self::Loki | Self::Otlp | Self::RemoteWrite | Self::Prometheus => false,
+        }
+    }
+
+    /// Whether its logs are encoded as Loki entries.
+    pub fn takes_loki_entries(self) -> bool {
+        match self {
+            Self::Loki => true,
+            Self::Otlp | Self::Pyroscope | Self::RemoteWrite | Self::Prometheus | Self::Edge => false,
+        }
+    }
 }
 
 impl fmt::Display for DestinationKind {
@@ -47,6 +67,24 @@ impl<'a> DestinationRef<'a> {
     /// The destination's address with a scheme. It may contain credentials.
     pub fn url(self) -> String {
         self.settings().url()
+    }
+
+    /// The key and the value of its address, if `check` compares that with the gateway's own listeners.
+    pub(crate) fn address_that_may_loop(self) -> Option<(&'static str, &'a str)> {
+        match self {
+            Self::Loki(to) => Some(("url", &to.url)),
+            Self::Otlp(to) => Some(("endpoint", &to.endpoint)),
+            Self::RemoteWrite(to) => Some(("url", &to.url)),
+            Self::Pyroscope(_) | Self::Prometheus(_) | Self::Edge(_) => None,
+        }
+    }
+
+    /// The options with which its logs are encoded, if it takes Loki entries.
+    pub fn loki_options(self, files: Arc<FileLabels>) -> Option<logs::loki::Options> {
+        match self {
+            Self::Loki(to) => Some(to.encoder_options(files)),
+            Self::Otlp(_) | Self::Pyroscope(_) | Self::RemoteWrite(_) | Self::Prometheus(_) | Self::Edge(_) => None,
+        }
     }
 
     pub(crate) fn tenant_setting(self) -> Option<&'a Tenant> {

@@ -2,9 +2,11 @@
 //!
 //! A frame's payload is: envelope (kind 7) | header length (u32 LE) | [`Header`] (MessagePack map) | rejected bytes.
 
+mod item_format;
 pub mod markers;
 mod summary;
 
+pub use item_format::ItemFormat;
 pub use markers::Markers;
 pub use rmp_serde::encode::Error as EncodeError;
 pub use summary::Summary;
@@ -30,7 +32,7 @@ pub struct Header {
     /// The label sets of the item's streams, separated by spaces.
     pub labels: String,
     pub items: u64,
-    /// The payload format, such as `frame` (WAL payload), `otlp` (request), `loki` (snappy push body) or `line`.
+    /// The name of the payload's [`ItemFormat`].
     pub format: String,
     /// The time at which the item was quarantined, in Unix nanoseconds.
     pub at: u64,

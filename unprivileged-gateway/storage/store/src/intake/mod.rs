@@ -20,6 +20,7 @@ use crate::process::{Stages, refusal_by_rules};
 use crate::{AppendResult, Derived, Receipt, Releases, SignalLog, Store};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
+use config::DestinationKind;
 use model::envelope::IntakeMetadata;
 use model::signal::Signal;
 use process::Tally;
@@ -266,10 +267,8 @@ impl FrameSink for Intake {
     }
 
     fn serves_ingest(&self) -> bool {
-        use config::DestinationKind::{self, Edge, Pyroscope};
-        let accepts_ingest =
-            |id: &wal::DestinationId| matches!(DestinationKind::from_name(id.kind()), Some(Pyroscope | Edge));
-        self.store.log_for(Signal::Profiles).is_ok_and(|log| log.ledgers().keys().any(accepts_ingest))
+        let Ok(log) = self.store.log_for(Signal::Profiles) else { return false };
+        log.ledgers().keys().filter_map(|id| DestinationKind::from_name(id.kind())).any(DestinationKind::takes_ingest)
     }
 
     async fn accept(&self, incoming: IncomingFrame) -> Result<(), Refusal> {

@@ -10,7 +10,7 @@ mod resolve;
 #[cfg(test)]
 mod tests;
 
-pub use frames::quarantine::{Header, Markers, Summary, open, quarantine_start};
+pub use frames::quarantine::{Header, ItemFormat, Markers, Summary, open, quarantine_start};
 pub use purge::{PURGED, preview_purge};
 pub use resolve::{Resolver, Selection, StoredItem, unresolved};
 

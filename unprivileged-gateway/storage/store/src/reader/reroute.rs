@@ -4,6 +4,7 @@
 //! that it lacks excludes no record, and such a record keeps its tenant.
 
 use super::router::Router;
+use crate::quarantine::ItemFormat;
 use logs::loki::pushed::{Change, Pushed};
 use model::envelope::IntakeMetadata;
 use model::labels::Labels;
@@ -16,17 +17,19 @@ pub type Requests = BTreeMap<Target, Vec<u8>>;
 
 impl Router {
     /// `format` is that of the item in the quarantine. Returns `None` if such a request cannot be split.
-    pub fn reroute(&self, format: &str, request: &[u8], tenant: &str) -> Option<Requests> {
+    pub fn reroute(&self, format: ItemFormat, request: &[u8], tenant: &str) -> Option<Requests> {
         let frame = FrameFields { sent_as: Some(tenant), ..FrameFields::default() };
         let recipients = &mut AllTenants::default();
         let routed = match format {
-            "loki" => return self.reroute_push(frame, request),
-            "series" => self.route.series(frame, request, recipients),
-            "otlp" => self
+            ItemFormat::Loki => return self.reroute_push(frame, request),
+            ItemFormat::Series => self.route.series(frame, request, recipients),
+            ItemFormat::Otlp => self
                 .route
                 .otlp(StageSignal::of(self.signal)?, frame, request, &IntakeMetadata::default(), recipients)
                 .ok()?,
-            _ => return None,
+            // The caller decompresses it to `Series` first.
+            ItemFormat::RemoteWrite => return None,
+            ItemFormat::Frame | ItemFormat::Line | ItemFormat::Pprof | ItemFormat::Pyroscope => return None,
         };
         Some(match routed {
             Routed::Whole(target) => [(target, request.to_vec())].into(),

@@ -32,15 +32,15 @@ use retry::Order;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
-use store::quarantine::Header;
+use store::quarantine::{Header, ItemFormat};
 use wal::Frame;
 
 /// Loki accepts entries that are up to an hour behind the newest one of their stream.
 const ORDER: Order = Order::Within(Duration::from_secs(1_800));
 
 impl Destination for config::Loki {
-    fn request_format(&self) -> &'static str {
-        "loki"
+    fn request_format(&self) -> ItemFormat {
+        ItemFormat::Loki
     }
 
     fn adjust_policy(&self, policy: &mut DeliveryPolicy, _: Signal) {

@@ -20,11 +20,12 @@ use protocol::OtlpHttp;
 use retry::Order;
 use series::SeriesAsOtlp;
 use std::sync::Arc;
+use store::quarantine::ItemFormat;
 use wal::Frame;
 
 impl Destination for OtlpDestination {
-    fn request_format(&self) -> &'static str {
-        "otlp"
+    fn request_format(&self) -> ItemFormat {
+        ItemFormat::Otlp
     }
 
     fn adjust_policy(&self, policy: &mut DeliveryPolicy, signal: Signal) {

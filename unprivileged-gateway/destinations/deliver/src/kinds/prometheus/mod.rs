@@ -19,6 +19,7 @@ use std::future::ready;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use store::offers::SharedTable;
+use store::quarantine::ItemFormat;
 use telemetry::Telemetry;
 
 /// The rules under which samples are counted that the table has not taken.
@@ -31,7 +32,7 @@ const DECODED_BYTES_MAX: usize = 64 << 20;
 const SWEEP_EVERY_MS: u64 = 10_000;
 
 impl Destination for config::Offer {
-    fn request_format(&self) -> &'static str {
+    fn request_format(&self) -> ItemFormat {
         self.writer.request_format()
     }
 

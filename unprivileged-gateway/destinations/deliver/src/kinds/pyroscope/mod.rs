@@ -27,11 +27,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use store::QuarantineItem;
 use store::frame_codec::{self, DecodedFrame};
+use store::quarantine::ItemFormat;
 use wal::Frame;
 
 impl Destination for config::Pyroscope {
-    fn request_format(&self) -> &'static str {
-        "pyroscope"
+    fn request_format(&self) -> ItemFormat {
+        ItemFormat::Pyroscope
     }
 
     fn encoders(&self, context: EncoderContext<'_>) -> Result<Encoders, SetupError> {

@@ -29,10 +29,11 @@ use replay::ReplayEncoder;
 use retry::Order;
 use series::SeriesEncoder;
 use std::sync::Arc;
+use store::quarantine::ItemFormat;
 
 impl Destination for RemoteWrite {
-    fn request_format(&self) -> &'static str {
-        "series"
+    fn request_format(&self) -> ItemFormat {
+        ItemFormat::Series
     }
 
     fn adjust_policy(&self, policy: &mut DeliveryPolicy, _: Signal) {
