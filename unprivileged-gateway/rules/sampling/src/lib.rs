@@ -14,16 +14,16 @@
 mod judge;
 pub mod message;
 mod node;
+mod participants;
 mod passed;
 mod policy;
 mod recent;
-mod roll;
 mod summary;
 
 pub use judge::Judge;
 pub use node::{Doubt, Node};
+pub use participants::Participants;
 pub use passed::{Passed, Period};
 pub use policy::{CONDITIONS_MAX, Limiter, Needs, Policy, Rules, Share, Test, Unit};
 pub use recent::Recent;
-pub use roll::Roll;
 pub use summary::{ByKey, Summary, Threshold, TraceId, key};

@@ -22,7 +22,7 @@ pub struct Message {
     pub sender: String,
     /// A number that changes whenever the sender has lost its memory.
     #[prost(fixed64, tag = "3")]
-    pub life: u64,
+    pub incarnation: u64,
     #[prost(uint64, tag = "4")]
     pub now_ms: u64,
     #[prost(message, optional, tag = "5")]
@@ -106,11 +106,11 @@ pub struct Verdict {
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Ack {
     #[prost(fixed64, tag = "1")]
-    pub life: u64,
+    pub incarnation: u64,
     /// The fingerprint of the rules.
     #[prost(fixed64, tag = "2")]
     pub rules: u64,
-    /// The hash of the members that take part, with their lives.
+    /// The hash of the members that take part, with their incarnations.
     #[prost(fixed64, tag = "3")]
     pub view: u64,
     /// It changes whenever the responder forgets its open traces.
@@ -128,7 +128,7 @@ pub struct Ack {
     /// What it has decided without other members, whose spans the asker may take over.
     #[prost(message, repeated, tag = "8")]
     pub missed_others: Vec<Missed>,
-    /// The members that have recently left, with their lives.
+    /// The members that have recently left, with their incarnations.
     #[prost(btree_map = "string, fixed64", tag = "9")]
     pub left: BTreeMap<String, u64>,
     /// The time since it has started, if it had no undecided spans then.

@@ -1,16 +1,16 @@
 //! One member's part in the decisions: as the holder of spans, and as the owner of traces.
 //!
-//! The members that take part, with their lives, form the view, which gives each trace an owner. When it changes, every
-//! owner forgets its open traces and every holder reports its undecided spans again, from its WAL. A member exchanges
-//! the same messages with itself as with the others.
+//! The members that take part, with their incarnations, form the view, which gives each trace an owner. When it
+//! changes, every owner forgets its open traces and every holder reports its undecided spans again, from its WAL. A
+//! member exchanges the same messages with itself as with the others.
 //!
 //! Invariants: an owner decides a trace only after every member of its view has reported all spans up to that time. A
 //! holder treats a span as decided only after every owner has said so, and has sent all traces that it has kept.
 
 use crate::judge::Judge;
 use crate::message::{Ack, Chunk, Decisions, Message, Missed, Report, Verdict};
+use crate::participants::Participants;
 use crate::policy::Rules;
-use crate::roll::Roll;
 use crate::summary::{ByKey, Summary, TraceId, key};
 use cluster::Ring;
 use std::collections::BTreeMap;
@@ -80,9 +80,9 @@ struct Link {
 
 pub struct Node {
     name: String,
-    life: u64,
+    incarnation: u64,
     rules: Rules,
-    roll: Roll,
+    participants: Participants,
     judge: Judge,
     kept: Decisions,
     /// The members of the view by name, and their ring.
@@ -104,13 +104,13 @@ pub struct Node {
 }
 
 impl Node {
-    /// `life` must be random and not 0.
-    pub fn new(name: String, life: u64, rules: Rules, mut roll: Roll, now_ms: u64) -> Node {
-        roll.resume(now_ms);
+    /// `incarnation` must be random and not 0.
+    pub fn new(name: String, incarnation: u64, rules: Rules, mut participants: Participants, now_ms: u64) -> Node {
+        participants.resume(now_ms);
         let mut node = Node {
             name,
-            life,
-            roll,
+            incarnation,
+            participants,
             judge: Judge::new(rules.clone()),
             kept: Decisions::default(),
             links: BTreeMap::new(),
@@ -118,7 +118,7 @@ impl Node {
             has_one_owner: rules.needs_one_owner(),
             view: 0,
             view_began_ms: now_ms,
-            session: life,
+            session: incarnation,
             has_worked: false,
             missed_ms: 0,
             empty_ms: None,
@@ -140,12 +140,12 @@ impl Node {
         for name in listed {
             self.meet(name, now_ms);
         }
-        self.roll.expire(listed, self.rules.patience_ms, now_ms);
+        self.participants.expire(listed, self.rules.patience_ms, now_ms);
         self.update_view(now_ms);
     }
 
     fn meet(&mut self, name: &str, now_ms: u64) {
-        self.roll.meet(name, now_ms, self.tolerance_ms());
+        self.participants.meet(name, now_ms, self.tolerance_ms());
     }
 
     /// The spans that a new member has received this long before the others have met it count as late ones.
@@ -160,11 +160,12 @@ impl Node {
     }
 
     fn update_view(&mut self, now_ms: u64) {
-        let members: BTreeMap<&str, u64> = self.roll.present().chain([(&*self.name, self.life)]).collect();
+        let members: BTreeMap<&str, u64> =
+            self.participants.present().chain([(&*self.name, self.incarnation)]).collect();
         let mut hash = Xxh3::with_seed(self.rules.fingerprint);
-        for (name, life) in &members {
+        for (name, incarnation) in &members {
             hash.update(name.as_bytes());
-            hash.update(&life.to_le_bytes());
+            hash.update(&incarnation.to_le_bytes());
         }
         if std::mem::replace(&mut self.view, hash.digest()) == self.view {
             return;
@@ -181,8 +182,8 @@ impl Node {
         self.view
     }
 
-    pub fn roll(&self) -> &Roll {
-        &self.roll
+    pub fn participants(&self) -> &Participants {
+        &self.participants
     }
 
     pub fn judge(&self) -> &Judge {
@@ -192,7 +193,7 @@ impl Node {
     /// Returns the members whose silence delays or has prevented decisions.
     pub fn missing_members(&self, now_ms: u64) -> Vec<String> {
         let since_ms = now_ms.saturating_sub(TOLERANCE_MS_MAX + self.rules.round_ms());
-        self.roll.silent_since(since_ms).map(str::to_owned).collect()
+        self.participants.silent_since(since_ms).map(str::to_owned).collect()
     }
 
     /// Returns the position in a shard from which spans are to be reported next, or `None` if no report has room.
@@ -200,7 +201,7 @@ impl Node {
         let outboxes = || self.links.values().filter_map(|link| link.outbox.as_ref());
         let is_full = outboxes().any(|outbox| outbox.traces.len() >= REPORT_TRACES);
         // Until a new member has responded, it is suspected of having handed over spans that decisions have missed.
-        let is_agreed = self.links.values().all(|link| link.has_agreed) && self.roll.has_majority(&self.name);
+        let is_agreed = self.links.values().all(|link| link.has_agreed) && self.participants.has_majority(&self.name);
         outboxes().map(|outbox| outbox.to[shard]).min().filter(|_| !is_full && is_agreed)
     }
 
@@ -220,7 +221,7 @@ impl Node {
         // every hand-over would be overdue for as long as the step back was.
         let is_overdue = appended_ms > latest_ms + self.rules.give_up_ms();
         appended_ms <= self.missed_ms
-            || is_handed_over && (is_overdue || self.roll.missed(&self.name).chain(elsewhere).any(covers))
+            || is_handed_over && (is_overdue || self.participants.missed(&self.name).chain(elsewhere).any(covers))
     }
 
     /// Adds spans of the frame `seq` to the report for their owner.
@@ -260,13 +261,13 @@ impl Node {
         let through = |link: &Link| link.received.as_ref().map_or(0, |received| received.through_ms);
         let until_ms = self.links.values().map(through).min().unwrap_or_default().min(now_ms);
         // Spans that were handed over lie later in their new WAL than the times at which their traces are due.
-        if until_ms < self.view_began_ms || !self.roll.has_majority(&self.name) {
+        if until_ms < self.view_began_ms || !self.participants.has_majority(&self.name) {
             return;
         }
         self.has_worked |= self.links.len() > 1 || self.judge.open_traces() > 0;
         let arrived_ms = self.judge.decide_into(until_ms, self.ring.share(&self.name), &mut self.kept);
         if self.has_worked {
-            self.roll.note_decisions(until_ms);
+            self.participants.note_decisions(until_ms);
         }
         for link in self.links.values_mut() {
             link.given = link.received.as_ref().map(|received| Verdict {
@@ -319,7 +320,7 @@ impl Node {
         let decided_ms = if has_all_kept { self.decided_ms } else { 0 };
         Message {
             sender: self.name.clone(),
-            life: self.life,
+            incarnation: self.incarnation,
             now_ms,
             report,
             verdict,
@@ -328,14 +329,20 @@ impl Node {
         }
     }
 
-    /// Says that this member stops, in its own roll. Its last messages must say so too.
+    /// Says that this member stops, in its own list of participants. Its last messages must say so too.
     pub fn stop(&mut self) {
-        self.roll.stop();
+        self.participants.stop();
     }
 
     /// Returns the message which says that this member has handed over all its spans after it has stopped.
     pub fn farewell(&self) -> Message {
-        Message { sender: self.name.clone(), life: self.life, is_last: true, has_left: true, ..Message::default() }
+        Message {
+            sender: self.name.clone(),
+            incarnation: self.incarnation,
+            is_last: true,
+            has_left: true,
+            ..Message::default()
+        }
     }
 
     /// Handles a message whose kept traces the caller has taken.
@@ -345,13 +352,13 @@ impl Node {
             self.accept(&message.sender, report, offset_ms);
         }
         if message.is_last {
-            self.roll.part(&message.sender, message.life);
+            self.participants.part(&message.sender, message.incarnation);
             for (name, missed_ms) in &message.missed_ms {
                 let missed_ms = missed_ms.saturating_add_signed(offset_ms);
                 if *name == self.name {
                     self.missed_ms = self.missed_ms.max(missed_ms);
                 } else {
-                    self.roll.inherit(name, missed_ms, now_ms);
+                    self.participants.inherit(name, missed_ms, now_ms);
                 }
             }
             // Its successor reports the same spans, so nothing is decided until the view has changed.
@@ -360,26 +367,26 @@ impl Node {
             }
         }
         if message.has_left {
-            self.roll.leave(&message.sender, message.life);
+            self.participants.leave(&message.sender, message.incarnation);
             self.update_view(now_ms);
         }
         if let Some(verdict) = message.verdict.filter(|verdict| verdict.view == self.view) {
             self.take_verdict(&message.sender, verdict, now_ms);
         }
         let received = self.links.get(&message.sender).and_then(|link| link.received.as_ref());
-        let missed_ms = if message.sender == self.name { 0 } else { self.roll.missed_ms(&message.sender) };
+        let missed_ms = if message.sender == self.name { 0 } else { self.participants.missed_ms(&message.sender) };
         let of_sender = |ms: u64| ms.saturating_add_signed(offset_ms.saturating_neg());
         let convert = |it: Missed| Missed { received_ms: of_sender(it.received_ms), held_ms: of_sender(it.held_ms) };
         Ack {
-            life: self.life,
+            incarnation: self.incarnation,
             rules: self.rules.fingerprint,
             view: self.view,
             session: self.session,
             received: received.map(|received| received.to.clone()).unwrap_or_default(),
             missed_ms: if missed_ms == 0 { 0 } else { of_sender(missed_ms) },
-            missed_others: self.roll.missed(&message.sender).map(convert).collect(),
+            missed_others: self.participants.missed(&message.sender).map(convert).collect(),
             has_followers: false,
-            left: self.roll.left(),
+            left: self.participants.left(),
             empty_ago_ms: self.empty_ms.map(|at_ms| now_ms.saturating_sub(at_ms)),
         }
     }
@@ -416,19 +423,19 @@ impl Node {
 
     /// Handles the response to the last message. `cursors` are the positions of the first undecided frames.
     pub fn acknowledged(&mut self, by: &str, ack: &Ack, cursors: &[u64], now_ms: u64) {
-        if self.roll.forget_if_returned(by, ack.life) {
+        if self.participants.forget_if_returned(by, ack.incarnation) {
             self.meet(by, now_ms);
         }
-        for (name, life) in &ack.left {
-            self.roll.leave(name, *life);
+        for (name, incarnation) in &ack.left {
+            self.participants.leave(name, *incarnation);
         }
         if let Some(ago_ms) = ack.empty_ago_ms {
-            self.roll.note_empty_start(by, now_ms.saturating_sub(ago_ms) + self.tolerance_ms());
+            self.participants.note_empty_start(by, now_ms.saturating_sub(ago_ms) + self.tolerance_ms());
         }
-        self.roll.hear(by, ack.life, ack.rules == self.rules.fingerprint, now_ms);
+        self.participants.hear(by, ack.incarnation, ack.rules == self.rules.fingerprint, now_ms);
         self.update_view(now_ms);
         if ack.view == self.view {
-            self.roll.agree(by);
+            self.participants.agree(by);
         }
         self.missed_ms = self.missed_ms.max(ack.missed_ms);
         let Some(link) = self.links.get_mut(by) else { return };
@@ -456,7 +463,7 @@ impl Node {
     /// Notes that a member has responded that it does not sample for this destination.
     pub fn refused(&mut self, by: &str, now_ms: u64) {
         self.failed(by);
-        self.roll.exclude(by);
+        self.participants.exclude(by);
         self.update_view(now_ms);
     }
 
@@ -478,13 +485,13 @@ mod tests {
         const NOW_MS: u64 = 10_000_000;
         let (wait_ms, patience_ms, late_ms, memory_bytes) = (6_000, 8_000, 60_000, 1 << 20);
         let rules = Rules { policies: Vec::new(), wait_ms, patience_ms, late_ms, memory_bytes, fingerprint: 0 };
-        let mut node = Node::new("a".into(), 1, rules, Roll::default(), NOW_MS);
+        let mut node = Node::new("a".into(), 1, rules, Participants::default(), NOW_MS);
         let (hour_ago_ms, recent_ms) = (NOW_MS - 3_600_000, NOW_MS - 100);
         assert!(!node.is_missed(hour_ago_ms..=recent_ms, NOW_MS, true));
         assert!(node.is_missed(hour_ago_ms..=hour_ago_ms, NOW_MS, true));
 
         let missed_ms = BTreeMap::from([("c".into(), NOW_MS - 5_000)]);
-        let last = Message { sender: "b".into(), life: 2, now_ms: NOW_MS, is_last: true, ..Message::default() };
+        let last = Message { sender: "b".into(), incarnation: 2, now_ms: NOW_MS, is_last: true, ..Message::default() };
         node.receive(Message { missed_ms, ..last }, NOW_MS);
 
         assert!(node.is_missed(NOW_MS - 6_000..=recent_ms, NOW_MS, true));

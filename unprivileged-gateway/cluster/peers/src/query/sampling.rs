@@ -52,9 +52,9 @@ impl Queries {
 impl Peers for Transport {
     fn list(&self) -> Vec<Peer> {
         let members = self.cluster.present_members();
-        self.connections
-            .lock()
-            .retain(|(name, life), _| members.iter().any(|it| (&it.name, &it.incarnation) == (name, life)));
+        self.connections.lock().retain(|(name, incarnation), _| {
+            members.iter().any(|it| (&it.name, &it.incarnation) == (name, incarnation))
+        });
         let mut nodes: BTreeMap<String, Peer> = BTreeMap::new();
         let is_member = |name: &String| members.iter().any(|member| member.name == *name);
         for link in self.queries.links().list().into_iter().filter(|it| it.error.is_none() && !is_member(&it.name)) {
@@ -77,15 +77,15 @@ impl Peers for Transport {
                 let connections = self.connections.clone();
                 let exchange = async move {
                     let member = member.ok_or_else(|| ExchangeError::Failed("it is not in the cluster".into()))?;
-                    let life = (member.name, member.incarnation);
-                    let open = connections.lock().remove(&life);
+                    let incarnation = (member.name, member.incarnation);
+                    let open = connections.lock().remove(&incarnation);
                     let connection = match open {
                         Some(connection) => connection,
                         None => connect(&queries, member.address).await?,
                     };
                     let response = queries.send_message(&Channel::Quic(connection.clone()), &message).await;
                     if !matches!(response, Err(ExchangeError::Failed(_))) {
-                        connections.lock().insert(life, connection);
+                        connections.lock().insert(incarnation, connection);
                     }
                     response
                 };

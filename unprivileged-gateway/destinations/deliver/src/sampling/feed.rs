@@ -5,8 +5,9 @@
 //!
 //! Invariant: one message at a time is on its way to a node, and what it carried is sent again unless it is confirmed.
 //!
-//! The *view* identifies the set of members that take part. A node's *life* is a number that changes when it restarts,
-//! and is 0 while unknown. To *relay* is to send other members' decisions. A sampler that stops sends *last* messages.
+//! The *view* identifies the set of members that take part. A node's *incarnation* is a number that changes when it
+//! restarts, and is 0 while unknown. To *relay* is to send other members' decisions. A sampler that stops sends *last*
+//! messages.
 
 use super::kept::Kept;
 use futures_util::future::LocalBoxFuture;
@@ -34,8 +35,8 @@ pub(super) struct Exchanged {
 
 #[derive(Default)]
 struct Progress {
-    /// The life of the node when it last responded, and how far it has the journal.
-    life: u64,
+    /// The incarnation of the node when it last responded, and how far it has the journal.
+    incarnation: u64,
     position: Option<JournalPosition>,
     /// Before this position, it also gets the decisions of other members.
     relays_before: JournalPosition,
@@ -97,7 +98,7 @@ impl Feed {
         }
         // A member that is cut off keeps its position, so that it gets the decisions of a long partition.
         for (peer, progress) in known {
-            let is_known_member = matches!(peer, Peer::Member(_)) && progress.life != 0;
+            let is_known_member = matches!(peer, Peer::Member(_)) && progress.incarnation != 0;
             if progress.is_in_flight || is_known_member {
                 self.nodes.insert(peer, progress);
             }
@@ -113,8 +114,10 @@ impl Feed {
     }
 
     /// Notes a message from a member. One that has restarted gets its next message at once.
-    pub(super) fn note_message(&mut self, name: &str, life: u64) {
-        if let Some(progress) = self.nodes.get_mut(&Peer::Member(name.to_owned())).filter(|it| it.life != life) {
+    pub(super) fn note_message(&mut self, name: &str, incarnation: u64) {
+        if let Some(progress) =
+            self.nodes.get_mut(&Peer::Member(name.to_owned())).filter(|it| it.incarnation != incarnation)
+        {
             progress.next_ms = 0;
         }
     }
@@ -152,9 +155,9 @@ impl Feed {
             let mut message = node.message(member.unwrap_or_default(), has_all_kept, now_ms);
             message = Message { destination: self.destination.clone(), kept: chunks, is_last, ..message };
             if member.is_none() {
-                message.life = 0;
+                message.incarnation = 0;
             } else if is_last {
-                message.missed_ms = node.roll().missed_by_name();
+                message.missed_ms = node.participants().missed_by_name();
             }
 
             let pause_ms = if member.is_some() { node.round_ms(now_ms) } else { ROUNDS_OF_FOLLOWERS * self.round_ms };
@@ -210,9 +213,9 @@ impl Feed {
             progress.next_ms = now_ms + self.round_ms;
             return;
         };
-        let is_new_life = progress.life != ack.life;
-        progress.life = ack.life;
-        if is_new_life && !is_last {
+        let is_new_incarnation = progress.incarnation != ack.incarnation;
+        progress.incarnation = ack.incarnation;
+        if is_new_incarnation && !is_last {
             progress.rewind(kept, now_ms.saturating_sub(self.late_ms));
             progress.next_ms = now_ms;
         } else if view == self.view || matches!(peer, Peer::Edge(_)) {
@@ -224,11 +227,11 @@ impl Feed {
     pub(super) fn begin_stop(&mut self, listed: &[Peer], kept: &Kept, now_ms: u64) {
         self.in_flight.clear();
         self.set_nodes(listed.to_vec());
-        self.nodes.retain(|peer, it| listed.contains(peer) && (it.life != 0 || matches!(peer, Peer::Member(_))));
+        self.nodes.retain(|peer, it| listed.contains(peer) && (it.incarnation != 0 || matches!(peer, Peer::Member(_))));
         for (peer, progress) in &mut self.nodes {
             progress.is_in_flight = false;
             if matches!(peer, Peer::Member(_)) {
-                let is_known = progress.life != 0 && !progress.has_failed;
+                let is_known = progress.incarnation != 0 && !progress.has_failed;
                 progress.rewind(kept, now_ms.saturating_sub(if is_known { self.give_up_ms } else { self.late_ms }));
             }
         }

@@ -3,7 +3,7 @@
 //! Each turn reports new spans, decides the traces that are due, writes the kept ones to the journal, passes the frames
 //! that are decided, and sends the messages that are due. That order keeps the invariants of [`Node`].
 //!
-//! A *round* is a periodic turn that also updates the [`Roll`], which is the list of members that take part. A
+//! A *round* is a periodic turn that also updates the [`Participants`], the members that take part. A
 //! [`Stream`] *passes* a frame by copying the records of its kept traces for delivery. A trace is *late* if it is kept
 //! after some of its records were passed. A *follower* is a destination that gets the logs of the kept traces.
 
@@ -18,7 +18,7 @@ use futures_util::StreamExt;
 use model::signal::Signal;
 use process::sampling::Summariser;
 use sampling::message::{Ack, Chunk, Message};
-use sampling::{Doubt, Node, Roll, Rules, TraceId, key};
+use sampling::{Doubt, Node, Participants, Rules, TraceId, key};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,7 +29,7 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use wal::{Disk, Durability, Frame};
 
-const ROLL_FILE: &str = "members.json";
+const PARTICIPANTS_FILE: &str = "members.json";
 /// The pause while spans arrive quickly or copies wait for their sync. New frames are then still in the WAL's memory.
 const BUSY_PAUSE_MS: u64 = 50;
 /// The interval at which old files are removed and the list of members is saved.
@@ -53,14 +53,14 @@ pub(super) struct Sampler {
     summariser: Summariser,
     node: Node,
     /// A random number, other than 0, by which other nodes notice a restart.
-    life: u64,
+    incarnation: u64,
     kept: Kept,
     feed: Feed,
     /// The streams of the shards of traces come first, each with a reporter.
     streams: Vec<Stream>,
     reporters: Vec<Reporter>,
     upstream: BTreeMap<String, Upstream>,
-    saved_roll: Roll,
+    saved_participants: Participants,
     /// The times of the last round and of the last call of [`Sampler::tidy`].
     round_ms: u64,
     tidy_ms: u64,
@@ -74,7 +74,8 @@ impl Sampler {
         let files = releases.sampler_files(settings.id().name());
         // Versions up to 0.4 have written this file.
         let _ = files.remove("partings.json");
-        let roll: Roll = serde_json::from_slice(&files.read_file(ROLL_FILE).unwrap_or_default()).unwrap_or_default();
+        let participants: Participants =
+            serde_json::from_slice(&files.read_file(PARTICIPANTS_FILE).unwrap_or_default()).unwrap_or_default();
         let (kept, unfinished) = Kept::restore(Journal::open(files.clone()), &rules, now_ms);
 
         let of_logs = settings.followers.iter().map(|follower| (Signal::Logs, follower));
@@ -96,13 +97,13 @@ impl Sampler {
             status.kept_traces.entry(doubt.name().to_owned()).or_default();
         }
 
-        let life = fastrand::u64(1..);
+        let incarnation = fastrand::u64(1..);
         let mut sampler = Sampler {
-            node: Node::new(settings.node.clone(), life, rules.clone(), roll.clone(), now_ms),
+            node: Node::new(settings.node.clone(), incarnation, rules.clone(), participants.clone(), now_ms),
             feed: Feed::new(settings.id().name(), &rules),
             reporters: releases.store().shards(Signal::Traces).iter().map(|_| Reporter::default()).collect(),
             upstream: BTreeMap::new(),
-            saved_roll: roll,
+            saved_participants: participants,
             round_ms: 0,
             tidy_ms: 0,
             settings,
@@ -110,7 +111,7 @@ impl Sampler {
             files,
             rules,
             summariser,
-            life,
+            incarnation,
             kept,
             streams,
             status,
@@ -156,7 +157,7 @@ impl Sampler {
         }
         self.give_up(now_ms);
         self.add_kept(now_ms);
-        self.save_roll(false);
+        self.save_participants(false);
         if is_round {
             self.node.loop_back(&cursors, now_ms);
         }
@@ -194,7 +195,7 @@ impl Sampler {
         let member = |peer: &Peer| if let Peer::Member(name) = peer { Some(name.clone()) } else { None };
         self.node.set_members(&peers.iter().filter_map(member).collect::<Vec<_>>(), now_ms);
         self.feed.set_nodes(peers);
-        self.feed.forget(|name| self.node.roll().has(name));
+        self.feed.forget(|name| self.node.participants().has(name));
         self.upstream.retain(|_, gateway| now_ms < gateway.heard_ms + self.rules.patience_ms);
     }
 
@@ -308,19 +309,19 @@ impl Sampler {
         let now_ms = self.now_ms();
         let has_followers = !self.settings.followers.is_empty();
         self.kept.receive(std::mem::take(&mut message.kept), now_ms.wrapping_sub(message.now_ms) as i64);
-        // A gateway sends a life of 0 to its collectors and edges, which are not members.
-        if message.life == 0 {
+        // A gateway sends an incarnation of 0 to its collectors and edges, which are not members.
+        if message.incarnation == 0 {
             let decided_ms = (now_ms + message.decided_ms).saturating_sub(message.now_ms);
             let known = self.upstream.get(&message.sender).map_or(0, |gateway| gateway.decided_ms);
             self.upstream.insert(message.sender, Upstream { heard_ms: now_ms, decided_ms: decided_ms.max(known) });
-            return Ack { life: self.life, has_followers, ..Ack::default() };
+            return Ack { incarnation: self.incarnation, has_followers, ..Ack::default() };
         }
 
         // A last message may name a member that has joined since the last round.
         if message.is_last {
             self.follow_members(now_ms);
         } else {
-            self.feed.note_message(&message.sender, message.life);
+            self.feed.note_message(&message.sender, message.incarnation);
         }
         Ack { has_followers, ..self.node.receive(message, now_ms) }
     }
@@ -332,22 +333,23 @@ impl Sampler {
     }
 
     /// Without the file, a member that restarts during a partition would take itself for the whole cluster.
-    fn save_roll(&mut self, is_due: bool) {
-        let roll = self.node.roll();
-        // A roll in which only the times have changed is saved only when that is due.
-        if *roll == self.saved_roll || (!is_due && !roll.differs_from(&self.saved_roll)) {
+    fn save_participants(&mut self, is_due: bool) {
+        let participants = self.node.participants();
+        // A list in which only the times have changed is saved only when that is due.
+        if *participants == self.saved_participants || (!is_due && !participants.differs_from(&self.saved_participants))
+        {
             return;
         }
-        self.saved_roll = roll.clone();
-        let bytes = serde_json::to_vec(roll).unwrap_or_default();
-        if let Err(error) = self.files.replace_file(ROLL_FILE, &bytes, Durability::Synced) {
+        self.saved_participants = participants.clone();
+        let bytes = serde_json::to_vec(participants).unwrap_or_default();
+        if let Err(error) = self.files.replace_file(PARTICIPANTS_FILE, &bytes, Durability::Synced) {
             tracing::debug!(%error, "cannot save the members of tail sampling");
         }
     }
 
     fn tidy(&mut self, now_ms: u64) {
         self.tidy_ms = now_ms;
-        self.save_roll(self.node.roll().has_members());
+        self.save_participants(self.node.participants().has_members());
         let needed_ms = now_ms.saturating_sub(self.rules.late_ms + self.rules.give_up_ms());
         let useful_ms = now_ms.saturating_sub(self.settings.retain.as_millis() as u64);
         self.kept.journal.trim(useful_ms, needed_ms, self.settings.journal_bytes_max);
@@ -394,7 +396,7 @@ impl Sampler {
         let now_ms = self.now_ms();
         self.add_kept(now_ms);
         self.node.stop();
-        self.save_roll(false);
+        self.save_participants(false);
         let _ = timeout(STOP_TIMEOUT, self.send_last(now_ms)).await;
 
         let finish = async {

@@ -14,7 +14,7 @@ use config::Config;
 use logs::chunk::FileLabels;
 use logs::chunk::join::LineAssembler;
 use metrics::derived::Instruments;
-use metrics::sum::{Identity, Summer};
+use metrics::sum::{Identity, SeriesAggregator};
 use model::envelope::{self, FrameKind};
 use model::signal::Signal;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -93,7 +93,7 @@ struct Trial {
     has_stages: bool,
     is_everywhere: bool,
     instruments: Instruments,
-    summer: Summer,
+    aggregator: SeriesAggregator,
     /// The name and the interval of each stage that makes series.
     intervals: Vec<(String, Duration)>,
     example_frames: u32,
@@ -118,7 +118,7 @@ impl Trial {
             has_stages: !change.process.is_empty(),
             is_everywhere: change.is_everywhere(),
             instruments,
-            summer: Summer::new(Identity::new("gateway".into(), "gateway".into())),
+            aggregator: SeriesAggregator::new(Identity::new("gateway".into(), "gateway".into())),
             intervals: changed
                 .process
                 .iter()
@@ -331,7 +331,7 @@ impl<'a> Scan<'a> {
             trial.instruments.add(stage, measurements.stored(), self.now_ms * MS_NS);
         }
         if detail == Detail::Series {
-            trial.summer.apply(trial.summer.plan_samples(tally.summed, false, self.now_ms));
+            trial.aggregator.apply(trial.aggregator.plan_samples(tally.summed, false, self.now_ms));
         }
         let reopened = changed.as_ref().and_then(|frame| whole.open(frame));
         let new = reopened.as_ref().unwrap_or(&opened);
@@ -369,7 +369,7 @@ impl<'a> Scan<'a> {
             made.extend(exports.into_iter().map(|export| (frame_of(export, Source::Process), *interval)));
         }
         let interval = trial.intervals.last().map(|(_, interval)| *interval).unwrap_or_default();
-        made.extend(trial.summer.preview(self.now_ms).into_iter().map(|it| (frame_of_sums(it), interval)));
+        made.extend(trial.aggregator.preview(self.now_ms).into_iter().map(|it| (frame_of_sums(it), interval)));
         let mut all = Flows::new();
         for (incoming, interval) in made {
             let payload = [envelope::header(incoming.kind, &incoming.intake_meta), incoming.body.concat()].concat();

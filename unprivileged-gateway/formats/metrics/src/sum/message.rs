@@ -1,4 +1,4 @@
-//! What a stage passes to a [`super::Summer`], and what members send to each other. The tags must not change.
+//! What a stage passes to a [`super::SeriesAggregator`], and what members send to each other. The tags must not change.
 
 use super::reading::Reading;
 use crate::derived::mix;
@@ -289,7 +289,8 @@ pub struct News {
     pub(super) tenant: String,
 }
 
-/// One step of a [`super::Summer`]. The same steps in the same order give the same state, so they are its journal.
+/// One step of a [`super::SeriesAggregator`]. The same steps in the same order give the same state, so they are its
+/// journal.
 ///
 /// A batch between members is a step with only `parts` and `news`.
 #[derive(Clone, PartialEq, Message)]

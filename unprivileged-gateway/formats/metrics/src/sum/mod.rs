@@ -1,7 +1,7 @@
 //! Adds up series that differ only in labels which the stage `sum` has removed (ADR 45).
 //!
-//! The stage turns each input into a [`Part`] with the [`Shape`] of its sum. A [`Summer`] keeps the last sample of each
-//! input, so it adds increases and not values, and a reset of one input does not lower the sum.
+//! The stage turns each input into a [`Part`] with the [`Shape`] of its sum. A [`SeriesAggregator`] keeps the last
+//! sample of each input, so it adds increases and not values, and a reset of one input does not lower the sum.
 //!
 //! Invariants: the state changes only through a [`Change`], which the caller also writes to its journal. One member
 //! holds a sum at a time. The others send it their samples, and when the owner changes, the sum moves with its series
@@ -108,7 +108,7 @@ pub struct Batch {
     pub accepted: Change,
 }
 
-/// The sums that have a point to write, in the order in which [`Summer::export`] takes them from the end.
+/// The sums that have a point to write, in the order in which [`SeriesAggregator::export`] takes them from the end.
 pub struct Due(Vec<DueSum>);
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -140,7 +140,7 @@ impl Point<'_> {
 }
 
 #[derive(Default)]
-pub struct Summer {
+pub struct SeriesAggregator {
     identity: Identity,
     sums: HashMap<u64, Box<Sum>>,
     /// The shapes that the sums share, by the hash of their encoding.
@@ -153,9 +153,9 @@ pub struct Summer {
     backlog_bytes: usize,
 }
 
-impl Summer {
-    pub fn new(identity: Identity) -> Summer {
-        Summer { identity, ..Summer::default() }
+impl SeriesAggregator {
+    pub fn new(identity: Identity) -> SeriesAggregator {
+        SeriesAggregator { identity, ..SeriesAggregator::default() }
     }
 
     pub fn is_empty(&self) -> bool {
@@ -177,7 +177,7 @@ impl Summer {
         Change { parts, now_ms, waits_from: if is_shared { self.last_number + 1 } else { 0 }, ..Change::default() }
     }
 
-    /// Makes all samples of a change wait until [`Summer::plan_owners`] is called.
+    /// Makes all samples of a change wait until [`SeriesAggregator::plan_owners`] is called.
     pub fn hold_all(&self, change: &mut Change) {
         change.waits_from = self.last_number + 1;
         change.holds_all = true;
@@ -328,9 +328,9 @@ impl Summer {
         by_member.into_values().flatten().collect()
     }
 
-    /// Lists the sums that [`Summer::export`] must visit. `is_wanted` says whether a stage still exists.
+    /// Lists the sums that [`SeriesAggregator::export`] must visit. `is_wanted` says whether a stage still exists.
     pub fn due(&mut self, is_wanted: impl Fn(&str) -> bool, now_ms: u64) -> Due {
-        let Summer { shapes, sums_bytes, .. } = self;
+        let SeriesAggregator { shapes, sums_bytes, .. } = self;
         for (_, shape) in shapes.extract_if(|_, shape| Arc::strong_count(shape) == 1) {
             *sums_bytes -= 2 * shape.bytes();
         }
@@ -397,7 +397,7 @@ impl Summer {
         by_origin.into_values().collect()
     }
 
-    /// Passes changes to `write` that bring an empty summer into the present state.
+    /// Passes changes to `write` that bring an empty aggregator into the present state.
     pub fn save(&self, now_ms: u64, write: &mut dyn FnMut(Change)) {
         let saved = |parts, waits_from| Change { parts, now_ms, waits_from, is_saved: true, ..Change::default() };
         let mut parts = Vec::new();

@@ -5,8 +5,8 @@ use crate::series::{self as stored, STALE, SeriesWriter, Type};
 
 const START_MS: u64 = 1_800_000_000_000;
 
-fn summer(name: &str) -> Summer {
-    Summer::new(Identity::new(name.into(), "cluster".into()))
+fn aggregator(name: &str) -> SeriesAggregator {
+    SeriesAggregator::new(Identity::new(name.into(), "cluster".into()))
 }
 
 fn ms(second: u64) -> u64 {
@@ -21,24 +21,24 @@ fn part(kind: Kind, input: u64, second: u64, value: Option<f64>) -> Part {
 }
 
 /// Adds a part that arrives at a second.
-fn receive(summer: &mut Summer, mut part: Part, second: u64) {
+fn receive(aggregator: &mut SeriesAggregator, mut part: Part, second: u64) {
     assert!(part.receive_at(ms(second)));
-    summer.apply(summer.plan_samples(vec![part], false, ms(second)));
+    aggregator.apply(aggregator.plan_samples(vec![part], false, ms(second)));
 }
 
-fn add(summer: &mut Summer, kind: Kind, input: u64, second: u64, value: Option<f64>) {
-    receive(summer, part(kind, input, second, value), second);
+fn add(aggregator: &mut SeriesAggregator, kind: Kind, input: u64, second: u64, value: Option<f64>) {
+    receive(aggregator, part(kind, input, second, value), second);
 }
 
-fn requests(summer: &mut Summer, registry: &Registry, second: u64) -> Vec<u8> {
-    let mut due = summer.due(|_| true, ms(second));
-    std::iter::from_fn(|| summer.export(&mut due, registry, false, ms(second))).flat_map(|it| it.request).collect()
+fn requests(aggregator: &mut SeriesAggregator, registry: &Registry, second: u64) -> Vec<u8> {
+    let mut due = aggregator.due(|_| true, ms(second));
+    std::iter::from_fn(|| aggregator.export(&mut due, registry, false, ms(second))).flat_map(|it| it.request).collect()
 }
 
 /// Returns the instance, the second and the value of each sample that is due. A stale marker is -1.
-fn points(summer: &mut Summer, second: u64) -> Vec<(String, u64, f64)> {
+fn points(aggregator: &mut SeriesAggregator, second: u64) -> Vec<(String, u64, f64)> {
     let mut points = Vec::new();
-    for part in stored::parts(&requests(summer, &Registry::default(), second)) {
+    for part in stored::parts(&requests(aggregator, &Registry::default(), second)) {
         let Ok(stored::Part::Series(series)) = part else { panic!("{part:?}") };
         let (_, instance) = series.labels.iter().find(|(name, _)| *name == "collector_instance_id").unwrap();
         for (at_ms, value) in series.samples {
@@ -49,16 +49,16 @@ fn points(summer: &mut Summer, second: u64) -> Vec<(String, u64, f64)> {
     points
 }
 
-fn values(summer: &mut Summer, second: u64) -> Vec<f64> {
-    points(summer, second).into_iter().map(|(.., value)| value).collect()
+fn values(aggregator: &mut SeriesAggregator, second: u64) -> Vec<f64> {
+    points(aggregator, second).into_iter().map(|(.., value)| value).collect()
 }
 
-fn move_all(from: &mut Summer, to: &mut Summer, second: u64) {
+fn move_all(from: &mut SeriesAggregator, to: &mut SeriesAggregator, second: u64) {
     from.apply(from.plan_owners(|_| true, ms(second)));
     for batch in from.batches(|_| Some(0), 1 << 16, ms(second)) {
         // The response to the first attempt is lost.
         for _ in 0..2 {
-            to.apply(Summer::plan_batch(&batch.bytes, ms(second)).unwrap());
+            to.apply(SeriesAggregator::plan_batch(&batch.bytes, ms(second)).unwrap());
         }
         from.apply(batch.accepted);
     }
@@ -67,7 +67,7 @@ fn move_all(from: &mut Summer, to: &mut Summer, second: u64) {
 
 #[test]
 fn a_counter_adds_increases_through_resets_gaps_and_repeats() {
-    let summer = &mut summer("a");
+    let aggregator = &mut aggregator("a");
     let samples = [
         (1, 1, Some(1_000.0)),
         (2, 2, Some(50.0)),
@@ -78,20 +78,20 @@ fn a_counter_adds_increases_through_resets_gaps_and_repeats() {
         (2, 12, Some(7.0)),
     ];
     for (input, second, value) in samples {
-        add(summer, Kind::Counter, input, second, value);
+        add(aggregator, Kind::Counter, input, second, value);
     }
-    assert_eq!(points(summer, 14), []);
-    assert_eq!(points(summer, 15), [("a".into(), 1, 0.0), ("a".into(), 10, 13.0)]);
-    add(summer, Kind::Counter, 1, 16, Some(1_030.0));
-    assert_eq!(values(summer, 25), [37.0]);
+    assert_eq!(points(aggregator, 14), []);
+    assert_eq!(points(aggregator, 15), [("a".into(), 1, 0.0), ("a".into(), 10, 13.0)]);
+    add(aggregator, Kind::Counter, 1, 16, Some(1_030.0));
+    assert_eq!(values(aggregator, 25), [37.0]);
 
-    assert!(values(summer, 4_000).is_empty() && summer.is_empty());
-    assert!(values(summer, 4_001).is_empty() && summer.sums_bytes == 0);
+    assert!(values(aggregator, 4_000).is_empty() && aggregator.is_empty());
+    assert!(values(aggregator, 4_001).is_empty() && aggregator.sums_bytes == 0);
 }
 
 #[test]
 fn a_sample_that_has_waited_on_another_member_adds_its_increase_before_a_reset() {
-    let [owner, other] = &mut ["a", "b"].map(summer);
+    let [owner, other] = &mut ["a", "b"].map(aggregator);
     let mut delayed = part(Kind::Counter, 1, 6, Some(1_007.0));
     assert!(delayed.receive_at(ms(6)));
     other.apply(other.plan_samples(vec![delayed], true, ms(6)));
@@ -107,53 +107,53 @@ fn a_sample_that_has_waited_on_another_member_adds_its_increase_before_a_reset()
 #[test]
 fn a_backlog_counts_at_its_own_time_also_beside_a_sender_that_is_on_time() {
     for has_other_sender in [false, true] {
-        let summer = &mut summer("a");
-        add(summer, Kind::Counter, 1, 5, Some(0.0));
-        add(summer, Kind::Counter, 2, if has_other_sender { 595 } else { 5 }, Some(0.0));
-        points(summer, 610);
+        let aggregator = &mut aggregator("a");
+        add(aggregator, Kind::Counter, 1, 5, Some(0.0));
+        add(aggregator, Kind::Counter, 2, if has_other_sender { 595 } else { 5 }, Some(0.0));
+        points(aggregator, 610);
 
         for second in [15, 25, 35] {
-            receive(summer, part(Kind::Counter, 1, second, Some(second as f64)), 610);
+            receive(aggregator, part(Kind::Counter, 1, second, Some(second as f64)), 610);
         }
         let name = if has_other_sender { "a-late1" } else { "a" };
         let expected = [(20, 15.0), (30, 25.0), (40, 35.0)].map(|(second, value)| (name.to_owned(), second, value));
-        assert!(points(summer, 620).ends_with(&expected));
+        assert!(points(aggregator, 620).ends_with(&expected));
     }
 }
 
 #[test]
 fn a_gauge_adds_the_values_that_its_inputs_had_at_each_point() {
-    let summer = &mut summer("a");
+    let aggregator = &mut aggregator("a");
     for (input, second, value) in [(1, 1, 5.0), (2, 2, 7.0), (1, 6, 4.0), (1, 12, 6.0)] {
-        add(summer, Kind::Gauge, input, second, Some(value));
+        add(aggregator, Kind::Gauge, input, second, Some(value));
     }
-    assert_eq!(points(summer, 15), [("cluster".into(), 10, 11.0)]);
-    add(summer, Kind::Gauge, 2, 17, None);
-    assert_eq!(values(summer, 25), [6.0]);
-    add(summer, Kind::Gauge, 3, 315, Some(1.0));
-    assert_eq!(values(summer, 325), [1.0], "the first input has expired");
-    add(summer, Kind::Gauge, 3, 326, None);
-    assert_eq!(values(summer, 335), [-1.0]);
+    assert_eq!(points(aggregator, 15), [("cluster".into(), 10, 11.0)]);
+    add(aggregator, Kind::Gauge, 2, 17, None);
+    assert_eq!(values(aggregator, 25), [6.0]);
+    add(aggregator, Kind::Gauge, 3, 315, Some(1.0));
+    assert_eq!(values(aggregator, 325), [1.0], "the first input has expired");
+    add(aggregator, Kind::Gauge, 3, 326, None);
+    assert_eq!(values(aggregator, 335), [-1.0]);
 }
 
 #[test]
 fn inputs_whose_clock_is_set_back_continue() {
     for (kind, expected) in [(Kind::Counter, 3.0), (Kind::Gauge, 8.0)] {
-        let summer = &mut summer("a");
-        add(summer, kind, 1, 3_601, Some(5.0));
-        points(summer, 3_620);
+        let aggregator = &mut aggregator("a");
+        add(aggregator, kind, 1, 3_601, Some(5.0));
+        points(aggregator, 3_620);
 
         let mut earlier = part(kind, 1, 25, Some(8.0));
         assert!(earlier.receive_at(ms(25)));
-        summer.apply(summer.plan_samples(vec![earlier], false, ms(3_625)));
-        assert!(matches!(points(summer, 3_640).last(), Some((_, 30, value)) if *value == expected), "{kind:?}");
+        aggregator.apply(aggregator.plan_samples(vec![earlier], false, ms(3_625)));
+        assert!(matches!(points(aggregator, 3_640).last(), Some((_, 30, value)) if *value == expected), "{kind:?}");
     }
 }
 
 #[test]
 fn a_sum_that_moves_loses_no_increase_whether_it_or_the_next_sample_comes_first() {
     for is_sample_first in [false, true] {
-        let [old, new] = &mut [summer("a"), summer("b")];
+        let [old, new] = &mut [aggregator("a"), aggregator("b")];
         for (second, value) in [(1, 100.0), (6, 105.0), (11, 110.0)] {
             add(old, Kind::Counter, 1, second, Some(value));
         }
@@ -170,12 +170,12 @@ fn a_sum_that_moves_loses_no_increase_whether_it_or_the_next_sample_comes_first(
 
 #[test]
 fn a_saved_sum_continues_exactly() {
-    let original = &mut summer("a");
+    let original = &mut aggregator("a");
     add(original, Kind::Delta, 1, 3, Some(2.0));
     assert_eq!(values(original, 15), [0.0, 2.0]);
     add(original, Kind::Delta, 1, 16, Some(5.0));
 
-    let restored = &mut summer("a");
+    let restored = &mut aggregator("a");
     original.save(ms(16), &mut |change| restored.apply(Change::decode(&change.encode_to_vec()[..]).unwrap()));
     add(restored, Kind::Delta, 1, 16, Some(5.0));
     assert_eq!(points(restored, 25), [("a".into(), 20, 7.0)]);
@@ -187,11 +187,11 @@ fn only_an_input_that_has_just_begun_counts_from_zero() {
     for (has_appeared, start_second, expected) in
         [(true, None, 7.0), (false, Some(190), 7.0), (false, Some(1), 0.0), (false, None, 0.0)]
     {
-        let summer = &mut summer("a");
+        let aggregator = &mut aggregator("a");
         let mut first = part(Kind::Counter, 1, 205, Some(7.0));
         first.begin_input(has_appeared, start_second.map_or(0, ms));
-        receive(summer, first, 205);
-        assert_eq!(values(summer, 215), [0.0, expected]);
+        receive(aggregator, first, 205);
+        assert_eq!(values(aggregator, 215), [0.0, expected]);
     }
 }
 
@@ -211,21 +211,21 @@ fn the_start_of_a_series_is_its_created_time_and_never_that_of_its_process() {
 
 #[test]
 fn a_guess_does_not_replace_a_stated_type_and_the_sum_has_its_metadata() {
-    let summer = &mut summer("a");
-    add(summer, Kind::Counter, 1, 1, Some(500.0));
+    let aggregator = &mut aggregator("a");
+    add(aggregator, Kind::Counter, 1, 1, Some(500.0));
     let mut guessed = part(Kind::Gauge, 1, 6, Some(502.0));
     guessed.shape.is_guessed = true;
-    receive(summer, guessed, 6);
+    receive(aggregator, guessed, 6);
 
     let mut described = SeriesWriter::new(&[]);
     described.family("requests", Type::Counter, "Help.");
     let mut registry = Registry::default();
     registry.describe("", &described.finish());
-    let request = requests(summer, &registry, 15);
+    let request = requests(aggregator, &registry, 15);
     assert_eq!(stored::families(&request).map(|it| (it.kind, it.help)).collect::<Vec<_>>(), [(Type::Counter, "Help.")]);
 
-    add(summer, Kind::Counter, 1, 16, Some(503.0));
-    assert_eq!(values(summer, 25), [3.0]);
+    add(aggregator, Kind::Counter, 1, 16, Some(503.0));
+    assert_eq!(values(aggregator, 25), [3.0]);
 }
 
 #[test]
@@ -274,27 +274,27 @@ fn exponential_buckets_are_added_at_the_coarser_scale_and_a_falling_bucket_is_a_
 
 #[test]
 fn one_series_has_one_sum_when_its_interval_or_its_type_changes() {
-    let summer = &mut summer("cluster");
-    add(summer, Kind::Gauge, 1, 1, Some(500.0));
-    assert_eq!(values(summer, 15), [500.0]);
-    add(summer, Kind::Counter, 1, 16, Some(510.0));
-    add(summer, Kind::Counter, 1, 18, Some(512.0));
-    assert_eq!(values(summer, 25), [0.0, 2.0]);
+    let aggregator = &mut aggregator("cluster");
+    add(aggregator, Kind::Gauge, 1, 1, Some(500.0));
+    assert_eq!(values(aggregator, 15), [500.0]);
+    add(aggregator, Kind::Counter, 1, 16, Some(510.0));
+    add(aggregator, Kind::Counter, 1, 18, Some(512.0));
+    assert_eq!(values(aggregator, 25), [0.0, 2.0]);
 
     let mut slower = part(Kind::Counter, 1, 26, Some(515.0));
     slower.shape.interval_ms = 20_000;
-    receive(summer, slower, 26);
-    assert_eq!(points(summer, 35), []);
-    assert_eq!(values(summer, 45), [5.0]);
+    receive(aggregator, slower, 26);
+    assert_eq!(points(aggregator, 35), []);
+    assert_eq!(values(aggregator, 45), [5.0]);
 }
 
 #[test]
 fn a_retried_request_with_several_deltas_counts_once() {
-    let summer = &mut summer("a");
+    let aggregator = &mut aggregator("a");
     for (second, value) in [(3, 1.0), (4, 10.0), (3, 1.0), (4, 10.0)] {
-        add(summer, Kind::Delta, 1, second, Some(value));
+        add(aggregator, Kind::Delta, 1, second, Some(value));
     }
-    assert_eq!(values(summer, 15).last(), Some(&11.0));
+    assert_eq!(values(aggregator, 15).last(), Some(&11.0));
 }
 
 #[test]
@@ -322,12 +322,12 @@ fn each_tenant_has_its_own_types_on_every_member() {
 #[test]
 fn a_sum_of_otlp_points_begins_with_a_zero() {
     use otlp_types::metrics::{MetricsData, metric::Data, number_data_point::Value};
-    let summer = &mut summer("a");
+    let aggregator = &mut aggregator("a");
     let mut delta = part(Kind::Delta, 1, 3, Some(100.0));
     delta.shape.form = Form::MonotonicSum.into();
-    receive(summer, delta, 3);
+    receive(aggregator, delta, 3);
 
-    let request = MetricsData::decode(&requests(summer, &Registry::default(), 15)[..]).unwrap();
+    let request = MetricsData::decode(&requests(aggregator, &Registry::default(), 15)[..]).unwrap();
     let metrics = request.resource_metrics.iter().map(|resource| &resource.scope_metrics[0].metrics[0].data);
     let points = metrics.map(|data| if let Some(Data::Sum(sum)) = data { &sum.data_points[0] } else { panic!() });
     let points: Vec<_> = points.map(|point| (point.time_unix_nano / 1_000_000, point.value.clone())).collect();
@@ -348,24 +348,24 @@ fn a_large_first_value_counts_only_with_a_start_or_if_the_counter_goes_on_as_fas
     for (start_second, increase, expected) in
         [(None, 1e3, 1e3), (Some(205), 1e3, 1e3), (Some(190), 1e3, 5e6 + 1e3), (None, 4e6, 9e6)]
     {
-        let summer = &mut summer("a");
+        let aggregator = &mut aggregator("a");
         let mut first = part(Kind::Counter, 1, 205, Some(5e6));
         first.begin_input(true, start_second.map_or(0, ms));
-        receive(summer, first, 205);
-        add(summer, Kind::Counter, 1, 208, Some(5e6 + increase));
-        assert_eq!(values(summer, 215), [0.0, expected], "{start_second:?}");
+        receive(aggregator, first, 205);
+        add(aggregator, Kind::Counter, 1, 208, Some(5e6 + increase));
+        assert_eq!(values(aggregator, 215), [0.0, expected], "{start_second:?}");
     }
 }
 
 #[test]
 fn equal_deltas_all_count_and_only_a_repeated_request_does_not() {
-    let summer = &mut summer("a");
+    let aggregator = &mut aggregator("a");
     for request_id in [1, 2, 3, 1, 3] {
         for number in 0..20 {
             let mut delta = part(Kind::Delta, 1, 205, Some(1.0));
             delta.identify_delta(request_id, number, 0);
-            receive(summer, delta, 205);
+            receive(aggregator, delta, 205);
         }
     }
-    assert_eq!(values(summer, 215), [0.0, 60.0]);
+    assert_eq!(values(aggregator, 215), [0.0, 60.0]);
 }

@@ -10,7 +10,7 @@
 use super::journal::{Entries, Positions, pack, unpack};
 use super::{Derived, Measured, Sums};
 use bytes::Bytes;
-use metrics::sum::{Change, Summer};
+use metrics::sum::{Change, SeriesAggregator};
 use model::signal::Signal;
 use prost::Message;
 use std::collections::BTreeMap;
@@ -120,11 +120,11 @@ fn blocks(file: &Bytes) -> Option<impl Iterator<Item = Bytes>> {
 impl Derived {
     /// Reads the file. It must precede the opening of the WALs, which need [`Derived::pinned_seq`].
     pub(super) fn load(&self, now_ms: u64) -> io::Result<()> {
-        let Sums { summer, stages, .. } = &mut *self.sums.lock();
+        let Sums { aggregator, stages, .. } = &mut *self.sums.lock();
         // Saving removes the earlier file, so it is newer than the other one, as after a downgrade.
         if let Ok(earlier) = self.disk.read_file(EARLIER_FILE) {
-            if let Some(change) = Summer::plan_batch(&earlier, now_ms) {
-                summer.apply(change);
+            if let Some(change) = SeriesAggregator::plan_batch(&earlier, now_ms) {
+                aggregator.apply(change);
             }
             return Ok(());
         }
@@ -148,7 +148,7 @@ impl Derived {
                 tracing::error!("a part of {FILE} is unreadable; some span metrics begin at zero");
             }
             if let Some(change) = block.sums {
-                self.apply(summer, change);
+                self.apply(aggregator, change);
             }
             if block.instruments.is_some_and(|part| !self.measured.lock().instruments.restore(&part)) {
                 tracing::error!("a part of {FILE} is unreadable; some series of `process` begin at zero");
@@ -176,14 +176,14 @@ impl Derived {
         let mut journals: Vec<Entries> =
             self.store.logs().filter_map(|shard| Entries::new(&shard.log, &positions)).collect();
 
-        let Sums { summer, .. } = &mut *self.sums.lock();
+        let Sums { aggregator, .. } = &mut *self.sums.lock();
         let measured = &mut *self.measured.lock();
 
         // Values are in all WALs, and exports only in that of metrics. Each export says which values preceded it.
         let mut steps = self.store.log(Signal::Metrics).and_then(|shard| Entries::new(&shard.log, &positions));
         while let Some(entry) = steps.as_mut().and_then(|steps| steps.next_before(u64::MAX)) {
             if let Some(change) = entry.sums {
-                self.apply(summer, change);
+                self.apply(aggregator, change);
             }
             if !entry.exported.is_empty() {
                 replay_values(measured, &mut journals, Some(&entry.positions));
@@ -274,7 +274,7 @@ impl Derived {
         drop(measured);
 
         let mut write_sums = |change| write(Block { sums: Some(change), ..Block::default() });
-        sums.summer.save(self.store.telemetry().clock().now_ms(), &mut write_sums);
+        sums.aggregator.save(self.store.telemetry().clock().now_ms(), &mut write_sums);
         drop(sums);
         let admitted = self.registry.lock().all();
         for change in admitted.into_iter().map(Change::of_news) {

@@ -21,7 +21,7 @@ use crate::{AppendResult, Receipt, SignalLog, Store};
 use config::Config;
 use journal::Entry;
 use metrics::derived::{Export, Instruments};
-use metrics::sum::{self, Change, Identity, Registry, Summer};
+use metrics::sum::{self, Change, Identity, Registry, SeriesAggregator};
 use model::envelope::{FrameKind, IntakeMetadata};
 use model::signal::Signal;
 use parking_lot::Mutex;
@@ -77,7 +77,7 @@ struct Measured {
 
 /// The state of the stages `sum`.
 struct Sums {
-    summer: Summer,
+    aggregator: SeriesAggregator,
     /// The labels that each stage `sum` removes, separated by commas.
     stages: BTreeMap<String, String>,
     bytes_max: usize,
@@ -138,7 +138,7 @@ impl Derived {
         let cluster = config.cluster.as_ref().filter(|cluster| cluster.enabled);
         let shared = cluster.map_or_else(|| own.clone(), |cluster| cluster.name.clone());
         let sums = Sums {
-            summer: Summer::new(Identity::new(own, shared)),
+            aggregator: SeriesAggregator::new(Identity::new(own, shared)),
             stages: BTreeMap::new(),
             bytes_max: 0,
             is_full: false,
@@ -173,7 +173,7 @@ impl Derived {
     /// Call it when the sums have been restored.
     pub(crate) fn resume(&self, now_ms: u64) {
         let mut sums = self.sums.lock();
-        if !sums.summer.is_empty() {
+        if !sums.aggregator.is_empty() {
             sums.resumes_ms = now_ms + RESUME_MS;
         }
     }
@@ -203,15 +203,15 @@ impl Derived {
         let sums = self.sums.lock();
         self.spans.counts().is_empty()
             && sums.stages.is_empty()
-            && sums.summer.is_empty()
+            && sums.aggregator.is_empty()
             && self.measured.lock().instruments.is_empty()
     }
 
-    fn apply(&self, summer: &mut Summer, mut change: Change) {
+    fn apply(&self, aggregator: &mut SeriesAggregator, mut change: Change) {
         if let Some(news) = change.news.take() {
             self.registry.lock().learn(&news);
         }
-        summer.apply(change);
+        aggregator.apply(change);
     }
 }
 
@@ -255,7 +255,7 @@ impl Derived {
         let earlier = std::mem::replace(&mut sums.stages, config.process.iter().filter_map(without).collect());
         for (stage, labels) in &earlier {
             if sums.stages.get(stage) != Some(labels) {
-                sums.summer.end_gauges(stage, self.store.telemetry().clock().now_ms());
+                sums.aggregator.end_gauges(stage, self.store.telemetry().clock().now_ms());
             }
         }
 
@@ -331,14 +331,14 @@ impl Derived {
 
         let now_ms = self.store.telemetry().clock().now_ms();
         let sums = &mut *self.sums.lock();
-        let mut change = sums.summer.plan_samples(summed, sums.is_shared, now_ms);
+        let mut change = sums.aggregator.plan_samples(summed, sums.is_shared, now_ms);
         if sums.holds_samples(now_ms) {
-            sums.summer.hold_all(&mut change);
+            sums.aggregator.hold_all(&mut change);
         }
         let entry = Entry::of_sums(change);
         let result = append(Some(&entry.payload()))?;
         if let AppendResult::New(_) = result {
-            sums.summer.apply(entry.sums.unwrap_or_default());
+            sums.aggregator.apply(entry.sums.unwrap_or_default());
             self.note_memory(sums);
         }
         Ok(result)

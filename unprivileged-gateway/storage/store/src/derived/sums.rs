@@ -10,7 +10,7 @@ use super::journal::Entry;
 use super::{Sums, frame_of_sums};
 use crate::incoming::Refusal;
 use crate::{AppendResult, Receipt, SCRAPE_SKIPPED_FROM};
-use metrics::sum::{Batch, Change, Due, News, Summer};
+use metrics::sum::{Batch, Change, Due, News, SeriesAggregator};
 use model::signal::Signal;
 use std::sync::atomic::Ordering::Relaxed;
 use telemetry::source::Source;
@@ -33,13 +33,13 @@ impl Derived {
     }
 
     /// Lets the stages and the intake know how much memory the sums use.
-    pub(super) fn note_memory(&self, Sums { summer, bytes_max, is_full, .. }: &mut Sums) {
+    pub(super) fn note_memory(&self, Sums { aggregator, bytes_max, is_full, .. }: &mut Sums) {
         let backlog_max = *bytes_max / BACKLOG_DIVISOR;
-        self.is_behind.store(summer.backlog_bytes() > backlog_max, Relaxed);
+        self.is_behind.store(aggregator.backlog_bytes() > backlog_max, Relaxed);
 
         let mut registry = self.registry.lock();
         let was_full = *is_full;
-        *is_full = summer.bytes() + registry.bytes() >= *bytes_max - backlog_max;
+        *is_full = aggregator.bytes() + registry.bytes() >= *bytes_max - backlog_max;
         registry.set_full(*is_full);
         if *is_full && !was_full && *bytes_max > 0 {
             tracing::warn!("the sums have used up their memory, so new series pass unchanged; raise `memory.state`");
@@ -50,7 +50,7 @@ impl Derived {
     fn change_sums(&self, sums: &mut Sums, change: Change) -> Result<Receipt, Refusal> {
         let mut entry = Entry::of_sums(change);
         let receipt = self.append_entry(self.store.log_for(Signal::Metrics)?, &entry.payload(), false)?;
-        self.apply(&mut sums.summer, entry.sums.take().unwrap_or_default());
+        self.apply(&mut sums.aggregator, entry.sums.take().unwrap_or_default());
         self.note_memory(sums);
         Ok(receipt)
     }
@@ -79,7 +79,7 @@ impl Derived {
     pub fn foreign_sums(&self, owner: &dyn Fn(u64) -> Option<usize>, bytes_max: usize) -> (Vec<Batch>, bool) {
         let has_released = self.follow_owners(&|group| owner(group).is_some(), true);
         let now_ms = self.store.telemetry().clock().now_ms();
-        (self.sums.lock().summer.batches(owner, bytes_max, now_ms), has_released)
+        (self.sums.lock().aggregator.batches(owner, bytes_max, now_ms), has_released)
     }
 
     /// Keeps all samples from now on, because no other member takes any.
@@ -96,7 +96,7 @@ impl Derived {
             return false;
         }
 
-        let change = sums.summer.plan_owners(is_foreign, now_ms);
+        let change = sums.aggregator.plan_owners(is_foreign, now_ms);
         let releases = change.releases_sums();
         if change.is_empty() {
             return false;
@@ -109,7 +109,7 @@ impl Derived {
         let sums = &mut *self.sums.lock();
         if self.change_sums(sums, batch.accepted.clone()).is_err() {
             // After a crash the batch is then sent again, and its owner recognises it.
-            sums.summer.apply(batch.accepted.clone());
+            sums.aggregator.apply(batch.accepted.clone());
         }
     }
 
@@ -131,19 +131,19 @@ impl Derived {
             return BatchOutcome::Refused;
         }
         let now_ms = self.store.telemetry().clock().now_ms();
-        let Some(mut change) = Summer::plan_batch(batch, now_ms) else { return BatchOutcome::Refused };
+        let Some(mut change) = SeriesAggregator::plan_batch(batch, now_ms) else { return BatchOutcome::Refused };
 
         let sums = &mut *self.sums.lock();
         if sums.stages.is_empty() || !self.is_saved.load(Relaxed) {
             return BatchOutcome::Refused;
         }
         if !change.is_worth_storing() {
-            self.apply(&mut sums.summer, change);
+            self.apply(&mut sums.aggregator, change);
             return BatchOutcome::Applied;
         }
 
         if sums.holds_samples(now_ms) {
-            sums.summer.hold_all(&mut change);
+            sums.aggregator.hold_all(&mut change);
         }
         let has_samples = change.has_parts();
         let Ok(receipt) = self.change_sums(sums, change) else { return BatchOutcome::Refused };
@@ -160,8 +160,8 @@ impl Derived {
             if now_ms < sums.resumes_ms {
                 return;
             }
-            let Sums { summer, stages, .. } = sums;
-            summer.due(|stage| stages.contains_key(stage), now_ms)
+            let Sums { aggregator, stages, .. } = sums;
+            aggregator.due(|stage| stages.contains_key(stage), now_ms)
         };
 
         loop {
@@ -185,7 +185,7 @@ impl Derived {
         self.store.check_capacity(log, Source::Process).ok()?;
 
         let sums = &mut *self.sums.lock();
-        let mut export = sums.summer.export(due, &self.registry.lock(), sums.is_full, now_ms)?;
+        let mut export = sums.aggregator.export(due, &self.registry.lock(), sums.is_full, now_ms)?;
         let payload = Entry::of_sums(std::mem::take(&mut export.change)).payload();
         let frame = frame_of_sums(export);
         let result = if frame.items == 0 {

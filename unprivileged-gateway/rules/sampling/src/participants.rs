@@ -17,7 +17,7 @@ const LAST_SPANS_MS: u64 = 10_000;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Roll {
+pub struct Participants {
     members: BTreeMap<String, Member>,
     /// Whether this member has said that it stops, and not all others have heard of it since. They do not count it
     /// meanwhile.
@@ -32,7 +32,7 @@ pub struct Roll {
 struct Member {
     /// It is 0 until the member has responded to this process.
     #[serde(skip)]
-    life: u64,
+    incarnation: u64,
     /// Whether it has had the same view as this process, and so counts this member.
     #[serde(skip)]
     has_agreed: bool,
@@ -60,7 +60,7 @@ impl Member {
     }
 }
 
-impl Roll {
+impl Participants {
     /// Continues after a restart, through which the others have probably kept running.
     pub(crate) fn resume(&mut self, now_ms: u64) {
         for member in self.members.values_mut() {
@@ -93,16 +93,16 @@ impl Roll {
     }
 
     /// Notes a response. A member with other rules is running, but does not take part.
-    pub(crate) fn hear(&mut self, name: &str, life: u64, has_same_rules: bool, now_ms: u64) {
+    pub(crate) fn hear(&mut self, name: &str, incarnation: u64, has_same_rules: bool, now_ms: u64) {
         let Some(member) = self.members.get_mut(name) else { return };
-        // The last message of a life may overtake its last response.
-        if member.has_stopped && member.life == life {
+        // The last message of an incarnation may overtake its last response.
+        if member.has_stopped && member.incarnation == incarnation {
             return;
         }
         member.has_responded = true;
         member.has_stopped = false;
         if has_same_rules {
-            member.life = life;
+            member.incarnation = incarnation;
             member.heard_ms = now_ms;
             member.is_absent = false;
         }
@@ -114,17 +114,18 @@ impl Roll {
         }
     }
 
-    /// Notes the last message of a member's life.
-    pub(crate) fn part(&mut self, name: &str, life: u64) {
-        if let Some(member) = self.members.get_mut(name).filter(|member| member.life == life) {
+    /// Notes the last message of a member's incarnation.
+    pub(crate) fn part(&mut self, name: &str, incarnation: u64) {
+        if let Some(member) = self.members.get_mut(name).filter(|member| member.incarnation == incarnation) {
             member.has_stopped = true;
         }
     }
 
-    /// Notes that a member has handed over all its spans, unless it has been heard with another life.
-    pub(crate) fn leave(&mut self, name: &str, life: u64) {
-        if let Some(member) = self.members.get_mut(name).filter(|member| [life, 0].contains(&member.life)) {
-            member.life = life;
+    /// Notes that a member has handed over all its spans, unless it has been heard with another incarnation.
+    pub(crate) fn leave(&mut self, name: &str, incarnation: u64) {
+        if let Some(member) = self.members.get_mut(name).filter(|member| [incarnation, 0].contains(&member.incarnation))
+        {
+            member.incarnation = incarnation;
             member.has_stopped = true;
             member.is_absent = true;
             member.has_left = true;
@@ -132,15 +133,16 @@ impl Roll {
     }
 
     /// Forgets a member that has left and responds again, so that it is met like a new one.
-    pub(crate) fn forget_if_returned(&mut self, name: &str, life: u64) -> bool {
-        let has_returned = self.members.get(name).is_some_and(|member| member.has_left && member.life != life);
+    pub(crate) fn forget_if_returned(&mut self, name: &str, incarnation: u64) -> bool {
+        let has_returned =
+            self.members.get(name).is_some_and(|member| member.has_left && member.incarnation != incarnation);
         has_returned && self.members.remove(name).is_some()
     }
 
-    /// Returns the members that have left since this process has begun, with their lives.
+    /// Returns the members that have left since this process has begun, with their incarnations.
     pub(crate) fn left(&self) -> BTreeMap<String, u64> {
-        let left = self.members.iter().filter(|(_, member)| member.has_left && member.life != 0);
-        left.map(|(name, member)| (name.clone(), member.life)).collect()
+        let left = self.members.iter().filter(|(_, member)| member.has_left && member.incarnation != 0);
+        left.map(|(name, member)| (name.clone(), member.incarnation)).collect()
     }
 
     /// Notes that a member has no sampler. One that has had one may be starting, and keeps its time.
@@ -174,9 +176,9 @@ impl Roll {
         !self.members.is_empty()
     }
 
-    /// Yields the other members that take part, with their lives.
+    /// Yields the other members that take part, with their incarnations.
     pub(crate) fn present(&self) -> impl Iterator<Item = (&str, u64)> {
-        self.members.iter().filter(|(_, it)| !it.is_absent).map(|(name, member)| (name.as_str(), member.life))
+        self.members.iter().filter(|(_, it)| !it.is_absent).map(|(name, member)| (name.as_str(), member.incarnation))
     }
 
     /// Yields the members that may have spans, and have not responded since a time.
@@ -238,10 +240,10 @@ impl Roll {
     }
 
     /// Whether they differ in more than the times that move on in every round.
-    pub fn differs_from(&self, other: &Roll) -> bool {
-        let states = |roll: &Roll| -> Vec<_> {
+    pub fn differs_from(&self, other: &Participants) -> bool {
+        let states = |participants: &Participants| -> Vec<_> {
             let state = |it: &Member| (it.has_responded, it.has_stopped, it.is_absent, it.has_left);
-            roll.members.iter().map(|(name, member)| (name.clone(), state(member))).collect()
+            participants.members.iter().map(|(name, member)| (name.clone(), state(member))).collect()
         };
         self.has_stopped != other.has_stopped || states(self) != states(other)
     }
