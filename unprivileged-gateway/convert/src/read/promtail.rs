@@ -79,7 +79,7 @@ pub(crate) fn instances(conversion: &mut Conversion, all: &[SourceSection<'_>], 
     let pipelines: Vec<Pipeline> = jobs.iter().map(|job| pipeline(conversion, job, &jobs)).collect();
     for (job, pipeline) in jobs.iter().zip(pipelines).filter(|(_, pipeline)| !pipeline.is_empty()) {
         let is_all = jobs.len() == 1 && !has_other_sources && others.is_empty();
-        let scope = if is_all { Some(Tests::new()) } else { job.sources.mark(conversion) };
+        let scope = if is_all { Some(Tests::new()) } else { job.sources.selector(conversion) };
         pipeline.write(conversion, job.part(), &scope.ok_or_else(|| INDISTINCT.to_owned()));
         conversion.graph.tenants.bind(&job.to.iter().map(|to| (job.config.at, *to)).collect());
     }

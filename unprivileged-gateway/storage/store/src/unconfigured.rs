@@ -19,30 +19,60 @@ const GIVES_WAY_TO: f64 = 0.60;
 /// The file that names the destinations of the last configuration, one on each line.
 const CONFIGURED_FILE: &str = "configured.txt";
 
+/// The two groups of destinations between which a backlog can move.
+struct ByKind<T> {
+    backends: Vec<T>,
+    edges: Vec<T>,
+}
+
+impl<T> ByKind<T> {
+    fn new() -> ByKind<T> {
+        ByKind { backends: Vec::new(), edges: Vec::new() }
+    }
+
+    fn add(&mut self, kind: &str, destination: T) {
+        match DestinationKind::from_name(kind) {
+            // The view, the samplers and offered metrics are in neither group.
+            None | Some(DestinationKind::Prometheus) => {}
+            Some(DestinationKind::Edge) => self.edges.push(destination),
+            Some(_) => self.backends.push(destination),
+        }
+    }
+}
+
 impl SignalLog {
     /// Moves the backlog from removed backends to a new `send.edge`, or from a removed `send.edge` to new backends.
     /// `previous` has the destinations of the configuration before, if they are known.
     pub(crate) fn reroute(&self, previous: Option<&BTreeSet<String>>, wanted: &[Destination]) {
-        let registered: Vec<_> = self.log.stats().destinations.into_iter().map(|it| it.id).collect();
-        let was_configured =
-            |id: &DestinationId| registered.contains(id) && previous.is_none_or(|names| names.contains(id.as_str()));
+        let mut old: Vec<DestinationId> = self.log.stats().destinations.into_iter().map(|it| it.id).collect();
+        if let Some(previous) = previous {
+            old.retain(|id| previous.contains(id.as_str()));
+        }
 
-        // The view, the samplers and offered metrics are neither of the two.
-        let is_edge = |kind: &str| match DestinationKind::from_name(kind)? {
-            DestinationKind::Prometheus => None,
-            kind => Some(kind == DestinationKind::Edge),
-        };
-        let is_removed =
-            |id: &&DestinationId| was_configured(id) && wanted.iter().all(|destination| destination.id() != **id);
+        let mut removed = ByKind::new();
+        for id in &old {
+            if !wanted.iter().any(|destination| destination.id() == *id) {
+                removed.add(id.kind(), id.clone());
+            }
+        }
+        let mut added = ByKind::new();
+        for destination in wanted {
+            // A renamed destination continues its own backlog.
+            if destination.was.is_none() && !old.contains(&destination.id()) {
+                added.add(&destination.kind, destination.clone());
+            }
+        }
 
-        for to_edge in [true, false] {
-            let removed = registered.iter().filter(is_removed).filter(|id| is_edge(id.kind()) == Some(!to_edge));
-            let new = wanted.iter().filter(|it| is_edge(&it.kind) == Some(to_edge) && it.was.is_none());
-            let new = new.filter(|it| !was_configured(&it.id()));
-            let from: Vec<DestinationId> = removed.cloned().collect();
-            self.log.reroute(&from, &new.cloned().collect::<Vec<_>>(), telemetry::now_ns());
+        self.move_backlog(&removed.backends, &added.edges);
+        self.move_backlog(&removed.edges, &added.backends);
+    }
 
-            for destination in from.iter().filter(|id| self.shard == 0 && self.log.cursor(id).is_none()) {
+    fn move_backlog(&self, from: &[DestinationId], to: &[Destination]) {
+        self.log.reroute(from, to, telemetry::now_ns());
+
+        for destination in from {
+            let was_replaced = self.log.cursor(destination).is_none();
+            if was_replaced && self.shard == 0 {
                 let signal = self.signal;
                 tracing::info!(%destination, %signal, "a replacement takes over the backlog of a removed destination");
             }

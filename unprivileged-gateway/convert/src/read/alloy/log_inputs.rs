@@ -103,7 +103,7 @@ pub(super) fn operators(alloy: &mut AlloyConversion<'_>) {
             let name = alloy.name(*at);
             let is_own = alloy.log_sources.values().filter(|other| other.overlaps(sources)).nth(1).is_none();
             let pipeline = filelog::pipeline(&mut alloy.conversion, part, name, sources.clone(), is_own);
-            let scope = sources.mark(&alloy.conversion).ok_or_else(|| INDISTINCT.to_owned());
+            let scope = sources.selector(&alloy.conversion).ok_or_else(|| INDISTINCT.to_owned());
             pipeline.write(&mut alloy.conversion, part, &scope);
         }
     }

@@ -367,7 +367,7 @@ fn operators(conversion: &mut Conversion, receivers: &[(&Setting, Sources)], is_
         let part = SourceSection { id: &format!("receivers.{}", entry.name), at: entry.at, body };
         let is_own = receivers.iter().filter(|(_, other)| other.overlaps(sources)).nth(1).is_none();
         let pipeline = filelog::pipeline(conversion, part, slug(&entry.name), sources.clone(), is_own);
-        let scope = if is_only { Some(Tests::new()) } else { sources.mark(conversion) };
+        let scope = if is_only { Some(Tests::new()) } else { sources.selector(conversion) };
         pipeline.write(conversion, part, &scope.ok_or_else(|| INDISTINCT.to_owned()));
     }
 }

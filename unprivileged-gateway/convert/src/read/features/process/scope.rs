@@ -77,7 +77,7 @@ fn of_logs(conversion: &Conversion, mine: &[RecordSource], others: &[RecordSourc
         RecordSource::Lines(other) => other.pods.iter().any(|a| own.pods.iter().any(|b| !are_disjoint(a, b))),
         _ => false,
     };
-    own.mark(conversion).filter(|_| !others.iter().any(shares_pods))
+    own.selector(conversion).filter(|_| !others.iter().any(shares_pods))
 }
 
 fn of_metrics(mine: &[RecordSource], others: &[RecordSource]) -> Option<Tests> {
