@@ -15,15 +15,15 @@ export const [FAILED, LARGE] = ['ab', 'cd'].map((byte) => byte.repeat(16));
 
 const START_MS = Date.now() - 30_000;
 const at = (ms) => `${START_MS + ms}000000`;
-const pairs = (values) =>
+export const pairs = (values) =>
   Object.entries(values).map(([key, value]) => ({
     key,
     value: typeof value === 'number' ? { intValue: value } : { stringValue: value },
   }));
-const resource = (name) => ({
+export const resource = (name) => ({
   attributes: pairs({ 'service.name': name, 'k8s.namespace.name': 'shop', 'k8s.pod.name': `${name}-0` }),
 });
-const spanId = (n) => (n ? n.toString(16).padStart(16, '0') : '');
+export const spanId = (n) => (n ? n.toString(16).padStart(16, '0') : '');
 const span = (traceId, id, parent, name, start, end, more) => ({
   traceId,
   spanId: spanId(id),
@@ -33,7 +33,7 @@ const span = (traceId, id, parent, name, start, end, more) => ({
   endTimeUnixNano: at(end),
   ...more,
 });
-const times = (length, make) => Array.from({ length }, (_, i) => make(i));
+export const times = (length, make) => Array.from({ length }, (_, i) => make(i));
 export const line = (ms, text, more) => ({
   timeUnixNano: at(ms),
   severityNumber: 9,
@@ -46,16 +46,22 @@ export async function until(what, condition) {
   assert.fail(`timed out after 90 s waiting for: ${what}`);
 }
 
-/** Without a local view, the records wait in the WALs for a backend that is down. */
-export async function startGateway({ hasView = true } = {}) {
+/** Acts as the scrape targets, and as a backend that is down except below `/up`. */
+function respond({ method, url }, response) {
+  if (url === '/up/push') response.writeHead(204).end();
+  else if (url.startsWith('/up/')) response.writeHead(200, { 'content-type': 'application/x-protobuf' }).end();
+  else if (method === 'POST') response.writeHead(503).end();
+  else if (url === '/broken') response.writeHead(500).end('pool exhausted');
+  else response.writeHead(200, { 'content-type': 'text/plain' }).end('queue_length 3\ndebug_calls 4\n');
+}
+
+/**
+ * Without a local view, the records wait in the WALs for a backend that is down. `sections` gets the address of the
+ * backend, the configuration and the directory, and returns the sections to replace.
+ */
+export async function startGateway({ hasView = true, sections, args = [], env } = {}) {
   const directory = await mkdtemp('/var/tmp/bulkhead-');
-  const target = createServer((request, response) =>
-    request.method === 'POST'
-      ? response.writeHead(503).end()
-      : request.url === '/broken'
-        ? response.writeHead(500).end('pool exhausted')
-        : response.writeHead(200, { 'content-type': 'text/plain' }).end('queue_length 3\ndebug_calls 4\n'),
-  );
+  const target = createServer(respond);
   await once(target.listen(0, '127.0.0.1'), 'listening');
   const job = { targets: [`127.0.0.1:${target.address().port}`], interval: '2s', timeout: '2s' };
   const config = {
@@ -72,31 +78,31 @@ export async function startGateway({ hasView = true } = {}) {
       },
     },
   };
+  Object.assign(config, await sections?.(job.targets[0], config, directory));
   const file = path.join(directory, 'gateway.yaml');
   await writeFile(file, JSON.stringify(config));
-  const child = spawn(gateway, ['-c', file, '--http=127.0.0.1:0', '--log-level=error'], {
+  const child = spawn(gateway, ['-c', file, '--http=127.0.0.1:0', '--log-level=error', ...args], {
     stdio: ['ignore', 'pipe', 'inherit'],
-    env: { SECRET: 'of the process', BULKHEAD_SHOW_TOKEN: '1' },
+    env: { SECRET: 'of the process', BULKHEAD_SHOW_TOKEN: '1', ...env },
   });
   target.unref();
-  process.on('exit', () => child.kill());
+  const kill = () => child.kill();
+  process.on('exit', kill);
   let url, otlp;
   for await (const text of createInterface({ input: child.stdout })) {
     url ??= /web UI\s+(http\S+)/.exec(text)?.[1];
     otlp ??= /OTLP.*http (\S+)/.exec(text)?.[1];
     if (url && otlp) break;
   }
-  const send = async (signal, body) =>
-    assert.equal(
-      (
-        await fetch(`http://${otlp}/v1/${signal}`, {
-          method: 'POST',
-          headers: { 'content-type': 'application/json' },
-          body: JSON.stringify(body),
-        })
-      ).status,
-      200,
-    );
+  const post = async (route, type, body) => {
+    const response = await fetch(`http://${otlp}/${route}`, {
+      method: 'POST',
+      headers: { 'content-type': type },
+      body,
+    });
+    assert.equal(response.status, 200, await response.text());
+  };
+  const send = (signal, body) => post(`v1/${signal}`, 'application/json', JSON.stringify(body));
   const logs = (by) =>
     send('logs', {
       resourceLogs: Object.entries(by).map(([name, logRecords]) => ({
@@ -114,11 +120,12 @@ export async function startGateway({ hasView = true } = {}) {
   const headers = { authorization: `Bearer ${new URL(url).searchParams.get('token')}` };
   const get = async (route) => (await fetch(`${new URL(url).origin}/api/v1/${route}`, { headers })).json();
   const stop = async () => {
-    child.kill();
+    process.off('exit', kill);
+    kill();
     await once(child, 'exit');
     await rm(directory, { recursive: true });
   };
-  return { url, directory, file, config, flags, run, get, send, logs, stop };
+  return { url, directory, file, config, flags, run, get, post, send, logs, stop };
 }
 
 export async function startIncident({ hasView = true } = {}) {

@@ -6,7 +6,7 @@ import path from 'node:path';
 import test, { after } from 'node:test';
 import { fileURLToPath, pathToFileURL } from 'node:url';
 import { build } from 'esbuild';
-import { Scenario } from '../mock/scenario.mjs';
+import * as troubles from './troubles.mjs';
 
 const root = path.join(path.dirname(fileURLToPath(import.meta.url)), '..');
 const out = await mkdtemp(path.join(tmpdir(), 'bulkhead-logic-'));
@@ -56,7 +56,29 @@ const it = await import(pathToFileURL(path.join(out, 'logic.mjs')));
 
 const NOW = 1_790_000_000_000;
 const steady = { growth_bps: 0, inflow_bps: { logs: 1e6 }, refused_rps: 0 };
-const status = (name) => new Scenario(name, NOW).status(NOW);
+
+/** Returns the fields of a status that the logic reads. `name` is `well`, `first` or one of the troubles. */
+function status(name) {
+  const loki = {
+    ...{ kind: 'loki', name: 'logs', signals: ['logs'], configured: true, state: 'ok', last_error: null },
+    ...{ accepted: 900, sent: 886, quarantined: 2, dropped: 0, damaged: 0, unwanted: 0, given_up: 0, sent_bytes: 0 },
+    ...{ dropped_by: [], rejections: [], limited: [], failing_tenants: [] },
+    waiting: { records: 12, bytes: 1440, oldest_age_s: 0.05 },
+  };
+  const space = { bytes: 0, guarantee_bytes: 2 ** 30, capacity_bytes: 7 * 2 ** 30, fill: 0 };
+  const result = {
+    now_ms: NOW,
+    node: { name: 'n1', started_ms: NOW - 900_000 },
+    ready: { ok: true, why: [] },
+    storage: { max_bytes: 2 ** 33, bytes: 3e7, state: 'ok', thresholds: [0.7, 0.85, 0.95], commit: {} },
+    signals: { logs: { served: true, accepted: 900, refused: {}, dropped: {}, ...space } },
+    sources: [{ name: 'otlp/grpc', signal: 'logs', accepted: 900, refused: 0, bytes: 9000 }],
+    destinations: [...(name === 'first' ? [] : [loki]), { ...loki, kind: 'view', name: 'local' }],
+    ...{ sampling: [], kubernetes: { kinds: {} }, damage: {}, quarantine: { records: 0 } },
+  };
+  troubles[name]?.(result);
+  return result;
+}
 
 test('a destination that is down while the WAL has space is a warning, not a risk', () => {
   const health = it.assessHealth(status('down'), steady);

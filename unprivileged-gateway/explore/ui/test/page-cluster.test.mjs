@@ -1,12 +1,34 @@
-// Tests the Cluster page against the mock: six members, a network partition, and a standalone gateway.
+// Tests the Cluster page: six members, a network partition, and a standalone gateway.
 import assert from 'node:assert/strict';
 import test from 'node:test';
-import { node } from '../mock/cluster.mjs';
 import { axe } from './accessibility.mjs';
+import { comparison, fleetOf, node, shopWith, sixMembers } from './scenarios.mjs';
+import { MARKUP } from './shop.mjs';
 import { id, on, plain } from './stage.mjs';
 
+/** Three members are cut off. n2 still sees one of them, and n3 does not respond. */
+const PARTITION = shopWith({
+  cluster(cluster) {
+    sixMembers(cluster);
+    for (const { name } of cluster.peers.splice(3))
+      cluster.events.unshift({ at_ms: Date.now() - 42_000, member: name, what: 'lost' });
+  },
+  'cluster/compare': (all) =>
+    all.push(
+      comparison('n2', { adds: ['n4'], differs: [['n3', 'viewer', 'participant']] }),
+      comparison('n3', { answered: false }),
+    ),
+});
+const HOSTILE = shopWith({
+  cluster(cluster) {
+    sixMembers(cluster);
+    for (const peer of cluster.peers.slice(1)) peer.name = MARKUP;
+    cluster.peers[1].state = 'viewer';
+  },
+});
+
 test('each member has a row, and all are compared', () =>
-  on('well', 'cluster', {}, async (page, mock) => {
+  on('well', 'cluster', {}, async (page, api) => {
     const rows = page.locator(id('peer-row'));
     await rows.first().waitFor();
     assert.deepEqual(await rows.evaluateAll((all) => all.map((row) => row.dataset.name)), [
@@ -19,7 +41,7 @@ test('each member has a row, and all are compared', () =>
     ]);
     await page.getByText(/6 members in c1, sharing 10.000 targets/).waitFor();
     await page.locator(id('agreed')).getByText('All 5 other members report the same members').waitFor();
-    const requested = () => mock.requests.filter((path) => path.startsWith('/api/v1/cluster/compare')).length;
+    const requested = () => api.requests.filter((path) => path.startsWith('/api/v1/cluster/compare')).length;
     assert.equal(requested(), 1, 'the comparison must be requested once automatically');
     const again = page.waitForResponse((response) => response.url().includes('cluster/compare'));
     await page.getByRole('button', { name: 'Query all members' }).click();
@@ -28,7 +50,7 @@ test('each member has a row, and all are compared', () =>
   }));
 
 test('an unreachable member keeps its row, and members that disagree are listed with the difference', () =>
-  on('down', 'cluster', {}, async (page) => {
+  on(PARTITION, 'cluster', {}, async (page) => {
     await page.locator(id('gone-row')).nth(2).waitFor();
     assert.equal(await page.locator(id('peer-row')).count(), 3);
     assert.match(await page.locator(`${id('gone-row')}[data-name=n4]`).innerText(), /unreachable since/);
@@ -44,7 +66,7 @@ test('an unreachable member keeps its row, and members that disagree are listed 
 
 test('a standalone gateway shows how to form a cluster, and markup in names is not parsed', async () => {
   await on('first', 'cluster', {}, (page) => page.locator(id('no-cluster')).getByText('join:').waitFor());
-  await on('hostile', 'cluster', {}, async (page) => {
+  await on(HOSTILE, 'cluster', {}, async (page) => {
     await page.locator(id('peer-row')).nth(1).waitFor();
     assert.equal(await page.locator('main img').count(), 0);
   });
@@ -69,7 +91,7 @@ test('200 edges fit the page, each with its verified name, last contact, lag, ve
     node('pool-1', 'ok'),
     ...Array.from({ length: 197 }, (_, n) => node(`box-${n}`, 'ok', { edge: `box-${n}`, clock_offset_ms: -150 })),
   ];
-  const prepare = (mock) => (mock.fleet = { total: nodes.length, nodes });
+  const prepare = (api) => (api.edits.fleet = fleetOf(nodes));
 
   return on('well', 'cluster', { prepare }, async (page) => {
     const [section, rows] = [page.locator(id('fleet')), page.locator(id('node-row'))];

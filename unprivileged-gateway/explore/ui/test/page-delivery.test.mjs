@@ -6,13 +6,13 @@ import { id, on } from './stage.mjs';
 const LOKI = `${id('destination')}[data-name="loki/logs"]`;
 
 test('a destination that refuses all requests is shown with the status, URL and response until it recovers', () =>
-  on('misconfigured', 'overview', {}, async (page, mock) => {
+  on('misconfigured', 'overview', {}, async (page, api) => {
     await page.locator(`${LOKI} .st.wait`).waitFor();
     assert.equal(await page.locator(id('state')).innerText(), 'Loki refuses all requests');
     const response = /HTTP 400 from http:\/\/127.0.0.1:3100\/loki\/api\/v1\/push: .* sent to <b>HTTPS<\/b> port/;
     assert.match(await page.locator(id('banner')).innerText(), response);
     assert.match(await page.locator(LOKI).innerText(), response);
-    mock.become('well');
+    api.become('well');
     await page.locator(id('state')).getByText('All delivered').waitFor();
   }));
 

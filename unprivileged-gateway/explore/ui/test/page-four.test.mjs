@@ -1,10 +1,10 @@
-// Tests the Profiles, Metrics and Probe pages against the mock, including hostile content and very large profiles.
+// Tests the Profiles, Metrics and Probe pages, including hostile content and very large profiles.
 import assert from 'node:assert/strict';
 import test from 'node:test';
-import { MARKUP } from '../mock/four.mjs';
-import { Mock } from '../mock/server.mjs';
-import { openPage } from './browser.mjs';
-import { browser, id, on, plain, until } from './stage.mjs';
+import { nanos } from './otlp.mjs';
+import { shopWith } from './scenarios.mjs';
+import { MARKUP, delivered, feedShop, noise } from './shop.mjs';
+import { id, on, plain, until } from './stage.mjs';
 
 const ready = (page) => page.locator(id('function-row')).first().waitFor();
 /** Returns the number of boxes that the flame graph has drawn. */
@@ -107,13 +107,13 @@ test('both callers of a function are listed with their shares', () =>
   }));
 
 test('a process is selected by service and PID, and the selection is stored in the URL', () =>
-  on('well', 'profiles', {}, async (page, mock) => {
+  on('well', 'profiles', {}, async (page, api) => {
     await ready(page);
     await page.locator(`${id('process')}[data-key="ebpf/python3"]`).click();
     await until('python only', async () => /26.?100 samples/.test(plain(await page.locator(id('covers')).innerText())));
     await page.locator(`${id('process')}[data-key="ebpf/python3 5211"]`).click();
     await until('a request with the PID', () =>
-      mock.requests.some(
+      api.requests.some(
         (r) => r.includes('/profile') && r.includes('pid=5211') && r.includes('service=ebpf%2Fpython3'),
       ),
     );
@@ -121,7 +121,7 @@ test('a process is selected by service and PID, and the selection is stored in t
   }));
 
 test('selecting a range in the CPU chart queries only that range, and can be cleared', () =>
-  on('well', 'profiles', {}, async (page, mock) => {
+  on('well', 'profiles', {}, async (page, api) => {
     await ready(page);
     const before = await page.locator(id('covers')).innerText();
     const box = await page.locator('.hist canvas').boundingBox();
@@ -130,7 +130,7 @@ test('selecting a range in the CPU chart queries only that range, and can be cle
     await page.mouse.move(box.x + box.width * 0.7, box.y + 20, { steps: 4 });
     await page.mouse.up();
     await page.getByRole('button', { name: 'Clear selection' }).waitFor();
-    const requested = mock.requests.filter((r) => r.startsWith('/api/v1/profile?')).at(-1);
+    const requested = api.requests.filter((r) => r.startsWith('/api/v1/profile?')).at(-1);
     const range = new URLSearchParams(requested.split('?')[1]);
     assert.ok(Math.abs(Number(range.get('to_ms')) - Number(range.get('from_ms')) - 180_000) < 30_000, requested);
     assert.notEqual(await page.locator(id('covers')).innerText(), before);
@@ -139,10 +139,11 @@ test('selecting a range in the CPU chart queries only that range, and can be cle
   }));
 
 test('without a probe Profiles shows the error from the gateway, and recovers automatically', () =>
-  on('noprobe', 'profiles', {}, async (page, mock) => {
+  on('noprobe', 'profiles', { hasOwnGateway: true }, async (page, api) => {
     await page.locator(id('no-probe')).getByText('Cannot connect to the probe at /run/bulkhead/probe.sock.').waitFor();
     await page.locator(id('no-probe')).getByText('no such file; start the probe').waitFor();
-    mock.become('well');
+    await feedShop(api.gateway);
+    api.become('well');
     await ready(page);
   }));
 
@@ -165,8 +166,30 @@ test('markup and control characters in frame names are not interpreted and do no
     assert.equal(await page.locator('main img').count(), 0);
   }));
 
+/** Returns a profile with 50,000 nodes, which is the maximum for a response. */
+function huge() {
+  const names = ['', ...Array.from({ length: 9_000 }, (_, i) => `module_${i % 97}::function_${i}`)];
+  const nodes = [[0, 0, 0, 0, 0, 0]];
+  for (let i = 1; i < 50_000; i++) {
+    const parent = i < 40 ? 0 : Math.floor(i / (2 + 3 * noise(i)));
+    nodes.push([
+      parent,
+      1 + Math.floor(noise(i * 3) * 9_000),
+      0,
+      noise(i) > 0.9 ? 1 : noise(i) < 0.01 ? 3 : 0,
+      1 + Math.floor(noise(i * 7) * 20),
+      0,
+    ]);
+  }
+  for (let i = nodes.length - 1; i > 0; i--) {
+    nodes[i][5] += nodes[i][4];
+    nodes[nodes[i][0]][5] += nodes[i][5];
+  }
+  return { samples: nodes[0][5], names, files: [''], nodes, ends: { complete: nodes[0][5] }, trunk: [], cut: 1_234 };
+}
+
 test('only the visible frames of fifty thousand are drawn', () =>
-  on('huge', 'profiles', {}, async (page) => {
+  on(shopWith({ profile: (profile) => Object.assign(profile, huge()) }), 'profiles', {}, async (page) => {
     await ready(page);
     const boxes = await drawn(page);
     assert.ok(boxes > 500 && boxes < 10_000, `${boxes} boxes`);
@@ -186,7 +209,7 @@ test('the default charts show CPU by mode, memory, disk, network and pressure, w
     assert.match(
       plain(await chart('Memory').locator('.v').innerText()),
       /^[3-6]\.\d\d GiB$/,
-      'the value must be the available memory, not the total of 7.6 GiB',
+      'the value must be the available memory, not the total of over 7 GiB',
     );
     assert.match(plain(await chart('Network in').locator('.v').innerText()), /KiB\/s$/);
     for (const title of ['Pressure', 'Disk reads', 'Load']) await chart(title).waitFor();
@@ -197,14 +220,14 @@ test('the default charts show CPU by mode, memory, disk, network and pressure, w
   }));
 
 test('counters are queried as rates, gauges as raw values, and buckets as quantiles', () =>
-  on('well', 'metrics?q=bulkhead', {}, async (page, mock) => {
+  on('well', 'metrics?q=bulkhead', {}, async (page, api) => {
     const commit = page.locator('.mini', { hasText: 'bulkhead_wal_commit_seconds_bucket' });
     await commit.locator('.legend').getByText('p99').waitFor();
     assert.match(plain(await commit.locator('.t').innerText()), /p50\s+1\.00 ms$/);
     const accepted = page.locator('.mini', { hasText: 'bulkhead_accepted_records_total' });
     await accepted.locator('.legend').getByText('traces').waitFor();
     assert.match(plain(await accepted.locator('.t').innerText()), /total\s+[23]\d\.\d k\/s$/);
-    const requested = (name) => mock.requests.find((r) => r.includes('query_range') && r.includes(name));
+    const requested = (name) => api.requests.find((r) => r.includes('query_range') && r.includes(name));
     assert.match(requested('bulkhead_accepted_records_total'), /rate=1/);
     assert.match(requested('bulkhead_waiting_bytes'), /rate=0/);
     assert.match(requested('bulkhead_wal_commit_seconds_bucket'), /by=job&quantiles=0.5%2C0.99/);
@@ -229,7 +252,7 @@ test('charts share one time axis and one crosshair', () =>
   }));
 
 test('the detail view of a metric is split by one label and filtered by another', () =>
-  on('well', 'metrics', {}, async (page, mock) => {
+  on('well', 'metrics', {}, async (page, api) => {
     await page
       .locator('.pins')
       .getByRole('button', { name: /^node_cpu_seconds_total/ })
@@ -241,7 +264,7 @@ test('the detail view of a metric is split by one label and filtered by another'
     await until('one line per mode', async () => (await full.locator('tbody tr').count()) === 4);
     await full.getByRole('combobox', { name: 'cpu' }).selectOption({ label: '1' });
     await until('a filtered request', () =>
-      mock.requests.some((r) => decodeURIComponent(r.replaceAll('+', ' ')).includes('node_cpu_seconds_total{cpu="1"}')),
+      api.requests.some((r) => decodeURIComponent(r.replaceAll('+', ' ')).includes('node_cpu_seconds_total{cpu="1"}')),
     );
     assert.match(page.url(), /name=node_cpu_seconds_total/);
     await full.getByRole('button', { name: 'All metrics' }).click();
@@ -249,18 +272,18 @@ test('the detail view of a metric is split by one label and filtered by another'
   }));
 
 test('a search is sent to the gateway, and can be cleared if nothing matches', () =>
-  on('well', 'metrics', {}, async (page, mock) => {
+  on('well', 'metrics', {}, async (page, api) => {
     await page.locator('.mini').first().waitFor();
     await page.keyboard.press('f');
     await page.keyboard.type('zzz');
     await page.getByText('No metric name or help text matches.').waitFor();
-    assert.ok(mock.requests.some((r) => r.startsWith('/api/v1/series?q=zzz')));
+    assert.ok(api.requests.some((r) => r.startsWith('/api/v1/series?q=zzz')));
     await page.getByRole('button', { name: 'Clear filter' }).click();
     await page.getByRole('heading', { name: 'This host' }).waitFor();
   }));
 
 test('hostile label values are escaped in the query and displayed as text', () =>
-  on('hostile', 'metrics?q=evil', {}, async (page, mock) => {
+  on('hostile', 'metrics?q=evil', {}, async (page, api) => {
     await page.locator('.mini h3 button').click();
     const full = page.locator(id('metric-detail'));
     await full.locator('tbody tr').first().waitFor();
@@ -268,7 +291,7 @@ test('hostile label values are escaped in the query and displayed as text', () =
     await full.getByRole('combobox', { name: 'path' }).selectOption('quote " and \\ back');
     await until('one series', async () => (await full.locator('tbody tr').count()) === 1);
     assert.ok(
-      mock.requests.some((r) =>
+      api.requests.some((r) =>
         new URLSearchParams(r.split('?')[1]).get('query')?.endsWith('{path="quote \\" and \\\\ back"}'),
       ),
     );
@@ -310,16 +333,28 @@ test('lost samples, a failed privilege check and a stopped sandbox are reported'
   }));
 
 test('instructions are shown for an unconfigured or disconnected probe until it connects', () =>
-  on('unexpected', 'probe', {}, async (page, mock) => {
+  on('first', 'probe', {}, async (page, api) => {
     await page.locator(id('no-probe')).getByText('probe: { socket: /run/bulkhead/probe.sock }').waitFor();
-    mock.become('noprobe');
+    api.become('noprobe');
     await page.locator(id('no-probe')).getByText('probe doctor').waitFor();
-    mock.become('well');
+    api.become('well');
     await page.locator(id('cpu')).first().waitFor();
   }));
 
+/** Adds the sources that depend on the machine. */
+function addSources({ sources }) {
+  for (const [name, title, signal] of [
+    ['journal', 'Journal', 'logs'],
+    ['probe', 'Probe', 'logs'],
+    ['probe', 'Probe', 'profiles'],
+    ['host', 'This host', 'metrics'],
+    ['own', 'This gateway', 'metrics'],
+  ])
+    sources.push({ name, title, signal, accepted: 0, refused: 0, bytes: 0 });
+}
+
 test('the overview lists every source, and lines from pods, files and the journal show their origin', () =>
-  on('well', 'overview', {}, async (page) => {
+  on(shopWith({ status: addSources }), 'overview', { hasOwnGateway: true }, async (page, { gateway }) => {
     for (const [title, via] of [
       ['Journal', 'journalctl'],
       ['This host', 'kernel counters'],
@@ -329,15 +364,22 @@ test('the overview lists every source, and lines from pods, files and the journa
     ]) {
       await page.locator('.src', { hasText: title }).filter({ hasText: via }).waitFor();
     }
+    const origins = [{ filename: '/var/log/syslog' }, { unit: 'ssh.service' }, { pod: 'cart-0', stream: 'stderr' }];
+    const streams = origins.map((stream) => ({ stream, values: [[nanos(Date.now()), 'started']] }));
+    await page.request.post((await gateway.get('status')).addresses.loki, {
+      data: { streams },
+      failOnStatusCode: true,
+    });
+    await delivered(gateway);
     await page.goto(page.url().replace('#/overview', '#/logs'));
     const rows = page.locator(id('log-line'));
     await rows.first().waitFor();
     const wanted = new Set(['filename', 'unit', 'stream']);
-    for (let i = 0; i < 30 && wanted.size; i++) {
-      await rows.nth(-2 - i).click();
+    for (let i = 0; i < origins.length; i++) {
+      await rows.nth(-1 - i).click();
       const text = await page.locator(id('log-details')).innerText();
       for (const label of wanted) if (text.includes(`${label}\n`)) wanted.delete(label);
-      await rows.nth(-2 - i).click();
+      await rows.nth(-1 - i).click();
     }
     assert.deepEqual([...wanted], []);
   }));
@@ -347,16 +389,9 @@ test('the shortest time range is the default only for a gateway that has just st
     [20_000, '5 m'],
     [900_000, '15 m'],
   ]) {
-    const mock = await new Mock({ scenario: 'well', auto: false }).listen();
-    mock.scenario.started = Date.now() - age_ms;
-    const { page } = await openPage(browser.context);
-    try {
-      await page.goto(`${mock.url}/#/overview`);
+    await on('well', 'overview', { prepare: (api) => (api.age_ms = age_ms) }, async (page) => {
       await page.locator(id('ledger-row')).first().waitFor();
       assert.equal(await page.getByRole('button', { name: range, exact: true }).getAttribute('aria-pressed'), 'true');
-    } finally {
-      await page.close();
-      await mock.close();
-    }
+    });
   }
 });

@@ -6,12 +6,13 @@ import { id, on, until } from './stage.mjs';
 const FRAMEWORK_FRAMES = 40;
 const CLOSED = { path: '/home/app', is_directory: true, container: '', fix: 'setfacl -m u:474:x /home/app' };
 
-/** Changes the responses of one route, and reloads. */
-async function change(page, route, edit) {
-  await page.route(new RegExp(`/api/v1/${route}(\\?|$)`), async (request) => {
-    const json = await (await request.fetch()).json();
-    await request.fulfill({ json: edit(json) });
-  });
+/** Changes the responses of one route further, and reloads. */
+async function change(page, api, route, edit) {
+  const earlier = api.edits[route];
+  api.edits[route] = (json) => {
+    earlier?.(json);
+    Object.assign(json, edit(json));
+  };
   await page.reload();
 }
 
@@ -33,8 +34,8 @@ function deep(profile) {
 }
 
 test('the trunk is one frame until it is searched or clicked', () =>
-  on('well', 'profiles?service=orders', {}, async (page) => {
-    await change(page, 'profile', deep);
+  on('well', 'profiles?service=orders', {}, async (page, api) => {
+    await change(page, api, 'profile', deep);
     const graph = page.locator(id('flamegraph'));
     const hasRows = (rows) => until(`${rows} rows`, async () => (await graph.getAttribute('data-drawn')) === `${rows}`);
     await hasRows(3);
@@ -50,15 +51,15 @@ test('the trunk is one frame until it is searched or clicked', () =>
   }));
 
 test('a closed directory is named on Probe', () =>
-  on('well', 'probe', {}, async (page) => {
-    await change(page, 'probe', (probe) => ({ ...probe, status: { ...probe.status, closed_paths: [CLOSED] } }));
+  on('well', 'probe', {}, async (page, api) => {
+    await change(page, api, 'probe', (probe) => ({ ...probe, status: { ...probe.status, closed_paths: [CLOSED] } }));
     const notice = await page.locator(id('closed-path')).innerText();
     assert.match(notice, /cannot enter \/home\/app, .* setfacl -m u:474:x \/home\/app$/);
   }));
 
 test('a profile says what it lacks, and which sources it has', () =>
-  on('well', 'profiles', {}, async (page) => {
-    await change(page, 'profile', (profile) => ({
+  on('well', 'profiles', {}, async (page, api) => {
+    await change(page, api, 'profile', (profile) => ({
       ...deep(profile),
       period_ns: 1e9,
       sources: [{ source: 'probe', samples: 9 }],

@@ -1,4 +1,4 @@
-// Opens every page in a browser against the mock. This is the browser's part of `make test-slow`.
+// Opens every page in a browser. This is the browser's part of `make test-slow`.
 import assert from 'node:assert/strict';
 import test from 'node:test';
 import { axe } from './accessibility.mjs';

@@ -1,12 +1,20 @@
-// Tests every page in a browser against the mock. The tests wait for conditions instead of sleeping.
+// Tests every page in a browser. The tests wait for conditions instead of sleeping.
 import assert from 'node:assert/strict';
 import test from 'node:test';
-import { CSP, Mock } from '../mock/server.mjs';
 import { axe } from './accessibility.mjs';
-import { openPage } from './browser.mjs';
-import { browser, id, on, until } from './stage.mjs';
+import { times } from './incident.mjs';
+import { logLine, sendSpans } from './otlp.mjs';
+import { quarantineOf } from './scenarios.mjs';
+import { order, startEmpty } from './shop.mjs';
+import { id, on, until } from './stage.mjs';
+import { REJECTIONS } from './troubles.mjs';
 
-const tailing = (mock) => until('the tail is open', () => [...mock.streams].some((s) => s.tail));
+const CSP =
+  "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; " +
+  "img-src 'self' data:; form-action 'none'; base-uri 'none'; frame-ancestors 'none'";
+
+const tailing = (api) => until('the tail is open', () => api.isTailing);
+const emitLines = ({ gateway }, count) => gateway.logs({ tail: times(count, (i) => logLine(Date.now(), `new ${i}`)) });
 const number = (text) => Number(text.replace(/\u2009/g, ''));
 
 for (const [scenario, route, wait] of [
@@ -22,7 +30,7 @@ for (const [scenario, route, wait] of [
   ['first', 'profiles', id('no-probe')],
   ['noprobe', 'profiles', id('no-probe')],
   ['noprobe', 'probe', id('no-probe')],
-  ['unexpected', 'probe', id('no-probe')],
+  ['first', 'probe', id('no-probe')],
   ['off', 'metrics', id('view-off')],
   ['off', 'profiles', id('function-row')],
   ['hostile', 'profiles', id('function-row')],
@@ -60,11 +68,9 @@ test('dialogs, an expanded line and an empty search pass axe-core in both themes
   }
 });
 
-test('the content security policy is sent and the browser enforces it', async () => {
-  const mock = await new Mock({ scenario: 'well' }).listen();
-  const { page } = await openPage(browser.context);
-  try {
-    const response = await page.goto(`${mock.url}/`);
+test('the content security policy is sent and the browser enforces it', () =>
+  on('well', 'overview', { expect: /Content Security Policy/ }, async (page) => {
+    const response = await page.reload();
     assert.equal(response.headers()['content-security-policy'], CSP);
     await page.evaluate(() => {
       const script = document.createElement('script');
@@ -73,23 +79,27 @@ test('the content security policy is sent and the browser enforces it', async ()
     });
     await page.waitForFunction(() => globalThis.violations.some((v) => v.startsWith('script-src')));
     assert.equal(await page.evaluate(() => globalThis.inlineRan), undefined);
-  } finally {
-    await page.close();
-    await mock.close();
-  }
-});
+    assert.equal(await page.evaluate(() => globalThis.violations.splice(0).length), 1);
+  }));
 
 test('quarantined records show their reason, can be sent again, and remain until they are accepted', () =>
-  on('refused', 'overview', {}, async (page, mock) => {
+  on('refused', 'overview', {}, async (page, api) => {
     const rows = page.locator(id('quarantined'));
     await rows.first().waitFor();
     assert.equal(await rows.count(), 2);
     assert.match(await rows.last().innerText(), /entry too far behind, <b>text<\/b> stays text/);
     const box = page.locator(id('quarantine'));
+    const replayLeaves = (left) => (response) => {
+      const counts = { sent: 1, records: 1, refused: left.length, left: 0 };
+      response.destinations = [{ destination: 'loki/logs', ...counts, why: left[0]?.text ?? null }];
+      api.edits['wal/quarantine'] = quarantineOf(left);
+      if (!left.length) api.become('well');
+    };
+    api.edits['wal/quarantine/replay'] = replayLeaves(REJECTIONS.slice(0, 1));
     await box.getByRole('button', { name: 'Send again' }).click();
     await box.getByText('1 item sent; 1 rejected again').waitFor();
     await until('the list is reloaded', async () => (await rows.count()) === 1);
-    mock.scenario.acceptsOld = true;
+    api.edits['wal/quarantine/replay'] = replayLeaves([]);
     await box.getByRole('button', { name: 'Send again' }).click();
     await until('the quarantine is empty', async () => (await rows.count()) === 0);
     assert.match(await box.innerText(), /loki\/logs 1 item sent$/m);
@@ -97,13 +107,19 @@ test('quarantined records show their reason, can be sent again, and remain until
   }));
 
 test('a record on which a destination fails is reported, and is set aside after confirmation', () =>
-  on('stuck', 'overview', {}, async (page, mock) => {
+  on('stuck', 'overview', {}, async (page, api) => {
+    await page.route('**/api/v1/wal/set-aside/loki/logs*', (route) => {
+      assert.equal(route.request().method(), 'POST');
+      api.become('well');
+      const set_aside = [{ signal: 'logs', records: 1, from: 'shop/cart', text: 'HTTP 500' }];
+      return route.fulfill({ json: { destination: 'loki/logs', set_aside } });
+    });
     await page.locator(id('banner')).getByText('Loki fails on 1 record from shop/cart.').waitFor();
     const loki = page.locator(`${id('destination')}[data-name="loki/logs"]`);
     assert.match(await loki.innerText(), /retrying 1 record from shop\/cart while others are accepted: HTTP 500: /);
     await loki.getByRole('button', { name: 'Set aside\u2026' }).click();
     await loki.getByText('You can send them again later.').waitFor();
-    assert.ok(!mock.requests.some((r) => r.includes('set-aside')), 'the request was sent before the confirmation');
+    assert.ok(!api.requests.some((r) => r.includes('set-aside')), 'the request was sent before the confirmation');
     await loki.getByRole('button', { name: 'Cancel' }).click();
     await loki.getByRole('button', { name: 'Set aside\u2026' }).click();
     await loki.getByRole('button', { name: 'Set aside', exact: true }).click();
@@ -154,7 +170,7 @@ test('a ledger that does not add up shows the difference', () =>
   }));
 
 test('a destination that is down is marked with an amber diamond and a description until it recovers', () =>
-  on('down', 'overview', {}, async (page, mock) => {
+  on('down', 'overview', {}, async (page, api) => {
     const loki = page.locator(`${id('destination')}[data-name="loki/logs"]`);
     await loki.locator('.st.wait').waitFor();
     assert.match(await loki.innerText(), /down for 9 min: 503 [^\n]*\n[^\n]* backlog, oldest .*, next retry in \d+ s/);
@@ -163,7 +179,7 @@ test('a destination that is down is marked with an amber diamond and a descripti
     assert.equal(await page.locator(id('state')).innerText(), 'Loki down, buffering');
     const tempo = page.locator(`${id('destination')}[data-name="otlp/tempo"] .st`);
     assert.equal(await tempo.getAttribute('data-state'), 'ok');
-    mock.become('well');
+    api.become('well');
     await page.locator(id('state')).getByText('All delivered').waitFor();
     assert.equal(await loki.locator('.st').getAttribute('data-state'), 'ok');
     assert.equal(await page.locator(id('banner')).count(), 0);
@@ -179,26 +195,37 @@ test('a nearly full WAL is shown in red, with a note that senders keep the refus
     await page.locator(`${id('destination')}[data-name="loki/logs"] .st.risk`).waitFor();
   }));
 
+/** A gateway that really has no configuration would collect the records of this machine at once. */
+const UNCONFIGURED = {
+  start: startEmpty,
+  edits: {
+    config: (config) => (config.files = []),
+    status: (status) => (status.sources = status.sources.filter(({ signal }) => signal !== 'metrics')),
+  },
+};
+
 test('the first run shows instructions, which the pipeline replaces after the first record', () =>
-  on('first', 'overview', {}, async (page, mock) => {
+  on(UNCONFIGURED, 'overview', { hasOwnGateway: true }, async (page, api) => {
+    const { otlp_http } = (await api.gateway.get('status')).addresses;
     const first = page.locator(id('first-run'));
     await first.getByText('Running without a configuration. No data leaves this machine.').waitFor();
     const lines = await first.locator('pre').first().innerText();
-    assert.match(lines, /OTEL_EXPORTER_OTLP_ENDPOINT=http:\/\/127\.0\.0\.1:4318/);
+    assert.match(lines, new RegExp(`OTEL_EXPORTER_OTLP_ENDPOINT=${otlp_http}`));
     assert.match(lines, /OTEL_METRICS_EXPORTER=none/, 'the exporter of an unserved signal must be disabled');
     await first.getByText('gateway demo').waitFor();
     await first.getByRole('button', { name: 'curl' }).click();
-    assert.match(await first.locator('pre').first().innerText(), /^curl http:\/\/127\.0\.0\.1:4318\/v1\/logs/);
-    mock.become('well');
+    assert.match(await first.locator('pre').first().innerText(), new RegExp(`^curl ${otlp_http}/v1/logs`));
+    await emitLines(api, 1);
     await page.locator(id('gauge')).waitFor();
-    assert.equal(await page.locator(id('destination')).count(), 3);
+    assert.equal(await page.locator(id('destination')).count(), 1);
   }));
 
 test('data is dimmed while the gateway is unreachable, and the web UI reconnects', () =>
-  on('well', 'overview', { expect: /ERR_|Failed to load/ }, async (page, mock) => {
+  on('well', 'overview', { expect: /ERR_|Failed to load/ }, async (page) => {
     await page.locator(id('ledger-row')).first().waitFor();
-    const { port } = mock;
-    await mock.close();
+    const refuse = (route) => route.abort('connectionrefused');
+    await page.route('**/*', refuse);
+    await page.evaluate(() => globalThis.eventSource.dispatchEvent(new Event('error')));
     await page.locator(id('gone')).getByText('The gateway is not responding.').waitFor();
     assert.equal(await page.locator(id('ledger-row')).count(), 3);
     assert.equal(
@@ -213,41 +240,38 @@ test('data is dimmed while the gateway is unreachable, and the web UI reconnects
       [],
       'only low contrast is allowed, because the content is dimmed',
     );
-    await mock.listen(port);
+    await page.unroute('**/*', refuse);
     await page.locator(id('gone')).waitFor({ state: 'detached' });
     assert.equal(await page.locator(id('state')).innerText(), 'All delivered');
   }));
 
+const unauthorised = (route) => route.fulfill({ status: 401, json: { error: 'a token is required' } });
+const lock = (_, page) => page.route('**/api/**', unauthorised);
+
 test('without a token the web UI explains how to get one, and loads once access is granted', () =>
-  on('locked', 'logs', { expect: /401/ }, async (page, mock) => {
+  on('well', 'logs', { expect: /401/, prepare: lock }, async (page) => {
     await page.locator(id('unauthorised')).getByText('?token=').first().waitFor();
-    mock.become('well');
+    await page.unroute('**/api/**', unauthorised);
     await page.locator(id('log-line')).first().waitFor();
     assert.equal(await page.locator(id('unauthorised')).count(), 0);
   }));
 
-test('without an event stream the web UI polls the status and does not reconnect in a tight loop', async () => {
-  const mock = await new Mock({ scenario: 'down', auto: false }).listen();
-  const { page } = await openPage(browser.context);
-  try {
-    mock.mute = true;
-    await page.goto(`${mock.url}/#/overview`);
+test('without an event stream the web UI polls the status and does not reconnect in a tight loop', () => {
+  const prepare = (_, page) => page.route('**/api/v1/events*', (route) => route.fulfill({ status: 503 }));
+  return on('down', 'overview', { prepare, expect: /503/ }, async (page, api) => {
     await page.locator(id('ledger-row')).first().waitFor();
-    mock.become('well');
+    api.become('well');
     await page.locator(id('state')).getByText('All delivered').waitFor();
-    const events = mock.requests.filter((r) => r.startsWith('/api/v1/events')).length;
+    const events = api.requests.filter((r) => r.startsWith('/api/v1/events')).length;
     assert.ok(events <= 3, `${events} streams were opened`);
-  } finally {
-    await page.close();
-    await mock.close();
-  }
+  });
 });
 
 test('the token does not stay in the address bar', () =>
-  on('well', 'overview', {}, async (page, mock) => {
-    await page.goto(`${mock.url}/?token=secret#/logs`);
+  on('well', 'overview', {}, async (page, api) => {
+    await page.goto(`${api.gateway.url}#/logs`);
     await page.locator(id('log-line')).first().waitFor();
-    assert.ok(!page.url().includes('secret'));
+    assert.ok(!page.url().includes('token'));
     assert.ok(page.url().endsWith('#/logs'));
   }));
 
@@ -258,13 +282,13 @@ test('a disabled local view shows the configuration that enables it', () =>
   }));
 
 test('the tail follows, pauses on scroll, counts new lines, and resumes', () =>
-  on('well', 'logs', {}, async (page, mock) => {
+  on('well', 'logs', { hasOwnGateway: true }, async (page, api) => {
     const rows = page.locator(id('log-line'));
     const state = page.locator(id('tail-state'));
     await rows.first().waitFor();
-    await tailing(mock);
+    await tailing(api);
     const before = await rows.count();
-    mock.emitLines(3);
+    await emitLines(api, 3);
     await until('three more lines', async () => (await rows.count()) === before + 3);
     const list = page.locator('.loglist');
     assert.ok(
@@ -275,10 +299,10 @@ test('the tail follows, pauses on scroll, counts new lines, and resumes', () =>
     await page.mouse.wheel(0, -400);
     await state.getByText('Paused, still receiving').waitFor();
     const held = await rows.count();
-    mock.emitLines(5);
+    await emitLines(api, 5);
     await page.locator(id('resume')).getByText('5 new, resume').waitFor();
     assert.equal(await rows.count(), held, 'rows were added while the tail was paused');
-    mock.emitLines(300);
+    await emitLines(api, 300);
     await page.locator(id('resume')).getByText('305 new, resume').waitFor();
     await page.locator(id('resume')).click();
     await state.getByText('Live', { exact: true }).waitFor();
@@ -288,7 +312,7 @@ test('the tail follows, pauses on scroll, counts new lines, and resumes', () =>
   }));
 
 test('older lines are fetched on request, each of them once', () =>
-  on('well', 'logs', {}, async (page, mock) => {
+  on('well', 'logs', {}, async (page, api) => {
     const rows = page.locator(id('log-line'));
     await rows.first().waitFor();
     await page.getByRole('button', { name: 'Older lines' }).click();
@@ -296,16 +320,17 @@ test('older lines are fetched on request, each of them once', () =>
     const ids = await rows.evaluateAll((all) => all.map((row) => row.dataset.id));
     assert.equal(new Set(ids).size, ids.length, 'a line is shown twice');
     assert.deepEqual([...ids].sort(), ids, 'the lines of the two responses are out of order');
-    assert.equal(Number(ids.at(-1)) - Number(ids[0]) + 1, ids.length);
-    assert.ok(mock.requests.some((r) => r.includes('before=')));
+    const numbers = (await rows.locator('.ms').allTextContents()).map((text) => Number(/#(\d+)/.exec(text)[1]));
+    assert.equal(numbers.at(-1) - numbers[0] + 1, ids.length);
+    assert.ok(api.requests.some((r) => r.includes('before=')));
   }));
 
 test('at most 400 lines are in the document, and lines that arrived too fast are counted', () =>
-  on('well', 'logs', {}, async (page, mock) => {
+  on('well', 'logs', { hasOwnGateway: true }, async (page, api) => {
     const rows = page.locator(id('log-line'));
     await rows.first().waitFor();
-    await tailing(mock);
-    for (let i = 0; i < 4; i++) mock.emitLines(250);
+    await tailing(api);
+    for (let i = 0; i < 4; i++) await emitLines(api, 250);
     await page
       .locator('.skipped')
       .first()
@@ -435,21 +460,28 @@ test('an opened trace has the width of the window, and Escape or Back returns to
   }));
 
 test('new traces do not move the list under a user who has scrolled', () =>
-  on('well', 'traces', {}, async (page, mock) => {
+  on('well', 'traces', { hasOwnGateway: true }, async (page, api) => {
     await page.locator(id('waterfall')).waitFor();
-    const requested = () => mock.requests.filter((r) => r.startsWith('/api/v1/traces?')).length;
+    const requested = () => api.requests.filter((r) => r.startsWith('/api/v1/traces?')).length;
     const list = page.getByRole('listbox', { name: 'Traces' });
     await list.hover();
     await page.mouse.wheel(0, 300);
     await until('scrolled', () => list.evaluate((el) => el.scrollTop > 100));
     const before = requested();
-    const beat = mock.beats;
-    await until('four events with new traces, which is twice the refresh interval', () => mock.beats >= beat + 4);
+    const events = (type) => api.events.filter((one) => one === type).length;
+    let n = 100;
+    const announceTrace = async () => {
+      const [traces, statuses] = [events('traces'), events('status')];
+      await sendSpans(api.gateway, order(n++, Date.now()));
+      await until('the trace is announced', () => events('traces') > traces && events('status') > statuses);
+    };
+    // Four statuses take twice the refresh interval.
+    for (let i = 0; i < 4; i++) await announceTrace();
     assert.equal(requested(), before);
     await list.evaluate((el) => (el.scrollTop = 0));
     await page.getByRole('button', { name: 'Show new' }).waitFor();
     await page.mouse.move(0, 0);
-    await until('the list is requested again', () => requested() > before);
+    await until('the list is requested again', () => announceTrace().then(() => requested() > before));
   }));
 
 test('a trace that no node holds is reported as missing', () =>
@@ -466,14 +498,14 @@ test('records that a rule drops are named by that rule, and are not shown as a l
 test('the configuration shows the source of each value', () =>
   on('well', 'config', {}, async (page) => {
     const line = page.locator('.cfg .ln', { hasText: 'tenant: demo' });
-    await line.getByText('--set send.loki.logs.tenant=demo').waitFor();
+    await line.getByText('--set').waitFor();
     assert.equal(await page.locator('.cfg .def').count(), 0, 'defaults must be hidden at first');
-    await page.locator('.cfg .ln', { hasText: 'loki:' }).waitFor();
+    await page.locator('.cfg .ln', { hasText: 'loki:' }).last().waitFor();
     await page.getByRole('button', { name: 'All', exact: true }).click();
     await page.locator('.cfg .def').first().waitFor();
     await page.getByRole('button', { name: 'Explain' }).click();
-    await page.locator(id('explain')).getByText('http.auth.bearer_file').waitFor();
-    await page.locator(id('explain')).getByText('(masked)').waitFor();
+    await page.locator(id('explain')).getByText('send.loki.logs.bearer').waitFor();
+    await page.locator(id('explain')).getByText('(secret)').waitFor();
     await page.getByRole('button', { name: 'Env 1' }).click();
     assert.equal(await page.locator(`${id('explain')} tbody tr`).count(), 1);
   }));

@@ -5,11 +5,12 @@ import { readdir } from 'node:fs/promises';
 import path from 'node:path';
 import { fileURLToPath } from 'node:url';
 
-/** Returns why no browser can be started, or null. */
+/** Returns why the browser tests cannot run, or null. */
 async function browserProblem() {
   // Playwright ends the process if it is imported by an older version, such as that of Debian 12.
   if (Number.parseInt(process.versions.node, 10) < 20)
     return `Playwright needs Node.js 20, and this is ${process.version}. Put a newer one or micromamba on the PATH.`;
+  if (!process.env.BULKHEAD_BIN_DIR) return 'BULKHEAD_BIN_DIR does not name the directory of the gateway.';
   const { findChromium } = await import('./browser.mjs');
   if (await findChromium()) return null;
   return `no Chromium at ${process.env.CHROMIUM || '/usr/bin/chromium'}. Install it or set CHROMIUM=/path/to/chromium.`;
