@@ -16,6 +16,8 @@ use net::http::SetupError;
 use retry::Order;
 use std::sync::Arc;
 use std::time::Duration;
+use store::offers::Offers;
+use store::quarantine::ItemFormat;
 use store::reader::file_lines;
 use store::{Ledger, Store};
 
@@ -27,8 +29,8 @@ const LIMITED_REQUEST_BYTES_MIN: usize = 64 << 10;
 
 /// It is implemented by the settings of each kind.
 pub(crate) trait Destination {
-    /// Returns the name under which the quarantine stores this kind's requests. It is part of the storage format.
-    fn request_format(&self) -> &'static str;
+    /// Returns the format in which the quarantine stores this kind's requests.
+    fn request_format(&self) -> ItemFormat;
 
     /// Changes what differs from the defaults.
     fn adjust_policy(&self, _policy: &mut DeliveryPolicy, _signal: Signal) {}
@@ -126,12 +128,14 @@ pub(crate) struct ConnectContext<'a> {
     pub(crate) signal: Signal,
     /// It is `None` while a configuration is only checked.
     pub(crate) store: Option<&'a Store>,
+    /// It is set only for a delivery loop.
+    pub(crate) offers: Option<&'a Offers>,
     /// If it is set, HTTP requests go there and not to the network.
     pub(crate) transport: Option<&'a Arc<dyn Transport>>,
 }
 
 impl<'a> ConnectContext<'a> {
     pub(crate) fn new(id: &'a str, to: DestinationRef<'a>, signal: Signal) -> ConnectContext<'a> {
-        ConnectContext { id, to, signal, store: None, transport: None }
+        ConnectContext { id, to, signal, store: None, offers: None, transport: None }
     }
 }

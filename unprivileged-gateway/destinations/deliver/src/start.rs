@@ -18,6 +18,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use store::budget::Budget;
+use store::offers::Offers;
+use store::quarantine::ItemFormat;
 use store::reader::backlog::Backlog;
 use store::reader::progress::{Generation, Progress, ProgressFiles, read_old};
 use store::reader::rate_limit::RateLimit;
@@ -34,14 +36,15 @@ const STALLED_AFTER: Duration = Duration::from_secs(30);
 #[derive(Clone)]
 pub struct DeliveryServices {
     pub store: Store,
+    pub offers: Arc<Offers>,
     pub budget: Budget,
     /// If it is set, all requests go there and not to the network.
     pub transport: Option<Arc<dyn Transport>>,
 }
 
 impl DeliveryServices {
-    pub fn new(store: Store, budget: Budget) -> DeliveryServices {
-        DeliveryServices { store, budget, transport: None }
+    pub fn new(store: Store, offers: Arc<Offers>, budget: Budget) -> DeliveryServices {
+        DeliveryServices { store, offers, budget, transport: None }
     }
 }
 
@@ -68,13 +71,13 @@ impl Component for DeliverySettings {
     }
 }
 
-/// What a loop needs that can fail to be made. It is made before the old loop is stopped.
+/// The parts of a loop whose construction can fail. They are made before the old loop is stopped.
 struct Checked {
     connection: Arc<dyn Connection>,
     router: Option<Router>,
     encoders: Encoders,
     policy: DeliveryPolicy,
-    request_format: &'static str,
+    request_format: ItemFormat,
     rate_limit: Option<RateLimit>,
 }
 
@@ -90,9 +93,10 @@ impl DeliverySettings {
         let number = shard.shard;
         let destination = kinds::of(self.id().as_str(), self.to())?;
         let context = EncoderContext { settings: self, store: &services.store, signal };
+        let offers = Some(&*services.offers);
         let transport = services.transport.as_ref();
         let checked = Checked {
-            connection: destination.connect(ConnectContext { transport, ..context.for_connection() })?,
+            connection: destination.connect(ConnectContext { offers, transport, ..context.for_connection() })?,
             router: self.router(signal).map_err(|error| context.error(error))?,
             encoders: destination.encoders(context)?,
             policy: DeliveryPolicy::new(destination, self, signal),
@@ -111,14 +115,19 @@ impl DeliverySettings {
         }))
     }
 
-    /// Notes the rules of this run in the progress, so that the next one can finish its open window.
+    /// Returns what merges repeated log records, if anything does. Its rules are saved in the progress, so that the
+    /// next run can finish counting the repeats that this one has begun.
     fn repeats(&self, shard: &SignalLog, files: &ProgressFiles, progress: &mut Progress) -> Option<Repeats> {
-        let cursor = shard.log.cursor(self.id()).filter(|_| shard.signal == Signal::Logs)?;
+        let cursor = shard.log.cursor(self.id())?;
+        if shard.signal != Signal::Logs {
+            return None;
+        }
+
         let read_upto = progress.generations.iter().map(|it| it.upto).fold(cursor.sent_upto, u64::max);
         let rules = progress.repeats.clone().followed_by(&self.to().routing(), cursor.seq, read_upto);
-        if std::mem::replace(&mut progress.repeats, rules) != progress.repeats
-            && let Err(error) = files.write(progress)
-        {
+        let have_rules_changed = rules != progress.repeats;
+        progress.repeats = rules;
+        if have_rules_changed && let Err(error) = files.write(progress) {
             tracing::debug!(destination = %self.id(), %error, "failed to save the progress");
         }
         // The configuration's check has compiled the same conditions.
@@ -144,10 +153,14 @@ impl DeliverySettings {
         }
 
         let repeats = self.repeats(shard, &files, &mut progress);
-        // Only a router takes the frames that merging makes, and assembles the lines of frames that are left behind.
+        // Merging repeats and `fresh_first` need a router even if nothing is routed. Only a router accepts merged
+        // frames, and assembles the lines of frames that are left for later.
         let fresh_first = to.common().fresh_first;
         let needs_router = repeats.is_some() || fresh_first.is_some();
-        let router = checked.router.or_else(|| needs_router.then(|| Router::assembling(id, &self.files, shard.signal)));
+        let mut router = checked.router;
+        if needs_router && router.is_none() {
+            router = Some(Router::assembling(id, &self.files, shard.signal));
+        }
 
         let ledger = shard.ledger(id)?;
         let policy = checked.policy;

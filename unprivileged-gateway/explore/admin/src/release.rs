@@ -17,7 +17,6 @@ use axum::response::Response;
 use futures_util::StreamExt;
 use http::{Method, StatusCode};
 use model::quantity::parse_duration;
-use model::sort::CompactSort;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
@@ -120,7 +119,7 @@ async fn round(app: &App, scope: Scope, job: u64, query: &ReleaseSelection) -> R
     if let Some(id) = request.selection.trace_id.filter(|_| !request.is_dry_run) {
         app.released_traces.add(id);
     }
-    let mut progress = store.release(job, config, request, frames);
+    let mut progress = app.parts.wal.releases()?.start(job, config, request, frames);
     let others = nodes::ask(app, scope, Method::POST, PATH, &for_other_nodes(job, query).encode());
     let own = async { drop(timeout(ROUND, progress.wait_for(|response| !response.is_running)).await) };
     let ((), answers) = tokio::join!(own, others.collect::<Vec<_>>());
@@ -257,7 +256,7 @@ pub(super) async fn alertmanager(
         alerts.iter().filter_map(|alert| selection_of(alert, window)).collect();
     let mut response = AlertReleaseResponse { ignored: (alerts.len() - selections.len()) as u64, ..Default::default() };
     // The newest alerts come first, because earlier notifications have had the older ones.
-    selections.compact_sort_by_key(|(start_ms, selection)| (std::cmp::Reverse(*start_ms), selection.encode()));
+    selections.sort_by_cached_key(|(start_ms, selection)| (std::cmp::Reverse(*start_ms), selection.encode()));
     let mut seen = std::collections::HashSet::new();
     selections.retain(|(_, selection)| seen.insert(selection.encode()));
     response.omitted = selections.len().saturating_sub(SELECTIONS_MAX) as u64;

@@ -8,13 +8,13 @@
 //! the successor sends the frame to no other.
 
 use crate::handed_rules::HandedRules;
-use crate::intake::{Refusal, RefusalReason, unavailable};
+use crate::incoming::{Refusal, RefusalReason, unavailable};
 use crate::ledger::{CursorStep, Outcome};
 use crate::reader::progress::ProgressFiles;
-use crate::sampler_cursor::SAMPLER;
-use crate::{INTAKE_OFF, SignalLog, Store, VIEW};
+use crate::{INTAKE_OFF, Releases, Role, SignalLog, Store};
 use model::signal::Signal;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use telemetry::now_ns;
 use wal::{CursorAdvance, DestinationId, EpochRange, HandOverItem, HandOverReader, InvalidAck, Log, NodeId, ReadError};
 
@@ -41,15 +41,21 @@ impl Agreement {
         let mut agreement = Agreement::default();
         let own = store.offers();
         for Offer { signal, id, was } in &own {
-            let theirs = || offers.iter().filter(|it| it.signal == *signal && it.id.kind() == id.kind());
-            let is_taken = |offer: &&Offer| own.iter().any(|it| it.signal == *signal && it.id == offer.id);
-            let is_renamed = |offer: &&Offer| !is_taken(offer) && (offer.was == id.name() || offer.id.name() == was);
-            if theirs().any(|offer| offer.id == *id) {
+            let theirs: Vec<&Offer> =
+                offers.iter().filter(|offer| offer.signal == *signal && offer.id.kind() == id.kind()).collect();
+            if theirs.iter().any(|offer| offer.id == *id) {
                 continue;
             }
-            match theirs().find(is_renamed) {
-                Some(offer) => drop(agreement.renamed.insert((*signal, id.clone()), offer.id.clone())),
-                None => drop(agreement.refused.insert((*signal, id.clone()))),
+
+            // Either member may be the one that has renamed the destination.
+            let renamed = theirs.iter().find(|offer| {
+                let is_taken = own.iter().any(|other| other.signal == *signal && other.id == offer.id);
+                !is_taken && (offer.was == id.name() || offer.id.name() == was)
+            });
+            if let Some(offer) = renamed {
+                agreement.renamed.insert((*signal, id.clone()), offer.id.clone());
+            } else {
+                agreement.refused.insert((*signal, id.clone()));
             }
         }
         agreement
@@ -69,10 +75,10 @@ impl Agreement {
 
     /// Keeps all spans that wait for a sampler which the successor does not have, so that they follow their
     /// destination. It blocks on the disk.
-    pub fn settle_samplers(&self, store: &Store) {
-        for (signal, cursor) in self.refused.iter().filter(|(_, id)| id.kind() == SAMPLER) {
-            for shard in store.shards(*signal) {
-                store.keep_undecided(shard, cursor);
+    pub fn settle_samplers(&self, releases: &Arc<Releases>) {
+        for (signal, cursor) in self.refused.iter().filter(|(_, id)| Role::of(id) == Role::Sampler) {
+            for shard in releases.store().shards(*signal) {
+                releases.keep_undecided(shard, cursor);
             }
         }
     }
@@ -94,17 +100,18 @@ pub struct Outgoing<'a> {
     shard: Option<&'a SignalLog>,
     reader: HandOverReader,
     names: Vec<DestinationId>,
-    /// Some destinations may have passed a frame that another one still needs.
+    /// The rules to write into each frame, for those destinations that have already passed it.
     rules: Option<HandedRules>,
 }
 
 impl<'a> Outgoing<'a> {
-    pub fn of_signal(store: &'a Store, shard: &'a SignalLog, agreement: &Agreement) -> Outgoing<'a> {
+    pub fn of_signal(releases: &'a Arc<Releases>, shard: &'a SignalLog, agreement: &Agreement) -> Outgoing<'a> {
         let key = |id: &DestinationId| (shard.signal, id.clone());
-        let reader = HandOverReader::of(&shard.log, |id| id.kind() != VIEW.0 && !agreement.refused.contains(&key(id)));
+        let reader =
+            HandOverReader::of(&shard.log, |id| Role::of(id) != Role::View && !agreement.refused.contains(&key(id)));
         let names = reader.destinations().map(|id| agreement.renamed.get(&key(id)).unwrap_or(id).clone()).collect();
-        let rules = (shard.signal != Signal::Metrics).then(|| HandedRules::of(store, shard));
-        Outgoing { store, log: &shard.log, shard: Some(shard), reader, names, rules }
+        let rules = (shard.signal != Signal::Metrics).then(|| HandedRules::of(releases, shard));
+        Outgoing { store: releases.store(), log: &shard.log, shard: Some(shard), reader, names, rules }
     }
 
     pub fn of_quarantine(store: &'a Store) -> Outgoing<'a> {
@@ -205,7 +212,7 @@ pub struct Incoming {
 impl Incoming {
     /// Whether the frames are those of [`crate::history`].
     pub fn is_history(&self) -> bool {
-        self.listed.first().is_some_and(|id| id.kind() == VIEW.0)
+        self.listed.first().is_some_and(|id| Role::of(id) == Role::View)
     }
 
     /// Returns the destinations that do not need a frame, for [`crate::Relayed::done`].
@@ -220,7 +227,9 @@ impl Store {
     pub fn offers(&self) -> Vec<Offer> {
         let mut offers = Vec::new();
         for shard in self.logs().filter(|shard| shard.shard == 0) {
-            for destination in shard.configured.load().iter().filter(|destination| destination.kind != VIEW.0) {
+            for destination in
+                shard.configured.load().iter().filter(|destination| Role::of_kind(&destination.kind) != Role::View)
+            {
                 let was = destination.was.clone().unwrap_or_default();
                 offers.push(Offer { signal: shard.signal, id: destination.id(), was });
             }
@@ -232,18 +241,22 @@ impl Store {
     pub fn admit(&self, signal: Signal, ids: &[DestinationId]) -> Result<Incoming, Refusal> {
         let shard = self.log_for(signal)?;
         let configured = shard.configured.load();
-        let current_name = |id: &DestinationId| {
-            let has_replaced = |it: &&wal::Destination| {
-                it.kind == id.kind() && it.was.as_deref() == Some(id.name()) && !ids.contains(&it.id())
-            };
-            let renamed = configured.iter().find(has_replaced).filter(|_| !shard.is_configured(id));
-            renamed.map_or_else(|| id.clone(), wal::Destination::id)
-        };
-        let listed: Vec<DestinationId> = ids.iter().map(current_name).collect();
-        let backlogs: Vec<DestinationId> = listed.iter().filter(|id| id.kind() != VIEW.0).cloned().collect();
+        let mut listed = Vec::new();
+        for id in ids {
+            let renamed = configured
+                .iter()
+                .find(|own| own.kind == id.kind() && own.was.as_deref() == Some(id.name()) && !ids.contains(&own.id()));
+            match renamed {
+                Some(renamed) if !shard.is_configured(id) => listed.push(renamed.id()),
+                _ => listed.push(id.clone()),
+            }
+        }
+
+        let backlogs: Vec<DestinationId> = listed.iter().filter(|id| Role::of(id) != Role::View).cloned().collect();
         shard.log.adopt(&backlogs, now_ns()).map_err(|error| unavailable(RefusalReason::Closed, error.to_string()))?;
+
         let registered = shard.log.stats().destinations.into_iter().map(|destination| destination.id);
-        let others = registered.filter(|id| id.kind() != VIEW.0 && !listed.contains(id)).collect();
+        let others = registered.filter(|id| Role::of(id) != Role::View && !listed.contains(id)).collect();
         Ok(Incoming { listed, others })
     }
 }

@@ -8,18 +8,17 @@
 //! not search the segments that it has handed over, so no record counts twice.
 
 use crate::handed_rules::HandedRules;
-use crate::intake::{Refusal, RefusalReason, unavailable};
+use crate::incoming::{Refusal, RefusalReason, unavailable};
 use crate::release::is_copy;
-use crate::{SignalLog, Store, VIEW};
+use crate::{Releases, Role, SignalLog, Store, view_id};
 use model::signal::Signal;
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use telemetry::SteadyClock;
-use wal::{DestinationId, Frame, Log, SegmentInfo};
+use wal::{DestinationId, Durability, Frame, Log, SegmentInfo};
 
 /// The file in `storage.path` that lists the sequence numbers of each WAL that another member has taken over.
 const FILE: &str = "history.json";
@@ -34,7 +33,7 @@ type HandedOver = BTreeMap<String, Vec<Range<u64>>>;
 
 /// A stream of history lists only this destination. Its bit in `done` marks a frame that is too old for the local view.
 pub fn destination() -> DestinationId {
-    DestinationId::new(VIEW.0, VIEW.1)
+    view_id()
 }
 
 /// Whether the local view should show a frame.
@@ -54,24 +53,27 @@ pub struct History {
     rules: Arc<HandedRules>,
     /// The segments that the successor does not have yet, oldest first.
     remaining: Vec<SegmentInfo>,
+    /// The oldest segment that the successor has synced.
     taken: Option<SegmentInfo>,
     end_seq: u64,
 }
 
 impl History {
     /// It must be called before the backlog is handed over.
-    pub fn of(store: &Store) -> Vec<History> {
+    pub fn of(releases: &Arc<Releases>) -> Vec<History> {
+        let store = releases.store();
         let of_shard = |shard: &SignalLog| {
             let log = shard.log.clone();
             let stats = log.stats();
-            let destinations = stats.destinations.into_iter().filter(|destination| destination.id.kind() != VIEW.0);
+            let destinations =
+                stats.destinations.into_iter().filter(|destination| Role::of(&destination.id) != Role::View);
             let mut remaining = log.segments();
             remaining.retain(|segment| !log.is_handed_over(segment.seqs.end - 1));
             History {
                 signal: shard.signal,
                 shard: shard.shard,
                 cursors: destinations.map(|destination| (destination.id, destination.cursor.seq)).collect(),
-                rules: Arc::new(HandedRules::of(store, shard)),
+                rules: Arc::new(HandedRules::of(releases, shard)),
                 end_seq: remaining.last().map_or(0, |segment| segment.seqs.end),
                 remaining,
                 taken: None,
@@ -90,21 +92,30 @@ impl History {
     /// Returns the frames of a segment that were not part of the backlog, each with its bits of `done`.
     pub fn frames(&self, segment: &SegmentInfo) -> io::Result<impl Iterator<Item = (Frame, u64)> + use<>> {
         let cursors = self.cursors.clone();
-        let is_backlog = move |frame: &Frame| cursors.iter().any(|(id, seq)| frame.seq >= *seq && !frame.is_done(id));
         let view = destination();
         let rules = self.rules.clone();
         let clock = self.clock.clone();
-        let prepared = move |frame: Frame| {
+
+        let frames = self.log.read_segment(segment, segment.offsets.clone())?;
+        Ok(frames.filter_map(move |(_, frame)| {
+            let is_backlog = cursors.iter().any(|(id, seq)| frame.seq >= *seq && !frame.is_done(id));
+            if is_backlog {
+                return None;
+            }
             let is_old = frame.is_done(&view) || clock.age_of(frame.appended_at) > LIVE;
-            (!is_copy(&frame) || rules.has_copy(&frame)).then(|| (rules.prepare(frame), u64::from(is_old)))
-        };
-        let frames = self.log.read_segment(segment, segment.offsets.clone())?.map(|(_, frame)| frame);
-        Ok(frames.filter(move |frame| !is_backlog(frame)).filter_map(prepared))
+            if is_copy(&frame) && !rules.has_copy(&frame) {
+                return None;
+            }
+            let done_bits = u64::from(is_old);
+            Some((rules.prepare(frame), done_bits))
+        }))
     }
 
     /// Records that the successor has synced the newest remaining segment.
     pub fn confirm_segment(&mut self) {
-        self.taken = self.remaining.pop().or(self.taken.take());
+        if let Some(segment) = self.remaining.pop() {
+            self.taken = Some(segment);
+        }
     }
 
     /// Returns the time in Unix milliseconds up to which records have stayed behind, or 0 if none have.
@@ -118,13 +129,9 @@ impl History {
 }
 
 impl Store {
-    fn history_file(&self) -> PathBuf {
-        self.directory().path().join(FILE)
-    }
-
     /// Marks the segments that an earlier process has handed over. Without the file, they are only found twice.
     pub fn restore_handed_over(&self) {
-        let file = std::fs::read(self.history_file()).unwrap_or_default();
+        let file = std::fs::read(self.directory().path().join(FILE)).unwrap_or_default();
         let mut all: HandedOver = serde_json::from_slice(&file).unwrap_or_default();
         for SignalLog { log, .. } in self.logs() {
             let stats = log.stats();
@@ -135,25 +142,28 @@ impl Store {
     }
 
     pub fn save_handed_over(&self, histories: &[History]) -> io::Result<()> {
-        let ranges = |history: &History| {
+        let mut all = HandedOver::new();
+        for history in histories {
             let mut ranges = history.log.handed_over();
-            ranges.extend(history.taken.as_ref().map(|oldest| oldest.seqs.start..history.end_seq));
-            (history.log.name().to_owned(), ranges)
-        };
-        let all: HandedOver = histories.iter().map(ranges).filter(|(_, ranges)| !ranges.is_empty()).collect();
+            if let Some(oldest) = &history.taken {
+                ranges.push(oldest.seqs.start..history.end_seq);
+            }
+            if !ranges.is_empty() {
+                all.insert(history.log.name().to_owned(), ranges);
+            }
+        }
         if all.is_empty() {
             return Ok(());
         }
-        let fresh = self.history_file().with_extension("new");
-        std::fs::write(&fresh, serde_json::to_vec(&all)?)?;
-        std::fs::rename(fresh, self.history_file())
+        self.directory().volume().disk("").replace_file(FILE, &serde_json::to_vec(&all)?, Durability::Cached)
     }
 
     /// Fails if a WAL that has taken `taken_bytes` of a member's history has no space for more.
     pub fn check_space_for_history(&self, signal: Signal, taken_bytes: u64) -> Result<(), Refusal> {
         let log = &self.log_for(signal)?.log;
         let capacity = self.space().capacity(signal.name());
-        let destinations = log.stats().destinations.into_iter().filter(|destination| destination.id.kind() != VIEW.0);
+        let destinations =
+            log.stats().destinations.into_iter().filter(|destination| Role::of(&destination.id) != Role::View);
         let why = if !log.retains() {
             "does not retain them (storage.retain)"
         } else if destinations.map(|destination| destination.waiting.bytes).max() > Some(capacity / BACKLOG_DIVISOR) {

@@ -1,20 +1,13 @@
-//! Appends the frames of other gateways unchanged, with one more hop and their node, epoch and sequence number.
-//!
-//! Duplicates are recognised by that origin. Only the number of records is checked; a reader that cannot decode a frame
-//! quarantines it. Only the mark of [`crate::spans`] and a [`crate::name_label`] may be added to it.
+//! Tracks how far the frames of other gateways are stored. [`crate::Intake::relay`] appends them.
 
-use crate::append::too_large;
-use crate::contribution::Contribution;
-use crate::intake::{Refusal, RefusalReason, unavailable};
-use crate::{AppendResult, Store, frame_codec, history, recipient};
+use crate::incoming::Refusal;
+use crate::{Store, frame_codec};
 use bytes::Bytes;
 use model::Malformed;
 use model::record_limit::{RECORDS_MAX, TOO_MANY_RECORDS};
 use model::signal::Signal;
-use std::sync::atomic::Ordering;
 use telemetry::now_ns;
-use telemetry::source::Source;
-use wal::{Codec, DestinationId, Epoch, FrameOrigin, NewFrame, NodeId, Stream, StreamProgress};
+use wal::{Codec, DestinationId, Epoch, NodeId, Stream, StreamProgress};
 
 /// A frame from another gateway's WAL.
 #[derive(Clone, Copy, Debug)]
@@ -40,78 +33,13 @@ impl Relayed<'_> {
     }
 
     /// The records are counted, because `items` is only what the sender says.
-    fn has_too_many_records(&self) -> bool {
+    pub(crate) fn has_too_many_records(&self) -> bool {
         let is_large = self.payload.len().max(self.raw_len as usize) > RECORDS_MAX;
         is_large && self.decode().is_err_and(|error| error.what == TOO_MANY_RECORDS)
     }
 }
 
 impl Store {
-    /// Appends a sender's next frame, and returns `false` for a duplicate. After an error the sender still has it.
-    pub fn relay(&self, signal: Signal, source: Source, frame: &Relayed<'_>) -> Result<bool, Refusal> {
-        let signal_log = self.log_for(signal)?;
-        self.check_capacity(signal_log, source)?;
-        // A leaving member could not keep a refused frame, so its frames are left to the quarantine here.
-        if source == Source::Edge && frame.has_too_many_records() {
-            return Err(too_large(TOO_MANY_RECORDS.to_owned()));
-        }
-        // A backlog that is handed over is what `intake: false` lets a destination finish.
-        let draining = if source == Source::HandOver { Default::default() } else { signal_log.draining.load_full() };
-        let both: Vec<DestinationId>;
-        let done = match frame.done {
-            [] => &draining[..],
-            done => {
-                both = draining.iter().chain(done).cloned().collect();
-                &both
-            }
-        };
-        let origin = FrameOrigin::Gateway { node: frame.node, epoch: frame.epoch, seq: frame.seq };
-        let is_forwarded = signal_log.is_forwarded.load(Ordering::Relaxed);
-        let is_copy = recipient::addressee(frame.codec, frame.payload).is_some();
-        let is_old = !frame.done.is_empty() && frame.done.contains(&history::destination().delivered());
-        let spans = (signal == Signal::Traces && !is_copy && !is_old)
-            .then(|| self.0.derived.spans.of_relayed(frame, source, is_forwarded));
-        let (spans, marked) = spans.flatten().unzip();
-        let marked = marked.flatten();
-        let (payload, codec, raw_len) = match &marked {
-            Some(marked) => (&marked.bytes[..], marked.codec, marked.raw_len),
-            None => (frame.payload, frame.codec, frame.raw_len),
-        };
-        let new = NewFrame {
-            parts: &[payload],
-            items: frame.items,
-            codec,
-            raw_len,
-            hops: frame.hops,
-            origin: Some(&origin),
-            done,
-            appended_at: now_ns(),
-            may_overtake: frame.is_ahead,
-            ..NewFrame::default()
-        };
-        let appended = self.contribute(Contribution::default(), spans, true, |companion| {
-            let append = || match companion {
-                Some(companion) => signal_log.log.append_with(new, companion),
-                None => signal_log.log.append(new),
-            };
-            let appended = if is_copy { self.0.releases.notes.cover(&signal_log.log, append) } else { Ok(append()) };
-            let appended = appended.map_err(|error| unavailable(RefusalReason::DiskFailed, error.to_string()))?;
-            Ok(AppendResult::of(signal_log, appended.map_err(|refused| self.refusal(signal_log, &refused))?))
-        });
-        match appended? {
-            AppendResult::New(_) => {
-                signal_log.committer.wake(signal_log.log.pending().bytes, true);
-                Ok(true)
-            }
-            AppendResult::Duplicate(_) | AppendResult::Dropped => Ok(false),
-            // An earlier frame was refused after its append, because the disk failed.
-            AppendResult::Rewind { to } | AppendResult::Trim { from: to, .. } => Err(unavailable(
-                RefusalReason::Order,
-                format!("the {signal} WAL needs frame {to} before frame {}", frame.seq),
-            )),
-        }
-    }
-
     /// Registers an epoch of another gateway before its frames arrive. See [`wal::Log::begin_epoch`].
     pub fn begin_relay(
         &self,
@@ -170,8 +98,10 @@ impl Store {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Storage;
     use config::{FakeEnvironment, Request, load};
     use telemetry::Telemetry;
+    use telemetry::source::Source;
 
     const NODE: NodeId = NodeId([3; 16]);
 
@@ -179,16 +109,16 @@ mod tests {
         Epoch { counter, random: 7 }
     }
 
-    fn store(dir: &std::path::Path) -> Store {
+    fn store(dir: &std::path::Path) -> Storage {
         let file = dir.join("gateway.yaml");
         let text = format!("storage: {{ path: '{}', max: 64MiB }}\nlocal_view: {{}}\n", dir.join("wal").display());
         std::fs::write(&file, text).expect("failed to write the configuration");
         let request = Request { files: vec![file], ..Request::default() };
         let loaded = load(&request, &FakeEnvironment::default()).unwrap_or_else(|e| panic!("{e}"));
-        Store::open(&loaded.config, Telemetry::new()).expect("failed to open the store")
+        Storage::open(&loaded.config, Telemetry::new()).expect("failed to open the store")
     }
 
-    fn append_frames(store: &Store, epoch: Epoch, seq: u64) -> Result<bool, &'static str> {
+    fn append_frames(storage: &Storage, epoch: Epoch, seq: u64) -> Result<bool, &'static str> {
         let payload = b"letter";
         let frame = Relayed {
             node: NODE,
@@ -202,33 +132,40 @@ mod tests {
             payload,
             is_ahead: false,
         };
-        store.relay(Signal::Logs, Source::Edge, &frame).map_err(|refusal| refusal.reason.name())
+        storage.intake.relay(Signal::Logs, Source::Edge, &frame).map_err(|refusal| refusal.reason.name())
     }
 
     #[test]
     fn only_finished_epochs_are_forgotten() {
         let dir = tempfile::tempdir().expect("failed to create a temporary directory");
-        let store = store(dir.path());
-        let appended = |counter| store.reach(Signal::Logs, &Stream::Gateway(NODE, epoch_of(counter))).appended;
-        let begin = |counter, first, next| store.begin_relay(Signal::Logs, NODE, epoch_of(counter), first, next);
+        let storage = store(dir.path());
+        let appended = |counter| storage.store.reach(Signal::Logs, &Stream::Gateway(NODE, epoch_of(counter))).appended;
+        let begin =
+            |counter, first, next| storage.store.begin_relay(Signal::Logs, NODE, epoch_of(counter), first, next);
         assert!(begin(1, 5, 5).is_ok());
         assert_eq!(
-            [5, 6, 5, 8].map(|seq| append_frames(&store, epoch_of(1), seq)),
+            [5, 6, 5, 8].map(|seq| append_frames(&storage, epoch_of(1), seq)),
             [Ok(true), Ok(true), Ok(false), Err("order")]
         );
         // The edge has restarted. Its synced cursor lags our acknowledgement, so the old epoch may be sent again.
         assert!(begin(2, 6, 7).is_ok());
-        assert_eq!(append_frames(&store, epoch_of(2), 7), Ok(true));
+        assert_eq!(append_frames(&storage, epoch_of(2), 7), Ok(true));
         assert_eq!((appended(1), appended(2)), (7, 8));
-        assert_eq!(append_frames(&store, epoch_of(1), 6), Ok(false));
+        assert_eq!(append_frames(&storage, epoch_of(1), 6), Ok(false));
         // The edge's cursor has now passed the old epoch.
         assert!(begin(2, 8, 8).is_ok());
-        let _ = store.log(Signal::Logs).expect("logs should be served").log.commit(now_ns()).expect("failed to commit");
+        let _ = storage
+            .store
+            .log(Signal::Logs)
+            .expect("logs should be served")
+            .log
+            .commit(now_ns())
+            .expect("failed to commit");
         assert!(begin(2, 8, 8).is_ok());
         assert_eq!((appended(1), appended(2)), (0, 8));
         // Frames that another core has acknowledged in the meantime are not expected here.
         assert!(begin(2, 9, 20).is_ok());
-        assert_eq!([19, 20].map(|seq| append_frames(&store, epoch_of(2), seq)), [Ok(false), Ok(true)]);
-        store.close();
+        assert_eq!([19, 20].map(|seq| append_frames(&storage, epoch_of(2), seq)), [Ok(false), Ok(true)]);
+        storage.close();
     }
 }

@@ -36,6 +36,7 @@ struct Inode {
     durable: Vec<u8>,
     /// Sectors written since the last sync, with every version they have had.
     dirty: BTreeMap<usize, Vec<Vec<u8>>>,
+    /// Every length that the file has had since the last sync.
     lengths: BTreeSet<usize>,
     lost_by_failed_sync: bool,
     /// Allocated bytes; they count against the capacity and need no memory here.
@@ -63,6 +64,7 @@ struct DiskState {
     capacity: Option<u64>,
     read_only: bool,
     bad_reads: BTreeSet<(u64, usize)>,
+    unopenable: Option<String>,
     block_bytes: Option<usize>,
     direct_writes: u64,
 }
@@ -173,6 +175,11 @@ impl SimulatedDisk {
         offset < node.now.len()
     }
 
+    /// Makes opening one file fail, as it does while the process has too many open files. `None` ends that.
+    pub fn fail_opens(&self, name: Option<&str>) {
+        self.0.lock().unopenable = name.map(str::to_owned);
+    }
+
     /// Makes all further reads of this 4 KiB block fail.
     pub fn fail_reads(&self, name: &str, block: usize) {
         let mut p = self.0.lock();
@@ -223,6 +230,7 @@ impl Inode {
         (self.now.len() as u64).max(self.reserved)
     }
 
+    /// Simulates a power cut: picks one of the file's lengths, and for each dirty sector one version or none.
     fn cut(&mut self, p: &mut DiskState) {
         let mut lengths: Vec<usize> = self.lengths.iter().copied().collect();
         lengths.push(self.durable.len());
@@ -258,8 +266,9 @@ impl Inode {
         }
     }
 
-    fn sync(&mut self, p: &mut DiskState, whole: bool) {
-        if whole {
+    /// Makes the dirty sectors durable. A sync that fails writes only a random part of them.
+    fn sync(&mut self, p: &mut DiskState, succeeds: bool) {
+        if succeeds {
             if self.lost_by_failed_sync {
                 // The failed sectors are clean in the cache but were never written, so a later sync ignores them.
                 let dirty = std::mem::take(&mut self.dirty);
@@ -299,6 +308,7 @@ impl DiskState {
         self.next_node
     }
 
+    /// Returns a random number below `n`.
     fn below(&mut self, n: usize) -> usize {
         // xorshift64*.
         self.random ^= self.random >> 12;
@@ -361,6 +371,9 @@ impl Disk for SimulatedDisk {
     }
 
     fn open(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
+        if self.0.lock().unopenable.as_deref() == Some(name) {
+            return Err(io::Error::other("too many open files"));
+        }
         Ok(Arc::new(SimulatedFile { disk: self.clone(), node: self.node_of(name)? }))
     }
 

@@ -32,7 +32,6 @@ use config::{Config, SecretError, Transport};
 use discovery::job::IsBehind;
 use discovery::{JobRegistry, TargetOwnership};
 use events::EventLog;
-use model::sort::CompactSort;
 use net::bind::BindError;
 use net::client_tls::ClientTlsError;
 use parking_lot::Mutex;
@@ -110,7 +109,7 @@ struct Membership {
     node: Mutex<Node>,
     gossip: Arc<transport::GossipTransport>,
     /// The receiver of the halves of calls that other members send.
-    store: OnceLock<store::Store>,
+    derived: OnceLock<Arc<store::Derived>>,
     /// Wakes the engine after the node was used elsewhere and may have new effects.
     wakeup: Notify,
     /// Counts finished exchanges, so that a task can wait for one.
@@ -238,7 +237,7 @@ impl Cluster {
             config: cluster.clone(),
             node: Mutex::new(node),
             gossip: wire.clone(),
-            store: OnceLock::new(),
+            derived: OnceLock::new(),
             wakeup: Notify::new(),
             received: watch::Sender::new(0),
             origin: Instant::now(),
@@ -303,7 +302,7 @@ impl Cluster {
         };
         let mut all: Vec<&MemberInfo> = table.members.iter().filter(takes).map(|member| &member.info).collect();
         let rank = |name: &str| xxhash_rust::xxh3::xxh3_64(format!("{} {name}", self.0.me).as_bytes());
-        all.compact_sort_by_key(|info| (info.state != MemberState::Participant, rank(&info.name)));
+        all.sort_by_cached_key(|info| (info.state != MemberState::Participant, rank(&info.name)));
         all.iter().map(|info| (info.name.to_string(), SocketAddr::new(info.addr.ip(), info.hand_over))).collect()
     }
 

@@ -2,30 +2,34 @@
 //!
 //! Each turn reports new spans, decides the traces that are due, writes the kept ones to the journal, passes the frames
 //! that are decided, and sends the messages that are due. That order keeps the invariants of [`Node`].
+//!
+//! A *round* is a periodic turn that also updates the [`Participants`], the members that take part. A
+//! [`Stream`] *passes* a frame by copying the records of its kept traces for delivery. A trace is *late* if it is kept
+//! after some of its records were passed. A *follower* is a destination that gets the logs of the kept traces.
 
 use super::SamplerSettings;
 use super::feed::{Exchanged, Feed};
 use super::kept::{Kept, traces_since};
 use super::report::{Reporter, arrived_ms, summarise};
-use super::stream::{Gate, Stream, StreamError};
+use super::stream::{Gate, Stream};
 use api::{SamplerStatus, SamplingLedger};
 use config::CompiledSampling;
 use futures_util::StreamExt;
 use model::signal::Signal;
 use process::sampling::Summariser;
 use sampling::message::{Ack, Chunk, Message};
-use sampling::{Doubt, Node, Roll, Rules, TraceId, key};
+use sampling::{Doubt, Node, Participants, Rules, TraceId, key};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use store::Store;
+use store::Releases;
 use store::reader::BATCH_BYTES;
 use store::sampling::{Copier, Journal, Peer};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use wal::{Disk, Durability, Frame};
 
-const ROLL_FILE: &str = "members.json";
+const PARTICIPANTS_FILE: &str = "members.json";
 /// The pause while spans arrive quickly or copies wait for their sync. New frames are then still in the WAL's memory.
 const BUSY_PAUSE_MS: u64 = 50;
 /// The interval at which old files are removed and the list of members is saved.
@@ -35,7 +39,7 @@ const STOP_TIMEOUT: Duration = Duration::from_millis(750);
 /// The filters of the passed traces have `max_memory` divided by this.
 const FILTERS_DIVISOR: usize = 8;
 
-/// What a gateway that this node has connected to has said last.
+/// A gateway that sends this collector or edge its decisions: when it last did, and up to which time it has decided.
 struct Upstream {
     heard_ms: u64,
     decided_ms: u64,
@@ -43,42 +47,47 @@ struct Upstream {
 
 pub(super) struct Sampler {
     settings: SamplerSettings,
-    store: Store,
+    releases: Arc<Releases>,
     files: Arc<dyn Disk>,
     rules: Rules,
     summariser: Summariser,
     node: Node,
-    life: u64,
+    /// A random number, other than 0, by which other nodes notice a restart.
+    incarnation: u64,
     kept: Kept,
     feed: Feed,
     /// The streams of the shards of traces come first, each with a reporter.
     streams: Vec<Stream>,
     reporters: Vec<Reporter>,
     upstream: BTreeMap<String, Upstream>,
-    saved_roll: Roll,
+    saved_participants: Participants,
+    /// The times of the last round and of the last call of [`Sampler::tidy`].
     round_ms: u64,
     tidy_ms: u64,
     status: SamplerStatus,
 }
 
 impl Sampler {
-    pub(super) fn new(settings: SamplerSettings, compiled: CompiledSampling, store: Store) -> Sampler {
+    pub(super) fn new(settings: SamplerSettings, compiled: CompiledSampling, releases: Arc<Releases>) -> Sampler {
         let CompiledSampling { rules, summariser } = compiled;
-        let now_ms = store.telemetry().clock().now_ms();
-        let files = store.sampler_files(settings.id().name());
+        let now_ms = releases.store().telemetry().clock().now_ms();
+        let files = releases.sampler_files(settings.id().name());
         // Versions up to 0.4 have written this file.
         let _ = files.remove("partings.json");
-        let roll: Roll = serde_json::from_slice(&files.read_file(ROLL_FILE).unwrap_or_default()).unwrap_or_default();
+        let participants: Participants =
+            serde_json::from_slice(&files.read_file(PARTICIPANTS_FILE).unwrap_or_default()).unwrap_or_default();
         let (kept, unfinished) = Kept::restore(Journal::open(files.clone()), &rules, now_ms);
+
         let of_logs = settings.followers.iter().map(|follower| (Signal::Logs, follower));
         let mut streams = Vec::new();
         for (signal, (recipient, routing)) in [(Signal::Traces, &settings.sampled)].into_iter().chain(of_logs) {
-            for shard in store.shards(signal) {
-                let copier = Copier::new(&store, shard, recipient.clone(), routing, &settings.files);
+            for shard in releases.store().shards(signal) {
+                let copier = Copier::new(&releases, shard, recipient.clone(), routing, &settings.files);
                 streams.push(Stream::new(copier, files.clone(), &rules, now_ms));
             }
         }
-        let mut status = store.telemetry().sampling().get(settings.id().as_str()).unwrap_or_default();
+
+        let mut status = releases.store().telemetry().sampling().get(settings.id().as_str()).unwrap_or_default();
         status.destination = settings.id().to_string();
         status.ledgers.retain(|ledger| streams.iter().any(|stream| is_of(ledger, stream)));
         for name in rules.policies.iter().filter(|policy| !policy.drops).map(|policy| &policy.name) {
@@ -87,21 +96,22 @@ impl Sampler {
         for doubt in Doubt::ALL {
             status.kept_traces.entry(doubt.name().to_owned()).or_default();
         }
-        let life = fastrand::u64(1..);
+
+        let incarnation = fastrand::u64(1..);
         let mut sampler = Sampler {
-            node: Node::new(settings.node.clone(), life, rules.clone(), roll.clone(), now_ms),
+            node: Node::new(settings.node.clone(), incarnation, rules.clone(), participants.clone(), now_ms),
             feed: Feed::new(settings.id().name(), &rules),
-            reporters: store.shards(Signal::Traces).iter().map(|_| Reporter::default()).collect(),
+            reporters: releases.store().shards(Signal::Traces).iter().map(|_| Reporter::default()).collect(),
             upstream: BTreeMap::new(),
-            saved_roll: roll,
+            saved_participants: participants,
             round_ms: 0,
             tidy_ms: 0,
             settings,
-            store,
+            releases,
             files,
             rules,
             summariser,
-            life,
+            incarnation,
             kept,
             streams,
             status,
@@ -115,7 +125,7 @@ impl Sampler {
     }
 
     pub(super) async fn run(mut self, stop: CancellationToken) {
-        let mut inbox = self.store.samplers().open_inbox(self.settings.id().name());
+        let mut inbox = self.releases.samplers().open_inbox(self.settings.id().name());
         loop {
             let pause_ms = self.turn(self.now_ms());
             tokio::select! {
@@ -138,6 +148,7 @@ impl Sampler {
             self.follow_members(now_ms);
             self.note_progress(now_ms);
         }
+
         let read_bytes = self.report(now_ms);
         let cursors = self.cursors();
         if is_round || self.node.has_full_report(&self.settings.node) {
@@ -146,26 +157,33 @@ impl Sampler {
         }
         self.give_up(now_ms);
         self.add_kept(now_ms);
-        self.save_roll(false);
+        self.save_participants(false);
         if is_round {
             self.node.loop_back(&cursors, now_ms);
         }
+
         let has_more = self.pass(now_ms);
-        if let Some(peers) = self.store.samplers().peers() {
+        if let Some(peers) = self.releases.samplers().peers() {
             self.feed.send(peers, &mut self.node, &self.kept, false, now_ms);
         }
         if now_ms.abs_diff(self.tidy_ms) >= TIDY_EVERY_MS {
             self.tidy(now_ms);
         }
         self.publish(now_ms);
+
+        if has_more || read_bytes >= BATCH_BYTES { 0 } else { self.pause_ms(read_bytes, now_ms) }
+    }
+
+    /// Returns the time until the next round or message, or a shorter one while spans arrive or copies are unfinished.
+    fn pause_ms(&self, read_bytes: usize, now_ms: u64) -> u64 {
         let is_busy = read_bytes > 0 || self.streams.iter().any(|it| it.has_unsynced() || !it.late.is_idle());
         let next_ms = self.feed.next_ms().unwrap_or(u64::MAX).min(self.round_ms + self.node.round_ms(now_ms));
         let pause_ms = next_ms.saturating_sub(now_ms);
-        match (has_more || read_bytes >= BATCH_BYTES, is_busy) {
-            (true, _) => 0,
-            (false, true) => pause_ms.min(BUSY_PAUSE_MS * if read_bytes < BATCH_BYTES / 16 { 4 } else { 1 }),
-            (false, false) => pause_ms,
+        if !is_busy {
+            return pause_ms;
         }
+        let has_read_little = read_bytes < BATCH_BYTES / 16;
+        pause_ms.min(if has_read_little { 4 * BUSY_PAUSE_MS } else { BUSY_PAUSE_MS })
     }
 
     fn cursors(&self) -> Vec<u64> {
@@ -173,16 +191,16 @@ impl Sampler {
     }
 
     fn follow_members(&mut self, now_ms: u64) {
-        let peers = self.store.samplers().peers().map(|peers| peers.list()).unwrap_or_default();
+        let peers = self.releases.samplers().peers().map(|peers| peers.list()).unwrap_or_default();
         let member = |peer: &Peer| if let Peer::Member(name) = peer { Some(name.clone()) } else { None };
         self.node.set_members(&peers.iter().filter_map(member).collect::<Vec<_>>(), now_ms);
         self.feed.set_nodes(peers);
-        self.feed.forget(|name| self.node.roll().has(name));
+        self.feed.forget(|name| self.node.participants().has(name));
         self.upstream.retain(|_, gateway| now_ms < gateway.heard_ms + self.rules.patience_ms);
     }
 
     fn now_ms(&self) -> u64 {
-        self.store.telemetry().clock().now_ms()
+        self.releases.store().telemetry().clock().now_ms()
     }
 
     /// Returns the keys of the kept traces whose earlier records may not have been copied.
@@ -192,8 +210,11 @@ impl Sampler {
 
     /// A sampler that always has late traces is never caught up, so it lists the ones that are left.
     fn note_progress(&mut self, now_ms: u64) {
-        let taken = self.streams.iter_mut().map(|stream| std::mem::take(&mut stream.late.has_progressed));
-        if taken.filter(|has_progressed| *has_progressed).count() > 0 {
+        let mut has_progressed = false;
+        for stream in &mut self.streams {
+            has_progressed |= std::mem::take(&mut stream.late.has_progressed);
+        }
+        if has_progressed {
             self.kept.note_progress(self.unfinished(), now_ms);
         }
     }
@@ -235,11 +256,13 @@ impl Sampler {
 
     fn find_late(&mut self, traces: impl Iterator<Item = (TraceId, u64)>) {
         // The time comes from the spans, whose clocks may be ahead of the steady one.
-        let offset_ms = self.store.telemetry().clock().offset_ms().min(0);
+        let offset_ms = self.releases.store().telemetry().clock().offset_ms().min(0);
         for (id, since_ms) in traces {
             for stream in &mut self.streams {
                 let ranges = stream.passed.ranges(key(id), since_ms.saturating_add_signed(offset_ms)).collect();
-                self.status.incomplete_traces += u64::from(!stream.late.add(id, ranges));
+                if !stream.late.add(id, ranges) {
+                    self.status.incomplete_traces += 1;
+                }
             }
         }
     }
@@ -253,6 +276,7 @@ impl Sampler {
         let is_line_decided = |frame: &Frame| {
             arrived_ms(frame) + lead_ms <= decided_ms || arrived_ms(frame) + lead_ms + rules.give_up_ms() < now_ms
         };
+
         let mut has_more = false;
         let mut error = None;
         for stream in &mut self.streams {
@@ -261,18 +285,20 @@ impl Sampler {
             let is_decided: &dyn Fn(&Frame) -> bool =
                 if stream.signal() == Signal::Traces { &is_span_decided } else { &is_line_decided };
             let ledger = ledger_of(status, stream);
-            stream.late.search(&stream.copier, self.store.samplers());
-            let passed = stream.pass(
-                &Gate { is_decided, applied_after_ms: rules.patience_ms + 3 * rules.round_ms() },
-                kept,
-                ledger,
-                now_ms,
-            );
-            let result: Result<bool, StreamError> = passed
-                .and_then(|has_more| stream.copy_late(kept, ledger).map(|()| has_more || stream.late.is_reading()));
-            has_more |= result.map_err(|failure| error = Some(failure.to_string())).unwrap_or(false);
+            stream.late.search(&stream.copier, self.releases.samplers());
+            let gate = Gate { is_decided, applied_after_ms: rules.patience_ms + 3 * rules.round_ms() };
+            match stream.pass(&gate, kept, ledger, now_ms) {
+                Ok(has_frames) => match stream.copy_late(kept, ledger) {
+                    Ok(()) => has_more |= has_frames || stream.late.is_reading(),
+                    Err(failure) => error = Some(failure.to_string()),
+                },
+                Err(failure) => error = Some(failure.to_string()),
+            }
         }
-        if let Some(error) = error.as_ref().filter(|_| status.error.is_none()) {
+
+        if status.error.is_none()
+            && let Some(error) = &error
+        {
             tracing::warn!(destination = status.destination, error, "tail sampling cannot continue, will retry");
         }
         status.error = error;
@@ -283,18 +309,19 @@ impl Sampler {
         let now_ms = self.now_ms();
         let has_followers = !self.settings.followers.is_empty();
         self.kept.receive(std::mem::take(&mut message.kept), now_ms.wrapping_sub(message.now_ms) as i64);
-        if message.life == 0 {
+        // A gateway sends an incarnation of 0 to its collectors and edges, which are not members.
+        if message.incarnation == 0 {
             let decided_ms = (now_ms + message.decided_ms).saturating_sub(message.now_ms);
             let known = self.upstream.get(&message.sender).map_or(0, |gateway| gateway.decided_ms);
             self.upstream.insert(message.sender, Upstream { heard_ms: now_ms, decided_ms: decided_ms.max(known) });
-            return Ack { life: self.life, has_followers, ..Ack::default() };
+            return Ack { incarnation: self.incarnation, has_followers, ..Ack::default() };
         }
 
         // A last message may name a member that has joined since the last round.
         if message.is_last {
             self.follow_members(now_ms);
         } else {
-            self.feed.note_message(&message.sender, message.life);
+            self.feed.note_message(&message.sender, message.incarnation);
         }
         Ack { has_followers, ..self.node.receive(message, now_ms) }
     }
@@ -306,21 +333,23 @@ impl Sampler {
     }
 
     /// Without the file, a member that restarts during a partition would take itself for the whole cluster.
-    fn save_roll(&mut self, is_due: bool) {
-        let roll = self.node.roll();
-        if *roll == self.saved_roll || !is_due && !roll.differs_from(&self.saved_roll) {
+    fn save_participants(&mut self, is_due: bool) {
+        let participants = self.node.participants();
+        // A list in which only the times have changed is saved only when that is due.
+        if *participants == self.saved_participants || (!is_due && !participants.differs_from(&self.saved_participants))
+        {
             return;
         }
-        self.saved_roll = roll.clone();
-        let bytes = serde_json::to_vec(roll).unwrap_or_default();
-        if let Err(error) = self.files.replace_file(ROLL_FILE, &bytes, Durability::Synced) {
+        self.saved_participants = participants.clone();
+        let bytes = serde_json::to_vec(participants).unwrap_or_default();
+        if let Err(error) = self.files.replace_file(PARTICIPANTS_FILE, &bytes, Durability::Synced) {
             tracing::debug!(%error, "cannot save the members of tail sampling");
         }
     }
 
     fn tidy(&mut self, now_ms: u64) {
         self.tidy_ms = now_ms;
-        self.save_roll(self.node.roll().has_members());
+        self.save_participants(self.node.participants().has_members());
         let needed_ms = now_ms.saturating_sub(self.rules.late_ms + self.rules.give_up_ms());
         let useful_ms = now_ms.saturating_sub(self.settings.retain.as_millis() as u64);
         self.kept.journal.trim(useful_ms, needed_ms, self.settings.journal_bytes_max);
@@ -337,20 +366,21 @@ impl Sampler {
             ledger.undecided = records.into_iter().sum();
             ledger.oldest_ms = oldest.into_iter().flatten().min().map_or(0, |at_ms| now_ms.saturating_sub(at_ms));
         }
+
         let filters: usize = self.streams.iter().map(|stream| stream.passed.memory_bytes()).sum();
         self.status.memory_bytes = (self.node.judge().memory_bytes() + self.kept.memory_bytes() + filters) as u64;
         self.status.open_traces = self.node.judge().open_traces() as u64;
-        let decided_ms = Some(self.node.decided_ms()).filter(|ms| *ms > 0);
-        let offset_ms = self.store.telemetry().clock().offset_ms();
-        self.status.decided_until_ms = decided_ms.map_or(0, |ms| ms.saturating_add_signed(-offset_ms));
+        let decided_ms = self.node.decided_ms();
+        let offset_ms = self.releases.store().telemetry().clock().offset_ms();
+        self.status.decided_until_ms = if decided_ms > 0 { decided_ms.saturating_add_signed(-offset_ms) } else { 0 };
         self.status.missing_members = self.node.missing_members(now_ms);
         self.status.exchanged_bytes += std::mem::take(&mut self.feed.sent_bytes);
-        self.store.telemetry().sampling().set(self.status.clone());
+        self.releases.store().telemetry().sampling().set(self.status.clone());
     }
 
     /// Repeats the last messages until all nodes have every decision, which this member may never send again.
     async fn send_last(&mut self, now_ms: u64) {
-        let samplers = self.store.samplers().clone();
+        let samplers = self.releases.samplers().clone();
         let Some(peers) = samplers.peers() else { return };
         self.feed.begin_stop(&peers.list(), &self.kept, now_ms);
         while !self.feed.has_stopped() {
@@ -366,13 +396,14 @@ impl Sampler {
         let now_ms = self.now_ms();
         self.add_kept(now_ms);
         self.node.stop();
-        self.save_roll(false);
+        self.save_participants(false);
         let _ = timeout(STOP_TIMEOUT, self.send_last(now_ms)).await;
+
         let finish = async {
             loop {
                 for stream in &mut self.streams {
                     stream.close(now_ms);
-                    stream.late.search(&stream.copier, self.store.samplers());
+                    stream.late.search(&stream.copier, self.releases.samplers());
                     let ledger = ledger_of(&mut self.status, stream);
                     // What is left is noted below, and is copied by the next process or by the successor.
                     let _ = stream.copy_late(&self.kept, ledger);
@@ -391,7 +422,7 @@ impl Sampler {
         self.kept.write(Vec::new(), self.streams.iter().all(|stream| stream.late.is_idle()), now_ms);
         self.kept.note_progress(self.unfinished(), now_ms);
         let destination = self.settings.id().name().to_owned();
-        self.store.samplers().leave_farewell(Message { destination, ..self.node.farewell() });
+        self.releases.samplers().leave_farewell(Message { destination, ..self.node.farewell() });
     }
 }
 

@@ -14,20 +14,19 @@ use config::Config;
 use logs::chunk::FileLabels;
 use logs::chunk::join::LineAssembler;
 use metrics::derived::Instruments;
-use metrics::sum::{Identity, Summer};
+use metrics::sum::{Identity, SeriesAggregator};
 use model::envelope::{self, FrameKind};
 use model::signal::Signal;
-use model::sort::CompactSort;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use store::Store;
 use store::derived::{frame_of, frame_of_sums};
 use store::intake::IncomingFrame;
 use store::process::Stages;
 use store::reader::file_lines::{self, OTLP_LINE_BYTES};
 use store::reader::whole::WholeRecords;
+use store::{Releases, Store};
 use telemetry::source::Source;
 use wal::{Codec, DestinationId, Frame, Log, SegmentInfo};
 
@@ -84,7 +83,7 @@ fn pieces(store: &Store, signal: Signal, range: &Range<u64>, side: usize) -> Vec
         let piece = |segment| Piece { signal, shard, log: log.clone(), segment, range: range.clone(), side };
         pieces.extend(log.segments().into_iter().filter(overlaps).map(piece));
     }
-    pieces.compact_sort_by_key(|piece| std::cmp::Reverse(piece.segment.begun_at));
+    pieces.sort_by_key(|piece| std::cmp::Reverse(piece.segment.begun_at));
     pieces
 }
 
@@ -94,7 +93,7 @@ struct Trial {
     has_stages: bool,
     is_everywhere: bool,
     instruments: Instruments,
-    summer: Summer,
+    aggregator: SeriesAggregator,
     /// The name and the interval of each stage that makes series.
     intervals: Vec<(String, Duration)>,
     example_frames: u32,
@@ -119,7 +118,7 @@ impl Trial {
             has_stages: !change.process.is_empty(),
             is_everywhere: change.is_everywhere(),
             instruments,
-            summer: Summer::new(Identity::new("gateway".into(), "gateway".into())),
+            aggregator: SeriesAggregator::new(Identity::new("gateway".into(), "gateway".into())),
             intervals: changed
                 .process
                 .iter()
@@ -142,13 +141,15 @@ struct Scan<'a> {
 
 /// Returns this node's sums, or why the change is invalid. It blocks.
 pub fn survey(
-    store: &Store,
+    releases: &Releases,
+    stages: &Stages,
     config: &Config,
     survey: &Survey,
     turn: &mut Turn<'_>,
 ) -> Result<Result<Sums, String>, Stopped> {
     let files = file_lines::labels(config);
-    let mut scan = match Scan::new(store, config, survey, &files) {
+    let store = releases.store();
+    let mut scan = match Scan::new(releases, config, survey, &files) {
         Ok(scan) => scan,
         Err(why) => return Ok(Err(why)),
     };
@@ -167,12 +168,12 @@ pub fn survey(
         scan.sums.held_from_ms.extend(held_from_ms(store, signal).map(|from_ms| (signal, from_ms)));
     }
     // The small segments leave the rest of their time to the large ones.
-    all.compact_sort_by_key(Piece::bytes);
+    all.sort_by_key(Piece::bytes);
     scan.count_amounts(&all, started + SERIES_TIME + AMOUNTS_TIME, turn)?;
     let from_ms = scan.sums.held_from_ms.values().copied().min().unwrap_or(0).max(survey.range.start);
     scan.count_made_series(survey.range.end.saturating_sub(from_ms));
     let overflow = |it: process::Overflow| SeriesOverflow { stage: it.stage, metric: it.metric, label: it.label };
-    scan.sums.overflows.extend(store.stages().overflows().into_iter().map(overflow));
+    scan.sums.overflows.extend(stages.overflows().into_iter().map(overflow));
     if scan.trial.is_none() {
         list_rules(store, config, &mut scan.sums);
     }
@@ -200,7 +201,7 @@ fn held_from_ms(store: &Store, signal: Signal) -> Option<u64> {
 }
 
 impl<'a> Scan<'a> {
-    fn new(store: &Store, config: &Config, survey: &Survey, files: &'a FileLabels) -> Result<Scan<'a>, String> {
+    fn new(releases: &Releases, config: &Config, survey: &Survey, files: &'a FileLabels) -> Result<Scan<'a>, String> {
         let now_ms = telemetry::unix_ms();
         let mut old = deliveries(config);
         let mut sums = Sums::default();
@@ -223,8 +224,8 @@ impl<'a> Scan<'a> {
         let mut passes = BTreeMap::new();
         let is_sent = |signal: &Signal| old.values().chain(new.values()).any(|to| to.signals.contains(signal));
         for signal in signals.into_iter().filter(|signal| trial.is_some() || is_sent(signal)) {
-            for (at, shard) in store.shards(signal).iter().enumerate() {
-                let past = trial.is_none().then_some((store, &shard.log));
+            for (at, shard) in releases.store().shards(signal).iter().enumerate() {
+                let past = trial.is_none().then_some((releases, &shard.log));
                 let pass = |side, deliveries| Pass::new(config, deliveries, files, (signal, side), from_ns, past);
                 passes.insert((signal, at), [pass(0, &old)?, pass(1, &new)?]);
             }
@@ -330,7 +331,7 @@ impl<'a> Scan<'a> {
             trial.instruments.add(stage, measurements.stored(), self.now_ms * MS_NS);
         }
         if detail == Detail::Series {
-            trial.summer.apply(trial.summer.plan_samples(tally.summed, false, self.now_ms));
+            trial.aggregator.apply(trial.aggregator.plan_samples(tally.summed, false, self.now_ms));
         }
         let reopened = changed.as_ref().and_then(|frame| whole.open(frame));
         let new = reopened.as_ref().unwrap_or(&opened);
@@ -368,7 +369,7 @@ impl<'a> Scan<'a> {
             made.extend(exports.into_iter().map(|export| (frame_of(export, Source::Process), *interval)));
         }
         let interval = trial.intervals.last().map(|(_, interval)| *interval).unwrap_or_default();
-        made.extend(trial.summer.preview(self.now_ms).into_iter().map(|it| (frame_of_sums(it), interval)));
+        made.extend(trial.aggregator.preview(self.now_ms).into_iter().map(|it| (frame_of_sums(it), interval)));
         let mut all = Flows::new();
         for (incoming, interval) in made {
             let payload = [envelope::header(incoming.kind, &incoming.intake_meta), incoming.body.concat()].concat();

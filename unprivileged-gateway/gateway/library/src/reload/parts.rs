@@ -1,5 +1,8 @@
 //! Runs the parts that a configuration describes: its components, its stages, and its destinations in the WALs.
 //!
+//! A *component*, such as a listener or a delivery loop, is restarted by the supervisor when its settings change. The
+//! *stages* are the rules of `process`. They and the other settings of the shared services are replaced in place.
+//!
 //! Invariant: [`Parts::plan`] does everything that can fail, and has no effect besides opening the WAL of a signal that
 //! had no destination. [`Parts::apply`] cannot fail, so a reload applies completely or not at all.
 
@@ -23,7 +26,7 @@ use std::time::Duration;
 use store::budget::Budget;
 use store::process::{Stages, StagesError};
 use store::schedule::Schedule;
-use store::{SignalLog, Store, StoreError, VIEW};
+use store::{SignalLog, Storage, Store, StoreError};
 use telemetry::{DestinationState, Telemetry};
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
@@ -38,13 +41,14 @@ const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The services that the components share. Reloads do not replace them.
 #[derive(Clone)]
 pub struct SharedServices {
-    pub store: Store,
+    pub storage: Storage,
     pub budget: Budget,
     pub status: Status,
     pub telemetry: Telemetry,
     pub cluster: Cluster,
     pub queries: peers::query::Queries,
     pub targets: Targets,
+    /// What the watches of the Kubernetes API have found, such as the pods.
     pub watched: kubernetes::WatchOutputs,
     /// This is `None` if no probe is configured.
     pub probe: Option<probe::ProbeState>,
@@ -59,24 +63,26 @@ pub struct SharedServices {
 impl SharedServices {
     /// Returns every component of a configuration.
     fn components(&self, config: &Config) -> Components {
-        let SharedServices { store, budget, queries, watched, .. } = self;
+        let SharedServices { storage, budget, queries, watched, .. } = self;
+        let Storage { store, intake, releases, offers, containers, .. } = storage;
         let mut all = Components::default();
-        all.add(DeliverySettings::all(config), &DeliveryServices::new(store.clone(), budget.clone()));
-        all.add(SamplerSettings::all(config), store);
+        all.add(DeliverySettings::all(config), &DeliveryServices::new(store.clone(), offers.clone(), budget.clone()));
+        all.add(SamplerSettings::all(config), releases);
         let transport = Arc::new(Quic { queries: queries.clone(), telemetry: self.telemetry.clone() });
         all.add(EdgeSettings::all(config), &EdgeServices { store: store.clone(), transport });
 
         receive::add_components(&mut all, config, &self.listeners, &self.remote_write, self.probe.as_ref());
         let edges = EdgeListenerServices {
             binder: self.edges.clone(),
-            store: store.clone(),
+            intake: intake.clone(),
             budget: budget.clone(),
             queries: queries.clone(),
         };
         all.add(EdgeListenerSettings::of(config), &edges);
-        all.add(EventSettings::of(config), &(store.clone(), watched.status.clone()));
+        all.add(EventSettings::of(config), &(intake.clone(), watched.status.clone()));
         let scraping = ScrapeServices {
-            store: store.clone(),
+            intake: intake.clone(),
+            containers: containers.clone(),
             budget: budget.clone(),
             status: Arc::new(self.status.clone()),
             owner: Arc::new(self.cluster.clone()),
@@ -85,6 +91,28 @@ impl SharedServices {
         };
         scrape::add_components(&mut all, config, &scraping);
         all
+    }
+
+    /// Gives the services their new settings. The supervisor calls it between stopping the outdated components and
+    /// starting the new ones.
+    fn switch_to(&self, config: &Config, stages: Arc<Stages>) {
+        let SharedServices { storage, targets, watched, .. } = self;
+        storage.reconfigure(config);
+
+        // Choose the metadata of pods that records get, and that the stages need.
+        watched.pods.chosen().announce_rules(&config.metadata_rules().into());
+        let attributes = config.kubernetes.clone().unwrap_or_default().attributes;
+        for (_, target, names) in attributes.by_target() {
+            watched.pods.chosen().set_attributes(target, names);
+        }
+        watched.pods.require(stages.pod_needs(config));
+        storage.intake.set_stages(stages);
+
+        // Only remote write 2.0 and OTLP carry the start times of scraped series.
+        let needs_start_times = config.send.remote_write.values().any(|to| to.protocol == 2)
+            || config.send.otlp.values().any(|to| to.series);
+        targets.start_timestamps.store(needs_start_times, Ordering::Relaxed);
+        targets.has_sums.store(storage.derived.sums_series(), Ordering::Relaxed);
     }
 }
 
@@ -119,7 +147,8 @@ pub struct Parts {
     span_metrics: Option<SpanMetrics>,
     service_graph: Option<ServiceGraph>,
     pub derived_metrics: DerivedMetrics,
-    /// Whether a destination has had `repeats`. Its last window stays open after a reload has removed them.
+    /// Whether a destination has merged repeated lines (`repeats`) since the start. Its last counts must be sent at
+    /// shutdown, even if a reload has removed the setting.
     has_repeats: bool,
 }
 
@@ -131,7 +160,11 @@ impl Parts {
             span_metrics: None,
             service_graph: None,
             has_repeats: false,
-            derived_metrics: DerivedMetrics::new(&services.store, &services.cluster),
+            derived_metrics: DerivedMetrics::new(
+                &services.storage.intake,
+                &services.storage.derived,
+                &services.cluster,
+            ),
             services,
         }
     }
@@ -146,92 +179,98 @@ impl Parts {
     /// Prepares a configuration. It blocks on the disk.
     pub fn plan(&self, config: &Config) -> Result<Plan, PlanError> {
         let stages = Stages::new(config, &self.services.watched.pods)?;
-        self.services.store.open_signals(config)?;
+        self.services.storage.open_signals(config)?;
         Ok(Plan { components: self.supervisor.plan(self.services.components(config))?, stages })
     }
 
     /// Applies the plan of `config`, and returns the names of the parts that have changed. It blocks on the disk.
     pub async fn apply(&mut self, plan: Plan, config: &Config) -> Vec<String> {
-        let SharedServices { store, targets, watched, .. } = &self.services;
-        let switch = || {
-            store.reconfigure(config);
-            watched.pods.chosen().announce_rules(&config.metadata_rules().into());
-            let attributes = config.kubernetes.clone().unwrap_or_default().attributes;
-            for (_, target, names) in attributes.by_target() {
-                watched.pods.chosen().set_attributes(target, names);
-            }
-            watched.pods.require(plan.stages.pod_needs(config));
-            store.process(plan.stages);
-            let needs_start_times = config.send.remote_write.values().any(|to| to.protocol == 2)
-                || config.send.otlp.values().any(|to| to.series);
-            targets.start_timestamps.store(needs_start_times, Ordering::Relaxed);
-            targets.has_sums.store(store.sums_series(), Ordering::Relaxed);
-        };
+        let switch = || self.services.switch_to(config, plan.stages);
         let mut changed = self.supervisor.apply(plan.components, switch).await;
         self.has_repeats |= config.send.all().any(|(_, to)| to.common().repeats.is_some());
-        let sections = [
-            ("process", update(&mut self.process, &config.process)),
-            ("span_metrics", update(&mut self.span_metrics, &config.span_metrics)),
-            ("service_graph", update(&mut self.service_graph, &config.service_graph)),
-        ];
-        changed.extend(sections.into_iter().filter(|(_, has_changed)| *has_changed).map(|(name, _)| name.to_owned()));
+
+        if update(&mut self.process, &config.process) {
+            changed.push("process".to_owned());
+        }
+        if update(&mut self.span_metrics, &config.span_metrics) {
+            changed.push("span_metrics".to_owned());
+        }
+        if update(&mut self.service_graph, &config.service_graph) {
+            changed.push("service_graph".to_owned());
+        }
         changed
     }
 
     pub(super) fn schedule(&self) -> Arc<Schedule> {
-        self.services.store.schedule().clone()
+        self.services.storage.store.schedule().clone()
     }
 
     /// Stops all components: sources first, then destinations.
     pub(super) async fn end(mut self) {
         let until = Instant::now() + STOP_TIMEOUT;
-        self.services.store.schedule().hurry();
-        for log in self.services.store.logs() {
+
+        // End all batching delays and request a sync, so that the sources can finish.
+        self.services.storage.store.schedule().hurry();
+        for log in self.services.storage.store.logs() {
             log.committer.wake(0, true);
         }
         self.supervisor.stop_sources(until).await;
+
+        // Write what is still being counted, and give the destinations a moment to send it.
         if self.has_repeats {
-            self.services.store.end_repeats();
+            self.services.storage.store.end_repeats();
         }
         let _ = timeout_at(until, self.derived_metrics.flush()).await;
-        let _ = timeout_at(until.min(Instant::now() + FINAL_DRAIN), drain_destinations(&self.services.store)).await;
-        // A destination that is left behind cannot save how far it has got, so it gets its time in any case.
+        let drain_until = until.min(Instant::now() + FINAL_DRAIN);
+        let _ = timeout_at(drain_until, drain_destinations(&self.services.storage.store)).await;
+        // Destinations get a new timeout, because one that is abandoned cannot save its progress.
         self.supervisor.stop_destinations(Instant::now() + STOP_TIMEOUT).await;
+
         if !self.supervisor.finish_requests(until).await {
             tracing::warn!("some requests did not finish before shutdown; their senders must retry them");
         }
         // The metrics of the last requests wait in the WAL for the next start or the hand-over.
         let _ = timeout_at(until + FINAL_DRAIN, self.derived_metrics.flush()).await;
-        self.services.store.save_derived();
-        self.services.store.save_offers();
+        self.services.storage.derived.save();
+        self.services.storage.offers.save();
     }
 }
 
-/// Returns whether the value has changed.
+/// Sets `active` to `new`, and returns whether that has changed it.
 fn update<T: Clone + PartialEq>(active: &mut T, new: &T) -> bool {
     std::mem::replace(active, new.clone()) != *new
 }
 
 /// Waits until every healthy destination has sent its backlog. Destinations that are failing or far behind are skipped.
 async fn drain_destinations(store: &Store) {
-    let is_healthy = |state| matches!(state, DestinationState::Ok | DestinationState::Idle);
-    let has_backlog = |log: &SignalLog| {
-        let behind = |d: &wal::DestinationStats| {
-            let is_small = (1..=FINAL_DRAIN_BYTES_MAX).contains(&d.waiting.bytes);
-            is_small
-                && d.configured
-                && d.id.kind() != VIEW.0
-                && log.ledger(&d.id).is_some_and(|ledger| is_healthy(ledger.health().state))
-        };
-        // The frames of a commit that is in progress are neither pending nor in a backlog.
-        let has_unsynced = log.log.is_writable() && log.log.stats().synced_seq < log.log.end().0;
-        has_unsynced || log.log.stats().destinations.iter().any(behind)
-    };
     // Scraped samples wait for a group commit, so trigger one now.
     for log in store.logs() {
         log.committer.wake(usize::MAX, true);
     }
-    while store.logs().any(has_backlog) {
+    while store.logs().any(has_records_to_drain) {
         tokio::time::sleep(DRAIN_POLL_INTERVAL).await;
     }
+}
+
+fn has_records_to_drain(shard: &SignalLog) -> bool {
+    let wal = &shard.log;
+    // The frames of a commit that is in progress are not in any backlog yet.
+    if wal.is_writable() {
+        let synced_seq = wal.stats().synced_seq;
+        let (next_seq, _) = wal.end();
+        if synced_seq < next_seq {
+            return true;
+        }
+    }
+    wal.stats().destinations.iter().any(|destination| is_worth_waiting_for(shard, destination))
+}
+
+fn is_worth_waiting_for(shard: &SignalLog, destination: &wal::DestinationStats) -> bool {
+    let has_small_backlog = (1..=FINAL_DRAIN_BYTES_MAX).contains(&destination.waiting.bytes);
+    let is_local_view = store::Role::of(&destination.id) == store::Role::View;
+    if !has_small_backlog || !destination.configured || is_local_view {
+        return false;
+    }
+    let Some(ledger) = shard.ledger(&destination.id) else { return false };
+    matches!(ledger.health().state, DestinationState::Ok | DestinationState::Idle)
 }

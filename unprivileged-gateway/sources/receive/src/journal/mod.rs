@@ -3,7 +3,7 @@
 //! journalctl decodes the journal's files. The journal's cursor is stored in the same WAL record as the entries
 //! ([`wal::FrameOrigin::Journal`]), so reading resumes exactly after the stored entries. The first start begins with
 //! the newest [`FIRST_ENTRIES`] entries. Lines and their pieces are joined by [`Writers`], and the stored cursor is
-//! always one of its boundaries.
+//! always a position at which no record is partly joined.
 //!
 //! Limitation: if the cursor's entry has been vacuumed, journalctl resumes at the nearest remaining entry.
 
@@ -29,7 +29,7 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 use store::intake::IncomingFrame;
-use store::{Store, SubmitResult, destinations_of};
+use store::{Intake, SubmitResult, destinations_of};
 use telemetry::source::Source;
 use telemetry::{Telemetry, now_ns};
 use tokio::runtime::Handle;
@@ -38,7 +38,7 @@ use wal::{FrameOrigin, Stream};
 
 /// The number of existing entries that are read when no cursor is stored yet.
 const FIRST_ENTRIES: &str = "1000";
-/// A batch is appended when it reaches this size or count, or its first entry has waited this long.
+/// A batch is appended when it reaches this size or count, or its first entry has waited for the store's next sync.
 const BATCH_BYTES: usize = 512 << 10;
 const BATCH_ENTRIES: usize = 1_000;
 /// The capacity of the channel between the reader and the writer, which bounds memory use.
@@ -68,7 +68,10 @@ struct SourceSettings {
 
 impl JournalSettings {
     pub(crate) fn of(config: &Config) -> Option<JournalSettings> {
-        let logs = config.logs.as_ref().filter(|_| !destinations_of(config, Signal::Logs).is_empty())?;
+        let logs = config.logs.as_ref()?;
+        if destinations_of(config, Signal::Logs).is_empty() {
+            return None;
+        }
         let settings = |JournalSource { name, settings }| SourceSettings {
             name: name.map(str::to_owned),
             journal: Journal::clone(settings),
@@ -80,7 +83,7 @@ impl JournalSettings {
 }
 
 impl Component for JournalSettings {
-    type Services = Store;
+    type Services = Intake;
     const ROLE: Role = Role::Source;
 
     fn name(&self) -> String {
@@ -91,14 +94,14 @@ impl Component for JournalSettings {
         vec![Source::Journal]
     }
 
-    fn prepare(&self, store: &Store, stop: &CancellationToken) -> Result<Prepared, PrepareError> {
-        let tasks: Result<Vec<Task>, PrepareError> = self.0.iter().map(|source| source.task(store, stop)).collect();
+    fn prepare(&self, intake: &Intake, stop: &CancellationToken) -> Result<Prepared, PrepareError> {
+        let tasks: Result<Vec<Task>, PrepareError> = self.0.iter().map(|source| source.task(intake, stop)).collect();
         Ok(tasks?.into())
     }
 }
 
 impl SourceSettings {
-    fn task(&self, store: &Store, stop: &CancellationToken) -> Result<Task, PrepareError> {
+    fn task(&self, intake: &Intake, stop: &CancellationToken) -> Result<Task, PrepareError> {
         let source = JournalSource { name: self.name.as_deref(), settings: &self.journal };
         let path = source.path();
         let labels = EntryLabels::new(&self.journal).map_err(|bad| format!("`{path}.relabel`: {}", bad.why))?;
@@ -110,8 +113,8 @@ impl SourceSettings {
             path,
             stored_name: source.stored_name(),
             stream: stream(source),
-            store: store.clone(),
-            telemetry: store.telemetry().clone(),
+            intake: intake.clone(),
+            telemetry: intake.store().telemetry().clone(),
             stop: stop.clone(),
             runtime: Handle::current(),
         };
@@ -137,7 +140,7 @@ struct JournalReader {
     path: String,
     stored_name: String,
     stream: [u8; 16],
-    store: Store,
+    intake: Intake,
     telemetry: Telemetry,
     stop: CancellationToken,
     runtime: Handle,
@@ -148,7 +151,7 @@ impl JournalReader {
         let mut backoff = Backoff::new(RETRY_FIRST, RETRY_MAX);
         while !self.stop.is_cancelled() {
             let began = Instant::now();
-            let mark = self.store.synced_watermark(Signal::Logs, &Stream::Journal(self.stream));
+            let mark = self.intake.store().synced_watermark(Signal::Logs, &Stream::Journal(self.stream));
             let cursor = mark.map(|mark| mark.text).filter(|cursor| !cursor.is_empty());
             let why = match self.spawn(cursor.as_deref()) {
                 Ok(child) => self.follow(child, cursor, &mut labels),
@@ -196,7 +199,7 @@ impl JournalReader {
 
     /// Reads until journalctl exits or the gateway stops, and returns the reason. The child is always reaped.
     fn follow(&self, mut child: Child, stored: Option<String>, labels: &mut EntryLabels) -> String {
-        let (Some(out), Some(err)) = (child.stdout.take(), child.stderr.take()) else {
+        let (Some(out), Some(mut err)) = (child.stdout.take(), child.stderr.take()) else {
             return "the output pipes of journalctl are missing".into();
         };
         let (entries, received) = sync_channel(ENTRIES_WAITING);
@@ -205,21 +208,25 @@ impl JournalReader {
         let reader = reader.spawn(move || read(out, &wanted, stored, &entries));
         let stderr_reader = std::thread::Builder::new().name("journal-errors".into()).spawn(move || {
             let mut text = String::new();
-            let _ = err.take(STDERR_BYTES_MAX).read_to_string(&mut text);
+            let _ = err.by_ref().take(STDERR_BYTES_MAX).read_to_string(&mut text);
+            // If the pipe were closed, the next warning would end journalctl with SIGPIPE.
+            let _ = std::io::copy(&mut err, &mut std::io::sink());
             text
         });
+
         let ended = self.append_entries(&received, labels);
         drop(received);
         // It may have exited already; it is reaped in any case.
         let _ = child.kill();
         let status = child.wait();
-        for thread in reader.into_iter() {
+        if let Ok(thread) = reader {
             let _ = thread.join();
         }
         let reported = stderr_reader.ok().and_then(|thread| thread.join().ok()).unwrap_or_default();
         if let Err(why) = ended {
             return why;
         }
+
         let hint = if reported.contains("ermission") || reported.contains("not seeing messages") {
             "; add the gateway's user to the group systemd-journal (usermod -aG systemd-journal USER) and restart the \
              gateway"
@@ -235,45 +242,45 @@ impl JournalReader {
     fn append_entries(&self, received: &Receiver<Fields>, labels: &mut EntryLabels) -> Result<(), String> {
         let mut batch: Vec<Entry> = Vec::new();
         let mut bytes: usize = 0;
-        let mut first: Option<Instant> = None;
+        let mut batch_began: Option<Instant> = None;
         let mut writers = Writers::new(true);
         let mut cursor = String::new();
         let mut last_entry = Instant::now();
         let mut reading_clock = ReadingClock::new(last_entry);
         loop {
-            let known = batch.len();
-            let due_at = |first: Instant| self.store.schedule().deadline(first);
+            let due_at = |first: Instant| self.intake.store().schedule().deadline(first);
             let poll = if last_entry.elapsed() < QUIET_AFTER { POLL_INTERVAL } else { QUIET_POLL_INTERVAL };
-            let wait = first.map_or(poll, |at| due_at(at).saturating_duration_since(Instant::now()).min(poll));
+            let wait = batch_began.map_or(poll, |at| due_at(at).saturating_duration_since(Instant::now()).min(poll));
             let next = received.recv_timeout(wait);
             let clock = reading_clock.tick(Instant::now(), wait);
-            let ended = match next {
-                Ok(fields) => {
-                    last_entry = Instant::now();
-                    match Entry::parse(&fields, labels) {
-                        Ok(mut entry) => {
-                            let cursor = std::mem::take(&mut entry.cursor);
-                            writers.add(Entry::writer, entry, cursor, self.multiline.as_ref(), clock);
-                        }
-                        Err(why) => self.unreadable(why),
+
+            let ended = matches!(next, Err(RecvTimeoutError::Disconnected));
+            if let Ok(fields) = next {
+                last_entry = Instant::now();
+                match Entry::parse(&fields, labels) {
+                    Ok(mut entry) => {
+                        let cursor = std::mem::take(&mut entry.cursor);
+                        writers.add(Entry::writer, entry, cursor, self.multiline.as_ref(), clock);
                     }
-                    false
+                    Err(why) => self.unreadable(why),
                 }
-                Err(RecvTimeoutError::Timeout) => false,
-                Err(RecvTimeoutError::Disconnected) => true,
-            };
+            }
+
+            // Move the records that are complete into the batch.
+            let first_new = batch.len();
             writers.expire(clock);
             cursor = writers.take(&mut batch).unwrap_or(cursor);
-            for entry in &batch[known..] {
+            for entry in &batch[first_new..] {
                 bytes += entry.estimated_size();
-                first.get_or_insert_with(Instant::now);
+                batch_began.get_or_insert_with(Instant::now);
             }
-            let due = first.is_some_and(|at| Instant::now() >= due_at(at));
+
+            let due = batch_began.is_some_and(|at| Instant::now() >= due_at(at));
             if !batch.is_empty() && (ended || due || bytes >= BATCH_BYTES || batch.len() >= BATCH_ENTRIES) {
                 self.store(&batch, &cursor)?;
                 batch.clear();
                 bytes = 0;
-                first = None;
+                batch_began = None;
             }
             if ended || self.stop.is_cancelled() {
                 return Ok(());
@@ -305,7 +312,7 @@ impl JournalReader {
         let len = body.len() as u64;
         let mut backoff = Backoff::new(RETRY_FIRST, RETRY_MAX);
         loop {
-            let mark = self.store.synced_watermark(Signal::Logs, &Stream::Journal(self.stream));
+            let mark = self.intake.store().synced_watermark(Signal::Logs, &Stream::Journal(self.stream));
             let seq = mark.and_then(|m| m.contiguous_end()).unwrap_or(0);
             let frame = IncomingFrame {
                 signal: Signal::Logs,
@@ -322,7 +329,7 @@ impl JournalReader {
                 source: Source::Journal,
                 origin: Some(FrameOrigin::Journal { journal: self.stream, seq, cursor: cursor.to_owned() }),
             };
-            match self.runtime.block_on(self.store.append_and_sync(frame)) {
+            match self.runtime.block_on(self.intake.append_and_sync(frame)) {
                 Ok(SubmitResult::New) => {
                     self.telemetry.accepted(Source::Journal, Signal::Logs, batch.len() as u64, len);
                     self.count_drops(batch);

@@ -18,7 +18,7 @@ use prost::Message;
 use std::fmt::Display;
 use std::net::IpAddr;
 use store::enrich::Sender;
-use store::intake::Intake;
+use store::intake::FrameSink;
 use telemetry::source::Source;
 
 /// The encoding of a request and its response.
@@ -48,13 +48,14 @@ pub(super) async fn respond<I, B>(
     request: Request<B>,
 ) -> Response<Full<Bytes>>
 where
-    I: Intake,
+    I: FrameSink,
     B: Body<Data = Bytes> + Unpin,
     B::Error: Display,
 {
     let origin =
         request.headers().get(header::ORIGIN).filter(|origin| cors::is_listed(origin, &shared.origins)).cloned();
-    let mut response = match origin.as_ref().and_then(|_| cors::preflight(&request)) {
+    let preflight = if origin.is_some() { cors::preflight(&request) } else { None };
+    let mut response = match preflight {
         Some(response) => response,
         None => route(shared, peer, request).await,
     };
@@ -66,7 +67,7 @@ where
 
 async fn route<I, B>(shared: &ReceiverContext<I>, peer: IpAddr, request: Request<B>) -> Response<Full<Bytes>>
 where
-    I: Intake,
+    I: FrameSink,
     B: Body<Data = Bytes> + Unpin,
     B::Error: Display,
 {
@@ -95,22 +96,23 @@ where
 type Rejection = Box<Response<Full<Bytes>>>;
 
 /// Runs all checks that do not need the body.
-fn check_head<I: Intake, B>(
+fn check_head<I: FrameSink, B>(
     shared: &ReceiverContext<I>,
     request: &Request<B>,
     signal: Option<Signal>,
     call: &Call<'_>,
 ) -> Result<(Signal, String, Encoding), Rejection> {
     let (signal, tenant) = admit(shared, request, signal, call)?;
-    encoding_of(request.headers()).map(|encoding| (signal, tenant, encoding)).ok_or_else(|| {
+    let Some(encoding) = encoding_of(request.headers()) else {
         call.refused_because(reason::UNSUPPORTED);
         let why = "415 unsupported media type, supported: [application/json, application/x-protobuf]";
-        Box::new(text(StatusCode::UNSUPPORTED_MEDIA_TYPE, why))
-    })
+        return Err(Box::new(text(StatusCode::UNSUPPORTED_MEDIA_TYPE, why)));
+    };
+    Ok((signal, tenant, encoding))
 }
 
 /// Runs the checks that do not depend on the encoding, and returns the signal and the sender's tenant.
-pub(super) fn admit<I: Intake, B>(
+pub(super) fn admit<I: FrameSink, B>(
     shared: &ReceiverContext<I>,
     request: &Request<B>,
     signal: Option<Signal>,
@@ -171,7 +173,7 @@ async fn export<I, B>(
     call: &mut Call<'_>,
 ) -> Result<Accepted, RequestError>
 where
-    I: Intake,
+    I: FrameSink,
     B: Body<Data = Bytes> + Unpin,
     B::Error: Display,
 {
@@ -180,17 +182,18 @@ where
     let connection = via::own_connection(&request, sender.via);
     let coding = coding_of(request.headers())?;
     let (body, mut memory) = read_whole(request.into_body(), None, max, &shared.budget, call).await?;
-    let mut body = match coding.filter(|_| !body.is_empty()) {
-        Some(coding) => decompress(coding, body, max, &mut memory).await?,
-        None => body.into(),
+    let mut body = match coding {
+        Some(coding) if !body.is_empty() => decompress(coding, body, max, &mut memory).await?,
+        _ => body.into(),
     };
+
     let mut repair = None;
     if encoding == Encoding::Json {
         let text = body.bytes.len() as u64;
         memory.grow((text * json::GROWTH_MAX).min(max as u64)).await?;
-        let converted = json::convert(signal, &body.bytes, max)?;
-        body = Bytes::from(converted.0).into();
-        repair = converted.1;
+        let (protobuf, json_repair) = json::convert(signal, &body.bytes, max)?;
+        body = Bytes::from(protobuf).into();
+        repair = json_repair;
     }
     shared.offer(Source::OtlpHttp, signal, Caller { sender, connection, tenant }, body, repair, memory).await
 }

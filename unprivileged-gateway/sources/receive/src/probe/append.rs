@@ -1,6 +1,10 @@
 //! Appends the front of a [`super::stream_queue`] to the WAL: the bytes or records of a file, or a window of stacks.
 //!
 //! An attempt that is blocked leaves the rest of its frame in the queue, and the next attempt resumes there.
+//!
+//! The WAL's *watermark* of a stream lists the file offsets or window numbers that it has stored. It shows what the
+//! probe sends twice, and the *gaps*, which the probe will never send. A *window* holds the stacks of one profiling
+//! interval, and is stored as one or more *pieces*.
 
 use super::containers;
 use super::files::{ChunkContext, LogFile};
@@ -18,7 +22,7 @@ use store::enrich::lines::{FileMetadata, LogFileMetadata};
 use store::intake::{Refusal, RefusalClass, RefusalReason};
 use store::process::Stages;
 use store::process::files::ANNOTATION;
-use store::{AppendResult, Receipt, SignalLog, Store};
+use store::{AppendResult, Intake, Receipt, SignalLog};
 use telemetry::source::Source;
 use telemetry::{FileFault, Telemetry, now_ns};
 use wal::Stream;
@@ -36,17 +40,19 @@ pub(super) enum BlockedReason {
 
 /// One attempt to append the front of the queue.
 pub(super) struct AppendAttempt<'a> {
-    pub(super) store: &'a Store,
+    pub(super) intake: &'a Intake,
     pub(super) telemetry: &'a Telemetry,
     pub(super) log: &'a SignalLog,
     pub(super) names: &'a mut LogFileMetadata,
     /// The time at which the frame was queued.
     pub(super) since: Instant,
     pub(super) records: &'a mut OpenRecords,
+    /// Whether the probe can keep the bytes of open records. If not, every record ends with its chunk.
     pub(super) can_keep: bool,
+    /// The receipt of the last appended frame, which the next one must not overtake.
     pub(super) last: &'a mut Option<Receipt>,
     pub(super) sum: &'a mut AppendedTotals,
-    pub(super) emit: &'a mut dyn FnMut(Gap),
+    pub(super) report_gap: &'a mut dyn FnMut(Gap),
 }
 
 impl AppendAttempt<'_> {
@@ -66,7 +72,7 @@ impl AppendAttempt<'_> {
                 Err(BlockedReason::AwaitsMetadata)
             }
             QueuedFrame::Window { seq, start, origin, pieces, unreadable } => {
-                let stages = self.store.stages();
+                let stages = self.intake.stages();
                 let rules = stages.cpu_profile_rules.as_ref();
                 if let Some(labels) = stacks::labels(origin, self.names.pods(), rules) {
                     for piece in pieces.iter_mut() {
@@ -74,7 +80,7 @@ impl AppendAttempt<'_> {
                     }
                 } else if let Some(rules) = rules {
                     let dropped = std::mem::take(pieces).len() as u64;
-                    self.sum.probe.0 += dropped;
+                    self.sum.probe.records += dropped;
                     self.telemetry.processed(Signal::Profiles, &rules.name, dropped);
                 }
                 self.window(*seq, *start, pieces, *unreadable)
@@ -94,7 +100,7 @@ impl AppendAttempt<'_> {
         if file.pod.as_ref().is_some_and(|pod| self.names.should_wait(pod, *offset == 0, self.since)) {
             return Err(BlockedReason::AwaitsMetadata);
         }
-        let stages = self.store.stages();
+        let stages = self.intake.stages();
         let (names, dropped_by) = self.names_of(&stages, file, context);
         let chosen = stages.for_file(&file.info(context, &names));
         if chosen.has_invalid_annotation {
@@ -105,26 +111,26 @@ impl AppendAttempt<'_> {
             self.built_frames()?;
             return self.unchanged_bytes(file, offset, bytes, context, &names);
         }
+
         let rules = chosen.rules();
         while !bytes.is_empty() {
             let chunk = Chunk { file, offset: *offset, context, names: &names };
-            let done = match (self.next_range(file, *offset, bytes.len()), dropped_by) {
-                _ if self.records.end_unless_continued(&stages, &chunk) => 0,
-                ((len, true), _) => {
-                    self.records.skip_stored(&stages, &chunk, len as u64);
-                    len
+            let (len, is_stored) = self.next_range(file, *offset, bytes.len());
+            let done = if self.records.end_unless_continued(&stages, &chunk) {
+                // The earlier records are appended below, and the next round handles these bytes.
+                0
+            } else if is_stored {
+                self.records.skip_stored(&stages, &chunk, len as u64);
+                len
+            } else if let Some(rule) = dropped_by {
+                self.records.skip_dropped(&stages, &chunk, &bytes[..len], rule);
+                len
+            } else {
+                let (consumed, is_misread) = self.records.push(&stages, &rules, &chunk, &bytes.slice(..len));
+                if is_misread {
+                    self.telemetry.probe().file_fault(&file.path, FileFault::Encoding);
                 }
-                ((len, false), Some(rule)) => {
-                    self.records.skip_dropped(&stages, &chunk, &bytes[..len], rule);
-                    len
-                }
-                ((len, false), None) => {
-                    let (consumed, is_misread) = self.records.push(&stages, &rules, &chunk, &bytes.slice(..len));
-                    if is_misread {
-                        self.telemetry.probe().file_fault(&file.path, FileFault::Encoding);
-                    }
-                    consumed
-                }
+                consumed
             };
             *offset += done as u64;
             drop(bytes.split_to(done));
@@ -175,10 +181,10 @@ impl AppendAttempt<'_> {
         BuiltFrame { frame, file, offset, len, tally }: &BuiltFrame,
     ) -> Result<(), BlockedReason> {
         self.close_file_gap(file, *offset)?;
-        match self.store.append_processed(frame, *self.last, tally).map_err(blocked)? {
+        match self.intake.append_processed(frame, *self.last, tally).map_err(blocked)? {
             AppendResult::New(receipt) => {
                 self.count(receipt, frame.source, u64::from(frame.items) + u64::from(tally.dropped_total()), *len);
-                self.store.count_processed(tally, Signal::Logs);
+                self.intake.count_processed(tally, Signal::Logs);
             }
             AppendResult::Duplicate(receipt) => self.note(receipt),
             // The next connection begins at the stored position, with new records.
@@ -209,7 +215,7 @@ impl AppendAttempt<'_> {
             self.close_file_gap(file, *offset)?;
             let len = len_max.min(bytes.len());
             let (frame, is_misread) = file.chunk(chunk_context, names, *offset, bytes.slice(..len));
-            let appended = match self.store.append(&frame, *self.last) {
+            let appended = match self.intake.append(&frame, *self.last) {
                 Err(e) if e.class == RefusalClass::Invalid && len > PIECE_BYTES_MIN => {
                     len_max = file.cut(*offset, &bytes[..len]);
                     continue;
@@ -272,7 +278,7 @@ impl AppendAttempt<'_> {
 
     /// Readers need an end marker only for a file whose bytes are stored as they are.
     fn close(&mut self, file: &LogFile, closed: &Closed, chunk_context: &ChunkContext) -> Result<(), BlockedReason> {
-        let stages = self.store.stages();
+        let stages = self.intake.stages();
         let (names, dropped_by) = self.names_of(&stages, file, chunk_context);
         self.records.closed(&stages, file, &closed.reason);
         self.built_frames()?;
@@ -282,7 +288,7 @@ impl AppendAttempt<'_> {
         {
             return Ok(());
         }
-        match self.store.append(&file.last(chunk_context, &names, closed), *self.last).map_err(blocked)? {
+        match self.intake.append(&file.last(chunk_context, &names, closed), *self.last).map_err(blocked)? {
             AppendResult::New(receipt) | AppendResult::Duplicate(receipt) => self.note(receipt),
             AppendResult::Trim { .. } | AppendResult::Rewind { .. } | AppendResult::Dropped => {}
         }
@@ -309,7 +315,7 @@ impl AppendAttempt<'_> {
                 let (stream, from, _) = origin.range();
                 self.close_gap(&stream, 1, from, |_| Gap { what: String::new(), amount: 0 })?;
             }
-            match self.store.append(piece, *self.last) {
+            match self.intake.append(piece, *self.last) {
                 Ok(AppendResult::New(receipt)) => {
                     let bytes = piece.body.iter().map(|b| b.len() as u64).sum();
                     self.count(receipt, piece.source, piece.items.into(), bytes);
@@ -321,7 +327,7 @@ impl AppendAttempt<'_> {
                     ))));
                 }
                 Err(e) if e.class == RefusalClass::Invalid => {
-                    (self.emit)(Gap { what: format!("an invalid profile: {e}"), amount: 1 });
+                    (self.report_gap)(Gap { what: format!("an invalid profile: {e}"), amount: 1 });
                 }
                 Err(e) => return Err(blocked(e)),
             }
@@ -334,7 +340,8 @@ impl AppendAttempt<'_> {
         })
     }
 
-    /// Records a gap between the stored end of a stream and `upto`, if there is one.
+    /// Records a gap between the stored end of a stream and `upto`, if there is one. `first` is the stream's lowest
+    /// position. `gap` describes a gap of the given size, which is reported unless its amount is 0.
     fn close_gap(
         &mut self,
         stream: &Stream,
@@ -355,7 +362,7 @@ impl AppendAttempt<'_> {
         declared.map_err(|e| blocked(Refusal { reason: RefusalReason::Closed, ..unexpected_append(e.to_string()) }))?;
         let gap = gap(upto - from);
         if gap.amount > 0 {
-            (self.emit)(gap);
+            (self.report_gap)(gap);
         }
         Ok(())
     }
@@ -368,7 +375,8 @@ impl AppendAttempt<'_> {
     fn count(&mut self, receipt: Receipt, source: Source, items: u64, bytes: u64) {
         self.note(receipt);
         let sum = if source == Source::Docker { &mut self.sum.docker } else { &mut self.sum.probe };
-        *sum = (sum.0 + items, sum.1 + bytes);
+        sum.records += items;
+        sum.bytes += bytes;
     }
 }
 

@@ -13,8 +13,9 @@ use pprof::Limits;
 use retry::Backoff;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
-use store::Store;
+use store::Intake;
 use store::budget::Budget;
+use store::containers::KnownContainers;
 use store::enrich::lines::{LogFileMetadata, TIMEOUT};
 use telemetry::Telemetry;
 use telemetry::source::Source;
@@ -37,7 +38,8 @@ pub struct Setup {
     pub containers: ContainerRules,
     /// The configured length of a profiling window.
     pub window: Option<Duration>,
-    pub store: Store,
+    pub intake: Intake,
+    pub known_containers: KnownContainers,
     pub budget: Budget,
     pub telemetry: Telemetry,
     /// The source of Kubernetes metadata for the records. It is empty outside Kubernetes.
@@ -59,12 +61,18 @@ pub(crate) struct ProbeSettings {
 impl ProbeSettings {
     pub(crate) fn of(config: &Config) -> Option<ProbeSettings> {
         let logs = config.logs.clone().unwrap_or_default();
-        let files = logs.files.iter().map(|(name, files)| (name.clone(), files.encoding()));
-        let roots = [logs.pods.map(|_| PODS), logs.docker.as_ref().map(|_| DOCKER)];
+        let mut sources: super::files::Sources =
+            logs.files.iter().map(|(name, files)| (name.clone(), files.encoding())).collect();
+        if logs.pods.is_some() {
+            sources.insert(PODS.to_owned(), None);
+        }
+        if logs.docker.is_some() {
+            sources.insert(DOCKER.to_owned(), None);
+        }
         Some(ProbeSettings {
             socket: config.probe.as_ref()?.socket.clone(),
             node: config.node.name.clone(),
-            sources: files.chain(roots.into_iter().flatten().map(|root| (root.to_owned(), None))).collect(),
+            sources,
             docker: logs.docker.map(|docker| config::Docker { parse: None, ..docker }),
             window: config.profiles.as_ref().and_then(|profiles| profiles.cpu.as_ref()).map(|cpu| cpu.window),
         })
@@ -80,11 +88,11 @@ impl Component for ProbeSettings {
     }
 
     fn sources(&self) -> Vec<Source> {
-        [Source::Probe].into_iter().chain(self.docker.as_ref().map(|_| Source::Docker)).collect()
+        if self.docker.is_some() { vec![Source::Probe, Source::Docker] } else { vec![Source::Probe] }
     }
 
     fn prepare(&self, services: &Self::Services, stop: &CancellationToken) -> Result<Prepared, PrepareError> {
-        let (ListenerServices { store, budget, pods, .. }, probe_state) = services.clone();
+        let (ListenerServices { storage, budget, pods, .. }, probe_state) = services.clone();
         let containers = ContainerRules::new(&self.docker.clone().unwrap_or_default());
         let setup = Setup {
             socket: self.socket.clone(),
@@ -92,8 +100,9 @@ impl Component for ProbeSettings {
             sources: self.sources.clone(),
             containers: containers.map_err(|bad| format!("`logs.docker.relabel`: {}", bad.why))?,
             window: self.window,
-            telemetry: store.telemetry().clone(),
-            store,
+            telemetry: storage.store.telemetry().clone(),
+            intake: storage.intake,
+            known_containers: storage.containers,
             budget,
             lines: LogFileMetadata::new(pods, TIMEOUT),
             stop: stop.clone(),
@@ -105,11 +114,12 @@ impl Component for ProbeSettings {
 
 impl Setup {
     pub(super) async fn run(self, probe_state: ProbeState) {
-        let Setup { socket, node, sources, containers, window, store, budget, telemetry, lines, stop } = self;
+        let Setup { socket, node, sources, containers, window, intake, budget, telemetry, lines, stop, .. } = self;
         let limits = Limits::default();
         let reported = Default::default();
         let mut context = ProbeContext {
-            store,
+            intake,
+            known_containers: self.known_containers,
             telemetry,
             probe_state,
             node,
@@ -120,6 +130,7 @@ impl Setup {
             lines,
             warned: reported,
         };
+
         let mut absent = Backoff::new(ABSENT_FIRST, ABSENT_MAX);
         let mut broken = Backoff::new(BROKEN_FIRST, BROKEN_MAX);
         while !stop.is_cancelled() {
@@ -139,6 +150,7 @@ impl Setup {
                     broken.reset();
                 }
             }
+
             let (text, pause) = match end {
                 Disconnect::Stopped => break,
                 Disconnect::Gone(text) => (text, absent.pause()),

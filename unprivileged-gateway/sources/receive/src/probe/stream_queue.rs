@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 use store::budget::Permit;
 use store::enrich::lines::LogFileMetadata;
 use store::intake::Refusal;
-use store::{Receipt, Store};
+use store::{Intake, Receipt, Store};
 use telemetry::Telemetry;
 use telemetry::source::Source;
 
@@ -75,9 +75,14 @@ struct QueueEntry {
 #[derive(Clone, Copy, Default)]
 pub(super) struct AppendedTotals {
     pub(super) receipt: Option<Receipt>,
-    /// The records and bytes of each source.
-    pub(super) probe: (u64, u64),
-    pub(super) docker: (u64, u64),
+    pub(super) probe: SourceTotals,
+    pub(super) docker: SourceTotals,
+}
+
+#[derive(Clone, Copy, Default)]
+pub(super) struct SourceTotals {
+    pub(super) records: u64,
+    pub(super) bytes: u64,
 }
 
 /// An entry of the queue that is appended and waits for its sync.
@@ -85,6 +90,7 @@ struct AppendedEntry {
     /// This is `None` for records that were completed by a timeout or by the end of their file.
     seq: Option<u64>,
     totals: AppendedTotals,
+    /// Pairs of a file's number and the offset from which the probe has to keep it.
     keeps: Vec<(u32, u64)>,
     bytes: u64,
 }
@@ -185,12 +191,12 @@ impl StreamQueue {
 
     /// Counts time in which the probe could have sent further lines, and queues the records that are complete by then.
     /// The time does not count while the WAL is behind, because the probe then stops reading.
-    pub(super) fn advance(&mut self, store: &Store, elapsed: Duration) {
+    pub(super) fn advance(&mut self, intake: &Intake, elapsed: Duration) {
         if self.is_waiting() || self.urgent_since.is_some_and(|since| since.elapsed() > SLOW_SYNC) {
             return;
         }
 
-        self.records.advance(&store.stages(), elapsed.as_nanos() as u64);
+        self.records.advance(&intake.stages(), elapsed.as_nanos() as u64);
         if !self.records.pending.frames.is_empty() {
             self.enqueue(QueuedFrame::Expired, None);
         }
@@ -200,18 +206,18 @@ impl StreamQueue {
     /// if any. A frame that waits for its pod's metadata blocks the queue too, but without a refusal.
     pub(super) fn append(
         &mut self,
-        store: &Store,
+        intake: &Intake,
         telemetry: &Telemetry,
         names: &mut LogFileMetadata,
         emit: &mut dyn FnMut(Gap),
     ) -> Result<Option<Refusal>, Disconnect> {
-        let Some(log) = store.log(self.signal) else { return Ok(None) };
+        let Some(log) = intake.store().log(self.signal) else { return Ok(None) };
 
         while let Some(front) = self.waiting.front_mut() {
             let bytes_before = front.item.bytes();
             let since = front.queued_at;
             let mut attempt = AppendAttempt {
-                store,
+                intake,
                 telemetry,
                 log,
                 names,
@@ -220,7 +226,7 @@ impl StreamQueue {
                 can_keep: self.can_keep,
                 last: &mut self.last_receipt,
                 sum: &mut front.appended,
-                emit,
+                report_gap: emit,
             };
             let result = attempt.item(&mut front.item);
 
@@ -252,17 +258,21 @@ impl StreamQueue {
                 self.unacknowledged.push_back(AppendedEntry { seq, totals: done.appended, keeps, bytes: done.bytes });
                 self.unacknowledged_bytes += done.bytes;
             }
-            self.urge_if_needed(store);
+            self.urge_if_needed(intake.store());
         }
 
-        self.urge_if_needed(store);
+        self.urge_if_needed(intake.store());
         Ok(None)
     }
 
-    /// Rules may drop most of what the probe sends, so the size of the WAL's group does not show a full window.
+    /// Asks for an early sync before the probe reaches its limit of unacknowledged data. The WAL cannot tell that
+    /// itself, because rules may drop most of what the probe sends.
     fn urge_if_needed(&mut self, store: &Store) {
         let is_needed = self.unacknowledged_bytes >= URGENT_BYTES || self.unacknowledged.len() >= URGENT_FRAMES;
-        if let Some(receipt) = self.last_receipt.filter(|_| is_needed && self.urgent_since.is_none()) {
+        if is_needed
+            && self.urgent_since.is_none()
+            && let Some(receipt) = self.last_receipt
+        {
             self.urgent_since = Some(Instant::now());
             store.urge(receipt);
         }
@@ -276,7 +286,7 @@ impl StreamQueue {
         // dropped, there may never be one.
         let signal = self.signal;
         let triggers_ack = |entry: &AppendedEntry| {
-            entry.totals.receipt.is_some() || entry.totals.probe.0 > 0 || signal == Signal::Logs
+            entry.totals.receipt.is_some() || entry.totals.probe.records > 0 || signal == Signal::Logs
         };
         let Some(first) = self.unacknowledged.iter().position(triggers_ack) else {
             return std::future::pending().await;
@@ -304,9 +314,9 @@ impl StreamQueue {
         for entry in self.unacknowledged.drain(..=last) {
             self.unacknowledged_bytes -= entry.bytes;
             let AppendedTotals { probe, docker, .. } = entry.totals;
-            for (source, (items, bytes)) in [(Source::Probe, probe), (Source::Docker, docker)] {
-                if items > 0 || bytes > 0 {
-                    telemetry.accepted(source, self.signal, items, bytes);
+            for (source, SourceTotals { records, bytes }) in [(Source::Probe, probe), (Source::Docker, docker)] {
+                if records > 0 || bytes > 0 {
+                    telemetry.accepted(source, self.signal, records, bytes);
                 }
             }
             synced.seq = entry.seq.or(synced.seq);

@@ -11,9 +11,9 @@ use model::signal::Signal;
 use process::Pairs;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use store::intake::{Intake, Refusal, RefusalClass};
+use store::intake::{FrameSink, Refusal, RefusalClass};
 use store::received::ReceivedLogs;
-use store::{PUSH_REFUSED_FROM, Receipt, SCRAPE_SKIPPED_FROM, Store};
+use store::{Intake, PUSH_REFUSED_FROM, Receipt, SCRAPE_SKIPPED_FROM, Store};
 use telemetry::{Telemetry, now_ns};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -30,7 +30,7 @@ pub(super) struct Appender {
     source: String,
     section: String,
     collector: Arc<Collector>,
-    store: Store,
+    intake: Intake,
     telemetry: Telemetry,
 }
 
@@ -47,11 +47,11 @@ impl Appender {
         name: &str,
         section: &str,
         collector: Arc<Collector>,
-        store: Store,
+        intake: Intake,
         telemetry: Telemetry,
     ) -> Self {
         telemetry.dropped(Signal::Logs, NOT_STORED, 0);
-        Appender { source: format!("syslog/{name}"), section: section.to_owned(), collector, store, telemetry }
+        Appender { source: format!("syslog/{name}"), section: section.to_owned(), collector, intake, telemetry }
     }
 
     /// Runs until the messages that were added before `is_read` was cancelled are synced. When `give_up` has resolved,
@@ -70,15 +70,17 @@ impl Appender {
                 let _ = tokio::time::timeout(GATHER, self.collector.full.notified()).await;
             };
             let is_last = is_read.run_until_cancelled(gathered).await.is_none();
+
             let mut batch = self.collector.take_batch();
             for open in &mut joining {
                 open.tick(Instant::now(), GATHER, room);
             }
             self.join(&mut batch, &mut joining);
             batch.groups.extend(joining.iter_mut().flat_map(|open| open.take(is_last)));
+
             let appended = self.append(batch, &give_up).await;
             if !appended.is_empty() {
-                syncs.spawn(count_when_synced(appended, self.store.clone(), self.telemetry.clone()));
+                syncs.spawn(count_when_synced(appended, self.intake.store().clone(), self.telemetry.clone()));
             }
             while syncs.try_join_next().is_some() {}
             if is_last {
@@ -91,16 +93,17 @@ impl Appender {
     /// Moves the messages that are to be joined out of a batch.
     fn join(&self, batch: &mut Batch, joining: &mut [Joining; 2]) {
         let intake_meta = IntakeMetadata { source: self.source.clone(), ..IntakeMetadata::default() };
-        let rules = ReceivedLogs::new(&self.store, SOURCE, intake_meta);
+        let rules = ReceivedLogs::new(&self.intake, SOURCE, intake_meta);
         batch.groups.retain(|group| {
-            let multiline = rules.multiline(&group.labels);
-            multiline.map(|multiline| joining[group.transport as usize].add(group, &multiline)).is_none()
+            let Some(multiline) = rules.multiline(&group.labels) else { return true };
+            joining[group.transport as usize].add(group, &multiline);
+            false
         });
     }
 
     fn wal_room(&self) -> Room {
-        match self.store.space().pressure(Signal::Logs.name()).fraction {
-            _ if !self.store.serves(Signal::Logs) => Room::None,
+        match self.intake.store().space().pressure(Signal::Logs.name()).fraction {
+            _ if !self.intake.serves(Signal::Logs) => Room::None,
             ..PUSH_REFUSED_FROM => Room::Ample,
             ..SCRAPE_SKIPPED_FROM => Room::Reserve,
             _ => Room::None,
@@ -109,24 +112,29 @@ impl Appender {
 
     async fn append(&self, batch: Batch, give_up: &(impl Future<Output = ()> + Clone)) -> Vec<Appended> {
         self.telemetry.accepted(SOURCE, Signal::Logs, batch.tally.dropped_total().into(), 0);
-        self.store.count_processed(&batch.tally, Signal::Logs);
+        self.intake.count_processed(&batch.tally, Signal::Logs);
         let received_at = now_ns();
         let mut appended = Vec::with_capacity(batch.groups.len());
-        let mut lost = None;
+        let mut lost_records = 0;
+        let mut first_refusal = None;
         for StreamRecords { labels, sender, body, records, message_bytes, .. } in batch.groups {
             let peer = sender.to_canonical().to_string();
             let source = self.source.clone();
             let intake_meta = IntakeMetadata { received_at, peer, source, ..IntakeMetadata::default() };
-            let mut logs = ReceivedLogs::new(&self.store, SOURCE, intake_meta);
+            let mut logs = ReceivedLogs::new(&self.intake, SOURCE, intake_meta);
             logs.add_stored(Pairs::clone(&labels), vec![body.into()], records);
             match self.append_until(&mut logs, give_up).await {
                 Ok(receipt) => appended.push(Appended { receipt, records, message_bytes }),
-                Err(refusal) => lost.get_or_insert((0, refusal)).0 += u64::from(records),
+                Err(refusal) => {
+                    lost_records += u64::from(records);
+                    first_refusal.get_or_insert(refusal);
+                }
             }
         }
-        if let Some((records, refusal)) = lost {
-            tracing::error!(listener = self.section, records, "dropping syslog messages: {refusal}");
-            self.telemetry.dropped(Signal::Logs, NOT_STORED, records);
+
+        if let Some(refusal) = first_refusal {
+            tracing::error!(listener = self.section, records = lost_records, "dropping syslog messages: {refusal}");
+            self.telemetry.dropped(Signal::Logs, NOT_STORED, lost_records);
         }
         appended
     }
@@ -137,7 +145,7 @@ impl Appender {
         give_up: &(impl Future<Output = ()> + Clone),
     ) -> Result<Option<Receipt>, Refusal> {
         loop {
-            let refusal = match logs.append(&self.store) {
+            let refusal = match logs.append(&self.intake) {
                 Err(refusal) if refusal.class != RefusalClass::Invalid => refusal,
                 result => return result,
             };

@@ -1,14 +1,16 @@
 //! Saves all derived metrics with their positions in the WALs, and continues from there at the start.
 //!
+//! A *position* is the first frame of a WAL that the saved state does not include. The WAL is *pinned* there, so that a
+//! start can apply the later entries of the [`super::journal`] again.
+//!
 //! Invariant: the WALs keep every frame after the saved positions, and all frames before them are synced.
 //!
 //! The file is a sequence of blocks, each after its length as a little-endian u32, and ends with the XXH3-64 of those.
 
 use super::journal::{Entries, Positions, pack, unpack};
 use super::{Derived, Measured, Sums};
-use crate::Store;
 use bytes::Bytes;
-use metrics::sum::{Change, Summer};
+use metrics::sum::{Change, SeriesAggregator};
 use model::signal::Signal;
 use prost::Message;
 use std::collections::BTreeMap;
@@ -70,8 +72,38 @@ impl Saved {
         let position = self.span_positions.get(log).or_else(|| self.positions.as_ref()?.get(log));
         position.copied().unwrap_or(u64::MAX)
     }
+
+    /// Whether a WAL needs a new checkpoint. `may_release` says that [`RELEASE_RATE`] allows one.
+    fn is_outdated(&self, log: &wal::Log, space: &wal::Space, may_release: bool) -> bool {
+        let name = log.name();
+        let (_, total_bytes) = log.end();
+        let grown = total_bytes.saturating_sub(self.passed_bytes.get(name).copied().unwrap_or(0));
+        let factor = match space.pressure(name).fraction {
+            NEARLY_FULL_FROM.. => 0,
+            URGENT_FROM.. => 1,
+            _ => GROWTH_FACTOR,
+        };
+
+        let is_closed = grown > 0 && log.stats().closed.is_some();
+        let is_overdue = may_release && log.is_held_by_pin();
+        is_closed || is_overdue || grown >= space.segment_bytes(name).max(factor * self.file_bytes)
+    }
 }
 
+/// Adds the values in the journal before the positions `until`, or all that are left.
+fn replay_values(measured: &mut Measured, journals: &mut [Entries], until: Option<&Positions>) {
+    for entries in journals {
+        let end_seq = entries.end_seq(until);
+        while let Some(entry) = entries.next_before(end_seq) {
+            for (stage, values) in &entry.measured {
+                measured.instruments.add(stage, values, entry.at);
+                measured.has_changed = true;
+            }
+        }
+    }
+}
+
+/// Splits the file into its blocks. Returns `None` if the checksum is wrong.
 fn blocks(file: &Bytes) -> Option<impl Iterator<Item = Bytes>> {
     let (mut rest, checksum) = file.split_last_chunk()?;
     if xxh3_64(rest) != u64::from_le_bytes(*checksum) {
@@ -88,11 +120,11 @@ fn blocks(file: &Bytes) -> Option<impl Iterator<Item = Bytes>> {
 impl Derived {
     /// Reads the file. It must precede the opening of the WALs, which need [`Derived::pinned_seq`].
     pub(super) fn load(&self, now_ms: u64) -> io::Result<()> {
-        let Sums { summer, stages, .. } = &mut *self.sums.lock();
+        let Sums { aggregator, stages, .. } = &mut *self.sums.lock();
         // Saving removes the earlier file, so it is newer than the other one, as after a downgrade.
         if let Ok(earlier) = self.disk.read_file(EARLIER_FILE) {
-            if let Some(change) = Summer::plan_batch(&earlier, now_ms) {
-                summer.apply(change);
+            if let Some(change) = SeriesAggregator::plan_batch(&earlier, now_ms) {
+                aggregator.apply(change);
             }
             return Ok(());
         }
@@ -116,7 +148,7 @@ impl Derived {
                 tracing::error!("a part of {FILE} is unreadable; some span metrics begin at zero");
             }
             if let Some(change) = block.sums {
-                self.apply(summer, change);
+                self.apply(aggregator, change);
             }
             if block.instruments.is_some_and(|part| !self.measured.lock().instruments.restore(&part)) {
                 tracing::error!("a part of {FILE} is unreadable; some series of `process` begin at zero");
@@ -132,91 +164,68 @@ impl Derived {
     pub(crate) fn pinned_seq(&self, log: &str) -> u64 {
         self.saved.lock().pinned_seq(log)
     }
-}
 
-impl Store {
     /// Applies the frames after the saved positions. It must precede every append.
-    pub(crate) fn replay_derived(&self) {
-        let derived = &self.0.derived;
-        let Some(positions) = derived.saved.lock().positions.clone() else { return };
-        let span_positions = derived.saved.lock().span_positions.clone();
+    pub(crate) fn replay(&self) {
+        let Some(positions) = self.saved.lock().positions.clone() else { return };
+        let span_positions = self.saved.lock().span_positions.clone();
         if !span_positions.is_empty() {
             self.replay_spans(&span_positions, &positions);
         }
 
-        let entries = |log: &wal::Log| Some(Entries::new(log, *positions.get(log.name())?));
-        let mut of_values: Vec<Entries> = self.logs().filter_map(|shard| entries(&shard.log)).collect();
+        let mut journals: Vec<Entries> =
+            self.store.logs().filter_map(|shard| Entries::new(&shard.log, &positions)).collect();
 
-        let Sums { summer, .. } = &mut *derived.sums.lock();
-        let Measured { instruments, has_changed, .. } = &mut *derived.measured.lock();
-        let mut add_values = |instruments: &mut metrics::derived::Instruments, until: Option<&Positions>| {
-            for entries in &mut of_values {
-                let until = until.map_or(u64::MAX, |until| until.get(&entries.name).copied().unwrap_or(0));
-                while let Some(entry) = entries.next_before(until) {
-                    for (stage, values) in &entry.measured {
-                        instruments.add(stage, values, entry.at);
-                        *has_changed = true;
-                    }
-                }
-            }
-        };
+        let Sums { aggregator, .. } = &mut *self.sums.lock();
+        let measured = &mut *self.measured.lock();
 
-        let mut steps = self.log(Signal::Metrics).and_then(|shard| entries(&shard.log));
+        // Values are in all WALs, and exports only in that of metrics. Each export says which values preceded it.
+        let mut steps = self.store.log(Signal::Metrics).and_then(|shard| Entries::new(&shard.log, &positions));
         while let Some(entry) = steps.as_mut().and_then(|steps| steps.next_before(u64::MAX)) {
             if let Some(change) = entry.sums {
-                derived.apply(summer, change);
+                self.apply(aggregator, change);
             }
             if !entry.exported.is_empty() {
-                add_values(instruments, Some(&entry.positions));
+                replay_values(measured, &mut journals, Some(&entry.positions));
             }
             for stage in &entry.exported {
-                instruments.export(stage, entry.at, &mut Vec::new());
+                measured.instruments.export(stage, entry.at, &mut Vec::new());
             }
         }
-        add_values(instruments, None);
+        replay_values(measured, &mut journals, None);
     }
 
     pub(super) fn positions(&self) -> Positions {
-        self.logs().map(|shard| (shard.log.name().to_owned(), shard.log.end().0)).collect()
+        self.store.logs().map(|shard| (shard.log.name().to_owned(), shard.log.end().0)).collect()
     }
 
     /// Saves the state if the WALs would otherwise keep too much or too long, or if the last attempt has failed.
     /// It may block.
-    pub fn save_derived_if_due(&self) {
-        let saved = self.0.derived.saved.lock();
+    pub fn save_if_due(&self) {
+        let saved = self.saved.lock();
         let may_release = saved.written_at.is_none_or(|at| (now() - at).as_secs() > saved.file_bytes / RELEASE_RATE);
-        let is_due = |shard: &crate::SignalLog| {
-            let name = shard.log.name();
-            let grown = shard.log.end().1.saturating_sub(saved.passed_bytes.get(name).copied().unwrap_or(0));
-            let factor = match self.space().pressure(name).fraction {
-                NEARLY_FULL_FROM.. => 0,
-                URGENT_FROM.. => 1,
-                _ => GROWTH_FACTOR,
-            };
-            let is_closed = grown > 0 && shard.log.stats().closed.is_some();
-            let is_overdue = may_release && shard.log.is_held_by_pin();
-            is_closed || is_overdue || grown >= self.space().segment_bytes(name).max(factor * saved.file_bytes)
+        let is_due = match saved.failed_at {
+            Some(failed_at) => now() - failed_at >= RETRY_AFTER,
+            None if saved.positions.is_none() => false,
+            None => self.store.logs().any(|shard| saved.is_outdated(&shard.log, self.store.space(), may_release)),
         };
-
-        let is_retry = saved.failed_at.map(|at| now() - at >= RETRY_AFTER);
-        if is_retry.unwrap_or_else(|| saved.positions.is_some() && self.logs().any(is_due)) {
+        if is_due {
             drop(saved);
-            self.save_derived();
+            self.save();
         }
     }
 
     /// Saves the state, or removes the file if there is none. It blocks.
-    pub fn save_derived(&self) {
-        let derived = &self.0.derived;
-        let mut saved = derived.saved.lock();
-        let result = if derived.is_empty() { self.remove_checkpoint(&saved) } else { self.write_checkpoint() };
+    pub fn save(&self) {
+        let mut saved = self.saved.lock();
+        let result = if self.is_empty() { self.remove_checkpoint(&saved) } else { self.write_checkpoint() };
 
         match result {
             Ok(new) => {
-                for shard in self.logs() {
+                for shard in self.store.logs() {
                     shard.log.pin(new.pinned_seq(shard.log.name()));
                 }
-                derived.is_saved.store(new.positions.is_some(), Relaxed);
+                self.is_saved.store(new.positions.is_some(), Relaxed);
                 *saved = new;
             }
             Err(error) => {
@@ -228,7 +237,7 @@ impl Store {
     }
 
     fn remove_checkpoint(&self, saved: &Saved) -> io::Result<Saved> {
-        let disk = &self.0.derived.disk;
+        let disk = &self.disk;
         if saved.positions.is_some() {
             disk.remove(FILE).and_then(|()| disk.sync_dir())?;
         }
@@ -236,7 +245,6 @@ impl Store {
     }
 
     fn write_checkpoint(&self) -> io::Result<Saved> {
-        let derived = &self.0.derived;
         let mut file = Vec::new();
         let mut write = |block: Block| {
             let mut packed = Vec::new();
@@ -245,20 +253,20 @@ impl Store {
             file.extend(packed);
         };
 
-        let mut spans = derived.spans.state.lock();
+        let mut spans = self.spans.state.lock();
         let mut span_positions = Positions::new();
-        if !derived.spans.counts().is_empty() {
+        if !self.spans.counts().is_empty() {
             span_positions = self.counted_positions(&spans);
             write(Block { span_positions: span_positions.clone(), ..Block::default() });
             spans.analyzer.save(now_ns(), |part| write(Block { spans: Some(part), ..Block::default() }));
         }
 
         // No frame with derived values or steps is appended while all three are locked.
-        let sums = derived.sums.lock();
-        let measured = derived.measured.lock();
+        let sums = self.sums.lock();
+        let measured = self.measured.lock();
         let positions = self.positions();
         drop(spans);
-        let passed_bytes = self.logs().map(|shard| (shard.log.name().to_owned(), shard.log.end().1)).collect();
+        let passed_bytes = self.store.logs().map(|shard| (shard.log.name().to_owned(), shard.log.end().1)).collect();
         write(Block { positions: positions.clone(), stages: sums.stages.clone(), ..Block::default() });
         for part in measured.instruments.save() {
             write(Block { instruments: Some(part), ..Block::default() });
@@ -266,23 +274,28 @@ impl Store {
         drop(measured);
 
         let mut write_sums = |change| write(Block { sums: Some(change), ..Block::default() });
-        sums.summer.save(self.telemetry().clock().now_ms(), &mut write_sums);
+        sums.aggregator.save(self.store.telemetry().clock().now_ms(), &mut write_sums);
         drop(sums);
-        let admitted = derived.registry.lock().all();
+        let admitted = self.registry.lock().all();
         for change in admitted.into_iter().map(Change::of_news) {
             write_sums(change);
         }
 
-        for shard in self.logs().filter(|shard| shard.log.stats().synced_seq < positions[shard.log.name()]) {
+        for shard in self.store.logs() {
+            // A WAL that a reload has just opened has no position, and no frames to sync.
+            if positions.get(shard.log.name()).is_none_or(|end| shard.log.stats().synced_seq >= *end) {
+                continue;
+            }
             let committed = shard.log.commit(now_ns());
             shard.committer.wake(0, true);
             let _synced = committed.map_err(io::Error::other)?;
         }
+
         file.extend(xxh3_64(&file).to_le_bytes());
-        derived.disk.replace_file(FILE, &file, Durability::Synced)?;
-        match derived.disk.remove(EARLIER_FILE) {
+        self.disk.replace_file(FILE, &file, Durability::Synced)?;
+        match self.disk.remove(EARLIER_FILE) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            result => result.and_then(|()| derived.disk.sync_dir())?,
+            result => result.and_then(|()| self.disk.sync_dir())?,
         }
         Ok(Saved {
             positions: Some(positions),

@@ -4,13 +4,11 @@
 //! open behind a full WAL, so a deleted pod is kept for [`KEPT_MS`]. Limitation: at most [`PODS_MAX`] pods are kept.
 //! A missing or damaged file only makes the conditions on deleted pods undecided.
 
-use model::sort::CompactSort;
 use pods::PodIndex;
 use pods::object::Pod;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -94,6 +92,7 @@ impl RememberedPods {
             watched.retain(|(pod, _)| *pod.node == self.node);
         }
 
+        // Every known pod counts as deleted, unless the watch still has it.
         let mut next = self.by_uid.clone();
         for entry in next.values_mut() {
             entry.deleted_ms.get_or_insert(now_ms);
@@ -106,7 +105,8 @@ impl RememberedPods {
 
         let mut kept: Vec<(String, Entry)> = next.into_iter().collect();
         kept.retain(|(_, entry)| entry.deleted_ms.is_none_or(|at| now_ms.saturating_sub(at) < KEPT_MS));
-        kept.compact_sort_by_key(|(_, entry)| u64::MAX - entry.deleted_ms.unwrap_or(u64::MAX));
+        // Existing pods come first, and then the most recently deleted ones.
+        kept.sort_by_key(|(_, entry)| u64::MAX - entry.deleted_ms.unwrap_or(u64::MAX));
         let next: BTreeMap<String, Entry> = kept.into_iter().take(PODS_MAX).collect();
 
         let has_changed = next != self.by_uid;
@@ -118,12 +118,7 @@ impl RememberedPods {
     }
 
     fn save(&self) -> io::Result<()> {
-        let unfinished = self.path.with_extension("new");
-        let mut file =
-            std::fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(&unfinished)?;
-        file.write_all(&serde_json::to_vec(&self.by_uid)?)?;
-        file.sync_data()?;
-        std::fs::rename(unfinished, &self.path)
+        crate::private_file::replace(&self.path, &serde_json::to_vec(&self.by_uid)?)
     }
 }
 

@@ -16,7 +16,6 @@ pub use step::{Counts, CursorStep, Outcome};
 use crate::SignalLog;
 use announce::Announced;
 use model::signal::Signal;
-use model::sort::CompactSort;
 use parking_lot::Mutex;
 use reading::CurrentReader;
 use std::collections::BTreeMap;
@@ -238,6 +237,7 @@ impl Ledger {
         self.acts_in(pause);
         let is_refusal = state == DestinationState::Refused;
         self.announce_failure(&text, is_refusal);
+
         let now_ms = unix_ms();
         let mut health = self.health.lock();
         health.state = state;
@@ -325,11 +325,12 @@ impl Ledger {
 
     /// Sets the tenants that the destination currently fails on, and logs those that begin or cease to.
     pub fn failing_tenants(&self, mut tenants: Vec<FailingTenant>) {
-        tenants.compact_sort_by_key(|tenant| tenant.since_ms);
+        tenants.sort_by_key(|tenant| tenant.since_ms);
         tenants.truncate(LIMITED_MAX);
         for tenant in &mut tenants {
             tenant.text = truncated(&tenant.text);
         }
+
         let before = std::mem::replace(&mut self.health.lock().failing_tenants, tenants.clone());
         let is_in = |list: &[FailingTenant], tenant: &FailingTenant| list.iter().any(|other| other.name == tenant.name);
         let destination = &self.id;
@@ -347,6 +348,7 @@ impl Ledger {
         self.set_aside.store(true, Ordering::Relaxed);
     }
 
+    /// Returns whether [`Ledger::set_aside`] has been called, and clears that request.
     pub fn accepts_set_aside(&self) -> bool {
         self.set_aside.swap(false, Ordering::Relaxed)
     }

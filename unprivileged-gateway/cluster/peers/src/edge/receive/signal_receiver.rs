@@ -3,11 +3,16 @@
 //! Invariant: a frame and its origin's sequence number are one WAL record, so the WAL itself records the progress
 //! ([`store::Store::reach`]). Packs are appended frame by frame. A refused frame ends the stream, and the edge
 //! resumes at the last acknowledgement.
+//!
+//! A member that leaves the cluster sends its backlog in the same way, and also its *history*, the delivered records
+//! that it retains. A stream is *ahead* if it carries new frames while another stream carries the older backlog.
 
 use super::super::message_reader::{MessageReader, ReadFailure, ReceivedMessage};
 use super::super::{frame_work, hop_limit_message};
+use super::context::{PeerAuth, SessionContext};
+use super::quarantine;
+use super::responses::{refused, send_final};
 use super::unpacker::{UnpackFailure, Unpacker};
-use super::{PeerAuth, SessionContext, quarantine, session};
 use crate::wire::{
     Ack, Begin, Frame, Gap, HOPS_MAX, Message, Open, QUARANTINE, RANGES_MAX, Ready, Reason, Refused, WAITING_MAX,
 };
@@ -48,10 +53,15 @@ const UNSERVED: Duration = Duration::from_secs(30);
 #[derive(Clone)]
 pub(super) struct SendingNode {
     pub(super) node: NodeId,
-    /// These locks allow one stream per signal, and one more that is ahead of it. The next stream waits until the
-    /// previous one has finished.
-    pub(super) turns: Arc<[[Mutex<()>; 2]; 4]>,
+    pub(super) turns: Arc<[StreamLocks; Signal::ALL.len()]>,
     pub(super) name_label: Option<Arc<NameLabel>>,
+}
+
+/// Allows one stream of each kind for a signal. The next stream waits until the previous one has finished.
+#[derive(Default)]
+pub(super) struct StreamLocks {
+    backlog: Mutex<()>,
+    ahead: Mutex<()>,
 }
 
 enum End {
@@ -85,10 +95,12 @@ struct SignalReceiver {
     is_ahead: bool,
     node: NodeId,
     name_label: Option<Arc<NameLabel>>,
+    /// The destinations that wait for the frames of a leaving member.
     waiting: Incoming,
     stream: Stream,
     inbox: MessageReader<RecvStream>,
     out: SendStream,
+    /// Changes after each commit of the WAL.
     rounds: watch::Receiver<u64>,
     /// The sequence number that is expected next.
     next: u64,
@@ -96,7 +108,7 @@ struct SignalReceiver {
     appended: VecDeque<UnsyncedFrames>,
     unsynced: u64,
     history_bytes: u64,
-    front: Option<PendingFrame>,
+    pending: Option<PendingFrame>,
     unpacker: Unpacker,
 }
 
@@ -115,28 +127,32 @@ pub(super) async fn run(
         _ => return context.telemetry.edges().refused(Reason::Malformed.name()),
     };
     if let (QUARANTINE, PeerAuth::Members { .. }) = (begin.signal, &context.listener) {
-        return quarantine::run(&context, &origin, begin, inbox, out).await;
+        return quarantine::run(&context, origin.node, begin, inbox, out).await;
     }
     let Some(signal) = Signal::ALL.get(usize::from(begin.signal)).copied() else {
         let refused = refused(Reason::Unserved, UNSERVED, "the core does not support this signal".into());
-        return session::send_final(&mut out, Message::Refused(refused)).await;
+        return send_final(&mut out, Message::Refused(refused)).await;
     };
-    let _turn = origin.turns[signal as usize][usize::from(is_ahead)].lock().await;
-    let Some(log) = context.store.log(signal) else {
+
+    let locks = &origin.turns[signal as usize];
+    let lock = if is_ahead { &locks.ahead } else { &locks.backlog };
+    let _turn = lock.lock().await;
+    let Some(log) = context.intake.store().log(signal) else {
         let why = format!(
             "the core has no destination for {signal}; configure one on the core, or remove {signal} from `signals` \
              on the edge"
         );
         context.telemetry.edges().refused(Reason::Unserved.name());
-        return session::send_final(&mut out, Message::Refused(refused(Reason::Unserved, UNSERVED, why))).await;
+        return send_final(&mut out, Message::Refused(refused(Reason::Unserved, UNSERVED, why))).await;
     };
     let waiting = match context.listener {
         PeerAuth::Edges(_) => Incoming::default(),
-        PeerAuth::Members { .. } => match waiting(&context, signal, &mut inbox).await {
+        PeerAuth::Members { .. } => match read_destinations(&context, signal, &mut inbox).await {
             Ok(waiting) => waiting,
-            Err(refused) => return session::send_final(&mut out, Message::Refused(refused)).await,
+            Err(refused) => return send_final(&mut out, Message::Refused(refused)).await,
         },
     };
+
     let rounds = log.committer.rounds();
     let node = origin.node;
     let stream = Stream::Gateway(node, begin.epoch);
@@ -154,7 +170,7 @@ pub(super) async fn run(
         appended: VecDeque::new(),
         unsynced: 0,
         history_bytes: 0,
-        front: None,
+        pending: None,
         unpacker: Unpacker::default(),
         name_label: origin.name_label.clone(),
         is_ahead,
@@ -169,7 +185,7 @@ pub(super) async fn run(
 }
 
 /// Reads the destinations of a leaving node's frames, and registers them in the WAL.
-async fn waiting(
+async fn read_destinations(
     context: &Arc<SessionContext>,
     signal: Signal,
     inbox: &mut MessageReader<RecvStream>,
@@ -187,14 +203,10 @@ async fn waiting(
             _ => return Err(refused(Reason::Malformed, RETRY_AFTER, "expected the list of destinations".into())),
         }
     }
-    let store = context.store.clone();
+    let store = context.intake.store().clone();
     let adopted = tokio::task::spawn_blocking(move || store.admit(signal, &ids).map_err(|refusal| refusal.message));
     let adopted = adopted.await.unwrap_or_else(|e| Err(e.to_string()));
     adopted.map_err(|why| refused(Reason::Unavailable, RETRY_AFTER, why))
-}
-
-pub(super) fn refused(reason: Reason, after: Duration, why: String) -> Refused {
-    Refused { reason, after_ms: u32::try_from(after.as_millis()).unwrap_or(u32::MAX), at: 0, why }
 }
 
 fn malformed(why: &Malformed) -> End {
@@ -202,14 +214,19 @@ fn malformed(why: &Malformed) -> End {
 }
 
 impl SignalReceiver {
+    /// Registers the stream in the WAL, and tells an edge that sends packs what the core already has.
     async fn begin(&mut self, has_packs: bool) -> Result<(), End> {
-        let SessionContext { store, budget, listener, .. } = &*self.context;
+        let SessionContext { intake, budget, listener, .. } = &*self.context;
+        let store = intake.store();
         let Begin { epoch, first, next, .. } = self.begin;
         if !self.is_ahead {
             let begun = store.begin_relay(self.signal, self.node, epoch, first, next);
             begun.map_err(|refusal| self.refusal(&refusal, 0, 0))?;
         }
-        let (true, PeerAuth::Edges(edges)) = (has_packs, listener) else { return Ok(()) };
+        if !has_packs {
+            return Ok(());
+        }
+        let PeerAuth::Edges(edges) = listener else { return Ok(()) };
 
         let ranges = store.synced_watermark(self.signal, &self.stream).unwrap_or_default().ranges;
         if self.is_ahead && ranges.len() >= RANGES_MAX {
@@ -233,17 +250,18 @@ impl SignalReceiver {
     async fn serve(&mut self, leaving: &CancellationToken) -> Result<(), End> {
         loop {
             self.append_pending().await?;
-            while self.front.is_none() && self.unsynced < UNSYNCED_MAX && self.unpack().await? {
+            while self.pending.is_none() && self.unsynced < UNSYNCED_MAX && self.unpack().await? {
                 self.append_pending().await?;
                 tokio::task::yield_now().await;
             }
-            let can_read = self.front.is_none() && self.unpacker.is_empty() && self.unsynced < UNSYNCED_MAX;
-            let due = self.front.is_some() || !self.appended.is_empty();
-            let slow = self.front.as_ref().map_or_else(Instant::now, |front| front.since) + DISK_TIMEOUT;
+
+            let can_read = self.pending.is_none() && self.unpacker.is_empty() && self.unsynced < UNSYNCED_MAX;
+            let awaits_commit = self.pending.is_some() || !self.appended.is_empty();
+            let disk_deadline = self.pending.as_ref().map_or_else(Instant::now, |pending| pending.since) + DISK_TIMEOUT;
             tokio::select! {
                 () = leaving.cancelled() => return Err(End::Leaving),
-                _ = self.rounds.changed(), if due => self.acknowledge().await?,
-                () = tokio::time::sleep_until(slow), if self.front.is_some() => {
+                _ = self.rounds.changed(), if awaits_commit => self.acknowledge().await?,
+                () = tokio::time::sleep_until(disk_deadline), if self.pending.is_some() => {
                     let why = format!("the disk of the core's {} WAL is too slow", self.signal);
                     return Err(End::Refused(refused(Reason::Unavailable, RETRY_AFTER, why)));
                 }
@@ -289,6 +307,7 @@ impl SignalReceiver {
         }
     }
 
+    /// Makes a message the next one to append. A frame first gets the edge's name as a label, if that is configured.
     async fn make_pending(
         &mut self,
         ReceivedMessage { mut message, mut payload, permit }: ReceivedMessage,
@@ -305,14 +324,14 @@ impl SignalReceiver {
             })?;
         }
 
-        self.front = Some(PendingFrame { message, payload, since: Instant::now(), _permit: permit });
+        self.pending = Some(PendingFrame { message, payload, since: Instant::now(), _permit: permit });
         Ok(())
     }
 
-    /// Appends the frame at the front of the queue. It stays there while the disk is slow.
+    /// Appends the pending frame or gap. A frame stays pending while the disk is slow.
     async fn append_pending(&mut self) -> Result<(), End> {
-        let Some(front) = self.front.take() else { return Ok(()) };
-        match &front.message {
+        let Some(pending) = self.pending.take() else { return Ok(()) };
+        match &pending.message {
             Message::Frame(frame) => {
                 self.in_order(frame.seq, frame.seq.saturating_add(1))?;
                 // A hand-over is not a hop, because its sender exits and cannot form a loop.
@@ -323,16 +342,17 @@ impl SignalReceiver {
                         ..refused(Reason::UnacceptableFrame, Duration::ZERO, hop_limit_message())
                     }));
                 }
-                self.check_space_for_history(frame, front.payload.len() as u64)?;
-                match self.relay(*frame, front.payload.clone()).await {
+
+                self.check_space_for_history(frame, pending.payload.len() as u64)?;
+                match self.relay(*frame, pending.payload.clone()).await {
                     Ok(new) => {
-                        let bytes = front.payload.len() as u64;
+                        let bytes = pending.payload.len() as u64;
                         let items = if new { frame.items.into() } else { 0 };
                         self.next = frame.seq + 1;
                         self.unsynced += bytes;
                         self.appended.push_back(UnsyncedFrames { end: self.next, items, bytes });
                     }
-                    Err(refusal) if refusal.reason == RefusalReason::DiskSlow => self.front = Some(front),
+                    Err(refusal) if refusal.reason == RefusalReason::DiskSlow => self.pending = Some(pending),
                     Err(refusal) => return Err(self.refusal(&refusal, frame.seq, frame.items.into())),
                 }
             }
@@ -353,30 +373,32 @@ impl SignalReceiver {
             return Ok(());
         }
         // No record is at risk, so this is not counted as a refusal.
-        let checked = self.context.store.check_space_for_history(self.signal, before);
+        let checked = self.context.intake.store().check_space_for_history(self.signal, before);
         checked.map_err(|refusal| {
             End::Refused(Refused { at: frame.seq, ..refused(Reason::Full, RETRY_AFTER, refusal.message) })
         })
     }
 
+    /// Appends a frame to the WAL. Returns false for a duplicate.
     async fn relay(&mut self, frame: Frame, payload: Bytes) -> Result<bool, Refusal> {
         let SignalReceiver { signal, source, node, is_ahead, begin: Begin { epoch, .. }, .. } = *self;
         let Frame { seq, items, codec, raw_len, .. } = frame;
-        let hops = frame.hops + u8::from(source == Source::Edge);
+        let hops = if source == Source::Edge { frame.hops + 1 } else { frame.hops };
         let done = self.waiting.done(frame.done);
-        let store = self.context.store.clone();
+        let intake = self.context.intake.clone();
 
         let relay = move || {
             let relayed =
                 Relayed { node, epoch, seq, items, codec, raw_len, hops, done: &done, payload: &payload, is_ahead };
-            store.relay(signal, source, &relayed)
+            intake.relay(signal, source, &relayed)
         };
         frame_work::run(raw_len, relay).await
     }
 
     fn gap(&mut self, gap: &Gap) -> Result<(), End> {
         self.in_order(gap.from, gap.to)?;
-        let declared = self.context.store.declare_gap(self.signal, &self.stream, gap.from, gap.to, gap.cause.name());
+        let declared =
+            self.context.intake.store().declare_gap(self.signal, &self.stream, gap.from, gap.to, gap.cause.name());
         declared.map_err(|refusal| self.refusal(&refusal, 0, 0))?;
         if gap.records > 0 {
             let node = self.node;
@@ -411,11 +433,12 @@ impl SignalReceiver {
         End::Refused(Refused { at, ..refused(reason, after, refusal.message.clone()) })
     }
 
+    /// Returns how far the frames of this stream are appended and synced.
     fn reach(&self) -> StreamProgress {
         if self.is_ahead {
-            self.context.store.reach_from(self.signal, &self.stream, self.begin.next)
+            self.context.intake.store().reach_from(self.signal, &self.stream, self.begin.next)
         } else {
-            self.context.store.reach(self.signal, &self.stream)
+            self.context.intake.store().reach(self.signal, &self.stream)
         }
     }
 
@@ -455,6 +478,7 @@ impl SignalReceiver {
             }
         };
         let _ = timeout(SETTLE_MAX, settle).await;
+
         if let End::Refused(refused) = end {
             let node = self.node;
             let signal = self.signal;
@@ -466,7 +490,7 @@ impl SignalReceiver {
                 "refused records of an edge; the edge keeps them"
             );
             self.context.telemetry.edges().refused(refused.reason.name());
-            let sending = session::send_final(&mut self.out, Message::Refused(refused));
+            let sending = send_final(&mut self.out, Message::Refused(refused));
             let _ = timeout(WRITE_TIMEOUT, sending).await;
         } else {
             let _ = self.out.finish();

@@ -32,15 +32,15 @@ use retry::Order;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
-use store::quarantine::Header;
+use store::quarantine::{Header, ItemFormat};
 use wal::Frame;
 
 /// Loki accepts entries that are up to an hour behind the newest one of their stream.
 const ORDER: Order = Order::Within(Duration::from_secs(1_800));
 
 impl Destination for config::Loki {
-    fn request_format(&self) -> &'static str {
-        "loki"
+    fn request_format(&self) -> ItemFormat {
+        ItemFormat::Loki
     }
 
     fn adjust_policy(&self, policy: &mut DeliveryPolicy, _: Signal) {
@@ -117,8 +117,10 @@ impl Encoder for PushEncoder {
             return None;
         }
         // If a push of a blocked tenant has an invalid entry, Loki reports only that one, although it stores none.
-        if self.blocked_tenants.contains(tenant) {
-            named.extend(rejections::other_entries(push, &named));
+        if self.blocked_tenants.contains(tenant)
+            && let Some(others) = rejections::other_entries(push, &named)
+        {
+            named.push(others);
         }
 
         let is_any_stored = named.iter().map(|named| named.push.items).sum::<u64>() < push.items;
@@ -128,7 +130,9 @@ impl Encoder for PushEncoder {
             }
         }
 
-        named.extend(rejections::unconfirmed_entries(push, &named, self.rates.knows_limit(tenant)));
+        if let Some(doubtful) = rejections::unconfirmed_entries(push, &named, self.rates.knows_limit(tenant)) {
+            named.push(doubtful);
+        }
         if named.is_empty() { None } else { Some(PartialResult { named, is_any_stored }) }
     }
 

@@ -1,0 +1,112 @@
+//! What tail sampling needs of the store (ADR 41).
+//!
+//! A new frame of traces is marked as delivered for each destination that samples. The destination's sampler has a
+//! cursor of its own, and appends copies of the kept spans as a release does. Debug lines that follow their traces are
+//! copied in the same way.
+//!
+//! Invariant: a sampler's cursor is removed only after every span that it has not decided has been copied.
+
+mod copier;
+mod journal;
+mod passed_on;
+mod samplers;
+mod survey;
+
+pub use copier::{Copied, Copier, FrameRole};
+pub use journal::{Journal, JournalPosition};
+pub(crate) use passed_on::{AppliedDecisions, Selection};
+pub use samplers::{ExchangeError, Inbound, Peer, Peers, Samplers, TraceIndex};
+pub use survey::Sample;
+
+use crate::reader::BATCH_BYTES;
+use crate::recipient::Recipient;
+use crate::role::{Role, SAMPLER};
+use crate::sampler_cursor::destination_of;
+use crate::{Releases, SignalLog};
+use config::{Config, Routing};
+use logs::chunk::FileLabels;
+use model::signal::Signal;
+use std::sync::Arc;
+use telemetry::now_ns;
+use wal::{DestinationId, Disk};
+
+impl Releases {
+    pub fn samplers(&self) -> &Samplers {
+        &self.samplers
+    }
+
+    /// Returns the directory of the sampler of the OTLP destination with this name.
+    pub fn sampler_files(&self, name: &str) -> Arc<dyn Disk> {
+        self.store.directory().volume().disk(&format!("{SAMPLER}/{name}"))
+    }
+
+    /// Removes the cursors of the samplers that are no longer configured, and the files of all but the configured ones.
+    pub(crate) fn retire_samplers(self: &Arc<Self>, config: &Config) {
+        *self.selections.lock() = config.send.all().map(|(name, to)| Selection::of(config, name, to)).collect();
+        for shard in self.store.logs() {
+            for cursor in shard.log.unconfigured().iter().filter(|id| Role::of(id) == Role::Sampler) {
+                if self.keep_undecided(shard, cursor) {
+                    // After a failure, the cursor is found again at the next reload or start.
+                    let _ = shard.log.forget(cursor, now_ns());
+                }
+            }
+        }
+
+        let volume = self.store.directory().volume();
+        for name in volume.directories(SAMPLER) {
+            let sampled = || config.send.otlp.iter().filter(|(_, to)| to.tail_sampling.is_some());
+            if sampled().any(|(own, _)| *own == name) {
+                continue;
+            }
+            let path = format!("{SAMPLER}/{name}");
+            // The files only help with late spans, so a failure loses nothing.
+            let _ = match sampled().find(|(_, to)| to.common.was.as_ref() == Some(&name)) {
+                Some((new, _)) => volume.rename_directory(&path, &format!("{SAMPLER}/{new}")),
+                None => volume.remove_directory(&path),
+            };
+        }
+    }
+
+    /// Copies all spans that a sampler has not decided, and moves its cursor to the end. The sampler must have stopped.
+    /// It blocks on the disk, and returns whether it has succeeded.
+    pub(crate) fn keep_undecided(self: &Arc<Self>, shard: &SignalLog, cursor: &DestinationId) -> bool {
+        let Some(destination) = destination_of(cursor) else { return false };
+        let configured = self.selections.lock().iter().find(|it| it.recipient.is_named(destination.as_str())).cloned();
+        let configured = configured.map(|it| (it.recipient, it.routing));
+        let (recipient, routing) = configured.unwrap_or_else(|| (Recipient::named(&destination), Routing::default()));
+
+        let result = copy_undecided(&Copier::new(self, shard, recipient, &routing, &FileLabels::default()), cursor);
+        shard.committer.wake(0, true);
+        if let Err(error) = &result {
+            tracing::error!(%destination, %error, "cannot send the spans that wait for tail sampling");
+        }
+        result.is_ok()
+    }
+}
+
+/// Moves `cursor` to the end of the WAL. It passes each batch only after the copies of its undecided spans are synced.
+fn copy_undecided(copier: &Copier, cursor: &DestinationId) -> Result<(), Box<dyn std::error::Error>> {
+    let shard = copier.shard();
+    let is_needed = shard.signal == Signal::Traces && shard.log.cursor(copier.destination()).is_some();
+    let mut reader = shard.log.reader(shard.log.cursor(cursor).unwrap_or_default().seq);
+    let _synced = shard.log.commit(now_ns())?;
+    loop {
+        let mut frames = reader.read(BATCH_BYTES)?.frames;
+        if frames.is_empty() {
+            return Ok(());
+        }
+        let items = frames.iter().map(|frame| u64::from(frame.items)).sum();
+        let is_last = reader.position() >= shard.log.stats().synced_seq;
+
+        frames.retain_mut(|frame| is_needed && copier.role(frame).is_undecided());
+        for frame in &frames {
+            copier.copy(frame, &mut |_, _| Some(0)).map_err(|refusal| refusal.message)?;
+        }
+
+        let _synced = shard.log.commit(now_ns())?;
+        shard.log.advance(cursor, reader.position(), items, 0);
+        if frames.is_empty() && is_last {
+            return Ok(());
+        }
+    }
+}
