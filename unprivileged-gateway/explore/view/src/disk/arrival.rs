@@ -76,15 +76,24 @@ struct Page {
 }
 
 impl Page {
-    /// Counts a match of frame `seq`, and returns whether it belongs to this page.
-    fn admits(&mut self, seq: u64) -> bool {
+    /// Counts a match of frame `seq`, and adds it if it belongs to this page.
+    fn offer(&mut self, seq: u64, found: Found<'_, '_>, matcher: &mut Matcher<'_>) {
         self.matches += 1;
         let next = &mut self.next.0[self.shard];
-        let is_admitted = seq == next.seq && self.matches > next.returned && self.bytes < PAGE_BYTES;
-        if is_admitted {
-            next.returned = self.matches;
+        if seq != next.seq || self.matches <= next.returned || self.bytes >= PAGE_BYTES {
+            return;
         }
-        is_admitted
+        next.returned = self.matches;
+
+        let candidate = Candidate::of(found.sender, found.head, found.is_match);
+        let shown = match found.head.content {
+            Content::Line(_) => candidate.line(found.id.to_text()).and_then(|line| to_raw_value(&line).ok()),
+            _ => matcher.shown(SortKey::default(), &candidate),
+        };
+        if let Some(shown) = shown {
+            self.bytes += shown.get().len();
+            self.records.push((found.head.at, shown));
+        }
     }
 
     /// Returns an empty page that continues at `cursor`, or else begins at `from_ms`.
@@ -164,46 +173,66 @@ impl Page {
     }
 }
 
-/// Collects the matches of one frame.
-struct Collector<'a, 'r> {
-    request: &'a Request,
+/// Which records a [`Selector`] visits.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Scope {
+    Matches,
+    /// Also the lines that the request wants as context.
+    WithContext,
+    /// All records in the time range.
+    TimeRange,
+}
+
+/// A record in the scope of a query.
+pub(super) struct Found<'a, 'r> {
+    /// Only the ID of a line has a meaning.
+    pub(super) id: LineId,
+    pub(super) sender: &'a Arc<Sender>,
+    pub(super) head: &'a Head<'r>,
+    pub(super) is_match: bool,
+}
+
+/// Numbers the records of one frame, and visits those in the scope of a query.
+pub(super) struct Selector<'a, 'r, F> {
     matcher: &'a mut Matcher<'r>,
-    page: &'a mut Page,
-    seq: u64,
-    /// The number of records of the frame so far, by which a line is identified.
-    records: u32,
+    scope: Scope,
+    visit: F,
+    frame_number: u64,
+    next_index: u32,
     has_sender: bool,
 }
 
-impl Visitor for Collector<'_, '_> {
+impl<'a, 'r, F: FnMut(Found<'_, '_>, &mut Matcher<'_>)> Selector<'a, 'r, F> {
+    pub(super) fn new(matcher: &'a mut Matcher<'r>, scope: Scope, frame_number: u64, visit: F) -> Self {
+        Selector { matcher, scope, visit, frame_number, next_index: 0, has_sender: false }
+    }
+}
+
+impl<F: FnMut(Found<'_, '_>, &mut Matcher<'_>)> Visitor for Selector<'_, '_, F> {
     fn request(&mut self, kind: RequestKind, raw: &[u8]) -> bool {
-        self.matcher.may_be_in_request(kind, raw)
+        self.scope == Scope::TimeRange || self.matcher.may_be_in_request(kind, raw)
     }
 
+    /// The records of other senders are walked too, because an ID counts all lines of its frame.
     fn sender(&mut self, sender: &Arc<Sender>) -> bool {
         self.has_sender = self.matcher.has_sender(sender);
         true
     }
 
     fn record(&mut self, sender: &Arc<Sender>, _: u64, head: Head<'_>) {
-        self.records += 1;
-        if !self.has_sender || !self.matcher.may_match(sender, &head) {
-            return;
-        }
-        let is_match = self.matcher.matches(sender, &head);
-        if !(is_match || self.request.records.has_context()) || !self.page.admits(self.seq) {
-            return;
-        }
-        let candidate = Candidate::of(sender, &head, is_match);
-        let shown = if let Content::Line(_) = head.content {
-            // The shard's number keeps the IDs of lines unique.
-            let id = LineId::new((self.page.shard as u64) << 56 | self.seq, self.records - 1);
-            candidate.line(id.to_text()).and_then(|line| to_raw_value(&line).ok())
-        } else {
-            self.matcher.shown(SortKey::default(), &candidate)
+        let id = LineId::new(self.frame_number, self.next_index);
+        self.next_index = self.next_index.saturating_add(1);
+
+        let may_match = self.has_sender && self.matcher.may_match(sender, &head);
+        let is_match = may_match && self.matcher.matches(sender, &head);
+        let is_in_scope = match self.scope {
+            Scope::Matches => is_match,
+            Scope::WithContext => may_match,
+            Scope::TimeRange => is_match || self.matcher.times.contains(&head.at),
         };
-        self.page.bytes += shown.as_ref().map_or(0, |shown| shown.get().len());
-        self.page.records.extend(shown.map(|shown| (head.at, shown)));
+        if is_in_scope {
+            (self.visit)(Found { id, sender, head: &head, is_match }, self.matcher);
+        }
     }
 }
 
@@ -217,12 +246,15 @@ pub fn page(
     let shards: Vec<Log> = storage.shards(signal).cloned().collect();
     let mut walkers: Vec<Walker> = shards.iter().map(|_| Walker::new(storage.labels.clone())).collect();
     let mut matcher = Matcher::new(request, storage);
+    let scope = if request.records.has_context() { Scope::WithContext } else { Scope::Matches };
     let to_ms = Some(matcher.times.end() / 1_000_000);
     let mut page = Page::read(&shards, request.records.start_ms(), to_ms, cursor, |frame, page| {
         let walker = &mut walkers[page.shard];
-        let mut collector =
-            Collector { request, matcher: &mut matcher, page, seq: frame.seq, records: 0, has_sender: false };
-        walker.walk(frame, &mut collector).then(|| walker.read_from())
+        // The shard's number keeps the IDs of lines unique.
+        let number = (page.shard as u64) << 56 | frame.seq;
+        let mut selector =
+            Selector::new(&mut matcher, scope, number, |found, matcher| page.offer(frame.seq, found, matcher));
+        walker.walk(frame, &mut selector).then(|| walker.read_from())
     })?;
     if signal == Signal::Logs {
         page.records.sort_by_key(|(at, _)| *at);

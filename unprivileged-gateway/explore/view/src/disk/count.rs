@@ -250,8 +250,7 @@ impl<'a> Count<'a> {
         let minutes = start..end;
 
         for row in table.summaries.iter().flat_map(|summary| summary.rows()) {
-            let has_level = filter.levels.is_empty() || filter.levels.iter().any(|level| level == row.level);
-            if minutes.contains(&row.at) && has_level && filter.has_service(row.service) {
+            if minutes.contains(&row.at) && filter.has_level(row.level) && filter.has_service(row.service) {
                 counter.add_lines(row.at, row.service, row.level, row.lines);
             }
         }

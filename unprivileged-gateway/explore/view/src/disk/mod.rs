@@ -1,4 +1,4 @@
-//! The one reader of stored records (ADR 40). It finds which records of this node match a search, or how many.
+//! Finds which stored records of this node match a search, or how many (ADR 40).
 //!
 //! | topic | module |
 //! |---|---|

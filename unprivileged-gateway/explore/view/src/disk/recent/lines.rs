@@ -2,7 +2,7 @@
 //!
 //! A line is decoded only if it is in the response.
 
-use super::{Found, Frames};
+use super::{Found, Frames, Scope};
 use crate::disk::queries::{Candidate, Records};
 use crate::disk::walk::{Content, Sender, SenderDetails};
 use crate::logs::{LINES_MAX, LineId, LogFilter, LogQuery};
@@ -111,7 +111,7 @@ impl View {
 
         // Each facet ignores its own filter, so those two filters are applied here.
         let without_facets = LogFilter { levels: Vec::new(), services: Vec::new(), ..filter.clone() };
-        frames.each_record(lines(without_facets), &mut |line| {
+        frames.walk(lines(without_facets), Scope::TimeRange, &mut Vec::new(), &mut |line| {
             response.total += 1;
             if !line.is_match {
                 return;

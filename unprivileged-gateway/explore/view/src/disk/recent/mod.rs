@@ -1,7 +1,7 @@
 //! The newest log lines and spans, which the local view reads from the WALs when it is asked (ADR 44).
 //!
-//! No record is kept in memory. The [`Counter`] notes which frames are recent, and a query walks those with the walker
-//! and the matcher of every other search. It needs no index, because the size of the recent frames is limited.
+//! No record is kept in memory. The [`Counter`] notes which frames are recent, and a query walks those with the
+//! [`Selector`] of `arrival`. It needs no index, because the size of the recent frames is limited.
 //!
 //! Invariant: a query sees exactly the frames that the pass has seen, so it agrees with the figures of the services.
 
@@ -17,18 +17,16 @@ pub(crate) use traces::{OwnSpans, SeenTraces};
 pub(super) use window::Position;
 pub(crate) use window::Window;
 
+use super::arrival::{Found, Scope, Selector};
 use super::catalog::Storage;
 use super::part::Paging;
 use super::queries::{Matcher, Records, Request};
-use super::walk::{Head, Sender, Visitor, Walker};
+use super::walk::Walker;
 use crate::View;
-use crate::logs::LineId;
 use api::CoveredRange;
-use model::otlp::RequestKind;
 use model::signal::Signal;
 use std::cell::Cell;
 use std::collections::VecDeque;
-use std::sync::Arc;
 use store::history::is_recent_original;
 use store::reader::BATCH_BYTES;
 use wal::{Frame, Log};
@@ -46,15 +44,6 @@ struct Frames {
     covers: CoveredRange,
     /// The number of records that the last walk could not read.
     unreadable: Cell<u64>,
-}
-
-/// A record in the time range of a query.
-struct Found<'a, 'r> {
-    /// Only the ID of a line has a meaning.
-    id: LineId,
-    sender: &'a Arc<Sender>,
-    head: &'a Head<'r>,
-    is_match: bool,
 }
 
 impl View {
@@ -103,19 +92,14 @@ impl Frames {
 
     /// Visits the records that match, in about the order of their arrival. Each shard keeps its own order.
     fn each_match(&self, records: Records, visit: &mut dyn FnMut(Found<'_, '_>)) {
-        self.walk(records, false, &mut Vec::new(), visit);
-    }
-
-    /// Also visits the records in the time range that do not match.
-    fn each_record(&self, records: Records, visit: &mut dyn FnMut(Found<'_, '_>)) {
-        self.walk(records, true, &mut Vec::new(), visit);
+        self.walk(records, Scope::Matches, &mut Vec::new(), visit);
     }
 
     /// If `walkers` has those of a walk that ended where this one begins, unfinished lines need not be read again.
-    fn walk(&self, records: Records, wants_all: bool, walkers: &mut Vec<Walker>, visit: &mut dyn FnMut(Found<'_, '_>)) {
+    fn walk(&self, records: Records, scope: Scope, walkers: &mut Vec<Walker>, visit: &mut dyn FnMut(Found<'_, '_>)) {
         let request = Request { records, paging: Paging::default(), node: String::new(), view: None };
-        let matcher = Matcher::new(&request, &self.storage);
-        let mut selector = Selector { matcher, wants_all, visit, number: 0, index: 0, has_sender: false };
+        let mut matcher = Matcher::new(&request, &self.storage);
+        let mut visit = |found: Found<'_, '_>, _: &mut Matcher<'_>| visit(found);
 
         let new_walker = || Walker::new(self.storage.labels.clone());
         walkers.resize_with(self.logs.len(), new_walker);
@@ -127,16 +111,15 @@ impl Frames {
             };
             walker.seek(reader.log, piece.start.read_from, piece.start.seq);
             reader.read(piece, |frame| {
-                selector.begin_frame(self.number(piece.shard, frame));
-                walker.walk(frame, &mut selector);
+                let number = self.number(piece.shard, frame);
+                walker.walk(frame, &mut Selector::new(&mut matcher, scope, number, &mut visit));
             });
         }
         self.unreadable.set(readers.iter().map(|reader| reader.unreadable).sum());
 
         let mut walker = new_walker();
         for frame in &self.unstored {
-            selector.begin_frame(0);
-            walker.walk(frame, &mut selector);
+            walker.walk(frame, &mut Selector::new(&mut matcher, scope, 0, &mut visit));
         }
     }
 }
@@ -185,46 +168,6 @@ impl<'a> PieceReader<'a> {
                     return;
                 }
             }
-        }
-    }
-}
-
-/// Numbers the records of each frame, and compares them with a query.
-struct Selector<'a, 'r> {
-    matcher: Matcher<'r>,
-    wants_all: bool,
-    visit: &'a mut dyn FnMut(Found<'_, '_>),
-    /// The number of the current frame, and the index of its next record.
-    number: u64,
-    index: u32,
-    has_sender: bool,
-}
-
-impl Selector<'_, '_> {
-    fn begin_frame(&mut self, number: u64) {
-        self.number = number;
-        self.index = 0;
-    }
-}
-
-impl Visitor for Selector<'_, '_> {
-    fn request(&mut self, kind: RequestKind, raw: &[u8]) -> bool {
-        self.wants_all || self.matcher.may_be_in_request(kind, raw)
-    }
-
-    /// The records of other senders are walked too, because an ID counts all lines of its frame.
-    fn sender(&mut self, sender: &Arc<Sender>) -> bool {
-        self.has_sender = self.matcher.has_sender(sender);
-        true
-    }
-
-    fn record(&mut self, sender: &Arc<Sender>, _: u64, head: Head<'_>) {
-        let id = LineId::new(self.number, self.index);
-        self.index = self.index.saturating_add(1);
-
-        let is_match = self.has_sender && self.matcher.may_match(sender, &head) && self.matcher.matches(sender, &head);
-        if is_match || self.wants_all && self.matcher.times.contains(&head.at) {
-            (self.visit)(Found { id, sender, head: &head, is_match });
         }
     }
 }

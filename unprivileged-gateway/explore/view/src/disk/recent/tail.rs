@@ -2,9 +2,9 @@
 //!
 //! Lines that a client misses are counted.
 
-use super::Frames;
 use super::lines::{FirstLines, Order, lines};
 use super::window::Positions;
+use super::{Frames, Scope};
 use crate::disk::walk::Walker;
 use crate::{LogFilter, View};
 use api::LogsEvent;
@@ -95,7 +95,7 @@ impl Tail {
 
 fn read(frames: &Frames, filter: LogFilter, missed: u64, walkers: &mut Vec<Walker>) -> LogsEvent {
     let mut newest = FirstLines::new(Order::Newest, TAILED_LINES_MAX);
-    frames.walk(lines(filter), false, walkers, &mut |line| newest.offer(&line));
+    frames.walk(lines(filter), Scope::Matches, walkers, &mut |line| newest.offer(&line));
 
     let mut lines = newest.decode(TAILED_BYTES_MAX);
     lines.reverse();
