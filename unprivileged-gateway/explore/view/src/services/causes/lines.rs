@@ -22,7 +22,9 @@ pub(super) fn ranked(snapshot: &Snapshot<'_>, examined: &Examined<'_>, bad: &[&T
     let Examined { suspect, normal, .. } = examined;
     let mut comparison = Comparison::new(Measures::of(bad.iter().copied()), Measures::of(normal));
     let normal_ms = normal.iter().map(|tree| tree.root.span.ms()).sum::<f64>() / normal.len().max(1) as f64;
-    let mut whole = 0.0;
+
+    // Shares are fractions of this total: extra milliseconds for a delay, and otherwise the number of traces.
+    let mut total = 0.0;
     for tree in bad {
         match (&suspect.queue, suspect.symptom) {
             (Some(_), _) => comparison.add_wait(tree),
@@ -30,16 +32,16 @@ pub(super) fn ranked(snapshot: &Snapshot<'_>, examined: &Examined<'_>, bad: &[&T
             (None, Symptom::Delay) => comparison.add_delay(tree),
         }
         let is_time = suspect.queue.is_none() && suspect.symptom == Symptom::Delay;
-        whole += if is_time { tree.root.span.ms() - normal_ms } else { 1.0 };
+        total += if is_time { tree.root.span.ms() - normal_ms } else { 1.0 };
     }
 
     let mut lines: Vec<IncidentLine> = Vec::new();
     for (subject, account) in &comparison.accounts {
-        if whole <= 0.0 || account.amount < SHARE_MIN * whole {
+        if total <= 0.0 || account.amount < SHARE_MIN * total {
             continue;
         }
-        let Some(mut line) = measured(snapshot, suspect, &comparison, *subject, account) else { continue };
-        line.share = (account.amount / whole).min(1.0);
+        let Some(mut line) = line_if_changed(snapshot, suspect, &comparison, *subject, account) else { continue };
+        line.share = (account.amount / total).min(1.0);
         line.traces = account.traces().len() as u64;
         line.example = Some(account.example.reference());
         if line.traces >= INSTANCE_TRACES_MIN
@@ -56,7 +58,7 @@ pub(super) fn ranked(snapshot: &Snapshot<'_>, examined: &Examined<'_>, bad: &[&T
 }
 
 /// Returns the line of a subject, unless it has not clearly changed.
-fn measured<'a>(
+fn line_if_changed<'a>(
     snapshot: &Snapshot<'_>,
     suspect: &Suspect,
     comparison: &Comparison<'a>,
@@ -66,7 +68,7 @@ fn measured<'a>(
     let value = comparison.bad.mean(subject)?;
     let normal = comparison.normal.mean(subject);
     let has_changed = match (subject.kind, subject.callee, normal) {
-        // Everyday failures are among the drawn traces too, and only the figures can tell them apart.
+        // Everyday failures are among the sampled traces too, and only the figures can tell them apart.
         (LineKind::Failure | LineKind::FailedCalls, callee, _) => {
             (subject.status.is_some() && account.traces().len() > 1)
                 || suspect.is_selected()

@@ -14,7 +14,7 @@ pub(super) struct Subject<'a> {
     pub(super) route: &'a str,
     pub(super) callee: Option<&'a NodeName>,
     pub(super) statement: &'a str,
-    /// The status of 4xx and the type of the exception, if it is a failure that has them.
+    /// Only a failure can have a 4xx status or an exception type.
     pub(super) status: Option<u16>,
     pub(super) exception: &'a str,
 }
@@ -44,7 +44,8 @@ impl<'a> Subject<'a> {
         Subject { kind, status: None, exception: "", ..self }
     }
 
-    /// Returns the subject whose spans the mean is taken over.
+    /// Returns the subject whose spans the mean is taken over. Every call has a `CallTime`, and every request an
+    /// `OwnTime`, so those two count all calls and all requests.
     fn base(self) -> Subject<'a> {
         match self.kind {
             LineKind::FailedCalls => self.with(LineKind::CallTime),
@@ -100,6 +101,7 @@ impl<'a> Measures<'a> {
         let mut counts = call_counts(request);
         for call in &request.calls {
             let calls = Subject::of_call(LineKind::CallCount, request, call);
+            // Removing the count adds it only once per request, with the first call as its example.
             if let Some(count) = counts.remove(&calls) {
                 self.add(calls, count, call.span);
             }
@@ -134,8 +136,9 @@ impl<'a> Measures<'a> {
         self.0.get(&subject).or(self.0.get(&subject.base())).map(|sum| sum.example)
     }
 
-    /// Returns the calls that the requests of this one's route make.
+    /// Returns the `CallCount` subjects of all calls that were measured on the route of `request`.
     pub(super) fn calls_of(&self, request: &'a Request<'_>) -> impl Iterator<Item = Subject<'a>> {
+        // A subject without a callee sorts directly before those of the same route that have one.
         let first = Subject::of_request(LineKind::CallCount, request);
         let later = self.0.range(first..).map(|(subject, _)| *subject);
         later.take_while(move |subject| subject.kind == first.kind && subject.base() == first.base())

@@ -11,7 +11,7 @@ use super::tree::{Call, Request, Tree};
 use api::{LineKind, NodeKind};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Failures of a call count from this multiple of their normal share on. Requests tolerate the others.
+/// A call's failure rate or duration is unusual from this multiple of its normal value.
 const UNUSUAL_FROM: f64 = 3.0;
 
 /// What one subject accounts for.
@@ -28,7 +28,7 @@ pub(super) struct Account<'a> {
 }
 
 impl<'a> Account<'a> {
-    /// Returns the traces that have at least half of an even part.
+    /// Returns the traces that contribute at least half of the mean amount per trace.
     pub(super) fn traces(&self) -> BTreeSet<&'a str> {
         let least = self.amount / self.by_trace.len() as f64 / 2.0;
         self.by_trace.iter().filter(|(_, amount)| **amount >= least).map(|(id, _)| *id).collect()
@@ -52,12 +52,12 @@ impl<'a> Comparison<'a> {
 
     pub(super) fn add_failure(&mut self, tree: &'a Tree<'a>) {
         self.has_gaps = tree.has_gaps;
-        self.failure(&tree.root, 1.0);
+        self.divide_failure(&tree.root, 1.0);
     }
 
     pub(super) fn add_delay(&mut self, tree: &'a Tree<'a>) {
         self.has_gaps = tree.has_gaps;
-        self.delay(&tree.root, 1.0);
+        self.divide_delay(&tree.root, 1.0);
     }
 
     pub(super) fn add_wait(&mut self, tree: &'a Tree<'a>) {
@@ -66,7 +66,7 @@ impl<'a> Comparison<'a> {
         }
     }
 
-    /// Returns the amount.
+    /// Adds `amount` to the subject's account, and returns it unchanged so that the caller can sum it up.
     fn add(&mut self, subject: Subject<'a>, amount: f64, request: &'a Request<'a>, example: &'a Outline) -> f64 {
         let new =
             Account { amount: 0.0, example, largest: amount, by_trace: BTreeMap::new(), by_instance: BTreeMap::new() };
@@ -85,7 +85,8 @@ impl<'a> Comparison<'a> {
         let mut found = Vec::new();
         for call in &request.calls {
             if let Some(outcome) = Subject::of_outcome(request, call)
-                && self.bad.mean(outcome) >= Some(UNUSUAL_FROM * self.normal.mean(outcome).unwrap_or(0.0))
+                && let Some(failure_rate) = self.bad.mean(outcome)
+                && failure_rate >= UNUSUAL_FROM * self.normal.mean(outcome).unwrap_or(0.0)
             {
                 found.push((call, outcome));
             }
@@ -93,8 +94,9 @@ impl<'a> Comparison<'a> {
         found
     }
 
-    fn failure(&mut self, request: &'a Request<'a>, amount: f64) {
-        if self.failed_calls(request, amount) || self.has_gaps {
+    fn divide_failure(&mut self, request: &'a Request<'a>, amount: f64) {
+        let has_failed_calls = self.divide_among_failed_calls(request, amount);
+        if has_failed_calls || self.has_gaps {
             return;
         }
         self.add(Subject::of_request(LineKind::Failure, request), amount, request, request.span);
@@ -111,19 +113,25 @@ impl<'a> Comparison<'a> {
     }
 
     /// Divides an amount among the unusual failures of a request's calls. Returns false if it has none.
-    fn failed_calls(&mut self, request: &'a Request<'a>, amount: f64) -> bool {
+    fn divide_among_failed_calls(&mut self, request: &'a Request<'a>, amount: f64) -> bool {
         let calls = self.unusual_calls(request);
         let part = amount / calls.len() as f64;
-        let is_delay = self.delay_depth > 0;
+        let is_time_already_counted = self.delay_depth > 0;
         for &(call, outcome) in &calls {
             let normal_ms = self.normal.mean(outcome.with(LineKind::CallTime)).unwrap_or(f64::MAX);
             match &call.server {
-                Some(server) if server.span.has_failed => self.failure(server, part),
-                Some(server) if outcome.status.is_some() && self.failed_calls(server, part) => {}
+                Some(server) if server.span.has_failed => self.divide_failure(server, part),
+                Some(server) if outcome.status.is_some() => {
+                    // The callee may have responded with 4xx because one of its own calls failed.
+                    let has_failed_calls = self.divide_among_failed_calls(server, part);
+                    if !has_failed_calls {
+                        self.add(outcome, part, request, call.span);
+                    }
+                }
                 // The caller has stopped waiting for a callee that was slow.
-                Some(server) if outcome.status.is_none() && server.span.ms() > UNUSUAL_FROM * normal_ms => {
-                    if !is_delay {
-                        self.delay(server, part / (server.span.ms() - normal_ms));
+                Some(server) if server.span.ms() > UNUSUAL_FROM * normal_ms => {
+                    if !is_time_already_counted {
+                        self.divide_delay(server, part / (server.span.ms() - normal_ms));
                     }
                 }
                 _ => {
@@ -135,7 +143,7 @@ impl<'a> Comparison<'a> {
     }
 
     /// Adds the extra milliseconds of a request, multiplied by `weight`, and returns their sum.
-    fn delay(&mut self, request: &'a Request<'a>, weight: f64) -> f64 {
+    fn divide_delay(&mut self, request: &'a Request<'a>, weight: f64) -> f64 {
         self.delay_depth += 1;
         let mut extra = 0.0;
         let own = Subject::of_request(LineKind::OwnTime, request);
@@ -150,44 +158,50 @@ impl<'a> Comparison<'a> {
         let mut as_before_ms = 0.0;
         for (call, critical_ms) in request.critical_calls() {
             let calls = Subject::of_call(LineKind::CallCount, request, call);
-            let mut weight = weight * critical_ms / call.ms();
+            let mut call_weight = weight * critical_ms / call.ms();
             // If the calls are slower too, that is taken for a result of their number.
             if counts[&calls] > BEGINS_ABOVE * self.normal.highest(calls)
                 && let Some(normal) = self.normal.mean(calls)
             {
                 let normal_part = normal / counts[&calls];
-                extra += self.add(calls, weight * call.ms() * (1.0 - normal_part), request, call.span);
-                weight *= normal_part;
+                extra += self.add(calls, call_weight * call.ms() * (1.0 - normal_part), request, call.span);
+                call_weight *= normal_part;
             }
-            extra += self.call_delay(request, call, weight);
-            as_before_ms += weight * self.normal.mean(calls.with(LineKind::CallTime)).unwrap_or(0.0);
+            extra += self.divide_call_delay(request, call, call_weight);
+            as_before_ms += call_weight * self.normal.mean(calls.with(LineKind::CallTime)).unwrap_or(0.0);
         }
 
         let concurrency = own.with(LineKind::Concurrency);
         if request.calls.len() > 1
             && let Some(normal) = self.normal.mean(concurrency)
         {
-            extra +=
-                self.add(concurrency, as_before_ms * (1.0 - request.concurrency() / normal), request, request.span);
+            let lost_concurrency = 1.0 - request.concurrency() / normal;
+            extra += self.add(concurrency, as_before_ms * lost_concurrency, request, request.span);
         }
         // A request that meets an unusual failure spends its further time on retries, pauses and fallbacks.
-        self.failed_calls(request, extra.max(0.0));
+        self.divide_among_failed_calls(request, extra.max(0.0));
         self.delay_depth -= 1;
         extra
     }
 
-    fn call_delay(&mut self, request: &'a Request<'a>, call: &'a Call<'a>, weight: f64) -> f64 {
+    fn divide_call_delay(&mut self, request: &'a Request<'a>, call: &'a Call<'a>, weight: f64) -> f64 {
         let whole = Subject::of_call(LineKind::CallTime, request, call);
         let between = whole.with(LineKind::TimeBetween);
-        if let (Some(server), Some(ms), Some(normal_ms)) = (&call.server, call.between_ms(), self.normal.mean(between))
+        if let Some(server) = &call.server
+            && let Some(between_ms) = call.between_ms()
+            && let Some(normal_ms) = self.normal.mean(between)
         {
-            let awaited = (call.ms() / server.span.ms()).min(1.0);
-            return self.add(between, weight * (ms - normal_ms), request, call.span)
-                + self.delay(server, weight * awaited);
+            let extra_between = self.add(between, weight * (between_ms - normal_ms), request, call.span);
+            // The callee may have continued after the caller stopped waiting.
+            let awaited_part = (call.ms() / server.span.ms()).min(1.0);
+            let extra_in_callee = self.divide_delay(server, weight * awaited_part);
+            return extra_between + extra_in_callee;
         }
+
         if self.has_gaps && call.callee.kind == NodeKind::Service {
             return 0.0;
         }
-        self.add(whole, weight * (call.ms() - self.normal.mean(whole).unwrap_or(0.0)), request, call.span)
+        let normal_ms = self.normal.mean(whole).unwrap_or(0.0);
+        self.add(whole, weight * (call.ms() - normal_ms), request, call.span)
     }
 }
