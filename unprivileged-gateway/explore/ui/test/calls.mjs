@@ -142,11 +142,7 @@ export function explain(response) {
   response.causes = incidents(response.causes[0].since_ms);
 }
 
-/** Only a probe reports processes and replicas. */
-function service({ summary }) {
-  Object.assign(summary, { cores: 0.3, instances: [{ pid: 4006 }] });
-}
-
+/** Only a probe reports replicas. */
 function replicas(response) {
   const now = Date.now();
   const replica = (name, mib, restarts_ms) => {
@@ -178,7 +174,6 @@ function changes(response, params) {
 }
 
 const edits = {
-  service,
   services: explain,
   service_map: explain,
   'service/replicas': replicas,
