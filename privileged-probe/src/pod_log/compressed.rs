@@ -34,6 +34,7 @@ impl Decompressor {
 
     fn start(&self, file: &File, request: Request) -> io::Result<Job> {
         let slots = if matches!(request, Request::Read(_)) { &self.reading } else { &self.inspecting };
+        // The count includes our own reference, so this is true once `JOBS_MAX` jobs run.
         if Arc::strong_count(slots) > JOBS_MAX {
             return Err(ErrorKind::WouldBlock.into());
         }
@@ -131,6 +132,7 @@ impl Compressed {
         let job = self.job.insert(job);
 
         let missing = len.saturating_sub(job.bytes.len());
+        // If this returns `WouldBlock`, the job keeps the bytes so far for the next call.
         (&job.pipe).take(missing as u64).read_to_end(&mut job.bytes)?;
         Ok(&job.bytes)
     }

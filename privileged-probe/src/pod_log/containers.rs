@@ -3,6 +3,9 @@
 //! Docker writes `ID/ID-json.log` and Podman `ID/userdata/ctr.log`; both may have rotated files. The file that
 //! describes a container is passed to the parser sandbox unread ([`crate::container_details`]), and again whenever it
 //! has changed. The last known details stay in use if that file disappears or cannot be read.
+//!
+//! `places` are the configured directories, and `root` is the open descriptor of one. A [`Name`] is an index into
+//! `places` with a path below that directory.
 
 use super::docker_names::{DOCKER_LOG, PODMAN_DIR, PODMAN_LOG};
 use super::found::{FOUND_MAX, ScanResult};
@@ -22,6 +25,8 @@ use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+/// The relative path of the `--containers` directory itself.
+const TOP_DIR: &[u8] = b"";
 const DOCKER_CONFIG: &[u8] = b"config.v2.json";
 /// Podman lists the containers that were started with `--rm` in the second file.
 const PODMAN_LISTS: [&[u8]; 2] = [b"containers.json", b"volatile-containers.json"];
@@ -30,19 +35,19 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 /// The time for which the sandbox is not asked after it has failed to reply.
 const PAUSE_AFTER_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Adds the files of all containers below the root `index` to the scan.
+/// Adds the files of all containers below `places[index]` to the scan.
 pub(super) fn scan(scanned: &mut ScanResult, places: &[LogRoot], index: usize, root: &Root) {
     let place = &places[index];
     let mut ids = Vec::new();
     let mut over_limit = 0;
-    let listed = root.list(b"", |name, _| match place.wanted(b"", name, true) {
+    let listed = root.list(TOP_DIR, |name, _| match place.directory_path_if_wanted(TOP_DIR, name) {
         Some(id) if ids.len() < FOUND_MAX => ids.push(id),
         Some(_) => over_limit += 1,
         None => {}
     });
     match listed {
-        Ok(()) => scanned.watched.push((index, Vec::new())),
-        Err(refusal) => scanned.refused.push(((index, Vec::new()), refusal)),
+        Ok(()) => scanned.watched.push((index, TOP_DIR.to_vec())),
+        Err(refusal) => scanned.refused.push(((index, TOP_DIR.to_vec()), refusal)),
     }
 
     for id in ids {
@@ -51,11 +56,13 @@ pub(super) fn scan(scanned: &mut ScanResult, places: &[LogRoot], index: usize, r
             continue;
         }
         let podman_dir = join(&id, PODMAN_DIR);
-        let (dir, live) = match root.stat_beneath(&podman_dir) {
+        let (dir, live_name) = match root.stat_beneath(&podman_dir) {
             Ok(Some(_)) => (podman_dir, PODMAN_LOG.to_vec()),
             _ => (id.clone(), [&id, DOCKER_LOG].concat()),
         };
-        if let Some(live) = place.wanted(&dir, &live, false).map(|path| (index, path)) {
+        if let Some(live_path) = place.file_path_if_wanted(&dir, &live_name) {
+            let live = (index, live_path);
+            // Add the live file and its rotated ones. There is no symlink, so the reported name is also the target.
             match links::settled_files_of(places, &live, &live) {
                 Ok(files) => scanned.files.extend(files),
                 Err(refusal) => scanned.refused.push((live, refusal)),
@@ -64,7 +71,7 @@ pub(super) fn scan(scanned: &mut ScanResult, places: &[LogRoot], index: usize, r
         scanned.watched.push((index, dir));
     }
     if over_limit > 0 {
-        scanned.refused.push(((index, Vec::new()), Refusal::TooMany(over_limit)));
+        scanned.refused.push(((index, TOP_DIR.to_vec()), Refusal::TooMany(over_limit)));
     }
 }
 
@@ -92,10 +99,10 @@ impl Descriptions {
         Descriptions { sandbox, known: HashMap::new(), paused_until: None, unreadable: 0 }
     }
 
-    /// Returns the container of the log file at `path` as it is now, or `None` if the root `index` has no containers.
+    /// Returns the container of the log file at `path` as it is now, or `None` if it is not Docker's or Podman's.
     pub(super) fn of(&mut self, places: &[LogRoot], index: usize, path: &[u8]) -> Option<Container> {
         let place = &places[index];
-        if !place.is_docker() {
+        if !place.is_docker_or_podman() {
             return None;
         }
 
@@ -123,8 +130,9 @@ impl Descriptions {
             return;
         }
 
+        let refuse_hard_links = true;
         let mut found = None;
-        for (file, _) in sources.iter().filter_map(|path| root.open_file(path, true).ok().flatten()) {
+        for (file, _) in sources.iter().filter_map(|path| root.open_file(path, refuse_hard_links).ok().flatten()) {
             let pipe = file.descriptor().and_then(|file| self.sandbox.describe_container(file, id));
             let Some(reply) = pipe.ok().and_then(|pipe| read_reply(&pipe)) else {
                 tracing::warn!(id, "the parser sandbox has not returned the details of a container; retrying later");
@@ -137,6 +145,7 @@ impl Descriptions {
             }
         }
 
+        // Only a failure of the first attempt is reported.
         if found.is_none() && known.read_from.is_none() {
             self.unreadable += 1;
             let file = root.real_path(&sources[0]);

@@ -19,7 +19,7 @@ pub(super) fn scan(places: &[LogRoot]) -> ScanResult {
     let mut scanned = ScanResult::default();
     for (index, place) in places.iter().enumerate() {
         match &place.root {
-            Some(root) if place.is_docker() => containers::scan(&mut scanned, places, index, root),
+            Some(root) if place.is_docker_or_podman() => containers::scan(&mut scanned, places, index, root),
             Some(root) if !place.is_link_root() => walk(&mut scanned, places, index, root),
             None if place.is_hung => scanned.refused.push(((index, Vec::new()), Refusal::Hung)),
             _ => {}
@@ -31,6 +31,7 @@ pub(super) fn scan(places: &[LogRoot]) -> ScanResult {
 /// Adds the wanted files and directories below `places[index]` to the scan. `root` is its open directory.
 fn walk(scanned: &mut ScanResult, places: &[LogRoot], index: usize, root: &Root) {
     let place = &places[index];
+    // The directories that remain to be listed. The empty path is the root itself.
     let mut dirs: Vec<Vec<u8>> = vec![Vec::new()];
     let mut attempts = 1;
     while let Some(dir) = dirs.pop() {

@@ -62,12 +62,13 @@ impl Levels {
     /// Returns the state after the components of `path`.
     pub(super) fn after(&self, path: &[u8]) -> LevelSet {
         let names = path.split(|b| *b == b'/').filter(|name| !name.is_empty());
-        names.fold(self.with_skips(1), |state, name| self.step(state, name))
+        let first_level = 1;
+        names.fold(self.with_skips(first_level), |state, name| self.step(state, name))
     }
 
     /// Returns the state after one more component of a path.
     pub(super) fn step(&self, state: LevelSet, name: &[u8]) -> LevelSet {
-        let matches = if self.matches_hidden { fits_any } else { fits };
+        let matches = if self.matches_hidden { matches_name } else { matches_unless_hidden };
         let mut next = 0;
         for (at, level) in self.levels.iter().enumerate() {
             if state.0 & (1 << at) != 0 && matches(level, name) {
@@ -137,7 +138,8 @@ impl Glob {
             return Err(GlobError::Levels { pattern: pattern.to_owned() });
         }
         let root = fixed.iter().fold(PathBuf::from("/"), |path, name| path.join(name));
-        Ok(Glob { root, levels: Levels::new(levels, false), has_literal_braces: false })
+        let matches_hidden = false;
+        Ok(Glob { root, levels: Levels::new(levels, matches_hidden), has_literal_braces: false })
     }
 }
 
@@ -166,7 +168,8 @@ impl Exclusion {
             if names.is_empty() || names.len() > EXCLUSION_LEVELS_MAX {
                 return Err(GlobError::ExclusionLevels { pattern: pattern.to_owned() });
             }
-            alternatives.push(Levels::new(&names, true));
+            let matches_hidden = true;
+            alternatives.push(Levels::new(&names, matches_hidden));
         }
         Ok(Exclusion { pattern: pattern.to_owned(), alternatives })
     }
@@ -256,12 +259,12 @@ fn expand(pattern: &str) -> Result<Vec<String>, GlobError> {
 }
 
 /// Returns whether a name matches a pattern. A leading dot must be written out.
-fn fits(pattern: &[u8], name: &[u8]) -> bool {
-    (name.first() != Some(&b'.') || pattern.first() == Some(&b'.')) && fits_any(pattern, name)
+fn matches_unless_hidden(pattern: &[u8], name: &[u8]) -> bool {
+    (name.first() != Some(&b'.') || pattern.first() == Some(&b'.')) && matches_name(pattern, name)
 }
 
 /// Returns whether a name matches a pattern. The time is at most proportional to the product of both lengths.
-fn fits_any(pattern: &[u8], name: &[u8]) -> bool {
+fn matches_name(pattern: &[u8], name: &[u8]) -> bool {
     let mut p = 0;
     let mut n = 0;
     // The backtracking point: the pattern index after the last star, and the name index at which matching resumed.
@@ -275,7 +278,7 @@ fn fits_any(pattern: &[u8], name: &[u8]) -> bool {
                 continue;
             }
             Some(b'?') => Some(p + 1),
-            Some(b'[') => match set(&pattern[p..], name[n]) {
+            Some(b'[') => match match_set(&pattern[p..], name[n]) {
                 Some((len, hit)) => hit.then_some(p + len),
                 None => (name[n] == b'[').then_some(p + 1),
             },
@@ -287,10 +290,11 @@ fn fits_any(pattern: &[u8], name: &[u8]) -> bool {
                 p = next;
                 n += 1;
             }
-            (None, Some((behind, at))) => {
-                p = behind;
+            // Let the last star match one more character, and retry from there.
+            (None, Some((after_star, at))) => {
+                p = after_star;
                 n = at + 1;
-                star = Some((behind, at + 1));
+                star = Some((after_star, at + 1));
             }
             (None, None) => return false,
         }
@@ -300,9 +304,10 @@ fn fits_any(pattern: &[u8], name: &[u8]) -> bool {
 
 /// Returns the length of the set at the start of `pattern` and whether it matches `c`, or `None` if the bracket is not
 /// closed.
-fn set(pattern: &[u8], c: u8) -> Option<(usize, bool)> {
+fn match_set(pattern: &[u8], c: u8) -> Option<(usize, bool)> {
     let negated = matches!(pattern.get(1), Some(b'!' | b'^'));
     let from = if negated { 2 } else { 1 };
+    // The first character belongs to the set even if it is `]`.
     let end = pattern.iter().skip(from + 1).position(|&c| c == b']')? + from + 1;
     let inside = &pattern[from..end];
     let mut hit = false;
@@ -352,7 +357,7 @@ mod tests {
             ("**", "abc", true),
         ];
         for (pattern, name, expected) in table {
-            assert_eq!(fits(pattern.as_bytes(), name.as_bytes()), expected, "{pattern} {name}");
+            assert_eq!(matches_unless_hidden(pattern.as_bytes(), name.as_bytes()), expected, "{pattern} {name}");
         }
     }
 
@@ -422,15 +427,15 @@ mod tests {
     proptest! {
         #[test]
         fn matching_terminates_for_any_input(pattern in "[ab*?\\[\\]!-]{0,12}", name in "[ab\\[\\]-]{0,24}") {
-            let _ = fits(pattern.as_bytes(), name.as_bytes());
+            let _ = matches_unless_hidden(pattern.as_bytes(), name.as_bytes());
         }
 
         #[test]
         fn a_name_matches_itself_and_any_star(name in "[a-z][a-z.]{0,12}", cut in any::<prop::sample::Index>()) {
             let (start, end) = name.split_at(cut.index(name.len() + 1));
-            prop_assert!(fits(name.as_bytes(), name.as_bytes()));
+            prop_assert!(matches_unless_hidden(name.as_bytes(), name.as_bytes()));
             let starred = format!("{start}*{end}");
-            prop_assert!(fits(starred.as_bytes(), name.as_bytes()), "{}", starred);
+            prop_assert!(matches_unless_hidden(starred.as_bytes(), name.as_bytes()), "{}", starred);
         }
     }
 }

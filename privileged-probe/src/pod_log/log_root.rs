@@ -85,7 +85,7 @@ impl<'a> Listing<'a> {
             wanted.directory = self.depth < POD_DEPTH;
             wanted.file = !wanted.directory && ipc::container_log_base(name).is_some() && !name.ends_with(b".tmp");
         }
-        if self.place.is_docker() {
+        if self.place.is_docker_or_podman() {
             wanted.directory = docker_names::is_directory(self.depth, name);
             wanted.file = self.depth > 0 && docker_names::log_base(name).is_some();
         }
@@ -122,13 +122,13 @@ impl LogRoot {
         matches!(self.kind, Kind::Pods)
     }
 
-    pub(super) fn is_docker(&self) -> bool {
+    pub(super) fn is_docker_or_podman(&self) -> bool {
         matches!(self.kind, Kind::Docker(_))
     }
 
     /// Returns whether a container runtime writes and rotates the root's files.
     pub(super) fn has_containers(&self) -> bool {
-        self.is_pods() || self.is_docker()
+        self.is_pods() || self.is_docker_or_podman()
     }
 
     pub(super) fn is_link_root(&self) -> bool {
@@ -158,6 +158,7 @@ impl LogRoot {
     pub(super) fn open(&mut self) -> io::Result<bool> {
         let path = if let Kind::Docker(root) = &self.kind { root.readable_path() } else { self.path.clone() };
         let shares = self.shares.clone();
+        // If the path reaches a share through a symlink, only the real path of the open directory shows which one.
         let previous_access = self.root.as_ref().and_then(|root| shares.of(&root.real_path(b"")));
         let access = shares.of(&path).or(previous_access).unwrap_or_else(|| self.opening.clone());
 
@@ -194,10 +195,20 @@ impl LogRoot {
     }
 
     /// Returns the path of `name` in `dir` if a scan would look at it.
-    pub(super) fn wanted(&self, dir: &[u8], name: &[u8], is_directory: bool) -> Option<Vec<u8>> {
+    pub(super) fn path_if_wanted(&self, dir: &[u8], name: &[u8], is_directory: bool) -> Option<Vec<u8>> {
         let wanted = Listing::new(self, dir).wants(name);
         let is_wanted = if is_directory { wanted.directory } else { wanted.file };
         if is_wanted { Some(join(dir, name)) } else { None }
+    }
+
+    pub(super) fn file_path_if_wanted(&self, dir: &[u8], name: &[u8]) -> Option<Vec<u8>> {
+        let is_directory = false;
+        self.path_if_wanted(dir, name, is_directory)
+    }
+
+    pub(super) fn directory_path_if_wanted(&self, dir: &[u8], name: &[u8]) -> Option<Vec<u8>> {
+        let is_directory = true;
+        self.path_if_wanted(dir, name, is_directory)
     }
 
     /// Returns the file at `path`, if there is one. `index` is the index of this root.
@@ -247,8 +258,8 @@ impl LogRoot {
     /// Returns advice for the operator about a refused path.
     pub(super) fn remedy(&self, path: &[u8], why: Refusal) -> String {
         match why {
-            Refusal::Denied if self.is_docker() => crate::container_mounts::REMEDY.into(),
-            Refusal::Link | Refusal::Outside if self.is_docker() => "symlinks are not followed here".into(),
+            Refusal::Denied if self.is_docker_or_podman() => crate::container_mounts::REMEDY.into(),
+            Refusal::Link | Refusal::Outside if self.is_docker_or_podman() => "symlinks are not followed here".into(),
             Refusal::Link | Refusal::Outside => match self.link_target(path) {
                 Some((_, target)) if self.is_pods() => format!(
                     "this symlink to {target:?} is not followed; if Docker runs the containers, pass its directory, \

@@ -7,6 +7,9 @@
 //!
 //! The probe only splits bytes at their last line end, and skips what is not text ([`content`]). The gateway
 //! handles records, encodings and labels (ADR 0003).
+//!
+//! A *set* is a named group of files with common options: the pods, Docker, or one `--files NAME`. A *scan* lists the
+//! roots to find files, and a *poll* checks the known files for new bytes.
 
 mod compressed;
 mod containers;
@@ -127,6 +130,7 @@ impl LogTailer {
         let now = self.now();
         let intervals = sink.intervals();
         self.files.apply_acks(sink);
+        // These have the names from before a rename, so they must be applied before the scan.
         self.files.apply_writers(&mut std::mem::take(&mut changes.renamed_writers));
 
         let is_full_poll = timers.full_poll.is_due(now, millis(intervals.poll));
@@ -167,25 +171,35 @@ impl LogTailer {
             self.update_status(sink);
         }
 
-        let is_save_urgent = self.files.needs_save && timers.save.is_due(now, 0);
+        has_more_work |= self.save_if_due(timers, now, intervals.save);
+        has_more_work
+    }
+
+    /// Saves the positions if that is due. Returns whether the save was urgent, since files may have waited for it.
+    fn save_if_due(&mut self, timers: &mut Timers, now: Now, offsets_interval: Duration) -> bool {
+        let needs_save = self.files.needs_save;
+        // An urgent save waits only for the timer's minimum interval.
+        let is_save_urgent = needs_save && timers.save.is_due(now, 0);
         let has_read_much = self.files.read_bytes - timers.saved_at_bytes >= UNSAVED_BYTES_MAX;
         let is_save_due = match self.files.positions.unsaved() {
             Unsaved::Nothing => false,
-            Unsaved::Offsets if !has_read_much => timers.save.is_due(now, millis(intervals.save)),
+            Unsaved::Offsets if !has_read_much => timers.save.is_due(now, millis(offsets_interval)),
             Unsaved::Offsets | Unsaved::More => timers.save.is_due(now, SAVE_INTERVAL_MS),
         };
-        if is_save_urgent || is_save_due {
-            has_more_work |= self.files.needs_save;
-            timers.saved_at_bytes = self.files.read_bytes;
-            self.save_positions(&mut timers.save);
+        if !is_save_urgent && !is_save_due {
+            return false;
         }
-        has_more_work
+
+        timers.saved_at_bytes = self.files.read_bytes;
+        self.save_positions(&mut timers.save);
+        needs_save
     }
 
     /// Searches all roots for files, and updates the watched directories.
     fn scan_roots(&mut self, sink: &impl LogSink, changes: &mut Changes, now: Now) {
         self.reopen_roots();
         let mut scanned = find::scan(&self.files.places);
+        // A directory that was not watched yet may have changed since it was listed, so it needs another scan.
         changes.needs_scan = self.watch.set(&self.files.places, std::mem::take(&mut scanned.watched));
         self.files.apply_scan(scanned, sink, now);
     }
@@ -304,6 +318,7 @@ fn open_configured_roots(options: &Options, shares: &Arc<Shares>) -> Result<Vec<
         }
 
         for Glob { root, levels, has_literal_braces } in Glob::parse(pattern).map_err(|e| invalid(e.to_string()))? {
+            // The patterns of one set that begin in the same directory share a root.
             match roots.iter_mut().find(|known| known.set() == Some(name) && known.path() == root) {
                 Some(LogRoot { kind: Kind::Files { patterns, .. }, .. }) => patterns.push(levels),
                 _ => {
@@ -334,7 +349,8 @@ fn warn_about_root(log_root: &LogRoot, error: &std::io::Error) {
         return;
     }
 
-    let remedy = if log_root.is_docker() && !is_missing { Some(crate::container_mounts::REMEDY) } else { None };
+    let remedy =
+        if log_root.is_docker_or_podman() && !is_missing { Some(crate::container_mounts::REMEDY) } else { None };
     let root = log_root.path().display();
     tracing::warn!(%root, %error, remedy, "cannot open a log root; retrying periodically");
 }

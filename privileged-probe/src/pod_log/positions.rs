@@ -153,7 +153,7 @@ pub(super) struct Positions {
     entries: HashMap<Id, FilePosition>,
     /// Keys by [`FilePosition::content`], oldest first.
     by_content: HashMap<Id, Vec<Id>>,
-    /// When a release without `.gz` support last saved the positions, in Unix seconds.
+    /// When a release without `.gz` support last saved the positions, in Unix seconds, or 0 if none has.
     gzip_since: i64,
     /// The names of the sets that have been scanned.
     pub(super) sets: BTreeSet<String>,

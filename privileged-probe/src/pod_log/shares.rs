@@ -51,6 +51,7 @@ impl Share {
                 *hung = None;
                 return;
             };
+            // Closing may block again, and the reader must not wait for the lock meanwhile.
             drop(hung);
             drop(file);
         }
@@ -83,6 +84,7 @@ impl Access {
             if hung.is_none() {
                 let _ = reply.send(result);
             } else {
+                // The reader has given up on this call, whose return shows that the share responds again.
                 drop(hung);
                 drop(result);
                 theirs.recover();
@@ -210,6 +212,7 @@ impl Shares {
         let mut mounts = lock(&self.mounts);
         let before = std::mem::take(&mut *mounts);
         for (id, path) in text.split(|b| *b == b'\n').filter_map(share_in) {
+            // An unchanged mount keeps its access, so that a hang is not forgotten.
             let known = before.get(&path).filter(|(known, _)| known == id).cloned();
             mounts.insert(path, known.unwrap_or_else(|| (id.to_vec(), self.new_access())));
         }
@@ -218,6 +221,7 @@ impl Shares {
 
 /// Returns the mount ID and the mount point in a line of the mount table, unless its file system is local.
 fn share_in(line: &[u8]) -> Option<(&[u8], PathBuf)> {
+    // A line is `ID PARENT DEVICE ROOT MOUNT_POINT OPTIONS... - TYPE ...`.
     let mut fields = line.split(|b| *b == b' ');
     let id = fields.next()?;
     let mut escaped = fields.nth(3)?;

@@ -175,6 +175,7 @@ impl TailedFile {
         }
 
         if meta.len() != self.len {
+            // If the size or the growth is whole blocks, a buffered writer has probably stopped within a line.
             let sizes = [meta.len(), meta.len().saturating_sub(self.len)];
             self.ends_at_block = sizes.iter().any(|size| *size > 0 && size.is_multiple_of(BLOCK_BYTES));
         }
@@ -366,6 +367,7 @@ impl TailedFile {
             let len = unread.min(max_len as u64) as usize;
             let mut bytes = self.content(from, tail_len + len)?;
             let Some(Stream { head, tail, .. }) = &self.stream else { break };
+            // A read from the start of the file also shows whether the first line is unchanged.
             let begins_alike = from > 0 || bytes.iter().zip(&head.line).all(|(now, then)| now == then);
             if bytes.len() < tail_len + len || tail_hash(&bytes[..tail_len]) != *tail || !begins_alike {
                 return Ok(Chunk::Rewritten);

@@ -3,6 +3,9 @@
 //! inotify only reduces latency, because the periodic scan and poll find the same changes. A lost event, a refused
 //! watch or a queue overflow delays lines by seconds but never loses them. Only the events show whether the writer
 //! of a plain file still has it open ([`Writer`]).
+//!
+//! A [`Name`] is the index of a log root and a path beneath it, which is empty for the root itself. *Plain* files are
+//! those of `--files`, as opposed to the logs of containers.
 
 use super::found::FOUND_MAX;
 use super::log_root::LogRoot;
@@ -63,7 +66,7 @@ impl Watch {
 
     /// Replaces the set of watched directories. Returns whether one is new, since it may have changed after it was
     /// scanned.
-    pub(super) fn set(&mut self, places: &[LogRoot], names: Vec<Name>) -> bool {
+    pub(super) fn set(&mut self, log_roots: &[LogRoot], names: Vec<Name>) -> bool {
         let Some(inotify) = &self.inotify else { return false };
         let flags = AddWatchFlags::IN_CREATE
             | AddWatchFlags::IN_MOVE
@@ -74,13 +77,13 @@ impl Watch {
 
         let before = std::mem::take(&mut self.dirs);
         for (index, dir) in names.into_iter().take(WATCHES_MAX) {
-            let place = &places[index];
-            let Some(root) = &place.root else { continue };
+            let log_root = &log_roots[index];
+            let Some(root) = &log_root.root else { continue };
             let mut flags = flags;
             // Only the root may be a symlink.
             flags.set(AddWatchFlags::IN_DONT_FOLLOW, !dir.is_empty());
-            flags.set(AddWatchFlags::IN_ONLYDIR, !place.is_link_root());
-            flags.set(AddWatchFlags::IN_CLOSE_WRITE, place.is_plain());
+            flags.set(AddWatchFlags::IN_ONLYDIR, !log_root.is_link_root());
+            flags.set(AddWatchFlags::IN_CLOSE_WRITE, log_root.is_plain());
             let inotify = inotify.clone();
             let path = root.real_path(&dir);
             match root.access(&dir).run(move || inotify.add_watch(&path, flags)) {
@@ -99,12 +102,12 @@ impl Watch {
     }
 
     /// Adds the queued events that concern log files to `changes`.
-    pub(super) fn read(&self, places: &[LogRoot], changes: &mut Changes) {
+    pub(super) fn read(&self, log_roots: &[LogRoot], changes: &mut Changes) {
         let Some(inotify) = &self.inotify else { return };
         for _ in 0..READS_MAX {
             let Ok(events) = inotify.read_events() else { return };
             for event in events {
-                self.apply_event(event, places, changes);
+                self.apply_event(event, log_roots, changes);
             }
         }
     }
@@ -112,7 +115,7 @@ impl Watch {
     fn apply_event(
         &self,
         InotifyEvent { wd, mask, name, .. }: InotifyEvent,
-        places: &[LogRoot],
+        log_roots: &[LogRoot],
         changes: &mut Changes,
     ) {
         let is_write = mask.contains(AddWatchFlags::IN_MODIFY);
@@ -129,10 +132,10 @@ impl Watch {
         };
 
         for (index, dir) in watched {
-            let place = &places[*index];
-            match place.wanted(dir, name.as_bytes(), mask.contains(AddWatchFlags::IN_ISDIR)) {
+            let log_root = &log_roots[*index];
+            match log_root.path_if_wanted(dir, name.as_bytes(), mask.contains(AddWatchFlags::IN_ISDIR)) {
                 Some(path) if is_write => {
-                    if place.is_plain() {
+                    if log_root.is_plain() {
                         changes.note_writer((*index, path.clone()), Writer::Open);
                     }
                     changes.written.insert((*index, path));

@@ -5,7 +5,7 @@
 //!
 //! An archive is the `.gz` file that a rotation makes of a log file before it deletes it.
 
-use super::{Inode, OpenFiles};
+use super::{Inode, OpenFiles, RETRY_AT_ONCE};
 use crate::pod_log::compressed::Compressed;
 use crate::pod_log::now::Now;
 use crate::pod_log::sink::LogSink;
@@ -73,6 +73,7 @@ impl OpenFiles {
                 continue;
             }
             for inode in inodes {
+                // A file that is still compared with an archive may soon free its space without a loss.
                 if held_bytes <= allowed || comparing.contains(&inode) {
                     break;
                 }
@@ -149,6 +150,7 @@ impl OpenFiles {
     /// Compares a file with an archive that states its size. Fails with `WouldBlock` until the sandbox has replied.
     fn is_archive_of(&mut self, archive: Inode, inode: Inode) -> io::Result<bool> {
         let [Some(archive), Some(file)] = self.open.get_disjoint_mut([&archive, &inode]) else { return Ok(false) };
+        // Only an archive of the same root that was opened after the file, and is not being read, can replace it.
         if archive.stream.is_some() || archive.place != file.place || archive.order < file.order {
             return Ok(false);
         }
@@ -166,6 +168,7 @@ impl OpenFiles {
             }
         }
 
+        // `|_| false` makes `head` skip leading NUL bytes, whatever the stored positions say.
         let first_line = match &file.stream {
             Some(stream) => stream.head.line.clone(),
             None => file.head(|_| false)?.line,
@@ -182,7 +185,7 @@ impl OpenFiles {
 
         let group = self.groups.entry(file.group.clone()).or_default();
         group.insert(group.iter().position(|other| *other == inode).unwrap_or(0), archive);
-        self.unresolved.insert(archive, 0);
+        self.unresolved.insert(archive, RETRY_AT_ONCE);
         self.close_file(inode, ipc::EVICTED, false, sink, now);
         self.sort_group(&own_group, now);
     }

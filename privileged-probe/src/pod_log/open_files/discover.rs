@@ -3,7 +3,13 @@
 //! When all descriptors are in use, the files that have been idle longest are closed. A write to such a file reopens
 //! it.
 //!
-//! The parent module defines the terms, such as place, group and position.
+//! A *place* is a configured root directory, and a [`Name`] is its index with a path below it. A *group* is the files
+//! that have had one name, in reading order. An open file is `unresolved`, and has no `stream`, until its read position
+//! is known. It is `ending` if it will be closed once it is read. A `moved` file was renamed out of its pattern, and
+//! keeps its descriptor in case it grows.
+//!
+//! A scan during a rotation may see a container's newest file but miss the previous one. So such a file is read only
+//! after a later scan has *confirmed* the order, which is when the counter `self.scans` has passed `file.scan`.
 
 use super::{Inode, Name, OpenFiles};
 use crate::pod_log::compressed::Compressed;
@@ -19,6 +25,11 @@ use std::collections::HashSet;
 
 /// When a descriptor is needed, 1/N of the open files are closed at once, so that the costly selection runs rarely.
 const EVICT_ONE_IN: usize = 16;
+/// A value of `file.scan` that every scan has passed, because the first one has the number 1.
+const ALREADY_CONFIRMED: u64 = 0;
+/// Replaces the size of a closed file that is queued. No file has this size, so the next scan sees a change, and queues
+/// the file again if it is still closed.
+const LEN_WHILE_QUEUED: u64 = u64::MAX;
 
 impl OpenFiles {
     pub(in crate::pod_log) fn apply_scan(&mut self, scanned: ScanResult, sink: &dyn LogSink, now: Now) {
@@ -38,11 +49,13 @@ impl OpenFiles {
             self.poll(inode, sink, now);
         }
 
+        // Renames may have changed the reading order.
         let several = self.groups.iter().filter(|(_, files)| files.len() > 1);
         for group in several.map(|(group, _)| group.clone()).collect::<Vec<_>>() {
             self.sort_group(&group, now);
         }
 
+        // Forget the refusals of names that are gone, so that they are logged again if they return.
         let refused: HashSet<&Name> = scanned.refused.iter().map(|(name, _)| name).collect();
         self.refusals.retain(|(name, _)| refused.contains(name) || self.by_name.contains_key(name));
         for (name, why) in scanned.refused {
@@ -78,10 +91,12 @@ impl OpenFiles {
         seen
     }
 
+    /// Queues a file that is new, or closed and changed. For any other, it records the name that the scan has seen.
     fn apply_found(&mut self, inode: Inode, found: FoundFile, now: Now) {
         let key = match (self.open.get_mut(&inode), self.closed.get(&inode)) {
             (Some(file), _) => {
                 file.gone_since = None;
+                // A file keeps the place in which it was opened, and a path below another place is not valid there.
                 if file.place != found.place {
                     return;
                 }
@@ -110,12 +125,11 @@ impl OpenFiles {
             // Only a scan finds the link that leads to this file.
             self.is_scan_stale = true;
         } else if let Some(closed) = self.closed.get_mut(&inode)
-            && closed.len != u64::MAX
+            && closed.len != LEN_WHILE_QUEUED
             && let Ok(Some(found)) = self.places[*index].find(*index, path)
             && found.location.inode() == inode
         {
-            // This impossible size makes the file queue only once. The next scan queues it again if it is still closed.
-            closed.len = u64::MAX;
+            closed.len = LEN_WHILE_QUEUED;
             self.queued.push_back(found);
         }
     }
@@ -142,6 +156,7 @@ impl OpenFiles {
 
     fn open_file(&mut self, found: FoundFile, now: Now) {
         let place = &self.places[found.place];
+        // For a symlink, open its target, which may be in another place.
         let (index, path) = found.target.as_ref().map_or((found.place, &found.path), |(index, path)| (*index, path));
         let Some(root) = &self.places[index].root else { return };
         let (file, meta) = match root.open_file(path, place.has_containers()) {
@@ -157,6 +172,7 @@ impl OpenFiles {
             return self.postpone_later_files(&found);
         }
         let inode = file.location.inode();
+        // If a moved file matches a pattern again, the new descriptor replaces the one that was kept.
         self.moved.remove(&inode);
         if self.open.contains_key(&inode) {
             return;
@@ -175,7 +191,7 @@ impl OpenFiles {
         let position = key.and_then(|key| self.positions.get(&key));
         if position.is_some_and(|known| !known.ended && known.highest_read <= file.len) {
             // The file was closed only to free its descriptor, so it needs no second scan.
-            file.scan = 0;
+            file.scan = ALREADY_CONFIRMED;
         }
         if is_gzip(&file.path) {
             file.compressed = Some(Compressed::new(self.decompressor.clone()));
@@ -210,7 +226,8 @@ impl OpenFiles {
         idle.truncate(self.files_max.div_ceil(EVICT_ONE_IN));
         for (_, inode) in &idle {
             *self.dropped.entry("files_evicted").or_default() += 1;
-            self.close_file(*inode, ipc::EVICTED, false, sink, now);
+            let is_ended = false;
+            self.close_file(*inode, ipc::EVICTED, is_ended, sink, now);
         }
         !idle.is_empty()
     }

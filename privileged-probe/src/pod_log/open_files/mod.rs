@@ -48,6 +48,8 @@ pub(super) const FILES_MAX: usize = 4096;
 const ROTATED_QUIET_MS: u64 = 1_000;
 const DELETED_QUIET_MS: u64 = 2_000;
 const MOVED_QUIET_MS: u64 = 10_000;
+/// The retry time of an unresolved file that need not wait.
+const RETRY_AT_ONCE: u64 = 0;
 
 /// Device and inode.
 type Inode = (u64, u64);
@@ -99,10 +101,13 @@ pub(super) struct OpenFiles {
     /// The files that may have got or lost unread text in this round.
     woken: HashSet<Inode>,
     pub(super) unacked: Unacked,
+    /// The number that the next stream gets on the socket.
     next_number: u32,
+    /// The number of scans so far. A container's file is read only once this exceeds its `scan`.
     scans: u64,
     /// Whether a file of the last scan was rotated before it could be opened.
     is_scan_stale: bool,
+    /// The number of files that were opened so far, which gives each its `order`.
     opened: u64,
     /// The refusals of the last scan, kept so that each is logged only once.
     refusals: HashSet<(Name, &'static str)>,
@@ -191,6 +196,7 @@ impl OpenFiles {
         }
 
         let has_closed = self.close_finished(sink, now);
+        // While reading is behind, deleted files stay open and keep their disk space.
         if has_more || !sink.has_log_space(PIECE_BYTES) {
             self.limit_deleted(sink, now);
         } else if self.ending.is_empty() {
@@ -213,7 +219,7 @@ impl OpenFiles {
         let Some(file) = self.open.get_mut(&inode) else { return };
         match poll_change(file, now) {
             Ok(Change::Rewritten) => self.rewritten(inode, sink, now),
-            Ok(Change::Modified) if file.stream.is_none() => _ = self.unresolved.entry(inode).or_default(),
+            Ok(Change::Modified) if file.stream.is_none() => _ = self.unresolved.entry(inode).or_insert(RETRY_AT_ONCE),
             Ok(Change::Modified | Change::Unchanged) => {}
             Err(e) => return self.unreadable(inode, &e, sink, now),
         }
@@ -237,8 +243,9 @@ impl OpenFiles {
         let _ = file.poll(now.mono);
         let Some(stream) = file.take_stream() else { return };
         self.close_stream(&stream, "truncated", false, sink);
-        self.retire(stream.key, u64::try_from(self.open[&inode].modified).ok());
-        self.unresolved.insert(inode, 0);
+        let truncated_at = u64::try_from(self.open[&inode].modified).ok();
+        self.retire(stream.key, truncated_at);
+        self.unresolved.insert(inode, RETRY_AT_ONCE);
     }
 
     fn unreadable(&mut self, inode: Inode, error: &io::Error, sink: &dyn LogSink, now: Now) {
@@ -327,6 +334,7 @@ impl OpenFiles {
         }
 
         let is_quiet = |since: u64, ms: u64| now.mono.saturating_sub(since.max(file.changed_at)) >= ms;
+        // `next_since` is when a later file of the container appeared, and `gone_since` when this one lost its name.
         match (file.next_since, file.gone_since) {
             (Some(since), _) => is_quiet(since, ROTATED_QUIET_MS) || now.age_ms(file.modified) >= ROTATED_QUIET_MS,
             (_, Some(since)) if file.is_deleted() => is_quiet(since, DELETED_QUIET_MS),
@@ -355,6 +363,7 @@ impl OpenFiles {
             let Some(file) = self.open.get(&inode).filter(|file| self.is_read(inode, file) && !file.is_hung()) else {
                 continue;
             };
+            // A plain file that was only renamed keeps its descriptor, because its writer may continue.
             if !self.is_of_container(file) && !file.is_deleted() && file.compressed.is_none() {
                 self.set_aside(inode, sink, now);
                 continue;
@@ -389,7 +398,7 @@ impl OpenFiles {
     fn insert(&mut self, inode: Inode, file: TailedFile, now: Now) {
         let group = file.group.clone();
         self.open.insert(inode, file);
-        self.unresolved.insert(inode, 0);
+        self.unresolved.insert(inode, RETRY_AT_ONCE);
         self.groups.entry(group.clone()).or_default().push(inode);
         self.sort_group(&group, now);
     }

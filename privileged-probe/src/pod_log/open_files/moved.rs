@@ -1,7 +1,7 @@
 //! Keeps plain files open after they were renamed to a name that their pattern does not match.
 //!
 //! A program that is not told to reopen its log continues to write to the renamed file, and only the descriptor still
-//! leads there. Such a file has no stream while it is idle. It is read again when it grows, and closed when it is
+//! leads there. Its stream is closed while it is idle. The file is read again when it grows, and closed when it is
 //! deleted or rewritten, after [`IDLE_MS`], or when its descriptor is needed.
 
 use super::{Inode, OpenFiles};
@@ -33,6 +33,7 @@ impl OpenFiles {
                     self.insert(inode, file, now);
                 }
                 Ok(false) => {
+                    // Unread bytes that did not count as growth can only be new content.
                     let is_rewritten = file.unread() > 0;
                     if !file.is_deleted() && !is_rewritten && now.mono - file.changed_at < IDLE_MS {
                         self.moved.insert(inode, file);

@@ -9,6 +9,9 @@
 //! To *resolve* a file is to make this decision. A *position* records how far some content has been read, and its
 //! *holder* is the file that has this content now. The *tail* at an offset is a hash of the bytes just before it. A
 //! [`Survey`] has the size of a file, and its tails at the offsets that were asked for.
+//!
+//! A position has three offsets: `end` is acknowledged, `sent_end` is where sending continues, and `highest_read` is
+//! where its tail was taken. It *fits* a file that has the same tail there. To *release* a file is to close it.
 
 use super::rest::LINE_QUIET_MS;
 use super::skip::Skip;
@@ -197,6 +200,7 @@ impl OpenFiles {
         }
 
         let head = file.head(|key| self.positions.current(key).is_some())?;
+        // An empty file needs no retries. The poll that sees it grow makes it unresolved again.
         if head.line.is_empty() && !is_compressed {
             self.unresolved.remove(&inode);
             return Ok(None);
@@ -298,6 +302,7 @@ impl OpenFiles {
 
     /// Assigns a position to a file that has none, and returns its key. Returns `None` if the file has to wait.
     fn assign(&mut self, verdict: Verdict, keys: &Keys, head: &Head, survey: &Survey, now: Now) -> Option<Id> {
+        // `key` is where the position is stored. The gateway knows the content by `id` and `generation`.
         let (key, id) = if keys.is_unique && self.positions.get(&keys.content).is_none() {
             (keys.content, keys.content)
         } else if head.is_complete() {

@@ -127,6 +127,7 @@ impl OpenFiles {
             }
             let Some(inode) = self.turns.pop() else { return false };
             let Some(file) = self.open.get(&inode) else { continue };
+            // Such a file loses its turn. `wake` schedules it again when it can continue.
             if !file.is_ready() || self.is_blocked(inode, file) || self.unsaved.contains(&inode) {
                 continue;
             }
@@ -153,6 +154,7 @@ impl OpenFiles {
                 Err(e) if e.kind() == ErrorKind::WouldBlock => _ = self.stalled.insert(inode),
                 Err(e) => self.unreadable(inode, &e, sink, now),
             }
+            // Schedule this file's next chunk, and the later files that may have waited for it.
             for inode in group {
                 self.wake(inode);
             }
@@ -186,6 +188,7 @@ impl OpenFiles {
                 && *announced_more != Some(has_more)
             {
                 *announced_more = Some(has_more);
+                // An empty chunk carries only the flag. Its offset omits a hole that the gateway has yet to learn of.
                 sink.log_bytes(stream.number, stream.at - stream.skipped, Vec::new(), has_more);
             }
         }
@@ -217,6 +220,7 @@ impl OpenFiles {
     fn announce_after_hole(&mut self, inode: Inode, len: u64, sink: &dyn LogSink) {
         let skipped = self.open.get_mut(&inode).and_then(|file| file.stream.take_if(|stream| stream.skipped > 0));
         let Some(mut stream) = skipped else { return };
+        // The new stream must begin before the bytes that were just read, so step back while it is announced.
         stream.at -= len;
         self.close_stream(&stream, "hole", false, sink);
         self.positions.change(&stream.key, |position| position.skipped(stream.at));
@@ -226,7 +230,7 @@ impl OpenFiles {
         }
     }
 
-    /// Sends the bytes that were just read.
+    /// Sends the bytes that were just read. `is_flushed` means that they come from [`OpenFiles::flush`].
     fn send_chunk(&mut self, inode: Inode, bytes: Vec<u8>, is_flushed: bool, sink: &dyn LogSink) {
         let len = bytes.len() as u64;
         self.announce_after_hole(inode, len, sink);

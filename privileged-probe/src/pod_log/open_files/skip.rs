@@ -5,6 +5,7 @@
 //! set's name, so a restart neither sends the old content nor skips what was written since.
 //!
 //! A set is a named group of files with common options. A directory is *unlisted* until the first scan of it succeeds.
+//! A scan reads no content, so the key of a size is `location.id(b"")`, the file's ID with an empty first line.
 
 use super::rest::REST_WAIT_MAX_MS;
 use super::{Name, OpenFiles};
@@ -71,6 +72,7 @@ impl OpenFiles {
     pub(super) fn skip(&self, file: &TailedFile, head: &Head, now: Now) -> io::Result<Option<Skip>> {
         let age_ms = now.age_ms(file.modified);
         let is_old = self.places[file.place].options.max_age.is_some_and(|max| u128::from(age_ms) > max.as_millis());
+        // A file that has shrunk since the first scan has new content, to which that size does not apply.
         let first_size = self.positions.first_sizes.get(&file.location.id(b"")).filter(|size| **size <= file.len);
         let (size, reason) = match first_size {
             Some(size) => (*size, "start_at"),

@@ -2,6 +2,9 @@
 //!
 //! Invariant: a part of a request keeps the request's position, whichever group it moves to. The records of a stream
 //! are therefore always in order.
+//!
+//! A source that fails or is throttled is *isolated*: its requests move to a group, so that they delay no others.
+//! Requests that share a *queue* are sent one after the other.
 
 use crate::entry::Entry;
 use crate::group::{GroupId, IsolatedGroup};
@@ -19,6 +22,7 @@ pub(crate) struct BacklogKey {
     pub(crate) offset: u64,
     /// The order among the parts. Parts with the same offset and place share no stream and may be sent concurrently.
     pub(crate) place: u64,
+    /// Makes the key unique. [`Backlog::insert`] assigns it, starting at 1.
     id: u64,
 }
 
@@ -31,7 +35,7 @@ pub(crate) struct Backlog<R> {
     pushed_bytes: u64,
     next_id: u64,
     /// The size of the requests outside of groups. The requests in groups count as isolated.
-    bytes: usize,
+    ordinary_bytes: usize,
     isolated_bytes: usize,
     isolated_requests: usize,
 }
@@ -44,7 +48,7 @@ impl<R: Request> Backlog<R> {
             isolated_queues: HashSet::new(),
             pushed_bytes: 0,
             next_id: 0,
-            bytes: 0,
+            ordinary_bytes: 0,
             isolated_bytes: 0,
             isolated_requests: 0,
         }
@@ -52,6 +56,7 @@ impl<R: Request> Backlog<R> {
 
     pub(crate) fn push(&mut self, entry: Entry<R>) {
         let key = BacklogKey { offset: self.pushed_bytes, place: 0, id: 0 };
+        // Even an empty request needs an offset of its own.
         self.pushed_bytes += entry.request.bytes().max(1) as u64;
         self.insert(key, entry);
     }
@@ -66,7 +71,7 @@ impl<R: Request> Backlog<R> {
                 self.isolated_requests += 1;
                 self.isolated_bytes += bytes;
             }
-            None => self.bytes += bytes,
+            None => self.ordinary_bytes += bytes,
         }
         self.next_id += 1;
         self.entries.insert(BacklogKey { id: self.next_id, ..at }, entry);
@@ -82,7 +87,7 @@ impl<R: Request> Backlog<R> {
                 self.isolated_requests -= 1;
                 self.isolated_bytes -= bytes;
             }
-            None => self.bytes -= bytes,
+            None => self.ordinary_bytes -= bytes,
         }
         Some(entry)
     }
@@ -115,6 +120,7 @@ impl<R: Request> Backlog<R> {
                 }
             }
         }
+        // Groups may outlive their requests, so their number needs a limit of its own.
         if self.groups.len() > REQUESTS_MAX * 4 {
             self.groups.retain(|_, group| group.requests > 0);
         }
@@ -126,17 +132,17 @@ impl<R: Request> Backlog<R> {
     }
 
     pub(crate) fn has_capacity(&self, options: &Options) -> bool {
-        self.bytes < options.window_bytes
+        self.ordinary_bytes < options.window_bytes
             && self.isolated_bytes < 2 * options.window_bytes
             && self.entries.len() < REQUESTS_MAX
     }
 
     pub(crate) fn held_bytes(&self) -> usize {
-        self.bytes + self.isolated_bytes
+        self.ordinary_bytes + self.isolated_bytes
     }
 
     pub(crate) fn ordinary_bytes(&self) -> usize {
-        self.bytes
+        self.ordinary_bytes
     }
 
     /// The number of requests outside of groups.

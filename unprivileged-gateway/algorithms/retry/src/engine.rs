@@ -224,6 +224,7 @@ impl<R: Request> Engine<R> {
 
     pub fn suspect(&self, now: Instant) -> Option<Suspect<'_, R>> {
         let failing = self.backlog.entries.values().filter_map(|entry| Some((entry, entry.failed_at?)));
+        // Isolated entries come first, because `false` sorts before `true`.
         let (entry, since) = failing.min_by_key(|(entry, since)| (entry.group.is_none(), *since))?;
         let others_accepted = entry.is_explained() && self.health.has_succeeded_within(SEARCH_FOR, now);
         Some(Suspect { request: &entry.request, since, others_accepted })
@@ -262,7 +263,7 @@ impl<R: Request> Engine<R> {
         }
 
         let noise = &self.health.noise;
-        if entry.is_single() && entry.failures.confirmed >= noise.proof(false) {
+        if entry.is_single() && entry.failures.confirmed >= noise.proof_without_precedent() {
             return true;
         }
         // One record that fails repeatedly proves nothing about those after it, so different ones must have failed.
@@ -373,11 +374,12 @@ impl<R: Request> Engine<R> {
     fn queues<'a>(&self, entry: &'a Entry<R>) -> impl Iterator<Item = Queue> + 'a {
         let is_ordered = match self.options.order {
             Order::Strict => true,
+            // A single suspect record must not hold up the records after it while its proof is collected.
             _ if entry.is_single() && entry.is_suspect() => false,
             Order::Within(_) => true,
             // A source without credit sends one request at a time, or all of its overdue ones would be retried
             // together.
-            Order::Any => entry.group.is_some_and(|id| self.backlog.groups[&id].affordable_at().is_some()),
+            Order::Any => entry.group.is_some_and(|id| self.backlog.groups[&id].out_of_credit_until().is_some()),
         };
         let ordinary = if is_ordered && entry.group.is_none() { entry.request.queues() } else { &[] };
         let group = if is_ordered { entry.group } else { None };
@@ -397,8 +399,9 @@ impl<R: Request> Engine<R> {
             .pace
             .as_ref()
             .map(|pace| pace.due.min(self.health.deadline(entry.waiting_since, self.options.patience)));
+        // `None` means no restriction and sorts before every time, so `max` gives the later restriction.
         let ready_at = retry_at.max(paced);
-        match group.affordable_at() {
+        match group.out_of_credit_until() {
             Some(at) if !self.is_overdue(key, entry, now) => ready_at.max(Some(at)),
             _ => ready_at,
         }
@@ -445,6 +448,7 @@ impl<R: Request> Engine<R> {
         Some(trial_at.or(succeeded_at.map(|at| at + idle)).unwrap_or(now))
     }
 
+    /// Sends a control if one is due and allowed, and otherwise one record of the backlog, if any may be sent.
     fn trial(&mut self, now: Instant) -> Option<Next<R>> {
         let Health { is_down, trials, last_failure, .. } = self.health;
         // A repeated record may be stored twice, so that is the last resort unless the destination ignores duplicates.

@@ -72,6 +72,8 @@ pub(crate) struct Entry<R> {
     pub(crate) sifted: Sifted,
     pub(crate) group: Option<GroupId>,
     /// The number of places that are reserved for the entry's parts, starting at its own place.
+    /// A place orders the parts of one request. A new request has all places, and halves that must stay in order each
+    /// get half of them.
     pub(crate) span: u64,
     pub(crate) waiting_since: Instant,
     /// When the records were first isolated.

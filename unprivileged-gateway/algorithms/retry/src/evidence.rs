@@ -103,16 +103,17 @@ impl Noise {
 
     /// Whether this many confirmed failures make the records a more likely cause than the destination.
     pub(crate) fn explains(&self, confirmed: u32) -> bool {
+        // The run also includes the first failure, which has no previous one and so is not confirmed.
         confirmed + 1 >= self.unlikely_run(false)
+    }
+
+    pub(crate) fn proof_without_precedent(&self) -> u32 {
+        self.run(PROOF_BITS).max(PROOF_MIN)
     }
 
     /// The number of confirmed failures that is proof.
     pub(crate) fn proof(&self, has_precedent: bool) -> u32 {
-        if has_precedent {
-            self.run(REPEAT_PROOF_BITS).max(REPEAT_PROOF_MIN)
-        } else {
-            self.run(PROOF_BITS).max(PROOF_MIN)
-        }
+        if has_precedent { self.run(REPEAT_PROOF_BITS).max(REPEAT_PROOF_MIN) } else { self.proof_without_precedent() }
     }
 }
 

@@ -33,7 +33,9 @@ const STREAMS_MAX: usize = 50_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum GroupId {
+    /// All records of this source.
     Source(u64),
+    /// Only the failing or suspected series of this source. A series is the `stream` of a [`Record`].
     Streams(u64),
 }
 
@@ -127,7 +129,7 @@ impl IsolatedGroup {
     }
 
     /// Returns when the group can pay for another failure, or `None` if it can now.
-    pub(crate) fn affordable_at(&self) -> Option<Instant> {
+    pub(crate) fn out_of_credit_until(&self) -> Option<Instant> {
         if self.credit >= 1.0 {
             return None;
         }
@@ -178,7 +180,7 @@ impl IsolatedGroup {
     pub(crate) fn fails_entirely(&self, noise: &Noise, now: Instant) -> bool {
         !self.was_accepted(now)
             && self.failed_singles() >= SAMPLES
-            && (self.last_failure.is_none() || self.failures.confirmed >= noise.proof(false))
+            && (self.last_failure.is_none() || self.failures.confirmed >= noise.proof_without_precedent())
     }
 
     pub(crate) fn has_failed_alone(&self, record: &Record) -> bool {

@@ -123,9 +123,12 @@ impl Health {
         if let Some(pause) = requested_pause(failed.retry_after, rng).or(default_pause) {
             self.paused_until = self.paused_until.max(Some(now + pause));
         }
-        self.is_down |= self.failures_in_a_row > self.noise.unlikely_run(false);
+        // The destination is down once it has failed more often in a row than an ordinary request would by chance.
+        let is_suspect = false;
+        self.is_down |= self.failures_in_a_row > self.noise.unlikely_run(is_suspect);
     }
 
+    /// Schedules the next trial, a request with one record. The first ones may be quick, and later ones back off.
     pub(crate) fn trial_failed(&mut self, failed: Failed, now: Instant, rng: &mut Rng) {
         self.trials = self.trials.saturating_add(1);
         let quick = match failed.failure {

@@ -5,6 +5,8 @@
 //!   rule out an outage. The *search* splits a suspect until it has found the records at fault.
 //! - A source has a *precedent* if its records were lately rejected for the same response. It then needs less proof.
 //! - A request is *overdue* when the time or the memory for its search is used up.
+//! - A *trial* is a request with one record, which tests the destination. A *control* repeats an accepted record.
+//! - A *group* holds the requests of an isolated source, and *noise* is the share of requests that fail by chance.
 //!
 //! A function that returns `Option<(R, Fate)>` either settles its entry, or puts it or its parts back into the backlog.
 
@@ -15,7 +17,7 @@ use crate::evidence::Failures;
 use crate::group::{GroupId, SAMPLES, SeriesState};
 use crate::health::{FIRST_PAUSE, LEARNT_BYTES_MIN, QUICK_PAUSE, WORKING_FOR, backoff, requested_pause};
 use crate::sifting::Sifting;
-use crate::split::number;
+use crate::split::number_distinct;
 use crate::{
     Cause, Engine, Failed, Failure, Fate, Invalid, Order, Record, Request, Settled, Throttle, Ticket, Verdict,
 };
@@ -60,6 +62,7 @@ struct Response {
 }
 
 impl Response {
+    /// Returns `None` for [`Verdict::Invalid`]: the destination itself blames the records, so no proof is needed.
     fn failure(self) -> Option<Failure> {
         self.failed.map(|failed| failed.failure)
     }
@@ -116,13 +119,13 @@ impl<R: Request> Engine<R> {
         let mut settled = Vec::new();
         match verdict {
             Verdict::Stored => {
-                self.accepted(&entry, serial, failures, now);
+                self.handle_accepted(&entry, serial, failures, now);
                 self.control = Some(entry.request.clone());
                 settled.push((entry.request, Fate::Stored));
             }
             Verdict::PartlyStored { is_any_stored, again } => {
                 if is_any_stored {
-                    self.accepted(&entry, serial, failures, now);
+                    self.handle_accepted(&entry, serial, failures, now);
                 } else {
                     self.health.works(now);
                 }
@@ -143,7 +146,7 @@ impl<R: Request> Engine<R> {
                 } else {
                     self.health.works(now);
                 }
-                settled.extend(self.invalid(key, entry, why, response(None), now));
+                settled.extend(self.handle_invalid(key, entry, why, response(None), now));
             }
             Verdict::Failed(failed) if is_trial => {
                 self.health.trial_failed(failed, now, &mut self.rng);
@@ -154,6 +157,7 @@ impl<R: Request> Engine<R> {
                 settled.extend(self.put_back(key, entry, response(Some(failed))));
             }
             Verdict::Failed(failed) => {
+                // This failure is added to the entry only later, but it already counts for who is to blame.
                 let mut confirmed = entry.failures.confirmed;
                 if entry.failures.can_confirm(self.health.serials) {
                     confirmed += 1;
@@ -162,7 +166,7 @@ impl<R: Request> Engine<R> {
                     entry.blame = Blame::Explained;
                 }
                 self.count_against_destination(&entry, failed, now);
-                settled.extend(self.failed(key, entry, response(Some(failed)), now));
+                settled.extend(self.handle_failed(key, entry, response(Some(failed)), now));
             }
         }
 
@@ -200,7 +204,7 @@ impl<R: Request> Engine<R> {
         self.control.get_or_insert(request);
     }
 
-    fn accepted(&mut self, entry: &Entry<R>, serial: u64, failures: u32, now: Instant) {
+    fn handle_accepted(&mut self, entry: &Entry<R>, serial: u64, failures: u32, now: Instant) {
         self.health.accepted(serial, failures, now);
         self.relies_on_control = false;
         self.sift_accepted(entry, now);
@@ -226,7 +230,7 @@ impl<R: Request> Engine<R> {
         if now >= self.health.deadline(entry.waiting_since, self.options.patience) {
             return Some((entry.request, Fate::OverLimit));
         }
-        let (part_of, sources) = number(entry.request.records().iter().map(|record| record.source));
+        let (part_of, sources) = number_distinct(entry.request.records().iter().map(|record| record.source));
         let parts = if sources.len() > 1 { entry.request.partition(&part_of, sources.len()) } else { None };
         let parts = parts.unwrap_or_else(|| vec![entry.request.clone()]);
         // A request that lists no records counts as source 0.
@@ -248,7 +252,7 @@ impl<R: Request> Engine<R> {
         None
     }
 
-    fn invalid(
+    fn handle_invalid(
         &mut self,
         key: BacklogKey,
         entry: Entry<R>,
@@ -268,12 +272,18 @@ impl<R: Request> Engine<R> {
         match self.sift_refused(key, entry, why, now) {
             Sifting::Split => None,
             Sifting::Settled(request, fate) => Some((request, fate)),
-            Sifting::Unchanged(entry) => self.failed(key, *entry, response, now),
+            Sifting::Unchanged(entry) => self.handle_failed(key, *entry, response, now),
         }
     }
 
     /// Retries a failed request if its size or the destination may be the cause, and otherwise continues the search.
-    fn failed(&mut self, key: BacklogKey, mut entry: Entry<R>, response: Response, now: Instant) -> Option<(R, Fate)> {
+    fn handle_failed(
+        &mut self,
+        key: BacklogKey,
+        mut entry: Entry<R>,
+        response: Response,
+        now: Instant,
+    ) -> Option<(R, Fate)> {
         if !response.is_general() {
             entry.failed_at.get_or_insert(now);
         }
@@ -282,6 +292,7 @@ impl<R: Request> Engine<R> {
             self.health.learn_limit(entry.request.bytes().div_ceil(2));
             return self.put_back(key, entry, response);
         }
+        // A failure during an outage is no evidence against the records, and a withdrawn request needs none.
         if self.health.is_down || failure == Some(Failure::Unreachable) || response.is_withdrawn {
             entry.failures.count += 1;
             entry.state = self.pause(&entry, response, now).unwrap_or(EntryState::Ready);
@@ -303,8 +314,11 @@ impl<R: Request> Engine<R> {
 
         let is_unlikely = entry.failures.count >= self.health.noise.unlikely_run(entry.is_suspect())
             && (is_confirmed || self.health.has_succeeded_within(WORKING_FOR, now));
-        let is_expected = entry.group.map(GroupId::source).is_some_and(|source| self.is_spent(source, response, now));
-        let is_suspect = failure.is_none() || is_unlikely || is_expected || self.is_left_over(&entry);
+        // A source that has spent its search budget on this response is expected to cause it again.
+        let is_expected =
+            entry.group.map(GroupId::source).is_some_and(|source| self.is_budget_spent(source, response, now));
+        let is_invalid = failure.is_none();
+        let is_suspect = is_invalid || is_unlikely || is_expected || self.is_left_over(&entry);
         // An unknown response may be about the exemplars, which must not decide the fate of their samples.
         if is_suspect
             && matches!(failure, Some(Failure::Refused | Failure::ServerError))
@@ -317,9 +331,9 @@ impl<R: Request> Engine<R> {
         if is_suspect && records.len() <= 1 {
             entry.extent = entry.extent.max(Extent::Single);
         }
-        self.charge(&mut entry, response, now);
+        self.charge_group(&mut entry, response, now);
         let step = if is_suspect {
-            let is_explained = failure.is_none() || self.health.noise.explains(entry.failures.confirmed);
+            let is_explained = is_invalid || self.health.noise.explains(entry.failures.confirmed);
             entry.blame = entry.blame.max(if is_explained { Blame::Explained } else { Blame::Suspect });
             self.isolate(&mut entry, &records, response, now);
             self.decide(&entry, &records, response, now)
@@ -331,6 +345,7 @@ impl<R: Request> Engine<R> {
         self.take_step(key, entry, step, &records, response, now)
     }
 
+    /// Carries out a step, and pays for its further requests from the source's budget if the cause is known.
     fn take_step(
         &mut self,
         key: BacklogKey,
@@ -340,6 +355,7 @@ impl<R: Request> Engine<R> {
         response: Response,
         now: Instant,
     ) -> Option<(R, Fate)> {
+        // Series that have failed alone are the likely cause, so the others first get an attempt without them.
         if matches!(step, Step::Split | Step::GiveUp)
             && let Some(parts) = self.without_failed_series(&entry, records)
         {
@@ -384,7 +400,7 @@ impl<R: Request> Engine<R> {
     /// Divides a request into the series that have failed alone and the others, if it has both.
     fn without_failed_series(&self, entry: &Entry<R>, records: &[Record]) -> Option<Vec<R>> {
         let group = self.backlog.groups.get(&entry.group?)?;
-        let (part_of, parts) = number(records.iter().map(|record| group.has_failed_alone(record)));
+        let (part_of, parts) = number_distinct(records.iter().map(|record| group.has_failed_alone(record)));
         if parts.len() == 2 { entry.request.partition(&part_of, 2) } else { None }
     }
 
@@ -406,12 +422,13 @@ impl<R: Request> Engine<R> {
     }
 
     /// Counts a failure against the entry's group.
-    fn charge(&mut self, entry: &mut Entry<R>, response: Response, now: Instant) {
+    fn charge_group(&mut self, entry: &mut Entry<R>, response: Response, now: Instant) {
         let Some(group) = entry.group.and_then(|id| self.backlog.groups.get_mut(&id)) else { return };
         group.refill(now);
         group.failures.add(self.health.serials);
         group.is_explained |= self.health.noise.explains(group.failures.confirmed);
         group.failed(response.failure(), entry.is_single(), response.took, now);
+        // The change of extent makes each record count once, however often it fails.
         if entry.extent == Extent::Single {
             entry.extent = Extent::FailedAlone;
             group.failed_records += 1;
@@ -435,7 +452,7 @@ impl<R: Request> Engine<R> {
             group.streams.insert(first.stream, SeriesState::FailedAlone);
         }
         if is_new {
-            self.charge(entry, response, now);
+            self.charge_group(entry, response, now);
         }
     }
 
@@ -445,7 +462,7 @@ impl<R: Request> Engine<R> {
         !failure.is_transient() && self.precedents.contains(source, response.hash(), now)
     }
 
-    fn is_spent(&self, source: u64, response: Response, now: Instant) -> bool {
+    fn is_budget_spent(&self, source: u64, response: Response, now: Instant) -> bool {
         self.is_known_cause(source, response, now) && self.budgets.is_spent(source, now)
     }
 
@@ -458,8 +475,8 @@ impl<R: Request> Engine<R> {
         let source = records.first().map_or(0, |record| record.source);
         let has_precedent = self.precedents.contains(source, response.hash(), now);
         let fails_entirely = group.fails_with_all(records, noise, now) && (is_overdue || failure.is_none());
-        let is_exhausted = group.affordable_at().is_some() || self.backlog.entries.len() >= 2 * REQUESTS_MAX;
-        let is_spent = self.is_spent(source, response, now);
+        let is_exhausted = group.out_of_credit_until().is_some() || self.backlog.entries.len() >= 2 * REQUESTS_MAX;
+        let is_spent = self.is_budget_spent(source, response, now);
         let is_search_over = fails_entirely || (is_overdue && is_exhausted) || is_spent;
 
         let may_have_valid_records = !entry.is_single() && !fails_entirely;
@@ -468,7 +485,8 @@ impl<R: Request> Engine<R> {
                 return Step::Split;
             }
             // Without a precedent the request may fail for its size, and then its parts would be accepted.
-            let awaits_precedent = group.failed_singles() > 0 && entry.failures.confirmed < noise.proof(false);
+            let awaits_precedent =
+                group.failed_singles() > 0 && entry.failures.confirmed < noise.proof_without_precedent();
             if failure.is_some() && !has_precedent && awaits_precedent {
                 return Step::Retry;
             }
@@ -513,6 +531,7 @@ impl<R: Request> Engine<R> {
     }
 
     /// Returns the state of an entry that has to pause before its next attempt.
+    /// It is retried at `soon` if another request is accepted meanwhile, and otherwise at `due`.
     fn pause(&mut self, entry: &Entry<R>, response: Response, now: Instant) -> Option<EntryState> {
         let failed = response.failed?;
         if let Some(pause) = requested_pause(failed.retry_after, &mut self.rng) {
@@ -526,7 +545,8 @@ impl<R: Request> Engine<R> {
             (false, false) => QUICK_PAUSE,
         };
         let due = backoff(first, entry.failures.unconfirmed, &mut self.rng);
-        let beyond_proof = entry.failures.confirmed.saturating_sub(self.health.noise.proof(false));
+        // An entry that is still retried after its proof is complete backs off even while others are accepted.
+        let beyond_proof = entry.failures.confirmed.saturating_sub(self.health.noise.proof_without_precedent());
 
         // A round-robin load balancer could route every attempt between two accepted requests to a broken replica. A
         // run of attempts without a pause reaches each replica.

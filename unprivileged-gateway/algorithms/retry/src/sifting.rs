@@ -91,6 +91,7 @@ impl<R: Request> Engine<R> {
     /// Rejects a request if all of its records are invalid. Otherwise splits it by age or in halves, while tokens last.
     pub(crate) fn sift_refused(&mut self, key: BacklogKey, entry: Entry<R>, why: Invalid, now: Instant) -> Sifting<R> {
         let is_of_time = why.cause == Cause::Time;
+        // The sieve handles two cases: the valid records were stored, or records were refused for their time.
         if !why.is_rest_stored && !is_of_time {
             return Sifting::Unchanged(Box::new(entry));
         }
@@ -116,6 +117,7 @@ impl<R: Request> Engine<R> {
         if !why.is_rest_stored {
             return Sifting::Unchanged(Box::new(entry));
         }
+        // The valid records are stored already. Halving only finds out which ones were not, so it may be skipped.
         if self.sieve.is_spent || entry.is_single() {
             return Sifting::Settled(entry.request, Fate::Unconfirmed);
         }

@@ -11,7 +11,7 @@ use std::hash::Hash;
 use std::time::Instant;
 
 /// Numbers the distinct values in the order of their first occurrence. Returns each item's number, and the values.
-pub(crate) fn number<T: Copy + Eq + Hash>(items: impl Iterator<Item = T>) -> (Vec<usize>, Vec<T>) {
+pub(crate) fn number_distinct<T: Copy + Eq + Hash>(items: impl Iterator<Item = T>) -> (Vec<usize>, Vec<T>) {
     let mut known = HashMap::new();
     let mut values = Vec::new();
     let mut numbers = Vec::with_capacity(items.size_hint().0);
@@ -27,7 +27,7 @@ pub(crate) fn number<T: Copy + Eq + Hash>(items: impl Iterator<Item = T>) -> (Ve
 
 /// Assigns records to two halves of similar size, so that records with the same key stay together.
 fn halves_by(records: &[Record], key: impl Fn(&Record) -> u64) -> Option<Vec<usize>> {
-    let (numbers, keys) = number(records.iter().map(key));
+    let (numbers, keys) = number_distinct(records.iter().map(key));
     if keys.len() < 2 {
         return None;
     }
@@ -67,7 +67,7 @@ impl<R: Request> Backlog<R> {
     /// Inserts evenly spread series of an entry one by one, and the others together. The responses to these samples
     /// show whether all series of a source fail or only some.
     pub(crate) fn insert_samples(&mut self, key: BacklogKey, entry: Entry<R>, records: &[Record]) {
-        let (numbers, streams) = number(records.iter().map(|record| record.stream));
+        let (numbers, streams) = number_distinct(records.iter().map(|record| record.stream));
         let step = streams.len() / SAMPLES;
         if step <= 1 {
             return self.insert_halves(key, entry, records);
@@ -94,7 +94,8 @@ impl<R: Request> Backlog<R> {
     pub(crate) fn route(&mut self, key: BacklogKey, now: Instant) -> bool {
         let Some(entry) = self.entries.get(&key).filter(|entry| self.may_hold_isolated(entry)) else { return false };
         let current = entry.group;
-        let (part_of, groups) = number(entry.request.records().iter().map(|record| self.group_of(record, current)));
+        let (part_of, groups) =
+            number_distinct(entry.request.records().iter().map(|record| self.group_of(record, current)));
         let parts = match groups[..] {
             [] => None,
             [only] if only == current => None,
@@ -145,7 +146,7 @@ impl<R: Request> Backlog<R> {
 
         // All other sources become `None`, and so share one part.
         let sources = request.records().into_iter().map(|record| record.source);
-        let (part_of, parts) = number(sources.map(|source| solitary.contains(&source).then_some(source)));
+        let (part_of, parts) = number_distinct(sources.map(|source| solitary.contains(&source).then_some(source)));
         if parts.len() <= 1 {
             return false;
         }
@@ -158,8 +159,10 @@ impl<R: Request> Backlog<R> {
         true
     }
 
+    /// Whether an entry may have records that belong in another group. It is cheap, because it reads no records.
     fn may_hold_isolated(&self, entry: &Entry<R>) -> bool {
         match (entry.group, entry.request.queues()) {
+            // A request that names no queues may have records of any source.
             (None, []) => !self.groups.is_empty(),
             (None, queues) => queues.iter().any(|queue| self.isolated_queues.contains(queue)),
             (Some(GroupId::Source(source)), _) => self.groups.contains_key(&GroupId::Streams(source)),

@@ -31,6 +31,7 @@ impl StatePlace {
     pub(crate) fn resume_at(&self) -> u64 {
         // A segment's changes are saved when the next one is read, which a cursor at its first record has not done.
         let segment = self.log.segment_of(self.position.saturating_sub(1));
+        // 0 means that the record precedes all segments, so there is nothing earlier to translate again.
         let start = if segment == 0 { self.position } else { segment };
         start.max(self.handed_over_upto.min(self.position))
     }
@@ -128,6 +129,7 @@ impl Checkpoints {
             return;
         }
         let cursor = self.place.log.cursor_synced(&self.place.id).unwrap_or_default().seq;
+        // A restart needs the newest checkpoint at or before the cursor, so that one stays.
         let obsolete = self.written.partition_point(|seq| *seq <= cursor).saturating_sub(1);
         for seq in self.written.drain(..obsolete) {
             let _ = self.place.disk().remove(&seq.to_string());

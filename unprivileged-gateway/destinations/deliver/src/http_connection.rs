@@ -19,6 +19,10 @@ use std::sync::Arc;
 /// Loki and Pyroscope refuse an empty request with these phrases, which shows that it has reached them.
 const EMPTY_PHRASES: [&str; 2] = ["at least one valid stream is required", "no profiles received"];
 const TENANT: HeaderName = HeaderName::from_static("x-scope-orgid");
+/// Status codes of gRPC.
+const PERMISSION_DENIED: u8 = 7;
+const UNAVAILABLE: u8 = 14;
+const UNAUTHENTICATED: u8 = 16;
 
 fn tenant_header(name: &str) -> Result<(HeaderName, HeaderValue), String> {
     match HeaderValue::from_str(name) {
@@ -82,6 +86,7 @@ impl Connection for HttpConnection {
 }
 
 impl HttpConnection {
+    /// Returns the response and the size of the request. An empty `tenant` stands for the configured one, if any.
     async fn send_authorized(&self, body: Body, tenant: &str, attempt: Attempt) -> (Response, u64) {
         let mut transmission = Transmission { url: self.url.clone(), bytes: body.bytes().len() as u64 };
         let authorization = self.credentials.read().await;
@@ -91,7 +96,8 @@ impl HttpConnection {
         };
         let mut response = response.unwrap_or_else(Response::none);
 
-        let is_unauthenticated = matches!(response.status, Status::Http(401) | Status::WebPage(401) | Status::Grpc(16));
+        let is_unauthenticated =
+            matches!(response.status, Status::Http(401) | Status::WebPage(401) | Status::Grpc(UNAUTHENTICATED));
         if is_unauthenticated && let Some(sent) = &sent {
             self.credentials.invalidate(sent).await;
         }
@@ -99,7 +105,8 @@ impl HttpConnection {
         if !response.is_plain_success() {
             response.describe(&transmission.url, &self.credentials.mask(&self.url, sent.as_ref()));
         }
-        let is_forbidden = matches!(response.status, Status::Http(403) | Status::WebPage(403) | Status::Grpc(7));
+        let is_forbidden =
+            matches!(response.status, Status::Http(403) | Status::WebPage(403) | Status::Grpc(PERMISSION_DENIED));
         if let Some(advice) = self.credentials.advice_when_forbidden()
             && is_forbidden
         {
@@ -111,7 +118,7 @@ impl HttpConnection {
         (response, transmission.bytes)
     }
 
-    /// Updates `transmission` if the request goes elsewhere or is compressed.
+    /// Sends one request. Except for gRPC, it sets `transmission` to the final URL and the size after compression.
     async fn exchange(
         &self,
         transmission: &mut Transmission,
@@ -165,10 +172,12 @@ fn hint(response: &Response, url_advice: &str) -> String {
         Status::Http(200..=399) | Status::WebPage(300..=399) => String::new(),
         Status::NotSent if response.stage == Stage::Unreachable => "; is the backend running?".to_owned(),
         Status::NotSent | Status::Other => String::new(),
-        Status::Http(401 | 403 | 407) | Status::WebPage(401 | 403 | 407) | Status::Grpc(7 | 16) => {
-            "; check the credentials and the tenant".to_owned()
+        Status::Http(401 | 403 | 407)
+        | Status::WebPage(401 | 403 | 407)
+        | Status::Grpc(PERMISSION_DENIED | UNAUTHENTICATED) => "; check the credentials and the tenant".to_owned(),
+        Status::Http(500..) | Status::WebPage(500..) | Status::Grpc(UNAVAILABLE) => {
+            "; check the backend's logs".to_owned()
         }
-        Status::Http(500..) | Status::WebPage(500..) | Status::Grpc(14) => "; check the backend's logs".to_owned(),
         Status::Http(_) | Status::WebPage(_) | Status::Grpc(_) | Status::NoResponse => format!("; check {url_advice}"),
     }
 }

@@ -43,7 +43,7 @@ pub(crate) struct Push {
     pub(crate) original: Option<Bytes>,
     /// The sequence numbers of the frames that contain its records.
     pub(crate) seqs: Range<u64>,
-    /// The id of the portion from which it was encoded.
+    /// The id of the portion (one tenant's part of a batch) from which it was encoded.
     pub(crate) portion: u64,
     /// The number of exemplars that were removed from it, because the backend has refused them.
     pub(crate) omitted_exemplars: u32,
@@ -71,7 +71,8 @@ pub(crate) enum Form {
     Series(Protocol, Arc<[TargetPart]>),
 }
 
-/// The busy streams that precede the last one of a push. They must be sent again if Loki turns out to limit them.
+/// Loki reports limits only for the last stream of a push. These are the busy streams before it, by [`source_of`].
+/// They must be sent again if Loki turns out to limit them.
 #[derive(Debug, Default)]
 pub(crate) struct Unconfirmed {
     /// These were encoded before any rate limit was known.
@@ -137,7 +138,7 @@ impl Push {
     }
 
     pub(crate) fn otlp(kind: RequestKind, body: Bytes, items: u64, seqs: Range<u64>) -> Push {
-        // Receivers of metrics accept the samples of a series only in order.
+        // Receivers of metrics accept the samples of a series only in order, so all their requests share one queue.
         let queues = if kind == RequestKind::Metrics { Arc::from([0]) } else { Arc::default() };
         Push { queues, ..Push::new(Form::Otlp(kind), body, items, seqs) }
     }
@@ -246,6 +247,7 @@ impl Request for Push {
     /// Without its original last stream, a part of a push would not learn that Loki has limited the others (ADR 34).
     fn solitary_sources(&self) -> Vec<u64> {
         let Unconfirmed { by_rate, by_count, last } = &*self.unconfirmed;
+        // The queues of a Loki push are its streams, in order.
         let Some((own_last, preceding)) = self.queues.split_last() else { return Vec::new() };
         if own_last == last {
             return Vec::new();
@@ -306,6 +308,7 @@ impl Request for Push {
 
         let part_of_this = |push: Push| Push { portion: self.portion, ..push.holding(self.content) };
         let mut pushes: Vec<Push> = pushes.into_iter().map(part_of_this).collect();
+        // Only one part inherits this number, so that it is counted once.
         pushes.first_mut()?.omitted_exemplars = self.omitted_exemplars;
         if pushes.len() == parts { Some(pushes) } else { None }
     }

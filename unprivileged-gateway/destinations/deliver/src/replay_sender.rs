@@ -170,12 +170,14 @@ impl ReplaySender {
     fn requests_of(&mut self, header: &Header, bytes: &Bytes) -> Result<Vec<(String, Bytes)>, String> {
         let mut format = ItemFormat::from_name(&header.format).ok_or_else(|| self.cannot_send(header))?;
         let mut bytes = bytes.clone();
+        // `RemoteWrite` is `Series` compressed with Snappy, and only the plain form can be routed.
         if format == ItemFormat::RemoteWrite {
             bytes = snap::raw::Decoder::new().decompress_vec(&bytes).map_err(|e| e.to_string())?.into();
             format = ItemFormat::Series;
         }
         let Some(mut parts) = self.router.as_ref().and_then(|router| router.reroute(format, &bytes, &header.tenant))
         else {
+            // There is no route, or this item cannot be split as a request.
             return self.requests_of_part(header, format, &bytes, self.tenant(header).to_owned());
         };
         // An item that has only unwanted records keeps them, so that `tenant_of` reports why it is not sent.
@@ -201,6 +203,7 @@ impl ReplaySender {
         }
 
         let frames = vec![frame(header, format, bytes).ok_or_else(|| self.cannot_send(header))?];
+        // Items are independent, so an unfinished line of the previous one must not continue in this one.
         self.assembler = self.assembler.new_empty();
         // Only a whole frame has all that is needed to choose its tenants again.
         let split =

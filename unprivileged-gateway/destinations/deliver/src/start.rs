@@ -1,5 +1,8 @@
 //! A destination as a component. It has one thread for each signal and shard, so that a slow transform or a stuck
 //! backend never shares a thread with intake.
+//!
+//! The *progress* is what a loop saves besides its cursor. Each of its *generations* says how far the WAL was read
+//! under one set of routing rules.
 
 use crate::connection::Connection;
 use crate::destination::{ConnectContext, DeliveryPolicy, EncoderContext, Encoders};
@@ -148,6 +151,7 @@ impl DeliverySettings {
         let files = ProgressFiles::new(store, &shard.log, id);
         let rules = Generation { routing: to.routing(), labels: self.files.files.clone(), ..Generation::default() };
         let mut progress = files.read();
+        // Versions up to 0.3 saved the tenants' positions in another format.
         if progress == Progress::default() && to.tenant_choice().is_some() {
             progress.generations.extend(read_old(store, &shard.log, id, &rules));
         }

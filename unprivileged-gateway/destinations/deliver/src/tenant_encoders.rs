@@ -40,6 +40,7 @@ impl TenantEncoders {
     ) -> Option<TenantEncoders> {
         let id = settings.id();
         let (sharing, parent) = match encoders {
+            // A shared encoder has no checkpoints, so its directory is never used.
             Encoders::Shared(encoder) => (Sharing::Shared(Rc::new(encoder.into())), ""),
             Encoders::PerTenant { directory, changed_by, open } => {
                 (Sharing::PerTenant(open, changed_by, shard.ledger(id)?), directory)

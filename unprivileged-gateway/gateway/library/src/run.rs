@@ -134,6 +134,7 @@ fn open(loaded: &Loaded) -> Result<Opened, Failure> {
     let edges = EdgeRegistry::open(&config.storage.path, telemetry.clone());
     let edges = edges.map_err(|error| Failure(Exit::Storage, error.to_string()))?;
     let queries = Queries::with_edges(storage.store.directory().node(), cluster_auth.clone(), edges);
+    // Load what the previous process has saved: the list of known nodes, and the segments that it has handed over.
     queries.restore_roster(&config.storage.path);
     storage.store.restore_handed_over();
     let edge_parts = edge::receive::Parts {
@@ -271,6 +272,7 @@ async fn start(
 
     let mut tasks = tokio::task::JoinSet::new();
     let admin = web_ui.admin.clone();
+    // Membership must outlast the other tasks, because the hand-over needs it. So it has a token of its own.
     let mut membership_tasks = tokio::task::JoinSet::new();
     let departed = CancellationToken::new();
     let depart = departed.clone().drop_guard();
@@ -281,6 +283,7 @@ async fn start(
         membership_tasks.spawn(peers::cluster::follow_key_file(cluster.clone(), auth, departed.clone()));
     }
     if let Some(engine) = engine {
+        // `watched` makes the gateway unhealthy if the task panics or ends early.
         membership_tasks.spawn(watched("cluster", telemetry.clone(), departed.clone(), engine.run(departed)));
     }
 
@@ -322,6 +325,7 @@ async fn delay_shutdown(running: &Running) {
     running.keep_alive.disable();
     tracing::info!("stopping in {} ({section}.shutdown_delay)", model::quantity::print_duration(delay));
     if running.cluster.has_other_participant() {
+        // Give up the scrape targets now, because another member can take them over.
         running.cluster.deactivate();
     }
     // A pod cannot find out when all load balancers have removed it, so the delay is fixed.

@@ -80,6 +80,7 @@ impl Status {
             p if p == Phase::Draining as u8 => why.push("draining: the gateway is shutting down".to_owned()),
             _ => {}
         }
+        // Each gives a reason while readiness must wait for it, such as for the first list of pods.
         why.extend(self.0.kubernetes.awaited());
         why.extend(self.0.cluster.awaited());
 
@@ -170,11 +171,11 @@ fn log_status<'a>(name: &'static str, shards: impl IntoIterator<Item = &'a wal::
 fn destinations(store: &Store, processed: &Processed) -> Vec<DestinationStatus> {
     let mut rows: BTreeMap<String, DestinationStatus> = BTreeMap::new();
     let empty = BTreeMap::new();
-    for served in store.logs() {
-        let log = &served.log;
-        let processed = processed.get(&served.signal).unwrap_or(&empty);
+    for shard in store.logs() {
+        let log = &shard.log;
+        let processed = processed.get(&shard.signal).unwrap_or(&empty);
         let configured: BTreeMap<_, _> = log.stats().destinations.into_iter().map(|d| (d.id, d.configured)).collect();
-        for (id, ledger) in served.ledgers().iter() {
+        for (id, ledger) in shard.ledgers().iter() {
             // Skip destinations that `wal forget` has removed since startup.
             let Some(configured) = configured.get(id) else { continue };
             let row = rows.entry(id.to_string()).or_insert_with(|| DestinationStatus {
@@ -188,8 +189,8 @@ fn destinations(store: &Store, processed: &Processed) -> Vec<DestinationStatus> 
             });
 
             // The shards of a signal are adjacent, and the snapshot at the first of them covers them all.
-            if row.ledgers.last().is_none_or(|row_ledger| row_ledger.signal != served.signal) {
-                row.ledgers.push(ledger.snapshot(store.shards(served.signal), processed));
+            if row.ledgers.last().is_none_or(|row_ledger| row_ledger.signal != shard.signal) {
+                row.ledgers.push(ledger.snapshot(store.shards(shard.signal), processed));
             }
             if row.ledgers.last().is_some_and(|row_ledger| row_ledger.waiting.records == 0) {
                 ledger.settled();

@@ -1,6 +1,8 @@
 //! Reads and rewrites encoded lists of `KeyValue`s.
 //!
 //! Values are compared as text. If an attribute occurs several times, the first is read and all are changed.
+//!
+//! `list_field` is the number of the protobuf field in which a `message` has its attributes.
 
 use expression::Reads;
 use model::any_value::{Any, EncodeError, key_value, text};
@@ -54,11 +56,11 @@ fn with_pair<T>(pair: &[u8], f: impl FnOnce(&[u8], &[u8]) -> Result<T, EditError
 }
 
 /// Whether a message has an attribute that is read by name.
-pub(crate) fn has_any(message: &[u8], number: u32, reads: &Reads) -> Result<bool, EditError> {
+pub(crate) fn has_any(message: &[u8], list_field: u32, reads: &Reads) -> Result<bool, EditError> {
     if reads.names.is_empty() {
         return Ok(false);
     }
-    for pair in all(message, number) {
+    for pair in all(message, list_field) {
         if with_pair(pair, |found, _| Ok(reads.has_key(found)))? {
             return Ok(true);
         }
@@ -67,8 +69,8 @@ pub(crate) fn has_any(message: &[u8], number: u32, reads: &Reads) -> Result<bool
 }
 
 /// Returns the value of an attribute as text, or `None` if it is absent.
-pub(crate) fn get<'a>(message: &'a [u8], number: u32, name: &str) -> Result<Option<Cow<'a, [u8]>>, EditError> {
-    for pair in all(message, number) {
+pub(crate) fn get<'a>(message: &'a [u8], list_field: u32, name: &str) -> Result<Option<Cow<'a, [u8]>>, EditError> {
+    for pair in all(message, list_field) {
         match key_value(pair) {
             Ok((found, value)) if found == name.as_bytes() => return text_of(value).map(Some),
             Ok(_) => {}
@@ -88,8 +90,8 @@ pub(crate) fn get<'a>(message: &'a [u8], number: u32, name: &str) -> Result<Opti
 }
 
 /// Calls `f` with the name and text of every attribute.
-pub(crate) fn each(message: &[u8], number: u32, f: &mut dyn FnMut(&[u8], &[u8])) -> Result<(), EditError> {
-    for pair in all(message, number) {
+pub(crate) fn each(message: &[u8], list_field: u32, f: &mut dyn FnMut(&[u8], &[u8])) -> Result<(), EditError> {
+    for pair in all(message, list_field) {
         with_pair(pair, |name, value| {
             f(name, &text_of(value)?);
             Ok(())
@@ -111,9 +113,9 @@ pub(crate) enum AttributeEdit {
 type Visitor<'f> = dyn FnMut(&[u8], &[u8]) -> Result<AttributeEdit, EditError> + 'f;
 
 /// Calls the visitor with the name and value of each attribute. Returns `None` if nothing changes.
-pub(crate) fn change(message: &[u8], number: u32, visit: &mut Visitor<'_>) -> Result<Option<Vec<u8>>, EditError> {
+pub(crate) fn change(message: &[u8], list_field: u32, visit: &mut Visitor<'_>) -> Result<Option<Vec<u8>>, EditError> {
     edit(message, |found, pair| {
-        if found != number {
+        if found != list_field {
             return Ok(FieldEdit::Keep);
         }
         with_pair(pair, |name, value| {
@@ -137,8 +139,10 @@ pub(crate) fn change(message: &[u8], number: u32, visit: &mut Visitor<'_>) -> Re
 /// Removes every attribute whose name `is_removed` matches.
 pub(crate) fn without(
     message: &[u8],
-    number: u32,
+    list_field: u32,
     is_removed: impl Fn(&[u8]) -> bool,
 ) -> Result<Option<Vec<u8>>, EditError> {
-    change(message, number, &mut |name, _| Ok(if is_removed(name) { AttributeEdit::Drop } else { AttributeEdit::Keep }))
+    change(message, list_field, &mut |name, _| {
+        Ok(if is_removed(name) { AttributeEdit::Drop } else { AttributeEdit::Keep })
+    })
 }

@@ -75,9 +75,11 @@ struct MovedPoint {
 /// Returns the field number of a metric's type, and the index of the first field whose points a receiver will see.
 ///
 /// The type is a oneof, so the last variant counts. It is merged with occurrences of that variant directly before it.
+/// A variant without points is ignored. The number is 0, which no field has, if the metric has no points.
 fn effective_variant(metric: &[u8]) -> (u32, usize) {
     let mut chosen = 0;
     let mut first_index = 0;
+    // Count the same fields that `edit` visits, so that the index is valid in `metric` below.
     let fields = Fields(metric).filter_map(|field| match field {
         Ok((number @ 1..16, Value::Bytes(data))) => Some((number, data)),
         _ => None,

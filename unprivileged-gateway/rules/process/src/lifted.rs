@@ -15,9 +15,12 @@ use model::wire::put_bytes;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
+/// All OTLP senders share one limit on the values of a label, whereas files have one per namespace or job.
+const SHARED_SCOPE: u64 = 0;
+
 /// Returns the `ResourceLogs` that replace `content`, and adds the names of their labels to `promoted`. Returns `None`
 /// if no record has a private field. The copies of the resource and its scopes are subtracted from `space`.
-pub(crate) fn finish(
+pub(crate) fn split_by_labels(
     content: &[u8],
     values: &LabelValues,
     tally: &mut Tally,
@@ -92,7 +95,7 @@ fn without_labels(record: &[u8], values: &LabelValues, tally: &mut Tally) -> Res
     for name in all(record, log_record::LABEL_NAME).map(String::from_utf8_lossy) {
         let Some(value) = attributes::get(record, log_record::ATTRIBUTES, &name)? else { continue };
         let value = String::from_utf8_lossy(&value);
-        if values.admit(0, name.as_bytes(), value.as_bytes(), tally.now) {
+        if values.admit(SHARED_SCOPE, name.as_bytes(), value.as_bytes(), tally.now) {
             labels.push((name.into_owned(), value.into_owned()));
         } else {
             tally.fail(values.name(), Failure::LabelValues);

@@ -60,7 +60,7 @@ struct FileStage<'a> {
     is_selected: Option<bool>,
     /// Whether the stage changes the file's labels.
     changes_file: bool,
-    /// A decision of the stage that is the same for all records of a stream.
+    /// A decision of the stage that is the same for all records of a stream, by [`stream_index`].
     is_stream_kept: [OnceCell<bool>; 3],
 }
 
@@ -167,7 +167,9 @@ impl StagePipeline {
         let mut joining = None;
         for rule in self.rules_of(StageSignal::Logs) {
             let selects = |own| rule.selects(&LineRecord { frame: source.frame, labels: &current, own });
+            // The condition fails, which gives `None`, if it needs a field that differs between the records.
             let is_selected = selects(OwnPart::Unknown { has_fields }).ok();
+            // Lines are joined before any record exists, so the file's labels alone choose the stage that joins them.
             let parser = rule.kind.parser().filter(|parser| parser.multiline().is_some());
             if parser.is_some() && selects(OwnPart::Absent) == Ok(true) {
                 joining = joining.or(parser);
@@ -198,9 +200,11 @@ impl StagePipeline {
             }
         }
 
+        // The pod's annotation outranks the stages, which outrank the source's configured parser.
         let joining = if source.is_annotated { source.parser } else { joining.or(source.parser) };
         let scope =
             ["namespace", "job"].into_iter().find_map(|name| source.known.iter().find(|(found, _)| found == name));
+        // Files with neither label share the scope 0.
         let scope = scope.map_or(0, |(_, value)| xxh3_64(value.as_bytes()));
         FileRules { pipeline: self, source, stages, after: current, written, joining, scope, arena: RefCell::default() }
     }
@@ -266,8 +270,8 @@ impl<'a> FileRules<'a> {
             }
         }
         for (at, stage) in self.stages.iter().enumerate() {
-            let shared_after = self.stages.get(at + 1).map_or(&self.after, |next| &next.labels);
-            if self.apply_stage(stage, shared_after, draft, tally) == Effect::Dropped {
+            let labels_after = self.stages.get(at + 1).map_or(&self.after, |next| &next.labels);
+            if self.apply_stage(stage, labels_after, draft, tally) == Effect::Dropped {
                 return false;
             }
         }
@@ -281,7 +285,7 @@ impl<'a> FileRules<'a> {
     fn apply_stage(
         &self,
         stage: &FileStage<'_>,
-        shared_after: &Pairs,
+        labels_after: &Pairs,
         draft: &mut Draft<'_>,
         tally: &mut Tally,
     ) -> Effect {
@@ -303,7 +307,7 @@ impl<'a> FileRules<'a> {
             is_stream_kept: &is_stream_kept[stream_index(draft.record.stream)],
             draft,
             labels,
-            shared_after,
+            labels_after,
             frame,
             parser: self.source.parser,
             arena: &mut self.arena.borrow_mut(),
@@ -311,6 +315,7 @@ impl<'a> FileRules<'a> {
             tally,
         };
         let mut effect = rule.kind.line(&mut line);
+        // A guess may have joined unrelated lines, which must not be dropped with the record.
         if effect == Effect::Dropped && self.joins_by_guess() {
             effect = line.drop_matching_lines();
         }
@@ -365,7 +370,8 @@ fn owned<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>) -> Pairs {
     pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
 }
 
-/// Applies a stage's changes to one record. `shared` holds the file's labels after the stage.
+/// Applies a stage's changes to one record. An empty value removes a label.
+/// `shared` holds the file's labels after the stage.
 fn write_labels(record: &mut Record<'_>, changes: Pairs, shared: &[(String, String)]) {
     // Metadata stays metadata when it is renamed.
     let removed = changes.iter().filter(|(_, value)| value.is_empty());
@@ -379,6 +385,7 @@ fn write_labels(record: &mut Record<'_>, changes: Pairs, shared: &[(String, Stri
         let is_metadata = record.metadata.get(name).is_some() || renamed.iter().any(|old| old == value);
         record.labels.remove(name);
         record.metadata.remove(name);
+        // The record inherits this value from its file, and needs no copy.
         if is_shared {
             continue;
         }
@@ -395,7 +402,7 @@ pub(crate) struct LineView<'v, 'a> {
     pub(crate) draft: &'v mut Draft<'a>,
     /// The file's labels and metadata before the stage, and after it.
     pub(crate) labels: &'v [(String, String)],
-    shared_after: &'v [(String, String)],
+    labels_after: &'v [(String, String)],
     pub(crate) frame: FrameFields<'v>,
     /// The parser of the source.
     pub(crate) parser: Option<&'v Parser>,
@@ -425,7 +432,7 @@ impl<'a> LineView<'_, 'a> {
                 rule.kind.line(&mut LineView {
                     draft: &mut draft,
                     labels,
-                    shared_after: labels,
+                    labels_after: labels,
                     frame,
                     parser,
                     arena,
@@ -441,7 +448,7 @@ impl<'a> LineView<'_, 'a> {
     /// Changes labels or metadata for this record. An empty value removes one.
     pub(crate) fn set_labels(&mut self, changes: Pairs) {
         if !changes.is_empty() {
-            write_labels(&mut self.draft.record, changes, self.shared_after);
+            write_labels(&mut self.draft.record, changes, self.labels_after);
         }
     }
 

@@ -58,6 +58,7 @@ impl StagePipeline {
         if signal == StageSignal::Metrics {
             result.tally.request_id = metrics::retried::request_id(request, intake_meta);
         }
+        // All OTLP signals have the same source name, so any of their frame kinds will do.
         let source = intake_meta.source_name(FrameKind::OtlpLogs);
         let frame = FrameFields::of(&source, intake_meta);
 
@@ -67,15 +68,15 @@ impl StagePipeline {
         let mut resource = 0;
         let mut out: Option<Vec<u8>> = None;
         // This collects the enrichment of each remaining resource.
-        let mut sets: Vec<Cow<'_, [u8]>> = Vec::new();
+        let mut enrichments: Vec<Cow<'_, [u8]>> = Vec::new();
         loop {
             let from = request.len() - fields.0.len();
             let Some(field) = fields.next() else { break };
             let (request::RESOURCE_GROUPS, Value::Bytes(content)) = field? else { continue };
             let group = ResourceGroup { content: content.into(), enrichment: enrichment.of(resource).into() };
             resource += 1;
-            let Some(groups) = self.group(signal, frame, &group, &mut result, max)? else {
-                sets.push(group.enrichment);
+            let Some(groups) = self.apply_to_resource(signal, frame, &group, &mut result, max)? else {
+                enrichments.push(group.enrichment);
                 continue;
             };
             let out = out.get_or_insert_with(|| Vec::with_capacity(request.len()));
@@ -83,7 +84,7 @@ impl StagePipeline {
             copied = request.len() - fields.0.len();
             for group in groups {
                 put_bytes(out, request::RESOURCE_GROUPS, &group.content);
-                sets.push(group.enrichment);
+                enrichments.push(group.enrichment);
             }
             if out.len() > max {
                 return Err(EditError::TooLarge(max));
@@ -93,16 +94,16 @@ impl StagePipeline {
         if let Some(mut out) = out {
             out.extend_from_slice(request.get(copied..).unwrap_or_default());
             // A request without a resource is empty.
-            result.body = Some(if sets.is_empty() { Vec::new() } else { out });
+            result.body = Some(if enrichments.is_empty() { Vec::new() } else { out });
             if !enrichment.is_empty() {
-                result.resources = Some(table(&sets));
+                result.resources = Some(enrichment_table(&enrichments));
             }
         }
         Ok(result)
     }
 
     /// Applies the stages to one resource. Returns `None` if it is unchanged.
-    fn group<'a>(
+    fn apply_to_resource<'a>(
         &self,
         signal: StageSignal,
         frame: FrameFields<'_>,
@@ -113,8 +114,9 @@ impl StagePipeline {
         // `sum` identifies a point as it was received. If other stages run first, each point carries its identity.
         let sums_later = self.rules_of(signal).next().is_some_and(|first| first.action != "sum")
             && self.rules_of(signal).any(|rule| rule.action == "sum");
-        let mut current = if sums_later { Some(vec![with_points(frame, group, identify_point)?]) } else { None };
+        let mut current = if sums_later { Some(vec![edit_points(frame, group, identify_point)?]) } else { None };
 
+        // `current` has the resources that `group` has become, and is `None` while it is unchanged.
         for rule in self.rules_of(signal) {
             let mut next = Vec::new();
             let mut changed = false;
@@ -135,22 +137,29 @@ impl StagePipeline {
         }
 
         if sums_later {
-            let restored = current.iter().flatten().map(|one| with_points(frame, one, forget_identity));
-            let restored = restored.collect::<Result<Vec<_>, _>>()?;
-            let is_same =
-                matches!(&restored[..], [one] if one.content == group.content && one.enrichment == group.enrichment);
-            return Ok(if is_same { None } else { Some(restored) });
+            return without_identities(frame, group, &current.unwrap_or_default());
         }
         if !self.rules_of(signal).any(|rule| rule.kind.parser().is_some()) {
             return Ok(current);
         }
 
-        // Move the labels that `parse` has made to the resources.
         let Some(groups) = current else { return Ok(None) };
+        self.move_labels_to_resources(groups, tally, promoted, max).map(Some)
+    }
+
+    /// Moves the labels that `parse` has made from the records to their resources, which may split those.
+    fn move_labels_to_resources<'a>(
+        &self,
+        groups: Vec<ResourceGroup<'a>>,
+        tally: &mut Tally,
+        promoted: &mut Vec<String>,
+        max: usize,
+    ) -> Result<Vec<ResourceGroup<'a>>, EditError> {
         let mut finished = Vec::new();
         let mut space = max;
         for group in groups {
-            let Some(split) = lifted::finish(&group.content, &self.label_values, tally, promoted, &mut space)? else {
+            let Some(split) = lifted::split_by_labels(&group.content, &self.label_values, tally, promoted, &mut space)?
+            else {
                 finished.push(group);
                 continue;
             };
@@ -158,12 +167,27 @@ impl StagePipeline {
                 |content: Vec<u8>| ResourceGroup { content: content.into(), enrichment: group.enrichment.clone() };
             finished.extend(split.into_iter().map(enriched));
         }
-        Ok(Some(finished))
+        Ok(finished)
     }
 }
 
+/// Removes the identities that the points have carried for `sum`. Returns `None` if the result equals `received`.
+fn without_identities<'a>(
+    frame: FrameFields<'_>,
+    received: &ResourceGroup<'a>,
+    groups: &[ResourceGroup<'a>],
+) -> Result<Option<Vec<ResourceGroup<'a>>>, EditError> {
+    let mut restored = Vec::new();
+    for group in groups {
+        restored.push(edit_points(frame, group, forget_identity)?);
+    }
+    let is_same =
+        matches!(&restored[..], [one] if one.content == received.content && one.enrichment == received.enrichment);
+    Ok(if is_same { None } else { Some(restored) })
+}
+
 /// Returns a resource of metrics after an edit of each data point.
-fn with_points<'a>(
+fn edit_points<'a>(
     frame: FrameFields<'_>,
     group: &ResourceGroup<'a>,
     mut edit: fn(&RecordView<'_>) -> Result<FieldEdit, EditError>,
@@ -176,10 +200,10 @@ fn with_points<'a>(
 }
 
 /// Builds the enrichment table of the resources, storing each attribute set once.
-pub(crate) fn table(sets: &[Cow<'_, [u8]>]) -> ResourceAttributes {
+pub(crate) fn enrichment_table(enrichments: &[Cow<'_, [u8]>]) -> ResourceAttributes {
     let mut writer = ResourceAttributesBuilder::default();
     let mut numbers = HashMap::new();
-    for set in sets {
+    for set in enrichments {
         let number = *numbers.entry(&**set).or_insert_with(|| writer.add(set.to_vec()));
         writer.next(number);
     }
@@ -192,6 +216,7 @@ pub(crate) struct GroupPass<'p, 'a> {
     frame: FrameFields<'p>,
     group: &'p ResourceGroup<'a>,
     tally: &'p mut Tally,
+    /// Receives what the resource becomes, even if it is unchanged. It gets nothing if all records are dropped.
     out: &'p mut Vec<ResourceGroup<'a>>,
     /// The maximum size to which the request may grow.
     pub(crate) max: usize,
@@ -220,6 +245,7 @@ pub(crate) trait AttributeRewrite {
 pub(crate) struct List {
     /// The list's field number in the enclosing message.
     pub(crate) number: u32,
+    /// Whether the list is that of the `Resource` in the request, where `set` puts its values.
     pub(crate) is_resource: bool,
 }
 
@@ -245,12 +271,14 @@ impl<'p, 'a> GroupPass<'p, 'a> {
 
     /// Edits or drops each selected record.
     pub(crate) fn records(mut self, edit: RecordEditor<'_>) -> Result<bool, EditError> {
-        let unchanged = self.rule.kind.effect_without_change();
-        Ok(match self.edit_records(self.shared(), &mut |record, tally| tally.selects(record), unchanged, edit)? {
-            EditResult::Same => self.finish(None, None),
-            EditResult::New(content) => self.finish(Some(content), None),
-            EditResult::Removed => true,
-        })
+        let effect_if_kept = self.rule.kind.effect_without_change();
+        Ok(
+            match self.edit_records(self.shared(), &mut |record, tally| tally.selects(record), effect_if_kept, edit)? {
+                EditResult::Same => self.finish(None, None),
+                EditResult::New(content) => self.finish(Some(content), None),
+                EditResult::Removed => true,
+            },
+        )
     }
 
     /// Visits each selected record as the rule's later `redact` stages will leave it, and changes none.
@@ -308,20 +336,22 @@ impl<'p, 'a> GroupPass<'p, 'a> {
         true
     }
 
-    /// `unchanged` is the effect on a selected record that `edit` keeps.
+    /// Edits the selected records, and counts all. `effect_if_kept` is counted for a selected one that `edit` keeps.
     fn edit_records(
         &mut self,
         shared: GroupContext<'_>,
         is_selected: &mut dyn FnMut(&RecordView<'_>, &mut RuleTally<'_>) -> bool,
-        unchanged: Effect,
+        effect_if_kept: Effect,
         edit: RecordEditor<'_>,
     ) -> Result<EditResult, EditError> {
         let max = self.max;
         let tally = &mut self.rule_tally();
         let mut written = 0;
         walk(shared, &mut |record| {
+            // A point that a later oneof variant of its metric replaces reaches no receiver, so it counts as 0.
+            let records = u32::from(record.is_effective);
             if !is_selected(record, tally) {
-                tally.count(Effect::Unmatched, record.is_effective.into());
+                tally.count(Effect::Unmatched, records);
                 return Ok(FieldEdit::Keep);
             }
 
@@ -330,11 +360,11 @@ impl<'p, 'a> GroupPass<'p, 'a> {
                 change => change,
             };
             let effect = match &change {
-                FieldEdit::Keep => unchanged,
+                FieldEdit::Keep => effect_if_kept,
                 FieldEdit::Drop => Effect::Dropped,
                 _ => Effect::Changed,
             };
-            tally.count(effect, record.is_effective.into());
+            tally.count(effect, records);
 
             if let FieldEdit::Put(record) = &change {
                 written += record.len();
@@ -353,34 +383,40 @@ impl<'p, 'a> GroupPass<'p, 'a> {
             Ok(FieldEdit::Keep)
         })?;
 
-        // Try the shared levels first, because a change there counts as a change of each selected record.
-        let rewritten =
+        // Rewrite the shared levels first: if they change, even a selected record that keeps its bytes has changed.
+        let with_new_shared =
             if selected.contains(&true) { self.rewrite_shared(rewrite, shared.resource_group)? } else { None };
-        let unchanged = if rewritten.is_some() { Effect::Changed } else { self.rule.kind.effect_without_change() };
+        let effect_if_kept =
+            if with_new_shared.is_some() { Effect::Changed } else { self.rule.kind.effect_without_change() };
+
+        // Rewrite the records, again starting from the original resource.
         let mut rest = selected.iter();
         let mut is_selected = |_: &RecordView<'_>, _: &mut RuleTally<'_>| rest.next() == Some(&true);
-        let edited = self.edit_records(shared, &mut is_selected, unchanged, &mut |record, tally| {
+        let edited = self.edit_records(shared, &mut is_selected, effect_if_kept, &mut |record, tally| {
             Ok(rewrite.record(record, tally)?.into())
         })?;
-        let edited = if let EditResult::New(content) = edited { Some(content) } else { None };
-        let Some(mut rewritten) = rewritten else { return Ok(self.finish(edited, None)) };
+        let mut with_new_records = if let EditResult::New(content) = edited { Some(content) } else { None };
+        let Some(with_new_shared) = with_new_shared else { return Ok(self.finish(with_new_records, None)) };
 
         // The records that are not selected move to a resource of their own, which keeps the old shared levels.
-        let mut content = edited;
         if selected.contains(&false) {
-            let whole = GroupContext { resource_group: content.as_deref().unwrap_or(shared.resource_group), ..shared };
-            let others = only(whole, selected.iter().map(|is_selected| !is_selected))?.into_owned();
+            let resource_group = with_new_records.as_deref().unwrap_or(shared.resource_group);
+            let whole = GroupContext { resource_group, ..shared };
+            let others = filter_records(whole, selected.iter().map(|is_selected| !is_selected))?.into_owned();
             self.out.push(ResourceGroup { content: others.into(), enrichment: self.group.enrichment.clone() });
-            content = Some(only(whole, selected.into_iter())?.into_owned());
+            with_new_records = Some(filter_records(whole, selected.into_iter())?.into_owned());
         }
 
-        // `rewritten` still has the original records, so it is made again if those have changed.
-        if let Some(content) = content {
-            let unchanged =
-                || ResourceGroup { content: content.clone().into(), enrichment: self.group.enrichment.clone() };
-            rewritten = self.rewrite_shared(rewrite, &content)?.unwrap_or_else(unchanged);
-        }
-        self.out.push(rewritten);
+        let Some(content) = with_new_records else {
+            self.out.push(with_new_shared);
+            return Ok(true);
+        };
+        // `with_new_shared` has the original records, so the shared levels are rewritten again around the new ones.
+        let with_both = match self.rewrite_shared(rewrite, &content)? {
+            Some(group) => group,
+            None => ResourceGroup { content: content.into(), enrichment: self.group.enrichment.clone() },
+        };
+        self.out.push(with_both);
         Ok(true)
     }
 
@@ -390,6 +426,7 @@ impl<'p, 'a> GroupPass<'p, 'a> {
         rewrite: &dyn AttributeRewrite,
         content: &[u8],
     ) -> Result<Option<ResourceGroup<'a>>, EditError> {
+        // The enrichment is encoded like a `Resource`, but is not the request's own.
         let enrichment =
             rewrite.list(List { number: resource::ATTRIBUTES, is_resource: false }, &self.group.enrichment)?;
         let with_resource = rewrite_resource(rewrite, content)?;
@@ -429,7 +466,7 @@ fn without_matching_lines(tally: &mut RuleTally<'_>, record: &RecordView<'_>) ->
 }
 
 /// Returns a resource with only some of its records. `is_kept` has a value for each.
-pub(crate) fn only(
+pub(crate) fn filter_records(
     shared: GroupContext<'_>,
     mut is_kept: impl Iterator<Item = bool>,
 ) -> Result<Cow<'_, [u8]>, EditError> {

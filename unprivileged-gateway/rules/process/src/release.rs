@@ -7,7 +7,7 @@
 use crate::StageSignal;
 use crate::forms::{FrameFields, GroupContext, LineRecord, RecordView};
 use crate::items::{EditResult, walk};
-use crate::otlp::table;
+use crate::otlp::enrichment_table;
 use crate::route::{Part, Route, Target};
 use expression::query::Query;
 use expression::{Condition, Name};
@@ -147,7 +147,7 @@ impl Matcher {
         keep: &mut dyn FnMut(&Candidate<'_>) -> bool,
     ) -> Result<Part, EditError> {
         let mut part = Part::default();
-        let mut sets = Vec::new();
+        let mut enrichments = Vec::new();
         let received_at = intake_meta.received_at;
         for (at, content) in all(request, request::RESOURCE_GROUPS).enumerate() {
             let enrichment = intake_meta.resources.of(at);
@@ -167,11 +167,11 @@ impl Matcher {
                     request::RESOURCE_GROUPS,
                     if let EditResult::New(new) = &edited { new } else { content },
                 );
-                sets.push(enrichment.into());
+                enrichments.push(enrichment.into());
             }
         }
         if !intake_meta.resources.is_empty() {
-            part.resources = table(&sets);
+            part.resources = enrichment_table(&enrichments);
         }
         Ok(part)
     }

@@ -120,6 +120,15 @@ pub struct Route {
     reads: Reads,
 }
 
+/// What [`Route::tenant`] does if a field that it needs is unknown.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum IfUnknown {
+    /// Returns `None`.
+    GiveUp,
+    /// Chooses the undecided tenant if there is one, and otherwise skips the rule or the field.
+    Decide,
+}
+
 /// Whether the records of a signal have the field with this name.
 pub fn has_field(signal: Signal, name: &str) -> bool {
     Name::new(name, signal).is_some()
@@ -170,6 +179,7 @@ impl Route {
         };
         let mut selector = compiler.condition(&settings.selector).unwrap_or_default();
 
+        // A rule of `hold_back` is compiled like a stage that drops: in doubt, the record is sent.
         compiler.place = Place::Stage;
         compiler.in_doubt = InDoubt::Spares;
         let rules = settings.held_back.iter().filter(|rule| rule.signal == signal);
@@ -238,26 +248,30 @@ impl Route {
         if !self.wants(record) {
             return Target::Unwanted;
         }
-        let earlier = frame.sent_as.filter(|name| !name.is_empty() && !self.default_tenant.is_empty());
-        if frame.sent_as.is_some() && earlier.is_none() && !self.undecided_tenant.is_empty() {
+        let fallback = match frame.sent_as {
+            Some(earlier) if !earlier.is_empty() && !self.default_tenant.is_empty() => Some(earlier),
             // The undecided tenant is only for unknown pods, so a field that the request has lost gives the default.
-            return self.tenant(record, true).unwrap_or_else(|| Target::Tenant(self.default_tenant.clone()));
-        }
-        let tenant = self.tenant(record, earlier.is_some());
-        tenant.unwrap_or_else(|| Target::Tenant(earlier.unwrap_or(&self.default_tenant).to_owned()))
+            Some(_) if !self.undecided_tenant.is_empty() => Some(self.default_tenant.as_str()),
+            _ => None,
+        };
+        let if_unknown = if fallback.is_some() { IfUnknown::GiveUp } else { IfUnknown::Decide };
+        let tenant = self.tenant(record, if_unknown);
+        tenant.unwrap_or_else(|| Target::Tenant(fallback.unwrap_or(&self.default_tenant).to_owned()))
     }
 
-    /// If `needs_all`, returns `None` when a field that matters is unknown. Otherwise such a field chooses nothing.
-    fn tenant(&self, record: &dyn Record, needs_all: bool) -> Option<Target> {
+    /// Chooses a tenant by the rules, then by the fields, and else the default one.
+    fn tenant(&self, record: &dyn Record, if_unknown: IfUnknown) -> Option<Target> {
+        let gives_up = if_unknown == IfUnknown::GiveUp;
         let arena = Arena::default();
-        let is_strict = !needs_all && !self.undecided_tenant.is_empty();
+        // In a strict draft, the metadata of an unknown pod reads as `Fault::Unknown` instead of as empty.
+        let is_strict = !gives_up && !self.undecided_tenant.is_empty();
         let draft = if is_strict { Draft::strict(record, &arena) } else { Draft::new(record, &arena) };
         let undecided = || Target::Tenant(self.undecided_tenant.clone());
 
         for (condition, name) in &self.tenant_rules {
             match condition.holds_in(&draft) {
                 Ok(true) => return Some(Target::Tenant(name.clone())),
-                Err(Fault::Unknown) if needs_all => return None,
+                Err(Fault::Unknown) if gives_up => return None,
                 Err(Fault::Unknown) if is_strict => return Some(undecided()),
                 _ => {}
             }
@@ -272,7 +286,7 @@ impl Route {
                         Target::InvalidTenant(name)
                     });
                 }
-                Err(Fault::Unknown) if needs_all => return None,
+                Err(Fault::Unknown) if gives_up => return None,
                 Err(Fault::Unknown) if is_strict => return Some(undecided()),
                 _ => {}
             }
@@ -285,7 +299,7 @@ impl Route {
         if !self.wants(record) {
             return None;
         }
-        match self.tenant(record, false)? {
+        match self.tenant(record, IfUnknown::Decide)? {
             Target::Tenant(name) | Target::InvalidTenant(name) | Target::ExcessTenant(name) => Some(name),
             Target::Unwanted => None,
         }
@@ -299,7 +313,7 @@ impl Route {
     /// Returns the target of all records of a frame, if it does not depend on them.
     pub fn of_frame(&self, frame: FrameFields<'_>) -> Option<Target> {
         match self.selector.holds(&WholeFrame(frame)) {
-            Ok(true) => self.tenant(&WholeFrame(frame), true),
+            Ok(true) => self.tenant(&WholeFrame(frame), IfUnknown::GiveUp),
             Ok(false) => Some(Target::Unwanted),
             Err(_) => None,
         }
@@ -324,6 +338,7 @@ impl Route {
         record: &logs::record::Record<'_>,
     ) -> Option<Target> {
         let reads = &self.reads;
+        // The target can differ only if the route may read something that the record has and its file has not.
         let may_differ = reads.has_content()
             || frame.sent_as.is_some()
             || record.stream.is_some() && reads.has_key(STREAM)
@@ -365,15 +380,15 @@ impl Route {
         let mut parts = BTreeMap::new();
         for (target, (items, own_groups)) in places {
             let mut part = Part { items, ..Part::default() };
-            let mut sets = Vec::new();
+            let mut enrichments = Vec::new();
             if recipients.wants(target) {
                 for group in own_groups.into_iter().map(|at| &groups[at]) {
                     put_bytes(&mut part.body, request::RESOURCE_GROUPS, &group.only(target)?);
-                    sets.push(group.shared.enrichment.into());
+                    enrichments.push(group.shared.enrichment.into());
                 }
             }
             if !intake_meta.resources.is_empty() {
-                part.resources = otlp::table(&sets);
+                part.resources = otlp::enrichment_table(&enrichments);
             }
             recipients.note_copy(part.body.len());
             parts.insert(target.clone(), part);
@@ -464,6 +479,9 @@ impl<'a> RoutedGroup<'a> {
         if self.runs.len() == 1 {
             return Ok(self.shared.resource_group.into());
         }
-        otlp::only(self.shared, self.runs.iter().flat_map(|run| std::iter::repeat_n(run.target == *target, run.len)))
+        otlp::filter_records(
+            self.shared,
+            self.runs.iter().flat_map(|run| std::iter::repeat_n(run.target == *target, run.len)),
+        )
     }
 }

@@ -26,6 +26,10 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 const OTEL_KEY: &str = "ot";
 const DIGITS: usize = 14;
 const SAMPLED_FLAG: u32 = 1;
+/// The empty set of tests, which have one bit each.
+const NO_TESTS: u64 = 0;
+/// Every trace reaches this threshold, so it is not written to the trace state.
+const KEEPS_ALL: Threshold = 0;
 
 /// A condition that a trace meets if one of its spans does.
 #[derive(Clone, Debug, PartialEq)]
@@ -121,7 +125,8 @@ impl Summariser {
         let arena = Arena::default();
         for (at, content) in all(request, request::RESOURCE_GROUPS).enumerate() {
             let shared = GroupContext::of(StageSignal::Traces, frame, content, intake_meta.resources.of(at));
-            let of_resource = self.conditions(0, |test| {
+            // A test that the resource's attributes meet holds for all its spans.
+            let of_resource = self.conditions(NO_TESTS, |test| {
                 [shared.resource, shared.enrichment]
                     .iter()
                     .any(|it| test.has_attribute(it, resource::ATTRIBUTES, &arena))
@@ -164,6 +169,7 @@ impl Summariser {
         service.unwrap_or_default()
     }
 
+    /// `known` has the bits of the tests that already hold, and `service` is the hash of the name of the service.
     fn of_span(&self, view: &RecordView<'_>, known: u64, service: u64, arena: &Arena) -> Summary {
         let head = Head::read(view.content);
         let conditions = self.conditions(known, |test| test.holds(&head, view, arena));
@@ -275,6 +281,7 @@ fn trace_id(span: &[u8]) -> TraceId {
     all(span, span::TRACE_ID).next().and_then(|id| id.try_into().ok()).map_or(0, TraceId::from_be_bytes)
 }
 
+/// Returns the value of a key in a trace state such as `a=1,b=2`.
 fn member<'a>(state: &'a str, key: &str) -> Option<&'a str> {
     state.split(',').find_map(|member| member.trim().strip_prefix(key)?.strip_prefix('='))
 }
@@ -292,6 +299,7 @@ fn otel_value(state: &str, name: &str) -> Option<u64> {
 /// whose ID says otherwise, it gets an explicit randomness that is evenly distributed above the threshold.
 fn with_threshold(span: &[u8], threshold: Threshold) -> Option<Vec<u8>> {
     let state = String::from_utf8_lossy(Head::read(span).trace_state);
+    // A `Threshold` has only the upper bits of the 56 in a trace state.
     let lowest = u64::from(threshold) << (4 * DIGITS as u32 - Threshold::BITS);
     if otel_value(&state, "th").unwrap_or(0) >= lowest {
         return None;
@@ -330,7 +338,7 @@ pub fn select(
     choose: Chooser<'_>,
 ) -> Result<Part, EditError> {
     let mut part = Part::default();
-    let mut sets = Vec::new();
+    let mut enrichments = Vec::new();
     for (at, content) in all(request, request::RESOURCE_GROUPS).enumerate() {
         let enrichment = intake_meta.resources.of(at);
         let items_before = part.items;
@@ -341,18 +349,18 @@ pub fn select(
             }
             Ok(match chosen {
                 None => FieldEdit::Drop,
-                Some(0) => FieldEdit::Keep,
+                Some(KEEPS_ALL) => FieldEdit::Keep,
                 Some(threshold) => with_threshold(record.content, threshold).into(),
             })
         })?;
         if part.items > items_before {
             let content = if let EditResult::New(new) = &edited { new } else { content };
             put_bytes(&mut part.body, request::RESOURCE_GROUPS, content);
-            sets.push(enrichment.into());
+            enrichments.push(enrichment.into());
         }
     }
     if !intake_meta.resources.is_empty() {
-        part.resources = otlp::table(&sets);
+        part.resources = otlp::enrichment_table(&enrichments);
     }
     Ok(part)
 }

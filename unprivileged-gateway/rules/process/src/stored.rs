@@ -53,8 +53,9 @@ pub struct Stored<'a> {
 
 impl StoredFrame<'_> {
     pub fn visit(&self, visit: &mut dyn FnMut(&Stored<'_>)) {
+        let copies = false;
         // A stored request has been validated, and the rest of a damaged one is skipped.
-        let _ = self.walk(false, &mut |record| {
+        let _ = self.walk(copies, &mut |record| {
             visit(record);
             Choice::Keep
         });
@@ -62,21 +63,24 @@ impl StoredFrame<'_> {
 
     /// Returns the chosen records, without the metadata of series.
     pub fn select<'c>(&self, choose: &mut dyn FnMut(&Stored<'_>) -> Choice<'c>) -> Result<Part, EditError> {
-        self.walk(true, choose)
+        let copies = true;
+        self.walk(copies, choose)
     }
 
     /// Calls `choose` for each record. The chosen records are written to the result only if `copies` is set.
     fn walk<'c>(&self, copies: bool, choose: &mut dyn FnMut(&Stored<'_>) -> Choice<'c>) -> Result<Part, EditError> {
         let frame = FrameFields::of(self.source, self.intake_meta);
-        let sender = chain(0, [frame.source.as_bytes(), frame.sender_tenant.as_bytes()]);
+        let sender = hash_parts(0, [frame.source.as_bytes(), frame.sender_tenant.as_bytes()]);
         let mut part = Part::default();
         match self.kind {
             FrameKind::OtlpLogs => return self.walk_otlp(StageSignal::Logs, sender, copies, choose),
             FrameKind::OtlpTraces => return self.walk_otlp(StageSignal::Traces, sender, copies, choose),
             FrameKind::OtlpMetrics => return self.walk_otlp(StageSignal::Metrics, sender, copies, choose),
             FrameKind::LogRecords => {
-                let sender =
-                    chain(sender, self.labels.iter().flat_map(|(name, value)| [name, value]).map(String::as_bytes));
+                let sender = hash_parts(
+                    sender,
+                    self.labels.iter().flat_map(|(name, value)| [name, value]).map(String::as_bytes),
+                );
                 for mut line in stored::records(self.raw) {
                     match choose(&Stored { form: Form::Line(LineRecord::of(frame, self.labels, &line), &line), sender })
                     {
@@ -117,13 +121,14 @@ impl StoredFrame<'_> {
     ) -> Result<Part, EditError> {
         let frame = FrameFields::of(self.source, self.intake_meta);
         let mut part = Part::default();
-        let mut sets = Vec::new();
+        let mut enrichments = Vec::new();
         for (at, content) in all(self.raw, request::RESOURCE_GROUPS).enumerate() {
             let shared = GroupContext::of(signal, frame, content, self.intake_meta.resources.of(at));
-            let sender = chain(sender, [shared.resource, shared.enrichment]);
+            let sender = hash_parts(sender, [shared.resource, shared.enrichment]);
             let items_before = part.items;
             let edited = walk(shared, &mut |record| {
-                let stored = Stored { form: Form::Otlp(record), sender: chain(sender, [record.shared.scope]) };
+                let stored = Stored { form: Form::Otlp(record), sender: hash_parts(sender, [record.shared.scope]) };
+                // A later oneof variant of its metric replaces this point, so it is neither visited nor counted.
                 if !record.is_effective {
                     return Ok(FieldEdit::Keep);
                 }
@@ -142,18 +147,18 @@ impl StoredFrame<'_> {
             if copies && part.items > items_before {
                 let content = if let EditResult::New(new) = &edited { new } else { content };
                 put_bytes(&mut part.body, request::RESOURCE_GROUPS, content);
-                sets.push(shared.enrichment.into());
+                enrichments.push(shared.enrichment.into());
             }
         }
         if copies && !self.intake_meta.resources.is_empty() {
-            part.resources = otlp::table(&sets);
+            part.resources = otlp::enrichment_table(&enrichments);
         }
         Ok(part)
     }
 }
 
 /// Hashes the parts in order, each with the previous hash as its seed.
-fn chain<'a>(seed: u64, parts: impl IntoIterator<Item = &'a [u8]>) -> u64 {
+fn hash_parts<'a>(seed: u64, parts: impl IntoIterator<Item = &'a [u8]>) -> u64 {
     parts.into_iter().fold(seed, |hash, part| xxh3_64_with_seed(part, hash))
 }
 
@@ -215,6 +220,7 @@ impl Stored<'_> {
             Form::Otlp(point) if point.data == metric::HISTOGRAM => {
                 last(point.content, histogram_data_point::EXPLICIT_BOUNDS).len() / 8 + 3
             }
+            // There is a series for each quantile, a count and a sum.
             Form::Otlp(point) if point.data == metric::SUMMARY => all(point.content, QUANTILE_VALUES).count() + 2,
             _ => 1,
         }
@@ -234,27 +240,27 @@ impl Stored<'_> {
     pub fn identity(&self, ignores_digits: bool) -> u64 {
         let of_text = |text: &[u8], seed: u64| {
             if ignores_digits {
-                chain(seed, text.split(u8::is_ascii_digit).filter(|it| !it.is_empty()))
+                hash_parts(seed, text.split(u8::is_ascii_digit).filter(|it| !it.is_empty()))
             } else {
-                chain(seed, [text])
+                hash_parts(seed, [text])
             }
         };
         match &self.form {
             Form::Line(_, line) => {
                 let stream = line.stream.map_or("", |stream| stream.name());
                 let own = [stream, line.parsed_level.unwrap_or_default()].map(str::as_bytes);
-                let mut seed = chain(self.sender, own.into_iter().chain([line.labels.as_bytes()]));
+                let mut seed = hash_parts(self.sender, own.into_iter().chain([line.labels.as_bytes()]));
                 for (name, value) in line.metadata.pairs() {
-                    seed = of_text(value, chain(seed, [name]));
+                    seed = of_text(value, hash_parts(seed, [name]));
                 }
                 of_text(&line.text, seed)
             }
             Form::Otlp(record) => {
                 let mut seed = self.sender;
                 if ignores_digits {
-                    self.attributes(&mut |name, value| seed = of_text(value, chain(seed, [name])));
+                    self.attributes(&mut |name, value| seed = of_text(value, hash_parts(seed, [name])));
                 } else {
-                    seed = chain(seed, all(record.content, record.attributes()));
+                    seed = hash_parts(seed, all(record.content, record.attributes()));
                 }
 
                 match record.shared.signal {
@@ -262,12 +268,13 @@ impl Stored<'_> {
                         let arena = Arena::default();
                         let text = |field| record.field(field, &arena).and_then(|it| it.to_text(&arena));
                         let [level, body] = [Field::LogLevel, Field::Body].map(|it| text(it).unwrap_or(record.content));
-                        of_text(body, chain(seed, [level, last(record.content, log_record::EVENT_NAME)]))
+                        of_text(body, hash_parts(seed, [level, last(record.content, log_record::EVENT_NAME)]))
                     }
-                    StageSignal::Traces => chain(seed, [record.content]),
-                    StageSignal::Metrics => chain(seed, [last(record.metric, metric::NAME)]),
+                    StageSignal::Traces => hash_parts(seed, [record.content]),
+                    StageSignal::Metrics => hash_parts(seed, [last(record.metric, metric::NAME)]),
                 }
             }
+            // Adding the hashes makes the order of the labels irrelevant.
             Form::Series(record) => all(record.encoded, time_series::LABELS).map(xxh3_64).fold(0, u64::wrapping_add),
         }
     }
@@ -293,6 +300,7 @@ impl Stored<'_> {
                 for (name, value) in own {
                     visit(name, value.to_text(&arena).unwrap_or_default());
                 }
+                // In Prometheus, this attribute of the resource becomes a label of each series.
                 let instance = record.entry(Field::ResourceAttributes, b"service.instance.id", &arena);
                 if let (StageSignal::Metrics, Ok(Some(Value::Text(instance)))) = (record.shared.signal, instance) {
                     visit(b"instance", instance);

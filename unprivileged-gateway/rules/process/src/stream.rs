@@ -37,11 +37,14 @@ struct Output {
     taken: u64,
     /// Whether a parser was in use for any record in `stored`.
     is_parsed: bool,
+    /// Chooses the final time of each record whose parser reads times.
     timeline: Timeline,
+    /// What the parser has learnt from each stream's earlier records, by [`stream_index`].
     histories: [History; 3],
     /// For each stream whose last record continues: the number of parts so far, and the record without its text.
     continued: [Option<Box<(usize, Record<'static>)>>; 3],
     tally: Tally,
+    /// This is `Some` only in a [`RecordStream::traced`] stream.
     trace: Option<Vec<Traced>>,
 }
 
@@ -163,6 +166,7 @@ impl RecordStream {
         output.ready = Boundary { position: end, stored_len: 0, records: 0 };
         output.taken = end;
         output.records -= records;
+        // The flag stays set for the records after the boundary, if there are any.
         output.is_parsed &= output.records > 0;
         Some(Batch { end, records, tally: output.tally.take(), stored, is_parsed })
     }
@@ -212,6 +216,7 @@ impl<'s, 'r> Sink<'s, 'r> {
             if rest.is_empty() {
                 return number;
             }
+            // Each part is 1 ns later, which keeps their order. Only the first has the metadata of the record.
             part.at = part.at.saturating_add(1);
             part.metadata = Fields::default();
         }
@@ -237,6 +242,7 @@ impl RecordSink for Sink<'_, '_> {
             draft.record = Record { parsed_level, trace_id, span_id, labels, ..std::mem::take(&mut draft.record) };
             earlier_parts = Some(parts);
         }
+        // The next part inherits this level. It is read now, because the stages may change the text.
         let level = if is_continued { draft.record.level() } else { None };
 
         draft.history = output.histories[index];
@@ -255,6 +261,7 @@ impl RecordSink for Sink<'_, '_> {
             if let Some(parser) = self.rules.joining()
                 && (earlier_parts.is_some() || is_continued || exceeds(&draft.record.text, max_lines, max_bytes))
             {
+                // A record that is split counts as one failure, however many parts follow.
                 if earlier_parts.is_none() {
                     output.tally.fail(parser.name(), Failure::Limit);
                 }

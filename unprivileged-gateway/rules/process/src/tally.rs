@@ -109,13 +109,19 @@ impl Tally {
         self.summed.push(part);
     }
 
-    pub(crate) fn admit(&mut self, stage: &Arc<str>) {
+    pub(crate) fn note_within_quota(&mut self, stage: &Arc<str>) {
         if !self.admitted.contains(stage) {
             self.admitted.push(stage.clone());
         }
     }
 
-    pub(crate) fn exceed(&mut self, stage: &Arc<str>, value: &[u8], records: u32, retry_after: Option<Duration>) {
+    pub(crate) fn count_exceeded(
+        &mut self,
+        stage: &Arc<str>,
+        value: &[u8],
+        records: u32,
+        retry_after: Option<Duration>,
+    ) {
         let value = &value[..value.len().min(VALUE_BYTES_MAX)];
         let is_full = self.exceeded.len() >= EXCEEDED_MAX;
         match self.exceeded.iter_mut().rfind(|one| one.stage == *stage && (one.value == value || is_full)) {
@@ -168,6 +174,7 @@ impl Tally {
 pub(crate) struct RuleTally<'t> {
     pub(crate) rule: &'t Rule,
     pub(crate) all: &'t mut Tally,
+    /// The position of the rule's counts in `all.rules`.
     at: usize,
     /// Whether a failure was counted for the current record.
     has_failed: bool,
@@ -201,6 +208,7 @@ impl RuleTally<'_> {
     #[inline]
     pub(crate) fn count(&mut self, effect: Effect, records: u32) {
         let RuleCounts { seen, matched, changed, .. } = &mut self.all.rules[self.at];
+        // Effects are ordered, so a changed record also counts as matched and as seen.
         for (sum, from) in [(seen, Effect::Unmatched), (matched, Effect::Matched), (changed, Effect::Changed)] {
             *sum = sum.saturating_add(if effect >= from { records } else { 0 });
         }

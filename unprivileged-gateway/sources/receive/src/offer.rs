@@ -66,7 +66,7 @@ impl Write for Page {
     }
 }
 
-/// The rest of a page that is being sent. It is `None` once the scraper has stalled.
+/// A page of which the bytes before `at` have been sent. `page` is `None` once the scraper has stalled.
 struct Unsent {
     page: Option<Page>,
     at: usize,
@@ -154,8 +154,9 @@ struct Offering {
     writer: PageWriter,
     /// Its single permit lets one scrape at a time write a page.
     turn: Arc<Semaphore>,
-    /// The position that delivery must have reached, and whether it has.
+    /// The synced end of the WAL when the listener began.
     began_at: u64,
+    /// This is set once the cursor of delivery has reached `began_at`.
     has_caught_up: OnceLock<()>,
 }
 
@@ -196,6 +197,7 @@ impl Offering {
         let turn = self.turn.clone().acquire_owned().await;
         let writer = self.writer.clone();
         let write = move || {
+            // The thread holds the permit, because it keeps writing even if the scraper disconnects.
             let _turn = turn;
             writer.page(format, is_compressed)
         };

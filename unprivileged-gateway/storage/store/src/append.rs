@@ -71,13 +71,14 @@ impl AppendResult {
 pub(crate) struct Extras<'a> {
     /// The request as its sender has compressed it.
     pub(crate) original: Option<&'a [u8]>,
+    /// The source's previous frame. If the WAL has refused that one, it refuses this one too, which keeps their order.
     pub(crate) after: Option<Receipt>,
-    /// The payload of the frame with what the stages have derived.
+    /// The payload of a second frame in the same commit, for the journal of sums and other derived metrics.
     pub(crate) companion: Option<&'a [u8]>,
 }
 
 impl Store {
-    /// Appends a frame of sums with the journal's frame for it. Their inputs have passed the stages, so they do not.
+    /// Appends a frame of sums with its [`Extras::companion`]. Sums skip the stages, which their inputs have passed.
     pub(crate) fn append_finished(
         &self,
         signal_log: &SignalLog,
@@ -120,7 +121,9 @@ impl Store {
             parts.push(block);
         }
 
+        // For the WAL, 0 means that the frame follows no other.
         let previous_seq = after.and_then(|receipt| receipt.seq_in(signal_log)).unwrap_or(0);
+        // Destinations with `intake: false` or tail sampling do not get new frames, so the frame is done for them.
         let draining = signal_log.draining.load();
         let frame = NewFrame {
             parts: &parts,
@@ -153,6 +156,7 @@ impl Store {
     /// Waits for the sync that covers a frame. This is cancel safe.
     pub async fn wait_synced(&self, receipt: Receipt) -> Result<(), Refusal> {
         let signal_log = self.shard_for(receipt.signal, receipt.shard)?;
+        // This changes after every commit, successful or not.
         let mut rounds = signal_log.committer.rounds();
         loop {
             match signal_log.log.outcome(receipt.seq) {
@@ -174,7 +178,8 @@ impl Store {
         if let Some(shard) = self.shards(receipt.signal).get(receipt.shard)
             && shard.log.outcome(receipt.seq) == Outcome::Pending
         {
-            shard.committer.wake(0, true);
+            let is_urgent = true;
+            shard.committer.wake(0, is_urgent);
         }
     }
 
@@ -212,6 +217,7 @@ impl Store {
     /// `limit` is the fill level from which the frame is refused.
     pub(super) fn check_capacity_below(&self, signal_log: &SignalLog, limit: f64) -> Result<(), Refusal> {
         let pressure = self.0.space.pressure(signal_log.signal.name());
+        // When space is short, the backlogs of destinations that are no longer configured are shortened.
         self.limit_unconfigured(signal_log.signal, pressure.fraction);
         if pressure.fraction >= limit {
             return Err(self.full(signal_log, pressure.fraction));

@@ -140,11 +140,13 @@ impl Budget {
 
 impl Inner {
     /// Returns the bytes that count against the limit for a permit that has `held` bytes. A destination may hold its
-    /// share for the length of an outage, which must not keep a single large request from ever being accepted.
+    /// share for the length of an outage, which must not keep a single large request from ever being accepted. So
+    /// delivery counts at most with its guarantee, and not at all if no other permit holds memory.
     fn counted_bytes(&self, state: &Reservations, held: u64) -> u64 {
         let delivery = state.used[BudgetShare::Delivery as usize];
         let others = state.used.iter().sum::<u64>() - delivery;
-        if others == held { others } else { others + delivery.min(self.guarantee(BudgetShare::Delivery)) }
+        let is_only_permit = others == held;
+        if is_only_permit { others } else { others + delivery.min(self.guarantee(BudgetShare::Delivery)) }
     }
 
     /// Charges the bytes if they fit now. `held` is the number of bytes that the permit already has.
@@ -214,6 +216,7 @@ impl Inner {
 pub struct DeliveryMemory {
     inner: Arc<Inner>,
     held: u64,
+    /// The part of `held` that exceeds the loop's own part.
     pooled: u64,
 }
 
@@ -229,6 +232,7 @@ impl DeliveryMemory {
         let pooled_by_others = state.delivery_pooled - self.pooled;
         self.pooled = held.saturating_sub(own_part);
         state.delivery_pooled = pooled_by_others + self.pooled;
+        // Growth is charged here. A decrease goes through `release` below, which also wakes the waiters.
         state.used[BudgetShare::Delivery as usize] += held.saturating_sub(self.held);
         drop(state);
 

@@ -51,6 +51,8 @@ const BUSY: u8 = 2;
 
 /// The state that the commit thread shares with the threads that append.
 struct CommitControl {
+    /// The thread holds this lock from its checks until it sleeps. Others take it before they notify `wake`, so that no
+    /// notification is lost.
     stop: Mutex<bool>,
     wake: Condvar,
     phase: AtomicU8,
@@ -145,7 +147,7 @@ impl Committer {
         let worker = Worker {
             name,
             log,
-            window,
+            max_window: window,
             schedule,
             telemetry,
             ended,
@@ -257,7 +259,7 @@ struct Due {
 struct Worker {
     name: &'static str,
     log: Log,
-    window: Duration,
+    max_window: Duration,
     schedule: Arc<Schedule>,
     telemetry: Telemetry,
     ended: Arc<CommitEnded>,
@@ -269,7 +271,7 @@ struct Worker {
 
 impl Worker {
     fn run(mut self) {
-        let mut commit_started = Instant::now().checked_sub(self.window).unwrap_or_else(Instant::now);
+        let mut commit_started = Instant::now().checked_sub(self.max_window).unwrap_or_else(Instant::now);
         let mut checked_at = commit_started;
         let mut written_at = commit_started;
         let mut had_paused_reader = false;
@@ -285,11 +287,13 @@ impl Worker {
                 self.check_wal();
             }
 
+            // A change of cursors alone may wait, because losing it only repeats a delivery.
             let may_wait = self.schedule.is_relaxed() && written_at.elapsed() < self.schedule.cursor_delay();
             let is_due = is_stopping || is_urgent || !may_wait || !self.has_only_cursors();
             if is_due && self.commit(commit_started) {
                 written_at = commit_started;
             }
+            // Receiving threads that have paused until this commit may read again.
             if had_paused_reader {
                 self.ended.notify();
             }
@@ -423,11 +427,11 @@ impl Worker {
             let now = Instant::now();
             let due = if pending.bytes >= FULL_GROUP_BYTES {
                 let may_wait = pending.bytes < WAITING_GROUP_BYTES_MAX && self.log.is_outrunning();
-                if may_wait { (last_commit + self.window).min(now + CATCH_UP_CHECK) } else { now }
+                if may_wait { (last_commit + self.max_window).min(now + CATCH_UP_CHECK) } else { now }
             } else if self.shared.urgent.load(SeqCst) || pending.frames == 0 {
                 last_commit + window.current + grace
             } else {
-                self.schedule.deadline(started).max(last_commit + self.window)
+                self.schedule.deadline(started).max(last_commit + self.max_window)
             };
 
             if due <= now {

@@ -167,7 +167,7 @@ impl<'a> Outgoing<'a> {
     }
 
     /// Keeps the records up to `upto` out of a destination's running sums and the times of its series.
-    fn void_state(&self, id: &DestinationId, upto: u64) {
+    fn exclude_from_series_state(&self, id: &DestinationId, upto: u64) {
         let files = ProgressFiles::new(self.store, self.log, id);
         // The note covers the whole backlog, so that it is synced only once.
         if files.handed_over_upto() < upto
@@ -183,11 +183,12 @@ impl<'a> Outgoing<'a> {
         for CursorAdvance { id, upto, items, sent, bytes, damaged, excluded } in advances {
             *passed.entry(id.clone()).or_default() += items;
             let Some(ledger) = self.shard.and_then(|shard| shard.ledger(&id)) else {
+                // A cursor without a ledger, such as that of the quarantine, has no outcomes to count.
                 self.log.advance(&id, upto, items, upto);
                 continue;
             };
             if ledger.signal == Signal::Metrics {
-                self.void_state(&id, upto);
+                self.exclude_from_series_state(&id, upto);
             }
             let mut step = CursorStep::default();
             step.extend(upto, items);
@@ -216,6 +217,7 @@ impl Incoming {
     }
 
     /// Returns the destinations that do not need a frame, for [`crate::Relayed::done`].
+    /// Bit N of `bits` is set if the Nth destination that the leaving member has listed is done with the frame.
     pub fn done(&self, bits: u64) -> Vec<DestinationId> {
         let listed = self.listed.iter().enumerate().filter(|(bit, _)| bits >> bit & 1 == 1).map(|(_, id)| id);
         listed.chain(&self.others).map(DestinationId::delivered).collect()
@@ -243,6 +245,7 @@ impl Store {
         let configured = shard.configured.load();
         let mut listed = Vec::new();
         for id in ids {
+            // The leaving member may still use the name that a destination had before it was renamed here.
             let renamed = configured
                 .iter()
                 .find(|own| own.kind == id.kind() && own.was.as_deref() == Some(id.name()) && !ids.contains(&own.id()));
@@ -252,6 +255,7 @@ impl Store {
             }
         }
 
+        // Destinations that are unknown here get cursors too, so that their backlogs are kept.
         let backlogs: Vec<DestinationId> = listed.iter().filter(|id| Role::of(id) != Role::View).cloned().collect();
         shard.log.adopt(&backlogs, now_ns()).map_err(|error| unavailable(RefusalReason::Closed, error.to_string()))?;
 

@@ -103,6 +103,7 @@ impl History {
                 return None;
             }
             let is_old = frame.is_done(&view) || clock.age_of(frame.appended_at) > LIVE;
+            // A copy goes along only if the successor needs it in order to release no record twice.
             if is_copy(&frame) && !rules.has_copy(&frame) {
                 return None;
             }
@@ -129,7 +130,8 @@ impl History {
 }
 
 impl Store {
-    /// Marks the segments that an earlier process has handed over. Without the file, they are only found twice.
+    /// Marks the segments that an earlier process has handed over. If the file is lost, the only harm is that
+    /// searches find their records on both members.
     pub fn restore_handed_over(&self) {
         let file = std::fs::read(self.directory().path().join(FILE)).unwrap_or_default();
         let mut all: HandedOver = serde_json::from_slice(&file).unwrap_or_default();

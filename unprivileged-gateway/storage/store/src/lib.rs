@@ -186,6 +186,7 @@ impl Store {
             telemetry: &telemetry,
             commits: &commits,
             tail_bytes,
+            // No frame of the quarantine is pinned.
             pinned_seq: &|_| u64::MAX,
         };
 
@@ -195,6 +196,7 @@ impl Store {
         let indexer = commits
             .has_threads
             .then(|| indexer::Indexer::start(directory.path().into(), vec![log.clone()], commits.schedule.clone()));
+        // Paused receiving threads wait on `ended`, and a commit of the quarantine is not to wake them.
         let own_commits = CommitSettings { ended: Arc::default(), ..commits.clone() };
         let quarantine = QuarantineLog::with_commits(log, &config.node.name, own_commits, telemetry.clone());
 
@@ -227,7 +229,7 @@ impl Store {
         let Inner { directory, space, logs, telemetry, commits, indexer_thread, intake_shards, .. } = &*self.0;
         let location = LogLocation { directory, space, telemetry, commits, tail_bytes: self.0.tail_bytes, pinned_seq };
         for (signal, slot) in logs.iter().filter(|(signal, slot)| slot.get().is_none() && is_wanted(**signal)) {
-            let shards = location.signal(*signal, *intake_shards, Retention::of(config, *signal))?;
+            let shards = location.open_shards(*signal, *intake_shards, Retention::of(config, *signal))?;
             if let Some(indexer) = indexer_thread {
                 for shard in &shards {
                     indexer.add(shard.log.clone());
@@ -245,6 +247,7 @@ impl Store {
             let mut absent = Vec::new();
             for shard in self.shards(signal) {
                 // A destination that is temporarily unconfigured must also get the records of a new shard.
+                // The first shard knows those destinations, and the later ones inherit them through `absent`.
                 shard.log.inherit(&absent, now_ns());
                 if config.storage.reroute_backlog {
                     shard.reroute(previous.as_ref(), &destinations_of(config, signal));
@@ -360,22 +363,27 @@ impl LogLocation<'_> {
             source,
         })?;
         self.telemetry.recovered(signal, begun.elapsed());
-        report(signal, name, &recovery, self.telemetry);
+        report_recovery(signal, name, &recovery, self.telemetry);
         Ok(log)
     }
 
     /// Opens the configured shards of a signal, and any others that exist on disk.
-    fn signal(&self, signal: Signal, intake_shards: usize, retain: Retention) -> Result<Vec<SignalLog>, StoreError> {
+    fn open_shards(
+        &self,
+        signal: Signal,
+        intake_shards: usize,
+        retain: Retention,
+    ) -> Result<Vec<SignalLog>, StoreError> {
         let wanted = if is_sharded(signal) { intake_shards } else { 1 };
         let directories = self.directory.volume().directories("");
         let exists =
             |shard: &usize| is_sharded(signal) && directories.contains(&wal::shard_name(signal.name(), *shard));
         let count = (wanted..config::SHARDS_MAX.into()).rfind(exists).map_or(wanted, |last| last + 1);
         self.space.activate(signal.name(), count);
-        (0..count).map(|shard| self.shard(signal, shard, retain)).collect()
+        (0..count).map(|shard| self.open_shard(signal, shard, retain)).collect()
     }
 
-    fn shard(&self, signal: Signal, shard: usize, retain: Retention) -> Result<SignalLog, StoreError> {
+    fn open_shard(&self, signal: Signal, shard: usize, retain: Retention) -> Result<SignalLog, StoreError> {
         let log = self.open(signal.name(), shard, retain)?;
         log.check_version().map_err(|source| StoreError::Register { log: log.name().into(), source })?;
         let committer = Committer::start(signal.name(), log.clone(), self.commits.clone(), self.telemetry.clone())
@@ -411,11 +419,14 @@ impl SignalLog {
         self.ledgers.load().get(id).cloned()
     }
 
+    /// Registers the destinations of `config` in the WAL, gives each a ledger, and applies their settings.
+    ///
     /// Nothing is acknowledged for a new destination before its registration is synced.
     fn register(&self, config: &Config, store: &Store) {
         let telemetry = store.telemetry();
         let signal = self.signal;
         let wanted = destinations_of(config, self.signal);
+        // The warning below is not repeated at a reload. At the start there are no ledgers, so it is given for all.
         let was_unconfigured = if self.ledgers().is_empty() { Vec::new() } else { self.log.unconfigured() };
         let before: BTreeSet<_> = self.log.stats().destinations.into_iter().map(|d| d.id).collect();
         // This fails only for a WAL of a later version, which has not been opened.
@@ -441,6 +452,7 @@ impl SignalLog {
         }
         for old in known.values().filter(|old| ledgers.get(&old.id).is_none_or(|new| !Arc::ptr_eq(old, new))) {
             // A delivery loop that has not stopped in time must not move the cursor behind the new ledger's back.
+            // Beginning a new reading takes that right from the loop's own.
             old.begin_reading();
         }
         self.ledgers.store(Arc::new(ledgers));
@@ -499,7 +511,7 @@ impl SignalLog {
 }
 
 /// Logs and counts the result of a WAL's recovery.
-fn report(signal: &'static str, name: &str, recovery: &wal::Recovery, telemetry: &Telemetry) {
+fn report_recovery(signal: &'static str, name: &str, recovery: &wal::Recovery, telemetry: &Telemetry) {
     tracing::info!(
         log = name,
         segments = recovery.segments,

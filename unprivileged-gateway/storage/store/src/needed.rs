@@ -40,6 +40,8 @@ const TENANTS_MAX: usize = 32;
 const MOVED_FROM: f64 = 0.6;
 /// Spans are moved only out of a range of frames that is at least this many times their size.
 const MOVED_DIVISOR: u64 = 4;
+/// One move copies at most `storage.max` divided by this number.
+const MOVED_STORAGE_DIVISOR: u64 = 32;
 
 /// Consecutive frames that are measured together, and are dropped or moved together.
 #[derive(Clone, Default)]
@@ -70,6 +72,7 @@ impl FrameGroup {
 
         let mut undelivered = 0;
         let mut unattributed = self.needed_bytes;
+        // The progress of each tenant applies only if the run has chosen the tenants in the same way.
         if run.routing == *routing {
             for (tenant, bytes) in &self.by_tenant {
                 undelivered += share(*bytes, run.unfinished_frames(tenant, &seqs));
@@ -97,7 +100,7 @@ pub(crate) struct Backlog<'a> {
 }
 
 impl Backlog<'_> {
-    /// Returns the first record that is neither finished nor due to be dropped.
+    /// Returns the first record that is neither finished nor due to be dropped, or `u64::MAX` without a cursor.
     pub(crate) fn start(&self) -> u64 {
         self.shard.log.cursor(&self.ledger.id).map_or(u64::MAX, |cursor| cursor.seq.max(self.ledger.floor()))
     }
@@ -164,7 +167,7 @@ impl Backlog<'_> {
                 group.end_seq = frame.seq + 1;
                 group.bytes += bytes;
 
-                if exclusion(&recipient, &mut frame).is_none() {
+                if is_for(&recipient, &mut frame) {
                     if let Some(route) = &route
                         && !is_copy(&frame)
                         && let Some(by_tenant) = wanted_bytes(&whole, route, &frame)
@@ -182,6 +185,12 @@ impl Backlog<'_> {
     }
 }
 
+/// Whether a frame is for this destination at all, before its conditions apply. It is not if it is a copy for another
+/// one, or is marked as done. A mark under the destination's previous name is added under the current one.
+fn is_for(recipient: &Recipient, frame: &mut Frame) -> bool {
+    exclusion(recipient, frame).is_none()
+}
+
 /// Returns the part of a frame's size that a route wants for each tenant, or `None` if no record can be read.
 fn wanted_bytes(whole: &WholeRecords, route: &Route, frame: &Frame) -> Option<BTreeMap<String, u64>> {
     let mut all = 0;
@@ -190,6 +199,7 @@ fn wanted_bytes(whole: &WholeRecords, route: &Route, frame: &Frame) -> Option<BT
     for part in parts {
         let Some(part) = whole.open(&part) else { continue };
         part.stored().visit(&mut |record| {
+            // The extra byte gives empty records a share too.
             all += record.bytes() as u64 + 1;
             if let Some(tenant) = route.wanted_by(record.record()) {
                 *wanted.entry(tenant).or_default() += record.bytes() as u64 + 1;
@@ -256,21 +266,22 @@ pub(crate) fn free_space(releases: &Arc<Releases>, config: &Config, to: Destinat
     }
 }
 
-fn move_needed(
-    releases: &Arc<Releases>,
+/// Returns the end of the frames whose needed spans are worth moving, if there are any.
+fn end_of_move(
+    store: &Store,
     config: &Config,
     to: DestinationRef<'_>,
     backlog: &Backlog<'_>,
-) -> Result<(), Box<dyn Error>> {
-    let store = releases.store();
+) -> Result<Option<u64>, ReadError> {
     let Backlog { shard, ledger } = backlog;
     let log = &shard.log;
     // This must not wait until the cursor has reached the previous floor. A cursor passes only whole batches, so it
     // stays below a floor within a batch for as long as the backend is down.
     if log.cursor(&ledger.id).is_none() {
-        return Ok(());
+        return Ok(None);
     }
 
+    // A move frees nothing beyond the cursor of a sampler, or of a destination whose spans cannot be moved.
     let holds_space = |id: &DestinationId| {
         Role::of(id) == Role::Sampler
             || Role::of(id) != Role::View && !config.send.find(id.as_str()).is_some_and(can_move)
@@ -285,16 +296,27 @@ fn move_needed(
     for group in backlog.measure(store, config, to)?.into_iter().take_while(|it| it.end_seq <= useful_until) {
         range.bytes += group.bytes;
         range.needed_bytes += group.needed_bytes;
-        if range.bytes > READ_BYTES_MAX || range.needed_bytes > store.space().max() / 32 {
+        if range.bytes > READ_BYTES_MAX || range.needed_bytes > store.space().max() / MOVED_STORAGE_DIVISOR {
             break;
         }
         if range.bytes >= 2 * segment_bytes && range.needed_bytes <= range.bytes / MOVED_DIVISOR {
             end_seq = Some(group.end_seq);
         }
     }
-    let Some(end_seq) = end_seq else { return Ok(()) };
+    Ok(end_seq)
+}
 
-    // Copy its needed spans, and raise the floor whenever a batch of copies is synced.
+/// Copies the needed spans at the start of a backlog, and raises the floor whenever a batch of copies is synced.
+fn move_needed(
+    releases: &Arc<Releases>,
+    config: &Config,
+    to: DestinationRef<'_>,
+    backlog: &Backlog<'_>,
+) -> Result<(), Box<dyn Error>> {
+    let Some(end_seq) = end_of_move(releases.store(), config, to, backlog)? else { return Ok(()) };
+
+    let Backlog { shard, ledger } = backlog;
+    let log = &shard.log;
     let recipient = Recipient::new(config, &ledger.id);
     let copier = Copier::new(releases, shard, recipient.clone(), &to.routing(), &file_lines::labels(config));
     let mut reader = log.search_reader(backlog.start());
@@ -303,7 +325,8 @@ fn move_needed(
         let mut copies = Vec::new();
         let mut passed = None;
         for mut frame in batch.frames.into_iter().take_while(|frame| frame.seq < end_seq) {
-            if exclusion(&recipient, &mut frame).is_none() {
+            if is_for(&recipient, &mut frame) {
+                // Every span is chosen, and the copier then applies the destination's conditions.
                 let copied = copier.copy(&frame, &mut |_, _| Some(0)).map_err(|refusal| refusal.message)?;
                 copies.extend(copied.ok_or("a frame is unreadable")?.seqs);
             }
@@ -312,6 +335,7 @@ fn move_needed(
 
         if !copies.is_empty() {
             let _synced = log.commit(now_ns())?;
+            // This commit may have included frames of senders, whom only the commit thread notifies.
             shard.committer.wake(0, true);
         }
         let is_synced = copies.iter().all(|seq| log.outcome(*seq) == Outcome::Synced);

@@ -7,14 +7,19 @@ use config::Config;
 use model::envelope::{self, IntakeMetadata};
 use wal::{Codec, DestinationId, Frame};
 
-/// Returns [`IntakeMetadata::released`] of a stored payload.
-pub(crate) fn mark(codec: Codec, payload: &[u8]) -> Option<&str> {
+/// Returns [`IntakeMetadata::released`] of a stored payload. It is empty if another gateway has released it.
+fn mark(codec: Codec, payload: &[u8]) -> Option<&str> {
     if codec == Codec::Raw { envelope::released(payload) } else { None }
 }
 
 /// Returns the destination that a stored payload is addressed to, if it is a copy.
 pub(crate) fn addressee(codec: Codec, payload: &[u8]) -> Option<&str> {
     mark(codec, payload).filter(|name| !name.is_empty())
+}
+
+/// Whether a frame is a copy, or holds records that another gateway has released to this one.
+pub(crate) fn is_released(frame: &Frame) -> bool {
+    mark(frame.codec, &frame.payload).is_some()
 }
 
 /// Whether a frame only repeats records of earlier frames, so that searches and statistics must skip it. Records that
@@ -47,6 +52,7 @@ impl Recipient {
     pub fn new(config: &Config, id: &DestinationId) -> Recipient {
         let was = config.send.find(id.as_str()).and_then(|to| to.common().was.as_ref());
         let was = was.map(|was| DestinationId::new(id.kind(), was));
+        // If another destination now has the previous name, the copies under that name belong to it.
         Recipient { id: id.clone(), was: was.filter(|was| config.send.find(was.as_str()).is_none()) }
     }
 

@@ -8,7 +8,7 @@ use config::{Config, DestinationRef};
 use model::signal::Signal;
 use wal::{Destination, DestinationId};
 
-/// Returns the ID of the cursor before which the records of a destination are decided.
+/// Returns the ID of the cursor of a destination's sampler.
 pub(crate) fn cursor_of(destination: &DestinationId) -> DestinationId {
     DestinationId::new(SAMPLER, &format!("{}.{}", destination.kind(), destination.name()))
 }
@@ -24,20 +24,20 @@ pub(crate) fn destination_of(cursor: &DestinationId) -> Option<DestinationId> {
 
 /// Whether a sampler chooses records of this signal for a destination.
 pub(crate) fn is_sampled(to: DestinationRef<'_>, signal: Signal) -> bool {
-    let has_key = match signal {
+    let is_configured = match signal {
         Signal::Traces => to.tail_sampling().is_some(),
         Signal::Logs => to.common().follow_traces.is_some(),
         Signal::Metrics | Signal::Profiles => false,
     };
-    has_key && to.signals().contains(&signal)
+    is_configured && to.signals().contains(&signal)
 }
 
 /// Returns the cursors of the samplers of a signal.
 pub(crate) fn cursors(config: &Config, signal: Signal) -> impl Iterator<Item = Destination> {
     config.send.all().filter(move |(_, to)| is_sampled(*to, signal)).map(|(name, to)| {
-        let own_name = |name: &String| cursor_of(&DestinationId::new(to.kind().name(), name)).name().to_owned();
-        let was = to.common().was.as_ref().map(own_name);
-        Destination { kind: SAMPLER.into(), name: own_name(name), was, ..Destination::default() }
+        let cursor_name = |name: &String| cursor_of(&DestinationId::new(to.kind().name(), name)).name().to_owned();
+        let was = to.common().was.as_ref().map(cursor_name);
+        Destination { kind: SAMPLER.into(), name: cursor_name(name), was, ..Destination::default() }
     })
 }
 
@@ -48,6 +48,8 @@ pub(crate) fn marks(config: &Config, signal: Signal) -> impl Iterator<Item = Des
         match (to.common().intake, signal) {
             // The destination takes no new records, so its sampler skips them too.
             (false, _) => Some(cursor_of(&id)),
+            // The destination skips the original spans. `delivered` returns the form of its ID that makes them count as
+            // filtered, and not as dropped.
             (true, Signal::Traces) => Some(id.delivered()),
             // Logs are sent directly, and the sampler only adds lines that were held back.
             (true, _) => None,

@@ -25,6 +25,7 @@ pub struct Storage {
     pub intake: Intake,
     pub derived: Arc<Derived>,
     pub releases: Arc<Releases>,
+    /// The series that the destinations `prometheus/NAME` offer for scraping.
     pub offers: Arc<Offers>,
     pub containers: KnownContainers,
 }

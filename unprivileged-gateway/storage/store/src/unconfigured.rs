@@ -86,6 +86,7 @@ impl SignalLog {
             .iter()
             .filter(|to| Role::of_kind(&to.kind) != Role::View)
             .filter_map(|to| self.log.cursor(&to.id()));
+        // Dropping beyond the slowest configured destination would free no space.
         let end = cursors.chain([start]).min_by_key(|cursor| cursor.seq).unwrap_or(start);
 
         for id in self.log.unconfigured() {

@@ -4,7 +4,7 @@
 //! `at_most` applies to all signals and shards of a destination together, and the oldest records of them all are
 //! dropped first. It counts only what the destination has to get ([`needed`]). `max_age` counts from the time at which
 //! this gateway received a record. This module only sets the floors ([`crate::Ledger::drop_below`]); each delivery loop
-//! drops and counts the records.
+//! drops and counts the records. A *floor* is the sequence number below which a destination drops its backlog.
 
 use crate::needed::{self, Backlog};
 use crate::{DropRule, PUSH_REFUSED_FROM, Releases, Store};
@@ -62,7 +62,8 @@ fn note_backlogs(store: &Store) {
             store.schedule().note_activity();
         }
         if shard.log.pending().cursors && store.space().pressure(shard.signal.name()).fraction >= SAVE_CURSORS_FROM {
-            shard.committer.wake(0, true);
+            let is_urgent = true;
+            shard.committer.wake(0, is_urgent);
         }
     }
 }
@@ -169,6 +170,7 @@ fn limit_size(store: &Store, config: &Config, id: &DestinationId, to: Destinatio
 
     let starts: Vec<(&Log, u64)> = backlogs.iter().map(|backlog| (&backlog.shard.log, backlog.start())).collect();
     let is_overtaken = || backlogs.iter().any(|backlog| !backlog.progress(store).is_empty());
+    // If the destination skips some records, or has already got some, the size in the WAL overstates its backlog.
     let floors = if needed::is_selective(config, to) || is_overtaken() {
         needed::keep_newest(store, config, to, &backlogs, at_most)
     } else {

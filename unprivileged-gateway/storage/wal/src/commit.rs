@@ -114,6 +114,7 @@ impl Inner {
         Err(CommitFailed { log: self.name.clone(), why })
     }
 
+    /// Whether the segment is large or old enough to be rolled. One without frames never is.
     fn roll_due(&self, c: &Committer, now: u64) -> bool {
         let aged =
             now.abs_diff(c.opened_at) >= self.roll_age_ns && self.visible.lock().segments.len() < AGED_SEGMENTS_MAX;
@@ -127,11 +128,11 @@ impl Inner {
                 return Ok(Synced { seq, frames: 0, bytes: 0, wrote: false, _only_here: () });
             }
             Ok(Some(pending)) => pending,
-            Err(e) => return self.failed(c, None, e, now),
+            Err(e) => return self.retry_in_new_segment(c, None, e, now),
         };
         match self.write_and_sync(c, &pending) {
             Ok(()) => Ok(self.publish(c, pending, now)),
-            Err(e) => self.failed(c, Some(pending), e, now),
+            Err(e) => self.retry_in_new_segment(c, Some(pending), e, now),
         }
     }
 
@@ -145,7 +146,7 @@ impl Inner {
         failed: Option<&CommitGroup>,
     ) -> io::Result<Option<PendingCommit>> {
         let mut begun = None;
-        let place = if roll { self.begin(c)? } else { c.place };
+        let place = if roll { self.create_segment_file(c)? } else { c.place };
         let follower_lags = self.visible.lock().follower_lags();
         let mut intake = self.intake.lock();
         let mut registry = self.registry.lock();
@@ -156,6 +157,7 @@ impl Inner {
             if let Some(failed) = failed {
                 group.rewrite_from(failed);
             }
+            // Checksums depend on the segment and the offset, so the records are encoded again for the new segment.
             group.rewrite_from(&intake.group);
             intake.group = group;
         }
@@ -181,6 +183,7 @@ impl Inner {
             }
         }
 
+        // Direct I/O writes whole blocks, and only a large group is worth the padding.
         let mut is_direct = false;
         if let Some(block_bytes) = c.file.as_ref().and_then(|file| file.block_bytes())
             && group.buf.len() >= PADDED_BLOCKS_MIN * block_bytes
@@ -189,6 +192,7 @@ impl Inner {
             group.pad(block_bytes, self.epoch, &totals, now);
             is_direct = group.is_aligned(block_bytes);
         }
+        // The records tell recovery how far their segment was synced before them: not at all, if it is new.
         group.set_synced_offset(if roll { 0 } else { c.end });
 
         let spare = intake.spares.pop().unwrap_or_default();
@@ -204,7 +208,7 @@ impl Inner {
     }
 
     /// Creates a new segment's file. Its header is written with the group.
-    fn begin(&self, c: &mut Committer) -> io::Result<SegmentRef> {
+    fn create_segment_file(&self, c: &mut Committer) -> io::Result<SegmentRef> {
         c.newest += 1;
         let file = self.disk.create(&segment::name(c.newest))?;
         let (previous, previous_end) = self.visible.lock().segments.last().map_or((0, 0), |s| (s.n, s.end));
@@ -277,6 +281,7 @@ impl Inner {
         let before = self.synced_seq.load(Acquire);
         assert!(totals.next_seq >= before, "{}: the synced sequence number would decrease from {before}", self.name);
         let mut registry = self.registry.lock();
+        // The tombstones of removed destinations are synced now, so their cursors no longer prevent deletion.
         registry.leaving.clear();
         for (uid, cursor) in cursors {
             if let Some(d) = registry.by_uid.get_mut(&uid) {
@@ -295,6 +300,7 @@ impl Inner {
             visible.rolls += 1;
             visible.segments.push(segment);
         }
+        // The watermarks, by which duplicates are recognised, now include the ranges that this group has received.
         for seen in &group.seen {
             seen.apply(&mut visible.marks);
         }
@@ -324,7 +330,7 @@ impl Inner {
     }
 
     /// Ends the segment at its last sync and retries in a new one. A second failure closes the intake.
-    fn failed(
+    fn retry_in_new_segment(
         &self,
         c: &mut Committer,
         pending: Option<PendingCommit>,
@@ -343,13 +349,16 @@ impl Inner {
             self.release_reserve(c);
         }
 
-        let retry = self.take_group(c, now, true, pending.as_ref().map(|l| &l.group));
+        let roll = true;
+        let retry = self.take_group(c, now, roll, pending.as_ref().map(|l| &l.group));
         let second_error = match retry {
             Ok(Some(retry)) => match self.write_and_sync(c, &retry) {
                 Ok(()) => {
                     let synced = self.publish(c, retry, now);
                     if full {
-                        self.close(c, format!("the disk is full ({error})"), false);
+                        // The group is durable, but what remains of the reserve is needed for cursors.
+                        let is_write_failure = false;
+                        self.close(c, format!("the disk is full ({error})"), is_write_failure);
                     }
                     return Ok(synced);
                 }
@@ -362,7 +371,8 @@ impl Inner {
             Err(e) => e,
         };
         let why = format!("two consecutive writes failed ({error}; then {second_error})");
-        self.close(c, why.clone(), true);
+        let is_write_failure = true;
+        self.close(c, why.clone(), is_write_failure);
         Err(CommitFailed { log: self.name.clone(), why })
     }
 
@@ -479,7 +489,8 @@ impl Log {
         let _guard = AbortOnPanic;
         let mut c = self.0.committer.lock();
         self.0.check_writable(&c)?;
-        let written = self.0.write_group(&mut c, now, true);
+        let roll = true;
+        let written = self.0.write_group(&mut c, now, roll);
         self.0.delete(&mut c, now);
         written.map(drop)
     }

@@ -21,10 +21,11 @@ use std::sync::atomic::Ordering::*;
 impl Inner {
     /// Deletes the segments that are no longer needed, and returns whether there were any.
     pub(crate) fn delete(&self, committer: &mut Committer, now: u64) -> bool {
-        if !committer.ready || committer.frozen {
+        if !committer.destinations_registered || committer.frozen {
             return false;
         }
 
+        // These segments were deleted before, and have reappeared after a power cut.
         for stale in std::mem::take(&mut committer.stale_segments) {
             let _ = self.disk.remove(&segment::name(stale));
         }
@@ -53,7 +54,7 @@ impl Inner {
         {
             let segment = segment::name(number);
             tracing::warn!(log = self.name, segment, %error, "failed to delete a delivered segment");
-            self.visible.lock().count("undeletable");
+            self.visible.lock().count_damage("undeletable");
             committer.delete_failed = true;
             return false;
         }
@@ -84,6 +85,8 @@ impl Inner {
 
         let ignored_kinds: &[String] = if is_under_pressure { &self.evictable } else { &[] };
         let is_delivered = oldest.upper <= lowest_synced_cursor(&registry, ignored_kinds);
+        // If space allows, a delivered segment stays for `retain_ns`. It also stays for `recent.age_ns`, unless later
+        // segments already hold `recent.bytes`. An age of 0 turns its rule off.
         let is_within =
             |age_ns: u64| age_ns > 0 && oldest.last_time.max(oldest.first_time) >= self.aged_until(age_ns, now + 1);
         let later_bytes = visible.totals.bytes.saturating_sub(visible.segments.get(1)?.bytes_before);
@@ -109,9 +112,14 @@ impl Inner {
             return;
         }
 
-        if committer.write_error.is_none() && committer.ready && !committer.delete_failed && self.is_under_pressure() {
+        if committer.write_error.is_none()
+            && committer.destinations_registered
+            && !committer.delete_failed
+            && self.is_under_pressure()
+        {
+            let roll = true;
             for _ in 0..2 {
-                if !self.would_free(committer) || self.write_group(committer, now, true).is_err() {
+                if !self.would_free(committer) || self.write_group(committer, now, roll).is_err() {
                     break;
                 }
                 self.delete(committer, now);
@@ -119,7 +127,7 @@ impl Inner {
         }
 
         self.out_of_space.store(committer.reserve_used, Release);
-        if committer.reserve_used && committer.write_error.is_none() && self.take_reserve(committer) {
+        if committer.reserve_used && committer.write_error.is_none() && self.allocate_reserve(committer) {
             self.intake.lock().closed = None;
             self.visible.lock().closed = None;
             tracing::info!(log = self.name, "reallocated the reserve; intake is open again");
@@ -141,7 +149,7 @@ impl Inner {
     }
 
     /// Allocates the reserve file, and returns whether that has succeeded.
-    pub(crate) fn take_reserve(&self, committer: &mut Committer) -> bool {
+    pub(crate) fn allocate_reserve(&self, committer: &mut Committer) -> bool {
         let bytes = committer.reserve_bytes;
         let allocated = self.disk.create(RESERVE).and_then(|file| file.allocate(bytes).and_then(|()| file.sync_data()));
         if allocated.is_err() {
@@ -164,6 +172,7 @@ impl Inner {
 /// Returns the lowest sequence number that a destination still needs according to the cursors on disk. Destinations of
 /// `ignored_kinds` do not count, unless they were removed and their tombstone is not synced yet.
 fn lowest_synced_cursor(registry: &Registry, ignored_kinds: &[String]) -> u64 {
+    // A destination without a cursor on disk needs everything (0). Without destinations, nothing is needed (MAX).
     let synced_seq = |destination: &RegisteredDestination| destination.synced.map_or(0, |cursor| cursor.seq);
     let registered = registry.by_uid.values().filter(|destination| !ignored_kinds.contains(&destination.kind));
     registered.chain(&registry.leaving).map(synced_seq).min().unwrap_or(u64::MAX)

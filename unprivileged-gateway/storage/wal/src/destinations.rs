@@ -24,8 +24,8 @@ pub struct Registration {
 impl Log {
     /// Fails for a WAL that a later version has written.
     pub fn check_version(&self) -> Result<(), CommitFailed> {
-        let c = self.0.committer.lock();
-        if c.frozen { self.0.check_writable(&c) } else { Ok(()) }
+        let committer = self.0.committer.lock();
+        if committer.frozen { self.0.check_writable(&committer) } else { Ok(()) }
     }
 
     /// Makes the registered destinations match the configuration, and syncs them. A destination that is no longer
@@ -37,11 +37,11 @@ impl Log {
         let _guard = AbortOnPanic;
         let inner = &*self.0;
         self.check_version()?;
-        let mut c = inner.committer.lock();
+        let mut committer = inner.committer.lock();
         // A registration at "now" must not skip appended frames, so both are written in one group.
-        let discarded = inner.register_destination(&mut c, wanted, now);
-        let unsaved = inner.commit_locked(&mut c, now).err();
-        c.ready = true;
+        let discarded = inner.match_configuration(&mut committer, wanted, now);
+        let unsaved = inner.commit_locked(&mut committer, now).err();
+        committer.destinations_registered = true;
         Ok(Registration { discarded, unsaved })
     }
 
@@ -50,11 +50,12 @@ impl Log {
     /// forget`.
     pub fn inherit(&self, ids: &[DestinationId], now: u64) {
         let inner = &*self.0;
-        let mut c = inner.committer.lock();
+        let mut committer = inner.committer.lock();
         for id in ids.iter().filter(|id| self.cursor(id).is_none()) {
             let (kind, name) = id.as_str().split_once('/').unwrap_or((id.as_str(), ""));
             let destination = Destination { kind: kind.into(), name: name.into(), ..Destination::default() };
-            inner.add(&mut c, &destination, now, false);
+            let configured = false;
+            inner.add(&mut committer, &destination, now, configured);
         }
     }
 
@@ -75,7 +76,7 @@ impl Log {
     /// already keeps its cursor. Does nothing if none of `from` is registered, or that would lose a backlog.
     pub fn reroute(&self, from: &[DestinationId], to: &[Destination], now: u64) {
         let inner = &*self.0;
-        let mut c = inner.committer.lock();
+        let mut committer = inner.committer.lock();
         let new: Vec<_> = to.iter().filter(|destination| self.cursor(&destination.id()).is_none()).collect();
         let earliest = from.iter().filter_map(|id| self.cursor(id)).min_by_key(|cursor| cursor.seq);
         let Some(earliest) = earliest else { return };
@@ -85,28 +86,29 @@ impl Log {
         }
 
         for destination in new {
-            inner.add_at(&mut c, destination, earliest, now, true);
+            let configured = true;
+            inner.add_at(&mut committer, destination, earliest, now, configured);
         }
         for uid in from.iter().filter_map(|id| self.registration(id)) {
-            inner.delete_destination(&mut c, uid);
+            inner.delete_destination(&mut committer, uid);
         }
     }
 
     /// Removes a destination, drops its backlog and syncs the change. Does nothing for an unknown destination. After an
     /// error the destination is still registered.
-    pub fn forget(&self, d: &DestinationId, now: u64) -> Result<DroppedBacklog, CommitFailed> {
+    pub fn forget(&self, destination: &DestinationId, now: u64) -> Result<DroppedBacklog, CommitFailed> {
         let _guard = AbortOnPanic;
         let inner = &*self.0;
-        let mut c = inner.committer.lock();
-        inner.check_writable(&c)?;
-        let uid = inner.registry.lock().find(d).map(|r| r.uid);
+        let mut committer = inner.committer.lock();
+        inner.check_writable(&committer)?;
+        let uid = inner.registry.lock().find(destination).map(|registered| registered.uid);
         let Some(uid) = uid else { return Ok(DroppedBacklog::default()) };
 
-        let queued = c.state_records.len();
-        let forgotten = inner.delete_destination(&mut c, uid);
-        if let Err(error) = inner.commit_locked(&mut c, now) {
+        let queued = committer.state_records.len();
+        let forgotten = inner.delete_destination(&mut committer, uid);
+        if let Err(error) = inner.commit_locked(&mut committer, now) {
             // The removal was not written, so it is undone.
-            c.state_records.truncate(queued);
+            committer.state_records.truncate(queued);
             let mut registry = inner.registry.lock();
             if let Some(restored) = registry.leaving.pop() {
                 registry.by_uid.insert(restored.uid, restored);
@@ -119,82 +121,92 @@ impl Log {
 
 impl Inner {
     /// Adds, renames and discards destinations in memory, and queues their records. Returns the discarded ones.
-    fn register_destination(
+    fn match_configuration(
         &self,
-        c: &mut Committer,
+        committer: &mut Committer,
         wanted: &[Destination],
         now: u64,
     ) -> Vec<(DestinationId, DroppedBacklog)> {
-        let ids: Vec<DestinationId> = wanted.iter().map(Destination::id).collect();
-        for d in wanted {
-            let known = self.registry.lock().find(&d.id()).map(|r| (r.uid, r.on_remove));
+        let wanted_ids: Vec<DestinationId> = wanted.iter().map(Destination::id).collect();
+        for destination in wanted {
+            let known =
+                self.registry.lock().find(&destination.id()).map(|registered| (registered.uid, registered.on_remove));
             // A previous name that is still configured belongs to another destination, so that is no rename.
-            let old = d.was.as_ref().map(|was| DestinationId::new(&d.kind, was)).filter(|old| !ids.contains(old));
-            let renamed = old.and_then(|old| self.registry.lock().find(&old).map(|r| r.uid));
+            let old = destination
+                .was
+                .as_ref()
+                .map(|was| DestinationId::new(&destination.kind, was))
+                .filter(|old| !wanted_ids.contains(old));
+            let renamed = old.and_then(|old| self.registry.lock().find(&old).map(|registered| registered.uid));
             match (known, renamed) {
                 (Some((uid, on_remove)), _) => {
-                    if on_remove != d.on_remove {
-                        self.change(c, uid, d);
+                    if on_remove != destination.on_remove {
+                        self.change(committer, uid, destination);
                     }
                 }
-                (None, Some(uid)) => self.change(c, uid, d),
-                (None, None) => self.add(c, d, now, true),
+                (None, Some(uid)) => self.change(committer, uid, destination),
+                (None, None) => self.add(committer, destination, now, true),
             }
         }
 
         let mut discarded = Vec::new();
-        for r in self.registry.lock().by_uid.values_mut() {
-            r.configured = ids.contains(&r.id());
-            if !r.configured && r.on_remove == OnRemove::Discard {
-                discarded.push((r.id(), r.uid));
+        for registered in self.registry.lock().by_uid.values_mut() {
+            registered.configured = wanted_ids.contains(&registered.id());
+            if !registered.configured && registered.on_remove == OnRemove::Discard {
+                discarded.push((registered.id(), registered.uid));
             }
         }
-        discarded.into_iter().map(|(id, uid)| (id, self.delete_destination(c, uid))).collect()
+        discarded.into_iter().map(|(id, uid)| (id, self.delete_destination(committer, uid))).collect()
     }
 
-    fn add(&self, c: &mut Committer, d: &Destination, now: u64, configured: bool) {
-        let cursor =
-            if d.from == StartAt::Oldest || c.start_unknown_at_oldest { self.oldest() } else { self.newest(c) };
-        self.add_at(c, d, cursor, now, configured);
+    fn add(&self, committer: &mut Committer, destination: &Destination, now: u64, configured: bool) {
+        let cursor = if destination.from == StartAt::Oldest || committer.start_unknown_at_oldest {
+            self.oldest()
+        } else {
+            self.newest(committer)
+        };
+        self.add_at(committer, destination, cursor, now, configured);
     }
 
-    fn add_at(&self, c: &mut Committer, d: &Destination, cursor: Cursor, now: u64, configured: bool) {
+    fn add_at(&self, committer: &mut Committer, destination: &Destination, cursor: Cursor, now: u64, configured: bool) {
         let new = RegisteredDestination {
-            uid: (c.nonce)(),
-            kind: d.kind.clone(),
-            name: d.name.clone(),
-            on_remove: d.on_remove,
+            uid: (committer.nonce)(),
+            kind: destination.kind.clone(),
+            name: destination.name.clone(),
+            on_remove: destination.on_remove,
             registered_at: now,
             cursor,
             synced: None,
             configured,
         };
-        queue_record(c, DestinationOp::Add, &new, DroppedBacklog::default());
+        queue_record(committer, DestinationOp::Add, &new, DroppedBacklog::default());
         self.registry.lock().by_uid.insert(new.uid, new);
     }
 
     /// Records a new name or `on_remove` setting, together with the current cursor.
-    fn change(&self, c: &mut Committer, uid: u64, d: &Destination) {
-        if let Some(r) = self.registry.lock().by_uid.get_mut(&uid) {
-            r.kind = d.kind.clone();
-            r.name = d.name.clone();
-            r.on_remove = d.on_remove;
-            queue_record(c, DestinationOp::Change, r, DroppedBacklog::default());
+    fn change(&self, committer: &mut Committer, uid: u64, destination: &Destination) {
+        if let Some(registered) = self.registry.lock().by_uid.get_mut(&uid) {
+            registered.kind = destination.kind.clone();
+            registered.name = destination.name.clone();
+            registered.on_remove = destination.on_remove;
+            queue_record(committer, DestinationOp::Change, registered, DroppedBacklog::default());
         }
     }
 
-    fn delete_destination(&self, c: &mut Committer, uid: u64) -> DroppedBacklog {
+    fn delete_destination(&self, committer: &mut Committer, uid: u64) -> DroppedBacklog {
         let mut registry = self.registry.lock();
-        let Some(r) = registry.by_uid.remove(&uid) else { return DroppedBacklog::default() };
-        let waiting = self.visible.lock().waiting(&r.cursor);
+        let Some(registered) = registry.by_uid.remove(&uid) else { return DroppedBacklog::default() };
+        let waiting = self.visible.lock().waiting(&registered.cursor);
         let dropped = DroppedBacklog { items: waiting.items, bytes: waiting.bytes };
-        queue_record(c, DestinationOp::Delete, &r, dropped);
-        registry.leaving.push(r);
+        queue_record(committer, DestinationOp::Delete, &registered, dropped);
+        // Its cursor keeps segments from being deleted until the removal is synced.
+        registry.leaving.push(registered);
         dropped
     }
 
     fn oldest(&self) -> Cursor {
         let visible = self.visible.lock();
+        // This skips the segments without frames.
         let oldest = visible.segments.iter().find(|s| s.upper > s.first_seq);
         oldest.map_or(Cursor::at(visible.totals), |s| Cursor {
             seq: s.first_seq,
@@ -204,16 +216,22 @@ impl Inner {
         })
     }
 
-    fn newest(&self, c: &Committer) -> Cursor {
+    fn newest(&self, committer: &Committer) -> Cursor {
         // After a failed write, `reopen` may recover refused frames behind the synced ones.
-        let totals = if c.write_error.is_some() { self.visible.lock().totals } else { self.intake.lock().totals };
+        let totals =
+            if committer.write_error.is_some() { self.visible.lock().totals } else { self.intake.lock().totals };
         Cursor::at(totals)
     }
 }
 
 /// Queues the record twice, so that one bad sector cannot lose a destination.
-fn queue_record(c: &mut Committer, op: DestinationOp, d: &RegisteredDestination, dropped: DroppedBacklog) {
-    let payload = state::destination_payload(op, d, dropped);
-    c.state_records.push((kind::DESTINATION, payload.clone()));
-    c.state_records.push((kind::DESTINATION, payload));
+fn queue_record(
+    committer: &mut Committer,
+    op: DestinationOp,
+    destination: &RegisteredDestination,
+    dropped: DroppedBacklog,
+) {
+    let payload = state::destination_payload(op, destination, dropped);
+    committer.state_records.push((kind::DESTINATION, payload.clone()));
+    committer.state_records.push((kind::DESTINATION, payload));
 }

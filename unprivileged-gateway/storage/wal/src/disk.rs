@@ -218,6 +218,7 @@ impl DiskFile for RealFile {
                 return written;
             }
         }
+        // The file system has refused the flag, or the direct write with EINVAL, so the page cache is used from now on.
         self.needs_cache.store(true, Relaxed);
         self.file.write_all_at(blocks, offset)
     }

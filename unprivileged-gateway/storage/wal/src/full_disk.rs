@@ -25,6 +25,8 @@ fn tail_end(recovered: &RecoveredLog, segment: u64) -> u64 {
 
 /// Returns the number of the second newest segment with a usable snapshot, or 0 if there is none.
 fn second_newest_snapshot(recovered: &RecoveredLog) -> u64 {
+    // `base` is the newest segment in which recovery has read a snapshot. Every segment begins with one, so an older
+    // segment counts if it has synced bytes and the nonce of its checksums is known.
     let Some(newest) = recovered.base else { return 0 };
     let readable = recovered.segments.iter().filter(|segment| segment.end > 0 && segment.nonce.is_some());
     readable.rev().filter(|segment| segment.n <= newest).nth(1).map_or(0, |segment| segment.n)
@@ -56,21 +58,21 @@ impl Inner {
 
     /// Saves the destinations' progress as a marker, and deletes the segments that they have passed.
     pub(crate) fn delete_delivered(&self, c: &mut Committer, recovered: &mut RecoveredLog) {
-        let needed = oldest_needed(self.registry.lock().by_uid.values(), &self.evictable);
-        let passed = needed.unwrap_or_else(|| Cursor::at(self.visible.lock().totals));
+        let slowest_cursor = oldest_needed(self.registry.lock().by_uid.values(), &self.evictable);
+        // If no destination prevents deletion, all synced frames count as passed.
+        let passed = slowest_cursor.unwrap_or_else(|| Cursor::at(self.visible.lock().totals));
         let marker = marker_name(recovered.newest, &passed);
         let saved = self.save_marker(&marker);
-        // Some file systems need space even for an empty file, and only the deletion provides it. A crash before the
-        // second attempt loses nothing, but the next start reports the deleted records as damaged.
+        // Any error except a lack of space stops the deletion. For lack of space, the marker is retried below.
         if saved.as_ref().is_err_and(|error| !is_full(error)) {
             return;
         }
 
-        let keep_from = second_newest_snapshot(recovered);
-        let needed_seq = passed.seq.min(self.pinned_seq.load(std::sync::atomic::Ordering::Acquire));
+        let first_kept_segment = second_newest_snapshot(recovered);
+        let first_kept_seq = passed.seq.min(self.pinned_seq.load(std::sync::atomic::Ordering::Acquire));
         let mut deleted = 0;
         for segment in &recovered.segments {
-            let is_needed = segment.n >= keep_from || segment.upper > needed_seq;
+            let is_needed = segment.n >= first_kept_segment || segment.upper > first_kept_seq;
             if is_needed || !self.remove_segment(c, segment.n) {
                 break;
             }
@@ -78,6 +80,8 @@ impl Inner {
         }
         recovered.segments.drain(..deleted);
 
+        // Some file systems need space even for an empty file, and only the deletion provides it. A crash before this
+        // second attempt loses nothing, but the next start reports the deleted records as damaged.
         if saved.is_err() && deleted > 0 {
             let _ = self.save_marker(&marker);
         }

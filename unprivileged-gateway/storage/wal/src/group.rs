@@ -3,6 +3,8 @@
 //! A payload is copied and checksummed once. The next group fills while this one is written. After a failed write its
 //! records are encoded again, since checksums depend on the position. After the sync it stays in memory for readers
 //! that keep up. A large group has an aligned buffer and is padded to whole blocks, so that direct I/O can write it.
+//!
+//! A *sync marker* lets a scan resume after damage. A *point* is a frame position at which a reader can start.
 
 use crate::disk::BLOCK_BYTES;
 use crate::origin::{Epoch, ReceivedRange};
@@ -20,6 +22,7 @@ pub(crate) const PADDED_BLOCKS_MIN: usize = 8;
 pub(crate) struct SegmentRef {
     pub(crate) segment: u64,
     pub(crate) nonce: u64,
+    /// The number of the preceding segment. Each sync marker repeats it and its end, in case the header is lost.
     pub(crate) previous: u64,
     pub(crate) previous_end: u64,
 }
@@ -133,7 +136,7 @@ impl CommitGroup {
     pub(crate) fn pad(&mut self, block_bytes: usize, epoch: Epoch, totals: &RunningTotals, now: u64) {
         self.reserve(CommitGroup::cost(0, block_bytes) as usize);
         // A marker that becomes due must be in place before the length is computed.
-        self.mark(record::HEADER_BYTES + block_bytes, totals);
+        self.push_marker_if_due(record::HEADER_BYTES + block_bytes, totals);
         let missing = (self.end() + record::HEADER_BYTES as u64).wrapping_neg() % block_bytes as u64;
         self.push_state(kind::PADDING, &[0; BLOCK_BYTES][..missing as usize], epoch, totals, now);
     }
@@ -145,7 +148,7 @@ impl CommitGroup {
 
     /// Appends a sync marker if one is due before a record of `record_bytes`. One starts the group, and one follows
     /// every 64 KiB.
-    fn mark(&mut self, record_bytes: usize, totals: &RunningTotals) {
+    fn push_marker_if_due(&mut self, record_bytes: usize, totals: &RunningTotals) {
         let at = self.end();
         let due = self.last_marker.is_none_or(|m| at + record_bytes as u64 - m > MARKER_EVERY_BYTES);
         if !due {
@@ -170,7 +173,7 @@ impl CommitGroup {
     pub(crate) fn push(&mut self, header: &Header, ext: &[u8], parts: &[&[u8]], totals: &RunningTotals, rehash: bool) {
         let payload: usize = parts.iter().map(|p| p.len()).sum();
         self.reserve(CommitGroup::cost(ext.len(), payload) as usize);
-        self.mark(record::HEADER_BYTES + ext.len() + payload, totals);
+        self.push_marker_if_due(record::HEADER_BYTES + ext.len() + payload, totals);
         let at = self.end();
         if header.kind == kind::FRAME {
             if self.frames == 0 {

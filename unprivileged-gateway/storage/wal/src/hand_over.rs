@@ -105,7 +105,7 @@ struct EpochReader {
     epoch: Epoch,
     /// The number after the last one that was reported.
     next: u64,
-    /// The number after the last one that was examined.
+    /// The number after the last one that was examined. The frames from `next` to here form the next gap.
     passed: u64,
     reader: Reader,
     /// The holes that were read but not yet processed. They precede `frames`.
@@ -118,7 +118,7 @@ struct EpochReader {
 pub struct HandOverReader {
     log: Log,
     destinations: Vec<PendingDestination>,
-    batch: Option<EpochReader>,
+    current: Option<EpochReader>,
     unacked: VecDeque<UnackedFrame>,
 }
 
@@ -128,7 +128,7 @@ impl HandOverReader {
         let registered = log.stats().destinations.into_iter().map(|d| d.id).filter(|id| is_selected(id));
         let destinations =
             registered.filter_map(|id| Some(PendingDestination { from: log.cursor(&id)?.seq, id })).collect();
-        HandOverReader { log: log.clone(), destinations, batch: None, unacked: VecDeque::new() }
+        HandOverReader { log: log.clone(), destinations, current: None, unacked: VecDeque::new() }
     }
 
     /// The selected destinations. A transfer can distinguish at most [`DESTINATIONS_MAX`].
@@ -140,7 +140,7 @@ impl HandOverReader {
         self.unacked.len()
     }
 
-    fn first(&self) -> Option<u64> {
+    fn oldest_needed(&self) -> Option<u64> {
         self.destinations.iter().map(|d| d.from).min()
     }
 
@@ -148,13 +148,13 @@ impl HandOverReader {
     /// before anything is sent anywhere.
     pub fn skip_to(&mut self, upto: u64) -> Result<Vec<CursorAdvance>, ReadError> {
         let mut movement = Vec::new();
-        let Some(first) = self.first().filter(|first| *first < upto) else { return Ok(movement) };
+        let Some(first) = self.oldest_needed().filter(|first| *first < upto) else { return Ok(movement) };
         let mut reader = self.log.reader(first);
         loop {
             let batch = reader.read(READ_BYTES)?;
             let mut acked: Vec<UnackedFrame> = batch.skipped.iter().map(unacked_hole).collect();
             acked.extend(batch.frames.iter().map(|frame| unacked_frame(&self.destinations, frame)));
-            acked.retain(|sent| sent.end <= upto);
+            acked.retain(|frame| frame.end <= upto);
             if acked.is_empty() {
                 return Ok(movement);
             }
@@ -165,9 +165,9 @@ impl HandOverReader {
     /// Starts at the oldest frame that a destination needs, or returns `None` if there is no backlog. Unacknowledged
     /// frames are read again.
     pub fn open(&mut self) -> Result<Option<EpochRange>, ReadError> {
-        self.batch = None;
+        self.current = None;
         self.unacked = VecDeque::new();
-        let Some(next) = self.first() else { return Ok(None) };
+        let Some(next) = self.oldest_needed() else { return Ok(None) };
         let mut reader = self.log.reader(next);
         let batch = reader.read(READ_BYTES)?;
         if batch.frames.is_empty() && batch.skipped.is_empty() {
@@ -186,66 +186,66 @@ impl HandOverReader {
         let ReadBatch { frames, skipped } = batch;
         let holes = skipped.into();
         let frames = frames.into();
-        self.batch = Some(EpochReader { epoch, next, passed: next, reader, holes, frames, ended: false });
+        self.current = Some(EpochReader { epoch, next, passed: next, reader, holes, frames, ended: false });
         Ok(Some(range))
     }
 
     /// Returns the next item to send, in sequence order.
     pub fn next_item(&mut self) -> Result<HandOverItem, ReadError> {
-        let Some(batch) = &mut self.batch else { return Ok(HandOverItem::End) };
+        let Some(current) = &mut self.current else { return Ok(HandOverItem::End) };
         let all_destinations = bits(&self.destinations, |_| true);
-        while !batch.ended {
+        while !current.ended {
             if self.unacked.len() >= UNACKED_MAX {
                 // Frames that no destination needs are acknowledged too, but only after they were announced.
-                return Ok(batch.gap(batch.passed, 0).unwrap_or(HandOverItem::Wait));
+                return Ok(current.take_gap(current.passed, 0).unwrap_or(HandOverItem::Wait));
             }
 
-            if let Some(skipped) = batch.holes.pop_front() {
-                batch.passed = batch.passed.max(skipped.to);
+            if let Some(skipped) = current.holes.pop_front() {
+                current.passed = current.passed.max(skipped.to);
                 self.unacked.push_back(unacked_hole(&skipped));
-                if let Some(gap) = batch.gap(skipped.to, skipped.items) {
+                if let Some(gap) = current.take_gap(skipped.to, skipped.items) {
                     return Ok(gap);
                 }
                 continue;
             }
 
-            let Some(frame) = batch.frames.pop_front() else {
-                let ReadBatch { frames, skipped } = batch.reader.read(READ_BYTES)?;
-                batch.ended = frames.is_empty() && skipped.is_empty();
-                batch.holes = skipped.into();
-                batch.frames = frames.into();
+            let Some(frame) = current.frames.pop_front() else {
+                let ReadBatch { frames, skipped } = current.reader.read(READ_BYTES)?;
+                current.ended = frames.is_empty() && skipped.is_empty();
+                current.holes = skipped.into();
+                current.frames = frames.into();
                 continue;
             };
-            if frame.epoch != batch.epoch {
-                batch.ended = true;
+            if frame.epoch != current.epoch {
+                current.ended = true;
                 continue;
             }
 
             let done = bits(&self.destinations, |d| frame.seq < d.from || frame.is_done(&d.id));
             let is_needed = done != all_destinations;
-            if is_needed && let Some(gap) = batch.gap(frame.seq, 0) {
+            if is_needed && let Some(gap) = current.take_gap(frame.seq, 0) {
                 // The frames that were skipped are announced first, and the next call returns this one.
-                batch.frames.push_front(frame);
+                current.frames.push_front(frame);
                 return Ok(gap);
             }
-            batch.passed = frame.seq + 1;
+            current.passed = frame.seq + 1;
             self.unacked.push_back(unacked_frame(&self.destinations, &frame));
             if is_needed {
-                batch.next = frame.seq + 1;
+                current.next = frame.seq + 1;
                 return Ok(HandOverItem::Frame { frame, done });
             }
         }
-        Ok(batch.gap(batch.passed, 0).unwrap_or(HandOverItem::End))
+        Ok(current.take_gap(current.passed, 0).unwrap_or(HandOverItem::End))
     }
 
     /// Records that the other node has synced everything below `upto`, and returns the cursor movements.
     pub fn ack(&mut self, upto: u64) -> Result<Vec<CursorAdvance>, InvalidAck> {
-        let sent = self.batch.as_ref().map_or(0, |batch| batch.next);
+        let sent = self.current.as_ref().map_or(0, |current| current.next);
         if upto > sent {
             return Err(InvalidAck { upto, sent });
         }
         let acked: Vec<UnackedFrame> =
-            std::iter::from_fn(|| self.unacked.pop_front_if(|sent| sent.end <= upto)).collect();
+            std::iter::from_fn(|| self.unacked.pop_front_if(|frame| frame.end <= upto)).collect();
         Ok(self.cursor_advances(&acked))
     }
 
@@ -256,15 +256,15 @@ impl HandOverReader {
         for (at, d) in self.destinations.iter_mut().enumerate().filter(|(_, d)| d.from < end) {
             let mut movement =
                 CursorAdvance { id: d.id.clone(), upto: end, items: 0, sent: 0, bytes: 0, damaged: 0, excluded: 0 };
-            for sent in acked.iter().filter(|sent| sent.end > d.from) {
-                movement.items += sent.items;
-                if sent.damaged {
-                    movement.damaged += sent.items;
-                } else if sent.excluded & bit(at) != 0 {
-                    movement.excluded += sent.items;
+            for frame in acked.iter().filter(|frame| frame.end > d.from) {
+                movement.items += frame.items;
+                if frame.damaged {
+                    movement.damaged += frame.items;
+                } else if frame.excluded & bit(at) != 0 {
+                    movement.excluded += frame.items;
                 } else {
-                    movement.sent += sent.items;
-                    movement.bytes += sent.bytes;
+                    movement.sent += frame.items;
+                    movement.bytes += frame.bytes;
                 }
             }
             d.from = end;
@@ -297,7 +297,7 @@ fn unacked_hole(skipped: &Skipped) -> UnackedFrame {
 
 impl EpochReader {
     /// Returns the gap up to `to`, which then counts as reported, or `None` if it is empty.
-    fn gap(&mut self, to: u64, damaged: u64) -> Option<HandOverItem> {
+    fn take_gap(&mut self, to: u64, damaged: u64) -> Option<HandOverItem> {
         let from = self.next;
         if to <= from {
             return None;

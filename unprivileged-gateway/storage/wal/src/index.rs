@@ -65,7 +65,7 @@ impl Index {
     }
 
     /// Returns a position at or before `seq` in a segment. The caller must verify it.
-    pub(crate) fn place(&self, log: &str, segment: u64, nonce: u64, seq: u64) -> Option<FramePosition> {
+    pub(crate) fn position_before(&self, log: &str, segment: u64, nonce: u64, seq: u64) -> Option<FramePosition> {
         let first = key(POSITION, log, &[segment, nonce, 0]);
         let last = key(POSITION, log, &[segment, nonce, seq]);
         let (k, v) = self.with(|db| db.range(first..=last).next_back().transpose())??;

@@ -56,7 +56,7 @@ pub struct LogOptions {
     pub evictable: Vec<String>,
     /// The initial value of [`Log::pin`].
     pub pinned_seq: u64,
-    /// Without it, an age is the difference to the time that the caller passes.
+    /// Measures ages. Without it, an age is the difference to the time that the caller passes.
     pub earliest_time: Option<EarliestTime>,
 }
 
@@ -125,8 +125,11 @@ pub struct NewFrame<'a> {
 /// The space that an append may use.
 #[derive(Clone, Copy, PartialEq)]
 enum Room {
+    /// Only the WAL's share of `storage.max`.
     Share,
+    /// Any free space on the disk.
     BeyondShare,
+    /// Also the space that was set aside for a full disk.
     Reserve,
 }
 
@@ -237,7 +240,7 @@ pub(crate) struct Committer {
     /// The segments whose snapshot is synced, in ascending order.
     pub(crate) with_snapshot: Vec<u64>,
     /// Whether the destinations have been registered since the start. Nothing is deleted before that.
-    pub(crate) ready: bool,
+    pub(crate) destinations_registered: bool,
     /// Whether unknown destinations start at the oldest frame, because some of the state was unreadable.
     pub(crate) start_unknown_at_oldest: bool,
     /// The error after two consecutive failures. While it is set, nothing is written until `reopen`.
@@ -260,6 +263,7 @@ pub(crate) struct AppendState {
     pub(crate) group: CommitGroup,
     pub(crate) totals: RunningTotals,
     pub(crate) marks: Watermarks,
+    /// The reason why appends are refused, if they are.
     pub(crate) closed: Option<String>,
     /// Whether the disk still accepts writes while the intake is closed.
     pub(crate) lacks_only_reserve: bool,
@@ -385,6 +389,7 @@ impl Log {
             hops: frame.hops,
             payload_len: payload as u32,
             ext_len: ext.len() as u16,
+            // The group fills in `synced` and `payload_crc`.
             synced: 0,
             seq: totals.next_seq,
             epoch: inner.epoch,
@@ -473,7 +478,7 @@ impl Log {
     pub fn memory_bytes(&self) -> usize {
         let intake = self.0.intake.lock();
         let buffers: usize = intake.spares.iter().chain([&intake.group.buf]).map(BytesMut::capacity).sum();
-        buffers + self.0.visible.lock().chunk_bytes
+        buffers + self.0.visible.lock().group_memory
     }
 
     /// Frees spare buffers, and the groups that every destination has passed.
@@ -529,7 +534,7 @@ impl Log {
         if seq <= r.cursor.seq {
             return;
         }
-        let (items, bytes) = match visible.place(seq) {
+        let (items, bytes) = match visible.exact_position(seq) {
             Some(p) => (p.items_before, p.bytes_before),
             None => visible.estimate(&r.cursor, items),
         };

@@ -62,7 +62,7 @@ fn open(disk: Arc<dyn Disk>, options: LogOptions, now: u64) -> io::Result<(Log, 
             dir_dirty: true,
             removal_pending: false,
             with_snapshot: Vec::new(),
-            ready: false,
+            destinations_registered: false,
             start_unknown_at_oldest: false,
             write_error: None,
             frozen: false,
@@ -109,8 +109,9 @@ impl Log {
         let inner = &*self.0;
         let mut c = inner.committer.lock();
         let failed = |why: String| crate::CommitFailed { log: inner.name.clone(), why };
+        // If writes still work, at most the reserve file is missing, and no recovery is needed.
         if c.write_error.is_none() && !c.frozen {
-            if c.reserve_used && !inner.take_reserve(&mut c) {
+            if c.reserve_used && !inner.allocate_reserve(&mut c) {
                 return Err(failed("the disk is full, so the reserve cannot be allocated".into()));
             }
             inner.intake.lock().closed = None;
@@ -133,7 +134,7 @@ impl Inner {
         c.frozen = recovered.frozen.is_some();
         c.stale_segments.clone_from(&recovered.stale_numbers);
         c.start_unknown_at_oldest |= matches!(report.state, StateFound::PartlyDamaged | StateFound::Lost);
-        c.with_snapshot = recovered.clean.clone();
+        c.with_snapshot = recovered.with_snapshot.clone();
         let is_first_open = c.newest == 0;
         c.newest = c.newest.max(recovered.newest);
         if is_first_open {
@@ -148,9 +149,10 @@ impl Inner {
         let closed = match created {
             Ok(segment) => {
                 c.write_error = None;
+                // The new snapshot has the cursors, so all progress markers from a full disk are obsolete.
                 self.remove_markers(None);
-                self.take_over(c, recovered, Some(segment));
-                let has_reserve = self.take_reserve(c);
+                self.install_recovered(c, recovered, Some(segment));
+                let has_reserve = self.allocate_reserve(c);
                 if has_reserve {
                     None
                 } else {
@@ -176,7 +178,7 @@ impl Inner {
                             "failed to sync the newest records; they are not sent until there is free disk space"
                         );
                     }
-                    self.take_over(c, recovered, None);
+                    self.install_recovered(c, recovered, None);
                 }
                 Some(why)
             }
@@ -210,6 +212,8 @@ impl Inner {
 
     /// Creates the segment that follows a recovery. On a full disk it frees space and retries once.
     fn begin_segment(&self, c: &mut Committer, recovered: &mut RecoveredLog, now: u64) -> io::Result<Segment> {
+        // The tail's frames may count as received only once they are durable. So the watermarks are raised in a copy of
+        // the state, which is adopted on success.
         let mut with_tail = recovered.state.clone();
         for seen in recovered.tail.iter().filter_map(|t| t.seen.as_ref()) {
             seen.apply(&mut with_tail.marks);
@@ -221,7 +225,7 @@ impl Inner {
         let mut created = attempt(c, recovered);
         if created.as_ref().is_err_and(is_full) {
             self.release_reserve(c);
-            if c.ready {
+            if c.destinations_registered {
                 self.delete_delivered(c, recovered);
             }
             created = attempt(c, recovered);
@@ -272,7 +276,8 @@ impl Inner {
                 segment.points.extend_from_slice(&group.points);
                 group = group.next_group(BytesMut::new());
             }
-            group.push(h, ext, &[payload], &totals, false);
+            let rehash = false;
+            group.push(h, ext, &[payload], &totals, rehash);
         }
         file.write_all_at(&group.buf, group.base)?;
 
@@ -303,7 +308,8 @@ impl Inner {
     }
 
     /// Replaces the state in memory with the recovered one, except cursors, which may have moved meanwhile.
-    fn take_over(&self, c: &mut Committer, recovered: RecoveredLog, begun: Option<Segment>) {
+    /// `begun` is the new segment, or `None` if it could not be written.
+    fn install_recovered(&self, c: &mut Committer, recovered: RecoveredLog, begun: Option<Segment>) {
         let mut intake = self.intake.lock();
         let mut registry = self.registry.lock();
         let mut visible = self.visible.lock();
@@ -329,6 +335,7 @@ impl Inner {
         if let Some(segment) = begun {
             visible.segments.push(segment);
         }
+        // Drop all groups and positions in memory, because they describe the WAL before this recovery.
         while visible.remove_oldest_group_if(|_, _| true).is_some() {}
         visible.known_positions.clear();
         visible.rolls += 1;

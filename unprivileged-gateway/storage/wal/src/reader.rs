@@ -57,6 +57,7 @@ pub struct ReadError {
 /// Reads a WAL from a sequence number on. It is cheap to create, and holds one file handle while it reads from disk.
 pub struct Reader {
     inner: Arc<Inner>,
+    /// The lowest sequence number that the next frame can have. 0 stands for the oldest stored frame.
     next: u64,
     /// The number of records before `next`, once it is known.
     items: Option<u64>,
@@ -66,9 +67,9 @@ pub struct Reader {
     is_search: bool,
     disk: Option<SegmentCursor>,
     /// Whether unreadable bytes were skipped since the last intact frame.
-    gap_ahead: bool,
+    skipped_unreadable: bool,
     /// A frame from the disk that follows a hole, and so has to wait for the next batch.
-    kept: Option<Box<ScannedRecord>>,
+    deferred: Option<Box<ScannedRecord>>,
     /// The segments opened since the last frame, so that none is opened twice for the same sequence number.
     tried: Vec<u64>,
     /// The first sequence number of the group in which the last read from memory stopped.
@@ -114,8 +115,8 @@ impl Log {
             bytes: 0,
             is_search: false,
             disk: None,
-            gap_ahead: false,
-            kept: None,
+            skipped_unreadable: false,
+            deferred: None,
             tried: Vec::new(),
             resume_group: 0,
             resume_at: 0,
@@ -142,7 +143,7 @@ impl Reader {
     /// disk.
     pub fn unread_bytes(&self) -> Option<u64> {
         let visible = self.inner.visible.lock();
-        visible.place(self.next).map(|place| visible.totals.bytes.saturating_sub(place.bytes_before))
+        visible.exact_position(self.next).map(|place| visible.totals.bytes.saturating_sub(place.bytes_before))
     }
 
     /// Reads frames with about `max_bytes` of payload, and at least one frame if there is any.
@@ -155,7 +156,7 @@ impl Reader {
                     self.caught_up(next, items, &mut batch);
                     false
                 }
-                ReadSource::Memory(chunk) => self.walk_memory(&chunk, &mut batch, &mut bytes_left),
+                ReadSource::Memory(group) => self.walk_memory(&group, &mut batch, &mut bytes_left),
                 ReadSource::Disk(on_disk) => match self.walk_disk(&on_disk, &mut batch, &mut bytes_left) {
                     Ok(more) => more,
                     Err(error) if batch.frames.is_empty() && batch.skipped.is_empty() => return Err(error),
@@ -185,13 +186,13 @@ impl Reader {
             return ReadSource::CaughtUp { next: visible.totals.next_seq, items: visible.totals.items };
         }
         // A group in memory serves the position if it begins with or contains it. Older frames are on disk only.
-        let i = visible.chunks.partition_point(|c| c.next_seq <= self.next);
-        if let Some(chunk) = visible.chunks.get(i)
-            && self.kept.is_none()
-            && (i > 0 || chunk.first_seq <= self.next)
+        let i = visible.groups.partition_point(|c| c.next_seq <= self.next);
+        if let Some(group) = visible.groups.get(i)
+            && self.deferred.is_none()
+            && (i > 0 || group.first_seq <= self.next)
         {
             self.disk = None;
-            return ReadSource::Memory(chunk.clone());
+            return ReadSource::Memory(group.clone());
         }
         self.disk_source(&visible)
     }
@@ -199,7 +200,7 @@ impl Reader {
     fn disk_source(&self, visible: &VisibleState) -> ReadSource {
         if let Some(disk) = &self.disk
             && let Some(open) = visible.segments.iter().find(|segment| segment.n == disk.segment)
-            && (disk.scanner.at < open.end || self.kept.is_some())
+            && (disk.scanner.at < open.end || self.deferred.is_some())
         {
             return ReadSource::Disk(DiskPosition {
                 segment: open.n,
@@ -220,6 +221,7 @@ impl Reader {
 
     /// Chooses the newest untried segment that may hold the next frame, or else the oldest one with later frames.
     fn next_segment<'a>(&self, segments: &'a [Segment]) -> Option<&'a Segment> {
+        // Segments are numbered from 1, so 0 excludes none.
         let finished = self.disk.as_ref().map_or(0, |disk| disk.segment);
         let mut untried = segments.iter().filter(|s| s.end > 0 && s.n != finished && !self.tried.contains(&s.n));
         let holding = untried.clone().rfind(|segment| (segment.first_seq..segment.upper).contains(&self.next));
@@ -228,25 +230,27 @@ impl Reader {
 
     /// Moves to the synced end, and reports the frames before it if they were unreadable.
     fn caught_up(&mut self, next: u64, items: u64, batch: &mut ReadBatch) {
+        // A hole must precede the frames of its batch. If there are frames already, the next read reports it.
         if self.next < next && batch.frames.is_empty() {
             let lost = items.saturating_sub(self.items.unwrap_or(items));
-            if self.gap_ahead || lost > 0 {
-                self.skip(next, lost, batch);
+            if self.skipped_unreadable || lost > 0 {
+                self.report_hole(next, lost, batch);
             }
             self.next = next;
             self.items = Some(items);
-            self.gap_ahead = false;
+            self.skipped_unreadable = false;
             self.disk = None;
             self.tried.clear();
         }
     }
 
     /// Reports the hole up to `to`, split at each cursor in it, so that every destination can count its own part.
-    fn skip(&self, to: u64, items: u64, batch: &mut ReadBatch) {
+    fn report_hole(&self, to: u64, items: u64, batch: &mut ReadBatch) {
         let registry = self.inner.registry.lock();
         let is_needed = oldest_needed(registry.by_uid.values(), &self.inner.evictable).is_some_and(|c| c.seq < to);
         let mut cursors: Vec<Cursor> = registry.by_uid.values().map(|d| d.cursor).collect();
         drop(registry);
+        // The WAL deletes only its oldest segments, and only if they are not needed. Any other hole is damage.
         let deleted = !is_needed && self.inner.visible.lock().segments.first().is_some_and(|s| to <= s.first_seq);
         self.count_damage(if deleted { "deleted" } else { "frames" });
         let why = if deleted { SkipReason::Deleted } else { SkipReason::Damaged };
@@ -266,29 +270,29 @@ impl Reader {
 
     fn count_damage(&self, kind: &'static str) {
         if !self.is_search {
-            self.inner.visible.lock().count(kind);
+            self.inner.visible.lock().count_damage(kind);
         }
     }
 
     /// Adds frames of a group in memory to the batch. Returns false if the batch must end here, because a hole follows.
-    fn walk_memory(&mut self, chunk: &SyncedGroup, batch: &mut ReadBatch, bytes_left: &mut usize) -> bool {
-        let from = if self.resume_group == chunk.first_seq { self.resume_at } else { chunk.records_at };
-        for (at, h) in frames_from(chunk, from) {
+    fn walk_memory(&mut self, group: &SyncedGroup, batch: &mut ReadBatch, bytes_left: &mut usize) -> bool {
+        let from = if self.resume_group == group.first_seq { self.resume_at } else { group.records_at };
+        for (at, h) in frames_from(group, from) {
             if h.seq < self.next {
                 continue;
             }
             if !self.check_gap(&h, batch) {
                 return false;
             }
-            self.resume_group = chunk.first_seq;
+            self.resume_group = group.first_seq;
             self.resume_at = at + h.record_bytes();
-            self.take(&h, chunk.frame(at, &h), batch, bytes_left);
+            self.add_to_batch(&h, group.frame(at, &h), batch, bytes_left);
             if *bytes_left == 0 {
                 break;
             }
         }
-        if self.next < chunk.next_seq && *bytes_left > 0 {
-            self.next = chunk.next_seq;
+        if self.next < group.next_seq && *bytes_left > 0 {
+            self.next = group.next_seq;
         }
         true
     }
@@ -303,7 +307,7 @@ impl Reader {
         let &DiskPosition { segment, nonce, at, end, known } = on_disk;
         let Some(nonce) = nonce else {
             // Neither the header nor a marker is readable, so the whole segment is a hole.
-            self.gap_ahead = true;
+            self.skipped_unreadable = true;
             self.count_damage("segments");
             self.tried.push(segment);
             return Ok(true);
@@ -315,7 +319,7 @@ impl Reader {
                     // The segment was deleted after the table was read. Its frames are reported as missing with the
                     // next frame. A reader that begins in it cannot tell that from the numbers of records.
                     self.tried.push(segment);
-                    self.gap_ahead = true;
+                    self.skipped_unreadable = true;
                     return Ok(true);
                 }
                 Err(error) => return Err(error),
@@ -332,14 +336,14 @@ impl Reader {
         let mut first = None;
         let mut last = None;
         while *bytes_left > 0 {
-            let Some(r) = self.step(end) else { break };
+            let Some(r) = self.next_disk_frame(end) else { break };
             if r.header.seq < self.next {
                 // The frame was already read, or is below the requested position.
                 self.items = Some(self.items.unwrap_or(0).max(r.header.items_before + u64::from(r.header.items)));
                 continue;
             }
             if !self.check_gap(&r.header, batch) {
-                self.kept = Some(r);
+                self.deferred = Some(r);
                 return Ok(false);
             }
 
@@ -352,7 +356,7 @@ impl Reader {
             let (origin, done) = record::read_ext(&ext).unwrap_or_default();
             let location = Some(Location { segment, offset });
             let frame = Frame { location, ..Frame::of(&header, origin, done, payload) };
-            self.take(&header, frame, batch, bytes_left);
+            self.add_to_batch(&header, frame, batch, bytes_left);
         }
         if !self.is_search {
             let mut visible = self.inner.visible.lock();
@@ -366,7 +370,7 @@ impl Reader {
     /// Queries the index for a nearer position, and uses it only if the frame is there.
     fn look_up(&self, disk: &mut SegmentCursor) -> Option<FramePosition> {
         let index = self.inner.index.lock().clone()?;
-        let p = index.place(&self.inner.name, disk.segment, disk.nonce, self.next)?;
+        let p = index.position_before(&self.inner.name, disk.segment, disk.nonce, self.next)?;
         if p.offset >= disk.scanner.end {
             return None;
         }
@@ -390,11 +394,12 @@ impl Reader {
     }
 
     /// Returns the next intact frame of the open segment, or `None` at its end.
-    fn step(&mut self, end: u64) -> Option<Box<ScannedRecord>> {
-        if let Some(kept) = self.kept.take() {
-            return Some(kept);
+    fn next_disk_frame(&mut self, end: u64) -> Option<Box<ScannedRecord>> {
+        if let Some(deferred) = self.deferred.take() {
+            return Some(deferred);
         }
         let disk = self.disk.as_mut()?;
+        // The segment has grown since the scanner was created.
         if disk.scanner.end < end {
             disk.scanner = Scanner::new(disk.file.clone(), disk.segment, disk.nonce, disk.scanner.at, end);
         }
@@ -404,9 +409,9 @@ impl Reader {
                 ScanStep::Record(r) if r.header.kind == kind::FRAME => return Some(r),
                 ScanStep::Record(_) | ScanStep::Marker(_) => {}
                 ScanStep::Bad { .. } => {
-                    self.gap_ahead = true;
+                    self.skipped_unreadable = true;
                     if !self.is_search {
-                        self.inner.visible.lock().count("stretches");
+                        self.inner.visible.lock().count_damage("stretches");
                     }
                 }
             }
@@ -417,19 +422,20 @@ impl Reader {
     /// first.
     fn check_gap(&mut self, h: &Header, batch: &mut ReadBatch) -> bool {
         let lost = h.items_before.saturating_sub(self.items.unwrap_or(h.items_before));
-        if h.seq > self.next && (self.gap_ahead || lost > 0) {
+        // A jump in the numbers alone is no loss, because recovery and failed writes leave numbers unused.
+        if h.seq > self.next && (self.skipped_unreadable || lost > 0) {
             if !batch.frames.is_empty() {
                 return false;
             }
-            self.skip(h.seq, lost, batch);
+            self.report_hole(h.seq, lost, batch);
         }
-        self.gap_ahead = false;
+        self.skipped_unreadable = false;
         self.next = h.seq;
         self.items = Some(h.items_before);
         true
     }
 
-    fn take(&mut self, h: &Header, frame: Frame, batch: &mut ReadBatch, bytes_left: &mut usize) {
+    fn add_to_batch(&mut self, h: &Header, frame: Frame, batch: &mut ReadBatch, bytes_left: &mut usize) {
         /// A frame counts as if it were compressed by at most this factor, which bounds a decompressed batch.
         const RATIO_MAX: usize = 32;
         *bytes_left = bytes_left.saturating_sub(frame.payload.len().max(frame.raw_len as usize / RATIO_MAX).max(1));

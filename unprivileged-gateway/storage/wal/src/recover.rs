@@ -29,6 +29,8 @@ pub(crate) const COPY_BYTES: usize = 4 << 20;
 const HEADER_READ_BYTES: usize = 8 * 1024;
 /// The maximum length of each list of ranges in a report.
 const RANGES_MAX: usize = 1_000;
+/// Stands for the first sequence number of a segment whose header is lost. Frames are numbered from 1.
+const UNKNOWN_SEQ: u64 = 0;
 
 /// The sequence numbers `from..to`, which could not be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,7 +91,7 @@ pub(crate) struct RecoveredLog {
     /// The numbers of deleted segments that reappeared after a power cut.
     pub(crate) stale_numbers: Vec<u64>,
     /// The segments known to have an intact, synced snapshot. Recovery checks only `base`.
-    pub(crate) clean: Vec<u64>,
+    pub(crate) with_snapshot: Vec<u64>,
     /// The segment whose snapshot the state is based on.
     pub(crate) base: Option<u64>,
     /// The highest segment number ever seen.
@@ -139,11 +141,11 @@ pub(crate) fn run(disk: &dyn Disk) -> io::Result<RecoveredLog> {
                 h.must_understand
             ));
         }
-        let stated = ends.get(&segment_file.n).copied();
+        let stated_end = ends.get(&segment_file.n).copied();
         let is_before_base = base.is_some_and(|base| segment_file.n < base);
-        let segment = match stated {
+        let segment = match stated_end {
             Some(end) if is_before_base => segment_from_header(segment_file, end),
-            _ => walk.segment(segment_file, stated, base, i),
+            _ => walk.segment(segment_file, stated_end, base, i),
         };
         recovered.segments.push(segment);
     }
@@ -178,6 +180,7 @@ pub(crate) fn open_segment_file(disk: &dyn Disk, n: u64, ends: &mut BTreeMap<u64
                 let b = scan::read(&*segment_file.file, at, scan::WINDOW_BYTES);
                 if let Some(m) = segment::find_marker(&b, at, n, None) {
                     segment_file.nonce = Some(m.nonce);
+                    // Segments are numbered from 1, and 0 means that there was no previous one.
                     if m.previous != 0 {
                         ends.insert(m.previous, m.previous_end);
                     }
@@ -185,6 +188,7 @@ pub(crate) fn open_segment_file(disk: &dyn Disk, n: u64, ends: &mut BTreeMap<u64
                 if b.len() < scan::WINDOW_BYTES {
                     break;
                 }
+                // The windows overlap, so that a marker across their boundary is found.
                 at += (b.len() - record::MARKER_BYTES + 1) as u64;
             }
         }
@@ -213,8 +217,8 @@ fn find_base(segment_files: &[SegmentFile], ends: &BTreeMap<u64, u64>) -> Option
     segment_files.iter().rev().find(|p| snapshot(p, ends.get(&p.n).copied()).is_some()).map(|p| p.n)
 }
 
-fn snapshot(segment_file: &SegmentFile, stated: Option<u64>) -> Option<LiveState> {
-    let end = stated.unwrap_or(segment_file.bytes);
+fn snapshot(segment_file: &SegmentFile, stated_end: Option<u64>) -> Option<LiveState> {
+    let end = stated_end.unwrap_or(segment_file.bytes);
     let mut scanner =
         Scanner::new(segment_file.file.clone(), segment_file.n, segment_file.nonce?, segment_file.data_at, end);
     // The snapshot is preceded by at most the rest of the header, a marker and a torn marker.
@@ -237,7 +241,7 @@ fn segment_from_header(segment_file: &SegmentFile, end: u64) -> Segment {
         data_at: segment_file.data_at,
         end,
         file_bytes: segment_file.bytes,
-        first_seq: h.map_or(0, |h| h.first_seq),
+        first_seq: h.map_or(UNKNOWN_SEQ, |h| h.first_seq),
         upper: 0,
         items_before: h.map_or(0, |h| h.items_before),
         bytes_before: h.map_or(0, |h| h.bytes_before),
@@ -248,7 +252,7 @@ fn segment_from_header(segment_file: &SegmentFile, end: u64) -> Segment {
 }
 
 /// An unreadable byte range, and the sequence numbers that are missing there.
-struct UnreadableRange {
+struct Hole {
     at: u64,
     bytes: u64,
     from: u64,
@@ -271,7 +275,7 @@ struct Walk {
     torn: Vec<SeqRange>,
     damaged: Vec<SeqRange>,
     unreadable: u64,
-    open: Vec<OpenHole>,
+    open_holes: Vec<OpenHole>,
     frames_seen: bool,
     /// The index of the first segment of which more than the header was read.
     first_walked: Option<usize>,
@@ -283,24 +287,36 @@ struct Walk {
 
 impl Walk {
     /// Reads all records of a segment, replays them from the base on, and returns its entry for the segment table.
-    fn segment(&mut self, segment_file: &SegmentFile, stated: Option<u64>, base: Option<u64>, index: usize) -> Segment {
+    fn segment(
+        &mut self,
+        segment_file: &SegmentFile,
+        stated_end: Option<u64>,
+        base: Option<u64>,
+        index: usize,
+    ) -> Segment {
         self.first_walked.get_or_insert(index);
         let synced_at_rename = segment_file.header.as_ref().map_or(0, |h| h.synced_before_rename);
-        let end = stated.unwrap_or(segment_file.bytes.max(synced_at_rename));
+        let end = stated_end.unwrap_or(segment_file.bytes.max(synced_at_rename));
         let mut s = segment_from_header(segment_file, end);
+        // The checksums are seeded with the nonce, so without it the whole segment is one hole.
         let Some(nonce) = segment_file.nonce else {
             if segment_file.bytes > 0 && end > 0 {
-                self.open.push(OpenHole { first_seq: self.state.next_seq, bytes: segment_file.bytes, in_tail: true });
+                self.open_holes.push(OpenHole {
+                    first_seq: self.state.next_seq,
+                    bytes: segment_file.bytes,
+                    in_tail: true,
+                });
                 self.unreadable += segment_file.bytes;
             }
-            s.end = stated.unwrap_or(0);
+            s.end = stated_end.unwrap_or(0);
             return s;
         };
 
         let replay = base.is_none_or(|b| segment_file.n >= b);
         let mut scanner = Scanner::new(segment_file.file.clone(), segment_file.n, nonce, segment_file.data_at, end);
-        let mut expected_seq = if segment_file.header.is_some() { s.first_seq } else { 0 };
-        let mut holes: Vec<UnreadableRange> = Vec::new();
+        let mut expected_seq = if segment_file.header.is_some() { s.first_seq } else { UNKNOWN_SEQ };
+        let mut holes: Vec<Hole> = Vec::new();
+        // Each record and marker states how far the file was synced when it was written. This is the maximum.
         let mut synced: u64 = synced_at_rename;
         let first_tail = self.tail.len();
         loop {
@@ -310,13 +326,13 @@ impl Walk {
                     synced = synced.max(m.synced);
                     close_hole(&mut holes, m.next_seq);
                     expected_seq = expected_seq.max(m.next_seq);
-                    if s.first_seq == 0 {
+                    if s.first_seq == UNKNOWN_SEQ {
                         s.first_seq = m.next_seq;
                         s.items_before = m.items_before;
                     }
                 }
                 ScanStep::Bad { from, to } => {
-                    holes.push(UnreadableRange { at: from, bytes: to - from, from: expected_seq, to: None });
+                    holes.push(Hole { at: from, bytes: to - from, from: expected_seq, to: None });
                 }
                 ScanStep::Record(r) => {
                     self.whole_ends.insert(segment_file.n, scanner.at);
@@ -340,10 +356,10 @@ impl Walk {
                     }
                 }
             }
-            self.remove_synced_from_tail(first_tail, stated.unwrap_or(synced));
+            self.remove_synced_from_tail(first_tail, stated_end.unwrap_or(synced));
         }
 
-        let synced = stated.unwrap_or(synced);
+        let synced = stated_end.unwrap_or(synced);
         self.remove_synced_from_tail(first_tail, synced);
         self.classify_holes(holes, synced);
         self.skip_numbers_past_end(segment_file, nonce, end);
@@ -352,6 +368,7 @@ impl Walk {
     }
 
     /// Removes the records below `synced` from the tail, and applies their source ranges to the watermarks.
+    /// The records before index `first` stay, because their offsets refer to earlier segments.
     fn remove_synced_from_tail(&mut self, first: usize, synced: u64) {
         let keep = self.tail[first..].iter().position(|t| t.at >= synced).map_or(self.tail.len(), |i| first + i);
         for synced in self.tail.drain(first..keep) {
@@ -373,7 +390,7 @@ impl Walk {
             kind::FRAME => {
                 let items = u64::from(h.items);
                 let bytes = u64::from(h.payload_len);
-                self.count(h.seq + 1, h.items_before + items, h.bytes_before + bytes);
+                self.raise_totals(h.seq + 1, h.items_before + items, h.bytes_before + bytes);
             }
             kind::DESTINATION => {
                 self.state.replay_destination(&r.payload);
@@ -383,12 +400,12 @@ impl Walk {
             }
             _ => {}
         }
-        self.count(h.seq, h.items_before, h.bytes_before);
+        self.raise_totals(h.seq, h.items_before, h.bytes_before);
     }
 
     /// Raises the totals. A record's running totals include all earlier frames, readable or not, so a hole in the tail
     /// keeps its sequence numbers and record count, and readers report it.
-    fn count(&mut self, next_seq: u64, items: u64, bytes: u64) {
+    fn raise_totals(&mut self, next_seq: u64, items: u64, bytes: u64) {
         let s = &mut self.state;
         s.next_seq = s.next_seq.max(next_seq);
         s.items = s.items.max(items);
@@ -409,7 +426,7 @@ impl Walk {
         }
     }
 
-    fn classify_holes(&mut self, holes: Vec<UnreadableRange>, synced: u64) {
+    fn classify_holes(&mut self, holes: Vec<Hole>, synced: u64) {
         for hole in holes {
             let in_tail = hole.at >= synced;
             self.unreadable += hole.bytes;
@@ -418,8 +435,9 @@ impl Walk {
                     let list = if in_tail { &mut self.torn } else { &mut self.damaged };
                     list.push(SeqRange { from: hole.from, to });
                 }
+                // No sequence number is missing, so the hole held no frame.
                 Some(_) => {}
-                None => self.open.push(OpenHole { first_seq: hole.from, bytes: hole.bytes, in_tail }),
+                None => self.open_holes.push(OpenHole { first_seq: hole.from, bytes: hole.bytes, in_tail }),
             }
         }
     }
@@ -438,7 +456,7 @@ fn received_range(r: &scan::ScannedRecord) -> Option<ReceivedRange> {
 }
 
 /// Ends the holes that are still open at `seq`, the first sequence number that is readable after them.
-fn close_hole(holes: &mut [UnreadableRange], seq: u64) {
+fn close_hole(holes: &mut [Hole], seq: u64) {
     for hole in holes.iter_mut().rev() {
         if hole.to.is_some() {
             break;
@@ -459,22 +477,23 @@ fn finish(recovered: &mut RecoveredLog, mut walk: Walk, base: Option<u64>, segme
     // A cursor proves that the frames before it have existed, even if they are unreadable now.
     let cursors: Vec<_> = walk.state.destinations.values().map(|d| d.cursor).collect();
     for c in cursors {
-        walk.count(c.seq, c.items, c.bytes);
+        walk.raise_totals(c.seq, c.items, c.bytes);
     }
 
     // Skip as many sequence numbers as the unreadable bytes could have held.
-    let skipped: u64 = walk.open.iter().map(|hole| hole.bytes / HEADER_BYTES as u64 + 1).sum();
+    let skipped: u64 = walk.open_holes.iter().map(|hole| hole.bytes / HEADER_BYTES as u64 + 1).sum();
     walk.state.next_seq += skipped;
     let mut torn = std::mem::take(&mut walk.torn);
     let mut damaged = std::mem::take(&mut walk.damaged);
-    for hole in &walk.open {
+    for hole in &walk.open_holes {
         let list = if hole.in_tail { &mut torn } else { &mut damaged };
         list.push(SeqRange { from: hole.first_seq.max(1), to: walk.state.next_seq });
     }
 
     if recovered.frozen.is_some() {
         // This WAL is never written, so the tail cannot be copied and is read in place.
-        walk.remove_synced_from_tail(0, u64::MAX);
+        let past_every_record = u64::MAX;
+        walk.remove_synced_from_tail(0, past_every_record);
         for s in &mut recovered.segments {
             s.end = s.end.max(walk.whole_ends.get(&s.n).copied().unwrap_or(0));
         }
@@ -486,8 +505,8 @@ fn finish(recovered: &mut RecoveredLog, mut walk: Walk, base: Option<u64>, segme
     frames.dedup_by_key(|t| t.header.seq);
     recovered.report.tail_frames = frames.len() as u64;
     recovered.tail = frames.into_iter().chain(others).collect();
-    bound_upper(&mut recovered.segments, walk.first_walked, &walk.state);
-    recovered.clean =
+    set_upper_bounds(&mut recovered.segments, walk.first_walked, &walk.state);
+    recovered.with_snapshot =
         recovered.segments.iter().filter(|s| Some(s.n) == base && s.end >= walk.snapshot_end).map(|s| s.n).collect();
 
     let newest = segment_files.last().map(|p| p.n);
@@ -509,14 +528,14 @@ fn finish(recovered: &mut RecoveredLog, mut walk: Walk, base: Option<u64>, segme
 
 /// Sets each segment's upper bound. An unread segment holds nothing at or above its successor's first sequence number.
 /// One whose header is lost is assumed to be empty and to directly precede its successor.
-fn bound_upper(segments: &mut [Segment], first_walked: Option<usize>, state: &LiveState) {
+fn set_upper_bounds(segments: &mut [Segment], first_walked: Option<usize>, state: &LiveState) {
     let walked = first_walked.unwrap_or(segments.len());
     let mut next = RunningTotals { next_seq: state.next_seq, items: state.items, bytes: state.bytes };
     for (i, s) in segments.iter_mut().enumerate().rev() {
         if i < walked || s.nonce.is_none() {
             s.upper = s.upper.max(next.next_seq);
         }
-        if s.first_seq == 0 {
+        if s.first_seq == UNKNOWN_SEQ {
             s.first_seq = next.next_seq;
             s.items_before = next.items;
             s.bytes_before = next.bytes;

@@ -58,6 +58,7 @@ pub(crate) enum Compatibility {
 
 impl SegmentHeader {
     pub(crate) fn bytes(&self) -> Vec<u8> {
+        // Each end is two numbers of 8 bytes, and a checksum of 4 bytes comes last.
         let len = FIXED_BYTES + self.ends.len() * 16 + 4;
         let mut b = Vec::with_capacity(len);
         b.put(&MAGIC);
@@ -106,6 +107,7 @@ impl SegmentHeader {
         if crc32c::crc32c(&b[..len - 4]).to_le_bytes() != b[len - 4..] {
             return None;
         }
+        // The first 16 bytes are the magic number, the version, a reserved field and the length.
         let mut t = Take(&b[16..]);
         let ignore_safe = t.u32()?;
         let read_safe = t.u32()?;

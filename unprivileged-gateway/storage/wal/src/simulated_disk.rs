@@ -55,14 +55,17 @@ struct DiskState {
     nodes: BTreeMap<u64, Inode>,
     names: BTreeMap<String, u64>,
     durable_names: BTreeMap<String, u64>,
+    /// The changes to names since the last sync of the directory.
     pending: Vec<NameOp>,
     next_node: u64,
     ops: u64,
+    /// Each armed fault, with the value of `ops` at which it occurs.
     faults: Vec<(u64, Fault)>,
     random: u64,
     dead: bool,
     capacity: Option<u64>,
     read_only: bool,
+    /// The inode and the index of each 4 KiB block that cannot be read.
     bad_reads: BTreeSet<(u64, usize)>,
     unopenable: Option<String>,
     block_bytes: Option<usize>,
@@ -93,9 +96,9 @@ impl SimulatedDisk {
 
     /// Injects a fault at the `after`-th writing operation from now (0: the next one). Several may be armed.
     pub fn arm(&self, after: u64, fault: Fault) {
-        let mut p = self.0.lock();
-        let at = p.ops + after;
-        p.faults.push((at, fault));
+        let mut state = self.0.lock();
+        let at = state.ops + after;
+        state.faults.push((at, fault));
     }
 
     /// Cancels faults that have not occurred.
@@ -110,9 +113,9 @@ impl SimulatedDisk {
 
     /// Starts a new process on the same machine, which keeps the page cache.
     pub fn restart_process(&self) {
-        let mut p = self.0.lock();
-        p.dead = false;
-        p.faults.clear();
+        let mut state = self.0.lock();
+        state.dead = false;
+        state.faults.clear();
     }
 
     /// Limits the total size of all files. `None` removes the limit.
@@ -142,31 +145,31 @@ impl SimulatedDisk {
 
     /// Loses a random part of the unsynced data, then restarts the machine.
     pub fn power_cut(&self) {
-        let mut p = self.0.lock();
-        let pending = std::mem::take(&mut p.pending);
+        let mut state = self.0.lock();
+        let pending = std::mem::take(&mut state.pending);
         for op in pending {
-            if p.random_bool() {
-                op.apply(&mut p.durable_names);
+            if state.random_bool() {
+                op.apply(&mut state.durable_names);
             }
         }
-        p.names = p.durable_names.clone();
-        let held: BTreeSet<u64> = p.names.values().copied().collect();
-        p.nodes.retain(|n, _| held.contains(n));
-        let numbers: Vec<u64> = p.nodes.keys().copied().collect();
+        state.names = state.durable_names.clone();
+        let held: BTreeSet<u64> = state.names.values().copied().collect();
+        state.nodes.retain(|n, _| held.contains(n));
+        let numbers: Vec<u64> = state.nodes.keys().copied().collect();
         for n in numbers {
-            let mut node = p.nodes.remove(&n).unwrap_or_default();
-            node.cut(&mut p);
-            p.nodes.insert(n, node);
+            let mut node = state.nodes.remove(&n).unwrap_or_default();
+            node.cut(&mut state);
+            state.nodes.insert(n, node);
         }
-        p.dead = false;
-        p.read_only = false;
-        p.faults.clear();
+        state.dead = false;
+        state.read_only = false;
+        state.faults.clear();
     }
 
     /// Flips one bit of a file, on disk and in the cache. Returns false if there is no such byte.
     pub fn flip(&self, name: &str, offset: usize, bit: u8) -> bool {
-        let mut p = self.0.lock();
-        let Some(node) = p.names.get(name).copied().and_then(|n| p.nodes.get_mut(&n)) else { return false };
+        let mut state = self.0.lock();
+        let Some(node) = state.names.get(name).copied().and_then(|n| state.nodes.get_mut(&n)) else { return false };
         for bytes in [&mut node.now, &mut node.durable] {
             if let Some(b) = bytes.get_mut(offset) {
                 *b ^= 1 << (bit % 8);
@@ -182,25 +185,25 @@ impl SimulatedDisk {
 
     /// Makes all further reads of this 4 KiB block fail.
     pub fn fail_reads(&self, name: &str, block: usize) {
-        let mut p = self.0.lock();
-        if let Some(n) = p.names.get(name).copied() {
-            p.bad_reads.insert((n, block));
+        let mut state = self.0.lock();
+        if let Some(n) = state.names.get(name).copied() {
+            state.bad_reads.insert((n, block));
         }
     }
 
     /// Returns the current contents of a file, including unsynced data.
     pub fn content(&self, name: &str) -> Option<Vec<u8>> {
-        let p = self.0.lock();
-        p.names.get(name).and_then(|n| p.nodes.get(n)).map(|n| n.now.clone())
+        let state = self.0.lock();
+        state.names.get(name).and_then(|n| state.nodes.get(n)).map(|n| n.now.clone())
     }
 
     /// Creates a file that is durable immediately.
     pub fn write_durable(&self, name: &str, bytes: &[u8]) {
-        let mut p = self.0.lock();
-        let n = p.new_node();
-        p.nodes.insert(n, Inode { now: bytes.into(), durable: bytes.into(), ..Inode::default() });
-        p.names.insert(name.into(), n);
-        p.durable_names.insert(name.into(), n);
+        let mut state = self.0.lock();
+        let n = state.new_node();
+        state.nodes.insert(n, Inode { now: bytes.into(), durable: bytes.into(), ..Inode::default() });
+        state.names.insert(name.into(), n);
+        state.durable_names.insert(name.into(), n);
     }
 
     fn node_of(&self, name: &str) -> io::Result<u64> {
@@ -231,15 +234,16 @@ impl Inode {
     }
 
     /// Simulates a power cut: picks one of the file's lengths, and for each dirty sector one version or none.
-    fn cut(&mut self, p: &mut DiskState) {
+    fn cut(&mut self, state: &mut DiskState) {
         let mut lengths: Vec<usize> = self.lengths.iter().copied().collect();
         lengths.push(self.durable.len());
-        let length = lengths[p.below(lengths.len())];
+        let length = lengths[state.random_below(lengths.len())];
         let mut bytes = std::mem::take(&mut self.durable);
         let whole = bytes.len().max(length).next_multiple_of(SECTOR_BYTES);
         bytes.resize(whole, 0);
         for (sector, versions) in &self.dirty {
-            let pick = p.below(versions.len() + 1);
+            // The extra choice is that the sector keeps its durable contents.
+            let pick = state.random_below(versions.len() + 1);
             let at = sector * SECTOR_BYTES;
             if let Some(v) = versions.get(pick)
                 && at < bytes.len()
@@ -267,7 +271,7 @@ impl Inode {
     }
 
     /// Makes the dirty sectors durable. A sync that fails writes only a random part of them.
-    fn sync(&mut self, p: &mut DiskState, succeeds: bool) {
+    fn sync(&mut self, state: &mut DiskState, succeeds: bool) {
         if succeeds {
             if self.lost_by_failed_sync {
                 // The failed sectors are clean in the cache but were never written, so a later sync ignores them.
@@ -282,10 +286,10 @@ impl Inode {
         } else {
             self.lost_by_failed_sync = true;
             let sectors: Vec<usize> = self.dirty.keys().copied().collect();
-            if p.random_bool() {
+            if state.random_bool() {
                 self.durable.resize(self.durable.len().max(self.now.len()), 0);
                 for sector in sectors {
-                    if p.random_bool() {
+                    if state.random_bool() {
                         self.persist(sector);
                     }
                 }
@@ -309,7 +313,7 @@ impl DiskState {
     }
 
     /// Returns a random number below `n`.
-    fn below(&mut self, n: usize) -> usize {
+    fn random_below(&mut self, n: usize) -> usize {
         // xorshift64*.
         self.random ^= self.random >> 12;
         self.random ^= self.random << 25;
@@ -318,11 +322,11 @@ impl DiskState {
     }
 
     fn random_bool(&mut self) -> bool {
-        self.below(2) == 0
+        self.random_below(2) == 0
     }
 
     /// Counts a writing operation, and returns the fault that it must simulate.
-    fn tick(&mut self) -> Result<(), Fault> {
+    fn count_op(&mut self) -> Result<(), Fault> {
         if self.dead || self.read_only {
             return Err(if self.dead { Fault::Crash } else { Fault::Fail });
         }
@@ -334,8 +338,8 @@ impl DiskState {
         Err(fault)
     }
 
-    fn step(&mut self) -> io::Result<()> {
-        self.tick().map_err(broken)
+    fn count_op_or_fail(&mut self) -> io::Result<()> {
+        self.count_op().map_err(fault_error)
     }
 
     fn used(&self) -> u64 {
@@ -343,7 +347,7 @@ impl DiskState {
     }
 }
 
-fn broken(fault: Fault) -> io::Error {
+fn fault_error(fault: Fault) -> io::Error {
     io::Error::other(match fault {
         Fault::Crash => "the process has crashed",
         Fault::Fail => "input/output error (injected)",
@@ -361,12 +365,12 @@ impl Disk for SimulatedDisk {
     }
 
     fn create(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
-        let mut p = self.0.lock();
-        p.step()?;
-        let node = p.new_node();
-        p.nodes.insert(node, Inode::default());
-        p.names.insert(name.into(), node);
-        p.pending.push(NameOp::Link(name.into(), node));
+        let mut state = self.0.lock();
+        state.count_op_or_fail()?;
+        let node = state.new_node();
+        state.nodes.insert(node, Inode::default());
+        state.names.insert(name.into(), node);
+        state.pending.push(NameOp::Link(name.into(), node));
         Ok(Arc::new(SimulatedFile { disk: self.clone(), node }))
     }
 
@@ -378,27 +382,27 @@ impl Disk for SimulatedDisk {
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        let mut p = self.0.lock();
-        p.step()?;
-        let node = p.names.remove(from).ok_or(io::ErrorKind::NotFound)?;
-        p.names.insert(to.into(), node);
-        p.pending.push(NameOp::Rename(from.into(), to.into(), node));
+        let mut state = self.0.lock();
+        state.count_op_or_fail()?;
+        let node = state.names.remove(from).ok_or(io::ErrorKind::NotFound)?;
+        state.names.insert(to.into(), node);
+        state.pending.push(NameOp::Rename(from.into(), to.into(), node));
         Ok(())
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        let mut p = self.0.lock();
-        p.step()?;
-        p.names.remove(name).ok_or(io::ErrorKind::NotFound)?;
-        p.pending.push(NameOp::Unlink(name.into()));
+        let mut state = self.0.lock();
+        state.count_op_or_fail()?;
+        state.names.remove(name).ok_or(io::ErrorKind::NotFound)?;
+        state.pending.push(NameOp::Unlink(name.into()));
         Ok(())
     }
 
     fn sync_dir(&self) -> io::Result<()> {
-        let mut p = self.0.lock();
-        p.step()?;
-        for op in std::mem::take(&mut p.pending) {
-            op.apply(&mut p.durable_names);
+        let mut state = self.0.lock();
+        state.count_op_or_fail()?;
+        for op in std::mem::take(&mut state.pending) {
+            op.apply(&mut state.durable_names);
         }
         Ok(())
     }
@@ -406,11 +410,11 @@ impl Disk for SimulatedDisk {
 
 impl SimulatedFile {
     fn with<T>(&self, f: impl FnOnce(&mut Inode, &mut DiskState) -> io::Result<T>) -> io::Result<T> {
-        let mut p = self.disk.0.lock();
+        let mut state = self.disk.0.lock();
         // An unlinked file stays readable through its handle, as on any Unix; a power cut discards it.
-        let mut node = p.nodes.remove(&self.node).ok_or(io::ErrorKind::NotFound)?;
-        let result = f(&mut node, &mut p);
-        p.nodes.insert(self.node, node);
+        let mut node = state.nodes.remove(&self.node).ok_or(io::ErrorKind::NotFound)?;
+        let result = f(&mut node, &mut state);
+        state.nodes.insert(self.node, node);
         result
     }
 }
@@ -429,10 +433,10 @@ impl DiskFile for SimulatedFile {
     }
 
     fn read_at(&self, into: &mut [u8], offset: u64) -> io::Result<usize> {
-        self.with(|node, p| {
+        self.with(|node, state| {
             let from = (offset as usize).min(node.now.len());
             let to = (from + into.len()).min(node.now.len());
-            if (from / 4096..to.div_ceil(4096)).any(|b| p.bad_reads.contains(&(self.node, b))) {
+            if (from / 4096..to.div_ceil(4096)).any(|b| state.bad_reads.contains(&(self.node, b))) {
                 return Err(io::Error::other("input/output error (bad block)"));
             }
             into[..to - from].copy_from_slice(&node.now[from..to]);
@@ -441,20 +445,20 @@ impl DiskFile for SimulatedFile {
     }
 
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        self.with(|node, p| {
-            let was_dead = p.dead;
-            if let Err(fault) = p.tick() {
-                if !p.read_only && !was_dead {
-                    let part = p.below(bytes.len() + 1);
+        self.with(|node, state| {
+            let was_dead = state.dead;
+            if let Err(fault) = state.count_op() {
+                if !state.read_only && !was_dead {
+                    let part = state.random_below(bytes.len() + 1);
                     node.write(&bytes[..part], offset as usize);
                 }
-                return Err(broken(fault));
+                return Err(fault_error(fault));
             }
             let grows = (offset + bytes.len() as u64).saturating_sub(node.now.len() as u64);
             // `node` is taken out of the table while it is written, so its own bytes are added here.
-            let used = p.used() + node.now.len() as u64;
-            if p.capacity.is_some_and(|c| used + grows > c) {
-                let space = (p.capacity.unwrap_or(0).saturating_sub(used) as usize).min(bytes.len());
+            let used = state.used() + node.now.len() as u64;
+            if state.capacity.is_some_and(|c| used + grows > c) {
+                let space = (state.capacity.unwrap_or(0).saturating_sub(used) as usize).min(bytes.len());
                 node.write(&bytes[..space], offset as usize);
                 return Err(io::ErrorKind::StorageFull.into());
             }
@@ -464,16 +468,16 @@ impl DiskFile for SimulatedFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.with(|node, p| match p.tick() {
+        self.with(|node, state| match state.count_op() {
             Ok(()) => {
-                node.sync(p, true);
+                node.sync(state, true);
                 Ok(())
             }
-            Err(Fault::Fail) if !p.read_only => {
-                node.sync(p, false);
-                Err(broken(Fault::Fail))
+            Err(Fault::Fail) if !state.read_only => {
+                node.sync(state, false);
+                Err(fault_error(Fault::Fail))
             }
-            Err(fault) => Err(broken(fault)),
+            Err(fault) => Err(fault_error(fault)),
         })
     }
 
@@ -482,9 +486,9 @@ impl DiskFile for SimulatedFile {
     }
 
     fn allocate(&self, len: u64) -> io::Result<()> {
-        self.with(|node, p| {
-            p.step()?;
-            if p.capacity.is_some_and(|c| p.used() + node.size().max(len) > c) {
+        self.with(|node, state| {
+            state.count_op_or_fail()?;
+            if state.capacity.is_some_and(|c| state.used() + node.size().max(len) > c) {
                 return Err(io::ErrorKind::StorageFull.into());
             }
             node.reserved = node.reserved.max(len);

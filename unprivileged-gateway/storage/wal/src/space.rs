@@ -78,7 +78,7 @@ impl LogShare {
 #[derive(Debug)]
 pub struct Space {
     max: u64,
-    parts: Vec<LogShare>,
+    shares: Vec<LogShare>,
     retain_limit: AtomicU64,
 }
 
@@ -92,15 +92,15 @@ impl Space {
     pub fn with_later(max: u64, logs: &[&str], later: &[&str]) -> Arc<Space> {
         let first_shards = logs.iter().filter(|name| split_shard_name(name).1 == 0);
         let active = first_shards.map(|name| LogShare::new(name, max, 1));
-        let parts = active.chain(later.iter().map(|name| LogShare::new(name, max, 0))).collect();
-        Arc::new(Space { max, parts, retain_limit: AtomicU64::new(u64::MAX) })
+        let shares = active.chain(later.iter().map(|name| LogShare::new(name, max, 0))).collect();
+        Arc::new(Space { max, shares, retain_limit: AtomicU64::new(u64::MAX) })
     }
 
     /// Gives a WAL its share if it was listed in `later`, and sets its number of shards. Call it before opening the
     /// WAL.
     pub fn activate(&self, log: &str, shards: usize) {
-        if let Some(part) = self.parts.iter().find(|part| part.name == log) {
-            part.shards.store(shards as u64, Relaxed);
+        if let Some(share) = self.shares.iter().find(|share| share.name == log) {
+            share.shards.store(shards as u64, Relaxed);
         }
     }
 
@@ -123,12 +123,12 @@ impl Space {
 
     /// The size of all segments of all WALs.
     pub fn used(&self) -> u64 {
-        self.parts.iter().map(|p| p.used.load(Relaxed)).sum()
+        self.shares.iter().map(|share| share.used.load(Relaxed)).sum()
     }
 
     /// The share guaranteed to a WAL, in bytes.
     pub fn guarantee(&self, log: &str) -> u64 {
-        self.part(log).map_or(0, |p| p.guarantee)
+        self.share(log).map_or(0, |share| share.guarantee)
     }
 
     /// Returns how full a WAL is. An unknown WAL counts as full.
@@ -138,7 +138,7 @@ impl Space {
 
     pub(crate) fn pressure_with(&self, log: &str, pending: u64) -> Pressure {
         let capacity = self.capacity(log);
-        let used = self.part(log).map_or(0, |p| p.used.load(Relaxed)) + pending;
+        let used = self.share(log).map_or(0, |share| share.used.load(Relaxed)) + pending;
         let fraction = if capacity == 0 { 1.0 } else { used as f64 / capacity as f64 };
         let level = match fraction {
             f if f >= 1.0 => Level::Full,
@@ -153,7 +153,7 @@ impl Space {
     /// The number of bytes that a WAL may use now: its guarantee, its usage of the shared part, and the free space in
     /// that part.
     pub fn capacity(&self, log: &str) -> u64 {
-        let shared_used = |p: &LogShare| p.used.load(Relaxed).saturating_sub(p.guarantee);
+        let shared_used = |share: &LogShare| share.used.load(Relaxed).saturating_sub(share.guarantee);
         let mut guaranteed = 0;
         let mut taken = 0;
         for share in self.active_shares() {
@@ -161,7 +161,7 @@ impl Space {
             taken += shared_used(share);
         }
         let shared = self.max.saturating_sub(guaranteed + reserve_of(self.max));
-        self.part(log).map_or(0, |p| p.guarantee + shared_used(p) + shared.saturating_sub(taken))
+        self.share(log).map_or(0, |share| share.guarantee + shared_used(share) + shared.saturating_sub(taken))
     }
 
     /// Sets the size of all WALs from which on they keep no delivered segments, and returns the previous one.
@@ -171,36 +171,36 @@ impl Space {
 
     /// Whether a WAL may keep delivered segments, which is only in space that nothing else needs.
     pub(crate) fn may_retain(&self, log: &str) -> bool {
-        let uses_shared = self.part(log).is_some_and(|p| p.used.load(Relaxed) > p.guarantee);
-        let is_crowded = |p: &LogShare| self.pressure(&p.name).fraction >= CROWDED_FROM;
+        let uses_shared = self.share(log).is_some_and(|share| share.used.load(Relaxed) > share.guarantee);
+        let is_crowded = |share: &LogShare| self.pressure(&share.name).fraction >= CROWDED_FROM;
         let is_needed = uses_shared && self.active_shares().any(is_crowded);
         self.used() < self.retain_limit.load(Relaxed) && !is_needed && self.pressure(log).fraction < RETAINED_BELOW
     }
 
     /// Whether the WAL has space for `more` additional bytes.
     pub(crate) fn fits(&self, log: &str, more: u64) -> bool {
-        self.part(log).is_some_and(|p| p.used.load(Relaxed) + more <= self.capacity(log))
+        self.share(log).is_some_and(|share| share.used.load(Relaxed) + more <= self.capacity(log))
     }
 
     pub(crate) fn set_used(&self, log: &str, bytes: u64) {
-        if let Some(p) = self.part(log) {
-            let mut by_shard = p.used_by_shard.lock();
+        if let Some(share) = self.share(log) {
+            let mut by_shard = share.used_by_shard.lock();
             by_shard.insert(split_shard_name(log).1, bytes);
-            p.used.store(by_shard.values().sum(), Relaxed);
+            share.used.store(by_shard.values().sum(), Relaxed);
         }
     }
 
     fn active_shares(&self) -> impl Iterator<Item = &LogShare> {
-        self.parts.iter().filter(|part| part.shards.load(Relaxed) > 0)
+        self.shares.iter().filter(|share| share.shards.load(Relaxed) > 0)
     }
 
     fn shards(&self, log: &str) -> u64 {
-        self.part(log).map_or(1, |part| part.shards.load(Relaxed))
+        self.share(log).map_or(1, |share| share.shards.load(Relaxed))
     }
 
-    fn part(&self, log: &str) -> Option<&LogShare> {
+    fn share(&self, log: &str) -> Option<&LogShare> {
         let (log, _) = split_shard_name(log);
-        self.active_shares().find(|part| part.name == log)
+        self.active_shares().find(|share| share.name == log)
     }
 }
 

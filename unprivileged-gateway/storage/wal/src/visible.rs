@@ -39,6 +39,7 @@ pub(crate) struct SyncedGroup {
     /// The memory that `bytes` and `originals` hold.
     pub(crate) capacity: usize,
     pub(crate) bytes: Bytes,
+    /// The values for [`Frame::original`], sorted by sequence number.
     originals: Vec<(u64, Bytes)>,
 }
 
@@ -60,9 +61,9 @@ impl SyncedGroup {
 pub(crate) struct VisibleState {
     pub(crate) segments: Vec<Segment>,
     /// The most recent groups, oldest first. A group holds the records of one commit.
-    pub(crate) chunks: VecDeque<Arc<SyncedGroup>>,
-    /// The memory that `chunks` hold, and the part of it that their records fill.
-    pub(crate) chunk_bytes: usize,
+    pub(crate) groups: VecDeque<Arc<SyncedGroup>>,
+    /// The memory that `groups` hold, and the part of it that their records fill.
+    pub(crate) group_memory: usize,
     filled_bytes: usize,
     /// The first frame that the search index has not read, if the index follows this WAL.
     pub(crate) followed_from: Option<u64>,
@@ -91,7 +92,7 @@ impl VisibleState {
 
     /// Whether the search index needs a frame that is no longer in memory.
     pub(crate) fn follower_lags(&self) -> bool {
-        self.followed_from.zip(self.chunks.front()).is_some_and(|(seq, oldest)| seq < oldest.first_seq)
+        self.followed_from.zip(self.groups.front()).is_some_and(|(seq, oldest)| seq < oldest.first_seq)
     }
 
     /// The size of all segment files.
@@ -99,7 +100,7 @@ impl VisibleState {
         self.segments.iter().map(|s| s.file_bytes).sum()
     }
 
-    pub(crate) fn count(&mut self, kind: &'static str) {
+    pub(crate) fn count_damage(&mut self, kind: &'static str) {
         *self.damage.entry(kind).or_default() += 1;
     }
 
@@ -111,7 +112,8 @@ impl VisibleState {
     }
 
     /// The exact position of a frame, if it is known without reading the disk.
-    pub(crate) fn place(&self, seq: u64) -> Option<FramePosition> {
+    pub(crate) fn exact_position(&self, seq: u64) -> Option<FramePosition> {
+        // The synced end has totals, but no frame yet, and so neither an offset nor a time.
         if seq >= self.totals.next_seq {
             let RunningTotals { next_seq, items, bytes } = self.totals;
             return Some(FramePosition {
@@ -125,9 +127,9 @@ impl VisibleState {
         if let Some(p) = self.known_positions.get(&seq) {
             return Some(*p);
         }
-        let chunk = self.chunks.iter().find(|c| c.first_seq <= seq && seq < c.next_seq)?;
-        let (at, header) = frames_of(chunk).find(|(_, header)| header.seq >= seq)?;
-        Some(FramePosition { seq, ..FramePosition::of(&header, chunk.base + at as u64) })
+        let group = self.groups.iter().find(|c| c.first_seq <= seq && seq < c.next_seq)?;
+        let (at, header) = frames_of(group).find(|(_, header)| header.seq >= seq)?;
+        Some(FramePosition { seq, ..FramePosition::of(&header, group.base + at as u64) })
     }
 
     /// Estimates the records and bytes before a cursor that moves by `items` to a position that is not known exactly.
@@ -152,13 +154,14 @@ impl VisibleState {
 
     /// Returns the append time of the frame, or of one shortly before it.
     pub(crate) fn time_at(&self, seq: u64) -> Option<u64> {
-        if let Some(p) = self.place(seq) {
+        if let Some(p) = self.exact_position(seq) {
             return Some(p.appended_at);
         }
         let s = self.segments.iter().rev().find(|s| s.first_seq <= seq).or(self.segments.first())?;
         let remembered =
             self.known_positions.range(..=seq).next_back().map(|(_, p)| p).filter(|p| p.seq >= s.first_seq);
         let point = s.points.iter().rev().find(|p| p.seq <= seq);
+        // Each of these is the time of a position before the frame, so the latest is the closest.
         let times = [Some(s.first_time), remembered.map(|p| p.appended_at), point.map(|p| p.appended_at)];
         times.into_iter().flatten().max()
     }
@@ -197,9 +200,9 @@ impl VisibleState {
             (group.buf.capacity(), group.buf.freeze())
         };
         let capacity = capacity + originals.iter().map(|(_, original)| original.len()).sum::<usize>();
-        self.chunk_bytes += capacity;
+        self.group_memory += capacity;
         self.filled_bytes += bytes.len();
-        self.chunks.push_back(Arc::new(SyncedGroup {
+        self.groups.push_back(Arc::new(SyncedGroup {
             segment: self.segments.last().map_or(0, |segment| segment.n),
             base,
             records_at,
@@ -224,20 +227,20 @@ impl VisibleState {
     fn should_evict(&self, oldest: &SyncedGroup, limit: usize, passed: u64, needs_buffer: bool) -> bool {
         let is_needed = oldest.next_seq > passed;
         if is_needed {
-            return self.filled_bytes > limit || self.chunk_bytes > NEEDED_MEMORY_FACTOR * limit;
+            return self.filled_bytes > limit || self.group_memory > NEEDED_MEMORY_FACTOR * limit;
         }
         // Each commit needs one buffer. If it takes that of a finished group, the memory follows the readers' lag.
-        self.chunk_bytes > limit || (needs_buffer && self.chunk_bytes - oldest.capacity >= limit / KEPT_DIVISOR)
+        self.group_memory > limit || (needs_buffer && self.group_memory - oldest.capacity >= limit / KEPT_DIVISOR)
     }
 
     pub(crate) fn remove_oldest_group_if(
         &mut self,
         condition: impl FnOnce(&VisibleState, &SyncedGroup) -> bool,
     ) -> Option<Arc<SyncedGroup>> {
-        let oldest = self.chunks.front().filter(|oldest| condition(self, oldest))?;
-        self.chunk_bytes -= oldest.capacity;
+        let oldest = self.groups.front().filter(|oldest| condition(self, oldest))?;
+        self.group_memory -= oldest.capacity;
         self.filled_bytes -= oldest.bytes.len();
-        self.chunks.pop_front()
+        self.groups.pop_front()
     }
 }
 
@@ -249,12 +252,12 @@ fn reusable_buffer(mut buf: BytesMut) -> Option<BytesMut> {
 
 /// Returns the offset and header of each frame in a written group. The bytes never left memory, so they are not checked
 /// again.
-pub(crate) fn frames_of(chunk: &SyncedGroup) -> impl Iterator<Item = (usize, Header)> + '_ {
-    frames_from(chunk, chunk.records_at)
+pub(crate) fn frames_of(group: &SyncedGroup) -> impl Iterator<Item = (usize, Header)> + '_ {
+    frames_from(group, group.records_at)
 }
 
-pub(crate) fn frames_from(chunk: &SyncedGroup, from: usize) -> impl Iterator<Item = (usize, Header)> + '_ {
-    let b = &chunk.bytes;
+pub(crate) fn frames_from(group: &SyncedGroup, from: usize) -> impl Iterator<Item = (usize, Header)> + '_ {
+    let b = &group.bytes;
     let mut at = from;
     std::iter::from_fn(move || {
         while at < b.len() {

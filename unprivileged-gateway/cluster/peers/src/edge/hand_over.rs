@@ -90,7 +90,7 @@ pub(super) struct ShardConnection {
     control: SendStream,
     /// This stream is kept open, because closing it would end the connection.
     _responses: MessageReader<RecvStream>,
-    /// For each signal, the number below which the successor has all frames of our WAL.
+    /// For each signal and then the quarantine, the number below which the successor has all frames of our WAL.
     held: [u64; Signal::ALL.len() + 1],
     successor: String,
     /// An earlier version makes no offers. It has the same destinations, or it would have refused the connection.
@@ -122,6 +122,7 @@ impl SuccessorConnection {
                 agreement.settle_samplers(releases);
                 return Ok(connection);
             }
+            // These connections have the wrong node ID. Close them without a report of what remains, and reconnect.
             connection.finish(None).await;
         }
         Err(HandshakeError::OffersChanged)

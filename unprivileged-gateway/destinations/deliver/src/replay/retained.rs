@@ -81,7 +81,8 @@ pub async fn replay(
         let view = LogView::live(&shard.log).map_err(ReplayError::OpenWal)?;
         let (first, since) = start_position(&view, range.from);
         // A shard that was added later and has deleted nothing is complete.
-        if shard.shard == 0 || view.segments().next().is_some_and(|oldest| oldest.first_seq > 1) {
+        let has_deleted_frames = view.segments().next().is_some_and(|oldest| oldest.first_seq > 1);
+        if shard.shard == 0 || has_deleted_frames {
             held_since = held_since.max(since);
         }
         readers.push(shard.log.reader(first));
@@ -103,11 +104,13 @@ pub async fn replay(
             return Ok(row);
         }
 
+        // A foreign frame is a copy that is addressed to another destination.
         frames.retain(|frame| range.contains(frame.appended_at) && !recipient.is_foreign(frame));
         let ReplayCounts { taken, refused, why, closed } = to.batch(&frames, TIMEOUT).await;
         row.sent += taken;
         row.refused += refused;
         row.why = row.why.or(why);
+        // The destination has become unavailable within this batch, so a later replay must begin with it.
         if let Some(text) = closed {
             row.stopped_at_ms = frames.first().map(|frame| frame.appended_at / 1_000_000);
             row.why = Some(text);

@@ -47,7 +47,7 @@ pub(crate) struct Known {
 
 impl Known {
     pub(crate) fn find(backends: &[Backend], status: Status, text: &str) -> Option<&'static Known> {
-        // Nearly every response is an empty success.
+        // Nearly every response is an empty success. Status 260 is none: Loki uses it for blocked ingestion.
         if text.is_empty() && matches!(status, Status::Http(..260) | Status::Grpc(0)) {
             return None;
         }

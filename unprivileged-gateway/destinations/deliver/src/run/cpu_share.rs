@@ -1,6 +1,8 @@
 //! Slows the senders while delivery is behind for lack of CPU time, and not because of its backend (ADR 48).
 //!
 //! The loop is busy if it has waited for little of the time. Time in which its thread was preempted counts as work.
+//!
+//! To slow the senders, the loop grants the intake a credit of bytes in proportion to those that it has read.
 
 use super::DestinationLoop;
 use std::cell::Cell;
@@ -55,7 +57,7 @@ impl CpuShare {
         self.last_read = Read { new_bytes: read.new_bytes + self.last_read.new_bytes, ..read };
     }
 
-    /// Returns `None` if it is too early to say.
+    /// Judges the period, and begins a new one if the loop was not busy. Returns `None` if it is too early to say.
     fn state(&mut self, unread_frames: u64, now: Instant) -> Option<State> {
         let period = now - self.since;
         if period < PERIOD_MIN {
@@ -70,6 +72,7 @@ impl CpuShare {
 
         // The age alone would react too late if the intake is many times faster than delivery.
         let needed_s = period.as_secs_f64() * unread_frames as f64 / self.frames.max(1.0);
+        // Halving the period and its totals keeps their ratios, and gives recent work more weight.
         if period > PERIOD_MAX {
             self.since += period / 2;
             self.waited.set(self.waited.get() / 2);

@@ -67,6 +67,7 @@ impl DestinationLoop {
     fn tenants_over_their_share(&mut self, now: Instant) -> BTreeSet<String> {
         let others_flow = self.tenants.iter().any(|(_, tenant)| is_flowing(tenant, now));
         let mut lagging = self.tenants.names_where(|tenant| tenant.health.has_failed || tenant.behind.is_some());
+        // A tenant is to blame only if the destination works for others. In an outage, all of them lag.
         lagging.retain(|name| self.tenants.others_work(name) || others_flow);
 
         let space = self.setup.store.space();
@@ -101,6 +102,7 @@ impl DestinationLoop {
         let refused = shares.refused.iter().filter_map(|name| Some((name, self.tenants.get(name)?)));
         let idle = refused.filter(|(_, tenant)| tenant.is_finished());
         let samples: Vec<_> = idle.filter_map(|(name, tenant)| Some((name, tenant.health.sample.as_ref()?))).collect();
+        // Continue after the tenants that were tried last time, and wrap around.
         let first = shares.samples_sent % samples.len().max(1);
         for (name, push) in samples.iter().cycle().skip(first).take(samples.len().min(SAMPLES_MAX)) {
             shares.samples_sent += 1;
@@ -120,7 +122,8 @@ impl DestinationLoop {
     pub(super) fn sampled(&mut self, name: &TenantName, response: &Response) {
         self.disk_shares.samples_in_flight -= 1;
         let Some(tenant) = self.tenants.get_mut(name) else { return };
-        // A sample that has become too old also shows that the destination reads the tenant's requests again.
+        // A response that rejects the record itself, for example as too old, also shows that the destination reads the
+        // tenant's requests again.
         let sample = tenant.health.sample.as_ref();
         let is_named = sample.is_some_and(|push| tenant.encoder.borrow().names_records(push, response));
         if is_named || !matches!(response.meaning, Meaning::Failed(_)) {

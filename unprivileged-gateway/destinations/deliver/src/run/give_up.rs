@@ -42,6 +42,7 @@ impl DestinationLoop {
         health.waiting_since = if health.in_flight > 0 { Some(now) } else { None };
 
         let Some(error) = error else {
+            // No tenant has been accepted for a long time, so the whole destination was down and has now recovered.
             if health.has_failed && self.outages.accepted_at.is_none_or(|at| now >= at + OUTAGE_FROM) {
                 self.outages.recovered_at = Some(now);
             }
@@ -53,6 +54,7 @@ impl DestinationLoop {
         health.has_failed = true;
         error.clone_into(&mut health.last_error);
         let since = *health.failing_since.get_or_insert(now);
+        // The patience begins anew after an outage of the whole destination.
         let since = since.max(self.outages.recovered_at.unwrap_or(since));
         if self.patience(name).is_some_and(|patience| now >= since + patience)
             && self.tenants.others_work(name)
@@ -84,10 +86,12 @@ impl DestinationLoop {
     pub(super) fn apply_rules(&mut self, name: &TenantName) {
         let Some(tenant) = self.tenants.get(name) else { return };
         let given_up_to = tenant.health.given_up_to;
+        // An operator's command has been waiting for a failing request, which the engine calls a suspect.
         if tenant.health.sets_aside && tenant.engine.suspect(telemetry::now()).is_some() {
             self.set_aside_failing(name);
         }
 
+        // This position and the floor are 0 until something is given up or dropped.
         if given_up_to > 0 {
             for settled in self.withdraw(name, |engine| engine.withdraw(|push| push.seqs.start < given_up_to)) {
                 self.give_up(name, &settled.request);
@@ -121,6 +125,7 @@ impl DestinationLoop {
 
     /// Applies what an operator has asked for, and the floors, to all tenants.
     pub(super) fn apply_operators_rules(&mut self) {
+        // This takes the operator's pending command, so it is true only once for each.
         let sets_aside = self.setup.ledger.accepts_set_aside();
         let floor = self.setup.ledger.floor();
         let is_affected = |tenant: &Tenant| tenant.first_unfinished().is_some_and(|at| sets_aside || at < floor);
@@ -130,6 +135,7 @@ impl DestinationLoop {
             }
             self.apply_rules(&name);
             if let Some(tenant) = self.tenants.get_mut(&name) {
+                // A resting tenant gets no records from the WAL, so the rule could not reach them.
                 tenant.rests_until = None;
             }
         }

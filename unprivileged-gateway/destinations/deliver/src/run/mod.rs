@@ -104,6 +104,11 @@ impl Setup {
     fn shard(&self) -> &SignalLog {
         &self.store.shards(self.signal)[self.ledger.shard]
     }
+
+    /// Tells the ledger that the loop is working, so that it does not count as stalled.
+    fn note_activity(&self) {
+        self.ledger.acts_in(Duration::ZERO);
+    }
 }
 
 /// A finished background operation of the loop.
@@ -148,6 +153,7 @@ impl DestinationLoop {
     pub(crate) fn new(setup: Setup, roster: Roster, saved: SavedProgress, memory: DeliveryMemory) -> DestinationLoop {
         let reading = setup.ledger.begin_reading();
         let cursor = setup.log.cursor(&setup.id).unwrap_or_default();
+        // An earlier loop may have made the intake refuse some tenants. This one decides anew.
         setup.shard().refuse_no_tenant(&setup.id);
 
         let slicer = Slicer {
@@ -229,6 +235,7 @@ impl DestinationLoop {
         }
     }
 
+    /// Reports the memory that the loop holds to the shared budget, and gives the tenants the resulting limit.
     fn charge_memory(&mut self) {
         let held = self.tenants.held_bytes() + self.rejected.unowned_bytes();
         let limit = self.memory.update(held, self.outages.was_read || self.tenants.any_works());
@@ -236,6 +243,7 @@ impl DestinationLoop {
     }
 
     fn advance_cursor(&mut self) {
+        // All records below this have been given to their tenants. There is no limit if none is left to read again.
         let given_upto = self.tenants.first_omitted().unwrap_or(u64::MAX);
         self.find_unaccounted(given_upto);
         self.reading.note_unfinished(self.tracker.first_unfinished().min(given_upto));
@@ -253,6 +261,7 @@ impl DestinationLoop {
             self.setup.ledger.idle();
         }
 
+        // Between reviews, only the first problem and the end of all problems are reported.
         if now < self.review_at {
             let is_over = is_finished && self.disk_shares.refused.is_empty();
             let has_changed = if self.reports.has_problems { is_over } else { has_failed };
@@ -264,6 +273,7 @@ impl DestinationLoop {
             return;
         }
 
+        // Frame 0 selects the oldest batch. Progress is worth saving only if the cursor has stayed there for a while.
         let oldest_batch_read_at = self.tracker.read_at(0);
         if oldest_batch_read_at.is_some_and(|at| now >= at + REVIEW_EVERY) {
             self.save_progress();
@@ -274,9 +284,9 @@ impl DestinationLoop {
         self.check_disk_shares(work, now);
         self.report_problems(now);
 
-        let describe_at = self.collect_metadata(now);
+        let metadata_at = self.collect_metadata(now);
         let is_idle = is_finished && self.tracker.is_empty() && !self.reports.has_problems;
-        let idle_until = describe_at.unwrap_or(now + IDLE_REVIEW_EVERY).min(now + IDLE_REVIEW_EVERY);
+        let idle_until = metadata_at.unwrap_or(now + IDLE_REVIEW_EVERY).min(now + IDLE_REVIEW_EVERY);
         self.review_at = if is_idle { idle_until.max(now + REVIEW_EVERY) } else { now + REVIEW_EVERY };
     }
 
@@ -335,7 +345,7 @@ impl DestinationLoop {
             _ = setup.rounds.changed(), if waits_for_more && !waits_for_batch => self.schedule_read(),
             _ = batches.changed(), if waits_for_batch => self.schedule_read(),
             () = timer(idle_lines, now) => {
-                setup.ledger.acts_in(Duration::ZERO);
+                setup.note_activity();
                 self.idle_lines.append(&setup.log, now_ns());
             }
             () = timer(window_ends, now) => self.window_timer.append(setup.shard()),

@@ -44,6 +44,7 @@ struct Judgement {
 }
 
 impl DestinationLoop {
+    /// Judges a response, settles the requests that it ends, and adapts the tenant's pace and concurrency.
     pub(super) fn responded(&mut self, Exchange { tenant: name, ticket, response, took }: Exchange) {
         let now = telemetry::now();
         let push = ticket.request().clone();
@@ -63,6 +64,7 @@ impl DestinationLoop {
         if is_rest_stored || matches!(verdict, Verdict::Stored | Verdict::PartlyStored { is_any_stored: true, .. }) {
             self.setup.ledger.succeeded();
         }
+        // A success or a lasting failure shows that the destination reads requests.
         self.outages.was_read = failure.is_none_or(|failure| !failure.is_transient());
         let error = if failure.is_some() { Some(response.text.as_str()) } else { None };
         self.note_response(&name, error, took);
@@ -153,6 +155,7 @@ impl DestinationLoop {
         let encoder = self.tenants.get(name)?.encoder.clone();
         let PartialResult { named, is_any_stored } = encoder.borrow_mut().partial_result(name, push, response)?;
         let named_items = named.iter().map(|named| named.push.items).sum();
+        // The pushes to send again, each with the throttle that delays it, if any.
         let mut again = Vec::new();
         if is_control {
             return Some(Judgement { verdict: Verdict::PartlyStored { is_any_stored, again }, named_items });
@@ -160,6 +163,7 @@ impl DestinationLoop {
 
         for Named { push, remedy, reason, text, .. } in named {
             let mut described = Response { message: text, ..response.clone() };
+            // This makes `described.text`, which is shown to operators, from the message about these records.
             self.setup.connection.describe(&mut described);
 
             match remedy {
@@ -219,9 +223,11 @@ impl DestinationLoop {
             Meaning::Invalid(_) if response.invalid.is_rest_stored => {
                 (self.setup.unconfirmed_bytes, "; the backend has stored the valid ones of these records")
             }
+            // Only requests of remote write have target parts.
             Meaning::Failed(_) if !push.target_parts().is_empty() => {
                 (self.setup.unconfirmed_bytes * UNKNOWN_RESPONSE_FACTOR, "")
             }
+            // All other requests are quarantined, however large the quarantine is.
             _ => (u64::MAX, ""),
         };
         let text = &format!("{}{remark}", response.text);
@@ -236,6 +242,7 @@ impl DestinationLoop {
 
     /// Quarantines a request unchanged. `items` is the number of its items that count as rejected.
     pub(super) fn reject(&mut self, name: &TenantName, push: &Push, reason: &'static str, text: &str, items: u64) {
+        // Remote write has counters of its own, and only its requests have target parts.
         if !push.target_parts().is_empty() {
             self.setup.ledger.account().remote.failed(push.tally());
         }

@@ -6,6 +6,8 @@
 //! gap of its own, so that a record which has just missed its turn does not wait for the whole backlog.
 //!
 //! Invariant: a gap has no frame that changes the state of an encoder, because those must be encoded in order.
+//!
+//! The *allowance* is the size of the queued requests at which reads of the backlog pause.
 
 use super::slice::Position;
 use super::tenant::SLOW_AFTER;
@@ -46,8 +48,8 @@ impl RecentPositions {
 enum Pace {
     /// Up to the allowance.
     Measured,
-    /// The destination is down, so a tenant gets only this many portions. They would all precede the new records. The
-    /// number grows slowly, because other records must show it if the first ones are the cause.
+    /// The destination is down, so a tenant gets only this many portions, which will all precede the new records.
+    /// The number grows slowly: if the first records cause the failures, only sending others can reveal that.
     Stalled(usize),
     /// The destination refuses records, and the engine needs others to find out why.
     Unlimited,
@@ -148,6 +150,7 @@ impl Overtaking {
         match self.pace {
             _ if self.is_in_order => usize::MAX,
             Pace::Measured => self.allowance / 2,
+            // A read returns at least one frame, so this is the smallest one.
             Pace::Stalled(_) => 1,
             Pace::Unlimited => usize::MAX,
         }
@@ -155,6 +158,7 @@ impl Overtaking {
 
     pub(super) fn note_failure(&mut self, is_transient: bool, now: Instant) {
         let seconds = (now - *self.failing_since.get_or_insert(now)).as_secs();
+        // Two portions at first, and one more whenever the length of the outage doubles.
         self.pace = if is_transient { Pace::Stalled(2 + (seconds + 1).ilog2() as usize) } else { Pace::Unlimited };
     }
 
@@ -165,6 +169,7 @@ impl Overtaking {
 
     /// Raises the allowance if a request has waited no longer than intended, and lowers it otherwise.
     pub(super) fn measure(&mut self, Accepted { bytes, took, age, queued_bytes }: Accepted) {
+        // A request that was alone shows the current response time, even if the destination has become slower.
         let is_alone = queued_bytes <= bytes;
         self.fastest = if is_alone || self.fastest.is_zero() { took } else { self.fastest.min(took) };
 

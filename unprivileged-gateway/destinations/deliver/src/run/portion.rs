@@ -31,6 +31,7 @@ impl DestinationLoop {
     /// Gives a tenant its frames between two positions.
     pub(super) fn give(&mut self, name: &TenantName, mut frames: Vec<Frame>, mut start: Position, end: Position) {
         let Some(tenant) = self.tenants.get(name) else { return };
+        // The frames before `restores_upto` are not sent. `skip` only rebuilds the encoder's state from them.
         let restored_count = frames.partition_point(|frame| frame.seq < tenant.restores_upto);
         let restored: Vec<Frame> = frames.drain(..restored_count).collect();
         tenant.encoder.borrow_mut().skip(&restored);
@@ -49,6 +50,7 @@ impl DestinationLoop {
         } else if !is_overtaking {
             tenant.omitted.remove(size);
         }
+        // There is nothing to send. Without a router a portion is still needed, because `close` saves its open lines.
         if size.records == 0 && frames.is_empty() && self.slicer.router.is_some() {
             tenant.pass(self.main.position.seq);
             return;
@@ -63,7 +65,7 @@ impl DestinationLoop {
             omitted.extend(limited.streams.iter().cloned());
         }
 
-        let id = self.add_portion(name, Portion::new(start, end.seq - 1, size, false));
+        let id = self.add_portion(name, Portion::new(start, end.seq - 1, size));
         for (outcome, records) in dropped {
             self.count(name, id, outcome, records);
         }
@@ -81,14 +83,15 @@ impl DestinationLoop {
         streams: Streams,
     ) {
         let waiting_since = self.tracker.read_at(start.seq).unwrap_or_else(telemetry::now);
-        let id = self.add_portion(name, Portion::new(start, end.seq - 1, Amount::default(), true));
+        let portion = Portion { is_of_streams: true, ..Portion::new(start, end.seq - 1, Amount::default()) };
+        let id = self.add_portion(name, portion);
         let part = Part { frames: 0..frames.len(), streams: Some(BTreeSet::clone(&streams)) };
         let position = EncodePosition::new(part, self.lines_for_encoder(end));
         let omitted = BTreeSet::new();
         self.open(name, OpenPortion { id, frames, position, only: Some(streams), omitted, waiting_since });
     }
 
-    /// A router has assembled the lines already.
+    /// Returns the unfinished lines that the encoder continues. There are none if a router has assembled the lines.
     fn lines_for_encoder(&self, after_slicing: &Position) -> LineAssembler {
         let lines = &after_slicing.lines;
         if self.slicer.router.is_some() { lines.new_empty() } else { LineAssembler::clone(lines) }
@@ -107,6 +110,7 @@ impl DestinationLoop {
             tenant.encoder.borrow_mut().skip(&expired);
         }
         if self.setup.signal == Signal::Logs && self.slicer.router.is_none() {
+            // A line that begins in a dropped frame may end in one that is sent.
             self.filter().skim(lines, &expired);
         }
         dropped
@@ -190,7 +194,7 @@ impl DestinationLoop {
             tenant.engine.push(push, open.waiting_since);
         }
 
-        // The portion that has omitted these streams has counted everything but their entries.
+        // For limited streams these frames are encoded a second time. The first time has counted all that follows.
         if open.only.is_some() {
             return;
         }
@@ -261,11 +265,11 @@ impl DestinationLoop {
 }
 
 impl Portion {
-    fn new(start: Position, last_frame: u64, size: Amount, is_of_streams: bool) -> Portion {
+    fn new(start: Position, last_frame: u64, size: Amount) -> Portion {
         Portion {
             start,
             last_frame,
-            is_of_streams,
+            is_of_streams: false,
             size,
             surplus: 0,
             finished: 0,

@@ -34,7 +34,9 @@ impl SavedProgress {
         let mut history = Vec::new();
         for generation in self.progress.generations.iter().filter(|generation| generation.upto > cursor) {
             let labels = FileLabels { files: generation.labels.clone(), ..FileLabels::default() };
+            // If the saved rules no longer compile, their progress is ignored, and their records are sent again.
             if let Ok(router) = Router::new(&setup.id, &generation.routing, &labels, setup.signal) {
+                // Rules without a route have no router. Its substitute gives all records to one unnamed tenant.
                 let router = router.unwrap_or_else(|| Router::assembling(&setup.id, &labels, setup.signal));
                 history.push((generation.clone(), router));
             }
@@ -46,6 +48,8 @@ impl SavedProgress {
 impl DestinationLoop {
     /// Writes the progress if it says more than the cursor.
     pub(super) fn save_progress(&mut self) {
+        // With an empty tracker, the cursor has passed all that was read. A loop that is not current has been replaced,
+        // and must not overwrite its successor's progress.
         if self.tracker.is_empty() || !self.reading.is_current() {
             return;
         }
@@ -75,13 +79,20 @@ impl DestinationLoop {
 
     /// Returns the progress of this run: all records before `upto` are finished, except for the tenants in `behind`.
     fn generation(&self) -> Generation {
-        // These records belong to no tenant, so every tenant is read again from them on.
-        let unaccounted = self.rereads.unaccounted.as_ref().map(|unaccounted| unaccounted.frames.start);
-        let upto = unaccounted.into_iter().chain(self.rejected.first_unowned()).fold(self.main.position.seq, u64::min);
+        // Two kinds of unfinished records belong to no tenant, so `upto` must stop before them: those whose outcome was
+        // lost (unaccounted), and those that wait for the quarantine without a tenant (unowned).
+        let mut upto = self.main.position.seq;
+        if let Some(unaccounted) = &self.rereads.unaccounted {
+            upto = upto.min(unaccounted.frames.start);
+        }
+        if let Some(first_unowned) = self.rejected.first_unowned() {
+            upto = upto.min(first_unowned);
+        }
 
         let positions = self.tenants.iter().filter_map(|(name, tenant)| Some((name, tenant.first_unfinished()?)));
         let behind = positions.filter(|(_, at)| *at < upto).map(|(name, at)| (name.to_string(), at)).collect();
 
+        // With `fresh_first`, a tenant that is behind may also have finished some ranges of newer frames.
         let overtaken = self.tenants.iter().map(|(name, tenant)| (name.to_string(), tenant.overtaken(upto)));
         let overtaken = overtaken.filter(|(_, ranges)| !ranges.is_empty()).collect();
         Generation { upto, behind, overtaken, ..self.saved.rules.clone() }

@@ -12,12 +12,10 @@ const ITEM_OVERHEAD_BYTES: usize = 512;
 
 /// Who waits for an item.
 pub(super) enum Owner {
+    /// A tenant, and the ID of its portion, which is its share of one batch.
     Portion(TenantName, u64),
     /// The item belongs to no tenant. It stands for this number of items of the batch of `frame`.
-    Batch {
-        frame: u64,
-        items: u64,
-    },
+    Batch { frame: u64, items: u64 },
 }
 
 /// What is known about an item while it is being written.
@@ -60,6 +58,7 @@ impl DestinationLoop {
             Owner::Portion(name, id) => {
                 let Some(tenant) = self.tenants.get_mut(name) else { return };
                 let Some(portion) = tenant.portions.get_mut(id) else { return };
+                // A portion ends with its last part, so the item counts as one until `quarantined` ends it.
                 portion.parts += 1;
                 portion.busy_parts += 1;
                 tenant.rejected_bytes += bytes;
@@ -85,6 +84,7 @@ impl DestinationLoop {
         let backlog = self.setup.backlog.clone();
         work.push(Box::pin(async move {
             let is_done = backlog.quarantine(&items, last_frame).await;
+            // The write gives up only when the loop is stopping, so `is_writing` need not be reset.
             if is_done { Done::Quarantined(items) } else { Done::Nothing }
         }));
     }

@@ -115,6 +115,7 @@ impl Admission<'_> {
 }
 
 impl Recipients for Admission<'_> {
+    /// Admits a tenant or not at its first record in the batch, and returns the part to which the record goes.
     fn redirect(&mut self, target: Target) -> Target {
         match target {
             Target::Tenant(name) if !self.admitted.contains_key(name.as_str()) => {
@@ -233,6 +234,7 @@ impl DestinationLoop {
 
     fn skip_gap(&mut self, gap: &Skipped, now: Instant) {
         self.setup.backlog.report_gap(gap);
+        // The unreadable frames form a batch of zero bytes, which is finished at once.
         self.tracker.add(gap.to, gap.items, 0, now);
         self.tracker.finish(gap.to - 1, Outcome::Damaged, gap.items);
         self.main.position.seq = gap.to;
@@ -266,6 +268,7 @@ impl DestinationLoop {
 
         let now = telemetry::now();
         let main = &mut self.main;
+        // `None` means that the reader is so far behind that only the disk could tell the size.
         let unread = main.reader.unread_bytes();
         main.is_caught_up = unread.is_some_and(|bytes| bytes < enough);
         main.read_at = match unread {
@@ -278,7 +281,7 @@ impl DestinationLoop {
     /// Gives the frames of a new batch to the tenants that can take them.
     fn distribute(&mut self, frames: Vec<Frame>, now: Instant) {
         let Some(last) = frames.last().map(|frame| frame.seq) else { return };
-        self.setup.ledger.acts_in(Duration::ZERO);
+        self.setup.note_activity();
         self.batch_size.note_batch(&frames);
         let counted = frames.iter().filter(|frame| frame.seq >= self.slicer.cursor);
         self.tracker.add(last + 1, counted.map(|frame| u64::from(frame.items)).sum(), stored_bytes(&frames), now);
@@ -337,6 +340,7 @@ impl DestinationLoop {
             }
         }
 
+        // The parts that remain have an invalid tenant, or one beyond the maximum number.
         for (target, frames) in parts {
             self.quarantine_unroutable(&target, &frames, last);
         }
@@ -382,9 +386,13 @@ impl DestinationLoop {
 
     /// Lets the encoders of quiet tenants write their checkpoints before the cursor can leave a segment.
     pub(super) fn pass_segment(&mut self) {
+        if !self.slicer.is_stateful {
+            return;
+        }
         let position = self.main.position.seq;
-        let segment = if self.slicer.is_stateful { self.setup.log.segment_of(position) } else { 0 };
-        if std::mem::replace(&mut self.main.segment, segment) != segment {
+        let segment = self.setup.log.segment_of(position);
+        if segment != self.main.segment {
+            self.main.segment = segment;
             for (_, tenant) in self.tenants.iter() {
                 tenant.pass(position);
             }

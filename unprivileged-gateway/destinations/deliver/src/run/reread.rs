@@ -15,7 +15,7 @@ use super::tracker::Unaccounted;
 use process::route::{Recipients, Target};
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 use store::Outcome;
 use store::reader::backlog::READ_RETRY_DELAY;
 use store::reader::router::Parts;
@@ -91,7 +91,7 @@ impl DestinationLoop {
         if self.next_reread_at(now) != Some(now) {
             return;
         }
-        self.setup.ledger.acts_in(Duration::ZERO);
+        self.setup.note_activity();
         self.rescue_unaccounted();
 
         let Some(name) = self.tenants.next_to_catch_up() else { return };
@@ -111,9 +111,11 @@ impl DestinationLoop {
     /// Reads the backlog of `chosen`, and shares the read with the other tenants whose backlog begins within it.
     fn catch_up_tenants(&mut self, chosen: &TenantName, start: &Position) -> Option<()> {
         let health = &self.tenants.get(chosen)?.health;
+        // A failing tenant gets a small read, unless these records are given up and go straight to the quarantine.
         let is_retry = health.has_failed && start.seq >= health.given_up_to;
         let bytes = if is_retry { SMALL_READ_BYTES } else { self.batch_size.to_read(None) };
         let (bytes, limit) = self.limit_read(chosen, start, bytes)?;
+        // The read must stay within one batch, so the following batches are merged into it, up to `bytes`.
         let (upto, batch_bytes) = self.tracker.extend(start.seq, bytes)?;
         let upto = upto.min(limit);
         // Frames that only restore the state of an encoder may precede the batch.
@@ -134,7 +136,7 @@ impl DestinationLoop {
         Some(())
     }
 
-    /// Returns the maximum size of a tenant's next read, and the frame before which it must end.
+    /// Returns the maximum size of a tenant's next read, and the frame before which it must end (`u64::MAX` if none).
     fn limit_read(&self, name: &TenantName, start: &Position, bytes: usize) -> Option<(usize, u64)> {
         let bytes = bytes.min(self.tenants.window_bytes());
         let floor = self.setup.ledger.floor();
@@ -160,6 +162,7 @@ impl DestinationLoop {
 
     fn catch_up_streams(&mut self, name: &TenantName, start: Position, streams: Streams) -> Option<()> {
         let given_upto = self.tenants.get(name)?.given_upto;
+        // A size of 0 merges no batches, and only finds the end of this one.
         let (upto, _) = self.tracker.extend(start.seq, 0)?;
         let bytes = SMALL_READ_BYTES.min(self.tenants.window_bytes());
         let (frames, end) = self.read_frames(start.seq..upto.min(given_upto), bytes)?;
@@ -173,7 +176,7 @@ impl DestinationLoop {
 
     /// Selects one tenant's records from a read that no other tenant shares.
     fn divide_for_one(&mut self, name: &TenantName, start: &Position, frames: Vec<Frame>, end: u64) -> Reread {
-        // The empty range selects nobody, but the read still counts as a turn.
+        // Let the reads alternate between the oldest and the newest backlog. The empty range selects no other tenant.
         self.tenants.begin_catch_up(&(0..0));
         self.divide(name, [(name.clone(), start.seq)].into(), start, frames, end)
     }
@@ -243,6 +246,7 @@ impl DestinationLoop {
         if end < range.end {
             self.rereads.unaccounted = Some(Unaccounted { frames: end..range.end, items });
         } else {
+            // `items` is 0 unless no frame could be read. The release ends the hold of `take_unaccounted`.
             self.tracker.finish(range.start, Outcome::Damaged, items);
             self.tracker.release(range.start);
         }

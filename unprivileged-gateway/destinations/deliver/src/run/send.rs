@@ -28,18 +28,20 @@ impl DestinationLoop {
         loop {
             let now = telemetry::now();
             if let Some(until) = self.blocked_until(now) {
+                // Announce the pause, so that the loop does not count as stalled.
                 self.setup.ledger.acts_in(until - now);
                 return;
             }
             let Some((name, ticket)) = self.tenants.next_request(now) else { return };
 
+            // A control request repeats an accepted record to test the backend, so its portion does not wait for it.
             if let Some(portion) = self.portion(&name, ticket.request().portion)
                 && !ticket.is_control()
             {
                 portion.busy_parts += 1;
                 portion.attempts = portion.attempts.max(Attempts::Sent);
             }
-            self.setup.ledger.acts_in(Duration::ZERO);
+            self.setup.note_activity();
             work.push(Box::pin(self.exchange(name, ticket)));
         }
     }
@@ -54,6 +56,7 @@ impl DestinationLoop {
         let ledger = self.setup.ledger.clone();
         let stop = self.setup.stop.clone();
         let rate_limit = self.setup.rate_limit.clone();
+        // The size on the wire is not known yet, so this charge is corrected after the request.
         let charged = ticket.request().body_bytes();
         if let Some(limit) = &rate_limit {
             limit.charge(charged, telemetry::now());
@@ -62,7 +65,8 @@ impl DestinationLoop {
         async move {
             let push = ticket.request();
             let begun = telemetry::now();
-            // A retry is compressed here, in case the backend cannot read the sender's compression.
+            // The first attempt forwards the sender's compressed bytes. The backend may be unable to read those, so a
+            // retry passes the plain body, and leaves the compression to the connection.
             let body = match &push.original {
                 Some(original) if ticket.retries() == 0 => Body::Compressed(original.clone()),
                 _ => Body::Plain(push.body()),
@@ -94,14 +98,18 @@ impl DestinationLoop {
         if !self.metadata.waiting.is_empty() {
             return Some(now);
         }
-        let mut due = None;
+        let mut earliest_due: Option<Instant> = None;
         for (name, tenant) in self.tenants.iter().filter(|(_, tenant)| !tenant.engine.is_down()) {
             // If one encoder never sends metadata, neither do those of the other tenants.
-            let (parts, at) = tenant.encoder.borrow_mut().due_metadata(now)?;
+            let (parts, next_due) = tenant.encoder.borrow_mut().due_metadata(now)?;
             self.metadata.waiting.extend(parts.into_iter().map(|part| (name.clone(), part)));
-            due = due.into_iter().chain(at).min();
+            if let Some(at) = next_due
+                && earliest_due.is_none_or(|earliest| at < earliest)
+            {
+                earliest_due = Some(at);
+            }
         }
-        due
+        earliest_due
     }
 
     pub(super) fn send_metadata(&mut self, work: &mut Work) {
@@ -114,6 +122,7 @@ impl DestinationLoop {
             let stop = self.setup.stop.clone();
             work.push(Box::pin(async move {
                 let body = metrics::remote_write::body([&part].into_iter());
+                // The counters of remote write: items are `entered` before sending, and `described` once accepted.
                 let remote = &ledger.account().remote;
                 remote.entered(part.tally);
                 let sending = connection.send(Body::Plain(body.into()), &tenant, Attempt::default());

@@ -125,6 +125,7 @@ impl Slicer {
         frames.iter().filter(|frame| !self.is_done(frame)).map(|frame| u64::from(frame.items)).sum()
     }
 
+    /// Returns `outcome`, or [`Outcome::Earlier`] if an earlier run has already counted the frame.
     fn unless_counted(&self, outcome: Outcome, frame: &Frame) -> Outcome {
         if frame.seq < self.counted_upto { Outcome::Earlier } else { outcome }
     }
@@ -143,12 +144,14 @@ impl Slicer {
         window: &mut Window,
         slice: &mut Slice,
     ) -> Vec<Frame> {
+        // This is the outcome of a frame that is not to be sent to this destination at all.
         let excluded = exclusion(&self.recipient, &mut frame);
         let is_passed = frame.seq < self.cursor;
         if !is_passed && let Some(outcome) = excluded {
             slice.finish(self.unless_counted(outcome, &frame), &frame);
         }
         if is_passed || excluded.is_some() {
+            // A foreign frame is a copy for another destination, which must not change this encoder's state.
             return if self.recipient.is_foreign(&frame) { Vec::new() } else { Vec::from_iter(self.for_state(frame)) };
         }
 
@@ -165,8 +168,8 @@ impl Slicer {
 
         let Some(repeats) = &self.repeats else { return self.apply_history(frame, lines, slice) };
         let outcome = self.unless_counted(Outcome::Unwanted, &frame);
-        let Merged { frames, repeats, surplus } = repeats.merge(frame, lines, window);
-        slice.count(outcome, repeats);
+        let Merged { frames, repeats: merged_records, surplus } = repeats.merge(frame, lines, window);
+        slice.count(outcome, merged_records);
         slice.surplus += surplus;
         frames.into_iter().flat_map(|frame| self.apply_history(frame, lines, slice)).collect()
     }

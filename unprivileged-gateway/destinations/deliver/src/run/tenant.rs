@@ -265,14 +265,15 @@ impl Tenant {
         self.overtaking.as_ref()?.gaps.front()
     }
 
-    /// Returns whether it may take a new batch that begins at `seq`, and turns what it is behind into a gap.
-    /// `may_wait` says whether the frames from a position on may be overtaken.
+    /// Returns whether it may take a new batch that begins at `seq`, and if so turns the frames from `behind` to `seq`
+    /// into gaps. `is_fresh` says that the batch is at the end of the WAL.
     pub(super) fn overtake(&mut self, seq: u64, is_fresh: bool, may_wait: MayWait<'_>, now: Instant) -> bool {
         let has_room = self.has_room() && !self.engine.is_down();
         let oldest = if self.first_omitted().is_some() { self.first_unfinished() } else { None };
         let behind = self.behind.as_ref().map(|behind| behind.seq);
         let Some(overtaking) = &mut self.overtaking else { return true };
 
+        // Gaps are sent out of order, which neither changes of an encoder's state nor limited streams allow.
         let may_become_gap = behind.is_none_or(|start| {
             let is_stateless = start >= may_wait.stateless_from.max(self.restores_upto);
             overtaking.has_room_for_gap() && self.limited.is_empty() && is_stateless
@@ -300,6 +301,7 @@ impl Tenant {
 
         let portions = self.portions.values().map(|portion| portion.start.seq..portion.last_frame + 1);
         let mut unfinished: Vec<_> = portions.chain(overtaking.gaps.iter().map(|gap| gap.start.seq..gap.end)).collect();
+        // Everything from `end` on counts as unfinished. The result is the holes between the unfinished ranges.
         unfinished.push(end..u64::MAX);
         unfinished.sort_unstable_by_key(|seqs| seqs.start);
 
@@ -317,6 +319,7 @@ impl Tenant {
     /// Returns the first position that will be read again for it.
     pub(super) fn first_omitted(&self) -> Option<u64> {
         let streams = self.limited.iter().filter_map(|limited| Some(limited.behind.as_ref()?.seq));
+        // The frames before `restores_upto` are read again too, but are not sent.
         let behind = self.behind.as_ref().map(|behind| behind.seq.max(self.restores_upto));
         streams.chain(behind).chain(self.first_gap().map(|gap| gap.start.seq)).min()
     }

@@ -6,6 +6,10 @@
 //!
 //! Invariant: every change marks its tenant, and the indices are brought up to date before they are used. So a request
 //! and its response take no time in proportion to the number of tenants.
+//!
+//! One main reader serves all tenants. A tenant that cannot accept more falls *behind*: its records are omitted, and
+//! read again later to *catch up*. The reader is *late* if a read has been due for too long. A *troubled* tenant fails
+//! or is slow, and may be *evicted*: it gives its memory back, and gets those records from the WAL again.
 
 use super::index::Index;
 use super::tenant::{SLOW_AFTER, Tenant, TenantName};
@@ -17,6 +21,7 @@ use std::time::Instant;
 
 /// The minimum of the limit for concurrent requests. Troubled tenants may have half as many in addition.
 const CONCURRENCY_MIN: usize = 32;
+const ALL_POSITIONS: Range<u64> = 0..u64::MAX;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 enum Class {
@@ -37,6 +42,7 @@ struct MemoryGroup {
 }
 
 /// What the indices and the totals know about a tenant.
+/// Each `Option` is its key in the index of the same name, and `None` keeps it out of that index.
 #[derive(Clone, Copy, Default)]
 struct Listing {
     class: Class,
@@ -63,13 +69,14 @@ struct Listing {
 struct Entry {
     tenant: Tenant,
     listing: Listing,
+    /// Its place in the order of sending. It is `None` while its engine has nothing to send.
     turn: Option<u64>,
     /// The time at which its engine wants to be asked again.
     retry_at: Option<Instant>,
     /// Whether it has changed since it was last asked for memory.
     may_evict: bool,
     /// Whether `listing` is up to date.
-    is_listed: bool,
+    is_indexed: bool,
 }
 
 impl Entry {
@@ -157,7 +164,7 @@ pub(super) struct Tenants {
     /// The number of the last turn that was given out. Tenants send in the order of their turns.
     turns: u64,
     /// Whether the next read is for the tenant that is furthest behind; see [`Tenants::next_to_catch_up`].
-    reads_lowest: bool,
+    is_turn_of_furthest: bool,
 }
 
 impl Tenants {
@@ -171,7 +178,7 @@ impl Tenants {
             options,
             memory_bytes: 0,
             turns: 0,
-            reads_lowest: false,
+            is_turn_of_furthest: false,
         }
     }
 
@@ -195,7 +202,8 @@ impl Tenants {
     pub(super) fn get_mut(&mut self, name: &TenantName) -> Option<&mut Tenant> {
         let window_bytes = self.window_bytes();
         let entry = self.entries.get_mut(name)?;
-        if std::mem::take(&mut entry.is_listed) {
+        if entry.is_indexed {
+            entry.is_indexed = false;
             self.changed.push(name.clone());
         }
         self.turns += 1;
@@ -209,31 +217,31 @@ impl Tenants {
         let listing = Listing::default();
         self.changed.push(name.clone());
         self.entries
-            .insert(name, Entry { tenant, listing, turn: None, retry_at: None, may_evict: false, is_listed: false });
+            .insert(name, Entry { tenant, listing, turn: None, retry_at: None, may_evict: false, is_indexed: false });
     }
 
     /// Removes the tenant that has been idle for the longest time, if that is since before `time`.
     pub(super) fn remove_idle_before(&mut self, time: Instant) -> Option<Tenant> {
-        let (_, name) = self.listed().idle_since.first().filter(|(since, _)| *since < time).cloned()?;
+        let (_, name) = self.refresh_indices().idle_since.first().filter(|(since, _)| *since < time).cloned()?;
         let entry = self.entries.remove(&name)?;
         self.indices.update(&name, &entry.listing, &Listing::default());
         Some(entry.tenant)
     }
 
     /// Brings the indices up to date, and returns them.
-    fn listed(&mut self) -> &Indices {
+    fn refresh_indices(&mut self) -> &Indices {
         while let Some(name) = self.changed.pop() {
             let Some(entry) = self.entries.get_mut(&name) else { continue };
             let listing = entry.listing(self.is_shared, telemetry::now());
             self.indices.update(&name, &entry.listing, &listing);
             entry.listing = listing;
-            entry.is_listed = true;
+            entry.is_indexed = true;
         }
         &self.indices
     }
 
     pub(super) fn held_bytes(&mut self) -> usize {
-        self.listed().held_bytes.iter().sum()
+        self.refresh_indices().held_bytes.iter().sum()
     }
 
     pub(super) fn set_memory(&mut self, memory_bytes: usize) {
@@ -256,8 +264,9 @@ impl Tenants {
             (_, false) => 2,
         };
         let memory_bytes = self.memory_bytes;
-        let held = self.listed().held_bytes;
+        let held = self.refresh_indices().held_bytes;
         // Requests that hang change their class after they have got their memory, and cannot give it back.
+        // So the total needs a limit too.
         let is_within =
             held[class as usize] < memory_bytes / 8 * eighths && held.iter().sum::<usize>() < 2 * memory_bytes;
         if !self.is_shared {
@@ -269,7 +278,7 @@ impl Tenants {
     /// Whether the limit for concurrent requests allows another one.
     fn has_slot(&mut self, is_troubled: bool) -> bool {
         let limit = self.options.concurrency.max(CONCURRENCY_MIN);
-        let [current, behind, troubled] = self.listed().in_flight;
+        let [current, behind, troubled] = self.refresh_indices().in_flight;
         let working = current + behind;
         if !self.is_shared {
             return true;
@@ -279,14 +288,17 @@ impl Tenants {
 
     /// Whether the reader may continue. Unless it `is_late`, it waits for the tenants that work and are full.
     pub(super) fn can_read(&mut self, is_late: bool) -> bool {
-        let has_room = self.listed().blocking == 0 && self.has_slot(false);
-        (has_room || is_late && self.is_shared) && self.has_memory(Class::Current, true)
+        // Ask for the tenant that has the highest limits.
+        let is_troubled = false;
+        let holds_nothing = true;
+        let has_room = self.refresh_indices().blocking == 0 && self.has_slot(is_troubled);
+        (has_room || is_late && self.is_shared) && self.has_memory(Class::Current, holds_nothing)
     }
 
     /// Whether a tenant gets the records that have just been read. If the reader `is_late`, it leaves more tenants
     /// behind, so that it reaches the new records of the others.
     pub(super) fn admits(&mut self, name: &str, is_late: bool) -> bool {
-        self.listed();
+        self.refresh_indices();
         let Some(Entry { tenant, listing, .. }) = self.entries.get(name) else { return false };
         let Listing { class, held_bytes, .. } = *listing;
         let can_take = tenant.behind.is_none() && tenant.has_room();
@@ -296,7 +308,7 @@ impl Tenants {
 
     /// Returns the groups that may be given more.
     fn groups_with_memory(&mut self) -> Vec<MemoryGroup> {
-        if self.listed().next_read.first().is_none() {
+        if self.refresh_indices().next_read.first().is_none() {
             return Vec::new();
         }
         let mut groups = Vec::new();
@@ -325,17 +337,17 @@ impl Tenants {
     /// one.
     pub(super) fn next_to_catch_up(&mut self) -> Option<TenantName> {
         let groups = self.groups_with_memory().into_iter();
-        let chosen = if self.reads_lowest {
-            groups.filter_map(|group| self.readers_in(group, &(0..u64::MAX)).next()).min()
+        let chosen = if self.is_turn_of_furthest {
+            groups.filter_map(|group| self.readers_in(group, &ALL_POSITIONS).next()).min()
         } else {
-            groups.filter_map(|group| self.readers_in(group, &(0..u64::MAX)).next_back()).max()
+            groups.filter_map(|group| self.readers_in(group, &ALL_POSITIONS).next_back()).max()
         };
         chosen.map(|(_, name)| name.clone())
     }
 
     /// Returns the tenants that can be given all their records from a position in `range` on, with that position.
     pub(super) fn begin_catch_up(&mut self, range: &Range<u64>) -> BTreeMap<TenantName, u64> {
-        self.reads_lowest = !self.reads_lowest;
+        self.is_turn_of_furthest = !self.is_turn_of_furthest;
         let groups = self.groups_with_memory();
         let readers = groups.into_iter().flat_map(|group| self.readers_in(group, range));
         let sharing = readers.filter(|(_, name)| self.get(name).is_some_and(Tenant::can_share_read));
@@ -344,40 +356,41 @@ impl Tenants {
 
     /// Returns the position that the cursor must not pass, because a tenant has not been given its records yet.
     pub(super) fn first_omitted(&mut self) -> Option<u64> {
-        self.listed().first_omitted.first().map(|(position, _)| *position)
+        self.refresh_indices().first_omitted.first().map(|(position, _)| *position)
     }
 
     pub(super) fn next_to_encode(&mut self) -> Option<TenantName> {
-        self.listed().encodable.first().map(|(_, name)| name.clone())
+        self.refresh_indices().encodable.first().map(|(_, name)| name.clone())
     }
 
     /// Whether any tenant has requests that wait for the backend to respond to others.
     pub(super) fn has_queue(&mut self) -> bool {
-        self.listed().with_queue > 0
+        self.refresh_indices().with_queue > 0
     }
 
     /// Whether the last request of any tenant was accepted.
     pub(super) fn any_works(&mut self) -> bool {
-        self.listed().accepted_at.first().is_some()
+        self.refresh_indices().accepted_at.first().is_some()
     }
 
     pub(super) fn are_finished(&mut self) -> bool {
-        self.listed().unfinished == 0
+        self.refresh_indices().unfinished == 0
     }
 
     /// Whether the troubled tenants hold memory that others need: one of them that could not be retried otherwise, or
     /// those that work.
     pub(super) fn is_crowded(&mut self) -> bool {
-        let held = self.listed().held_bytes[Class::Troubled as usize];
+        let held = self.refresh_indices().held_bytes[Class::Troubled as usize];
         let starved = MemoryGroup { class: Class::Troubled, holds_nothing: true };
-        let is_awaited = self.readers_in(starved, &(0..u64::MAX)).next().is_some();
+        let is_awaited = self.readers_in(starved, &ALL_POSITIONS).next().is_some();
+        // From three eighths on, `has_memory` refuses even a troubled tenant that holds nothing.
         let eighths = if is_awaited { 3 } else { 4 };
         held >= self.memory_bytes / 8 * eighths
     }
 
     /// Returns the troubled tenant that should give its memory back next, until they all are within their quarter.
     pub(super) fn next_to_evict(&mut self) -> Option<TenantName> {
-        if self.listed().held_bytes[Class::Troubled as usize] < self.memory_bytes / 4 {
+        if self.refresh_indices().held_bytes[Class::Troubled as usize] < self.memory_bytes / 4 {
             return None;
         }
         self.indices.evictable.iter().next_back().map(|(_, name)| name.clone())
@@ -399,7 +412,7 @@ impl Tenants {
     pub(super) fn next_request(&mut self, now: Instant) -> Option<(TenantName, Ticket<Push>)> {
         while let Some(name) = self.next_in_turn() {
             let entry = self.entries.get_mut(&name)?;
-            entry.is_listed = false;
+            entry.is_indexed = false;
             self.changed.push(name.clone());
             match entry.tenant.engine.next(now) {
                 Next::Send(ticket) => {
@@ -423,6 +436,7 @@ impl Tenants {
         self.next_in_turn().is_some()
     }
 
+    /// Returns the tenant with the oldest turn that may send. Troubled tenants come after all others.
     fn next_in_turn(&mut self) -> Option<TenantName> {
         for is_troubled in [false, true] {
             if self.has_slot(is_troubled)
@@ -436,12 +450,12 @@ impl Tenants {
 
     /// Returns the next time at which a tenant changes without a response.
     pub(super) fn wake_at(&mut self) -> Option<Instant> {
-        self.listed().wake_at.first().map(|(at, _)| *at)
+        self.refresh_indices().wake_at.first().map(|(at, _)| *at)
     }
 
     /// Ends the pauses that are over.
     pub(super) fn wake(&mut self, now: Instant) {
-        while let Some((_, name)) = self.listed().wake_at.first().filter(|(at, _)| *at <= now).cloned() {
+        while let Some((_, name)) = self.refresh_indices().wake_at.first().filter(|(at, _)| *at <= now).cloned() {
             let Some(tenant) = self.get_mut(&name) else { return };
             tenant.rests_until.take_if(|until| *until <= now);
             self.entries.entry(name).and_modify(|entry| entry.retry_at = None);
@@ -450,7 +464,7 @@ impl Tenants {
 
     /// Returns when the destination last accepted a request of a tenant other than `name` that still works.
     pub(super) fn other_accepted_at(&mut self, name: &str) -> Option<Instant> {
-        self.listed().accepted_at.iter().rev().find(|(_, other)| **other != *name).map(|(at, _)| *at)
+        self.refresh_indices().accepted_at.iter().rev().find(|(_, other)| **other != *name).map(|(at, _)| *at)
     }
 
     /// Whether the destination has accepted another tenant well after this one began to fail, and still does.

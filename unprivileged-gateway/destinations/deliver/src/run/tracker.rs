@@ -95,6 +95,7 @@ pub(super) struct CursorTracker {
     batches: VecDeque<Batch>,
     /// The position of the first batch.
     start: u64,
+    /// The end of the leading finished batches. It is ahead of `start` while an open line holds the cursor.
     sent_upto: u64,
     /// The outcomes since the last step.
     counts: Counts,
@@ -193,12 +194,16 @@ impl CursorTracker {
             return None;
         }
 
-        let mut bytes = 0;
-        let fitting = self.batches.iter().skip(at).take_while(|batch| {
-            bytes += batch.bytes.max(1);
-            bytes <= bytes_max
-        });
-        let end = at + fitting.count().max(1);
+        // An empty batch counts as one byte, so that a maximum of 0 merges nothing.
+        let mut bytes = self.batches[at].bytes.max(1);
+        let mut end = at + 1;
+        while let Some(next) = self.batches.get(end) {
+            bytes += next.bytes.max(1);
+            if bytes > bytes_max {
+                break;
+            }
+            end += 1;
+        }
 
         for next in self.batches.drain(at + 1..end).collect::<Vec<_>>() {
             self.batches[at].append(next);
@@ -236,6 +241,7 @@ impl CursorTracker {
     pub(super) fn step(&mut self, given_upto: u64) -> Option<CursorStep> {
         let is_finished = |batch: &&Batch| batch.holds == 0 && batch.end <= given_upto && batch.missing_outcomes() == 0;
         let last_finished = self.batches.iter().take_while(is_finished).last();
+        // A position of 0 means no movement, here and in the step, because a cursor never moves back.
         let resume_from = last_finished.map_or(0, |batch| batch.resume_from);
         let mut step = CursorStep { sent_upto: last_finished.map_or(0, |batch| batch.end), ..CursorStep::default() };
 
@@ -261,6 +267,7 @@ impl CursorTracker {
     fn outcome_of_pieces(&self, batch: &Batch) -> Outcome {
         let mut worst = batch.worst_outcome;
         let mut resume_from = batch.resume_from;
+        // A line may end in a later batch. Follow them until no open line began before the end of `batch`.
         for later in &self.batches {
             if resume_from >= batch.end {
                 break;
@@ -274,6 +281,7 @@ impl CursorTracker {
     /// Keeps the list short while a tenant is behind. The merged batches stay of similar size, so that the cursor can
     /// follow that tenant when it catches up.
     fn merge_unheld(&mut self) {
+        // Merging visits every batch, so it waits until the list is twice its shortest length since the last merge.
         self.merge_at = self.merge_at.min(2 * self.batches.len()).max(MERGE_FROM);
         if self.batches.len() < self.merge_at {
             return;

@@ -35,11 +35,13 @@ pub(super) struct Exchanged {
 
 #[derive(Default)]
 struct Progress {
-    /// The incarnation of the node when it last responded, and how far it has the journal.
+    /// The incarnation of the node when it last responded.
     incarnation: u64,
+    /// How far it has the journal. While this is `None`, its messages carry no decisions.
     position: Option<JournalPosition>,
     /// Before this position, it also gets the decisions of other members.
     relays_before: JournalPosition,
+    /// The time at which its next message is due. 0 means at once.
     next_ms: u64,
     is_in_flight: bool,
     has_failed: bool,
@@ -151,10 +153,12 @@ impl Feed {
                 None => Vec::new(),
             };
             let is_at_end = reached == Some(kept.journal.end());
+            // After a recent failed write, even the whole journal may lack some kept traces.
             let has_all_kept = is_at_end && now_ms > kept.failed_ms + self.give_up_ms;
             let mut message = node.message(member.unwrap_or_default(), has_all_kept, now_ms);
             message = Message { destination: self.destination.clone(), kept: chunks, is_last, ..message };
             if member.is_none() {
+                // By this 0, a collector or an edge knows that the sender is its gateway and not a fellow member.
                 message.incarnation = 0;
             } else if is_last {
                 message.missed_ms = node.participants().missed_by_name();
@@ -198,6 +202,7 @@ impl Feed {
                 }
                 node.failed(name);
             }
+            // This collector or edge needs no decisions, so it is only asked now and then whether that has changed.
             (_, Ok(Ack { has_followers: false, .. }) | Err(ExchangeError::NoSampler)) => {
                 *progress = Progress {
                     next_ms: now_ms + ROUNDS_OF_OTHERS * self.round_ms,
@@ -219,6 +224,7 @@ impl Feed {
             progress.rewind(kept, now_ms.saturating_sub(self.late_ms));
             progress.next_ms = now_ms;
         } else if view == self.view || matches!(peer, Peer::Edge(_)) {
+            // A change of the view rewinds all nodes but edges, which the response to an older message must not undo.
             progress.position = reached.or(progress.position);
         }
     }

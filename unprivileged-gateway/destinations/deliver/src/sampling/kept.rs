@@ -90,9 +90,11 @@ impl Kept {
             };
             let (file_ms, _) = position;
             for chunk in chunks {
+                // Such a chunk reports progress: either all earlier traces are finished, or all that it does not list.
                 if chunk.groups.is_empty() || chunk.is_caught_up {
                     unfinished.retain(|(id, _)| !chunk.has_finished(key(*id)));
                 }
+                // The decision keeps the age that it had at the end of the journal.
                 let learnt_ms = now_ms - ended_ms.saturating_sub(file_ms);
                 for group in &chunk.groups {
                     for id in group.ids() {
@@ -123,7 +125,8 @@ impl Kept {
     /// Notes the time from which the journal has every decision.
     pub(super) fn begin(&mut self, now_ms: u64) {
         if self.journal.begun_ms().is_none() {
-            self.write(vec![Chunk::default()], true, now_ms);
+            let is_caught_up = true;
+            self.write(vec![Chunk::default()], is_caught_up, now_ms);
         }
     }
 
@@ -135,6 +138,7 @@ impl Kept {
 
     /// Adds this member's decisions and the received ones. Returns the chunks, reduced to the traces that are new.
     pub(super) fn add(&mut self, own: Vec<Chunk>, now_ms: u64) -> Vec<Chunk> {
+        // Another node's progress says nothing about the copies of this one, so only its decisions are used.
         let received = self.received.drain(..).map(|chunk| Chunk {
             is_own: false,
             is_caught_up: false,
@@ -169,7 +173,8 @@ impl Kept {
 
     /// Whether a trace that is not in the table may have been kept.
     pub(super) fn may_have_forgotten(&self, key: u64) -> bool {
-        self.forgotten.filters.ranges(key, 0).next().is_some()
+        let since_ms = 0;
+        self.forgotten.filters.ranges(key, since_ms).next().is_some()
     }
 
     pub(super) fn memory_bytes(&self) -> usize {
@@ -180,8 +185,10 @@ impl Kept {
     pub(super) fn note_progress(&mut self, mut unfinished: Vec<u64>, now_ms: u64) {
         unfinished.sort_unstable();
         unfinished.dedup();
+        // An empty list would not read as progress, and a shortened one would mark the omitted traces as finished.
         if (1..=UNFINISHED_MAX).contains(&unfinished.len()) {
-            self.write(vec![Chunk { unfinished, ..Chunk::default() }], false, now_ms);
+            let is_caught_up = false;
+            self.write(vec![Chunk { unfinished, ..Chunk::default() }], is_caught_up, now_ms);
         }
     }
 
@@ -196,6 +203,7 @@ impl Kept {
         }
         self.is_caught_up = is_caught_up;
         if let Err(error) = self.journal.append(&chunks, now_ms) {
+            // Log only the first failure after a minute without any.
             if now_ms > self.failed_ms + 60_000 {
                 tracing::error!(%error, "cannot write the journal of tail sampling; other members send all spans");
             }

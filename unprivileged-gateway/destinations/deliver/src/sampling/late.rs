@@ -33,6 +33,8 @@ struct Job {
     frames: Frames,
     /// The keys of the records that releases have copied, once a frame has to be read.
     released: Option<HashMap<u64, u32>>,
+    /// The sequence numbers of the appended copies. The job ends when they are synced, and is repeated if one is
+    /// refused.
     copies: Vec<u64>,
 }
 
@@ -140,6 +142,7 @@ impl Job {
         if released.is_none() {
             *released = copier.released(range.start, &|id| traces.contains_key(&id));
         }
+        // The keys are unavailable while a release runs or the WAL cannot be read. The next call retries.
         let Some(released) = released else { return Ok(0) };
         let shard = copier.shard();
         let mut reader = shard.log.search_reader(range.start);
@@ -149,8 +152,9 @@ impl Job {
         let mut records = 0;
         for mut frame in frames.into_iter().take_while(|frame| frame.seq < range.end).collect::<Vec<_>>() {
             if matches!(copier.role(&mut frame), FrameRole::Undecided | FrameRole::Inherited) {
-                // A member that has handed the frame over has sent these traces from it.
+                // A member that has handed the frame over has sent these traces, listed by the low half of their keys.
                 let sent = copier.sent_from(&frame).unwrap_or_default();
+                // The closure returns `None` to skip a record, and otherwise the sampling threshold of its copy.
                 let copied = copier.copy(&frame, &mut |id, record| {
                     if sent.binary_search(&(key(id) as u32)).is_ok() {
                         return None;
@@ -159,6 +163,7 @@ impl Job {
                     if !passed.iter().any(|seqs| seqs.contains(&frame.seq)) {
                         return None;
                     }
+                    // Equal records share a key, so only as many are skipped as were released.
                     if let Some(times_released) = released.get_mut(&record.key())
                         && *times_released > 0
                     {
@@ -177,7 +182,8 @@ impl Job {
         range.start = range.start.max(end);
         left.pop_if(|range| range.is_empty());
         if records > 0 {
-            shard.committer.wake(shard.log.pending().bytes, true);
+            let is_urgent = true;
+            shard.committer.wake(shard.log.pending().bytes, is_urgent);
         }
         Ok(records)
     }

@@ -116,6 +116,7 @@ impl Sampler {
             streams,
             status,
         };
+        // Tell the node if no span of an earlier run waits for a decision.
         if sampler.streams[..sampler.reporters.len()].iter().all(|stream| stream.undecided().0 == 0) {
             sampler.node.start_empty(now_ms);
         }
@@ -151,20 +152,22 @@ impl Sampler {
 
         let read_bytes = self.report(now_ms);
         let cursors = self.cursors();
+        // `loop_back` is a message of this member to itself, which reports the traces that it decides itself.
         if is_round || self.node.has_full_report(&self.settings.node) {
             self.node.loop_back(&cursors, now_ms);
             self.node.decide(now_ms);
         }
         self.give_up(now_ms);
         self.add_kept(now_ms);
-        self.save_participants(false);
+        self.save_changed_participants();
         if is_round {
             self.node.loop_back(&cursors, now_ms);
         }
 
         let has_more = self.pass(now_ms);
         if let Some(peers) = self.releases.samplers().peers() {
-            self.feed.send(peers, &mut self.node, &self.kept, false, now_ms);
+            let is_last = false;
+            self.feed.send(peers, &mut self.node, &self.kept, is_last, now_ms);
         }
         if now_ms.abs_diff(self.tidy_ms) >= TIDY_EVERY_MS {
             self.tidy(now_ms);
@@ -186,6 +189,7 @@ impl Sampler {
         pause_ms.min(if has_read_little { 4 * BUSY_PAUSE_MS } else { BUSY_PAUSE_MS })
     }
 
+    /// Returns the position of the first undecided frame in each shard of traces.
     fn cursors(&self) -> Vec<u64> {
         self.streams[..self.reporters.len()].iter().map(|stream| stream.position).collect()
     }
@@ -219,6 +223,7 @@ impl Sampler {
         }
     }
 
+    /// Gives the node the summaries of new spans, and returns the number of bytes that were read.
     fn report(&mut self, now_ms: u64) -> usize {
         let mut bytes = 0;
         for (reporter, stream) in self.reporters.iter_mut().zip(&self.streams) {
@@ -237,6 +242,7 @@ impl Sampler {
             };
             for frame in stream.give_up(is_overdue) {
                 summarise(&self.summariser, &frame, &mut |_, id, _| {
+                    // An ID of 0 means that the span has no trace, so there is nothing to decide.
                     if id != 0 && self.kept.traces.get(key(id)).is_none() {
                         self.node.keep(id, Doubt::Unreachable);
                     }
@@ -245,6 +251,7 @@ impl Sampler {
         }
     }
 
+    /// Takes the newly kept traces from the node, counts them, and writes them to the journal.
     fn add_kept(&mut self, now_ms: u64) {
         let chunks = self.kept.add(self.node.take_kept(now_ms), now_ms);
         for group in chunks.iter().filter(|chunk| chunk.is_own).flat_map(|chunk| &chunk.groups) {
@@ -254,6 +261,7 @@ impl Sampler {
         self.kept.write(chunks, self.streams.iter().all(|stream| stream.late.is_idle()), now_ms);
     }
 
+    /// Queues a search for the records of newly kept traces that were passed since the time given with each.
     fn find_late(&mut self, traces: impl Iterator<Item = (TraceId, u64)>) {
         // The time comes from the spans, whose clocks may be ahead of the steady one.
         let offset_ms = self.releases.store().telemetry().clock().offset_ms().min(0);
@@ -271,7 +279,7 @@ impl Sampler {
     fn pass(&mut self, now_ms: u64) -> bool {
         let Sampler { node, rules, kept, status, .. } = self;
         let decided_ms = self.upstream.values().map(|gateway| gateway.decided_ms).fold(node.decided_ms(), u64::min);
-        // A line is written before its span ends and is exported.
+        // A log line arrives before its span, which is exported only when it ends. So it waits for later decisions.
         let lead_ms = rules.wait_ms / 2;
         let is_line_decided = |frame: &Frame| {
             arrived_ms(frame) + lead_ms <= decided_ms || arrived_ms(frame) + lead_ms + rules.give_up_ms() < now_ms
@@ -308,7 +316,8 @@ impl Sampler {
     fn receive(&mut self, mut message: Message) -> Ack {
         let now_ms = self.now_ms();
         let has_followers = !self.settings.followers.is_empty();
-        self.kept.receive(std::mem::take(&mut message.kept), now_ms.wrapping_sub(message.now_ms) as i64);
+        let clock_offset_ms = now_ms.wrapping_sub(message.now_ms) as i64;
+        self.kept.receive(std::mem::take(&mut message.kept), clock_offset_ms);
         // A gateway sends an incarnation of 0 to its collectors and edges, which are not members.
         if message.incarnation == 0 {
             let decided_ms = (now_ms + message.decided_ms).saturating_sub(message.now_ms);
@@ -332,12 +341,18 @@ impl Sampler {
         self.feed.finish(exchanged, &mut self.node, &self.kept, &cursors, now_ms);
     }
 
-    /// Without the file, a member that restarts during a partition would take itself for the whole cluster.
-    fn save_participants(&mut self, is_due: bool) {
+    /// Saves the participants, unless only their times have changed.
+    fn save_changed_participants(&mut self) {
         let participants = self.node.participants();
-        // A list in which only the times have changed is saved only when that is due.
-        if *participants == self.saved_participants || (!is_due && !participants.differs_from(&self.saved_participants))
-        {
+        if *participants != self.saved_participants && participants.differs_from(&self.saved_participants) {
+            self.save_participants();
+        }
+    }
+
+    /// Without the file, a member that restarts during a partition would take itself for the whole cluster.
+    fn save_participants(&mut self) {
+        let participants = self.node.participants();
+        if *participants == self.saved_participants {
             return;
         }
         self.saved_participants = participants.clone();
@@ -349,7 +364,11 @@ impl Sampler {
 
     fn tidy(&mut self, now_ms: u64) {
         self.tidy_ms = now_ms;
-        self.save_participants(self.node.participants().has_members());
+        if self.node.participants().has_members() {
+            self.save_participants();
+        } else {
+            self.save_changed_participants();
+        }
         let needed_ms = now_ms.saturating_sub(self.rules.late_ms + self.rules.give_up_ms());
         let useful_ms = now_ms.saturating_sub(self.settings.retain.as_millis() as u64);
         self.kept.journal.trim(useful_ms, needed_ms, self.settings.journal_bytes_max);
@@ -384,7 +403,8 @@ impl Sampler {
         let Some(peers) = samplers.peers() else { return };
         self.feed.begin_stop(&peers.list(), &self.kept, now_ms);
         while !self.feed.has_stopped() {
-            self.feed.send(peers, &mut self.node, &self.kept, true, now_ms);
+            let is_last = true;
+            self.feed.send(peers, &mut self.node, &self.kept, is_last, now_ms);
             let Some(exchanged) = self.feed.in_flight.next().await else { return };
             self.finish(exchanged);
             pause(BUSY_PAUSE_MS / 10).await;
@@ -396,7 +416,7 @@ impl Sampler {
         let now_ms = self.now_ms();
         self.add_kept(now_ms);
         self.node.stop();
-        self.save_participants(false);
+        self.save_changed_participants();
         let _ = timeout(STOP_TIMEOUT, self.send_last(now_ms)).await;
 
         let finish = async {

@@ -22,6 +22,8 @@ use wal::{Disk, Durability, Frame, Log, Outcome, Reader};
 /// The number of batches that are passed before the sampler does its other work.
 const BATCHES_PER_TURN: usize = 8;
 const SUFFIX: &str = ".passed";
+/// The sampling threshold of a trace that is not kept by chance.
+const ALWAYS_KEPT: Threshold = 0;
 
 /// Why a stream cannot continue now.
 #[derive(Debug, thiserror::Error)]
@@ -85,11 +87,13 @@ impl TraceChooser {
 
         match kept.traces.used_ms(key) {
             Some(learnt_ms) if self.is_inherited => {
+                // The member that has left is assumed to have sent a trace that was kept long before the frame arrived.
                 let is_applied = self.sent.is_none() && learnt_ms + self.applied_after_ms < self.arrived_ms;
                 if is_applied { None } else { kept.traces.get(key) }
             }
             Some(_) => kept.traces.renew(key, now_ms),
-            None if !self.is_inherited && (self.takes_all || id == 0) => Some(0),
+            // An ID of 0 means that the record has no trace, so no decision will come.
+            None if !self.is_inherited && (self.takes_all || id == 0) => Some(ALWAYS_KEPT),
             None => {
                 passed.add(key);
                 None
@@ -118,6 +122,7 @@ impl Stream {
     pub(super) fn new(copier: Copier, files: Arc<dyn Disk>, rules: &Rules, now_ms: u64) -> Stream {
         let log = &copier.shard().log;
         let position = log.cursor(copier.cursor()).map_or_else(|| log.stats().next_seq, |cursor| cursor.seq);
+        // Find the oldest frame whose traces may still be kept late.
         let since_ns = copier.clock().earliest_within((rules.late_ms + rules.give_up_ms()) * 1_000_000);
         let mut recent = log.segments().into_iter().filter(|segment| segment.sealed_at.is_none_or(|at| at >= since_ns));
         let oldest = recent.next().map_or(position, |segment| segment.seqs.start.min(position));
@@ -166,7 +171,8 @@ impl Stream {
             self.position = step.seq;
             let shard = self.copier.shard();
             if !step.copies.is_empty() {
-                shard.committer.wake(shard.log.pending().bytes, true);
+                let is_urgent = true;
+                shard.committer.wake(shard.log.pending().bytes, is_urgent);
             }
             self.steps.push_back(step);
             self.move_cursor();
@@ -216,7 +222,7 @@ impl Stream {
             if ready == 0 || !self.waiting.is_empty() {
                 return Ok(false);
             }
-            // Traces can be given up only in the frames that have been read.
+            // The whole batch was overdue, so the next may be too. End the turn, since `give_up` runs between passes.
             if step.seq <= self.given_up_to {
                 return Ok(true);
             }
@@ -238,13 +244,14 @@ impl Stream {
         ledger: &mut SamplingLedger,
         now_ms: u64,
     ) -> Result<Vec<u64>, StreamError> {
+        // A foreign frame is not to be sampled. This stream's own copies return here, since they are in the same WAL.
         if role == FrameRole::Foreign {
             let copies = if self.copier.is_own_copy(frame) { frame.items.into() } else { 0 };
             self.copies_ahead = self.copies_ahead.saturating_sub(copies);
             return Ok(Vec::new());
         }
 
-        // The decision about one of the frame's traces may be missing.
+        // Decisions from the frame's time were evicted or are unreadable, so a kept trace may look as if it were not.
         let is_doubtful = arrived_ms(frame) <= kept.traces.evicted_until_ms().max(kept.unreadable_ms);
         let chooser = TraceChooser {
             is_inherited: role == FrameRole::Inherited,

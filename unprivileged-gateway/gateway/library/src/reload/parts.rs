@@ -212,7 +212,7 @@ impl Parts {
         // End all batching delays and request a sync, so that the sources can finish.
         self.services.storage.store.schedule().hurry();
         for log in self.services.storage.store.logs() {
-            log.committer.wake(0, true);
+            request_sync(log, 0);
         }
         self.supervisor.stop_sources(until).await;
 
@@ -243,13 +243,19 @@ fn update<T: Clone + PartialEq>(active: &mut T, new: &T) -> bool {
 
 /// Waits until every healthy destination has sent its backlog. Destinations that are failing or far behind are skipped.
 async fn drain_destinations(store: &Store) {
-    // Scraped samples wait for a group commit, so trigger one now.
+    // Scraped samples wait for a group commit, so trigger one now by reporting a full group.
     for log in store.logs() {
-        log.committer.wake(usize::MAX, true);
+        request_sync(log, usize::MAX);
     }
     while store.logs().any(has_records_to_drain) {
         tokio::time::sleep(DRAIN_POLL_INTERVAL).await;
     }
+}
+
+/// Wakes the committer of a WAL as if a sender waited for the sync of `pending_bytes`.
+fn request_sync(shard: &SignalLog, pending_bytes: usize) {
+    let is_urgent = true;
+    shard.committer.wake(pending_bytes, is_urgent);
 }
 
 fn has_records_to_drain(shard: &SignalLog) -> bool {

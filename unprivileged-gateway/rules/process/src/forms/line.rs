@@ -81,6 +81,7 @@ impl<'r> LineRecord<'r> {
                     return Ok(Some(stream.name().as_bytes()));
                 }
             }
+            // One file has lines of both stdout and stderr.
             OwnPart::Unknown { .. } if is_stream() => return Err(Fault::Unknown),
             _ => {}
         }
@@ -102,13 +103,14 @@ impl<'r> LineRecord<'r> {
     }
 
     /// Returns the value of a label that has another spelling of a name, such as `user.email` for `user_email`.
-    fn label_spelt(&self, name: &Name) -> Option<&'r [u8]> {
-        let own = if let OwnPart::Line { record, .. } = self.own { spelt(&record.labels, name) } else { None };
+    fn label_by_other_spelling(&self, name: &Name) -> Option<&'r [u8]> {
+        let own =
+            if let OwnPart::Line { record, .. } = self.own { by_other_spelling(&record.labels, name) } else { None };
         let of_file = || self.labels.iter().find(|(key, value)| name.is_spelt(key.as_bytes()) && !value.is_empty());
         own.or_else(|| Some(of_file()?.1.as_bytes()))
     }
 
-    /// Returns the metadata that a label with the same name hides.
+    /// Returns the metadata that a label with the same name hides. As in Loki, it is read as `NAME_extracted`.
     fn hidden(&self, record: &'r record::Record<'r>, name: &Name) -> Option<&'r [u8]> {
         let key = name.hidden_metadata()?;
         let is_same = |other: &[u8]| is_other_spelling(key.as_bytes(), other);
@@ -167,7 +169,7 @@ impl<'r> LineRecord<'r> {
 }
 
 #[inline]
-fn spelt<'f>(fields: &'f Fields<'_>, name: &Name) -> Option<&'f [u8]> {
+fn by_other_spelling<'f>(fields: &'f Fields<'_>, name: &Name) -> Option<&'f [u8]> {
     if !name.has_other_spellings() {
         return None;
     }
@@ -218,14 +220,14 @@ impl Record for LineRecord<'_> {
         let label_names = if is_sent { Some(name.labels()) } else { None };
         let keys = name.keys().chain(label_names.into_iter().flatten());
         let value = match (layer, self.own) {
-            (Layer::Source, _) => self.label(keys)?.or_else(|| self.label_spelt(name)),
+            (Layer::Source, _) => self.label(keys)?.or_else(|| self.label_by_other_spelling(name)),
             (Layer::Parsed, _) if is_sent => return self.frame.absent(),
             (Layer::Own, OwnPart::Line { record, .. }) => {
                 let exact = keys.into_iter().find_map(|key| record.metadata.get(key.as_bytes()));
-                exact.or_else(|| spelt(&record.metadata, name)).or_else(|| self.hidden(record, name))
+                exact.or_else(|| by_other_spelling(&record.metadata, name)).or_else(|| self.hidden(record, name))
             }
             (Layer::Parsed, OwnPart::Line { parsed, .. }) => {
-                keys.into_iter().find_map(|key| parsed.get(key.as_bytes())).or_else(|| spelt(parsed, name))
+                keys.into_iter().find_map(|key| parsed.get(key.as_bytes())).or_else(|| by_other_spelling(parsed, name))
             }
             _ => None,
         };

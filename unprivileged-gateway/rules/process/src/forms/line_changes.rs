@@ -1,6 +1,8 @@
 //! Turns what statements have changed in a line into its text, its level, its labels and its metadata.
 //!
 //! Limitation: labels and metadata are text, so every value loses its type, and an empty one is removed.
+//!
+//! Statements see a line as an OTLP record, with its labels as resource attributes. A [`Draft`] holds their changes.
 
 use super::line::{FILENAME, LineRecord, OwnPart, SERVICE_NAME};
 use crate::Pairs;
@@ -47,6 +49,7 @@ impl LineChanges {
                 _ => {}
             }
         }
+        // If both have changed, the severity number outranks the text.
         changes.level = by_number.or(changes.level);
         Ok(changes)
     }
@@ -58,6 +61,7 @@ impl LineChanges {
     /// Notes the labels that the new attributes of the resource remove, change or add.
     fn add_resource<'a>(&mut self, line: &LineRecord<'_>, map: Map<'a>, draft: &Draft<'a>) -> Result<(), Fault> {
         let pairs = map.pairs(draft.arena)?;
+        // The file name appears as an attribute of the record, so its absence here does not remove it.
         let labels = || line.all_labels().filter(|(name, _)| *name != FILENAME);
         let has = |name: &str| pairs.iter().any(|(key, _)| str::from_utf8(key).is_ok_and(|key| is_same(name, key)));
         for (name, _) in labels().filter(|(name, _)| !has(name)) {
@@ -68,8 +72,10 @@ impl LineChanges {
             let key = &*String::from_utf8_lossy(key);
             let value = value.to_text(draft.arena)?;
             let old = labels().find(|(name, _)| is_same(name, key));
+            // The service may come from one of several labels.
             let old_value = if key == SERVICE_NAME { line.service()? } else { old.unwrap_or_default().1.as_bytes() };
             if value != old_value {
+                // An existing label keeps its name. A new one gets the attribute's short name, if there is one.
                 let short = ALIASES.iter().find(|(_, attribute)| *attribute == key).map(|(label, _)| *label);
                 self.set_label(old.map(|(name, _)| name).or(short).unwrap_or(key), value);
             }
@@ -85,6 +91,7 @@ impl LineChanges {
             return Err(Fault::TooLarge);
         }
 
+        // For Loki and syslog, the labels appear as attributes too, unless metadata has the same name.
         let labels = line.labels_as_attributes();
         let labels: Vec<_> = labels.filter(|(name, _)| record.metadata.get(name.as_bytes()).is_none()).collect();
         for (name, old) in &labels {
@@ -98,6 +105,7 @@ impl LineChanges {
         for (key, value) in pairs {
             let text = value.to_text(draft.arena)?;
             let is_label = labels.iter().any(|(name, _)| name.as_bytes() == *key);
+            // Attributes such as `log.file.path` are derived on each read, so unchanged ones are not stored.
             let is_of_file = line
                 .file_attributes(record)
                 .any(|(name, old)| name == *key && matches!(old, Value::Text(old) if old == text));

@@ -56,12 +56,13 @@ impl<'a> GroupContext<'a> {
 #[derive(Clone, Copy)]
 pub struct RecordView<'a> {
     pub(crate) content: &'a [u8],
-    /// The enclosing metric of a data point, and the number of the field in which it has its points.
+    /// The enclosing metric of a data point.
     pub(crate) metric: &'a [u8],
+    /// The number of the field in which that metric has its points, such as `metric::SUM`, or 0 if there is none.
     pub(crate) data: u32,
     /// One event of the span, with its position.
     pub(crate) event: (usize, &'a [u8]),
-    /// The span or the metric with its events or points, if those have been removed from the message above.
+    /// The span or the metric with its events or points, if those have been removed from `content` or `metric`.
     pub(crate) whole: Option<&'a [u8]>,
     /// `false` if a later oneof variant of the metric replaces this point, so that no receiver will see it.
     pub(crate) is_effective: bool,
@@ -140,6 +141,7 @@ impl<'a> RecordView<'a> {
         [self.shared.resource, self.shared.enrichment].map(|message| Map::Encoded(message, resource::ATTRIBUTES))
     }
 
+    /// Merges the pod's metadata into the resource's attributes. If both have a key, the sender's value counts.
     fn resource_attributes(&self, arena: &'a Arena) -> Result<Map<'a>, Fault> {
         let [own, enrichment] = self.resource_maps();
         if self.shared.enrichment.is_empty() {
@@ -155,8 +157,9 @@ impl<'a> RecordView<'a> {
         Ok(self.shared.frame.labels.is_empty() && !self.is_from_journal()?)
     }
 
+    /// Returns `NAMESPACE/NAME` of the service, or only the name if either is empty.
     fn job(&self, arena: &'a Arena) -> Result<&'a [u8], Fault> {
-        let text = |key| first([key], &self.resource_maps(), arena)?.unwrap_or_default().to_text(arena);
+        let text = |key| first_value([key], &self.resource_maps(), arena)?.unwrap_or_default().to_text(arena);
 
         match (text("service.namespace")?, text("service.name")?) {
             ([], name) | (_, name @ []) => Ok(name),
@@ -165,35 +168,37 @@ impl<'a> RecordView<'a> {
     }
 
     /// Looks for a name in the attributes of the resource and the scope.
-    fn of_source(&self, name: &Name, arena: &'a Arena) -> Result<Option<Value<'a>>, Fault> {
+    fn find_in_source(&self, name: &Name, arena: &'a Arena) -> Result<Option<Value<'a>>, Fault> {
         let scope = Map::Encoded(self.shared.scope, instrumentation_scope::ATTRIBUTES);
         let [resource, enrichment] = self.resource_maps();
         let maps = if name.prefers_source() { [resource, enrichment, scope] } else { [scope, resource, enrichment] };
 
         // A name has at most two keys. An array sorts them without an allocation.
         let mut keys: [&str; 2] = [""; 2];
-        for (place, key) in keys.iter_mut().zip(name.keys()) {
-            *place = key;
+        for (slot, key) in keys.iter_mut().zip(name.keys()) {
+            *slot = key;
         }
         if name.prefers_source() {
             // The name that OpenTelemetry defines comes first, because the gateway's own metadata has it.
             keys.sort_unstable_by_key(|key| !key.contains('.'));
         }
-        if let Some(value) = first(keys.into_iter().filter(|key| !key.is_empty()), &maps, arena)? {
+        if let Some(value) = first_value(keys.into_iter().filter(|key| !key.is_empty()), &maps, arena)? {
             return Ok(Some(value));
         }
 
+        // The name may be that of a Loki label which is made from an attribute with another name.
         let is_label = self.shared.signal == StageSignal::Logs && name.may_be_label_of_backend();
         if is_label
             && let Some(attribute) = LabelTable::attribute_of(self.shared.frame.labels, name.text())
-            && let Some(value) = first([attribute], &[resource, enrichment], arena)?
+            && let Some(value) = first_value([attribute], &[resource, enrichment], arena)?
         {
             return Ok(Some(value));
         }
-        spelt_otherwise(name, &maps, arena)
+        find_other_spelling(name, &maps, arena)
     }
 
-    fn level(&'a self, arena: &'a Arena) -> Result<&'static str, Fault> {
+    /// Returns the level of the severity. Without a severity, it is detected in the body.
+    fn log_level(&'a self, arena: &'a Arena) -> Result<&'static str, Fault> {
         let mut number = 0;
         let mut text: &[u8] = &[];
         for field in Fields(self.content).readable() {
@@ -212,7 +217,7 @@ impl<'a> RecordView<'a> {
 
 /// Returns the first value that any of the keys has in the maps.
 #[inline]
-fn first<'a, 'k>(
+fn first_value<'a, 'k>(
     keys: impl IntoIterator<Item = &'k str>,
     maps: &[Map<'a>],
     arena: &'a Arena,
@@ -228,7 +233,7 @@ fn first<'a, 'k>(
 }
 
 #[inline]
-fn spelt_otherwise<'a>(name: &Name, maps: &[Map<'a>], arena: &'a Arena) -> Result<Option<Value<'a>>, Fault> {
+fn find_other_spelling<'a>(name: &Name, maps: &[Map<'a>], arena: &'a Arena) -> Result<Option<Value<'a>>, Fault> {
     if !name.has_other_spellings() {
         return Ok(None);
     }
@@ -237,9 +242,9 @@ fn spelt_otherwise<'a>(name: &Name, maps: &[Map<'a>], arena: &'a Arena) -> Resul
 
 /// Looks for a name in one map.
 #[inline]
-fn named<'a>(name: &Name, map: Map<'a>, arena: &'a Arena) -> Result<Option<Value<'a>>, Fault> {
-    match first(name.keys(), &[map], arena)? {
-        None => spelt_otherwise(name, &[map], arena),
+fn find_in_map<'a>(name: &Name, map: Map<'a>, arena: &'a Arena) -> Result<Option<Value<'a>>, Fault> {
+    match first_value(name.keys(), &[map], arena)? {
+        None => find_other_spelling(name, &[map], arena),
         found => Ok(found),
     }
 }
@@ -252,10 +257,10 @@ impl Record for RecordView<'_> {
             Field::ResourceAttributes => Value::Map(self.resource_attributes(arena)?),
             Field::ResourceSchemaUrl => Value::Text(last(self.shared.resource_group, resource_group::SCHEMA_URL)),
             Field::ScopeSchemaUrl => Value::Text(last(self.shared.scope_group, scope_group::SCHEMA_URL)),
-            Field::Service => first(SERVICE_KEYS, &self.resource_maps(), arena)?.unwrap_or_default(),
+            Field::Service => first_value(SERVICE_KEYS, &self.resource_maps(), arena)?.unwrap_or_default(),
             Field::Job if self.has_otlp_labels()? => Value::Text(self.job(arena)?),
             Field::Exporter if self.has_otlp_labels()? => "OTLP".into(),
-            Field::LogLevel => self.level(arena)?.into(),
+            Field::LogLevel => self.log_level(arena)?.into(),
             Field::EventIndex => Value::Int(self.event.0 as i64),
             Field::MetricType => {
                 Value::Int(METRIC_TYPES.iter().position(|number| *number == self.data).unwrap_or(0) as i64)
@@ -275,17 +280,22 @@ impl Record for RecordView<'_> {
     fn entry<'a>(&'a self, field: Field, key: &[u8], arena: &'a Arena) -> Result<Option<Value<'a>>, Fault> {
         if field == Field::ResourceAttributes {
             let [own, enrichment] = self.resource_maps();
-            return own.get(key, arena)?.map_or_else(|| enrichment.get(key, arena), |value| Ok(Some(value)));
+            return match own.get(key, arena)? {
+                None => enrichment.get(key, arena),
+                found => Ok(found),
+            };
         }
         if let Value::Map(map) = self.field(field, arena)? { map.get(key, arena) } else { Ok(None) }
     }
 
     fn attribute<'a>(&'a self, name: &Name, layer: Layer, arena: &'a Arena) -> Result<Option<Value<'a>>, Fault> {
         match layer {
-            Layer::Source => self.of_source(name, arena),
-            Layer::Own => named(name, Map::Encoded(self.content, self.attributes()), arena),
+            Layer::Source => self.find_in_source(name, arena),
+            Layer::Own => find_in_map(name, Map::Encoded(self.content, self.attributes()), arena),
+            // `parse` keeps its fields in the private `MATCHED_FIELD`. A record that is read back from a request to a
+            // backend (`sent_as`) has lost them, so `absent` reports them as unknown.
             Layer::Parsed if self.shared.signal == StageSignal::Logs && self.shared.frame.sent_as.is_none() => {
-                named(name, Map::Encoded(self.content, log_record::MATCHED_FIELD), arena)
+                find_in_map(name, Map::Encoded(self.content, log_record::MATCHED_FIELD), arena)
             }
             Layer::Parsed => self.shared.frame.absent(),
         }

@@ -12,6 +12,9 @@ use model::wire::{self, FIXED32, FIXED64, Fields, VARINT, copy_fields, put_bytes
 /// The values of `metric.type` are the positions in this list.
 pub(super) const METRIC_TYPES: [u32; 6] =
     [0, metric::GAUGE, metric::SUM, metric::HISTOGRAM, metric::EXPONENTIAL_HISTOGRAM, metric::SUMMARY];
+/// Protobuf has no field 0, so that number can stand for "none".
+const NO_PARENT: u32 = 0;
+const NO_ATTRIBUTES: u32 = 0;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Encoding {
@@ -35,18 +38,19 @@ enum Encoding {
 
 #[derive(Clone, Copy)]
 pub(super) struct Place {
-    /// The field number of the nested message that holds the field, such as a span's status. It is 0 if there is none.
+    /// The field number of the nested message that holds the field, such as a span's status, or [`NO_PARENT`].
     parent: u32,
     number: u32,
     encoding: Encoding,
 }
 
-/// `data` is the number of the field in which a metric has its points. Returns `None` if it has no such field.
+/// Returns where a field is encoded, or `None` if the message has no such field. `data` is the metric's type, as the
+/// number of the field that has its points, such as `metric::SUM`.
 #[inline]
 pub(super) fn place(field: Field, data: u32) -> Option<Place> {
     use Encoding::{Any, Bool, Double, Doubles, Fixed32, Fixed64, Fixed64s, Id, Pairs, Text, Varint, Varints, Zigzag};
     use metric::{EXPONENTIAL_HISTOGRAM as EXPONENTIAL, GAUGE, HISTOGRAM, SUM, SUMMARY};
-    let at = |number, encoding| Some(Place { parent: 0, number, encoding });
+    let at = |number, encoding| Some(Place { parent: NO_PARENT, number, encoding });
     let within = |parent, number, encoding| Some(Place { parent, number, encoding });
     let exemplars = Encoding::Messages(exemplar::FILTERED_ATTRIBUTES);
     match (field, data) {
@@ -115,7 +119,7 @@ pub(super) fn place(field: Field, data: u32) -> Option<Place> {
         (Field::PositiveCounts, EXPONENTIAL) => within(exponential::POSITIVE, buckets::BUCKET_COUNTS, Varints),
         (Field::NegativeOffset, EXPONENTIAL) => within(exponential::NEGATIVE, buckets::OFFSET, Zigzag),
         (Field::NegativeCounts, EXPONENTIAL) => within(exponential::NEGATIVE, buckets::BUCKET_COUNTS, Varints),
-        (Field::Quantiles, SUMMARY) => at(summary_data_point::QUANTILE_VALUES, Encoding::Messages(0)),
+        (Field::Quantiles, SUMMARY) => at(summary_data_point::QUANTILE_VALUES, Encoding::Messages(NO_ATTRIBUTES)),
         _ => None,
     }
 }
@@ -131,7 +135,7 @@ fn merged<'a>(message: &'a [u8], number: u32, arena: &'a Arena) -> Result<&'a [u
 }
 
 impl Place {
-    /// Returns the number of the messages that it holds, and that of their attributes.
+    /// Returns the field number of the messages that it holds, and that of their attributes.
     pub(super) fn messages(self) -> Option<(u32, u32)> {
         if let Encoding::Messages(attributes) = self.encoding { Some((self.number, attributes)) } else { None }
     }
@@ -139,7 +143,7 @@ impl Place {
     #[inline]
     pub(super) fn read<'a>(self, field: Field, message: &'a [u8], arena: &'a Arena) -> Result<Value<'a>, Fault> {
         let Place { parent, number, encoding } = self;
-        let message = if parent == 0 { message } else { merged(message, parent, arena)? };
+        let message = if parent == NO_PARENT { message } else { merged(message, parent, arena)? };
         let found = || Fields(message).readable().filter(move |(found, _)| *found == number).map(|(_, value)| value);
         Ok(match encoding {
             Encoding::Any => Value::decode(merged(message, number, arena)?, arena)?,
@@ -148,19 +152,19 @@ impl Place {
                 Value::Messages(Messages { parent: message, number: number as u16, attributes: attributes as u16 })
             }
             Encoding::Varints | Encoding::Fixed64s | Encoding::Doubles => {
-                Value::List(List::Items(arena.collect(found().flat_map(|value| self.numbers(value)).map(Ok))?))
+                Value::List(List::Items(arena.collect(found().flat_map(|value| self.decode_numbers(value)).map(Ok))?))
             }
             _ => match (found().last(), encoding) {
                 (Some(wire::Value::Bytes(text)), Encoding::Text) => Value::Text(text),
                 (Some(wire::Value::Bytes(id)), Encoding::Id) if id.len() == field.id_bytes() => Value::Id(id),
-                (Some(wire::Value::Varint(bits) | wire::Value::Fixed64(bits)), _) => self.number(bits),
-                (Some(wire::Value::Fixed32(bits)), _) => self.number(bits.into()),
+                (Some(wire::Value::Varint(bits) | wire::Value::Fixed64(bits)), _) => self.decode_number(bits),
+                (Some(wire::Value::Fixed32(bits)), _) => self.decode_number(bits.into()),
                 _ => field.unset(),
             },
         })
     }
 
-    fn number(self, bits: u64) -> Value<'static> {
+    fn decode_number(self, bits: u64) -> Value<'static> {
         match self.encoding {
             Encoding::Bool => Value::Bool(bits != 0),
             Encoding::Zigzag => Value::Int((bits >> 1) as i64 ^ -((bits & 1) as i64)),
@@ -170,14 +174,17 @@ impl Place {
     }
 
     /// Returns the numbers in one occurrence of a repeated field.
-    fn numbers<'a>(self, value: wire::Value<'a>) -> impl Iterator<Item = Value<'a>> {
+    fn decode_numbers<'a>(self, value: wire::Value<'a>) -> impl Iterator<Item = Value<'a>> {
         let (single, mut packed) = match value {
             wire::Value::Bytes(packed) => (None, packed),
             wire::Value::Varint(bits) | wire::Value::Fixed64(bits) => (Some(bits), &[][..]),
             _ => (None, &[][..]),
         };
         let read = if self.encoding == Encoding::Varints { wire::varint } else { wire::fixed64 };
-        single.into_iter().chain(std::iter::from_fn(move || read(&mut packed).ok())).map(move |bits| self.number(bits))
+        single
+            .into_iter()
+            .chain(std::iter::from_fn(move || read(&mut packed).ok()))
+            .map(move |bits| self.decode_number(bits))
     }
 
     fn write<'a>(self, value: Value<'a>, arena: &'a Arena, out: &mut Vec<u8>) -> Result<(), Fault> {
@@ -237,7 +244,8 @@ pub(crate) fn rewritten<'a>(
         .clone()
         .find_map(|change| if let (Field::MetricType, Value::Int(number)) = change { Some(number) } else { None });
     let new_data = new_type.map_or(data, |number| METRIC_TYPES[number as usize]);
-    // A gauge becomes a sum and back, and the fields of a sum are written or removed.
+    // The type changes only between gauge and sum. In both directions the changes concern fields that only a sum has,
+    // so they are looked up as those of a sum.
     let place_of = |field| place(field, if new_type.is_some() { metric::SUM } else { data });
     let placed = changes.filter_map(|(field, value)| Some((field, place_of(field)?, value)));
 
@@ -245,7 +253,7 @@ pub(crate) fn rewritten<'a>(
     let mut replaced: u64 = if new_type.is_some() { 1 << data } else { 0 };
     let mut parents = 0_u64;
     for (field, place, _) in placed.clone() {
-        if place.parent == 0 {
+        if place.parent == NO_PARENT {
             replaced |= 1 << place.number;
         } else {
             replaced |= 1 << place.parent;
@@ -260,7 +268,7 @@ pub(crate) fn rewritten<'a>(
     // Copy the unchanged fields, and append the changed ones.
     let mut out = Vec::with_capacity(message.len() + 64);
     copy_fields(&mut out, message, |number| number >= u64::BITS || replaced >> number & 1 == 0);
-    for (_, place, value) in placed.clone().filter(|(_, place, _)| place.parent == 0) {
+    for (_, place, value) in placed.clone().filter(|(_, place, _)| place.parent == NO_PARENT) {
         place.write(value, arena, &mut out)?;
     }
 
@@ -269,6 +277,7 @@ pub(crate) fn rewritten<'a>(
         let parent = parents.trailing_zeros();
         parents &= parents - 1;
         let own = placed.clone().filter(|(_, place, _)| place.parent == parent);
+        // A new type moves the points to another field of the metric.
         let (old_number, new_number) = if new_type.is_some() { (data, new_data) } else { (parent, parent) };
         let mut nested = Vec::new();
         copy_fields(&mut nested, merged(message, old_number, arena)?, |number| {

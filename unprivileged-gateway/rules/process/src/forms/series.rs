@@ -41,6 +41,7 @@ fn is_of_point(label: &[u8]) -> bool {
 
 impl<'r> SeriesRecord<'r> {
     fn pairs(&self) -> impl Iterator<Item = (&'r [u8], &'r [u8])> + use<'r> {
+        // One of the two is empty. Chaining them gives both cases the same type of iterator.
         let (encoded, edited) = match self.labels {
             SeriesLabels::AsReceived => (self.encoded, None),
             SeriesLabels::Edited(labels) => (&[][..], Some(labels)),
@@ -110,6 +111,7 @@ impl Record for SeriesRecord<'_> {
         let value = match field {
             Field::PointAttributes => self.label(key),
             Field::ResourceAttributes => {
+                // Try the short label, such as `job` for `service.name`, and then the key converted to a label name.
                 let short = RESOURCE.iter().chain(&ALIASES).find(|(_, attribute)| *attribute == key);
                 short.and_then(|(name, _)| self.label(name)).or_else(|| self.label(&metric_names::label(key)))
             }
@@ -146,6 +148,7 @@ pub(crate) fn changed_labels(before: &LabelsBuilder, draft: &Draft<'_>) -> Resul
             let key = String::from_utf8_lossy(key);
             let name = match RESOURCE.iter().find(|(_, attribute)| !is_point && *attribute == key) {
                 Some((name, _)) => (*name).to_owned(),
+                // A new key is converted to a valid label name, and an existing label keeps its name.
                 None if before.get(&key).is_empty() => metric_names::label(&key),
                 None => key.into_owned(),
             };

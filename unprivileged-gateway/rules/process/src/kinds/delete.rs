@@ -29,6 +29,7 @@ use std::ops::Range;
 
 #[derive(Debug)]
 pub(super) struct Delete {
+    /// Each name in two forms: one to compare with keys, and one to search for within texts.
     names: Vec<(WrittenName, FieldName)>,
     /// The keys that are deleted only by their exact name or by a wildcard.
     spared: Vec<String>,
@@ -41,7 +42,7 @@ struct Removal<'r> {
     delete: &'r Delete,
     parsers: Parsers<'r>,
     /// Whether a name is that of a label which says where the record comes from.
-    is_label: &'r dyn Fn(&WrittenName) -> bool,
+    is_origin_label: &'r dyn Fn(&WrittenName) -> bool,
 }
 
 impl Delete {
@@ -56,12 +57,12 @@ impl Delete {
     }
 
     /// The name of a metric is deleted only by its exact spelling.
-    fn has_series_label(&self, key: &[u8]) -> bool {
+    fn deletes_series_label(&self, key: &[u8]) -> bool {
         let is_named = self.names.iter().any(|(name, _)| name.label.as_bytes() == key || name.name.has_key(key));
-        is_named || (key != NAME.as_bytes() && self.has(key))
+        is_named || (key != NAME.as_bytes() && self.deletes_key(key))
     }
 
-    fn has(&self, key: &[u8]) -> bool {
+    fn deletes_key(&self, key: &[u8]) -> bool {
         let is_spared = || self.spared.iter().any(|spared| spared.as_bytes() == key);
 
         self.names.iter().any(|(name, FieldName { pattern, .. })| {
@@ -105,18 +106,20 @@ impl Removal<'_> {
     fn is_copy(&self, key: &[u8]) -> bool {
         self.parsers.of_source.into_iter().chain(self.parsers.of_stages).map(Parser::settings).any(|settings| {
             let mut kept = settings.labels.iter().chain(&settings.metadata).filter(|(name, _)| name.as_bytes() == key);
-            let is_deleted = |field: &String| self.delete.has(field.as_bytes()) || self.is_nested(field.as_bytes());
+            let is_deleted =
+                |field: &String| self.delete.deletes_key(field.as_bytes()) || self.is_nested(field.as_bytes());
             kept.any(|(_, field)| is_deleted(field)) || settings.keeps_all && self.is_nested(key)
         })
     }
 
-    /// Removes the copies that a parser has made, and returns whether there were any.
+    /// Removes the copies that a parser has made, and returns whether there were any. `is_stored` is false for the
+    /// parsed fields that only later stages see.
     fn edit_fields(&mut self, fields: &mut Fields<'_>, is_stored: bool) -> bool {
         let mut changed = Vec::new();
         for (name, value) in fields.pairs() {
             let role = if name.starts_with(ORIGINAL_LINE.as_bytes()) { Role::Line } else { Role::Copy(name) };
-            // A stored field with the name itself is removed like a label, since the file may have it too.
-            let is_removed = if self.delete.has(name) { !is_stored } else { self.is_copy(name) };
+            // A stored field with the name itself is left to `StageKind::labels`, since the file may have it too.
+            let is_removed = if self.delete.deletes_key(name) { !is_stored } else { self.is_copy(name) };
             let new = if is_removed { Some(Vec::new()) } else { self.text(role, value) };
             if let Some(new) = new {
                 changed.push((name.to_vec(), new));
@@ -139,7 +142,7 @@ impl Removal<'_> {
         for (name, in_texts) in &self.delete.names {
             let found = in_texts.places(text, parsers).into_iter().filter(|place| !is_in_message(place, is_json));
             let mut found = found.peekable();
-            if found.peek().is_some() && !(self.is_label)(name) {
+            if found.peek().is_some() && !(self.is_origin_label)(name) {
                 places.extend(found);
             }
         }
@@ -147,6 +150,7 @@ impl Removal<'_> {
         places.sort_by_key(|place| place.member.start);
         // Neighbours are removed together, so that only one of the separators around them is.
         places.dedup_by(|later, earlier| {
+            // This is `None` if the two overlap.
             let between = text.get(earlier.member.end..later.member.start).map(<[u8]>::trim_ascii);
             let is_adjacent = matches!(between, None | Some(b"" | b","));
             if is_adjacent {
@@ -201,7 +205,7 @@ fn with_separator(text: &[u8], place: &Place) -> Range<usize> {
 
 impl ValueEditor for Removal<'_> {
     fn names(&self, path: &[u8], key: &[u8]) -> bool {
-        self.delete.has(path) || self.delete.has(key) || self.is_copy(path)
+        self.delete.deletes_key(path) || self.delete.deletes_key(key) || self.is_copy(path)
     }
 
     fn named(&mut self, _: &[u8], _: &[u8], _: &[u8]) -> AttributeEdit {
@@ -213,7 +217,8 @@ impl ValueEditor for Removal<'_> {
             Role::Line => self.without_fields(text, text.trim_ascii_start().starts_with(b"{"), self.parsers),
             // A parser keeps an array as JSON, and a span may have the body of a request.
             Role::Copy(_) | Role::Other if matches!(text, [b'{' | b'[', ..]) => {
-                self.without_fields(text, true, Parsers::default())
+                let is_json = true;
+                self.without_fields(text, is_json, Parsers::default())
             }
             _ => None,
         }
@@ -239,15 +244,19 @@ impl StageKind for Delete {
     }
 
     fn concerns(&self, name: &str) -> bool {
-        self.has(name.as_bytes())
+        self.deletes_key(name.as_bytes())
     }
 
     fn line(&self, line: &mut LineView<'_, '_>) -> Effect {
+        // All labels of a file say where it comes from. In a Loki push the sender chooses them, so only known ones do.
         let is_pushed = line.frame.source == "loki";
-        let is_label =
+        let is_origin_label =
             &|name: &WrittenName| (!is_pushed || names_origin(name)) && file_label(line.labels, &name.name).is_some();
-        let mut removal =
-            Removal { delete: self, parsers: Parsers { of_source: line.parser, of_stages: &self.parsers }, is_label };
+        let mut removal = Removal {
+            delete: self,
+            parsers: Parsers { of_source: line.parser, of_stages: &self.parsers },
+            is_origin_label,
+        };
 
         let draft = &mut *line.draft;
         let mut has_changed = false;
@@ -263,29 +272,33 @@ impl StageKind for Delete {
     }
 
     fn series(&self, SeriesView { series, .. }: &mut SeriesView<'_>) -> Effect {
-        let is_deleted = |key: &[u8]| self.has_series_label(key);
-        let has_exemplar = series.edit_exemplars(|exemplar| {
+        let is_deleted = |key: &[u8]| self.deletes_series_label(key);
+        let has_changed_exemplar = series.edit_exemplars(|exemplar| {
             edit_each(exemplar, exemplar::LABELS, |one| {
                 Ok(if is_deleted(last(one, label::NAME)) { FieldEdit::Drop } else { FieldEdit::Keep })
             })
         });
         let effect = series.edit_labels(|labels, _| labels.retain(|name| !is_deleted(name.as_bytes())));
-        if has_exemplar || effect == Effect::Changed { Effect::Changed } else { Effect::Unmatched }
+        if has_changed_exemplar || effect == Effect::Changed { Effect::Changed } else { Effect::Unmatched }
     }
 }
 
 impl AttributeRewrite for Delete {
     fn list(&self, list: List, message: &[u8]) -> Edited {
-        let removal = &mut Removal { delete: self, parsers: Parsers::default(), is_label: &|_| false };
+        let removal = &mut Removal { delete: self, parsers: Parsers::default(), is_origin_label: &|_| false };
         edit_pairs(message, list.number, Some(Role::Other), removal)
     }
 
     fn record(&self, view: &RecordView<'_>, _: &mut RuleTally<'_>) -> Edited {
-        let is_label = &|name: &WrittenName| {
+        let is_origin_label = &|name: &WrittenName| {
             names_origin(name) && matches!(view.attribute(&name.name, Layer::Source, &Arena::default()), Ok(Some(_)))
         };
-        let removal =
-            &mut Removal { delete: self, parsers: Parsers { of_source: None, of_stages: &self.parsers }, is_label };
-        edit_record(view, view.content, !self.parsers.is_empty(), removal)
+        let removal = &mut Removal {
+            delete: self,
+            parsers: Parsers { of_source: None, of_stages: &self.parsers },
+            is_origin_label,
+        };
+        let has_copies = !self.parsers.is_empty();
+        edit_record(view, view.content, has_copies, removal)
     }
 }

@@ -30,7 +30,8 @@ pub struct MetricSettings {
 pub(super) struct Metric {
     value: Option<Name>,
     units_per_second: f64,
-    /// The names whose values make up a key: first those that the records of a resource share.
+    /// The names of the tenant and the service, which the records of a resource share. Their values, followed by those
+    /// of `dimensions`, make up the key of a series.
     shared: Vec<Name>,
     dimensions: Vec<Name>,
 }
@@ -128,7 +129,7 @@ impl StageKind for Metric {
         pass.redacted_records(&mut |record, tally| {
             arena.reset();
             let draft = Draft::new(record as &dyn Record, &arena);
-            // A redaction may have split the resource.
+            // The shared values are read once per resource. A redaction may have split it, which a new address shows.
             let current = Some(record.shared.resource_group.as_ptr());
             if resource != current {
                 resource = current;

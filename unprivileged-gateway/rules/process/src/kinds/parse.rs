@@ -49,6 +49,7 @@ impl Parse {
         self.source.get(&Draft::new(record, arena)).and_then(|value| value.to_text(arena)).unwrap_or_default()
     }
 
+    /// Parses one OTLP record, and writes the fields, the level and the time that were found into it.
     fn record(
         &self,
         view: &RecordView<'_>,
@@ -70,13 +71,14 @@ impl Parse {
             }
         }
 
+        // A time in the text is judged against the sender's time, or against the time of receipt if the sender gave 0.
         let is_of_writing = sent_at > 0;
         let received_at = tally.all.now;
         let at = if is_of_writing { sent_at } else { received_at };
         let is_placeholder = tally.rule.has_placeholder_times;
         let reference = Reference { at, is_of_writing, is_placeholder, ..Reference::of_receipt(received_at) };
 
-        // The journal gives every line of a service's output the priority `info`.
+        // The journal gives every line of a service's output the priority `info`, so that counts as no level.
         let is_journal = view.is_from_journal() == Ok(true);
         let has_no_level =
             severity == 0 && severity_text.is_empty() || is_journal && severity == level::severity_number("info");
@@ -90,9 +92,11 @@ impl Parse {
         if has_no_level && parsed.level.is_none() && self.parser.reads_fields() {
             parsed.level = level::detect(text);
         }
+        // With this value the parser only prevents the detection above.
         if parsed.level == Some(NO_LEVEL) {
             parsed.level = None;
         }
+        // A journal entry has a label `level` from its priority, which the parsed level must override.
         if let Some(level) = parsed.level
             && is_journal
             && parsed.labels.get(b"level").is_none()

@@ -56,11 +56,11 @@ struct Excess {
     /// The Unix time in nanoseconds at which `bytes` was true.
     at: u64,
     /// The receive time of the last request that was within the quota. All its records count, however many they are.
-    admitted: u64,
+    admitted_at: u64,
 }
 
 impl Excess {
-    fn after(&self, now: u64, bytes_per_s: f64) -> f64 {
+    fn bytes_at(&self, now: u64, bytes_per_s: f64) -> f64 {
         (self.bytes - Duration::from_nanos(now.saturating_sub(self.at)).as_secs_f64() * bytes_per_s).max(0.0)
     }
 }
@@ -89,6 +89,7 @@ impl Quota {
     }
 
     /// Counts a record against its quota, and returns whether it is kept.
+    /// `hash` returns its sampling hash, which is needed only above the burst.
     fn keeps(
         &self,
         record: &dyn Record,
@@ -109,11 +110,12 @@ impl Quota {
         match wait {
             Some(wait) => {
                 let shown = self.redacted(value, tally.rule);
-                tally.all.exceed(name, shown.as_bytes(), amount.records, self.settings.refuses.then_some(wait));
+                tally.all.count_exceeded(name, shown.as_bytes(), amount.records, self.settings.refuses.then_some(wait));
             }
-            None if self.settings.refuses => tally.all.admit(name),
+            None if self.settings.refuses => tally.all.note_within_quota(name),
             None => {}
         }
+        // A quota that refuses keeps every record. `Tally::refusing` later decides about the whole request.
         wait.is_none() || self.settings.refuses
     }
 
@@ -140,20 +142,21 @@ impl Quota {
                 return Ok(());
             }
             *swept_at = now;
-            by_hash.retain(|_, excess| excess.after(now, rate) > 0.0);
+            by_hash.retain(|_, excess| excess.bytes_at(now, rate) > 0.0);
             return Ok(());
         }
 
         let excess = by_hash.entry(value).or_default();
         // Concurrent requests arrive slightly out of order. A larger step back means that the clock was set.
         let at = if now + SECOND_NS < excess.at { now } else { now.max(excess.at) };
-        excess.bytes = excess.after(now, rate);
+        excess.bytes = excess.bytes_at(now, rate);
         excess.at = at;
 
         let is_admitted = if excess.bytes <= burst {
             true
         } else if self.settings.refuses {
-            excess.admitted == now
+            // The records of a request share their receive time, so the rest of an admitted request passes.
+            excess.admitted_at == now
         } else {
             let kept_share = 2.0 - excess.bytes / burst;
             (hash() as f64 / u64::MAX as f64) < kept_share
@@ -162,7 +165,7 @@ impl Quota {
             return Err(Duration::from_secs_f64((excess.bytes - burst) / rate));
         }
         excess.bytes += bytes as f64;
-        excess.admitted = now;
+        excess.admitted_at = now;
         Ok(())
     }
 }

@@ -40,7 +40,8 @@ impl Relabel {
         Relabel { rules: compiled, sources }
     }
 
-    /// Whether the rules have dropped a record by a label that its unknown pod might have supplied. That is counted.
+    /// Whether a record that the rules drop must be kept, because they read a label that its unknown pod might have
+    /// supplied. Such records are counted. In a strict draft, reading such a label is an error.
     fn is_undecided(&self, frame: FrameFields<'_>, record: &dyn Record, tally: &mut RuleTally<'_>) -> bool {
         let arena = Arena::default();
         let draft = Draft::strict(record, &arena);
@@ -73,6 +74,7 @@ impl StageKind for Relabel {
     fn labels(&self, labels: &[(String, String)], _: FrameFields<'_>) -> Pairs {
         let (before, names) = labels_of(labels, None);
         let mut after = before.edit();
+        // Whether the rules drop a record is ignored here, because `line` decides that.
         self.rules.apply(&mut after);
         let removed = before.iter().filter(|(name, _)| after.get(name).is_empty()).map(|(name, _)| (name, ""));
         let written = after.iter().filter(|(name, value)| before.get(name) != *value);
@@ -115,16 +117,17 @@ fn labels_of(pairs: &[(String, String)], stream: Option<Stream>) -> (Labels, BTr
     (labels.finish(), names)
 }
 
-fn relabel_record(rules: &Rules, item: &RecordView<'_>) -> Result<FieldEdit, EditError> {
+fn relabel_record(rules: &Rules, record: &RecordView<'_>) -> Result<FieldEdit, EditError> {
     let mut labels = LabelsBuilder::default();
     // This maps each label to its attribute name.
     let mut names: BTreeMap<String, Vec<u8>> = BTreeMap::new();
-    let shared = item.shared;
+    let shared = record.shared;
+    // A later list overrides the earlier ones.
     let lists = [
         (shared.enrichment, resource::ATTRIBUTES),
         (shared.resource, resource::ATTRIBUTES),
         (shared.scope, instrumentation_scope::ATTRIBUTES),
-        (item.content, item.attributes()),
+        (record.content, record.attributes()),
     ];
     for (message, number) in lists {
         each(message, number, &mut |name, value| {
@@ -133,8 +136,8 @@ fn relabel_record(rules: &Rules, item: &RecordView<'_>) -> Result<FieldEdit, Edi
             names.insert(as_label, name.to_vec());
         })?;
     }
-    if item.shared.signal == StageSignal::Metrics {
-        labels.set(NAME, &String::from_utf8_lossy(last(item.metric, metric::NAME)));
+    if record.shared.signal == StageSignal::Metrics {
+        labels.set(NAME, &String::from_utf8_lossy(last(record.metric, metric::NAME)));
     }
 
     let before = labels.clone();
@@ -147,16 +150,17 @@ fn relabel_record(rules: &Rules, item: &RecordView<'_>) -> Result<FieldEdit, Edi
     let written = labels.iter().filter(|(name, value)| before.get(name) != *value);
     let mut edited: Option<Vec<u8>> = None;
     for (name, value) in written.chain(removed) {
-        if name == NAME && item.shared.signal == StageSignal::Metrics {
+        if name == NAME && record.shared.signal == StageSignal::Metrics {
             continue;
         }
         let attribute = names.get(name).map_or(name.as_bytes(), Vec::as_slice);
-        let content = edited.as_deref().unwrap_or(item.content);
-        let found = attributes::get(content, item.attributes(), &String::from_utf8_lossy(attribute))?.is_some();
+        let content = edited.as_deref().unwrap_or(record.content);
+        let is_on_record =
+            attributes::get(content, record.attributes(), &String::from_utf8_lossy(attribute))?.is_some();
         let is_shared = !before.get(name).is_empty();
-        edited = if found {
-            attributes::change(content, item.attributes(), &mut |found, _| {
-                Ok(if found != attribute {
+        edited = if is_on_record {
+            attributes::change(content, record.attributes(), &mut |key, _| {
+                Ok(if key != attribute {
                     AttributeEdit::Keep
                 } else if value.is_empty() {
                     AttributeEdit::Drop
@@ -167,16 +171,17 @@ fn relabel_record(rules: &Rules, item: &RecordView<'_>) -> Result<FieldEdit, Edi
         } else if !value.is_empty() || is_shared {
             // The attribute is new, or overrides one of the resource or the scope.
             let mut content = content.to_vec();
-            attributes::append(&mut content, item.attributes(), &String::from_utf8_lossy(attribute), value);
+            attributes::append(&mut content, record.attributes(), &String::from_utf8_lossy(attribute), value);
             Some(content)
         } else {
             edited
         };
     }
 
+    // The other points of the metric keep its name, so this one moves to a metric with the new name.
     let metric_name = labels.get(NAME);
-    if item.shared.signal == StageSignal::Metrics && metric_name != before.get(NAME) {
-        return Ok(FieldEdit::Moved(metric_name.to_owned(), edited.unwrap_or_else(|| item.content.to_vec())));
+    if record.shared.signal == StageSignal::Metrics && metric_name != before.get(NAME) {
+        return Ok(FieldEdit::Moved(metric_name.to_owned(), edited.unwrap_or_else(|| record.content.to_vec())));
     }
     Ok(edited.into())
 }

@@ -57,6 +57,10 @@ const OF_INSTANCE: [&str; 11] = [
     "telemetry.",
 ];
 
+/// The values of `is_overflow`: the sum of an input's own label set, and the overflow series of its metric.
+const OWN_SUM: bool = false;
+const OVERFLOW_SUM: bool = true;
+
 type Pair<'a> = (&'a str, &'a str);
 
 #[derive(Clone, Debug, PartialEq)]
@@ -106,6 +110,7 @@ fn series_identity(received: &[u8]) -> u64 {
 struct Input<'a> {
     /// The name that the series of one classic histogram share.
     metric: &'a str,
+    /// A hash that tells it from the other inputs of its sum.
     identity: u64,
     records: u32,
     loses_label: bool,
@@ -165,15 +170,17 @@ impl Sum {
         let group = |is_overflow| xxh3_64_with_seed(input.metric.as_bytes(), hash_labels(of_set(is_overflow)));
 
         let stage = &tally.rule.name;
-        let own = group(false);
+        let own = group(OWN_SUM);
         let of_label_set = self.registry().admit_label_set(stage, input.metric, own, self.settings.series_max);
         let is_overflow = of_label_set == Admission::Refused;
         if is_overflow {
-            self.registry().examine(stage, input.metric, of_set(false));
-            tally.all.exceed(stage, input.metric.as_bytes(), input.records, None);
+            // Note the refused labels for the report of `overflows`.
+            self.registry().examine(stage, input.metric, of_set(OWN_SUM));
+            tally.all.count_exceeded(stage, input.metric.as_bytes(), input.records, None);
         } else if of_label_set == Admission::New {
-            // A gauge would otherwise count in the overflow series too, until it expires there.
-            let parts = (input.read)(true, group(true)).unwrap_or_default();
+            // The label set may have been refused before, so the overflow series gets a stale marker for this input.
+            // A gauge would otherwise count there too, until it expires.
+            let parts = (input.read)(OVERFLOW_SUM, group(OVERFLOW_SUM)).unwrap_or_default();
             for mut part in parts.into_iter().filter(|part| part.kind() == Kind::Gauge) {
                 part.end_input();
                 tally.all.add_to_sums(part);
@@ -183,7 +190,7 @@ impl Sum {
             return false;
         }
 
-        let target_group = if is_overflow { group(true) } else { own };
+        let target_group = if is_overflow { group(OVERFLOW_SUM) } else { own };
         let parts = match self.admit(input, is_overflow, target_group, tally) {
             Ok(parts) => parts,
             Err(why) => {
@@ -210,6 +217,7 @@ impl Sum {
         }
         let mut parts = (input.read)(is_overflow, group).ok_or(Fault::Invalid(NOT_SUMMABLE))?;
         for part in &mut parts {
+            // This notes the time of receipt in milliseconds, and fails if a sample is too far ahead of it.
             if !part.receive_at(tally.all.now / 1_000_000) {
                 return Err(Fault::Invalid(NOT_SUMMABLE));
             }
@@ -219,6 +227,7 @@ impl Sum {
         match (admission, parts.first_mut()) {
             (Admission::Refused, _) => return Err(Fault::Invalid(MEMORY_IS_FULL)),
             (Admission::New, Some(first)) if first.kind() == Kind::Counter => {
+                // A new counter counts from zero only if there is evidence that it has just begun.
                 let (has_appeared, start_ms) = (input.start)();
                 first.begin_input(has_appeared, start_ms);
             }
@@ -297,10 +306,12 @@ impl Sum {
             }
             let mut part = sum::read_point(point.content, shape, identity)?;
             if part.kind() == Kind::Delta {
+                // The ID keeps a delta from being added twice if the sender retries the request.
                 part.identify_delta(request_id, points_seen, now);
             }
             Some(vec![part])
         };
+        // A point is not scraped and carries its own start time, so `start` has nothing to add.
         let input = Input { metric: &metric.name, identity, records: 1, loses_label, read, start: &|| (false, 0) };
         Some(self.take(&input, labels.clone().chain(of_resource.clone()), tally))
     }

@@ -83,7 +83,7 @@ impl Key<'_> {
             return None;
         }
         let text = self.text;
-        // The key's own quote is not that of a string around it.
+        // The key's own opening quote was counted in `self.is_in_string`, so the flag is inverted to undo that.
         let has_own_quote = text[..self.start()].ends_with(b"\"") && text[self.end()..].starts_with(b"\"");
         let is_in_string = self.is_in_string != has_own_quote;
         let Range { start, end } = Key { text, place: self.place.clone(), is_in_string }.value()?;
@@ -104,11 +104,13 @@ impl Key<'_> {
         let text = self.text;
         let (start, end) = (self.start(), self.end());
         let dashes = text[start..self.place.end].iter().take_while(|byte| **byte == b'-').count();
+        // In a flag, only dashes precede the name.
         let is_flag = dashes > 0 && start + dashes >= self.place.start;
         if !is_flag && !begins_word(text, self.place.start) {
             return None;
         }
 
+        // This is the length of each quote around the key, with its backslashes, or 0 for a key without quotes.
         let quote_len = match quote_at(&text[end..]) {
             Some((quote, backslashes)) if text[..start].ends_with(&[quote]) => backslashes + 1,
             _ => 0,
@@ -149,6 +151,7 @@ impl Key<'_> {
         }
         if let Some((value, end)) = quoted(text, at) {
             let rest = &text[end..];
+            // A string before a colon is the next key.
             if sign == Sign::Space && rest.starts_with(b":") {
                 return None;
             }
@@ -164,11 +167,12 @@ impl Key<'_> {
             return Some(if goes_on { value.start..self.bare_end(sign, value.end) } else { value });
         }
 
-        // The letters of an escaped `&` look like the start of the key.
+        // `start` mistakes the `u0026` of an escaped `&` for a part of the key, so the start of the name is tried too.
         let is_parameter = is_in_url(&text[..self.start()]) || is_in_url(&text[..self.place.start]);
+        let has_index = || self.end() > self.place.end;
         let end = if is_key_quoted {
             at + unquoted_len(&text[at..], 0)
-        } else if sign == Sign::Equals && (self.end() > self.place.end || is_parameter) {
+        } else if sign == Sign::Equals && (has_index() || is_parameter) {
             form_value_end(text, at)
         } else {
             connection_value_end(text, self.place.start, at).unwrap_or_else(|| self.bare_end(sign, at))
@@ -184,7 +188,7 @@ impl Key<'_> {
         let is_header = self.is_header();
         let takes_line = is_header && sign == Sign::ColonAndSpace;
         // The first word of such a header is its scheme.
-        let mut needs_word = self.has_word(b"authorization") && text.get(start).is_some_and(u8::is_ascii_alphabetic);
+        let mut is_in_scheme = self.has_word(b"authorization") && text.get(start).is_some_and(u8::is_ascii_alphabetic);
         let mut depth = 0;
 
         for at in start..text.len() {
@@ -199,16 +203,16 @@ impl Key<'_> {
                     return at;
                 }
                 [b',', b'\n', ..] if is_in_brackets => return at,
-                // So does the end of the string or the brackets around the key.
+                // The value ends with the string or the brackets around the key.
                 [b'"', ..] if self.is_in_string && !is_escaped(text, at) => return at,
                 [b'\'', rest @ ..] if before.ends_with(b"'") && begins_with_separator(rest) => return at,
                 [b'{' | b'[' | b'(', ..] => depth += 1,
                 [b'}' | b']' | b')', ..] if depth > 0 => depth -= 1,
                 [b'}' | b']' | b')', rest @ ..] if is_in_brackets && begins_with_separator(rest) => return at,
-                // So does the next key, except after a scheme or between the pairs of a header.
+                // It ends at the next key, except after a scheme or between the pairs of a header.
                 [b'\t', rest @ ..] if begins_with_key(rest, sign) => return at,
                 [b',' | b';', b' ', rest @ ..] if !is_header && begins_with_key(rest, sign) => return at,
-                [b' ', ..] if needs_word || takes_line || b",;".contains(&text[at - 1]) => needs_word = false,
+                [b' ', ..] if is_in_scheme || takes_line || b",;".contains(&text[at - 1]) => is_in_scheme = false,
                 [b' ', rest @ ..] if begins_with_key(rest, sign) => return at,
                 _ => {}
             }

@@ -68,6 +68,7 @@ fn edit_pairs_below(
         {
             return Ok(edit);
         }
+        // `MATCHED_FIELD` holds the parsed fields that are not stored, among them the line before a parser replaced it.
         let is_line = number == log_record::MATCHED_FIELD && key.starts_with(ORIGINAL_LINE.as_bytes());
         let role = if is_line { Role::Line } else { role.unwrap_or(Role::Copy(key)) };
         Ok(edit_any(value, path, role, editor)?.map_or(AttributeEdit::Keep, AttributeEdit::Encoded))

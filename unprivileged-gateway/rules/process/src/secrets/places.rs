@@ -71,26 +71,29 @@ impl FieldName {
         let lower = text.to_ascii_lowercase();
         let has_key = !self.last_key.needle().is_empty() && self.last_key.find(&lower).is_some();
         let mut places = if has_key { self.written_places(text, &lower) } else { Vec::new() };
+        // The text may have escapes or colour codes, which can hide what surrounds a key.
         if has_key && !readable::readings(text).is_empty() {
             places.extend(self.hidden_places(text, &places));
         }
 
         let mut add = |path: &[u8], value: json::Value<'_>| {
-            if self.ends(path) {
-                places.push(of_value(text, value));
+            if self.is_end_of_path(path) {
+                places.push(place_of_parsed(text, value));
             }
         };
-        // A key may be written with escapes.
+        // Only parsing the JSON finds a dotted name in nested objects, or a key that is written with escapes.
         let is_dotted = self.pattern.literal().len() > self.last_key.needle().len();
         if has_key && is_dotted || memchr::memmem::find(text, b"\\u00").is_some() {
             logs::parse::visit_json(&text[memchr::memchr(b'{', text).unwrap_or(0)..], &mut add);
         }
-        parsers.visit(text, true, &mut add);
+        // Keys of JSON and logfmt were found above, so this asks for the formats without keys.
+        let only_bare = true;
+        parsers.visit(text, only_bare, &mut add);
         places
     }
 
     /// Whether a dotted path ends with this name, with or without the indexes of its arrays.
-    fn ends(&self, path: &[u8]) -> bool {
+    fn is_end_of_path(&self, path: &[u8]) -> bool {
         let is_end = |path: &[u8]| {
             let mut starts = memchr::memrchr_iter(b'.', path).take(KEYS_MAX).map(|dot| dot + 1).chain([0]);
             starts.any(|start| self.pattern.matches(&path[start..]))
@@ -141,7 +144,7 @@ impl FieldName {
             let known = places.len();
 
             // The end of a printed value is a guess, so a key of JSON or logfmt within it is still found.
-            if let Some(place) = after_key(text, key.clone(), is_in_string) {
+            if let Some(place) = place_at_key(text, key.clone(), is_in_string) {
                 from = place.member.end;
                 places.extend(with_whole_member(text, place));
             } else if key.start >= printed_until
@@ -152,6 +155,7 @@ impl FieldName {
                 places.push(Place { member: key.start..value.end, value, syntax: Syntax::Printed });
             }
 
+            // Add the longest reading too, if it reaches further than what was just found for this key.
             let key = longest::Key { text, place: key, is_in_string };
             if let Some(value) = key.longest_value(&mut bytes_left)
                 && let Some(longer) = longer_place(&key, value, places[known..].last())
@@ -247,7 +251,8 @@ impl Parsers<'_> {
 }
 
 /// Returns the place of a value that a parser has found, with the key in front of it if there is one.
-fn of_value(text: &[u8], value: json::Value<'_>) -> Place {
+fn place_of_parsed(text: &[u8], value: json::Value<'_>) -> Place {
+    // The value is a slice of `text`, so its address gives its offset.
     let start = value.raw().as_ptr().addr() - text.as_ptr().addr();
     let value = start..start + value.raw().len();
     let is_quoted = text[..start].ends_with(b"\"") && text[value.end..].starts_with(b"\"");
@@ -322,7 +327,7 @@ fn has_visibility(after_key: &[u8]) -> bool {
 }
 
 /// Returns the place if the text at `key` is a key with a value.
-fn after_key(text: &[u8], key: Range<usize>, is_in_string: bool) -> Option<Place> {
+fn place_at_key(text: &[u8], key: Range<usize>, is_in_string: bool) -> Option<Place> {
     match quote_at(&text[key.end..]) {
         Some((quote, backslashes)) if text[..key.start].ends_with(&[quote]) => {
             json_member(text, key, quote, backslashes)
@@ -395,6 +400,7 @@ fn unquoted_pair_end(text: &[u8], key_start: usize, value_start: usize, is_in_st
 /// A value of logfmt is one word, but one that Java prints reaches to the next key. A rule is tried on both readings.
 fn with_whole_member(text: &[u8], mut place: Place) -> impl Iterator<Item = Place> {
     let end = match place.syntax {
+        // The two ends are equal if the value has no closing quote.
         Syntax::Pair { is_in_string } if place.member.end == place.value.end => {
             printed::member_end(text, place.member.start, place.value.start, is_in_string)
         }

@@ -44,16 +44,19 @@ pub(super) fn value(text: &[u8], key: Range<usize>, is_in_string: bool) -> Optio
     if let Some((_, backslashes)) = quote {
         at += backslashes + 1;
         let bracket = before[..before.len() - 1].trim_ascii_end().last();
+        // `('key', 'value')` or `['key', 'value']`
         if matches!(bracket, Some(b'(' | b'[')) && text[at..].starts_with(b",") {
             let start = skip_space(text, at + 1);
             return if bracket == Some(&b'(') { of_literal(text, start) } else { last_of_two_items(text, start) };
         }
+        // `"key";s:5:"value"`
         if let Some(length) = text[at..].strip_prefix(b";s:") {
             let digits = length.iter().take_while(|it| it.is_ascii_digit()).count();
             return of_literal(text, at + ";s:".len() + digits + ":".len());
         }
     }
 
+    // The remaining forms have a sign after `key` or `[key]`.
     let opening = before.iter().rev().find(|byte| !b"\"'\\".contains(byte));
     let is_index = opening == Some(&b'[') && skip_index_end(text, &mut at);
     let sign_at = at + text[at..].iter().take_while(|byte| **byte == b' ').count();
@@ -93,6 +96,7 @@ fn last_of_two_items(text: &[u8], start: usize) -> Option<Range<usize>> {
 /// Returns the end of the value of `key=value` if that is a member of an object, or one of several such lines.
 pub(super) fn member_end(text: &[u8], key_start: usize, start: usize, is_in_string: bool) -> Option<usize> {
     let mut near = &text[key_start.saturating_sub(NEAR_BYTES)..key_start];
+    // Brackets outside the string around the key do not count.
     if is_in_string && let Some(quote) = memchr::memrchr(b'"', near) {
         near = &near[quote + 1..];
     }
@@ -106,6 +110,7 @@ pub(super) fn member_end(text: &[u8], key_start: usize, start: usize, is_in_stri
         return of_literal(text, start).map(|list| list.end);
     }
     let end = bare_end(text, start, if is_member { Reach::Member } else { Reach::Line }, is_in_string);
+    // A key at the very start may begin a line of logfmt, so it counts only if the next line has a key too.
     let has_next_line = text[end..].starts_with(b"\n") && begins_with_key(&text[end + 1..]);
     (is_member || key_start > 0 || has_next_line).then_some(end)
 }
@@ -154,11 +159,12 @@ pub(super) fn is_in_brackets(before: &[u8]) -> bool {
 /// Returns how far a value reaches, judged by the text before its key.
 fn reach_after(before: &[u8]) -> Reach {
     let near = &before[before.len().saturating_sub(NEAR_BYTES)..];
-    let indented = near.iter().rev().position(|byte| !b" \t-".contains(byte)).map(|it| &near[..near.len() - it]);
+    // This is `None` if only indentation or YAML's dashes precede the key.
+    let before_indent = near.iter().rev().position(|byte| !b" \t-".contains(byte)).map(|it| &near[..near.len() - it]);
 
     if is_in_brackets(near) {
         Reach::Member
-    } else if indented.is_none_or(|rest| rest.ends_with(b"\n") || rest.ends_with(b"\\n")) {
+    } else if before_indent.is_none_or(|rest| rest.ends_with(b"\n") || rest.ends_with(b"\\n")) {
         Reach::Line
     } else {
         Reach::Word
@@ -182,6 +188,7 @@ pub(super) fn of_literal(text: &[u8], at: usize) -> Option<Range<usize>> {
     }
 }
 
+/// Returns the end of a value in a query or a form: a space, a control character, `&`, a quote, `\u` or `\n`.
 pub(super) fn form_value_end(text: &[u8], start: usize) -> usize {
     let ends = |rest: &[u8]| matches!(rest, [..=b' ' | b'&' | b'"', ..] | [b'\\', b'"' | b'u' | b'n', ..]);
     (start..text.len()).find(|at| ends(&text[*at..])).unwrap_or(text.len())
@@ -229,6 +236,7 @@ fn in_element(text: &[u8], key: Range<usize>) -> Option<Range<usize>> {
     }
 
     let start = key.end + text[key.end..].iter().take(NEAR_BYTES).position(|byte| *byte == b'>')? + 1;
+    // `<key/>` has no content.
     if text[start - 2] == b'/' {
         return None;
     }

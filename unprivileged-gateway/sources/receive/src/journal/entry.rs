@@ -61,7 +61,7 @@ pub(super) struct Entry {
     /// The ID of the container, because one daemon writes for all of them.
     container: String,
     unit: String,
-    /// An entry that is dropped only advances the position.
+    /// This is an `Err` if a setting drops the entry, which then only advances the position.
     pub(super) labels: Labelled,
     /// The OTLP severity number and the name of the level.
     level: Option<(i32, &'static str)>,

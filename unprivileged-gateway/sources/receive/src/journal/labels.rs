@@ -29,7 +29,8 @@ pub(super) type Labelled = Result<Arc<Pairs>, &'static str>;
 pub(super) struct EntryLabels {
     min_priority: Option<Priority>,
     labels: SourceLabels,
-    /// The value of `labels`, which follows an entry's default labels in [`SourceLabels::fixed`].
+    /// The setting `labels`. It is kept apart, because each miss of the cache overwrites [`SourceLabels::fixed`] with
+    /// the entry's default labels followed by these.
     configured: Pairs,
     used: Wanted,
     cache: HashMap<u128, Labelled>,
@@ -58,6 +59,7 @@ impl EntryLabels {
     /// Returns the labels of an entry. `defaults` are the labels that it has without any setting.
     pub(super) fn of(&mut self, defaults: &[(&str, &str)], fields: &Fields) -> Labelled {
         let priority = priority_of(fields);
+        // A higher number is less important.
         if priority.zip(self.min_priority).is_some_and(|(priority, min)| priority > min as usize) {
             return Err("min_priority");
         }

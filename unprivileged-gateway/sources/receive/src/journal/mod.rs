@@ -60,7 +60,7 @@ pub(crate) struct JournalSettings(Vec<SourceSettings>);
 
 #[derive(PartialEq)]
 struct SourceSettings {
-    /// The key in `logs.journals`.
+    /// The key in `logs.journals`, or `None` for `logs.journal`.
     name: Option<String>,
     journal: Journal,
     parser: Option<logs::parse::Settings>,
@@ -134,6 +134,7 @@ fn stream(JournalSource { name, settings }: JournalSource<'_>) -> [u8; 16] {
 
 struct JournalReader {
     multiline: Option<Multiline>,
+    /// The fields of an entry that are read.
     wanted: Wanted,
     journal: Journal,
     /// The section of the configuration.
@@ -152,6 +153,7 @@ impl JournalReader {
         while !self.stop.is_cancelled() {
             let began = Instant::now();
             let mark = self.intake.store().synced_watermark(Signal::Logs, &Stream::Journal(self.stream));
+            // The WAL's watermark of this journal holds the cursor of the last synced batch as its text.
             let cursor = mark.map(|mark| mark.text).filter(|cursor| !cursor.is_empty());
             let why = match self.spawn(cursor.as_deref()) {
                 Ok(child) => self.follow(child, cursor, &mut labels),
@@ -215,6 +217,7 @@ impl JournalReader {
         });
 
         let ended = self.append_entries(&received, labels);
+        // This ends the reader thread if it is blocked on the full channel.
         drop(received);
         // It may have exited already; it is reaped in any case.
         let _ = child.kill();
@@ -227,6 +230,7 @@ impl JournalReader {
             return why;
         }
 
+        // The first pattern matches both "Permission" and "permission".
         let hint = if reported.contains("ermission") || reported.contains("not seeing messages") {
             "; add the gateway's user to the group systemd-journal (usermod -aG systemd-journal USER) and restart the \
              gateway"
@@ -243,7 +247,10 @@ impl JournalReader {
         let mut batch: Vec<Entry> = Vec::new();
         let mut bytes: usize = 0;
         let mut batch_began: Option<Instant> = None;
-        let mut writers = Writers::new(true);
+        // `writers` holds the entries of each process until they are joined to complete records.
+        let can_resume = true;
+        let mut writers = Writers::new(can_resume);
+        // The position in the journal up to which all entries are in `batch` or stored.
         let mut cursor = String::new();
         let mut last_entry = Instant::now();
         let mut reading_clock = ReadingClock::new(last_entry);
@@ -259,8 +266,8 @@ impl JournalReader {
                 last_entry = Instant::now();
                 match Entry::parse(&fields, labels) {
                     Ok(mut entry) => {
-                        let cursor = std::mem::take(&mut entry.cursor);
-                        writers.add(Entry::writer, entry, cursor, self.multiline.as_ref(), clock);
+                        let entry_cursor = std::mem::take(&mut entry.cursor);
+                        writers.add(Entry::writer, entry, entry_cursor, self.multiline.as_ref(), clock);
                     }
                     Err(why) => self.unreadable(why),
                 }
@@ -288,6 +295,7 @@ impl JournalReader {
         }
     }
 
+    /// Counts the dropped entries. In place of labels, each has the key of the setting that has dropped it.
     fn count_drops(&self, batch: &[Entry]) {
         let mut dropped: BTreeMap<&str, u64> = BTreeMap::new();
         for key in batch.iter().filter_map(|entry| entry.labels.as_ref().err()) {
@@ -313,6 +321,7 @@ impl JournalReader {
         let mut backoff = Backoff::new(RETRY_FIRST, RETRY_MAX);
         loop {
             let mark = self.intake.store().synced_watermark(Signal::Logs, &Stream::Journal(self.stream));
+            // The batches of a journal are numbered from 0, and the watermark ends at the next number.
             let seq = mark.and_then(|m| m.contiguous_end()).unwrap_or(0);
             let frame = IncomingFrame {
                 signal: Signal::Logs,
@@ -357,6 +366,7 @@ impl JournalReader {
 fn read(out: ChildStdout, wanted: &Wanted, mut stored: Option<String>, entries: &SyncSender<Fields>) {
     let mut out = BufReader::new(out);
     while let Ok(fields) = export::next_entry(&mut out, wanted) {
+        // Only the first entry can be the stored one.
         let is_stored = stored.take().is_some_and(|cursor| fields.get("__CURSOR") == Some(&cursor.into_bytes()));
         if !is_stored && entries.send(fields).is_err() {
             return;

@@ -168,6 +168,7 @@ where
             Some(Err(error)) => {
                 return Err(RequestError::BodyTimeout(format!("failed to read the request body: {error}")));
             }
+            // A frame of trailers yields an empty chunk.
             Some(Ok(frame)) => frame.into_data().unwrap_or_default(),
         };
 
@@ -193,6 +194,7 @@ where
         let mut idle_timeout: Pin<Box<Sleep>> = Box::pin(sleep(BODY_IDLE));
 
         let Reader { body, memory, .. } = self;
+        // This yields `None` after either timeout. The remaining `max_wait` then decides which one is reported.
         let frame = poll_fn(|context| {
             if memory.permit.poll_capacity(context) {
                 if let Poll::Ready(frame) = Pin::new(&mut *body).poll_frame(context) {
@@ -230,6 +232,7 @@ where
     }
 
     fn no_capacity_error(&self) -> RequestError {
+        // The size of the next chunk is unknown, so the error is that for a single byte.
         RequestError::NoMemory(self.memory.permit.short(1, TIMEOUT))
     }
 

@@ -79,6 +79,7 @@ pub(crate) struct Connection {
     pub(crate) old_at: Option<Instant>,
     pub(crate) shared: ListenerContext,
     numbered: Option<Numbered>,
+    /// Holds `None` until the listener stops, and then the time that requests in flight may still take.
     stop: watch::Receiver<Option<Duration>>,
 }
 
@@ -135,6 +136,7 @@ pub(super) async fn serve(
             counters.rejected_connection(source, "too_many");
             continue;
         };
+        // A *brief* connection is over the limit. It is counted as rejected, but still served for a short time.
         if admitted.is_brief {
             counters.rejected_connection(source, "over_limit");
         }

@@ -88,6 +88,7 @@ impl ContentCoding {
         match self {
             ContentCoding::Zstd => (0, 1),
             ContentCoding::Lz4 => {
+                // Bits 4 to 6 of the sixth byte of a frame give its block size.
                 let code = compressed.get(5).map_or(0, |byte| usize::from(byte >> 4 & 7));
                 (LZ4_BLOCKS[code.clamp(4, 7) - 4] * LZ4_BLOCKS_HELD, 0)
             }
@@ -158,6 +159,7 @@ pub(crate) async fn inflate(
 /// Decompresses a single gzip member whose declared size fits in one step. In one call, the output is neither moved nor
 /// copied to the decoder's window. Returns `None` for any other input.
 async fn small_gzip(compressed: &[u8], max: usize, memory: &mut RequestMemory) -> Result<Option<Bytes>, RequestError> {
+    // The last four bytes of a member are its uncompressed size.
     let Some(trailer) = compressed.last_chunk() else { return Ok(None) };
     let length = u32::from_le_bytes(*trailer) as usize;
     if length > max.min(STEP_MAX) {

@@ -1,6 +1,7 @@
 //! Serves HTTP/1.1 and HTTP/2 on a connection, and passes each request to a [`Handler`].
 //!
 //! Headers, streams, buffers and idle times are limited here. The handler limits the bodies ([`super::body`]).
+//! A connection beyond the limits of [`super::limits`] is *brief*: it is closed after its first request.
 
 use super::connection::{BRIEF_IDLE, Connection, HANDSHAKE, REPLACED_DRAIN, Service, Stream};
 use super::header_timeout::HeaderTimer;
@@ -106,6 +107,7 @@ impl<H: Handler> Service for Http<H> {
             None => HTTP_IDLE,
             Some(_) => HANDSHAKE,
         };
+        // The first bytes tell HTTP/2 from HTTP/1.1. The result is `None` if the peer disconnects or is too slow.
         let stream = tokio::select! {
             biased;
             stream = http2_preface::read(stream, idle, HANDSHAKE) => stream,
@@ -129,7 +131,8 @@ impl<H: Handler> Service for Http<H> {
     }
 }
 
-fn numbered(mut request: Request<Incoming>, number: Option<ConnectionNumber>) -> Request<Incoming> {
+/// Adds the number by which the probe's reports link a request to the process that has sent it.
+fn with_connection_number(mut request: Request<Incoming>, number: Option<ConnectionNumber>) -> Request<Incoming> {
     if let Some(number) = number {
         request.extensions_mut().insert(number);
     }
@@ -147,7 +150,9 @@ async fn serve_http2(stream: impl Stream, handler: Arc<impl Handler>, accepted: 
         let handler = handler.clone();
         requests.notify_one();
         // The future has several kilobytes. Unless it is boxed, it is copied at each step of spawning a task.
-        Box::pin(async move { Ok::<_, Infallible>(handler.respond(source, peer, numbered(request, number)).await) })
+        Box::pin(async move {
+            Ok::<_, Infallible>(handler.respond(source, peer, with_connection_number(request, number)).await)
+        })
     });
 
     let mut builder = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
@@ -178,19 +183,18 @@ async fn serve_http1(stream: http2_preface::Prefixed<impl Stream>, handler: Arc<
     let is_brief = accepted.admitted.is_brief;
     let timer = HeaderTimer::new();
     let number = accepted.number();
-    let heads = timer.clone();
+    let header_timer = timer.clone();
     let keep_alive = accepted.shared.keep_alive.clone();
     let service = service_fn(move |request: Request<Incoming>| {
         let handler = handler.clone();
-        let heads = heads.clone();
+        let header_timer = header_timer.clone();
         let keep_alive = keep_alive.clone();
         async move {
-            let _busy = heads.head_is_read();
-            let mut response = handler.respond(source, peer, numbered(request, number)).await;
-            if is_brief
-                || old_at.is_some_and(|at| Instant::now() >= at)
-                || keep_alive.is_disabled.load(Ordering::Relaxed)
-            {
+            // The timeout for headers is suspended while this guard lives.
+            let _busy = header_timer.head_is_read();
+            let mut response = handler.respond(source, peer, with_connection_number(request, number)).await;
+            let is_too_old = || old_at.is_some_and(|at| Instant::now() >= at);
+            if is_brief || is_too_old() || keep_alive.is_disabled.load(Ordering::Relaxed) {
                 response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
             }
             Ok::<_, Infallible>(response)

@@ -88,6 +88,7 @@ impl Limits {
             });
         }
 
+        // Each connection takes at most a quarter of what is left, so that later ones get a window too.
         let available = (state.free_window / 4).min(WINDOW_MAX);
         let window = if available >= WINDOW_MIN { available } else { 0 };
         state.free_window -= window;

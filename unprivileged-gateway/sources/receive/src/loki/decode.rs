@@ -95,6 +95,7 @@ fn protobuf_entry(entry: &[u8], writer: &mut Writer<'_>) -> Result<(), WireError
             _ => {}
         }
     }
+    // `Unusable` holds the time as the sender wrote it, which is empty if there is none.
     match i64::try_from(at) {
         Ok(0) => writer.entry(SenderTime::Unusable(b""), line),
         Ok(at @ 1..) => writer.entry(SenderTime::At(at as u64), line),
@@ -165,6 +166,7 @@ fn json_entry(entry: json::Value<'_>, writer: &mut Writer<'_>) {
     let mut time = None;
     let mut line = None;
     let mut metadata = None;
+    // The keys of an array are its indexes.
     entry.children(|key, value| match key {
         b"0" | b"ts" | b"timestamp" => time = Some(value),
         b"1" | b"line" => line = Some(value),

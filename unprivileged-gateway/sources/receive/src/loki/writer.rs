@@ -104,9 +104,11 @@ pub(super) struct Writer<'a> {
     out: Vec<u8>,
     /// The maximum of the length of `out` plus `overhead`.
     capacity: usize,
+    /// The estimated memory of the groups and parts, apart from their records in `out`.
     overhead: usize,
     is_full: bool,
     groups: Vec<StreamEntries>,
+    /// The index in `groups` for each text of labels.
     by_text: HashMap<&'a [u8], usize>,
     /// The group of the current stream, or the reason why its entries are skipped.
     current: Result<usize, (Flaw, String)>,
@@ -115,6 +117,7 @@ pub(super) struct Writer<'a> {
     /// The fields of the current entry. Its metadata keeps its allocation from one entry to the next.
     record: Record<'static>,
     metadata_pairs: usize,
+    /// The number of entries in `out`.
     written: u64,
     dropped: u32,
     skipped: BTreeMap<Flaw, Skipped>,
@@ -218,6 +221,7 @@ impl<'a> Writer<'a> {
         match &self.current {
             _ if self.is_full => {}
             Err((flaw, why)) => count_skipped(&mut self.skipped, Position { entry: 0, ..self.position }, *flaw, why),
+            // A stream has no labels if `relabel` has dropped it.
             Ok(group) if self.groups[*group].labels.pairs.is_none() => self.dropped += 1,
             Ok(_) if self.metadata_pairs > METADATA_PAIRS_MAX => {
                 let why = format!("the structured metadata has more than {METADATA_PAIRS_MAX} pairs");
@@ -239,7 +243,8 @@ impl<'a> Writer<'a> {
             SenderTime::At(at) => {
                 self.record.metadata.set(ORIGINAL_TIME, at.to_string().as_bytes());
                 self.is_repaired = true;
-                // The sender may have used a larger unit than nanoseconds.
+                // The sender may have used a larger unit than nanoseconds. The added nanoseconds keep entries apart
+                // as above, and stay below one such unit.
                 unit_of_time(at, self.received_at).map_or(receipt, |unit| at * unit + self.written % unit)
             }
             SenderTime::Unusable([]) => receipt,

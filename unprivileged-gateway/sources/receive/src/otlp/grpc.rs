@@ -140,6 +140,7 @@ where
             "the message has {length} bytes, but the maximum is {max}; send smaller batches"
         )));
     }
+    // Reserve what has been read and at most one step of the rest, because the length is only a claim so far.
     reader.memory.reach(reader.taken + (length.saturating_sub(first.len()) as u64).min(STEP)).await?;
     if first.len() > length {
         return Err(RequestError::Malformed("the unary request has more than one message".into()));

@@ -137,7 +137,8 @@ impl<I: FrameSink> ReceiverContext<I> {
         }
     }
 
-    /// Runs `work` to find the pods of a request of `bytes` bytes, and counts how they were found.
+    /// Runs `work` to find the pods of a request of `bytes` bytes, and counts how they were found. Returns the default
+    /// if no pods are looked up.
     pub(super) async fn attribute<T: Default>(
         &self,
         target: MetadataTarget,
@@ -239,8 +240,10 @@ async fn validate(
     memory: &mut RequestMemory,
 ) -> Result<Validated, RequestError> {
     let mut checked = check(request, &bytes);
+    // `odd_ids` means that a trace or span ID is missing or has a wrong length.
     let is_valid = checked.as_ref().is_ok_and(|counts| !counts.odd_ids);
     if !is_valid {
+        // Reserve memory for the request and a repaired copy. If the repair fails, the first check counts.
         memory.shrink_to(bytes.len() as u64);
         memory.grow(bytes.len() as u64).await?;
         if let Some(body) = repaired(request, &bytes, max, repair.get_or_insert_default()) {
@@ -259,6 +262,7 @@ async fn validate(
         memory.grow(2 * (bytes.len() as u64 + u64::from(items) * ORIGINAL_TIME_BYTES)).await?;
         if let Some(body) = with_possible_times(request, &bytes, counts, now) {
             bytes = body.into();
+            // Even an empty `Repair` tells the caller that the bytes have changed.
             repair.get_or_insert_default();
         }
     }

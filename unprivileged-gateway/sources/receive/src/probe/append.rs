@@ -28,7 +28,9 @@ use telemetry::{FileFault, Telemetry, now_ns};
 use wal::Stream;
 
 /// A chunk that the WAL rejects as too large is halved until it is no larger than this.
-const PIECE_BYTES_MIN: usize = 4 << 10;
+const CHUNK_BYTES_MIN: usize = 4 << 10;
+const FIRST_FILE_OFFSET: u64 = 0;
+const FIRST_WINDOW_SEQ: u64 = 1;
 
 /// The reason why a frame stays at the front of the queue.
 pub(super) enum BlockedReason {
@@ -43,7 +45,7 @@ pub(super) struct AppendAttempt<'a> {
     pub(super) intake: &'a Intake,
     pub(super) telemetry: &'a Telemetry,
     pub(super) log: &'a SignalLog,
-    pub(super) names: &'a mut LogFileMetadata,
+    pub(super) pod_metadata: &'a mut LogFileMetadata,
     /// The time at which the frame was queued.
     pub(super) since: Instant,
     pub(super) records: &'a mut OpenRecords,
@@ -56,40 +58,42 @@ pub(super) struct AppendAttempt<'a> {
 }
 
 impl AppendAttempt<'_> {
-    pub(super) fn item(&mut self, item: &mut QueuedFrame) -> Result<(), BlockedReason> {
-        self.built_frames()?;
+    pub(super) fn append(&mut self, item: &mut QueuedFrame) -> Result<(), BlockedReason> {
+        // Frames that a blocked attempt or a timeout has left come first. For `Expired`, that is all the work.
+        self.append_built_frames()?;
         match item {
             QueuedFrame::Expired => Ok(()),
             QueuedFrame::Bytes { file, offset, bytes, has_more, chunk_context, .. } => {
                 if !bytes.is_empty() {
-                    self.bytes(file, offset, bytes, *has_more, chunk_context)?;
+                    self.append_bytes(file, offset, bytes, *has_more, chunk_context)?;
                 }
                 self.records.note_more(file, *has_more);
                 Ok(())
             }
-            QueuedFrame::Close { file, closed, chunk_context } => self.close(file, closed, chunk_context),
-            QueuedFrame::Window { origin, .. } if origin.must_wait(self.names.pods()) => {
+            QueuedFrame::Close { file, closed, chunk_context } => self.close_file(file, closed, chunk_context),
+            QueuedFrame::Window { origin, .. } if origin.must_wait(self.pod_metadata.pods()) => {
                 Err(BlockedReason::AwaitsMetadata)
             }
             QueuedFrame::Window { seq, start, origin, pieces, unreadable } => {
                 let stages = self.intake.stages();
                 let rules = stages.cpu_profile_rules.as_ref();
-                if let Some(labels) = stacks::labels(origin, self.names.pods(), rules) {
+                if let Some(labels) = stacks::labels(origin, self.pod_metadata.pods(), rules) {
                     for piece in pieces.iter_mut() {
                         piece.intake_meta.enrichment = labels.clone();
                     }
                 } else if let Some(rules) = rules {
+                    // The relabelling rules have dropped the window. Its number is still recorded below.
                     let dropped = std::mem::take(pieces).len() as u64;
                     self.sum.probe.records += dropped;
                     self.telemetry.processed(Signal::Profiles, &rules.name, dropped);
                 }
-                self.window(*seq, *start, pieces, *unreadable)
+                self.append_window(*seq, *start, pieces, *unreadable)
             }
         }
     }
 
     /// Removes the appended part from the front of `bytes`, so that the next attempt resumes after it.
-    fn bytes(
+    fn append_bytes(
         &mut self,
         file: &Arc<LogFile>,
         offset: &mut u64,
@@ -97,19 +101,20 @@ impl AppendAttempt<'_> {
         has_more: bool,
         context: &ChunkContext,
     ) -> Result<(), BlockedReason> {
-        if file.pod.as_ref().is_some_and(|pod| self.names.should_wait(pod, *offset == 0, self.since)) {
+        if file.pod.as_ref().is_some_and(|pod| self.pod_metadata.should_wait(pod, *offset == 0, self.since)) {
             return Err(BlockedReason::AwaitsMetadata);
         }
         let stages = self.intake.stages();
-        let (names, dropped_by) = self.names_of(&stages, file, context);
+        let (names, dropped_by) = self.metadata_of(&stages, file, context);
         let chosen = stages.for_file(&file.info(context, &names));
         if chosen.has_invalid_annotation {
             self.telemetry.parse_failed(ANNOTATION, "annotation", memchr::memchr_iter(b'\n', bytes).count() as u64);
         }
+        // Bytes that need no processing are stored as they are, after any records that are still open.
         if !chosen.has_rules() && dropped_by.is_none() && !self.has_piece_of_line(file, *offset, bytes, has_more) {
             self.records.end(&stages, &file.join_key);
-            self.built_frames()?;
-            return self.unchanged_bytes(file, offset, bytes, context, &names);
+            self.append_built_frames()?;
+            return self.append_unchanged_bytes(file, offset, bytes, context, &names);
         }
 
         let rules = chosen.rules();
@@ -135,10 +140,11 @@ impl AppendAttempt<'_> {
             *offset += done as u64;
             drop(bytes.split_to(done));
             if bytes.is_empty() && !self.can_keep {
+                // An old probe cannot send acknowledged bytes again, so no record may stay open.
                 self.records.flush(&stages, &file.join_key);
                 self.records.pending.keeps.clear();
             }
-            self.built_frames()?;
+            self.append_built_frames()?;
         }
         Ok(())
     }
@@ -160,15 +166,15 @@ impl AppendAttempt<'_> {
         let (end, is_stored) = match ranges.into_iter().find(|(from, to)| *to > offset && from < to) {
             Some((from, to)) if from <= offset => (to, true),
             Some((from, _)) => (from, false),
-            None => (u64::MAX, false),
+            None => (u64::MAX, false), // Nothing after `offset` is stored.
         };
         ((end - offset).min(len as u64) as usize, is_stored)
     }
 
     /// Appends the frames of completed records.
-    fn built_frames(&mut self) -> Result<(), BlockedReason> {
+    fn append_built_frames(&mut self) -> Result<(), BlockedReason> {
         while let Some(built) = self.records.pending.frames.pop_front() {
-            if let Err(blocked) = self.built_frame(&built) {
+            if let Err(blocked) = self.append_built_frame(&built) {
                 self.records.pending.frames.push_front(built);
                 return Err(blocked);
             }
@@ -176,25 +182,25 @@ impl AppendAttempt<'_> {
         Ok(())
     }
 
-    fn built_frame(
+    fn append_built_frame(
         &mut self,
         BuiltFrame { frame, file, offset, len, tally }: &BuiltFrame,
     ) -> Result<(), BlockedReason> {
-        self.close_file_gap(file, *offset)?;
+        self.record_file_gap(file, *offset)?;
         match self.intake.append_processed(frame, *self.last, tally).map_err(blocked)? {
             AppendResult::New(receipt) => {
                 self.count(receipt, frame.source, u64::from(frame.items) + u64::from(tally.dropped_total()), *len);
                 self.intake.count_processed(tally, Signal::Logs);
             }
-            AppendResult::Duplicate(receipt) => self.note(receipt),
+            AppendResult::Duplicate(receipt) => self.note_receipt(receipt),
             // The next connection begins at the stored position, with new records.
             other => return Err(BlockedReason::Lost(Disconnect::Refused(format!("the WAL returned {other:?}")))),
         }
         Ok(())
     }
 
-    fn close_file_gap(&mut self, file: &LogFile, offset: u64) -> Result<(), BlockedReason> {
-        self.close_gap(&file.stream(), 0, offset, |missing| Gap {
+    fn record_file_gap(&mut self, file: &LogFile, offset: u64) -> Result<(), BlockedReason> {
+        self.record_gap(&file.stream(), FIRST_FILE_OFFSET, offset, |missing| Gap {
             what: format!("{} bytes of {}/{} before byte {offset}", missing, file.root, file.path),
             // The probe counts the bytes that it skips on purpose.
             amount: if file.flushed_at == Some(offset) { 0 } else { missing },
@@ -202,7 +208,7 @@ impl AppendAttempt<'_> {
     }
 
     /// Appends the bytes of a file without rules.
-    fn unchanged_bytes(
+    fn append_unchanged_bytes(
         &mut self,
         file: &LogFile,
         offset: &mut u64,
@@ -212,12 +218,12 @@ impl AppendAttempt<'_> {
     ) -> Result<(), BlockedReason> {
         let mut len_max = bytes.len();
         while !bytes.is_empty() {
-            self.close_file_gap(file, *offset)?;
+            self.record_file_gap(file, *offset)?;
             let len = len_max.min(bytes.len());
-            let (frame, is_misread) = file.chunk(chunk_context, names, *offset, bytes.slice(..len));
+            let (frame, is_misread) = file.bytes_frame(chunk_context, names, *offset, bytes.slice(..len));
             let appended = match self.intake.append(&frame, *self.last) {
-                Err(e) if e.class == RefusalClass::Invalid && len > PIECE_BYTES_MIN => {
-                    len_max = file.cut(*offset, &bytes[..len]);
+                Err(e) if e.class == RefusalClass::Invalid && len > CHUNK_BYTES_MIN => {
+                    len_max = file.split_point(*offset, &bytes[..len]);
                     continue;
                 }
                 appended => appended.map_err(blocked)?,
@@ -231,10 +237,10 @@ impl AppendAttempt<'_> {
                     len
                 }
                 AppendResult::Duplicate(receipt) => {
-                    self.note(receipt);
+                    self.note_receipt(receipt);
                     len
                 }
-                // The bytes before the new part are stored already; only the new part is appended.
+                // Nothing was appended, because only `from..to` is new. The next round appends just that range.
                 AppendResult::Trim { from, to } => {
                     len_max = usize::try_from(to.saturating_sub(from)).unwrap_or(len).max(1);
                     usize::try_from(from.saturating_sub(*offset)).unwrap_or(len).min(len)
@@ -257,7 +263,7 @@ impl AppendAttempt<'_> {
     }
 
     /// Returns what is stored with the lines of a file, and the name of the relabelling rules if they drop it.
-    fn names_of<'s>(
+    fn metadata_of<'s>(
         &self,
         stages: &'s Stages,
         file: &LogFile,
@@ -268,7 +274,7 @@ impl AppendAttempt<'_> {
         }
 
         let Some(pod) = &file.pod else { return Default::default() };
-        let names = self.names.known(pod);
+        let names = self.pod_metadata.known(pod);
         match stages.relabel_file(pod, || file.info(context, &names)) {
             None => (names, None),
             Some(Ok(labels)) => (FileMetadata { labels, ..names }, None),
@@ -277,25 +283,31 @@ impl AppendAttempt<'_> {
     }
 
     /// Readers need an end marker only for a file whose bytes are stored as they are.
-    fn close(&mut self, file: &LogFile, closed: &Closed, chunk_context: &ChunkContext) -> Result<(), BlockedReason> {
+    fn close_file(
+        &mut self,
+        file: &LogFile,
+        closed: &Closed,
+        chunk_context: &ChunkContext,
+    ) -> Result<(), BlockedReason> {
         let stages = self.intake.stages();
-        let (names, dropped_by) = self.names_of(&stages, file, chunk_context);
+        let (names, dropped_by) = self.metadata_of(&stages, file, chunk_context);
         self.records.closed(&stages, file, &closed.reason);
-        self.built_frames()?;
+        self.append_built_frames()?;
         if self.log.log.watermark(&file.stream()).is_none()
             || dropped_by.is_some()
             || stages.for_file(&file.info(chunk_context, &names)).has_rules()
         {
             return Ok(());
         }
-        match self.intake.append(&file.last(chunk_context, &names, closed), *self.last).map_err(blocked)? {
-            AppendResult::New(receipt) | AppendResult::Duplicate(receipt) => self.note(receipt),
+        match self.intake.append(&file.end_marker(chunk_context, &names, closed), *self.last).map_err(blocked)? {
+            AppendResult::New(receipt) | AppendResult::Duplicate(receipt) => self.note_receipt(receipt),
             AppendResult::Trim { .. } | AppendResult::Rewind { .. } | AppendResult::Dropped => {}
         }
         Ok(())
     }
 
-    fn window(
+    /// Appends the pieces of window `seq`. `start` is the random ID of this start of the probe, and names its stream.
+    fn append_window(
         &mut self,
         seq: u64,
         start: [u8; 16],
@@ -303,7 +315,7 @@ impl AppendAttempt<'_> {
         unreadable: bool,
     ) -> Result<(), BlockedReason> {
         let stream = Stream::Stack(start);
-        self.close_gap(&stream, 1, seq, |missing| Gap {
+        self.record_gap(&stream, FIRST_WINDOW_SEQ, seq, |missing| Gap {
             what: format!("{missing} windows of stacks before number {seq}"),
             amount: missing,
         })?;
@@ -313,14 +325,14 @@ impl AppendAttempt<'_> {
             {
                 // The streams of additional pieces skip every window that was not split, so their gaps are not losses.
                 let (stream, from, _) = origin.range();
-                self.close_gap(&stream, 1, from, |_| Gap { what: String::new(), amount: 0 })?;
+                self.record_gap(&stream, FIRST_WINDOW_SEQ, from, |_| Gap { what: String::new(), amount: 0 })?;
             }
             match self.intake.append(piece, *self.last) {
                 Ok(AppendResult::New(receipt)) => {
                     let bytes = piece.body.iter().map(|b| b.len() as u64).sum();
                     self.count(receipt, piece.source, piece.items.into(), bytes);
                 }
-                Ok(AppendResult::Duplicate(receipt)) => self.note(receipt),
+                Ok(AppendResult::Duplicate(receipt)) => self.note_receipt(receipt),
                 Ok(other) => {
                     return Err(blocked(unexpected_append(format!(
                         "the WAL returned {other:?} for a window of stacks"
@@ -334,7 +346,7 @@ impl AppendAttempt<'_> {
             pieces.pop_front();
         }
         // The number is always marked as stored. Otherwise the window would be requested again after a restart.
-        self.close_gap(&stream, 1, seq.saturating_add(1), |missing| Gap {
+        self.record_gap(&stream, FIRST_WINDOW_SEQ, seq.saturating_add(1), |missing| Gap {
             what: format!("window {seq} of stacks, which could not be read"),
             amount: if unreadable { missing } else { 0 },
         })
@@ -342,7 +354,7 @@ impl AppendAttempt<'_> {
 
     /// Records a gap between the stored end of a stream and `upto`, if there is one. `first` is the stream's lowest
     /// position. `gap` describes a gap of the given size, which is reported unless its amount is 0.
-    fn close_gap(
+    fn record_gap(
         &mut self,
         stream: &Stream,
         first: u64,
@@ -367,13 +379,13 @@ impl AppendAttempt<'_> {
         Ok(())
     }
 
-    fn note(&mut self, receipt: Receipt) {
+    fn note_receipt(&mut self, receipt: Receipt) {
         *self.last = Some(receipt);
         self.sum.receipt = Some(receipt);
     }
 
     fn count(&mut self, receipt: Receipt, source: Source, items: u64, bytes: u64) {
-        self.note(receipt);
+        self.note_receipt(receipt);
         let sum = if source == Source::Docker { &mut self.sum.docker } else { &mut self.sum.probe };
         sum.records += items;
         sum.bytes += bytes;

@@ -116,7 +116,7 @@ impl Setup {
     pub(super) async fn run(self, probe_state: ProbeState) {
         let Setup { socket, node, sources, containers, window, intake, budget, telemetry, lines, stop, .. } = self;
         let limits = Limits::default();
-        let reported = Default::default();
+        let warned = Default::default();
         let mut context = ProbeContext {
             intake,
             known_containers: self.known_containers,
@@ -128,7 +128,7 @@ impl Setup {
             window,
             limits,
             lines,
-            warned: reported,
+            warned,
         };
 
         let mut absent = Backoff::new(ABSENT_FIRST, ABSENT_MAX);

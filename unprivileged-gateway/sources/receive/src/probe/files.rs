@@ -78,7 +78,8 @@ impl LogFile {
         self.path.len() + self.root.len() + self.container.as_ref().map_or(0, ContainerLabels::size)
     }
 
-    fn place(&self, offset: u64, end: Option<String>) -> FileRef {
+    /// `end` is the reason for closing the file, which only its end marker has.
+    fn file_ref(&self, offset: u64, end: Option<String>) -> FileRef {
         FileRef {
             root: self.root.clone(),
             path: self.path.clone(),
@@ -91,7 +92,7 @@ impl LogFile {
     }
 
     /// Builds the frame for a chunk of the file. Also returns whether its bytes seem to have another encoding.
-    pub(super) fn chunk(
+    pub(super) fn bytes_frame(
         &self,
         context: &ChunkContext,
         names: &FileMetadata,
@@ -114,14 +115,18 @@ impl LogFile {
         items: u32,
         body: Bytes,
     ) -> IncomingFrame {
-        let place = FileRef { len: (body.len() as u64 != len).then_some(len), ..self.place(offset, None) };
+        // The length in the file is stored only if decoding or rules have given the body another length.
+        let file_ref = FileRef { len: (body.len() as u64 != len).then_some(len), ..self.file_ref(offset, None) };
         let origin = Some(FrameOrigin::LogBytes { file: self.key, offset, len });
-        IncomingFrame { source: self.source(), ..chunk_frame(context, names, place, items, body, origin) }
+        IncomingFrame { source: self.source(), ..chunk_frame(context, names, file_ref, items, body, origin) }
     }
 
     /// Returns the file as readers of its frames will see it.
     pub(super) fn info(&self, context: &ChunkContext, names: &FileMetadata) -> LogFileInfo {
-        LogFileInfo::new(&FileRef { labels: names.labels.clone(), ..self.place(0, None) }, &enrichment(context, names))
+        LogFileInfo::new(
+            &FileRef { labels: names.labels.clone(), ..self.file_ref(0, None) },
+            &enrichment(context, names),
+        )
     }
 
     /// Passes decoded text to `take` with its length in the file: all of it, or line by line if decoding changes it.
@@ -134,6 +139,7 @@ impl LogFile {
     ) -> (usize, bool) {
         let Some(decoder) = self.decoder else { return (take(bytes, bytes.len()).consumed, false) };
         let (text, is_misread) = decoder.decode(offset, bytes);
+        // The decoder returns the same buffer if it has nothing to convert.
         let is_unchanged = std::ptr::eq(&text[..], &bytes[..]);
         if is_unchanged {
             return (take(bytes, bytes.len()).consumed, is_misread);
@@ -153,7 +159,7 @@ impl LogFile {
     }
 
     /// Returns where to split an oversized chunk, which is after the last whole line of its first half.
-    pub(super) fn cut(&self, offset: u64, bytes: &[u8]) -> usize {
+    pub(super) fn split_point(&self, offset: u64, bytes: &[u8]) -> usize {
         // An even length keeps the code units of UTF-16 whole.
         let half = (bytes.len() / 2) & !1;
         self.whole_lines(offset, &bytes[..half]).unwrap_or(half)
@@ -168,8 +174,8 @@ impl LogFile {
     }
 
     /// Builds the chunk that marks the end of the file. It holds no bytes and no record.
-    pub(super) fn last(&self, context: &ChunkContext, names: &FileMetadata, closed: &Closed) -> IncomingFrame {
-        chunk_frame(context, names, self.place(closed.end, Some(closed.reason.clone())), 0, Bytes::new(), None)
+    pub(super) fn end_marker(&self, context: &ChunkContext, names: &FileMetadata, closed: &Closed) -> IncomingFrame {
+        chunk_frame(context, names, self.file_ref(closed.end, Some(closed.reason.clone())), 0, Bytes::new(), None)
     }
 }
 
@@ -244,9 +250,9 @@ impl AnnouncedFiles {
         let pod = if root == PODS { PodLogPath::parse(&path) } else { None };
         let is_plain = root != PODS && container.is_none();
         let decoder = is_plain.then(|| Decoder::new(opened.text, self.sources.get(&root).copied().flatten()));
-        let place = FileRef { root, path, id: key.id, ..FileRef::default() };
-        let join_key = LogFileInfo::new(&place, &[]).key(&place).into();
-        let FileRef { root, path, .. } = place;
+        let file_ref = FileRef { root, path, id: key.id, ..FileRef::default() };
+        let join_key = LogFileInfo::new(&file_ref, &[]).key(&file_ref).into();
+        let FileRef { root, path, .. } = file_ref;
         let file = Arc::new(LogFile {
             number: opened.file,
             flushed_at: opened.text.flushed_at,

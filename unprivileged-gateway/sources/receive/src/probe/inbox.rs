@@ -69,7 +69,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             while self.header_len < HEADER_BYTES {
                 let count = read(&mut self.from, &mut self.head[self.header_len..]).await?;
                 if count == 0 {
-                    return Err(self.ended());
+                    return Err(self.closed_error());
                 }
                 self.header_len += count;
             }
@@ -79,9 +79,10 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
                 None => {
                     self.reserve_memory().await?;
                     let head = self.head;
-                    let body = self.body();
+                    let body = self.body_len();
+                    // A frame without a body is complete after its header.
                     if let Some(frame) = self.feed(&head)? {
-                        return Ok(self.whole(frame));
+                        return Ok(self.finish_frame(frame));
                     }
                     self.rest = Some(body);
                     body
@@ -91,19 +92,19 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             let len_max = rest.min(self.chunk.len());
             let count = read(&mut self.from, &mut self.chunk[..len_max]).await?;
             if count == 0 {
-                return Err(self.ended());
+                return Err(self.closed_error());
             }
             self.rest = Some(rest - count);
             let fed = self.decoder.feed(&mut &self.chunk[..count]);
             if let Some(frame) = fed.map_err(|e| FrameError::Broken(e.to_string()))? {
-                return Ok(self.whole(frame));
+                return Ok(self.finish_frame(frame));
             }
         }
     }
 
     /// Returns the length of the frame's body. It is capped, so that the decoder is reached and reports an excessive
     /// length.
-    fn body(&self) -> usize {
+    fn body_len(&self) -> usize {
         let word =
             |at: usize| u32::from_le_bytes([self.head[at], self.head[at + 1], self.head[at + 2], self.head[at + 3]]);
         let control_len = (word(CONTROL_LEN_AT) as usize).min(CONTROL_BYTES_MAX);
@@ -114,8 +115,9 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
     /// Waits until the frame's memory is reserved.
     async fn reserve_memory(&mut self) -> Result<(), FrameError> {
         let factor = if self.head[KIND_AT] == STACKS_KIND { STACKS_FACTOR } else { 1 };
-        // Even if a frame needs more than half of a small budget, frames are still read, one at a time.
-        let need = (self.body() as u64 * factor).min(self.budget.limit() / 2).max(self.body() as u64);
+        // The estimate is capped at half of the budget, so that a small budget can grant it. The body itself is always
+        // reserved in full.
+        let need = (self.body_len() as u64 * factor).min(self.budget.limit() / 2).max(self.body_len() as u64);
         let budget = &self.budget;
         let permit = self.permit.get_or_insert_with(|| budget.permit(BudgetShare::Ingest));
         while permit.bytes() < need {
@@ -135,7 +137,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         self.decoder.feed(&mut &*bytes).map_err(|e| FrameError::Broken(e.to_string()))
     }
 
-    fn whole(&mut self, frame: Frame) -> ReceivedFrame {
+    fn finish_frame(&mut self, frame: Frame) -> ReceivedFrame {
         self.header_len = 0;
         self.rest = None;
         let budget = &self.budget;
@@ -143,7 +145,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         ReceivedFrame { frame, permit }
     }
 
-    fn ended(&self) -> FrameError {
+    fn closed_error(&self) -> FrameError {
         match self.header_len {
             0 => FrameError::Gone("the probe closed the connection".into()),
             _ => FrameError::Gone("the probe closed the connection in the middle of a frame".into()),

@@ -70,6 +70,7 @@ struct Source {
     position: u64,
     context: ChunkContext,
     names: FileMetadata,
+    /// Whether the current file was rotated, and no chunk of its successor has come yet.
     is_rotated: bool,
     /// The value of [`OpenRecords::clock`] since which the source waits for another file to continue it.
     closed_at: Option<u64>,
@@ -86,7 +87,7 @@ struct FileRange {
     file: Arc<LogFile>,
     offset: u64,
     len: u64,
-    /// The offset that the probe was last asked to keep.
+    /// The offset that the probe was last asked to keep, or [`KEEP_NOTHING`].
     kept_from: u64,
 }
 
@@ -142,7 +143,9 @@ impl OpenRecords {
         {
             // The frame with the start of this file also holds the records that began in the earlier one.
             self.held_bytes -= source.held_bytes();
-            source.stream = RecordStream::at(source.stream.position(), true);
+            // So the open records are discarded, and their bytes get empty frames.
+            let is_resumed = true;
+            source.stream = RecordStream::at(source.stream.position(), is_resumed);
             source.build_frames(source.stream.position(), None, Vec::new(), &mut self.pending);
         }
         self.end(stages, key);
@@ -174,6 +177,7 @@ impl OpenRecords {
     ) -> (usize, bool) {
         let Chunk { file, offset, context, names } = *chunk;
         let source = self.sources.entry(file.join_key.clone()).or_insert_with(|| Source {
+            // The stream resumes after stored records, unless the probe begins at this offset on purpose.
             stream: RecordStream::at(offset, file.flushed_at != Some(offset)),
             ranges: VecDeque::new(),
             position: offset,
@@ -213,11 +217,13 @@ impl OpenRecords {
         self.update_source(stages, key, |source, rules| source.stream.flush(rules));
     }
 
-    /// Handles the end of a file.
+    /// Handles the end of a file. [`ipc::Closed`] lists the reasons.
     pub(super) fn closed(&mut self, stages: &Stages, file: &LogFile, reason: &str) {
         let key = &file.join_key;
         let Some(source) = self.sources.get_mut(key) else { return };
         let is_current = source.ranges.back().is_some_and(|current| current.file.key == file.key);
+        // Start the wait for a successor. A "quiet" file needs none: the probe closes it only to end a line that has no
+        // line feed, and announces it again at once.
         if source.is_rotated || is_current && reason != "quiet" {
             source.closed_at = Some(self.clock);
         }

@@ -32,6 +32,8 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 const APPEND_RETRY: Duration = Duration::from_millis(500);
 /// How often open records are checked for their timeout.
 const TICK: Duration = Duration::from_millis(100);
+/// If the probe reads files at a longer interval than this, the timeouts of open records grow in proportion.
+const SLOW_READ_INTERVAL: Duration = Duration::from_millis(400);
 /// If the probe's status is this late, and no other frame has come either, the probe has stalled and open records wait.
 const STALLED_AFTER: Duration = Duration::from_millis(500);
 /// The maximum number of distinct warnings that [`ProbeContext::warn_once`] logs.
@@ -98,11 +100,11 @@ pub(super) struct Session<'a, S> {
     profiles: StreamQueue,
     window_check: WindowCheck,
     stop: CancellationToken,
-    /// For each stream, the refusal that blocks it.
+    /// The refusals that block `logs` and `profiles`, in this order.
     blocked_by: [Option<String>; 2],
     /// Changes when a pod is added or removed, so that frames that wait for metadata are retried.
     pods_changed: watch::Receiver<()>,
-    /// The intervals that the probe follows, if it accepts a delay.
+    /// The intervals that the probe follows, or `None` if it cannot be told the gateway's maximum delay.
     intervals: Option<Intervals>,
     last_frame: Instant,
     last_tick: Instant,
@@ -185,6 +187,7 @@ impl<S: AsyncRead + AsyncWrite> Session<'_, S> {
     /// bytes.
     async fn send_initial_acks(&mut self) -> Result<(), Disconnect> {
         let watermark = self.context.intake.store().synced_watermark(Signal::Profiles, &Stream::Stack(self.start));
+        // Windows are numbered from 1, so 0 acknowledges none. The end of a watermark is exclusive.
         let last_stored = watermark.and_then(|mark| mark.contiguous_end()).map_or(0, |end| end.saturating_sub(1));
         let delay = self.intervals.map(|_| Ack::delay(self.context.intake.store().schedule().max_delay()));
         self.send([Ack::new(StreamId::Logs, 0), Ack::new(StreamId::Profiles, last_stored)].into_iter().chain(delay))
@@ -193,6 +196,7 @@ impl<S: AsyncRead + AsyncWrite> Session<'_, S> {
 
     /// Appends the queued frames, and then handles the next event.
     async fn step(&mut self) -> Result<(), Disconnect> {
+        // No tick runs without open records, and that pause must not count towards the timeout of the next one.
         if !self.logs.has_open_records() {
             self.last_tick = Instant::now();
         }
@@ -202,6 +206,7 @@ impl<S: AsyncRead + AsyncWrite> Session<'_, S> {
         match event {
             Event::Stop => Err(Disconnect::Stopped),
             Event::Synced(stream, Synced { keeps, seq }) => {
+                // The probe must learn which bytes to keep for open records before their frames are acknowledged.
                 let keeps = keeps.into_iter().map(|(file, offset)| Ack::keep(file, offset));
                 self.send(keeps.chain(seq.map(|seq| Ack::new(stream, seq)))).await
             }
@@ -218,7 +223,7 @@ impl<S: AsyncRead + AsyncWrite> Session<'_, S> {
     async fn next_event(&mut self) -> Result<Event, Disconnect> {
         let context = &*self.context;
         let has_capacity = !self.logs.is_full() && !self.profiles.is_full();
-        let has_queued_frames = self.logs.is_waiting() || self.profiles.is_waiting();
+        let has_queued_frames = self.logs.has_queued_frames() || self.profiles.has_queued_frames();
         let has_open_records = self.logs.has_open_records();
 
         let event = tokio::select! {
@@ -244,7 +249,7 @@ impl<S: AsyncRead + AsyncWrite> Session<'_, S> {
         let intervals = self.intervals.unwrap_or_default();
         if self.last_frame.elapsed() < intervals.poll + STALLED_AFTER {
             // A probe that reads less often needs more time to continue a record.
-            let elapsed = elapsed.mul_f64((4 * TICK).div_duration_f64(intervals.read).min(1.0));
+            let elapsed = elapsed.mul_f64(SLOW_READ_INTERVAL.div_duration_f64(intervals.read).min(1.0));
             self.logs.advance(&self.context.intake, elapsed);
         }
     }
@@ -329,7 +334,7 @@ impl<S: AsyncRead + AsyncWrite> Session<'_, S> {
     }
 
     fn handle_log_bytes(&mut self, seq: u64, head: LogBytes, bulk: Vec<u8>, permit: Permit) -> Result<(), String> {
-        self.logs.number(seq)?;
+        self.logs.check_order(seq)?;
         let file = self.files.get(head.file)?;
         if head.offset.checked_add(bulk.len() as u64).is_none() {
             return Err("the file offset overflows".to_owned());
@@ -360,7 +365,7 @@ impl<S: AsyncRead + AsyncWrite> Session<'_, S> {
     }
 
     fn handle_stacks(&mut self, seq: u64, head: &Stacks, bulk: &[u8], permit: Permit) -> Result<(), String> {
-        self.profiles.number(seq)?;
+        self.profiles.check_order(seq)?;
         self.check_window_length(head);
         if !self.is_served(Signal::Profiles) {
             return Ok(());

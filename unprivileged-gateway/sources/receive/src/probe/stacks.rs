@@ -2,8 +2,8 @@
 //!
 //! A *window* is the table of one group of processes for one profiling interval.
 //!
-//! A table that is too large for Pyroscope is split into several profiles. The last one carries the window's sequence
-//! number. The others carry the same number in streams of their own, so that every duplicate is recognised.
+//! A table that is too large for Pyroscope is split into several profiles, its *pieces*. The WAL recognises a
+//! duplicate by its stream and sequence number. All pieces have the window's number, so each needs a stream of its own.
 //!
 //! Limitation: a container that is unknown to the Kubernetes watch is labelled with its ID.
 
@@ -63,6 +63,7 @@ impl WindowOrigin {
 
 /// The metadata that a window is appended with.
 pub(super) struct WindowContext<'a> {
+    /// The ID of this start of the probe, within which `seq` numbers the windows.
     pub(super) start: [u8; 16],
     pub(super) seq: u64,
     pub(super) connections: &'a ConnectionNumbers,
@@ -83,6 +84,7 @@ pub(super) fn window(
     }
 
     let period_ns = pprof::period_ns(head.hz).ok_or("the window's sampling rate is 0")?;
+    // A closed path is one that the probe may not read.
     let remedies: Vec<String> = head.closed_paths.iter().map(remedy).collect();
     let closed_paths = head.closed_paths.iter().zip(&remedies);
     let header = ProfileHeader {
@@ -95,6 +97,7 @@ pub(super) fn window(
     };
     let pieces = gzipped_profiles(&header, head, &table, limits)?;
 
+    // Pair each connection to the gateway's listeners with the ID of the process at its other end.
     let sender_of = |connection: &ipc::Connection| {
         let number = context.connections.find(connection.local, connection.remote_port)?;
         Some((number, connection.tgid))

@@ -3,6 +3,9 @@
 //! Invariants: a refused frame stays at the front. A frame is acknowledged when it and all earlier frames are synced.
 //! If the WAL discards an appended frame after two failed writes, the connection is closed and the probe resends it.
 //! The size of the queue is bounded ([`StreamQueue::is_full`]).
+//!
+//! A *window* holds the stacks of one profiling interval. A log record is *open* while a further line may be joined to
+//! it. Its bytes are not in the WAL yet, so their acknowledgement asks the probe to *keep* them.
 
 use super::append::{AppendAttempt, BlockedReason};
 use super::files::{ChunkContext, LogFile};
@@ -25,10 +28,10 @@ use telemetry::source::Source;
 
 /// Reading pauses when a queue holds this many bytes. The probe never has more than 4 MiB of log data in flight.
 pub(super) const QUEUE_BYTES_MAX: u64 = 6 << 20;
-/// With this many unsynced bytes or frames the sync is not delayed any further, so that the probe's window stays open.
+/// With this many unsynced bytes or frames the sync is not delayed any further, so that the probe can keep sending.
 const URGENT_BYTES: u64 = 1 << 20;
 const URGENT_FRAMES: usize = 4_096;
-/// An urgent sync that takes longer than this may have filled the probe's window.
+/// An urgent sync that takes longer than this may have stopped the probe at its limit of unacknowledged data.
 const SLOW_SYNC: Duration = Duration::from_millis(500);
 
 /// A frame that is not yet appended to the WAL.
@@ -147,7 +150,7 @@ impl StreamQueue {
 
     /// Checks that a sequence number is in order. Stacks may skip numbers, because the probe's ring buffer drops its
     /// oldest windows.
-    pub(super) fn number(&mut self, seq: u64) -> Result<(), String> {
+    pub(super) fn check_order(&mut self, seq: u64) -> Result<(), String> {
         let signal = self.signal;
         if let Some(newest) = self.newest_seq {
             let is_in_order = if signal == Signal::Logs { newest.checked_add(1) == Some(seq) } else { seq > newest };
@@ -180,7 +183,7 @@ impl StreamQueue {
         self.bytes >= QUEUE_BYTES_MAX
     }
 
-    pub(super) fn is_waiting(&self) -> bool {
+    pub(super) fn has_queued_frames(&self) -> bool {
         !self.waiting.is_empty()
     }
 
@@ -192,7 +195,7 @@ impl StreamQueue {
     /// Counts time in which the probe could have sent further lines, and queues the records that are complete by then.
     /// The time does not count while the WAL is behind, because the probe then stops reading.
     pub(super) fn advance(&mut self, intake: &Intake, elapsed: Duration) {
-        if self.is_waiting() || self.urgent_since.is_some_and(|since| since.elapsed() > SLOW_SYNC) {
+        if self.has_queued_frames() || self.urgent_since.is_some_and(|since| since.elapsed() > SLOW_SYNC) {
             return;
         }
 
@@ -208,7 +211,7 @@ impl StreamQueue {
         &mut self,
         intake: &Intake,
         telemetry: &Telemetry,
-        names: &mut LogFileMetadata,
+        pod_metadata: &mut LogFileMetadata,
         emit: &mut dyn FnMut(Gap),
     ) -> Result<Option<Refusal>, Disconnect> {
         let Some(log) = intake.store().log(self.signal) else { return Ok(None) };
@@ -220,7 +223,7 @@ impl StreamQueue {
                 intake,
                 telemetry,
                 log,
-                names,
+                pod_metadata,
                 since,
                 records: &mut self.records,
                 can_keep: self.can_keep,
@@ -228,7 +231,7 @@ impl StreamQueue {
                 sum: &mut front.appended,
                 report_gap: emit,
             };
-            let result = attempt.item(&mut front.item);
+            let result = attempt.append(&mut front.item);
 
             // Even a blocked attempt may have appended a part of the frame, whose memory is released now.
             let bytes_left = front.item.bytes();
@@ -254,6 +257,7 @@ impl StreamQueue {
             let seq = done.item.seq();
             let keeps = std::mem::take(&mut self.records.pending.keeps);
             self.bytes = self.bytes.saturating_sub(bytes_left);
+            // An entry with neither a number nor offsets to keep has nothing to tell the probe.
             if seq.is_some() || !keeps.is_empty() {
                 self.unacknowledged.push_back(AppendedEntry { seq, totals: done.appended, keeps, bytes: done.bytes });
                 self.unacknowledged_bytes += done.bytes;
@@ -282,8 +286,8 @@ impl StreamQueue {
     /// appended, and is cancel safe. Fails if the WAL has discarded an appended frame.
     pub(super) async fn acknowledged(&mut self, store: &Store, telemetry: &Telemetry) -> Result<Synced, Disconnect> {
         // Log bytes without a receipt are all in open records, so they need no sync. A window without a receipt is only
-        // a gap, which is acknowledged together with the next window that is synced. After a window that a rule has
-        // dropped, there may never be one.
+        // a gap, which is acknowledged together with the next window that is synced. A window that a rule has dropped
+        // has records but no receipt. It is acknowledged at once, because the rule may drop all later ones too.
         let signal = self.signal;
         let triggers_ack = |entry: &AppendedEntry| {
             entry.totals.receipt.is_some() || entry.totals.probe.records > 0 || signal == Signal::Logs

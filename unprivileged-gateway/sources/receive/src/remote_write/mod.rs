@@ -152,6 +152,8 @@ impl<I: FrameSink> Receiver<I> {
         let digest = request_digest(&body, tenant.as_bytes());
 
         let decoded = self.decode(protocol, &body, &mut memory).await?;
+        // Senders may send the type, help and unit of a metric apart from its samples. The catalog remembers them, and
+        // returns those that this request lacks.
         let families = self.state.catalog.lock().complete(&decoded);
         memory.grow(families.iter().map(|family| family.len() as u64).sum()).await?;
 
@@ -283,6 +285,7 @@ fn request_digest(body: &[u8], tenant: &[u8]) -> [u8; 16] {
     xxh3_128_with_seed(body, seed).to_be_bytes()
 }
 
+/// `records` is the number of records that are counted as refused.
 fn retry_later(reason: RefusalReason, message: &str, records: u32) -> RequestError {
     let refusal = Refusal { class: RefusalClass::Unavailable, reason, message: message.to_owned(), retry_after: None };
     RequestError::Refused(refusal, records)

@@ -41,8 +41,11 @@ impl Newcomers {
         }
         let sender = self.senders.entry(address).or_insert(Sender { waits_since: Some(now), seen_at: now });
         sender.seen_at = now;
-        sender.waits_since = sender.waits_since.filter(|since| is_member_leaving && now < *since + WAIT_MAX);
-        sender.waits_since.is_none()
+        let must_wait = is_member_leaving && sender.waits_since.is_some_and(|since| now < since + WAIT_MAX);
+        if !must_wait {
+            sender.waits_since = None;
+        }
+        !must_wait
     }
 }
 

@@ -92,6 +92,7 @@ impl Repeats {
 }
 
 fn digest_of(frame: &Frame) -> Option<Digest> {
+    // An uncompressed frame begins with its kind, so other kinds are skipped without decoding them.
     let is_other_kind = frame.codec == Codec::Raw && frame.payload.first() != Some(&(FrameKind::Series as u8));
     if is_other_kind || frame.items == 0 {
         return None;

@@ -50,6 +50,7 @@ impl Appender {
         intake: Intake,
         telemetry: Telemetry,
     ) -> Self {
+        // Create the counter, so that it is exported before the first loss.
         telemetry.dropped(Signal::Logs, NOT_STORED, 0);
         Appender { source: format!("syslog/{name}"), section: section.to_owned(), collector, intake, telemetry }
     }
@@ -82,6 +83,7 @@ impl Appender {
             if !appended.is_empty() {
                 syncs.spawn(count_when_synced(appended, self.intake.store().clone(), self.telemetry.clone()));
             }
+            // Free the tasks that have finished.
             while syncs.try_join_next().is_some() {}
             if is_last {
                 break;
@@ -101,6 +103,8 @@ impl Appender {
         });
     }
 
+    /// Rates how full the WAL is. The reserve begins where other listeners refuse requests, and ends where scrapes are
+    /// skipped too.
     fn wal_room(&self) -> Room {
         match self.intake.store().space().pressure(Signal::Logs.name()).fraction {
             _ if !self.intake.serves(Signal::Logs) => Room::None,
@@ -111,6 +115,7 @@ impl Appender {
     }
 
     async fn append(&self, batch: Batch, give_up: &(impl Future<Output = ()> + Clone)) -> Vec<Appended> {
+        // Messages that were dropped while the batch was filled need no sync, so they count as accepted now.
         self.telemetry.accepted(SOURCE, Signal::Logs, batch.tally.dropped_total().into(), 0);
         self.intake.count_processed(&batch.tally, Signal::Logs);
         let received_at = now_ns();

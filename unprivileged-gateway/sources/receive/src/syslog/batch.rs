@@ -104,6 +104,7 @@ pub(super) struct Encoder {
     encoding: Option<&'static Encoding>,
     notices: Notices,
     batch: Batch,
+    /// Streams outlive batches. This number shows whether the group that a stream remembers is in the current one.
     batch_number: u64,
     /// These buffers keep their allocations from one message to the next.
     metadata: Fields<'static>,
@@ -150,6 +151,7 @@ impl Encoder {
         metadata.clear();
         message.write_data(metadata, &mut self.name);
         let header = header(&message, sender);
+        // `demoted` has the labels that exceed a limit of the streams.
         let Some(Placed { stream, is_label, demoted }) = self.streams.place(&header, metadata, now) else {
             batch.tally.count_drops(&self.drop_rule, 1);
             return;
@@ -191,8 +193,8 @@ impl Encoder {
             metadata: metadata.borrowed(),
             ..Record::default()
         };
-        let at = batch.find_or_add_group(self.batch_number, stream, sender);
-        let group = &mut batch.groups[at];
+        let group_index = batch.find_or_add_group(self.batch_number, stream, sender);
+        let group = &mut batch.groups[group_index];
         let before = group.body.len();
         stored::write(&mut group.body, &record);
         batch.bytes += group.body.len() - before;

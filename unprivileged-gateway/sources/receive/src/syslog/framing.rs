@@ -5,6 +5,8 @@
 //!
 //! Some senders leave the line feeds of a stack trace in a message. So after a message with a priority, the lines
 //! without a header belong to it, as far as they fit into the maximum size.
+//!
+//! A *priority* is the `<N>` that begins a header. Every callback `take` gets a message and whether it was truncated.
 
 /// A longer number is not a length.
 const LENGTH_DIGITS_MAX: usize = 9;
@@ -36,7 +38,8 @@ pub(super) struct Framer {
     is_counted: bool,
     /// The start of a message whose end has not arrived.
     unfinished: Vec<u8>,
-    /// The length of the whole lines in `unfinished` that are a message unless a further line follows, or 0.
+    /// If `unfinished` begins with a complete message that a further line may still extend, this is its length with
+    /// the last line feed. Otherwise it is 0.
     whole_bytes: usize,
 }
 
@@ -97,6 +100,7 @@ impl Framer {
     /// Passes on the start of a message whose end has not arrived. If the end still comes, it is a message of its own.
     pub(super) fn flush(&mut self, mut take: impl FnMut(&[u8], bool)) {
         // The end of the bytes is also the end of the last line.
+        // A NUL ends that line, and unlike a line feed it lets no further line follow.
         if self.holds_whole_message() {
             self.push(b"\0", &mut take);
         }
@@ -172,6 +176,7 @@ impl Framer {
         let mut end = end.max(std::mem::take(&mut self.whole_bytes).saturating_sub(1));
         while bytes[end] == b'\n' {
             let rest = &bytes[end + 1..];
+            // A priority begins the next message.
             if let [b'<', b'0'..=b'9', ..] = rest {
                 break;
             }
@@ -217,6 +222,7 @@ fn prefix(bytes: &[u8], is_counted: bool) -> Prefix {
 /// Removes the length that some senders write into a datagram too.
 pub(super) fn without_length(datagram: &[u8]) -> &[u8] {
     match prefix(datagram, false) {
+        // The length may omit a line end of up to two bytes.
         Prefix::Length(length, used) if (length..=length + 2).contains(&(datagram.len() - used)) => &datagram[used..],
         _ => datagram,
     }

@@ -59,7 +59,9 @@ pub(super) struct Joining {
 
 impl Joining {
     pub(super) fn new(transport: Transport, now: Instant) -> Joining {
-        Joining { transport, writers: Writers::new(false), reading_clock: ReadingClock::new(now), clock: 0 }
+        // Syslog has no position from which messages could be read again.
+        let can_resume = false;
+        Joining { transport, writers: Writers::new(can_resume), reading_clock: ReadingClock::new(now), clock: 0 }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -67,6 +69,7 @@ impl Joining {
     }
 
     /// Advances the clock after a wait during which the WAL had this room.
+    /// It stands still if the transport was not read, because the next line of a record could not arrive then.
     pub(super) fn tick(&mut self, now: Instant, waited: Duration, room: Room) {
         let was_read = match self.transport {
             Transport::Udp => room >= Room::Reserve,

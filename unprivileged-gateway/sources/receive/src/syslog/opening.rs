@@ -65,6 +65,7 @@ pub(super) async fn open(
 }
 
 /// Waits for the next bytes, without consuming them. A plain connection may be idle for as long as it may stay open.
+/// Returns `None` if the wait ends before the socket is readable.
 async fn first_bytes(socket: &TcpStream, has_tls: bool, connection: &Connection) -> Option<Start> {
     tokio::select! {
         biased;

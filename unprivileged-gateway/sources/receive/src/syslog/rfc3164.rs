@@ -89,14 +89,15 @@ pub(super) fn parse(header: &str) -> Message<'_> {
     let rest = after_time.map_or(start, |rest| rest.strip_prefix(':').unwrap_or(rest).trim_ascii_start());
 
     let is_of_library = is_library_time(message.time_text);
+    // A comma in the time, or a level after it, shows a library's own format, which has neither host nor tag.
     if is_of_library && (message.time_text.contains(',') || has_early_level(rest)) {
         return Message { text: start, ..message };
     }
 
     let place = match after_time {
         None => Place::Start,
-        Some(_) if is_of_library => Place::AfterOtherTime,
-        Some(_) => Place::AfterTime,
+        Some(_) if is_of_library => Place::AfterLibraryTime,
+        Some(_) => Place::AfterDeviceTime,
     };
     let after_host = if message.hostname.is_empty() { read_hostname(rest, place, &mut message) } else { Some(rest) };
     read_tag(after_host.unwrap_or(rest), &mut message);
@@ -134,6 +135,7 @@ fn has_early_level(text: &str) -> bool {
 pub(super) fn parse_without_priority(text: &str) -> Option<Message<'_>> {
     let message = parse(text);
     let has_month = message.time_text.starts_with(|first: char| first.is_ascii_alphabetic());
+    // A host name that is only a guess is still at the start of the text.
     let has_names = !message.app_name.is_empty() || has_month && !message.text.starts_with(message.hostname);
     (message.time.is_some() && !message.hostname.is_empty() && has_names).then_some(message)
 }
@@ -196,6 +198,7 @@ fn split_time_within(text: &str, end: usize) -> Option<(Written, &str)> {
 
 /// Whether a host with a name such as `WEST` was read as the zone of a time without a year.
 fn is_host_as_zone(time: &str, rest: &str) -> bool {
+    // A final `M` is that of `AM` or `PM`.
     let has_zone = time.ends_with(|last: char| last.is_ascii_alphabetic()) && !time.ends_with('M');
     has_zone
         && time.starts_with(|first: char| first.is_ascii_alphabetic())
@@ -274,12 +277,13 @@ fn is_hostname(word: &str) -> bool {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Place {
     Start,
-    AfterTime,
+    AfterDeviceTime,
     /// It follows a time in the form that logging libraries have.
-    AfterOtherTime,
+    AfterLibraryTime,
 }
 
-/// Reads the first word if it is a host name, and returns the rest. A word that is only a guess stays in the rest.
+/// Reads the first word if it is a host name, and returns the rest. After a device's time, an uncertain word is also
+/// set as the host name, but the result is `None`, so that the word stays in the text.
 fn read_hostname<'a>(text: &'a str, place: Place, message: &mut Message<'a>) -> Option<&'a str> {
     // The daemon of AIX names the host in a sentence.
     let forwarded = ["Message forwarded from ", "Forwarded from "].iter().find_map(|start| text.strip_prefix(start));
@@ -297,10 +301,10 @@ fn read_hostname<'a>(text: &'a str, place: Place, message: &mut Message<'a>) -> 
     }
 
     // A word of letters alone may as well begin a sentence, so it needs more evidence.
-    let is_plain = word.bytes().all(|byte| byte.is_ascii_alphabetic());
+    let is_only_letters = word.bytes().all(|byte| byte.is_ascii_alphabetic());
     let tag = split_tag(rest);
     let has_pid = tag.is_some_and(|(_, pid, text)| !pid.is_empty() && rest[..rest.len() - text.len()].contains("]:"));
-    if is_plain && !has_pid && is_level(word) {
+    if is_only_letters && !has_pid && is_level(word) {
         return None;
     }
     if tag.is_none() && is_ordinary_word(word) {
@@ -308,15 +312,15 @@ fn read_hostname<'a>(text: &'a str, place: Place, message: &mut Message<'a>) -> 
     }
 
     let is_certain = match place {
-        Place::Start | Place::AfterOtherTime if is_plain => has_pid,
+        Place::Start | Place::AfterLibraryTime if is_only_letters => has_pid,
         Place::Start => tag.is_some(),
-        Place::AfterOtherTime => tag.is_some() || begins_with_format(rest),
-        Place::AfterTime => {
-            let looks_like_host = !is_plain && !rest.split(' ').next().is_some_and(is_level);
+        Place::AfterLibraryTime => tag.is_some() || begins_with_format(rest),
+        Place::AfterDeviceTime => {
+            let looks_like_host = !is_only_letters && !rest.split(' ').next().is_some_and(is_level);
             looks_like_host || is_second_word_tag(rest) || tag.is_some() || begins_with_format(rest)
         }
     };
-    if is_certain || place == Place::AfterTime {
+    if is_certain || place == Place::AfterDeviceTime {
         message.hostname = word;
     }
     is_certain.then_some(rest)

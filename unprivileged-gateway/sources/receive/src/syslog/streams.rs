@@ -26,6 +26,8 @@ const CACHED_MIN: usize = 4_096;
 pub(super) const UNUSED_NS: u64 = 3_600_000_000_000;
 /// The minimum time between two searches for unused streams.
 const SWEEP_NS: u64 = 60_000_000_000;
+/// The index of the stream that has only the fixed labels. It counts against no limit.
+const FIXED_STREAM: u32 = 0;
 
 const FIELD_COUNT: usize = SyslogReceiver::FIELDS.len();
 /// The values of [`SyslogReceiver::FIELDS`], of which the first is the host name.
@@ -100,7 +102,7 @@ impl Streams {
             cache: HashMap::new(),
             seed: fastrand::u64(..),
             key: Vec::new(),
-            by_labels: HashMap::from([(labels.clone(), 0)]),
+            by_labels: HashMap::from([(labels.clone(), FIXED_STREAM)]),
             streams: vec![Stream::new(labels, 0, 0)],
             per_host: HashMap::new(),
             swept_at: 0,
@@ -159,6 +161,7 @@ impl Streams {
             return None;
         };
         let own: Pairs = labels.iter().filter(|label| !self.settings.fixed.contains(label)).cloned().collect();
+        // The labels show a field if one of them has its value or its name.
         let is_label = std::array::from_fn(|at| {
             let is_label_value = self.is_read[at] && own.iter().any(|(_, value)| value == header[at]);
             is_label_value || labels.iter().any(|(name, _)| name == SyslogReceiver::FIELDS[at])
@@ -171,7 +174,7 @@ impl Streams {
             return Some((Cached { stream, is_label }, Pairs::new()));
         }
         // Fall back to the stream of the fixed labels. This is not cached, because the next message may find room.
-        Some((Cached { stream: 0, is_label }, own))
+        Some((Cached { stream: FIXED_STREAM, is_label }, own))
     }
 
     /// Returns `None` if the stream is new and exceeds a limit.
@@ -195,8 +198,9 @@ impl Streams {
     fn remove_unused(&mut self, now: u64) {
         self.swept_at = now;
         let before = self.streams.len();
-        self.streams[0].used_at = now;
+        self.streams[FIXED_STREAM as usize].used_at = now;
         self.streams.retain(|stream| now.saturating_sub(stream.used_at) < UNUSED_NS);
+        // A removal shifts the indexes, so everything that refers to streams is rebuilt.
         if self.streams.len() < before {
             self.cache.clear();
             self.by_labels =

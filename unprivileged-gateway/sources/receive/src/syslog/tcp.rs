@@ -86,6 +86,7 @@ impl Service for SyslogService {
         };
         // The reason for closing decides how much room the last reads wait for, and how long they may take.
         let (needed, limit) = tokio::select! {
+            // The connection has ended, so there is no need to wait for room.
             () = reader.read_to_end(Room::Ample, None) => (Room::None, SILENCE),
             () = connection.stopped() => (Room::Reserve, REPLACED_DRAIN),
             // Only a connection above `max_connections` has a maximum age.
@@ -118,6 +119,7 @@ enum Read {
 
 impl<S: Stream> Reader<'_, S> {
     /// Reads until the connection is closed, fails, or has been silent for `silence`. This is cancel safe.
+    /// It pauses while the batch or the WAL has less room than `needed`.
     async fn read_to_end(&mut self, needed: Room, silence: Option<Duration>) {
         loop {
             let deadline = self.deadline(silence);
@@ -133,6 +135,7 @@ impl<S: Stream> Reader<'_, S> {
                     self.service.collector.wait_for_room(needed).await;
                     self.unfinished_since = Instant::now();
                 }
+                // Only the wait for the rest of a message has timed out, so the connection stays open.
                 Read::TimedOut if silence.is_none() => self.flush(self.framer.holds_whole_message()),
                 Read::Closed | Read::TimedOut => return,
             }
@@ -180,6 +183,7 @@ impl<S: Stream> Reader<'_, S> {
             .collector
             .add(|encoder| framer.push(bytes, |message, is_cut| encoder.add(message, is_cut, sender, now)));
         let unfinished = framer.unfinished_bytes();
+        // Make the permit match what the framer holds. Those bytes are already read, so the charge cannot wait.
         match (unfinished as u64).checked_sub(permit.bytes()) {
             Some(more @ 1..) => permit.force_charge(more),
             _ => permit.shrink_to(unfinished as u64),
@@ -203,6 +207,7 @@ impl<S: Stream> Reader<'_, S> {
 
 impl<S: Stream> Drop for Reader<'_, S> {
     fn drop(&mut self) {
-        self.flush(false);
+        let only_whole = false;
+        self.flush(only_whole);
     }
 }

@@ -64,6 +64,7 @@ pub(super) fn bind(
         is_tls: false,
         is_udp: true,
     };
+    // This creates the counter before the first drop.
     telemetry.dropped(Signal::Logs, OVERFLOW, 0);
     let listener = Listener { key: key.to_owned(), open, max_message, collector, telemetry };
     Ok(Bound::on_thread(vec![local], "syslog-udp", || std::thread::sleep(PAUSE), |stop| listener.serve(stop)))
@@ -102,6 +103,7 @@ impl Listener {
         let has_read = Cell::new(false);
         let reading = async {
             loop {
+                // Datagrams that wait may be lost, so they may also use the collector's reserve.
                 self.collector.wait_for_room(Room::Reserve).await;
                 if let Err(error) = socket.async_io(Interest::READABLE, || self.read(&mut buffers)).await {
                     tracing::warn!(listener = self.key, %error, "cannot read a datagram; retrying");
@@ -115,6 +117,7 @@ impl Listener {
             () = reading => {}
             () = self.watch_drops(&has_read) => {}
         }
+        // After the stop, read what is still in the socket's buffer.
         let draining = async {
             self.collector.wait_for_room(Room::Reserve).await;
             while self.read(&mut buffers).is_ok() {

@@ -5,7 +5,7 @@
 //! resolved since the quarantine was last empty.
 //!
 //! An *item* holds records that were rejected together. It is *resolved* once it is replayed or purged. A *marker* is a
-//! later frame that resolves items or renames their destination.
+//! later frame that resolves items or renames their destination. All items below the *operator's cursor* are resolved.
 
 use super::{Markers, frames, open, quarantine_start};
 use std::collections::{BTreeSet, VecDeque};
@@ -56,11 +56,11 @@ impl Summary {
             (self.counts, self.markers, self.destinations) = Default::default();
         }
         loop {
-            let known = self.markers.count();
+            let markers_before = self.markers.count();
             for frame in frames(view, self.upto.max(start)) {
                 self.add(&frame);
             }
-            if self.markers.count() == known {
+            if self.markers.count() == markers_before {
                 break;
             }
             // A new marker may change items that are already counted, so counting starts again.
@@ -96,17 +96,19 @@ impl Summary {
 
     fn add(&mut self, frame: &Frame) {
         self.upto = frame.seq + 1;
-        if self.markers.read(frame.seq, &frame.payload) {
+        let is_marker = self.markers.read(frame.seq, &frame.payload);
+        if is_marker {
             return;
         }
-        let one = self.count(frame);
+        let one = self.count_item(frame);
         match self.counts.back_mut().filter(|last| last.pieces < ITEMS_MAX && last.bytes < BYTES_MAX) {
             Some(last) => last.add(one),
             None => self.counts.push_back(one),
         }
     }
 
-    fn count(&mut self, frame: &Frame) -> Count {
+    /// Returns the totals of one frame, and notes its destination. Markers, invalid frames and resolved items count 0.
+    fn count_item(&mut self, frame: &Frame) -> Count {
         let nothing = Count { from: frame.seq, ..Count::default() };
         let Some((header, bytes)) = open(&frame.payload) else { return nothing };
         if self.is_handled(frame) {
@@ -129,7 +131,7 @@ impl Summary {
         if self.counts.front().is_some_and(|first| first.from < start) {
             let mut rest = Count { from: start, ..Count::default() };
             for frame in frames(view, start).take_while(|frame| frame.seq < end) {
-                rest.add(self.count(&frame));
+                rest.add(self.count_item(&frame));
             }
             self.counts[0] = rest;
         }

@@ -31,7 +31,7 @@ const URGENT_FROM: f64 = 0.5;
 /// From this level on, it waits only for one segment, because it may have no room for the size of the file.
 const NEARLY_FULL_FROM: f64 = 0.7;
 /// The state is also saved when it keeps a segment that is due for deletion, at no more than this many bytes a second.
-const RELEASE_RATE: u64 = 100 << 10;
+const UNPIN_RATE: u64 = 100 << 10;
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 
 /// One block of the file. The tags must not change.
@@ -68,13 +68,14 @@ pub(super) struct Saved {
 }
 
 impl Saved {
+    /// Returns `u64::MAX`, which pins nothing, for a WAL without a position.
     fn pinned_seq(&self, log: &str) -> u64 {
         let position = self.span_positions.get(log).or_else(|| self.positions.as_ref()?.get(log));
         position.copied().unwrap_or(u64::MAX)
     }
 
-    /// Whether a WAL needs a new checkpoint. `may_release` says that [`RELEASE_RATE`] allows one.
-    fn is_outdated(&self, log: &wal::Log, space: &wal::Space, may_release: bool) -> bool {
+    /// Whether a WAL needs a new checkpoint. `may_unpin` says that [`UNPIN_RATE`] allows one.
+    fn is_outdated(&self, log: &wal::Log, space: &wal::Space, may_unpin: bool) -> bool {
         let name = log.name();
         let (_, total_bytes) = log.end();
         let grown = total_bytes.saturating_sub(self.passed_bytes.get(name).copied().unwrap_or(0));
@@ -85,7 +86,7 @@ impl Saved {
         };
 
         let is_closed = grown > 0 && log.stats().closed.is_some();
-        let is_overdue = may_release && log.is_held_by_pin();
+        let is_overdue = may_unpin && log.is_held_by_pin();
         is_closed || is_overdue || grown >= space.segment_bytes(name).max(factor * self.file_bytes)
     }
 }
@@ -121,7 +122,7 @@ impl Derived {
     /// Reads the file. It must precede the opening of the WALs, which need [`Derived::pinned_seq`].
     pub(super) fn load(&self, now_ms: u64) -> io::Result<()> {
         let Sums { aggregator, stages, .. } = &mut *self.sums.lock();
-        // Saving removes the earlier file, so it is newer than the other one, as after a downgrade.
+        // Saving removes `EARLIER_FILE`. So if it exists, as after a downgrade, it is newer than `FILE`.
         if let Ok(earlier) = self.disk.read_file(EARLIER_FILE) {
             if let Some(change) = SeriesAggregator::plan_batch(&earlier, now_ms) {
                 aggregator.apply(change);
@@ -156,7 +157,7 @@ impl Derived {
         }
         *self.saved.lock() =
             Saved { positions: Some(positions), span_positions, file_bytes: file.len() as u64, ..Saved::default() };
-        self.is_saved.store(true, Relaxed);
+        self.has_checkpoint.store(true, Relaxed);
         Ok(())
     }
 
@@ -189,6 +190,7 @@ impl Derived {
                 replay_values(measured, &mut journals, Some(&entry.positions));
             }
             for stage in &entry.exported {
+                // The points are already in the WAL. The export is repeated only for its effect on the state.
                 measured.instruments.export(stage, entry.at, &mut Vec::new());
             }
         }
@@ -203,11 +205,11 @@ impl Derived {
     /// It may block.
     pub fn save_if_due(&self) {
         let saved = self.saved.lock();
-        let may_release = saved.written_at.is_none_or(|at| (now() - at).as_secs() > saved.file_bytes / RELEASE_RATE);
+        let may_unpin = saved.written_at.is_none_or(|at| (now() - at).as_secs() > saved.file_bytes / UNPIN_RATE);
         let is_due = match saved.failed_at {
             Some(failed_at) => now() - failed_at >= RETRY_AFTER,
             None if saved.positions.is_none() => false,
-            None => self.store.logs().any(|shard| saved.is_outdated(&shard.log, self.store.space(), may_release)),
+            None => self.store.logs().any(|shard| saved.is_outdated(&shard.log, self.store.space(), may_unpin)),
         };
         if is_due {
             drop(saved);
@@ -225,7 +227,7 @@ impl Derived {
                 for shard in self.store.logs() {
                     shard.log.pin(new.pinned_seq(shard.log.name()));
                 }
-                self.is_saved.store(new.positions.is_some(), Relaxed);
+                self.has_checkpoint.store(new.positions.is_some(), Relaxed);
                 *saved = new;
             }
             Err(error) => {
@@ -242,6 +244,21 @@ impl Derived {
             disk.remove(FILE).and_then(|()| disk.sync_dir())?;
         }
         Ok(Saved::default())
+    }
+
+    /// Syncs the frames that a checkpoint includes, so that a crash cannot take them back.
+    fn sync_before(&self, positions: &Positions) -> io::Result<()> {
+        for shard in self.store.logs() {
+            // A WAL that a reload has just opened has no position, and no frames to sync.
+            if positions.get(shard.log.name()).is_none_or(|end| shard.log.stats().synced_seq >= *end) {
+                continue;
+            }
+            let committed = shard.log.commit(now_ns());
+            // This commit may have included frames of senders, whom only the commit thread notifies.
+            shard.committer.wake(0, true);
+            let _synced = committed.map_err(io::Error::other)?;
+        }
+        Ok(())
     }
 
     fn write_checkpoint(&self) -> io::Result<Saved> {
@@ -281,15 +298,7 @@ impl Derived {
             write_sums(change);
         }
 
-        for shard in self.store.logs() {
-            // A WAL that a reload has just opened has no position, and no frames to sync.
-            if positions.get(shard.log.name()).is_none_or(|end| shard.log.stats().synced_seq >= *end) {
-                continue;
-            }
-            let committed = shard.log.commit(now_ns());
-            shard.committer.wake(0, true);
-            let _synced = committed.map_err(io::Error::other)?;
-        }
+        self.sync_before(&positions)?;
 
         file.extend(xxh3_64(&file).to_le_bytes());
         self.disk.replace_file(FILE, &file, Durability::Synced)?;

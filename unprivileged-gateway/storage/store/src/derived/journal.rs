@@ -4,6 +4,7 @@
 //! skips it.
 //!
 //! An *input* is what one request adds to the metrics. A *step* is any other change of their state, such as an export.
+//! Inputs and steps may lie in different WALs, so a step stores [`Positions`], by which a replay restores their order.
 
 use crate::reader::BATCH_BYTES;
 use crate::{frame_codec, recipient};
@@ -28,9 +29,10 @@ pub(super) struct Entry {
     /// The values for each stage `metric`.
     #[prost(btree_map = "string, message", tag = "2")]
     pub(super) measured: BTreeMap<String, StoredMeasurements>,
-    /// The stages `metric` that were written, and the frames whose values they had by then.
+    /// The stages `metric` that have exported their points.
     #[prost(string, repeated, tag = "3")]
     pub(super) exported: Vec<String>,
+    /// How far the inputs had been counted at the time of `exported` or `span_step`.
     #[prost(btree_map = "string, uint64", tag = "4")]
     pub(super) positions: Positions,
     /// The time of the wall clock in nanoseconds.
@@ -38,7 +40,7 @@ pub(super) struct Entry {
     pub(super) at: u64,
     #[prost(message, optional, tag = "6")]
     pub(super) spans: Option<SpanInput>,
-    /// A step of span metrics. `positions` has the frames whose spans were counted before it.
+    /// A step of span metrics.
     #[prost(message, optional, tag = "7")]
     pub(super) span_step: Option<SpanStep>,
 }
@@ -49,9 +51,10 @@ pub(super) struct SpanInput {
     /// The payload of a frame with the spans. It is stored empty if the preceding frame has all of them.
     #[prost(bytes = "bytes", tag = "1")]
     pub(super) payload: Bytes,
-    /// Whether another gateway has counted the spans in span metrics, and in the service graph.
+    /// Whether another gateway has counted the spans in span metrics.
     #[prost(bool, tag = "2")]
     pub(super) is_in_span_metrics: bool,
+    /// Whether another gateway has counted them in the service graph.
     #[prost(bool, tag = "3")]
     pub(super) is_in_graph: bool,
     /// Whether the WAL lacks some of the spans, so that none can be an exemplar.
@@ -62,22 +65,23 @@ pub(super) struct SpanInput {
 /// What has happened to span metrics and the service graph, other than a request.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct SpanStep {
-    /// A batch of halves from another member.
+    /// A batch of halves from another member. A *half* is the client span or the server span of a call.
     #[prost(bytes = "vec", tag = "1")]
     pub(super) received: Vec<u8>,
     /// The hashes of the traces whose halves have gone to other members, in ascending order.
     #[prost(fixed64, repeated, tag = "2")]
     pub(super) sent_traces: Vec<u64>,
-    /// Whether the halves whose time is up are resolved, and whether all are.
+    /// Whether the halves whose time is up are resolved.
     #[prost(bool, tag = "3")]
     pub(super) expires: bool,
+    /// Whether all waiting halves are resolved, even those that have time left.
     #[prost(bool, tag = "4")]
     pub(super) expires_all: bool,
     #[prost(bool, tag = "5")]
     pub(super) exports_span_metrics: bool,
     #[prost(bool, tag = "6")]
     pub(super) exports_graph: bool,
-    /// Whether the points of the earlier exports precede this frame.
+    /// Whether the points of all earlier exports are in the WAL, so that a replay must not write them again.
     #[prost(bool, tag = "7")]
     pub(super) has_written: bool,
 }
@@ -105,6 +109,7 @@ impl Entry {
 
     /// Returns the payload of its frame.
     pub(super) fn payload(&self) -> Vec<u8> {
+        // `released` names the only destination that may get the frame.
         let intake_meta = IntakeMetadata { released: Some(ADDRESSEE.to_owned()), ..IntakeMetadata::default() };
         let mut payload = envelope::header(FrameKind::Derived, &intake_meta);
         pack(self, &mut payload);
@@ -150,10 +155,12 @@ impl Entries {
             let frame = self.next_frame(until)?;
             let entry = Entry::of_frame(&frame);
             let seq = frame.seq;
-            let previous = self.previous.replace(frame).filter(|previous| previous.seq + 1 == seq);
+            let previous = self.previous.replace(frame);
             let Some(mut entry) = entry else { continue };
 
+            // An empty payload stands for the spans of the frame directly before, which damage may have removed.
             if let (Some(spans), Some(previous)) = (&mut entry.spans, previous)
+                && previous.seq + 1 == seq
                 && spans.payload.is_empty()
             {
                 spans.payload = frame_codec::raw_payload(&previous);

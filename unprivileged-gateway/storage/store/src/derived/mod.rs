@@ -55,7 +55,7 @@ impl Schedule {
     }
 
     /// Returns whether an export is due, and if so schedules the next one.
-    pub(crate) fn take_turn(&mut self, is_forced: bool) -> bool {
+    pub(crate) fn advance_if_due(&mut self, is_forced: bool) -> bool {
         let is_due = is_forced || self.due <= now();
         if is_due {
             self.due = (self.due + self.interval).max(now());
@@ -107,9 +107,10 @@ pub struct Derived {
     pub(crate) spans: Arc<Spans>,
     sums: Mutex<Sums>,
     measured: Mutex<Measured>,
+    /// What the stages `sum` have admitted, here and on other members. The running stages share it.
     pub(crate) registry: Arc<Mutex<Registry>>,
-    /// Whether a start would read the journal.
-    is_saved: AtomicBool,
+    /// Without a checkpoint a start does not read the journal, so contributions to the stages are refused.
+    has_checkpoint: AtomicBool,
     /// Whether so many samples of sums wait that further ones are refused.
     is_behind: AtomicBool,
     disk: Arc<dyn Disk>,
@@ -160,7 +161,7 @@ impl Derived {
             sums: Mutex::new(sums),
             measured: Mutex::new(measured),
             registry: Arc::default(),
-            is_saved: AtomicBool::default(),
+            has_checkpoint: AtomicBool::default(),
             is_behind: AtomicBool::default(),
             disk: directory.volume().disk(""),
         };
@@ -170,7 +171,7 @@ impl Derived {
         Ok(derived)
     }
 
-    /// Call it when the sums have been restored.
+    /// Delays the next points by [`RESUME_MS`]. Call it when the sums have been restored.
     pub(crate) fn resume(&self, now_ms: u64) {
         let mut sums = self.sums.lock();
         if !sums.aggregator.is_empty() {
@@ -194,7 +195,7 @@ impl Derived {
     }
 
     /// Whether a contribution must be stored. Values are of no use if a reload has just removed all stages.
-    fn needs(&self, Contribution { measured, summed }: &Contribution<'_>) -> bool {
+    fn must_store(&self, Contribution { measured, summed }: &Contribution<'_>) -> bool {
         !summed.is_empty()
             || measured.iter().any(|values| !values.is_empty()) && !self.measured.lock().instruments.is_empty()
     }
@@ -241,7 +242,7 @@ fn metrics_frame(kind: FrameKind, meta: IntakeMetadata, request: Vec<u8>, items:
 }
 
 impl Derived {
-    /// Applies the stages of `config`, and saves the state, which the journal could not otherwise continue. It blocks.
+    /// Applies the stages of `config`, and saves a checkpoint, because the journal records no settings. It blocks.
     pub(crate) fn configure(&self, config: &Config) {
         self.configure_spans(config);
         self.configure_sums(config);
@@ -288,6 +289,7 @@ impl Derived {
 
         let at = now_ns();
         let entry = Entry { spans: self.spans.input_of(&spans, has_frame), at, ..Entry::default() };
+        // Spans are counted only after their sync, so they wait in a queue until then.
         let result = self.spans.hold(spans, at, || self.add_to_stages(contribution, entry, append));
         self.count_synced_spans();
         result
@@ -300,12 +302,12 @@ impl Derived {
         entry: Entry,
         append: impl FnOnce(Option<&[u8]>) -> Result<AppendResult, Refusal>,
     ) -> Result<AppendResult, Refusal> {
-        if !self.needs(&contribution) {
+        if !self.must_store(&contribution) {
             return if entry.spans.is_some() { append(Some(&entry.payload())) } else { append(None) };
         }
 
         let Contribution { measured, summed } = contribution;
-        if !self.is_saved.load(Relaxed) {
+        if !self.has_checkpoint.load(Relaxed) {
             let message =
                 format!("cannot save the sums and metrics of `process` in {}; see the log", self.store.0.path);
             return Err(unavailable(RefusalReason::DiskFailed, message));
@@ -318,6 +320,7 @@ impl Derived {
             let entry = Entry { measured: values.collect(), at, ..entry };
             let payload = entry.payload();
 
+            // The lock covers the append, so that a checkpoint includes both the frame and its values, or neither.
             let mut state = self.measured.lock();
             let result = append(Some(&payload))?;
             if let AppendResult::New(_) = result {
@@ -354,7 +357,7 @@ impl Derived {
     ) -> Result<AppendResult, Refusal> {
         let log = log.or_else(|| self.store.log_for(Signal::Metrics).ok());
         if let Some(log) = log
-            && (spans.is_some() || self.needs(&contribution))
+            && (spans.is_some() || self.must_store(&contribution))
         {
             self.store.check_capacity(log, source)?;
         }
@@ -381,6 +384,8 @@ impl Derived {
         self.store.check_capacity(shard, Source::Process).is_err() || shard.log.stats().closed.is_some()
     }
 
+    /// Appends the due points of the stages `metric`, and then notes the export in the journal. With `is_last`, all
+    /// stages are due if anything has been counted.
     pub(crate) async fn export_measured(&self, is_last: bool, append: Append<'_>) {
         let mut entry = Entry { at: now_ns(), ..Entry::default() };
         let (exports, receipts) = {
@@ -390,13 +395,14 @@ impl Derived {
 
             let mut exports = std::mem::take(ended);
             for (stage, schedule) in schedules {
-                if !is_blocked && schedule.take_turn(is_forced) {
+                if !is_blocked && schedule.advance_if_due(is_forced) {
                     instruments.export(stage, entry.at, &mut exports);
                     entry.exported.push(stage.clone());
                 }
             }
             self.store.telemetry().span_metrics().update_stages(instruments.statistics());
             entry.positions = self.positions();
+            // This is the receipt of a WAL's newest frame, unless it has never had one.
             let last = |log: &SignalLog| Some(Receipt::new(log, entry.positions.get(log.log.name())?.checked_sub(1)?));
             (exports, self.store.logs().filter_map(last).collect::<Vec<_>>())
         };
@@ -437,11 +443,11 @@ impl Derived {
             if frames.peek().is_none() {
                 after_last();
             }
-            self.count_exports(appended).await;
+            self.sync_and_count_exports(appended).await;
         }
     }
 
-    async fn count_exports(&self, appended: Vec<AppendedExport>) {
+    async fn sync_and_count_exports(&self, appended: Vec<AppendedExport>) {
         for AppendedExport { result, source, items, bytes } in appended {
             let synced = match result {
                 Ok(AppendResult::New(receipt)) => {

@@ -2,6 +2,8 @@
 //!
 //! Invariant: the same requests and steps in the same order give the same series. A step that exports precedes its
 //! points in the WAL, so after a crash between the two, those points are written again.
+//!
+//! A *step* is any change other than a request. The *halves* of a call are its client span and its server span.
 
 use super::Derived;
 use super::Schedule;
@@ -101,6 +103,7 @@ impl Derived {
         let state = &mut *self.spans.state.lock();
         while let Some(entry) = steps.as_mut().and_then(|steps| steps.next_before(u64::MAX)) {
             if let Entry { span_step: Some(step), positions, at, .. } = &entry {
+                // The step must see exactly the requests that had been counted when it first ran.
                 state.count_until(&mut inputs, Some(positions));
                 state.apply(step, *at);
             }

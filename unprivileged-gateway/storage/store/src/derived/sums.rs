@@ -105,6 +105,7 @@ impl Derived {
         is_applied && releases
     }
 
+    /// Forgets a batch of [`Derived::foreign_sums`] that its owner has accepted.
     pub fn sums_were_taken(&self, batch: &Batch) {
         let sums = &mut *self.sums.lock();
         if self.change_sums(sums, batch.accepted.clone()).is_err() {
@@ -134,7 +135,7 @@ impl Derived {
         let Some(mut change) = SeriesAggregator::plan_batch(batch, now_ms) else { return BatchOutcome::Refused };
 
         let sums = &mut *self.sums.lock();
-        if sums.stages.is_empty() || !self.is_saved.load(Relaxed) {
+        if sums.stages.is_empty() || !self.has_checkpoint.load(Relaxed) {
             return BatchOutcome::Refused;
         }
         if !change.is_worth_storing() {
@@ -170,16 +171,18 @@ impl Derived {
             while bytes < super::SYNC_BYTES
                 && let Some(export) = self.append_next_sums(&mut due, now_ms)
             {
+                // The extra byte also bounds the number of exports without points.
                 bytes += export.bytes as usize + 1;
                 appended.push(export);
             }
             if appended.is_empty() {
                 return;
             }
-            self.count_exports(appended).await;
+            self.sync_and_count_exports(appended).await;
         }
     }
 
+    /// Returns `None` if nothing more is due, or the WAL cannot take it.
     fn append_next_sums(&self, due: &mut Due, now_ms: u64) -> Option<super::AppendedExport> {
         let log = self.store.log_for(Signal::Metrics).ok().filter(|log| log.log.stats().closed.is_none())?;
         self.store.check_capacity(log, Source::Process).ok()?;

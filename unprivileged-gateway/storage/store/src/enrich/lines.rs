@@ -46,7 +46,8 @@ impl LogFileMetadata {
         &self.pods
     }
 
-    /// Returns the current metadata of the file's pod. If that is unknown and a rule reads it, it has a mark instead.
+    /// Returns the current metadata of the file's pod. If a rule reads the pod while it, its namespace or its node is
+    /// unknown, the result is marked with [`UNKNOWN_POD`].
     pub fn known(&self, file: &PodLogPath) -> FileMetadata {
         let pod = self.pods.by_uid(&file.uid);
         let is_undecided = self.pods.is_read(MetadataTarget::PodLogs)
@@ -63,6 +64,7 @@ impl LogFileMetadata {
         let container = pod.containers.iter().find(|c| c.name == file.container);
         let runtime = container.and_then(|c| c.id.split_once("://")).map(|(runtime, _)| runtime.to_owned());
         let runtime = runtime.or_else(|| self.pods.runtime_of(&pod.node).map(|runtime| runtime.to_string()));
+        // The path of a static pod has the uid that the kubelet gave it, whereas the API has given it another.
         let is_static = pod.meta.uid != file.uid;
         let pairs = [
             ("app", names::app(pod).map(str::to_owned)),
@@ -93,6 +95,7 @@ impl LogFileMetadata {
             return must_wait;
         }
 
+        // Either the first list from the API is still pending, or the watch has yet to report a new pod.
         let may_be_reported_soon =
             self.pods.is_expected() || (first && self.pods.is_watched() && self.pods.by_uid(&file.uid).is_none());
         if !may_be_reported_soon {

@@ -48,6 +48,7 @@ impl<'a> Wanted<'a> {
         let other_built_in_bits = app_bit - 1;
         let default = if signal == Signal::Logs { other_built_in_bits | app_bit } else { other_built_in_bits };
         let mut mask = listed.unwrap_or(default);
+        // A rule of the operator with the same name replaces the built-in attribute.
         if chosen.is_some_and(|chosen| chosen_bit(chosen, APP_ATTRIBUTE.as_bytes()).is_some()) {
             mask &= !app_bit;
         }
@@ -56,6 +57,7 @@ impl<'a> Wanted<'a> {
 
     /// Returns the wanted ones of the known attributes, with their positions.
     fn known(self) -> impl Iterator<Item = (usize, &'static str)> {
+        // The search stops at the highest bit that is set.
         let count = (u32::BITS - self.mask.leading_zeros()) as usize;
         known_attributes().take(count).enumerate().filter(move |(at, _)| self.mask >> at & 1 == 1)
     }
@@ -170,6 +172,7 @@ fn value<'a>(
             Some(version) => version,
             None => {
                 let image = &container?.image;
+                // The version is the tag and the digest, which follow the name and one separator.
                 image.get(Image::of(image).name.len() + 1..)?
             }
         },

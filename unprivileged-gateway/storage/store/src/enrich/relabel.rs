@@ -62,7 +62,7 @@ pub struct ContainerRelabel {
 struct RuleList {
     rules: Rules,
     /// For each rule, whether it reads only labels of [`OF_PATH`].
-    reads_path: Vec<bool>,
+    reads_only_path: Vec<bool>,
 }
 
 /// The result for a log file, which holds as long as its inputs are the same.
@@ -81,24 +81,26 @@ impl RuleList {
         for rule in rules {
             let reads_others =
                 matches!(rule.action, RelabelAction::LabelMap | RelabelAction::KeepEqual | RelabelAction::DropEqual);
-            let reads_path = !reads_others && rule.source_labels.iter().all(|name| of_path.contains(&name.as_str()));
+            let reads_only_path =
+                !reads_others && rule.source_labels.iter().all(|name| of_path.contains(&name.as_str()));
 
             // A label that has been written from the pod no longer comes from the path.
             match rule.action {
-                _ if reads_path => {}
+                _ if reads_only_path => {}
                 RelabelAction::LabelMap => of_path.retain(|name| name.starts_with("__")),
                 _ => of_path.retain(|name| *name != rule.target_label),
             }
-            reads_path_by_rule.push(reads_path);
+            reads_path_by_rule.push(reads_only_path);
         }
-        Ok(RuleList { rules: compiled, reads_path: reads_path_by_rule })
+        Ok(RuleList { rules: compiled, reads_only_path: reads_path_by_rule })
     }
 
-    /// Returns whether the labels are kept. `may_drop` is asked with whether the dropping rule reads only the path.
+    /// Returns whether the labels are kept. A rule that would drop them is ignored unless
+    /// `may_drop(reads_only_path)` allows it.
     fn apply(&self, labels: &mut LabelsBuilder, may_drop: impl Fn(bool) -> bool) -> bool {
-        for (at, reads_path) in self.reads_path.iter().enumerate() {
+        for (at, reads_only_path) in self.reads_only_path.iter().enumerate() {
             let is_kept = self.rules.apply_one(at, labels);
-            if !is_kept && may_drop(*reads_path) {
+            if !is_kept && may_drop(*reads_only_path) {
                 return false;
             }
         }
@@ -121,22 +123,24 @@ impl ContainerRelabel {
     /// Whether the result can depend on what only the Kubernetes API knows.
     pub(crate) fn reads_pod(&self) -> bool {
         let mut lists = [&self.first].into_iter().chain(&self.jobs);
-        self.target != MetadataTarget::PodLogs || lists.any(|list| list.reads_path.contains(&false))
+        self.target != MetadataTarget::PodLogs || lists.any(|list| list.reads_only_path.contains(&false))
     }
 
     /// Returns the labels of a profile, or `None` if it is dropped.
     pub fn of_profile(&self, mut labels: Pairs, origin: Origin<'_>) -> Option<Pairs> {
+        // The rules may drop a profile only if all the metadata that they can read is known.
         let is_decided = match origin {
             Origin::Host => true,
             Origin::UnknownPod => false,
             Origin::Container(pod, _) => !self.pods.lacks_objects(self.target, Some(pod)),
         };
         if let Origin::Container(pod, _) = origin {
-            labels.extend(self.labels_of_objects(pod));
+            labels.extend(self.namespace_and_node_labels(pod));
         }
         let mut after = self.apply(&labels, origin, |_| is_decided)?;
 
-        // Without a pod, a rule that joins meta labels leaves only its separators.
+        // Without a pod, a rule that joins meta labels leaves only its separators, such as `/`. Such a
+        // `service_name` gets its original value back.
         let default = labels.into_iter().find(|(name, _)| name == "service_name");
         if let Some((name, default)) = default
             && let Some((_, service)) = after.iter_mut().find(|(other, _)| *other == name)
@@ -152,7 +156,7 @@ impl ContainerRelabel {
         let PodLogPath { namespace, pod: name, uid, container, restart } = file;
         let path = format!("{namespace}_{name}_{uid}/{container}/{restart}.log");
         let pod = self.pods.by_uid(uid);
-        labels.extend(pod.iter().flat_map(|pod| self.labels_of_objects(pod)));
+        labels.extend(pod.iter().flat_map(|pod| self.namespace_and_node_labels(pod)));
         let is_decided = pod.as_ref().is_some_and(|pod| !self.pods.lacks_objects(self.target, Some(pod)));
 
         let mut by_file = self.by_file.lock();
@@ -161,6 +165,7 @@ impl ContainerRelabel {
             return cached.after.clone();
         }
 
+        // This gives values to the five meta labels, which come first in `OF_PATH`.
         let of_path = OF_PATH.into_iter().zip([namespace, name, uid, container, &path]);
         let of_path = of_path.map(|(name, value)| (name.to_owned(), value.clone()));
         // The API lists no ephemeral container among the others.
@@ -169,9 +174,10 @@ impl ContainerRelabel {
             Origin::Container(pod, pod.containers.iter().find(|it| it.name == *container).unwrap_or(&unlisted))
         });
         let all: Pairs = labels.iter().cloned().chain(of_path).collect();
-        let after = self.apply(&all, origin, |reads_path| is_decided || reads_path);
+        let after = self.apply(&all, origin, |reads_only_path| is_decided || reads_only_path);
 
-        // A namespace or a node can arrive without changing any of the inputs above.
+        // While a known pod lacks its namespace or node, the result is not cached. Their arrival can change it
+        // without changing the pod or the labels, which are all that the cache compares.
         if is_decided || pod.is_none() {
             if by_file.len() >= CACHED_MAX {
                 by_file.clear();
@@ -181,7 +187,7 @@ impl ContainerRelabel {
         after
     }
 
-    fn labels_of_objects(&self, pod: &Pod) -> Pairs {
+    fn namespace_and_node_labels(&self, pod: &Pod) -> Pairs {
         let Some(chosen) = self.pods.chosen().for_target(self.target) else { return Pairs::new() };
         chosen.meta_labels(pod).into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
     }
@@ -200,7 +206,7 @@ impl ContainerRelabel {
                 labels.set(name, value);
             }
             if let Origin::Container(pod, container) = origin {
-                describe(&mut labels, pod, container, port);
+                set_meta_labels(&mut labels, pod, container, port);
             }
 
             if !self.first.apply(&mut labels, may_drop) {
@@ -226,7 +232,7 @@ impl ContainerRelabel {
 }
 
 /// Sets the meta labels of a container.
-fn describe(labels: &mut LabelsBuilder, pod: &Pod, container: &Container, port: Option<&ContainerPort>) {
+fn set_meta_labels(labels: &mut LabelsBuilder, pod: &Pod, container: &Container, port: Option<&ContainerPort>) {
     let mut writer = Writer::new(labels);
     if let Some(ip) = pod.ips.first() {
         writer.ip_address(*ip, port.map(|port| port.number));

@@ -88,6 +88,7 @@ impl RememberedPods {
             return false;
         }
         let mut watched = self.pods.all();
+        // If no pod has this node's name, the pods of all nodes are kept.
         if watched.iter().any(|(pod, _)| *pod.node == self.node) {
             watched.retain(|(pod, _)| *pod.node == self.node);
         }

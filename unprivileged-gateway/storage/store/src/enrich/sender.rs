@@ -34,6 +34,7 @@ impl Sender {
 pub struct PodFinder<'a> {
     pub(super) pods: &'a PodIndex,
     sender: Sender,
+    /// When the request began to wait for the watch, or `None` in its first attempt.
     waiting_since: Option<Instant>,
     /// The owner of the connection's address, looked up on first use. The inner value is `None` for a forwarder.
     peer: Option<Option<AddressOwner>>,
@@ -44,8 +45,9 @@ pub struct PodFinder<'a> {
     named: Named,
     /// This is read before the lookups, so that a pod that is reported meanwhile is either found or waited for.
     had_starting_pods: bool,
-    /// Whether a resource lacks a pod that may be starting, or the id of a container that may have been restarted.
+    /// Whether a resource lacks a pod that may be starting.
     needs_starting_pod: bool,
+    /// Whether a resource states an unknown container id, which may be that of a restarted container.
     needs_container: bool,
     /// The pods that were found, if a rule depends on them.
     pub(super) found: Option<Vec<Arc<Pod>>>,
@@ -66,6 +68,7 @@ impl<'a> PodFinder<'a> {
     /// Runs `work`, which calls [`PodFinder::find`] for each resource of a request.
     ///
     /// If one resource shows that the sender is a forwarder, `work` runs again without using the sender's address.
+    /// `is_required` says that a rule depends on the pods, so that `found` and `unknown` are collected.
     pub(super) fn run<T>(
         pods: &'a PodIndex,
         sender: Sender,
@@ -121,6 +124,8 @@ impl<'a> PodFinder<'a> {
         let needs_before = (self.needs_starting_pod, self.needs_container);
         match self.lookup(identity) {
             Ok((pod, how)) => {
+                // A way that failed may have set these flags, but another has found the pod, so there is no need to
+                // wait.
                 (self.needs_starting_pod, self.needs_container) = needs_before;
                 self.counts.add(how);
                 if let Some(found) = &mut self.found {
@@ -148,6 +153,7 @@ impl<'a> PodFinder<'a> {
         }
     }
 
+    /// Whether some resource has no pod, or names another pod than the one with the connection's address.
     fn has_seen_other_origin(&self) -> bool {
         self.has_other_origin
             || match (&self.named, &self.peer) {
@@ -166,6 +172,7 @@ impl<'a> PodFinder<'a> {
             Ok(pod) => return Ok((pod, Attribution::ByAddress)),
             Err(why) => why,
         };
+        // No known pod has this container id, so it may belong to one that is starting.
         self.needs_starting_pod |= !identity.container_id.is_empty();
         match self.by_short_name(identity) {
             (NameMatch::One(pod), how) => Ok((pod, how)),

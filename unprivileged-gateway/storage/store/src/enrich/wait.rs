@@ -52,7 +52,7 @@ impl Attributor {
         work: impl Fn(&mut PodFinder<'_>) -> T,
     ) -> Result<Option<(T, RequestAttribution)>, Refusal> {
         // A gateway that is not ready for lack of its pods can still get requests, since the Service learns that
-        // through the same API server. Another replica gives them their pods.
+        // through the same API server. It refuses them, so that a retry can reach a replica that knows the pods.
         let is_unready = !self.pods.is_watched() && self.pods.must_wait_for_list();
         if !self.pods.is_required(target) && !is_unready {
             return Ok(self.attribute(sender, bytes, work).await);
@@ -61,6 +61,8 @@ impl Attributor {
         Box::pin(self.wait_until_known(target, sender, bytes, &work)).await.map(Some)
     }
 
+    /// Repeats `work` until the rules need not wait for any pod, namespace or node. Refuses the request if that takes
+    /// too long, the watch fails, or there is no memory to wait.
     async fn wait_until_known<T>(
         &self,
         target: MetadataTarget,
@@ -75,7 +77,8 @@ impl Attributor {
         loop {
             // The request has a permit from its first wait on.
             let waiting_since = if permit.is_some() { Some(since) } else { None };
-            let (result, mut finder) = PodFinder::run(pods, sender, waiting_since, true, work);
+            let is_required = true;
+            let (result, mut finder) = PodFinder::run(pods, sender, waiting_since, is_required, work);
 
             let unknown = std::mem::take(&mut finder.unknown);
             let mut lacks_pod = false;
@@ -88,6 +91,7 @@ impl Attributor {
             let lacks_object = finder.found.iter().flatten().any(|pod| pods.must_wait_for_objects(target, Some(pod)));
             let lacks_list = !pods.is_watched() && pods.must_wait_for_list();
             if !lacks_pod && !lacks_object && !lacks_list {
+                // A request that has not waited yet still gets the ordinary short wait for a starting pod.
                 if finder.may_find_more() && permit.is_none() {
                     return Ok(self.wait(sender, bytes, result, finder, work).await);
                 }
@@ -120,7 +124,8 @@ impl Attributor {
         if !pods.has_source() {
             return None;
         }
-        let (result, finder) = PodFinder::run(pods, sender, None, false, &work);
+        let is_required = false;
+        let (result, finder) = PodFinder::run(pods, sender, None, is_required, &work);
         if !finder.may_find_more() {
             return Some((result, finder.counts));
         }
@@ -128,6 +133,8 @@ impl Attributor {
         Some(Box::pin(self.wait(sender, bytes, result, finder, &work)).await)
     }
 
+    /// Repeats `work` while a starting pod may be reported. `result` and `finder` are those of the first attempt, which
+    /// stands if the request may not wait. It never refuses a request.
     async fn wait<'a, T>(
         &'a self,
         sender: Sender,
@@ -144,10 +151,11 @@ impl Attributor {
             return (result, finder.counts);
         };
 
+        let is_required = false;
         let mut changes = pods.changes();
         loop {
             let now = Instant::now();
-            (result, finder) = PodFinder::run(pods, sender, Some(since), false, work);
+            (result, finder) = PodFinder::run(pods, sender, Some(since), is_required, work);
             if !finder.may_find_more() || !pods.is_watched() || now >= until {
                 break;
             }

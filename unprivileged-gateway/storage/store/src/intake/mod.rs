@@ -95,6 +95,7 @@ impl Intake {
     }
 
     /// Admits, processes, encodes, appends and counts a frame. `original` is the request as its sender compressed it.
+    /// `earlier` is the tally of the stages that the caller has already applied.
     fn append_compressed(
         &self,
         incoming: &IncomingFrame,
@@ -124,6 +125,7 @@ impl Intake {
         let signal_log = match signal_log {
             Some(signal_log) if has_content => signal_log,
             _ => {
+                // No record is stored, only what the records add to derived metrics.
                 let rule = if spans.is_some() { ONLY_SPAN_METRICS } else { ONLY_MEASURED };
                 let appended = self.derived.contribute_alone(contribution, spans, signal_log, incoming.source)?;
                 self.count_intake(&processed.tally, incoming);
@@ -135,7 +137,9 @@ impl Intake {
         };
 
         let header = self.encode_header(incoming, spans.is_some());
-        let appended = self.derived.contribute(contribution, spans, true, |companion| {
+        // The companion is a second frame with what the records add to derived metrics. One sync covers both.
+        let has_frame = true;
+        let appended = self.derived.contribute(contribution, spans, has_frame, |companion| {
             self.store.append_frame(signal_log, incoming, &header, Extras { original, after, companion })
         })?;
 
@@ -193,6 +197,7 @@ impl Intake {
 
     async fn submit(&self, incoming: IncomingFrame, original: Option<Bytes>) -> Result<SubmitResult, Refusal> {
         let signal = incoming.signal;
+        // The stage `line` turns OTLP logs into Loki entries, which are stored in place of the request.
         let entries = self.stages.load().entries_of(&incoming);
         if let Some(entries) = entries {
             drop((incoming, original));

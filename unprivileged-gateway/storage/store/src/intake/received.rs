@@ -34,6 +34,7 @@ pub struct ReceivedLogs {
     tally: Tally,
     /// The number of records that were added, including those that were dropped.
     records: u32,
+    /// The receipt of the last append. If that frame is refused, so is the next one, which preserves their order.
     last: Option<Receipt>,
 }
 
@@ -89,6 +90,7 @@ impl ReceivedLogs {
             let is_kept = rules.apply(&mut draft, &mut self.tally);
             history = draft.history;
             if is_kept {
+                // The timeline prefers the time in the text, and adds nanoseconds to keep equal times apart.
                 if draft.wants_time && !draft.own_time.is_some_and(|own| is_rounded(draft.record.at, own)) {
                     draft.record.at = timeline.place(draft.own_time, draft.reference);
                 }

@@ -72,7 +72,8 @@ impl Intake {
                 None => signal_log.log.append(new),
             };
             // The position of a released copy must be noted first, so that later releases find it.
-            let appended = if is_copy { self.releases.notes.cover(&signal_log.log, append) } else { Ok(append()) };
+            let appended =
+                if is_copy { self.releases.notes.note_before_append(&signal_log.log, append) } else { Ok(append()) };
             let appended = appended.map_err(|error| unavailable(RefusalReason::DiskFailed, error.to_string()))?;
             Ok(AppendResult::of(signal_log, appended.map_err(|refused| self.store.refusal(signal_log, &refused))?))
         });

@@ -147,6 +147,7 @@ impl Ledger {
     /// A replay frees space gradually, so the state may change often. Sampling it here limits the number of lines.
     fn announce_quarantine(&self, is_full: bool, now: Instant) {
         let mut announced = self.announced.lock();
+        // A full quarantine is logged once per minute, and its end only if it was last logged as full.
         let is_due = if is_full { announced.quarantine_full.is_due("", now) } else { announced.is_quarantine_full };
         if !is_due {
             return;

@@ -110,12 +110,13 @@ pub struct Ledger {
     account: Arc<telemetry::Destination>,
     health: Mutex<Health>,
     announced: Mutex<Announced>,
+    /// Whether a request of [`Ledger::set_aside`] is pending.
     set_aside: AtomicBool,
     /// For each [`DropRule`], records below this number are dropped instead of sent.
     floors: [AtomicU64; DropRule::ALL.len()],
     /// Records beyond the cursor that are already counted.
     ahead: AtomicU64,
-    /// The first frame with a record that has no outcome, if the reader knows it.
+    /// The first frame with a record that has no outcome, or 0 if the reader has not reported one.
     unfinished_seq: AtomicU64,
     reader: Mutex<CurrentReader>,
     /// The last time at which the delivery loop did something, or the later one for which it has planned an attempt.
@@ -136,6 +137,7 @@ impl Ledger {
         let stats = log.stats();
         let waiting = stats.destinations.iter().find(|d| d.id == id).map_or(0, |d| d.waiting.items);
         let passed = stats.items.saturating_sub(waiting);
+        // `counted.records` includes those that the cursor has passed. The rest of them lie in the backlog.
         let ahead = counted.records.saturating_sub(passed).min(waiting);
         Ledger {
             id,

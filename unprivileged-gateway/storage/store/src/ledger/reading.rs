@@ -96,13 +96,16 @@ impl Ledger {
 
     fn replace_reader(&self, reader: &mut CurrentReader) {
         reader.number += 1;
+        // 0 means that the new reader has not reported an unfinished frame yet.
         self.unfinished_seq.store(0, Relaxed);
         reader.credit = Credit::new(self.ahead.load(Relaxed));
     }
 
     fn apply(&self, step: &CursorStep, credit: &mut Credit) {
+        // A step shows that the delivery loop is active now.
         self.acts_in(Duration::ZERO);
         let counts = &step.counts;
+        // `new` omits the records that an earlier reader has counted.
         let new = credit.deduct(counts);
         let quarantined: Vec<(&str, RecordsAndBytes)> =
             counts.quarantined.iter().map(|(reason, loss)| (*reason, *loss)).collect();
@@ -117,13 +120,15 @@ impl Ledger {
             cut: counts.cut,
         };
 
+        // This leaves the quarantined, dropped and damaged records, which are counted without regard to the credit.
         let lost = counts.records() - counts.sent - counts.earlier - counts.unwanted;
         // These records after the old cursor have an outcome. Those that the step does not pass remain ahead.
         let counted = self.ahead.load(Relaxed) + new.sent + new.unwanted + lost;
         self.account.record_finished(self.signal, &finished, || {
             self.log.advance(&self.id, step.seq, step.items, step.sent_upto);
             let ahead = counted.saturating_sub(step.items);
-            // Credit that exceeds the backlog is that of records which have got another outcome this time.
+            // No more records can be ahead than are in the backlog. An excess was counted by an earlier reader, and has
+            // now got another outcome, which used no credit. That credit is cancelled, and the records count twice.
             let unused = if credit.records > 0 { ahead.saturating_sub(self.log.waiting(&self.id).items) } else { 0 };
             credit.records = credit.records.saturating_sub(unused);
             self.recounted.fetch_add(unused, Relaxed);

@@ -99,6 +99,7 @@ impl FileParsers {
             DOCKER => "logs.docker.parse".to_owned(),
             _ => format!("logs.files.{root}.parse"),
         };
+        // A source with `parse: off` has an entry without a parser, so `logs.parse` does not apply to it.
         let chosen = self.configured.get(&path).or_else(|| self.configured.get("logs.parse")).cloned().flatten();
         if chosen.is_none() && root == DOCKER { self.unwrapping.clone() } else { chosen }
     }
@@ -156,6 +157,7 @@ fn compile(name: &str, parse: &Parse, pipeline: &StagePipeline, budget: &mut Bud
 impl Stages {
     /// Applies the rules of `logs.pods` to a container's file. Returns the labels to store with its lines, or the name
     /// of the rules if they drop it. `source` is only called if there are rules.
+    /// Without rules the result is `None`.
     pub fn relabel_file(&self, file: &PodLogPath, source: impl FnOnce() -> LogFileInfo) -> Option<Result<Pairs, &str>> {
         let rules = self.pod_log_rules.as_ref()?;
         let source = source();

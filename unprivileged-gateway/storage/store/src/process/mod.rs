@@ -67,7 +67,7 @@ pub struct ProcessedFrame {
     pub tally: Tally,
 }
 
-/// The stages on either side of the stage `line`.
+/// The stages on either side of the stage `line`, which turns OTLP logs into Loki entries.
 pub(crate) struct EntryStages {
     pub(crate) before: StagePipeline,
     pub(crate) after: Arc<Stages>,
@@ -237,6 +237,7 @@ fn compile_journal_pipelines(
 
         // The journal's reader joins lines itself, so the parser does not.
         let multiline = settings.multiline.as_ref();
+        // A rule with neither pattern is `multiline: auto`.
         let has_joined_bodies = multiline.is_some_and(|rule| rule.first_line.is_none() && rule.continuation.is_none());
         let action = Action::Parse(Box::new(Settings { multiline: None, ..settings }));
         let name = format!("{}.parse", source.path());
@@ -304,6 +305,7 @@ pub(crate) fn refusal_by_rules(tally: &Tally, source: Source, records: u32, tele
     Some(Refusal { class: RefusalClass::Exhausted, reason: RefusalReason::Quota, message, retry_after })
 }
 
+/// `body` is `None` if the stages have changed nothing, and empty if they have dropped every record.
 fn processed_frame(incoming: &IncomingFrame, body: Option<Vec<u8>>, tally: Tally) -> ProcessedFrame {
     let is_all_dropped = body.as_ref().is_some_and(Vec::is_empty);
     let items = if is_all_dropped { 0 } else { incoming.items.saturating_sub(tally.dropped_total()) };

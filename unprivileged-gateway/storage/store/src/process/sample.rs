@@ -46,6 +46,7 @@ impl Stages {
         while !text.is_empty() {
             let consumed = stream.push(&rules, text, text.len() as u64, Times { received_at, clock: 0 });
             text = &text[consumed as usize..];
+            // The output is discarded, because the trace has the records too.
             stream.take();
         }
         stream.flush(&rules);
@@ -122,6 +123,7 @@ pub fn records(config: &Config, sample: &Sample<'_>, now: u64) -> Result<SampleR
             let line = Line { source: source.clone(), record };
             let (own_labels, metadata) = labels.of_line(&line);
             let owned = line.metadata.iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
+            // A record without a time gets `now`, plus at most one nanosecond for each byte of the sample.
             let has_own_time = line.at.abs_diff(now) > text.len() as u64;
             let read = explanation.unwrap_or_default();
             let unparsed_time = match (line.stream, has_own_time) {

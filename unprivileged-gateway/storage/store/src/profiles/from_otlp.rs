@@ -92,6 +92,7 @@ fn label_name(attribute: &str) -> String {
 
 impl<'a> Converter<'a> {
     fn convert(mut self, resource: &'a [KeyValue], profile: &otlp::Profile) -> Result<LabelledProfile, Malformed> {
+        // pprof requires string 0 to be empty.
         self.intern("")?;
         let mut sample_type = self.type_of(profile.sample_type)?;
         let mut period_type = self.type_of(profile.period_type)?;
@@ -99,6 +100,7 @@ impl<'a> Converter<'a> {
         if period_type[0].is_empty() {
             period_type = sample_type;
         } else if (sample_type, period_type) == (SAMPLE_COUNT, CPU_TIME) {
+            // OTLP counts CPU samples, whereas pprof sums their time, so each count is multiplied by the period.
             sample_type = CPU_TIME;
             scale = profile.period.max(1);
         }

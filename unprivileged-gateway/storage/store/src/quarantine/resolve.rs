@@ -91,6 +91,7 @@ impl<'a> Resolver<'a> {
     }
 
     /// Returns whether everything so far has been saved.
+    /// Until the first unresolved item, the cursor follows the items. Resolved ones after it need a marker.
     pub fn note(&mut self, StoredItem { frame, .. }: &StoredItem, is_resolved: bool) -> Result<bool, Refusal> {
         match (self.has_kept_any, is_resolved) {
             (false, true) => self.released = (frame.seq + 1, frame.items_before + u64::from(frame.items)),
@@ -144,6 +145,7 @@ impl QuarantineLog {
         self.log().advance(&id, seq, items_before.saturating_sub(passed), seq);
     }
 
+    /// Copies the unresolved items to the end of the WAL and releases the originals, if that frees enough space.
     fn compact(&self) -> Result<(), Refusal> {
         let log = self.log();
         let view = LogView::live(log)

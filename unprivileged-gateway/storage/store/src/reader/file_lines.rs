@@ -24,6 +24,8 @@ const BEYOND_LIMIT_BYTES: usize = 8;
 const OPEN_BUDGET_DIVISOR: u64 = 8;
 /// The minimum memory for one destination's unfinished lines.
 const OPEN_BYTES_MIN: u64 = 256 << 10;
+/// The [`clock_id`] of the frames that this gateway has received itself.
+const OWN_CLOCK: u64 = 0;
 
 /// Returns the memory for the unfinished lines of one reader.
 pub fn open_line_bytes(config: &Config) -> usize {
@@ -88,7 +90,7 @@ impl<'a> Chunk<'a> {
     }
 
     /// Passes lines to `take` until it returns `false`. Returns `true` if lines may remain; then call again with the
-    /// same `place`.
+    /// same `place`, which is `None` at the first call.
     pub fn walk(
         &self,
         assembler: &mut LineAssembler,
@@ -125,7 +127,7 @@ impl<'a> Chunk<'a> {
         let intake_meta = &self.decoded.intake_meta;
         let clock = clock_id(self.frame);
         // This gateway's idle marker applies to all open lines, and any other frame only to those of its clock.
-        let only_clock = if is_idle_marker(&self.decoded) && clock == 0 { None } else { Some(clock) };
+        let only_clock = if is_idle_marker(&self.decoded) && clock == OWN_CLOCK { None } else { Some(clock) };
         assembler.advance_time(self.frame.seq, intake_meta.received_at, only_clock);
 
         while let Some(line) = assembler.closed() {
@@ -160,7 +162,7 @@ impl<'a> Chunk<'a> {
 fn clock_id(frame: &Frame) -> u64 {
     match &frame.origin {
         Some(FrameOrigin::Gateway { node, .. }) => xxhash_rust::xxh3::xxh3_64(&node.0).max(1),
-        _ => 0,
+        _ => OWN_CLOCK,
     }
 }
 
@@ -184,6 +186,7 @@ impl IdleLineTimer {
     /// Appends an empty chunk with the current time, which every reader of the WAL sees.
     pub fn append(&mut self, log: &Log, now: u64) {
         let Some((oldest, _)) = self.since else { return };
+        // The time must close the oldest line even if that line came with a clock that is ahead of this one.
         append_idle_marker(log, "", now.max(oldest.saturating_add(OPEN_NS)));
         self.since = Some((oldest, telemetry::now()));
     }

@@ -53,6 +53,7 @@ impl Generation {
     /// Returns the progress of a destination without tenants that has these frames beyond its cursor.
     pub fn of_overtaken(ranges: Vec<Range<u64>>) -> Generation {
         let upto = ranges.iter().map(|seqs| seqs.end).max().unwrap_or(0);
+        // All records belong to the unnamed tenant. Its position is 0, so that only the ranges count as finished.
         let behind = [(String::new(), 0)].into();
         Generation { upto, behind, overtaken: [(String::new(), ranges)].into(), ..Generation::default() }
     }

@@ -3,6 +3,8 @@
 //! The WAL is divided into windows by the times of its frames. The first of equal records in a window passes, and the
 //! first frame of the next window brings the counts. Records are equal only if their own times lie within one interval.
 //!
+//! If no frame arrives to end a window, [`WindowTimer`] appends an *idle marker*, which is a frame without records.
+//!
 //! Invariant: the result depends only on the frames since the start of the window. The cursor stays there, as it does
 //! for an unfinished line, so a restart or a second read arrives at the same counts.
 //!
@@ -12,7 +14,7 @@
 use super::file_lines::{append_idle_marker, is_idle_marker};
 use super::router::InvalidRoute;
 use super::whole::{WholeFrame, WholeRecords};
-use crate::recipient::mark;
+use crate::recipient::is_released;
 use crate::{SignalLog, Store, frame_codec};
 use config::Routing;
 use logs::chunk::FileLabels;
@@ -54,9 +56,11 @@ pub struct Window {
     ends_at: u64,
     /// The frame from which it can be read again.
     first_seq: u64,
+    /// The hashes of the records that have occurred. It is emptied at [`SEEN_MAX`].
     seen: HashSet<u64>,
     /// The own time of the first record with each content.
     first_times: HashMap<u64, u64>,
+    /// The number of repeats of each hash, without the first occurrence.
     counts: HashMap<u64, u64>,
     carriers: Vec<Arc<Carrier>>,
     bytes: usize,
@@ -118,7 +122,7 @@ impl RepeatRules {
             return new;
         }
 
-        // Earlier versions know only the first change.
+        // Older gateways read only `earlier` from the saved progress, so the first change goes there.
         let earlier = between.first().and_then(|(upto, rules)| Some((*upto, rules.clone()?)));
         if earlier.is_some() {
             between.remove(0);
@@ -137,7 +141,9 @@ impl RepeatRules {
 }
 
 struct Compiled {
+    /// It wants the records whose repeats are merged.
     selected: Route,
+    /// It says whether a record is sent at all, and to which tenant.
     destination: Route,
     interval_ns: u64,
     ignores_digits: bool,
@@ -173,6 +179,7 @@ impl Compiled {
 pub struct Repeats {
     whole: WholeRecords,
     current: Option<Compiled>,
+    /// See [`RepeatRules::past`].
     earlier: Vec<(u64, Option<Compiled>)>,
 }
 
@@ -192,6 +199,7 @@ impl Repeats {
     /// Removes the window and returns it, if a frame ends it. Frames may be slightly out of order.
     fn take_ended(&self, window: &mut Window, frame: &Frame) -> Option<Window> {
         let ends_at = window.ends_at()?;
+        // A frame that is far older also ends the window, as after the clock has been set back.
         let earliest = ends_at.saturating_sub(2 * INTERVAL_MAX.as_nanos() as u64);
         if (earliest..ends_at).contains(&frame.appended_at) && !is_stop_marker(frame) {
             return None;
@@ -200,12 +208,14 @@ impl Repeats {
     }
 
     /// Returns whether a record of a frame is a repeat, and the hash that equal records share.
+    /// A record that no rule merges counts as a first occurrence, whose hash is never used.
     fn note(&self, window: &mut Window, record: &Stored<'_>, frame: &Frame) -> (Occurrence, u64) {
         let rules = self.earlier.iter().find(|(upto, _)| frame.seq < *upto).map_or(&self.current, |(_, rules)| rules);
         let Some(rules) = rules else { return (Occurrence::First, 0) };
         let Some(content) = rules.identity(record) else { return (Occurrence::First, 0) };
 
-        // A backlog arrives at once, but its records may be hours apart.
+        // A backlog arrives at once, but its records may be hours apart. So the hash also includes the number of
+        // whole intervals between this record and the first one with its content.
         let at = record.time_ns();
         let first_at = *window.first_times.entry(content).or_insert(at);
         let intervals = at.wrapping_sub(first_at) as i64 / rules.interval_ns as i64;
@@ -224,7 +234,8 @@ impl Repeats {
             window.first_times.retain(|content, _| window.counts.contains_key(content));
         }
         let has_room = window.counts.len() < COUNTED_MAX && window.bytes + record.bytes() <= COUNTED_BYTES_MAX;
-        if window.seen.insert(hash) || !has_room {
+        let is_new = window.seen.insert(hash);
+        if is_new || !has_room {
             return (Occurrence::First, hash);
         }
         window.counts.insert(hash, 1);
@@ -239,7 +250,7 @@ impl Repeats {
             merged.frames = self.counts(&ended, &frame);
             merged.surplus += merged.frames.iter().map(|frame| i64::from(frame.items)).sum::<i64>();
         }
-        if mark(frame.codec, &frame.payload).is_some() {
+        if is_released(&frame) {
             // Released records are sent as they are.
             merged.frames.push(frame);
             return merged;
@@ -319,6 +330,7 @@ pub struct WindowTimer {
 }
 
 impl WindowTimer {
+    /// Returns when to call [`WindowTimer::append`], or `None` if no window is open.
     pub fn due(&mut self, window: &Window) -> Option<Instant> {
         if self.planned.map(|(at, _)| at) != window.ends_at() {
             let left = |at: u64| Duration::from_nanos(at.saturating_sub(telemetry::now_ns())).min(INTERVAL_MAX);
@@ -327,6 +339,7 @@ impl WindowTimer {
         self.planned.map(|(_, due)| due)
     }
 
+    /// Appends an idle marker that ends the window, and plans another in case this one is lost.
     pub fn append(&mut self, shard: &SignalLog) {
         let Some((ends_at, due)) = &mut self.planned else { return };
         append_idle_marker(&shard.log, "", telemetry::now_ns().max(*ends_at));

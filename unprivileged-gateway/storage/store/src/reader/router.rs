@@ -3,6 +3,9 @@
 //! The results are frames again, with the sequence number of their original, so the encoders know nothing of routes.
 //! The lines of a file become whole records here, so none of the results depends on another frame. Released
 //! records are routed without the conditions of `release_ignores`.
+//!
+//! The route chooses a [`Target`] for each record. The caller's [`Recipients`] may *redirect* it to another one, and
+//! say for which targets a payload is needed.
 
 use super::file_lines::Chunk;
 use crate::enrich::profiles::labels_of_query;
@@ -129,7 +132,7 @@ impl Router {
             Signal::Logs => Chunk::open(frame).and_then(|chunk| {
                 // A released frame has its own assembler. Otherwise it could close a line of another frame, which would
                 // then be routed as released too.
-                if recipient::mark(frame.codec, &frame.payload).is_some() {
+                if recipient::is_released(frame) {
                     self.route_logs(frame, &chunk, &mut assembler.new_empty(), recipients, split)
                 } else {
                     self.route_logs(frame, &chunk, assembler, recipients, split)
@@ -159,6 +162,7 @@ impl Router {
             return if is_wanted { Some(frame.clone()) } else { None };
         }
 
+        // Chunks of files were handled above, so the assembler needs no room for lines.
         let mut parts = self.split(std::slice::from_ref(frame), &mut LineAssembler::new(0, 0));
         let part = parts.remove(&Target::Tenant(self.default_tenant.clone()))?.pop()?;
         if part.items == frame.items {
@@ -193,6 +197,7 @@ impl Router {
             lines.add(&line);
             true
         };
+        // A frame that is not split into lines still ends the unfinished lines that have waited too long.
         if common_target.is_some() || *kind == FrameKind::OtlpLogs {
             chunk.close_overdue(assembler, &mut take);
         } else {
@@ -202,6 +207,7 @@ impl Router {
 
         match common_target {
             Some(target) => split.add(recipients.redirect(target), frame.clone()),
+            // The collector has added each line to the surplus, and those lines replace the frame's records.
             None if chunk.has_lines() => split.surplus -= i64::from(frame.items),
             None => return self.route_request(frame, &chunk.decoded, recipients, split),
         }

@@ -91,7 +91,7 @@ impl Releases {
     /// Follows the destinations of `config`, which the store must have registered.
     pub(crate) fn configure(self: &Arc<Self>, config: &Config) {
         self.retire_samplers(config);
-        self.notes.follow(&self.store, config);
+        self.notes.record_rules(&self.store, config);
     }
 
     pub fn store(&self) -> &Store {

@@ -70,7 +70,7 @@ pub(super) struct History {
 }
 
 /// Makes rules apply from a position on, and forgets those that apply to no stored frame.
-fn extend<T: Default + PartialEq>(list: &mut Vec<(u64, T)>, position: u64, rules: T, stored: &Range<u64>) {
+fn add_version<T: Default + PartialEq>(list: &mut Vec<(u64, T)>, position: u64, rules: T, stored: &Range<u64>) {
     // A position beyond the end belongs to a WAL that has been removed.
     list.retain(|(from, _)| *from <= stored.end);
     let has_changed = match list.last() {
@@ -90,11 +90,14 @@ impl History {
     /// Records that the selection of a destination applies from one position on, and its other rules from another.
     fn apply(&mut self, to: DestinationRef<'_>, selects_from: u64, reduces_from: u64, stored: &Range<u64>) {
         let routing = to.routing();
-        self.since = if self.since > stored.end { 0 } else { self.since };
+        // A position beyond the end belongs to a WAL that has been removed.
+        if self.since > stored.end {
+            self.since = 0;
+        }
 
         let split = |Selection(from, selector, hold_back)| (from, (selector, hold_back));
         let mut selectors = self.selectors.drain(..).map(split).collect();
-        extend(&mut selectors, selects_from, (routing.selector, routing.hold_back), stored);
+        add_version(&mut selectors, selects_from, (routing.selector, routing.hold_back), stored);
         let join = |(from, (selector, hold_back))| Selection(from, selector, hold_back);
         self.selectors = selectors.into_iter().map(join).collect();
 
@@ -105,9 +108,10 @@ impl History {
             samples_traces: to.tail_sampling().is_some(),
             ..AppliedRules::default()
         };
-        extend(&mut self.reductions, reduces_from, reductions, stored);
+        add_version(&mut self.reductions, reduces_from, reductions, stored);
     }
 
+    /// Merges both lists of versions into one, with the complete rules at each change.
     pub(super) fn timeline(&self, id: &DestinationId) -> Timeline {
         let mut positions = BTreeSet::from([self.since]);
         positions.extend(self.selectors.iter().map(|Selection(from, ..)| *from));
@@ -187,7 +191,7 @@ impl Notes {
     }
 
     /// Records the rules of each destination. The delivery loops whose rules change must have stopped.
-    pub(crate) fn follow(&self, store: &Store, config: &Config) {
+    pub(crate) fn record_rules(&self, store: &Store, config: &Config) {
         let state = &mut *self.state.lock();
         for shard in store.logs() {
             let stats = shard.log.stats();
@@ -201,6 +205,7 @@ impl Notes {
                 let renamed = was.as_ref().and_then(|was| known.remove(was));
                 let mut history = known.remove(destination.id.as_str()).or(renamed);
                 if let Some(to) = config.send.find(destination.id.as_str()) {
+                    // Frames beyond the cursor may already have been sent under the previous rules.
                     let position = destination.cursor.seq.max(destination.cursor.sent_upto);
                     let since = if notes.lists_all { position } else { 0 };
                     let history = history.get_or_insert_with(|| History { since, ..History::default() });
@@ -211,7 +216,8 @@ impl Notes {
                         history.former_names.push(was);
                     }
 
-                    // Usage assumes that rules which were never recorded have always applied. A release must not.
+                    // The usage API may assume that rules which were never recorded have always applied. A release
+                    // must not, because it would repeat records that were sent before those rules existed.
                     let is_releasable = matches!(shard.signal, Signal::Logs | Signal::Traces);
                     let selects_from = if is_releasable { position } else { since };
                     history.apply(to, selects_from, since, &stored);
@@ -222,7 +228,10 @@ impl Notes {
             }
 
             notes.lists_all = true;
-            notes.unlisted_from = if state.is_damaged { Some(0) } else { notes.unlisted_from };
+            if state.is_damaged {
+                // Copies may be anywhere in the WAL.
+                notes.unlisted_from = Some(0);
+            }
             notes.unlisted_from = notes.unlisted_from.map(|from| from.min(stored.end));
             state.is_unsaved |= *notes != before;
         }
@@ -236,7 +245,7 @@ impl Notes {
     }
 
     /// Calls `append`, which appends one copy, once the file covers the copy's position.
-    pub(crate) fn cover<T>(&self, log: &Log, append: impl FnOnce() -> T) -> Result<T, SaveError> {
+    pub(crate) fn note_before_append<T>(&self, log: &Log, append: impl FnOnce() -> T) -> Result<T, SaveError> {
         let state = &mut *self.state.lock();
         let notes = state.wals.entry(log.name().to_owned()).or_default();
         if notes.unlisted_from.is_none() {

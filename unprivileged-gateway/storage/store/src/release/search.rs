@@ -13,7 +13,7 @@ use crate::append::PUSH_REFUSED_FROM;
 use crate::reader::BATCH_BYTES;
 use crate::reader::file_lines::{self, Chunk, OTLP_LINE_BYTES};
 use crate::reader::router::{labels_of, metadata_of_lines};
-use crate::recipient::{addressee, mark};
+use crate::recipient::{addressee, is_released};
 use crate::{Receipt, Releases, SignalLog, frame_codec};
 use api::{DestinationRelease, ReleaseResponse};
 use config::{Config, DestinationRef};
@@ -43,8 +43,14 @@ const TIME_MAX: Duration = Duration::from_secs(600);
 /// A release waits for the sync of its copies whenever they have this size.
 const UNSYNCED_BYTES_MAX: usize = 1 << 20;
 
-/// Receives `(Some(frame), 0)` for each frame, and `(None, lost_records)` for each damaged range.
-type FrameVisitor<'a> = &'a mut dyn FnMut(Option<&Frame>, u64) -> Result<ControlFlow<()>, String>;
+/// What [`read_frames`] finds in a WAL.
+#[derive(Clone, Copy)]
+pub(crate) enum Found<'a> {
+    Frame(&'a Frame),
+    Damage { lost_records: u64 },
+}
+
+type FrameVisitor<'a> = &'a mut dyn FnMut(Found<'_>) -> Result<ControlFlow<()>, String>;
 
 pub(crate) fn read_frames(log: &Log, seqs: Range<u64>, visit: FrameVisitor<'_>) -> Result<(), String> {
     let mut reader = log.reader(seqs.start);
@@ -53,10 +59,11 @@ pub(crate) fn read_frames(log: &Log, seqs: Range<u64>, visit: FrameVisitor<'_>) 
         if batch.frames.is_empty() && batch.skipped.is_empty() {
             break;
         }
-        let damaged = batch.skipped.iter().filter(|gap| gap.why == SkipReason::Damaged).map(|gap| (None, gap.items));
-        let frames = batch.frames.iter().filter(|frame| frame.seq < seqs.end).map(|frame| (Some(frame), 0));
-        for (frame, damaged) in damaged.chain(frames) {
-            if visit(frame, damaged)?.is_break() {
+        let damaged = batch.skipped.iter().filter(|gap| gap.why == SkipReason::Damaged);
+        let damaged = damaged.map(|gap| Found::Damage { lost_records: gap.items });
+        let frames = batch.frames.iter().filter(|frame| frame.seq < seqs.end).map(Found::Frame);
+        for found in damaged.chain(frames) {
+            if visit(found)?.is_break() {
                 return Ok(());
             }
         }
@@ -80,6 +87,8 @@ pub(super) fn run(
     let all = config.send.all().map(|(name, to)| (DestinationId::new(to.kind().name(), name), to));
     let is_named = |id: &DestinationId| request.destination.is_empty() || request.destination == id.as_str();
     let destinations: Vec<(DestinationId, DestinationRef<'_>)> = all.filter(|(id, _)| is_named(id)).collect();
+    // Unless the request names one rule, the result lists every destination that allows releases, even if it gets
+    // nothing.
     if request.rule.is_empty() {
         for (id, to) in &destinations {
             if to.routing().release_route().is_some() || to.tail_sampling().is_some() {
@@ -103,6 +112,7 @@ pub(super) fn run(
                 continue;
             }
 
+            // The result says how far back the WALs reach. So far its only node is this one.
             let oldest = shard.log.reader(0).read(1).map_err(unreadable)?;
             let held_since_ms = oldest.frames.first().map(|frame| frame.appended_at / 1_000_000);
             progress.send_modify(|response| {
@@ -124,15 +134,22 @@ pub(super) fn run(
     Ok(())
 }
 
+/// Changes the result without waking the clients that watch it.
+fn update_quietly(progress: &watch::Sender<ReleaseResponse>, update: impl FnOnce(&mut ReleaseResponse)) {
+    progress.send_if_modified(|response| {
+        update(response);
+        false
+    });
+}
+
 /// Adds a destination to the result unless it is there, and returns its row.
 fn ensure_row(progress: &watch::Sender<ReleaseResponse>, id: &DestinationId) -> usize {
     let mut row = 0;
-    progress.send_if_modified(|ReleaseResponse { destinations, .. }| {
+    update_quietly(progress, |ReleaseResponse { destinations, .. }| {
         row = destinations.iter().position(|known| known.destination == id.as_str()).unwrap_or(destinations.len());
         if row == destinations.len() {
             destinations.push(DestinationRelease { destination: id.to_string(), ..DestinationRelease::default() });
         }
-        false
     });
     row
 }
@@ -185,12 +202,14 @@ impl RecordFinder<'_> {
         let intake_meta = &chunk.decoded.intake_meta;
         let raw = &chunk.decoded.raw[..];
 
+        // A search of the raw bytes rules out most frames, with two exceptions.
         // The configuration may give a plain file any label, and a trace ID may be split between two chunks.
         let has_pod = self.matcher.has_pod(&payload)
             || intake_meta.file.as_ref().is_some_and(|file| self.files.files.contains_key(&file.root));
         let may_match = has_pod && (kind == FrameKind::LogChunk || self.matcher.has_trace(raw));
 
         let mut lines = Lines { finder: self, closing: intake_meta, targets, keep, file: None, extracts: Vec::new() };
+        // Even a frame that cannot match ends the unfinished lines of earlier chunks that have waited too long.
         chunk.close_overdue(assembler, &mut |line| lines.add(&line, true));
         let signal = match kind {
             _ if !may_match => return Some(lines.extracts),
@@ -293,9 +312,10 @@ impl ShardSearch<'_> {
             copies = std::iter::once(first.seqs.start..log.stats().synced_seq).collect();
         }
         for range in copies {
-            read_frames(log, range, &mut |frame, _| self.note_copy(frame, assembler))?;
+            read_frames(log, range, &mut |found| self.note_copy(found, assembler))?;
         }
 
+        // The copies made so far are synced and listed even if the search fails.
         let searched = ranges.iter().try_for_each(|range| self.copy_range(range, assembler.new_empty()));
         let synced = self.writer.sync();
         // Listing the new copies now saves the next release from reading everything that arrives until then.
@@ -308,20 +328,19 @@ impl ShardSearch<'_> {
             return Ok(());
         }
         let first_seq = range.read_from.unwrap_or(range.seqs.start);
-        read_frames(&self.writer.shard.log, first_seq..range.seqs.end, &mut |frame, damaged| {
-            self.writer.progress.send_if_modified(|response| {
-                response.unreadable += damaged;
-                false
-            });
-            // Records that an edge has released are routed as released ones already.
-            if let Some(frame) = frame
-                && mark(frame.codec, &frame.payload).is_none()
-            {
-                if frame.seq >= range.seqs.start {
-                    return self.copy_from(frame, &mut assembler);
+        read_frames(&self.writer.shard.log, first_seq..range.seqs.end, &mut |found| {
+            match found {
+                Found::Damage { lost_records } => {
+                    update_quietly(self.writer.progress, |response| response.unreadable += lost_records);
                 }
-                if let Some(chunk) = Chunk::open(frame) {
-                    chunk.read_open_lines(&mut assembler);
+                // This is a copy, or an edge has released its records, which are then routed as released ones already.
+                Found::Frame(frame) if is_released(frame) => {}
+                Found::Frame(frame) if frame.seq >= range.seqs.start => return self.copy_from(frame, &mut assembler),
+                // A frame before the range is read only for the beginnings of lines that end within it.
+                Found::Frame(frame) => {
+                    if let Some(chunk) = Chunk::open(frame) {
+                        chunk.read_open_lines(&mut assembler);
+                    }
                 }
             }
             Ok(ControlFlow::Continue(()))
@@ -339,10 +358,13 @@ impl ShardSearch<'_> {
     }
 
     /// Counts the selected records of an earlier copy.
-    fn note_copy(&mut self, frame: Option<&Frame>, assembler: &LineAssembler) -> Result<ControlFlow<()>, String> {
+    fn note_copy(&mut self, found: Found<'_>, assembler: &LineAssembler) -> Result<ControlFlow<()>, String> {
         self.check_limits()?;
-        let name = frame.and_then(|frame| addressee(frame.codec, &frame.payload)).unwrap_or_default();
-        if let Some((frame, at)) = frame.zip(self.targets.iter().position(|to| to.is_named(name))) {
+        if let Found::Frame(frame) = found
+            && let Some(name) = addressee(frame.codec, &frame.payload)
+            && let Some(at) = self.targets.iter().position(|to| to.is_named(name))
+        {
+            // The records are only noted, so none is kept for an extract.
             self.finder.extract(frame, &mut assembler.new_empty(), at..at + 1, &mut |at, record, _| {
                 self.targets[at].note_released(record);
                 false
@@ -381,11 +403,10 @@ impl ShardSearch<'_> {
             true
         });
 
-        self.writer.progress.send_if_modified(|response| {
+        update_quietly(self.writer.progress, |response| {
             response.released_earlier += released_earlier;
             response.unreadable += if extracts.is_none() { frame.items.into() } else { 0 };
             response.is_cut |= is_cut;
-            false
         });
         for extract in extracts.into_iter().flatten() {
             self.writer.append(&self.targets[extract.target], frame, extract)?;
@@ -427,7 +448,7 @@ impl CopyWriter<'_> {
         releases.store.check_capacity_below(self.shard, PUSH_REFUSED_FROM).map_err(|refusal| refusal.message)?;
         // The original may be within the limit for one frame only because it is compressed.
         let append = || append_copy(&target.id, original, extract, |copy| log.append_beyond_cap(copy));
-        let appended = releases.notes.cover(log, append).map_err(|error| error.to_string())?;
+        let appended = releases.notes.note_before_append(log, append).map_err(|error| error.to_string())?;
         let Appended::New { seq } = appended.map_err(|refused| refused.to_string())? else {
             unreachable!("a frame without an origin is always new")
         };

@@ -95,6 +95,7 @@ impl Routes {
 impl Target {
     /// Returns `None` if the destination does not get the signal of this WAL, or cannot have held any of it back.
     /// `may_inherit` says whether the WAL may have frames of a member that has left.
+    /// `rule` limits the release to one rule of `hold_back`, unless it is empty.
     pub(super) fn new(
         releases: &Releases,
         shard: &SignalLog,
@@ -158,6 +159,8 @@ impl Target {
         let routes = match &self.sampling {
             // The sampler may yet copy the records.
             Some(sampling) if frame.seq >= sampling.decided_seq => None,
+            // Spans that are left to a sampler are stored as if they were delivered. They are held back unless the
+            // sampler has skipped the frame too.
             Some(Sampling { cursor, holds_spans: true, .. }) if frame.was_delivered(&self.id) => {
                 self.held = if frame.is_done(cursor) { Held::Nothing } else { Held::Everything };
                 return;

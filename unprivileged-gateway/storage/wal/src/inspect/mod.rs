@@ -268,7 +268,7 @@ pub struct LogView {
     /// The reason why the WAL accepts no frames, now or at the next start.
     pub frozen: Option<String>,
     disk: Arc<dyn Disk>,
-    spans: Vec<SegmentRange>,
+    segments: Vec<SegmentRange>,
     registered: Vec<RegisteredDestination>,
     /// The WAL, if this process has it open. Its cursors may move and its segments may be deleted during an inspection.
     live: Option<Log>,
@@ -293,8 +293,9 @@ impl LogView {
     fn of_directory(name: &str, disk: Arc<dyn Disk>) -> io::Result<LogView> {
         // The temporary file that recovery would remove stays, because this disk is read-only.
         let recovered = recover::run(&*disk)?;
+        // A header states where earlier segments end. Opening a file adds that to `ends`, so all are opened first.
         let mut ends = BTreeMap::new();
-        let mut spans = Vec::new();
+        let mut segments = Vec::new();
         let mut segment_files = Vec::new();
         for s in &recovered.segments {
             segment_files.push(recover::open_segment_file(&*disk, s.n, &mut ends)?);
@@ -304,7 +305,7 @@ impl LogView {
             let stated = ends.get(&segment_file.n).copied();
             let end = stated.unwrap_or(segment_file.bytes);
             let synced = if stated.is_some() { end } else { s.end.min(end) };
-            spans.push(SegmentRange::new(segment_file, s, end, synced));
+            segments.push(SegmentRange::new(segment_file, s, end, synced));
         }
 
         let RecoveredLog { state, report, stale_numbers, frozen, .. } = recovered;
@@ -317,7 +318,7 @@ impl LogView {
             stale_segments: stale_numbers.into_iter().map(segment::name).collect(),
             frozen,
             disk,
-            spans,
+            segments,
             registered: state.destinations.into_values().collect(),
             live: None,
             index: None,
@@ -330,15 +331,15 @@ impl LogView {
     pub fn live(log: &Log) -> io::Result<LogView> {
         let inner = &*log.0;
         let registered = inner.registry.lock().by_uid.values().cloned().collect();
-        let (segments, totals, closed) = {
+        let (segment_table, totals, closed) = {
             let visible = inner.visible.lock();
             (visible.segments.clone(), visible.totals, visible.closed.clone())
         };
-        let mut spans = Vec::new();
+        let mut segments = Vec::new();
         let mut ends = BTreeMap::new();
-        for s in &segments {
+        for s in &segment_table {
             match recover::open_segment_file(&*inner.disk, s.n, &mut ends) {
-                Ok(segment_file) => spans.push(SegmentRange::new(&segment_file, s, s.end, s.end)),
+                Ok(segment_file) => segments.push(SegmentRange::new(&segment_file, s, s.end, s.end)),
                 Err(e) if e.kind() == io::ErrorKind::NotFound => {}
                 Err(e) => return Err(e),
             }
@@ -352,7 +353,7 @@ impl LogView {
             stale_segments: Vec::new(),
             frozen: closed,
             disk: inner.disk.clone(),
-            spans,
+            segments,
             registered,
             live: Some(log.clone()),
             index: inner.index.lock().clone(),
@@ -362,7 +363,7 @@ impl LogView {
 
     /// The segment files, oldest first.
     pub fn segments(&self) -> impl Iterator<Item = &SegmentInfo> {
-        self.spans.iter().map(|s| &s.info)
+        self.segments.iter().map(|s| &s.info)
     }
 
     /// Returns all registered destinations. Reads one frame for each to find the age of its backlog.

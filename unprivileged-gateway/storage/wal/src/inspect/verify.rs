@@ -17,7 +17,7 @@ impl LogView {
     pub fn verify(&self) -> Verified {
         let mut sum = Verified {
             segments: self
-                .spans
+                .segments
                 .iter()
                 .map(|s| SegmentCheck { info: s.info.clone(), ..SegmentCheck::default() })
                 .collect(),

@@ -13,6 +13,9 @@ use crate::state::{Cursor, DestinationId, LiveState, RegisteredDestination};
 use crate::wire::Take;
 use std::sync::atomic::Ordering::Relaxed;
 
+/// The sequence number of the first frame of a WAL.
+const FIRST_SEQ: u64 = 1;
+
 /// An unreadable byte range of a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unreadable {
@@ -99,22 +102,22 @@ pub struct Walk<'a> {
     next: u64,
     repeated: u64,
     /// The index of the first segment that has not been opened.
-    next_span: usize,
-    open: Vec<Source>,
+    next_to_open: usize,
+    open: Vec<OpenSegment>,
 }
 
-/// An open segment; `head` is its next frame.
-struct Source {
-    segment: usize,
+struct OpenSegment {
+    index: usize,
     scanner: Scanner,
-    head: Option<Box<ScannedRecord>>,
+    next_frame: Option<Box<ScannedRecord>>,
 }
 
 impl<'a> Walk<'a> {
     pub(super) fn new(view: &'a LogView, from: u64) -> Walk<'a> {
-        let next_span = view.spans.iter().position(|s| s.upper > from).unwrap_or(view.spans.len());
-        let next_span = if from == 0 { 0 } else { next_span };
-        Walk { view, from, next: from, repeated: 0, next_span, open: Vec::new() }
+        let first_with_frames = view.segments.iter().position(|s| s.upper > from).unwrap_or(view.segments.len());
+        // Frames are numbered from 1. A walk from 0 visits every segment, whatever is known about its frames.
+        let next_to_open = if from == 0 { 0 } else { first_with_frames };
+        Walk { view, from, next: from, repeated: 0, next_to_open, open: Vec::new() }
     }
 
     /// The number of duplicate frames that were skipped.
@@ -124,35 +127,38 @@ impl<'a> Walk<'a> {
 
     /// Opens the next segment. Returns an unreadable range if none of it can be read.
     fn open_next(&mut self) -> Option<Found> {
-        let segment = self.next_span;
-        self.next_span += 1;
-        let span = self.view.spans.get(segment)?;
-        let Some(nonce) = span.nonce else {
-            let why = match span.info.cover {
+        let index = self.next_to_open;
+        self.next_to_open += 1;
+        let segment = self.view.segments.get(index)?;
+        // The checksums are seeded with the nonce, so no record can be verified without it.
+        let Some(nonce) = segment.nonce else {
+            let header_condition = &segment.info.cover;
+            let why = match header_condition {
                 HeaderCondition::Later => "written by a later version in a format that this version cannot read",
                 _ => "neither its segment header nor a sync marker can be read",
             };
-            return unreadable_segment(segment, span, why);
+            return unreadable_segment(index, segment, why);
         };
-        let file = match self.view.disk.open(&span.info.file) {
+        let file = match self.view.disk.open(&segment.info.file) {
             Ok(file) => file,
             // The segment was delivered and deleted after the inspection began.
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => return None,
-            Err(e) => return unreadable_segment(segment, span, &format!("cannot be opened: {e}")),
+            Err(e) => return unreadable_segment(index, segment, &format!("cannot be opened: {e}")),
         };
-        let mut scanner = Scanner::new(file, span.n, nonce, span.data_at, span.info.end);
-        if self.from > span.info.first_seq {
-            self.skip_ahead(span, nonce, &mut scanner);
+        let mut scanner = Scanner::new(file, segment.n, nonce, segment.data_at, segment.info.end);
+        if self.from > segment.info.first_seq {
+            self.skip_ahead(segment, nonce, &mut scanner);
         }
-        self.open.push(Source { segment, scanner, head: None });
+        self.open.push(OpenSegment { index, scanner, next_frame: None });
         None
     }
 
     /// Skips to the last known position before the first wanted frame, if the frame recorded for that position is still
     /// there.
-    fn skip_ahead(&self, span: &SegmentRange, nonce: u64, scanner: &mut Scanner) {
-        let known = span.points.iter().rev().find(|p| p.seq <= self.from).copied();
-        let listed = || self.view.index.as_ref()?.place(&self.view.name, span.n, nonce, self.from);
+    fn skip_ahead(&self, segment: &SegmentRange, nonce: u64, scanner: &mut Scanner) {
+        // Frames that this process wrote or recovered have positions in memory. Others may be in the index.
+        let known = segment.points.iter().rev().find(|p| p.seq <= self.from).copied();
+        let listed = || self.view.index.as_ref()?.position_before(&self.view.name, segment.n, nonce, self.from);
         if let Some(p) = known.or_else(listed)
             && p.offset < scanner.end
             && scanner.is_frame_at(p.offset, p.seq)
@@ -161,12 +167,13 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Advances in an open segment whose next frame has not been read yet.
+    /// Reads one record of `self.open[i]`, and returns what is to be reported at once, if anything. A frame is kept
+    /// for the merge instead, and a segment that has ended is closed.
     fn step(&mut self, i: usize) -> Option<Found> {
-        let source = &mut self.open[i];
-        let segment = source.segment;
-        let span = &self.view.spans[source.segment];
-        let found = source.scanner.next();
+        let open = &mut self.open[i];
+        let index = open.index;
+        let segment = &self.view.segments[open.index];
+        let found = open.scanner.next();
         if let scan::ScanStep::Record(r) = &found {
             self.view.read.fetch_add(r.header.record_bytes() as u64, Relaxed);
         }
@@ -177,18 +184,18 @@ impl<'a> Walk<'a> {
             }
             scan::ScanStep::Marker(_) => None,
             scan::ScanStep::Bad { from, to } => {
-                Some(unreadable(segment, span, from, to, "checksum or length is wrong"))
+                Some(unreadable(index, segment, from, to, "checksum or length is wrong"))
             }
             scan::ScanStep::Record(r) if r.header.kind == kind::FRAME => {
-                if r.header.seq >= self.next.max(1) {
-                    source.head = Some(r);
+                if r.header.seq >= self.next.max(FIRST_SEQ) {
+                    open.next_frame = Some(r);
                 } else if r.header.seq >= self.from {
                     self.repeated += 1;
                 }
                 None
             }
             scan::ScanStep::Record(r) if r.header.kind == kind::PADDING => None,
-            scan::ScanStep::Record(r) => Some(locate(segment, span, &r)),
+            scan::ScanStep::Record(r) => Some(locate(index, segment, &r)),
         }
     }
 }
@@ -199,60 +206,67 @@ impl Iterator for Walk<'_> {
     fn next(&mut self) -> Option<Found> {
         loop {
             // First, every open segment is read up to its next frame.
-            if let Some(i) = self.open.iter().position(|s| s.head.is_none()) {
-                match self.step(i) {
-                    Some(found) => return Some(found),
-                    None => continue,
+            if let Some(i) = self.open.iter().position(|s| s.next_frame.is_none()) {
+                if let Some(found) = self.step(i) {
+                    return Some(found);
                 }
+                continue;
             }
 
             // Then the next segment is opened, if it may hold a frame that comes before all of those.
-            let seq = |s: &Source| s.head.as_ref().map_or(u64::MAX, |r| r.header.seq);
+            let seq = |s: &OpenSegment| s.next_frame.as_ref().map_or(u64::MAX, |r| r.header.seq);
             let lowest = self.open.iter().enumerate().map(|(i, s)| (seq(s), i)).min();
-            let unopened = self.view.spans.get(self.next_span);
-            if unopened.is_some_and(|span| lowest.is_none_or(|(seq, _)| span.info.first_seq <= seq)) {
-                match self.open_next() {
-                    Some(found) => return Some(found),
-                    None => continue,
+            let unopened = self.view.segments.get(self.next_to_open);
+            if unopened.is_some_and(|segment| lowest.is_none_or(|(seq, _)| segment.info.first_seq <= seq)) {
+                if let Some(found) = self.open_next() {
+                    return Some(found);
                 }
+                continue;
             }
 
             // Finally, the lowest frame is returned, unless another segment has already supplied it.
             let (_, i) = lowest?;
-            let source = &mut self.open[i];
-            let Some(r) = source.head.take() else { continue };
+            let open = &mut self.open[i];
+            let Some(r) = open.next_frame.take() else { continue };
             if r.header.seq < self.next {
                 self.repeated += 1;
                 continue;
             }
             self.next = r.header.seq + 1;
-            return Some(locate(source.segment, &self.view.spans[source.segment], &r));
+            return Some(locate(open.index, &self.view.segments[open.index], &r));
         }
     }
 }
 
 /// Reports a whole segment as unreadable, unless it is empty.
-fn unreadable_segment(segment: usize, span: &SegmentRange, why: &str) -> Option<Found> {
-    if span.info.end == 0 { None } else { Some(unreadable(segment, span, 0, span.info.end, why)) }
+fn unreadable_segment(index: usize, segment: &SegmentRange, why: &str) -> Option<Found> {
+    if segment.info.end == 0 { None } else { Some(unreadable(index, segment, 0, segment.info.end, why)) }
 }
 
-fn unreadable(segment: usize, span: &SegmentRange, from: u64, to: u64, why: &str) -> Found {
-    let was_synced = from < span.info.synced;
-    Found::Unreadable(Unreadable { segment, file: span.info.file.clone(), from, to, was_synced, why: why.into() })
+fn unreadable(index: usize, segment: &SegmentRange, from: u64, to: u64, why: &str) -> Found {
+    let was_synced = from < segment.info.synced;
+    Found::Unreadable(Unreadable {
+        segment: index,
+        file: segment.info.file.clone(),
+        from,
+        to,
+        was_synced,
+        why: why.into(),
+    })
 }
 
-fn locate(segment: usize, span: &SegmentRange, r: &ScannedRecord) -> Found {
+fn locate(index: usize, segment: &SegmentRange, r: &ScannedRecord) -> Found {
     let bytes = r.header.record_bytes() as u64;
     match decode(r) {
         Ok(entry) => Found::Record(LocatedRecord {
-            segment,
-            file: span.info.file.clone(),
+            segment: index,
+            file: segment.info.file.clone(),
             at: r.at,
             bytes,
             epoch: r.header.epoch,
             entry,
         }),
-        Err(why) => unreadable(segment, span, r.at, r.at + bytes, why),
+        Err(why) => unreadable(index, segment, r.at, r.at + bytes, why),
     }
 }
 

@@ -63,6 +63,8 @@ impl EdgeAccess {
     }
 
     pub(super) fn is_revoked(&self, credentials: &Credentials) -> bool {
+        // A revocation covers the invitations before it. A certificate of the operator's CA has none, and 0 makes every
+        // revocation of its name cover it.
         let invited_ms = credentials.joined.as_ref().map_or(0, |joined| joined.invited_ms);
         credentials.names.iter().any(|name| self.registry().is_revoked(name, invited_ms))
     }
@@ -89,6 +91,7 @@ impl EdgeAccess {
         let owners = self.shared.owners.clone();
         let registry = self.registry().clone();
         let names = credentials.names.clone();
+        // A node may change its owner only if that name was revoked, and no edge has joined under it since.
         let admit = move || owners.admit(node, &names, &|owner| registry.is_vacated(owner)).map_err(|e| e.to_string());
         let admitted = tokio::task::spawn_blocking(admit).await.unwrap_or_else(|error| Err(error.to_string()));
         admitted.map_err(|why| refused(Reason::Name, AFTER_REFUSAL / 2, why))

@@ -256,6 +256,7 @@ impl Listener {
     fn turn_for(&self, tcp_peer: SocketAddr, sessions: usize) -> Option<OwnedSemaphorePermit> {
         let turn = self.context.tunnel_turns.clone().try_acquire_owned();
         let turn = turn.inspect_err(|_| self.context.telemetry.edges().refused("crowded")).ok()?;
+        // With its permit, this connection counts as an opening tunnel, so it must count as a session too.
         self.has_room(tcp_peer, sessions + 1).then_some(turn)
     }
 

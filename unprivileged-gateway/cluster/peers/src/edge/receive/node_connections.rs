@@ -82,6 +82,7 @@ impl NodeConnections {
                 Ok(slot) => return Ok(slot),
                 Err(before) => before,
             };
+            // An epoch is one start of a process, so a different one means a restart or a duplicate.
             if before.epoch != epoch && self.is_alive(&before.connection).await {
                 let first = before.connection.remote_address();
                 let second = connection.remote_address();
@@ -102,7 +103,7 @@ impl NodeConnections {
         let (sender, taken) = watch::channel(());
         inner.admitted.insert(node, ActiveConnection { epoch, connection: connection.clone(), taken });
         connection.set_receive_window(VarInt::from_u32(inner.window));
-        inner.share();
+        inner.resize_windows();
         Ok(NodeSlot { connections: self.clone(), node, _taken: sender })
     }
 
@@ -126,7 +127,7 @@ impl NodeConnections {
 
 impl Inner {
     /// Resizes the windows in powers of two, so that a thousand successive connections do not cause a thousand resizes.
-    fn share(&mut self) {
+    fn resize_windows(&mut self) {
         let each = self.receive_window_total / self.admitted.len().next_power_of_two() as u64;
         let window = each.clamp(WINDOW_MIN, CONNECTION_WINDOW.into()) as u32;
         if window != self.window {
@@ -142,6 +143,6 @@ impl Drop for NodeSlot {
     fn drop(&mut self) {
         let mut inner = self.connections.0.lock();
         inner.admitted.remove(&self.node);
-        inner.share();
+        inner.resize_windows();
     }
 }

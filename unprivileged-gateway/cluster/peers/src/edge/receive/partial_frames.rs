@@ -61,6 +61,7 @@ impl PartialFrames {
         PartialFrames(Arc::new(Directory { files: Mutex::new(files.collect()), path, bytes_max }))
     }
 
+    /// Returns the file of a stream. `is_ahead` selects the stream that carries new frames ahead of the edge's backlog.
     pub(super) fn of(&self, node: NodeId, signal: Signal, is_ahead: bool) -> PartialFile {
         let name = format!("{node}.{signal}{}", if is_ahead { ".ahead" } else { "" });
         PartialFile { directory: self.0.clone(), path: self.0.path.join(name) }
@@ -126,6 +127,7 @@ impl PartialFile {
         Ok(())
     }
 
+    /// Replaces this file's reservation, and removes idle files until it fits. If it cannot, this file is removed.
     fn reserve(&self, bytes: u64) -> io::Result<()> {
         let Directory { path, bytes_max, files } = &*self.directory;
         let mut files = files.lock();

@@ -44,6 +44,9 @@ const ISSUED_MAX: Duration = Duration::from_secs(5);
 /// A connection's maximum age is up to a tenth shorter, so that edges that connected together do not reconnect
 /// together.
 const AGE_JITTER: f64 = 0.1;
+/// The retry delay for a refused peer, and for one whose node ID has another connection.
+const RETRY_AFTER_MS: u32 = 60_000;
+const IN_USE_RETRY_AFTER_MS: u32 = 30_000;
 /// The close code of an orderly end.
 pub(super) const CLOSED: VarInt = VarInt::from_u32(0);
 /// The close code after a refusal.
@@ -189,7 +192,7 @@ async fn admit(
             "the core uses version {VERSION} of the edge protocol, but the edge uses version {}; update both",
             hello.version
         );
-        return Err(refused(Reason::Version, 60_000, why));
+        return Err(refused(Reason::Version, RETRY_AFTER_MS, why));
     }
 
     let mut credentials = Credentials::default();
@@ -201,8 +204,8 @@ async fn admit(
             credentials = edges.credentials(connection);
             name = edges.admit(hello.node, &credentials).await?;
             if let Some(label) = &edges.name_label {
-                let label =
-                    NameLabel::new(label, &name).map_err(|error| refused(Reason::Name, 60_000, error.to_string()))?;
+                let label = NameLabel::new(label, &name)
+                    .map_err(|error| refused(Reason::Name, RETRY_AFTER_MS, error.to_string()))?;
                 name_label = Some(Arc::new(label));
             }
         }
@@ -210,10 +213,10 @@ async fn admit(
             let Ok(Ok(Some(ReceivedMessage { message: Message::KeyProof(key_proof), .. }))) =
                 timeout(HANDSHAKE_MAX, control.inbox.next()).await
             else {
-                return Err(refused(Reason::Malformed, 60_000, "expected a key proof".into()));
+                return Err(refused(Reason::Malformed, RETRY_AFTER_MS, "expected a key proof".into()));
             };
             let checked = cluster_auth.verify_peer(connection, Role::LeavingNode, hello.node, &key_proof);
-            let key = checked.map_err(|mismatch| refused(Reason::Key, 60_000, mismatch.to_string()))?;
+            let key = checked.map_err(|mismatch| refused(Reason::Key, RETRY_AFTER_MS, mismatch.to_string()))?;
             // An earlier version hands over only to a member that reports the same `send` section as its own.
             let proof = key.proof(connection, Role::Successor, &hello.node.0);
             own_proof = proof.map(|proof| KeyProof { proof, rules: key_proof.rules });
@@ -221,7 +224,7 @@ async fn admit(
     }
 
     let slot = context.connections.take(hello.node, hello.epoch, connection).await;
-    let slot = slot.map_err(|taken| refused(Reason::InUse, 30_000, taken.to_string()))?;
+    let slot = slot.map_err(|taken| refused(Reason::InUse, IN_USE_RETRY_AFTER_MS, taken.to_string()))?;
     Ok(Admitted { hello, credentials, name, name_label, own_proof, _slot: slot })
 }
 
@@ -258,6 +261,7 @@ async fn welcome(context: &SessionContext, control: &mut Control, admitted: &Adm
 
 /// A new edge is saved at once, so that a crash cannot take it off the list.
 async fn record_report(context: &SessionContext, admitted: &Admitted, Report { node, sent_ms }: Report) {
+    // This is how far the edge's clock is ahead of ours. A `sent_ms` of 0 means that the report has no time.
     let offset_ms = (sent_ms > 0).then(|| sent_ms.wrapping_sub(unix_ms()).cast_signed());
     let id = admitted.hello.node.to_string();
     let fleet = context.telemetry.fleet();
@@ -291,6 +295,7 @@ async fn serve(
     let go_away = loop {
         tokio::select! {
             () = stopped.cancelled() => {
+                // `Draining` would send the edge to another core, which is needless if only the listener is replaced.
                 break if context.is_replaced.load(Ordering::Relaxed) { GoAway::Aged } else { GoAway::Draining };
             }
             () = &mut revocation => {

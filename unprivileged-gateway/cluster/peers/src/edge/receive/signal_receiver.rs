@@ -6,6 +6,8 @@
 //!
 //! A member that leaves the cluster sends its backlog in the same way, and also its *history*, the delivered records
 //! that it retains. A stream is *ahead* if it carries new frames while another stream carries the older backlog.
+//!
+//! A message goes from `inbox` through `unpacker` to `pending`, and then waits in `appended` for its sync.
 
 use super::super::message_reader::{MessageReader, ReadFailure, ReceivedMessage};
 use super::super::{frame_work, hop_limit_message};
@@ -70,10 +72,12 @@ enum End {
     /// The connection is about to close.
     Leaving,
     Refused(Refused),
+    /// The stream is broken, so no response can be sent.
     Gone,
 }
 
 struct UnsyncedFrames {
+    /// The exclusive end of the sequence numbers.
     end: u64,
     items: u64,
     bytes: u64,
@@ -106,6 +110,7 @@ struct SignalReceiver {
     next: u64,
     acked: u64,
     appended: VecDeque<UnsyncedFrames>,
+    /// The total bytes of `appended`.
     unsynced: u64,
     history_bytes: u64,
     pending: Option<PendingFrame>,
@@ -121,6 +126,7 @@ pub(super) async fn run(
 ) {
     let mut inbox = MessageReader::new(from, Some(context.budget.clone()));
     let first = inbox.next().await.ok().flatten().map(|arrived| arrived.message);
+    // An edge that can send packs starts with `Open`. Other senders start with `Begin`.
     let (Open { begin, is_ahead }, has_packs) = match (first, &context.listener) {
         (Some(Message::Begin(begin)), _) => (Open { begin, is_ahead: false }, false),
         (Some(Message::Open(open)), PeerAuth::Edges(_)) => (open, true),
@@ -221,13 +227,14 @@ impl SignalReceiver {
         let Begin { epoch, first, next, .. } = self.begin;
         if !self.is_ahead {
             let begun = store.begin_relay(self.signal, self.node, epoch, first, next);
-            begun.map_err(|refusal| self.refusal(&refusal, 0, 0))?;
+            begun.map_err(|refusal| self.refusal_without_frame(&refusal))?;
         }
         if !has_packs {
             return Ok(());
         }
         let PeerAuth::Edges(edges) = listener else { return Ok(()) };
 
+        // These are the sequence numbers that the core has. Each stream that is ahead may add a separate range.
         let ranges = store.synced_watermark(self.signal, &self.stream).unwrap_or_default().ranges;
         if self.is_ahead && ranges.len() >= RANGES_MAX {
             let why = "the backlog has been overtaken too often".to_owned();
@@ -235,10 +242,11 @@ impl SignalReceiver {
         }
 
         let file = edges.shared.partial_frames.of(self.node, self.signal, self.is_ahead);
-        let (history, partial) = self.unpacker.accept_packs(self.signal, &edges.shared.histories, budget, file).await;
+        let (pack_history_bytes, partial) =
+            self.unpacker.accept_packs(self.signal, &edges.shared.histories, budget, file).await;
         // The first range may have gaps for records that the edge has dropped, which it must not count as sent.
         let held = ranges.into_iter().filter(|(from, _)| *from > next).map(|(from, to)| from..to).collect();
-        self.write(Message::Ready(Ready { history, partial, held })).await
+        self.write(Message::Ready(Ready { history: pack_history_bytes, partial, held })).await
     }
 
     async fn write(&mut self, message: Message) -> Result<(), End> {
@@ -268,13 +276,13 @@ impl SignalReceiver {
                 arrived = self.inbox.next(), if can_read => match arrived {
                     Ok(Some(arrived)) => self.take(arrived).await?,
                     Ok(None) => return Ok(()),
-                    Err(fault) => return Err(self.fault(fault)),
+                    Err(fault) => return Err(self.end_for_read_failure(fault)),
                 },
             }
         }
     }
 
-    fn fault(&self, fault: ReadFailure) -> End {
+    fn end_for_read_failure(&self, fault: ReadFailure) -> End {
         let why = fault.to_string();
         match fault {
             ReadFailure::Gone(_) => End::Gone,
@@ -302,7 +310,7 @@ impl SignalReceiver {
         match self.unpacker.next().await {
             Ok(Some(unpacked)) => self.make_pending(unpacked).await.map(|()| true),
             Ok(None) => Ok(false),
-            Err(UnpackFailure::Read(fault)) => Err(self.fault(fault)),
+            Err(UnpackFailure::Read(fault)) => Err(self.end_for_read_failure(fault)),
             Err(UnpackFailure::Unavailable(why)) => Err(End::Refused(refused(Reason::Unavailable, RETRY_AFTER, why))),
         }
     }
@@ -333,7 +341,7 @@ impl SignalReceiver {
         let Some(pending) = self.pending.take() else { return Ok(()) };
         match &pending.message {
             Message::Frame(frame) => {
-                self.in_order(frame.seq, frame.seq.saturating_add(1))?;
+                self.check_order(frame.seq, frame.seq.saturating_add(1))?;
                 // A hand-over is not a hop, because its sender exits and cannot form a loop.
                 if self.source == Source::Edge && frame.hops >= HOPS_MAX {
                     self.context.telemetry.refused(self.source, self.signal, "hops", frame.items.into());
@@ -345,9 +353,9 @@ impl SignalReceiver {
 
                 self.check_space_for_history(frame, pending.payload.len() as u64)?;
                 match self.relay(*frame, pending.payload.clone()).await {
-                    Ok(new) => {
+                    Ok(is_new) => {
                         let bytes = pending.payload.len() as u64;
-                        let items = if new { frame.items.into() } else { 0 };
+                        let items = if is_new { frame.items.into() } else { 0 };
                         self.next = frame.seq + 1;
                         self.unsynced += bytes;
                         self.appended.push_back(UnsyncedFrames { end: self.next, items, bytes });
@@ -396,10 +404,10 @@ impl SignalReceiver {
     }
 
     fn gap(&mut self, gap: &Gap) -> Result<(), End> {
-        self.in_order(gap.from, gap.to)?;
+        self.check_order(gap.from, gap.to)?;
         let declared =
             self.context.intake.store().declare_gap(self.signal, &self.stream, gap.from, gap.to, gap.cause.name());
-        declared.map_err(|refusal| self.refusal(&refusal, 0, 0))?;
+        declared.map_err(|refusal| self.refusal_without_frame(&refusal))?;
         if gap.records > 0 {
             let node = self.node;
             let signal = self.signal;
@@ -414,7 +422,7 @@ impl SignalReceiver {
         Ok(())
     }
 
-    fn in_order(&self, from: u64, to: u64) -> Result<(), End> {
+    fn check_order(&self, from: u64, to: u64) -> Result<(), End> {
         if from == self.next && to > from {
             return Ok(());
         }
@@ -422,6 +430,11 @@ impl SignalReceiver {
         Err(End::Refused(refused(Reason::Order, RETRY_AFTER, why)))
     }
 
+    fn refusal_without_frame(&self, refusal: &Refusal) -> End {
+        self.refusal(refusal, 0, 0)
+    }
+
+    /// Counts the `items` records of the frame with the sequence number `at` as refused, and returns the response.
     fn refusal(&self, refusal: &Refusal, at: u64, items: u64) -> End {
         self.context.telemetry.refused(self.source, self.signal, refusal.reason.name(), items);
         let reason = match refusal.class {
@@ -457,6 +470,7 @@ impl SignalReceiver {
             self.write(Message::Durable(Ack { upto })).await?;
             self.acked = upto;
         }
+        // The WAL has less than this stream has appended only if a failed commit has discarded frames.
         if reach.appended < self.next {
             let why =
                 format!("the disk of the core's {} WAL has failed; unacknowledged frames must be resent", self.signal);

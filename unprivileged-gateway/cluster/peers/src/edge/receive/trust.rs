@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 pub(super) struct ListenerTrust {
     /// The operator's certificate, and the file with the CAs of the edges.
-    own: Option<(Arc<tls::Server>, PathBuf)>,
+    operator: Option<(Arc<tls::Server>, PathBuf)>,
     pub(super) authority: Option<Authority>,
     /// A secret that stays the same across restarts.
     pub(super) secret: Vec<u8>,
@@ -40,32 +40,32 @@ impl ListenerTrust {
         let authority = config.join.as_ref().map(|join| Authority::open_or_create(join, storage)).transpose()?;
         let mut secret = authority.as_ref().map(Authority::stable_secret).unwrap_or_default();
 
-        let mut own = None;
+        let mut operator = None;
         if let Some(files) = &config.tls {
             let client_cas = files.client_ca_file.clone().ok_or_else(|| unusable("it has no `client_ca_file`"))?;
-            own = Some((tls::Server::load(files, &[ALPN])?, client_cas));
+            operator = Some((tls::Server::load(files, &[ALPN])?, client_cas));
             secret = config::slow_file::access(&files.key_file, |path| std::fs::read(path)).map_err(unusable)?;
         }
-        Ok(ListenerTrust { own, authority, secret })
+        Ok(ListenerTrust { operator, authority, secret })
     }
 
     /// Reloads the operator's files if they have changed.
     pub(super) fn check(&self) -> ReloadOutcome {
-        self.own.as_ref().map_or(ReloadOutcome::Unchanged, |(server, _)| server.check())
+        self.operator.as_ref().map_or(ReloadOutcome::Unchanged, |(server, _)| server.check())
     }
 
     pub(super) fn configs(&self) -> Result<TlsConfigs, ListenError> {
-        let own = self.own.as_ref().map(|(server, _)| server.current());
+        let operator = self.operator.as_ref().map(|(server, _)| server.current());
         let resolver = Arc::new(ByName {
-            own: own.as_ref().map(|own| own.cert_resolver.clone()),
+            operator: operator.as_ref().map(|operator| operator.cert_resolver.clone()),
             joined: self.authority.as_ref().map(|authority| authority.certified_key.clone()),
         });
         let builder = || ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
 
-        let quic = match (&self.authority, own) {
+        let quic = match (&self.authority, operator) {
             (Some(authority), _) => {
-                let own = self.own.as_ref().map(|(_, path)| tls::client_verifier(path)).transpose()?;
-                let verifier = Arc::new(JoinedOrOwn { joined: authority.verifier.clone(), own });
+                let operator = self.operator.as_ref().map(|(_, path)| tls::client_verifier(path)).transpose()?;
+                let verifier = Arc::new(JoinedOrOperator { joined: authority.verifier.clone(), operator });
                 let builder = builder().map_err(unusable)?.with_client_cert_verifier(verifier);
 
                 let mut config = builder.with_cert_resolver(resolver.clone());
@@ -74,7 +74,7 @@ impl ListenerTrust {
                 config.send_tls13_tickets = 0;
                 Arc::new(config)
             }
-            (None, own) => own.ok_or_else(|| unusable("neither it nor `receive.edge.join` is set"))?,
+            (None, operator) => operator.ok_or_else(|| unusable("neither it nor `receive.edge.join` is set"))?,
         };
 
         let mut tunnel = builder().map_err(unusable)?.with_no_client_auth().with_cert_resolver(resolver);
@@ -86,14 +86,16 @@ impl ListenerTrust {
 /// Chooses the core's certificate by the name that the edge asks for.
 #[derive(Debug)]
 struct ByName {
-    own: Option<Arc<dyn ResolvesServerCert>>,
+    operator: Option<Arc<dyn ResolvesServerCert>>,
     joined: Option<Arc<CertifiedKey>>,
 }
 
 impl ResolvesServerCert for ByName {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        match &self.own {
-            Some(own) if self.joined.is_none() || hello.server_name() != Some(CORE_NAME) => own.resolve(hello),
+        match &self.operator {
+            Some(operator) if self.joined.is_none() || hello.server_name() != Some(CORE_NAME) => {
+                operator.resolve(hello)
+            }
             _ => self.joined.clone(),
         }
     }
@@ -101,19 +103,19 @@ impl ResolvesServerCert for ByName {
 
 /// Accepts a certificate of joining, one of the operator's CAs, or none.
 #[derive(Debug)]
-struct JoinedOrOwn {
+struct JoinedOrOperator {
     joined: Arc<dyn ClientCertVerifier>,
-    own: Option<Arc<dyn ClientCertVerifier>>,
+    operator: Option<Arc<dyn ClientCertVerifier>>,
 }
 
-impl JoinedOrOwn {
+impl JoinedOrOperator {
     /// The verifier of the operator's CAs knows more algorithms.
     fn for_signatures(&self) -> &dyn ClientCertVerifier {
-        self.own.as_deref().unwrap_or(&*self.joined)
+        self.operator.as_deref().unwrap_or(&*self.joined)
     }
 }
 
-impl ClientCertVerifier for JoinedOrOwn {
+impl ClientCertVerifier for JoinedOrOperator {
     fn client_auth_mandatory(&self) -> bool {
         false
     }
@@ -128,8 +130,8 @@ impl ClientCertVerifier for JoinedOrOwn {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        match (self.joined.verify_client_cert(leaf, &[], now), &self.own) {
-            (Err(_), Some(own)) => own.verify_client_cert(leaf, intermediates, now),
+        match (self.joined.verify_client_cert(leaf, &[], now), &self.operator) {
+            (Err(_), Some(operator)) => operator.verify_client_cert(leaf, intermediates, now),
             (verdict, _) => verdict,
         }
     }

@@ -38,6 +38,7 @@ impl Histories {
         Histories(Arc::new(Semaphore::new((budget.limit() / HISTORIES_SHARE) as usize)))
     }
 
+    /// Reserves one stream's history, both in the share for histories (one permit per byte) and in the whole budget.
     fn grant(&self, signal: Signal, budget: &Budget) -> Option<(OwnedSemaphorePermit, Permit)> {
         let wanted = if signal == Signal::Metrics { METRICS_HISTORY_BYTES } else { HISTORY_BYTES };
         let bytes = wanted.min(self.0.available_permits() / GRANT_SHARE);
@@ -64,6 +65,7 @@ impl From<Malformed> for UnpackFailure {
 /// The state of a stream that has begun with `Open`.
 struct Packs {
     history: History,
+    /// The reservations for `history`. If none was granted, the history has a size of 0.
     memory: Option<(OwnedSemaphorePermit, Permit)>,
     file: PartialFile,
     budget: Budget,

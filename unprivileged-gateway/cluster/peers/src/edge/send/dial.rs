@@ -96,12 +96,12 @@ fn host_of(endpoint: &str) -> &str {
     endpoint.rsplit_once(':').map_or(endpoint, |(host, _)| host).trim_matches(['[', ']'])
 }
 
-fn unreachable(error: impl Display) -> DialFailure {
+fn not_reached(error: impl Display) -> DialFailure {
     DialFailure::Unreachable(error.to_string())
 }
 
 /// Names the proxy in an error, if there is one.
-fn described(dialer: &net::connect::Dialer<'_>, error: &dyn Display) -> String {
+fn naming_proxy(dialer: &net::connect::Dialer<'_>, error: &dyn Display) -> String {
     dialer.proxy().map_or(error.to_string(), |proxy| proxy.describe(&error.to_string()))
 }
 
@@ -165,7 +165,7 @@ impl Dialer {
         name: &str,
     ) -> Result<Dialed, DialFailure> {
         let mut attempts = FuturesUnordered::new();
-        for (index, address) in (0..).zip(self.candidates(path, addresses).await.map_err(unreachable)?) {
+        for (index, address) in (0..).zip(self.candidates(path, addresses).await.map_err(not_reached)?) {
             attempts.push(async move {
                 tokio::time::sleep(ATTEMPT_DELAY * index).await;
                 self.dial_address(path, address, config, name).await
@@ -181,7 +181,8 @@ impl Dialer {
                 Err(rejected) => rejection = Some(rejected),
             }
         }
-        Err(rejection.unwrap_or_else(|| unreachable(failures.join(", "))))
+        // A rejection shows that a core was reached, so it outranks the other failures.
+        Err(rejection.unwrap_or_else(|| not_reached(failures.join(", "))))
     }
 
     /// `address` is that of the proxy if the tunnel has one.
@@ -193,26 +194,26 @@ impl Dialer {
         name: &str,
     ) -> Result<Dialed, DialFailure> {
         let silence =
-            |at: &dyn Display| unreachable(format!("no response from {at} within {} s", RESPONSE_MAX.as_secs()));
+            |at: &dyn Display| not_reached(format!("no response from {at} within {} s", RESPONSE_MAX.as_secs()));
         let (address, endpoint, tunnel) = match path {
             Path::Udp => {
                 let socket = transport::socket_for(address).and_then(|socket| TokioRuntime.wrap_udp_socket(socket));
-                let endpoint = socket.and_then(|socket| self.endpoint(socket, path, address)).map_err(unreachable)?;
+                let endpoint = socket.and_then(|socket| self.endpoint(socket, path, address)).map_err(not_reached)?;
                 (address, endpoint, None)
             }
             Path::Tcp => {
                 let opened = timeout(RESPONSE_MAX, self.open_tunnel(address)).await;
                 let (address, tunnel, endpoint) =
-                    opened.map_err(|_| silence(&self.tcp_endpoint()))?.map_err(unreachable)?;
+                    opened.map_err(|_| silence(&self.tcp_endpoint()))?.map_err(not_reached)?;
                 (address, endpoint, Some(tunnel))
             }
         };
 
-        let connecting = endpoint.connect_with(config.clone(), address, name).map_err(unreachable)?;
+        let connecting = endpoint.connect_with(config.clone(), address, name).map_err(not_reached)?;
         match timeout(RESPONSE_MAX, connecting).await {
             Ok(Ok(connection)) => Ok(Dialed { connection, path, endpoint, _tunnel: tunnel }),
             Ok(Err(ConnectionError::TimedOut)) | Err(_) => Err(silence(&address)),
-            Ok(Err(error @ ConnectionError::LocallyClosed)) => Err(unreachable(explained(&error))),
+            Ok(Err(error @ ConnectionError::LocallyClosed)) => Err(not_reached(explained(&error))),
             Ok(Err(error)) => Err(DialFailure::Rejected(format!("{address}: {}", explained(&error)))),
         }
     }
@@ -234,6 +235,7 @@ impl Dialer {
             found.map_err(|_| format!("looking up {host} took longer than {} s", LOOK_UP_MAX.as_secs()))??;
 
         let selected = self.cores.select(&found, Instant::now()).ok_or_else(|| format!("{host} has no address"))?;
+        // The addresses of a proxy do not stand for different cores, so all of them are tried.
         Ok(if is_proxy || addresses == Addresses::All { found } else { vec![selected] })
     }
 
@@ -246,7 +248,7 @@ impl Dialer {
 
         let (connector, origin) = self.tcp_route();
         let dialer = connector.dialer(&origin, Alpn::Http2).map_err(|error| error.to_string())?;
-        let found = dialer.resolve(Freshness::Current).await.map_err(|error| described(&dialer, &error))?;
+        let found = dialer.resolve(Freshness::Current).await.map_err(|error| naming_proxy(&dialer, &error))?;
         Ok((found, dialer.proxy().is_some()))
     }
 
@@ -264,13 +266,14 @@ impl Dialer {
     async fn open_tunnel(&self, address: SocketAddr) -> Result<(SocketAddr, Tunnel, Endpoint), String> {
         let (connector, origin) = self.tcp_route();
         let dialer = connector.dialer(&origin, Alpn::Http2).map_err(|error| error.to_string())?;
-        let connection = dialer.connect(&[address], &mut |_| {}).await.map_err(|error| described(&dialer, &error))?;
+        let connection =
+            dialer.connect(&[address], &mut |_| {}).await.map_err(|error| naming_proxy(&dialer, &error))?;
 
         // This TLS only lets the connection pass firewalls. QUIC inside it verifies the core.
         let tls =
             TlsClient::new(TlsSettings { insecure: true, ..TlsSettings::default() }).map_err(|e| e.to_string())?;
         let stream = tls.connect(connection.stream, host_of(self.tcp_endpoint()), Alpn::Http1).await;
-        let stream = stream.map_err(|error| described(&dialer, &format!("the TLS handshake failed: {error}")))?;
+        let stream = stream.map_err(|error| naming_proxy(&dialer, &format!("the TLS handshake failed: {error}")))?;
 
         let peer = connection.peer;
         let started = Tunnel::start(stream, peer, |socket| self.endpoint(socket, Path::Tcp, peer));

@@ -65,7 +65,7 @@ impl FrameSource {
     }
 
     /// Like [`FrameSource::select`], but the connection stays alive meanwhile.
-    pub(super) async fn wanted(self: &Arc<Self>, frame: Frame) -> Result<(Frame, u64), Records> {
+    pub(super) async fn select_without_blocking(self: &Arc<Self>, frame: Frame) -> Result<(Frame, u64), Records> {
         if self.router.is_none() && !self.has_labels() {
             return self.select(frame);
         }

@@ -25,9 +25,11 @@ const QUEUE_MAX: u64 = 512 << 10;
 /// The maximum number of frames in flight, whatever their size.
 const SENT_MAX: usize = 16 << 10;
 /// Below this many bytes per second (100 Mbit/s), bundling saves more time than it costs in CPU.
-const NARROW: f64 = 12.5e6;
+const NARROW_BYTES_PER_S: f64 = 12.5e6;
 /// After this many round trips with queued data, the congestion window has grown if it can.
 const ROUNDS: u32 = 8;
+/// The `appended_at` of a gap, which has no age.
+const NEVER_APPENDED: u64 = 0;
 
 /// The records of a frame or a gap, with the outcome that they have once the core acknowledges it.
 #[derive(Clone, Copy)]
@@ -120,7 +122,7 @@ struct PathCapacity {
 impl PathCapacity {
     /// Returns whether the congestion window is small. `waits` is true if more data is pending than the window allows.
     fn update_path(&mut self, path: &PathStats, waits: bool, now: Instant) -> bool {
-        let is_small = (path.cwnd as f64) < NARROW * path.rtt.as_secs_f64();
+        let is_small = (path.cwnd as f64) < NARROW_BYTES_PER_S * path.rtt.as_secs_f64();
         if !is_small {
             *self = PathCapacity::default();
         } else if waits {
@@ -245,10 +247,11 @@ impl InFlight {
         self.put(pack);
 
         for PackEntry { end, appended_at, mut records } in std::mem::take(&mut self.in_pack) {
+            // The size of a pack cannot be split by frame, so the first entry with sent records gets all of it.
             if records.outcome == Outcome::Sent {
                 records.bytes = std::mem::take(&mut self.uncounted_bytes);
             }
-            self.sent(end, appended_at, records);
+            self.track_until_ack(end, appended_at, records);
         }
     }
 
@@ -277,7 +280,7 @@ impl InFlight {
             // The bundle's bytes are counted with its first frame.
             let bytes = std::mem::take(&mut bytes);
             let records = Records { outcome: Outcome::Sent, items: frame.items.into(), bytes, unwanted };
-            self.sent(frame.seq + 1, frame.appended_at, records);
+            self.track_until_ack(frame.seq + 1, frame.appended_at, records);
         }
     }
 
@@ -291,9 +294,10 @@ impl InFlight {
         if bytes > 0 {
             self.put(frame.payload);
         }
-        self.sent(end, appended_at, records);
+        self.track_until_ack(end, appended_at, records);
     }
 
+    /// Queues a gap from `self.next` up to the exclusive end `to`, unless that range is empty.
     pub(super) fn gap(&mut self, to: u64, cause: Cause, records: Records) {
         // A reader may report a hole that begins before the cursor.
         if to <= self.next {
@@ -306,15 +310,15 @@ impl InFlight {
         self.next = to;
         if self.packer.is_some() && (self.is_metered || !self.in_pack.is_empty()) {
             self.pack(&gap, &[]);
-            self.in_pack.push(PackEntry { end: to, appended_at: 0, records });
+            self.in_pack.push(PackEntry { end: to, appended_at: NEVER_APPENDED, records });
         } else {
             self.flush();
             self.put(gap.bytes(0).into());
-            self.sent(to, 0, records);
+            self.track_until_ack(to, NEVER_APPENDED, records);
         }
     }
 
-    fn sent(&mut self, end: u64, appended_at: u64, records: Records) {
+    fn track_until_ack(&mut self, end: u64, appended_at: u64, records: Records) {
         let at = self.queued;
         let since = telemetry::now();
         self.sent.push_back(Sent { end, at, records, appended_at, since });
@@ -331,6 +335,7 @@ impl InFlight {
         }
     }
 
+    /// Discards what is not yet written, because the core has stopped reading.
     pub(super) fn give_up(&mut self) {
         self.queue.clear();
         self.ends = true;
@@ -350,19 +355,20 @@ impl InFlight {
             self.written_frames -= 1;
             self.acked = sent.at;
             request.seconds = request.seconds.max((telemetry::now() - sent.since).as_secs_f64());
-            if request.age_s.is_none() && sent.appended_at > 0 {
+            if request.age_s.is_none() && sent.appended_at != NEVER_APPENDED {
                 request.age_s = Some(Duration::from_nanos(now_ns().saturating_sub(sent.appended_at)).as_secs_f64());
             }
             sent.records.add_to(&mut step, sent.end);
         }
         request.bytes += step.counts.bytes;
         request.items += step.items;
-        (step.seq > 0).then_some(step)
+        let has_advanced = step.seq > 0;
+        if has_advanced { Some(step) } else { None }
     }
 }
 
 /// Returns the description of a request to which [`InFlight::settle`] adds the acknowledged frames.
-pub(super) fn no_request(signal: Signal) -> Request {
+pub(super) fn empty_request(signal: Signal) -> Request {
     Request { signal, status: 0, seconds: 0.0, bytes: 0, items: 0, age_s: None, shard: 0, last_seq: 0 }
 }
 

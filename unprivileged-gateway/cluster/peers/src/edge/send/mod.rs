@@ -244,6 +244,7 @@ impl EdgeSender {
         let moved = self.core.replace(core.node).is_some_and(|before| before != core.node);
         let (destination, over_tcp) = (&self.id, is_tunnel);
         tracing::info!(%destination, core = core.name, node = %core.node, moved, over_tcp, "connected to a core");
+        // Revision 0 of the protocol has neither these labels nor packs.
         if core.revision == 0 && self.senders.iter().any(SignalSender::has_labels) {
             tracing::warn!(%destination, "the core is too old to get the `labels` of files and pods; upgrade it");
         }

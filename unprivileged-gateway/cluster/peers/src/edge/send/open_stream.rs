@@ -122,7 +122,8 @@ impl<'a> OpenStream<'a> {
         link: &dyn Link,
         open: Open,
     ) -> Result<(OpenStream<'a>, Vec<Range<u64>>), Interruption> {
-        let Stream { frames, responses } = link.open_stream(open.is_ahead.into()).await.ok_or(End::Lost)?;
+        let priority = open.is_ahead.into();
+        let Stream { frames, responses } = link.open_stream(priority).await.ok_or(End::Lost)?;
         let mut stream = OpenStream {
             context,
             in_flight: InFlight::new(&open.begin),
@@ -141,6 +142,7 @@ impl<'a> OpenStream<'a> {
 
         stream.in_flight.put(Message::Open(open).bytes(0).into());
         stream.next_read = NextRead::AfterCommit;
+        // Write `Open` and wait for `Ready`, which says how to pack. `handle` turns a refusal into an error.
         let ready = loop {
             match stream.next_event().await? {
                 Event::Response(Ok(Some(Message::Ready(ready)))) if ready.history <= HISTORY_BYTES_MAX => break ready,
@@ -261,6 +263,7 @@ impl<'a> OpenStream<'a> {
             NextRead::AfterCommit => match log.reader(self.in_flight.next).read(1) {
                 Ok(batch) if batch.frames.is_empty() && batch.skipped.is_empty() => return,
                 batch => {
+                    // Without a readable frame, the time 0 gives the maximum age, so the read is due soonest.
                     let appended_at = batch.ok().and_then(|batch| Some(batch.frames.first()?.appended_at)).unwrap_or(0);
                     let age = Duration::from_nanos(telemetry::now_ns().saturating_sub(appended_at));
                     // A source that has itself waited for a deadline appends just after it. Adding `LINGER` to the age

@@ -6,7 +6,7 @@
 //! Limitation: their records count as waiting until the cursor has passed them.
 
 use super::frame_source::FrameSource;
-use super::in_flight::{Records, no_request};
+use super::in_flight::{Records, empty_request};
 use super::link::Link;
 use super::open_stream::{Interruption, OpenStream, Step, StreamContext};
 use crate::wire::{Begin, Cause, Open, RANGES_MAX};
@@ -80,6 +80,7 @@ impl Overtaking {
         }
     }
 
+    /// A WAL that is filling up is not overtaken, because only the delivery of its backlog frees space.
     fn is_needed(&self, source: &FrameSource, context: &StreamContext, window: Duration) -> bool {
         let min_age = context.schedule.max_delay() + LATE_AFTER;
         context.log.waiting(&source.id).bytes >= BACKLOG_BYTES_MIN
@@ -87,6 +88,7 @@ impl Overtaking {
             && (min_age..=window).contains(&backlog_age(source, context))
     }
 
+    /// Saves the held ranges for `at_most`, in the format of a destination's progress file.
     fn save_held(&self, source: &FrameSource, context: &StreamContext) {
         let generations = vec![Generation::of_overtaken(self.held.borrow().clone())];
         let files = ProgressFiles::new(&self.store, &context.log, &source.id);
@@ -114,6 +116,7 @@ impl Overtaking {
             match stream.next().await? {
                 Step::Read => {
                     let cursor = context.log.cursor(&source.id).unwrap_or_default().seq;
+                    // The backlog is delivered up to this stream's start, or its stream has passed this one.
                     let is_reached = cursor >= first || self.backlog_end.get() > stream.in_flight.next;
                     let batch = source.read(&mut reader)?;
                     stream.note_read(batch.frames.is_empty());
@@ -129,7 +132,8 @@ impl Overtaking {
                     }
                 }
                 Step::Acknowledged(ack) => {
-                    stream.in_flight.settle(ack.upto, &mut no_request(source.signal));
+                    // The cursor step is discarded. The backlog's stream counts these records when it passes them.
+                    stream.in_flight.settle(ack.upto, &mut empty_request(source.signal));
                     self.add_held(first..ack.upto);
                     if save_at <= Instant::now() {
                         save_at = Instant::now() + CHECK_EVERY;
@@ -164,7 +168,7 @@ async fn enqueue(source: &Arc<FrameSource>, stream: &mut OpenStream<'_>, batch: 
         in_flight.gap(frame.seq, Cause::Unused, Records::new(Outcome::Unwanted, 0));
 
         let is_excluded = source.exclusion(&mut frame).is_some();
-        match source.wanted(frame).await {
+        match source.select_without_blocking(frame).await {
             Ok((wanted, unwanted)) if !is_excluded => in_flight.frame(wanted, unwanted).await,
             _ => in_flight.gap(end, Cause::Excluded, Records::new(Outcome::Unwanted, 0)),
         }

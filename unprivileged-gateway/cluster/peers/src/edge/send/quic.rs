@@ -118,10 +118,10 @@ impl QuicConnector {
     async fn connect_anew(&mut self) -> Result<CoreConnection, ConnectFailure> {
         self.join_with_token_file().await?;
 
-        let keep_alive = self.keep_alive();
+        let keep_alive_in_use = self.keep_alive();
         let accepted = self.introduce(self.dialer.paths()).await?;
         self.has_old_core = accepted.core.revision == 0;
-        if self.keep_alive() >= keep_alive {
+        if self.keep_alive() >= keep_alive_in_use {
             return Ok(accepted);
         }
 

@@ -6,9 +6,11 @@
 //! dropped even while there is no core.
 //!
 //! An *epoch* is one run of the process that stored the frames. The *ledger* has the destination's counters and health.
+//! `reading.pass` moves the cursor and counts the records that it passes. With `fresh_first`, [`Overtaking`] sends new
+//! frames on a second stream. Those that the core has are *held*, and are not sent again with the backlog.
 
 use super::frame_source::FrameSource;
-use super::in_flight::{InFlight, Records, no_request};
+use super::in_flight::{InFlight, Records, empty_request};
 use super::link::Link;
 use super::open_stream::{CoreAbilities, End, Interruption, OpenStream, RETRY_DELAY, Step, StreamContext};
 use super::overtaking::Overtaking;
@@ -145,7 +147,7 @@ impl SignalSender {
     /// previous connection.
     pub(super) fn welcomed(&mut self, mut core: CoreAbilities) -> u64 {
         self.ledger.succeeded();
-        // Profiles are already compressed.
+        // Profiles are already compressed, so turn bundles off with a maximum size of 0.
         if self.signal() == Signal::Profiles && !core.takes_packs {
             core.bundles = 0;
         }
@@ -165,7 +167,9 @@ impl SignalSender {
 
             let pause = match interruption {
                 Interruption::End(end) => return end,
-                Interruption::InvalidAck { acknowledged, sent } => return self.distrust(acknowledged, sent, link),
+                Interruption::InvalidAck { acknowledged, sent } => {
+                    return self.close_after_invalid_ack(acknowledged, sent, link);
+                }
                 Interruption::Refused(refused) => self.refused(refused),
                 Interruption::Pause(pause) => pause,
             };
@@ -205,14 +209,16 @@ impl SignalSender {
                 self.damaged(gap).add_to(&mut step, gap.to);
             }
             for mut frame in batch.frames {
-                let Some((records, _)) = self.skipped(&mut frame) else { break };
+                let Some((records, _)) = self.reason_to_skip(&mut frame) else { break };
                 records.add_to(&mut step, frame.seq + 1);
             }
-            if step.seq == 0 {
+            let has_advanced = step.seq > 0;
+            if !has_advanced {
                 return;
             }
 
             self.reading.pass(&step, step.seq);
+            // The step has stopped within the batch, at a frame that must still be sent.
             if step.seq < reader.position() {
                 return;
             }
@@ -226,7 +232,7 @@ impl SignalSender {
     }
 
     /// If a frame must not be sent, or has overtaken the backlog, returns how it is counted and what the core is told.
-    fn skipped(&self, frame: &mut Frame) -> Option<(Records, Cause)> {
+    fn reason_to_skip(&self, frame: &mut Frame) -> Option<(Records, Cause)> {
         if let Some(excluded) = self.source.exclusion(frame) {
             return Some(excluded);
         }
@@ -318,7 +324,7 @@ impl SignalSender {
         }
     }
 
-    fn distrust(&self, acknowledged: u64, sent: u64, link: &dyn Link) -> End {
+    fn close_after_invalid_ack(&self, acknowledged: u64, sent: u64, link: &dyn Link) -> End {
         let why = format!(
             "the core acknowledged {} up to number {acknowledged}, but they were only sent up to {sent}; nothing is \
              marked as delivered",
@@ -336,6 +342,7 @@ impl SignalSender {
         let Refused { reason, after_ms, at, why } = refused;
         let next = self.cursor();
         let retries = self.retries.get_mut();
+        // The next stream quarantines the `unfit` frame when it reaches it, so no pause is needed.
         if reason == Reason::UnacceptableFrame {
             retries.unfit = Some((at, why));
             return Duration::ZERO;
@@ -346,7 +353,10 @@ impl SignalSender {
             self.context.core = CoreAbilities::default();
             // Everything before the unreadable frame is acknowledged by now. A frame that fails repeatedly is the
             // cause.
-            let times = retries.malformed.filter(|(at, _)| *at == next).map_or(1, |(_, times)| times + 1);
+            let times = match retries.malformed {
+                Some((seq, times)) if seq == next => times + 1,
+                _ => 1,
+            };
             retries.malformed = Some((next, times));
             if times >= MALFORMED_MAX {
                 retries.unfit = Some((next, why));
@@ -401,7 +411,7 @@ impl SignalSender {
         // Declare the unused sequence numbers before this frame, if there are any.
         in_flight.gap(frame.seq, Cause::Unused, Records::new(Outcome::Unwanted, 0));
 
-        if let Some((records, cause)) = self.skipped(&mut frame) {
+        if let Some((records, cause)) = self.reason_to_skip(&mut frame) {
             in_flight.gap(end, cause, records);
         } else if let Some(item) = self.rejection(&frame) {
             backlog.report_rejection(&item);
@@ -413,7 +423,7 @@ impl SignalSender {
             let records = Records::new(backlog.outcome_of(&item, frame.seq), frame.items.into());
             in_flight.gap(end, cause, Records { bytes: item.bytes(), ..records });
         } else {
-            match self.source.wanted(frame).await {
+            match self.source.select_without_blocking(frame).await {
                 Ok((wanted, unwanted)) => in_flight.frame(wanted, unwanted).await,
                 Err(records) => in_flight.gap(end, Cause::Excluded, records),
             }
@@ -424,7 +434,7 @@ impl SignalSender {
     /// Marks acknowledged frames as delivered.
     fn apply_ack(&self, in_flight: &mut InFlight, durable: Ack) {
         let last_seq = durable.upto.saturating_sub(1);
-        let mut request = Request { shard: self.ledger.shard, last_seq, ..no_request(self.signal()) };
+        let mut request = Request { shard: self.ledger.shard, last_seq, ..empty_request(self.signal()) };
         if let Some(step) = in_flight.settle(durable.upto, &mut request) {
             self.reading.pass(&step, step.seq);
             self.ledger.requested(request);

@@ -2,6 +2,10 @@
 //!
 //! A large batch is split into sections of consecutive frames. Each is encoded and compressed by a thread of its own,
 //! and their streams are joined in order. Invariant: every stream gets the same entries as from a single thread.
+//!
+//! A *part* is the range of frames to encode, and a *round* is one call, which encodes about [`PUSH_BYTES`] of it.
+//! [`PushBatch::surplus`] is the number of items that were read minus the records of their frames. So items are added
+//! to it as they are read, and a frame's records are subtracted when the frame ends.
 
 use super::StreamRates;
 use crate::push::Push;
@@ -91,11 +95,14 @@ impl RecipientFilter<'_> {
 
         let mut out = PushBatch::default();
         self.encode_sections(encoders, frames, position, &mut out);
+        // The main encoder continues where the sections have ended, or at the start if there were none.
         let encoder = &mut encoders.main;
         self.encode_frames(encoder, frames, position, PUSH_BYTES, &mut out);
         let last_index = if position.is_within_frame { position.at } else { position.at - 1 };
         let last_seq = frames[last_index].seq;
 
+        // Loki reports limits only for the last stream of a push. So the rates decide which streams go alone, how the
+        // others are ordered, and which of them a success leaves unconfirmed (ADR 34).
         let keep = |labels: &str| {
             !deferred.contains(labels) && position.part.streams.as_ref().is_none_or(|only| only.contains(labels))
         };
@@ -106,7 +113,8 @@ impl RecipientFilter<'_> {
         let packing = Packing { keep: &keep, alone: &alone, arrange: &|parts| round.borrow_mut().arrange(parts) };
 
         for encoded in encoder.finish(&packing) {
-            let mut push = Push::loki(encoded, false, first_seq..last_seq + 1);
+            let is_late = false;
+            let mut push = Push::loki(encoded, is_late, first_seq..last_seq + 1);
             push.unconfirmed = round.borrow_mut().unconfirmed(&push.streams).into();
             out.pushes.push(push);
         }
@@ -202,7 +210,8 @@ impl RecipientFilter<'_> {
     ) {
         while position.at < position.part.frames.end && encoder.bytes() < until_bytes {
             let frame = &frames[position.at];
-            // The encoder may serve another tenant before it continues a frame.
+            // `times` counts the frame's identical entries, to give them distinct times. Between rounds it is kept in
+            // the position, because the encoder may serve another tenant before it continues the frame.
             if position.is_within_frame {
                 std::mem::swap(&mut encoder.times, &mut position.times);
             } else {
@@ -245,7 +254,9 @@ impl RecipientFilter<'_> {
             }
             encoder.bytes() < until_bytes && rejected.len() < REJECTED_LINES_MAX
         };
-        if chunk.walk(&mut position.assembler, &mut position.lines, &mut take) {
+        // An OTLP frame is walked too, because unfinished lines of files may time out at it.
+        let has_more_lines = chunk.walk(&mut position.assembler, &mut position.lines, &mut take);
+        if has_more_lines {
             return true;
         }
         if chunk.has_lines() {

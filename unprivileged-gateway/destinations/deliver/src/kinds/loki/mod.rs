@@ -105,6 +105,8 @@ impl Encoder for PushEncoder {
         filter.loki(&mut self.encoders, &mut self.rates, frames, position, special)
     }
 
+    /// Returns the entries that Loki has not stored, or may not have. `None` means that the response applies to the
+    /// whole push.
     fn partial_result(&mut self, tenant: &str, push: &Push, response: &Response) -> Option<PartialResult> {
         if rejections::is_blocked(response) {
             self.blocked_tenants.insert(tenant.to_owned());
@@ -130,6 +132,7 @@ impl Encoder for PushEncoder {
             }
         }
 
+        // Loki reports limits only for the last stream, so it may have dropped entries of others even in a success.
         if let Some(doubtful) = rejections::unconfirmed_entries(push, &named, self.rates.knows_limit(tenant)) {
             named.push(doubtful);
         }

@@ -70,6 +70,7 @@ struct Stream {
     /// The moving average of its rate in bytes per second, with a time constant of one second.
     rate: f32,
     rated_at: Instant,
+    /// The time at which its old entries were last given a separate push; see [`OLD_PROVEN_FOR`].
     old_since: Option<Instant>,
     /// The time of the round in which it was first busy.
     busy_since: Option<Instant>,
@@ -107,7 +108,7 @@ impl StreamRates {
         StreamRates { other_senders: senders.saturating_sub(1), ..StreamRates::default() }
     }
 
-    /// Notes the limit that a response has reported. If it has no figure, the lowest is assumed.
+    /// Notes the limit that a response has reported. Without a figure, a known limit stays, or the lowest is assumed.
     pub(crate) fn set_limit(&mut self, tenant: &str, bytes_per_s: Option<u64>) {
         let limit = &mut self.tenant(source_of(tenant), telemetry::now()).limit;
         *limit = bytes_per_s.map(|rate| rate as f32).or(*limit).or(Some(RATE_MIN));
@@ -198,6 +199,7 @@ impl Round<'_> {
             }
             loaded.push(LoadedPart { part, load: stream.load, is_new: stream.busy_since == Some(now) });
         }
+        // The streams that most need to come last are sorted to the end: new ones, then unproven ones, then heavy ones.
         loaded.sort_by_key(|LoadedPart { load, is_new, .. }| {
             let burst_at_lowest_rate = load.0[0] as u64;
             (*is_new, !load.is_within(self.proven), burst_at_lowest_rate)

@@ -2,6 +2,9 @@
 //!
 //! A frame first becomes `parts`: request bodies, each with its number of items. [`Joined`] makes pushes of them. One
 //! call encodes a *round* of about [`PUSH_BYTES`], which may end within a frame.
+//!
+//! [`PushBatch::surplus`] is the number of items that were read minus the records of their frames. So items are added
+//! to it as they are read, and a frame's records are subtracted when the frame ends.
 
 use super::protocol::{REQUEST_BYTES, is_compressed_with};
 use super::series::{NO_OTLP_FORM, SeriesAsOtlp};
@@ -30,6 +33,7 @@ const POD_ATTRIBUTES_BYTES: usize = 512;
 
 impl RecipientFilter<'_> {
     /// Encodes the next round for OTLP, if any, by concatenating requests up to [`REQUEST_BYTES`].
+    /// `series` translates frames of Prometheus series. Without it, they are counted as dropped.
     pub(crate) fn otlp(
         self,
         mut series: Option<&mut SeriesAsOtlp>,
@@ -53,9 +57,11 @@ impl RecipientFilter<'_> {
             }
             if frame.is_done(self.id) {
                 if let Some(series) = &mut series {
+                    // The destination already has this frame, but the start times of later points depend on it.
                     series.skip(std::slice::from_ref(frame));
                 }
-                position.step(false);
+                let more = false;
+                position.step(more);
                 continue;
             }
 
@@ -65,9 +71,9 @@ impl RecipientFilter<'_> {
             let original = frame.original.as_ref().filter(|body| is_unchanged && is_compressed_with(compression, body));
             let (more, joined) = match (decoded, series.as_deref_mut()) {
                 (Ok(decoded), Some(series)) if decoded.kind == FrameKind::Series => {
-                    (self.translated(series, frame, &decoded, position, &mut parts, &mut out), &mut translated)
+                    (self.translate_series(series, frame, &decoded, position, &mut parts, &mut out), &mut translated)
                 }
-                (decoded, _) => (self.requests(frame, decoded, position, &mut parts, &mut out), &mut records),
+                (decoded, _) => (self.encode_requests(frame, decoded, position, &mut parts, &mut out), &mut records),
             };
 
             // A frame that `process` has emptied has nothing to send.
@@ -90,7 +96,7 @@ impl RecipientFilter<'_> {
     }
 
     /// Translates a frame of series into its next request. Returns `true` if more of the frame remains.
-    fn translated(
+    fn translate_series(
         self,
         series: &mut SeriesAsOtlp,
         frame: &Frame,
@@ -121,7 +127,7 @@ impl RecipientFilter<'_> {
     }
 
     /// Encodes one frame as requests. Returns `true` if more of the frame remains.
-    fn requests(
+    fn encode_requests(
         self,
         frame: &Frame,
         decoded: Result<DecodedFrame, model::Malformed>,
@@ -130,21 +136,33 @@ impl RecipientFilter<'_> {
         out: &mut PushBatch,
     ) -> bool {
         match decoded {
-            // Only logs continue below, where the lines of files are assembled.
             Ok(DecodedFrame { kind: FrameKind::OtlpLogs | FrameKind::LogChunk | FrameKind::LogRecords, .. })
-                if self.signal == Signal::Logs => {}
+                if self.signal == Signal::Logs =>
+            {
+                self.encode_logs(frame, position, parts, out)
+            }
             Ok(DecodedFrame { kind: FrameKind::Series, .. }) => {
                 *out.dropped.entry(NOT_OTLP).or_default() += u64::from(frame.items);
-                return false;
+                false
             }
             Ok(DecodedFrame { intake_meta, raw, .. }) => {
-                return self.with_pod_attributes(frame, &intake_meta, &raw, position, parts, out);
+                self.with_pod_attributes(frame, &intake_meta, &raw, position, parts, out)
             }
             Err(e) => {
                 out.rejected.push(self.malformed(frame, &e.to_string()));
-                return false;
+                false
             }
-        };
+        }
+    }
+
+    /// Encodes the lines of files that end at a frame, then its OTLP request, if any. Returns `true` if more remains.
+    fn encode_logs(
+        self,
+        frame: &Frame,
+        position: &mut EncodePosition,
+        parts: &mut Vec<(Bytes, u64)>,
+        out: &mut PushBatch,
+    ) -> bool {
         let chunk = match Chunk::read(frame) {
             Ok(chunk) => chunk,
             Err(e) => {
@@ -199,27 +217,28 @@ impl RecipientFilter<'_> {
             parts.push((raw.clone(), u64::from(frame.items)));
             return false;
         }
-        let mut place = Some(position.resource);
+        let mut resume_at = Some(position.resource);
         let mut round_bytes = 0;
         while round_bytes < PUSH_BYTES
-            && let Some(from) = place
+            && let Some(from) = resume_at
         {
             let mut body = Vec::with_capacity(raw.len().min(REQUEST_BYTES) + POD_ATTRIBUTES_BYTES);
             match splice(raw, &intake_meta.resources, from, REQUEST_BYTES, &mut body) {
-                Ok(next) => place = next,
+                Ok(next) => resume_at = next,
                 Err(fault) => {
                     out.rejected.push(self.malformed(frame, fault.text()));
                     return false;
                 }
             }
             round_bytes += body.len();
-            let whole = from == attributes::ResumePoint::default() && place.is_none();
+            // A request that was split must be counted again.
+            let whole = from == attributes::ResumePoint::default() && resume_at.is_none();
             let items =
                 if whole { frame.items } else { otlp::check(self.kind(), &body).map_or(0, |counts| counts.items) };
             parts.push((body.into(), u64::from(items)));
         }
-        position.resource = place.unwrap_or_default();
-        place.is_some()
+        position.resource = resume_at.unwrap_or_default();
+        resume_at.is_some()
     }
 
     fn kind(self) -> otlp::RequestKind {

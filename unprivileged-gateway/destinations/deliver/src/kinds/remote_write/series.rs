@@ -34,8 +34,8 @@ const NOT_NEWER: &str = "not_newer";
 /// The rule for points that are more than ten minutes ahead of their receipt. Scraped samples have the same limit.
 const TOO_FAR_AHEAD: &str = "too_far_ahead";
 /// The delay before metric metadata is first sent, and the interval at which it is repeated.
-const DESCRIBE_FIRST: Duration = Duration::from_secs(2);
-const DESCRIBE_EVERY: Duration = Duration::from_secs(60);
+const METADATA_DELAY: Duration = Duration::from_secs(2);
+const METADATA_EVERY: Duration = Duration::from_secs(60);
 const COUNT_ACTIVE_EVERY: Duration = Duration::from_secs(5);
 /// The series of a target are active for this long after its last frame, which is Prometheus' lookback.
 const ACTIVE_FOR_NS: u64 = 300_000_000_000;
@@ -57,7 +57,9 @@ pub fn options(to: &config::RemoteWrite) -> Result<Options, RuleError> {
 pub(crate) struct SeriesEncoder {
     encoder: Encoder,
     samples_max: u32,
+    /// The series that came by remote write, which are packed separately.
     waves: super::pushed::Waves,
+    /// Translates OTLP metrics, and keeps the running sums of their deltas.
     sums: OtlpMetrics,
     zeros: Zeros,
     ledger: Arc<Ledger>,
@@ -66,8 +68,8 @@ pub(crate) struct SeriesEncoder {
     /// The number of active series that was reported last, and the time of that report.
     counted: u64,
     counted_at: Instant,
-    describe_at: Option<Instant>,
-    described_at: Option<Instant>,
+    metadata_due_at: Option<Instant>,
+    metadata_sent_at: Option<Instant>,
 }
 
 impl encoder::Encoder for SeriesEncoder {
@@ -88,7 +90,8 @@ impl encoder::Encoder for SeriesEncoder {
     /// Updates the running sums from frames that are not sent.
     fn skip(&mut self, frames: &[Frame]) {
         for frame in frames {
-            if self.sums.begin_record(frame.seq)
+            let is_missing_from_sums = self.sums.begin_record(frame.seq);
+            if is_missing_from_sums
                 && let Ok(DecodedFrame { kind: FrameKind::OtlpMetrics, intake_meta, raw }) = frame_codec::open(frame)
             {
                 let _ = self.sums.request(&raw, &intake_meta, |_| Ok(()));
@@ -117,8 +120,8 @@ impl SeriesEncoder {
             active: HashMap::new(),
             counted: 0,
             counted_at: telemetry::now(),
-            describe_at: None,
-            described_at: None,
+            metadata_due_at: None,
+            metadata_sent_at: None,
         }
     }
 
@@ -150,7 +153,8 @@ impl SeriesEncoder {
         let record = match kind {
             FrameKind::Series if intake_meta.is_pushed() => self.encoder.split_pushed(&raw)?,
             FrameKind::Series => {
-                queue = xxh3_64(intake_meta.peer.as_bytes()).max(1);
+                // Each scrape target has its own queue, which is never that of OTLP.
+                queue = xxh3_64(intake_meta.peer.as_bytes()).max(OTLP_QUEUE + 1);
                 self.encoder.split(&raw, SplitOptions::default())?
             }
             FrameKind::OtlpMetrics => self.split_otlp(frame.seq, &intake_meta, raw, parts.len(), out)?,
@@ -195,6 +199,8 @@ impl SeriesEncoder {
         let mut rounds = Vec::new();
         let points = sums.request(&raw, intake_meta, |Round { zeros, series, late }| {
             let preceding = parts_before + record.parts.len();
+            // Late samples are older than some that were sent, and may be rejected, so they get parts of their own.
+            // `once` keeps a series from occurring twice in a part.
             for (series, late) in [(series, false), (late, true)] {
                 let SplitRecord { parts, dropped } = encoder.split(series, SplitOptions { once: true, late })?;
                 record.parts.extend(parts);
@@ -226,6 +232,7 @@ impl SeriesEncoder {
             kept_points -= dropped_points;
             *out.dropped.entry(rule).or_default() += dropped_points;
         }
+        // The WAL counts points and the backend counts samples, so the difference is reported.
         let kept_samples: u32 = record.parts.iter().map(|part| part.tally.items()).sum();
         out.surplus += i64::from(kept_samples) - kept_points as i64;
 
@@ -240,6 +247,7 @@ impl SeriesEncoder {
         Ok(record)
     }
 
+    /// Periodically forgets silent targets, and reports the number of active series.
     fn count_active(&mut self) {
         if telemetry::now() - self.counted_at >= COUNT_ACTIVE_EVERY {
             self.counted_at = telemetry::now();
@@ -255,14 +263,14 @@ impl SeriesEncoder {
         if !self.encoder.has_families() {
             return (Vec::new(), None);
         }
-        let soon = now + DESCRIBE_FIRST;
-        let earliest = self.described_at.map_or(soon, |at| soon.max(at + DESCRIBE_EVERY));
-        let at = *self.describe_at.get_or_insert(earliest);
+        let soon = now + METADATA_DELAY;
+        let earliest = self.metadata_sent_at.map_or(soon, |at| soon.max(at + METADATA_EVERY));
+        let at = *self.metadata_due_at.get_or_insert(earliest);
         if at > now {
             return (Vec::new(), Some(at));
         }
-        self.describe_at = None;
-        self.described_at = Some(now);
+        self.metadata_due_at = None;
+        self.metadata_sent_at = Some(now);
         (self.encoder.families(), None)
     }
 }
@@ -285,6 +293,8 @@ struct OpenRequest {
 fn pack(parts: Vec<TargetPart>, protocol: Protocol, samples_max: u32) -> Vec<Push> {
     /// The number of newest requests that are searched for space.
     const OPEN_MAX: usize = 8;
+    /// The number of samples that keeps further parts out of a request.
+    const FULL: u32 = u32::MAX;
     let mut requests = Vec::<OpenRequest>::new();
     let mut last_of_queue = HashMap::<u64, usize>::new();
     for part in parts {
@@ -308,7 +318,7 @@ fn pack(parts: Vec<TargetPart>, protocol: Protocol, samples_max: u32) -> Vec<Pus
 
         last_of_queue.insert(part.queue, at);
         let request = &mut requests[at];
-        request.samples = if is_alone { u32::MAX } else { request.samples + samples };
+        request.samples = if is_alone { FULL } else { request.samples + samples };
         request.series.extend(series);
         request.parts.push(part);
     }

@@ -25,6 +25,7 @@ pub(super) struct Hiding<'r> {
     parsers: Parsers<'r>,
     is_second_pass: bool,
     has_failed: bool,
+    /// This is `None` until the first pass changes a named field or a line.
     found: Option<Box<Found>>,
 }
 
@@ -67,7 +68,7 @@ impl<'r> Hiding<'r> {
 
     /// Applies the rules for `line` to the JSON form of a body whose strings have been redacted.
     pub(super) fn whole_line(&mut self, json: &[u8]) -> Option<Vec<u8>> {
-        // The expression would match again what it has left of a string.
+        // An expression with groups keeps a part of its match, so it would match a redacted string again.
         if self.rules.has_groups && self.found.as_ref().is_some_and(|found| !found.lines.is_empty()) {
             return None;
         }
@@ -77,6 +78,7 @@ impl<'r> Hiding<'r> {
         Some(new)
     }
 
+    /// Returns the rules that name this field. There are none in the second pass, so that none applies twice.
     fn rules_for<'k>(&self, path: &'k [u8], key: &'k [u8]) -> impl Iterator<Item = &'r FieldRule> + use<'r, 'k> {
         let is_name = move |name: &str| [path, key].contains(&name.as_bytes()) || is_of_structured_data(key, name);
         let is_named = move |rule: &&FieldRule| {
@@ -86,12 +88,13 @@ impl<'r> Hiding<'r> {
         rules.iter().filter(is_named)
     }
 
-    fn of_field(&mut self, finders: &[Finder], value: &[u8]) -> Result<Option<Vec<u8>>, TooLarge> {
+    fn redact_value(&mut self, finders: &[Finder], value: &[u8]) -> Result<Option<Vec<u8>>, TooLarge> {
         let Some(new) = self.rules.apply(finders, value)? else { return Ok(None) };
         self.note_value(value, &new);
         Ok(Some(new))
     }
 
+    /// Remembers a secret and its replacement, so that the second pass can hide its other occurrences.
     fn note_value(&mut self, value: &[u8], new: &[u8]) {
         let values = &mut self.found.get_or_insert_default().values;
         if value.len() >= SEARCHED_BYTES_MIN
@@ -103,7 +106,13 @@ impl<'r> Hiding<'r> {
     }
 
     /// Redacts the value at one place where a named field is written.
-    fn at_place(&mut self, rule: &FieldRule, text: &[u8], place: &Place, edits: &mut Edits) -> Result<(), TooLarge> {
+    fn redact_place(
+        &mut self,
+        rule: &FieldRule,
+        text: &[u8],
+        place: &Place,
+        edits: &mut Edits,
+    ) -> Result<(), TooLarge> {
         let mut written = &text[place.value.clone()];
         // The end of such a value is uncertain. All of it is replaced only if the rule would keep none of it.
         if let Syntax::Longest { likely_len } = place.syntax {
@@ -131,8 +140,9 @@ impl<'r> Hiding<'r> {
 
         // Try the whole value and then the shorter one, and replace the first that the rule matches.
         for value in [decoded.as_deref().unwrap_or(written)].into_iter().chain(shorter) {
-            let Some(mut new) = self.of_field(&rule.finders, value)? else { continue };
+            let Some(mut new) = self.redact_value(&rule.finders, value)? else { continue };
             if decoded.is_some() {
+                // The rule has seen the decoded value, so its result is escaped again, without the quotes.
                 let mut escaped = Vec::new();
                 json_string(&mut escaped, &new, false);
                 new = escaped[1..escaped.len() - 1].to_vec();
@@ -156,7 +166,7 @@ impl<'r> Hiding<'r> {
         let mut edits = Edits::default();
         for rule in &rules.of_fields {
             for place in rule.in_texts.places(text, parsers) {
-                self.at_place(rule, text, &place, &mut edits)?;
+                self.redact_place(rule, text, &place, &mut edits)?;
             }
         }
         let mut edited = edits.apply(text);
@@ -174,13 +184,17 @@ impl<'r> Hiding<'r> {
 
     /// Compares the fields of a line before and after the rules.
     fn note_line(&mut self, old: &[u8], new: &[u8]) {
+        // The fields of all formats are compared, including JSON and logfmt.
+        let only_bare = false;
         let mut new_values = HashMap::new();
-        self.parsers.visit(new, false, &mut |path, value| _ = new_values.entry(path.to_vec()).or_insert(value.text()));
+        self.parsers
+            .visit(new, only_bare, &mut |path, value| _ = new_values.entry(path.to_vec()).or_insert(value.text()));
         let found = self.found.get_or_insert_default();
         let mut seen = HashSet::new();
-        self.parsers.visit(old, false, &mut |path, value| {
+        self.parsers.visit(old, only_bare, &mut |path, value| {
             let written = value.raw();
             let value = value.text();
+            // Of a repeated field only the first value counts, as in `new_values`.
             if !seen.insert(path.to_vec()) {
                 return;
             }
@@ -256,7 +270,7 @@ impl ValueEditor for Hiding<'_> {
     fn named(&mut self, path: &[u8], key: &[u8], text: &[u8]) -> AttributeEdit {
         let mut new: Option<Vec<u8>> = None;
         for rule in self.rules_for(path, key) {
-            let result = self.of_field(&rule.finders, new.as_deref().unwrap_or(text));
+            let result = self.redact_value(&rule.finders, new.as_deref().unwrap_or(text));
             new = self.or_masked(text, result).or(new);
             if new.as_ref().is_some_and(|new| *new == self.rules.mask(text)) {
                 break;

@@ -46,6 +46,7 @@ impl Redaction {
         Redaction { rules: Rules::new(secrets, with, check), parsers }
     }
 
+    /// Starts the redaction of one record. `of_source` is the parser of a line's source, and `None` for anything else.
     fn hiding<'r>(&'r self, of_source: Option<&'r Parser>) -> Hiding<'r> {
         Hiding::new(&self.rules, Parsers { of_source, of_stages: &self.parsers })
     }
@@ -63,7 +64,7 @@ impl Redaction {
 }
 
 /// Returns the new value of a label or of a pair of metadata.
-fn pair(editor: &mut dyn ValueEditor, name: &[u8], value: &[u8], role: Role<'_>) -> Option<Vec<u8>> {
+fn edit_pair(editor: &mut dyn ValueEditor, name: &[u8], value: &[u8], role: Role<'_>) -> Option<Vec<u8>> {
     if editor.names(name, name)
         && let AttributeEdit::Value(new) = editor.named(name, name, value)
     {
@@ -77,7 +78,7 @@ fn edit_fields(fields: &mut Fields<'_>, editor: &mut dyn ValueEditor) -> bool {
     let mut changed = Vec::new();
     for (name, value) in fields.pairs() {
         let role = if name.starts_with(ORIGINAL_LINE.as_bytes()) { Role::Line } else { Role::Copy(name) };
-        if let Some(new) = pair(editor, name, value, role) {
+        if let Some(new) = edit_pair(editor, name, value, role) {
             changed.push((name.to_vec(), new));
         }
     }
@@ -90,7 +91,7 @@ fn edit_fields(fields: &mut Fields<'_>, editor: &mut dyn ValueEditor) -> bool {
 fn edit_exemplar(exemplar: &[u8], editor: &mut dyn ValueEditor) -> Edited {
     edit_each(exemplar, exemplar::LABELS, |one| {
         let name = model::edit::last(one, label::NAME);
-        Ok(edit_each(one, label::VALUE, |value| Ok(pair(editor, name, value, Role::Other).into()))?.into())
+        Ok(edit_each(one, label::VALUE, |value| Ok(edit_pair(editor, name, value, Role::Other).into()))?.into())
     })
 }
 
@@ -113,7 +114,7 @@ impl StageKind for Redaction {
     fn labels(&self, labels: &[(String, String)], _: FrameFields<'_>) -> Pairs {
         let mut hiding = self.hiding(None);
         let redacted = |(name, value): &(String, String)| {
-            let new = pair(&mut hiding, name.as_bytes(), value.as_bytes(), Role::Other)?;
+            let new = edit_pair(&mut hiding, name.as_bytes(), value.as_bytes(), Role::Other)?;
             Some((name.clone(), String::from_utf8_lossy(&new).into_owned()))
         };
         labels.iter().filter_map(redacted).collect()
@@ -131,6 +132,7 @@ impl StageKind for Redaction {
             for fields in [&mut draft.record.labels, &mut draft.record.metadata] {
                 has_changed |= edit_fields(fields, &mut hiding);
             }
+            // Later stages can read these parsed fields. They are not stored, so they do not count as a change.
             edit_fields(&mut draft.matched, &mut hiding);
             if !hiding.begin_second_pass() {
                 break;
@@ -150,14 +152,14 @@ impl StageKind for Redaction {
 
     fn series(&self, series: &mut SeriesView<'_>) -> Effect {
         let mut hiding = self.hiding(None);
-        let mut has_exemplar = false;
+        let mut has_changed_exemplar = false;
         let mut changed: BTreeMap<String, Vec<u8>> = BTreeMap::new();
         loop {
-            has_exemplar |= series.series.edit_exemplars(|exemplar| edit_exemplar(exemplar, &mut hiding));
+            has_changed_exemplar |= series.series.edit_exemplars(|exemplar| edit_exemplar(exemplar, &mut hiding));
             for (name, value) in series.series.labels.iter() {
                 let role = if name == NAME { Role::Name } else { Role::Other };
                 let value = changed.get(name).map_or(value.as_bytes(), Vec::as_slice);
-                if let Some(new) = pair(&mut hiding, name.as_bytes(), value, role) {
+                if let Some(new) = edit_pair(&mut hiding, name.as_bytes(), value, role) {
                     changed.insert(name.to_owned(), new);
                 }
             }
@@ -173,7 +175,7 @@ impl StageKind for Redaction {
                 series.series.edit_labels(|labels, _| labels.set(name, ""));
             }
         }
-        if has_exemplar || !changed.is_empty() { Effect::Changed } else { Effect::Unmatched }
+        if has_changed_exemplar || !changed.is_empty() { Effect::Changed } else { Effect::Unmatched }
     }
 }
 

@@ -55,8 +55,10 @@ impl From<&str> for Secret {
 /// Finds the secrets in a text.
 #[derive(Debug)]
 pub(super) enum Finder {
-    /// The whole text is secret if it matches. A template needs the groups, which only the search has.
+    /// The whole text is secret if it matches. A `Pattern` captures no groups, so a replacement that refers to groups
+    /// comes with the same expression as a `Search`.
     Whole(Pattern, Option<(Search, Template)>),
+    /// Each match is secret. There is a template if the replacement refers to groups.
     Within(Search, Option<Template>),
     Detector(CompiledDetector),
 }
@@ -98,13 +100,15 @@ impl Rules {
         for (name, secret) in secrets {
             let key = format!("redact.{name}");
             let is_content = ["line", "level", "name"].contains(&name.as_str());
+            // The compiler reports a name that the records of this signal do not have.
             if is_content && check.compiler.name(&key, name).is_none() {
                 continue;
             }
             if name != EVERYWHERE {
                 check.check_name_or_pattern(&key, name);
             }
-            let finders = rules.compile(&key, secret, ["line", EVERYWHERE].contains(&name.as_str()), check);
+            let is_anywhere = ["line", EVERYWHERE].contains(&name.as_str());
+            let finders = rules.compile(&key, secret, is_anywhere, check);
             match name.as_str() {
                 "level" => check.error(&key, "cannot be redacted", "specify `line` or an attribute"),
                 "line" => rules.of_line = finders,
@@ -210,7 +214,8 @@ impl Rules {
         for finder in finders {
             let text = edited.as_deref().unwrap_or(text);
             let mut edits = self.find_in_readings(finder, text, text.starts_with(b"{"))?;
-            // An expression such as `token=\S+` would run on into the next members of an object.
+            // An expression such as `token=\S+` would run on into the next members of an object. So each string is
+            // also searched alone, and its matches replace those that begin at the same place.
             if matches!(finder, Finder::Within(..)) && edits.has_quote(text) && is_json(text) {
                 let mut of_values = Edits::default();
                 for value in string_values(text) {
@@ -223,7 +228,8 @@ impl Rules {
         Ok(edited)
     }
 
-    /// In a text that `has_escapes`, a match does not begin within one.
+    /// Searches the text as it is written, and then each decoded reading. If it `has_escapes`, as JSON does, a match
+    /// that begins within one, such as at the `n` of `\n`, is moved behind it.
     fn find_in_readings(&self, finder: &Finder, text: &[u8], has_escapes: bool) -> Result<Edits, TooLarge> {
         let mut edits = Edits::default();
         let as_written = |range: Range<usize>| {
@@ -289,7 +295,9 @@ impl Rules {
 
 /// Returns `None` if the text refers to no group of the expression.
 fn template_with_groups(text: &str, search: &Search) -> Option<Template> {
-    let template = Template::new(text.as_bytes(), search, true);
+    // A `$` that names no group stays as text.
+    let is_lenient = true;
+    let template = Template::new(text.as_bytes(), search, is_lenient);
     if template.has_groups() { Some(template) } else { None }
 }
 

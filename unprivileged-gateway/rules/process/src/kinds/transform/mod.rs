@@ -101,7 +101,8 @@ fn check_shared_target(
     }
 }
 
-/// Returns the innermost level that is read. With an explicit context, a name is looked up from that level outwards.
+/// Returns the innermost level that is read. A name without a path may be an attribute of the record, so it needs
+/// the record's level. With an explicit context it does not, because it is looked up from that level outwards.
 fn needed_level(reads: &Reads, group: &StatementGroup, signal: Signal) -> Level {
     let is_of_record =
         |name: &Name| !name.is_of_resource() && !name.has_key(b"source") && !name.has_key(b"sender_tenant");
@@ -109,6 +110,7 @@ fn needed_level(reads: &Reads, group: &StatementGroup, signal: Signal) -> Level 
     reads.level.max(if reads_own { Level::of_records(signal) } else { Level::Resource })
 }
 
+/// Returns the level at which a group runs, and reports one that does not fit. An inner level compares as greater.
 fn context_of(
     group: &StatementGroup,
     selector: &Condition,
@@ -231,7 +233,8 @@ impl StageKind for Transform {
         }
         let labels = changes.apply(&mut line.draft.record);
 
-        // An attribute of the record stays when the resource loses one of the same name.
+        // An attribute of the record must stay when the resource loses one of the same name, so it is saved before
+        // `set_labels` and restored afterwards. An empty value stands for a removed label.
         let removed = labels.iter().filter(|(_, value)| value.is_empty());
         let metadata = &line.draft.record.metadata;
         let kept: Vec<(String, Vec<u8>)> =

@@ -7,7 +7,7 @@ use super::{RESULT, Transform};
 use crate::effect::Effect;
 use crate::forms::{GroupContext, RecordView, data_number, point_attributes, rewritten};
 use crate::items::walk;
-use crate::otlp::{GroupPass, only};
+use crate::otlp::{GroupPass, filter_records};
 use crate::tally::RuleTally;
 use crate::{StageSignal, Tally};
 use expression::{Arena, Draft, Fault, Field, Level, Map, Value};
@@ -113,6 +113,7 @@ fn run_on(
     let original = Enclosing {
         resource: merged(content, resource_group::RESOURCE),
         enrichment: shared.enrichment.into(),
+        // The default of a `Cow` is owned, which would mean that it has changed.
         resource_schema: Cow::Borrowed(&[]),
         scope_schema: Cow::Borrowed(&[]),
         ..Enclosing::default()
@@ -182,6 +183,7 @@ fn hash_shared_changes(transform: &Transform, view: &RecordView<'_>, tally: &mut
         |level| matches!(level, Level::Resource | Level::Scope | Level::Metric) && level < transform.context;
     for (field, value) in draft.changes().iter().filter(|(field, _)| is_shared(field.level())) {
         let mut encoded = vec![*field as u8];
+        // The bytes are only hashed, so any field number will do.
         value.encode_as(1, &mut encoded);
         hash.update(&encoded);
     }
@@ -204,7 +206,7 @@ fn divide(
 
     let middle = numbers.start.midpoint(numbers.end);
     for half in [numbers.start..middle, middle..numbers.end] {
-        let content = only(shared, of_records.iter().map(|number| half.contains(number)))?;
+        let content = filter_records(shared, of_records.iter().map(|number| half.contains(number)))?;
         let own: Vec<usize> = of_records.iter().copied().filter(|number| half.contains(number)).collect();
         divide(GroupContext { resource_group: &content, ..shared }, &own, half, parts, space)?;
     }
@@ -306,6 +308,7 @@ impl<'a> Run<'_, '_, 'a> {
     }
 
     /// Runs the statements for one item, and returns the item if they have changed it.
+    /// For a resource, a scope or a metric, `item` is empty: those are read from and written to `enclosing`.
     fn visit(&mut self, item: &[u8]) -> Edited {
         let Run { transform, tally, arena, received, original, enclosing, .. } = self;
         let start = if transform.flatten_data { &*original } else { &*enclosing };
@@ -396,6 +399,7 @@ impl Changed {
                     changed.enrichment = Some(enrichment);
                 }
             }
+            // The 0 stands for the type of the metric, on which no field of a resource depends.
             changed.resource = Some(rewritten(view.shared.resource, 0, changes.into_iter(), draft.arena)?);
         }
         Ok(changed)

@@ -84,8 +84,9 @@ fn read(
 struct Out {
     bytes: Vec<u8>,
     max: usize,
+    /// Whether `max` was exceeded. This tells that error from serde's others.
     full: bool,
-    /// If this is `None`, an invalid record fails the whole request.
+    /// The repairs of the second, tolerant pass. In the first it is `None`, and an invalid record fails the request.
     repair: Option<Repair>,
 }
 
@@ -103,7 +104,7 @@ impl Out {
     }
 
     /// Inserts the length of the bytes after `start` before them.
-    fn close(&mut self, start: usize) {
+    fn insert_length(&mut self, start: usize) {
         let length = self.bytes.len() - start;
         let mut prefix = [0u8; 10];
         let mut size = 0;
@@ -267,7 +268,7 @@ impl<'de> Visitor<'de> for ArrayVisitor<'_> {
         }
         if packed && out.bytes.len() > start {
             // Insert the length, and then the tag, before the packed values.
-            out.close(start);
+            out.insert_length(start);
             let end = out.bytes.len();
             out.tag(field, WIRE_LEN);
             let tag = out.bytes.len() - end;
@@ -301,7 +302,7 @@ impl ValueVisitor<'_> {
         is_default && !self.element && self.field.presence == Presence::Plain
     }
 
-    fn wrong<E: Error>(&self) -> E {
+    fn invalid_value<E: Error>(&self) -> E {
         E::custom(format!("invalid value for {}", self.field.name))
     }
 
@@ -337,7 +338,7 @@ impl ValueVisitor<'_> {
             ($kind:ty) => {
                 match <$kind>::try_from(value) {
                     Ok(value) => value,
-                    Err(_) => return Err(self.wrong()),
+                    Err(_) => return Err(self.invalid_value()),
                 }
             };
         }
@@ -367,7 +368,8 @@ impl ValueVisitor<'_> {
                 self.fixed(value.to_le_bytes());
             }
             Type::LogTime if self.out.repair.is_some() && u64::try_from(value).is_err() => {
-                // Without a time the record gets its observed time, or else the time of receipt.
+                // A time out of range is omitted, so the record gets its observed time, or else the time of receipt.
+                // The value of `timeUnixNano` is kept as an attribute.
                 if self.field.number == log_record::TIME_UNIX_NANO {
                     let start = self.out.bytes.len();
                     model::attributes::put(&mut self.out.bytes, model::otlp::ORIGINAL_TIME, &value.to_string());
@@ -384,7 +386,7 @@ impl ValueVisitor<'_> {
                 self.fixed(value.to_le_bytes());
             }
             Type::Double => self.fixed((value as f64).to_le_bytes()),
-            _ => return Err(self.wrong()),
+            _ => return Err(self.invalid_value()),
         }
         Ok(())
     }
@@ -398,7 +400,7 @@ impl<'de> Visitor<'de> for ValueVisitor<'_> {
     }
 
     fn visit_unit<E: Error>(self) -> Result<(), E> {
-        if self.element { Err(self.wrong()) } else { Ok(()) }
+        if self.element { Err(self.invalid_value()) } else { Ok(()) }
     }
 
     fn visit_bool<E: Error>(self, value: bool) -> Result<(), E> {
@@ -407,7 +409,7 @@ impl<'de> Visitor<'de> for ValueVisitor<'_> {
                 self.varint(u64::from(value));
                 Ok(())
             }
-            _ => Err(self.wrong()),
+            _ => Err(self.invalid_value()),
         }
     }
 
@@ -425,45 +427,48 @@ impl<'de> Visitor<'de> for ValueVisitor<'_> {
             return Ok(());
         }
         // 1e3 is an integer too. No integer type holds a value above 2^64.
-        let is_time = matches!(self.field.kind, Type::LogTime) && self.out.repair.is_some();
-        if is_time || value.fract() == 0.0 && value.abs() <= 18_446_744_073_709_551_616.0 {
+        let is_repairable_time = matches!(self.field.kind, Type::LogTime) && self.out.repair.is_some();
+        if is_repairable_time || value.fract() == 0.0 && value.abs() <= 18_446_744_073_709_551_616.0 {
             return self.integer(value as i128);
         }
-        Err(self.wrong())
+        Err(self.invalid_value())
     }
 
     fn visit_str<E: Error>(self, text: &str) -> Result<(), E> {
         match self.field.kind {
             Type::Text => self.delimited(text.as_bytes()),
             Type::Base64 => {
-                let bytes = base64::decode(text).ok_or_else(|| self.wrong::<E>())?;
+                let bytes = base64::decode(text).ok_or_else(|| self.invalid_value::<E>())?;
                 self.delimited(&bytes);
             }
             Type::Id(length) => match id(text, length) {
                 Some(id) => self.delimited(&id[16 - length..]),
+                // An empty ID is omitted, and in the tolerant pass an invalid one too.
                 None if text.is_empty() || self.out.repair.is_some() => {}
-                None => return Err(self.wrong()),
+                None => return Err(self.invalid_value()),
             },
             Type::Double => {
-                let value = double(text).ok_or_else(|| self.wrong::<E>())?;
+                let value = double(text).ok_or_else(|| self.invalid_value::<E>())?;
                 self.fixed(value.to_le_bytes());
             }
             Type::Enum(known) => match known.iter().position(|name| *name == text) {
                 Some(value) => self.varint(value as u64),
-                None => return text.parse::<i32>().map_err(|_| self.wrong()).and_then(|v| self.integer(v.into())),
+                None => {
+                    return text.parse::<i32>().map_err(|_| self.invalid_value()).and_then(|v| self.integer(v.into()));
+                }
             },
-            Type::Bool | Type::Message(_) => return Err(self.wrong()),
-            _ => return text.parse::<i128>().map_err(|_| self.wrong()).and_then(|value| self.integer(value)),
+            Type::Bool | Type::Message(_) => return Err(self.invalid_value()),
+            _ => return text.parse::<i128>().map_err(|_| self.invalid_value()).and_then(|value| self.integer(value)),
         }
         Ok(())
     }
 
     fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<(), A::Error> {
-        let Type::Message(message) = self.field.kind else { return Err(self.wrong()) };
+        let Type::Message(message) = self.field.kind else { return Err(self.invalid_value()) };
         self.out.tag(self.field, WIRE_LEN);
         let start = self.out.bytes.len();
         MessageSeed { message, out: &mut *self.out, depth: self.depth + 1 }.visit_map(map)?;
-        self.out.close(start);
+        self.out.insert_length(start);
         Ok(())
     }
 }

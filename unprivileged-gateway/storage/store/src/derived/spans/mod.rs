@@ -4,8 +4,11 @@
 //! A *step* is a change of the state other than a request: such an exchange, an expiry of halves, or an export.
 //!
 //! Invariant: a request is counted once, and only after its sync, so one that is refused and sent again counts once.
-//! Its frame records the metrics that it is counted in, and later gateways skip those. An entry of the journal is in
-//! the same commit, and the requests of each WAL are counted in order, so a position says which of them a state has.
+//! Its frame records the metrics that it is counted in, and later gateways skip those.
+//!
+//! The *journal* consists of extra frames in the WALs, which restore the state after a crash. A request's entry is in
+//! the same commit as its spans. The requests of each WAL are counted in order, so one position per WAL says which of
+//! them a state includes.
 //!
 //! Limitation: beyond [`UNSYNCED_BYTES_MAX`], requests are counted before their sync, and so twice if that sync fails.
 
@@ -182,6 +185,7 @@ impl Spans {
 
         let has_dropped = spans.stored.is_some() || !has_frame;
         let mut payload = Vec::new();
+        // The entry needs its own copy of the spans only if a replay cannot read them all from the preceding frame.
         if has_dropped {
             payload = envelope::header(FrameKind::OtlpTraces, &spans.intake_meta);
             payload.extend(self.state.lock().analyzer.essentials(&spans.request));
@@ -201,7 +205,8 @@ impl Spans {
         at: u64,
         append: impl FnOnce() -> Result<AppendResult, Refusal>,
     ) -> Result<AppendResult, Refusal> {
-        // Only the journal needs the order, and without the lock the shards append in parallel.
+        // The journal needs the queue in the order of the WAL, so the lock is held across the append. If only the local
+        // view counts, there is no journal, and the lock is taken later so that the shards append in parallel.
         let in_order = (!self.counts().is_empty()).then(|| self.unsynced.lock());
         let result = append()?;
         let mut unsynced = in_order.unwrap_or_else(|| self.unsynced.lock());
@@ -247,6 +252,7 @@ impl Derived {
             // A request leaves the queue and is counted under one lock, so that the positions match the state.
             let mut state = spans.state.lock();
             let mut unsynced = spans.unsynced.lock();
+            // Another thread may have taken the request since the check above.
             if !unsynced.is_due(&self.store) {
                 return;
             }
@@ -279,7 +285,8 @@ impl Derived {
     fn journal_step(&self, state: &SpanState, step: SpanStep, at: u64) -> Option<Receipt> {
         let log = self.store.log_for(Signal::Metrics).ok()?;
         let entry = Entry { span_step: Some(step), positions: self.counted_positions(state), at, ..Entry::default() };
-        self.append_entry(log, &entry.payload(), false).ok()
+        let is_urgent = false;
+        self.append_entry(log, &entry.payload(), is_urgent).ok()
     }
 
     /// Whether the journal needs the steps of halves, and has space for them.
@@ -360,13 +367,13 @@ impl Derived {
         let is_blocked = self.is_export_blocked();
         let is_forced = is_last && std::mem::take(&mut state.has_changed);
         let is_due = |schedule: &mut Option<Schedule>| {
-            !is_blocked && schedule.as_mut().is_some_and(|it| it.take_turn(is_forced))
+            !is_blocked && schedule.as_mut().is_some_and(|it| it.advance_if_due(is_forced))
         };
         let [exports_span_metrics, exports_graph] = state.schedules.each_mut().map(is_due);
         let step = SpanStep {
             expires: true,
-
-            // A member may never return. Another gateway keeps its halves, whose partners may come after the restart.
+            // A member that stops may never return, so it resolves all halves now. A gateway without a cluster keeps
+            // them, because their partners may come after the restart.
             expires_all: is_last && self.spans.is_member,
             exports_span_metrics,
             exports_graph,

@@ -5,8 +5,8 @@
 
 use crate::incoming::Refusal;
 use crate::reader::file_lines::{self, OTLP_LINE_BYTES};
-use crate::recipient::{Recipient, is_copy, mark};
-use crate::release::search::{Extract, RecordFinder, append_copy, read_frames};
+use crate::recipient::{self, Recipient, is_copy};
+use crate::release::search::{Extract, Found, RecordFinder, append_copy, read_frames};
 use crate::sampler_cursor::cursor_of;
 use crate::{Releases, SCRAPE_SKIPPED_FROM, SignalLog, frame_codec, view_id};
 use config::Routing;
@@ -106,7 +106,7 @@ impl Copier {
     /// Classifies a frame. If the destination was renamed, this also updates the frame's done set to the new name.
     pub fn role(&self, frame: &mut Frame) -> FrameRole {
         self.recipient.follow_rename(frame);
-        let is_released = mark(frame.codec, &frame.payload).is_some();
+        let is_released = recipient::is_released(frame);
         let is_excluded = |id: &DestinationId| frame.is_done(id) && !frame.was_delivered(id);
         let is_direct = match self.signal {
             Signal::Traces => !frame.was_delivered(self.destination()),
@@ -213,9 +213,10 @@ impl Copier {
         let _turn = releases.turn.try_lock()?;
         let mut keys = HashMap::new();
         for range in releases.notes.copies(log).ok()? {
-            let mut count = |frame: Option<&Frame>, _| {
-                let is_own = |frame: &&Frame| self.is_own_copy(frame);
-                if let Some(frame) = frame.filter(is_own) {
+            let mut count = |found: Found<'_>| {
+                if let Found::Frame(frame) = found
+                    && self.is_own_copy(frame)
+                {
                     self.extract(frame, &mut |id, record| {
                         if is_wanted(id) {
                             *keys.entry(record.key()).or_default() += 1;

@@ -66,6 +66,7 @@ impl Journal {
         if self.open.is_some() && now_ms >= begun_ms + FILE_MS {
             self.open = None;
         }
+        // The file is put back only after a successful sync, so that the append after an error begins a new one.
         let file = match self.open.take() {
             Some(file) => file,
             None => {
@@ -119,7 +120,9 @@ impl Journal {
         Ok(None)
     }
 
-    /// Returns the keys of the traces that were kept since a time, and whose passed records have all been copied.
+    /// Returns the keys of the traces that were kept since a time, and whose earlier spans have all been copied.
+    ///
+    /// The decision to keep a trace is noted first, and a later chunk reports that the copying has finished.
     pub fn applied_since(&self, since_ms: u64) -> io::Result<HashSet<u64>> {
         let mut applied = HashSet::new();
         let mut unfinished = Vec::new();
@@ -135,7 +138,8 @@ impl Journal {
         Ok(applied)
     }
 
-    /// Removes the files that have ended before `useful_ms`, and those before `needed_ms` that exceed a size.
+    /// Removes the oldest files. One that has ended since `needed_ms` always stays. One that has ended since
+    /// `useful_ms` stays if the whole journal is within `bytes_max`.
     pub fn trim(&mut self, useful_ms: u64, needed_ms: u64, bytes_max: u64) {
         while self.files.len() > 1
             && let Some(begun_ms) = self.begun_ms()

@@ -76,7 +76,8 @@ impl Releases {
         let (recipient, routing) = configured.unwrap_or_else(|| (Recipient::named(&destination), Routing::default()));
 
         let result = copy_undecided(&Copier::new(self, shard, recipient, &routing, &FileLabels::default()), cursor);
-        shard.committer.wake(0, true);
+        let is_urgent = true;
+        shard.committer.wake(0, is_urgent);
         if let Err(error) = &result {
             tracing::error!(%destination, %error, "cannot send the spans that wait for tail sampling");
         }
@@ -87,8 +88,10 @@ impl Releases {
 /// Moves `cursor` to the end of the WAL. It passes each batch only after the copies of its undecided spans are synced.
 fn copy_undecided(copier: &Copier, cursor: &DestinationId) -> Result<(), Box<dyn std::error::Error>> {
     let shard = copier.shard();
+    // Nothing is copied of logs, or for a destination that the WAL no longer has. The cursor still moves.
     let is_needed = shard.signal == Signal::Traces && shard.log.cursor(copier.destination()).is_some();
     let mut reader = shard.log.reader(shard.log.cursor(cursor).unwrap_or_default().seq);
+    // The reader sees only synced frames.
     let _synced = shard.log.commit(now_ns())?;
     loop {
         let mut frames = reader.read(BATCH_BYTES)?.frames;
@@ -100,11 +103,13 @@ fn copy_undecided(copier: &Copier, cursor: &DestinationId) -> Result<(), Box<dyn
 
         frames.retain_mut(|frame| is_needed && copier.role(frame).is_undecided());
         for frame in &frames {
+            // The closure chooses every span.
             copier.copy(frame, &mut |_, _| Some(0)).map_err(|refusal| refusal.message)?;
         }
 
         let _synced = shard.log.commit(now_ns())?;
         shard.log.advance(cursor, reader.position(), items, 0);
+        // Copies extend the WAL, so after making any, another round must pass them.
         if frames.is_empty() && is_last {
             return Ok(());
         }
