@@ -28,7 +28,10 @@ from testkit.programs import Gateway, Sink
 
 # These are the instructions per record. The first two are those of functions in the example `transcode_bench`.
 RECORDED = {"validate": 2893, "transcode": 6708, "installed": 26000}
+RECORDED |= {"pods": 80000, "pods-small": 215000, "pods-json": 115000, "pods-spans": 81000}
 ALLOWED = 1.2
+# Valgrind runs one thread at a time. By default, a thread that polls can keep the others from running.
+CALLGRIND = "valgrind", "-q", "--tool=callgrind", "--fair-sched=yes"
 # The example runs two warm-up rounds and one more, each with 8 requests of 1,000 records.
 RECORDS = 3 * 8 * 1000
 # The difference between two runs of the gateway with these numbers of records omits its start and its shutdown.
@@ -45,7 +48,7 @@ def total(profile: Path) -> int:
 def count_function(program: Path, function: str) -> float:
     with tempfile.NamedTemporaryFile("r") as profile:
         flags = f"--callgrind-out-file={profile.name}", f"--toggle-collect=transcode_bench::{function}"
-        output("valgrind", "-q", "--tool=callgrind", *flags, program, 1)
+        output(*CALLGRIND, *flags, program, 1)
         return total(Path(profile.name)) / RECORDS
 
 
@@ -60,7 +63,7 @@ def count_gateway(bin_dir: Path, offered: int) -> tuple[int, int]:
         }
 
         with Gateway(bin_dir / "gateway", directory / "gateway", **as_installed(sections)) as gateway:
-            gateway.start("valgrind", "-q", "--tool=callgrind", f"--callgrind-out-file={directory}/profile")
+            gateway.start(*CALLGRIND, f"--callgrind-out-file={directory}/profile")
             gateway.wait_ready(300)
             load = f"run --endpoint grpc://{grpc} --batch 1000 --saturate --in-flight 1 --duration 900"
             result = output(bin_dir / "loadgen", *load.split(), "--records", offered, "--out", directory / "ledger")
@@ -89,7 +92,7 @@ def count_pods(bin_dir: Path, load: Load) -> float:
         sections = chart_sections(load, directory / "data", grpc, api, sink) | {"scrape": None}
         gateway = stack.enter_context(Gateway(bin_dir / "gateway", directory / "gateway", **sections))
         pipes, profile = f"--vgdb-prefix={directory}/vgdb", f"--callgrind-out-file={directory}/profile"
-        gateway.start("valgrind", "-q", "--tool=callgrind", "--instr-atstart=no", pipes, profile).wait_ready(300)
+        gateway.start(*CALLGRIND, "--instr-atstart=no", pipes, profile).wait_ready(300)
         readers = "view/local", *(f"{kind}/sink" for kind in sections["send"])
 
         def send(load: Load, offered: int, earlier: int) -> int:
