@@ -174,7 +174,7 @@ async fn an_unreadable_body_is_400_with_a_status_in_the_senders_encoding() -> Ou
     }
     assert!(listeners.intake.got().is_empty());
     let refused = listeners.tally.refused.lock().unwrap().clone();
-    assert_eq!(refused.iter().filter(|(reason, _)| *reason == "malformed").count(), 10);
+    assert_eq!(refused.iter().filter(|(reason, _)| *reason == "malformed").count(), 11);
     assert_eq!(refused.iter().filter(|(reason, _)| *reason == "unsupported").count(), 1);
     Ok(())
 }
