@@ -47,4 +47,4 @@ def section(page: str, heading: str) -> str:
 
 
 def storage_procedure() -> str:
-    return section("docs/guides/installing.md", "Storage class and size")
+    return section("helm/bulkhead/README.md", "Storage class and size")
