@@ -128,9 +128,17 @@ pub(super) fn admit<I: FrameSink, B>(
         let why = "403 requests from this origin are not allowed; add its host to http.hosts";
         return refuse(reason::ORIGIN, StatusCode::FORBIDDEN, why);
     }
-    let Some(signal) = signal.filter(|signal| shared.intake.serves(*signal)) else {
+    let Some(signal) = signal else {
         return refuse(reason::UNSERVED, StatusCode::NOT_FOUND, "404 page not found");
     };
+    if request.uri().path() == ingest::PATH && !shared.intake.serves_ingest() {
+        let why = "404 no destination is configured for this format; add one below `send.pyroscope`";
+        return refuse(reason::UNSERVED, StatusCode::NOT_FOUND, why);
+    }
+    if !shared.intake.serves(signal) {
+        let why = "404 no destination is configured for this signal; add one below `send`";
+        return refuse(reason::UNSERVED, StatusCode::NOT_FOUND, why);
+    }
     let tenant = shared.authorizer.admit(request.headers()).map_err(|error| {
         call.refused(&error);
         let mut response = refused(&error, encoding_of(request.headers()).unwrap_or(Encoding::Json));

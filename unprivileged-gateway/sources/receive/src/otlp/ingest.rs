@@ -39,9 +39,7 @@ where
     B::Error: Display,
 {
     let mut call = Call::start(&*shared.counters, Source::OtlpHttp, Some(Signal::Profiles));
-    // Without a signal, `admit` responds with 404.
-    let served_signal = shared.intake.serves_ingest().then_some(Signal::Profiles);
-    let response = match admit(shared, &request, served_signal, &call) {
+    let response = match admit(shared, &request, Some(Signal::Profiles), &call) {
         Err(response) => *response,
         Ok((_, tenant)) => match store_profile(shared, peer, tenant, request, &mut call).await {
             Ok(()) => response(StatusCode::OK, "text/plain", Bytes::new()),

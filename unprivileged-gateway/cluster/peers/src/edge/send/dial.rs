@@ -213,7 +213,10 @@ impl Dialer {
         match timeout(RESPONSE_MAX, connecting).await {
             Ok(Ok(connection)) => Ok(Dialed { connection, path, endpoint, _tunnel: tunnel }),
             Ok(Err(ConnectionError::TimedOut)) | Err(_) => Err(silence(&address)),
-            Ok(Err(error @ ConnectionError::LocallyClosed)) => Err(not_reached(explained(&error))),
+            // Only the end of a tunnel closes an endpoint during the handshake.
+            Ok(Err(ConnectionError::LocallyClosed)) => {
+                Err(not_reached("the connection was closed (a proxy must not intercept the TLS of this host)"))
+            }
             Ok(Err(error)) => Err(DialFailure::Rejected(format!("{address}: {}", explained(&error)))),
         }
     }

@@ -276,7 +276,9 @@ async fn a_missing_or_wrong_credential_is_refused() -> Outcome {
 async fn sdk_profiles_are_stored_unchanged_if_they_have_a_destination() -> Outcome {
     let listeners = open_listeners();
     let push = || post("/ingest?name=app", &[("content-type", "binary/octet-stream")], "whatever");
-    assert_eq!(send(listeners.http, push()).await?.0, StatusCode::NOT_FOUND, "profiles have no destination");
+    let (status, _, body) = send(listeners.http, push()).await?;
+    assert_eq!(status, StatusCode::NOT_FOUND, "profiles have no destination");
+    assert!(std::str::from_utf8(&body)?.contains("`send.pyroscope`"));
     let listeners = open_with(config(), &[], 64 << 20, FakeIntake::serving(&[Signal::Profiles]));
     assert_eq!(send(listeners.http, push()).await?.0, StatusCode::OK);
     let got = listeners.intake.got();
