@@ -52,7 +52,7 @@ DRIFT_MAX = 0.05
 FOREIGN_LOAD_MAX = 0.3
 LANES = [*lanes.LOADS, "kill", "backlog", "pod-logs", "records", "syslog", "push", "where", "spans", "ottl"]
 LANES += ["sampling", "log-metrics", "cores", "stall", "small-disk", "scrape", "hop", "far", "search"]
-LANES += ["pages", "edge", *cluster_loads.LOADS, "waiting"]
+LANES += ["pages", "edge", *cluster_loads.LOADS, "waiting", "kill-in-outage"]
 
 
 class Bench:
@@ -139,6 +139,9 @@ class Bench:
             case "kill" | "stall":
                 for system in products:
                     self.once(lane, system, lanes.kill if lane == "kill" else lanes.stall)
+            case "kill-in-outage":
+                for system in products:
+                    self.once(lane, system, lanes.kill_in_outage)
             case "backlog" | "small-disk":
                 self.once(lane, gateway, lanes.backlog if lane == "backlog" else lanes.small_disk)
             case "pod-logs":

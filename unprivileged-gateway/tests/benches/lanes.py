@@ -142,6 +142,21 @@ def kill(stage: Stage, settings: Namespace) -> Row:
     return {**verdict, "ready_s": ready_s, "broken_calls": summary["calls_broken"]}
 
 
+def kill_in_outage(stage: Stage, settings: Namespace) -> Row:
+    """Counts the records that are lost by a SIGKILL while the backend is down. The gateway must not lose any."""
+    stage.start_collector()
+    stage.sink.fault(status=503)
+    load = stage.load(f"{STEADY} --duration {settings.window}")
+    load.finish(settings.window + 60)
+    stage.sut.stop(signal.SIGKILL)
+    stage.sink.fault()
+    stage.start_sut(stage.sut)
+    verdict: Row = stage.verify(load, 15)
+    expect(verdict["acked"], "no record was acknowledged")
+    expect(not verdict["lost"] or stage.system.kind != "ours", f"{verdict['lost']} acknowledged records were lost")
+    return verdict
+
+
 def pod_logs(stage: Stage, settings: Namespace, rotate_mib: int) -> Row:
     """Reads 100 rotating files of numbered lines, with the probe and the gateway on one core."""
     root = Path(stage.enter_context(TemporaryDirectory(dir=settings.pod_dir)))

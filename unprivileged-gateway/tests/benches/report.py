@@ -146,6 +146,7 @@ PLAIN_TABLES = {
         {"system": "{system}", "bytes on disk": "{bytes:,}", "peak MiB while searching": "{peak_mib:.0f}"},
     ),
     "kill": ("`kill -9` at saturation", {"system": "{system}", **ACKED, "ready again after s": "{ready_s}"}),
+    "kill-in-outage": ("`kill -9` while the backend is down, 20,000 records/s", {"system": "{system}", **ACKED}),
     "backlog": (
         "Draining a backlog while 10,000 records/s arrive",
         {"records": "{records:,}", "seconds": "{seconds:.0f}", "multiple of the intake": "{multiple:.0f}"}
