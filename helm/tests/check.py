@@ -323,6 +323,13 @@ def problems_of_helm_template():
                 yield f"the upgrade changes the immutable {field} of {name}"
 
 
+def values_of_the_guides():
+    """Yields the name and the content of each block `# my-values.yaml` in the guides."""
+    for page in sorted((CHART.parents[1] / "docs/guides").glob("*.md")):
+        for block in re.findall(r"^# my-values.yaml\n[^`]*", page.read_text(), re.M):
+            yield page.stem, helm.values_from_yaml(block)
+
+
 def undetected_mutations(rendered):
     """Checks that every rule detects its mutation, in every rendering to which the mutation applies."""
     for what, check, mutate in rules.RULES:
@@ -384,6 +391,8 @@ def main():
             else:
                 print("SKIP converted values with Helm 3: `make test-all` installs it")
             verify(case, objects, before)
+        for guide, values in values_of_the_guides():
+            verify(guide, render(chart, values | {"existingSecret": KEYS})[1], score.total())
         verify("helm install", lookup.install(chart, RELEASE, NAMESPACE), score.total())
         refusals = yaml.safe_load((HERE / "refused.yaml").read_text())
         for refusal in refusals:

@@ -1,4 +1,4 @@
-"""Follows three guides and the recipes, and checks the command reference and the index of the manual.
+"""Follows several guides and the recipes, and checks the command reference and the index of the manual.
 
 Usage: PYTHONPATH=scripts python3 -B unprivileged-gateway/tests/manual BIN_DIR
 
@@ -73,6 +73,8 @@ def page_tests(bin_dir: Path) -> dict[str, Test]:
     else:
         print("SKIP tutorial: BULKHEAD_PROMETHEUS does not name a Prometheus")
     tests["edges"] = partial(follow, (DOCS / "guides/edge.md").read_text(), [bin_dir])
+    for guide in ("collecting-logs", "collecting-metrics", "changing-records", "backends"):
+        tests[guide] = partial(follow, (DOCS / f"guides/{guide}.md").read_text(), [bin_dir])
     tests["a cluster on NixOS"] = partial(nixos_cluster.follow_guide, bin_dir)
     recipes = sections((DOCS / "guides/recipes.md").read_text())
     # A renamed recipe leaves its delivery check without text, which then fails.
