@@ -194,7 +194,7 @@
 {{- end -}}
 {{- $wanted := ternary (printf "claims of %sMi and class %q" (include "bulkhead.mebibytes" $storage.size) ($storage.className | default "")) "no claims" (eq $storage.type "claim") -}}
 {{- if ne $live $wanted -}}
-{{- fail (printf "gateway.storage specifies %s, but the StatefulSet has %s and cannot be changed: run `kubectl -n %s delete statefulset %s --cascade=orphan`, which keeps pods and volumes, and upgrade again (docs/guides/installing.md)" $wanted $live $.Release.Namespace $name) -}}
+{{- fail (printf "gateway.storage specifies %s, but the StatefulSet has %s and cannot be changed: run `kubectl -n %s delete statefulset %s --cascade=orphan`, which keeps pods and volumes, and upgrade again (the chart's README has the steps)" $wanted $live $.Release.Namespace $name) -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}

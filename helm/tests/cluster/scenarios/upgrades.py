@@ -136,7 +136,7 @@ def autoscaler_helm_3(trial: Trial) -> None:
 
 @scenario()
 def storage_class(trial: Trial) -> None:
-    """The commands of docs/guides/installing.md, without pauses. Only the namespace and the class are replaced."""
+    """The commands of the chart's README, without pauses. Only the namespace and the class are replaced."""
     if len(trial.settings.storage_classes) < 2:
         raise Skipped("BULKHEAD_CLUSTER_STORAGE_CLASSES names only one class")
     wanted = trial.settings.storage_classes[1]

@@ -115,7 +115,8 @@ fn explained((reason, samples): (Reason, u64)) -> IncompleteSamples {
         Reason::DotNet => part(
             "dotnet",
             "The probe has not found the assembly of .NET code.",
-            "Start the process with DOTNET_PerfMapEnabled=3.",
+            "Start the process with DOTNET_PerfMapEnabled=3, and a single-file or composite build with \
+             DOTNET_ReadyToRun=0 too.",
         ),
         Reason::Jit => part(
             "jit",

@@ -205,7 +205,7 @@ fn a_thousand_incidents() {
     assert_good(report(scores(from.parse().unwrap()..to.parse().unwrap(), &KINDS)));
 }
 
-/// These kinds were written without knowledge of the method. docs/reference/services.md has their first score.
+/// docs/reference/services.md has the score of these further kinds.
 #[test]
 #[ignore = "takes a minute; run `make incidents`"]
 fn the_kinds_that_were_set_aside() {
