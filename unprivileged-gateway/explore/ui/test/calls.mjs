@@ -173,11 +173,6 @@ function changes(response, params) {
   });
 }
 
-const edits = {
-  services: explain,
-  service_map: explain,
-  'service/replicas': replicas,
-  'service/changes': changes,
-};
+const edits = { services: explain, service_map: explain, 'service/replicas': replicas, 'service/changes': changes };
 export const INCIDENT = { start: startEmpty, feed, edits };
 export const MESH = { start: startEmpty, feed: feedMesh, edits };
