@@ -2,7 +2,7 @@
 //!
 //! A client's address and certificate are validated within a deadline before a [`session`] begins. Renewed certificates
 //! apply to new connections. Members that leave or query connect to a second listener and authenticate with the cluster
-//! key ([`ClusterAuth`]).
+//! key (`ClusterAuth`).
 //!
 //! Limitation: a certificate in a CRL is noticed when its connection is renewed, within `max_connection_age`. A change
 //! of `receive.edge` renews all connections.
