@@ -291,7 +291,10 @@ impl Services {
         self.by_name.retain(|_, service| {
             service.advance(self.periods, now_ms);
             let is_missed = service.last_sent_ms().is_some_and(|at_ms| now_ms < at_ms + SILENT_MS_MAX);
-            !service.is_idle() || service.late.is_some() || !service.instances.is_empty() || is_missed && !self.is_cut
+            // The senders of a new service can be noted before its requests are counted.
+            let has_sender = service.starts.running_since(now_ms.saturating_sub(MINUTE_MS)) > 0;
+            let is_active = !service.is_idle() || service.late.is_some() || !service.instances.is_empty();
+            is_active || has_sender || is_missed && !self.is_cut
         });
         self.parts = self.by_name.values().map(Service::part_count).sum();
         self.calls_cut_in.take_if(|period| period.saturating_add(POINTS) <= self.periods.number(now_ms));

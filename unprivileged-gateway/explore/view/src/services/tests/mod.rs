@@ -24,6 +24,20 @@ fn row_at(services: &mut Services, minute: u64) -> ServiceSummary {
 }
 
 #[test]
+fn a_query_before_the_first_requests_are_counted_forgets_no_deploy() {
+    let mut services = Services::default();
+    let starts = &mut services.service("cart", 0).unwrap().starts;
+    starts.note(("1.4".into(), 0), (0, 8 * MINUTE_MS));
+    starts.note(("1.5".into(), 0), (6 * MINUTE_MS, 8 * MINUTE_MS));
+    services.expire(8 * MINUTE_MS);
+
+    serve(&mut services, "cart", 0..8, |_| (10, false));
+
+    let starts = row_at(&mut services, 8).starts;
+    assert_eq!(starts.iter().map(|start| (&*start.version, start.is_deploy)).collect::<Vec<_>>(), [("1.5", true)]);
+}
+
+#[test]
 fn changed_services_come_first_with_their_rates_and_first_error() {
     let mut services = Services::default();
     for second in 0..600 {
