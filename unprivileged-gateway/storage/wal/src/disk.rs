@@ -218,7 +218,7 @@ impl DiskFile for RealFile {
                 return written;
             }
         }
-        // The file system has refused the flag, or the direct write with EINVAL, so the page cache is used from now on.
+        // The file system does not support direct writes, so this and all later writes use the page cache.
         self.needs_cache.store(true, Relaxed);
         self.file.write_all_at(blocks, offset)
     }

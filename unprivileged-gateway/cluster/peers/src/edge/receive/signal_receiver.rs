@@ -269,6 +269,7 @@ impl SignalReceiver {
             tokio::select! {
                 () = leaving.cancelled() => return Err(End::Leaving),
                 _ = self.rounds.changed(), if awaits_commit => self.acknowledge().await?,
+                // A stalled disk sends no event, so only a deadline can end the wait for its commit.
                 () = tokio::time::sleep_until(disk_deadline), if self.pending.is_some() => {
                     let why = format!("the disk of the core's {} WAL is too slow", self.signal);
                     return Err(End::Refused(refused(Reason::Unavailable, RETRY_AFTER, why)));
