@@ -3,6 +3,8 @@
 //! At a fixed rate, batch `i` is due at `i * batch / rate`, and latency is measured from then, which avoids coordinated
 //! omission. At saturation, a worker sends again as soon as it has its response. At most `connections * in_flight`
 //! requests are in flight. Beyond that the schedule slips, which the summary reports as `late`.
+//!
+//! Each request of a pod is sent a little after its turn, because real pods do not take turns at equal intervals.
 
 use crate::connection::{Connection, Target};
 use crate::java_agent::Agent;
@@ -31,6 +33,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(100);
 /// The maximum number of distinct errors in [`Summary::broken_by_reason`].
 const REASONS_MAX: usize = 50;
+/// The maximum delay of a pod's request. It spans several commits of a gateway, to which the arrivals then look random.
+const POD_DELAY_MAX: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Debug)]
 pub struct Options {
@@ -235,6 +239,19 @@ impl RunContext {
         })
     }
 
+    /// Returns how long after its turn a batch is sent. That is the same in every run, and before the pod's next turn.
+    fn delay_of(&self, batch_index: u64) -> Duration {
+        let Options { as_pods: true, rate: Some(rate), connections, batch, .. } = self.options else {
+            return Duration::ZERO;
+        };
+        // The last requests must still be sent before the run ends.
+        let turns_max = (connections as u64).min(self.batches_max - batch_index - 1);
+        let delay_max_s = (turns_max as f64 * batch as f64 / rate.max(1e-9)).min(POD_DELAY_MAX.as_secs_f64());
+        // The first numbers of consecutive seeds are correlated.
+        let share = fastrand::Rng::with_seed(batch_index).fork().f64();
+        Duration::from_secs_f64(share * delay_max_s)
+    }
+
     fn over(&self) -> bool {
         *self.stop.borrow() || self.start.elapsed() >= self.options.duration
     }
@@ -359,9 +376,10 @@ impl Worker {
             if batch_index >= shared.batches_max || shared.over() {
                 return;
             }
-            let due = shared.options.rate.map(|r| {
+            let turn = shared.options.rate.map(|r| {
                 shared.start + Duration::from_secs_f64(batch_index as f64 * shared.options.batch as f64 / r.max(1e-9))
             });
+            let due = turn.map(|turn| turn + shared.delay_of(batch_index));
             let connect = async {
                 if let Some(due) = due {
                     tokio::time::sleep_until(due).await;
@@ -372,16 +390,22 @@ impl Worker {
                 channel = connect => channel,
                 () = shared.end() => return,
             };
-            self.send(channel, round, due).await;
+            self.send(channel, round, turn, due).await;
         }
     }
 
     /// Allocates sequence numbers and sends them. Every allocated number ends up in the ledger.
-    async fn send(&mut self, mut channel: crate::connection::Channel, round: usize, due: Option<Instant>) {
+    async fn send(
+        &mut self,
+        mut channel: crate::connection::Channel,
+        round: usize,
+        turn: Option<Instant>,
+        due: Option<Instant>,
+    ) {
         let shared = self.shared.clone();
         let count = shared.options.batch.max(1) as u64;
         let from = self.next_seq.fetch_add(count, Relaxed);
-        let body = self.body(round, from, count, due);
+        let body = self.body(round, from, count, turn);
         let bytes = body.len() as u64;
         let since = due.unwrap_or_else(Instant::now);
         let outcome = channel.export(&shared.target, body.clone(), shared.options.timeout).await;
@@ -408,7 +432,7 @@ impl Worker {
     }
 
     /// Returns the numbered request as it is sent, reusing the previous request's buffer if possible.
-    fn body(&mut self, round: usize, from: u64, count: u64, due: Option<Instant>) -> Bytes {
+    fn body(&mut self, round: usize, from: u64, count: u64, turn: Option<Instant>) -> Bytes {
         let target = &self.shared.target;
         let framing = if target.protocol == Protocol::Grpc { 5 } else { 0 };
         let mut buffer = std::mem::take(&mut self.buffer);
@@ -422,8 +446,8 @@ impl Worker {
                 flate2::Compression::fast()
             }
             Content::Pod(_, agent) => {
-                let due_ns = unix_ns().saturating_sub(due.map_or(0, |due| due.elapsed().as_nanos() as u64));
-                buffer.extend_from_slice(&agent.request(target.signal, from, count, due_ns));
+                let turn_ns = unix_ns().saturating_sub(turn.map_or(0, |turn| turn.elapsed().as_nanos() as u64));
+                buffer.extend_from_slice(&agent.request(target.signal, from, count, turn_ns));
                 flate2::Compression::default()
             }
         };
