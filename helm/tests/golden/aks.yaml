@@ -25,7 +25,7 @@ The identity 00000000-0000-0000-0000-000000000000 needs a federated credential f
     system:serviceaccount:telemetry:bulkhead
     system:serviceaccount:telemetry:bulkhead-collector
 
-global.imageRegistry is not set, so the nodes must already have bulkhead-gateway:0.5.0 and bulkhead-probe:0.5.0.
+global.imageRegistry is not set, so the nodes must already have bulkhead-gateway:0.6.0 and bulkhead-probe:0.6.0.
 ---
 # templates/check.yaml
 apiVersion: v1
@@ -37,9 +37,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: check
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/version: "0.6.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.5.0
+    helm.sh/chart: bulkhead-0.6.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade
     helm.sh/hook-weight: "-1"
@@ -207,9 +207,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: check
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/version: "0.6.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.5.0
+    helm.sh/chart: bulkhead-0.6.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
@@ -222,9 +222,9 @@ spec:
         app.kubernetes.io/name: bulkhead
         app.kubernetes.io/instance: bulkhead
         app.kubernetes.io/component: check
-        app.kubernetes.io/version: "0.5.0"
+        app.kubernetes.io/version: "0.6.0"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: bulkhead-0.5.0
+        helm.sh/chart: bulkhead-0.6.0
     spec:
       restartPolicy: Never
       automountServiceAccountToken: false
@@ -241,7 +241,7 @@ spec:
           value: telemetry
       containers:
         - name: gateway
-          image: bulkhead-gateway:0.5.0
+          image: bulkhead-gateway:0.6.0
           imagePullPolicy: IfNotPresent
           args: [ check, --offline, -c, /etc/bulkhead/config ]
           env:
@@ -266,7 +266,7 @@ spec:
           volumeMounts:
             - { name: gateway, mountPath: /etc/bulkhead/config, readOnly: true }
         - name: collector
-          image: bulkhead-gateway:0.5.0
+          image: bulkhead-gateway:0.6.0
           imagePullPolicy: IfNotPresent
           args: [ check, --offline, -c, /etc/bulkhead/config ]
           env:
@@ -310,9 +310,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: collector
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/version: "0.6.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.5.0
+    helm.sh/chart: bulkhead-0.6.0
 data:
   10-chart.yaml: |
     fleet:
@@ -375,9 +375,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: collector
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/version: "0.6.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.5.0
+    helm.sh/chart: bulkhead-0.6.0
   annotations:
     azure.workload.identity/client-id: 00000000-0000-0000-0000-000000000000
 ---
@@ -389,9 +389,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: collector
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/version: "0.6.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.5.0
+    helm.sh/chart: bulkhead-0.6.0
 rules:
   - { apiGroups: [ "" ], resources: [ namespaces, nodes, pods ], verbs: [ list, watch ] }
 ---
@@ -403,9 +403,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: collector
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/version: "0.6.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.5.0
+    helm.sh/chart: bulkhead-0.6.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "telemetry:bulkhead-collector" }
 subjects: [ { kind: ServiceAccount, name: bulkhead-collector, namespace: telemetry } ]
 ---
@@ -418,9 +418,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: collector
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/version: "0.6.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.5.0
+    helm.sh/chart: bulkhead-0.6.0
 spec:
   podSelector:
     matchLabels:
@@ -441,9 +441,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: collector
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/version: "0.6.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.5.0
+    helm.sh/chart: bulkhead-0.6.0
 spec:
   selector:
     matchLabels:
@@ -458,9 +458,9 @@ spec:
         app.kubernetes.io/name: bulkhead
         app.kubernetes.io/instance: bulkhead
         app.kubernetes.io/component: collector
-        app.kubernetes.io/version: "0.5.0"
+        app.kubernetes.io/version: "0.6.0"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: bulkhead-0.5.0
+        helm.sh/chart: bulkhead-0.6.0
         azure.workload.identity/use: "true"
       annotations:
         checksum/config: b84a851ee2a8321bd98361b2a1af4fde71132091247d065e4f5c1f1566edf6d3
@@ -493,7 +493,7 @@ spec:
       initContainers:
         # Host directories belong to root, so this container gives the probe and the gateway one directory each.
         - name: prepare
-          image: bulkhead-probe:0.5.0
+          image: bulkhead-probe:0.6.0
           imagePullPolicy: IfNotPresent
           args:
             - prepare
@@ -513,7 +513,7 @@ spec:
             - { name: perf-event-paranoid, mountPath: /node/perf_event_paranoid }
       containers:
         - name: probe
-          image: bulkhead-probe:0.5.0
+          image: bulkhead-probe:0.6.0
           imagePullPolicy: IfNotPresent
           args:
             - run
@@ -548,7 +548,7 @@ spec:
             - { name: state, mountPath: /var/lib/bulkhead-probe, subPath: probe }
             - { name: pod-logs, mountPath: /var/log/pods, readOnly: true }
         - name: gateway
-          image: bulkhead-gateway:0.5.0
+          image: bulkhead-gateway:0.6.0
           imagePullPolicy: IfNotPresent
           args: [ run, -c, /etc/bulkhead/config ]
           env:
@@ -636,9 +636,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/version: "0.6.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.5.0
+    helm.sh/chart: bulkhead-0.6.0
   annotations:
     azure.workload.identity/client-id: 00000000-0000-0000-0000-000000000000
 ---
@@ -650,9 +650,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/version: "0.6.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.5.0
+    helm.sh/chart: bulkhead-0.6.0
 rules:
   - { apiGroups: [ "" ], resources: [ namespaces, nodes, pods ], verbs: [ list, watch ] }
   - { apiGroups: [ "" ], resources: [ nodes/metrics ], verbs: [ get ] }
@@ -666,9 +666,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/version: "0.6.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.5.0
+    helm.sh/chart: bulkhead-0.6.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "telemetry:bulkhead" }
 subjects: [ { kind: ServiceAccount, name: bulkhead, namespace: telemetry } ]
 ---
@@ -681,9 +681,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/version: "0.6.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.5.0
+    helm.sh/chart: bulkhead-0.6.0
 rules:
   # Replicas find each other through the API, which knows a new address before the DNS cache does.
   - { apiGroups: [ "" ], resources: [ pods ], verbs: [ list ] }
@@ -699,9 +699,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/version: "0.6.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.5.0
+    helm.sh/chart: bulkhead-0.6.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: bulkhead }
 subjects: [ { kind: ServiceAccount, name: bulkhead, namespace: telemetry } ]
 ---
@@ -715,9 +715,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/version: "0.6.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.5.0
+    helm.sh/chart: bulkhead-0.6.0
 data:
   10-chart.yaml: |
     cluster:
@@ -831,9 +831,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/version: "0.6.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.5.0
+    helm.sh/chart: bulkhead-0.6.0
 spec:
   podSelector:
     matchLabels:
@@ -900,9 +900,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/version: "0.6.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.5.0
+    helm.sh/chart: bulkhead-0.6.0
 spec:
   parentRefs:
     - name: internal
@@ -921,9 +921,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/version: "0.6.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.5.0
+    helm.sh/chart: bulkhead-0.6.0
   annotations:
     # An upgrade creates this object before it deletes the chart's own autoscaler, which KEDA's webhook would reject.
     validations.keda.sh/hpa-ownership: "false"
@@ -958,9 +958,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/version: "0.6.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.5.0
+    helm.sh/chart: bulkhead-0.6.0
 spec:
   minAvailable: 1
   # A replica that is not ready must not block the upgrade of its node.
@@ -981,9 +981,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/version: "0.6.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.5.0
+    helm.sh/chart: bulkhead-0.6.0
   annotations:
     service.beta.kubernetes.io/azure-load-balancer-internal: "true"
     service.beta.kubernetes.io/port_4318_health-probe_protocol: Tcp
@@ -1008,9 +1008,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/version: "0.6.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.5.0
+    helm.sh/chart: bulkhead-0.6.0
 spec:
   selector:
     app.kubernetes.io/name: bulkhead
@@ -1029,9 +1029,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/version: "0.6.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.5.0
+    helm.sh/chart: bulkhead-0.6.0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -1054,9 +1054,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/version: "0.6.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.5.0
+    helm.sh/chart: bulkhead-0.6.0
 spec:
   selector:
     matchLabels:
@@ -1080,9 +1080,9 @@ spec:
         app.kubernetes.io/name: bulkhead
         app.kubernetes.io/instance: bulkhead
         app.kubernetes.io/component: gateway
-        app.kubernetes.io/version: "0.5.0"
+        app.kubernetes.io/version: "0.6.0"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: bulkhead-0.5.0
+        helm.sh/chart: bulkhead-0.6.0
         azure.workload.identity/use: "true"
       annotations:
         checksum/config: 31c2a87b2b4564a71e67b6de4586cb10562cdb21a15b43cab5873185f2b3160f
@@ -1115,7 +1115,7 @@ spec:
           whenUnsatisfiable: DoNotSchedule
       containers:
         - name: gateway
-          image: bulkhead-gateway:0.5.0
+          image: bulkhead-gateway:0.6.0
           imagePullPolicy: IfNotPresent
           args: [ run, -c, /etc/bulkhead/config ]
           env:
@@ -1188,9 +1188,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: monitoring
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/version: "0.6.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.5.0
+    helm.sh/chart: bulkhead-0.6.0
 spec:
   selector:
     matchLabels:
@@ -1212,9 +1212,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: monitoring
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/version: "0.6.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.5.0
+    helm.sh/chart: bulkhead-0.6.0
 spec:
   selector:
     matchLabels:
