@@ -40,6 +40,15 @@ const FIELDS: [&str; 17] = [
     "_TRANSPORT",
     "_UID",
 ];
+/// Pairs of a field and the attribute of the record that it becomes.
+const ATTRIBUTES: [(&str, &str); 6] = [
+    ("SYSLOG_IDENTIFIER", "syslog.identifier"),
+    ("_PID", "process.pid"),
+    ("_COMM", "process.command"),
+    ("_UID", "user.id"),
+    ("_TRANSPORT", "journal.transport"),
+    ("MESSAGE_ID", "journal.message_id"),
+];
 
 /// Returns the fields that [`Entry::parse`] needs.
 pub(super) fn wanted(labels: &EntryLabels) -> Wanted {
@@ -71,36 +80,27 @@ pub(super) struct Entry {
 impl Entry {
     /// Returns a short reason if the entry has no valid cursor or timestamp.
     pub(super) fn parse(fields: &Fields, labels: &mut EntryLabels) -> Result<Entry, &'static str> {
-        let field =
-            |name: &str| fields.get(name).map(|value| String::from_utf8_lossy(value).into_owned()).unwrap_or_default();
-        let first = |name: &str| field(name).lines().next().unwrap_or_default().to_owned();
-        let cursor = field("__CURSOR");
+        let cursor = text_of(fields, "__CURSOR");
         if cursor.is_empty() || cursor.len() > CURSOR_BYTES_MAX {
             return Err("its cursor is missing or too long");
         }
-        let at = field("__REALTIME_TIMESTAMP").parse::<u64>().map_err(|_| "its timestamp is missing or invalid")?;
+        let at = text_of(fields, "__REALTIME_TIMESTAMP")
+            .parse::<u64>()
+            .map_err(|_| "its timestamp is missing or invalid")?;
 
-        let names = ["_SYSTEMD_UNIT", "UNIT", "_SYSTEMD_USER_UNIT", "SYSLOG_IDENTIFIER"];
-        let unit = names.into_iter().map(first).find(|unit| !unit.is_empty());
-        const ATTRIBUTES: [(&str, &str); 6] = [
-            ("SYSLOG_IDENTIFIER", "syslog.identifier"),
-            ("_PID", "process.pid"),
-            ("_COMM", "process.command"),
-            ("_UID", "user.id"),
-            ("_TRANSPORT", "journal.transport"),
-            ("MESSAGE_ID", "journal.message_id"),
-        ];
-        let kept = ATTRIBUTES.iter().map(|(from, to)| (*to, field(from))).filter(|(_, value)| !value.is_empty());
-        let unit = unit.unwrap_or_else(|| first("_TRANSPORT"));
-        let host = first("_HOSTNAME");
-        let level = level(&first("PRIORITY"));
+        let kept =
+            ATTRIBUTES.iter().map(|(from, to)| (*to, text_of(fields, from))).filter(|(_, value)| !value.is_empty());
+        let unit = unit_of(fields);
+        let host = first_value(fields, "_HOSTNAME");
+        let level = level(&first_value(fields, "PRIORITY"));
         let defaults = [("job", JOB), ("unit", &unit), ("hostname", &host), ("level", level.unwrap_or_default().1)];
         Ok(Entry {
             cursor,
             at: at.saturating_mul(1000),
             message: fields.get("MESSAGE").cloned().unwrap_or_default(),
-            is_piece: field("CONTAINER_PARTIAL_MESSAGE") == "true" || field("_LINE_BREAK") == "line-max",
-            container: field("CONTAINER_ID"),
+            is_piece: text_of(fields, "CONTAINER_PARTIAL_MESSAGE") == "true"
+                || text_of(fields, "_LINE_BREAK") == "line-max",
+            container: text_of(fields, "CONTAINER_ID"),
             labels: labels.of(&defaults, fields),
             unit,
             level,
@@ -139,6 +139,22 @@ impl Joinable for Entry {
     fn mark_part(&mut self, number: usize) {
         self.attributes.push((PART, number.to_string()));
     }
+}
+
+/// Returns the text of a field, which is empty if the field is missing.
+fn text_of(fields: &Fields, name: &str) -> String {
+    fields.get(name).map(|value| String::from_utf8_lossy(value).into_owned()).unwrap_or_default()
+}
+
+/// Returns the first value of a field that may be repeated. [`Fields`] has one value per line.
+fn first_value(fields: &Fields, name: &str) -> String {
+    text_of(fields, name).lines().next().unwrap_or_default().to_owned()
+}
+
+/// An entry without a unit is attributed to its program, or else to its transport, such as `kernel`.
+fn unit_of(fields: &Fields) -> String {
+    let names = ["_SYSTEMD_UNIT", "UNIT", "_SYSTEMD_USER_UNIT", "SYSLOG_IDENTIFIER", "_TRANSPORT"];
+    names.into_iter().map(|name| first_value(fields, name)).find(|unit| !unit.is_empty()).unwrap_or_default()
 }
 
 /// Maps a syslog priority to an OTLP severity number and a level name.

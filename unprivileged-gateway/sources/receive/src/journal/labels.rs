@@ -64,20 +64,40 @@ impl EntryLabels {
             return Err("min_priority");
         }
 
-        // The message and the position differ in every entry, so a `labelmap` rule does not see them.
-        let is_mapped = |name: &str| self.used.has_all && name != "MESSAGE" && !name.starts_with("__");
-        let used = fields.iter().filter(|(name, _)| self.used.named.contains(*name) || is_mapped(name));
-        let mut hash = Xxh3::new();
-        let parts = used.clone().flat_map(|(name, value)| [name.as_bytes(), value]);
-        for part in defaults.iter().map(|(_, value)| value.as_bytes()).chain(parts) {
-            hash.update(&part.len().to_le_bytes());
-            hash.update(part);
-        }
-        let key = hash.digest128();
+        let key = self.cache_key(defaults, fields);
         if let Some(known) = self.cache.get(&key) {
             return known.clone();
         }
 
+        let labels = self.apply_settings(defaults, fields, priority);
+        if self.cache.len() >= CACHED_MAX {
+            self.cache.clear();
+        }
+        self.cache.insert(key, labels.clone());
+        labels
+    }
+
+    /// Whether the labels depend on the field with this name.
+    fn uses_field(&self, name: &str) -> bool {
+        // The message and the position differ in every entry, so a `labelmap` rule does not see them.
+        self.used.named.contains(name) || (self.used.has_all && name != "MESSAGE" && !name.starts_with("__"))
+    }
+
+    /// Hashes everything that the labels of an entry depend on.
+    fn cache_key(&self, defaults: &[(&str, &str)], fields: &Fields) -> u128 {
+        let used = fields.iter().filter(|(name, _)| self.uses_field(name));
+        let parts = used.flat_map(|(name, value)| [name.as_bytes(), value]);
+        let mut hash = Xxh3::new();
+        for part in defaults.iter().map(|(_, value)| value.as_bytes()).chain(parts) {
+            hash.update(&part.len().to_le_bytes());
+            hash.update(part);
+        }
+        hash.digest128()
+    }
+
+    /// Applies `labels`, `field_labels` and `relabel` to an entry.
+    fn apply_settings(&mut self, defaults: &[(&str, &str)], fields: &Fields, priority: Option<usize>) -> Labelled {
+        let used = fields.iter().filter(|(name, _)| self.uses_field(name));
         // The rules see the fields by their names in lower case.
         let texts: Vec<_> =
             used.map(|(name, value)| (name.to_ascii_lowercase(), String::from_utf8_lossy(value))).collect();
@@ -89,13 +109,7 @@ impl EntryLabels {
         }
         let defaults = defaults.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
         self.labels.fixed = defaults.chain(self.configured.iter().cloned()).collect();
-        let labels = self.labels.of(&visible).ok_or("relabel").map(truncate_values);
-
-        if self.cache.len() >= CACHED_MAX {
-            self.cache.clear();
-        }
-        self.cache.insert(key, labels.clone());
-        labels
+        self.labels.of(&visible).ok_or("relabel").map(truncate_values)
     }
 }
 

@@ -25,7 +25,7 @@ use prost::Message;
 use retry::Backoff;
 use std::collections::BTreeMap;
 use std::io::{BufReader, Read};
-use std::process::{Child, ChildStdout, Command, Stdio};
+use std::process::{Child, ChildStderr, ChildStdout, Command, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 use store::intake::IncomingFrame;
@@ -132,6 +132,41 @@ fn stream(JournalSource { name, settings }: JournalSource<'_>) -> [u8; 16] {
     xxhash_rust::xxh3::xxh3_128(name.as_bytes()).to_le_bytes()
 }
 
+/// The complete records that are gathered for the next append.
+#[derive(Default)]
+struct Batch {
+    entries: Vec<Entry>,
+    estimated_bytes: usize,
+    first_added_at: Option<Instant>,
+    /// The position in the journal up to which all entries are in this batch or stored.
+    cursor: String,
+}
+
+impl Batch {
+    /// Moves the records that are complete from `writers` into the batch.
+    fn take_from(&mut self, writers: &mut Writers<u128, Entry, String>) {
+        let first_new = self.entries.len();
+        if let Some(cursor) = writers.take(&mut self.entries) {
+            self.cursor = cursor;
+        }
+        for entry in &self.entries[first_new..] {
+            self.estimated_bytes += entry.estimated_size();
+            self.first_added_at.get_or_insert_with(Instant::now);
+        }
+    }
+
+    fn is_full(&self) -> bool {
+        self.estimated_bytes >= BATCH_BYTES || self.entries.len() >= BATCH_ENTRIES
+    }
+
+    /// Removes the entries, and keeps the cursor.
+    fn clear(&mut self) {
+        self.entries.clear();
+        self.estimated_bytes = 0;
+        self.first_added_at = None;
+    }
+}
+
 struct JournalReader {
     multiline: Option<Multiline>,
     /// The fields of an entry that are read.
@@ -201,20 +236,14 @@ impl JournalReader {
 
     /// Reads until journalctl exits or the gateway stops, and returns the reason. The child is always reaped.
     fn follow(&self, mut child: Child, stored: Option<String>, labels: &mut EntryLabels) -> String {
-        let (Some(out), Some(mut err)) = (child.stdout.take(), child.stderr.take()) else {
+        let (Some(out), Some(err)) = (child.stdout.take(), child.stderr.take()) else {
             return "the output pipes of journalctl are missing".into();
         };
         let (entries, received) = sync_channel(ENTRIES_WAITING);
         let wanted = self.wanted.clone();
         let reader = std::thread::Builder::new().name("journal-lines".into());
         let reader = reader.spawn(move || read(out, &wanted, stored, &entries));
-        let stderr_reader = std::thread::Builder::new().name("journal-errors".into()).spawn(move || {
-            let mut text = String::new();
-            let _ = err.by_ref().take(STDERR_BYTES_MAX).read_to_string(&mut text);
-            // If the pipe were closed, the next warning would end journalctl with SIGPIPE.
-            let _ = std::io::copy(&mut err, &mut std::io::sink());
-            text
-        });
+        let stderr_reader = std::thread::Builder::new().name("journal-errors".into()).spawn(move || read_stderr(err));
 
         let ended = self.append_entries(&received, labels);
         // This ends the reader thread if it is blocked on the full channel.
@@ -230,13 +259,7 @@ impl JournalReader {
             return why;
         }
 
-        // The first pattern matches both "Permission" and "permission".
-        let hint = if reported.contains("ermission") || reported.contains("not seeing messages") {
-            "; add the gateway's user to the group systemd-journal (usermod -aG systemd-journal USER) and restart the \
-             gateway"
-        } else {
-            ""
-        };
+        let hint = permission_hint(&reported);
         let status = status.map_or_else(|e| e.to_string(), |s| s.to_string());
         format!("journalctl exited ({status}): {}{hint}", reported.trim())
     }
@@ -244,24 +267,18 @@ impl JournalReader {
     /// Appends entries to the WAL in batches until the child's output ends or the gateway stops. After an error,
     /// journalctl must be restarted.
     fn append_entries(&self, received: &Receiver<Fields>, labels: &mut EntryLabels) -> Result<(), String> {
-        let mut batch: Vec<Entry> = Vec::new();
-        let mut bytes: usize = 0;
-        let mut batch_began: Option<Instant> = None;
+        let mut batch = Batch::default();
         // `writers` holds the entries of each process until they are joined to complete records.
         let can_resume = true;
         let mut writers = Writers::new(can_resume);
-        // The position in the journal up to which all entries are in `batch` or stored.
-        let mut cursor = String::new();
         let mut last_entry = Instant::now();
         let mut reading_clock = ReadingClock::new(last_entry);
         loop {
-            let due_at = |first: Instant| self.intake.store().schedule().deadline(first);
-            let poll = if last_entry.elapsed() < QUIET_AFTER { POLL_INTERVAL } else { QUIET_POLL_INTERVAL };
-            let wait = batch_began.map_or(poll, |at| due_at(at).saturating_duration_since(Instant::now()).min(poll));
+            let wait = self.max_wait(&batch, last_entry);
             let next = received.recv_timeout(wait);
             let clock = reading_clock.tick(Instant::now(), wait);
 
-            let ended = matches!(next, Err(RecvTimeoutError::Disconnected));
+            let has_output_ended = matches!(next, Err(RecvTimeoutError::Disconnected));
             if let Ok(fields) = next {
                 last_entry = Instant::now();
                 match Entry::parse(&fields, labels) {
@@ -273,25 +290,31 @@ impl JournalReader {
                 }
             }
 
-            // Move the records that are complete into the batch.
-            let first_new = batch.len();
             writers.expire(clock);
-            cursor = writers.take(&mut batch).unwrap_or(cursor);
-            for entry in &batch[first_new..] {
-                bytes += entry.estimated_size();
-                batch_began.get_or_insert_with(Instant::now);
-            }
+            batch.take_from(&mut writers);
 
-            let due = batch_began.is_some_and(|at| Instant::now() >= due_at(at));
-            if !batch.is_empty() && (ended || due || bytes >= BATCH_BYTES || batch.len() >= BATCH_ENTRIES) {
-                self.store(&batch, &cursor)?;
+            let is_due = self.deadline(&batch).is_some_and(|deadline| Instant::now() >= deadline);
+            if !batch.entries.is_empty() && (has_output_ended || is_due || batch.is_full()) {
+                self.store(&batch.entries, &batch.cursor)?;
                 batch.clear();
-                bytes = 0;
-                batch_began = None;
             }
-            if ended || self.stop.is_cancelled() {
+            if has_output_ended || self.stop.is_cancelled() {
                 return Ok(());
             }
+        }
+    }
+
+    /// Returns when a batch has to be appended, or `None` if it is empty.
+    fn deadline(&self, batch: &Batch) -> Option<Instant> {
+        batch.first_added_at.map(|at| self.intake.store().schedule().deadline(at))
+    }
+
+    /// Returns how long to wait for the next entry: until the batch is due, or the stop signal has to be checked.
+    fn max_wait(&self, batch: &Batch, last_entry: Instant) -> Duration {
+        let poll = if last_entry.elapsed() < QUIET_AFTER { POLL_INTERVAL } else { QUIET_POLL_INTERVAL };
+        match self.deadline(batch) {
+            Some(deadline) => deadline.saturating_duration_since(Instant::now()).min(poll),
+            None => poll,
         }
     }
 
@@ -358,6 +381,26 @@ impl JournalReader {
                 }
             }
         }
+    }
+}
+
+/// Reads the standard error of journalctl to its end, and returns the beginning.
+fn read_stderr(mut err: ChildStderr) -> String {
+    let mut text = String::new();
+    let _ = err.by_ref().take(STDERR_BYTES_MAX).read_to_string(&mut text);
+    // If the pipe were closed, the next warning would end journalctl with SIGPIPE.
+    let _ = std::io::copy(&mut err, &mut std::io::sink());
+    text
+}
+
+/// Returns advice to append to the errors of journalctl, if they show that it lacks a permission.
+fn permission_hint(reported: &str) -> &'static str {
+    // The first pattern matches both "Permission" and "permission".
+    if reported.contains("ermission") || reported.contains("not seeing messages") {
+        "; add the gateway's user to the group systemd-journal (usermod -aG systemd-journal USER) and restart the \
+         gateway"
+    } else {
+        ""
     }
 }
 

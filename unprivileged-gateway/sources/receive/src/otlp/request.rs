@@ -1,5 +1,9 @@
 //! Validates, repairs and counts a request of either listener, and hands it to the intake.
 //!
+//! A *repair* rewrites a request that a backend would reject, and skips the records that cannot be repaired. The
+//! *original* is the compressed form in which a request has arrived, which a destination may forward unchanged.
+//! To *attribute* a request is to find the pods that have produced its records.
+//!
 //! Limitation: validation reads every byte on the thread that read the socket, so a 16 MiB request blocks that thread
 //! for a few milliseconds.
 
@@ -83,7 +87,7 @@ impl<I: FrameSink> ReceiverContext<I> {
         source: Source,
         signal: Signal,
         Caller { sender, connection, tenant }: Caller,
-        Message { bytes, original }: Message,
+        Message { bytes, mut original }: Message,
         repair: Option<Repair>,
         mut memory: RequestMemory,
     ) -> Result<Accepted, RequestError> {
@@ -98,14 +102,12 @@ impl<I: FrameSink> ReceiverContext<I> {
         }
         let Validated { items, bytes, repair } =
             validate(request, bytes, repair, self.max_request, &mut memory).await?;
-        let (original, accepted) = match repair {
-            Some(repair) => {
-                // The compressed form lacks the repairs, so it cannot be forwarded.
-                drop(original);
-                (None, self.report(source, signal, repair))
-            }
-            None => (original, Accepted::default()),
-        };
+        let mut accepted = Accepted::default();
+        if let Some(repair) = repair {
+            // The compressed form lacks the repairs, so it cannot be forwarded.
+            original = None;
+            accepted = self.report(source, signal, repair);
+        }
         if items == 0 {
             return Ok(accepted); // An empty request succeeds at once, as with other receivers.
         }
@@ -172,17 +174,7 @@ impl<I: FrameSink> ReceiverContext<I> {
         let mut converted = profiles::from_otlp(request)
             .map_err(|error| RequestError::Malformed(format!("invalid OTLP profiles: {}", error.what)))?;
         if self.labels_profiles().await {
-            // The reservation for the conversion would exceed the memory limit of requests that wait for metadata.
-            let size =
-                |profile: &LabelledProfile| profile.gzip.capacity() + enrich::profiles::size_of_labels(&profile.labels);
-            let held = request.len() + converted.iter().map(size).sum::<usize>();
-            memory.shrink_to((held + enrich::profiles::ADDED_BYTES_MAX) as u64);
-            let find = |finder: &mut PodFinder<'_>| enrich::profiles::of_request(finder, &converted);
-            let missing = self.attribute(MetadataTarget::Profiles, sender, held, find).await;
-            let missing = missing.map_err(|refusal| RequestError::Refused(refusal, converted.len() as u32))?;
-            for (profile, labels) in converted.iter_mut().zip(missing) {
-                profile.labels.extend(labels);
-            }
+            self.add_pod_labels(&mut converted, sender, request.len(), &mut memory).await?;
         }
 
         let signal = Signal::Profiles;
@@ -193,6 +185,28 @@ impl<I: FrameSink> ReceiverContext<I> {
             .map_err(|refusal| RequestError::Refused(refusal, items))?;
         self.counters.accepted(source, signal, items, request.len() as u64);
         Ok(Accepted::default())
+    }
+
+    /// Adds the labels of their pods to the profiles of one request. This may wait for the metadata of a pod.
+    async fn add_pod_labels(
+        &self,
+        profiles: &mut [LabelledProfile],
+        sender: Sender,
+        request_bytes: usize,
+        memory: &mut RequestMemory,
+    ) -> Result<(), RequestError> {
+        // The reservation for the conversion would exceed the memory limit of requests that wait for metadata.
+        let held = request_bytes + profiles.iter().map(memory_of_profile).sum::<usize>();
+        memory.shrink_to((held + enrich::profiles::ADDED_BYTES_MAX) as u64);
+
+        let missing = self
+            .attribute(MetadataTarget::Profiles, sender, held, |finder| enrich::profiles::of_request(finder, profiles))
+            .await;
+        let missing = missing.map_err(|refusal| RequestError::Refused(refusal, profiles.len() as u32))?;
+        for (profile, labels) in profiles.iter_mut().zip(missing) {
+            profile.labels.extend(labels);
+        }
+        Ok(())
     }
 
     /// Counts the skipped records and builds the message for the sender.
@@ -207,6 +221,10 @@ impl<I: FrameSink> ReceiverContext<I> {
         }
         Accepted { rejected: repair.malformed + repair.without_id, why: why.join("; ") }
     }
+}
+
+fn memory_of_profile(profile: &LabelledProfile) -> usize {
+    profile.gzip.capacity() + enrich::profiles::size_of_labels(&profile.labels)
 }
 
 fn profile_frame(profile: LabelledProfile, source: Source, sender: Sender, tenant: &str) -> IncomingFrame {
@@ -228,6 +246,7 @@ const ORIGINAL_TIME_BYTES: u64 = 64;
 struct Validated {
     items: u32,
     bytes: Bytes,
+    /// This is `None` if the request has needed no repair.
     repair: Option<Repair>,
 }
 

@@ -2,6 +2,10 @@
 //!
 //! An attempt that is blocked leaves the rest of its frame in the queue, and the next attempt resumes there.
 //!
+//! A *chunk* is the bytes of a file in one frame from the probe. It is either stored unchanged, or passed to
+//! [`OpenRecords`], which joins its lines to records and builds the frames of those that are complete. A record is
+//! *open* while a further line may still be joined to it.
+//!
 //! The WAL's *watermark* of a stream lists the file offsets or window numbers that it has stored. It shows what the
 //! probe sends twice, and the *gaps*, which the probe will never send. A *window* holds the stacks of one profiling
 //! interval, and is stored as one or more *pieces*.
@@ -10,16 +14,17 @@ use super::containers;
 use super::files::{ChunkContext, LogFile};
 use super::records::{BuiltFrame, Chunk, OpenRecords};
 use super::session::Disconnect;
-use super::stacks;
+use super::stacks::{self, WindowOrigin};
 use super::stream_queue::{AppendedTotals, Gap, QueuedFrame};
 use bytes::Bytes;
 use ipc::Closed;
 use model::signal::Signal;
+use process::lines::FileRules;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Instant;
 use store::enrich::lines::{FileMetadata, LogFileMetadata};
-use store::intake::{Refusal, RefusalClass, RefusalReason};
+use store::intake::{IncomingFrame, Refusal, RefusalClass, RefusalReason};
 use store::process::Stages;
 use store::process::files::ANNOTATION;
 use store::{AppendResult, Intake, Receipt, SignalLog};
@@ -38,6 +43,12 @@ pub(super) enum BlockedReason {
     AwaitsMetadata,
     Refused(Refusal),
     Lost(Disconnect),
+}
+
+/// The first bytes of a chunk, as far as they are all stored or all new.
+struct LeadingRange {
+    len: usize,
+    is_stored: bool,
 }
 
 /// One attempt to append the front of the queue.
@@ -71,22 +82,12 @@ impl AppendAttempt<'_> {
                 Ok(())
             }
             QueuedFrame::Close { file, closed, chunk_context } => self.close_file(file, closed, chunk_context),
-            QueuedFrame::Window { origin, .. } if origin.must_wait(self.pod_metadata.pods()) => {
-                Err(BlockedReason::AwaitsMetadata)
-            }
             QueuedFrame::Window { seq, start, origin, pieces, unreadable } => {
-                let stages = self.intake.stages();
-                let rules = stages.cpu_profile_rules.as_ref();
-                if let Some(labels) = stacks::labels(origin, self.pod_metadata.pods(), rules) {
-                    for piece in pieces.iter_mut() {
-                        piece.intake_meta.enrichment = labels.clone();
-                    }
-                } else if let Some(rules) = rules {
-                    // The relabelling rules have dropped the window. Its number is still recorded below.
-                    let dropped = std::mem::take(pieces).len() as u64;
-                    self.sum.probe.records += dropped;
-                    self.telemetry.processed(Signal::Profiles, &rules.name, dropped);
+                if origin.must_wait(self.pod_metadata.pods()) {
+                    return Err(BlockedReason::AwaitsMetadata);
                 }
+                let stages = self.intake.stages();
+                self.label_or_drop_window(&stages, origin, pieces);
                 self.append_window(*seq, *start, pieces, *unreadable)
             }
         }
@@ -101,44 +102,30 @@ impl AppendAttempt<'_> {
         has_more: bool,
         context: &ChunkContext,
     ) -> Result<(), BlockedReason> {
-        if file.pod.as_ref().is_some_and(|pod| self.pod_metadata.should_wait(pod, *offset == 0, self.since)) {
+        let is_first_chunk = *offset == 0;
+        if let Some(pod) = &file.pod
+            && self.pod_metadata.should_wait(pod, is_first_chunk, self.since)
+        {
             return Err(BlockedReason::AwaitsMetadata);
         }
         let stages = self.intake.stages();
-        let (names, dropped_by) = self.metadata_of(&stages, file, context);
-        let chosen = stages.for_file(&file.info(context, &names));
+        let (metadata, dropped_by) = self.metadata_of(&stages, file, context);
+        let chosen = stages.for_file(&file.info(context, &metadata));
         if chosen.has_invalid_annotation {
             self.telemetry.parse_failed(ANNOTATION, "annotation", memchr::memchr_iter(b'\n', bytes).count() as u64);
         }
         // Bytes that need no processing are stored as they are, after any records that are still open.
-        if !chosen.has_rules() && dropped_by.is_none() && !self.has_piece_of_line(file, *offset, bytes, has_more) {
+        if !chosen.has_rules() && dropped_by.is_none() && !self.has_partial_line(file, *offset, bytes, has_more) {
             self.records.end(&stages, &file.join_key);
             self.append_built_frames()?;
-            return self.append_unchanged_bytes(file, offset, bytes, context, &names);
+            return self.append_unchanged_bytes(file, offset, bytes, context, &metadata);
         }
 
         let rules = chosen.rules();
         while !bytes.is_empty() {
-            let chunk = Chunk { file, offset: *offset, context, names: &names };
-            let (len, is_stored) = self.next_range(file, *offset, bytes.len());
-            let done = if self.records.end_unless_continued(&stages, &chunk) {
-                // The earlier records are appended below, and the next round handles these bytes.
-                0
-            } else if is_stored {
-                self.records.skip_stored(&stages, &chunk, len as u64);
-                len
-            } else if let Some(rule) = dropped_by {
-                self.records.skip_dropped(&stages, &chunk, &bytes[..len], rule);
-                len
-            } else {
-                let (consumed, is_misread) = self.records.push(&stages, &rules, &chunk, &bytes.slice(..len));
-                if is_misread {
-                    self.telemetry.probe().file_fault(&file.path, FileFault::Encoding);
-                }
-                consumed
-            };
-            *offset += done as u64;
-            drop(bytes.split_to(done));
+            let chunk = Chunk { file, offset: *offset, context, metadata: &metadata };
+            let consumed = self.add_to_records(&stages, &rules, &chunk, bytes, dropped_by);
+            consume(offset, bytes, consumed);
             if bytes.is_empty() && !self.can_keep {
                 // An old probe cannot send acknowledged bytes again, so no record may stay open.
                 self.records.flush(&stages, &file.join_key);
@@ -149,26 +136,58 @@ impl AppendAttempt<'_> {
         Ok(())
     }
 
+    /// Passes the first bytes of a chunk to the open records, and returns how many were consumed. `dropped_by` names
+    /// the relabelling rules if they drop the file.
+    fn add_to_records(
+        &mut self,
+        stages: &Stages,
+        rules: &FileRules<'_>,
+        chunk: &Chunk<'_>,
+        bytes: &Bytes,
+        dropped_by: Option<&str>,
+    ) -> usize {
+        let LeadingRange { len, is_stored } = self.leading_range(chunk.file, chunk.offset, bytes.len());
+        let has_ended_earlier_records = self.records.end_unless_continued(stages, chunk);
+        if has_ended_earlier_records {
+            // The caller appends those records first, and then passes the same bytes again.
+            return 0;
+        }
+        if is_stored {
+            self.records.skip_stored(stages, chunk, len as u64);
+            return len;
+        }
+        if let Some(rule) = dropped_by {
+            self.records.skip_dropped(stages, chunk, &bytes[..len], rule);
+            return len;
+        }
+
+        let (consumed, is_misread) = self.records.push(stages, rules, chunk, &bytes.slice(..len));
+        if is_misread {
+            self.telemetry.probe().file_fault(&chunk.file.path, FileFault::Encoding);
+        }
+        consumed
+    }
+
     /// Whether a line begins before a chunk or ends after it. Such a chunk is assembled here even without rules,
     /// because a reader of the WAL cannot tell a delay from a line that never ends.
-    fn has_piece_of_line(&self, file: &LogFile, offset: u64, bytes: &[u8], has_more: bool) -> bool {
+    fn has_partial_line(&self, file: &LogFile, offset: u64, bytes: &[u8], has_more: bool) -> bool {
         if !self.can_keep {
             return false;
         }
         self.records.holds_bytes_of(file)
-            || has_more && file.whole_lines(offset, bytes) != Some(bytes.len())
-            || file.pod.is_some() && logs::cri::ends_in_piece(bytes)
+            || (has_more && file.whole_lines(offset, bytes) != Some(bytes.len()))
+            || (file.pod.is_some() && logs::cri::ends_in_piece(bytes))
     }
 
-    /// Returns the length of the first bytes at `offset` that are all stored or all new, and whether they are stored.
-    fn next_range(&self, file: &LogFile, offset: u64, len: usize) -> (usize, bool) {
+    /// Compares the `len` bytes at `offset` with the watermark of their file.
+    fn leading_range(&self, file: &LogFile, offset: u64, len: usize) -> LeadingRange {
         let ranges = self.log.log.watermark(&file.stream()).map(|mark| mark.ranges).unwrap_or_default();
         let (end, is_stored) = match ranges.into_iter().find(|(from, to)| *to > offset && from < to) {
             Some((from, to)) if from <= offset => (to, true),
             Some((from, _)) => (from, false),
             None => (u64::MAX, false), // Nothing after `offset` is stored.
         };
-        ((end - offset).min(len as u64) as usize, is_stored)
+        LeadingRange { len: (end - offset).min(len as u64) as usize, is_stored }
     }
 
     /// Appends the frames of completed records.
@@ -207,57 +226,51 @@ impl AppendAttempt<'_> {
         })
     }
 
-    /// Appends the bytes of a file without rules.
+    /// Appends the bytes of a file without rules. They become one frame, unless they are too large for that or the WAL
+    /// already has a part of them.
     fn append_unchanged_bytes(
         &mut self,
         file: &LogFile,
         offset: &mut u64,
         bytes: &mut Bytes,
         chunk_context: &ChunkContext,
-        names: &FileMetadata,
+        metadata: &FileMetadata,
     ) -> Result<(), BlockedReason> {
         let mut len_max = bytes.len();
         while !bytes.is_empty() {
             self.record_file_gap(file, *offset)?;
             let len = len_max.min(bytes.len());
-            let (frame, is_misread) = file.bytes_frame(chunk_context, names, *offset, bytes.slice(..len));
-            let appended = match self.intake.append(&frame, *self.last) {
-                Err(e) if e.class == RefusalClass::Invalid && len > CHUNK_BYTES_MIN => {
-                    len_max = file.split_point(*offset, &bytes[..len]);
-                    continue;
-                }
-                appended => appended.map_err(blocked)?,
-            };
-            let done = match appended {
-                AppendResult::New(receipt) => {
+            let (frame, is_misread) = file.bytes_frame(chunk_context, metadata, *offset, bytes.slice(..len));
+            match self.intake.append(&frame, *self.last) {
+                Ok(AppendResult::New(receipt)) => {
                     self.count(receipt, frame.source, frame.items.into(), len as u64);
                     if is_misread {
                         self.telemetry.probe().file_fault(&file.path, FileFault::Encoding);
                     }
-                    len
                 }
-                AppendResult::Duplicate(receipt) => {
-                    self.note_receipt(receipt);
-                    len
-                }
-                // Nothing was appended, because only `from..to` is new. The next round appends just that range.
-                AppendResult::Trim { from, to } => {
-                    len_max = usize::try_from(to.saturating_sub(from)).unwrap_or(len).max(1);
-                    usize::try_from(from.saturating_sub(*offset)).unwrap_or(len).min(len)
-                }
-                AppendResult::Rewind { to } => {
-                    return Err(blocked(unexpected_append(format!(
-                        "the WAL expects the file to continue at byte {to}"
-                    ))));
-                }
+                Ok(AppendResult::Duplicate(receipt)) => self.note_receipt(receipt),
                 // The range of a file's bytes is recorded even if they are dropped.
-                AppendResult::Dropped => len,
-            };
-            if !matches!(appended, AppendResult::Trim { .. }) {
-                len_max = bytes.len();
+                Ok(AppendResult::Dropped) => {}
+                // Nothing was appended, because only `from..to` is new. The next round appends just that range.
+                Ok(AppendResult::Trim { from, to }) => {
+                    let stored_len = usize::try_from(from.saturating_sub(*offset)).unwrap_or(len).min(len);
+                    consume(offset, bytes, stored_len);
+                    len_max = usize::try_from(to.saturating_sub(from)).unwrap_or(len).max(1);
+                    continue;
+                }
+                Ok(AppendResult::Rewind { to }) => {
+                    let why = format!("the WAL expects the file to continue at byte {to}");
+                    return Err(blocked(unexpected_append(why)));
+                }
+                // The frame is too large. The next round appends at most its first half.
+                Err(refusal) if refusal.class == RefusalClass::Invalid && len > CHUNK_BYTES_MIN => {
+                    len_max = file.split_point(*offset, &bytes[..len]);
+                    continue;
+                }
+                Err(refusal) => return Err(blocked(refusal)),
             }
-            *offset += done as u64;
-            drop(bytes.split_to(done));
+            consume(offset, bytes, len);
+            len_max = bytes.len();
         }
         Ok(())
     }
@@ -274,11 +287,11 @@ impl AppendAttempt<'_> {
         }
 
         let Some(pod) = &file.pod else { return Default::default() };
-        let names = self.pod_metadata.known(pod);
-        match stages.relabel_file(pod, || file.info(context, &names)) {
-            None => (names, None),
-            Some(Ok(labels)) => (FileMetadata { labels, ..names }, None),
-            Some(Err(rule)) => (names, Some(rule)),
+        let metadata = self.pod_metadata.known(pod);
+        match stages.relabel_file(pod, || file.info(context, &metadata)) {
+            None => (metadata, None),
+            Some(Ok(labels)) => (FileMetadata { labels, ..metadata }, None),
+            Some(Err(rule)) => (metadata, Some(rule)),
         }
     }
 
@@ -290,20 +303,34 @@ impl AppendAttempt<'_> {
         chunk_context: &ChunkContext,
     ) -> Result<(), BlockedReason> {
         let stages = self.intake.stages();
-        let (names, dropped_by) = self.metadata_of(&stages, file, chunk_context);
+        let (metadata, dropped_by) = self.metadata_of(&stages, file, chunk_context);
         self.records.closed(&stages, file, &closed.reason);
         self.append_built_frames()?;
         if self.log.log.watermark(&file.stream()).is_none()
             || dropped_by.is_some()
-            || stages.for_file(&file.info(chunk_context, &names)).has_rules()
+            || stages.for_file(&file.info(chunk_context, &metadata)).has_rules()
         {
             return Ok(());
         }
-        match self.intake.append(&file.end_marker(chunk_context, &names, closed), *self.last).map_err(blocked)? {
+        match self.intake.append(&file.end_marker(chunk_context, &metadata, closed), *self.last).map_err(blocked)? {
             AppendResult::New(receipt) | AppendResult::Duplicate(receipt) => self.note_receipt(receipt),
             AppendResult::Trim { .. } | AppendResult::Rewind { .. } | AppendResult::Dropped => {}
         }
         Ok(())
+    }
+
+    /// Gives the pieces of a window their labels, or removes them if the relabelling rules drop the window.
+    fn label_or_drop_window(&mut self, stages: &Stages, origin: &WindowOrigin, pieces: &mut VecDeque<IncomingFrame>) {
+        let rules = stages.cpu_profile_rules.as_ref();
+        if let Some(labels) = stacks::labels(origin, self.pod_metadata.pods(), rules) {
+            for piece in pieces {
+                piece.intake_meta.enrichment = labels.clone();
+            }
+        } else if let Some(rules) = rules {
+            let dropped = std::mem::take(pieces).len() as u64;
+            self.sum.probe.records += dropped;
+            self.telemetry.processed(Signal::Profiles, &rules.name, dropped);
+        }
     }
 
     /// Appends the pieces of window `seq`. `start` is the random ID of this start of the probe, and names its stream.
@@ -311,7 +338,7 @@ impl AppendAttempt<'_> {
         &mut self,
         seq: u64,
         start: [u8; 16],
-        pieces: &mut VecDeque<store::intake::IncomingFrame>,
+        pieces: &mut VecDeque<IncomingFrame>,
         unreadable: bool,
     ) -> Result<(), BlockedReason> {
         let stream = Stream::Stack(start);
@@ -320,29 +347,7 @@ impl AppendAttempt<'_> {
             amount: missing,
         })?;
         while let Some(piece) = pieces.front() {
-            if let Some(origin @ wal::FrameOrigin::Stack { start: of, .. }) = &piece.origin
-                && *of != start
-            {
-                // The streams of additional pieces skip every window that was not split, so their gaps are not losses.
-                let (stream, from, _) = origin.range();
-                self.record_gap(&stream, FIRST_WINDOW_SEQ, from, |_| Gap { what: String::new(), amount: 0 })?;
-            }
-            match self.intake.append(piece, *self.last) {
-                Ok(AppendResult::New(receipt)) => {
-                    let bytes = piece.body.iter().map(|b| b.len() as u64).sum();
-                    self.count(receipt, piece.source, piece.items.into(), bytes);
-                }
-                Ok(AppendResult::Duplicate(receipt)) => self.note_receipt(receipt),
-                Ok(other) => {
-                    return Err(blocked(unexpected_append(format!(
-                        "the WAL returned {other:?} for a window of stacks"
-                    ))));
-                }
-                Err(e) if e.class == RefusalClass::Invalid => {
-                    (self.report_gap)(Gap { what: format!("an invalid profile: {e}"), amount: 1 });
-                }
-                Err(e) => return Err(blocked(e)),
-            }
+            self.append_piece(start, piece)?;
             pieces.pop_front();
         }
         // The number is always marked as stored. Otherwise the window would be requested again after a restart.
@@ -352,27 +357,53 @@ impl AppendAttempt<'_> {
         })
     }
 
+    /// Appends one piece of a window. The last piece is in the stream `start`, and each additional one in another.
+    fn append_piece(&mut self, start: [u8; 16], piece: &IncomingFrame) -> Result<(), BlockedReason> {
+        if let Some(origin @ wal::FrameOrigin::Stack { start: piece_stream, .. }) = &piece.origin
+            && *piece_stream != start
+        {
+            // The streams of additional pieces skip every window that was not split, so their gaps are not losses.
+            let (stream, from, _) = origin.range();
+            self.record_gap(&stream, FIRST_WINDOW_SEQ, from, |_| Gap { what: String::new(), amount: 0 })?;
+        }
+        match self.intake.append(piece, *self.last) {
+            Ok(AppendResult::New(receipt)) => {
+                let bytes = piece.body.iter().map(|b| b.len() as u64).sum();
+                self.count(receipt, piece.source, piece.items.into(), bytes);
+            }
+            Ok(AppendResult::Duplicate(receipt)) => self.note_receipt(receipt),
+            Ok(other) => {
+                return Err(blocked(unexpected_append(format!("the WAL returned {other:?} for a window of stacks"))));
+            }
+            Err(e) if e.class == RefusalClass::Invalid => {
+                (self.report_gap)(Gap { what: format!("an invalid profile: {e}"), amount: 1 });
+            }
+            Err(e) => return Err(blocked(e)),
+        }
+        Ok(())
+    }
+
     /// Records a gap between the stored end of a stream and `upto`, if there is one. `first` is the stream's lowest
-    /// position. `gap` describes a gap of the given size, which is reported unless its amount is 0.
+    /// position. `describe` gets the size of the gap, and its result is reported unless its amount is 0.
     fn record_gap(
         &mut self,
         stream: &Stream,
         first: u64,
         upto: u64,
-        gap: impl Fn(u64) -> Gap,
+        describe: impl Fn(u64) -> Gap,
     ) -> Result<(), BlockedReason> {
-        let held = self.log.log.watermark(stream).and_then(|m| m.contiguous_end());
-        let from = held.unwrap_or(first).max(first);
+        let stored_end = self.log.log.watermark(stream).and_then(|m| m.contiguous_end());
+        let from = stored_end.unwrap_or(first).max(first);
         if from >= upto {
             return Ok(());
         }
-        let reason = match held {
+        let reason = match stored_end {
             Some(_) => "the probe is beyond what this log holds",
             None => "the probe began here, or an earlier log held what is before",
         };
         let declared = self.log.log.gap(stream, from, upto, reason, now_ns());
         declared.map_err(|e| blocked(Refusal { reason: RefusalReason::Closed, ..unexpected_append(e.to_string()) }))?;
-        let gap = gap(upto - from);
+        let gap = describe(upto - from);
         if gap.amount > 0 {
             (self.report_gap)(gap);
         }
@@ -390,6 +421,12 @@ impl AppendAttempt<'_> {
         sum.records += items;
         sum.bytes += bytes;
     }
+}
+
+/// Removes `len` bytes from the front of a chunk, and advances its offset in the file.
+fn consume(offset: &mut u64, bytes: &mut Bytes, len: usize) {
+    *offset += len as u64;
+    drop(bytes.split_to(len));
 }
 
 /// A refusal is retried unless the WAL has discarded the previous frame, in which case the connection must be closed.

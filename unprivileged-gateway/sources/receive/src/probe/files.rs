@@ -1,5 +1,7 @@
 //! Tracks the files that the probe has open by their numbers, and turns their bytes into chunks.
 //!
+//! A *chunk* is the bytes of a file in one frame. A *plain* file is one that no container runtime has written.
+//!
 //! A path is only shown and used for labels; the gateway never opens it.
 
 use super::containers::{ContainerLabels, ContainerRules};
@@ -95,21 +97,21 @@ impl LogFile {
     pub(super) fn bytes_frame(
         &self,
         context: &ChunkContext,
-        names: &FileMetadata,
+        metadata: &FileMetadata,
         offset: u64,
         bytes: Bytes,
     ) -> (IncomingFrame, bool) {
         let len = bytes.len() as u64;
         let (text, is_misread) = self.decoder.map_or((bytes.clone(), false), |decoder| decoder.decode(offset, &bytes));
         let lines = if text.is_empty() { 0 } else { memchr::memchr_iter(b'\n', &text).count().max(1) };
-        (self.frame(context, names, offset, len, u32::try_from(lines).unwrap_or(u32::MAX), text), is_misread)
+        (self.frame(context, metadata, offset, len, u32::try_from(lines).unwrap_or(u32::MAX), text), is_misread)
     }
 
     /// Builds the frame that covers `len` bytes of the file from `offset` on.
     pub(super) fn frame(
         &self,
         context: &ChunkContext,
-        names: &FileMetadata,
+        metadata: &FileMetadata,
         offset: u64,
         len: u64,
         items: u32,
@@ -118,14 +120,14 @@ impl LogFile {
         // The length in the file is stored only if decoding or rules have given the body another length.
         let file_ref = FileRef { len: (body.len() as u64 != len).then_some(len), ..self.file_ref(offset, None) };
         let origin = Some(FrameOrigin::LogBytes { file: self.key, offset, len });
-        IncomingFrame { source: self.source(), ..chunk_frame(context, names, file_ref, items, body, origin) }
+        IncomingFrame { source: self.source(), ..chunk_frame(context, metadata, file_ref, items, body, origin) }
     }
 
     /// Returns the file as readers of its frames will see it.
-    pub(super) fn info(&self, context: &ChunkContext, names: &FileMetadata) -> LogFileInfo {
+    pub(super) fn info(&self, context: &ChunkContext, metadata: &FileMetadata) -> LogFileInfo {
         LogFileInfo::new(
-            &FileRef { labels: names.labels.clone(), ..self.file_ref(0, None) },
-            &enrichment(context, names),
+            &FileRef { labels: metadata.labels.clone(), ..self.file_ref(0, None) },
+            &enrichment(context, metadata),
         )
     }
 
@@ -174,8 +176,8 @@ impl LogFile {
     }
 
     /// Builds the chunk that marks the end of the file. It holds no bytes and no record.
-    pub(super) fn end_marker(&self, context: &ChunkContext, names: &FileMetadata, closed: &Closed) -> IncomingFrame {
-        chunk_frame(context, names, self.file_ref(closed.end, Some(closed.reason.clone())), 0, Bytes::new(), None)
+    pub(super) fn end_marker(&self, context: &ChunkContext, metadata: &FileMetadata, closed: &Closed) -> IncomingFrame {
+        chunk_frame(context, metadata, self.file_ref(closed.end, Some(closed.reason.clone())), 0, Bytes::new(), None)
     }
 }
 
@@ -191,13 +193,13 @@ pub(super) struct ChunkContext {
 /// The peer in the intake metadata.
 pub(super) const PEER: &str = "probe";
 
-fn enrichment(context: &ChunkContext, names: &FileMetadata) -> Vec<(String, String)> {
-    [("host.name".to_owned(), context.host.clone())].into_iter().chain(names.enrichment.iter().cloned()).collect()
+fn enrichment(context: &ChunkContext, metadata: &FileMetadata) -> Vec<(String, String)> {
+    [("host.name".to_owned(), context.host.clone())].into_iter().chain(metadata.enrichment.iter().cloned()).collect()
 }
 
 fn chunk_frame(
     context: &ChunkContext,
-    names: &FileMetadata,
+    metadata: &FileMetadata,
     file: FileRef,
     items: u32,
     bytes: Bytes,
@@ -210,8 +212,8 @@ fn chunk_frame(
         intake_meta: IntakeMetadata {
             received_at: context.received_at,
             peer: PEER.into(),
-            enrichment: enrichment(context, names),
-            file: Some(FileRef { labels: names.labels.clone(), ..file }),
+            enrichment: enrichment(context, metadata),
+            file: Some(FileRef { labels: metadata.labels.clone(), ..file }),
             ..IntakeMetadata::default()
         },
         body: vec![bytes],
@@ -239,34 +241,10 @@ impl AnnouncedFiles {
         if opened.path.len() > PATH_BYTES_MAX {
             return Err(format!("file {} has a path of {} bytes, which is too long", opened.file, opened.path.len()));
         }
-        let container = opened.container.as_ref().map(|container| self.containers.of(container));
-        let root = match &opened.root {
-            _ if container.is_some() => DOCKER.to_owned(),
-            Root::Pods => PODS.to_owned(),
-            Root::Files { name } => name.clone(),
-        };
-        let key = FileKey { id: opened.id, generation: opened.generation };
-        let path = escape_path(&opened.path);
-        let pod = if root == PODS { PodLogPath::parse(&path) } else { None };
-        let is_plain = root != PODS && container.is_none();
-        let decoder = is_plain.then(|| Decoder::new(opened.text, self.sources.get(&root).copied().flatten()));
-        let file_ref = FileRef { root, path, id: key.id, ..FileRef::default() };
-        let join_key = LogFileInfo::new(&file_ref, &[]).key(&file_ref).into();
-        let FileRef { root, path, .. } = file_ref;
-        let file = Arc::new(LogFile {
-            number: opened.file,
-            flushed_at: opened.text.flushed_at,
-            join_key,
-            root,
-            path,
-            key,
-            pod,
-            container,
-            decoder,
-        });
+        let file = Arc::new(self.describe(opened));
 
         match self.open.get(&opened.file) {
-            Some(existing) if existing.key != key => {
+            Some(existing) if existing.key != file.key => {
                 return Err(format!("file number {} was reused for a second file", opened.file));
             }
             Some(existing) => self.path_bytes -= existing.names_bytes(),
@@ -279,6 +257,42 @@ impl AnnouncedFiles {
         }
         self.open.insert(opened.file, file.clone());
         Ok(file)
+    }
+
+    /// Derives the source, the labels and the decoder of a file from its announcement.
+    fn describe(&self, opened: &Opened) -> LogFile {
+        let container = opened.container.as_ref().map(|container| self.containers.of(container));
+        let root = match &opened.root {
+            _ if container.is_some() => DOCKER.to_owned(),
+            Root::Pods => PODS.to_owned(),
+            Root::Files { name } => name.clone(),
+        };
+        let key = FileKey { id: opened.id, generation: opened.generation };
+        let path = escape_path(&opened.path);
+        let pod = if root == PODS { PodLogPath::parse(&path) } else { None };
+        let is_plain = root != PODS && container.is_none();
+        let decoder = if is_plain {
+            let configured_encoding = self.sources.get(&root).copied().flatten();
+            Some(Decoder::new(opened.text, configured_encoding))
+        } else {
+            None
+        };
+
+        // The join key is derived from a `FileRef`, into which the two strings are moved for that time.
+        let file_ref = FileRef { root, path, id: key.id, ..FileRef::default() };
+        let join_key = LogFileInfo::new(&file_ref, &[]).key(&file_ref).into();
+        let FileRef { root, path, .. } = file_ref;
+        LogFile {
+            number: opened.file,
+            flushed_at: opened.text.flushed_at,
+            join_key,
+            root,
+            path,
+            key,
+            pod,
+            container,
+            decoder,
+        }
     }
 
     pub(super) fn get(&self, number: u32) -> Result<Arc<LogFile>, String> {

@@ -65,36 +65,45 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
 
     /// Reads the next frame. It is cancel safe, because bytes that were already read are kept.
     pub(super) async fn next(&mut self) -> Result<ReceivedFrame, FrameError> {
-        loop {
-            while self.header_len < HEADER_BYTES {
-                let count = read(&mut self.from, &mut self.head[self.header_len..]).await?;
-                if count == 0 {
-                    return Err(self.closed_error());
-                }
-                self.header_len += count;
+        self.read_header().await?;
+        // A cancelled call may already have begun the body.
+        if let Some(rest) = self.rest {
+            return self.read_body(rest).await;
+        }
+
+        self.reserve_memory().await?;
+        let head = self.head;
+        let body_len = self.body_len();
+        // A frame without a body is complete after its header.
+        if let Some(frame) = self.feed(&head)? {
+            return Ok(self.finish_frame(frame));
+        }
+        self.rest = Some(body_len);
+        self.read_body(body_len).await
+    }
+
+    /// Reads what is missing of the header.
+    async fn read_header(&mut self) -> Result<(), FrameError> {
+        while self.header_len < HEADER_BYTES {
+            let count = read(&mut self.from, &mut self.head[self.header_len..]).await?;
+            if count == 0 {
+                return Err(self.closed_error());
             }
+            self.header_len += count;
+        }
+        Ok(())
+    }
 
-            let rest = match self.rest {
-                Some(rest) => rest,
-                None => {
-                    self.reserve_memory().await?;
-                    let head = self.head;
-                    let body = self.body_len();
-                    // A frame without a body is complete after its header.
-                    if let Some(frame) = self.feed(&head)? {
-                        return Ok(self.finish_frame(frame));
-                    }
-                    self.rest = Some(body);
-                    body
-                }
-            };
-
+    /// Passes the remaining `rest` bytes of the body to the decoder, and returns the frame.
+    async fn read_body(&mut self, mut rest: usize) -> Result<ReceivedFrame, FrameError> {
+        loop {
             let len_max = rest.min(self.chunk.len());
             let count = read(&mut self.from, &mut self.chunk[..len_max]).await?;
             if count == 0 {
                 return Err(self.closed_error());
             }
-            self.rest = Some(rest - count);
+            rest -= count;
+            self.rest = Some(rest);
             let fed = self.decoder.feed(&mut &self.chunk[..count]);
             if let Some(frame) = fed.map_err(|e| FrameError::Broken(e.to_string()))? {
                 return Ok(self.finish_frame(frame));

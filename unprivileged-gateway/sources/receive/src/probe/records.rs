@@ -9,6 +9,11 @@
 //! A container's record may begin in one file and end in its successor. Its frame then covers the bytes of the
 //! successor, and an empty frame for the bytes of the earlier file follows it. If only the first of the two survives a
 //! crash, the stored bytes of the successor show that the earlier ones are stored too ([`OpenRecords::skip_stored`]).
+//!
+//! An *offset* counts the bytes of one file, whereas a *position* counts on through all files of a source. Suppose that
+//! a record consists of the offsets 90..100 of a source's first file and 0..20 of the successor. It then has the
+//! positions 90..120, and the source *holds* these 30 bytes in two [`FileRange`]s. Once the record is complete, it is
+//! stored in a frame for 0..20, which an empty frame for 90..100 follows.
 
 use super::files::{ChunkContext, LogFile, Taken};
 use bytes::Bytes;
@@ -28,6 +33,9 @@ use store::process::Stages;
 const HELD_BYTES_MAX: u64 = KEPT_BYTES_MAX as u64 / 2;
 /// A container whose file was rotated is forgotten if no successor comes within this time.
 const SUCCESSOR_NS: u64 = 60_000_000_000;
+
+/// With this reason, the probe closes a file only to end a line that has no line feed, and announces it again at once.
+const QUIET: &str = "quiet";
 
 /// A frame that waits for its append.
 pub(super) struct BuiltFrame {
@@ -52,6 +60,7 @@ pub(super) struct OpenRecords {
     sources: HashMap<Arc<str>, Source>,
     /// The sources that wait for a timeout.
     waiting: HashSet<Arc<str>>,
+    /// The number of bytes that all sources hold.
     held_bytes: u64,
     /// The time in nanoseconds during which the probe could have sent further lines.
     clock: u64,
@@ -67,9 +76,9 @@ struct Source {
     /// present.
     ranges: VecDeque<FileRange>,
     /// The stream's position at the start of the first range.
-    position: u64,
+    held_from: u64,
     context: ChunkContext,
-    names: FileMetadata,
+    metadata: FileMetadata,
     /// Whether the current file was rotated, and no chunk of its successor has come yet.
     is_rotated: bool,
     /// The value of [`OpenRecords::clock`] since which the source waits for another file to continue it.
@@ -79,7 +88,7 @@ struct Source {
     /// Whether the probe has said that more text waits to be read.
     has_more: bool,
     /// The clock for the timeouts of its records. It stands still while more text waits, however long that takes.
-    clock: u64,
+    record_clock: u64,
 }
 
 /// Consecutive bytes of one file.
@@ -96,7 +105,7 @@ pub(super) struct Chunk<'a> {
     pub(super) file: &'a Arc<LogFile>,
     pub(super) offset: u64,
     pub(super) context: &'a ChunkContext,
-    pub(super) names: &'a FileMetadata,
+    pub(super) metadata: &'a FileMetadata,
 }
 
 impl OpenRecords {
@@ -121,7 +130,10 @@ impl OpenRecords {
     pub(super) fn end_unless_continued(&mut self, stages: &Stages, chunk: &Chunk<'_>) -> bool {
         let is_interrupted =
             self.sources.get(&chunk.file.join_key).is_some_and(|source| !source.is_continued_by(chunk));
-        is_interrupted && self.end(stages, &chunk.file.join_key)
+        if !is_interrupted {
+            return false;
+        }
+        self.end(stages, &chunk.file.join_key)
     }
 
     /// Completes the records of a source and forgets it. Returns whether it was known.
@@ -151,7 +163,7 @@ impl OpenRecords {
         self.end(stages, key);
 
         let range = FileRange { file: chunk.file.clone(), offset: chunk.offset, len, kept_from: KEEP_NOTHING };
-        self.pending.frames.push_back(range.frame(len, chunk.context, chunk.names, Content::default()));
+        self.pending.frames.push_back(range.frame(len, chunk.context, chunk.metadata, Content::default()));
     }
 
     /// Handles the first bytes of a chunk whose source is dropped by a rule. Their frame is empty, and only records the
@@ -163,7 +175,7 @@ impl OpenRecords {
         let mut content = Content::default();
         content.tally.count_drops(&rule.into(), memchr::memchr_iter(b'\n', bytes).count() as u32);
         let range = FileRange { file: chunk.file.clone(), offset: chunk.offset, len, kept_from: KEEP_NOTHING };
-        self.pending.frames.push_back(range.frame(len, chunk.context, chunk.names, content));
+        self.pending.frames.push_back(range.frame(len, chunk.context, chunk.metadata, content));
     }
 
     /// Adds the bytes of a chunk, which must continue its source. Returns how many were consumed, and whether they seem
@@ -175,30 +187,18 @@ impl OpenRecords {
         chunk: &Chunk<'_>,
         bytes: &Bytes,
     ) -> (usize, bool) {
-        let Chunk { file, offset, context, names } = *chunk;
-        let source = self.sources.entry(file.join_key.clone()).or_insert_with(|| Source {
-            // The stream resumes after stored records, unless the probe begins at this offset on purpose.
-            stream: RecordStream::at(offset, file.flushed_at != Some(offset)),
-            ranges: VecDeque::new(),
-            position: offset,
-            context: context.clone(),
-            names: names.clone(),
-            is_rotated: false,
-            closed_at: None,
-            last_chunk: 0,
-            has_more: false,
-            clock: 0,
-        });
+        let Chunk { file, offset, context, metadata } = *chunk;
+        let source = self.sources.entry(file.join_key.clone()).or_insert_with(|| Source::new(chunk));
 
         self.chunk_count += 1;
         source.last_chunk = self.chunk_count;
         source.context = context.clone();
-        source.names = names.clone();
+        source.metadata = metadata.clone();
         source.is_rotated = false;
         source.closed_at = None;
 
         let held_before = source.held_bytes();
-        let times = Times { received_at: context.received_at, clock: source.clock };
+        let times = Times { received_at: context.received_at, clock: source.record_clock };
         let (consumed, has_other_encoding) = file.decode_lines(offset, bytes, |text, source_len| {
             let consumed = source.stream.push(rules, text, source_len as u64, times) as usize;
             Taken { consumed, wants_more: !source.stream.is_full() }
@@ -222,9 +222,8 @@ impl OpenRecords {
         let key = &file.join_key;
         let Some(source) = self.sources.get_mut(key) else { return };
         let is_current = source.ranges.back().is_some_and(|current| current.file.key == file.key);
-        // Start the wait for a successor. A "quiet" file needs none: the probe closes it only to end a line that has no
-        // line feed, and announces it again at once.
-        if source.is_rotated || is_current && reason != "quiet" {
+        let awaits_successor = source.is_rotated || (is_current && reason != QUIET);
+        if awaits_successor {
             source.closed_at = Some(self.clock);
         }
         // A restarted probe may announce and close an earlier file of the container once more.
@@ -234,12 +233,14 @@ impl OpenRecords {
 
         match reason {
             "rotated" if file.has_successors() => self.update_source(stages, key, |source, rules| {
-                source.stream.end_file(rules, source.clock);
+                source.stream.end_file(rules, source.record_clock);
                 source.is_rotated = true;
             }),
             // The file's archive or copy continues it.
-            ipc::EVICTED | "truncated" if source.has_more => _ = self.waiting.insert(key.clone()),
-            "quiet" => self.flush(stages, key),
+            ipc::EVICTED | "truncated" if source.has_more => {
+                self.waiting.insert(key.clone());
+            }
+            QUIET => self.flush(stages, key),
             _ => {
                 self.end(stages, key);
             }
@@ -253,10 +254,10 @@ impl OpenRecords {
         for key in &self.waiting {
             let Some(source) = self.sources.get_mut(key) else { continue };
             if !source.has_more {
-                source.clock += nanoseconds;
+                source.record_clock += nanoseconds;
             }
             let is_abandoned = source.closed_at.is_some_and(|at| self.clock - at >= SUCCESSOR_NS);
-            if is_abandoned || !source.has_more && source.stream.is_due(source.clock) {
+            if is_abandoned || (!source.has_more && source.stream.is_due(source.record_clock)) {
                 due.push((key.clone(), is_abandoned));
             }
         }
@@ -265,7 +266,7 @@ impl OpenRecords {
             if is_abandoned {
                 self.end(stages, &key);
             } else {
-                self.update_source(stages, &key, |source, rules| source.stream.expire(rules, source.clock));
+                self.update_source(stages, &key, |source, rules| source.stream.expire(rules, source.record_clock));
             }
         }
     }
@@ -294,7 +295,7 @@ impl OpenRecords {
     fn update_source(&mut self, stages: &Stages, key: &Arc<str>, change: impl FnOnce(&mut Source, &FileRules<'_>)) {
         let Some(source) = self.sources.get_mut(key) else { return };
         let Some(current) = source.ranges.back() else { return };
-        let context = stages.for_file(&current.file.info(&source.context, &source.names));
+        let context = stages.for_file(&current.file.info(&source.context, &source.metadata));
         let rules = context.rules();
 
         let held_before = source.held_bytes();
@@ -314,9 +315,9 @@ impl OpenRecords {
                 let (kind, body) = batch.into_frame();
                 (end, Some(Content { kind, body: body.into(), records, tally }))
             }
-            None => (source.position, None),
+            None => (source.held_from, None),
         };
-        source.build_frames(end, content, rules.labels_over(&source.names.labels), &mut self.pending);
+        source.build_frames(end, content, rules.labels_over(&source.metadata.labels), &mut self.pending);
 
         self.held_bytes = self.held_bytes - held_before + source.held_bytes();
         if source.held_bytes() > 0 || source.closed_at.is_some() {
@@ -342,8 +343,26 @@ impl Default for Content {
 }
 
 impl Source {
+    /// Returns a source that begins at the start of `chunk`, and has none of its bytes yet.
+    fn new(chunk: &Chunk<'_>) -> Source {
+        let Chunk { file, offset, context, metadata } = *chunk;
+        Source {
+            // The stream resumes after stored records, unless the probe begins at this offset on purpose.
+            stream: RecordStream::at(offset, file.flushed_at != Some(offset)),
+            ranges: VecDeque::new(),
+            held_from: offset,
+            context: context.clone(),
+            metadata: metadata.clone(),
+            is_rotated: false,
+            closed_at: None,
+            last_chunk: 0,
+            has_more: false,
+            record_clock: 0,
+        }
+    }
+
     fn held_bytes(&self) -> u64 {
-        self.stream.position() - self.position
+        self.stream.position() - self.held_from
     }
 
     /// Whether a chunk follows the last bytes of the current file, or begins the successor of a rotated file.
@@ -379,26 +398,24 @@ impl Source {
         labels: Vec<(String, String)>,
         pending: &mut Pending,
     ) {
-        let names = FileMetadata { enrichment: self.names.enrichment.clone(), labels };
+        let metadata = FileMetadata { enrichment: self.metadata.enrichment.clone(), labels };
         let first_frame = pending.frames.len();
 
         for range in &mut self.ranges {
-            let len = range.len.min(end - self.position);
-            self.position += len;
+            let len = range.len.min(end - self.held_from);
+            self.held_from += len;
             if len > 0 {
-                // The last of these frames holds the records, and is appended before the others.
-                let content = if self.position == end { content.take() } else { None };
-                let index = if content.is_some() { first_frame } else { pending.frames.len() };
-                pending.frames.insert(index, range.frame(len, &self.context, &names, content.unwrap_or_default()));
+                let is_last_frame = self.held_from == end;
+                if is_last_frame && let Some(content) = content.take() {
+                    // This frame holds the records, and is appended before the empty frames of the earlier files.
+                    pending.frames.insert(first_frame, range.frame(len, &self.context, &metadata, content));
+                } else {
+                    pending.frames.push_back(range.frame(len, &self.context, &metadata, Content::default()));
+                }
                 range.offset += len;
                 range.len -= len;
             }
-
-            let kept_from = if range.len > 0 { range.offset } else { KEEP_NOTHING };
-            if range.kept_from != kept_from {
-                range.kept_from = kept_from;
-                pending.keeps.push((range.file.number, kept_from));
-            }
+            range.update_keep(pending);
         }
 
         // The range of the current file stays even if it is empty.
@@ -409,10 +426,19 @@ impl Source {
 }
 
 impl FileRange {
+    /// Queues a request that the probe keep the bytes of this range, unless that was the last request.
+    fn update_keep(&mut self, pending: &mut Pending) {
+        let kept_from = if self.len > 0 { self.offset } else { KEEP_NOTHING };
+        if self.kept_from != kept_from {
+            self.kept_from = kept_from;
+            pending.keeps.push((self.file.number, kept_from));
+        }
+    }
+
     /// Builds the frame for the first `len` bytes.
-    fn frame(&self, len: u64, context: &ChunkContext, names: &FileMetadata, content: Content) -> BuiltFrame {
+    fn frame(&self, len: u64, context: &ChunkContext, metadata: &FileMetadata, content: Content) -> BuiltFrame {
         let Content { kind, body, records, tally } = content;
-        let frame = IncomingFrame { kind, ..self.file.frame(context, names, self.offset, len, records, body) };
+        let frame = IncomingFrame { kind, ..self.file.frame(context, metadata, self.offset, len, records, body) };
         BuiltFrame { frame, file: self.file.clone(), offset: self.offset, len, tally }
     }
 }

@@ -1,4 +1,9 @@
 //! Handles one connection to the probe, from Hello to the disconnect.
+//!
+//! The connection carries two streams: the bytes of log files, and *windows*, which hold the stacks of one profiling
+//! interval. Each frame is checked, put into the queue of its stream, appended to the WAL, and acknowledged after the
+//! sync. A log record is *open* while a further line may be joined to it. Its bytes are not in the WAL yet, so the
+//! probe is asked to *keep* them.
 
 use super::containers::ContainerRules;
 use super::files::{AnnouncedFiles, ChunkContext, Sources};
@@ -120,19 +125,9 @@ pub(super) async fn run<S: AsyncRead + AsyncWrite>(
     let (read_half, writer) = tokio::io::split(socket);
     let mut reader = make_reader(read_half);
 
-    let first = tokio::select! {
-        biased;
-        () = stop.cancelled() => return (Disconnect::Stopped, false),
-        first = tokio::time::timeout(HELLO_TIMEOUT, reader.next()) => first,
-    };
-    let hello = match first {
-        Ok(Ok(received)) => expect_hello(received),
-        Ok(Err(error)) => return (error.into(), false),
-        Err(_) => Err(format!("the probe has not sent Hello within {} s", HELLO_TIMEOUT.as_secs())),
-    };
-    let hello = match hello {
+    let hello = match read_hello(&mut reader, &stop).await {
         Ok(hello) => hello,
-        Err(text) => return (Disconnect::Broken(text), false),
+        Err(disconnect) => return (disconnect, false),
     };
     context.record_hello(&hello);
 
@@ -157,6 +152,21 @@ pub(super) async fn run<S: AsyncRead + AsyncWrite>(
         last_tick: Instant::now(),
     };
     (session.serve().await, true)
+}
+
+async fn read_hello(
+    reader: &mut FrameReader<impl AsyncRead + Unpin>,
+    stop: &CancellationToken,
+) -> Result<Hello, Disconnect> {
+    let first = tokio::select! {
+        biased;
+        () = stop.cancelled() => return Err(Disconnect::Stopped),
+        first = tokio::time::timeout(HELLO_TIMEOUT, reader.next()) => first,
+    };
+    let Ok(received) = first else {
+        return Err(Disconnect::Broken(format!("the probe has not sent Hello within {} s", HELLO_TIMEOUT.as_secs())));
+    };
+    expect_hello(received?).map_err(Disconnect::Broken)
 }
 
 /// Fails unless the first frame of a connection is a Hello with the version of this gateway.
@@ -248,9 +258,10 @@ impl<S: AsyncRead + AsyncWrite> Session<'_, S> {
         let elapsed = std::mem::replace(&mut self.last_tick, Instant::now()).elapsed().min(2 * TICK);
         let intervals = self.intervals.unwrap_or_default();
         if self.last_frame.elapsed() < intervals.poll + STALLED_AFTER {
-            // A probe that reads less often needs more time to continue a record.
-            let elapsed = elapsed.mul_f64(SLOW_READ_INTERVAL.div_duration_f64(intervals.read).min(1.0));
-            self.logs.advance(&self.context.intake, elapsed);
+            // A probe that reads less often needs more time to continue a record. If it reads every 800 ms, the clock
+            // runs at half speed.
+            let speed = SLOW_READ_INTERVAL.div_duration_f64(intervals.read).min(1.0);
+            self.logs.advance(&self.context.intake, elapsed.mul_f64(speed));
         }
     }
 

@@ -97,17 +97,12 @@ pub(super) fn window(
     };
     let pieces = gzipped_profiles(&header, head, &table, limits)?;
 
-    // Pair each connection to the gateway's listeners with the ID of the process at its other end.
-    let sender_of = |connection: &ipc::Connection| {
-        let number = context.connections.find(connection.local, connection.remote_port)?;
-        Some((number, connection.tgid))
-    };
-    let senders: Vec<(u64, u32)> = head.connections.iter().filter_map(sender_of).collect();
+    let senders = senders(head, context.connections);
     let resident_kib: Vec<(u32, u32)> =
         head.processes.iter().filter_map(|process| Some((process.tgid, process.resident_kib?))).collect();
 
     let last = pieces.len().saturating_sub(1);
-    let to_frame = |(index, profile): (usize, Vec<u8>)| IncomingFrame {
+    let frames = pieces.into_iter().enumerate().map(|(index, profile)| IncomingFrame {
         signal: Signal::Profiles,
         kind: FrameKind::Pprof,
         items: 1,
@@ -121,8 +116,19 @@ pub(super) fn window(
         body: vec![Bytes::from(profile)],
         source: Source::Probe,
         origin: Some(FrameOrigin::Stack { start: stream_of(context.start, last - index), seq: context.seq }),
-    };
-    Ok(Window { pieces: pieces.into_iter().enumerate().map(to_frame).collect() })
+    });
+    Ok(Window { pieces: frames.collect() })
+}
+
+/// Pairs the number of each connection to the gateway's listeners with the ID of the process at its other end.
+fn senders(head: &Stacks, numbers: &ConnectionNumbers) -> Vec<(u64, u32)> {
+    let mut senders = Vec::new();
+    for connection in &head.connections {
+        if let Some(number) = numbers.find(connection.local, connection.remote_port) {
+            senders.push((number, connection.tgid));
+        }
+    }
+    senders
 }
 
 /// Tells the user how to make a path readable for the probe. For a container the image has to change, because a change
@@ -134,8 +140,8 @@ fn remedy(closed: &ipc::ClosedPath) -> String {
     }
 }
 
-/// Returns the stream in which a piece of a window is numbered. Piece 0, which is appended last, uses the probe's start
-/// ID.
+/// Returns the stream in which a piece of a window is numbered. Pieces count down, so three pieces are appended in the
+/// streams `start ^ 2`, `start ^ 1` and `start`. The last one thus always uses the probe's start ID.
 pub(super) fn stream_of(start: [u8; 16], piece: usize) -> [u8; 16] {
     (u128::from_le_bytes(start) ^ piece as u128).to_le_bytes()
 }

@@ -5,7 +5,8 @@
 //! The size of the queue is bounded ([`StreamQueue::is_full`]).
 //!
 //! A *window* holds the stacks of one profiling interval. A log record is *open* while a further line may be joined to
-//! it. Its bytes are not in the WAL yet, so their acknowledgement asks the probe to *keep* them.
+//! it. Its bytes are not in the WAL yet, so their acknowledgement asks the probe to *keep* them. A *receipt* identifies
+//! an append to the WAL, so that its sync can be awaited.
 
 use super::append::{AppendAttempt, BlockedReason};
 use super::files::{ChunkContext, LogFile};
@@ -253,20 +254,25 @@ impl StreamQueue {
                 }
             }
 
-            let Some(done) = self.waiting.pop_front() else { break };
-            let seq = done.item.seq();
-            let keeps = std::mem::take(&mut self.records.pending.keeps);
-            self.bytes = self.bytes.saturating_sub(bytes_left);
-            // An entry with neither a number nor offsets to keep has nothing to tell the probe.
-            if seq.is_some() || !keeps.is_empty() {
-                self.unacknowledged.push_back(AppendedEntry { seq, totals: done.appended, keeps, bytes: done.bytes });
-                self.unacknowledged_bytes += done.bytes;
-            }
+            self.finish_front();
             self.urge_if_needed(intake.store());
         }
 
         self.urge_if_needed(intake.store());
         Ok(None)
+    }
+
+    /// Removes the first entry, which is completely appended, and lets it wait for its acknowledgement.
+    fn finish_front(&mut self) {
+        let Some(done) = self.waiting.pop_front() else { return };
+        let seq = done.item.seq();
+        let keeps = std::mem::take(&mut self.records.pending.keeps);
+        self.bytes = self.bytes.saturating_sub(done.item.bytes());
+        // An entry with neither a number nor offsets to keep has nothing to tell the probe.
+        if seq.is_some() || !keeps.is_empty() {
+            self.unacknowledged.push_back(AppendedEntry { seq, totals: done.appended, keeps, bytes: done.bytes });
+            self.unacknowledged_bytes += done.bytes;
+        }
     }
 
     /// Asks for an early sync before the probe reaches its limit of unacknowledged data. The WAL cannot tell that
@@ -285,14 +291,7 @@ impl StreamQueue {
     /// Waits until the next frame is synced, and returns the acknowledgements. It stays pending while nothing is
     /// appended, and is cancel safe. Fails if the WAL has discarded an appended frame.
     pub(super) async fn acknowledged(&mut self, store: &Store, telemetry: &Telemetry) -> Result<Synced, Disconnect> {
-        // Log bytes without a receipt are all in open records, so they need no sync. A window without a receipt is only
-        // a gap, which is acknowledged together with the next window that is synced. A window that a rule has dropped
-        // has records but no receipt. It is acknowledged at once, because the rule may drop all later ones too.
-        let signal = self.signal;
-        let triggers_ack = |entry: &AppendedEntry| {
-            entry.totals.receipt.is_some() || entry.totals.probe.records > 0 || signal == Signal::Logs
-        };
-        let Some(first) = self.unacknowledged.iter().position(triggers_ack) else {
+        let Some(first) = self.unacknowledged.iter().position(|entry| self.triggers_ack(entry)) else {
             return std::future::pending().await;
         };
         self.wait_synced(store, first).await?;
@@ -300,7 +299,7 @@ impl StreamQueue {
         // Later entries that are already synced share the acknowledgement.
         let mut last = first;
         for index in first + 1..self.unacknowledged.len() {
-            if !triggers_ack(&self.unacknowledged[index]) {
+            if !self.triggers_ack(&self.unacknowledged[index]) {
                 continue;
             }
             let Some(result) = self.wait_synced(store, index).now_or_never() else { break };
@@ -309,6 +308,17 @@ impl StreamQueue {
         }
 
         Ok(self.remove_synced(last, telemetry))
+    }
+
+    /// Whether an entry causes an acknowledgement. If not, it is acknowledged with the next entry that does.
+    fn triggers_ack(&self, entry: &AppendedEntry) -> bool {
+        // Log bytes without a receipt are all in open records, so they are acknowledged without a sync.
+        if entry.totals.receipt.is_some() || self.signal == Signal::Logs {
+            return true;
+        }
+        // A window without a receipt is only a gap, unless it has records, which a rule has dropped. It must not wait
+        // then, because the rule may drop all later windows too.
+        entry.totals.probe.records > 0
     }
 
     /// Removes the entries up to and including `last`, counts their records, and merges their acknowledgements.

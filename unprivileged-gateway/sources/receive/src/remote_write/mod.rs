@@ -96,6 +96,13 @@ fn bind_to(
     listener::bind(&config.receiver(), shared, Http(Arc::new(receiver)))
 }
 
+/// Whether an identical request was stored before.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Arrival {
+    First,
+    Repeat,
+}
+
 struct Receiver<I> {
     intake: I,
     state: RemoteWriteState,
@@ -158,6 +165,7 @@ impl<I: FrameSink> Receiver<I> {
         memory.grow(families.iter().map(|family| family.len() as u64).sum()).await?;
 
         let Decoded { body: series, written, skipped, .. } = decoded;
+        let has_data = !series.is_empty();
         let frame = IncomingFrame {
             signal: Signal::Metrics,
             kind: FrameKind::Series,
@@ -173,11 +181,11 @@ impl<I: FrameSink> Receiver<I> {
             source: SOURCE,
             origin: None,
         };
-        let has_nothing_to_store = frame.body[0].is_empty();
-        let is_new = has_nothing_to_store || self.store_once(frame, digest, body.len() as u64, memory).await?;
+        let arrival =
+            if has_data { self.store_once(frame, digest, body.len() as u64, memory).await? } else { Arrival::First };
 
         // What a repeated request skips was counted when it first arrived.
-        if is_new && !skipped.is_empty() {
+        if arrival == Arrival::First && !skipped.is_empty() {
             for (flaw, skipped) in &skipped {
                 self.shared.counters.refused(SOURCE, Some(Signal::Metrics), flaw.reason(), skipped.count);
             }
@@ -230,30 +238,30 @@ impl<I: FrameSink> Receiver<I> {
         }
     }
 
-    /// Resolves when the frame is synced. It returns false if an identical request was stored before.
+    /// Resolves when the frame is synced, or at once if an identical request was stored before.
     async fn store_once(
         &self,
         frame: IncomingFrame,
         digest: [u8; 16],
         request_bytes: u64,
         mut memory: RequestMemory,
-    ) -> Result<bool, RequestError> {
+    ) -> Result<Arrival, RequestError> {
         let items = frame.items;
+        // While the claim is held, an identical request is told to retry.
+        let mut claim = None;
         // Requests with only metadata are identical every minute, and must be forwarded each time.
-        let claim = if items == 0 {
-            None
-        } else {
+        if items > 0 {
             match self.state.repeats.claim(digest, Instant::now()) {
-                Claim::New(claim) => Some(claim),
+                Claim::New(granted) => claim = Some(granted),
                 Claim::Storing => {
                     return Err(retry_later(RefusalReason::Slow, "this request is still being stored", items));
                 }
                 Claim::Stored => {
                     self.shared.counters.repeated(SOURCE);
-                    return Ok(false);
+                    return Ok(Arrival::Repeat);
                 }
             }
-        };
+        }
 
         memory.shrink_to(request_bytes + frame.body.iter().map(|part| part.len() as u64).sum::<u64>());
         let intake = self.intake.clone();
@@ -266,7 +274,7 @@ impl<I: FrameSink> Receiver<I> {
                 claim.stored(Instant::now());
             }
             counters.accepted(SOURCE, Signal::Metrics, items, request_bytes);
-            Ok(true)
+            Ok(Arrival::First)
         });
 
         match storing.await {

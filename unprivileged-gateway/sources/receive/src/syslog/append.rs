@@ -1,6 +1,10 @@
 //! Appends the batches of a listener to the WAL, without waiting for one sync before the next batch.
 //!
 //! A batch that the WAL refuses is retried, and nothing is read meanwhile. Records count as accepted after their sync.
+//!
+//! The threads that read the sockets fill the batch of the [`Collector`], which pauses them when the WAL lacks
+//! [`Room`]. If a stage joins the lines of a stream, its messages wait in a [`Joining`] as *open* records, and return
+//! to a batch when they are complete.
 
 use super::SOURCE;
 use super::batch::{Batch, StreamRecords, Transport};
@@ -55,28 +59,23 @@ impl Appender {
         Appender { source: format!("syslog/{name}"), section: section.to_owned(), collector, intake, telemetry }
     }
 
-    /// Runs until the messages that were added before `is_read` was cancelled are synced. When `give_up` has resolved,
-    /// a batch that is refused is dropped.
-    pub(super) async fn run(self, is_read: &CancellationToken, give_up: impl Future<Output = ()> + Clone) {
+    /// Runs until the messages that were added before `reading_ended` was cancelled are synced. When `give_up` has
+    /// resolved, a batch that is refused is dropped.
+    pub(super) async fn run(self, reading_ended: &CancellationToken, give_up: impl Future<Output = ()> + Clone) {
         let mut syncs = JoinSet::new();
         let mut joining = [Transport::Udp, Transport::Tcp].map(|transport| Joining::new(transport, Instant::now()));
         loop {
             let room = self.wal_room();
             self.collector.set_wal_room(room);
-            let gathered = async {
-                // While the WAL is short of room or a record is open, this loop keeps checking it.
-                if room == Room::Ample && joining.iter().all(Joining::is_empty) {
-                    self.collector.begun.notified().await;
-                }
-                let _ = tokio::time::timeout(GATHER, self.collector.full.notified()).await;
-            };
-            let is_last = is_read.run_until_cancelled(gathered).await.is_none();
+            // While the WAL is short of room or a record is open, this loop keeps checking it.
+            let may_idle = room == Room::Ample && joining.iter().all(Joining::is_empty);
+            let is_last = reading_ended.run_until_cancelled(self.gather(may_idle)).await.is_none();
 
             let mut batch = self.collector.take_batch();
             for open in &mut joining {
                 open.tick(Instant::now(), GATHER, room);
             }
-            self.join(&mut batch, &mut joining);
+            self.move_to_joining(&mut batch, &mut joining);
             batch.groups.extend(joining.iter_mut().flat_map(|open| open.take(is_last)));
 
             let appended = self.append(batch, &give_up).await;
@@ -92,8 +91,16 @@ impl Appender {
         while syncs.join_next().await.is_some() {}
     }
 
-    /// Moves the messages that are to be joined out of a batch.
-    fn join(&self, batch: &mut Batch, joining: &mut [Joining; 2]) {
+    /// Waits until the batch is full, for at most [`GATHER`]. With `may_idle`, it waits for a first message before.
+    async fn gather(&self, may_idle: bool) {
+        if may_idle {
+            self.collector.begun.notified().await;
+        }
+        let _ = tokio::time::timeout(GATHER, self.collector.full.notified()).await;
+    }
+
+    /// Moves the messages that are to be joined out of a batch. `joining` is indexed by [`Transport`].
+    fn move_to_joining(&self, batch: &mut Batch, joining: &mut [Joining; 2]) {
         let intake_meta = IntakeMetadata { source: self.source.clone(), ..IntakeMetadata::default() };
         let rules = ReceivedLogs::new(&self.intake, SOURCE, intake_meta);
         batch.groups.retain(|group| {
@@ -144,6 +151,7 @@ impl Appender {
         appended
     }
 
+    /// Retries an append until it succeeds, the frame proves invalid, or `give_up` resolves.
     async fn append_until(
         &self,
         logs: &mut ReceivedLogs,

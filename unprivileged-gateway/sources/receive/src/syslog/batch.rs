@@ -1,7 +1,9 @@
 //! Turns messages into stored records, grouped by stream and sender so that each group can become one frame.
+//!
+//! A *stream* is the messages with one set of labels. A message is *cut* if its end is missing.
 
 use super::SettingsError;
-use super::clock::Clock;
+use super::clock::{Clock, MessageTime};
 use super::message::Message;
 use super::parse::parse;
 use super::streams::{Header, Placed, Stream, Streams};
@@ -93,6 +95,16 @@ impl Batch {
         stream.group = Some((batch_number, index));
         index
     }
+
+    #[inline]
+    fn write_record(&mut self, group_index: usize, record: &Record<'_>, message_bytes: usize) {
+        let group = &mut self.groups[group_index];
+        let before = group.body.len();
+        stored::write(&mut group.body, record);
+        self.bytes += group.body.len() - before;
+        group.records += 1;
+        group.message_bytes += message_bytes as u64;
+    }
 }
 
 pub(super) struct Encoder {
@@ -147,24 +159,31 @@ impl Encoder {
         let message = catch_unwind(|| parse(&whole));
         let message = message.unwrap_or_else(|_| Message { text: &whole, ..Message::default() });
 
+        self.add_parsed(&message, bytes.len(), is_cut, sender, now);
+    }
+
+    /// Finds the stream, the time and the metadata of a message, and adds its record to the batch.
+    #[inline]
+    fn add_parsed(&mut self, message: &Message<'_>, message_bytes: usize, is_cut: bool, sender: &Sender, now: u64) {
         let Encoder { rule, batch, metadata, .. } = self;
         metadata.clear();
         message.write_data(metadata, &mut self.name);
-        let header = header(&message, sender);
+        let header = header(message, sender);
         // `demoted` has the labels that exceed a limit of the streams.
         let Some(Placed { stream, is_label, demoted }) = self.streams.place(&header, metadata, now) else {
             batch.tally.count_drops(&self.drop_rule, 1);
             return;
         };
 
-        let (own_time, is_time_wrong) = self.clock.time_of(&message, now, &mut stream.has_right_zone);
+        let time = self.clock.time_of(message, now, &mut stream.has_right_zone);
+        let is_time_wrong = time == MessageTime::Wrong;
+        let at = match time {
+            MessageTime::Valid(at) => at,
+            MessageTime::Unused | MessageTime::Wrong => now,
+        };
 
         // Whatever is not a label of the stream is kept as metadata.
-        for (index, name) in SyslogReceiver::FIELDS.into_iter().enumerate() {
-            if !is_label[index] {
-                add_metadata(metadata, name, header[index]);
-            }
-        }
+        add_header_fields(metadata, &header, &is_label);
         add_metadata(metadata, "sequence", message.sequence);
         if is_time_wrong {
             add_metadata(metadata, "original_timestamp", message.time_text);
@@ -186,7 +205,7 @@ impl Encoder {
         }
 
         let record = Record {
-            at: stream.timeline.place(own_time.or(Some(now)), Reference::of_receipt(now)),
+            at: stream.timeline.place(Some(at), Reference::of_receipt(now)),
             text: message.text.as_bytes().into(),
             cut: is_cut,
             parsed_level: message.level(),
@@ -194,12 +213,7 @@ impl Encoder {
             ..Record::default()
         };
         let group_index = batch.find_or_add_group(self.batch_number, stream, sender);
-        let group = &mut batch.groups[group_index];
-        let before = group.body.len();
-        stored::write(&mut group.body, &record);
-        batch.bytes += group.body.len() - before;
-        group.records += 1;
-        group.message_bytes += bytes.len() as u64;
+        batch.write_record(group_index, &record, message_bytes);
     }
 
     /// Decodes a message that is not valid UTF-8.
@@ -216,6 +230,16 @@ impl Encoder {
             self.notices.warn(sender.address, problem);
         }
         text
+    }
+}
+
+/// Adds the fields of the header that are not labels.
+#[inline]
+fn add_header_fields(metadata: &mut Fields<'static>, header: &Header<'_>, is_label: &[bool]) {
+    for (index, name) in SyslogReceiver::FIELDS.into_iter().enumerate() {
+        if !is_label[index] {
+            add_metadata(metadata, name, header[index]);
+        }
     }
 }
 

@@ -13,6 +13,17 @@ const AGE_NS_MAX: u64 = 2 * 365 * 24 * HOUR_NS;
 const ZONE_WITHIN_NS: u64 = 90 * SECOND_NS;
 const ZONE_BEHIND_NS_MAX: u64 = 26 * HOUR_NS;
 
+/// What to do with the time that a sender has written into a message.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum MessageTime {
+    /// The record gets this time, in Unix nanoseconds.
+    Valid(u64),
+    /// The message has no time, or the settings ask for the time of receipt.
+    Unused,
+    /// The time cannot be right.
+    Wrong,
+}
+
 pub(super) struct Clock {
     source: TimeSource,
     zone: TimeZone,
@@ -32,27 +43,22 @@ impl Clock {
         Clock { source, zone, last: None }
     }
 
-    /// Returns the message's own time if that is to be used, and whether it has one that cannot be right.
+    /// Completes and checks the message's own time. `now` is the time of receipt.
     ///
     /// `has_right_zone` belongs to the stream. It is set by the first time that does not look like one of a zone
     /// further west, so that a backlog is not mistaken for such a zone when its age passes a full hour.
     #[inline]
-    pub(super) fn time_of(
-        &mut self,
-        message: &Message<'_>,
-        now: u64,
-        has_right_zone: &mut bool,
-    ) -> (Option<u64>, bool) {
+    pub(super) fn time_of(&mut self, message: &Message<'_>, now: u64, has_right_zone: &mut bool) -> MessageTime {
         if self.source == TimeSource::Receipt || message.time_text.is_empty() {
-            return (None, false);
+            return MessageTime::Unused;
         }
-        let Some(written) = message.time else { return (None, true) };
-        let Some(at) = self.resolve(written, now) else { return (None, true) };
+        let Some(written) = message.time else { return MessageTime::Wrong };
+        let Some(at) = self.resolve(written, now) else { return MessageTime::Wrong };
         if !*has_right_zone && !written.has_zone() && is_behind_by_a_zone(now.saturating_sub(at)) {
-            return (None, true);
+            return MessageTime::Wrong;
         }
         *has_right_zone = true;
-        (Some(at), false)
+        MessageTime::Valid(at)
     }
 
     #[inline]
@@ -71,6 +77,7 @@ impl Clock {
     }
 }
 
+/// Whether an age is close to 1 h, 1.5 h, 2 h and so on. For example, 59 and 91 minutes are, but 30 and 75 are not.
 fn is_behind_by_a_zone(age_ns: u64) -> bool {
     let with_margin = age_ns + ZONE_WITHIN_NS;
     (HOUR_NS..=ZONE_BEHIND_NS_MAX).contains(&with_margin) && with_margin % (HOUR_NS / 2) <= 2 * ZONE_WITHIN_NS

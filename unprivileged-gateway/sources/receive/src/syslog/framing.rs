@@ -7,6 +7,9 @@
 //! without a header belong to it, as far as they fit into the maximum size.
 //!
 //! A *priority* is the `<N>` that begins a header. Every callback `take` gets a message and whether it was truncated.
+//!
+//! For example, `4 <1>a<2>b\n c\n` has the *counted* message `<1>a` and the *delimited* message `<2>b\n c`. The second
+//! one is *whole*, but it is held back, because a further line may still extend it.
 
 /// A longer number is not a length.
 const LENGTH_DIGITS_MAX: usize = 9;
@@ -23,9 +26,13 @@ enum Next {
     SkippedLine,
 }
 
+/// Whether some bytes begin with the length of a message.
 enum Prefix {
-    /// The length of the message, and that of the prefix.
-    Length(usize, usize),
+    /// `prefix_len` covers the digits and the space after them.
+    Length {
+        message_len: usize,
+        prefix_len: usize,
+    },
     Absent,
     /// More bytes are needed to decide.
     Incomplete,
@@ -38,14 +45,13 @@ pub(super) struct Framer {
     is_counted: bool,
     /// The start of a message whose end has not arrived.
     unfinished: Vec<u8>,
-    /// If `unfinished` begins with a complete message that a further line may still extend, this is its length with
-    /// the last line feed. Otherwise it is 0.
-    whole_bytes: usize,
+    /// If `unfinished` begins with a whole message, this is the index of the line feed that ends it so far.
+    whole_end: Option<usize>,
 }
 
 impl Framer {
     pub(super) fn new(max_message: usize) -> Framer {
-        Framer { max_message, next: Next::Frame, is_counted: false, unfinished: Vec::new(), whole_bytes: 0 }
+        Framer { max_message, next: Next::Frame, is_counted: false, unfinished: Vec::new(), whole_end: None }
     }
 
     pub(super) fn unfinished_bytes(&self) -> usize {
@@ -54,39 +60,49 @@ impl Framer {
 
     /// Whether a message only waits for a further line.
     pub(super) fn holds_whole_message(&self) -> bool {
-        self.whole_bytes > 0
+        self.whole_end.is_some()
     }
 
     /// Passes on the message that waits for a further line.
     pub(super) fn release(&mut self, mut take: impl FnMut(&[u8], bool)) {
-        let whole = std::mem::take(&mut self.whole_bytes);
-        if whole > 0 {
-            take(&self.unfinished[..whole - 1], false);
-            self.unfinished.drain(..whole);
+        if let Some(end) = self.whole_end.take() {
+            take(&self.unfinished[..end], false);
+            self.unfinished.drain(..=end);
         }
     }
 
     /// Passes each message that `bytes` completes to `take`, together with whether it was truncated.
     pub(super) fn push(&mut self, bytes: &[u8], mut take: impl FnMut(&[u8], bool)) {
         let mut joined = std::mem::take(&mut self.unfinished);
-        let mut at = 0;
-        // First complete the unfinished message. Each round at most doubles it, so that little of the later messages
-        // is copied. Those are then split in place.
-        while !joined.is_empty() && at < bytes.len() {
-            let added = joined.len().min(bytes.len() - at);
-            joined.extend_from_slice(&bytes[at..at + added]);
-            at += added;
-            let left = self.split(&joined, &mut take).len();
-            if left <= at {
-                // All that is left lies within `bytes`.
-                at -= left;
-                joined.clear();
-            } else {
-                joined.drain(..joined.len() - left);
-            }
-        }
-        let rest = if joined.is_empty() { self.split(&bytes[at..], &mut take) } else { &joined };
+        let unread = self.complete_unfinished(&mut joined, bytes, &mut take);
+        let rest = if joined.is_empty() { self.split(unread, &mut take) } else { &joined };
         self.unfinished = rest.to_vec();
+    }
+
+    /// Extends the unfinished message in `joined` from `bytes` until it can be passed on. Then `joined` is emptied, and
+    /// the rest of `bytes` is returned. If `bytes` runs out first, everything that is left stays in `joined`.
+    fn complete_unfinished<'a>(
+        &mut self,
+        joined: &mut Vec<u8>,
+        bytes: &'a [u8],
+        take: &mut impl FnMut(&[u8], bool),
+    ) -> &'a [u8] {
+        let mut copied = 0;
+        while !joined.is_empty() && copied < bytes.len() {
+            // Each round at most doubles `joined`, so that little of the later messages is copied.
+            let added = joined.len().min(bytes.len() - copied);
+            joined.extend_from_slice(&bytes[copied..copied + added]);
+            copied += added;
+
+            let left = self.split(joined, take).len();
+            if left <= copied {
+                // All that is left was copied from `bytes`, where it can be split in place.
+                joined.clear();
+                return &bytes[copied - left..];
+            }
+            joined.drain(..joined.len() - left);
+        }
+        &bytes[copied..]
     }
 
     /// Passes on the complete messages, and returns the bytes after them.
@@ -121,10 +137,10 @@ impl Framer {
             Next::Frame if matches!(first, b'\n' | b'\r' | 0) => Some(1),
             Next::Frame => match prefix(bytes, self.is_counted) {
                 Prefix::Incomplete => None,
-                Prefix::Length(length, used) => {
-                    self.next = Next::Counted(length);
+                Prefix::Length { message_len, prefix_len } => {
+                    self.next = Next::Counted(message_len);
                     self.is_counted = true;
-                    Some(used)
+                    Some(prefix_len)
                 }
                 Prefix::Absent => {
                     self.is_counted = false;
@@ -171,9 +187,11 @@ impl Framer {
 
     /// Returns the end of a message whose first line ends at `end`, or `None` if more bytes are needed to know it.
     #[inline]
-    fn end_of_further_lines(&mut self, bytes: &[u8], end: usize) -> Option<usize> {
+    fn end_of_further_lines(&mut self, bytes: &[u8], mut end: usize) -> Option<usize> {
         // Resume after the lines that an earlier call has examined.
-        let mut end = end.max(std::mem::take(&mut self.whole_bytes).saturating_sub(1));
+        if let Some(examined) = self.whole_end.take() {
+            end = end.max(examined);
+        }
         while bytes[end] == b'\n' {
             let rest = &bytes[end + 1..];
             // A priority begins the next message.
@@ -184,8 +202,8 @@ impl Framer {
             match memchr::memchr2(b'\n', 0, window) {
                 Some(len) if !begins_message(&rest[..len]) => end += 1 + len,
                 // The next line is incomplete, and may still turn out to belong to this message.
-                None if window.len() == rest.len() && !matches!(prefix(rest, false), Prefix::Length(..)) => {
-                    self.whole_bytes = end + 1;
+                None if window.len() == rest.len() && !begins_with_length(rest) => {
+                    self.whole_end = Some(end);
                     return None;
                 }
                 _ => break,
@@ -197,9 +215,15 @@ impl Framer {
 
 /// Whether a line without a priority at its start is a message of its own.
 fn begins_message(line: &[u8]) -> bool {
-    matches!(prefix(line, false), Prefix::Length(..))
+    begins_with_length(line)
         || logs::multiline::is_own_record(line)
         || [&b"\xef\xbb\xbf<"[..], b"CEF:", b"LEEF:"].iter().any(|start| line.starts_with(start))
+}
+
+/// Whether some bytes begin with a length and a priority.
+#[inline]
+fn begins_with_length(bytes: &[u8]) -> bool {
+    matches!(prefix(bytes, false), Prefix::Length { .. })
 }
 
 /// A line of text may begin with a number too. A number is therefore a length only if a priority follows it, or if the
@@ -212,8 +236,8 @@ fn prefix(bytes: &[u8], is_counted: bool) -> Prefix {
     }
     let length = bytes[..digits].iter().fold(0, |length, digit| length * 10 + usize::from(digit - b'0'));
     match &bytes[digits..] {
-        [b' ', b'<', b'0'..=b'9', ..] => Prefix::Length(length, digits + 1),
-        [b' ', ..] if is_counted => Prefix::Length(length, digits + 1),
+        [b' ', b'<', b'0'..=b'9', ..] => Prefix::Length { message_len: length, prefix_len: digits + 1 },
+        [b' ', ..] if is_counted => Prefix::Length { message_len: length, prefix_len: digits + 1 },
         [] | [b' '] | [b' ', b'<'] => Prefix::Incomplete,
         _ => Prefix::Absent,
     }
@@ -221,11 +245,10 @@ fn prefix(bytes: &[u8], is_counted: bool) -> Prefix {
 
 /// Removes the length that some senders write into a datagram too.
 pub(super) fn without_length(datagram: &[u8]) -> &[u8] {
-    match prefix(datagram, false) {
-        // The length may omit a line end of up to two bytes.
-        Prefix::Length(length, used) if (length..=length + 2).contains(&(datagram.len() - used)) => &datagram[used..],
-        _ => datagram,
-    }
+    let Prefix::Length { message_len, prefix_len } = prefix(datagram, false) else { return datagram };
+    let message = &datagram[prefix_len..];
+    // The length may omit a line end of up to two bytes.
+    if (message_len..=message_len + 2).contains(&message.len()) { message } else { datagram }
 }
 
 #[cfg(test)]

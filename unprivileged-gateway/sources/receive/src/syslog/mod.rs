@@ -97,17 +97,21 @@ pub fn bind(
 
     let addresses = udp.iter().chain(&tcp).flat_map(|bound| bound.addresses.clone()).collect();
     let appender = Appender::new(name, &access.section, collector, intake, telemetry);
-    Ok(Bound::new(addresses, async move |stop: Stop| {
-        let stop = stop.shared();
-        let is_read = CancellationToken::new();
-        let reading = join(read_until(udp, stop.clone()), read_until(tcp, stop.clone())).map(|_| is_read.cancel());
-        let grace_over = stop.clone().then(tokio::time::sleep).shared();
-        tokio::select! {
-            _ = join(reading, appender.run(&is_read, grace_over.clone())) => {}
-            // This branch never ends. It polls `grace_over`, so that its timer starts as soon as the listener stops.
-            () = grace_over.then(|()| std::future::pending()) => {}
-        }
-    }))
+    Ok(Bound::new(addresses, move |stop: Stop| serve(udp, tcp, appender, stop)))
+}
+
+/// Reads both addresses until `stop`, and appends their messages meanwhile. `stop` yields a grace period, after which
+/// the messages that the WAL still refuses are dropped.
+async fn serve(udp: Option<Bound>, tcp: Option<Bound>, appender: Appender, stop: Stop) {
+    let stop = stop.shared();
+    let reading_ended = CancellationToken::new();
+    let reading = join(read_until(udp, stop.clone()), read_until(tcp, stop.clone())).map(|_| reading_ended.cancel());
+    let grace_over = stop.clone().then(tokio::time::sleep).shared();
+    tokio::select! {
+        _ = join(reading, appender.run(&reading_ended, grace_over.clone())) => {}
+        // This branch never ends. It polls `grace_over`, so that its timer starts as soon as the listener stops.
+        () = grace_over.then(|()| std::future::pending()) => {}
+    }
 }
 
 /// Serves an address, if it is configured. Panics if its thread ends before `stop`, so that the listener is restarted.

@@ -1,6 +1,10 @@
 //! Reads what follows the priority of a message that is not RFC 5424: `TIME HOST TAG[PID]: TEXT`, of which devices omit
 //! any part, and Cisco's `SEQUENCE: HOST: TIME: %MNEMONIC: TEXT`.
 //!
+//! In `Mar  1 10:00:00 web1 sshd[42]: Accepted`, the host is `web1`, and the *tag* is the program's name, `sshd`.
+//! In `17: sw1: Mar  1 10:00:00: %LINK-3-UPDOWN: down`, the *mnemonic* `LINK-3-UPDOWN` names the kind of event.
+//! The functions `read_…` store what they find in the message, whereas the functions `split_…` only return it.
+//!
 //! Times are read by [`logs::time`], like those of log files. A word leaves the text only if it certainly is the host
 //! or the tag. Logging libraries send their own format after the priority, so the name of a level is neither.
 //!
@@ -84,7 +88,10 @@ const INTERFACES: [&str; 6] = ["bond", "eth", "ether", "port", "vlan", "wlan"];
 pub(super) fn parse(header: &str) -> Message<'_> {
     let mut message = Message::default();
     // An ASA writes a colon before its time in the format EMBLEM.
-    let start = header.strip_prefix(':').filter(|rest| split_time(rest).is_some()).unwrap_or(header).trim_ascii_start();
+    let start = match header.strip_prefix(':') {
+        Some(rest) if split_time(rest).is_some() => rest.trim_ascii_start(),
+        _ => header.trim_ascii_start(),
+    };
     let after_time = read_time(start, &mut message).or_else(|| read_cisco_prefix(start, &mut message));
     let rest = after_time.map_or(start, |rest| rest.strip_prefix(':').unwrap_or(rest).trim_ascii_start());
 
@@ -99,11 +106,12 @@ pub(super) fn parse(header: &str) -> Message<'_> {
         Some(_) if is_of_library => Place::AfterLibraryTime,
         Some(_) => Place::AfterDeviceTime,
     };
-    let after_host = if message.hostname.is_empty() { read_hostname(rest, place, &mut message) } else { Some(rest) };
-    read_tag(after_host.unwrap_or(rest), &mut message);
+    let after_host = read_hostname(rest, place, &mut message);
+    read_tag(after_host, &mut message);
+
     if message.hostname.is_empty() && message.app_name.is_empty() {
         // The indentation shows that a line continues a stack trace.
-        let is_indented = after_time.is_none() && (header.starts_with('\t') || header.starts_with("  "));
+        let is_indented = place == Place::Start && (header.starts_with('\t') || header.starts_with("  "));
         if is_of_library || is_indented {
             message.text = header;
         }
@@ -136,7 +144,7 @@ pub(super) fn parse_without_priority(text: &str) -> Option<Message<'_>> {
     let message = parse(text);
     let has_month = message.time_text.starts_with(|first: char| first.is_ascii_alphabetic());
     // A host name that is only a guess is still at the start of the text.
-    let has_names = !message.app_name.is_empty() || has_month && !message.text.starts_with(message.hostname);
+    let has_names = !message.app_name.is_empty() || (has_month && !message.text.starts_with(message.hostname));
     (message.time.is_some() && !message.hostname.is_empty() && has_names).then_some(message)
 }
 
@@ -205,45 +213,63 @@ fn is_host_as_zone(time: &str, rest: &str) -> bool {
         && rest.strip_prefix(' ').and_then(split_tag).is_some()
 }
 
+/// The fields before the time in Cisco's format. Those that were not found are empty.
+#[derive(Default)]
+struct CiscoFields<'a> {
+    sequence: &'a str,
+    hostname: &'a str,
+    app_name: &'a str,
+}
+
+impl<'a> CiscoFields<'a> {
+    /// Adds a field, whose form shows what it is. Returns `None` if it cannot be a part of Cisco's format.
+    fn with_field(mut self, field: &'a str) -> Option<CiscoFields<'a>> {
+        if field.starts_with('*') && !self.hostname.is_empty() {
+            // A wireless controller names its task.
+            self.app_name = &field[1..];
+        } else if field.bytes().all(|byte| byte.is_ascii_digit()) {
+            // Only the first number counts, and an empty field changes nothing.
+            if self.sequence.is_empty() {
+                self.sequence = field;
+            }
+        } else if self.hostname.is_empty() && is_hostname(field) && !is_uptime(field) {
+            self.hostname = field;
+        } else {
+            return None;
+        }
+        Some(self)
+    }
+}
+
 /// Reads the sequence number, the host name and the time of Cisco's format, each of which is optional and ends with a
 /// colon. Returns what follows them.
 fn read_cisco_prefix<'a>(text: &'a str, message: &mut Message<'a>) -> Option<&'a str> {
     let mut rest = text;
-    let mut sequence = "";
-    let mut hostname = "";
-    let mut app_name = "";
+    let mut fields = CiscoFields::default();
     for _ in 0..CISCO_FIELDS_MAX {
         let (word, after) = rest.split_once(' ')?;
-        // IOS XR writes the host without a colon, and then the place of the card.
+        // IOS XR writes the host without a colon, and then the place of the card: `r1 RP/0/RSP0/CPU0:TIME`.
         if after_card(after).is_some() && after_card(rest).is_none() && is_hostname(word) {
-            hostname = word;
+            fields.hostname = word;
             rest = after;
         }
         if let Some(time) = after_card(rest) {
             let after_time = read_time(time, message)?;
-            message.sequence = sequence;
-            message.hostname = hostname;
+            message.sequence = fields.sequence;
+            message.hostname = fields.hostname;
             return Some(after_time);
         }
 
-        match word.strip_suffix(':')? {
-            "" => {}
-            // A wireless controller names its task.
-            task if task.starts_with('*') && !hostname.is_empty() => app_name = &task[1..],
-            field if field.bytes().all(|byte| byte.is_ascii_digit()) => {
-                sequence = if sequence.is_empty() { field } else { sequence };
-            }
-            field if hostname.is_empty() && is_hostname(field) && !is_uptime(field) => hostname = field,
-            _ => return None,
-        }
+        fields = fields.with_field(word.strip_suffix(':')?)?;
 
         // The prefix ends with a time, or with the mnemonic if there is a sequence number.
         rest = after.trim_ascii_start();
         let mut found = Message::default();
         let after_time = read_time(rest, &mut found).filter(|after| after.starts_with(':'));
-        if after_time.is_some() || !sequence.is_empty() && mnemonic(rest).is_some() {
+        if after_time.is_some() || (!fields.sequence.is_empty() && mnemonic(rest).is_some()) {
+            let CiscoFields { sequence, hostname, app_name } = fields;
             *message = Message { sequence, hostname, app_name, ..found };
-            return after_time.or(Some(rest));
+            return Some(after_time.unwrap_or(rest));
         }
     }
     None
@@ -282,33 +308,65 @@ enum Place {
     AfterLibraryTime,
 }
 
-/// Reads the first word if it is a host name, and returns the rest. After a device's time, an uncertain word is also
-/// set as the host name, but the result is `None`, so that the word stays in the text.
-fn read_hostname<'a>(text: &'a str, place: Place, message: &mut Message<'a>) -> Option<&'a str> {
-    // The daemon of AIX names the host in a sentence.
-    let forwarded = ["Message forwarded from ", "Forwarded from "].iter().find_map(|start| text.strip_prefix(start));
-    if let Some((hostname, rest)) = forwarded.and_then(|rest| rest.split_once(": ")).filter(|(it, _)| is_hostname(it)) {
+/// Whether a word is a host name.
+enum HostVerdict {
+    Certain,
+    /// The word is used as the host name, but it also stays in the text.
+    Guess,
+    NotHost,
+}
+
+/// Reads the host name at the start of `text`, unless the message has one. Returns what is left for tag and text.
+fn read_hostname<'a>(text: &'a str, place: Place, message: &mut Message<'a>) -> &'a str {
+    if !message.hostname.is_empty() {
+        return text;
+    }
+    if let Some((hostname, rest)) = split_forwarded_from(text) {
         message.hostname = hostname;
-        return Some(rest);
+        return rest;
     }
 
-    let (word, rest) = text.split_once(' ')?;
+    let Some((word, rest)) = text.split_once(' ') else { return text };
     // A BIG-IP writes the slot of its blade first.
     let word = word.strip_prefix("slot").and_then(|slot| slot.split_once('/')).map_or(word, |(_, hostname)| hostname);
     let rest = rest.strip_prefix(": ").unwrap_or(rest).trim_start_matches(' ');
+    match judge_hostname(word, rest, place) {
+        HostVerdict::Certain => {
+            message.hostname = word;
+            rest
+        }
+        HostVerdict::Guess => {
+            message.hostname = word;
+            text
+        }
+        HostVerdict::NotHost => text,
+    }
+}
+
+/// The daemon of AIX names the host in a sentence. This returns that host and what follows the sentence.
+fn split_forwarded_from(text: &str) -> Option<(&str, &str)> {
+    let forwarded = ["Message forwarded from ", "Forwarded from "].iter().find_map(|start| text.strip_prefix(start))?;
+    forwarded.split_once(": ").filter(|(hostname, _)| is_hostname(hostname))
+}
+
+/// Judges a word by its form, its place, and the `rest` of the message after it.
+fn judge_hostname(word: &str, rest: &str, place: Place) -> HostVerdict {
     if !is_hostname(word) || word.bytes().all(|byte| byte.is_ascii_digit()) {
-        return None;
+        return HostVerdict::NotHost;
     }
 
     // A word of letters alone may as well begin a sentence, so it needs more evidence.
     let is_only_letters = word.bytes().all(|byte| byte.is_ascii_alphabetic());
     let tag = split_tag(rest);
-    let has_pid = tag.is_some_and(|(_, pid, text)| !pid.is_empty() && rest[..rest.len() - text.len()].contains("]:"));
+    let has_pid = tag.as_ref().is_some_and(|tag| {
+        let before_text = &rest[..rest.len() - tag.text.len()];
+        !tag.proc_id.is_empty() && before_text.contains("]:")
+    });
     if is_only_letters && !has_pid && is_level(word) {
-        return None;
+        return HostVerdict::NotHost;
     }
     if tag.is_none() && is_ordinary_word(word) {
-        return None;
+        return HostVerdict::NotHost;
     }
 
     let is_certain = match place {
@@ -320,10 +378,13 @@ fn read_hostname<'a>(text: &'a str, place: Place, message: &mut Message<'a>) -> 
             looks_like_host || is_second_word_tag(rest) || tag.is_some() || begins_with_format(rest)
         }
     };
-    if is_certain || place == Place::AfterDeviceTime {
-        message.hostname = word;
+    if is_certain {
+        HostVerdict::Certain
+    } else if place == Place::AfterDeviceTime {
+        HostVerdict::Guess
+    } else {
+        HostVerdict::NotHost
     }
-    is_certain.then_some(rest)
 }
 
 /// Whether a word is more likely the start of the text than a host name.
@@ -347,14 +408,16 @@ fn read_tag<'a>(text: &'a str, message: &mut Message<'a>) {
     if !message.app_name.is_empty() {
         return;
     }
-    if let Some(parts) = split_tag(text) {
-        (message.app_name, message.proc_id, message.text) = parts;
+    if let Some(tag) = split_tag(text) {
+        message.app_name = tag.app_name;
+        message.proc_id = tag.proc_id;
+        message.text = tag.text;
     } else if !message.hostname.is_empty()
         && let Some((word, rest)) = text.split_once(' ')
     {
         // A BIG-IP writes the severity before the tag, and UniFi writes the device. Both stay in the text.
         let is_device = word.contains(',') && word.ends_with(':');
-        if let Some((app_name, proc_id, _)) = split_tag(rest)
+        if let Some(Tagged { app_name, proc_id, .. }) = split_tag(rest)
             && (is_device || (is_level(word) && !proc_id.is_empty()))
         {
             message.app_name = app_name;
@@ -382,23 +445,36 @@ fn tag_len(text: &str) -> usize {
     if after_pid.starts_with("]: ") { image_len } else { len }
 }
 
+/// The parts of `TAG[PID]: TEXT`. `proc_id` is empty if there is no PID.
+struct Tagged<'a> {
+    app_name: &'a str,
+    proc_id: &'a str,
+    text: &'a str,
+}
+
 /// Splits `TAG: TEXT`, `TAG[PID]: TEXT` or `TAG[PID] TEXT` into its three parts.
-fn split_tag(text: &str) -> Option<(&str, &str, &str)> {
+fn split_tag(text: &str) -> Option<Tagged<'_>> {
     let (tag, rest) = text.split_at(tag_len(text));
     if !tag.bytes().any(|byte| byte.is_ascii_alphabetic()) {
         return None;
     }
-    let (proc_id, rest) = match rest.strip_prefix('[') {
-        Some(rest) => {
-            let (proc_id, rest) = rest.split_at(rest.bytes().take(TAG_BYTES_MAX).take_while(is_tag_byte).count());
-            let rest = rest.strip_prefix(']')?;
-            (proc_id, rest.strip_prefix(':').unwrap_or(rest))
-        }
-        None if is_level(tag) || is_exception(tag) || NO_TAGS.contains(&tag) => return None,
-        // Without the space this is more likely a URL, or a format such as `CEF:0|`.
-        None => ("", rest.strip_prefix(':').filter(|rest| rest.is_empty() || rest.starts_with([' ', '\t']))?),
-    };
-    Some((tag, proc_id, rest.strip_prefix(' ').unwrap_or(rest)))
+
+    if let Some(rest) = rest.strip_prefix('[') {
+        let (proc_id, rest) = rest.split_at(rest.bytes().take(TAG_BYTES_MAX).take_while(is_tag_byte).count());
+        let rest = rest.strip_prefix(']')?;
+        let rest = rest.strip_prefix(':').unwrap_or(rest);
+        return Some(Tagged { app_name: tag, proc_id, text: rest.strip_prefix(' ').unwrap_or(rest) });
+    }
+
+    if is_level(tag) || is_exception(tag) || NO_TAGS.contains(&tag) {
+        return None;
+    }
+    let rest = rest.strip_prefix(':')?;
+    // Without the space this is more likely a URL, or a format such as `CEF:0|`.
+    if !rest.is_empty() && !rest.starts_with([' ', '\t']) {
+        return None;
+    }
+    Some(Tagged { app_name: tag, proc_id: "", text: rest.strip_prefix(' ').unwrap_or(rest) })
 }
 
 /// Whether a word is the class of an exception, with which a stack trace begins.

@@ -3,6 +3,9 @@
 //! Labels are computed once for each combination of the fields that `field_labels` and `relabel` read. A stream that
 //! had no message for an hour no longer counts. A message that exceeds a limit goes to the stream of the fixed labels,
 //! and its other labels become metadata.
+//!
+//! A *stream* is the messages with one set of labels. The *fixed* labels are those that do not depend on the message.
+//! The *fields* of a message are the parts of its [`Header`] and the parameters of its structured data.
 
 use config::{RelabelAction, SyslogReceiver};
 use logs::record::Fields;
@@ -60,8 +63,16 @@ pub(super) struct Placed<'a> {
     pub(super) demoted: Pairs,
 }
 
+/// The fields of structured data that the labels depend on.
+enum ReadData {
+    /// A `labelmap` rule may read any field.
+    All,
+    Named(Vec<String>),
+}
+
+/// The index of a message's stream, and the value for [`Placed::is_label`].
 #[derive(Clone, Copy)]
-struct Cached {
+struct Assignment {
     stream: u32,
     is_label: [bool; FIELD_COUNT],
 }
@@ -71,10 +82,9 @@ pub(super) struct Streams {
     max_streams: usize,
     /// For each field of the header, whether the labels depend on it.
     is_read: [bool; FIELD_COUNT],
-    /// The fields of structured data that the labels depend on, or `None` for all of them.
-    read_data: Option<Vec<String>>,
+    read_data: ReadData,
     /// The results by the hash of the fields that are read. `None` means that a rule drops the message.
-    cache: HashMap<u128, Option<Cached>>,
+    cache: HashMap<u128, Option<Assignment>>,
     seed: u64,
     /// A buffer for the input of the hash.
     key: Vec<u8>,
@@ -89,16 +99,20 @@ impl Streams {
     pub(super) fn new(config: &SyslogReceiver) -> Result<Streams, RuleError> {
         let mut settings = config.with_label_keys(|keys| keys.compile(PREFIX))?;
         settings.fixed.retain(|(_, value)| !value.is_empty());
-        let in_rules = config.relabel.iter().flat_map(|rule| rule.source_labels.iter().chain([&rule.target_label]));
-        let in_rules = in_rules.filter_map(|label| label.strip_prefix(PREFIX));
-        let read: Vec<&str> = settings.copied.iter().map(|(_, field)| field.as_str()).chain(in_rules).collect();
+        let read = named_fields(config, &settings);
         let reads_all = config.relabel.iter().any(|rule| rule.action == RelabelAction::LabelMap);
-        let data = read.iter().filter(|field| field.starts_with(SyslogReceiver::DATA_PREFIX));
+        let read_data = if reads_all {
+            ReadData::All
+        } else {
+            let data = read.iter().filter(|field| field.starts_with(SyslogReceiver::DATA_PREFIX));
+            ReadData::Named(data.map(|field| (*field).to_owned()).collect())
+        };
+
         let labels = Arc::new(settings.fixed.clone());
         Ok(Streams {
             max_streams: config.max_streams as usize,
             is_read: SyslogReceiver::FIELDS.map(|field| reads_all || read.contains(&field)),
-            read_data: (!reads_all).then(|| data.map(|field| (*field).to_owned()).collect()),
+            read_data,
             cache: HashMap::new(),
             seed: fastrand::u64(..),
             key: Vec::new(),
@@ -114,13 +128,18 @@ impl Streams {
     #[inline]
     pub(super) fn place(&mut self, header: &Header<'_>, data: &Fields<'_>, now: u64) -> Option<Placed<'_>> {
         let key = self.hash_of_read_fields(header, data);
-        let (Cached { stream, is_label }, demoted) = match self.cache.get(&key) {
-            Some(cached) => ((*cached)?, Pairs::new()),
-            None => self.compute(key, header, data, now)?,
-        };
+        let Some(&cached) = self.cache.get(&key) else { return self.place_by_rules(key, header, data, now) };
+        // The cache also remembers that a rule drops the message.
+        let assignment = cached?;
+        Some(self.use_stream(assignment, Pairs::new(), now))
+    }
+
+    /// Marks the assigned stream as used, and returns it.
+    #[inline]
+    fn use_stream(&mut self, Assignment { stream, is_label }: Assignment, demoted: Pairs, now: u64) -> Placed<'_> {
         let stream = &mut self.streams[stream as usize];
         stream.used_at = now;
-        Some(Placed { stream, is_label, demoted })
+        Placed { stream, is_label, demoted }
     }
 
     #[inline]
@@ -135,19 +154,19 @@ impl Streams {
             add(value.as_bytes());
         }
         match &self.read_data {
-            Some(names) => {
+            ReadData::Named(names) => {
                 for name in names {
                     add(data.get(name.as_bytes()).unwrap_or_default());
                 }
             }
-            None => add(data.as_bytes()),
+            ReadData::All => add(data.as_bytes()),
         }
         xxh3_128_with_seed(&self.key, self.seed)
     }
 
-    /// Applies the rules after a miss of the cache. Also returns the labels for [`Placed::demoted`].
+    /// Does the work of [`Self::place`] after a miss of the cache.
     #[cold]
-    fn compute(&mut self, key: u128, header: &Header<'_>, data: &Fields<'_>, now: u64) -> Option<(Cached, Pairs)> {
+    fn place_by_rules(&mut self, key: u128, header: &Header<'_>, data: &Fields<'_>, now: u64) -> Option<Placed<'_>> {
         if now.abs_diff(self.swept_at) >= SWEEP_NS {
             self.remove_unused(now);
         }
@@ -160,21 +179,21 @@ impl Streams {
             self.cache.insert(key, None);
             return None;
         };
-        let own: Pairs = labels.iter().filter(|label| !self.settings.fixed.contains(label)).cloned().collect();
+        let not_fixed: Pairs = labels.iter().filter(|label| !self.settings.fixed.contains(label)).cloned().collect();
         // The labels show a field if one of them has its value or its name.
         let is_label = std::array::from_fn(|at| {
-            let is_label_value = self.is_read[at] && own.iter().any(|(_, value)| value == header[at]);
+            let is_label_value = self.is_read[at] && not_fixed.iter().any(|(_, value)| value == header[at]);
             is_label_value || labels.iter().any(|(name, _)| name == SyslogReceiver::FIELDS[at])
         });
 
-        let is_small = own.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>() <= LABEL_BYTES_MAX;
+        let is_small = not_fixed.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>() <= LABEL_BYTES_MAX;
         let [hostname, ..] = header;
         if is_small && let Some(stream) = self.find_or_add(labels, hostname, now) {
-            self.cache.insert(key, Some(Cached { stream, is_label }));
-            return Some((Cached { stream, is_label }, Pairs::new()));
+            self.cache.insert(key, Some(Assignment { stream, is_label }));
+            return Some(self.use_stream(Assignment { stream, is_label }, Pairs::new(), now));
         }
         // Fall back to the stream of the fixed labels. This is not cached, because the next message may find room.
-        Some((Cached { stream: FIXED_STREAM, is_label }, own))
+        Some(self.use_stream(Assignment { stream: FIXED_STREAM, is_label }, not_fixed, now))
     }
 
     /// Returns `None` if the stream is new and exceeds a limit.
@@ -211,4 +230,11 @@ impl Streams {
             }
         }
     }
+}
+
+/// Returns the fields that `field_labels` and `relabel` name.
+fn named_fields<'a>(config: &'a SyslogReceiver, settings: &'a SourceLabels) -> Vec<&'a str> {
+    let in_rules = config.relabel.iter().flat_map(|rule| rule.source_labels.iter().chain([&rule.target_label]));
+    let in_rules = in_rules.filter_map(|label| label.strip_prefix(PREFIX));
+    settings.copied.iter().map(|(_, field)| field.as_str()).chain(in_rules).collect()
 }

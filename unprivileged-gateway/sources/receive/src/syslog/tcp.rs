@@ -3,6 +3,9 @@
 //! All connections run on one thread and share its read buffer. A connection holds only the start of an unfinished
 //! message, which is charged to the memory budget. At a stop, the sender is told by a half-close, and the connection is
 //! read until it is closed or silent, because the sender considers everything delivered that it has written.
+//!
+//! A *whole* message has its line end, but is held back in case a further line extends it. [`Room`] says how much
+//! space the batch and the WAL have: ample space, only a reserve for messages that would otherwise be lost, or none.
 
 use super::SOURCE;
 use super::batch::{Sender, Transport};
@@ -87,14 +90,14 @@ impl Service for SyslogService {
         // The reason for closing decides how much room the last reads wait for, and how long they may take.
         let (needed, limit) = tokio::select! {
             // The connection has ended, so there is no need to wait for room.
-            () = reader.read_to_end(Room::Ample, None) => (Room::None, SILENCE),
+            () = reader.read_to_end(Room::Ample, Phase::Open) => (Room::None, SILENCE),
             () = connection.stopped() => (Room::Reserve, REPLACED_DRAIN),
             // Only a connection above `max_connections` has a maximum age.
             () = connection.aged() => (Room::Ample, DRAIN),
         };
         let closing = async {
             let _ = reader.stream.shutdown().await;
-            reader.read_to_end(needed, Some(SILENCE)).await;
+            reader.read_to_end(needed, Phase::Closing).await;
         };
         let _ = timeout(limit, closing).await;
     }
@@ -110,6 +113,22 @@ struct Reader<'a, S: Stream> {
     unfinished_since: Instant,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    /// The sender may be silent for any time.
+    Open,
+    /// The sender has been told to close the connection, and reading ends after [`SILENCE`].
+    Closing,
+}
+
+/// Which of the bytes that the framer holds are passed on.
+#[derive(Clone, Copy)]
+enum Flush {
+    /// The start of a later message is kept.
+    WholeMessage,
+    Everything,
+}
+
 enum Read {
     Bytes(usize),
     NoRoom,
@@ -118,11 +137,11 @@ enum Read {
 }
 
 impl<S: Stream> Reader<'_, S> {
-    /// Reads until the connection is closed, fails, or has been silent for `silence`. This is cancel safe.
+    /// Reads until the connection is closed, fails, or falls silent while it is closing. This is cancel safe.
     /// It pauses while the batch or the WAL has less room than `needed`.
-    async fn read_to_end(&mut self, needed: Room, silence: Option<Duration>) {
+    async fn read_to_end(&mut self, needed: Room, phase: Phase) {
         loop {
-            let deadline = self.deadline(silence);
+            let deadline = self.deadline(phase);
             let reading = poll_fn(|context| self.poll_read(context, needed));
             let read = match deadline {
                 Some(deadline) => timeout_at(deadline, reading).await.unwrap_or(Read::TimedOut),
@@ -135,17 +154,19 @@ impl<S: Stream> Reader<'_, S> {
                     self.service.collector.wait_for_room(needed).await;
                     self.unfinished_since = Instant::now();
                 }
+                Read::Closed => return,
+                Read::TimedOut if phase == Phase::Closing => return,
                 // Only the wait for the rest of a message has timed out, so the connection stays open.
-                Read::TimedOut if silence.is_none() => self.flush(self.framer.holds_whole_message()),
-                Read::Closed | Read::TimedOut => return,
+                Read::TimedOut if self.framer.holds_whole_message() => self.flush(Flush::WholeMessage),
+                Read::TimedOut => self.flush(Flush::Everything),
             }
         }
     }
 
     /// Returns when the next read times out.
-    fn deadline(&self, silence: Option<Duration>) -> Option<Instant> {
-        if let Some(silence) = silence {
-            return Some(Instant::now() + silence);
+    fn deadline(&self, phase: Phase) -> Option<Instant> {
+        if phase == Phase::Closing {
+            return Some(Instant::now() + SILENCE);
         }
         if self.framer.unfinished_bytes() == 0 {
             return None;
@@ -194,12 +215,15 @@ impl<S: Stream> Reader<'_, S> {
         }
     }
 
-    /// Passes on what the framer holds. With `only_whole`, the start of a later message is kept.
-    fn flush(&mut self, only_whole: bool) {
+    /// Passes on what the framer holds.
+    fn flush(&mut self, extent: Flush) {
         let Reader { service, sender, framer, permit, .. } = self;
         service.collector.add(|encoder| {
             let take = |message: &[u8], is_cut| encoder.add(message, is_cut, sender, now_ns());
-            if only_whole { framer.release(take) } else { framer.flush(take) }
+            match extent {
+                Flush::WholeMessage => framer.release(take),
+                Flush::Everything => framer.flush(take),
+            }
         });
         permit.shrink_to(framer.unfinished_bytes() as u64);
     }
@@ -207,7 +231,6 @@ impl<S: Stream> Reader<'_, S> {
 
 impl<S: Stream> Drop for Reader<'_, S> {
     fn drop(&mut self) {
-        let only_whole = false;
-        self.flush(only_whole);
+        self.flush(Flush::Everything);
     }
 }
