@@ -5,6 +5,10 @@
 //! shard.
 //!
 //! The successor *offers* its destinations, and the [`Agreement`] says which of our backlogs they take.
+//!
+//! The successor discards a frame that it already has under the sender's node ID. So the ID of a connection is derived
+//! from the backlogs that the agreement leaves behind. But the offers only come over a connection. The first attempt
+//! therefore assumes that the successor takes everything, and is repeated under the right ID if that was wrong.
 
 use super::message_reader::{MessageReader, ReadFailure, ReceivedMessage};
 use crate::cluster_auth::{self, ANY_NAME, ClusterAuth, MemberKey, PeerMismatch, Role};
@@ -106,24 +110,26 @@ impl SuccessorConnection {
         name: &str,
     ) -> Result<SuccessorConnection, HandshakeError> {
         let store = releases.store();
-        // The node ID of a connection depends on the agreement, and that on the offers, which come over a connection.
-        let mut agreement = Agreement::default();
+        let own_node = store.directory().node();
+        let mut assumed = Agreement::default();
         for _ in 0..AGREEMENT_ATTEMPTS {
-            let node = |shard| agreement.sender(store.directory().node().of_shard(shard));
-            let connect = |shard| ShardConnection::connect(at, cluster_auth, store, node(shard), name);
-            let shards = try_join_all((0..store.shard_count()).map(connect)).await?;
+            let handshakes = (0..store.shard_count()).map(|shard| {
+                let node = assumed.sender(own_node.of_shard(shard));
+                ShardConnection::connect(at, cluster_auth, store, node, name)
+            });
+            let shards = try_join_all(handshakes).await?;
 
-            let offered = shards[0].offers.as_ref().map(|offers| Agreement::new(store, offers)).unwrap_or_default();
-            let is_agreed = offered.sender(store.directory().node()) == agreement.sender(store.directory().node());
-            agreement = offered;
+            let actual = shards[0].offers.as_ref().map(|offers| Agreement::new(store, offers)).unwrap_or_default();
+            let has_right_id = actual.sender(own_node) == assumed.sender(own_node);
             let connection =
-                SuccessorConnection { name: shards[0].successor.clone(), shards, agreement: agreement.clone() };
-            if is_agreed {
-                agreement.settle_samplers(releases);
+                SuccessorConnection { name: shards[0].successor.clone(), shards, agreement: actual.clone() };
+            if has_right_id {
+                actual.settle_samplers(releases);
                 return Ok(connection);
             }
-            // These connections have the wrong node ID. Close them without a report of what remains, and reconnect.
+            // Close without a report of what remains, and reconnect.
             connection.finish(None).await;
+            assumed = actual;
         }
         Err(HandshakeError::OffersChanged)
     }
@@ -235,23 +241,13 @@ impl ShardConnection {
         };
         cluster_auth.verify_peer(&connection, Role::Successor, node, &theirs)?;
 
-        let mut held = [0; Signal::ALL.len() + 1];
-        for _ in 0..held.len() {
-            let Message::Held(reported) = next(&mut responses).await? else {
-                return Err(HandshakeError::NoPositions);
-            };
-            if let Some(held) = held.get_mut(usize::from(reported.signal)) {
-                *held = reported.upto;
-            }
-        }
-
-        let mut offers = Vec::new();
-        for _ in 0..welcome.offers.unwrap_or_default() {
-            let Message::Offer(offer) = next(&mut responses).await? else { return Err(HandshakeError::NoOffers) };
-            offers.push(offer);
-        }
+        let held = read_positions(&mut responses).await?;
+        let offers = match welcome.offers {
+            Some(count) => Some(read_offers(&mut responses, count).await?),
+            None => None,
+        };
         Ok(ShardConnection {
-            offers: welcome.offers.map(|_| offers),
+            offers,
             endpoint,
             connection,
             control,
@@ -275,6 +271,31 @@ impl ShardConnection {
         self.connection.close(CLOSED, b"");
         let _ = timeout(CLOSE_TIMEOUT, self.endpoint.wait_idle()).await;
     }
+}
+
+/// Reads how far the successor already has each of our WALs.
+async fn read_positions(
+    responses: &mut MessageReader<RecvStream>,
+) -> Result<[u64; Signal::ALL.len() + 1], HandshakeError> {
+    let mut held = [0; Signal::ALL.len() + 1];
+    for _ in 0..held.len() {
+        let Message::Held(reported) = next(responses).await? else {
+            return Err(HandshakeError::NoPositions);
+        };
+        if let Some(held) = held.get_mut(usize::from(reported.signal)) {
+            *held = reported.upto;
+        }
+    }
+    Ok(held)
+}
+
+async fn read_offers(responses: &mut MessageReader<RecvStream>, count: u16) -> Result<Vec<Offer>, HandshakeError> {
+    let mut offers = Vec::new();
+    for _ in 0..count {
+        let Message::Offer(offer) = next(responses).await? else { return Err(HandshakeError::NoOffers) };
+        offers.push(offer);
+    }
+    Ok(offers)
 }
 
 async fn next(inbox: &mut MessageReader<RecvStream>) -> Result<Message, HandshakeError> {
@@ -308,41 +329,47 @@ pub enum HandOverScope {
 
 /// State shared by the writing and the reading half of one stream.
 struct HandOverStream<'a> {
-    transfer: RefCell<Outgoing<'a>>,
+    outgoing: RefCell<Outgoing<'a>>,
     /// Signals a new acknowledgement.
     acked: Notify,
 }
 
 /// Transfers the whole backlog of a WAL, with one stream for each epoch as in the edge protocol.
-async fn transfer_wal(transfer: Outgoing<'_>, connection: &Connection) -> Result<(), TransferError> {
-    let signal = number_of(&transfer);
-    let waiting: Vec<String> = transfer.destinations().iter().map(ToString::to_string).collect();
-    if waiting.len() > DESTINATIONS_MAX {
+async fn transfer_wal(outgoing: Outgoing<'_>, connection: &Connection) -> Result<(), TransferError> {
+    let signal = number_of(&outgoing);
+    let destinations: Vec<String> = outgoing.destinations().iter().map(ToString::to_string).collect();
+    if destinations.len() > DESTINATIONS_MAX {
         return Err(refused(format!(
             "the WAL has {} destinations, but at most {DESTINATIONS_MAX} can be handed over",
-            waiting.len()
+            destinations.len()
         )));
     }
 
-    let in_flight = HandOverStream { transfer: RefCell::new(transfer), acked: Notify::new() };
+    let in_flight = HandOverStream { outgoing: RefCell::new(outgoing), acked: Notify::new() };
     loop {
-        let range = in_flight.transfer.borrow_mut().open().map_err(refused)?;
+        let range = in_flight.outgoing.borrow_mut().open().map_err(refused)?;
         let Some(wal::EpochRange { epoch, first, next, last }) = range else { return Ok(()) };
         let (out, from) = connection.open_bi().await.map_err(broken)?;
-        let mut opening = Message::Begin(Begin { signal, epoch, first, next, last }).bytes(0);
-        for (at, id) in waiting.iter().enumerate() {
-            let last = at + 1 == waiting.len();
-            opening.extend(Message::Waiting(PendingDestination { id: id.clone(), last }).bytes(0));
-        }
+        let opening = opening_messages(Begin { signal, epoch, first, next, last }, &destinations);
 
         let (written, read_result) =
             tokio::join!(in_flight.write(out, opening), in_flight.read(MessageReader::new(from, None)));
         // The peer's reason is more useful than the stream's error.
         read_result.and(written)?;
-        if !in_flight.transfer.borrow().is_acknowledged() {
+        if !in_flight.outgoing.borrow().is_acknowledged() {
             return Err(broken("the stream ended before all frames were acknowledged"));
         }
     }
+}
+
+/// Encodes the start of a stream: `begin`, and the destinations for which its frames may be waiting.
+fn opening_messages(begin: Begin, destinations: &[String]) -> Vec<u8> {
+    let mut opening = Message::Begin(begin).bytes(0);
+    for (index, id) in destinations.iter().enumerate() {
+        let last = index + 1 == destinations.len();
+        opening.extend(Message::Waiting(PendingDestination { id: id.clone(), last }).bytes(0));
+    }
+    opening
 }
 
 impl HandOverStream<'_> {
@@ -350,7 +377,7 @@ impl HandOverStream<'_> {
         let gone = |e: quinn::WriteError| broken(format!("the connection was lost: {e}"));
         out.write_all(&opening).await.map_err(gone)?;
         loop {
-            let load = self.transfer.borrow_mut().next_item().map_err(refused)?;
+            let load = self.outgoing.borrow_mut().next_item().map_err(refused)?;
             match load {
                 HandOverItem::Gap { from, to, damaged } => {
                     let cause = if damaged > 0 { Cause::Damaged } else { Cause::Delivered };
@@ -381,7 +408,7 @@ impl HandOverStream<'_> {
         loop {
             match inbox.next().await {
                 Ok(Some(ReceivedMessage { message: Message::Durable(Ack { upto }), .. })) => {
-                    self.transfer.borrow_mut().ack(upto).map_err(broken)?;
+                    self.outgoing.borrow_mut().ack(upto).map_err(broken)?;
                     self.acked.notify_one();
                 }
                 Ok(Some(ReceivedMessage { message: Message::Refused(Refused { why, .. }), .. })) => {

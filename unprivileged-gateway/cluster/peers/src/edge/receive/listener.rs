@@ -1,4 +1,7 @@
 //! Binds the sockets for edges and for members, limits their connections, and starts a [`session`] for each.
+//!
+//! A session passes up to three phases, and each has its own limit. Over TCP, it first *opens a tunnel*, for which it
+//! holds a permit (its *turn*). It is then *in the handshake* until it has been *admitted* as the connection of a node.
 
 use super::context::{OPENING_TUNNELS_MAX, Parts, PeerAuth, SessionContext};
 use super::edge_access::{EdgeAccess, SharedState};
@@ -22,7 +25,6 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
@@ -198,40 +200,33 @@ impl Listener {
         let sessions_end = CancellationToken::new();
         let mut reload_check = tokio::time::interval(tls::CHECK_EVERY);
         loop {
-            let incoming = tokio::select! {
+            tokio::select! {
                 biased;
                 () = stopped.cancelled() => break,
-                _ = reload_check.tick() => {
-                    self.renew();
-                    continue;
-                }
-                Some(_) = sessions.join_next(), if !sessions.is_empty() => continue,
-                accepted = accept_tcp(self.tcp.as_deref()) => {
-                    let (_, address) = accepted;
-                    if let Some(turn) = self.turn_for(address, sessions.len())
-                        && let Some(configs) = self.configs.clone()
-                    {
-                        sessions.spawn(tcp::serve(self.context.clone(), configs, accepted, turn, sessions_end.clone()));
+                _ = reload_check.tick() => self.renew(),
+                Some(_) = sessions.join_next(), if !sessions.is_empty() => {}
+                accepted = accept_tcp(self.tcp.as_deref()) => self.start_tunnel(accepted, &mut sessions, &sessions_end),
+                incoming = self.endpoint.accept() => {
+                    let Some(incoming) = incoming else { break };
+                    if let Some(incoming) = self.screen_incoming(incoming, sessions.len()) {
+                        sessions.spawn(session::run(self.context.clone(), incoming, sessions_end.clone()));
                     }
-                    continue;
                 }
-                incoming = self.endpoint.accept() => incoming,
-            };
-            let Some(incoming) = incoming else { break };
-            if let Some(incoming) = self.screen_incoming(incoming, sessions.len()) {
-                sessions.spawn(session::run(self.context.clone(), incoming, sessions_end.clone()));
             }
         }
+        self.shut_down(sessions, sessions_end).await;
+    }
 
+    /// Ends the sessions, and closes the endpoint unless the next listener shares it.
+    async fn shut_down(self, mut sessions: JoinSet<()>, sessions_end: CancellationToken) {
         drop(self.tcp);
-        // `last_user` is `None` if the next listener shares the endpoint, which must then stay open.
-        let last_user = match self.context.listener {
+        let unshared_endpoint = match self.context.listener {
             PeerAuth::Edges(_) => Arc::into_inner(self.endpoint),
             // No reload replaces this listener. Its supervisor holds a clone only to restart it after a panic.
             PeerAuth::Members { .. } => Some(Arc::unwrap_or_clone(self.endpoint)),
         };
-        self.context.is_replaced.store(last_user.is_none(), Ordering::Relaxed);
-        if let Some(endpoint) = &last_user {
+        self.context.is_replaced.store(unshared_endpoint.is_none(), Ordering::Relaxed);
+        if let Some(endpoint) = &unshared_endpoint {
             endpoint.set_server_config(None);
         }
 
@@ -241,7 +236,7 @@ impl Listener {
             tracing::warn!("some edges did not get their last acknowledgement; they will resend");
         }
 
-        let Some(endpoint) = last_user else { return };
+        let Some(endpoint) = unshared_endpoint else { return };
         endpoint.close(CLOSED, b"the gateway has shut down");
         let _ = tokio::time::timeout(CLOSE_TIMEOUT, endpoint.wait_idle()).await;
     }
@@ -252,16 +247,28 @@ impl Listener {
         sessions.saturating_sub(self.context.connections.count() as usize + opening_tunnels)
     }
 
-    /// Returns the permit to open a tunnel, or `None` if the TCP connection is refused.
-    fn turn_for(&self, tcp_peer: SocketAddr, sessions: usize) -> Option<OwnedSemaphorePermit> {
-        let turn = self.context.tunnel_turns.clone().try_acquire_owned();
-        let turn = turn.inspect_err(|_| self.context.telemetry.edges().refused("crowded")).ok()?;
+    /// Starts the session of a TCP connection, or drops the connection if a limit is reached.
+    fn start_tunnel(
+        &self,
+        (stream, address): (TcpStream, SocketAddr),
+        sessions: &mut JoinSet<()>,
+        sessions_end: &CancellationToken,
+    ) {
+        let Ok(turn) = self.context.tunnel_turns.clone().try_acquire_owned() else {
+            self.context.telemetry.edges().refused("crowded");
+            return;
+        };
         // With its permit, this connection counts as an opening tunnel, so it must count as a session too.
-        self.has_room(tcp_peer, sessions + 1).then_some(turn)
+        if !self.check_room(address, sessions.len() + 1) {
+            return;
+        }
+        if let Some(configs) = self.configs.clone() {
+            sessions.spawn(tcp::serve(self.context.clone(), configs, (stream, address), turn, sessions_end.clone()));
+        }
     }
 
-    /// Counts and logs a refusal if there is no room for a further connection.
-    fn has_room(&self, address: SocketAddr, sessions: usize) -> bool {
+    /// Returns whether there is room for a further connection. If not, it counts and logs a refusal.
+    fn check_room(&self, address: SocketAddr, sessions: usize) -> bool {
         let admitted = self.context.connections.count() as usize;
         let in_handshake = self.in_handshake(sessions);
         let why = if admitted >= self.max_connections {
@@ -279,7 +286,7 @@ impl Listener {
 
     /// Returns `None` if the connection was refused or asked to validate its address.
     fn screen_incoming(&self, incoming: Incoming, sessions: usize) -> Option<Incoming> {
-        if !self.has_room(incoming.remote_address(), sessions) {
+        if !self.check_room(incoming.remote_address(), sessions) {
             incoming.refuse();
             return None;
         }

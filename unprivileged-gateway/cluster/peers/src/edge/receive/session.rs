@@ -5,25 +5,30 @@
 //!
 //! On the listener for members of the cluster, the peer proves the cluster key instead, and then hands over its backlog
 //! or sends queries.
+//!
+//! [`run`] finds out what the peer wants. A peer that sends records passes [`admit`], and stays in [`serve`] until the
+//! connection ends. The first stream is the *control stream*: the peer sends Hello on it, and gets Welcome or a
+//! refusal. The *fleet* is the list of nodes that report their state to this gateway.
 
 use super::super::message_reader::{MessageReader, ReceivedMessage};
 use super::context::{PeerAuth, SessionContext};
-use super::edge_access::{Credentials, REVOKED};
+use super::edge_access::{Credentials, EdgeAccess, REVOKED};
 use super::node_connections::NodeSlot;
 use super::responses::send_final;
 use super::signal_receiver::{self, SendingNode};
-use crate::cluster_auth::Role;
+use crate::cluster_auth::{ClusterAuth, Role};
 use crate::query::links::Registration;
 use crate::query::members;
 use crate::query::{Channel, Signals};
 use crate::wire::{
-    GoAway, Hello, KeyProof, Message, Permission, QUARANTINE, REVISION, Reason, Refused, Report, StoredUpTo, VERSION,
-    Welcome,
+    CertificateRequest, GoAway, Hello, KeyProof, Message, Permission, QUARANTINE, REVISION, Reason, Refused, Report,
+    StoredUpTo, VERSION, Welcome,
 };
 use api::NodeReport;
 use model::signal::Signal;
 use quinn::{Connection, Incoming, RecvStream, SendStream, VarInt};
 use std::net::SocketAddr;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -61,13 +66,29 @@ struct Control {
 /// A peer that may send records.
 struct Admitted {
     hello: Hello,
+    verified: Verified,
+    _slot: NodeSlot,
+}
+
+/// The result of authenticating a peer.
+#[derive(Default)]
+struct Verified {
     credentials: Credentials,
     /// The verified name of an edge. It is empty for a member.
     name: String,
     name_label: Option<Arc<NameLabel>>,
     /// This side's proof for a member.
     own_proof: Option<KeyProof>,
-    _slot: NodeSlot,
+}
+
+/// Why the session of an admitted peer ends.
+enum SessionEnd {
+    /// This side asks the peer to disconnect.
+    GoAway(GoAway),
+    Revoked,
+    Lost(quinn::ConnectionError),
+    /// The peer has closed the control stream, or violated the protocol on it.
+    ClosedByPeer,
 }
 
 pub(super) async fn run(context: Arc<SessionContext>, incoming: Incoming, stopped: CancellationToken) {
@@ -89,42 +110,65 @@ pub(super) async fn run(context: Arc<SessionContext>, incoming: Incoming, stoppe
         return;
     }
 
-    let (mut control, hello) = match (timeout(HANDSHAKE_MAX, first_message(&connection)).await, &context.listener) {
-        (Ok(Some((control, Message::Hello(hello)))), _) => (control, hello),
-        // An edge that joins gets only its certificate on this connection.
-        (Ok(Some((mut control, Message::CertificateRequest(request)))), PeerAuth::Edges(edges)) => {
-            match edges.join(&connection, &request).await {
-                Ok(certificate) => {
-                    drop(timeout(ISSUED_MAX, send_final(&mut control.out, Message::Issued(certificate))).await)
-                }
-                Err(refused) => return refuse(&context, &connection, control, refused).await,
-            }
-            return connection.close(CLOSED, b"");
+    let first = timeout(HANDSHAKE_MAX, first_message(&connection)).await;
+    match (first, &context.listener) {
+        (Ok(Some((control, Message::Hello(hello)))), _) => {
+            admit_and_serve(&context, &connection, address, control, hello, stopped).await;
+        }
+        (Ok(Some((control, Message::CertificateRequest(request)))), PeerAuth::Edges(edges)) => {
+            serve_join(&context, &connection, control, edges, &request).await;
         }
         _ => {
             tracing::warn!(%address, "refused a gateway: it did not send Hello");
             context.telemetry.edges().refused(Reason::Malformed.name());
-            return connection.close(REFUSED, b"expected Hello");
+            connection.close(REFUSED, b"expected Hello");
         }
-    };
+    }
+}
 
+/// Gives an edge its first certificate in exchange for a token. The edge must then connect again to send records.
+async fn serve_join(
+    context: &SessionContext,
+    connection: &Connection,
+    mut control: Control,
+    edges: &EdgeAccess,
+    request: &CertificateRequest,
+) {
+    match edges.join(connection, request).await {
+        Ok(certificate) => {
+            let _ = timeout(ISSUED_MAX, send_final(&mut control.out, Message::Issued(certificate))).await;
+            connection.close(CLOSED, b"");
+        }
+        Err(refused) => refuse(context, connection, control, refused).await,
+    }
+}
+
+/// Handles a peer that has sent Hello, and lists it as connected while it is served.
+async fn admit_and_serve(
+    context: &Arc<SessionContext>,
+    connection: &Connection,
+    address: SocketAddr,
+    mut control: Control,
+    hello: Hello,
+    stopped: CancellationToken,
+) {
     let (node, name) = (hello.node.to_string(), hello.name.clone());
-    let admitted = match admit(&context, &connection, &mut control, hello).await {
+    let admitted = match admit(context, connection, &mut control, hello).await {
         Ok(admitted) => admitted,
         Err(refused) => {
             tracing::warn!(%address, node, name, why = refused.why, "refused a gateway");
-            list_as_refused(&context, &connection, name, &refused);
-            return refuse(&context, &connection, control, refused).await;
+            list_as_refused(context, connection, name, &refused);
+            return refuse(context, connection, control, refused).await;
         }
     };
 
-    let certificate = admitted.credentials.names.clone();
+    let certificate = admitted.verified.credentials.names.clone();
     tracing::info!(%address, node, name, certificate = certificate.join(" "), "an edge has connected");
     let peer =
         api::ConnectedEdge { name: name.clone(), certificate, address: address.to_string(), since_ms: unix_ms() };
     context.telemetry.edges().arrived(node.clone(), peer);
-    let _listed = list_for_queries(&context, &connection, &admitted.hello);
-    let why = serve(&context, &connection, &mut control, &admitted, stopped).await;
+    let _listed = list_for_queries(context, connection, &admitted.hello);
+    let why = serve(context, connection, &mut control, &admitted, stopped).await;
     context.telemetry.edges().left(&node);
     tracing::info!(%address, node, name, why, "an edge has disconnected");
 }
@@ -186,46 +230,61 @@ async fn admit(
     control: &mut Control,
     hello: Hello,
 ) -> Result<Admitted, Refused> {
-    let refused = |reason, after_ms, why: String| Refused { reason, after_ms, at: 0, why };
     if hello.version != VERSION {
         let why = format!(
             "the core uses version {VERSION} of the edge protocol, but the edge uses version {}; update both",
             hello.version
         );
-        return Err(refused(Reason::Version, RETRY_AFTER_MS, why));
+        return Err(refusal(Reason::Version, RETRY_AFTER_MS, why));
     }
 
-    let mut credentials = Credentials::default();
-    let mut name = String::new();
-    let mut name_label = None;
-    let mut own_proof = None;
-    match &context.listener {
-        PeerAuth::Edges(edges) => {
-            credentials = edges.credentials(connection);
-            name = edges.admit(hello.node, &credentials).await?;
-            if let Some(label) = &edges.name_label {
-                let label = NameLabel::new(label, &name)
-                    .map_err(|error| refused(Reason::Name, RETRY_AFTER_MS, error.to_string()))?;
-                name_label = Some(Arc::new(label));
-            }
-        }
-        PeerAuth::Members { cluster_auth, .. } => {
-            let Ok(Ok(Some(ReceivedMessage { message: Message::KeyProof(key_proof), .. }))) =
-                timeout(HANDSHAKE_MAX, control.inbox.next()).await
-            else {
-                return Err(refused(Reason::Malformed, RETRY_AFTER_MS, "expected a key proof".into()));
-            };
-            let checked = cluster_auth.verify_peer(connection, Role::LeavingNode, hello.node, &key_proof);
-            let key = checked.map_err(|mismatch| refused(Reason::Key, RETRY_AFTER_MS, mismatch.to_string()))?;
-            // An earlier version hands over only to a member that reports the same `send` section as its own.
-            let proof = key.proof(connection, Role::Successor, &hello.node.0);
-            own_proof = proof.map(|proof| KeyProof { proof, rules: key_proof.rules });
-        }
-    }
+    let verified = match &context.listener {
+        PeerAuth::Edges(edges) => verify_edge(edges, connection, &hello).await?,
+        PeerAuth::Members { cluster_auth, .. } => verify_member(cluster_auth, connection, control, &hello).await?,
+    };
 
     let slot = context.connections.take(hello.node, hello.epoch, connection).await;
-    let slot = slot.map_err(|taken| refused(Reason::InUse, IN_USE_RETRY_AFTER_MS, taken.to_string()))?;
-    Ok(Admitted { hello, credentials, name, name_label, own_proof, _slot: slot })
+    let slot = slot.map_err(|taken| refusal(Reason::InUse, IN_USE_RETRY_AFTER_MS, taken.to_string()))?;
+    Ok(Admitted { hello, verified, _slot: slot })
+}
+
+/// Checks that the edge's certificate allows it to use the node ID of its Hello.
+async fn verify_edge(edges: &EdgeAccess, connection: &Connection, hello: &Hello) -> Result<Verified, Refused> {
+    let credentials = edges.credentials(connection);
+    let name = edges.admit(hello.node, &credentials).await?;
+
+    let mut name_label = None;
+    if let Some(label) = &edges.name_label {
+        let label =
+            NameLabel::new(label, &name).map_err(|error| refusal(Reason::Name, RETRY_AFTER_MS, error.to_string()))?;
+        name_label = Some(Arc::new(label));
+    }
+    Ok(Verified { credentials, name, name_label, own_proof: None })
+}
+
+/// Reads and checks the member's proof of the cluster key, and prepares ours.
+async fn verify_member(
+    cluster_auth: &ClusterAuth,
+    connection: &Connection,
+    control: &mut Control,
+    hello: &Hello,
+) -> Result<Verified, Refused> {
+    let received = timeout(HANDSHAKE_MAX, control.inbox.next()).await;
+    let Ok(Ok(Some(ReceivedMessage { message: Message::KeyProof(key_proof), .. }))) = received else {
+        return Err(refusal(Reason::Malformed, RETRY_AFTER_MS, "expected a key proof".into()));
+    };
+    let checked = cluster_auth.verify_peer(connection, Role::LeavingNode, hello.node, &key_proof);
+    let key = checked.map_err(|mismatch| refusal(Reason::Key, RETRY_AFTER_MS, mismatch.to_string()))?;
+
+    let proof = key.proof(connection, Role::Successor, &hello.node.0);
+    // `rules` is a hash of the `send` section. An earlier version hands over only to a member that reports the same
+    // hash, so the peer gets its own back.
+    let own_proof = proof.map(|proof| KeyProof { proof, rules: key_proof.rules });
+    Ok(Verified { own_proof, ..Verified::default() })
+}
+
+fn refusal(reason: Reason, after_ms: u32, why: String) -> Refused {
+    Refused { reason, after_ms, at: 0, why }
 }
 
 /// Resolves when an edge has been revoked.
@@ -248,11 +307,11 @@ async fn welcome(context: &SessionContext, control: &mut Control, admitted: &Adm
         offers: Some(u16::try_from(offers.len()).unwrap_or(u16::MAX)),
         takes_history: is_member,
         revision: REVISION,
-        is_renewal_due: admitted.credentials.joined.as_ref().is_some_and(|joined| joined.is_renewal_due),
+        is_renewal_due: admitted.verified.credentials.joined.as_ref().is_some_and(|joined| joined.is_renewal_due),
     });
     control.out.write_all(&welcome.bytes(0)).await.map_err(|error| error.to_string())?;
 
-    if let Some(own_proof) = admitted.own_proof {
+    if let Some(own_proof) = admitted.verified.own_proof {
         send_progress(context, control, &admitted.hello, own_proof).await?;
     }
     let offers: Vec<u8> = offers.into_iter().flat_map(|offer| Message::Offer(offer).bytes(0)).collect();
@@ -265,8 +324,8 @@ async fn record_report(context: &SessionContext, admitted: &Admitted, Report { n
     let offset_ms = (sent_ms > 0).then(|| sent_ms.wrapping_sub(unix_ms()).cast_signed());
     let id = admitted.hello.node.to_string();
     let fleet = context.telemetry.fleet();
-    let is_new = !fleet.has_edge(&admitted.name);
-    fleet.record_edge(id, &admitted.name, node, offset_ms, Instant::now());
+    let is_new = !fleet.has_edge(&admitted.verified.name);
+    fleet.record_edge(id, &admitted.verified.name, node, offset_ms, Instant::now());
 
     if is_new {
         context.queries.save_edges().await;
@@ -285,59 +344,97 @@ async fn serve(
         return why;
     }
 
-    let Admitted { hello, credentials, name_label, .. } = admitted;
-    let origin = SendingNode { node: hello.node, turns: Arc::default(), name_label: name_label.clone() };
-    let mut revocation = std::pin::pin!(revocation(context, credentials));
     let leaving = CancellationToken::new();
     let mut receivers = JoinSet::new();
+    let end = accept_streams(context, connection, control, admitted, &mut receivers, &leaving, &stopped).await;
+    match end {
+        SessionEnd::GoAway(go_away) => {
+            let _ = timeout(SETTLE_MAX, control.out.write_all(&Message::Leaving(go_away).bytes(0))).await;
+            leaving.cancel();
+            close(connection, control, receivers, go_away).await
+        }
+        SessionEnd::Revoked => {
+            connection.close(REFUSED, REVOKED.as_bytes());
+            receivers.shutdown().await;
+            "the edge has been revoked".to_owned()
+        }
+        SessionEnd::Lost(error) => {
+            // The appended frames remain in the WAL.
+            receivers.shutdown().await;
+            error.to_string()
+        }
+        SessionEnd::ClosedByPeer => {
+            receivers.shutdown().await;
+            connection.close(CLOSED, b"");
+            "the edge closed the connection".to_owned()
+        }
+    }
+}
+
+/// Starts a receiver for each new stream, and handles the control stream, until the session must end. The listener
+/// cancels `stopped` to end the session, and the caller then cancels `leaving` to end the receivers.
+async fn accept_streams(
+    context: &Arc<SessionContext>,
+    connection: &Connection,
+    control: &mut Control,
+    admitted: &Admitted,
+    receivers: &mut JoinSet<()>,
+    leaving: &CancellationToken,
+    stopped: &CancellationToken,
+) -> SessionEnd {
+    let Verified { credentials, name_label, .. } = &admitted.verified;
+    let origin = SendingNode { node: admitted.hello.node, turns: Arc::default(), name_label: name_label.clone() };
+    let mut revocation = std::pin::pin!(revocation(context, credentials));
     let age = tokio::time::sleep(context.max_age.mul_f64(1.0 - AGE_JITTER * fastrand::f64()));
     tokio::pin!(age);
-    let go_away = loop {
+    loop {
         tokio::select! {
             () = stopped.cancelled() => {
                 // `Draining` would send the edge to another core, which is needless if only the listener is replaced.
-                break if context.is_replaced.load(Ordering::Relaxed) { GoAway::Aged } else { GoAway::Draining };
+                let is_replaced = context.is_replaced.load(Ordering::Relaxed);
+                return SessionEnd::GoAway(if is_replaced { GoAway::Aged } else { GoAway::Draining });
             }
-            () = &mut revocation => {
-                connection.close(REFUSED, REVOKED.as_bytes());
-                receivers.shutdown().await;
-                return "the edge has been revoked".to_owned();
-            }
-            () = &mut age => break GoAway::Aged,
+            () = &mut revocation => return SessionEnd::Revoked,
+            () = &mut age => return SessionEnd::GoAway(GoAway::Aged),
             Some(_) = receivers.join_next(), if !receivers.is_empty() => {}
             stream = connection.accept_bi() => match stream {
                 Ok((out, from)) => {
                     receivers.spawn(signal_receiver::run(context.clone(), origin.clone(), out, from, leaving.clone()));
                 }
-                Err(e) => {
-                    // The connection is lost, but the appended frames remain in the WAL.
-                    receivers.shutdown().await;
-                    return e.to_string();
-                }
+                Err(error) => return SessionEnd::Lost(error),
             },
-            received = control.inbox.next() => match (&context.listener, received.ok().flatten().map(|r| r.message)) {
-                (PeerAuth::Members { orphans, .. }, Some(Message::Remains(remains))) => {
-                    orphans.note(&hello.name, remains);
+            received = control.inbox.next() => {
+                let Ok(Some(received)) = received else { return SessionEnd::ClosedByPeer };
+                let flow = handle_control_message(context, control, admitted, received.message).await;
+                if flow.is_break() {
+                    return SessionEnd::ClosedByPeer;
                 }
-                (PeerAuth::Edges(_), Some(Message::Report(report))) => record_report(context, admitted, report).await,
-                (PeerAuth::Edges(edges), Some(Message::CertificateRequest(request))) => {
-                    if let Some(certificate) = edges.renew(credentials, &request) {
-                        let issued = Message::Issued(certificate).bytes(0);
-                        let _ = timeout(ISSUED_MAX, control.out.write_all(&issued)).await;
-                    }
-                }
-                // The edge has closed the stream or violated the protocol.
-                _ => {
-                    receivers.shutdown().await;
-                    connection.close(CLOSED, b"");
-                    return "the edge closed the connection".to_owned();
-                }
-            },
+            }
         }
-    };
-    let _ = timeout(SETTLE_MAX, control.out.write_all(&Message::Leaving(go_away).bytes(0))).await;
-    leaving.cancel();
-    close(connection, control, receivers, go_away).await
+    }
+}
+
+/// Returns `Break` for a message that this kind of peer must not send.
+async fn handle_control_message(
+    context: &SessionContext,
+    control: &mut Control,
+    admitted: &Admitted,
+    message: Message,
+) -> ControlFlow<()> {
+    match (&context.listener, message) {
+        (PeerAuth::Members { orphans, .. }, Message::Remains(remains)) => {
+            orphans.note(&admitted.hello.name, remains);
+        }
+        (PeerAuth::Edges(_), Message::Report(report)) => record_report(context, admitted, report).await,
+        (PeerAuth::Edges(edges), Message::CertificateRequest(request)) => {
+            if let Some(certificate) = edges.renew(&admitted.verified.credentials, &request) {
+                let issued = Message::Issued(certificate).bytes(0);
+                let _ = timeout(ISSUED_MAX, control.out.write_all(&issued)).await;
+            }
+        }
+        _ => return ControlFlow::Break(()),
+    }
+    ControlFlow::Continue(())
 }
 
 /// Lets the streams send their last acknowledgements, and closes. Returns the reason.

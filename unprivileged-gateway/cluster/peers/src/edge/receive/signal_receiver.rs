@@ -7,7 +7,9 @@
 //! A member that leaves the cluster sends its backlog in the same way, and also its *history*, the delivered records
 //! that it retains. A stream is *ahead* if it carries new frames while another stream carries the older backlog.
 //!
-//! A message goes from `inbox` through `unpacker` to `pending`, and then waits in `appended` for its sync.
+//! A message goes from `inbox` through `unpacker` to `pending`, and then waits in `appended` for its sync. A *pack* or
+//! a *bundle* is several messages that are compressed together. A *gap* is a range of sequence numbers that the sender
+//! will not send.
 
 use super::super::message_reader::{MessageReader, ReadFailure, ReceivedMessage};
 use super::super::{frame_work, hop_limit_message};
@@ -66,6 +68,14 @@ pub(super) struct StreamLocks {
     ahead: Mutex<()>,
 }
 
+/// What the first message of a stream says.
+struct Opening {
+    begin: Begin,
+    is_ahead: bool,
+    has_packs: bool,
+}
+
+/// Why a stream ends.
 enum End {
     /// The edge has finished the stream.
     Finished,
@@ -84,7 +94,7 @@ struct UnsyncedFrames {
 }
 
 /// A message that is read but not yet appended to the WAL.
-struct PendingFrame {
+struct PendingMessage {
     message: Message,
     payload: Bytes,
     since: Instant,
@@ -100,20 +110,21 @@ struct SignalReceiver {
     node: NodeId,
     name_label: Option<Arc<NameLabel>>,
     /// The destinations that wait for the frames of a leaving member.
-    waiting: Incoming,
+    destinations: Incoming,
     stream: Stream,
     inbox: MessageReader<RecvStream>,
     out: SendStream,
     /// Changes after each commit of the WAL.
-    rounds: watch::Receiver<u64>,
+    commits: watch::Receiver<u64>,
     /// The sequence number that is expected next.
     next: u64,
     acked: u64,
     appended: VecDeque<UnsyncedFrames>,
     /// The total bytes of `appended`.
-    unsynced: u64,
+    unsynced_bytes: u64,
+    /// The payload bytes of all attempts to append. Only the space check for a history uses it.
     history_bytes: u64,
-    pending: Option<PendingFrame>,
+    pending: Option<PendingMessage>,
     unpacker: Unpacker,
 }
 
@@ -125,12 +136,9 @@ pub(super) async fn run(
     leaving: CancellationToken,
 ) {
     let mut inbox = MessageReader::new(from, Some(context.budget.clone()));
-    let first = inbox.next().await.ok().flatten().map(|arrived| arrived.message);
-    // An edge that can send packs starts with `Open`. Other senders start with `Begin`.
-    let (Open { begin, is_ahead }, has_packs) = match (first, &context.listener) {
-        (Some(Message::Begin(begin)), _) => (Open { begin, is_ahead: false }, false),
-        (Some(Message::Open(open)), PeerAuth::Edges(_)) => (open, true),
-        _ => return context.telemetry.edges().refused(Reason::Malformed.name()),
+    let Some(Opening { begin, is_ahead, has_packs }) = read_opening(&context, &mut inbox).await else {
+        context.telemetry.edges().refused(Reason::Malformed.name());
+        return;
     };
     if let (QUARANTINE, PeerAuth::Members { .. }) = (begin.signal, &context.listener) {
         return quarantine::run(&context, origin.node, begin, inbox, out).await;
@@ -151,30 +159,27 @@ pub(super) async fn run(
         context.telemetry.edges().refused(Reason::Unserved.name());
         return send_final(&mut out, Message::Refused(refused(Reason::Unserved, UNSERVED, why))).await;
     };
-    let waiting = match context.listener {
-        PeerAuth::Edges(_) => Incoming::default(),
-        PeerAuth::Members { .. } => match read_destinations(&context, signal, &mut inbox).await {
-            Ok(waiting) => waiting,
-            Err(refused) => return send_final(&mut out, Message::Refused(refused)).await,
-        },
+    let destinations = match read_destinations(&context, signal, &mut inbox).await {
+        Ok(destinations) => destinations,
+        Err(refused) => return send_final(&mut out, Message::Refused(refused)).await,
     };
 
-    let rounds = log.committer.rounds();
+    let commits = log.committer.rounds();
     let node = origin.node;
     let stream = Stream::Gateway(node, begin.epoch);
     let mut receiver = SignalReceiver {
         signal,
         source: context.source(),
-        waiting,
+        destinations,
         node,
         stream,
         inbox,
         out,
-        rounds,
+        commits,
         next: begin.next,
         acked: begin.next,
         appended: VecDeque::new(),
-        unsynced: 0,
+        unsynced_bytes: 0,
         history_bytes: 0,
         pending: None,
         unpacker: Unpacker::default(),
@@ -183,19 +188,32 @@ pub(super) async fn run(
         begin,
         context,
     };
-    let end = match receiver.begin(has_packs).await {
-        Ok(()) => receiver.serve(&leaving).await.err().unwrap_or(End::Finished),
-        Err(end) => end,
-    };
+    let end = receiver.serve(has_packs, &leaving).await.err().unwrap_or(End::Finished);
     receiver.finish(end).await;
 }
 
-/// Reads the destinations of a leaving node's frames, and registers them in the WAL.
+/// An edge that can send packs starts with `Open`, and other senders with `Begin`. Returns `None` for anything else.
+async fn read_opening(context: &SessionContext, inbox: &mut MessageReader<RecvStream>) -> Option<Opening> {
+    let Ok(Some(first)) = inbox.next().await else { return None };
+    match (first.message, &context.listener) {
+        (Message::Begin(begin), _) => Some(Opening { begin, is_ahead: false, has_packs: false }),
+        (Message::Open(Open { begin, is_ahead }), PeerAuth::Edges(_)) => {
+            Some(Opening { begin, is_ahead, has_packs: true })
+        }
+        _ => None,
+    }
+}
+
+/// Reads the destinations of a leaving member's frames, and registers them in the WAL. An edge names none.
 async fn read_destinations(
     context: &Arc<SessionContext>,
     signal: Signal,
     inbox: &mut MessageReader<RecvStream>,
 ) -> Result<Incoming, Refused> {
+    if matches!(context.listener, PeerAuth::Edges(_)) {
+        return Ok(Incoming::default());
+    }
+
     let mut ids = Vec::new();
     loop {
         match inbox.next().await {
@@ -219,23 +237,41 @@ fn malformed(why: &Malformed) -> End {
     End::Refused(refused(Reason::Malformed, RETRY_AFTER, why.to_string()))
 }
 
+/// Rejects the frame `seq` permanently, so that an edge does not send it again.
+fn unacceptable_frame(seq: u64, why: String) -> End {
+    End::Refused(Refused { at: seq, ..refused(Reason::UnacceptableFrame, Duration::ZERO, why) })
+}
+
+/// Returns the payload with the label, and updates the size and the codec in `frame`.
+async fn add_name_label(label: Arc<NameLabel>, frame: &mut Frame, payload: Bytes, budget: u64) -> Result<Bytes, End> {
+    let Frame { codec, raw_len, seq, .. } = *frame;
+    let labelled = frame_work::run(raw_len, move || {
+        let raw = label.add_to_stored(codec, raw_len, &payload, budget).map_err(|error| error.to_string())?;
+        Ok((raw.len() as u32, frame_codec::recompress(codec, raw)))
+    });
+    let (new_raw_len, (new_codec, new_payload)) = labelled.await.map_err(|why| unacceptable_frame(seq, why))?;
+
+    frame.raw_len = new_raw_len;
+    frame.codec = new_codec;
+    Ok(new_payload)
+}
+
 impl SignalReceiver {
-    /// Registers the stream in the WAL, and tells an edge that sends packs what the core already has.
-    async fn begin(&mut self, has_packs: bool) -> Result<(), End> {
-        let SessionContext { intake, budget, listener, .. } = &*self.context;
-        let store = intake.store();
+    /// Tells the WAL where the sender's backlog begins.
+    fn register_backlog(&self) -> Result<(), End> {
         let Begin { epoch, first, next, .. } = self.begin;
-        if !self.is_ahead {
-            let begun = store.begin_relay(self.signal, self.node, epoch, first, next);
-            begun.map_err(|refusal| self.refusal_without_frame(&refusal))?;
-        }
-        if !has_packs {
-            return Ok(());
-        }
+        let begun = self.context.intake.store().begin_relay(self.signal, self.node, epoch, first, next);
+        begun.map_err(|refusal| self.refusal_without_frame(&refusal))?;
+        Ok(())
+    }
+
+    /// Prepares for packs, and tells the edge what the core already has.
+    async fn send_ready(&mut self) -> Result<(), End> {
+        let SessionContext { intake, budget, listener, .. } = &*self.context;
         let PeerAuth::Edges(edges) = listener else { return Ok(()) };
 
         // These are the sequence numbers that the core has. Each stream that is ahead may add a separate range.
-        let ranges = store.synced_watermark(self.signal, &self.stream).unwrap_or_default().ranges;
+        let ranges = intake.store().synced_watermark(self.signal, &self.stream).unwrap_or_default().ranges;
         if self.is_ahead && ranges.len() >= RANGES_MAX {
             let why = "the backlog has been overtaken too often".to_owned();
             return Err(End::Refused(refused(Reason::Order, RETRY_AFTER, why)));
@@ -245,7 +281,7 @@ impl SignalReceiver {
         let (pack_history_bytes, partial) =
             self.unpacker.accept_packs(self.signal, &edges.shared.histories, budget, file).await;
         // The first range may have gaps for records that the edge has dropped, which it must not count as sent.
-        let held = ranges.into_iter().filter(|(from, _)| *from > next).map(|(from, to)| from..to).collect();
+        let held = ranges.into_iter().filter(|(from, _)| *from > self.begin.next).map(|(from, to)| from..to).collect();
         self.write(Message::Ready(Ready { history: pack_history_bytes, partial, held })).await
     }
 
@@ -255,20 +291,23 @@ impl SignalReceiver {
     }
 
     /// Receives until the edge finishes the stream. Any other ending is returned as the error.
-    async fn serve(&mut self, leaving: &CancellationToken) -> Result<(), End> {
-        loop {
-            self.append_pending().await?;
-            while self.pending.is_none() && self.unsynced < UNSYNCED_MAX && self.unpack().await? {
-                self.append_pending().await?;
-                tokio::task::yield_now().await;
-            }
+    async fn serve(&mut self, has_packs: bool, leaving: &CancellationToken) -> Result<(), End> {
+        if !self.is_ahead {
+            self.register_backlog()?;
+        }
+        if has_packs {
+            self.send_ready().await?;
+        }
 
-            let can_read = self.pending.is_none() && self.unpacker.is_empty() && self.unsynced < UNSYNCED_MAX;
+        loop {
+            self.append_received().await?;
+
+            let can_read = self.has_room() && self.unpacker.is_empty();
             let awaits_commit = self.pending.is_some() || !self.appended.is_empty();
             let disk_deadline = self.pending.as_ref().map_or_else(Instant::now, |pending| pending.since) + DISK_TIMEOUT;
             tokio::select! {
                 () = leaving.cancelled() => return Err(End::Leaving),
-                _ = self.rounds.changed(), if awaits_commit => self.acknowledge().await?,
+                _ = self.commits.changed(), if awaits_commit => self.acknowledge().await?,
                 // A stalled disk sends no event, so only a deadline can end the wait for its commit.
                 () = tokio::time::sleep_until(disk_deadline), if self.pending.is_some() => {
                     let why = format!("the disk of the core's {} WAL is too slow", self.signal);
@@ -283,6 +322,23 @@ impl SignalReceiver {
         }
     }
 
+    /// Whether the disk keeps up, so that a further message may become the pending one.
+    fn has_room(&self) -> bool {
+        self.pending.is_none() && self.unsynced_bytes < UNSYNCED_MAX
+    }
+
+    /// Appends the pending message, and then those of the open bundle or pack while there is room.
+    async fn append_received(&mut self) -> Result<(), End> {
+        self.append_pending().await?;
+        while self.has_room() {
+            let Some(unpacked) = self.next_unpacked().await? else { break };
+            self.make_pending(unpacked).await?;
+            self.append_pending().await?;
+            tokio::task::yield_now().await;
+        }
+        Ok(())
+    }
+
     fn end_for_read_failure(&self, fault: ReadFailure) -> End {
         let why = fault.to_string();
         match fault {
@@ -294,11 +350,12 @@ impl SignalReceiver {
                     return End::Refused(refused(Reason::Malformed, RETRY_AFTER, why));
                 };
                 self.context.telemetry.refused(self.source, self.signal, "too_large", items.into());
-                End::Refused(Refused { at, ..refused(Reason::UnacceptableFrame, Duration::ZERO, why) })
+                unacceptable_frame(at, why)
             }
         }
     }
 
+    /// Opens a bundle or a pack. Any other message becomes the pending one.
     async fn take(&mut self, arrived: ReceivedMessage) -> Result<(), End> {
         match self.unpacker.take(arrived).map_err(|error| malformed(&error))? {
             Some(arrived) => self.make_pending(arrived).await,
@@ -306,11 +363,10 @@ impl SignalReceiver {
         }
     }
 
-    /// Makes the next message of a bundle or a pack the pending one. Returns false if there is none.
-    async fn unpack(&mut self) -> Result<bool, End> {
+    /// Returns the next message of the open bundle or pack.
+    async fn next_unpacked(&mut self) -> Result<Option<ReceivedMessage>, End> {
         match self.unpacker.next().await {
-            Ok(Some(unpacked)) => self.make_pending(unpacked).await.map(|()| true),
-            Ok(None) => Ok(false),
+            Ok(unpacked) => Ok(unpacked),
             Err(UnpackFailure::Read(fault)) => Err(self.end_for_read_failure(fault)),
             Err(UnpackFailure::Unavailable(why)) => Err(End::Refused(refused(Reason::Unavailable, RETRY_AFTER, why))),
         }
@@ -322,54 +378,48 @@ impl SignalReceiver {
         ReceivedMessage { mut message, mut payload, permit }: ReceivedMessage,
     ) -> Result<(), End> {
         if let (Some(label), Message::Frame(frame)) = (self.name_label.clone(), &mut message) {
-            let Frame { codec, raw_len, seq, .. } = *frame;
-            let budget = self.context.budget.limit();
-            let labelled = frame_work::run(raw_len, move || {
-                let raw = label.add_to_stored(codec, raw_len, &payload, budget).map_err(|error| error.to_string())?;
-                Ok((raw.len() as u32, frame_codec::recompress(codec, raw)))
-            });
-            (frame.raw_len, (frame.codec, payload)) = labelled.await.map_err(|why| {
-                End::Refused(Refused { at: seq, ..refused(Reason::UnacceptableFrame, Duration::ZERO, why) })
-            })?;
+            payload = add_name_label(label, frame, payload, self.context.budget.limit()).await?;
         }
 
-        self.pending = Some(PendingFrame { message, payload, since: Instant::now(), _permit: permit });
+        self.pending = Some(PendingMessage { message, payload, since: Instant::now(), _permit: permit });
         Ok(())
     }
 
     /// Appends the pending frame or gap. A frame stays pending while the disk is slow.
     async fn append_pending(&mut self) -> Result<(), End> {
         let Some(pending) = self.pending.take() else { return Ok(()) };
-        match &pending.message {
-            Message::Frame(frame) => {
-                self.check_order(frame.seq, frame.seq.saturating_add(1))?;
-                // A hand-over is not a hop, because its sender exits and cannot form a loop.
-                if self.source == Source::Edge && frame.hops >= HOPS_MAX {
-                    self.context.telemetry.refused(self.source, self.signal, "hops", frame.items.into());
-                    return Err(End::Refused(Refused {
-                        at: frame.seq,
-                        ..refused(Reason::UnacceptableFrame, Duration::ZERO, hop_limit_message())
-                    }));
-                }
+        match pending.message {
+            Message::Frame(frame) => self.append_frame(frame, pending).await,
+            Message::Gap(gap) => self.append_gap(&gap),
+            _ => Err(End::Refused(refused(Reason::Malformed, RETRY_AFTER, "expected a frame or a gap".to_owned()))),
+        }
+    }
 
-                self.check_space_for_history(frame, pending.payload.len() as u64)?;
-                match self.relay(*frame, pending.payload.clone()).await {
-                    Ok(is_new) => {
-                        let bytes = pending.payload.len() as u64;
-                        let items = if is_new { frame.items.into() } else { 0 };
-                        self.next = frame.seq + 1;
-                        self.unsynced += bytes;
-                        self.appended.push_back(UnsyncedFrames { end: self.next, items, bytes });
-                    }
-                    Err(refusal) if refusal.reason == RefusalReason::DiskSlow => self.pending = Some(pending),
-                    Err(refusal) => return Err(self.refusal(&refusal, frame.seq, frame.items.into())),
-                }
+    /// `frame` is the message of `pending`.
+    async fn append_frame(&mut self, frame: Frame, pending: PendingMessage) -> Result<(), End> {
+        let bytes = pending.payload.len() as u64;
+        self.check_order(frame.seq, frame.seq.saturating_add(1))?;
+        self.check_hops(&frame)?;
+        self.check_space_for_history(&frame, bytes)?;
+
+        match self.relay(frame, pending.payload.clone()).await {
+            Ok(is_new) => {
+                let items = if is_new { frame.items.into() } else { 0 };
+                self.next = frame.seq + 1;
+                self.unsynced_bytes += bytes;
+                self.appended.push_back(UnsyncedFrames { end: self.next, items, bytes });
             }
-            Message::Gap(gap) => self.gap(gap)?,
-            _ => {
-                let why = "expected a frame or a gap".to_owned();
-                return Err(End::Refused(refused(Reason::Malformed, RETRY_AFTER, why)));
-            }
+            Err(refusal) if refusal.reason == RefusalReason::DiskSlow => self.pending = Some(pending),
+            Err(refusal) => return Err(self.refusal(&refusal, frame.seq, frame.items.into())),
+        }
+        Ok(())
+    }
+
+    fn check_hops(&self, frame: &Frame) -> Result<(), End> {
+        // A hand-over is not a hop, because its sender exits and cannot form a loop.
+        if self.source == Source::Edge && frame.hops >= HOPS_MAX {
+            self.context.telemetry.refused(self.source, self.signal, "hops", frame.items.into());
+            return Err(unacceptable_frame(frame.seq, hop_limit_message()));
         }
         Ok(())
     }
@@ -378,7 +428,7 @@ impl SignalReceiver {
         let before = self.history_bytes;
         self.history_bytes += bytes;
         let is_due = before == 0 || before / HISTORY_CHECK_BYTES < self.history_bytes / HISTORY_CHECK_BYTES;
-        if !self.waiting.is_history() || !is_due {
+        if !self.destinations.is_history() || !is_due {
             return Ok(());
         }
         // No record is at risk, so this is not counted as a refusal.
@@ -393,7 +443,7 @@ impl SignalReceiver {
         let SignalReceiver { signal, source, node, is_ahead, begin: Begin { epoch, .. }, .. } = *self;
         let Frame { seq, items, codec, raw_len, .. } = frame;
         let hops = if source == Source::Edge { frame.hops + 1 } else { frame.hops };
-        let done = self.waiting.done(frame.done);
+        let done = self.destinations.done(frame.done);
         let intake = self.context.intake.clone();
 
         let relay = move || {
@@ -404,7 +454,7 @@ impl SignalReceiver {
         frame_work::run(raw_len, relay).await
     }
 
-    fn gap(&mut self, gap: &Gap) -> Result<(), End> {
+    fn append_gap(&mut self, gap: &Gap) -> Result<(), End> {
         self.check_order(gap.from, gap.to)?;
         let declared =
             self.context.intake.store().declare_gap(self.signal, &self.stream, gap.from, gap.to, gap.cause.name());
@@ -462,7 +512,7 @@ impl SignalReceiver {
         // The WAL may be ahead of this stream, if an earlier stream has delivered more.
         let upto = reach.synced.min(self.next);
         while let Some(appended) = self.appended.pop_front_if(|appended| appended.end <= upto) {
-            self.unsynced -= appended.bytes;
+            self.unsynced_bytes -= appended.bytes;
             if appended.items > 0 {
                 self.context.telemetry.accepted(self.source, self.signal, appended.items, appended.bytes);
             }
@@ -486,7 +536,7 @@ impl SignalReceiver {
             return;
         }
         let settle = async {
-            while !self.appended.is_empty() && self.rounds.changed().await.is_ok() {
+            while !self.appended.is_empty() && self.commits.changed().await.is_ok() {
                 if self.acknowledge().await.is_err() {
                     return;
                 }

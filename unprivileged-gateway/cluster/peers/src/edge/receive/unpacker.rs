@@ -10,7 +10,7 @@ use super::super::bundle::BundleReader;
 use super::super::message_reader::{ReadFailure, ReceivedMessage};
 use super::super::pack::History;
 use super::partial_frames::PartialFile;
-use crate::wire::{Message, Partial, Piece};
+use crate::wire::{Frame, Message, Partial, Piece};
 use bytes::Bytes;
 use model::Malformed;
 use model::signal::Signal;
@@ -89,6 +89,14 @@ async fn blocking<T: Send + 'static>(
     done.map_err(|error| UnpackFailure::Unavailable(format!("the core cannot collect a large frame: {error}")))
 }
 
+/// Compresses a payload again for the WAL if it has arrived uncompressed.
+fn frame_to_store(mut frame: Frame, mut payload: Bytes, permit: Option<Permit>) -> ReceivedMessage {
+    if payload.len() == frame.raw_len as usize {
+        (frame.codec, payload) = frame_codec::recompress(frame.codec, payload);
+    }
+    ReceivedMessage { message: Message::Frame(frame), payload, permit }
+}
+
 impl Unpacker {
     /// Returns the size of the history, and what the core has of a large frame.
     pub(super) async fn accept_packs(
@@ -123,28 +131,23 @@ impl Unpacker {
     /// Returns the next frame or gap of the open bundle or pack, or `None` after the last.
     pub(super) async fn next(&mut self) -> Result<Option<ReceivedMessage>, UnpackFailure> {
         while let Some((reader, _)) = &mut self.opened {
-            let (mut frame, mut payload, permit) = match reader.next()? {
-                None => break,
-                Some((Message::Frame(frame), payload)) => (frame, payload, None),
-                Some((Message::Piece(piece), bytes)) => match self.collect(piece, bytes).await? {
-                    Some((payload, permit)) => (piece.frame, payload, Some(permit)),
-                    None => continue,
-                },
-                Some((message, payload)) => return Ok(Some(ReceivedMessage { message, payload, permit: None })),
-            };
-
-            // A payload that has arrived uncompressed is compressed again for the WAL.
-            if payload.len() == frame.raw_len as usize {
-                (frame.codec, payload) = frame_codec::recompress(frame.codec, payload);
+            let Some((message, payload)) = reader.next()? else { break };
+            match message {
+                Message::Frame(frame) => return Ok(Some(frame_to_store(frame, payload, None))),
+                Message::Piece(piece) => {
+                    if let Some((whole, permit)) = self.collect(piece, payload).await? {
+                        return Ok(Some(frame_to_store(piece.frame, whole, Some(permit))));
+                    }
+                }
+                gap => return Ok(Some(ReceivedMessage { message: gap, payload, permit: None })),
             }
-            return Ok(Some(ReceivedMessage { message: Message::Frame(frame), payload, permit }));
         }
 
         self.opened = None;
         Ok(None)
     }
 
-    /// Returns the whole payload if this is its last piece.
+    /// Adds a piece to the stream's file. Returns the whole payload if this is its last piece.
     async fn collect(&mut self, piece: Piece, bytes: Bytes) -> Result<Option<(Bytes, Permit)>, UnpackFailure> {
         let Packs { file, budget, memory, .. } = self.packs.as_ref().ok_or(malformed("a piece outside of a pack"))?;
         let (total, end) = (u64::from(piece.total), u64::from(piece.after.bytes) + bytes.len() as u64);

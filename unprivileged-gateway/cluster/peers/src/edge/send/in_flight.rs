@@ -5,7 +5,10 @@
 //! reveals it after some round trips.
 //!
 //! Packs and bundles both compress several frames together; bundles are the older format. A *gap* tells the core that a
-//! range of sequence numbers has no frames for it.
+//! range of sequence numbers has no frames for it. A path is *narrow* once it has proved to be slow.
+//!
+//! A frame first waits in `in_pack` or `in_bundle`, unless it is sent alone. Its bytes then go to `queue` until the
+//! connection takes them, and an entry stays in `unacked` until the core acknowledges it.
 
 use super::super::bundle::BundleBuilder;
 use super::packer::Packer;
@@ -23,7 +26,7 @@ use wal::{Epoch, Frame};
 /// Reading from the WAL pauses when this many bytes are queued.
 const QUEUE_MAX: u64 = 512 << 10;
 /// The maximum number of frames in flight, whatever their size.
-const SENT_MAX: usize = 16 << 10;
+const UNACKED_FRAMES_MAX: usize = 16 << 10;
 /// Below this many bytes per second (100 Mbit/s), bundling saves more time than it costs in CPU.
 const NARROW_BYTES_PER_S: f64 = 12.5e6;
 /// After this many round trips with queued data, the congestion window has grown if it can.
@@ -60,17 +63,17 @@ impl Records {
 }
 
 /// A frame or gap that is queued or sent, but not acknowledged.
-struct Sent {
+struct Unacked {
     /// The exclusive end of its sequence numbers.
     end: u64,
     /// The stream offset at which its bytes end.
-    at: u64,
+    end_offset: u64,
     records: Records,
     appended_at: u64,
     since: Instant,
 }
 
-/// A frame or gap that becomes a [`Sent`] when its pack is finished.
+/// A frame or gap that becomes an [`Unacked`] when its pack is finished.
 struct PackEntry {
     end: u64,
     appended_at: u64,
@@ -86,8 +89,8 @@ pub(super) struct InFlight {
     queued: u64,
     written: u64,
     acked: u64,
-    sent: VecDeque<Sent>,
-    /// The number of entries of `sent` that are completely written, and the exclusive end of their sequence numbers.
+    unacked: VecDeque<Unacked>,
+    /// The number of entries of `unacked` that are completely written, and the exclusive end of their sequence numbers.
     written_frames: usize,
     pub(super) written_end: u64,
     /// The stream accepts no more frames, usually because the next ones belong to another epoch.
@@ -105,7 +108,7 @@ pub(super) struct InFlight {
     /// The frames in the open bundle, each with the number of records that were removed from it.
     in_bundle: Vec<(Frame, u64)>,
     /// Reading pauses when this many bytes are unacknowledged.
-    unacked_max: u64,
+    unacked_bytes_max: u64,
     /// The number of records sent in packs and bundles since the last report.
     pub(super) bundled: u64,
 }
@@ -122,6 +125,7 @@ struct PathCapacity {
 impl PathCapacity {
     /// Returns whether the congestion window is small. `waits` is true if more data is pending than the window allows.
     fn update_path(&mut self, path: &PathStats, waits: bool, now: Instant) -> bool {
+        // A connection sends at most one window per round trip. At 50 ms, a window below 625 kB is small.
         let is_small = (path.cwnd as f64) < NARROW_BYTES_PER_S * path.rtt.as_secs_f64();
         if !is_small {
             *self = PathCapacity::default();
@@ -144,7 +148,7 @@ impl InFlight {
             queued: 0,
             written: 0,
             acked: 0,
-            sent: VecDeque::new(),
+            unacked: VecDeque::new(),
             written_frames: 0,
             written_end: begin.next,
             ends: false,
@@ -155,7 +159,7 @@ impl InFlight {
             uncounted_bytes: 0,
             bundle_builder: None,
             in_bundle: Vec::new(),
-            unacked_max: u64::MAX,
+            unacked_bytes_max: u64::MAX,
             bundled: 0,
         }
     }
@@ -173,12 +177,12 @@ impl InFlight {
     pub(super) fn has_capacity(&self) -> bool {
         !self.ends
             && self.queued - self.written < QUEUE_MAX
-            && self.queued - self.acked < self.unacked_max
-            && self.sent.len() < SENT_MAX
+            && self.queued - self.acked < self.unacked_bytes_max
+            && self.unacked.len() < UNACKED_FRAMES_MAX
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        self.sent.is_empty() && self.queue.is_empty()
+        self.unacked.is_empty() && self.queue.is_empty()
     }
 
     /// Updates the path estimate before `more` bytes are queued. `bundles` is the maximum size of a bundle, or 0 if the
@@ -189,7 +193,7 @@ impl InFlight {
         let should_bundle = bundles > 0 && self.packer.is_none() && waits && self.capacity.is_narrow;
         self.bundle_builder = if should_bundle { Some(BundleBuilder::new(bundles)) } else { None };
         // This limit is enough for a core with a slow disk. Frames that are held back can be bundled with later ones.
-        self.unacked_max = if is_small { QUEUE_MAX + 8 * path.cwnd } else { u64::MAX };
+        self.unacked_bytes_max = if is_small { QUEUE_MAX + 8 * path.cwnd } else { u64::MAX };
     }
 
     /// Queues a frame. `unwanted` is the number of records that have been removed from it.
@@ -198,38 +202,56 @@ impl InFlight {
     /// may be queued, and the stream must be dropped.
     pub(super) async fn frame(&mut self, frame: Frame, unwanted: u64) {
         self.next = frame.seq + 1;
-        if let Some(packer) = &mut self.packer
-            && (self.is_metered || self.capacity.is_narrow || packer.can_afford(&frame))
-            && let Some(messages) = packer.messages(&frame, frame_header(&frame))
-        {
-            for (message, payload) in messages {
-                let queued = self.queued;
-                self.pack(&message, &payload);
-                if self.queued > queued {
-                    tokio::task::yield_now().await;
-                }
-            }
-            self.bundled += u64::from(frame.items);
-            let records = Records { unwanted, ..Records::new(Outcome::Sent, frame.items.into()) };
-            self.in_pack.push(PackEntry { end: self.next, appended_at: frame.appended_at, records });
-            return;
+        if let Some(messages) = self.messages_to_pack(&frame) {
+            self.pack_frame(&frame, messages, unwanted).await;
+        } else if let Some(raw) = self.payload_to_bundle(&frame) {
+            self.bundle_frame(frame, &raw, unwanted);
+        } else {
+            self.flush();
+            self.send_single(frame, unwanted);
         }
+    }
 
-        if let Some(bundle_builder) = &mut self.bundle_builder
-            && let Ok(raw) = frame_codec::payload(frame.codec, frame.raw_len, &frame.payload)
-            && bundle_builder.fits(raw.len())
-        {
-            if bundle_builder.is_full_for(raw.len()) {
-                self.flush();
-            }
-            if let Some(bundle_builder) = &mut self.bundle_builder {
-                bundle_builder.add(frame_header(&frame), &raw);
-            }
-            self.in_bundle.push((frame, unwanted));
-            return;
+    /// Returns the messages that carry a frame in packs, or `None` if it is not to be packed. Unless every frame is
+    /// packed, the frame uses up some of the packer's allowance in both cases.
+    fn messages_to_pack(&mut self, frame: &Frame) -> Option<Vec<(Message, Bytes)>> {
+        let packer = self.packer.as_mut()?;
+        let packs_everything = self.is_metered || self.capacity.is_narrow;
+        if !packs_everything && !packer.can_afford(frame) {
+            return None;
         }
-        self.flush();
-        self.send_single(frame, unwanted);
+        packer.messages(frame, frame_header(frame))
+    }
+
+    async fn pack_frame(&mut self, frame: &Frame, messages: Vec<(Message, Bytes)>, unwanted: u64) {
+        for (message, payload) in messages {
+            let queued_before = self.queued;
+            self.pack(&message, &payload);
+            let has_finished_pack = self.queued > queued_before;
+            if has_finished_pack {
+                tokio::task::yield_now().await;
+            }
+        }
+        self.bundled += u64::from(frame.items);
+        let records = Records { unwanted, ..Records::new(Outcome::Sent, frame.items.into()) };
+        self.in_pack.push(PackEntry { end: self.next, appended_at: frame.appended_at, records });
+    }
+
+    /// Returns the uncompressed payload of a frame, or `None` if it is not to be bundled.
+    fn payload_to_bundle(&self, frame: &Frame) -> Option<Bytes> {
+        let builder = self.bundle_builder.as_ref()?;
+        let raw = frame_codec::payload(frame.codec, frame.raw_len, &frame.payload).ok()?;
+        if builder.fits(raw.len()) { Some(raw) } else { None }
+    }
+
+    fn bundle_frame(&mut self, frame: Frame, raw: &[u8], unwanted: u64) {
+        if self.bundle_builder.as_ref().is_some_and(|builder| builder.is_full_for(raw.len())) {
+            self.flush();
+        }
+        if let Some(builder) = &mut self.bundle_builder {
+            builder.add(frame_header(&frame), raw);
+        }
+        self.in_bundle.push((frame, unwanted));
     }
 
     fn pack(&mut self, message: &Message, payload: &[u8]) {
@@ -255,10 +277,14 @@ impl InFlight {
         }
     }
 
-    /// Queues the open pack or bundle. The frames of a bundle are queued one by one if that needs fewer bytes.
+    /// Queues the open pack or bundle.
     pub(super) fn flush(&mut self) {
         self.flush_pack();
+        self.flush_bundle();
+    }
 
+    /// Queues the open bundle, or its frames one by one if that needs fewer bytes.
+    fn flush_bundle(&mut self) {
         let frames = std::mem::take(&mut self.in_bundle);
         if frames.is_empty() {
             return;
@@ -319,9 +345,9 @@ impl InFlight {
     }
 
     fn track_until_ack(&mut self, end: u64, appended_at: u64, records: Records) {
-        let at = self.queued;
+        let end_offset = self.queued;
         let since = telemetry::now();
-        self.sent.push_back(Sent { end, at, records, appended_at, since });
+        self.unacked.push_back(Unacked { end, end_offset, records, appended_at, since });
     }
 
     /// Records that the connection has consumed `chunks` whole chunks and `bytes` bytes. A partly written chunk is
@@ -329,8 +355,8 @@ impl InFlight {
     pub(super) fn wrote(&mut self, bytes: usize, chunks: usize) {
         self.queue.drain(..chunks);
         self.written += bytes as u64;
-        while let Some(sent) = self.sent.get(self.written_frames).filter(|sent| sent.at <= self.written) {
-            self.written_end = sent.end;
+        while let Some(entry) = self.unacked.get(self.written_frames).filter(|entry| entry.end_offset <= self.written) {
+            self.written_end = entry.end;
             self.written_frames += 1;
         }
     }
@@ -340,25 +366,25 @@ impl InFlight {
         self.queue.clear();
         self.ends = true;
         // Keeps the stream open for the core's last acknowledgement.
-        self.sent.truncate(self.written_frames);
+        self.unacked.truncate(self.written_frames);
     }
 
     /// Returns the number of records that are sent but not acknowledged.
     pub(super) fn under_way(&self) -> u64 {
-        self.sent.iter().take(self.written_frames).map(|sent| sent.records.total()).sum()
+        self.unacked.iter().take(self.written_frames).map(|entry| entry.records.total()).sum()
     }
 
     /// Marks everything below `upto` as delivered, and adds it to `request`. Returns the cursor's next step, if any.
     pub(super) fn settle(&mut self, upto: u64, request: &mut Request) -> Option<CursorStep> {
         let mut step = CursorStep::default();
-        while let Some(sent) = self.sent.pop_front_if(|sent| sent.end <= upto) {
+        while let Some(entry) = self.unacked.pop_front_if(|entry| entry.end <= upto) {
             self.written_frames -= 1;
-            self.acked = sent.at;
-            request.seconds = request.seconds.max((telemetry::now() - sent.since).as_secs_f64());
-            if request.age_s.is_none() && sent.appended_at != NEVER_APPENDED {
-                request.age_s = Some(Duration::from_nanos(now_ns().saturating_sub(sent.appended_at)).as_secs_f64());
+            self.acked = entry.end_offset;
+            request.seconds = request.seconds.max((telemetry::now() - entry.since).as_secs_f64());
+            if request.age_s.is_none() && entry.appended_at != NEVER_APPENDED {
+                request.age_s = Some(Duration::from_nanos(now_ns().saturating_sub(entry.appended_at)).as_secs_f64());
             }
-            sent.records.add_to(&mut step, sent.end);
+            entry.records.add_to(&mut step, entry.end);
         }
         request.bytes += step.counts.bytes;
         request.items += step.items;

@@ -1,12 +1,14 @@
 //! One stream to a core: it writes what is queued, reads the responses, and says when the WAL should be read again.
 //!
-//! After the WAL was read to its end, new frames wait for their deadline, so that they share packets and a pack.
+//! After the WAL was read to its end, new frames wait for their deadline, so that they share packets and a pack. The
+//! *deadline* is the next time at which the [`Schedule`] syncs and sends records, and a *pack* is several frames that
+//! are compressed together. With `max_rate`, each write waits for a *turn*, a time that the [`RateLimit`] assigns.
 
 use super::super::message_reader::{MessageReader, ReadFailure};
 use super::in_flight::InFlight;
 use super::link::{Link, Stream, WriteChunks};
 use super::packer::{HISTORY_BYTES_MAX, Packer};
-use crate::wire::{Ack, Message, Open, Refused};
+use crate::wire::{Ack, Message, Open, Ready, Refused};
 use quinn::{WriteError, Written};
 use std::ops::Range;
 use std::sync::Arc;
@@ -141,18 +143,26 @@ impl<'a> OpenStream<'a> {
         }
 
         stream.in_flight.put(Message::Open(open).bytes(0).into());
-        stream.next_read = NextRead::AfterCommit;
-        // Write `Open` and wait for `Ready`, which says how to pack. `handle` turns a refusal into an error.
-        let ready = loop {
-            match stream.next_event().await? {
-                Event::Response(Ok(Some(Message::Ready(ready)))) if ready.history <= HISTORY_BYTES_MAX => break ready,
-                event => drop(stream.handle(event)?),
-            }
-        };
-
-        stream.next_read = NextRead::Now;
+        let ready = stream.wait_for_ready().await?;
         stream.in_flight.pack_with(Packer::new(&ready, context.core.bundles), context.core.is_metered);
         Ok((stream, ready.held))
+    }
+
+    /// Writes the queued `Open`, and returns the core's `Ready`, which says how to pack.
+    async fn wait_for_ready(&mut self) -> Result<Ready, Interruption> {
+        self.next_read = NextRead::AfterCommit;
+        loop {
+            match self.next_event().await? {
+                Event::Response(Ok(Some(Message::Ready(ready)))) if ready.history <= HISTORY_BYTES_MAX => {
+                    self.next_read = NextRead::Now;
+                    return Ok(ready);
+                }
+                // A refusal, or a `Ready` that asks for too much history, becomes an error here.
+                event => {
+                    self.handle(event)?;
+                }
+            }
+        }
     }
 
     /// Records whether the last read has found no further frame.
@@ -192,19 +202,13 @@ impl<'a> OpenStream<'a> {
     async fn next_event(&mut self) -> Result<Event, End> {
         let StreamContext { schedule, rate_limit, stop, .. } = self.context;
         let now = telemetry::now();
-        let queue = &mut self.in_flight.queue;
-        // With a rate limit, one chunk is written in each turn. A chunk that is too large for a turn is split.
         if self.turn.is_none()
             && let Some(limit) = rate_limit
-            && let Some(first) = queue.front_mut()
         {
-            self.turn = Some(limit.take_turn(first.len().min(limit.turn_bytes()), now));
-            if first.len() > limit.turn_bytes() {
-                let part = first.split_to(limit.turn_bytes());
-                queue.push_front(part);
-            }
+            self.take_turn(limit, now);
         }
 
+        let queue = &mut self.in_flight.queue;
         let blocked_until = self.turn.filter(|begins| *begins > now);
         let writes = !queue.is_empty() && blocked_until.is_none();
         let chunks = if rate_limit.is_some() { queue.len().min(1) } else { queue.len() };
@@ -224,6 +228,18 @@ impl<'a> OpenStream<'a> {
         })
     }
 
+    /// Reserves a turn for the first chunk of the queue. A chunk that is too large for one turn is split.
+    fn take_turn(&mut self, limit: &RateLimit, now: Instant) {
+        let queue = &mut self.in_flight.queue;
+        let Some(first) = queue.front_mut() else { return };
+        self.turn = Some(limit.take_turn(first.len().min(limit.turn_bytes()), now));
+        if first.len() > limit.turn_bytes() {
+            let part = first.split_to(limit.turn_bytes());
+            queue.push_front(part);
+        }
+    }
+
+    /// Applies an event, and returns the acknowledgement if it is one.
     fn handle(&mut self, event: Event) -> Result<Option<Ack>, Interruption> {
         match event {
             Event::Committed => self.schedule_read(),
@@ -250,29 +266,42 @@ impl<'a> OpenStream<'a> {
 
     /// Sets the time of the next read from the oldest frame that is not queued.
     fn schedule_read(&mut self) {
-        let StreamContext { log, schedule, .. } = self.context;
         let now = telemetry::now();
-        let (_, total_bytes) = log.end();
+        let (_, total_bytes) = self.context.log.end();
         let has_gathered = total_bytes.saturating_sub(self.read_bytes) >= GATHERED_BYTES_MAX;
 
-        let due = match self.next_read {
-            NextRead::Now => return,
-            NextRead::At(at) if has_gathered => at.min(now + LINGER),
-            NextRead::At(at) => at,
-            NextRead::AfterCommit if has_gathered => now + LINGER,
-            NextRead::AfterCommit => match log.reader(self.in_flight.next).read(1) {
-                Ok(batch) if batch.frames.is_empty() && batch.skipped.is_empty() => return,
-                batch => {
-                    // Without a readable frame, the time 0 gives the maximum age, so the read is due soonest.
-                    let appended_at = batch.ok().and_then(|batch| Some(batch.frames.first()?.appended_at)).unwrap_or(0);
-                    let age = Duration::from_nanos(telemetry::now_ns().saturating_sub(appended_at));
-                    // A source that has itself waited for a deadline appends just after it. Adding `LINGER` to the age
-                    // keeps its frame from waiting for the next deadline too.
-                    let since = now.checked_sub((age + LINGER).min(schedule.max_delay())).unwrap_or(now);
-                    schedule.deadline(since).max(now) + LINGER
+        match self.next_read {
+            NextRead::At(at) if has_gathered => self.next_read = NextRead::At(at.min(now + LINGER)),
+            NextRead::AfterCommit if has_gathered => self.next_read = NextRead::At(now + LINGER),
+            NextRead::AfterCommit => {
+                if let Some(age) = self.age_of_next_frame() {
+                    self.next_read = NextRead::At(self.read_time(age, now));
                 }
-            },
-        };
-        self.next_read = NextRead::At(due);
+            }
+            NextRead::Now | NextRead::At(_) => {}
+        }
+    }
+
+    /// Returns the age of the oldest frame that is not queued, or `None` if the WAL has nothing new.
+    fn age_of_next_frame(&self) -> Option<Duration> {
+        let read = self.context.log.reader(self.in_flight.next).read(1);
+        if read.as_ref().is_ok_and(|batch| batch.frames.is_empty() && batch.skipped.is_empty()) {
+            return None;
+        }
+        // Without a readable frame, the time 0 gives the maximum age, so the read is due soonest.
+        let appended_at = read.ok().and_then(|batch| Some(batch.frames.first()?.appended_at)).unwrap_or(0);
+        Some(Duration::from_nanos(telemetry::now_ns().saturating_sub(appended_at)))
+    }
+
+    /// Returns when a frame of this age is read: [`LINGER`] after its deadline, or after `now` if that has passed.
+    ///
+    /// A source that has itself waited for a deadline appends just after it, and its frame should not wait for the next
+    /// one too. So every frame counts as `LINGER` older. With deadlines at 1 s and 2 s, a frame that is appended and
+    /// committed at 1.02 s is read at 1.07 s, and one of 1.20 s at 2.05 s.
+    fn read_time(&self, age: Duration, now: Instant) -> Instant {
+        let schedule = &self.context.schedule;
+        let waited = (age + LINGER).min(schedule.max_delay());
+        let arrived_at = now.checked_sub(waited).unwrap_or(now);
+        schedule.deadline(arrived_at).max(now) + LINGER
     }
 }

@@ -52,16 +52,37 @@ pub(super) struct SignalSender {
 /// What earlier streams have left for the next one.
 #[derive(Default)]
 struct Retries {
-    /// The frame that the core has permanently rejected, and the reason.
-    unfit: Option<(u64, String)>,
-    /// The first unacknowledged frame when the core last reported malformed data, and the number of consecutive reports
-    /// for it.
-    malformed: Option<(u64, u32)>,
+    rejected: Option<RejectedFrame>,
+    malformed: Option<MalformedReports>,
     /// The number of records that were in flight when the last connection ended.
     under_way: u64,
     backoff: Backoff,
     /// Why there is no connection, and when the next attempt is due.
     outage: Option<(String, Instant)>,
+}
+
+/// A frame that the core will never accept. The next stream quarantines it.
+struct RejectedFrame {
+    seq: u64,
+    why: String,
+}
+
+/// The core's consecutive reports of malformed data while `seq` was the first unacknowledged frame.
+struct MalformedReports {
+    seq: u64,
+    count: u32,
+}
+
+impl Retries {
+    /// Counts a report of malformed data at the frame `seq`, and returns the number of consecutive reports for it.
+    fn count_malformed(&mut self, seq: u64) -> u32 {
+        let count = match &self.malformed {
+            Some(reports) if reports.seq == seq => reports.count + 1,
+            _ => 1,
+        };
+        self.malformed = Some(MalformedReports { seq, count });
+        count
+    }
 }
 
 /// What the configuration of a destination decides for one [`SignalSender`].
@@ -159,6 +180,7 @@ impl SignalSender {
     /// Sends until the connection ends or the gateway stops.
     pub(super) async fn run(&mut self, link: &dyn Link) -> End {
         loop {
+            // Overtaking never ends by itself. It runs beside the backlog's streams, and is dropped with them.
             let interruption = tokio::select! {
                 biased;
                 () = self.overtaking.run(&self.source, &self.context, link, self.epoch) => continue,
@@ -170,7 +192,7 @@ impl SignalSender {
                 Interruption::InvalidAck { acknowledged, sent } => {
                     return self.close_after_invalid_ack(acknowledged, sent, link);
                 }
-                Interruption::Refused(refused) => self.refused(refused),
+                Interruption::Refused(refused) => self.handle_refusal(refused),
                 Interruption::Pause(pause) => pause,
             };
             tokio::select! {
@@ -204,14 +226,7 @@ impl SignalSender {
         while reader.position() < self.ledger.floor() && !self.context.stop.is_cancelled() {
             let Ok(batch) = self.source.read(&mut reader) else { return };
 
-            let mut step = CursorStep::default();
-            for gap in &batch.skipped {
-                self.damaged(gap).add_to(&mut step, gap.to);
-            }
-            for mut frame in batch.frames {
-                let Some((records, _)) = self.reason_to_skip(&mut frame) else { break };
-                records.add_to(&mut step, frame.seq + 1);
-            }
+            let step = self.step_over_skipped(batch);
             let has_advanced = step.seq > 0;
             if !has_advanced {
                 return;
@@ -226,7 +241,20 @@ impl SignalSender {
         }
     }
 
-    fn damaged(&self, gap: &Skipped) -> Records {
+    /// Returns the step that moves the cursor through a batch, up to the first frame that must still be sent.
+    fn step_over_skipped(&self, batch: ReadBatch) -> CursorStep {
+        let mut step = CursorStep::default();
+        for gap in &batch.skipped {
+            self.report_damage(gap).add_to(&mut step, gap.to);
+        }
+        for mut frame in batch.frames {
+            let Some((records, _)) = self.reason_to_skip(&mut frame) else { break };
+            records.add_to(&mut step, frame.seq + 1);
+        }
+        step
+    }
+
+    fn report_damage(&self, gap: &Skipped) -> Records {
         self.source.backlog.report_gap(gap);
         Records::new(Outcome::Damaged, gap.items)
     }
@@ -338,13 +366,13 @@ impl SignalSender {
     }
 
     /// Returns the pause before the next stream.
-    fn refused(&mut self, refused: Refused) -> Duration {
+    fn handle_refusal(&mut self, refused: Refused) -> Duration {
         let Refused { reason, after_ms, at, why } = refused;
         let next = self.cursor();
         let retries = self.retries.get_mut();
-        // The next stream quarantines the `unfit` frame when it reaches it, so no pause is needed.
+        // The next stream quarantines a rejected frame when it reaches it, so no pause is needed.
         if reason == Reason::UnacceptableFrame {
-            retries.unfit = Some((at, why));
+            retries.rejected = Some(RejectedFrame { seq: at, why });
             return Duration::ZERO;
         }
 
@@ -353,13 +381,9 @@ impl SignalSender {
             self.context.core = CoreAbilities::default();
             // Everything before the unreadable frame is acknowledged by now. A frame that fails repeatedly is the
             // cause.
-            let times = match retries.malformed {
-                Some((seq, times)) if seq == next => times + 1,
-                _ => 1,
-            };
-            retries.malformed = Some((next, times));
-            if times >= MALFORMED_MAX {
-                retries.unfit = Some((next, why));
+            let reports = retries.count_malformed(next);
+            if reports >= MALFORMED_MAX {
+                retries.rejected = Some(RejectedFrame { seq: next, why });
                 retries.malformed = None;
                 return Duration::ZERO;
             }
@@ -385,7 +409,7 @@ impl SignalSender {
         }
 
         for gap in batch.skipped {
-            in_flight.gap(gap.to, Cause::Damaged, self.damaged(&gap));
+            in_flight.gap(gap.to, Cause::Damaged, self.report_damage(&gap));
         }
         for frame in batch.frames {
             if frame.epoch != in_flight.epoch {
@@ -448,8 +472,8 @@ impl SignalSender {
     fn rejection(&self, frame: &Frame) -> Option<QuarantineItem> {
         self.source.hop_rejection(frame).or_else(|| {
             let retries = self.retries.borrow();
-            let (_, why) = retries.unfit.as_ref().filter(|(seq, _)| *seq == frame.seq)?;
-            Some(self.source.rejection(frame, "unfit", why))
+            let rejected = retries.rejected.as_ref().filter(|rejected| rejected.seq == frame.seq)?;
+            Some(self.source.rejection(frame, "unfit", &rejected.why))
         })
     }
 }
