@@ -19,7 +19,7 @@ use admin::reloads::{ReloadHandle, ReloadRequests};
 use admin::wal_service::StoreAdmin;
 use admin::{Admin, NodeInfo};
 use arc_swap::ArcSwap;
-use component::{Role, StartError, watched};
+use component::{Role, StartError};
 use config::{Config, Loaded, Request};
 use discovery::kubernetes;
 use net::tls;
@@ -30,6 +30,7 @@ use peers::{edge, leave};
 use receive::listener::{self, ListenerServices};
 use receive::{probe, remote_write};
 use scrape::Targets;
+use std::net::SocketAddr;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
@@ -128,35 +129,8 @@ fn open(loaded: &Loaded) -> Result<Opened, Failure> {
     let http = net::bind::listen("http.listen", config.http.listen).map_err(unavailable)?;
     let http_address = http.local_addr().map_err(unavailable)?;
 
-    // Prepare the traffic with other gateways.
-    let cluster_auth = edge::ClusterAuth::open(active_config.clone())
-        .map_err(|e| Failure(Exit::Config, format!("cluster.key_file: {e}")))?;
-    let edges = EdgeRegistry::open(&config.storage.path, telemetry.clone());
-    let edges = edges.map_err(|error| Failure(Exit::Storage, error.to_string()))?;
-    let queries = Queries::with_edges(storage.store.directory().node(), cluster_auth.clone(), edges);
-    // Load what the previous process has saved: the list of known nodes, and the segments that it has handed over.
-    queries.restore_roster(&config.storage.path);
-    storage.store.restore_handed_over();
-    let edge_parts = edge::receive::Parts {
-        intake: &storage.intake,
-        telemetry: &telemetry,
-        budget: &budget,
-        queries: &queries,
-        storage: &config.storage.path,
-        name: &config.node.name,
-    };
-    let (hand_over_listener, hand_over_info) = match &cluster_auth {
-        Some(auth) => {
-            let (listener, info) = leave::HandOverListener::open(&config, auth, &edge_parts).map_err(unavailable)?;
-            (Some(listener), Some(info))
-        }
-        None => (None, None),
-    };
-    let (cluster, engine) = Cluster::open(&config, http_address, hand_over_info).map_err(|e| match e {
-        OpenError::Bind(_) => unavailable(&e),
-        _ => Failure(Exit::Config, e.to_string()),
-    })?;
-    queries.connect_samplers(storage.releases.samplers(), cluster.clone());
+    let PeerServices { cluster_auth, queries, hand_over_listener, cluster, engine } =
+        open_peer_services(&config, &active_config, &storage, &telemetry, &budget, http_address)?;
 
     let status = Status::new(&config, storage.store.clone(), budget.clone(), watched.clone(), cluster.clone());
     let pods = watched.pods.clone();
@@ -208,12 +182,59 @@ fn open(loaded: &Loaded) -> Result<Opened, Failure> {
         searcher: view::disk::Searcher::default(),
     };
     let parts = Parts::new(services.clone());
-    let plan = parts.plan(&config).map_err(|error| match error {
-        PlanError::Store(error) => storage_failure(error),
-        PlanError::Component(StartError { role: Role::Listener, error }) => unavailable(error),
-        PlanError::Component(_) | PlanError::Stages(_) => Failure(Exit::Config, error.to_string()),
-    })?;
+    let plan = parts.plan(&config).map_err(plan_failure)?;
     Ok(Opened { services, active_config, stop, http, parts, plan, hand_over_listener, cluster_auth, engine })
+}
+
+/// What the traffic with other gateways needs.
+struct PeerServices {
+    cluster_auth: Option<edge::ClusterAuth>,
+    queries: Queries,
+    hand_over_listener: Option<edge::receive::Listener>,
+    cluster: Cluster,
+    engine: Option<Engine>,
+}
+
+/// Reads the cluster key and what is known about other nodes, and binds the sockets for members.
+fn open_peer_services(
+    config: &Config,
+    active_config: &Arc<ArcSwap<Config>>,
+    storage: &Storage,
+    telemetry: &Telemetry,
+    budget: &Budget,
+    http_address: SocketAddr,
+) -> Result<PeerServices, Failure> {
+    let cluster_auth = edge::ClusterAuth::open(active_config.clone())
+        .map_err(|e| Failure(Exit::Config, format!("cluster.key_file: {e}")))?;
+    let edges = EdgeRegistry::open(&config.storage.path, telemetry.clone());
+    let edges = edges.map_err(|error| Failure(Exit::Storage, error.to_string()))?;
+    let queries = Queries::with_edges(storage.store.directory().node(), cluster_auth.clone(), edges);
+    // Load what the previous process has saved: the list of known nodes, and the segments that it has handed over.
+    queries.restore_roster(&config.storage.path);
+    storage.store.restore_handed_over();
+
+    let edge_parts = edge::receive::Parts {
+        intake: &storage.intake,
+        telemetry,
+        budget,
+        queries: &queries,
+        storage: &config.storage.path,
+        name: &config.node.name,
+    };
+    let (hand_over_listener, hand_over_info) = match &cluster_auth {
+        Some(auth) => {
+            let (listener, info) = leave::HandOverListener::open(config, auth, &edge_parts).map_err(unavailable)?;
+            (Some(listener), Some(info))
+        }
+        None => (None, None),
+    };
+    let (cluster, engine) = Cluster::open(config, http_address, hand_over_info).map_err(|e| match e {
+        OpenError::Bind(_) => unavailable(&e),
+        _ => Failure(Exit::Config, e.to_string()),
+    })?;
+    queries.connect_samplers(storage.releases.samplers(), cluster.clone());
+
+    Ok(PeerServices { cluster_auth, queries, hand_over_listener, cluster, engine })
 }
 
 /// Everything that [`drain`] has to stop and wait for.
@@ -230,10 +251,42 @@ struct Running {
     leave_signal: leave::LeaveSignal,
     keep_alive: listener::KeepAlive,
     tasks: tokio::task::JoinSet<()>,
-    /// The tasks that maintain cluster membership. Dropping `depart` stops them.
-    membership_tasks: tokio::task::JoinSet<()>,
-    depart: DropGuard,
+    membership: Membership,
     supervisor: tokio::task::JoinHandle<()>,
+}
+
+/// The tasks that keep this gateway in its cluster. They must outlast the other tasks, because the hand-over needs
+/// them, so they have a token of their own.
+struct Membership {
+    /// Dropping it cancels `departed`.
+    guard: DropGuard,
+    tasks: tokio::task::JoinSet<()>,
+    departed: CancellationToken,
+}
+
+impl Membership {
+    fn new() -> Membership {
+        let departed = CancellationToken::new();
+        Membership { tasks: tokio::task::JoinSet::new(), guard: departed.clone().drop_guard(), departed }
+    }
+
+    /// Starts to follow the key file and to gossip, as far as those are configured.
+    fn start(
+        &mut self,
+        cluster: &Cluster,
+        auth: Option<edge::ClusterAuth>,
+        engine: Option<Engine>,
+        telemetry: &Telemetry,
+    ) {
+        if let Some(auth) = auth {
+            self.tasks.spawn(peers::cluster::follow_key_file(cluster.clone(), auth, self.departed.clone()));
+        }
+        if let Some(engine) = engine {
+            let gossip = engine.run(self.departed.clone());
+            // `watched` makes the gateway unhealthy if the task panics or ends early.
+            self.tasks.spawn(component::watched("cluster", telemetry.clone(), self.departed.clone(), gossip));
+        }
+    }
 }
 
 /// Starts the components, the web UI, the cluster's tasks and the supervisor, and reports that the gateway is ready.
@@ -257,13 +310,7 @@ async fn start(
         AdminListener::open(loaded, &services, view.clone(), http, &reloads, &active_config, leave_signal.clone())?;
 
     // The pods must be known before the probe's first lines arrive.
-    let has_pod_logs = config.kubernetes.is_some() && config.probe.is_some();
-    let remembered = if has_pod_logs {
-        Some(RememberedPods::open(storage.store.directory().path(), &config.node.name, &services.watched.pods))
-    } else {
-        None
-    };
-
+    let remembered = open_remembered_pods(&config, &services);
     parts.apply(plan, &config).await;
     let context = background::Context { services, config: active_config.clone() };
     background::start(&mut parts, &context, view, remembered, hand_over_listener)
@@ -272,20 +319,14 @@ async fn start(
 
     let mut tasks = tokio::task::JoinSet::new();
     let admin = web_ui.admin.clone();
-    // Membership must outlast the other tasks, because the hand-over needs it. So it has a token of its own.
-    let mut membership_tasks = tokio::task::JoinSet::new();
-    let departed = CancellationToken::new();
-    let depart = departed.clone().drop_guard();
-    // With `transport: http` the other members reach this one on the admin port, so it stays open until departure.
-    let (group, until) = if cluster.over_http() { (&mut membership_tasks, &departed) } else { (&mut tasks, &stopped) };
-    group.spawn(web_ui.admin.serve(web_ui.listener, web_ui.tls, until.clone().cancelled_owned()));
-    if let Some(auth) = cluster_auth.clone() {
-        membership_tasks.spawn(peers::cluster::follow_key_file(cluster.clone(), auth, departed.clone()));
+    let mut membership = Membership::new();
+    if cluster.over_http() {
+        // The other members reach this one on the admin port, so it stays open until departure.
+        web_ui.spawn(&mut membership.tasks, &membership.departed);
+    } else {
+        web_ui.spawn(&mut tasks, &stopped);
     }
-    if let Some(engine) = engine {
-        // `watched` makes the gateway unhealthy if the task panics or ends early.
-        membership_tasks.spawn(watched("cluster", telemetry.clone(), departed.clone(), engine.run(departed)));
-    }
+    membership.start(&cluster, cluster_auth.clone(), engine, &telemetry);
 
     status.set_phase(Phase::Serving);
     cluster.activate();
@@ -297,7 +338,7 @@ async fn start(
     let reloader =
         Reloader { request, config: active_config.clone(), parts, admin, telemetry, systemd: systemd.clone(), reloads };
     let reloading = reloader.run(reload_requests, hang_up, stopped.clone());
-    let supervising = watched("supervisor", storage.store.telemetry().clone(), stopped, reloading);
+    let supervising = component::watched("supervisor", storage.store.telemetry().clone(), stopped, reloading);
     // A reload blocks on the disk, so the supervisor gets a thread of its own.
     let runtime = tokio::runtime::Handle::current();
     let supervisor = tokio::task::spawn_blocking(move || runtime.block_on(supervising));
@@ -313,10 +354,17 @@ async fn start(
         leave_signal,
         keep_alive,
         tasks,
-        membership_tasks,
-        depart,
+        membership,
         supervisor,
     })
+}
+
+/// Loads the pods that an earlier process has saved, if this gateway can get the logs of pods from a probe.
+fn open_remembered_pods(config: &Config, services: &SharedServices) -> Option<RememberedPods> {
+    if config.kubernetes.is_none() || config.probe.is_none() {
+        return None;
+    }
+    Some(RememberedPods::open(services.storage.store.directory().path(), &config.node.name, &services.watched.pods))
 }
 
 /// Keeps serving until load balancers have noticed that this gateway is not ready, and makes senders reconnect.
@@ -342,8 +390,7 @@ async fn drain(running: Running, config: &Config, is_leave_requested: bool) -> R
         cluster_auth,
         stop,
         mut tasks,
-        mut membership_tasks,
-        depart,
+        mut membership,
         supervisor,
         ..
     } = running;
@@ -384,8 +431,8 @@ async fn drain(running: Running, config: &Config, is_leave_requested: bool) -> R
         _ => leave::check_undelivered(&config, &storage.store),
     };
 
-    drop(depart);
-    let _ = tokio::time::timeout(DEPARTURE_TIMEOUT, wait_for_all(&mut membership_tasks)).await;
+    drop(membership.guard);
+    let _ = tokio::time::timeout(DEPARTURE_TIMEOUT, wait_for_all(&mut membership.tasks)).await;
 
     // The WAL is closed even if the hand-over has failed.
     let closing = tokio::task::spawn_blocking(move || {
@@ -457,10 +504,22 @@ impl AdminListener {
         };
         Ok(AdminListener { admin: Admin::new(parts), listener, tls, url })
     }
+
+    fn spawn(self, tasks: &mut tokio::task::JoinSet<()>, until: &CancellationToken) {
+        tasks.spawn(self.admin.serve(self.listener, self.tls, until.clone().cancelled_owned()));
+    }
 }
 
 fn unavailable(e: impl std::fmt::Display) -> Failure {
     Failure(Exit::Unavailable, e.to_string())
+}
+
+fn plan_failure(error: PlanError) -> Failure {
+    match error {
+        PlanError::Store(error) => storage_failure(error),
+        PlanError::Component(StartError { role: Role::Listener, error }) => unavailable(error),
+        PlanError::Component(_) | PlanError::Stages(_) => Failure(Exit::Config, error.to_string()),
+    }
 }
 
 fn storage_failure(e: StoreError) -> Failure {

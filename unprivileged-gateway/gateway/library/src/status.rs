@@ -174,42 +174,24 @@ fn destinations(store: &Store, processed: &Processed) -> Vec<DestinationStatus> 
     for shard in store.logs() {
         let log = &shard.log;
         let processed = processed.get(&shard.signal).unwrap_or(&empty);
-        let configured: BTreeMap<_, _> = log.stats().destinations.into_iter().map(|d| (d.id, d.configured)).collect();
+        let is_configured: BTreeMap<_, _> =
+            log.stats().destinations.into_iter().map(|d| (d.id, d.configured)).collect();
         for (id, ledger) in shard.ledgers().iter() {
             // Skip destinations that `wal forget` has removed since startup.
-            let Some(configured) = configured.get(id) else { continue };
-            let row = rows.entry(id.to_string()).or_insert_with(|| DestinationStatus {
-                info: ledger.account().info().clone(),
-                configured: *configured,
-                state: DestinationState::Idle,
-                last_error: None,
-                next_try_ms: None,
-                ledgers: Vec::new(),
-                condition: Condition { pace: ledger.account().pace(Instant::now()), ..Condition::default() },
-            });
+            let Some(&configured) = is_configured.get(id) else { continue };
+            let row = rows.entry(id.to_string()).or_insert_with(|| idle_row(ledger, configured));
 
             // The shards of a signal are adjacent, and the snapshot at the first of them covers them all.
             if row.ledgers.last().is_none_or(|row_ledger| row_ledger.signal != shard.signal) {
                 row.ledgers.push(ledger.snapshot(store.shards(shard.signal), processed));
             }
-            if row.ledgers.last().is_some_and(|row_ledger| row_ledger.waiting.records == 0) {
+            let is_backlog_empty = row.ledgers.last().is_some_and(|row_ledger| row_ledger.waiting.records == 0);
+            if is_backlog_empty {
                 ledger.settled();
             }
 
-            let mut health = health_among_shards(ledger, store);
-            if !*configured {
-                health.state = DestinationState::Removed;
-                health.refusal = None;
-                health.is_quarantine_full = false;
-            }
-            if rank(health.state) > rank(row.state) {
-                row.state = health.state;
-                row.next_try_ms = health.next_try_ms;
-            }
-            if health.last_error.as_ref().map(|e| e.at_ms) > row.last_error.as_ref().map(|e| e.at_ms) {
-                row.last_error = health.last_error.clone();
-            }
-            merge_health(&mut row.condition, health);
+            let health = health_among_shards(ledger, store);
+            merge_into_row(row, if configured { health } else { as_removed(health) });
         }
     }
 
@@ -217,6 +199,39 @@ fn destinations(store: &Store, processed: &Processed) -> Vec<DestinationStatus> 
     let mut rows: Vec<DestinationStatus> = rows.into_values().collect();
     rows.sort_by_cached_key(|r| (Role::of_kind(&r.info.kind) == Role::View, r.info.label()));
     rows
+}
+
+/// Returns the row of a destination before any shard is merged into it.
+fn idle_row(ledger: &Ledger, configured: bool) -> DestinationStatus {
+    DestinationStatus {
+        info: ledger.account().info().clone(),
+        configured,
+        state: DestinationState::Idle,
+        last_error: None,
+        next_try_ms: None,
+        ledgers: Vec::new(),
+        condition: Condition { pace: ledger.account().pace(Instant::now()), ..Condition::default() },
+    }
+}
+
+/// Returns the health to show for a destination that is still in the WAL, but no longer in the configuration.
+fn as_removed(mut health: Health) -> Health {
+    health.state = DestinationState::Removed;
+    health.refusal = None;
+    health.is_quarantine_full = false;
+    health
+}
+
+/// Adds the health of one signal and shard. The row keeps the worst state and the newest error.
+fn merge_into_row(row: &mut DestinationStatus, health: Health) {
+    if rank(health.state) > rank(row.state) {
+        row.state = health.state;
+        row.next_try_ms = health.next_try_ms;
+    }
+    if health.last_error.as_ref().map(|error| error.at_ms) > row.last_error.as_ref().map(|error| error.at_ms) {
+        row.last_error = health.last_error.clone();
+    }
+    merge_health(&mut row.condition, health);
 }
 
 /// Returns the health of one shard. A shard sees only its own requests and may hold the records of a single program, so

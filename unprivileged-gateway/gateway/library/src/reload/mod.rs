@@ -19,14 +19,59 @@ use config::{Config, Loaded, Request, SystemEnvironment};
 use files::Watch;
 use std::sync::Arc;
 use std::time::Instant;
+use store::schedule::Schedule;
 use telemetry::{Telemetry, unix_ms};
 use tokio::signal::unix::Signal;
+use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
-/// The trigger of a reload that polling has caused, as the process log names it.
-const FILE_CHANGE: &str = "a changed file";
 /// A reload fails if its files cannot be read within this time.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// What has caused a reload.
+enum Trigger {
+    HangUp,
+    /// A client of the API, which waits for the result.
+    Request(oneshot::Sender<ReloadResult>),
+    FileChange,
+}
+
+impl Trigger {
+    /// Returns the name for the process log.
+    fn name(&self) -> &'static str {
+        match self {
+            Trigger::HangUp => "SIGHUP",
+            Trigger::Request(_) => "/-/reload",
+            Trigger::FileChange => "a changed file",
+        }
+    }
+}
+
+/// Polls the configuration files, because network file systems send no events for a change.
+struct FilePoller {
+    watch: Watch,
+    schedule: Arc<Schedule>,
+    next_poll: Instant,
+}
+
+impl FilePoller {
+    fn new(versions: files::FileVersions, schedule: Arc<Schedule>) -> FilePoller {
+        FilePoller { watch: Watch::new(versions), next_poll: schedule.next_tick(files::POLL_INTERVAL), schedule }
+    }
+
+    /// Records a poll and schedules the next one. Returns whether the files have changed and are stable.
+    fn record_poll(&mut self, versions: files::FileVersions) -> bool {
+        let is_due = self.watch.is_due(versions);
+        if self.watch.has_changed() {
+            // An idle gateway polls rarely, but the poll that confirms a change should come soon.
+            self.schedule.note_activity();
+        }
+        let next_check = self.schedule.next_check_at(files::POLL_INTERVAL);
+        // Two polls in quick succession could both see a half-written file.
+        self.next_poll = next_check.max(Instant::now() + files::POLL_INTERVAL / 2);
+        is_due
+    }
+}
 
 pub struct Reloader {
     pub request: Request,
@@ -43,57 +88,58 @@ impl Reloader {
     /// Handles reloads until the gateway shuts down, then stops all components. It blocks on the disk, so it must have
     /// a thread of its own.
     pub async fn run(mut self, mut requested: ReloadRequests, mut hang_up: Signal, stopped: CancellationToken) {
-        let mut watch = Watch::new(self.file_versions());
-        let schedule = self.parts.schedule();
-        let mut poll_at = schedule.next_tick(files::POLL_INTERVAL);
-        loop {
-            let (trigger, reply) = tokio::select! {
-                biased;
-                () = stopped.cancelled() => break,
-                () = schedule.next_check(component::CHECK_EVERY) => {
-                    self.parts.supervisor.check();
-                    continue;
-                }
-                _ = hang_up.recv() => ("SIGHUP", None),
-                Some(reply) = requested.recv() => ("/-/reload", Some(reply)),
-                // Network file systems send no events for a change, so the files are polled.
-                () = tokio::time::sleep_until(poll_at.into()) => (FILE_CHANGE, None),
-            };
-
-            // A poll leads to a reload only if the files have changed and are stable.
-            if trigger == FILE_CHANGE {
-                let is_due = watch.is_due(self.file_versions());
-                if watch.has_changed() {
-                    // An idle gateway polls rarely, but the poll that confirms a change should come soon.
-                    schedule.note_activity();
-                }
-                let next_check = schedule.next_check_at(files::POLL_INTERVAL);
-                // Two polls in quick succession could both see a half-written file.
-                poll_at = next_check.max(Instant::now() + files::POLL_INTERVAL / 2);
-                if !is_due {
-                    continue;
-                }
-            }
-
+        let mut poller = FilePoller::new(self.file_versions(), self.parts.schedule());
+        while let Some(trigger) = self.next_trigger(&mut poller, &mut requested, &mut hang_up, &stopped).await {
             self.systemd.reloading();
-            watch.read(self.file_versions());
+            poller.watch.read(self.file_versions());
             let Some(loaded) = stopped.run_until_cancelled(load(self.request.clone())).await else { break };
             let result = match loaded {
-                Ok(loaded) => self.apply(&loaded, trigger).await,
-                Err(error) => Err(self.refuse(trigger, error)),
+                Ok(loaded) => self.apply(&loaded, trigger.name()).await,
+                Err(error) => Err(self.refuse(trigger.name(), error)),
             };
-
-            let state = match &result {
-                Ok(_) => "serving".to_owned(),
-                Err(_) => "serving; reload failed, keeping the previous configuration".to_owned(),
-            };
-            self.systemd.ready(&state);
-            if let Some(reply) = reply {
-                // The client may have disconnected.
-                let _ = reply.send(result);
-            }
+            self.report(trigger, result);
         }
         self.parts.end().await;
+    }
+
+    /// Supervises the components and polls the files until a reload is due. Returns `None` at shutdown.
+    async fn next_trigger(
+        &mut self,
+        poller: &mut FilePoller,
+        requested: &mut ReloadRequests,
+        hang_up: &mut Signal,
+        stopped: &CancellationToken,
+    ) -> Option<Trigger> {
+        loop {
+            tokio::select! {
+                biased;
+                () = stopped.cancelled() => return None,
+                () = poller.schedule.next_check(component::CHECK_EVERY) => {
+                    self.parts.supervisor.check();
+                }
+                _ = hang_up.recv() => return Some(Trigger::HangUp),
+                Some(reply) = requested.recv() => return Some(Trigger::Request(reply)),
+                () = tokio::time::sleep_until(poller.next_poll.into()) => {
+                    let is_due = poller.record_poll(self.file_versions());
+                    if is_due {
+                        return Some(Trigger::FileChange);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Tells systemd, and the client if there is one, how a reload has ended.
+    fn report(&self, trigger: Trigger, result: ReloadResult) {
+        let state = match &result {
+            Ok(_) => "serving",
+            Err(_) => "serving; reload failed, keeping the previous configuration",
+        };
+        self.systemd.ready(state);
+        if let Trigger::Request(reply) = trigger {
+            // The client may have disconnected.
+            let _ = reply.send(result);
+        }
     }
 
     fn file_versions(&self) -> files::FileVersions {
