@@ -423,16 +423,22 @@ impl SignalLog {
     ///
     /// Nothing is acknowledged for a new destination before its registration is synced.
     fn register(&self, config: &Config, store: &Store) {
-        let telemetry = store.telemetry();
-        let signal = self.signal;
         let wanted = destinations_of(config, self.signal);
         // The warning below is not repeated at a reload. At the start there are no ledgers, so it is given for all.
         let was_unconfigured = if self.ledgers().is_empty() { Vec::new() } else { self.log.unconfigured() };
-        let before: BTreeSet<_> = self.log.stats().destinations.into_iter().map(|d| d.id).collect();
+        let was_registered: BTreeSet<_> = self.log.stats().destinations.into_iter().map(|d| d.id).collect();
         // This fails only for a WAL of a later version, which has not been opened.
         let Ok(registration) = self.log.register(&wanted, now_ns()) else { return };
-        self.report_registration(&registration, telemetry);
+        self.report_registration(&registration, store.telemetry());
 
+        self.update_ledgers(&was_registered, config, store);
+        progress::remove_unused(store, self);
+        self.apply_settings(config, wanted);
+        self.warn_of_unconfigured(&was_unconfigured);
+    }
+
+    /// Gives each registered destination a ledger. `was_registered` lists the destinations before the registration.
+    fn update_ledgers(&self, was_registered: &BTreeSet<DestinationId>, config: &Config, store: &Store) {
         let known = self.ledgers();
         let mut ledgers = Ledgers::new();
         // A sampler has a ledger of its own kind.
@@ -440,9 +446,9 @@ impl SignalLog {
             // A ledger continues unless its destination was replaced, or was removed and added again.
             let id = destination.id;
             let ledger = if let Some(ledger) = known.get(&id)
-                && before.contains(&id)
+                && was_registered.contains(&id)
                 && (!destination.configured
-                    || **ledger.account().info() == destination_config::info_of(config, &id, signal))
+                    || **ledger.account().info() == destination_config::info_of(config, &id, self.signal))
             {
                 ledger.clone()
             } else {
@@ -456,8 +462,10 @@ impl SignalLog {
             old.begin_reading();
         }
         self.ledgers.store(Arc::new(ledgers));
-        progress::remove_unused(store, self);
+    }
 
+    fn apply_settings(&self, config: &Config, wanted: Vec<wal::Destination>) {
+        let signal = self.signal;
         self.draining.store(Arc::new(destination_config::draining(config, signal)));
         self.served.store(!wanted.is_empty(), Ordering::Relaxed);
         let is_forwarded = config.send.edge.values().any(|edge| edge.signals.contains(&signal));
@@ -466,9 +474,12 @@ impl SignalLog {
         self.keeps_originals.store(is_compressed, Ordering::Relaxed);
         self.compresses.store(is_forwarded || config.storage.compress, Ordering::Relaxed);
         self.configured.store(Arc::new(wanted));
+    }
 
+    fn warn_of_unconfigured(&self, already_reported: &[DestinationId]) {
+        let signal = self.signal;
         for id in self.log.unconfigured() {
-            if self.shard != 0 || Role::of(&id) == Role::Sampler || was_unconfigured.contains(&id) {
+            if self.shard != 0 || Role::of(&id) == Role::Sampler || already_reported.contains(&id) {
                 continue;
             }
             tracing::warn!(

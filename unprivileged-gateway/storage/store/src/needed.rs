@@ -7,6 +7,10 @@
 //! [`keep_newest`] uses the measurements to apply `at_most`, and [`free_space`] to move a few needed spans out of old
 //! segments. Both act through a *floor*: the sequence number below which the delivery loop skips all frames.
 //!
+//! Frames are measured in *groups* of about 1 MiB. A *run* ([`Generation`]) is the saved progress of delivery under one
+//! version of the rules. It counts frames and not bytes, so if a tenant needs 400 KiB of a group of 10 frames, and 3 of
+//! those are unfinished for it, 120 KiB count as undelivered.
+//!
 //! Invariant: a frame that has not been measured counts as empty, so nothing is dropped because of it.
 //!
 //! Limitation: only spans are moved. Backends reject logs and samples that arrive long after newer ones.
@@ -56,6 +60,33 @@ struct FrameGroup {
 }
 
 impl FrameGroup {
+    fn starting_at(frame: &Frame) -> FrameGroup {
+        FrameGroup { start_seq: frame.seq, appended_at: frame.appended_at, ..FrameGroup::default() }
+    }
+
+    fn has_room(&self, needed_max: u64) -> bool {
+        self.bytes < GROUP_BYTES && self.needed_bytes < needed_max
+    }
+
+    /// Extends the group by a frame, and counts the part of it that the recipient needs.
+    fn add_frame(&mut self, mut frame: Frame, recipient: &Recipient, route: Option<&Route>, whole: &WholeRecords) {
+        let bytes = frame.payload.len() as u64;
+        self.end_seq = frame.seq + 1;
+        self.bytes += bytes;
+        if !is_for(recipient, &mut frame) {
+            return;
+        }
+
+        if let Some(route) = route
+            && !is_copy(&frame)
+            && let Some(by_tenant) = wanted_bytes(whole, route, &frame)
+        {
+            self.add_tenants(by_tenant);
+        } else {
+            self.needed_bytes += bytes;
+        }
+    }
+
     fn add_tenants(&mut self, by_tenant: BTreeMap<String, u64>) {
         for (tenant, bytes) in by_tenant {
             self.needed_bytes += bytes;
@@ -159,26 +190,12 @@ impl Backlog<'_> {
             if batch.frames.is_empty() && batch.skipped.is_empty() {
                 break;
             }
-            for mut frame in batch.frames {
-                let bytes = frame.payload.len() as u64;
-                let open = groups.pop_back_if(|last| last.bytes < GROUP_BYTES && last.needed_bytes < needed_max);
-                let new = FrameGroup { start_seq: frame.seq, appended_at: frame.appended_at, ..FrameGroup::default() };
-                let mut group = open.unwrap_or(new);
-                group.end_seq = frame.seq + 1;
-                group.bytes += bytes;
-
-                if is_for(&recipient, &mut frame) {
-                    if let Some(route) = &route
-                        && !is_copy(&frame)
-                        && let Some(by_tenant) = wanted_bytes(&whole, route, &frame)
-                    {
-                        group.add_tenants(by_tenant);
-                    } else {
-                        group.needed_bytes += bytes;
-                    }
-                }
+            for frame in batch.frames {
+                read_bytes += frame.payload.len() as u64;
+                let unfilled = groups.pop_back_if(|last| last.has_room(needed_max));
+                let mut group = unfilled.unwrap_or_else(|| FrameGroup::starting_at(&frame));
+                group.add_frame(frame, &recipient, route.as_ref(), &whole);
                 groups.push_back(group);
-                read_bytes += bytes;
             }
         }
         Ok(groups.clone())
@@ -236,13 +253,18 @@ pub(crate) fn keep_newest(
 
     let mut needed: u64 = measured.iter().flatten().map(|group| group.needed_bytes).sum();
     while needed > at_most {
-        let oldest = (0..measured.len()).filter_map(|at| Some((measured[at].front()?.appended_at, at))).min();
-        let Some((_, at)) = oldest else { break };
+        let Some(at) = index_of_oldest(&measured) else { break };
         let Some(group) = measured[at].pop_front() else { break };
         needed -= group.needed_bytes;
         floors[at] = group.end_seq;
     }
     Ok(floors)
+}
+
+/// Returns the index of the backlog whose first group is the oldest, or `None` if all are empty.
+fn index_of_oldest(backlogs: &[VecDeque<FrameGroup>]) -> Option<usize> {
+    let starts = backlogs.iter().enumerate().filter_map(|(at, groups)| Some((groups.front()?.appended_at, at)));
+    starts.min().map(|(_, at)| at)
 }
 
 fn can_move(to: DestinationRef<'_>) -> bool {
@@ -251,16 +273,27 @@ fn can_move(to: DestinationRef<'_>) -> bool {
     selects && to.kind() != DestinationKind::Edge && to.common().max_age.is_none()
 }
 
+/// Whether a move frees nothing beyond this cursor, because the spans that it needs cannot be moved.
+fn holds_space(config: &Config, cursor: &DestinationId) -> bool {
+    match Role::of(cursor) {
+        Role::Sampler => true,
+        Role::View => false,
+        Role::Destination => !config.send.find(cursor.as_str()).is_some_and(can_move),
+    }
+}
+
 /// Copies the few spans that a destination needs from its oldest segments to the end of a WAL that is filling, so that
 /// those segments can be deleted.
 pub(crate) fn free_space(releases: &Arc<Releases>, config: &Config, to: DestinationRef<'_>, backlog: &Backlog<'_>) {
     let store = releases.store();
     let shard = backlog.shard;
-    if shard.signal == Signal::Traces
+    let is_due = shard.signal == Signal::Traces
         && can_move(to)
-        && store.space().pressure(shard.log.name()).fraction >= MOVED_FROM
-        && let Err(error) = move_needed(releases, config, to, backlog)
-    {
+        && store.space().pressure(shard.log.name()).fraction >= MOVED_FROM;
+    if !is_due {
+        return;
+    }
+    if let Err(error) = move_needed(releases, config, to, backlog) {
         let destination = &backlog.ledger.id;
         tracing::debug!(%destination, %error, "cannot free the space of unneeded spans, will retry");
     }
@@ -281,12 +314,7 @@ fn end_of_move(
         return Ok(None);
     }
 
-    // A move frees nothing beyond the cursor of a sampler, or of a destination whose spans cannot be moved.
-    let holds_space = |id: &DestinationId| {
-        Role::of(id) == Role::Sampler
-            || Role::of(id) != Role::View && !config.send.find(id.as_str()).is_some_and(can_move)
-    };
-    let others = log.stats().destinations.into_iter().filter(|other| holds_space(&other.id));
+    let others = log.stats().destinations.into_iter().filter(|other| holds_space(config, &other.id));
     let useful_until = others.map(|other| other.cursor.seq).min().unwrap_or(u64::MAX);
 
     // Find the longest start of the backlog that frees whole segments, and of which little is needed.

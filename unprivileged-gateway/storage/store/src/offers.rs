@@ -51,12 +51,13 @@ impl Offers {
             let Some(offer) = config.send.prometheus.get(name) else { return false };
             // The address does not affect the series.
             let writer = RemoteWrite { url: String::new(), ..offer.writer.clone() };
-            match offered.writer.replace(writer) {
+            let previous = offered.writer.replace(writer);
+            if previous.is_none() {
                 // There is usually no file.
-                None => _ = self.store.directory().volume().disk("").remove(&file_name(name)),
+                let _ = self.store.directory().volume().disk("").remove(&file_name(name));
+            } else if previous != offered.writer {
                 // The old series would stay beside those with the new labels.
-                old if old != offered.writer => *offered.table.lock() = Table::default(),
-                Some(_) => {}
+                *offered.table.lock() = Table::default();
             }
             true
         });

@@ -3,6 +3,9 @@
 //! A *position* is the first frame of a WAL that the saved state does not include. The WAL is *pinned* there, so that a
 //! start can apply the later entries of the [`super::journal`] again.
 //!
+//! The state has three parts: span metrics, the sums of the stages `sum`, and the *instruments* of the stages `metric`.
+//! Requests add *values* to the instruments. An *export* turns those into points, which changes the instruments too.
+//!
 //! Invariant: the WALs keep every frame after the saved positions, and all frames before them are synced.
 //!
 //! The file is a sequence of blocks, each after its length as a little-endian u32, and ends with the XXH3-64 of those.
@@ -53,6 +56,20 @@ struct Block {
     span_positions: Positions,
 }
 
+impl Block {
+    fn of_sums(change: Change) -> Block {
+        Block { sums: Some(change), ..Block::default() }
+    }
+}
+
+/// The blocks of a new file, and how much of the WALs they include. The other fields are those of [`Saved`].
+struct EncodedState {
+    file: Vec<u8>,
+    positions: Positions,
+    span_positions: Positions,
+    passed_bytes: BTreeMap<String, u64>,
+}
+
 /// What the file has now.
 #[derive(Default)]
 pub(super) struct Saved {
@@ -92,8 +109,8 @@ impl Saved {
 }
 
 /// Adds the values in the journal before the positions `until`, or all that are left.
-fn replay_values(measured: &mut Measured, journals: &mut [Entries], until: Option<&Positions>) {
-    for entries in journals {
+fn replay_values(measured: &mut Measured, readers: &mut [Entries], until: Option<&Positions>) {
+    for entries in readers {
         let end_seq = entries.end_seq(until);
         while let Some(entry) = entries.next_before(end_seq) {
             for (stage, values) in &entry.measured {
@@ -102,6 +119,13 @@ fn replay_values(measured: &mut Measured, journals: &mut [Entries], until: Optio
             }
         }
     }
+}
+
+fn push_block(file: &mut Vec<u8>, block: Block) {
+    let mut packed = Vec::new();
+    pack(&block, &mut packed);
+    file.extend((packed.len() as u32).to_le_bytes());
+    file.extend(packed);
 }
 
 /// Splits the file into its blocks. Returns `None` if the checksum is wrong.
@@ -122,7 +146,7 @@ impl Derived {
     /// Reads the file. It must precede the opening of the WALs, which need [`Derived::pinned_seq`].
     pub(super) fn load(&self, now_ms: u64) -> io::Result<()> {
         let Sums { aggregator, stages, .. } = &mut *self.sums.lock();
-        // Saving removes `EARLIER_FILE`. So if it exists, as after a downgrade, it is newer than `FILE`.
+        // Writing `FILE` removes `EARLIER_FILE`. So if it exists, as after a downgrade, it is newer than `FILE`.
         if let Ok(earlier) = self.disk.read_file(EARLIER_FILE) {
             if let Some(change) = SeriesAggregator::plan_batch(&earlier, now_ms) {
                 aggregator.apply(change);
@@ -145,20 +169,30 @@ impl Derived {
             positions.append(&mut block.positions);
             stages.append(&mut block.stages);
             span_positions.append(&mut block.span_positions);
-            if block.spans.is_some_and(|part| self.spans.state.lock().analyzer.restore(&part).is_none()) {
-                tracing::error!("a part of {FILE} is unreadable; some span metrics begin at zero");
-            }
-            if let Some(change) = block.sums {
-                self.apply(aggregator, change);
-            }
-            if block.instruments.is_some_and(|part| !self.measured.lock().instruments.restore(&part)) {
-                tracing::error!("a part of {FILE} is unreadable; some series of `process` begin at zero");
-            }
+            self.restore_metrics(aggregator, block);
         }
         *self.saved.lock() =
             Saved { positions: Some(positions), span_positions, file_bytes: file.len() as u64, ..Saved::default() };
         self.has_checkpoint.store(true, Relaxed);
         Ok(())
+    }
+
+    fn restore_metrics(&self, aggregator: &mut SeriesAggregator, block: Block) {
+        if let Some(part) = block.spans {
+            let is_restored = self.spans.state.lock().analyzer.restore(&part).is_some();
+            if !is_restored {
+                tracing::error!("a part of {FILE} is unreadable; some span metrics begin at zero");
+            }
+        }
+        if let Some(change) = block.sums {
+            self.apply(aggregator, change);
+        }
+        if let Some(part) = block.instruments {
+            let is_restored = self.measured.lock().instruments.restore(&part);
+            if !is_restored {
+                tracing::error!("a part of {FILE} is unreadable; some series of `process` begin at zero");
+            }
+        }
     }
 
     /// Returns the first frame of a WAL that must be kept.
@@ -173,32 +207,58 @@ impl Derived {
         if !span_positions.is_empty() {
             self.replay_spans(&span_positions, &positions);
         }
+        self.replay_stages(&positions);
+    }
 
-        let mut journals: Vec<Entries> =
-            self.store.logs().filter_map(|shard| Entries::new(&shard.log, &positions)).collect();
+    /// Replays the stages `sum` and `metric`.
+    ///
+    /// Values may be in any WAL, but changes of sums and exports are only in that of metrics. So one reader follows
+    /// those two, and each WAL has another reader for its values. Before an export is repeated, the readers of values
+    /// catch up to the positions at which it first ran.
+    fn replay_stages(&self, from: &Positions) {
+        let mut value_readers: Vec<Entries> =
+            self.store.logs().filter_map(|shard| Entries::new(&shard.log, from)).collect();
 
         let Sums { aggregator, .. } = &mut *self.sums.lock();
         let measured = &mut *self.measured.lock();
 
-        // Values are in all WALs, and exports only in that of metrics. Each export says which values preceded it.
-        let mut steps = self.store.log(Signal::Metrics).and_then(|shard| Entries::new(&shard.log, &positions));
-        while let Some(entry) = steps.as_mut().and_then(|steps| steps.next_before(u64::MAX)) {
-            if let Some(change) = entry.sums {
-                self.apply(aggregator, change);
-            }
-            if !entry.exported.is_empty() {
-                replay_values(measured, &mut journals, Some(&entry.positions));
-            }
-            for stage in &entry.exported {
-                // The points are already in the WAL. The export is repeated only for its effect on the state.
-                measured.instruments.export(stage, entry.at, &mut Vec::new());
+        if let Some(shard) = self.store.log(Signal::Metrics)
+            && let Some(mut sums_and_exports) = Entries::new(&shard.log, from)
+        {
+            while let Some(entry) = sums_and_exports.next_before(u64::MAX) {
+                if let Some(change) = entry.sums {
+                    self.apply(aggregator, change);
+                }
+                if !entry.exported.is_empty() {
+                    replay_values(measured, &mut value_readers, Some(&entry.positions));
+                }
+                for stage in &entry.exported {
+                    // The points are already in the WAL. The export is repeated only for its effect on the state.
+                    measured.instruments.export(stage, entry.at, &mut Vec::new());
+                }
             }
         }
-        replay_values(measured, &mut journals, None);
+        replay_values(measured, &mut value_readers, None);
     }
 
+    /// Returns the current end of each WAL.
     pub(super) fn positions(&self) -> Positions {
-        self.store.logs().map(|shard| (shard.log.name().to_owned(), shard.log.end().0)).collect()
+        let mut positions = Positions::new();
+        for shard in self.store.logs() {
+            let (next_seq, _) = shard.log.end();
+            positions.insert(shard.log.name().to_owned(), next_seq);
+        }
+        positions
+    }
+
+    /// Returns the payload bytes that have been appended to each WAL.
+    fn appended_bytes(&self) -> BTreeMap<String, u64> {
+        let mut appended = BTreeMap::new();
+        for shard in self.store.logs() {
+            let (_, bytes) = shard.log.end();
+            appended.insert(shard.log.name().to_owned(), bytes);
+        }
+        appended
     }
 
     /// Saves the state if the WALs would otherwise keep too much or too long, or if the last attempt has failed.
@@ -261,21 +321,19 @@ impl Derived {
         Ok(())
     }
 
-    fn write_checkpoint(&self) -> io::Result<Saved> {
+    /// Encodes the three parts of the state. All are locked when the positions are read, and each is unlocked as soon
+    /// as possible afterwards, because requests wait for it.
+    fn encode_state(&self) -> EncodedState {
         let mut file = Vec::new();
-        let mut write = |block: Block| {
-            let mut packed = Vec::new();
-            pack(&block, &mut packed);
-            file.extend((packed.len() as u32).to_le_bytes());
-            file.extend(packed);
-        };
 
         let mut spans = self.spans.state.lock();
         let mut span_positions = Positions::new();
         if !self.spans.counts().is_empty() {
             span_positions = self.counted_positions(&spans);
-            write(Block { span_positions: span_positions.clone(), ..Block::default() });
-            spans.analyzer.save(now_ns(), |part| write(Block { spans: Some(part), ..Block::default() }));
+            push_block(&mut file, Block { span_positions: span_positions.clone(), ..Block::default() });
+            spans
+                .analyzer
+                .save(now_ns(), |part| push_block(&mut file, Block { spans: Some(part), ..Block::default() }));
         }
 
         // No frame with derived values or steps is appended while all three are locked.
@@ -283,21 +341,28 @@ impl Derived {
         let measured = self.measured.lock();
         let positions = self.positions();
         drop(spans);
-        let passed_bytes = self.store.logs().map(|shard| (shard.log.name().to_owned(), shard.log.end().1)).collect();
-        write(Block { positions: positions.clone(), stages: sums.stages.clone(), ..Block::default() });
+        let passed_bytes = self.appended_bytes();
+        push_block(&mut file, Block { positions: positions.clone(), stages: sums.stages.clone(), ..Block::default() });
+
         for part in measured.instruments.save() {
-            write(Block { instruments: Some(part), ..Block::default() });
+            push_block(&mut file, Block { instruments: Some(part), ..Block::default() });
         }
         drop(measured);
 
-        let mut write_sums = |change| write(Block { sums: Some(change), ..Block::default() });
-        sums.aggregator.save(self.store.telemetry().clock().now_ms(), &mut write_sums);
+        let now_ms = self.store.telemetry().clock().now_ms();
+        sums.aggregator.save(now_ms, &mut |change| push_block(&mut file, Block::of_sums(change)));
         drop(sums);
-        let admitted = self.registry.lock().all();
-        for change in admitted.into_iter().map(Change::of_news) {
-            write_sums(change);
-        }
 
+        // The registry has what the stages `sum` have admitted. It is saved as the news by which members share that.
+        let all_news = self.registry.lock().all();
+        for news in all_news {
+            push_block(&mut file, Block::of_sums(Change::of_news(news)));
+        }
+        EncodedState { file, positions, span_positions, passed_bytes }
+    }
+
+    fn write_checkpoint(&self) -> io::Result<Saved> {
+        let EncodedState { mut file, positions, span_positions, passed_bytes } = self.encode_state();
         self.sync_before(&positions)?;
 
         file.extend(xxh3_64(&file).to_le_bytes());

@@ -3,7 +3,10 @@
 //! The series live here and not in the stages, so they survive a reload. [`Derived`] owns them and its checkpoint. It
 //! may append to the WALs of [`Store`], read them at a start and pin their frames, but it never moves a cursor.
 //!
-//! Invariant: what a request adds to them is appended together with its records, as a frame of the [`journal`], so one
+//! A request's *contribution* is the values that the stages `metric` have measured in it, and its samples for the
+//! stages `sum`. An *export* turns the state of series into points, at the interval of their stage.
+//!
+//! Invariant: what a request adds to the series is appended with its records, as a frame of the [`journal`], so one
 //! sync covers both. A [`checkpoint`] and the frames after it give the same series again after a crash.
 //!
 //! Limitation: a request whose sync fails counts again in a stage `metric` when its sender repeats it.
@@ -19,7 +22,7 @@ use crate::contribution::Contribution;
 use crate::incoming::{IncomingFrame, Refusal, RefusalReason, unavailable};
 use crate::{AppendResult, Receipt, SignalLog, Store};
 use config::Config;
-use journal::Entry;
+use journal::{Entry, Positions};
 use metrics::derived::{Export, Instruments};
 use metrics::sum::{self, Change, Identity, Registry, SeriesAggregator};
 use model::envelope::{FrameKind, IntakeMetadata};
@@ -114,6 +117,21 @@ pub struct Derived {
     /// Whether so many samples of sums wait that further ones are refused.
     is_behind: AtomicBool,
     disk: Arc<dyn Disk>,
+}
+
+/// The points that have been taken from the stages `metric`, and are not appended yet.
+struct DueExports {
+    exports: Vec<Export>,
+    /// The journal's note of these exports.
+    entry: Entry,
+    /// The last frame of each WAL whose values the points may include.
+    newest_frames: Vec<Receipt>,
+}
+
+/// Returns `None` if the WAL has no position, or no frame before it.
+fn last_frame_before(shard: &SignalLog, positions: &Positions) -> Option<Receipt> {
+    let seq = positions.get(shard.log.name())?.checked_sub(1)?;
+    Some(Receipt::new(shard, seq))
 }
 
 /// A frame of derived metrics whose sync is outstanding.
@@ -306,7 +324,6 @@ impl Derived {
             return if entry.spans.is_some() { append(Some(&entry.payload())) } else { append(None) };
         }
 
-        let Contribution { measured, summed } = contribution;
         if !self.has_checkpoint.load(Relaxed) {
             let message =
                 format!("cannot save the sums and metrics of `process` in {}; see the log", self.store.0.path);
@@ -314,27 +331,47 @@ impl Derived {
         }
 
         // A stage `sum` applies only to metrics, and a stage `metric` only to other signals.
-        if summed.is_empty() {
-            let values = measured.into_iter().flatten().map(|(stage, it)| (stage.to_string(), it.stored().clone()));
-            let at = if entry.spans.is_some() { entry.at } else { now_ns() };
-            let entry = Entry { measured: values.collect(), at, ..entry };
-            let payload = entry.payload();
-
-            // The lock covers the append, so that a checkpoint includes both the frame and its values, or neither.
-            let mut state = self.measured.lock();
-            let result = append(Some(&payload))?;
-            if let AppendResult::New(_) = result {
-                state.has_changed = true;
-                for (stage, values) in &entry.measured {
-                    state.instruments.add(stage, values, entry.at);
-                }
-            }
-            return Ok(result);
+        if contribution.summed.is_empty() {
+            self.add_values(&contribution, entry, append)
+        } else {
+            self.add_samples(contribution.summed, append)
         }
+    }
 
+    /// Appends `entry` with the values for the stages `metric`, and counts them if the request is new.
+    fn add_values(
+        &self,
+        contribution: &Contribution<'_>,
+        entry: Entry,
+        append: impl FnOnce(Option<&[u8]>) -> Result<AppendResult, Refusal>,
+    ) -> Result<AppendResult, Refusal> {
+        let by_stage = contribution.measured.into_iter().flatten();
+        let values = by_stage.map(|(stage, values)| (stage.to_string(), values.stored().clone()));
+        let at = if entry.spans.is_some() { entry.at } else { now_ns() };
+        let entry = Entry { measured: values.collect(), at, ..entry };
+        let payload = entry.payload();
+
+        // The lock covers the append, so that a checkpoint includes both the frame and its values, or neither.
+        let mut state = self.measured.lock();
+        let result = append(Some(&payload))?;
+        if let AppendResult::New(_) = result {
+            state.has_changed = true;
+            for (stage, values) in &entry.measured {
+                state.instruments.add(stage, values, entry.at);
+            }
+        }
+        Ok(result)
+    }
+
+    /// Appends the change that samples make to the sums, and applies it if the request is new.
+    fn add_samples(
+        &self,
+        samples: Vec<sum::Part>,
+        append: impl FnOnce(Option<&[u8]>) -> Result<AppendResult, Refusal>,
+    ) -> Result<AppendResult, Refusal> {
         let now_ms = self.store.telemetry().clock().now_ms();
         let sums = &mut *self.sums.lock();
-        let mut change = sums.aggregator.plan_samples(summed, sums.is_shared, now_ms);
+        let mut change = sums.aggregator.plan_samples(samples, sums.is_shared, now_ms);
         if sums.holds_samples(now_ms) {
             sums.aggregator.hold_all(&mut change);
         }
@@ -361,7 +398,8 @@ impl Derived {
         {
             self.store.check_capacity(log, source)?;
         }
-        self.contribute(contribution, spans, false, |payload| {
+        let has_frame = false;
+        self.contribute(contribution, spans, has_frame, |payload| {
             let (Some(log), Some(payload)) = (log, payload) else { return Ok(AppendResult::Dropped) };
             self.append_entry(log, payload, source.is_urgent()).map(AppendResult::New)
         })
@@ -387,31 +425,13 @@ impl Derived {
     /// Appends the due points of the stages `metric`, and then notes the export in the journal. With `is_last`, all
     /// stages are due if anything has been counted.
     pub(crate) async fn export_measured(&self, is_last: bool, append: Append<'_>) {
-        let mut entry = Entry { at: now_ns(), ..Entry::default() };
-        let (exports, receipts) = {
-            let Measured { instruments, schedules, ended, has_changed, .. } = &mut *self.measured.lock();
-            let is_forced = is_last && std::mem::take(has_changed);
-            let is_blocked = self.is_export_blocked();
-
-            let mut exports = std::mem::take(ended);
-            for (stage, schedule) in schedules {
-                if !is_blocked && schedule.advance_if_due(is_forced) {
-                    instruments.export(stage, entry.at, &mut exports);
-                    entry.exported.push(stage.clone());
-                }
-            }
-            self.store.telemetry().span_metrics().update_stages(instruments.statistics());
-            entry.positions = self.positions();
-            // This is the receipt of a WAL's newest frame, unless it has never had one.
-            let last = |log: &SignalLog| Some(Receipt::new(log, entry.positions.get(log.log.name())?.checked_sub(1)?));
-            (exports, self.store.logs().filter_map(last).collect::<Vec<_>>())
-        };
+        let DueExports { exports, entry, newest_frames } = self.take_due_exports(is_last);
         if exports.is_empty() {
             return;
         }
 
         // A point must not include values that a crash could take back.
-        for receipt in receipts {
+        for receipt in newest_frames {
             self.store.urge(receipt);
             let _ = self.store.wait_synced(receipt).await;
         }
@@ -423,6 +443,30 @@ impl Derived {
             }
         })
         .await;
+    }
+
+    fn take_due_exports(&self, is_last: bool) -> DueExports {
+        let mut entry = Entry { at: now_ns(), ..Entry::default() };
+        let Measured { instruments, schedules, ended, has_changed, .. } = &mut *self.measured.lock();
+        let is_forced = is_last && *has_changed;
+        if is_forced {
+            *has_changed = false;
+        }
+
+        let mut exports = std::mem::take(ended);
+        if !self.is_export_blocked() {
+            for (stage, schedule) in schedules {
+                if schedule.advance_if_due(is_forced) {
+                    instruments.export(stage, entry.at, &mut exports);
+                    entry.exported.push(stage.clone());
+                }
+            }
+        }
+        self.store.telemetry().span_metrics().update_stages(instruments.statistics());
+
+        entry.positions = self.positions();
+        let newest_frames = self.store.logs().filter_map(|shard| last_frame_before(shard, &entry.positions)).collect();
+        DueExports { exports, entry, newest_frames }
     }
 
     /// Appends frames and waits for their syncs. A frame that is refused is dropped and counted.

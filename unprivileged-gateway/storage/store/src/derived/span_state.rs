@@ -18,8 +18,9 @@ pub(super) struct SpanState {
     pub(super) analyzer: Analyzer,
     /// How `analyzer` recognises calls.
     pub(super) calls: CallSettings,
-    /// The schedules of span metrics and of the service graph.
-    pub(super) schedules: [Option<Schedule>; 2],
+    /// A schedule is `None` if its metrics are not configured.
+    pub(super) span_metrics_schedule: Option<Schedule>,
+    pub(super) graph_schedule: Option<Schedule>,
     /// The exported points that are not in the WAL yet.
     pub(super) unwritten: Vec<Export>,
     /// Whether anything may have been counted since the last forced export.
@@ -31,7 +32,8 @@ impl SpanState {
         SpanState {
             analyzer: Analyzer::new(fastrand::u64(..), has_view),
             calls: CallSettings::default(),
-            schedules: [None; 2],
+            span_metrics_schedule: None,
+            graph_schedule: None,
             unwritten: Vec::new(),
             has_changed: false,
         }

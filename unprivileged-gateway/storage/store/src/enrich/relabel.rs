@@ -11,7 +11,7 @@ use config::{ContainerRules, Relabel, RelabelAction};
 use logs::file::Pairs;
 use logs::file::PodLogPath;
 use metrics::relabel::{RuleError, Rules};
-use model::labels::LabelsBuilder;
+use model::labels::{Labels, LabelsBuilder};
 use model::pod_metadata::{MetadataTarget, VALUE_BYTES_MAX};
 use parking_lot::Mutex;
 use pods::PodIndex;
@@ -59,6 +59,14 @@ pub struct ContainerRelabel {
     by_file: Mutex<HashMap<String, Cached>>,
 }
 
+/// Which rules may drop a container. The others would decide on metadata that is missing, so their drops are ignored.
+#[derive(Clone, Copy)]
+enum MayDrop {
+    AnyRule,
+    OnlyByPath,
+    Never,
+}
+
 struct RuleList {
     rules: Rules,
     /// For each rule, whether it reads only labels of [`OF_PATH`].
@@ -95,12 +103,16 @@ impl RuleList {
         Ok(RuleList { rules: compiled, reads_only_path: reads_path_by_rule })
     }
 
-    /// Returns whether the labels are kept. A rule that would drop them is ignored unless
-    /// `may_drop(reads_only_path)` allows it.
-    fn apply(&self, labels: &mut LabelsBuilder, may_drop: impl Fn(bool) -> bool) -> bool {
+    /// Returns whether the labels are kept.
+    fn apply(&self, labels: &mut LabelsBuilder, may_drop: MayDrop) -> bool {
         for (at, reads_only_path) in self.reads_only_path.iter().enumerate() {
             let is_kept = self.rules.apply_one(at, labels);
-            if !is_kept && may_drop(*reads_only_path) {
+            let is_drop_allowed = match may_drop {
+                MayDrop::AnyRule => true,
+                MayDrop::OnlyByPath => *reads_only_path,
+                MayDrop::Never => false,
+            };
+            if !is_kept && is_drop_allowed {
                 return false;
             }
         }
@@ -129,7 +141,7 @@ impl ContainerRelabel {
     /// Returns the labels of a profile, or `None` if it is dropped.
     pub fn of_profile(&self, mut labels: Pairs, origin: Origin<'_>) -> Option<Pairs> {
         // The rules may drop a profile only if all the metadata that they can read is known.
-        let is_decided = match origin {
+        let has_all_metadata = match origin {
             Origin::Host => true,
             Origin::UnknownPod => false,
             Origin::Container(pod, _) => !self.pods.lacks_objects(self.target, Some(pod)),
@@ -137,7 +149,8 @@ impl ContainerRelabel {
         if let Origin::Container(pod, _) = origin {
             labels.extend(self.namespace_and_node_labels(pod));
         }
-        let mut after = self.apply(&labels, origin, |_| is_decided)?;
+        let may_drop = if has_all_metadata { MayDrop::AnyRule } else { MayDrop::Never };
+        let mut after = self.apply(&labels, origin, may_drop)?;
 
         // Without a pod, a rule that joins meta labels leaves only its separators, such as `/`. Such a
         // `service_name` gets its original value back.
@@ -157,7 +170,7 @@ impl ContainerRelabel {
         let path = format!("{namespace}_{name}_{uid}/{container}/{restart}.log");
         let pod = self.pods.by_uid(uid);
         labels.extend(pod.iter().flat_map(|pod| self.namespace_and_node_labels(pod)));
-        let is_decided = pod.as_ref().is_some_and(|pod| !self.pods.lacks_objects(self.target, Some(pod)));
+        let has_all_metadata = pod.as_ref().is_some_and(|pod| !self.pods.lacks_objects(self.target, Some(pod)));
 
         let mut by_file = self.by_file.lock();
         let current = pod.as_ref().map(Arc::downgrade).unwrap_or_default();
@@ -174,11 +187,12 @@ impl ContainerRelabel {
             Origin::Container(pod, pod.containers.iter().find(|it| it.name == *container).unwrap_or(&unlisted))
         });
         let all: Pairs = labels.iter().cloned().chain(of_path).collect();
-        let after = self.apply(&all, origin, |reads_only_path| is_decided || reads_only_path);
+        let may_drop = if has_all_metadata { MayDrop::AnyRule } else { MayDrop::OnlyByPath };
+        let after = self.apply(&all, origin, may_drop);
 
         // While a known pod lacks its namespace or node, the result is not cached. Their arrival can change it
         // without changing the pod or the labels, which are all that the cache compares.
-        if is_decided || pod.is_none() {
+        if has_all_metadata || pod.is_none() {
             if by_file.len() >= CACHED_MAX {
                 by_file.clear();
             }
@@ -192,7 +206,7 @@ impl ContainerRelabel {
         chosen.meta_labels(pod).into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
     }
 
-    fn apply(&self, before: &Pairs, origin: Origin<'_>, may_drop: impl Fn(bool) -> bool + Copy) -> Option<Pairs> {
+    fn apply(&self, before: &Pairs, origin: Origin<'_>, may_drop: MayDrop) -> Option<Pairs> {
         let ports: Vec<Option<&ContainerPort>> = match origin {
             Origin::Container(_, container) if !container.ports.is_empty() => {
                 container.ports.iter().map(Some).collect()
@@ -209,25 +223,30 @@ impl ContainerRelabel {
                 set_meta_labels(&mut labels, pod, container, port);
             }
 
-            if !self.first.apply(&mut labels, may_drop) {
-                return None;
-            }
-            let common = labels.finish();
-            if self.jobs.is_empty() {
-                return Some(common);
-            }
-            for job in &self.jobs {
-                let mut labels = common.edit();
-                if job.apply(&mut labels, may_drop) {
-                    return Some(labels.finish());
-                }
-            }
-            None
+            self.apply_lists(labels, may_drop)
         })?;
 
         let public = kept.iter().filter(|(name, _)| !name.starts_with("__"));
         let shortened = |value: &str| value[..value.floor_char_boundary(VALUE_BYTES_MAX)].to_owned();
         Some(public.map(|(name, value)| (name.to_owned(), shortened(value))).collect())
+    }
+
+    /// Applies the common rules, and then those of the first job that keeps the labels. Returns `None` for a drop.
+    fn apply_lists(&self, mut labels: LabelsBuilder, may_drop: MayDrop) -> Option<Labels> {
+        if !self.first.apply(&mut labels, may_drop) {
+            return None;
+        }
+        let common = labels.finish();
+        if self.jobs.is_empty() {
+            return Some(common);
+        }
+        for job in &self.jobs {
+            let mut labels = common.edit();
+            if job.apply(&mut labels, may_drop) {
+                return Some(labels.finish());
+            }
+        }
+        None
     }
 }
 

@@ -2,6 +2,9 @@
 //!
 //! An ambiguous resource gets no pod, because wrong names do more harm than missing ones. The connection's address may
 //! be that of a proxy, so it is used only if neither the request nor the resource names another origin.
+//!
+//! The lookup tries the resource's attributes, then the connection's address, and then a name without a namespace. The
+//! *watch* of the Kubernetes API reports a starting pod with a delay, so a failed lookup notes what it could wait for.
 
 use super::identity::{Identity, address};
 use pods::hop::Via;
@@ -36,11 +39,10 @@ pub struct PodFinder<'a> {
     sender: Sender,
     /// When the request began to wait for the watch, or `None` in its first attempt.
     waiting_since: Option<Instant>,
-    /// The owner of the connection's address, looked up on first use. The inner value is `None` for a forwarder.
-    peer: Option<Option<AddressOwner>>,
+    /// It is `None` until a resource needs the address of the connection.
+    peer: Option<Peer>,
     pub(super) counts: RequestAttribution,
-    /// Whether some resource is known to come from elsewhere than the pod behind the connection.
-    has_other_origin: bool,
+    has_resource_without_pod: bool,
     /// The pods that resources named, which are compared with the pod behind the connection at the end.
     named: Named,
     /// This is read before the lookups, so that a pod that is reported meanwhile is either found or waited for.
@@ -55,6 +57,25 @@ pub struct PodFinder<'a> {
     pub(super) unknown: Vec<Subject>,
 }
 
+/// Who has the connection's address.
+enum Peer {
+    /// It passes on the records of others, so its address says nothing about their origin.
+    Forwarder,
+    Direct(AddressOwner),
+}
+
+impl Peer {
+    fn look_up(pods: &PodIndex, sender: Sender, waiting_since: Option<Instant>) -> Peer {
+        if sender.via == Via::Forwarded {
+            return Peer::Forwarder;
+        }
+        match pods.by_address(sender.address, waiting_since) {
+            AddressOwner::Pod(_, role) if role.forwards(sender.via) => Peer::Forwarder,
+            owner => Peer::Direct(owner),
+        }
+    }
+}
+
 enum Named {
     None,
     One(Arc<Pod>),
@@ -62,7 +83,7 @@ enum Named {
 }
 
 /// A pod and how it was found, or the reason why none was.
-type Found = Result<(Arc<Pod>, Attribution), Attribution>;
+type LookupResult = Result<(Arc<Pod>, Attribution), Attribution>;
 
 impl<'a> PodFinder<'a> {
     /// Runs `work`, which calls [`PodFinder::find`] for each resource of a request.
@@ -82,7 +103,7 @@ impl<'a> PodFinder<'a> {
             waiting_since,
             peer: None,
             counts: RequestAttribution::default(),
-            has_other_origin: false,
+            has_resource_without_pod: false,
             named: Named::None,
             had_starting_pods: pods.has_starting_pods(),
             needs_starting_pod: false,
@@ -117,7 +138,7 @@ impl<'a> PodFinder<'a> {
 
     /// Whether the connection's address was a pod's until a moment ago.
     pub(super) fn is_contested(&self) -> bool {
-        matches!(self.peer, Some(Some(AddressOwner::Contested)))
+        matches!(self.peer, Some(Peer::Direct(AddressOwner::Contested)))
     }
 
     pub(super) fn find(&mut self, identity: &Identity<'_>) -> Option<Arc<Pod>> {
@@ -127,43 +148,52 @@ impl<'a> PodFinder<'a> {
                 // A way that failed may have set these flags, but another has found the pod, so there is no need to
                 // wait.
                 (self.needs_starting_pod, self.needs_container) = needs_before;
-                self.counts.add(how);
-                if let Some(found) = &mut self.found {
-                    found.push(pod.clone());
-                }
-                if how != Attribution::ByAddress {
-                    self.named = match &self.named {
-                        Named::None => Named::One(pod.clone()),
-                        Named::One(first) if first.meta.uid == pod.meta.uid => Named::One(pod.clone()),
-                        _ => Named::Several,
-                    };
-                }
+                self.note_found(&pod, how);
                 Some(pod)
             }
             Err(why) => {
-                self.counts.add(why);
-                self.has_other_origin = true;
-                if self.found.is_some()
-                    && let Some(hash) = identity.stated_pod()
-                {
-                    self.unknown.push(Subject::Stated(hash));
-                }
+                self.note_not_found(identity, why);
                 None
             }
         }
     }
 
-    /// Whether some resource has no pod, or names another pod than the one with the connection's address.
-    fn has_seen_other_origin(&self) -> bool {
-        self.has_other_origin
-            || match (&self.named, &self.peer) {
-                (Named::None, _) => false,
-                (Named::One(named), Some(Some(AddressOwner::Pod(peer, _)))) => named.meta.uid != peer.meta.uid,
-                _ => true,
-            }
+    fn note_found(&mut self, pod: &Arc<Pod>, how: Attribution) {
+        self.counts.add(how);
+        if let Some(found) = &mut self.found {
+            found.push(pod.clone());
+        }
+        if how != Attribution::ByAddress {
+            self.named = match &self.named {
+                Named::None => Named::One(pod.clone()),
+                Named::One(first) if first.meta.uid == pod.meta.uid => Named::One(pod.clone()),
+                _ => Named::Several,
+            };
+        }
     }
 
-    fn lookup(&mut self, identity: &Identity<'_>) -> Found {
+    fn note_not_found(&mut self, identity: &Identity<'_>, why: Attribution) {
+        let is_required = self.found.is_some();
+        self.counts.add(why);
+        self.has_resource_without_pod = true;
+        if is_required && let Some(hash) = identity.stated_pod() {
+            self.unknown.push(Subject::Stated(hash));
+        }
+    }
+
+    /// Whether some resource has no pod, or names another pod than the one with the connection's address.
+    fn has_seen_other_origin(&self) -> bool {
+        if self.has_resource_without_pod {
+            return true;
+        }
+        match (&self.named, &self.peer) {
+            (Named::None, _) => false,
+            (Named::One(named), Some(Peer::Direct(AddressOwner::Pod(peer, _)))) => named.meta.uid != peer.meta.uid,
+            _ => true,
+        }
+    }
+
+    fn lookup(&mut self, identity: &Identity<'_>) -> LookupResult {
         if let Some(pod) = self.by_attributes(identity) {
             let agrees = identity.agrees_with(&pod);
             return if agrees { Ok((pod, Attribution::ByAttributes)) } else { Err(Attribution::UnknownPod) };
@@ -200,16 +230,8 @@ impl<'a> PodFinder<'a> {
 
     fn by_connection(&mut self, identity: &Identity<'_>) -> Result<Arc<Pod>, Attribution> {
         let Self { pods, sender, waiting_since, .. } = *self;
-        let peer = self.peer.get_or_insert_with(|| {
-            if sender.via == Via::Forwarded {
-                return None;
-            }
-            match pods.by_address(sender.address, waiting_since) {
-                AddressOwner::Pod(_, role) if role.forwards(sender.via) => None,
-                owner => Some(owner),
-            }
-        });
-        let Some(owner) = peer else { return Err(Attribution::Forwarded) };
+        let peer = self.peer.get_or_insert_with(|| Peer::look_up(pods, sender, waiting_since));
+        let Peer::Direct(owner) = peer else { return Err(Attribution::Forwarded) };
 
         let pod = pod_of(owner, &mut self.needs_starting_pod)?;
         if identity.may_come_from(pod) {

@@ -4,7 +4,10 @@
 //! waits for at most [`pods::WAIT_MAX`], and the pod index decides how often an address may do so. Waiting requests
 //! keep their memory, so together they may hold only a small part of the budget.
 //!
-//! If a rule depends on the pod, a request is refused while the API server cannot say who has sent it.
+//! If a rule depends on the pod, the pod is *required*: the request may wait longer, and is refused while the API
+//! server cannot say who has sent it.
+//!
+//! The caller's `work` looks up the pod of each resource with a [`PodFinder`]. It runs again for each attempt.
 
 use super::sender::{PodFinder, Sender};
 use crate::incoming::{Refusal, RefusalReason, unavailable};
@@ -75,32 +78,23 @@ impl Attributor {
         let since = Instant::now();
         let mut permit = None;
         loop {
-            // The request has a permit from its first wait on.
-            let waiting_since = if permit.is_some() { Some(since) } else { None };
+            let has_waited = permit.is_some();
+            let waiting_since = if has_waited { Some(since) } else { None };
             let is_required = true;
             let (result, mut finder) = PodFinder::run(pods, sender, waiting_since, is_required, work);
 
-            let unknown = std::mem::take(&mut finder.unknown);
-            let mut lacks_pod = false;
-            if finder.may_lack_pod() {
-                // The loop does not stop early: each subject is asked for, so that one watch covers all of them.
-                for subject in unknown.into_iter().chain([Subject::Address(sender.address)]) {
-                    lacks_pod |= pods.must_wait_for(subject);
-                }
-            }
-            let lacks_object = finder.found.iter().flatten().any(|pod| pods.must_wait_for_objects(target, Some(pod)));
-            let lacks_list = !pods.is_watched() && pods.must_wait_for_list();
-            if !lacks_pod && !lacks_object && !lacks_list {
+            if !self.must_wait_for_api(target, sender, &mut finder) {
                 // A request that has not waited yet still gets the ordinary short wait for a starting pod.
-                if finder.may_find_more() && permit.is_none() {
-                    return Ok(self.wait(sender, bytes, result, finder, work).await);
+                if finder.may_find_more() && !has_waited {
+                    return Ok(self.wait_for_starting_pod(sender, bytes, result, finder, work).await);
                 }
-                let outcome = if finder.is_complete() { PodWait::Found } else { PodWait::NotFound };
-                finder.counts.wait = permit.map(|_| outcome);
+                finder.counts.wait = if has_waited { Some(outcome_of_wait(&finder)) } else { None };
                 return Ok((result, finder.counts));
             }
 
-            permit = permit.or_else(|| self.waiting_bytes.try_acquire_many(weight(bytes)).ok());
+            if !has_waited {
+                permit = self.waiting_bytes.try_acquire_many(weight(bytes)).ok();
+            }
             if permit.is_none() || !pods.is_watched() || since.elapsed() >= REQUIRED_WAIT_MAX {
                 let message =
                     "a rule depends on the sender's pod, which the Kubernetes API has not reported yet; retry";
@@ -108,6 +102,23 @@ impl Attributor {
             }
             tokio::time::sleep(REQUIRED_RETRY_INTERVAL).await;
         }
+    }
+
+    /// Whether a rule lacks a pod, a namespace or a node that the API may still report. It takes the unknown pods out
+    /// of `finder`, and asks the index for them.
+    fn must_wait_for_api(&self, target: MetadataTarget, sender: Sender, finder: &mut PodFinder<'_>) -> bool {
+        let pods = &self.pods;
+        let unknown = std::mem::take(&mut finder.unknown);
+        let mut lacks_pod = false;
+        if finder.may_lack_pod() {
+            // The loop does not stop early: each subject is asked for, so that one watch covers all of them.
+            for subject in unknown.into_iter().chain([Subject::Address(sender.address)]) {
+                lacks_pod |= pods.must_wait_for(subject);
+            }
+        }
+        let lacks_object = finder.found.iter().flatten().any(|pod| pods.must_wait_for_objects(target, Some(pod)));
+        let lacks_list = !pods.is_watched() && pods.must_wait_for_list();
+        lacks_pod || lacks_object || lacks_list
     }
 
     /// Runs `work` on a request of `bytes` bytes, and repeats it while the watch may still report a missing pod.
@@ -130,12 +141,12 @@ impl Attributor {
             return Some((result, finder.counts));
         }
         // The wait is boxed to keep the future of an ordinary request small.
-        Some(Box::pin(self.wait(sender, bytes, result, finder, &work)).await)
+        Some(Box::pin(self.wait_for_starting_pod(sender, bytes, result, finder, &work)).await)
     }
 
     /// Repeats `work` while a starting pod may be reported. `result` and `finder` are those of the first attempt, which
     /// stands if the request may not wait. It never refuses a request.
-    async fn wait<'a, T>(
+    async fn wait_for_starting_pod<'a, T>(
         &'a self,
         sender: Sender,
         bytes: usize,
@@ -167,9 +178,13 @@ impl Attributor {
         if finder.is_complete() || finder.is_contested() {
             pods.end_wait(sender.address);
         }
-        finder.counts.wait = Some(if finder.is_complete() { PodWait::Found } else { PodWait::NotFound });
+        finder.counts.wait = Some(outcome_of_wait(&finder));
         (result, finder.counts)
     }
+}
+
+fn outcome_of_wait(finder: &PodFinder<'_>) -> PodWait {
+    if finder.is_complete() { PodWait::Found } else { PodWait::NotFound }
 }
 
 fn weight(request_bytes: usize) -> u32 {

@@ -14,9 +14,10 @@ pub use crate::incoming::{FrameSink, IncomingFrame, Refusal, RefusalClass, Refus
 
 use crate::append::Extras;
 use crate::contribution::Contribution;
+use crate::derived::spans::SpanRequest;
 use crate::incoming::unavailable;
 use crate::intake_pace::OVERLOADED;
-use crate::process::{Stages, refusal_by_rules};
+use crate::process::{ProcessedFrame, Stages, refusal_by_rules};
 use crate::{AppendResult, Derived, Receipt, Releases, SignalLog, Store};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
@@ -80,7 +81,7 @@ impl Intake {
     ///
     /// After an error the sender still has the frame. The caller counts accepted and refused records.
     pub fn append(&self, incoming: &IncomingFrame, after: Option<Receipt>) -> Result<AppendResult, Refusal> {
-        self.append_compressed(incoming, None, after, &Tally::default())
+        self.process_and_append(incoming, None, after, &Tally::default())
     }
 
     /// Like [`Intake::append`], for records to which the caller has applied the stages. What those have measured is
@@ -91,12 +92,12 @@ impl Intake {
         after: Option<Receipt>,
         tally: &Tally,
     ) -> Result<AppendResult, Refusal> {
-        self.append_compressed(incoming, None, after, tally)
+        self.process_and_append(incoming, None, after, tally)
     }
 
     /// Admits, processes, encodes, appends and counts a frame. `original` is the request as its sender compressed it.
     /// `earlier` is the tally of the stages that the caller has already applied.
-    fn append_compressed(
+    fn process_and_append(
         &self,
         incoming: &IncomingFrame,
         original: Option<&[u8]>,
@@ -122,18 +123,11 @@ impl Intake {
 
         // A frame without records is still stored if it advances the position of its source.
         let has_content = !processed.is_all_dropped || incoming.origin.is_some();
-        let signal_log = match signal_log {
-            Some(signal_log) if has_content => signal_log,
-            _ => {
-                // No record is stored, only what the records add to derived metrics.
-                let rule = if spans.is_some() { ONLY_SPAN_METRICS } else { ONLY_MEASURED };
-                let appended = self.derived.contribute_alone(contribution, spans, signal_log, incoming.source)?;
-                self.count_intake(&processed.tally, incoming);
-                if !processed.is_all_dropped && incoming.items > 0 {
-                    self.store.telemetry().processed(incoming.signal, rule, incoming.items.into());
-                }
-                return Ok(appended);
-            }
+        if !has_content {
+            return self.append_only_derived(incoming, &processed, contribution, spans, signal_log);
+        }
+        let Some(signal_log) = signal_log else {
+            return self.append_only_derived(incoming, &processed, contribution, spans, None);
         };
 
         let header = self.encode_header(incoming, spans.is_some());
@@ -147,6 +141,24 @@ impl Intake {
         if let AppendResult::New(_) = appended {
             crate::usage::count(incoming, self.store.telemetry().usage());
             self.count_intake(&processed.tally, incoming);
+        }
+        Ok(appended)
+    }
+
+    /// Stores what the records add to derived metrics, if they are all dropped or their signal has no WAL.
+    fn append_only_derived(
+        &self,
+        incoming: &IncomingFrame,
+        processed: &ProcessedFrame,
+        contribution: Contribution<'_>,
+        spans: Option<SpanRequest>,
+        signal_log: Option<&SignalLog>,
+    ) -> Result<AppendResult, Refusal> {
+        let rule = if spans.is_some() { ONLY_SPAN_METRICS } else { ONLY_MEASURED };
+        let appended = self.derived.contribute_alone(contribution, spans, signal_log, incoming.source)?;
+        self.count_intake(&processed.tally, incoming);
+        if !processed.is_all_dropped && incoming.items > 0 {
+            self.store.telemetry().processed(incoming.signal, rule, incoming.items.into());
         }
         Ok(appended)
     }
@@ -204,7 +216,7 @@ impl Intake {
             return entries?.accept(self).await.map(|()| SubmitResult::New);
         }
 
-        let appended = self.append_compressed(&incoming, original.as_deref(), None, &Tally::default())?;
+        let appended = self.process_and_append(&incoming, original.as_deref(), None, &Tally::default())?;
         // The bytes are in the group's buffer, so the request can be freed before the sync.
         drop((incoming, original));
 

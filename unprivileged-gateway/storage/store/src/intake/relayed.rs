@@ -2,17 +2,22 @@
 //!
 //! Duplicates are recognised by that origin. Only the number of records is checked; a reader that cannot decode a frame
 //! quarantines it. Only the mark of [`crate::spans`] and a [`crate::name_label`] may be added to it.
+//!
+//! That *mark* says that the spans are counted in span metrics. A frame's *done set* lists the destinations that skip
+//! it. A *copy* repeats held-back records for one destination.
 
 use crate::append::too_large;
 use crate::contribution::Contribution;
+use crate::derived::spans::{MarkedPayload, SpanRequest};
 use crate::incoming::{Refusal, RefusalReason, unavailable};
-use crate::{AppendResult, Intake, Relayed, history, recipient};
+use crate::{AppendResult, Intake, Relayed, SignalLog, history, recipient};
 use model::record_limit::TOO_MANY_RECORDS;
 use model::signal::Signal;
+use std::borrow::Cow;
 use std::sync::atomic::Ordering;
 use telemetry::now_ns;
 use telemetry::source::Source;
-use wal::{DestinationId, FrameOrigin, NewFrame};
+use wal::{Appended, DestinationId, FrameOrigin, Log, NewFrame, Refused};
 
 impl Intake {
     /// Appends a sender's next frame, and returns `false` for a duplicate. After an error the sender still has it.
@@ -26,28 +31,11 @@ impl Intake {
 
         // A backlog that is handed over is what `intake: false` lets a destination finish.
         let draining = if source == Source::HandOver { Default::default() } else { signal_log.draining.load_full() };
-        let both: Vec<DestinationId>;
-        let done = match frame.done {
-            [] => &draining[..],
-            done => {
-                both = draining.iter().chain(done).cloned().collect();
-                &both
-            }
-        };
+        let done = done_set(&draining, frame.done);
 
         let origin = FrameOrigin::Gateway { node: frame.node, epoch: frame.epoch, seq: frame.seq };
-        let is_forwarded = signal_log.is_forwarded.load(Ordering::Relaxed);
         let is_copy = recipient::addressee(frame.codec, frame.payload).is_some();
-        let is_old = !frame.done.is_empty() && frame.done.contains(&history::destination().delivered());
-        let (spans, marked) = if signal == Signal::Traces
-            && !is_copy
-            && !is_old
-            && let Some((spans, marked)) = self.derived.spans.of_relayed(frame, source, is_forwarded)
-        {
-            (Some(spans), marked)
-        } else {
-            (None, None)
-        };
+        let (spans, marked) = if is_copy { (None, None) } else { self.spans_to_count(signal_log, source, frame) };
         let (payload, codec, raw_len) = match &marked {
             Some(marked) => (&marked.bytes[..], marked.codec, marked.raw_len),
             None => (frame.payload, frame.codec, frame.raw_len),
@@ -60,22 +48,15 @@ impl Intake {
             raw_len,
             hops: frame.hops,
             origin: Some(&origin),
-            done,
+            done: &done,
             appended_at: now_ns(),
             may_overtake: frame.is_ahead,
             ..NewFrame::default()
         };
 
-        let appended = self.derived.contribute(Contribution::default(), spans, true, |companion| {
-            let append = || match companion {
-                Some(companion) => signal_log.log.append_with(new, companion),
-                None => signal_log.log.append(new),
-            };
-            // The position of a released copy must be noted first, so that later releases find it.
-            let appended =
-                if is_copy { self.releases.notes.note_before_append(&signal_log.log, append) } else { Ok(append()) };
-            let appended = appended.map_err(|error| unavailable(RefusalReason::DiskFailed, error.to_string()))?;
-            Ok(AppendResult::of(signal_log, appended.map_err(|refused| self.store.refusal(signal_log, &refused))?))
+        let has_frame = true;
+        let appended = self.derived.contribute(Contribution::default(), spans, has_frame, |companion| {
+            self.append_relayed(signal_log, new, companion, is_copy)
         });
 
         match appended? {
@@ -91,4 +72,58 @@ impl Intake {
             )),
         }
     }
+
+    /// Returns the spans that derived metrics are to count, and the payload to store instead if it needs the mark.
+    fn spans_to_count(
+        &self,
+        signal_log: &SignalLog,
+        source: Source,
+        frame: &Relayed<'_>,
+    ) -> (Option<SpanRequest>, Option<MarkedPayload>) {
+        // A leaving member marks its retained frames in this way if they are too old for the local view.
+        let is_old = !frame.done.is_empty() && frame.done.contains(&history::destination().delivered());
+        if signal_log.signal != Signal::Traces || is_old {
+            return (None, None);
+        }
+
+        let is_forwarded = signal_log.is_forwarded.load(Ordering::Relaxed);
+        match self.derived.spans.of_relayed(frame, source, is_forwarded) {
+            Some((spans, marked)) => (Some(spans), marked),
+            None => (None, None),
+        }
+    }
+
+    /// `companion` is a second frame for the same commit, with what the spans add to derived metrics.
+    fn append_relayed(
+        &self,
+        signal_log: &SignalLog,
+        frame: NewFrame<'_>,
+        companion: Option<&[u8]>,
+        is_copy: bool,
+    ) -> Result<AppendResult, Refusal> {
+        let log = &signal_log.log;
+        let appended = if is_copy {
+            // The position of a released copy must be noted first, so that later releases find it.
+            let noted = self.releases.notes.note_before_append(log, || append(log, frame, companion));
+            noted.map_err(|error| unavailable(RefusalReason::DiskFailed, error.to_string()))?
+        } else {
+            append(log, frame, companion)
+        };
+        match appended {
+            Ok(appended) => Ok(AppendResult::of(signal_log, appended)),
+            Err(refused) => Err(self.store.refusal(signal_log, &refused)),
+        }
+    }
+}
+
+fn append(log: &Log, frame: NewFrame<'_>, companion: Option<&[u8]>) -> Result<Appended, Refused> {
+    match companion {
+        Some(companion) => log.append_with(frame, companion),
+        None => log.append(frame),
+    }
+}
+
+/// Joins the destinations that get no new frames here with those to which the sender has delivered the frame.
+fn done_set<'a>(draining: &'a [DestinationId], delivered: &[DestinationId]) -> Cow<'a, [DestinationId]> {
+    if delivered.is_empty() { Cow::Borrowed(draining) } else { Cow::Owned([draining, delivered].concat()) }
 }

@@ -5,6 +5,10 @@
 //!
 //! So a reader starts with a *credit*: the number of those records. Only their number is known, so each record that it
 //! sends is assumed to be a repeat, and is not counted, until the credit is used up.
+//!
+//! For example, a reader with a credit of 5 sends 3 records. They are *withheld* from the count, and a credit of 2 is
+//! left. It then skips 5 records as finished (`Counts::earlier`). The credit covers only 2 of those, so the 3 that it
+//! has sent were no repeats, and are counted now.
 
 use super::Counts;
 

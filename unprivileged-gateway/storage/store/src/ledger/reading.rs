@@ -3,6 +3,9 @@
 //! Records may finish out of order, so some are counted *ahead* of the cursor. A new reader starts at the cursor and
 //! meets them again. Its [`Credit`] keeps them from being counted twice.
 //!
+//! For example, 3 records are ahead, and a step reports 10 new outcomes and moves the cursor over 8 records. Then
+//! 3 + 10 - 8 = 5 are ahead. Had the cursor moved over 15 records, 2 of them would lack an outcome, which is a fault.
+//!
 //! Invariant: one reader at a time moves the cursor. A thread that has hung and was replaced may continue later, and
 //! its steps are ignored.
 
@@ -105,38 +108,45 @@ impl Ledger {
         // A step shows that the delivery loop is active now.
         self.acts_in(Duration::ZERO);
         let counts = &step.counts;
-        // `new` omits the records that an earlier reader has counted.
-        let new = credit.deduct(counts);
+        // The credit removes the records that an earlier reader has counted.
+        let first_time = credit.deduct(counts);
         let quarantined: Vec<(&str, RecordsAndBytes)> =
             counts.quarantined.iter().map(|(reason, loss)| (*reason, *loss)).collect();
         let dropped: Vec<(&str, u64)> = counts.dropped.iter().map(|(rule, records)| (*rule, *records)).collect();
         let finished = FinishedRecords {
-            sent: new.sent,
+            sent: first_time.sent,
             sent_bytes: counts.bytes,
             quarantined: &quarantined,
             dropped: &dropped,
             damaged: counts.damaged,
-            unwanted: new.unwanted,
+            unwanted: first_time.unwanted,
             cut: counts.cut,
         };
 
-        // This leaves the quarantined, dropped and damaged records, which are counted without regard to the credit.
-        let lost = counts.records() - counts.sent - counts.earlier - counts.unwanted;
-        // These records after the old cursor have an outcome. Those that the step does not pass remain ahead.
-        let counted = self.ahead.load(Relaxed) + new.sent + new.unwanted + lost;
+        // Lost records are counted without regard to the credit.
+        let new_outcomes = first_time.sent + first_time.unwanted + counts.lost();
+        let outcomes_after_old_cursor = self.ahead.load(Relaxed) + new_outcomes;
+        // The callback runs under the lock of the counters, so that no snapshot sees them without the cursor's move.
         self.account.record_finished(self.signal, &finished, || {
             self.log.advance(&self.id, step.seq, step.items, step.sent_upto);
-            let ahead = counted.saturating_sub(step.items);
-            // No more records can be ahead than are in the backlog. An excess was counted by an earlier reader, and has
-            // now got another outcome, which used no credit. That credit is cancelled, and the records count twice.
-            let unused = if credit.records > 0 { ahead.saturating_sub(self.log.waiting(&self.id).items) } else { 0 };
-            credit.records = credit.records.saturating_sub(unused);
-            self.recounted.fetch_add(unused, Relaxed);
-            self.ahead.store(ahead - unused, Relaxed);
+            self.set_ahead(outcomes_after_old_cursor.saturating_sub(step.items), credit);
         });
 
-        if counted < step.items {
-            self.unaccounted(step.items - counted);
+        if outcomes_after_old_cursor < step.items {
+            self.unaccounted(step.items - outcomes_after_old_cursor);
         }
+    }
+
+    /// Stores how many records are ahead, given the number of `outcomes` that are counted after the cursor.
+    ///
+    /// A record has two outcomes if an earlier reader has sent it and this one drops it, because a drop uses no credit.
+    /// So 5 outcomes in a backlog of 3 records show that 2 were counted twice. Those count as accepted twice too, and
+    /// their credit is cancelled.
+    fn set_ahead(&self, outcomes: u64, credit: &mut Credit) {
+        let counted_twice =
+            if credit.records > 0 { outcomes.saturating_sub(self.log.waiting(&self.id).items) } else { 0 };
+        credit.records = credit.records.saturating_sub(counted_twice);
+        self.recounted.fetch_add(counted_twice, Relaxed);
+        self.ahead.store(outcomes - counted_twice, Relaxed);
     }
 }

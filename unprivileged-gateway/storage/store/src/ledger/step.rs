@@ -65,8 +65,13 @@ impl Counts {
 
     /// Returns the number of records with any outcome.
     pub fn records(&self) -> u64 {
+        self.sent + self.earlier + self.unwanted + self.lost()
+    }
+
+    /// Returns the number of records that were quarantined, dropped or damaged.
+    pub(super) fn lost(&self) -> u64 {
         let quarantined: u64 = self.quarantined.values().map(|loss| loss.records).sum();
-        self.sent + self.earlier + quarantined + self.dropped.values().sum::<u64>() + self.damaged + self.unwanted
+        quarantined + self.dropped.values().sum::<u64>() + self.damaged
     }
 }
 

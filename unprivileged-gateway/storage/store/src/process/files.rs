@@ -34,12 +34,37 @@ const ANNOTATION_REGEX_BYTES: usize = 400 << 10;
 /// A parser, or `None` for `off`.
 type Chosen = Option<Arc<Parser>>;
 
+/// What a pod says about the parser of a file.
+#[derive(Clone)]
+enum Annotation {
+    Absent,
+    Invalid,
+    Valid(Chosen),
+}
+
+impl Annotation {
+    /// Logs a warning if the text is invalid.
+    fn compile(text: &str, file: &PodLogPath, pipeline: &StagePipeline) -> Annotation {
+        let mut budget = Budget::of(ANNOTATION_REGEX_BYTES);
+        let parser = Parse::read(text)
+            .and_then(|parse| compile(ANNOTATION, &parse, pipeline, &mut budget).map_err(|error| error.to_string()));
+        match parser {
+            Ok(parser) => Annotation::Valid(parser),
+            Err(why) => {
+                let PodLogPath { namespace, pod, .. } = file;
+                tracing::warn!(namespace, pod, why, "ignoring the invalid annotation {ANNOTATION}; correct it");
+                Annotation::Invalid
+            }
+        }
+    }
+}
+
 #[derive(Default)]
 pub(super) struct FileParsers {
     /// The parsers by the path of their setting.
     configured: BTreeMap<String, Chosen>,
-    /// The parsers by the hash of their annotation. An invalid annotation has an error.
-    annotated: Mutex<HashMap<u128, Result<Chosen, ()>>>,
+    /// The compiled annotations by the hash of their text.
+    annotated: Mutex<HashMap<u128, Annotation>>,
     /// The parser of Docker's files without `parse`. It only removes the wrapping, which readers of the WAL do not.
     unwrapping: Chosen,
     /// The parser of all other files if a `send.edge` selects single lines or has `fresh_first`. It changes nothing,
@@ -104,30 +129,19 @@ impl FileParsers {
         if chosen.is_none() && root == DOCKER { self.unwrapping.clone() } else { chosen }
     }
 
-    /// Returns `None` if the file's pod has no annotation.
-    fn of_annotation(&self, source: &LogFileInfo, pipeline: &StagePipeline) -> Option<Result<Chosen, ()>> {
-        let path = source.pod.as_ref()?;
-        let pod = self.pods.by_uid(&path.uid)?;
+    fn annotation_of(&self, source: &LogFileInfo, pipeline: &StagePipeline) -> Annotation {
+        let Some(path) = &source.pod else { return Annotation::Absent };
+        let Some(pod) = self.pods.by_uid(&path.uid) else { return Annotation::Absent };
         let annotations = &pod.meta.annotations;
-        let text = annotations.get(&*format!("{ANNOTATION}.{}", path.container)).or(annotations.get(ANNOTATION))?;
+        let of_container = annotations.get(&*format!("{ANNOTATION}.{}", path.container));
+        let Some(text) = of_container.or(annotations.get(ANNOTATION)) else { return Annotation::Absent };
 
         let key = xxhash_rust::xxh3::xxh3_128(text.as_bytes());
         let mut annotated = self.annotated.lock();
         if annotated.len() >= ANNOTATIONS_MAX && !annotated.contains_key(&key) {
             annotated.clear();
         }
-        let compiled = annotated.entry(key).or_insert_with(|| {
-            let mut budget = Budget::of(ANNOTATION_REGEX_BYTES);
-            let parser = Parse::read(text).and_then(|parse| {
-                compile(ANNOTATION, &parse, pipeline, &mut budget).map_err(|error| error.to_string())
-            });
-            parser.map_err(|why| {
-                let namespace = &path.namespace;
-                let pod = &path.pod;
-                tracing::warn!(namespace, pod, why, "ignoring the invalid annotation {ANNOTATION}; correct it");
-            })
-        });
-        Some(compiled.clone())
+        annotated.entry(key).or_insert_with(|| Annotation::compile(text, path, pipeline)).clone()
     }
 
     /// Returns the fields that stages can match in a file's lines: labels, metadata and the pod's labels.
@@ -173,10 +187,13 @@ impl Stages {
     }
 
     pub fn for_file(&self, source: &LogFileInfo) -> FileContext<'_> {
-        let annotated = self.files.of_annotation(source, &self.pipeline);
-        let is_annotated = matches!(annotated, Some(Ok(_)));
-        let has_invalid_annotation = matches!(annotated, Some(Err(())));
-        let parser = annotated.and_then(Result::ok).unwrap_or_else(|| self.files.of_source(&source.root));
+        let annotation = self.files.annotation_of(source, &self.pipeline);
+        let is_annotated = matches!(annotation, Annotation::Valid(_));
+        let has_invalid_annotation = matches!(annotation, Annotation::Invalid);
+        let parser = match annotation {
+            Annotation::Valid(parser) => parser,
+            Annotation::Absent | Annotation::Invalid => self.files.of_source(&source.root),
+        };
         let parser = parser.or_else(|| self.files.splitting.clone());
         let pipeline = &self.pipeline;
         let is_pods = source.is_pods();

@@ -7,10 +7,11 @@ use super::StagesError;
 use crate::reader::file_lines;
 use api::{SampleRecord, SampleResponse, SampleStep};
 use config::{Config, Parse};
+use logs::chunk::FileLabels;
 use logs::chunk::assemble::Times;
 use logs::cri;
 use logs::file::{LogFileInfo, PodLogPath};
-use logs::parse::Origin;
+use logs::parse::{Explanation, Origin};
 use logs::record::Line;
 use model::envelope::FileRef;
 use model::file_roots::PODS;
@@ -86,15 +87,7 @@ fn choices(names: &[String]) -> String {
 pub fn records(config: &Config, sample: &Sample<'_>, now: u64) -> Result<SampleResponse, SampleError> {
     let mut config = config.clone();
     let logs = config.logs.get_or_insert_default();
-    let name = sample.source.unwrap_or(ANY_FILES);
-    let file =
-        file_of(name).filter(|file| file.root == PODS || sample.source.is_none() || logs.files.contains_key(name));
-    let Some(file) = file else {
-        return Err(SampleError::UnknownSource {
-            name: name.to_owned(),
-            file_sets: logs.files.keys().cloned().collect(),
-        });
-    };
+    let file = configured_file(logs, sample.source)?;
 
     if let Some(text) = sample.parse {
         logs.remove_source_parsers();
@@ -121,37 +114,58 @@ pub fn records(config: &Config, sample: &Sample<'_>, now: u64) -> Result<SampleR
         }
         for record in parts {
             let line = Line { source: source.clone(), record };
-            let (own_labels, metadata) = labels.of_line(&line);
-            let owned = line.metadata.iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
             // A record without a time gets `now`, plus at most one nanosecond for each byte of the sample.
             let has_own_time = line.at.abs_diff(now) > text.len() as u64;
-            let read = explanation.unwrap_or_default();
-            let unparsed_time = match (line.stream, has_own_time) {
-                (Some(_), _) => "the runtime",
-                (None, true) => "the record before",
-                (None, false) => "the moment of reading",
-            };
-
-            records.push(SampleRecord {
-                line_number,
-                time: cri::time_text(line.at).to_string(),
-                has_own_time,
-                format: explanation.map(|explanation| explanation.shape.name().to_owned()),
-                time_from: origin(read.time).unwrap_or_else(|| unparsed_time.to_owned()),
-                level_from: line.level().map(|_| origin(read.level).unwrap_or_else(|| "the text".to_owned())),
-                level: line.level().map(str::to_owned),
-                trace_id: line.trace_id.map(|id| hex::encode(&id)),
-                span_id: line.span_id.map(|id| hex::encode(&id)),
-                labels: without_filename(own_labels).collect(),
-                metadata: without_filename(metadata).chain(owned).collect::<BTreeMap<_, _>>(),
-                line: String::from_utf8_lossy(&line.text).into_owned(),
-                dropped_by: tally.dropped.first().map(|(stage, _)| stage.to_string()),
-                failures: failures(&tally),
-                steps: tally.steps.iter().map(step).collect(),
-            });
+            records.push(describe(&line, line_number, has_own_time, &labels, &tally, explanation));
         }
     }
     Ok(SampleResponse { records })
+}
+
+/// Like [`file_of`], but a set of files that is named must be configured.
+fn configured_file(logs: &config::Logs, source: Option<&str>) -> Result<FileRef, SampleError> {
+    let name = source.unwrap_or(ANY_FILES);
+    match file_of(name) {
+        Some(file) if file.root == PODS || source.is_none() || logs.files.contains_key(name) => Ok(file),
+        _ => Err(SampleError::UnknownSource { name: name.to_owned(), file_sets: logs.files.keys().cloned().collect() }),
+    }
+}
+
+/// `tally` says what the stages have done to the record, and `explanation` how a parser has read it.
+fn describe(
+    line: &Line<'_>,
+    line_number: u64,
+    has_own_time: bool,
+    labels: &FileLabels,
+    tally: &Tally,
+    explanation: Option<Explanation>,
+) -> SampleRecord {
+    let (stream_labels, metadata) = labels.of_line(line);
+    let line_metadata = line.metadata.iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
+    let origins = explanation.unwrap_or_default();
+    let unparsed_time = match (line.stream, has_own_time) {
+        (Some(_), _) => "the runtime",
+        (None, true) => "the record before",
+        (None, false) => "the moment of reading",
+    };
+
+    SampleRecord {
+        line_number,
+        time: cri::time_text(line.at).to_string(),
+        has_own_time,
+        format: explanation.map(|explanation| explanation.shape.name().to_owned()),
+        time_from: origin(origins.time).unwrap_or_else(|| unparsed_time.to_owned()),
+        level_from: line.level().map(|_| origin(origins.level).unwrap_or_else(|| "the text".to_owned())),
+        level: line.level().map(str::to_owned),
+        trace_id: line.trace_id.map(|id| hex::encode(&id)),
+        span_id: line.span_id.map(|id| hex::encode(&id)),
+        labels: without_filename(stream_labels).collect(),
+        metadata: without_filename(metadata).chain(line_metadata).collect::<BTreeMap<_, _>>(),
+        line: String::from_utf8_lossy(&line.text).into_owned(),
+        dropped_by: tally.dropped.first().map(|(stage, _)| stage.to_string()),
+        failures: failures(tally),
+        steps: tally.steps.iter().map(step).collect(),
+    }
 }
 
 /// Omits the path, because that of a sample is made up.

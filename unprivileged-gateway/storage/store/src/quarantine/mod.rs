@@ -3,6 +3,10 @@
 //! Invariant: an item is synced here before the cursor passes it, and it leaves only by a replay or a purge. The
 //! quarantine is guaranteed 1/50 of `storage.max`. When it is full it refuses new items as [`RefusalReason::Full`].
 //!
+//! An *item* holds records that were rejected together, and is *resolved* by a replay or a purge. The *operator's
+//! cursor* keeps the items after it on the disk. A *marker* is a frame that lists resolved items after that cursor, or
+//! that renames a destination.
+//!
 //! [`frames::quarantine`] has the format of its frames.
 
 mod purge;

@@ -1,5 +1,8 @@
 //! Resolves quarantined items for a replay or a purge, and frees their space.
 //!
+//! An item is *resolved* once it has been replayed or purged. The *operator's cursor* keeps the items after it on the
+//! disk. A *marker* is a frame that lists resolved items by their hashes, or that renames a destination.
+//!
 //! Resolved items at the beginning are released by moving the operator's cursor, and the others get a marker. A WAL can
 //! only be deleted from its beginning, so if many resolved items follow an unresolved one, the unresolved items are
 //! copied to the end in order, which gives them new sequence numbers.
@@ -73,11 +76,28 @@ pub fn unresolved(view: &LogView) -> impl Iterator<Item = StoredItem> {
     })
 }
 
+/// A place in the WAL to which the operator's cursor can move.
+#[derive(Clone, Copy, Default)]
+struct Position {
+    seq: u64,
+    /// The number of records that were ever appended before `seq`.
+    items_before: u64,
+}
+
+impl Position {
+    fn before(frame: &Frame) -> Position {
+        Position { seq: frame.seq, items_before: frame.items_before }
+    }
+
+    fn after(frame: &Frame) -> Position {
+        Position { seq: frame.seq + 1, items_before: frame.items_before + u64::from(frame.items) }
+    }
+}
+
 /// Records which items have been resolved. Pass each item of [`unresolved`] to [`Resolver::note`], in order.
 pub struct Resolver<'a> {
     quarantine: &'a QuarantineLog,
-    /// The sequence number and the running total of records up to which everything is resolved.
-    released: (u64, u64),
+    resolved_upto: Position,
     /// Whether an item has stayed unresolved. The cursor cannot pass it.
     has_kept_any: bool,
     /// The hashes of the resolved items after that one, for the next marker.
@@ -87,30 +107,40 @@ pub struct Resolver<'a> {
 
 impl<'a> Resolver<'a> {
     pub fn new(quarantine: &'a QuarantineLog) -> Resolver<'a> {
-        Resolver { quarantine, released: (0, 0), has_kept_any: false, hashes: Vec::new(), saved_at: Instant::now() }
+        Resolver {
+            quarantine,
+            resolved_upto: Position::default(),
+            has_kept_any: false,
+            hashes: Vec::new(),
+            saved_at: Instant::now(),
+        }
     }
 
     /// Returns whether everything so far has been saved.
     /// Until the first unresolved item, the cursor follows the items. Resolved ones after it need a marker.
     pub fn note(&mut self, StoredItem { frame, .. }: &StoredItem, is_resolved: bool) -> Result<bool, Refusal> {
-        match (self.has_kept_any, is_resolved) {
-            (false, true) => self.released = (frame.seq + 1, frame.items_before + u64::from(frame.items)),
-            (false, false) => {
-                self.released = (frame.seq, frame.items_before);
-                self.has_kept_any = true;
+        if self.has_kept_any {
+            if is_resolved {
+                self.hashes.push(frame.hash);
             }
-            (true, true) => self.hashes.push(frame.hash),
-            (true, false) => {}
+        } else if is_resolved {
+            self.resolved_upto = Position::after(frame);
+        } else {
+            self.resolved_upto = Position::before(frame);
+            self.has_kept_any = true;
         }
 
         let is_due = self.saved_at.elapsed() >= SAVE_EVERY || self.hashes.len() >= HASHES_MAX;
-        if is_due { self.save().map(|()| true) } else { Ok(false) }
+        if is_due {
+            self.save()?;
+        }
+        Ok(is_due)
     }
 
     /// Saves the remaining progress and frees the space. Call it after the last item of `view`.
     pub fn finish(mut self, view: &LogView) -> Result<(), Refusal> {
         if !self.has_kept_any {
-            self.released = (view.next_seq, view.items);
+            self.resolved_upto = Position { seq: view.next_seq, items_before: view.items };
         }
         self.save()?;
         if let Err(error) = self.quarantine.compact() {
@@ -125,7 +155,7 @@ impl<'a> Resolver<'a> {
             self.quarantine.mark_resolved(&self.hashes)?;
             self.hashes.clear();
         }
-        let (seq, items_before) = self.released;
+        let Position { seq, items_before } = self.resolved_upto;
         self.quarantine.release_up_to(seq, items_before);
         self.saved_at = Instant::now();
         Ok(())
@@ -166,7 +196,8 @@ impl QuarantineLog {
             copies.push(self.append_copy(&item)?);
             if log.pending().bytes >= COPY_BYTES || copies.len() >= HASHES_MAX {
                 self.sync_now(copies.drain(..))?;
-                self.release_up_to(item.frame.seq + 1, item.frame.items_before + u64::from(item.frame.items));
+                let Position { seq, items_before } = Position::after(&item.frame);
+                self.release_up_to(seq, items_before);
             }
         }
 

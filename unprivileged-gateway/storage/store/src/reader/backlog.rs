@@ -74,34 +74,37 @@ impl Backlog {
     /// Stores items with one sync, and returns false if the gateway stops first. While the quarantine is full it waits,
     /// unless a rule drops the items. `last_frame` is the last frame that has any of their records.
     pub async fn quarantine(&self, items: &[QuarantineItem], last_frame: u64) -> bool {
-        let Backlog { ledger, quarantine, stop, .. } = self;
-        let may_drop = || self.drops_if_quarantine_is_full() || self.expired(last_frame).is_some();
-
-        let mut backoff = Backoff::default();
-        let is_done = loop {
-            let pause = match unless_stopped(stop, quarantine.keep_all(items)).await {
-                None => break false,
-                Some(Ok(())) => break true,
-                Some(Err(refusal)) if refusal.reason == RefusalReason::Full && may_drop() => break true,
-                Some(Err(refusal)) if refusal.reason == RefusalReason::Full => {
-                    ledger.quarantine_full(true);
-                    CHECK_SPACE_EVERY
-                }
-                Some(Err(error)) => {
-                    let pause = backoff.jittered(fastrand::f64(), error.retry_after);
-                    let destination = &ledger.id;
-                    tracing::error!(%destination, %error, "failed to quarantine rejected records, will retry");
-                    ledger.failed(format!("quarantine: {error}"), pause);
-                    pause
-                }
-            };
-            if tokio::time::timeout(pause, stop.cancelled()).await.is_ok() {
-                break false;
-            }
-        };
-
-        ledger.quarantine_full(false);
+        let is_done = self.retry_quarantine(items, last_frame).await;
+        self.ledger.quarantine_full(false);
         is_done
+    }
+
+    /// Returns true when the items are synced or may be dropped, and false if the gateway stops first.
+    async fn retry_quarantine(&self, items: &[QuarantineItem], last_frame: u64) -> bool {
+        let Backlog { ledger, quarantine, stop, .. } = self;
+        let mut backoff = Backoff::default();
+        loop {
+            let Some(result) = unless_stopped(stop, quarantine.keep_all(items)).await else { return false };
+            let Err(error) = result else { return true };
+
+            let mut pause = CHECK_SPACE_EVERY;
+            if error.reason == RefusalReason::Full {
+                if self.drops_if_quarantine_is_full() || self.expired(last_frame).is_some() {
+                    return true;
+                }
+                ledger.quarantine_full(true);
+            } else {
+                pause = backoff.jittered(fastrand::f64(), error.retry_after);
+                let destination = &ledger.id;
+                tracing::error!(%destination, %error, "failed to quarantine rejected records, will retry");
+                ledger.failed(format!("quarantine: {error}"), pause);
+            }
+
+            let is_stopped = tokio::time::timeout(pause, stop.cancelled()).await.is_ok();
+            if is_stopped {
+                return false;
+            }
+        }
     }
 
     /// Returns the outcome of an item for which [`Backlog::quarantine`] has returned true.

@@ -3,6 +3,9 @@
 //! The WAL is divided into windows by the times of its frames. The first of equal records in a window passes, and the
 //! first frame of the next window brings the counts. Records are equal only if their own times lie within one interval.
 //!
+//! For example, a window has the records A, B, A, A, A. The first A and B pass at once. The second A is kept as the
+//! *carrier*, and is sent with a `repeat_count` of 3 when the window ends. The last two are only counted.
+//!
 //! If no frame arrives to end a window, [`WindowTimer`] appends an *idle marker*, which is a frame without records.
 //!
 //! Invariant: the result depends only on the frames since the start of the window. The cursor stays there, as it does
@@ -80,6 +83,41 @@ impl Window {
 
     pub fn ends_at(&self) -> Option<u64> {
         Some(self.ends_at).filter(|at| *at > 0)
+    }
+
+    fn is_empty(&self) -> bool {
+        self.ends_at == 0
+    }
+
+    /// Returns the hash that equal records share, and remembers `at` if it is the first time of this content.
+    ///
+    /// A backlog arrives at once, but its records may be hours apart. So the hash also includes the number of whole
+    /// intervals between this record and the first one with its content.
+    fn hash_with_time(&mut self, content: u64, at: u64, interval_ns: u64) -> u64 {
+        let first_at = *self.first_times.entry(content).or_insert(at);
+        let intervals = at.wrapping_sub(first_at) as i64 / interval_ns as i64;
+        if intervals == 0 { content } else { xxh3_64_with_seed(&intervals.to_le_bytes(), content) }
+    }
+
+    /// Remembers or counts a record. A repeat for whose count there is no room is treated as a first occurrence.
+    fn add(&mut self, hash: u64, record: &Stored<'_>) -> Occurrence {
+        if let Some(count) = self.counts.get_mut(&hash) {
+            *count += 1;
+            return Occurrence::Later;
+        }
+
+        if self.seen.len() >= SEEN_MAX {
+            self.seen.clear();
+            self.first_times.retain(|content, _| self.counts.contains_key(content));
+        }
+        let has_room = self.counts.len() < COUNTED_MAX && self.bytes + record.bytes() <= COUNTED_BYTES_MAX;
+        let is_new = self.seen.insert(hash);
+        if is_new || !has_room {
+            return Occurrence::First;
+        }
+        self.counts.insert(hash, 1);
+        self.bytes += record.bytes();
+        Occurrence::Second
     }
 }
 
@@ -207,40 +245,25 @@ impl Repeats {
         Some(std::mem::take(window))
     }
 
+    /// Returns the rules of the frame `seq`, or `None` if the destination had no `repeats` then.
+    fn rules_at(&self, seq: u64) -> Option<&Compiled> {
+        match self.earlier.iter().find(|(upto, _)| seq < *upto) {
+            Some((_, rules)) => rules.as_ref(),
+            None => self.current.as_ref(),
+        }
+    }
+
     /// Returns whether a record of a frame is a repeat, and the hash that equal records share.
     /// A record that no rule merges counts as a first occurrence, whose hash is never used.
     fn note(&self, window: &mut Window, record: &Stored<'_>, frame: &Frame) -> (Occurrence, u64) {
-        let rules = self.earlier.iter().find(|(upto, _)| frame.seq < *upto).map_or(&self.current, |(_, rules)| rules);
-        let Some(rules) = rules else { return (Occurrence::First, 0) };
+        let Some(rules) = self.rules_at(frame.seq) else { return (Occurrence::First, 0) };
         let Some(content) = rules.identity(record) else { return (Occurrence::First, 0) };
 
-        // A backlog arrives at once, but its records may be hours apart. So the hash also includes the number of
-        // whole intervals between this record and the first one with its content.
-        let at = record.time_ns();
-        let first_at = *window.first_times.entry(content).or_insert(at);
-        let intervals = at.wrapping_sub(first_at) as i64 / rules.interval_ns as i64;
-        let hash = if intervals == 0 { content } else { xxh3_64_with_seed(&intervals.to_le_bytes(), content) };
-
-        if window.ends_at == 0 {
+        let hash = window.hash_with_time(content, record.time_ns(), rules.interval_ns);
+        if window.is_empty() {
             window.ends_at = (frame.appended_at + 1).next_multiple_of(rules.interval_ns);
         }
-        if let Some(count) = window.counts.get_mut(&hash) {
-            *count += 1;
-            return (Occurrence::Later, hash);
-        }
-
-        if window.seen.len() >= SEEN_MAX {
-            window.seen.clear();
-            window.first_times.retain(|content, _| window.counts.contains_key(content));
-        }
-        let has_room = window.counts.len() < COUNTED_MAX && window.bytes + record.bytes() <= COUNTED_BYTES_MAX;
-        let is_new = window.seen.insert(hash);
-        if is_new || !has_room {
-            return (Occurrence::First, hash);
-        }
-        window.counts.insert(hash, 1);
-        window.bytes += record.bytes();
-        (Occurrence::Second, hash)
+        (window.add(hash, record), hash)
     }
 
     /// Returns the records of a frame that are no repeats, after the counts of a window that it ends.
@@ -256,7 +279,7 @@ impl Repeats {
             return merged;
         }
 
-        if window.ends_at == 0 {
+        if window.is_empty() {
             window.first_seq = lines.first_needed_frame().unwrap_or(frame.seq);
         }
         let (frames, surplus) = self.whole.assemble(&frame, lines);
@@ -274,10 +297,11 @@ impl Repeats {
 
     /// Returns the records that carry the counts of a window, in the place of the frame that ends it.
     pub fn counts(&self, window: &Window, ending: &Frame) -> Vec<Frame> {
-        window.carriers.iter().filter_map(|carrier| self.counted(carrier, &window.counts, ending)).collect()
+        window.carriers.iter().filter_map(|carrier| self.with_counts(carrier, &window.counts, ending)).collect()
     }
 
-    /// Returns `None` if the frame has no repeats.
+    /// Adds the records and the new carriers of a frame to the window, and returns the first occurrences. Returns
+    /// `None` if the frame has no repeats.
     fn without_repeats(&self, whole: &WholeFrame<'_>, window: &mut Window) -> Option<Frame> {
         let mut occurrences = Vec::new();
         whole.stored().visit(&mut |record| occurrences.push(self.note(window, record, whole.frame)));
@@ -297,7 +321,7 @@ impl Repeats {
     }
 
     /// Returns a carrier with its counts, in the place of the frame that has ended its window.
-    fn counted(&self, carrier: &Carrier, counts: &HashMap<u64, u64>, ending: &Frame) -> Option<Frame> {
+    fn with_counts(&self, carrier: &Carrier, counts: &HashMap<u64, u64>, ending: &Frame) -> Option<Frame> {
         let whole = self.whole.open(&carrier.frame)?;
         let counts: Vec<String> = carrier.hashes.iter().map(|hash| counts[hash].to_string()).collect();
         let mut counts = counts.iter();

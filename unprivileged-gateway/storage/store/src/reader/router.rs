@@ -6,6 +6,9 @@
 //!
 //! The route chooses a [`Target`] for each record. The caller's [`Recipients`] may *redirect* it to another one, and
 //! say for which targets a payload is needed.
+//!
+//! A frame of the kind `LogChunk` has the raw bytes of a file, and may end within a line. The [`LineAssembler`] keeps
+//! that line until a later frame *closes* it, by bringing its end or by showing that it has waited too long.
 
 use super::file_lines::Chunk;
 use crate::enrich::profiles::labels_of_query;
@@ -127,25 +130,36 @@ impl Router {
         recipients: &mut dyn Recipients,
         split: &mut Split,
     ) {
-        let routed = match self.signal {
-            Signal::Logs if frame.is_done(&self.id) => None,
-            Signal::Logs => Chunk::open(frame).and_then(|chunk| {
-                // A released frame has its own assembler. Otherwise it could close a line of another frame, which would
-                // then be routed as released too.
-                if recipient::is_released(frame) {
-                    self.route_logs(frame, &chunk, &mut assembler.new_empty(), recipients, split)
-                } else {
-                    self.route_logs(frame, &chunk, assembler, recipients, split)
-                }
-            }),
-            _ => {
-                frame_codec::open(frame).ok().and_then(|decoded| self.route_request(frame, &decoded, recipients, split))
-            }
-        };
-
+        let routed = self.try_route(frame, assembler, recipients, split);
         if routed.is_none() {
             // The encoder skips this frame, or quarantines it with the reason why it cannot be read.
             split.add(recipients.redirect(Target::Tenant(self.default_tenant.clone())), frame.clone());
+        }
+    }
+
+    /// Returns `None` if the frame cannot be read, or has logs that this destination skips.
+    fn try_route(
+        &self,
+        frame: &Frame,
+        assembler: &mut LineAssembler,
+        recipients: &mut dyn Recipients,
+        split: &mut Split,
+    ) -> Option<()> {
+        if self.signal != Signal::Logs {
+            let decoded = frame_codec::open(frame).ok()?;
+            return self.route_request(frame, &decoded, recipients, split);
+        }
+        if frame.is_done(&self.id) {
+            return None;
+        }
+
+        let chunk = Chunk::open(frame)?;
+        // A released frame has its own assembler. Otherwise it could close a line of another frame, which would then be
+        // routed as released too.
+        if recipient::is_released(frame) {
+            self.route_logs(frame, &chunk, &mut assembler.new_empty(), recipients, split)
+        } else {
+            self.route_logs(frame, &chunk, assembler, recipients, split)
         }
     }
 
@@ -242,31 +256,8 @@ impl Router {
         recipients: &mut dyn Recipients,
         split: &mut Split,
     ) -> Option<()> {
-        let DecodedFrame { kind, intake_meta, raw } = decoded;
-        let route = self.route_of(intake_meta);
-        let source = intake_meta.source_name(*kind);
-        let fields = FrameFields::of(&source, intake_meta);
-
-        let mut otlp = |signal| route.otlp(signal, fields, raw, intake_meta, recipients).ok();
-        let routed = match (route.of_frame(fields), kind) {
-            (Some(target), _) => Routed::Whole(recipients.redirect(target)),
-            (_, FrameKind::OtlpLogs) => otlp(StageSignal::Logs)?,
-            (_, FrameKind::OtlpTraces) => otlp(StageSignal::Traces)?,
-            (_, FrameKind::OtlpMetrics) => otlp(StageSignal::Metrics)?,
-            (_, FrameKind::Series) => route.series(fields, raw, recipients),
-            (_, FrameKind::Pprof) => {
-                Routed::Whole(recipients.redirect(route.of_labels(fields, &intake_meta.enrichment)))
-            }
-            (_, FrameKind::PyroscopeIngest) => {
-                let (_, query) = intake_meta.enrichment.iter().find(|(key, _)| key == QUERY)?;
-                Routed::Whole(recipients.redirect(route.of_labels(fields, &labels_of_query(query))))
-            }
-            (_, FrameKind::LogChunk | FrameKind::LogRecords | FrameKind::Quarantined | FrameKind::Derived) => {
-                return None;
-            }
-        };
-
-        match routed {
+        let DecodedFrame { kind, intake_meta, .. } = decoded;
+        match self.targets_of_request(decoded, recipients)? {
             Routed::Whole(target) => split.add(target, frame.clone()),
             Routed::Parts(parts) => {
                 let mut part_meta = IntakeMetadata { resources: Default::default(), ..intake_meta.clone() };
@@ -281,6 +272,33 @@ impl Router {
             }
         }
         Some(())
+    }
+
+    /// Returns the one target of a request or a profile, or its part for each target. Returns `None` if it cannot be
+    /// read.
+    fn targets_of_request(&self, decoded: &DecodedFrame, recipients: &mut dyn Recipients) -> Option<Routed> {
+        let DecodedFrame { kind, intake_meta, raw } = decoded;
+        let route = self.route_of(intake_meta);
+        let source = intake_meta.source_name(*kind);
+        let fields = FrameFields::of(&source, intake_meta);
+        if let Some(target) = route.of_frame(fields) {
+            return Some(Routed::Whole(recipients.redirect(target)));
+        }
+
+        match kind {
+            FrameKind::OtlpLogs => route.otlp(StageSignal::Logs, fields, raw, intake_meta, recipients).ok(),
+            FrameKind::OtlpTraces => route.otlp(StageSignal::Traces, fields, raw, intake_meta, recipients).ok(),
+            FrameKind::OtlpMetrics => route.otlp(StageSignal::Metrics, fields, raw, intake_meta, recipients).ok(),
+            FrameKind::Series => Some(route.series(fields, raw, recipients)),
+            FrameKind::Pprof => {
+                Some(Routed::Whole(recipients.redirect(route.of_labels(fields, &intake_meta.enrichment))))
+            }
+            FrameKind::PyroscopeIngest => {
+                let (_, query) = intake_meta.enrichment.iter().find(|(key, _)| key == QUERY)?;
+                Some(Routed::Whole(recipients.redirect(route.of_labels(fields, &labels_of_query(query)))))
+            }
+            FrameKind::LogChunk | FrameKind::LogRecords | FrameKind::Quarantined | FrameKind::Derived => None,
+        }
     }
 }
 

@@ -24,7 +24,7 @@ use std::io;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
-use wal::{DestinationId, Directory, Disk, Durability, Log, ReadError};
+use wal::{DestinationId, DestinationStats, Directory, Disk, Durability, Log, ReadError};
 
 const FILE: &str = "releases.json";
 /// Copies with at most this many other frames between them share a range.
@@ -45,6 +45,66 @@ struct WalNotes {
     /// The sequence number of the last copy that this process has appended.
     #[serde(skip)]
     last_copy: u64,
+}
+
+impl WalNotes {
+    /// Adds the current rules to the history of each configured destination, and forgets the histories of those that
+    /// are no longer `registered`. `stored` has the sequence numbers of the frames in the WAL.
+    fn update_histories(
+        &mut self,
+        registered: &[DestinationStats],
+        signal: Signal,
+        config: &Config,
+        stored: &Range<u64>,
+    ) {
+        let mut previous = std::mem::take(&mut self.destinations);
+        for DestinationStats { id, cursor, .. } in registered {
+            let former_name = Recipient::new(config, id).was.map(|was| was.to_string());
+            let under_former_name = former_name.as_ref().and_then(|name| previous.remove(name));
+            let known = previous.remove(id.as_str()).or(under_former_name);
+            let Some(to) = config.send.find(id.as_str()) else {
+                if let Some(unchanged) = known {
+                    self.destinations.insert(id.to_string(), unchanged);
+                }
+                continue;
+            };
+
+            // Frames beyond the cursor may already have been sent under the previous rules.
+            let first_unsent = cursor.seq.max(cursor.sent_upto);
+            // The usage API may assume that rules which were never recorded have always applied. A release must not,
+            // because it would repeat records that were sent before those rules existed.
+            let assumed_from = if self.lists_all { first_unsent } else { 0 };
+            let is_releasable = matches!(signal, Signal::Logs | Signal::Traces);
+            let selects_from = if is_releasable { first_unsent } else { assumed_from };
+
+            let mut history = known.unwrap_or_else(|| History { since: assumed_from, ..History::default() });
+            // A member that still had the old name may hand frames over.
+            if let Some(name) = former_name
+                && !history.former_names.contains(&name)
+            {
+                history.former_names.push(name);
+            }
+            history.apply(to, selects_from, assumed_from, stored);
+            self.destinations.insert(id.to_string(), history);
+        }
+    }
+}
+
+/// Makes the ranges cover the copy `seq`. The last one is extended if it is near enough.
+fn list_copy(ranges: &mut Vec<Range<u64>>, seq: u64) {
+    match ranges.last_mut() {
+        Some(last) if (last.start..=last.end + GAP_FRAMES_MAX).contains(&seq) => last.end = last.end.max(seq + 1),
+        _ => ranges.push(seq..seq + 1),
+    }
+}
+
+/// Forgets the ranges of deleted frames, and joins the oldest others so that at most [`RANGES_MAX`] remain.
+fn limit_ranges(ranges: &mut Vec<Range<u64>>, oldest_seq: u64) {
+    ranges.retain(|range| range.end > oldest_seq);
+    if let Some(excess) = ranges.len().checked_sub(RANGES_MAX) {
+        ranges[excess].start = ranges[0].start;
+        ranges.drain(..excess);
+    }
 }
 
 /// The first sequence number that a `where` and a `hold_back` apply to, and those two.
@@ -199,34 +259,7 @@ impl Notes {
             let before = notes.clone();
             let stored = stats.oldest_seq..stats.next_seq;
 
-            let mut known = std::mem::take(&mut notes.destinations);
-            for destination in &stats.destinations {
-                let was = Recipient::new(config, &destination.id).was.map(|was| was.to_string());
-                let renamed = was.as_ref().and_then(|was| known.remove(was));
-                let mut history = known.remove(destination.id.as_str()).or(renamed);
-                if let Some(to) = config.send.find(destination.id.as_str()) {
-                    // Frames beyond the cursor may already have been sent under the previous rules.
-                    let position = destination.cursor.seq.max(destination.cursor.sent_upto);
-                    let since = if notes.lists_all { position } else { 0 };
-                    let history = history.get_or_insert_with(|| History { since, ..History::default() });
-                    // A member that still had the old name may hand frames over.
-                    if let Some(was) = was
-                        && !history.former_names.contains(&was)
-                    {
-                        history.former_names.push(was);
-                    }
-
-                    // The usage API may assume that rules which were never recorded have always applied. A release
-                    // must not, because it would repeat records that were sent before those rules existed.
-                    let is_releasable = matches!(shard.signal, Signal::Logs | Signal::Traces);
-                    let selects_from = if is_releasable { position } else { since };
-                    history.apply(to, selects_from, since, &stored);
-                }
-                if let Some(history) = history {
-                    notes.destinations.insert(destination.id.to_string(), history);
-                }
-            }
-
+            notes.update_histories(&stats.destinations, shard.signal, config, &stored);
             notes.lists_all = true;
             if state.is_damaged {
                 // Copies may be anywhere in the WAL.
@@ -273,19 +306,11 @@ impl Notes {
             if batch.frames.is_empty() && batch.skipped.is_empty() {
                 break;
             }
-            for seq in batch.frames.iter().filter(|frame| is_copy(frame)).map(|frame| frame.seq) {
-                match copies.last_mut().filter(|last| (last.start..=last.end + GAP_FRAMES_MAX).contains(&seq)) {
-                    Some(last) => last.end = last.end.max(seq + 1),
-                    None => copies.push(seq..seq + 1),
-                }
+            for copy in batch.frames.iter().filter(|frame| is_copy(frame)) {
+                list_copy(&mut copies, copy.seq);
             }
         }
-
-        copies.retain(|range| range.end > stats.oldest_seq);
-        if let Some(excess) = copies.len().checked_sub(RANGES_MAX) {
-            copies[excess].start = copies[0].start;
-            copies.drain(..excess);
-        }
+        limit_ranges(&mut copies, stats.oldest_seq);
 
         let state = &mut *self.state.lock();
         let end = reader.position().max(stats.synced_seq);

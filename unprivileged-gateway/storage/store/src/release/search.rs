@@ -6,15 +6,19 @@
 //!
 //! [`run`] starts a [`ShardSearch`] for each WAL. Its [`RecordFinder`] finds the records that the request selects, each
 //! [`Target`] says whether its destination still lacks them, and the [`CopyWriter`] appends the copies.
+//!
+//! A *chunk* holds raw bytes of a log file, so its last line may end in a later frame. A record's *key* is a hash by
+//! which its copy is recognised.
 
 use super::target::Target;
 use super::{FrameRange, FrameSearch, ReleaseRequest};
 use crate::append::PUSH_REFUSED_FROM;
+use crate::frame_codec::{self, DecodedFrame};
 use crate::reader::BATCH_BYTES;
 use crate::reader::file_lines::{self, Chunk, OTLP_LINE_BYTES};
 use crate::reader::router::{labels_of, metadata_of_lines};
 use crate::recipient::{addressee, is_released};
-use crate::{Receipt, Releases, SignalLog, frame_codec};
+use crate::{Receipt, Releases, SignalLog};
 use api::{DestinationRelease, ReleaseResponse};
 use config::{Config, DestinationRef};
 use logs::chunk::FileLabels;
@@ -112,14 +116,7 @@ pub(super) fn run(
                 continue;
             }
 
-            // The result says how far back the WALs reach. So far its only node is this one.
-            let oldest = shard.log.reader(0).read(1).map_err(unreadable)?;
-            let held_since_ms = oldest.frames.first().map(|frame| frame.appended_at / 1_000_000);
-            progress.send_modify(|response| {
-                let node = &mut response.nodes[0];
-                node.held_since_ms = node.held_since_ms.into_iter().chain(held_since_ms).min();
-            });
-
+            report_oldest_frame(progress, &shard.log)?;
             let unsynced = if request.is_dry_run { None } else { Some(Vec::new()) };
             let writer = CopyWriter { releases, runtime, shard, progress, unsynced, unsynced_bytes: 0 };
             let mut search = ShardSearch { finder, targets, writer, allowance, deadline };
@@ -131,6 +128,17 @@ pub(super) fn run(
             allowance = search.allowance;
         }
     }
+    Ok(())
+}
+
+/// Notes in the result how far back the WALs reach. So far its only node is this one.
+fn report_oldest_frame(progress: &watch::Sender<ReleaseResponse>, log: &Log) -> Result<(), String> {
+    let oldest = log.reader(0).read(1).map_err(unreadable)?;
+    let held_since_ms = oldest.frames.first().map(|frame| frame.appended_at / 1_000_000);
+    progress.send_modify(|response| {
+        let node = &mut response.nodes[0];
+        node.held_since_ms = node.held_since_ms.into_iter().chain(held_since_ms).min();
+    });
     Ok(())
 }
 
@@ -200,44 +208,37 @@ impl RecordFinder<'_> {
         let chunk = Chunk::read_payload(frame, &payload).ok()?;
         let kind = chunk.decoded.kind;
         let intake_meta = &chunk.decoded.intake_meta;
-        let raw = &chunk.decoded.raw[..];
+        let may_match = self.may_match(&payload, &chunk.decoded);
 
-        // A search of the raw bytes rules out most frames, with two exceptions.
-        // The configuration may give a plain file any label, and a trace ID may be split between two chunks.
-        let has_pod = self.matcher.has_pod(&payload)
-            || intake_meta.file.as_ref().is_some_and(|file| self.files.files.contains_key(&file.root));
-        let may_match = has_pod && (kind == FrameKind::LogChunk || self.matcher.has_trace(raw));
-
-        let mut lines = Lines { finder: self, closing: intake_meta, targets, keep, file: None, extracts: Vec::new() };
+        let mut collector =
+            RecordCollector { finder: self, closing: intake_meta, targets, keep, file: None, extracts: Vec::new() };
         // Even a frame that cannot match ends the unfinished lines of earlier chunks that have waited too long.
-        chunk.close_overdue(assembler, &mut |line| lines.add(&line, true));
-        let signal = match kind {
-            _ if !may_match => return Some(lines.extracts),
-            FrameKind::OtlpLogs => StageSignal::Logs,
-            FrameKind::OtlpTraces => StageSignal::Traces,
-            _ => {
-                chunk.walk(assembler, &mut None, &mut |line| lines.add(&line, kind == FrameKind::LogChunk));
-                return Some(lines.extracts);
-            }
-        };
+        chunk.close_overdue(assembler, &mut |line| collector.add_line(&line, true));
+        if !may_match {
+            return Some(collector.extracts);
+        }
 
-        let Lines { targets, keep, mut extracts, .. } = lines;
-        let source = intake_meta.source_name(kind);
-        let fields = FrameFields::of(&source, intake_meta);
-        for target in targets {
-            let part = self.matcher.otlp(signal, fields, raw, intake_meta, &mut |record| keep(target, record, false));
-            let part = part.ok()?;
-            if part.items > 0 {
-                let intake_meta = IntakeMetadata { resources: part.resources, ..intake_meta.clone() };
-                extracts.push(Extract { target, kind, intake_meta, body: part.body, items: part.items });
+        match kind {
+            FrameKind::OtlpLogs => collector.add_otlp(StageSignal::Logs, &chunk.decoded)?,
+            FrameKind::OtlpTraces => collector.add_otlp(StageSignal::Traces, &chunk.decoded)?,
+            _ => {
+                chunk.walk(assembler, &mut None, &mut |line| collector.add_line(&line, kind == FrameKind::LogChunk));
             }
         }
-        Some(extracts)
+        Some(collector.extracts)
+    }
+
+    /// Rules out most frames by a search of their raw bytes. There are two exceptions: the configuration may give a
+    /// plain file any label, and a trace ID may be split between two chunks.
+    fn may_match(self, payload: &[u8], DecodedFrame { kind, intake_meta, raw }: &DecodedFrame) -> bool {
+        let has_pod = self.matcher.has_pod(payload)
+            || intake_meta.file.as_ref().is_some_and(|file| self.files.files.contains_key(&file.root));
+        has_pod && (*kind == FrameKind::LogChunk || self.matcher.has_trace(raw))
     }
 }
 
-/// Collects the selected lines that one frame holds or closes.
-struct Lines<'a, 'k> {
+/// Collects the selected records of one frame, and the unfinished lines of earlier frames that it ends.
+struct RecordCollector<'a, 'k> {
     finder: RecordFinder<'a>,
     /// The metadata of the frame that is being read.
     closing: &'a IntakeMetadata,
@@ -256,9 +257,27 @@ struct CurrentFile {
     first_extract: usize,
 }
 
-impl Lines<'_, '_> {
+impl RecordCollector<'_, '_> {
+    /// Adds the selected records of an OTLP request. Returns `None` if it is malformed.
+    fn add_otlp(&mut self, signal: StageSignal, DecodedFrame { kind, intake_meta, raw }: &DecodedFrame) -> Option<()> {
+        let matcher = self.finder.matcher;
+        let source = intake_meta.source_name(*kind);
+        let fields = FrameFields::of(&source, intake_meta);
+        let is_of_chunk = false;
+        for target in self.targets.clone() {
+            let part =
+                matcher.otlp(signal, fields, raw, intake_meta, &mut |record| (self.keep)(target, record, is_of_chunk));
+            let part = part.ok()?;
+            if part.items > 0 {
+                let intake_meta = IntakeMetadata { resources: part.resources, ..intake_meta.clone() };
+                self.extracts.push(Extract { target, kind: *kind, intake_meta, body: part.body, items: part.items });
+            }
+        }
+        Some(())
+    }
+
     /// Always returns `true`, so that a walk continues.
-    fn add(&mut self, line: &Line<'_>, is_of_chunk: bool) -> bool {
+    fn add_line(&mut self, line: &Line<'_>, is_of_chunk: bool) -> bool {
         self.file.take_if(|file| !Arc::ptr_eq(&file.source, &line.source));
         let CurrentFile { intake_meta, labels, first_extract, .. } = self.file.get_or_insert_with(|| CurrentFile {
             source: line.source.clone(),
@@ -277,12 +296,12 @@ impl Lines<'_, '_> {
                 continue;
             }
             let known = (*first_extract..self.extracts.len()).find(|at| self.extracts[*at].target == target);
-            let at = known.unwrap_or_else(|| {
+            let at = known.unwrap_or(self.extracts.len());
+            if known.is_none() {
                 let kind = FrameKind::LogRecords;
                 let intake_meta = intake_meta.clone();
                 self.extracts.push(Extract { target, kind, intake_meta, body: Vec::new(), items: 0 });
-                self.extracts.len() - 1
-            });
+            }
             stored::write(&mut self.extracts[at].body, line);
             self.extracts[at].items += 1;
         }

@@ -156,24 +156,34 @@ impl Target {
 
     /// Finds the rules for the records of a frame.
     pub(super) fn begin(&mut self, log: &Log, frame: &Frame) {
-        let routes = match &self.sampling {
+        self.held = self.held_in(log, frame);
+        self.has_rules |= matches!(self.held, Held::By(_));
+    }
+
+    fn held_in(&mut self, log: &Log, frame: &Frame) -> Held {
+        if let Some(sampling) = &self.sampling {
             // The sampler may yet copy the records.
-            Some(sampling) if frame.seq >= sampling.decided_seq => None,
+            if frame.seq >= sampling.decided_seq {
+                return Held::Nothing;
+            }
             // Spans that are left to a sampler are stored as if they were delivered. They are held back unless the
             // sampler has skipped the frame too.
-            Some(Sampling { cursor, holds_spans: true, .. }) if frame.was_delivered(&self.id) => {
-                self.held = if frame.is_done(cursor) { Held::Nothing } else { Held::Everything };
-                return;
+            if sampling.holds_spans && frame.was_delivered(&self.id) {
+                return if frame.is_done(&sampling.cursor) { Held::Nothing } else { Held::Everything };
             }
             // A member that leaves does not hand over what its sampler has copied.
-            Some(_) if frame.is_done(&self.id) => None,
+            if frame.is_done(&self.id) {
+                return Held::Nothing;
+            }
+        } else if log.is_handed_over(frame.seq) {
             // The successor releases these records.
-            None if log.is_handed_over(frame.seq) => None,
-            _ => self.past.of(frame),
-        };
+            return Held::Nothing;
+        }
 
-        self.has_rules |= routes.is_some();
-        self.held = routes.map_or(Held::Nothing, |routes| Held::By(routes.clone()));
+        match self.past.of(frame) {
+            Some(routes) => Held::By(routes.clone()),
+            None => Held::Nothing,
+        }
     }
 
     /// The record is one of the frame that was last passed to [`Target::begin`].

@@ -207,9 +207,10 @@ impl Spans {
     ) -> Result<AppendResult, Refusal> {
         // The journal needs the queue in the order of the WAL, so the lock is held across the append. If only the local
         // view counts, there is no journal, and the lock is taken later so that the shards append in parallel.
-        let in_order = (!self.counts().is_empty()).then(|| self.unsynced.lock());
+        let has_journal = !self.counts().is_empty();
+        let early_lock = if has_journal { Some(self.unsynced.lock()) } else { None };
         let result = append()?;
-        let mut unsynced = in_order.unwrap_or_else(|| self.unsynced.lock());
+        let mut unsynced = early_lock.unwrap_or_else(|| self.unsynced.lock());
 
         let receipt = match result {
             AppendResult::New(receipt) => Some(receipt),
@@ -238,11 +239,10 @@ impl Derived {
         let state = &mut *spans.state.lock();
         state.calls = settings.calls.clone();
         state.unwritten.extend(state.analyzer.configure(settings, now_ns()));
-        let sections =
-            [config.span_metrics.as_ref().map(|it| &it.series), config.service_graph.as_ref().map(|it| &it.series)];
-        for (schedule, section) in state.schedules.iter_mut().zip(sections) {
-            *schedule = section.map(|section| Schedule::after(*schedule, section.interval));
-        }
+        state.span_metrics_schedule =
+            config.span_metrics.as_ref().map(|it| Schedule::after(state.span_metrics_schedule, it.series.interval));
+        state.graph_schedule =
+            config.service_graph.as_ref().map(|it| Schedule::after(state.graph_schedule, it.series.interval));
     }
 
     /// Counts the held requests that are synced by now, and forgets those that the disk has refused.
@@ -310,25 +310,33 @@ impl Derived {
     /// See [`Analyzer::take_foreign`]. The removal is synced, so that a crash lets no second member count a call.
     pub async fn take_foreign_halves(&self, owner: impl Fn(u64) -> Option<usize>, bytes_max: usize) -> Vec<Batch> {
         self.count_synced_spans();
-        let (batches, receipt) = {
-            let state = &mut *self.spans.state.lock();
-            let at = now_ns();
-            let traces = RefCell::new(BTreeSet::new());
-            let noting_owner = |trace| {
-                let member = owner(trace)?;
-                traces.borrow_mut().insert(trace);
-                Some(member)
-            };
-            let batches = state.analyzer.take_foreign(noting_owner, bytes_max, at);
-            if batches.is_empty() || !self.journals_halves() {
-                return batches;
-            }
-
-            let step = SpanStep { sent_traces: traces.take().into_iter().collect(), ..SpanStep::default() };
-            (batches, self.journal_step(state, step, at))
-        };
+        let (batches, receipt) = self.remove_foreign_halves(&owner, bytes_max);
         self.sync_step(receipt).await;
         batches
+    }
+
+    /// Returns the halves of the traces that other members own, and the receipt of the step if one was appended.
+    fn remove_foreign_halves(
+        &self,
+        owner: &impl Fn(u64) -> Option<usize>,
+        bytes_max: usize,
+    ) -> (Vec<Batch>, Option<Receipt>) {
+        let state = &mut *self.spans.state.lock();
+        let at = now_ns();
+        // The journal needs the hashes of those traces, so they are collected while the analyzer asks for their owners.
+        let traces = RefCell::new(BTreeSet::new());
+        let noting_owner = |trace| {
+            let member = owner(trace)?;
+            traces.borrow_mut().insert(trace);
+            Some(member)
+        };
+        let batches = state.analyzer.take_foreign(noting_owner, bytes_max, at);
+        if batches.is_empty() || !self.journals_halves() {
+            return (batches, None);
+        }
+
+        let step = SpanStep { sent_traces: traces.take().into_iter().collect(), ..SpanStep::default() };
+        (batches, self.journal_step(state, step, at))
     }
 
     /// See [`Analyzer::receive`]. It returns when the halves are synced.
@@ -362,23 +370,33 @@ impl Derived {
         .await;
     }
 
+    /// Returns the step that expires halves and makes the due exports, and advances the schedules of those.
+    fn plan_export(&self, state: &mut SpanState, is_last: bool) -> SpanStep {
+        let is_forced = is_last && state.has_changed;
+        if is_forced {
+            state.has_changed = false;
+        }
+
+        // A member that stops may never return, so it resolves all halves now. A gateway without a cluster keeps
+        // them, because their partners may come after the restart.
+        let expires_all = is_last && self.spans.is_member;
+        let mut step = SpanStep { expires: true, expires_all, ..SpanStep::default() };
+        if self.is_export_blocked() {
+            return step;
+        }
+
+        if let Some(schedule) = &mut state.span_metrics_schedule {
+            step.exports_span_metrics = schedule.advance_if_due(is_forced);
+        }
+        if let Some(schedule) = &mut state.graph_schedule {
+            step.exports_graph = schedule.advance_if_due(is_forced);
+        }
+        step
+    }
+
     fn take_due_points(&self, is_last: bool) -> Vec<Export> {
         let state = &mut *self.spans.state.lock();
-        let is_blocked = self.is_export_blocked();
-        let is_forced = is_last && std::mem::take(&mut state.has_changed);
-        let is_due = |schedule: &mut Option<Schedule>| {
-            !is_blocked && schedule.as_mut().is_some_and(|it| it.advance_if_due(is_forced))
-        };
-        let [exports_span_metrics, exports_graph] = state.schedules.each_mut().map(is_due);
-        let step = SpanStep {
-            expires: true,
-            // A member that stops may never return, so it resolves all halves now. A gateway without a cluster keeps
-            // them, because their partners may come after the restart.
-            expires_all: is_last && self.spans.is_member,
-            exports_span_metrics,
-            exports_graph,
-            ..SpanStep::default()
-        };
+        let step = self.plan_export(state, is_last);
 
         let at = now_ns();
         let waiting = state.analyzer.statistics().waiting;

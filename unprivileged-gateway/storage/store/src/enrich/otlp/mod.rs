@@ -17,8 +17,56 @@ use pods::object::Pod;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+const NO_ATTRIBUTES: u32 = 0;
+
 /// The pod, the position of the container and the attributes that are present determine what a resource gets.
 type SetKey = (*const Pod, Option<usize>, AttributeSet);
+
+/// A resource whose pod has been found.
+struct PodResource<'a> {
+    /// The encoded `Resource{Logs,Spans,Metrics}`.
+    content: &'a [u8],
+    pod: Arc<Pod>,
+    /// The position of its container in the pod.
+    container: Option<usize>,
+    /// The wanted attributes that it already has.
+    present: AttributeSet,
+    is_last: bool,
+}
+
+/// The attribute sets of one request.
+#[derive(Default)]
+struct Sets {
+    table: ResourceAttributesBuilder,
+    /// A collector sends many resources of the same few pods. Each pod is held, so that its pointer stays unique.
+    reusable: BTreeMap<SetKey, (u32, Arc<Pod>)>,
+}
+
+impl Sets {
+    /// Returns the number of the set with the attributes that a resource lacks.
+    fn find_or_add(&mut self, resource: PodResource<'_>, wanted: Wanted<'_>) -> u32 {
+        let PodResource { content, pod, container, present, is_last } = resource;
+        let key = (Arc::as_ptr(&pod), container, present);
+        if let Some((set, _)) = self.reusable.get(&key) {
+            return *set;
+        }
+
+        // Annotations can name any attribute, so the key does not say which of those the resource has.
+        let mut annotated = wanted.annotated(&pod);
+        let is_reusable = annotated.is_empty();
+        if !is_reusable {
+            Identity::of_resource(content, |own| annotated.retain(|(name, _)| name.as_bytes() != own));
+        }
+
+        let container = container.and_then(|at| pod.containers.get(at));
+        let set = self.table.add(names::attributes(&pod, container, &annotated, wanted, present));
+        // An SDK sends one resource, which then needs no map.
+        if is_reusable && !is_last {
+            self.reusable.insert(key, (set, pod));
+        }
+        set
+    }
+}
 
 /// The fields of [`model::envelope::IntakeMetadata`] that hold a request's pod metadata.
 #[derive(Debug, Default)]
@@ -37,61 +85,43 @@ pub fn metadata(finder: &mut PodFinder<'_>, signal: Signal, request: &[u8]) -> R
         Signal::Profiles => MetadataTarget::Profiles,
     };
     let pods = finder.pods;
+    // The operator chooses further attributes with `kubernetes.metadata`.
     let chosen = pods.chosen().for_target(target);
     let chosen = chosen.as_ref();
     let wanted = Wanted::new(signal, pods.chosen().attributes(target), chosen);
-    let is_read = pods.is_read(target);
+    let is_read_by_rule = pods.is_read(target);
     let mut lacks_pod = false;
     let mut lacks_objects = false;
 
-    let mut table = ResourceAttributesBuilder::default();
-    // A collector sends many resources of the same few pods. Each pod is held, so that its pointer stays unique.
-    let mut sets: BTreeMap<SetKey, (u32, Arc<Pod>)> = BTreeMap::new();
+    let mut sets = Sets::default();
     let mut fields = Fields(request);
     while let Some(Ok(field)) = fields.next() {
         let (request::RESOURCE_GROUPS, Value::Bytes(content)) = field else { continue };
         let mut present = AttributeSet::default();
         let identity = Identity::of_resource(content, |name| present.note(name, wanted));
         let pod = finder.find(&identity);
-        if is_read {
+        if is_read_by_rule {
             // While the watch works, a sender that names no pod and has the address of none is known to be no pod.
             lacks_pod |= pod.is_none() && (identity.names_a_pod() || !pods.is_watched());
             lacks_objects |= pod.as_ref().is_some_and(|pod| pods.lacks_objects(target, Some(pod)));
         }
 
         let Some(pod) = pod else {
-            table.next(0);
+            sets.table.next(NO_ATTRIBUTES);
             continue;
         };
         let container = identity.container_in(&pod);
-        let key = (Arc::as_ptr(&pod), container, present);
-        if let Some((set, _)) = sets.get(&key) {
-            table.next(*set);
-            continue;
-        }
-
-        // Annotations can name any attribute, so the key does not say which of those the resource has.
-        let mut annotated = wanted.annotated(&pod);
-        let is_reusable = annotated.is_empty();
-        if !is_reusable {
-            Identity::of_resource(content, |own| annotated.retain(|(name, _)| name.as_bytes() != own));
-        }
-
-        let container = container.and_then(|at| pod.containers.get(at));
-        let set = table.add(names::attributes(&pod, container, &annotated, wanted, present));
-        // An SDK sends one resource, which then needs no map.
-        if is_reusable && !fields.0.is_empty() {
-            sets.insert(key, (set, pod));
-        }
-        table.next(set);
+        let resource = PodResource { content, pod, container, present, is_last: fields.0.is_empty() };
+        let set = sets.find_or_add(resource, wanted);
+        sets.table.next(set);
     }
 
-    let names = || chosen.into_iter().flat_map(|chosen| chosen.rules()).map(|rule| rule.name.clone()).collect();
+    let chosen_names = || chosen.into_iter().flat_map(|chosen| chosen.rules()).map(|rule| rule.name.clone()).collect();
     RequestMetadata {
-        resources: table.finish(),
+        resources: sets.table.finish(),
         // Trace backends have no labels to promote attributes to.
-        promoted: if signal == Signal::Traces { Vec::new() } else { names() },
-        missing: (lacks_pod || lacks_objects).then(|| MissingMetadata { names: names(), lacks_objects }),
+        promoted: if signal == Signal::Traces { Vec::new() } else { chosen_names() },
+        missing: (lacks_pod || lacks_objects).then(|| MissingMetadata { names: chosen_names(), lacks_objects }),
     }
 }
 

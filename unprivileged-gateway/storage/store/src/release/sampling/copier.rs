@@ -2,6 +2,9 @@
 //!
 //! A destination with tail sampling skips the original spans, which are stored as if they were already delivered to it,
 //! and gets these copies instead. Of logs it gets the originals, and copies of the lines that it has held back.
+//!
+//! A frame is stored with a *done set*, which lists the cursors that skip it, either as *delivered* or as *excluded*
+//! by `intake: false`. A [`Chooser`] is called for each record, and returns `None` if it is not to be copied.
 
 use crate::incoming::Refusal;
 use crate::reader::file_lines::{self, OTLP_LINE_BYTES};
@@ -41,6 +44,15 @@ impl FrameRole {
     pub(super) fn is_undecided(self) -> bool {
         matches!(self, FrameRole::Undecided | FrameRole::Released)
     }
+}
+
+fn is_excluded(frame: &Frame, cursor: &DestinationId) -> bool {
+    frame.is_done(cursor) && !frame.was_delivered(cursor)
+}
+
+/// Whether a leaving member has handed the frame over as a retained one that is too old for the local view.
+fn is_old_history(frame: &Frame) -> bool {
+    frame.is_done(&view_id())
 }
 
 /// The copies of one frame.
@@ -107,23 +119,19 @@ impl Copier {
     pub fn role(&self, frame: &mut Frame) -> FrameRole {
         self.recipient.follow_rename(frame);
         let is_released = recipient::is_released(frame);
-        let is_excluded = |id: &DestinationId| frame.is_done(id) && !frame.was_delivered(id);
-        let is_direct = match self.signal {
+        let bypasses_sampler = match self.signal {
             Signal::Traces => !frame.was_delivered(self.destination()),
-            _ => is_released || is_excluded(self.destination()),
+            _ => is_released || is_excluded(frame, self.destination()),
         };
-        // Retained frames that are handed over list only the local view.
-        let is_old = || frame.is_done(&view_id());
-
-        if is_direct || is_copy(frame) || is_excluded(&self.cursor) || is_old() {
-            FrameRole::Foreign
-        } else if frame.is_done(&self.cursor) {
-            if is_released { FrameRole::Foreign } else { FrameRole::Inherited }
-        } else if is_released {
-            FrameRole::Released
-        } else {
-            FrameRole::Undecided
+        if bypasses_sampler || is_copy(frame) || is_excluded(frame, &self.cursor) || is_old_history(frame) {
+            return FrameRole::Foreign;
         }
+
+        let was_passed_by_other_member = frame.is_done(&self.cursor);
+        if was_passed_by_other_member {
+            return if is_released { FrameRole::Foreign } else { FrameRole::Inherited };
+        }
+        if is_released { FrameRole::Released } else { FrameRole::Undecided }
     }
 
     /// Whether a frame is a copy for this destination.
@@ -141,7 +149,8 @@ impl Copier {
         let route = self.route.as_ref()?;
         let binding = self.binding.as_ref()?;
         let mut assembler = file_lines::assembler(0, OTLP_LINE_BYTES);
-        finder.extract(frame, &mut assembler, 0..1, &mut |_, line, is_of_chunk| {
+        let only_target = 0..1;
+        finder.extract(frame, &mut assembler, only_target, &mut |_, line, is_of_chunk| {
             let Some(id) = line.trace_id() else { return false };
             let is_releasable = !is_of_chunk && !line.is_wanted(route) && line.is_wanted(binding);
             is_releasable && choose(id, line).is_some()
@@ -213,21 +222,25 @@ impl Copier {
         let _turn = releases.turn.try_lock()?;
         let mut keys = HashMap::new();
         for range in releases.notes.copies(log).ok()? {
-            let mut count = |found: Found<'_>| {
+            let read = read_frames(log, range.start.max(from)..range.end, &mut |found| {
                 if let Found::Frame(frame) = found
                     && self.is_own_copy(frame)
                 {
-                    self.extract(frame, &mut |id, record| {
-                        if is_wanted(id) {
-                            *keys.entry(record.key()).or_default() += 1;
-                        }
-                        None
-                    });
+                    self.count_keys(frame, is_wanted, &mut keys);
                 }
                 Ok(ControlFlow::Continue(()))
-            };
-            read_frames(log, range.start.max(from)..range.end, &mut count).ok()?;
+            });
+            read.ok()?;
         }
         Some(keys)
+    }
+
+    fn count_keys(&self, copy: &Frame, is_wanted: &dyn Fn(TraceId) -> bool, keys: &mut HashMap<u64, u32>) {
+        self.visit(copy, &mut |id, record| {
+            if is_wanted(id) {
+                *keys.entry(record.key()).or_default() += 1;
+            }
+            None
+        });
     }
 }
