@@ -17,6 +17,28 @@ pub(crate) enum EditResult {
     Removed,
 }
 
+/// What the visitor has done to the children of a message.
+#[derive(Default)]
+struct Outcomes {
+    any_kept: bool,
+    any_dropped: bool,
+}
+
+impl Outcomes {
+    fn note(&mut self, change: &FieldEdit) {
+        if matches!(change, FieldEdit::Drop) {
+            self.any_dropped = true;
+        } else {
+            self.any_kept = true;
+        }
+    }
+
+    /// This is false for a message that had no children.
+    fn are_all_dropped(&self) -> bool {
+        self.any_dropped && !self.any_kept
+    }
+}
+
 type Visitor<'f> = &'f mut dyn FnMut(&RecordView<'_>) -> Result<FieldEdit, EditError>;
 
 /// Calls the visitor for every record of a `Resource{Logs,Spans,Metrics}`. Messages that become empty are removed.
@@ -24,14 +46,14 @@ pub(crate) fn walk(shared: GroupContext<'_>, visit: Visitor<'_>) -> Result<EditR
     walk_children(shared.resource_group, resource_group::SCOPE_GROUPS, &mut |scope| {
         let shared = shared.within(scope);
         let edited = walk_children(scope, scope_group::ITEMS, &mut |record| match shared.signal {
-            StageSignal::Metrics => metric(record, shared, visit),
+            StageSignal::Metrics => walk_points(record, shared, visit),
             StageSignal::Logs | StageSignal::Traces => visit(&RecordView::new(shared, record)),
         });
-        edited.map(change)
+        edited.map(to_field_edit)
     })
 }
 
-fn change(edited: EditResult) -> FieldEdit {
+fn to_field_edit(edited: EditResult) -> FieldEdit {
     match edited {
         EditResult::Same => FieldEdit::Keep,
         EditResult::New(new) => FieldEdit::Put(new),
@@ -45,20 +67,17 @@ fn walk_children(
     wanted: u32,
     visit: &mut dyn FnMut(&[u8]) -> Result<FieldEdit, EditError>,
 ) -> Result<EditResult, EditError> {
-    let mut kept = false;
-    let mut dropped = false;
+    let mut outcomes = Outcomes::default();
     let new = edit(message, |number, part| {
         if number != wanted {
             return Ok(FieldEdit::Keep);
         }
         let change = visit(part)?;
-        let is_dropped = matches!(change, FieldEdit::Drop);
-        kept |= !is_dropped;
-        dropped |= is_dropped;
+        outcomes.note(&change);
         Ok(change)
     })?;
     Ok(match new {
-        _ if dropped && !kept => EditResult::Removed,
+        _ if outcomes.are_all_dropped() => EditResult::Removed,
         Some(new) => EditResult::New(new),
         None => EditResult::Same,
     })
@@ -79,7 +98,7 @@ struct MovedPoint {
 fn effective_variant(metric: &[u8]) -> (u32, usize) {
     let mut chosen = 0;
     let mut first_index = 0;
-    // Count the same fields that `edit` visits, so that the index is valid in `metric` below.
+    // Count the same fields that `edit` visits, so that the index is valid in `walk_points`.
     let fields = Fields(metric).filter_map(|field| match field {
         Ok((number @ 1..16, Value::Bytes(data))) => Some((number, data)),
         _ => None,
@@ -96,12 +115,12 @@ fn effective_variant(metric: &[u8]) -> (u32, usize) {
     (chosen, first_index)
 }
 
-/// Calls the visitor for every data point of a metric.
-fn metric(metric: &[u8], shared: GroupContext<'_>, visit: Visitor<'_>) -> Result<FieldEdit, EditError> {
+/// Calls the visitor for every data point of a metric. Only the effective points, which a receiver will see, decide
+/// whether the metric stays, and only they can move to a metric with another name.
+fn walk_points(metric: &[u8], shared: GroupContext<'_>, visit: Visitor<'_>) -> Result<FieldEdit, EditError> {
     let (chosen, first_index) = effective_variant(metric);
     let mut at = 0;
-    let mut kept = false;
-    let mut dropped = false;
+    let mut outcomes = Outcomes::default();
     let mut moved = Vec::new();
 
     let new = edit(metric, |number, data| {
@@ -112,29 +131,26 @@ fn metric(metric: &[u8], shared: GroupContext<'_>, visit: Visitor<'_>) -> Result
         }
         let edited = walk_children(data, metric_data::DATA_POINTS, &mut |point| {
             let item = RecordView { metric, data: number, is_effective, ..RecordView::new(shared, point) };
-            Ok(match visit(&item)? {
-                FieldEdit::Moved(name, point) => {
-                    if is_effective {
-                        moved.push(MovedPoint { number, name, point });
-                    }
-                    FieldEdit::Drop
+            let change = visit(&item)?;
+            if let FieldEdit::Moved(name, point) = change {
+                if is_effective {
+                    moved.push(MovedPoint { number, name, point });
                 }
-                change => {
-                    let is_dropped = matches!(change, FieldEdit::Drop);
-                    kept |= is_effective & !is_dropped;
-                    dropped |= is_effective & is_dropped;
-                    change
-                }
-            })
+                return Ok(FieldEdit::Drop);
+            }
+            if is_effective {
+                outcomes.note(&change);
+            }
+            Ok(change)
         })?;
-        Ok(change(edited))
+        Ok(to_field_edit(edited))
     })?;
 
     if !moved.is_empty() {
-        let remainder = if kept { new } else { None };
+        let remainder = if outcomes.any_kept { new } else { None };
         return renamed(metric, remainder, moved);
     }
-    Ok(if dropped && !kept { FieldEdit::Drop } else { new.into() })
+    Ok(if outcomes.are_all_dropped() { FieldEdit::Drop } else { new.into() })
 }
 
 /// Returns the remainder of a metric, and an additional metric for each new name of its points.

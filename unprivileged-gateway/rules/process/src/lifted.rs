@@ -18,6 +18,19 @@ use std::collections::btree_map::Entry;
 /// All OTLP senders share one limit on the values of a label, whereas files have one per namespace or job.
 const SHARED_SCOPE: u64 = 0;
 
+/// The bytes that the copies of a resource and its scopes may still take, out of `max`.
+struct Space<'s> {
+    max: usize,
+    left: &'s mut usize,
+}
+
+impl Space<'_> {
+    fn copy(&mut self, bytes: &[u8]) -> Result<Vec<u8>, EditError> {
+        *self.left = self.left.checked_sub(bytes.len()).ok_or(EditError::TooLarge(self.max))?;
+        Ok(bytes.to_vec())
+    }
+}
+
 /// Returns the `ResourceLogs` that replace `content`, and adds the names of their labels to `promoted`. Returns `None`
 /// if no record has a private field. The copies of the resource and its scopes are subtracted from `space`.
 pub(crate) fn split_by_labels(
@@ -32,29 +45,8 @@ pub(crate) fn split_by_labels(
         return Ok(None);
     }
 
-    let max = *space;
-    let mut copy = |bytes: &[u8]| {
-        *space = space.checked_sub(bytes.len()).ok_or(EditError::TooLarge(max))?;
-        Ok::<_, EditError>(bytes.to_vec())
-    };
-
-    // Group the records. This maps each set of labels to its `ScopeLogs` fields.
-    let mut resources: BTreeMap<Pairs, Vec<u8>> = BTreeMap::new();
-    for scope in all(content, resource_logs::SCOPE_LOGS) {
-        let header = without_records(scope)?;
-        let mut scopes = BTreeMap::<Pairs, Vec<u8>>::new();
-        for record in all(scope, scope_logs::LOG_RECORDS) {
-            let (labels, record) = without_labels(record, values, tally)?;
-            let records = match scopes.entry(labels) {
-                Entry::Occupied(entry) => entry.into_mut(),
-                Entry::Vacant(entry) => entry.insert(copy(&header)?),
-            };
-            put_bytes(records, scope_logs::LOG_RECORDS, &record);
-        }
-        for (labels, scope) in scopes {
-            put_bytes(resources.entry(labels).or_default(), resource_logs::SCOPE_LOGS, &scope);
-        }
-    }
+    let mut space = Space { max: *space, left: space };
+    let resources = scopes_by_labels(content, values, tally, &mut space)?;
 
     // Write one resource for each set of labels. `rest` has the fields besides the resource and its scopes.
     let rest = edit(content, |number, _| {
@@ -64,7 +56,8 @@ pub(crate) fn split_by_labels(
     let mut finished = Vec::new();
     for (labels, scopes) in resources {
         let is_label = |name: &[u8]| labels.iter().any(|(label, _)| label.as_bytes() == name);
-        let mut resource = attributes::without(&resource, resource::ATTRIBUTES, is_label)?.unwrap_or(copy(&resource)?);
+        let mut resource =
+            attributes::without(&resource, resource::ATTRIBUTES, is_label)?.unwrap_or(space.copy(&resource)?);
         for (name, value) in labels {
             attributes::append(&mut resource, resource::ATTRIBUTES, &name, &value);
             if !promoted.contains(&name) {
@@ -74,10 +67,36 @@ pub(crate) fn split_by_labels(
         let mut out = Vec::with_capacity(resource.len() + scopes.len() + 8);
         put_bytes(&mut out, resource_logs::RESOURCE, &resource);
         out.extend_from_slice(&scopes);
-        out.extend(copy(rest.as_deref().unwrap_or_default())?);
+        out.extend(space.copy(rest.as_deref().unwrap_or_default())?);
         finished.push(out);
     }
     Ok(Some(finished))
+}
+
+/// Groups the records of a `ResourceLogs`. Returns the encoded `ScopeLogs` fields for each set of labels.
+fn scopes_by_labels(
+    content: &[u8],
+    values: &LabelValues,
+    tally: &mut Tally,
+    space: &mut Space<'_>,
+) -> Result<BTreeMap<Pairs, Vec<u8>>, EditError> {
+    let mut resources: BTreeMap<Pairs, Vec<u8>> = BTreeMap::new();
+    for scope in all(content, resource_logs::SCOPE_LOGS) {
+        let header = without_records(scope)?;
+        let mut scopes = BTreeMap::<Pairs, Vec<u8>>::new();
+        for record in all(scope, scope_logs::LOG_RECORDS) {
+            let (labels, record) = without_labels(record, values, tally)?;
+            let records = match scopes.entry(labels) {
+                Entry::Occupied(entry) => entry.into_mut(),
+                Entry::Vacant(entry) => entry.insert(space.copy(&header)?),
+            };
+            put_bytes(records, scope_logs::LOG_RECORDS, &record);
+        }
+        for (labels, scope) in scopes {
+            put_bytes(resources.entry(labels).or_default(), resource_logs::SCOPE_LOGS, &scope);
+        }
+    }
+    Ok(resources)
 }
 
 fn has_private_field(record: &[u8]) -> bool {

@@ -56,12 +56,52 @@ struct FileStage<'a> {
     rule: &'a Rule,
     /// The file's labels before this stage.
     labels: Pairs,
-    /// Whether `where` selects the file, or `None` if that depends on the record.
-    is_selected: Option<bool>,
+    selected: Selected,
     /// Whether the stage changes the file's labels.
     changes_file: bool,
     /// A decision of the stage that is the same for all records of a stream, by [`stream_index`].
     is_stream_kept: [OnceCell<bool>; 3],
+}
+
+/// Which records of a file the `where` of a stage selects, judged by the file's labels.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Selected {
+    All,
+    Nothing,
+    DependsOnRecord,
+}
+
+impl<'a> FileStage<'a> {
+    /// `has_fields` says that the records may have labels or fields of their own when they reach the stage.
+    fn new(rule: &'a Rule, frame: FrameFields<'_>, labels: Pairs, has_fields: bool) -> FileStage<'a> {
+        let all_records = LineRecord { frame, labels: &labels, own: OwnPart::Unknown { has_fields } };
+        let selected = match rule.selects(&all_records) {
+            Ok(true) => Selected::All,
+            Ok(false) => Selected::Nothing,
+            // The condition fails if it needs a field that differs between the records.
+            Err(_) => Selected::DependsOnRecord,
+        };
+        FileStage { rule, labels, selected, changes_file: false, is_stream_kept: Default::default() }
+    }
+
+    /// Returns the stage's parser if it has `multiline` and selects the file. Lines are joined before any record
+    /// exists, so the file's labels alone decide.
+    fn joining_parser(&self, frame: FrameFields<'_>) -> Option<&'a Parser> {
+        let parser = self.rule.kind.parser().filter(|parser| parser.multiline().is_some())?;
+        let file = LineRecord { frame, labels: &self.labels, own: OwnPart::Absent };
+        if self.rule.selects(&file) == Ok(true) { Some(parser) } else { None }
+    }
+
+    /// Whether it may give a record labels or fields that its file does not have.
+    fn may_add_fields(&self) -> bool {
+        let rule = self.rule;
+        match self.selected {
+            Selected::Nothing => false,
+            Selected::All => rule.kind.makes_fields(),
+            // What a stage writes to only some records becomes their own.
+            Selected::DependsOnRecord => rule.kind.makes_fields() || !rule.can_drop() || rule.writes_labels,
+        }
+    }
 }
 
 /// A record while the stages work on it.
@@ -166,38 +206,16 @@ impl StagePipeline {
         let mut has_fields = source.has_fields || source.parser.is_some();
         let mut joining = None;
         for rule in self.rules_of(StageSignal::Logs) {
-            let selects = |own| rule.selects(&LineRecord { frame: source.frame, labels: &current, own });
-            // The condition fails, which gives `None`, if it needs a field that differs between the records.
-            let is_selected = selects(OwnPart::Unknown { has_fields }).ok();
-            // Lines are joined before any record exists, so the file's labels alone choose the stage that joins them.
-            let parser = rule.kind.parser().filter(|parser| parser.multiline().is_some());
-            if parser.is_some() && selects(OwnPart::Absent) == Ok(true) {
-                joining = joining.or(parser);
+            let mut stage = FileStage::new(rule, source.frame, current.clone(), has_fields);
+            joining = joining.or(stage.joining_parser(source.frame));
+            has_fields |= stage.may_add_fields();
+            if stage.selected == Selected::All {
+                let changes = rule.kind.labels(&current, source.frame);
+                stage.changes_file = !changes.is_empty();
+                overwrite(&mut current, &changes);
+                overwrite(&mut written, &changes);
             }
-
-            // A stage that changes only some records may give them labels that their file does not have.
-            has_fields |= match is_selected {
-                Some(false) => false,
-                Some(true) => rule.kind.makes_fields(),
-                None => rule.kind.makes_fields() || !rule.can_drop() || rule.writes_labels,
-            };
-
-            let changes =
-                if is_selected == Some(true) { rule.kind.labels(&current, source.frame) } else { Pairs::new() };
-            let changes_file = !changes.is_empty();
-            stages.push(FileStage {
-                rule,
-                labels: current.clone(),
-                is_selected,
-                changes_file,
-                is_stream_kept: Default::default(),
-            });
-            for (name, value) in changes {
-                for pairs in [&mut current, &mut written] {
-                    pairs.retain(|(existing, _)| *existing != name);
-                    pairs.push((name.clone(), value.clone()));
-                }
-            }
+            stages.push(stage);
         }
 
         // The pod's annotation outranks the stages, which outrank the source's configured parser.
@@ -207,6 +225,14 @@ impl StagePipeline {
         // Files with neither label share the scope 0.
         let scope = scope.map_or(0, |(_, value)| xxh3_64(value.as_bytes()));
         FileRules { pipeline: self, source, stages, after: current, written, joining, scope, arena: RefCell::default() }
+    }
+}
+
+/// Appends each change to the labels, and removes any earlier label with its name.
+fn overwrite(labels: &mut Pairs, changes: &[(String, String)]) {
+    for (name, value) in changes {
+        labels.retain(|(existing, _)| existing != name);
+        labels.push((name.clone(), value.clone()));
     }
 }
 
@@ -250,7 +276,7 @@ impl<'a> FileRules<'a> {
 
     /// Whether a rule may give the records a time, a stream or a text that the lines of the file do not show.
     pub(crate) fn has_parser(&self) -> bool {
-        let parses = |stage: &FileStage<'_>| stage.is_selected != Some(false) && stage.rule.kind.makes_fields();
+        let parses = |stage: &FileStage<'_>| stage.selected != Selected::Nothing && stage.rule.kind.makes_fields();
         self.joining.is_some() || self.stages.iter().any(parses)
     }
 
@@ -289,20 +315,19 @@ impl<'a> FileRules<'a> {
         draft: &mut Draft<'_>,
         tally: &mut Tally,
     ) -> Effect {
-        let FileStage { rule, labels, is_selected, is_stream_kept, .. } = stage;
+        let FileStage { rule, labels, selected, is_stream_kept, .. } = stage;
         let frame = FrameFields { received_at: draft.reference.received_at, ..self.source.frame };
         let mut tally = tally.of_rule(rule);
+        let is_file_selected = *selected == Selected::All;
         // The decision for the file holds unless the record has labels of its own.
-        let is_record_selected = match *is_selected {
-            Some(is_selected) if draft.record.labels.is_empty() => is_selected,
-            _ => tally.selects(&draft.as_record(frame, labels)),
-        };
+        let file_decides = *selected != Selected::DependsOnRecord && draft.record.labels.is_empty();
+        let is_record_selected =
+            if file_decides { is_file_selected } else { tally.selects(&draft.as_record(frame, labels)) };
         if !is_record_selected {
             tally.count(Effect::Unmatched, 1);
             return Effect::Unmatched;
         }
 
-        let is_file_selected = *is_selected == Some(true);
         let mut line = LineView {
             is_stream_kept: &is_stream_kept[stream_index(draft.record.stream)],
             draft,
@@ -320,11 +345,7 @@ impl<'a> FileRules<'a> {
             effect = line.drop_matching_lines();
         }
 
-        // Write labels for this record if the result that was computed for its file does not cover it.
-        let record = &line.draft.record;
-        let concerns_own =
-            || record.labels.iter().chain(record.metadata.iter()).any(|(name, _)| rule.kind.concerns(name));
-        if rule.writes_labels && effect != Effect::Dropped && (!is_file_selected || concerns_own()) {
+        if rule.writes_labels && effect != Effect::Dropped && line.needs_own_labels() {
             let changes = rule.kind.labels(&line.all_labels(), frame);
             effect = effect.max(if changes.is_empty() { Effect::Unmatched } else { Effect::Changed });
             line.set_labels(changes);
@@ -450,6 +471,16 @@ impl<'a> LineView<'_, 'a> {
         if !changes.is_empty() {
             write_labels(&mut self.draft.record, changes, self.labels_after);
         }
+    }
+
+    /// Whether the stage must compute labels for this record, because its result for the file does not cover it.
+    #[inline]
+    fn needs_own_labels(&self) -> bool {
+        if !self.is_file_selected {
+            return true;
+        }
+        let record = &self.draft.record;
+        record.labels.iter().chain(record.metadata.iter()).any(|(name, _)| self.tally.rule.kind.concerns(name))
     }
 
     /// Drops the record, except for the lines that the rule must spare.

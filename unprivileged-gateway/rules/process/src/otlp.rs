@@ -3,6 +3,8 @@
 //! Scopes and resources that become empty are removed. If a stage changes what records share, but selects only some of
 //! them, the resource is split first, and the order between the two halves is lost. The pod metadata in the
 //! [`ResourceAttributes`] follows its resource, and is called its enrichment.
+//!
+//! The shared levels are what encloses a record: its resource with the enrichment, its scope, and a point's metric.
 
 use crate::effect::Effect;
 use crate::forms::{FrameFields, GroupContext, RecordView};
@@ -40,6 +42,13 @@ pub struct ProcessedRequest {
 struct ResourceGroup<'a> {
     content: Cow<'a, [u8]>,
     enrichment: Cow<'a, [u8]>,
+}
+
+impl<'a> ResourceGroup<'a> {
+    /// Returns a resource with other content and the same enrichment.
+    fn with_content(&self, content: Vec<u8>) -> ResourceGroup<'a> {
+        ResourceGroup { content: content.into(), enrichment: self.enrichment.clone() }
+    }
 }
 
 impl StagePipeline {
@@ -114,9 +123,30 @@ impl StagePipeline {
         // `sum` identifies a point as it was received. If other stages run first, each point carries its identity.
         let sums_later = self.rules_of(signal).next().is_some_and(|first| first.action != "sum")
             && self.rules_of(signal).any(|rule| rule.action == "sum");
-        let mut current = if sums_later { Some(vec![edit_points(frame, group, identify_point)?]) } else { None };
+        if sums_later {
+            let identified = vec![edit_points(frame, group, identify_point)?];
+            let groups = self.run_rules(signal, frame, group, Some(identified), tally, max)?;
+            return without_identities(frame, group, &groups.unwrap_or_default());
+        }
 
-        // `current` has the resources that `group` has become, and is `None` while it is unchanged.
+        let Some(groups) = self.run_rules(signal, frame, group, None, tally, max)? else { return Ok(None) };
+        if !self.rules_of(signal).any(|rule| rule.kind.parser().is_some()) {
+            return Ok(Some(groups));
+        }
+        self.move_labels_to_resources(groups, tally, promoted, max).map(Some)
+    }
+
+    /// Applies each rule to the result of the one before. `current` has the resources that `group` has become so far.
+    /// Like the result, it is `None` while `group` is unchanged.
+    fn run_rules<'a>(
+        &self,
+        signal: StageSignal,
+        frame: FrameFields<'_>,
+        group: &ResourceGroup<'a>,
+        mut current: Option<Vec<ResourceGroup<'a>>>,
+        tally: &mut Tally,
+        max: usize,
+    ) -> Result<Option<Vec<ResourceGroup<'a>>>, EditError> {
         for rule in self.rules_of(signal) {
             let mut next = Vec::new();
             let mut changed = false;
@@ -135,16 +165,7 @@ impl StagePipeline {
                 break;
             }
         }
-
-        if sums_later {
-            return without_identities(frame, group, &current.unwrap_or_default());
-        }
-        if !self.rules_of(signal).any(|rule| rule.kind.parser().is_some()) {
-            return Ok(current);
-        }
-
-        let Some(groups) = current else { return Ok(None) };
-        self.move_labels_to_resources(groups, tally, promoted, max).map(Some)
+        Ok(current)
     }
 
     /// Moves the labels that `parse` has made from the records to their resources, which may split those.
@@ -163,9 +184,7 @@ impl StagePipeline {
                 finished.push(group);
                 continue;
             };
-            let enriched =
-                |content: Vec<u8>| ResourceGroup { content: content.into(), enrichment: group.enrichment.clone() };
-            finished.extend(split.into_iter().map(enriched));
+            finished.extend(split.into_iter().map(|content| group.with_content(content)));
         }
         Ok(finished)
     }
@@ -194,7 +213,7 @@ fn edit_points<'a>(
 ) -> Result<ResourceGroup<'a>, EditError> {
     let shared = GroupContext::of(StageSignal::Metrics, frame, &group.content, &group.enrichment);
     Ok(match walk(shared, &mut edit)? {
-        EditResult::New(content) => ResourceGroup { content: content.into(), enrichment: group.enrichment.clone() },
+        EditResult::New(content) => group.with_content(content),
         EditResult::Same | EditResult::Removed => group.clone(),
     })
 }
@@ -303,9 +322,7 @@ impl<'p, 'a> GroupPass<'p, 'a> {
         })?;
         let mut groups = match selected {
             EditResult::Same => vec![group.clone()],
-            EditResult::New(content) => {
-                vec![ResourceGroup { content: content.into(), enrichment: group.enrichment.clone() }]
-            }
+            EditResult::New(content) => vec![group.with_content(content)],
             EditResult::Removed => Vec::new(),
         };
 
@@ -376,48 +393,66 @@ impl<'p, 'a> GroupPass<'p, 'a> {
     /// Rewrites the selected records, and the levels that they share.
     pub(crate) fn rewrite(mut self, rewrite: &dyn AttributeRewrite) -> Result<bool, EditError> {
         let shared = self.shared();
+        let original = shared.resource_group;
+        let selected = self.selection(shared)?;
+
+        // Rewrite the shared levels first: if they change, even a selected record that keeps its bytes has changed.
+        let with_new_shared = if selected.contains(&true) { self.rewrite_shared(rewrite, original)? } else { None };
+        let Some(with_new_shared) = with_new_shared else {
+            let effect_if_kept = self.rule.kind.effect_without_change();
+            let with_new_records = self.rewrite_records(shared, rewrite, &selected, effect_if_kept)?;
+            return Ok(self.finish(with_new_records, None));
+        };
+
+        let mut with_new_records = self.rewrite_records(shared, rewrite, &selected, Effect::Changed)?;
+        if selected.contains(&false) {
+            let whole = GroupContext { resource_group: with_new_records.as_deref().unwrap_or(original), ..shared };
+            with_new_records = Some(self.split_off_unselected(whole, &selected)?);
+        }
+        let with_both = match with_new_records {
+            None => with_new_shared,
+            // `with_new_shared` has the original records, so the shared levels are rewritten again around the new ones.
+            Some(content) => {
+                self.rewrite_shared(rewrite, &content)?.unwrap_or_else(|| self.group.with_content(content))
+            }
+        };
+        self.out.push(with_both);
+        Ok(true)
+    }
+
+    /// Returns for each record whether the rule's `where` selects it.
+    fn selection(&mut self, shared: GroupContext<'_>) -> Result<Vec<bool>, EditError> {
         let mut selected = Vec::new();
         let tally = &mut self.rule_tally();
         walk(shared, &mut |record| {
             selected.push(tally.selects(record));
             Ok(FieldEdit::Keep)
         })?;
+        Ok(selected)
+    }
 
-        // Rewrite the shared levels first: if they change, even a selected record that keeps its bytes has changed.
-        let with_new_shared =
-            if selected.contains(&true) { self.rewrite_shared(rewrite, shared.resource_group)? } else { None };
-        let effect_if_kept =
-            if with_new_shared.is_some() { Effect::Changed } else { self.rule.kind.effect_without_change() };
-
-        // Rewrite the records, again starting from the original resource.
+    /// Returns the original resource with its selected records rewritten, if that changes any.
+    fn rewrite_records(
+        &mut self,
+        shared: GroupContext<'_>,
+        rewrite: &dyn AttributeRewrite,
+        selected: &[bool],
+        effect_if_kept: Effect,
+    ) -> Edited {
         let mut rest = selected.iter();
-        let mut is_selected = |_: &RecordView<'_>, _: &mut RuleTally<'_>| rest.next() == Some(&true);
-        let edited = self.edit_records(shared, &mut is_selected, effect_if_kept, &mut |record, tally| {
-            Ok(rewrite.record(record, tally)?.into())
-        })?;
-        let mut with_new_records = if let EditResult::New(content) = edited { Some(content) } else { None };
-        let Some(with_new_shared) = with_new_shared else { return Ok(self.finish(with_new_records, None)) };
+        let edited =
+            self.edit_records(shared, &mut |_, _| rest.next() == Some(&true), effect_if_kept, &mut |record, tally| {
+                Ok(rewrite.record(record, tally)?.into())
+            })?;
+        Ok(if let EditResult::New(content) = edited { Some(content) } else { None })
+    }
 
-        // The records that are not selected move to a resource of their own, which keeps the old shared levels.
-        if selected.contains(&false) {
-            let resource_group = with_new_records.as_deref().unwrap_or(shared.resource_group);
-            let whole = GroupContext { resource_group, ..shared };
-            let others = filter_records(whole, selected.iter().map(|is_selected| !is_selected))?.into_owned();
-            self.out.push(ResourceGroup { content: others.into(), enrichment: self.group.enrichment.clone() });
-            with_new_records = Some(filter_records(whole, selected.into_iter())?.into_owned());
-        }
-
-        let Some(content) = with_new_records else {
-            self.out.push(with_new_shared);
-            return Ok(true);
-        };
-        // `with_new_shared` has the original records, so the shared levels are rewritten again around the new ones.
-        let with_both = match self.rewrite_shared(rewrite, &content)? {
-            Some(group) => group,
-            None => ResourceGroup { content: content.into(), enrichment: self.group.enrichment.clone() },
-        };
-        self.out.push(with_both);
-        Ok(true)
+    /// Outputs the records that are not selected as a resource of their own, which keeps the old shared levels.
+    /// Returns the resource with only the selected records.
+    fn split_off_unselected(&mut self, whole: GroupContext<'_>, selected: &[bool]) -> Result<Vec<u8>, EditError> {
+        let others = filter_records(whole, selected.iter().map(|is_selected| !is_selected))?.into_owned();
+        self.out.push(self.group.with_content(others));
+        Ok(filter_records(whole, selected.iter().copied())?.into_owned())
     }
 
     /// Returns a form of the resource with the levels above its records rewritten, if that changes any.

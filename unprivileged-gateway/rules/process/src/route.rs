@@ -242,21 +242,28 @@ impl Route {
         self.reads.has_content() || self.reads.has_key(STREAM)
     }
 
-    /// Returns the target of a record. One that is read back from a request to a backend (`frame.sent_as`) may have
-    /// lost the fields that choose its tenant, and then keeps the tenant of that request.
+    /// Returns the target of a record.
     pub(crate) fn target(&self, frame: FrameFields<'_>, record: &dyn Record) -> Target {
         if !self.wants(record) {
             return Target::Unwanted;
         }
-        let fallback = match frame.sent_as {
-            Some(earlier) if !earlier.is_empty() && !self.default_tenant.is_empty() => Some(earlier),
-            // The undecided tenant is only for unknown pods, so a field that the request has lost gives the default.
-            Some(_) if !self.undecided_tenant.is_empty() => Some(self.default_tenant.as_str()),
-            _ => None,
+        let (if_unknown, fallback) = match self.tenant_for_lost_fields(frame) {
+            Some(tenant) => (IfUnknown::GiveUp, tenant),
+            None => (IfUnknown::Decide, self.default_tenant.as_str()),
         };
-        let if_unknown = if fallback.is_some() { IfUnknown::GiveUp } else { IfUnknown::Decide };
-        let tenant = self.tenant(record, if_unknown);
-        tenant.unwrap_or_else(|| Target::Tenant(fallback.unwrap_or(&self.default_tenant).to_owned()))
+        self.tenant(record, if_unknown).unwrap_or_else(|| Target::Tenant(fallback.to_owned()))
+    }
+
+    /// A record that is read back from a request to a backend may have lost the fields that choose its tenant.
+    /// Returns the tenant that it then gets, or `None` if it is treated like any other record.
+    fn tenant_for_lost_fields<'a>(&'a self, frame: FrameFields<'a>) -> Option<&'a str> {
+        let tenant_of_request = frame.sent_as?;
+        let chooses_tenants = !self.default_tenant.is_empty();
+        if chooses_tenants && !tenant_of_request.is_empty() {
+            return Some(tenant_of_request);
+        }
+        // The undecided tenant is only for unknown pods, so a field that the request has lost gives the default.
+        if self.undecided_tenant.is_empty() { None } else { Some(self.default_tenant.as_str()) }
     }
 
     /// Chooses a tenant by the rules, then by the fields, and else the default one.
@@ -266,28 +273,20 @@ impl Route {
         // In a strict draft, the metadata of an unknown pod reads as `Fault::Unknown` instead of as empty.
         let is_strict = !gives_up && !self.undecided_tenant.is_empty();
         let draft = if is_strict { Draft::strict(record, &arena) } else { Draft::new(record, &arena) };
-        let undecided = || Target::Tenant(self.undecided_tenant.clone());
 
         for (condition, name) in &self.tenant_rules {
             match condition.holds_in(&draft) {
                 Ok(true) => return Some(Target::Tenant(name.clone())),
                 Err(Fault::Unknown) if gives_up => return None,
-                Err(Fault::Unknown) if is_strict => return Some(undecided()),
+                Err(Fault::Unknown) if is_strict => return Some(Target::Tenant(self.undecided_tenant.clone())),
                 _ => {}
             }
         }
         for field in &self.tenant_fields {
             match field.get(&draft).and_then(|value| value.to_text(&arena)) {
-                Ok(value @ [_, ..]) => {
-                    let name = String::from_utf8_lossy(&value[..value.len().min(INVALID_BYTES_MAX)]).into_owned();
-                    return Some(if model::tenant::is_valid(&name) {
-                        Target::Tenant(name)
-                    } else {
-                        Target::InvalidTenant(name)
-                    });
-                }
+                Ok(value) if !value.is_empty() => return Some(tenant_named(value)),
                 Err(Fault::Unknown) if gives_up => return None,
-                Err(Fault::Unknown) if is_strict => return Some(undecided()),
+                Err(Fault::Unknown) if is_strict => return Some(Target::Tenant(self.undecided_tenant.clone())),
                 _ => {}
             }
         }
@@ -366,34 +365,7 @@ impl Route {
         if targets.all(|target| *target == first) {
             return Ok(Routed::Whole(first));
         }
-
-        // This holds the number of each target's records, and the groups that have them.
-        let mut places: BTreeMap<&Target, (u32, BTreeSet<usize>)> = BTreeMap::new();
-        for (at, group) in groups.iter().enumerate() {
-            for run in &group.runs {
-                let (items, own_groups) = places.entry(&run.target).or_default();
-                *items += run.items;
-                own_groups.insert(at);
-            }
-        }
-
-        let mut parts = BTreeMap::new();
-        for (target, (items, own_groups)) in places {
-            let mut part = Part { items, ..Part::default() };
-            let mut enrichments = Vec::new();
-            if recipients.wants(target) {
-                for group in own_groups.into_iter().map(|at| &groups[at]) {
-                    put_bytes(&mut part.body, request::RESOURCE_GROUPS, &group.only(target)?);
-                    enrichments.push(group.shared.enrichment.into());
-                }
-            }
-            if !intake_meta.resources.is_empty() {
-                part.resources = otlp::enrichment_table(&enrichments);
-            }
-            recipients.note_copy(part.body.len());
-            parts.insert(target.clone(), part);
-        }
-        Ok(Routed::Parts(parts))
+        split_by_target(&groups, intake_meta, recipients).map(Routed::Parts)
     }
 
     /// Returns the targets of the records of one resource.
@@ -458,6 +430,47 @@ impl Route {
         }
         Routed::Parts(parts.into_iter().map(|(target, (part, _))| (target, part)).collect())
     }
+}
+
+/// Returns the target for the value of a field that names the tenant.
+fn tenant_named(value: &[u8]) -> Target {
+    let name = String::from_utf8_lossy(&value[..value.len().min(INVALID_BYTES_MAX)]).into_owned();
+    if model::tenant::is_valid(&name) { Target::Tenant(name) } else { Target::InvalidTenant(name) }
+}
+
+/// Builds the part of each target from the resources of an OTLP request.
+fn split_by_target(
+    groups: &[RoutedGroup<'_>],
+    intake_meta: &IntakeMetadata,
+    recipients: &mut dyn Recipients,
+) -> Result<BTreeMap<Target, Part>, EditError> {
+    // This holds the number of each target's records, and the groups that have them.
+    let mut places: BTreeMap<&Target, (u32, BTreeSet<usize>)> = BTreeMap::new();
+    for (at, group) in groups.iter().enumerate() {
+        for run in &group.runs {
+            let (items, own_groups) = places.entry(&run.target).or_default();
+            *items += run.items;
+            own_groups.insert(at);
+        }
+    }
+
+    let mut parts = BTreeMap::new();
+    for (target, (items, own_groups)) in places {
+        let mut part = Part { items, ..Part::default() };
+        let mut enrichments = Vec::new();
+        if recipients.wants(target) {
+            for group in own_groups.into_iter().map(|at| &groups[at]) {
+                put_bytes(&mut part.body, request::RESOURCE_GROUPS, &group.only(target)?);
+                enrichments.push(group.shared.enrichment.into());
+            }
+        }
+        if !intake_meta.resources.is_empty() {
+            part.resources = otlp::enrichment_table(&enrichments);
+        }
+        recipients.note_copy(part.body.len());
+        parts.insert(target.clone(), part);
+    }
+    Ok(parts)
 }
 
 /// A resource of a request, with the targets of its records.

@@ -2,11 +2,14 @@
 //!
 //! A batch covers the source bytes from the end of the previous batch to a boundary ([`logs::chunk::assemble`]).
 //! Records after the boundary stay in memory, and their source must be kept until they are stored.
+//!
+//! If a file has a parser, a record with too many lines or bytes is stored as several numbered parts. The assembler may
+//! pass on the beginning of such a record before it has the rest, and then marks it as continued.
 
 use crate::Tally;
 use crate::lines::{Draft, FileRules};
 use logs::chunk::assemble::{Assembled, RecordAssembler, RecordSink, Times, stream_index};
-use logs::multiline::{MAX_BYTES, Multiline};
+use logs::multiline::MAX_BYTES;
 use logs::parse::{Explanation, Failure, History, char_boundary};
 use logs::record::{Fields, Record, stored};
 use logs::time::timeline::Timeline;
@@ -41,11 +44,18 @@ struct Output {
     timeline: Timeline,
     /// What the parser has learnt from each stream's earlier records, by [`stream_index`].
     histories: [History; 3],
-    /// For each stream whose last record continues: the number of parts so far, and the record without its text.
-    continued: [Option<Box<(usize, Record<'static>)>>; 3],
+    /// The continued record of each stream, if it has one.
+    continued: [Option<Box<Continued>>; 3],
     tally: Tally,
     /// This is `Some` only in a [`RecordStream::traced`] stream.
     trace: Option<Vec<Traced>>,
+}
+
+/// A record whose rest is still to come.
+#[derive(Debug)]
+struct Continued {
+    parts_written: usize,
+    without_text: Record<'static>,
 }
 
 /// A position in the source before which all records are complete, with the output that precedes it.
@@ -172,6 +182,14 @@ impl RecordStream {
     }
 }
 
+/// Where an assembled text stands within its record. An ordinary record is one text, which is first and not continued.
+#[derive(Clone, Copy)]
+struct Progress {
+    is_first: bool,
+    is_continued: bool,
+    parts_written: usize,
+}
+
 struct Sink<'s, 'r> {
     output: &'s mut Output,
     rules: &'s FileRules<'r>,
@@ -186,6 +204,39 @@ impl<'s, 'r> Sink<'s, 'r> {
     fn write(&mut self, record: &Record<'_>) {
         stored::write(&mut self.output.stored, record);
         self.output.records += 1;
+    }
+
+    /// Writes a record as it is, or in parts if it must be split. Returns the number of its parts so far.
+    #[inline]
+    fn write_within_limits(&mut self, record: &Record<'_>, progress: Progress) -> usize {
+        let Progress { is_first, is_continued, parts_written } = progress;
+        let (max_lines, max_bytes) = match self.rules.multiline() {
+            Some(multiline) => (multiline.max_lines, multiline.max_bytes),
+            None => (usize::MAX, MAX_BYTES as usize),
+        };
+        if let Some(parser) = self.rules.joining()
+            && (!is_first || is_continued || exceeds(&record.text, max_lines, max_bytes))
+        {
+            // A record that is split counts as one failure, however many parts follow.
+            if is_first {
+                self.output.tally.fail(parser.name(), Failure::Limit);
+            }
+            return self.write_parts(record, parts_written, max_lines, max_bytes);
+        }
+        self.write(record);
+        parts_written
+    }
+
+    /// Notes the result for a record if the stream is traced. Its parts follow the first `stored_before` bytes.
+    #[inline]
+    fn trace(&mut self, draft: &Draft<'_>, stored_before: usize, is_kept: bool) {
+        let Output { trace: Some(trace), stored, tally, .. } = &mut *self.output else { return };
+        let mut records: Vec<_> = stored::records(&stored[stored_before..]).map(Record::into_owned).collect();
+        if !is_kept {
+            let at = draft.own_time.unwrap_or(draft.record.at);
+            records.push(Record { at, ..draft.record.clone() }.into_owned());
+        }
+        trace.push(Traced { start: draft.offset, records, tally: tally.take(), explanation: draft.explanation });
     }
 
     /// Writes a record in parts that are within the limits. `before` is the number of its earlier parts. Returns the
@@ -236,11 +287,13 @@ impl RecordSink for Sink<'_, '_> {
         let mut draft = Draft::new(record, start, output.tally.now);
 
         // The rest of a long record has the level, the IDs and the labels of its earlier parts.
-        let mut earlier_parts = None;
-        if let Some(earlier) = output.continued[index].take() {
-            let (parts, Record { parsed_level, trace_id, span_id, labels, .. }) = *earlier;
+        let earlier = output.continued[index].take();
+        let is_first = earlier.is_none();
+        let mut parts_written = 0;
+        if let Some(earlier) = earlier {
+            parts_written = earlier.parts_written;
+            let Record { parsed_level, trace_id, span_id, labels, .. } = earlier.without_text;
             draft.record = Record { parsed_level, trace_id, span_id, labels, ..std::mem::take(&mut draft.record) };
-            earlier_parts = Some(parts);
         }
         // The next part inherits this level. It is read now, because the stages may change the text.
         let level = if is_continued { draft.record.level() } else { None };
@@ -249,40 +302,20 @@ impl RecordSink for Sink<'_, '_> {
         let is_kept = self.rules.apply(&mut draft, &mut output.tally);
         output.histories[index] = draft.history;
 
-        let mut parts = earlier_parts.unwrap_or(0);
-        let written = output.stored.len();
+        let stored_before = output.stored.len();
         if is_kept {
             output.is_parsed |= self.has_parser;
             if draft.wants_time {
                 draft.record.at = output.timeline.place(draft.own_time, draft.reference);
             }
-            let limits = |multiline: &Multiline| (multiline.max_lines, multiline.max_bytes);
-            let (max_lines, max_bytes) = self.rules.multiline().map_or((usize::MAX, MAX_BYTES as usize), limits);
-            if let Some(parser) = self.rules.joining()
-                && (earlier_parts.is_some() || is_continued || exceeds(&draft.record.text, max_lines, max_bytes))
-            {
-                // A record that is split counts as one failure, however many parts follow.
-                if earlier_parts.is_none() {
-                    output.tally.fail(parser.name(), Failure::Limit);
-                }
-                parts = self.write_parts(&draft.record, parts, max_lines, max_bytes);
-            } else {
-                self.write(&draft.record);
-            }
+            parts_written = self.write_within_limits(&draft.record, Progress { is_first, is_continued, parts_written });
         }
+        self.trace(&draft, stored_before, is_kept);
 
-        if let Output { trace: Some(trace), stored, tally, .. } = self.output {
-            let mut records: Vec<_> = stored::records(&stored[written..]).map(Record::into_owned).collect();
-            if !is_kept {
-                let at = draft.own_time.unwrap_or(draft.record.at);
-                records.push(Record { at, ..draft.record.clone() }.into_owned());
-            }
-            trace.push(Traced { start, records, tally: tally.take(), explanation: draft.explanation });
-        }
         if is_continued {
             let parsed_level = draft.record.parsed_level.or(level);
-            let first = Record { text: Cow::Borrowed(&[]), parsed_level, ..draft.record };
-            self.output.continued[index] = Some(Box::new((parts, first.into_owned())));
+            let without_text = Record { text: Cow::Borrowed(&[]), parsed_level, ..draft.record }.into_owned();
+            self.output.continued[index] = Some(Box::new(Continued { parts_written, without_text }));
         }
     }
 

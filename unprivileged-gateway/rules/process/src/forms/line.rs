@@ -5,6 +5,9 @@
 //!
 //! Invariant: a name is looked up in the record's labels, the file's labels, the record's metadata and its other
 //! fields, in this order. The text of a line can therefore not hide the namespace that it comes from.
+//!
+//! A condition asks for a name one [`Layer`] at a time: `Source` is the labels, `Own` the metadata, and `Parsed` the
+//! other fields. [`Fault::Unknown`] means that the value cannot be told, as when it differs between a file's lines.
 
 use super::FrameFields;
 use expression::{
@@ -166,26 +169,15 @@ impl<'r> LineRecord<'r> {
         let pairs = record.metadata.pairs().map(|(key, value)| (key, Value::Text(value))).chain(others);
         Ok(Value::Map(Map::Pairs(arena.collect(pairs.map(Ok))?)))
     }
-}
 
-#[inline]
-fn by_other_spelling<'f>(fields: &'f Fields<'_>, name: &Name) -> Option<&'f [u8]> {
-    if !name.has_other_spellings() {
-        return None;
-    }
-    fields.pairs().find(|(key, _)| name.is_spelt(key)).map(|(_, value)| value)
-}
-
-impl Record for LineRecord<'_> {
-    fn field<'a>(&'a self, field: Field, arena: &'a Arena) -> Result<Value<'a>, Fault> {
-        let (record, at) = match (field, self.own) {
-            (Field::Service, _) => return self.service().map(Value::Text),
-            (Field::ResourceAttributes, _) => return self.resource_attributes(arena),
-            (_, OwnPart::Line { record, at, .. }) => (record, at),
-            (Field::Identity | Field::ReceivedAt, OwnPart::Unknown { .. }) => return Err(Fault::Unknown),
-            (_, OwnPart::Unknown { .. }) if field.level() > Level::Scope => return Err(Fault::Unknown),
-            _ => return self.frame.field(field),
-        };
+    #[inline]
+    fn field_of_line<'a>(
+        &'a self,
+        field: Field,
+        record: &'a record::Record<'a>,
+        at: u64,
+        arena: &'a Arena,
+    ) -> Result<Value<'a>, Fault> {
         Ok(match field {
             Field::Identity => Value::Int(xxh3_64_with_seed(&record.text, at) as i64),
             Field::Body => Value::Text(&record.text),
@@ -202,6 +194,28 @@ impl Record for LineRecord<'_> {
             _ => self.frame.field(field)?,
         })
     }
+}
+
+#[inline]
+fn by_other_spelling<'f>(fields: &'f Fields<'_>, name: &Name) -> Option<&'f [u8]> {
+    if !name.has_other_spellings() {
+        return None;
+    }
+    fields.pairs().find(|(key, _)| name.is_spelt(key)).map(|(_, value)| value)
+}
+
+impl Record for LineRecord<'_> {
+    fn field<'a>(&'a self, field: Field, arena: &'a Arena) -> Result<Value<'a>, Fault> {
+        match (field, self.own) {
+            (Field::Service, _) => self.service().map(Value::Text),
+            (Field::ResourceAttributes, _) => self.resource_attributes(arena),
+            (_, OwnPart::Line { record, at, .. }) => self.field_of_line(field, record, at, arena),
+            (Field::Identity | Field::ReceivedAt, OwnPart::Unknown { .. }) => Err(Fault::Unknown),
+            // A greater level is further inside, so these are the fields of single records.
+            (_, OwnPart::Unknown { .. }) if field.level() > Level::Scope => Err(Fault::Unknown),
+            _ => self.frame.field(field),
+        }
+    }
 
     fn entry<'a>(&'a self, field: Field, key: &[u8], arena: &'a Arena) -> Result<Option<Value<'a>>, Fault> {
         if field != Field::ResourceAttributes {
@@ -215,13 +229,14 @@ impl Record for LineRecord<'_> {
     }
 
     fn attribute<'a>(&'a self, name: &Name, layer: Layer, _: &'a Arena) -> Result<Option<Value<'a>>, Fault> {
-        // A request to Loki has the names of attributes as labels.
-        let is_sent = self.frame.sent_as.is_some();
-        let label_names = if is_sent { Some(name.labels()) } else { None };
+        // A record that is read back from a request to Loki has the names of its attributes converted to those of
+        // labels, and has lost its parsed fields.
+        let is_read_back = self.frame.sent_as.is_some();
+        let label_names = if is_read_back { Some(name.labels()) } else { None };
         let keys = name.keys().chain(label_names.into_iter().flatten());
         let value = match (layer, self.own) {
             (Layer::Source, _) => self.label(keys)?.or_else(|| self.label_by_other_spelling(name)),
-            (Layer::Parsed, _) if is_sent => return self.frame.absent(),
+            (Layer::Parsed, _) if is_read_back => return self.frame.absent(),
             (Layer::Own, OwnPart::Line { record, .. }) => {
                 let exact = keys.into_iter().find_map(|key| record.metadata.get(key.as_bytes()));
                 exact.or_else(|| by_other_spelling(&record.metadata, name)).or_else(|| self.hidden(record, name))

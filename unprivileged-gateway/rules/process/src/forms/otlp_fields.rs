@@ -187,17 +187,24 @@ impl Place {
             .map(move |bits| self.decode_number(bits))
     }
 
-    fn write<'a>(self, value: Value<'a>, arena: &'a Arena, out: &mut Vec<u8>) -> Result<(), Fault> {
-        let Place { number, encoding, .. } = self;
-        let bits = |value| match value {
+    /// Returns the bits with which a number is written in this encoding.
+    fn number_bits(self, value: Value<'_>) -> u64 {
+        match value {
             Value::Bool(value) => u64::from(value),
-            Value::Int(value) if encoding == Encoding::Zigzag => zigzag((value as i32).into()),
-            Value::Int(value) if encoding == Encoding::Varint => (value as i32) as u64,
+            Value::Int(value) if self.encoding == Encoding::Zigzag => zigzag((value as i32).into()),
+            Value::Int(value) if self.encoding == Encoding::Varint => (value as i32) as u64,
             Value::Int(value) => value as u64,
             Value::Double(value) => value.to_bits(),
             _ => 0,
-        };
-        let mut put_key = |wire_type: u8| put_varint(out, u64::from(number << 3) | u64::from(wire_type));
+        }
+    }
+
+    fn put_key(self, wire_type: u8, out: &mut Vec<u8>) {
+        put_varint(out, u64::from(self.number << 3) | u64::from(wire_type));
+    }
+
+    fn write<'a>(self, value: Value<'a>, arena: &'a Arena, out: &mut Vec<u8>) -> Result<(), Fault> {
+        let Place { number, encoding, .. } = self;
         match (encoding, value) {
             (_, Value::Nil) | (Encoding::Messages(_), _) | (Encoding::Text, Value::Text([])) => {}
             (Encoding::Id, Value::Id(id)) if id.iter().all(|byte| *byte == 0) => {}
@@ -209,27 +216,75 @@ impl Place {
                 let mut packed = Vec::new();
                 for item in list.items(arena)? {
                     if encoding == Encoding::Varints {
-                        put_varint(&mut packed, bits(*item))
+                        put_varint(&mut packed, self.number_bits(*item))
                     } else {
-                        packed.extend(bits(*item).to_le_bytes())
+                        packed.extend(self.number_bits(*item).to_le_bytes())
                     }
                 }
                 put_bytes(out, number, &packed);
             }
             (Encoding::Fixed32, _) => {
-                put_key(FIXED32);
-                out.extend((bits(value) as u32).to_le_bytes());
+                self.put_key(FIXED32, out);
+                out.extend((self.number_bits(value) as u32).to_le_bytes());
             }
             (Encoding::Fixed64 | Encoding::Double, _) => {
-                put_key(FIXED64);
-                out.extend(bits(value).to_le_bytes());
+                self.put_key(FIXED64, out);
+                out.extend(self.number_bits(value).to_le_bytes());
             }
             _ => {
-                put_key(VARINT);
-                put_varint(out, bits(value));
+                self.put_key(VARINT, out);
+                put_varint(out, self.number_bits(value));
             }
         }
         Ok(())
+    }
+}
+
+/// A set of protobuf field numbers below 64, with one bit for each.
+#[derive(Default)]
+struct FieldNumbers(u64);
+
+impl FieldNumbers {
+    fn insert(&mut self, number: u32) {
+        self.0 |= 1 << number;
+    }
+
+    fn contains(&self, number: u32) -> bool {
+        number < u64::BITS && self.0 & (1 << number) != 0
+    }
+
+    fn pop_lowest(&mut self) -> Option<u32> {
+        if self.0 == 0 {
+            return None;
+        }
+        let lowest = self.0.trailing_zeros();
+        self.0 &= !(1 << lowest);
+        Some(lowest)
+    }
+}
+
+/// The fields of a message that changes affect.
+#[derive(Default)]
+struct Affected {
+    /// These are written anew instead of being copied.
+    replaced: FieldNumbers,
+    /// The nested messages among them.
+    parents: FieldNumbers,
+}
+
+impl Affected {
+    fn add(&mut self, field: Field, place: Place) {
+        if place.parent == NO_PARENT {
+            self.replaced.insert(place.number);
+        } else {
+            self.replaced.insert(place.parent);
+            self.parents.insert(place.parent);
+        }
+        // The two types of a value are a oneof, so each replaces the other.
+        if matches!(field, Field::ValueDouble | Field::ValueInt) {
+            self.replaced.insert(number_data_point::AS_DOUBLE);
+            self.replaced.insert(number_data_point::AS_INT);
+        }
     }
 }
 
@@ -246,36 +301,26 @@ pub(crate) fn rewritten<'a>(
     let new_data = new_type.map_or(data, |number| METRIC_TYPES[number as usize]);
     // The type changes only between gauge and sum. In both directions the changes concern fields that only a sum has,
     // so they are looked up as those of a sum.
-    let place_of = |field| place(field, if new_type.is_some() { metric::SUM } else { data });
-    let placed = changes.filter_map(|(field, value)| Some((field, place_of(field)?, value)));
+    let lookup_type = if new_type.is_some() { metric::SUM } else { data };
+    let placed = changes.filter_map(|(field, value)| Some((field, place(field, lookup_type)?, value)));
 
-    // These are bit sets of field numbers: the fields that are written anew, and the nested messages among them.
-    let mut replaced: u64 = if new_type.is_some() { 1 << data } else { 0 };
-    let mut parents = 0_u64;
+    let mut affected = Affected::default();
+    if new_type.is_some() {
+        affected.replaced.insert(data);
+    }
     for (field, place, _) in placed.clone() {
-        if place.parent == NO_PARENT {
-            replaced |= 1 << place.number;
-        } else {
-            replaced |= 1 << place.parent;
-            parents |= 1 << place.parent;
-        }
-        // The two types of a value are a oneof, so each replaces the other.
-        if matches!(field, Field::ValueDouble | Field::ValueInt) {
-            replaced |= 1 << number_data_point::AS_DOUBLE | 1 << number_data_point::AS_INT;
-        }
+        affected.add(field, place);
     }
 
     // Copy the unchanged fields, and append the changed ones.
     let mut out = Vec::with_capacity(message.len() + 64);
-    copy_fields(&mut out, message, |number| number >= u64::BITS || replaced >> number & 1 == 0);
+    copy_fields(&mut out, message, |number| !affected.replaced.contains(number));
     for (_, place, value) in placed.clone().filter(|(_, place, _)| place.parent == NO_PARENT) {
         place.write(value, arena, &mut out)?;
     }
 
-    // Do the same within each nested message. Each round takes the lowest number out of the set.
-    while parents != 0 {
-        let parent = parents.trailing_zeros();
-        parents &= parents - 1;
+    // Do the same within each nested message.
+    while let Some(parent) = affected.parents.pop_lowest() {
         let own = placed.clone().filter(|(_, place, _)| place.parent == parent);
         // A new type moves the points to another field of the metric.
         let (old_number, new_number) = if new_type.is_some() { (data, new_data) } else { (parent, parent) };

@@ -4,6 +4,9 @@
 //! other name that a sender has chosen may be that of a secret, and is deleted everywhere.
 //!
 //! A name also matches in another case or spelling, unless an earlier stage has written the key under that name.
+//! Another spelling has a different sign in place of `_`, so `db_password` also deletes `db.password`.
+//!
+//! A [`Place`] is where a field is written within a text. Its member is the key together with the value.
 
 use super::{Effect, StageKind};
 use crate::attributes::AttributeEdit;
@@ -43,6 +46,14 @@ struct Removal<'r> {
     parsers: Parsers<'r>,
     /// Whether a name is that of a label which says where the record comes from.
     is_origin_label: &'r dyn Fn(&WrittenName) -> bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum FieldUse {
+    /// The fields are labels or metadata.
+    Stored,
+    /// They are parsed fields that only later stages see.
+    ForStages,
 }
 
 impl Delete {
@@ -112,14 +123,14 @@ impl Removal<'_> {
         })
     }
 
-    /// Removes the copies that a parser has made, and returns whether there were any. `is_stored` is false for the
-    /// parsed fields that only later stages see.
-    fn edit_fields(&mut self, fields: &mut Fields<'_>, is_stored: bool) -> bool {
+    /// Removes the copies that a parser has made, and returns whether there were any.
+    fn edit_fields(&mut self, fields: &mut Fields<'_>, field_use: FieldUse) -> bool {
         let mut changed = Vec::new();
         for (name, value) in fields.pairs() {
             let role = if name.starts_with(ORIGINAL_LINE.as_bytes()) { Role::Line } else { Role::Copy(name) };
             // A stored field with the name itself is left to `StageKind::labels`, since the file may have it too.
-            let is_removed = if self.delete.deletes_key(name) { !is_stored } else { self.is_copy(name) };
+            let is_removed =
+                if self.delete.deletes_key(name) { field_use == FieldUse::ForStages } else { self.is_copy(name) };
             let new = if is_removed { Some(Vec::new()) } else { self.text(role, value) };
             if let Some(new) = new {
                 changed.push((name.to_vec(), new));
@@ -138,26 +149,8 @@ impl Removal<'_> {
             return None;
         }
 
-        let mut places: Vec<Place> = Vec::new();
-        for (name, in_texts) in &self.delete.names {
-            let found = in_texts.places(text, parsers).into_iter().filter(|place| !is_in_message(place, is_json));
-            let mut found = found.peekable();
-            if found.peek().is_some() && !(self.is_origin_label)(name) {
-                places.extend(found);
-            }
-        }
-
-        places.sort_by_key(|place| place.member.start);
-        // Neighbours are removed together, so that only one of the separators around them is.
-        places.dedup_by(|later, earlier| {
-            // This is `None` if the two overlap.
-            let between = text.get(earlier.member.end..later.member.start).map(<[u8]>::trim_ascii);
-            let is_adjacent = matches!(between, None | Some(b"" | b","));
-            if is_adjacent {
-                earlier.member.end = earlier.member.end.max(later.member.end);
-            }
-            is_adjacent
-        });
+        let mut places = self.places_to_remove(text, is_json, parsers);
+        merge_neighbours(&mut places, text);
 
         let mut edits = Edits::default();
         for place in &places {
@@ -168,6 +161,32 @@ impl Removal<'_> {
         }
         edits.apply(text)
     }
+
+    fn places_to_remove(&self, text: &[u8], is_json: bool, parsers: Parsers<'_>) -> Vec<Place> {
+        let mut places: Vec<Place> = Vec::new();
+        for (name, in_texts) in &self.delete.names {
+            let found = in_texts.places(text, parsers).into_iter().filter(|place| !is_in_message(place, is_json));
+            let mut found = found.peekable();
+            if found.peek().is_some() && !(self.is_origin_label)(name) {
+                places.extend(found);
+            }
+        }
+        places
+    }
+}
+
+/// Sorts the places and merges adjacent ones, so that only one of the separators around them is removed.
+fn merge_neighbours(places: &mut Vec<Place>, text: &[u8]) {
+    places.sort_by_key(|place| place.member.start);
+    places.dedup_by(|later, earlier| {
+        // This is `None` if the two overlap.
+        let between = text.get(earlier.member.end..later.member.start).map(<[u8]>::trim_ascii);
+        let is_adjacent = matches!(between, None | Some(b"" | b","));
+        if is_adjacent {
+            earlier.member.end = earlier.member.end.max(later.member.end);
+        }
+        is_adjacent
+    });
 }
 
 /// Whether a place is in the free text of a message, which `delete` leaves alone, rather than a field of the line.
@@ -265,9 +284,9 @@ impl StageKind for Delete {
             has_changed = true;
         }
         for fields in [&mut draft.record.labels, &mut draft.record.metadata] {
-            has_changed |= removal.edit_fields(fields, true);
+            has_changed |= removal.edit_fields(fields, FieldUse::Stored);
         }
-        removal.edit_fields(&mut draft.matched, false);
+        removal.edit_fields(&mut draft.matched, FieldUse::ForStages);
         if has_changed { Effect::Changed } else { Effect::Unmatched }
     }
 

@@ -15,7 +15,7 @@ use crate::tally::RuleTally;
 use expression::{Arena, Draft, Name, Record};
 use logs::level::{self, NO_LEVEL};
 use logs::loki::severity_level;
-use logs::parse::{History, Parser, Settings};
+use logs::parse::{History, Parsed, Parser, Settings};
 use logs::time::Reference;
 use logs::time::timeline::Timeline;
 use model::edit::{EditError, FieldEdit};
@@ -28,6 +28,37 @@ const SECOND_NS: u64 = 1_000_000_000;
 pub(super) struct Parse {
     parser: Parser,
     source: Name,
+}
+
+/// What the sender has stated about an OTLP log record.
+struct Sent {
+    /// The time in Unix nanoseconds, or 0 if there is none.
+    at: u64,
+    level: Option<&'static str>,
+    is_journal: bool,
+}
+
+impl Sent {
+    fn read(view: &RecordView<'_>) -> Result<Sent, EditError> {
+        let mut sent_at = 0;
+        let mut severity = 0;
+        let mut severity_text = &[][..];
+        for field in Fields(view.content) {
+            match field? {
+                (log_record::TIME_UNIX_NANO, Value::Fixed64(at)) => sent_at = at,
+                (log_record::SEVERITY_NUMBER, Value::Varint(number)) => severity = number,
+                (log_record::SEVERITY_TEXT, Value::Bytes(name)) => severity_text = name,
+                _ => {}
+            }
+        }
+
+        // The journal gives every line of a service's output the priority `info`, so that counts as no level.
+        let is_journal = view.is_from_journal() == Ok(true);
+        let has_no_level =
+            severity == 0 && severity_text.is_empty() || is_journal && severity == level::severity_number("info");
+        let sender_level = if has_no_level { None } else { Some(severity_level(severity as i32, severity_text)) };
+        Ok(Sent { at: sent_at, level: sender_level, is_journal })
+    }
 }
 
 impl Parse {
@@ -59,37 +90,36 @@ impl Parse {
     ) -> Result<FieldEdit, EditError> {
         let arena = Arena::default();
         let text = self.text(view, &arena);
-        let mut sent_at = 0;
-        let mut severity = 0;
-        let mut severity_text = &[][..];
-        for field in Fields(view.content) {
-            match field? {
-                (log_record::TIME_UNIX_NANO, Value::Fixed64(at)) => sent_at = at,
-                (log_record::SEVERITY_NUMBER, Value::Varint(number)) => severity = number,
-                (log_record::SEVERITY_TEXT, Value::Bytes(name)) => severity_text = name,
-                _ => {}
-            }
-        }
+        let sent = Sent::read(view)?;
 
         // A time in the text is judged against the sender's time, or against the time of receipt if the sender gave 0.
-        let is_of_writing = sent_at > 0;
+        let is_of_writing = sent.at > 0;
         let received_at = tally.all.now;
-        let at = if is_of_writing { sent_at } else { received_at };
+        let at = if is_of_writing { sent.at } else { received_at };
         let is_placeholder = tally.rule.has_placeholder_times;
         let reference = Reference { at, is_of_writing, is_placeholder, ..Reference::of_receipt(received_at) };
 
-        // The journal gives every line of a service's output the priority `info`, so that counts as no level.
-        let is_journal = view.is_from_journal() == Ok(true);
-        let has_no_level =
-            severity == 0 && severity_text.is_empty() || is_journal && severity == level::severity_number("info");
-        let sender_level = if has_no_level { None } else { Some(severity_level(severity as i32, severity_text)) };
-
-        let mut parsed = self.parser.parse(text, reference, sender_level, history);
+        let mut parsed = self.parser.parse(text, reference, sent.level, history);
         if let Some(failure) = parsed.failure {
             tally.fail_to_parse(failure);
         }
 
-        if has_no_level && parsed.level.is_none() && self.parser.reads_fields() {
+        self.complete_level(&mut parsed, text, &sent);
+        if let Some(at) = parsed.at {
+            // A time that is written with whole seconds is less exact than the sender's time within that second.
+            let is_less_exact = at.is_multiple_of(SECOND_NS) && at / SECOND_NS == sent.at / SECOND_NS;
+            parsed.at = if is_less_exact { None } else { Some(timeline.place(Some(at), reference)) };
+        }
+
+        if parsed.is_empty() {
+            return Ok(FieldEdit::Keep);
+        }
+        with_parsed(view.content, &parsed).map(FieldEdit::Put)
+    }
+
+    /// Detects a level if neither the sender nor the parser has one, and sets the label `level` of a journal entry.
+    fn complete_level(&self, parsed: &mut Parsed, text: &[u8], sent: &Sent) {
+        if sent.level.is_none() && parsed.level.is_none() && self.parser.reads_fields() {
             parsed.level = level::detect(text);
         }
         // With this value the parser only prevents the detection above.
@@ -98,22 +128,11 @@ impl Parse {
         }
         // A journal entry has a label `level` from its priority, which the parsed level must override.
         if let Some(level) = parsed.level
-            && is_journal
+            && sent.is_journal
             && parsed.labels.get(b"level").is_none()
         {
             parsed.labels.set(b"level", level.as_bytes());
         }
-
-        if let Some(at) = parsed.at {
-            // A time that is written with whole seconds is less exact than the sender's time within that second.
-            let is_less_exact = at.is_multiple_of(SECOND_NS) && at / SECOND_NS == sent_at / SECOND_NS;
-            parsed.at = if is_less_exact { None } else { Some(timeline.place(Some(at), reference)) };
-        }
-
-        if parsed.is_empty() {
-            return Ok(FieldEdit::Keep);
-        }
-        with_parsed(view.content, &parsed).map(FieldEdit::Put)
     }
 }
 

@@ -118,9 +118,50 @@ fn labels_of(pairs: &[(String, String)], stream: Option<Stream>) -> (Labels, BTr
 }
 
 fn relabel_record(rules: &Rules, record: &RecordView<'_>) -> Result<FieldEdit, EditError> {
+    let (mut labels, attribute_names) = labels_of_record(record)?;
+    let before = labels.clone();
+    if !rules.apply(&mut labels) {
+        return Ok(FieldEdit::Drop);
+    }
+
+    // Write the changed labels back as attributes. An empty value stands for a removed label.
+    let removed = before.iter().filter(|(name, _)| labels.get(name).is_empty()).map(|(name, _)| (name, ""));
+    let written = labels.iter().filter(|(name, value)| before.get(name) != *value);
+    let mut edited: Option<Vec<u8>> = None;
+    for (name, value) in written.chain(removed) {
+        if name == NAME && record.shared.signal == StageSignal::Metrics {
+            continue;
+        }
+        let attribute = attribute_names.get(name).map_or(name.as_bytes(), Vec::as_slice);
+        let key = String::from_utf8_lossy(attribute);
+        let content = edited.as_deref().unwrap_or(record.content);
+        let is_on_record = attributes::get(content, record.attributes(), &key)?.is_some();
+        let had_value = !before.get(name).is_empty();
+        if is_on_record {
+            edited = replace_attribute(content, record.attributes(), attribute, value)?;
+        } else if !value.is_empty() || had_value {
+            // The attribute is new, or overrides one of the resource or the scope.
+            let mut content = content.to_vec();
+            attributes::append(&mut content, record.attributes(), &key, value);
+            edited = Some(content);
+        }
+    }
+
+    // The other points of the metric keep its name, so this one moves to a metric with the new name.
+    let metric_name = labels.get(NAME);
+    if record.shared.signal == StageSignal::Metrics && metric_name != before.get(NAME) {
+        return Ok(FieldEdit::Moved(metric_name.to_owned(), edited.unwrap_or_else(|| record.content.to_vec())));
+    }
+    Ok(edited.into())
+}
+
+/// Maps each label to the name of the attribute from which it was made.
+type AttributeNames = BTreeMap<String, Vec<u8>>;
+
+/// Presents the attributes of a record, of its scope and of its resource as Prometheus labels.
+fn labels_of_record(record: &RecordView<'_>) -> Result<(LabelsBuilder, AttributeNames), EditError> {
     let mut labels = LabelsBuilder::default();
-    // This maps each label to its attribute name.
-    let mut names: BTreeMap<String, Vec<u8>> = BTreeMap::new();
+    let mut names = AttributeNames::new();
     let shared = record.shared;
     // A later list overrides the earlier ones.
     let lists = [
@@ -139,49 +180,20 @@ fn relabel_record(rules: &Rules, record: &RecordView<'_>) -> Result<FieldEdit, E
     if record.shared.signal == StageSignal::Metrics {
         labels.set(NAME, &String::from_utf8_lossy(last(record.metric, metric::NAME)));
     }
+    Ok((labels, names))
+}
 
-    let before = labels.clone();
-    if !rules.apply(&mut labels) {
-        return Ok(FieldEdit::Drop);
-    }
-
-    // Write the changed labels back as attributes. An empty value stands for a removed label.
-    let removed = before.iter().filter(|(name, _)| labels.get(name).is_empty()).map(|(name, _)| (name, ""));
-    let written = labels.iter().filter(|(name, value)| before.get(name) != *value);
-    let mut edited: Option<Vec<u8>> = None;
-    for (name, value) in written.chain(removed) {
-        if name == NAME && record.shared.signal == StageSignal::Metrics {
-            continue;
+/// Gives an existing attribute a new value, or removes it if that is empty.
+fn replace_attribute(
+    record: &[u8],
+    list_field: u32,
+    attribute: &[u8],
+    value: &str,
+) -> Result<Option<Vec<u8>>, EditError> {
+    attributes::change(record, list_field, &mut |key, _| {
+        if key != attribute {
+            return Ok(AttributeEdit::Keep);
         }
-        let attribute = names.get(name).map_or(name.as_bytes(), Vec::as_slice);
-        let content = edited.as_deref().unwrap_or(record.content);
-        let is_on_record =
-            attributes::get(content, record.attributes(), &String::from_utf8_lossy(attribute))?.is_some();
-        let is_shared = !before.get(name).is_empty();
-        edited = if is_on_record {
-            attributes::change(content, record.attributes(), &mut |key, _| {
-                Ok(if key != attribute {
-                    AttributeEdit::Keep
-                } else if value.is_empty() {
-                    AttributeEdit::Drop
-                } else {
-                    AttributeEdit::Value(value.as_bytes().to_vec())
-                })
-            })?
-        } else if !value.is_empty() || is_shared {
-            // The attribute is new, or overrides one of the resource or the scope.
-            let mut content = content.to_vec();
-            attributes::append(&mut content, record.attributes(), &String::from_utf8_lossy(attribute), value);
-            Some(content)
-        } else {
-            edited
-        };
-    }
-
-    // The other points of the metric keep its name, so this one moves to a metric with the new name.
-    let metric_name = labels.get(NAME);
-    if record.shared.signal == StageSignal::Metrics && metric_name != before.get(NAME) {
-        return Ok(FieldEdit::Moved(metric_name.to_owned(), edited.unwrap_or_else(|| record.content.to_vec())));
-    }
-    Ok(edited.into())
+        Ok(if value.is_empty() { AttributeEdit::Drop } else { AttributeEdit::Value(value.as_bytes().to_vec()) })
+    })
 }

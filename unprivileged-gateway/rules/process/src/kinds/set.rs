@@ -1,5 +1,9 @@
 //! The `set` stage sets labels or resource attributes. It removes scope and record attributes with the same name, and
 //! gives the same value to its other spellings.
+//!
+//! The spellings of a name are the keys that a condition with that name finds: `http_route` also finds `http.route`,
+//! and `namespace` also finds `k8s.namespace.name`. [`WrittenName::is`] accepts all of them. Its `attribute` is the
+//! exact name from the configuration, and its `label` is that name made valid for Prometheus.
 
 use super::{Effect, StageKind};
 use crate::Pairs;
@@ -24,6 +28,24 @@ impl Set {
     fn names_exactly(&self, key: &[u8]) -> bool {
         self.0.iter().any(|new| new.attribute.as_bytes() == key)
     }
+
+    /// Decides about an attribute that has one of the exact names. It stays only in the resource, and only if it
+    /// already has the new value. Otherwise [`AttributeRewrite::resource`] adds it there.
+    fn edit_exact(&self, list: List, key: &[u8], value: &[u8]) -> Result<AttributeEdit, EditError> {
+        if !list.is_resource {
+            return Ok(AttributeEdit::Drop);
+        }
+        let text = attributes::text_of(value)?;
+        let has_new_value = self.0.iter().any(|new| new.attribute.as_bytes() == key && new.value.as_bytes() == &*text);
+        Ok(if has_new_value { AttributeEdit::Keep } else { AttributeEdit::Drop })
+    }
+
+    /// Decides about any other attribute. It gets the new value if its key is another spelling of a name.
+    fn edit_other(&self, key: &[u8], value: &[u8]) -> Result<AttributeEdit, EditError> {
+        let Some(new) = self.0.iter().find(|new| new.is(key)) else { return Ok(AttributeEdit::Keep) };
+        let has_new_value = *attributes::text_of(value)? == *new.value.as_bytes();
+        Ok(if has_new_value { AttributeEdit::Keep } else { AttributeEdit::Value(new.value.clone().into()) })
+    }
 }
 
 impl StageKind for Set {
@@ -38,6 +60,7 @@ impl StageKind for Set {
     fn labels(&self, labels: &[(String, String)], _: FrameFields<'_>) -> Pairs {
         let mut changes = Pairs::new();
         for new in &self.0 {
+            // A label that exists under the name or its alias keeps its key.
             let name = file_label(labels, &new.name).map_or(new.attribute.as_str(), |(name, _)| name);
             changes.push((name.to_owned(), new.value.clone()));
             for (key, value) in labels {
@@ -54,6 +77,7 @@ impl StageKind for Set {
         self.0.iter().any(|own| own.is(name))
     }
 
+    /// The stage changes only the labels and metadata of a line, for which the caller uses [`StageKind::labels`].
     fn line(&self, _: &mut LineView<'_, '_>) -> Effect {
         Effect::Matched
     }
@@ -72,26 +96,8 @@ impl StageKind for Set {
 
 impl AttributeRewrite for Set {
     fn list(&self, list: List, message: &[u8]) -> Result<Option<Vec<u8>>, EditError> {
-        let is_same = |name: &[u8], value: &[u8]| -> Result<bool, EditError> {
-            let text = attributes::text_of(value)?;
-            Ok(self.0.iter().any(|new| new.attribute.as_bytes() == name && new.value.as_bytes() == &*text))
-        };
-        attributes::change(message, list.number, &mut |name, value| {
-            // A name has one value under all of its spellings.
-            if let Some(new) = self.0.iter().find(|new| new.is(name))
-                && !self.names_exactly(name)
-            {
-                let has_value = *attributes::text_of(value)? == *new.value.as_bytes();
-                return Ok(if has_value {
-                    AttributeEdit::Keep
-                } else {
-                    AttributeEdit::Value(new.value.clone().into())
-                });
-            }
-
-            // The exact name stays only in the resource, and only with the new value. `resource` adds it if it is gone.
-            let stays = !self.names_exactly(name) || list.is_resource && is_same(name, value)?;
-            Ok(if stays { AttributeEdit::Keep } else { AttributeEdit::Drop })
+        attributes::change(message, list.number, &mut |key, value| {
+            if self.names_exactly(key) { self.edit_exact(list, key, value) } else { self.edit_other(key, value) }
         })
     }
 

@@ -57,9 +57,23 @@ const OF_INSTANCE: [&str; 11] = [
     "telemetry.",
 ];
 
-/// The values of `is_overflow`: the sum of an input's own label set, and the overflow series of its metric.
-const OWN_SUM: bool = false;
-const OVERFLOW_SUM: bool = true;
+/// The sum to which an input goes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Target {
+    /// The sum of the input's own label set.
+    Own,
+    /// The overflow series of its metric.
+    Overflow,
+}
+
+/// The evidence that a counter has just begun.
+#[derive(Default)]
+struct CounterStart {
+    /// Whether the series is new since the previous scrape.
+    has_appeared: bool,
+    /// Its start time, or 0 if that is unknown.
+    start_ms: u64,
+}
 
 type Pair<'a> = (&'a str, &'a str);
 
@@ -114,10 +128,21 @@ struct Input<'a> {
     identity: u64,
     records: u32,
     loses_label: bool,
-    /// `read(is_overflow, group)` returns its samples for the overflow series, or else for the sum of its label set.
-    read: &'a dyn Fn(bool, u64) -> Option<Vec<Part>>,
-    /// Returns `(has_appeared, start_ms)`: whether it is new since the previous scrape, and its start time.
-    start: &'a dyn Fn() -> (bool, u64),
+    /// `read(target, group)` returns what it adds to that sum, or `None` if it cannot be added up.
+    read: &'a dyn Fn(Target, u64) -> Option<Vec<Part>>,
+    start: &'a dyn Fn() -> CounterStart,
+}
+
+impl Input<'_> {
+    /// Gives the overflow series a stale marker for this input, whose label set may have been refused before.
+    /// A gauge would otherwise count there too, until it expires.
+    fn leave_overflow(&self, overflow_group: u64, tally: &mut RuleTally<'_>) {
+        let parts = (self.read)(Target::Overflow, overflow_group).unwrap_or_default();
+        for mut part in parts.into_iter().filter(|part| part.kind() == Kind::Gauge) {
+            part.end_input();
+            tally.all.add_to_sums(part);
+        }
+    }
 }
 
 impl Sum {
@@ -148,8 +173,8 @@ impl Sum {
         self.removed.iter().any(|removed| removed == name)
     }
 
-    fn keeps(&self, name: &str, is_overflow: bool) -> bool {
-        !self.is_removed(name) && (!is_overflow || self.kept_in_overflow.iter().any(|kept| kept == name))
+    fn keeps(&self, name: &str, target: Target) -> bool {
+        !self.is_removed(name) && (target == Target::Own || self.kept_in_overflow.iter().any(|kept| kept == name))
     }
 
     fn registry(&self) -> parking_lot::MutexGuard<'_, Registry> {
@@ -163,59 +188,58 @@ impl Sum {
         labels: impl Iterator<Item = Pair<'a>> + Clone,
         tally: &mut RuleTally<'_>,
     ) -> bool {
-        let of_set = |is_overflow| {
-            let is_kept = move |name: &str| ![NAME, BUCKET_LABEL].contains(&name) && self.keeps(name, is_overflow);
-            labels.clone().filter(move |(name, _)| is_kept(name))
-        };
-        let group = |is_overflow| xxh3_64_with_seed(input.metric.as_bytes(), hash_labels(of_set(is_overflow)));
-
         let stage = &tally.rule.name;
-        let own = group(OWN_SUM);
-        let of_label_set = self.registry().admit_label_set(stage, input.metric, own, self.settings.series_max);
-        let is_overflow = of_label_set == Admission::Refused;
-        if is_overflow {
+        let own_group = self.group(input.metric, labels.clone(), Target::Own);
+        let admission = self.registry().admit_label_set(stage, input.metric, own_group, self.settings.series_max);
+
+        if admission == Admission::Refused {
             // Note the refused labels for the report of `overflows`.
-            self.registry().examine(stage, input.metric, of_set(OWN_SUM));
+            let refused = labels.clone().filter(|(name, _)| self.is_in_label_set(name, Target::Own));
+            self.registry().examine(stage, input.metric, refused);
             tally.all.count_exceeded(stage, input.metric.as_bytes(), input.records, None);
-        } else if of_label_set == Admission::New {
-            // The label set may have been refused before, so the overflow series gets a stale marker for this input.
-            // A gauge would otherwise count there too, until it expires.
-            let parts = (input.read)(OVERFLOW_SUM, group(OVERFLOW_SUM)).unwrap_or_default();
-            for mut part in parts.into_iter().filter(|part| part.kind() == Kind::Gauge) {
-                part.end_input();
-                tally.all.add_to_sums(part);
-            }
+            let overflow_group = self.group(input.metric, labels, Target::Overflow);
+            return self.add_to_sum(input, Target::Overflow, overflow_group, tally);
         }
-        if !is_overflow && !input.loses_label {
+        if admission == Admission::New {
+            input.leave_overflow(self.group(input.metric, labels, Target::Overflow), tally);
+        }
+        if !input.loses_label {
             return false;
         }
+        self.add_to_sum(input, Target::Own, own_group, tally)
+    }
 
-        let target_group = if is_overflow { group(OVERFLOW_SUM) } else { own };
-        let parts = match self.admit(input, is_overflow, target_group, tally) {
-            Ok(parts) => parts,
+    fn is_in_label_set(&self, name: &str, target: Target) -> bool {
+        ![NAME, BUCKET_LABEL].contains(&name) && self.keeps(name, target)
+    }
+
+    fn group<'a>(&self, metric: &str, labels: impl Iterator<Item = Pair<'a>>, target: Target) -> u64 {
+        let label_set = labels.filter(|(name, _)| self.is_in_label_set(name, target));
+        xxh3_64_with_seed(metric.as_bytes(), hash_labels(label_set))
+    }
+
+    /// Returns false, and counts a failure, if the input cannot be added up.
+    fn add_to_sum(&self, input: &Input<'_>, target: Target, group: u64, tally: &mut RuleTally<'_>) -> bool {
+        match self.admit(input, target, group, tally) {
+            Ok(parts) => {
+                for part in parts {
+                    tally.all.add_to_sums(part);
+                }
+                true
+            }
             Err(why) => {
                 tally.fail("sum", &why);
-                return false;
+                false
             }
-        };
-        for part in parts {
-            tally.all.add_to_sums(part);
         }
-        true
     }
 
     /// Registers an input and returns its samples, or the reason why it cannot be added up.
-    fn admit(
-        &self,
-        input: &Input<'_>,
-        is_overflow: bool,
-        group: u64,
-        tally: &RuleTally<'_>,
-    ) -> Result<Vec<Part>, Fault> {
+    fn admit(&self, input: &Input<'_>, target: Target, group: u64, tally: &RuleTally<'_>) -> Result<Vec<Part>, Fault> {
         if tally.all.summed_bytes >= TAKEN_BYTES_MAX {
             return Err(Fault::TooLarge);
         }
-        let mut parts = (input.read)(is_overflow, group).ok_or(Fault::Invalid(NOT_SUMMABLE))?;
+        let mut parts = (input.read)(target, group).ok_or(Fault::Invalid(NOT_SUMMABLE))?;
         for part in &mut parts {
             // This notes the time of receipt in milliseconds, and fails if a sample is too far ahead of it.
             if !part.receive_at(tally.all.now / 1_000_000) {
@@ -228,7 +252,7 @@ impl Sum {
             (Admission::Refused, _) => return Err(Fault::Invalid(MEMORY_IS_FULL)),
             (Admission::New, Some(first)) if first.kind() == Kind::Counter => {
                 // A new counter counts from zero only if there is evidence that it has just begun.
-                let (has_appeared, start_ms) = (input.start)();
+                let CounterStart { has_appeared, start_ms } = (input.start)();
                 first.begin_input(has_appeared, start_ms);
             }
             _ => {}
@@ -236,9 +260,9 @@ impl Sum {
         Ok(parts)
     }
 
-    fn encode<'a>(&self, labels: impl Iterator<Item = Pair<'a>>, is_overflow: bool) -> Vec<u8> {
+    fn encode<'a>(&self, labels: impl Iterator<Item = Pair<'a>>, target: Target) -> Vec<u8> {
         let mut encoded = Vec::new();
-        for (name, value) in labels.filter(|(name, _)| self.keeps(name, is_overflow)) {
+        for (name, value) in labels.filter(|(name, _)| self.keeps(name, target)) {
             attributes::put(&mut encoded, name, value);
         }
         encoded
@@ -271,24 +295,34 @@ impl Sum {
         self.settings.untyped.unwrap_or(if has_suffix { Kind::Counter } else { Kind::Gauge })
     }
 
+    fn chooses_tenant(&self, attribute: &str) -> bool {
+        self.settings.tenant_attributes.iter().any(|name| as_attribute(name) == attribute)
+    }
+
+    /// Whether a sum over several instances may keep this attribute of the resource. `without` still applies to it.
+    fn stays_without_instance(&self, attribute: &str) -> bool {
+        let is_job_or_instance = IDENTITY.iter().any(|(_, name)| *name == attribute);
+        is_job_or_instance || self.chooses_tenant(attribute) || !is_of_instance(attribute)
+    }
+
+    /// Whether an attribute of the resource also becomes a label of the point. The namespace and the tenant do, because
+    /// destinations select by them, and two resources could otherwise have the same series in Prometheus.
+    fn becomes_label(&self, attribute: &str, of_point: &[Pair<'_>]) -> bool {
+        (attribute == NAMESPACE || self.chooses_tenant(attribute))
+            && of_point.iter().all(|(name, _)| *name != attribute)
+    }
+
     /// Returns whether the point was taken, or `None` if it cannot be read. `metric` is the shape of its metric.
     fn point(&self, point: &RecordView<'_>, metric: &Shape, tally: &mut RuleTally<'_>) -> Option<bool> {
         let arena = Arena::default();
         let own = texts(point, Field::PointAttributes, &arena)?;
         let resource = texts(point, Field::ResourceAttributes, &arena)?;
 
-        // Choose the attributes that the resource of the sum keeps.
-        let is_of_tenant = |name: &str| self.settings.tenant_attributes.iter().any(|it| as_attribute(it) == name);
-        let is_identity = |name: &str| IDENTITY.iter().any(|(_, attribute)| *attribute == name);
         // Without its instance, the other attributes of a process would still keep the series apart.
         let joins_instances = self.removed.iter().any(|name| is_of_instance(name));
-        let stays = |name: &str| is_identity(name) || is_of_tenant(name) || !(joins_instances && is_of_instance(name));
-        let of_resource = resource.iter().copied().filter(|(name, _)| stays(name));
-
-        // The namespace and the tenant also become labels of the point. Destinations select by these, and two resources
-        // could otherwise have the same series in Prometheus.
-        let is_lifted = |name: &str| (name == NAMESPACE || is_of_tenant(name)) && own.iter().all(|it| it.0 != name);
-        let labels = own.iter().chain(resource.iter().filter(|(name, _)| is_lifted(name))).copied();
+        let of_resource =
+            resource.iter().copied().filter(|(name, _)| !joins_instances || self.stays_without_instance(name));
+        let labels = own.iter().chain(resource.iter().filter(|(name, _)| self.becomes_label(name, &own))).copied();
 
         let all = own.iter().chain(&resource).copied();
         let loses_label = all.clone().any(|(name, _)| self.is_removed(name));
@@ -297,11 +331,11 @@ impl Sum {
         tally.all.points_seen += 1;
         let Tally { request_id, points_seen, now, .. } = *tally.all;
         let stage = &tally.rule.name;
-        let read = &|is_overflow, group| {
+        let read = &|target: Target, group: u64| {
             let mut shape = self.complete(metric.clone(), group, point.shared.frame, stage);
-            shape.labels = self.encode(labels.clone(), is_overflow);
-            shape.resource = self.encode(of_resource.clone(), is_overflow);
-            if is_overflow {
+            shape.labels = self.encode(labels.clone(), target);
+            shape.resource = self.encode(of_resource.clone(), target);
+            if target == Target::Overflow {
                 attributes::put(&mut shape.labels, OVERFLOW, "true");
             }
             let mut part = sum::read_point(point.content, shape, identity)?;
@@ -312,7 +346,8 @@ impl Sum {
             Some(vec![part])
         };
         // A point is not scraped and carries its own start time, so `start` has nothing to add.
-        let input = Input { metric: &metric.name, identity, records: 1, loses_label, read, start: &|| (false, 0) };
+        let input =
+            Input { metric: &metric.name, identity, records: 1, loses_label, read, start: &CounterStart::default };
         Some(self.take(&input, labels.clone().chain(of_resource.clone()), tally))
     }
 }
@@ -368,13 +403,13 @@ impl StageKind for Sum {
 
         let identity = of_tenant(series_identity(series.received), series.frame);
         let stage = &tally.rule.name;
-        let read = &|is_overflow, group| {
+        let read = &|target: Target, group: u64| {
             let mut shape = self.complete(Shape::default(), group, series.frame, stage);
             let stated = self.stated_kind(series.frame.sender_tenant, name);
             shape.set_kind(stated.unwrap_or_else(|| self.guessed_kind(name)));
             shape.is_guessed = stated.is_none();
-            shape.labels = self.encode(labels.iter(), is_overflow);
-            if is_overflow {
+            shape.labels = self.encode(labels.iter(), target);
+            if target == Target::Overflow {
                 attributes::put(&mut shape.labels, &metric_names::label(OVERFLOW), "true");
             }
             sum::read_series(series.received, shape, identity)
@@ -388,7 +423,10 @@ impl StageKind for Sum {
             records: series::samples(series.received),
             loses_label: labels.iter().any(|(name, _)| self.is_removed(name)),
             read,
-            start: &|| (series::is_new(series.received), series.starts.of_series(series.received)),
+            start: &|| CounterStart {
+                has_appeared: series::is_new(series.received),
+                start_ms: series.starts.of_series(series.received),
+            },
         };
         if self.take(&input, labels.iter(), tally) { Effect::Dropped } else { Effect::Matched }
     }

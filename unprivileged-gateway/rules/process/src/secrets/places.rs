@@ -94,17 +94,22 @@ impl FieldName {
 
     /// Whether a dotted path ends with this name, with or without the indexes of its arrays.
     fn is_end_of_path(&self, path: &[u8]) -> bool {
-        let is_end = |path: &[u8]| {
-            let mut starts = memchr::memrchr_iter(b'.', path).take(KEYS_MAX).map(|dot| dot + 1).chain([0]);
-            starts.any(|start| self.pattern.matches(&path[start..]))
-        };
-        let without_indexes = || {
-            let keys = path.split(|byte| *byte == b'.').filter(|key| !key.iter().all(u8::is_ascii_digit));
-            keys.collect::<Vec<_>>().join(&b'.')
-        };
-
+        if self.matches_last_keys(path) {
+            return true;
+        }
         let ends_with_key = path.last().is_some_and(|byte| !byte.is_ascii_digit());
-        is_end(path) || ends_with_key && path.iter().any(u8::is_ascii_digit) && is_end(&without_indexes())
+        if !ends_with_key || !path.iter().any(u8::is_ascii_digit) {
+            return false;
+        }
+        // `users.0.password` is also tried as `users.password`.
+        let keys = path.split(|byte| *byte == b'.').filter(|key| !key.iter().all(u8::is_ascii_digit));
+        self.matches_last_keys(&keys.collect::<Vec<_>>().join(&b'.'))
+    }
+
+    /// Whether the name matches a whole path, or what follows one of its dots.
+    fn matches_last_keys(&self, path: &[u8]) -> bool {
+        let mut starts = memchr::memrchr_iter(b'.', path).take(KEYS_MAX).map(|dot| dot + 1).chain([0]);
+        starts.any(|start| self.pattern.matches(&path[start..]))
     }
 
     /// Returns the key of which `found` is the part that [`FieldName::last_key`] finds.
@@ -126,39 +131,38 @@ impl FieldName {
     /// Returns the places at which the key and what surrounds it are written without escapes, in their order.
     fn written_places(&self, text: &[u8], lower: &[u8]) -> Vec<Place> {
         let mut places = Vec::new();
-        let mut from = 0;
-        let mut counted = 0;
-        let mut is_in_string = false;
-        let mut printed_until = 0;
+        let mut search_from = 0;
+        let mut quotes = QuoteCounter::default();
+        let mut printed_value_end = 0;
         let mut bytes_left = OVERLAPS_MAX * text.len();
 
-        while let Some(start) = self.last_key.find(&lower[from..]).map(|found| from + found) {
-            from = start + self.last_key.needle().len();
-            // The key is within a string if an odd number of quotes precedes it. Those before `counted` are known.
-            let quotes = memchr::memchr_iter(b'"', &text[counted..from]).filter(|at| !is_escaped(text, counted + at));
-            is_in_string ^= quotes.count() % 2 == 1;
-            counted = from;
+        while let Some(start) = self.last_key.find(&lower[search_from..]).map(|found| search_from + found) {
+            let end = start + self.last_key.needle().len();
+            quotes.advance(text, end);
+            let is_in_string = quotes.is_in_string;
+            let Some(key) = self.key_at(text, start..end) else {
+                search_from = end;
+                continue;
+            };
+            search_from = key.end;
+            let first_of_key = places.len();
 
-            let Some(key) = self.key_at(text, start..from) else { continue };
-            from = key.end;
-            let known = places.len();
-
-            // The end of a printed value is a guess, so a key of JSON or logfmt within it is still found.
+            // Add the likely reading.
             if let Some(place) = place_at_key(text, key.clone(), is_in_string) {
-                from = place.member.end;
-                places.extend(with_whole_member(text, place));
-            } else if key.start >= printed_until
-                && begins_word(text, key.start)
-                && let Some(value) = printed::value(text, key.clone(), is_in_string)
+                search_from = place.member.end;
+                push_with_whole_member(&mut places, text, place);
+            } else if key.start >= printed_value_end
+                && let Some(place) = printed_place(text, key.clone(), is_in_string)
             {
-                printed_until = value.end;
-                places.push(Place { member: key.start..value.end, value, syntax: Syntax::Printed });
+                // The end of a printed value is a guess, so the search for keys of JSON or logfmt continues within it.
+                printed_value_end = place.value.end;
+                places.push(place);
             }
 
-            // Add the longest reading too, if it reaches further than what was just found for this key.
+            // Add the longest reading too, if it reaches further.
             let key = longest::Key { text, place: key, is_in_string };
             if let Some(value) = key.longest_value(&mut bytes_left)
-                && let Some(longer) = longer_place(&key, value, places[known..].last())
+                && let Some(longer) = longer_place(&key, value, places[first_of_key..].last())
             {
                 places.push(longer);
             }
@@ -181,6 +185,32 @@ impl FieldName {
         let filled = places.into_iter().filter(|place| !place.value.is_empty());
         filled.map(|place| as_written(place, &origins)).filter(|place| !is_known[place.value.start]).collect()
     }
+}
+
+/// Counts the unescaped double quotes of a text from left to right.
+#[derive(Default)]
+struct QuoteCounter {
+    position: usize,
+    /// Whether an odd number of them precedes the position.
+    is_in_string: bool,
+}
+
+impl QuoteCounter {
+    fn advance(&mut self, text: &[u8], to: usize) {
+        let from = self.position;
+        let quotes = memchr::memchr_iter(b'"', &text[from..to]).filter(|at| !is_escaped(text, from + at));
+        self.is_in_string ^= quotes.count() % 2 == 1;
+        self.position = to;
+    }
+}
+
+/// Returns the place if the key has a value in one of the forms of [`printed`].
+fn printed_place(text: &[u8], key: Range<usize>, is_in_string: bool) -> Option<Place> {
+    if !begins_word(text, key.start) {
+        return None;
+    }
+    let value = printed::value(text, key.clone(), is_in_string)?;
+    Some(Place { member: key.start..value.end, value, syntax: Syntax::Printed })
 }
 
 /// Converts a place in the decoded text to the place of its value in the original text.
@@ -398,8 +428,8 @@ fn unquoted_pair_end(text: &[u8], key_start: usize, value_start: usize, is_in_st
 }
 
 /// A value of logfmt is one word, but one that Java prints reaches to the next key. A rule is tried on both readings.
-fn with_whole_member(text: &[u8], mut place: Place) -> impl Iterator<Item = Place> {
-    let end = match place.syntax {
+fn push_with_whole_member(places: &mut Vec<Place>, text: &[u8], mut place: Place) {
+    let printed_end = match place.syntax {
         // The two ends are equal if the value has no closing quote.
         Syntax::Pair { is_in_string } if place.member.end == place.value.end => {
             printed::member_end(text, place.member.start, place.value.start, is_in_string)
@@ -407,13 +437,15 @@ fn with_whole_member(text: &[u8], mut place: Place) -> impl Iterator<Item = Plac
         _ => None,
     };
 
-    let longer = end.filter(|end| *end > place.value.end).map(|end| Place {
-        member: place.member.start..end,
-        value: place.value.start..end,
-        syntax: Syntax::Printed,
-    });
-    place.value.end = end.map_or(place.value.end, |end| end.min(place.value.end));
-    [place].into_iter().chain(longer)
+    let end = printed_end.unwrap_or(place.value.end);
+    if end > place.value.end {
+        let longer = Place { member: place.member.start..end, value: place.value.start..end, syntax: Syntax::Printed };
+        places.extend([place, longer]);
+    } else {
+        // The printed value may be shorter than the word, as in `User[name=bob]`.
+        place.value.end = end;
+        places.push(place);
+    }
 }
 
 /// Whether the quote before this position ends a string of the JSON or the logfmt around it.
@@ -431,7 +463,9 @@ fn is_end_of_string(text: &[u8], after_quote: usize, is_in_string: bool) -> bool
 pub(super) fn quoted(text: &[u8], at: usize) -> Option<(Range<usize>, usize)> {
     let (quote, backslashes) = quote_at(&text[at..])?;
     let start = at + backslashes + 1;
-    // Each level of quoting doubles the backslashes, and adds one before a quote.
+    // Each level of quoting doubles the backslashes, and adds one before a quote. So a string that opens with
+    // `"` closes at a quote after 0, 2, 4, ... backslashes, and one that opens with `\"` at a quote
+    // after 1, 5, 9, ... backslashes.
     let is_closing = |end: &usize| backslashes_at_end(&text[start..*end]) % (2 * backslashes + 2) == backslashes;
     let end = memchr::memchr_iter(quote, &text[start..]).map(|end| start + end).find(is_closing);
     Some(end.map_or((start..text.len(), text.len()), |end| (start..end - backslashes, end + 1)))

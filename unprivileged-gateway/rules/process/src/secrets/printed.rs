@@ -56,26 +56,39 @@ pub(super) fn value(text: &[u8], key: Range<usize>, is_in_string: bool) -> Optio
         }
     }
 
-    // The remaining forms have a sign after `key` or `[key]`.
+    value_after_key(text, before, at, is_in_string)
+}
+
+/// Reads the forms that have `=`, `=>` or `:` after `key` or `[key]`. `before` is the text before the key, and `at` is
+/// the position behind the key and any closing quote.
+fn value_after_key(text: &[u8], before: &[u8], at: usize, is_in_string: bool) -> Option<Range<usize>> {
     let opening = before.iter().rev().find(|byte| !b"\"'\\".contains(byte));
-    let is_index = opening == Some(&b'[') && skip_index_end(text, &mut at);
-    let sign_at = at + text[at..].iter().take_while(|byte| **byte == b' ').count();
-    let (sign_len, reach) = match &text[sign_at..] {
-        [b'=', b'>', ..] => (2, Reach::Member),
-        [b'=', b'=', ..] | [b':', b':', ..] | [b':', b'/', b'/', ..] => return None,
-        [b'=', ..] if is_index && sign_at == at => return Some(sign_at + 1..form_value_end(text, sign_at + 1)),
-        [b'=' | b':', ..] => (1, reach_after(before)),
-        _ => return None,
-    };
+    let after_index = if opening == Some(&b'[') { index_end(text, at) } else { None };
+    let key_end = after_index.unwrap_or(at);
+    let sign = key_end + text[key_end..].iter().take_while(|byte| **byte == b' ').count();
 
-    let mut start = sign_at + sign_len;
-    // Skip the type in PHP's `=> string(5) "value"`.
-    let has_type = sign_len == "=>".len() && text[skip_space(text, start)..].starts_with(b"string(");
-    if has_type {
-        start += text[start..].iter().take(NEAR_BYTES).position(|byte| *byte == b')')? + 1;
+    match &text[sign..] {
+        [b'=', b'>', ..] => value_after_sign(text, skip_php_type(text, sign + 2)?, Reach::Member, is_in_string),
+        [b'=', b'=', ..] | [b':', b':', ..] | [b':', b'/', b'/', ..] => None,
+        // `user[key]=value`
+        [b'=', ..] if after_index == Some(sign) => Some(sign + 1..form_value_end(text, sign + 1)),
+        [b'=' | b':', ..] => value_after_sign(text, sign + 1, reach_after(before), is_in_string),
+        _ => None,
     }
-    let start = skip_colours(text, start + text[start..].iter().take_while(|byte| b" \t".contains(byte)).count());
+}
 
+/// Skips the type in PHP's `=> string(5) "value"`, if there is one. Returns `None` if its bracket is not closed.
+fn skip_php_type(text: &[u8], at: usize) -> Option<usize> {
+    if !text[skip_space(text, at)..].starts_with(b"string(") {
+        return Some(at);
+    }
+    let bracket = text[at..].iter().take(NEAR_BYTES).position(|byte| *byte == b')')?;
+    Some(at + bracket + 1)
+}
+
+/// Returns the value that follows `at` and any blanks, unless it is empty.
+fn value_after_sign(text: &[u8], at: usize, reach: Reach, is_in_string: bool) -> Option<Range<usize>> {
+    let start = skip_colours(text, at + text[at..].iter().take_while(|byte| b" \t".contains(byte)).count());
     if is_in_string && is_last_quote(&text[start..]) {
         return None;
     }
@@ -138,16 +151,16 @@ pub(super) fn skip_space(text: &[u8], mut at: usize) -> usize {
     }
 }
 
-/// Moves behind the `]` of `[key]`, `[key][]` or `[key:User:private]`, and returns whether there is one.
-fn skip_index_end(text: &[u8], at: &mut usize) -> bool {
-    let rest = &text[*at..];
-    let Some(end) = rest.iter().take(NEAR_BYTES).position(|byte| *byte == b']') else { return false };
-    if end > 0 && !rest[..end].ends_with(b":private") && !rest[..end].ends_with(b":protected") {
-        return false;
+/// Returns the position behind the last `]` of `[key]`, `[key][]` or `[key:User:private]`. The key ends at `at`.
+fn index_end(text: &[u8], at: usize) -> Option<usize> {
+    let rest = &text[at..];
+    let bracket = rest.iter().take(NEAR_BYTES).position(|byte| *byte == b']')?;
+    if bracket > 0 && !rest[..bracket].ends_with(b":private") && !rest[..bracket].ends_with(b":protected") {
+        return None;
     }
 
-    *at += end + 1 + if rest[end + 1..].starts_with(b"[]") { 2 } else { 0 };
-    true
+    let end = at + bracket + 1;
+    Some(if text[end..].starts_with(b"[]") { end + 2 } else { end })
 }
 
 pub(super) fn is_in_brackets(before: &[u8]) -> bool {

@@ -2,12 +2,16 @@
 //!
 //! The first applies the rules, and notes what they have found. The second is needed only then. It hides the copies:
 //! the fields that a parser has read out of a line that has changed, and other occurrences of a named field's value.
+//!
+//! A named field is one that has a rule of its own, such as `password`. It may be an attribute, a label, or a place
+//! within a text. In `password=hunter22 msg="tried hunter22"`, the first pass hides the value of `password`, and the
+//! second hides the same word in `msg`. The mask is what replaces a secret of which nothing is kept.
 
 use super::rules::{FieldRule, Finder, Rules};
 use crate::attributes::AttributeEdit;
 use crate::secrets::edits::{Edits, TooLarge};
 use crate::secrets::otlp::{Role, ValueEditor};
-use crate::secrets::places::{Parsers, Place, Syntax, is_of_structured_data};
+use crate::secrets::places::{Parsers, Syntax, is_of_structured_data};
 use crate::tally::RuleTally;
 use expression::Fault;
 use memchr::memmem;
@@ -40,6 +44,12 @@ struct Found {
     unchanged_fields: HashSet<Vec<u8>>,
 }
 
+/// The replacement for the first `len` bytes of a value within a text.
+struct Redacted {
+    len: usize,
+    with: Vec<u8>,
+}
+
 impl<'r> Hiding<'r> {
     pub(super) fn new(rules: &'r Rules, parsers: Parsers<'r>) -> Hiding<'r> {
         Hiding { rules, parsers, is_second_pass: false, has_failed: false, found: None }
@@ -66,6 +76,11 @@ impl<'r> Hiding<'r> {
         result.unwrap_or_else(|TooLarge| Some(self.rules.mask(text)))
     }
 
+    /// Whether the rules have kept nothing of a value, so that `new` is only its mask.
+    fn is_wholly_hidden(&self, value: &[u8], new: &[u8]) -> bool {
+        self.rules.mask(value) == new
+    }
+
     /// Applies the rules for `line` to the JSON form of a body whose strings have been redacted.
     pub(super) fn whole_line(&mut self, json: &[u8]) -> Option<Vec<u8>> {
         // An expression with groups keeps a part of its match, so it would match a redacted string again.
@@ -80,12 +95,8 @@ impl<'r> Hiding<'r> {
 
     /// Returns the rules that name this field. There are none in the second pass, so that none applies twice.
     fn rules_for<'k>(&self, path: &'k [u8], key: &'k [u8]) -> impl Iterator<Item = &'r FieldRule> + use<'r, 'k> {
-        let is_name = move |name: &str| [path, key].contains(&name.as_bytes()) || is_of_structured_data(key, name);
-        let is_named = move |rule: &&FieldRule| {
-            rule.name.labels().any(is_name) || [path, key].iter().any(|name| rule.in_texts.pattern.matches(name))
-        };
         let rules = if self.is_second_pass { &[] } else { &self.rules.of_fields[..] };
-        rules.iter().filter(is_named)
+        rules.iter().filter(move |rule| is_rule_for(rule, path, key))
     }
 
     fn redact_value(&mut self, finders: &[Finder], value: &[u8]) -> Result<Option<Vec<u8>>, TooLarge> {
@@ -105,59 +116,95 @@ impl<'r> Hiding<'r> {
         }
     }
 
-    /// Redacts the value at one place where a named field is written.
+    /// Redacts the value of a named field as it is `written` within a text, and keeps the syntax around it valid.
     fn redact_place(
         &mut self,
-        rule: &FieldRule,
-        text: &[u8],
-        place: &Place,
-        edits: &mut Edits,
-    ) -> Result<(), TooLarge> {
-        let mut written = &text[place.value.clone()];
-        // The end of such a value is uncertain. All of it is replaced only if the rule would keep none of it.
-        if let Syntax::Longest { likely_len } = place.syntax {
-            let is_hidden = self.rules.apply(&rule.finders, written)? == Some(self.rules.mask(written));
-            // Hashes, copies and the parts that a rule keeps are those of the likely value.
-            written = &written[..likely_len];
-            if is_hidden {
-                let new = self.rules.mask(written);
-                self.note_value(written, &new);
-                return edits.add(place.value.clone(), new);
-            }
+        finders: &[Finder],
+        written: &[u8],
+        syntax: Syntax,
+    ) -> Result<Option<Redacted>, TooLarge> {
+        match syntax {
+            Syntax::Bare => self.redact_plain(finders, written),
+            Syntax::Json { unquoted: None } => self.redact_json_string(finders, written),
+            Syntax::Json { unquoted: Some(backslashes) } => self.redact_unquoted_json(finders, written, backslashes),
+            // These are forms such as `key=value` and `key: value`, which may stand in a sentence.
+            Syntax::Pair { .. } => self.redact_whole_or_prefix(finders, written, trim_punctuation(written)),
+            Syntax::Printed => self.redact_whole_or_prefix(finders, written, first_word(trim_punctuation(written))),
+            Syntax::Longest { likely_len } => self.redact_uncertain(finders, written, likely_len),
         }
+    }
 
-        // The decoder of JSON strings reads up to the closing quote.
-        let quoted = [written, b"\""].concat();
-        let is_escaped = written.contains(&b'\\') && place.syntax == Syntax::Json { unquoted: None };
-        let decoded = if is_escaped { logs::json::string(&mut &quoted[..]).map(|value| value.text()) } else { None };
-        // The punctuation of a sentence is no part of a value that stands in it.
-        let trimmed = written.len() - written.iter().rev().take_while(|byte| b",;.)]}".contains(byte)).count();
-        let shorter = match place.syntax {
-            Syntax::Pair { .. } => Some(&written[..trimmed]),
-            Syntax::Printed => written[..trimmed].split(|byte| *byte == b' ').next(),
-            Syntax::Json { .. } | Syntax::Bare | Syntax::Longest { .. } => None,
+    fn redact_plain(&mut self, finders: &[Finder], value: &[u8]) -> Result<Option<Redacted>, TooLarge> {
+        let new = self.redact_value(finders, value)?;
+        Ok(new.map(|with| Redacted { len: value.len(), with }))
+    }
+
+    /// Tries the rule on the prefix only if it leaves the whole value unchanged.
+    fn redact_whole_or_prefix(
+        &mut self,
+        finders: &[Finder],
+        whole: &[u8],
+        prefix: &[u8],
+    ) -> Result<Option<Redacted>, TooLarge> {
+        if let Some(redacted) = self.redact_plain(finders, whole)? {
+            return Ok(Some(redacted));
+        }
+        self.redact_plain(finders, prefix)
+    }
+
+    /// Redacts the content of a JSON string. The rule sees it decoded, and the result is escaped again.
+    fn redact_json_string(&mut self, finders: &[Finder], written: &[u8]) -> Result<Option<Redacted>, TooLarge> {
+        if !written.contains(&b'\\') {
+            return self.redact_plain(finders, written);
+        }
+        // The decoder reads up to the closing quote.
+        let terminated = [written, b"\""].concat();
+        let Some(string) = logs::json::string(&mut &terminated[..]) else {
+            return self.redact_plain(finders, written);
         };
+        let Some(new) = self.redact_value(finders, &string.text())? else { return Ok(None) };
 
-        // Try the whole value and then the shorter one, and replace the first that the rule matches.
-        for value in [decoded.as_deref().unwrap_or(written)].into_iter().chain(shorter) {
-            let Some(mut new) = self.redact_value(&rule.finders, value)? else { continue };
-            if decoded.is_some() {
-                // The rule has seen the decoded value, so its result is escaped again, without the quotes.
-                let mut escaped = Vec::new();
-                json_string(&mut escaped, &new, false);
-                new = escaped[1..escaped.len() - 1].to_vec();
-                self.note_value(written, &new);
-            } else if let Syntax::Json { unquoted: Some(backslashes) } = place.syntax {
-                // The replacement becomes a string, unless it is still an object or an array.
-                let quote = [&b"\\".repeat(backslashes)[..], b"\""].concat();
-                let is_nested = written.starts_with(b"{") || written.starts_with(b"[");
-                let stays_nested = is_nested && new.first() == written.first() && new.last() == written.last();
-                new = if stays_nested { new } else { [&quote[..], &new, &quote].concat() };
-            }
-            let len = if decoded.is_some() { written.len() } else { value.len() };
-            return edits.add(place.value.start..place.value.start + len, new);
+        let mut quoted = Vec::new();
+        json_string(&mut quoted, &new, false);
+        let escaped = quoted[1..quoted.len() - 1].to_vec();
+        self.note_value(written, &escaped);
+        Ok(Some(Redacted { len: written.len(), with: escaped }))
+    }
+
+    /// Redacts a JSON value that is not a string. It becomes one, unless it is still an object or an array.
+    /// If the JSON itself stands in a string, each new quote needs this number of `backslashes` before it.
+    fn redact_unquoted_json(
+        &mut self,
+        finders: &[Finder],
+        written: &[u8],
+        backslashes: usize,
+    ) -> Result<Option<Redacted>, TooLarge> {
+        let Some(new) = self.redact_value(finders, written)? else { return Ok(None) };
+        let quote = [&b"\\".repeat(backslashes)[..], b"\""].concat();
+        let is_nested = written.starts_with(b"{") || written.starts_with(b"[");
+        let stays_nested = is_nested && new.first() == written.first() && new.last() == written.last();
+        let with = if stays_nested { new } else { [&quote[..], &new, &quote].concat() };
+        Ok(Some(Redacted { len: written.len(), with }))
+    }
+
+    /// Redacts a value whose end is uncertain. In `password=two words`, the likely value is `two`, and the longest is
+    /// `two words`. The longest is replaced only if the rule would keep none of it.
+    fn redact_uncertain(
+        &mut self,
+        finders: &[Finder],
+        longest: &[u8],
+        likely_len: usize,
+    ) -> Result<Option<Redacted>, TooLarge> {
+        let hides_longest = self.rules.apply(finders, longest)?.is_some_and(|new| self.is_wholly_hidden(longest, &new));
+        let likely = &longest[..likely_len];
+        if !hides_longest {
+            return self.redact_plain(finders, likely);
         }
-        Ok(())
+
+        // The hash and the copies are still those of the likely value.
+        let mask = self.rules.mask(likely);
+        self.note_value(likely, &mask);
+        Ok(Some(Redacted { len: longest.len(), with: mask }))
     }
 
     fn first_pass(&mut self, role: Role<'_>, text: &[u8]) -> Result<Option<Vec<u8>>, TooLarge> {
@@ -166,7 +213,11 @@ impl<'r> Hiding<'r> {
         let mut edits = Edits::default();
         for rule in &rules.of_fields {
             for place in rule.in_texts.places(text, parsers) {
-                self.redact_place(rule, text, &place, &mut edits)?;
+                let start = place.value.start;
+                let redacted = self.redact_place(&rule.finders, &text[place.value], place.syntax)?;
+                if let Some(Redacted { len, with }) = redacted {
+                    edits.add(start..start + len, with)?;
+                }
             }
         }
         let mut edited = edits.apply(text);
@@ -183,41 +234,49 @@ impl<'r> Hiding<'r> {
     }
 
     /// Compares the fields of a line before and after the rules.
-    fn note_line(&mut self, old: &[u8], new: &[u8]) {
-        // The fields of all formats are compared, including JSON and logfmt.
-        let only_bare = false;
+    fn note_line(&mut self, old_line: &[u8], new_line: &[u8]) {
+        let skips_json_and_logfmt = false;
         let mut new_values = HashMap::new();
-        self.parsers
-            .visit(new, only_bare, &mut |path, value| _ = new_values.entry(path.to_vec()).or_insert(value.text()));
+        self.parsers.visit(new_line, skips_json_and_logfmt, &mut |path, value| {
+            new_values.entry(path.to_vec()).or_insert(value.text());
+        });
+
         let found = self.found.get_or_insert_default();
         let mut seen = HashSet::new();
-        self.parsers.visit(old, only_bare, &mut |path, value| {
-            let written = value.raw();
-            let value = value.text();
+        self.parsers.visit(old_line, skips_json_and_logfmt, &mut |path, value| {
+            let old_value = value.text();
             // Of a repeated field only the first value counts, as in `new_values`.
             if !seen.insert(path.to_vec()) {
                 return;
             }
             match new_values.get(path) {
-                Some(new) if *new == value => _ = found.unchanged_fields.insert(path.to_vec()),
-                Some(changed) => _ = found.changed_fields.insert(value.into_owned(), changed.to_vec()),
+                Some(new_value) if *new_value == old_value => {
+                    found.unchanged_fields.insert(path.to_vec());
+                }
+                Some(new_value) => {
+                    found.changed_fields.insert(old_value.into_owned(), new_value.to_vec());
+                }
                 // The line may have lost its format. A value that is still in it is no secret.
-                None if memmem::find(new, written).is_some() => {}
-                None => _ = found.changed_fields.insert(value.to_vec(), self.rules.mask(&value)),
+                None if memmem::find(new_line, value.raw()).is_some() => {}
+                None => {
+                    found.changed_fields.insert(old_value.to_vec(), self.rules.mask(&old_value));
+                }
             }
         });
         if found.lines.len() < LINES_MAX {
-            found.lines.push((old.to_vec(), new.to_vec()));
+            found.lines.push((old_line.to_vec(), new_line.to_vec()));
         }
     }
 
     /// Returns the replacement for a text that was copied out of a line before the rules changed that part of it.
     fn redacted_copy(&self, found: &Found, role: Role<'_>, text: &[u8]) -> Option<Vec<u8>> {
-        let is_copy = match role {
+        let may_be_copy = match role {
             Role::Copy(name) => !found.unchanged_fields.contains(name),
-            _ => role == Role::Line,
+            // A parser may have replaced the line with one of its fields, such as the message.
+            Role::Line => true,
+            Role::Name | Role::Other => false,
         };
-        if !is_copy {
+        if !may_be_copy {
             return None;
         }
         if let Some(new) = found.changed_fields.get(text) {
@@ -252,6 +311,23 @@ impl<'r> Hiding<'r> {
     }
 }
 
+/// Whether a rule names a field by its whole path, by its last key, or as a parameter of syslog.
+fn is_rule_for(rule: &FieldRule, path: &[u8], key: &[u8]) -> bool {
+    rule.name.labels().any(|name| [path, key].contains(&name.as_bytes()) || is_of_structured_data(key, name))
+        || rule.in_texts.pattern.matches(path)
+        || rule.in_texts.pattern.matches(key)
+}
+
+/// Removes the punctuation at the end of a value, which may belong to the sentence around it.
+fn trim_punctuation(value: &[u8]) -> &[u8] {
+    let punctuation = value.iter().rev().take_while(|byte| b",;.)]}".contains(byte)).count();
+    &value[..value.len() - punctuation]
+}
+
+fn first_word(value: &[u8]) -> &[u8] {
+    &value[..memchr::memchr(b' ', value).unwrap_or(value.len())]
+}
+
 /// Whether the text between `before` and `after` is no part of a longer word.
 fn is_whole_word(before: &[u8], after: &[u8]) -> bool {
     let begins_word = match before {
@@ -272,14 +348,14 @@ impl ValueEditor for Hiding<'_> {
         for rule in self.rules_for(path, key) {
             let result = self.redact_value(&rule.finders, new.as_deref().unwrap_or(text));
             new = self.or_masked(text, result).or(new);
-            if new.as_ref().is_some_and(|new| *new == self.rules.mask(text)) {
+            if new.as_ref().is_some_and(|new| self.is_wholly_hidden(text, new)) {
                 break;
             }
         }
         let Some(new) = new else { return AttributeEdit::Keep };
 
         // What the rule has left of the value may hold other secrets.
-        let is_partly_kept = new != self.rules.mask(text);
+        let is_partly_kept = !self.is_wholly_hidden(text, &new);
         if is_partly_kept && let Some(redacted) = self.text(Role::Other, &new) {
             return AttributeEdit::Value(redacted);
         }

@@ -1,6 +1,7 @@
 //! Compiles the keys of `redact`, and applies one of them to one text.
 //!
-//! A text is searched in several readings: as it is written, and with its escapes and colour codes decoded.
+//! A text is searched in several readings: as it is written, and with its escapes and colour codes decoded. Edits
+//! always refer to the written text: `a%40b` is read as `a@b`, and a match of those three bytes replaces all five.
 
 use crate::check::StageValidator;
 use crate::secrets::detectors::{CompiledDetector, DETECTORS};
@@ -83,6 +84,24 @@ pub(super) struct Rules {
     pub(super) has_groups: bool,
 }
 
+/// What a key of `redact` refers to.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Subject {
+    /// The key is `line` or `*`. An expression may match anywhere in the text.
+    FreeText,
+    /// An expression must match the whole value, and a detector needs less evidence.
+    NamedField,
+}
+
+/// One reading of a text.
+struct Reading<'t> {
+    written: &'t [u8],
+    /// The bytes that are searched: `written` itself, or a decoded form of it.
+    searched: &'t [u8],
+    /// Converts a range of `searched` to one of `written`.
+    to_written: &'t dyn Fn(Range<usize>) -> Range<usize>,
+}
+
 impl Rules {
     pub(super) fn new(secrets: &[(String, Secret)], with: &Replacement, check: &mut StageValidator<'_>) -> Rules {
         let signal = check.signal().signal();
@@ -107,8 +126,11 @@ impl Rules {
             if name != EVERYWHERE {
                 check.check_name_or_pattern(&key, name);
             }
-            let is_anywhere = ["line", EVERYWHERE].contains(&name.as_str());
-            let finders = rules.compile(&key, secret, is_anywhere, check);
+            let subject = match name.as_str() {
+                "line" | EVERYWHERE => Subject::FreeText,
+                _ => Subject::NamedField,
+            };
+            let finders = rules.compile(&key, secret, subject, check);
             match name.as_str() {
                 "level" => check.error(&key, "cannot be redacted", "specify `line` or an attribute"),
                 "line" => rules.of_line = finders,
@@ -139,24 +161,18 @@ impl Rules {
         }
     }
 
-    /// Returns the finders for one key. Unless `is_anywhere` is set, an expression must match the whole value.
-    fn compile(
-        &mut self,
-        key: &str,
-        secret: &Secret,
-        is_anywhere: bool,
-        check: &mut StageValidator<'_>,
-    ) -> Vec<Finder> {
+    /// Returns the finders for one key.
+    fn compile(&mut self, key: &str, secret: &Secret, subject: Subject, check: &mut StageValidator<'_>) -> Vec<Finder> {
         let expression = match secret {
             Secret::Expression(expression) => expression,
-            Secret::Detected(names) => return detectors(key, names, !is_anywhere, check),
+            Secret::Detected(names) => return detectors(key, names, subject, check),
         };
         if DETECTORS.iter().any(|detector| detector.name == expression) {
             let help = format!("write `[ {expression} ]` for the detector");
             check.warning(key, format!("is a regular expression that matches the word `{expression}`"), help);
         }
 
-        match self.compile_expression(expression, is_anywhere, check.compiler.budget) {
+        match self.compile_expression(expression, subject, check.compiler.budget) {
             Ok(finder) => {
                 self.has_groups |= matches!(finder, Finder::Within(_, Some(_)) | Finder::Whole(_, Some(_)));
                 vec![finder]
@@ -171,14 +187,14 @@ impl Rules {
     fn compile_expression(
         &self,
         expression: &str,
-        is_anywhere: bool,
+        subject: Subject,
         budget: &mut Budget,
     ) -> Result<Finder, PatternError> {
         let template_text = match &self.with {
             Replacement::Text(text) if text.contains('$') => Some(text),
             _ => None,
         };
-        if is_anywhere {
+        if subject == Subject::FreeText {
             let search = Search::new(expression, budget)?;
             let template = template_text.and_then(|text| template_with_groups(text, &search));
             return Ok(Finder::Within(search, template));
@@ -213,84 +229,137 @@ impl Rules {
         let mut edited: Option<Vec<u8>> = None;
         for finder in finders {
             let text = edited.as_deref().unwrap_or(text);
-            let mut edits = self.find_in_readings(finder, text, text.starts_with(b"{"))?;
-            // An expression such as `token=\S+` would run on into the next members of an object. So each string is
-            // also searched alone, and its matches replace those that begin at the same place.
-            if matches!(finder, Finder::Within(..)) && edits.has_quote(text) && is_json(text) {
-                let mut of_values = Edits::default();
-                for value in string_values(text) {
-                    of_values.add_all(self.find_in_readings(finder, &text[value.clone()], true)?, value.start)?;
-                }
-                edits.prefer(of_values)?;
-            }
+            let edits = self.find_in_text(finder, text)?;
             edited = edits.apply(text).or(edited);
         }
         Ok(edited)
+    }
+
+    /// Returns the edits that hide what one finder finds in a text.
+    fn find_in_text(&self, finder: &Finder, text: &[u8]) -> Result<Edits, TooLarge> {
+        let has_escapes = text.starts_with(b"{");
+        let mut edits = self.find_in_readings(finder, text, has_escapes)?;
+        // An expression such as `token=\S+` would run on into the next members of an object. So each string is
+        // also searched alone, and its matches replace those that begin at the same place.
+        if matches!(finder, Finder::Within(..)) && edits.has_quote(text) && is_json(text) {
+            edits.prefer(self.find_in_json_strings(finder, text)?)?;
+        }
+        Ok(edits)
+    }
+
+    fn find_in_json_strings(&self, finder: &Finder, json: &[u8]) -> Result<Edits, TooLarge> {
+        let has_escapes = true;
+        let mut edits = Edits::default();
+        for value in string_values(json) {
+            edits.add_all(self.find_in_readings(finder, &json[value.clone()], has_escapes)?, value.start)?;
+        }
+        Ok(edits)
     }
 
     /// Searches the text as it is written, and then each decoded reading. If it `has_escapes`, as JSON does, a match
     /// that begins within one, such as at the `n` of `\n`, is moved behind it.
     fn find_in_readings(&self, finder: &Finder, text: &[u8], has_escapes: bool) -> Result<Edits, TooLarge> {
         let mut edits = Edits::default();
-        let as_written = |range: Range<usize>| {
-            let start = if has_escapes { after_escape(text, range.start) } else { range.start };
-            if start < range.end { start..range.end } else { range }
+        let as_written = Reading {
+            written: text,
+            searched: text,
+            to_written: &|range| if has_escapes { skip_partial_escape(text, range) } else { range },
         };
-        self.find(finder, text, text, &as_written, &mut edits)?;
-        for colours in readable::readings(text) {
-            let origins = std::cell::LazyCell::new(|| Origins::new(text, *colours));
-            self.find(finder, &readable::read(text, *colours), text, &|range| origins.written(range), &mut edits)?;
+        self.find(finder, &as_written, &mut edits)?;
+
+        // The decoded readings differ in whether a colour code is removed or becomes a space.
+        for &colour_handling in readable::readings(text) {
+            let origins = std::cell::LazyCell::new(|| Origins::new(text, colour_handling));
+            let decoded = readable::read(text, colour_handling);
+            let reading = Reading { written: text, searched: &decoded, to_written: &|range| origins.written(range) };
+            self.find(finder, &reading, &mut edits)?;
         }
         Ok(edits)
     }
 
-    /// Adds the secrets in one reading of a text. `written` maps a place in that reading to the text.
-    fn find(
+    /// Adds an edit for each secret in one reading of a text.
+    fn find(&self, finder: &Finder, reading: &Reading<'_>, edits: &mut Edits) -> Result<(), TooLarge> {
+        let searched = reading.searched;
+        match finder {
+            Finder::Detector(detector) => self.mask_each(detector.find(searched), reading, edits)?,
+            Finder::Within(search, None) => self.mask_each(search.matches(searched), reading, edits)?,
+            Finder::Within(search, Some(template)) => {
+                expand_each(search, template, reading, edits)?;
+            }
+            Finder::Whole(pattern, with_groups) => {
+                if !searched.is_empty() && pattern.is_match(&String::from_utf8_lossy(searched)) {
+                    self.replace_whole(with_groups.as_ref(), reading, edits)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Replaces each of these ranges of the searched bytes with its mask.
+    fn mask_each(
         &self,
-        finder: &Finder,
-        reading: &[u8],
-        text: &[u8],
-        written: &dyn Fn(Range<usize>) -> Range<usize>,
+        secrets: impl Iterator<Item = Range<usize>>,
+        reading: &Reading<'_>,
         edits: &mut Edits,
     ) -> Result<(), TooLarge> {
-        let mut mask_all = |places: &mut dyn Iterator<Item = Range<usize>>| {
-            for (count, place) in places.enumerate() {
-                if count >= matches_max(text) {
-                    return Err(TooLarge);
-                }
-                edits.add(written(place.clone()), self.mask(&reading[place]))?;
-            }
-            Ok(())
-        };
-        let (search, template) = match finder {
-            Finder::Whole(pattern, _) if reading.is_empty() || !pattern.is_match(&String::from_utf8_lossy(reading)) => {
-                return Ok(());
-            }
-            Finder::Whole(_, None) => return edits.add(0..text.len(), self.mask(reading)),
-            Finder::Within(search, None) => return mask_all(&mut search.matches(reading)),
-            Finder::Detector(detector) => return mask_all(&mut detector.find(reading)),
-            Finder::Whole(_, Some((search, template))) | Finder::Within(search, Some(template)) => (search, template),
-        };
-
-        // The replacement refers to groups, so it is expanded for each match.
-        let mut is_found = false;
-        for (count, groups) in search.all_groups(reading).enumerate() {
-            if count >= matches_max(text) {
+        let Reading { written, searched, to_written } = *reading;
+        for (count, secret) in secrets.enumerate() {
+            if count >= matches_max(written) {
                 return Err(TooLarge);
             }
-            if groups.get_match().is_empty() {
-                continue;
-            }
-            let mut with = Vec::new();
-            template
-                .expand(text, &|number| Some(written(groups.get(number)?.range())), &mut with)
-                .map_err(|_| TooLarge)?;
-            edits.add(written(groups.get_match().range()), with)?;
-            is_found = true;
+            edits.add(to_written(secret.clone()), self.mask(&searched[secret]))?;
         }
-        // Only a whole value that is invalid UTF-8 can match the pattern and not the search.
-        if is_found || matches!(finder, Finder::Within(..)) { Ok(()) } else { edits.add(0..text.len(), MASK.to_vec()) }
+        Ok(())
     }
+
+    /// Replaces a value that has matched the pattern of a [`Finder::Whole`].
+    fn replace_whole(
+        &self,
+        with_groups: Option<&(Search, Template)>,
+        reading: &Reading<'_>,
+        edits: &mut Edits,
+    ) -> Result<(), TooLarge> {
+        let whole = 0..reading.written.len();
+        let Some((search, template)) = with_groups else { return edits.add(whole, self.mask(reading.searched)) };
+        let is_found = expand_each(search, template, reading, edits)?;
+        if !is_found {
+            // Only a value that is invalid UTF-8 can match the pattern and not the search.
+            edits.add(whole, MASK.to_vec())?;
+        }
+        Ok(())
+    }
+}
+
+/// Replaces each non-empty match with the template, filled in with its groups. Returns whether there was such a match.
+fn expand_each(
+    search: &Search,
+    template: &Template,
+    reading: &Reading<'_>,
+    edits: &mut Edits,
+) -> Result<bool, TooLarge> {
+    let Reading { written, searched, to_written } = *reading;
+    let mut is_found = false;
+    for (count, groups) in search.all_groups(searched).enumerate() {
+        if count >= matches_max(written) {
+            return Err(TooLarge);
+        }
+        if groups.get_match().is_empty() {
+            continue;
+        }
+        let mut with = Vec::new();
+        template
+            .expand(written, &|number| Some(to_written(groups.get(number)?.range())), &mut with)
+            .map_err(|_| TooLarge)?;
+        edits.add(to_written(groups.get_match().range()), with)?;
+        is_found = true;
+    }
+    Ok(is_found)
+}
+
+/// Moves the start of a range behind the escape in which it lies, unless nothing of the range would remain.
+fn skip_partial_escape(text: &[u8], range: Range<usize>) -> Range<usize> {
+    let start = after_escape(text, range.start);
+    if start < range.end { start..range.end } else { range }
 }
 
 /// Returns `None` if the text refers to no group of the expression.
@@ -301,11 +370,12 @@ fn template_with_groups(text: &str, search: &Search) -> Option<Template> {
     if template.has_groups() { Some(template) } else { None }
 }
 
-fn detectors(key: &str, names: &[String], is_named: bool, check: &mut StageValidator<'_>) -> Vec<Finder> {
+fn detectors(key: &str, names: &[String], subject: Subject, check: &mut StageValidator<'_>) -> Vec<Finder> {
     let known = format!("use {}", DETECTORS.each_ref().map(|detector| detector.name).join(", "));
     if names.is_empty() {
         check.error(key, "names no detector", &known);
     }
+    let is_named = subject == Subject::NamedField;
     let mut finders = Vec::new();
     for name in names {
         let detector = DETECTORS.iter().find(|detector| detector.name == name);

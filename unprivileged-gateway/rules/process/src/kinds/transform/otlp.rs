@@ -2,6 +2,9 @@
 //!
 //! An item is what the statements run for, such as a span, an event or a scope. They may also change the messages that
 //! enclose it, which are written back after their last item. The enrichment is the metadata of the sender's pod.
+//!
+//! Normally an item sees what earlier items have written to those messages. With `flatten_data`, a trial run first
+//! splits the resource: if three records write `a`, `b` and `a` to it, the second gets a resource of its own.
 
 use super::{RESULT, Transform};
 use crate::effect::Effect;
@@ -101,14 +104,14 @@ pub(super) fn run(transform: &Transform, mut pass: GroupPass<'_, '_>) -> Result<
 }
 
 /// The new content and the new enrichment of a resource, as far as they have changed.
-type Changes = (Option<Vec<u8>>, Option<Vec<u8>>);
+type EditedResource = (Option<Vec<u8>>, Option<Vec<u8>>);
 
 fn run_on(
     transform: &Transform,
     shared: GroupContext<'_>,
     tally: &mut RuleTally<'_>,
     max: usize,
-) -> Result<Changes, EditError> {
+) -> Result<EditedResource, EditError> {
     let content = shared.resource_group;
     let original = Enclosing {
         resource: merged(content, resource_group::RESOURCE),
@@ -313,14 +316,13 @@ impl<'a> Run<'_, '_, 'a> {
         let Run { transform, tally, arena, received, original, enclosing, .. } = self;
         let start = if transform.flatten_data { &*original } else { &*enclosing };
         let Enclosing { resource, enrichment, scope, .. } = start;
-        // The events of a span change it together, because a span is not split.
-        let parent = if transform.context == Level::Event { &enclosing.parent } else { &start.parent };
-        let mut view =
-            RecordView { shared: GroupContext { resource, enrichment, scope, ..received.shared }, ..*received };
-        match transform.context {
-            Level::Event => view = RecordView { content: parent, event: (view.event.0, item), ..view },
-            _ => view = RecordView { content: item, metric: parent, ..view },
-        }
+        let shared = GroupContext { resource, enrichment, scope, ..received.shared };
+        let view = if transform.context == Level::Event {
+            // The events of a span change it together, because a span is not split.
+            RecordView { shared, content: &enclosing.parent, event: (received.event.0, item), ..*received }
+        } else {
+            RecordView { shared, content: item, metric: &start.parent, ..*received }
+        };
         if !tally.selects(&view) {
             tally.count(Effect::Unmatched, 1);
             return Ok(None);
@@ -338,72 +340,88 @@ impl<'a> Run<'_, '_, 'a> {
         let changed = changed.inspect_err(|fault| tally.fail(RESULT, fault)).unwrap_or_default();
         tally.count(effect, 1);
 
-        let Enclosing { resource, enrichment, scope, resource_schema, scope_schema, parent } = enclosing;
-        for (message, new) in [
-            (parent, changed.parent),
-            (scope, changed.scope),
-            (resource, changed.resource),
-            (enrichment, changed.enrichment),
-            (resource_schema, changed.resource_schema),
-            (scope_schema, changed.scope_schema),
-        ] {
-            if let Some(new) = new {
-                *message = new.into();
-            }
-        }
-        let bytes = changed.item.as_ref().map_or(0, Vec::len);
-        self.space.take(bytes)?;
-        Ok(changed.item)
+        let new_item = changed.apply_to(enclosing);
+        self.space.take(new_item.as_ref().map_or(0, Vec::len))?;
+        Ok(new_item)
     }
 }
 
 impl Changed {
     /// Encodes the message of each level in which the draft has changed a field.
     fn of<'a>(view: &RecordView<'a>, draft: &Draft<'a>, context: Level) -> Result<Changed, Fault> {
-        let of_level = |level: Level| draft.changes().iter().copied().filter(move |(field, _)| field.level() == level);
-        let edited = |level, message| {
-            if of_level(level).next().is_none() {
-                return Ok(None);
-            }
-            rewritten(message, view.data, of_level(level), draft.arena).map(Some)
-        };
-        let text = |wanted: Field| {
-            let (_, value) = draft.changes().iter().find(|(field, _)| *field == wanted)?;
-            Some(String::from_utf8_lossy(value.to_text(draft.arena).ok()?).into_owned().into_bytes())
-        };
-
         let mut changed = Changed {
-            scope: edited(Level::Scope, view.shared.scope)?,
-            resource_schema: text(Field::ResourceSchemaUrl),
-            scope_schema: text(Field::ScopeSchemaUrl),
+            scope: changed_message(view, draft, Level::Scope)?,
+            resource_schema: changed_text(draft, Field::ResourceSchemaUrl),
+            scope_schema: changed_text(draft, Field::ScopeSchemaUrl),
             ..Changed::default()
         };
         match (view.shared.signal, context) {
             (_, Level::Resource | Level::Scope) => {}
-            (_, Level::Metric) => changed.parent = edited(Level::Metric, view.metric)?,
+            (_, Level::Metric) => changed.parent = changed_message(view, draft, Level::Metric)?,
             (StageSignal::Metrics, _) | (_, Level::Event) => {
-                let level = if context == Level::Event { Level::Span } else { Level::Metric };
-                changed.item = edited(context, view.message(context))?;
-                changed.parent = edited(level, view.message(level))?.map(|parent| without_items(parent, level));
+                let parent_level = if context == Level::Event { Level::Span } else { Level::Metric };
+                changed.item = changed_message(view, draft, context)?;
+                let parent = changed_message(view, draft, parent_level)?;
+                changed.parent = parent.map(|parent| without_items(parent, parent_level));
             }
-            _ => changed.item = edited(context, view.content)?,
+            _ => changed.item = changed_message(view, draft, context)?,
         }
-
-        if of_level(Level::Resource).next().is_some() {
-            let mut changes: Vec<_> = of_level(Level::Resource).collect();
-            if !view.shared.enrichment.is_empty() {
-                for (field, value) in &mut changes {
-                    let (Field::ResourceAttributes, Value::Map(all)) = (*field, *value) else { continue };
-                    let (own, enrichment) = split_enrichment(view, all, draft.arena)?;
-                    *value = Value::Map(own);
-                    changed.enrichment = Some(enrichment);
-                }
-            }
-            // The 0 stands for the type of the metric, on which no field of a resource depends.
-            changed.resource = Some(rewritten(view.shared.resource, 0, changes.into_iter(), draft.arena)?);
-        }
+        changed.encode_resource(view, draft)?;
         Ok(changed)
     }
+
+    /// Encodes the resource and its enrichment if they have changed. Statements see their attributes as one map.
+    fn encode_resource<'a>(&mut self, view: &RecordView<'a>, draft: &Draft<'a>) -> Result<(), Fault> {
+        let mut changes: Vec<_> =
+            draft.changes().iter().copied().filter(|(field, _)| field.level() == Level::Resource).collect();
+        if changes.is_empty() {
+            return Ok(());
+        }
+        if !view.shared.enrichment.is_empty() {
+            for (field, value) in &mut changes {
+                let (Field::ResourceAttributes, Value::Map(all)) = (*field, *value) else { continue };
+                let (own, enrichment) = split_enrichment(view, all, draft.arena)?;
+                *value = Value::Map(own);
+                self.enrichment = Some(enrichment);
+            }
+        }
+        // The 0 stands for the type of the metric, on which no field of a resource depends.
+        self.resource = Some(rewritten(view.shared.resource, 0, changes.into_iter(), draft.arena)?);
+        Ok(())
+    }
+
+    /// Replaces the enclosing messages that have changed, and returns the item if that has.
+    fn apply_to(self, enclosing: &mut Enclosing<'_>) -> Option<Vec<u8>> {
+        let Enclosing { resource, enrichment, scope, resource_schema, scope_schema, parent } = enclosing;
+        for (message, new) in [
+            (parent, self.parent),
+            (scope, self.scope),
+            (resource, self.resource),
+            (enrichment, self.enrichment),
+            (resource_schema, self.resource_schema),
+            (scope_schema, self.scope_schema),
+        ] {
+            if let Some(new) = new {
+                *message = new.into();
+            }
+        }
+        self.item
+    }
+}
+
+/// Returns the new message of a level, or `None` if the draft has changed none of its fields.
+fn changed_message<'a>(view: &RecordView<'a>, draft: &Draft<'a>, level: Level) -> Result<Option<Vec<u8>>, Fault> {
+    let changes = draft.changes().iter().copied().filter(|(field, _)| field.level() == level);
+    if changes.clone().next().is_none() {
+        return Ok(None);
+    }
+    rewritten(view.message(level), view.data, changes, draft.arena).map(Some)
+}
+
+/// Returns the new value of a field as valid UTF-8, if the draft has changed it.
+fn changed_text(draft: &Draft<'_>, wanted: Field) -> Option<Vec<u8>> {
+    let (_, value) = draft.changes().iter().find(|(field, _)| *field == wanted)?;
+    Some(String::from_utf8_lossy(value.to_text(draft.arena).ok()?).into_owned().into_bytes())
 }
 
 /// Removes the events of a span or the points of a metric, so that another change does not copy them again.
