@@ -3,6 +3,9 @@
 //! An *entry* is a request in the backlog. A source that fails is *isolated*: its entries form a *group* with a queue
 //! of its own. A *trial* is a request with one record, which shows whether the destination accepts anything. A
 //! *control* is a trial that repeats a record which was accepted before.
+//!
+//! A *suspect* is an entry that has failed more often than by chance. The *proof* that its records are the cause is
+//! that it keeps failing while other requests are accepted. Each failure costs its group *credit*, which time restores.
 
 use crate::backlog::{Backlog, BacklogKey};
 use crate::budget::Budgets;
@@ -122,6 +125,31 @@ pub struct Suspect<'a, R> {
 enum Queue {
     Ordinary(u64),
     Group(GroupId),
+}
+
+/// The queues of the entries that a walk over the backlog has passed.
+///
+/// An entry waits for the earlier entries in its queues. The exception is the parts of one request that have the same
+/// place in the backlog, because those share no stream.
+#[derive(Default)]
+struct OccupiedQueues {
+    /// The offset and the place of the last entry.
+    place: (u64, u64),
+    at_place: Vec<Queue>,
+    before_place: HashSet<Queue>,
+}
+
+impl OccupiedQueues {
+    /// Adds the next entry of the backlog, and returns whether it is waiting and an earlier one blocks it.
+    fn add(&mut self, key: BacklogKey, state: EntryState, queues: impl Iterator<Item = Queue>) -> bool {
+        if self.place != (key.offset, key.place) {
+            self.place = (key.offset, key.place);
+            self.before_place.extend(self.at_place.drain(..));
+        }
+        let own_from = self.at_place.len();
+        self.at_place.extend(queues);
+        !state.is_in_flight() && self.at_place[own_from..].iter().any(|queue| self.before_place.contains(queue))
+    }
 }
 
 impl<R: Request> Engine<R> {
@@ -298,14 +326,13 @@ impl<R: Request> Engine<R> {
 
         let mut wake = None;
         while let Some((key, slot)) = self.choose(now, &mut wake) {
-            // Each of these calls may replace the entry with its parts, among which the next round chooses.
-            let is_replaced = self.backlog.route(key, now) || self.backlog.separate(key) || self.sift(key, now);
-            if !is_replaced && !self.split_if_large(key) {
-                let entry = &self.backlog.entries[&key];
-                let request = entry.request.clone();
-                let retries = entry.failures.count;
-                return self.send(request, Purpose::Entry(key), slot, retries, now);
+            if self.replace_with_parts(key, now) {
+                continue;
             }
+            let entry = &self.backlog.entries[&key];
+            let request = entry.request.clone();
+            let retries = entry.failures.count;
+            return self.send(request, Purpose::Entry(key), slot, retries, now);
         }
 
         match self.trial_at(now) {
@@ -313,6 +340,12 @@ impl<R: Request> Engine<R> {
             Some(at) => Next::Wait(Some(wake.map_or(at, |wake| at.min(wake)))),
             None => Next::Wait(wake),
         }
+    }
+
+    /// Replaces an entry that cannot be sent as it is, and returns whether it has. The first of these reasons applies:
+    /// it has records of isolated sources, of sources that must go alone, or of doubtful streams, or it is too large.
+    fn replace_with_parts(&mut self, key: BacklogKey, now: Instant) -> bool {
+        self.backlog.route(key, now) || self.backlog.separate(key) || self.sift(key, now) || self.split_if_large(key)
     }
 
     /// Returns the first entry that may be sent now. `wake` is lowered to the times at which others may be sent.
@@ -325,25 +358,16 @@ impl<R: Request> Engine<R> {
             return None;
         }
 
-        // An entry waits for the earlier entries in its queues, except for those at its own place in the backlog.
-        // So the queues of a place are collected in `current`, and are `blocked` only from the next place on.
-        let mut blocked = HashSet::new();
-        let mut current = Vec::new();
-        let mut place = (0, 0);
-        let mut waiting = 0;
+        let mut occupied = OccupiedQueues::default();
+        let mut blocked_entries = 0;
         for (key, entry) in &self.backlog.entries {
-            if place != (key.offset, key.place) {
-                place = (key.offset, key.place);
-                blocked.extend(current.drain(..));
-            }
-            let own_queues_from = current.len();
-            current.extend(self.queues(entry));
+            let is_blocked = occupied.add(*key, entry.state, self.queues(entry));
             if entry.state.is_in_flight() {
                 continue;
             }
-            if current[own_queues_from..].iter().any(|queue| blocked.contains(queue)) {
-                waiting += 1;
-                if waiting >= BLOCKED_MAX && !is_isolating {
+            if is_blocked {
+                blocked_entries += 1;
+                if blocked_entries >= BLOCKED_MAX && !is_isolating {
                     break;
                 }
                 continue;
@@ -437,33 +461,29 @@ impl<R: Request> Engine<R> {
             return None;
         }
 
-        // The search for a trial record reads the whole backlog, so ordinary traffic gets time to provide the proof
-        // first.
-        let idle = match self.control {
-            _ if is_down => Duration::ZERO,
-            Some(_) if !self.has_capacity() => Duration::ZERO,
-            Some(_) if self.options.is_idempotent => FIRST_PAUSE,
-            _ => WORKING_FOR,
-        };
-        Some(trial_at.or(succeeded_at.map(|at| at + idle)).unwrap_or(now))
+        let after_last_success = succeeded_at.map(|at| at + self.delay_of_first_trial());
+        Some(trial_at.or(after_last_success).unwrap_or(now))
+    }
+
+    /// The search for a trial record reads the whole backlog, so ordinary traffic gets time to provide the proof first.
+    fn delay_of_first_trial(&self) -> Duration {
+        let has_control = self.control.is_some();
+        if self.health.is_down || (has_control && !self.has_capacity()) {
+            Duration::ZERO
+        } else if has_control && self.options.is_idempotent {
+            FIRST_PAUSE
+        } else {
+            WORKING_FOR
+        }
     }
 
     /// Sends a control if one is due and allowed, and otherwise one record of the backlog, if any may be sent.
     fn trial(&mut self, now: Instant) -> Option<Next<R>> {
-        let Health { is_down, trials, last_failure, .. } = self.health;
+        let Health { trials, last_failure, .. } = self.health;
         // A repeated record may be stored twice, so that is the last resort unless the destination ignores duplicates.
         let may_repeat = self.options.is_idempotent || !self.has_capacity();
-        let is_control_due = if !is_down {
-            trials % 2 == 0
-        } else if last_failure == Failure::Unreachable {
-            false
-        } else if last_failure.is_transient() && !self.knows_failing_source(now) {
-            (trials + 1).is_multiple_of(CONTROL_EVERY_TRANSIENT)
-        } else {
-            (trials + 1).is_multiple_of(CONTROL_EVERY)
-        };
         if may_repeat
-            && is_control_due
+            && self.is_control_due(now)
             && let Some(control) = self.control.take()
         {
             let (request, _) = take_record(&control, control.records().len().saturating_sub(1));
@@ -473,6 +493,19 @@ impl<R: Request> Engine<R> {
         let (key, index) = self.backlog.choose_trial(trials, last_failure, self.options.order, &mut self.rng)?;
         let (request, rest) = take_record(&self.backlog.entries[&key].request, index);
         Some(self.send(request, Purpose::Trial { key, rest }, Slot::Trial, trials + 1, now))
+    }
+
+    fn is_control_due(&self, now: Instant) -> bool {
+        let Health { is_down, trials, last_failure, .. } = self.health;
+        if !is_down {
+            trials % 2 == 0
+        } else if last_failure == Failure::Unreachable {
+            false
+        } else if last_failure.is_transient() && !self.knows_failing_source(now) {
+            (trials + 1).is_multiple_of(CONTROL_EVERY_TRANSIENT)
+        } else {
+            (trials + 1).is_multiple_of(CONTROL_EVERY)
+        }
     }
 
     fn knows_failing_source(&self, now: Instant) -> bool {

@@ -3,6 +3,10 @@
 //! A failure is *confirmed* if the destination has accepted another request that was sent after the previous failure.
 //! An outage confirms nothing. A destination that fails at random confirms failures by chance, so the number that
 //! counts as proof grows with the share of requests that failed and were then accepted unchanged ([`Noise`]).
+//!
+//! For example, if one attempt in four fails by chance, each failure is worth 2 bits, and a proof of 80 bits takes 40
+//! confirmed failures. A source has a *precedent* if one of its records was lately rejected for the same response. It
+//! then needs only 12 bits, or 6 failures.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};

@@ -6,6 +6,8 @@
 //! - A source has a *precedent* if its records were lately rejected for the same response. It then needs less proof.
 //! - A request is *overdue* when the time or the memory for its search is used up.
 //! - A *trial* is a request with one record, which tests the destination. A *control* repeats an accepted record.
+//! - A failure is *general* if the response names a limit for all records, so that none of them is to blame.
+//! - A source's *budget* limits the requests that its searches add. Its *credit* limits the rate of its failures.
 //! - A *group* holds the requests of an isolated source, and *noise* is the share of requests that fail by chance.
 //!
 //! A function that returns `Option<(R, Fate)>` either settles its entry, or puts it or its parts back into the backlog.
@@ -14,7 +16,7 @@ use crate::backlog::{BacklogKey, REQUESTS_MAX};
 use crate::engine::Purpose;
 use crate::entry::{Blame, Entry, EntryState, Extent};
 use crate::evidence::Failures;
-use crate::group::{GroupId, SAMPLES, SeriesState};
+use crate::group::{GroupId, IsolatedGroup, SAMPLES, SeriesState};
 use crate::health::{FIRST_PAUSE, LEARNT_BYTES_MIN, QUICK_PAUSE, WORKING_FOR, backoff, requested_pause};
 use crate::sifting::Sifting;
 use crate::split::number_distinct;
@@ -50,19 +52,34 @@ enum Step {
     GiveUp,
 }
 
-/// A response that is not a success.
+/// The circumstances in which an entry, or one record of it, was sent and got its response.
 #[derive(Clone, Copy)]
-struct Response {
-    /// The failure, or `None` for [`Verdict::Invalid`].
-    failed: Option<Failed>,
+struct Attempt {
+    /// The number of the request, in the order of sending.
+    serial: u64,
     took: Duration,
+    is_trial: bool,
+    /// Whether the engine's memory was full when the response came.
+    was_full: bool,
     is_overdue: bool,
     /// Whether the caller has asked for the request while it was in flight.
     is_withdrawn: bool,
 }
 
+/// A response that is not a success.
+#[derive(Clone, Copy)]
+struct Response {
+    /// The failure, or `None` for [`Verdict::Invalid`].
+    failed: Option<Failed>,
+    attempt: Attempt,
+}
+
 impl Response {
-    /// Returns `None` for [`Verdict::Invalid`]: the destination itself blames the records, so no proof is needed.
+    /// Whether the destination itself calls some records invalid, so that no proof is needed.
+    fn blames_records(self) -> bool {
+        self.failed.is_none()
+    }
+
     fn failure(self) -> Option<Failure> {
         self.failed.map(|failed| failed.failure)
     }
@@ -76,56 +93,113 @@ impl Response {
     }
 }
 
+/// How far the search in an isolated source has got.
+#[derive(Clone, Copy)]
+struct SearchState {
+    has_precedent: bool,
+    /// Whether all records of the request are taken to fail, so that splitting it would find no valid ones.
+    fails_entirely: bool,
+    is_budget_spent: bool,
+    /// Whether further splitting is pointless or can no longer be paid for.
+    is_over: bool,
+}
+
+/// Whether a request may have failed for its size, so that smaller ones are worth trying.
+fn may_exceed_size_limit<R: Request>(entry: &Entry<R>, response: Response) -> bool {
+    let is_large = !entry.is_single() && !entry.is_explained() && entry.request.bytes() > LEARNT_BYTES_MIN;
+    let is_above_burst = response.failure() == Some(Failure::Limited) && entry.failures.count >= ABOVE_BURST_AFTER;
+    is_large && (response.failure() == Some(Failure::TooLarge) || is_above_burst)
+}
+
+/// Whether an entry is within a run of attempts without a pause. A round-robin load balancer could route every attempt
+/// between two accepted requests to a broken replica, whereas such a run reaches each replica.
+fn is_in_unpaused_run<R: Request>(entry: &Entry<R>, failure: Failure) -> bool {
+    let Failures { confirmed, unconfirmed, .. } = entry.failures;
+    // Under a rate limit, such runs are sent only when a single record keeps failing.
+    let may_run = failure != Failure::Limited || (entry.is_single() && confirmed > RUN_EVERY);
+    may_run && confirmed % RUN_EVERY == RUN_EVERY - 1 && unconfirmed < RUN_LENGTH
+}
+
 impl<R: Request> Engine<R> {
     /// Handles the response to a request, and returns the requests that the engine no longer holds.
     pub fn respond(&mut self, ticket: Ticket<R>, verdict: Verdict<R>, now: Instant) -> Vec<Settled<R>> {
-        let Ticket { request, purpose, slot, serial, sent_at, .. } = ticket;
-        self.in_flight[slot as usize] -= 1;
-        let is_trial = !matches!(purpose, Purpose::Entry(_));
+        self.in_flight[ticket.slot as usize] -= 1;
         if let Verdict::Failed(failed) = verdict {
             self.health.last_failure = failed.failure;
         }
-        let (key, rest) = match purpose {
-            Purpose::Entry(key) => (key, None),
-            Purpose::Trial { key, rest } => (key, rest),
-            Purpose::Control => {
-                self.control_responded(request, serial, &verdict, now);
-                return Vec::new();
-            }
-        };
 
-        // The entry still counts against the memory here.
-        let was_full = !self.has_capacity();
-        let is_overdue = self.backlog.entries.get(&key).is_some_and(|entry| self.is_overdue(key, entry, now));
+        match ticket.purpose {
+            Purpose::Entry(key) | Purpose::Trial { key, .. } => self.entry_responded(key, ticket, verdict, now),
+            Purpose::Control => {
+                self.control_responded(ticket.request, ticket.serial, &verdict, now);
+                Vec::new()
+            }
+        }
+    }
+
+    /// Takes the entry out of the backlog, applies the verdict to it, and returns what that has settled.
+    fn entry_responded(
+        &mut self,
+        key: BacklogKey,
+        ticket: Ticket<R>,
+        verdict: Verdict<R>,
+        now: Instant,
+    ) -> Vec<Settled<R>> {
+        // The attempt is described first, while the entry still counts against the memory.
+        let Some(attempt) = self.attempt_of(key, &ticket, now) else { return Vec::new() };
         let Some(mut entry) = self.backlog.remove(key) else { return Vec::new() };
-        let is_withdrawn = entry.state == EntryState::Withdrawing;
         entry.state = EntryState::Ready;
         if entry.group.is_some_and(|id| self.backlog.groups[&id].is_explained) {
             entry.blame = Blame::Explained;
         }
+
         // Unless a trial has failed, the verdict applies to its one record, and the rest of the entry keeps waiting.
-        if let Some(rest) = rest
+        if let Purpose::Trial { rest: Some(rest), .. } = ticket.purpose
             && !matches!(verdict, Verdict::Failed(_))
         {
-            let record = entry.part(request);
+            let record = entry.part(ticket.request);
             self.backlog.insert(key, Entry { request: rest, ..entry });
             entry = record;
         }
 
         let group = entry.group;
-        let took = now.saturating_duration_since(sent_at);
-        let failures = entry.failures.count;
-        let response = |failed| Response { failed, took, is_overdue, is_withdrawn };
+        let settled = self.apply_verdict(key, entry, verdict, attempt, now);
+        if group.is_some() {
+            self.backlog.prune(group, now);
+        }
+        self.mark_last_part(key, settled)
+    }
+
+    fn attempt_of(&self, key: BacklogKey, ticket: &Ticket<R>, now: Instant) -> Option<Attempt> {
+        let entry = self.backlog.entries.get(&key)?;
+        Some(Attempt {
+            serial: ticket.serial,
+            took: now.saturating_duration_since(ticket.sent_at),
+            is_trial: matches!(ticket.purpose, Purpose::Trial { .. }),
+            was_full: !self.has_capacity(),
+            is_overdue: self.is_overdue(key, entry, now),
+            is_withdrawn: entry.state == EntryState::Withdrawing,
+        })
+    }
+
+    fn apply_verdict(
+        &mut self,
+        key: BacklogKey,
+        entry: Entry<R>,
+        verdict: Verdict<R>,
+        attempt: Attempt,
+        now: Instant,
+    ) -> Vec<(R, Fate)> {
         let mut settled = Vec::new();
         match verdict {
             Verdict::Stored => {
-                self.handle_accepted(&entry, serial, failures, now);
+                self.handle_accepted(&entry, attempt.serial, now);
                 self.control = Some(entry.request.clone());
                 settled.push((entry.request, Fate::Stored));
             }
             Verdict::PartlyStored { is_any_stored, again } => {
                 if is_any_stored {
-                    self.handle_accepted(&entry, serial, failures, now);
+                    self.handle_accepted(&entry, attempt.serial, now);
                 } else {
                     self.health.works(now);
                 }
@@ -138,45 +212,21 @@ impl<R: Request> Engine<R> {
                 }
                 settled.push((entry.request, Fate::Stored));
             }
-            Verdict::Invalid(why) => {
-                // After a crash, refused repeats may fill the memory behind a failing record. Nothing can be accepted
-                // then, so a response that rejects other records for a known reason has to serve as the proof.
-                if is_trial && self.control.is_none() && was_full {
-                    self.health.accepted(serial, failures, now);
-                } else {
-                    self.health.works(now);
-                }
-                settled.extend(self.handle_invalid(key, entry, why, response(None), now));
-            }
-            Verdict::Failed(failed) if is_trial => {
-                self.health.trial_failed(failed, now, &mut self.rng);
-                if !failed.is_general {
-                    entry.failed_at.get_or_insert(now);
-                }
-                self.count_against_destination(&entry, failed, now);
-                settled.extend(self.put_back(key, entry, response(Some(failed))));
-            }
-            Verdict::Failed(failed) => {
-                // This failure is added to the entry only later, but it already counts for who is to blame.
-                let mut confirmed = entry.failures.confirmed;
-                if entry.failures.can_confirm(self.health.serials) {
-                    confirmed += 1;
-                }
-                if entry.is_suspect() && self.health.noise.explains(confirmed) {
-                    entry.blame = Blame::Explained;
-                }
-                self.count_against_destination(&entry, failed, now);
-                settled.extend(self.handle_failed(key, entry, response(Some(failed)), now));
-            }
+            Verdict::Invalid(why) => settled.extend(self.handle_invalid(key, entry, why, attempt, now)),
+            Verdict::Failed(failed) => settled.extend(self.handle_failed(key, entry, failed, attempt, now)),
         }
+        settled
+    }
 
-        if group.is_some() {
-            self.backlog.prune(group, now);
-        }
+    /// Sets [`Settled::is_last`] on the final part, if the backlog holds no other part of the same pushed request.
+    fn mark_last_part(&self, key: BacklogKey, settled: Vec<(R, Fate)>) -> Vec<Settled<R>> {
         let last = settled.len().saturating_sub(1);
         let is_done = !self.backlog.holds(key.offset);
-        let settle = |(i, (request, fate))| Settled { request, fate, is_last: is_done && i == last };
-        settled.into_iter().enumerate().map(settle).collect()
+        settled
+            .into_iter()
+            .enumerate()
+            .map(|(i, (request, fate))| Settled { request, fate, is_last: is_done && i == last })
+            .collect()
     }
 
     /// Counts a failure as a sign of an outage, unless the entry's records explain it.
@@ -204,8 +254,8 @@ impl<R: Request> Engine<R> {
         self.control.get_or_insert(request);
     }
 
-    fn handle_accepted(&mut self, entry: &Entry<R>, serial: u64, failures: u32, now: Instant) {
-        self.health.accepted(serial, failures, now);
+    fn handle_accepted(&mut self, entry: &Entry<R>, serial: u64, now: Instant) {
+        self.health.accepted(serial, entry.failures.count, now);
         self.relies_on_control = false;
         self.sift_accepted(entry, now);
         let Some(id) = entry.group else { return };
@@ -245,7 +295,7 @@ impl<R: Request> Engine<R> {
 
     /// Puts an entry back, or returns it if the caller has withdrawn it meanwhile.
     fn put_back(&mut self, key: BacklogKey, entry: Entry<R>, response: Response) -> Option<(R, Fate)> {
-        if response.is_withdrawn {
+        if response.attempt.is_withdrawn {
             return Some((entry.request, Fate::Withdrawn));
         }
         self.backlog.insert(key, entry);
@@ -257,10 +307,19 @@ impl<R: Request> Engine<R> {
         key: BacklogKey,
         entry: Entry<R>,
         why: Invalid,
-        response: Response,
+        attempt: Attempt,
         now: Instant,
     ) -> Option<(R, Fate)> {
-        if response.is_withdrawn {
+        // After a crash, refused repeats may fill the memory behind a failing record. Nothing can be accepted
+        // then, so a response that rejects other records for a known reason has to serve as the proof.
+        if attempt.is_trial && self.control.is_none() && attempt.was_full {
+            self.health.accepted(attempt.serial, entry.failures.count, now);
+        } else {
+            self.health.works(now);
+        }
+
+        let response = Response { failed: None, attempt };
+        if attempt.is_withdrawn {
             return self.put_back(key, entry, response);
         }
         if why.cause == Cause::Extras
@@ -272,12 +331,43 @@ impl<R: Request> Engine<R> {
         match self.sift_refused(key, entry, why, now) {
             Sifting::Split => None,
             Sifting::Settled(request, fate) => Some((request, fate)),
-            Sifting::Unchanged(entry) => self.handle_failed(key, *entry, response, now),
+            Sifting::Unchanged(entry) => self.retry_or_search(key, *entry, response, now),
         }
     }
 
-    /// Retries a failed request if its size or the destination may be the cause, and otherwise continues the search.
     fn handle_failed(
+        &mut self,
+        key: BacklogKey,
+        mut entry: Entry<R>,
+        failed: Failed,
+        attempt: Attempt,
+        now: Instant,
+    ) -> Option<(R, Fate)> {
+        let response = Response { failed: Some(failed), attempt };
+        // A trial only tests the destination, so its failure begins no search.
+        if attempt.is_trial {
+            self.health.trial_failed(failed, now, &mut self.rng);
+            if !failed.is_general {
+                entry.failed_at.get_or_insert(now);
+            }
+            self.count_against_destination(&entry, failed, now);
+            return self.put_back(key, entry, response);
+        }
+
+        // This failure is added to the entry only later, but it already counts for who is to blame.
+        let mut confirmed = entry.failures.confirmed;
+        if entry.failures.can_confirm(self.health.serials) {
+            confirmed += 1;
+        }
+        if entry.is_suspect() && self.health.noise.explains(confirmed) {
+            entry.blame = Blame::Explained;
+        }
+        self.count_against_destination(&entry, failed, now);
+        self.retry_or_search(key, entry, response, now)
+    }
+
+    /// Retries a failed request if its size or the destination may be the cause, and otherwise continues the search.
+    fn retry_or_search(
         &mut self,
         key: BacklogKey,
         mut entry: Entry<R>,
@@ -293,55 +383,60 @@ impl<R: Request> Engine<R> {
             return self.put_back(key, entry, response);
         }
         // A failure during an outage is no evidence against the records, and a withdrawn request needs none.
-        if self.health.is_down || failure == Some(Failure::Unreachable) || response.is_withdrawn {
+        if self.health.is_down || failure == Some(Failure::Unreachable) || response.attempt.is_withdrawn {
             entry.failures.count += 1;
-            entry.state = self.pause(&entry, response, now).unwrap_or(EntryState::Ready);
+            entry.state = self.state_until_retry(&entry, response, now);
             return self.put_back(key, entry, response);
         }
 
         let is_confirmed = entry.failures.add(self.health.serials);
-        let bytes = entry.request.bytes();
-        let is_large = !entry.is_single() && !entry.is_explained() && bytes > LEARNT_BYTES_MIN;
-        let is_above_burst = failure == Some(Failure::Limited) && entry.failures.count >= ABOVE_BURST_AFTER;
-        if is_large && (failure == Some(Failure::TooLarge) || is_above_burst) {
-            self.health.learn_limit(LEARNT_BYTES_MIN.max(bytes / 2));
+        if may_exceed_size_limit(&entry, response) {
+            self.health.learn_limit(LEARNT_BYTES_MIN.max(entry.request.bytes() / 2));
             return self.put_back(key, entry, response);
         }
         if response.is_general() {
-            entry.state = self.pause(&entry, response, now).unwrap_or(EntryState::Ready);
+            entry.state = self.state_until_retry(&entry, response, now);
             return self.put_back(key, entry, response);
         }
 
-        let is_unlikely = entry.failures.count >= self.health.noise.unlikely_run(entry.is_suspect())
-            && (is_confirmed || self.health.has_succeeded_within(WORKING_FOR, now));
+        if self.points_to_records(&entry, response, is_confirmed, now) {
+            return self.search(key, entry, response, now);
+        }
+
+        // The failure may be chance. Listing records is slow, and only the retry of an isolated entry needs them.
+        let records = if entry.group.is_some() { entry.request.records() } else { Vec::new() };
+        self.charge_group(&mut entry, response, now);
+        self.take_step(key, entry, Step::Retry, &records, response, now)
+    }
+
+    /// Whether the records of an entry are a likelier cause of its latest failure than chance.
+    fn points_to_records(&self, entry: &Entry<R>, response: Response, is_confirmed: bool, now: Instant) -> bool {
+        let has_failed_often = entry.failures.count >= self.health.noise.unlikely_run(entry.is_suspect());
+        let destination_works = is_confirmed || self.health.has_succeeded_within(WORKING_FOR, now);
         // A source that has spent its search budget on this response is expected to cause it again.
-        let is_expected =
-            entry.group.map(GroupId::source).is_some_and(|source| self.is_budget_spent(source, response, now));
-        let is_invalid = failure.is_none();
-        let is_suspect = is_invalid || is_unlikely || is_expected || self.is_left_over(&entry);
+        let is_expected = entry.group.is_some_and(|id| self.is_budget_spent(id.source(), response, now));
+        response.blames_records() || (has_failed_often && destination_works) || is_expected || self.is_left_over(entry)
+    }
+
+    /// Makes an entry a suspect, and takes the next step towards its records that are at fault.
+    fn search(&mut self, key: BacklogKey, mut entry: Entry<R>, response: Response, now: Instant) -> Option<(R, Fate)> {
         // An unknown response may be about the exemplars, which must not decide the fate of their samples.
-        if is_suspect
-            && matches!(failure, Some(Failure::Refused | Failure::ServerError))
+        if matches!(response.failure(), Some(Failure::Refused | Failure::ServerError))
             && let Some(request) = entry.request.without_extras()
         {
             return self.put_back(key, Entry { request, ..entry }, response);
         }
 
-        let records = if is_suspect || entry.group.is_some() { entry.request.records() } else { Vec::new() };
-        if is_suspect && records.len() <= 1 {
+        let records = entry.request.records();
+        if records.len() <= 1 {
             entry.extent = entry.extent.max(Extent::Single);
         }
         self.charge_group(&mut entry, response, now);
-        let step = if is_suspect {
-            let is_explained = is_invalid || self.health.noise.explains(entry.failures.confirmed);
-            entry.blame = entry.blame.max(if is_explained { Blame::Explained } else { Blame::Suspect });
-            self.isolate(&mut entry, &records, response, now);
-            self.decide(&entry, &records, response, now)
-        } else {
-            Step::Retry
-        };
-        let needs_proof = entry.is_suspect() || self.relies_on_control;
-        self.health.awaits_proof |= needs_proof && matches!(step, Step::Retry);
+        let is_explained = response.blames_records() || self.health.noise.explains(entry.failures.confirmed);
+        entry.blame = entry.blame.max(if is_explained { Blame::Explained } else { Blame::Suspect });
+        self.isolate(&mut entry, &records, response, now);
+
+        let step = self.decide(&entry, &records, response, now);
         self.take_step(key, entry, step, &records, response, now)
     }
 
@@ -390,7 +485,10 @@ impl<R: Request> Engine<R> {
             Step::Split if is_sampled => self.backlog.insert_samples(key, entry, records),
             Step::Split => self.backlog.insert_halves(key, entry, records),
             Step::Retry => {
-                entry.state = self.pause(&entry, response, now).unwrap_or(EntryState::Ready);
+                if entry.is_suspect() || self.relies_on_control {
+                    self.health.awaits_proof = true;
+                }
+                entry.state = self.state_until_retry(&entry, response, now);
                 self.backlog.insert(key, entry);
             }
         }
@@ -427,7 +525,7 @@ impl<R: Request> Engine<R> {
         group.refill(now);
         group.failures.add(self.health.serials);
         group.is_explained |= self.health.noise.explains(group.failures.confirmed);
-        group.failed(response.failure(), entry.is_single(), response.took, now);
+        group.failed(response.failure(), entry.is_single(), response.attempt.took, now);
         // The change of extent makes each record count once, however often it fails.
         if entry.extent == Extent::Single {
             entry.extent = Extent::FailedAlone;
@@ -469,55 +567,75 @@ impl<R: Request> Engine<R> {
     /// Chooses the next step of the search for a suspect. One without a group still has several sources.
     fn decide(&self, entry: &Entry<R>, records: &[Record], response: Response, now: Instant) -> Step {
         let Some(group) = entry.group.map(|id| &self.backlog.groups[&id]) else { return Step::Split };
-        let noise = &self.health.noise;
-        let failure = response.failure();
-        let is_overdue = response.is_overdue;
+        let search = self.search_state(group, records, response, now);
+        if entry.is_single() || search.fails_entirely {
+            return if self.may_stop_retrying(entry, search, response, now) { Step::Reject } else { Step::Retry };
+        }
+
+        // The request may have valid records too, so giving it up is the last resort.
+        if !search.is_over {
+            return Step::Split;
+        }
+        // A record of the source has failed alone, and may soon become the precedent that this request lacks.
+        let awaits_precedent = !search.has_precedent
+            && group.failed_singles() > 0
+            && entry.failures.confirmed < self.health.noise.proof_without_precedent();
+        if awaits_precedent && !response.blames_records() {
+            return Step::Retry;
+        }
+        // Without a precedent the request may fail for its size, and then its parts would be accepted.
+        let may_give_up = search.has_precedent || search.is_budget_spent;
+        if !may_give_up || response.failure() == Some(Failure::TooLarge) {
+            return Step::Split;
+        }
+        if self.may_stop_retrying(entry, search, response, now) { Step::GiveUp } else { Step::Retry }
+    }
+
+    fn search_state(&self, group: &IsolatedGroup, records: &[Record], response: Response, now: Instant) -> SearchState {
+        let is_overdue = response.attempt.is_overdue;
         let source = records.first().map_or(0, |record| record.source);
-        let has_precedent = self.precedents.contains(source, response.hash(), now);
-        let fails_entirely = group.fails_with_all(records, noise, now) && (is_overdue || failure.is_none());
-        let is_exhausted = group.out_of_credit_until().is_some() || self.backlog.entries.len() >= 2 * REQUESTS_MAX;
-        let is_spent = self.is_budget_spent(source, response, now);
-        let is_search_over = fails_entirely || (is_overdue && is_exhausted) || is_spent;
+        let fails_entirely =
+            group.fails_with_all(records, &self.health.noise, now) && (is_overdue || response.blames_records());
+        let lacks_credit_or_room =
+            group.out_of_credit_until().is_some() || self.backlog.entries.len() >= 2 * REQUESTS_MAX;
+        let is_budget_spent = self.is_budget_spent(source, response, now);
+        SearchState {
+            has_precedent: self.precedents.contains(source, response.hash(), now),
+            fails_entirely,
+            is_budget_spent,
+            is_over: fails_entirely || (is_overdue && lacks_credit_or_room) || is_budget_spent,
+        }
+    }
 
-        let may_have_valid_records = !entry.is_single() && !fails_entirely;
-        if may_have_valid_records {
-            if !is_search_over {
-                return Step::Split;
-            }
-            // Without a precedent the request may fail for its size, and then its parts would be accepted.
-            let awaits_precedent =
-                group.failed_singles() > 0 && entry.failures.confirmed < noise.proof_without_precedent();
-            if failure.is_some() && !has_precedent && awaits_precedent {
-                return Step::Retry;
-            }
-            let may_give_up = has_precedent || is_spent;
-            if !may_give_up || failure == Some(Failure::TooLarge) {
-                return Step::Split;
-            }
+    /// Whether the records of an entry are proven to cause its failures, and a transient failure has had time to end.
+    fn may_stop_retrying(&self, entry: &Entry<R>, search: SearchState, response: Response, now: Instant) -> bool {
+        if response.blames_records() {
+            return true;
+        }
+        if response.failure().is_some_and(Failure::is_transient) && !response.attempt.is_overdue {
+            return false;
         }
 
-        let has_own_proof = entry.failures.confirmed >= noise.proof(has_precedent || fails_entirely);
-        let is_proven = has_own_proof
-            || (is_search_over && has_precedent && self.health.has_succeeded_within(EXPLAINED_FOR, now))
-            || (failure == Some(Failure::Refused) && self.is_left_over(entry));
-        match failure {
-            Some(_) if !is_proven => Step::Retry,
-            Some(failure) if failure.is_transient() && !is_overdue => Step::Retry,
-            _ if may_have_valid_records => Step::GiveUp,
-            _ => Step::Reject,
-        }
+        let needs_less_proof = search.has_precedent || search.fails_entirely;
+        let has_own_proof = entry.failures.confirmed >= self.health.noise.proof(needs_less_proof);
+        has_own_proof
+            || (search.is_over && search.has_precedent && self.health.has_succeeded_within(EXPLAINED_FOR, now))
+            || (response.failure() == Some(Failure::Refused) && self.is_left_over(entry))
     }
 
     /// Whether everything else was accepted and only single records like this one keep failing. On a quiet system no
     /// further request comes that could complete the usual proof.
     fn is_left_over(&self, entry: &Entry<R>) -> bool {
-        // A record that first failed after the last accepted request may have failed because of an outage.
-        let has_failed_alone =
-            |entry: &Entry<R>| entry.is_single() && entry.is_explained() && self.health.succeeded_at > entry.failed_at;
+        let is_noise_low = self.health.noise.explains(1);
         self.health.trials >= LEFT_OVER_TRIALS
-            && self.health.noise.explains(1)
-            && has_failed_alone(entry)
-            && self.backlog.entries.values().all(has_failed_alone)
+            && is_noise_low
+            && self.is_explained_single(entry)
+            && self.backlog.entries.values().all(|other| self.is_explained_single(other))
+    }
+
+    fn is_explained_single(&self, entry: &Entry<R>) -> bool {
+        // A record that first failed after the last accepted request may have failed because of an outage.
+        entry.is_single() && entry.is_explained() && self.health.succeeded_at > entry.failed_at
     }
 
     /// Returns whether an entry is to be split into sample series instead of halves, which a group does only once.
@@ -530,39 +648,34 @@ impl<R: Request> Engine<R> {
         true
     }
 
-    /// Returns the state of an entry that has to pause before its next attempt.
-    /// It is retried at `soon` if another request is accepted meanwhile, and otherwise at `due`.
-    fn pause(&mut self, entry: &Entry<R>, response: Response, now: Instant) -> Option<EntryState> {
-        let failed = response.failed?;
+    /// Returns the state in which a failed entry waits for its next attempt. One that pauses is retried at `soon` if
+    /// another request is accepted meanwhile, and otherwise at `due`.
+    fn state_until_retry(&mut self, entry: &Entry<R>, response: Response, now: Instant) -> EntryState {
+        let Some(failed) = response.failed else { return EntryState::Ready };
         if let Some(pause) = requested_pause(failed.retry_after, &mut self.rng) {
-            return Some(EntryState::Pausing { soon: now + pause, due: now + pause });
+            return EntryState::Pausing { soon: now + pause, due: now + pause };
         }
 
         let is_limited = failed.failure == Failure::Limited;
-        let first = match (entry.is_explained() && self.health.noise.explains(entry.failures.count), is_limited) {
-            (true, _) => WORKING_FOR,
-            (false, true) => FIRST_PAUSE,
-            (false, false) => QUICK_PAUSE,
+        let first_pause = if entry.is_explained() && self.health.noise.explains(entry.failures.count) {
+            WORKING_FOR
+        } else if is_limited {
+            FIRST_PAUSE
+        } else {
+            QUICK_PAUSE
         };
-        let due = backoff(first, entry.failures.unconfirmed, &mut self.rng);
-        // An entry that is still retried after its proof is complete backs off even while others are accepted.
-        let beyond_proof = entry.failures.confirmed.saturating_sub(self.health.noise.proof_without_precedent());
-
-        // A round-robin load balancer could route every attempt between two accepted requests to a broken replica. A
-        // run of attempts without a pause reaches each replica.
-        let Failures { confirmed, unconfirmed, .. } = entry.failures;
-        // Under a rate limit, such runs are sent only when a single record keeps failing.
-        let may_run = !is_limited || (entry.is_single() && confirmed > RUN_EVERY);
-        let is_in_run = confirmed % RUN_EVERY == RUN_EVERY - 1 && unconfirmed < RUN_LENGTH;
-        if may_run && is_in_run {
-            return None;
+        let due = backoff(first_pause, entry.failures.unconfirmed, &mut self.rng);
+        if is_in_unpaused_run(entry, failed.failure) {
+            return EntryState::Ready;
         }
 
+        // An entry that is still retried after its proof is complete backs off even while others are accepted.
+        let beyond_proof = entry.failures.confirmed.saturating_sub(self.health.noise.proof_without_precedent());
         let soon = if is_limited || beyond_proof > 0 {
             backoff(FIRST_PAUSE, beyond_proof, &mut self.rng)
         } else {
             QUICK_PAUSE.mul_f64(2.0 * self.rng.f64())
         };
-        Some(EntryState::Pausing { soon: now + soon, due: now + due.max(soon) })
+        EntryState::Pausing { soon: now + soon, due: now + due.max(soon) }
     }
 }

@@ -1,6 +1,9 @@
 //! Splits requests to find the records that fail, to fit a size limit, and to separate isolated sources.
 //!
 //! A split is described by `part_of`, which gives each record the number of its part; see [`Request::partition`].
+//!
+//! The parts of a request are ordered by their *places* in the backlog, and an entry owns a *span* of places for its
+//! own parts. For example, halving one stream at place 0 with span 8 gives entries at places 0 and 4, each with span 4.
 
 use crate::backlog::{Backlog, BacklogKey};
 use crate::entry::{Blame, Entry, Extent};
@@ -39,28 +42,47 @@ fn halves_by(records: &[Record], key: impl Fn(&Record) -> u64) -> Option<Vec<usi
     Some(numbers.iter().map(|number| if *number < second_half_from { 0 } else { 1 }).collect())
 }
 
+/// How an entry is split in two.
+struct Halving {
+    part_of: Vec<usize>,
+    /// The number of places by which the second half follows the first.
+    distance: u64,
+    /// The span of each half.
+    span: u64,
+}
+
+impl Halving {
+    /// Returns `None` if the records cannot be halved within `span`.
+    fn of(records: &[Record], span: u64) -> Option<Halving> {
+        let by_key = halves_by(records, |record| record.source).or_else(|| halves_by(records, |record| record.stream));
+        if let Some(part_of) = by_key {
+            // These halves have no stream in common, so they share a place and may be sent concurrently.
+            return Some(Halving { part_of, distance: 0, span });
+        }
+        if records.len() < 2 || span < 2 {
+            return None;
+        }
+
+        // The halves of one stream must be sent in order.
+        let part_of = (0..records.len()).map(|i| if i < records.len() / 2 { 0 } else { 1 }).collect();
+        Some(Halving { part_of, distance: span / 2, span: span / 2 })
+    }
+}
+
 impl<R: Request> Backlog<R> {
     /// Inserts the halves of an entry: by source, else by series, else in order. An entry that cannot be split is
     /// inserted as a single record.
     pub(crate) fn insert_halves(&mut self, key: BacklogKey, entry: Entry<R>, records: &[Record]) {
-        let by_key = halves_by(records, |record| record.source).or_else(|| halves_by(records, |record| record.stream));
-        // Halves without a common stream share a place in the backlog. The halves of one stream must be sent in order,
-        // so each gets half of the entry's places, and the second begins `step` places later.
-        let step = if by_key.is_some() { 0 } else { entry.span / 2 };
-        let part_of = if step > 0 && records.len() > 1 {
-            Some((0..records.len()).map(|i| if i < records.len() / 2 { 0 } else { 1 }).collect())
+        if let Some(Halving { part_of, distance, span }) = Halving::of(records, entry.span)
+            && let Some(halves) = entry.request.partition(&part_of, 2)
+        {
+            for (half, place) in halves.into_iter().zip([key.place, key.place + distance]) {
+                let mut half_key = key;
+                half_key.place = place;
+                self.insert(half_key, Entry { span, ..entry.part(half) });
+            }
         } else {
-            by_key
-        };
-        let Some(halves) = part_of.and_then(|part_of| entry.request.partition(&part_of, 2)) else {
-            return self.insert(key, Entry { extent: entry.extent.max(Extent::Single), ..entry });
-        };
-
-        for (half, place) in halves.into_iter().zip([key.place, key.place + step]) {
-            let span = if step > 0 { step } else { entry.span };
-            let mut key = key;
-            key.place = place;
-            self.insert(key, Entry { span, ..entry.part(half) });
+            self.insert(key, Entry { extent: entry.extent.max(Extent::Single), ..entry });
         }
     }
 

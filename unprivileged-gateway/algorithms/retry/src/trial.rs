@@ -18,6 +18,43 @@ struct Candidates {
     count: u64,
 }
 
+/// The candidates of each source, in the order in which the sources occur in the backlog.
+#[derive(Default)]
+struct CandidatesBySource {
+    sources: Vec<Candidates>,
+    index_of_source: HashMap<u64, usize>,
+}
+
+impl CandidatesBySource {
+    fn add(&mut self, source: u64, candidate: Candidate, rng: &mut Rng) {
+        let index = *self.index_of_source.entry(source).or_insert(self.sources.len());
+        if index == self.sources.len() {
+            self.sources.push(Candidates { first: candidate, random: candidate, count: 0 });
+        }
+
+        let candidates = &mut self.sources[index];
+        candidates.count += 1;
+        // This is reservoir sampling: each record of the source is equally likely to remain.
+        if rng.u64(..candidates.count) == 0 {
+            candidates.random = candidate;
+        }
+    }
+
+    /// Trials alternate between the oldest and the newest sources, because failing records collect at the front. Five
+    /// sources come in the order 0, 4, 1, 3, 2. The first round takes their first records, and later ones random ones.
+    fn for_trial(&self, trial: u32) -> Option<Candidate> {
+        let count = self.sources.len();
+        if count == 0 {
+            return None;
+        }
+
+        let round = trial as usize / count;
+        let turn = trial as usize % count;
+        let candidates = &self.sources[if turn.is_multiple_of(2) { turn / 2 } else { count - 1 - turn / 2 }];
+        Some(if round == 0 { candidates.first } else { candidates.random })
+    }
+}
+
 /// The streams that a pass over the backlog has seen so far.
 #[derive(Default)]
 struct SeenStreams(HashMap<u64, SeenStream>);
@@ -62,8 +99,7 @@ pub fn take_record<R: Request>(request: &R, index: usize) -> (R, Option<R>) {
 impl<R: Request> Backlog<R> {
     /// Chooses the record for trial number `trial`, counted from 0. `failure` is the kind of the last failure.
     pub(crate) fn choose_trial(&self, trial: u32, failure: Failure, order: Order, rng: &mut Rng) -> Option<Candidate> {
-        let mut sources = Vec::<Candidates>::new();
-        let mut numbers = HashMap::new();
+        let mut candidates = CandidatesBySource::default();
         let mut streams = SeenStreams::default();
         for (key, entry) in &self.entries {
             let is_throttled = entry.group.is_some_and(|id| self.groups[&id].pace.is_some());
@@ -80,27 +116,9 @@ impl<R: Request> Backlog<R> {
                 if failure == Failure::Unreachable {
                     return Some(candidate);
                 }
-
-                let number = *numbers.entry(record.source).or_insert_with(|| {
-                    sources.push(Candidates { first: candidate, random: candidate, count: 0 });
-                    sources.len() - 1
-                });
-                let source = &mut sources[number];
-                source.count += 1;
-                // This is reservoir sampling: each record of the source is equally likely to remain.
-                if rng.u64(..source.count) == 0 {
-                    source.random = candidate;
-                }
+                candidates.add(record.source, candidate, rng);
             }
         }
-        if sources.is_empty() {
-            return None;
-        }
-
-        // The turns alternate between the oldest and the newest sources, because failing records collect at the front.
-        let round = trial as usize / sources.len();
-        let turn = trial as usize % sources.len();
-        let source = &sources[if turn.is_multiple_of(2) { turn / 2 } else { sources.len() - 1 - turn / 2 }];
-        Some(if round == 0 { source.first } else { source.random })
+        candidates.for_trial(trial)
     }
 }
