@@ -4,6 +4,9 @@
 //! whose side is a prime, and a request takes one line through it: its wave is the slope, and its number in the wave is
 //! the offset. Lines with the same slope never meet, and lines with different slopes always do. A slope comes again
 //! after [`SIDE`] waves, and the waves in between order those two.
+//!
+//! A *wave* is a set of requests that have no series in common. With a side of 3, the requests of wave 0 would get the
+//! queues {1, 4, 7}, {2, 5, 8} and {3, 6, 9}. A request of wave 1 with {1, 5, 9} shares one queue with each of them.
 
 /// The side of the square of queues, which is also the maximum number of requests in flight.
 const SIDE: u64 = 31;

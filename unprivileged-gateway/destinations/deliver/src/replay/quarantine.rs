@@ -16,9 +16,12 @@ use wal::inspect::LogView;
 
 /// A destination and signal during a replay.
 enum ReplayDestination {
-    /// The set holds the tenants that are unavailable. The name is empty for a destination that chooses none.
-    Open(Box<ReplaySender>, BTreeSet<String>),
-    Closed,
+    Ready {
+        sender: Box<ReplaySender>,
+        /// These get no further items. The name is empty for a destination that chooses no tenant.
+        unavailable_tenants: BTreeSet<String>,
+    },
+    SetupFailed,
 }
 
 struct Replay<'a> {
@@ -55,22 +58,23 @@ impl Replay<'_> {
         row.destination.clone_from(&header.destination);
         let destination = self.destinations.entry((header.destination.clone(), header.signal.clone()));
         let destination = destination.or_insert_with(|| match open(self.config, self.store, header) {
-            Ok(sender) => ReplayDestination::Open(Box::new(sender), BTreeSet::new()),
+            Ok(sender) => ReplayDestination::Ready { sender: Box::new(sender), unavailable_tenants: BTreeSet::new() },
             Err(why) => {
                 row.why.get_or_insert(why);
-                ReplayDestination::Closed
+                ReplayDestination::SetupFailed
             }
         });
-        let outcome = match destination {
-            ReplayDestination::Open(sender, closed) if !closed.contains(&header.tenant) => {
-                sender.send(header, bytes).await
-            }
-            ReplayDestination::Open(..) | ReplayDestination::Closed => {
-                row.left += 1;
-                return false;
-            }
+
+        let ReplayDestination::Ready { sender, unavailable_tenants } = destination else {
+            row.left += 1;
+            return false;
         };
-        match outcome {
+        if unavailable_tenants.contains(&header.tenant) {
+            row.left += 1;
+            return false;
+        }
+
+        match sender.send(header, bytes).await {
             Outcome::Taken => {
                 row.sent += 1;
                 row.records += header.items;
@@ -81,9 +85,7 @@ impl Replay<'_> {
                 row.why.get_or_insert(why);
             }
             Outcome::Closed(why) => {
-                if let ReplayDestination::Open(_, closed) = destination {
-                    closed.insert(header.tenant.clone());
-                }
+                unavailable_tenants.insert(header.tenant.clone());
                 row.left += 1;
                 row.why.get_or_insert(why);
             }

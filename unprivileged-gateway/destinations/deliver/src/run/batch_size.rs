@@ -3,6 +3,9 @@
 //! Loki's pushes are limited by their encoded size, which may be many times the stored size or a fraction of it. The
 //! ratio is therefore learned from the recent batches. Limitation: a batch consists of whole frames, so the pushes of
 //! very large frames are less full.
+//!
+//! The *worth* of a push is the stored size that fills it. For example, if 100 KiB in the WAL have become 400 KiB of
+//! pushes, a push of 1 MiB is worth about 250 KiB, and a batch is planned as one to four times that.
 
 use crate::push::PLANNED_BYTES;
 use store::reader::BATCH_BYTES;

@@ -15,6 +15,8 @@
 //! A line of a file may begin in one frame and end in another. The cursor then stays where the line began and
 //! `sent_upto` records how far delivery got. After a restart, the frames in between are read only for unfinished lines.
 //! The same holds for the window in which repeats are counted.
+//!
+//! A *review* is the periodic work that visits all tenants. A loop is *current* until another one has replaced it.
 
 mod batch_size;
 pub(crate) mod concurrency_limit;
@@ -121,6 +123,15 @@ enum Done {
     Sampled(TenantName, Box<Response>),
     /// The gateway stopped first.
     Nothing,
+}
+
+/// Which commits to the WAL wake the loop, so that it schedules its next read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum AwaitedCommit {
+    None,
+    Any,
+    /// Only a commit that completes [`Committer::BATCH_BYTES`] of new frames.
+    FullBatch,
 }
 
 type Work = FuturesUnordered<Pin<Box<dyn Future<Output = Done>>>>;
@@ -261,23 +272,13 @@ impl DestinationLoop {
             self.setup.ledger.idle();
         }
 
-        // Between reviews, only the first problem and the end of all problems are reported.
         if now < self.review_at {
-            let is_over = is_finished && self.disk_shares.refused.is_empty();
-            let has_changed = if self.reports.has_problems { is_over } else { has_failed };
-            if has_changed {
-                self.tidy_tenants(now);
-                self.report_problems(now);
-            }
+            self.report_between_reviews(has_failed, is_finished, now);
             self.review_at = self.review_at.min(now + REVIEW_EVERY);
             return;
         }
 
-        // Frame 0 selects the oldest batch. Progress is worth saving only if the cursor has stayed there for a while.
-        let oldest_batch_read_at = self.tracker.read_at(0);
-        if oldest_batch_read_at.is_some_and(|at| now >= at + REVIEW_EVERY) {
-            self.save_progress();
-        }
+        self.save_progress_if_cursor_lags(now);
         self.pass_segment();
         self.apply_operators_rules();
         self.tidy_tenants(now);
@@ -286,8 +287,27 @@ impl DestinationLoop {
 
         let metadata_at = self.collect_metadata(now);
         let is_idle = is_finished && self.tracker.is_empty() && !self.reports.has_problems;
-        let idle_until = metadata_at.unwrap_or(now + IDLE_REVIEW_EVERY).min(now + IDLE_REVIEW_EVERY);
-        self.review_at = if is_idle { idle_until.max(now + REVIEW_EVERY) } else { now + REVIEW_EVERY };
+        let earliest = now + REVIEW_EVERY;
+        let latest = now + IDLE_REVIEW_EVERY;
+        self.review_at = if is_idle { metadata_at.unwrap_or(latest).clamp(earliest, latest) } else { earliest };
+    }
+
+    /// Reports only the first problem, and the end of all problems.
+    fn report_between_reviews(&mut self, has_failed: bool, is_finished: bool, now: Instant) {
+        let problems_begin = !self.reports.has_problems && has_failed;
+        let problems_end = self.reports.has_problems && is_finished && self.disk_shares.refused.is_empty();
+        if problems_begin || problems_end {
+            self.tidy_tenants(now);
+            self.report_problems(now);
+        }
+    }
+
+    /// Progress is worth saving only if the cursor has stayed at the oldest batch for a while.
+    fn save_progress_if_cursor_lags(&mut self, now: Instant) {
+        // Frame 0 selects the oldest batch.
+        if self.tracker.read_at(0).is_some_and(|at| now >= at + REVIEW_EVERY) {
+            self.save_progress();
+        }
     }
 
     /// Frees what the tenants no longer need.
@@ -321,6 +341,19 @@ impl DestinationLoop {
         if has_work { now } else { timers.into_iter().flatten().fold(self.review_at, Instant::min) }
     }
 
+    fn awaited_commit(&mut self, now: Instant) -> AwaitedCommit {
+        let is_read_due = !self.main.is_caught_up || self.main.read_at.is_some_and(|at| at <= now);
+        if is_read_due {
+            return AwaitedCommit::None;
+        }
+        // Once a read is scheduled, only a larger amount of new frames can make it due earlier.
+        if self.main.read_at.is_some() && self.enough_bytes() >= Committer::BATCH_BYTES {
+            AwaitedCommit::FullBatch
+        } else {
+            AwaitedCommit::Any
+        }
+    }
+
     /// Waits for a finished operation, for new records, or for the next timer.
     async fn wait(&mut self, work: &mut Work) {
         let now = telemetry::now();
@@ -333,17 +366,14 @@ impl DestinationLoop {
             window_ends = None;
         }
 
-        let waits_for_more = self.main.is_caught_up && self.main.read_at.is_none_or(|at| at > now);
-        // Once a read is scheduled, only a larger amount of new frames can make it due earlier.
-        let waits_for_batch =
-            waits_for_more && self.main.read_at.is_some() && self.enough_bytes() >= Committer::BATCH_BYTES;
+        let awaited = self.awaited_commit(now);
         let mut batches = self.setup.shard().committer.batches();
         let setup = &mut self.setup;
         tokio::select! {
             biased;
             () = setup.stop.cancelled() => {}
-            _ = setup.rounds.changed(), if waits_for_more && !waits_for_batch => self.schedule_read(),
-            _ = batches.changed(), if waits_for_batch => self.schedule_read(),
+            _ = setup.rounds.changed(), if awaited == AwaitedCommit::Any => self.schedule_read(),
+            _ = batches.changed(), if awaited == AwaitedCommit::FullBatch => self.schedule_read(),
             () = timer(idle_lines, now) => {
                 setup.note_activity();
                 self.idle_lines.append(&setup.log, now_ns());

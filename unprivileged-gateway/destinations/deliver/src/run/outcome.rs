@@ -3,6 +3,9 @@
 //! Invariant: an item counts as sent only if a response has confirmed its request, and has not named it as rejected.
 //!
 //! A *control* request is one that the engine sends only to test the backend. Its records are not counted.
+//!
+//! A response *names* records if it says which ones it has not stored. A request is *settled* when the engine no longer
+//! holds it. A *portion* is one tenant's part of a read, from which its requests were encoded.
 
 use super::DestinationLoop;
 use super::overtaking::Accepted;
@@ -14,7 +17,7 @@ use crate::push::{Content, Push};
 use crate::response::Response;
 use metrics::remote_write::ItemCounts;
 use net::http::Stage;
-use retry::{Failure, Fate, Meaning, Settled, Ticket, Verdict};
+use retry::{Failure, Fate, Meaning, Settled, Throttle, Ticket, Verdict};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use store::{Outcome, QuarantineItem};
@@ -48,7 +51,7 @@ impl DestinationLoop {
     pub(super) fn responded(&mut self, Exchange { tenant: name, ticket, response, took }: Exchange) {
         let now = telemetry::now();
         let push = ticket.request().clone();
-        let is_first_attempt = ticket.retries() == 0;
+        let first_attempt_took = if ticket.retries() == 0 { Some(took) } else { None };
         if let Some(portion) = self.portion(&name, push.portion)
             && !ticket.is_control()
         {
@@ -56,51 +59,63 @@ impl DestinationLoop {
             portion.attempts = Attempts::Answered;
         }
 
-        let named = self.named_entries(&name, &push, &response, ticket.is_control());
-        let Judgement { verdict, named_items } =
-            named.unwrap_or_else(|| Judgement { verdict: verdict_of(&push, &response), named_items: 0 });
+        let Judgement { verdict, named_items } = self.judge(&name, &push, &response, ticket.is_control());
         let failure = if let Verdict::Failed(failed) = &verdict { Some(failed.failure) } else { None };
-        let is_rest_stored = matches!(verdict, Verdict::Invalid(invalid) if invalid.is_rest_stored);
-        if is_rest_stored || matches!(verdict, Verdict::Stored | Verdict::PartlyStored { is_any_stored: true, .. }) {
+        if has_stored_any(&verdict) {
             self.setup.ledger.succeeded();
         }
         // A success or a lasting failure shows that the destination reads requests.
         self.outages.was_read = failure.is_none_or(|failure| !failure.is_transient());
         let error = if failure.is_some() { Some(response.text.as_str()) } else { None };
         self.note_response(&name, error, took);
-        self.pace_backlog(&name, &push, failure, if is_first_attempt { Some(took) } else { None });
+        self.pace_backlog(&name, &push, failure, first_attempt_took);
 
         let Some(tenant) = self.tenants.get_mut(&name) else { return };
         for settled in tenant.engine.respond(ticket, verdict, now) {
-            let request = &settled.request;
-            match settled.fate {
-                Fate::Stored => self.stored(&name, request, &response, named_items),
-                Fate::Rejected => self.reject(&name, request, response.reason(), &response.text, request.items),
-                Fate::Unconfirmed => self.unconfirmed(&name, request, &response),
-                Fate::OverLimit => self.reject(&name, request, STREAM_LIMITED, &response.text, request.items),
-                Fate::Withdrawn => self.set_aside(&name, request),
-            }
-            self.finish(&name, &settled);
+            self.count_settled(&name, &settled, &response, named_items);
         }
         self.apply_rules(&name);
 
-        let Some(Tenant { engine, concurrency, .. }) = self.tenants.get_mut(&name) else { return };
-        if let Some(limit) = concurrency {
-            match failure {
-                Some(failure) if engine.is_down() || failure == Failure::Limited => limit.failed(),
-                None if is_first_attempt && response.is_plain_success() => {
-                    limit.succeeded(took, push.tally().items(), engine.has_queue());
-                }
-                _ => {}
-            }
-            engine.set_concurrency(limit.limit());
-            self.setup.ledger.account().remote.parallel(limit.limit(), limit.wanted());
-        }
-
+        self.adapt_concurrency(&name, &push, &response, failure, first_attempt_took);
         if let Some(failure) = failure {
             self.setup.ledger.account().remote.retried(push.tally());
             self.note_failure(&name, failure, response);
         }
+    }
+
+    fn count_settled(&mut self, name: &TenantName, settled: &Settled<Push>, response: &Response, named_items: u64) {
+        let request = &settled.request;
+        match settled.fate {
+            Fate::Stored => self.stored(name, request, response, named_items),
+            Fate::Rejected => self.reject(name, request, response.reason(), &response.text, request.items),
+            Fate::Unconfirmed => self.unconfirmed(name, request, response),
+            Fate::OverLimit => self.reject(name, request, STREAM_LIMITED, &response.text, request.items),
+            Fate::Withdrawn => self.set_aside(name, request),
+        }
+        self.finish(name, settled);
+    }
+
+    /// Adapts the tenant's limit of concurrent requests, if it has one. `took` is `None` for a retried request.
+    fn adapt_concurrency(
+        &mut self,
+        name: &TenantName,
+        push: &Push,
+        response: &Response,
+        failure: Option<Failure>,
+        took: Option<Duration>,
+    ) {
+        let Some(Tenant { engine, concurrency: Some(limit), .. }) = self.tenants.get_mut(name) else { return };
+        if let Some(failure) = failure {
+            if engine.is_down() || failure == Failure::Limited {
+                limit.failed();
+            }
+        } else if let Some(took) = took
+            && response.is_plain_success()
+        {
+            limit.succeeded(took, push.tally().items(), engine.has_queue());
+        }
+        engine.set_concurrency(limit.limit());
+        self.setup.ledger.account().remote.parallel(limit.limit(), limit.wanted());
     }
 
     /// Adapts the reads of an overtaken backlog to a response. `took` is `None` for a request that was retried.
@@ -144,23 +159,30 @@ impl DestinationLoop {
         });
     }
 
-    /// Handles the records that a response names or leaves unconfirmed. Returns `None` if there are none.
-    fn named_entries(
+    /// Returns the verdict for the engine. Records that the response names or leaves in doubt get their remedies here.
+    fn judge(&mut self, name: &TenantName, push: &Push, response: &Response, is_control: bool) -> Judgement {
+        let Some(PartialResult { named, is_any_stored }) = self.partial_result(name, push, response) else {
+            return Judgement { verdict: verdict_of(push, response), named_items: 0 };
+        };
+        let named_items = named.iter().map(|named| named.push.items).sum();
+        let again = if is_control { Vec::new() } else { self.apply_remedies(name, named, response, is_any_stored) };
+        Judgement { verdict: Verdict::PartlyStored { is_any_stored, again }, named_items }
+    }
+
+    fn partial_result(&self, name: &TenantName, push: &Push, response: &Response) -> Option<PartialResult> {
+        self.tenants.get(name)?.encoder.borrow_mut().partial_result(name, push, response)
+    }
+
+    /// Quarantines the named records that have no remedy. Returns the others as pushes to send again, each with the
+    /// throttle that delays it, if any.
+    fn apply_remedies(
         &mut self,
         name: &TenantName,
-        push: &Push,
+        named: Vec<Named>,
         response: &Response,
-        is_control: bool,
-    ) -> Option<Judgement> {
-        let encoder = self.tenants.get(name)?.encoder.clone();
-        let PartialResult { named, is_any_stored } = encoder.borrow_mut().partial_result(name, push, response)?;
-        let named_items = named.iter().map(|named| named.push.items).sum();
-        // The pushes to send again, each with the throttle that delays it, if any.
+        is_any_stored: bool,
+    ) -> Vec<(Push, Option<Throttle>)> {
         let mut again = Vec::new();
-        if is_control {
-            return Some(Judgement { verdict: Verdict::PartlyStored { is_any_stored, again }, named_items });
-        }
-
         for Named { push, remedy, reason, text, .. } in named {
             let mut described = Response { message: text, ..response.clone() };
             // This makes `described.text`, which is shown to operators, from the message about these records.
@@ -170,7 +192,9 @@ impl DestinationLoop {
                 Remedy::None => self.reject(name, &push, reason, &described.text, push.items),
                 Remedy::Again => again.push((push, None)),
                 Remedy::Reduced => {
-                    if let Some(warning) = encoder.borrow_mut().reduce() {
+                    if let Some(tenant) = self.tenants.get(name)
+                        && let Some(warning) = tenant.encoder.borrow_mut().reduce()
+                    {
                         tracing::warn!(destination = %self.setup.id, answer = described.text, "{warning}");
                     }
                     self.tracker.count_cut(push.items);
@@ -183,7 +207,7 @@ impl DestinationLoop {
                 }
             }
         }
-        Some(Judgement { verdict: Verdict::PartlyStored { is_any_stored, again }, named_items })
+        again
     }
 
     /// Omits streams that Loki has rate-limited from the next portions of their tenant.
@@ -267,6 +291,15 @@ impl DestinationLoop {
         if settled.is_last {
             self.end_part(name, settled.request.portion);
         }
+    }
+}
+
+fn has_stored_any(verdict: &Verdict<Push>) -> bool {
+    match verdict {
+        Verdict::Stored => true,
+        Verdict::PartlyStored { is_any_stored, .. } => *is_any_stored,
+        Verdict::Invalid(invalid) => invalid.is_rest_stored,
+        Verdict::Failed(_) => false,
     }
 }
 

@@ -5,6 +5,10 @@
 //!
 //! A *portion* is one tenant's part of one read, and is *open* until all of it is encoded. Its *surplus* is the number
 //! by which its items, which the backend confirms, exceed its records in the WAL.
+//!
+//! A tenant is *behind* if some of its records were omitted, and will be read again. With `fresh_first`, newer frames
+//! may *overtake* those, which then form a *gap*. A stream is *limited* while Loki throttles it. The lines of files are
+//! assembled by the destination's *router*, which splits frames by tenant, or by the encoder if there is no router.
 
 use super::DestinationLoop;
 use super::quarantine::Owner;
@@ -31,25 +35,15 @@ impl DestinationLoop {
     /// Gives a tenant its frames between two positions.
     pub(super) fn give(&mut self, name: &TenantName, mut frames: Vec<Frame>, mut start: Position, end: Position) {
         let Some(tenant) = self.tenants.get(name) else { return };
-        // The frames before `restores_upto` are not sent. `skip` only rebuilds the encoder's state from them.
-        let restored_count = frames.partition_point(|frame| frame.seq < tenant.restores_upto);
-        let restored: Vec<Frame> = frames.drain(..restored_count).collect();
-        tenant.encoder.borrow_mut().skip(&restored);
+        restore_encoder(tenant, &mut frames);
         start.seq = start.seq.max(tenant.restores_upto);
 
         let size = self.amount(&frames);
         let mut lines = self.lines_for_encoder(&end);
         let dropped = self.drop_expired(name, &mut frames, &mut lines);
         let Some(tenant) = self.tenants.get_mut(name) else { return };
+        reduce_backlog(tenant, &start, size);
 
-        // Frames that overtake the backlog were never part of it, so they do not reduce it.
-        let is_overtaking =
-            tenant.behind.is_none() && tenant.overtaking.as_ref().is_some_and(|it| start.seq >= it.gaps_end);
-        if tenant.behind.is_none() && tenant.first_gap().is_none() {
-            tenant.omitted = Amount::default();
-        } else if !is_overtaking {
-            tenant.omitted.remove(size);
-        }
         // There is nothing to send. Without a router a portion is still needed, because `close` saves its open lines.
         if size.records == 0 && frames.is_empty() && self.slicer.router.is_some() {
             tenant.pass(self.main.position.seq);
@@ -57,20 +51,16 @@ impl DestinationLoop {
         }
         tenant.given_upto = end.seq.max(tenant.given_upto);
 
-        // The entries of streams that Loki still limits are omitted, and are read again from `start`.
-        tenant.end_limits();
-        let mut omitted = BTreeSet::new();
-        for limited in &mut tenant.limited {
-            limited.behind.get_or_insert_with(|| start.clone());
-            omitted.extend(limited.streams.iter().cloned());
-        }
-
+        let omitted = omit_limited_streams(tenant, &start);
         let id = self.add_portion(name, Portion::new(start, end.seq - 1, size));
         for (outcome, records) in dropped {
             self.count(name, id, outcome, records);
         }
         let position = EncodePosition::new(Part { frames: 0..frames.len(), streams: None }, lines);
-        self.open(name, OpenPortion { id, frames, position, only: None, omitted, waiting_since: telemetry::now() });
+        self.keep_open(
+            name,
+            OpenPortion { id, frames, position, only: None, omitted, waiting_since: telemetry::now() },
+        );
     }
 
     /// Gives a tenant the entries of limited streams that it has omitted between two positions.
@@ -88,7 +78,7 @@ impl DestinationLoop {
         let part = Part { frames: 0..frames.len(), streams: Some(BTreeSet::clone(&streams)) };
         let position = EncodePosition::new(part, self.lines_for_encoder(end));
         let omitted = BTreeSet::new();
-        self.open(name, OpenPortion { id, frames, position, only: Some(streams), omitted, waiting_since });
+        self.keep_open(name, OpenPortion { id, frames, position, only: Some(streams), omitted, waiting_since });
     }
 
     /// Returns the unfinished lines that the encoder continues. There are none if a router has assembled the lines.
@@ -125,7 +115,7 @@ impl DestinationLoop {
         self.portions_made
     }
 
-    fn open(&mut self, name: &TenantName, open: OpenPortion) {
+    fn keep_open(&mut self, name: &TenantName, open: OpenPortion) {
         if let Some(tenant) = self.tenants.get_mut(name) {
             tenant.open = Some(open);
         }
@@ -171,7 +161,7 @@ impl DestinationLoop {
             if open.position.is_at_end() {
                 self.close(&name, open);
             } else {
-                self.open(&name, open);
+                self.keep_open(&name, open);
             }
             self.apply_rules(&name);
             self.pace_intake();
@@ -234,16 +224,16 @@ impl DestinationLoop {
             return;
         }
         while let Some(name) = self.tenants.next_to_evict() {
-            let has_returned = self.return_portions(&name).is_some();
+            let has_returned = self.return_portions(&name);
             let rests_until = if has_returned { Some(telemetry::now() + REST) } else { None };
             self.tenants.evicted(&name, rests_until);
         }
     }
 
-    /// Discards a tenant's newest portions, which will be read again. Returns `None` if it must keep them all.
-    fn return_portions(&mut self, name: &TenantName) -> Option<()> {
-        let first = first_returnable(self.tenants.get(name)?)?;
-        let tenant = self.tenants.get_mut(name)?;
+    /// Discards a tenant's newest portions, which will be read again. Returns false if it must keep them all.
+    fn return_portions(&mut self, name: &TenantName) -> bool {
+        let Some(first) = self.tenants.get(name).and_then(first_returnable) else { return false };
+        let Some(tenant) = self.tenants.get_mut(name) else { return false };
         tenant.engine.withdraw(|push| push.portion >= first);
         tenant.open.take_if(|open| open.id >= first);
         let portions = tenant.portions.split_off(&first);
@@ -254,13 +244,13 @@ impl DestinationLoop {
             tenant.omitted.add(portion.size);
         }
 
-        let start = portions.into_values().next()?.start;
+        let Some(Portion { start, .. }) = portions.into_values().next() else { return false };
         tenant.given_upto = start.seq;
         for limited in &mut tenant.limited {
             limited.behind.take_if(|behind| behind.seq >= start.seq);
         }
         self.roster.rewind(name, tenant, start);
-        Some(())
+        true
     }
 }
 
@@ -279,6 +269,36 @@ impl Portion {
             given_at: telemetry::now(),
         }
     }
+}
+
+/// Removes the frames before [`Tenant::restores_upto`], which are not sent, and rebuilds the encoder's state from them.
+fn restore_encoder(tenant: &Tenant, frames: &mut Vec<Frame>) {
+    let restored_count = frames.partition_point(|frame| frame.seq < tenant.restores_upto);
+    let restored: Vec<Frame> = frames.drain(..restored_count).collect();
+    tenant.encoder.borrow_mut().skip(&restored);
+}
+
+/// Updates the amount of a tenant's omitted records when it is given `size` from `start` on.
+fn reduce_backlog(tenant: &mut Tenant, start: &Position, size: Amount) {
+    // Frames that overtake the backlog were never part of it, so they do not reduce it.
+    let is_overtaking =
+        tenant.behind.is_none() && tenant.overtaking.as_ref().is_some_and(|it| start.seq >= it.gaps_end);
+    if tenant.behind.is_none() && tenant.first_gap().is_none() {
+        tenant.omitted = Amount::default();
+    } else if !is_overtaking {
+        tenant.omitted.remove(size);
+    }
+}
+
+/// Returns the streams that Loki still limits. Their entries will be read again, from `start` at the latest.
+fn omit_limited_streams(tenant: &mut Tenant, start: &Position) -> BTreeSet<String> {
+    tenant.end_limits();
+    let mut omitted = BTreeSet::new();
+    for limited in &mut tenant.limited {
+        limited.behind.get_or_insert_with(|| start.clone());
+        omitted.extend(limited.streams.iter().cloned());
+    }
+    omitted
 }
 
 /// Returns the first of a tenant's last portions that can be read again as one range.

@@ -2,8 +2,10 @@
 //!
 //! A tenant that is left *behind* gets its part later, from [`super::reread`]. With `fresh_first` it may still take
 //! newer batches meanwhile, which *overtake* its backlog.
+//!
+//! A tenant is *admitted* if it gets its part at once. The *tracker* expects an outcome for each record of a batch, and
+//! identifies the batch by any of its frames. A line of a file is *open* until the frame with its end has been read.
 
-use super::DestinationLoop;
 use super::batch_size::FEW_TENANTS;
 use super::overtaking::RecentPositions;
 use super::quarantine::Owner;
@@ -11,10 +13,12 @@ use super::roster::Roster;
 use super::slice::{Position, Slice};
 use super::tenant::{Amount, MayWait, TenantName};
 use super::tenants::Tenants;
+use super::{DestinationLoop, Setup};
 use process::route::{Recipients, Target};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use store::reader::backlog::READ_RETRY_DELAY;
+use store::reader::router::Parts;
 use store::{Outcome, QuarantineItem};
 use wal::{Frame, ReadBatch, Skipped};
 
@@ -41,8 +45,9 @@ pub(super) struct MainReader {
     due_since: Option<Instant>,
     /// The start of the segment of its position, if the encoders have state.
     segment: u64,
-    /// These two are kept only with `fresh_first`; see [`MayWait`].
+    /// With `fresh_first`, the position from which no frame has changed the state of an encoder.
     stateless_from: u64,
+    /// With `fresh_first`, the positions at which the batches of the last seconds began.
     recent: RecentPositions,
 }
 
@@ -104,6 +109,29 @@ struct Admission<'a> {
 }
 
 impl Admission<'_> {
+    /// Adds a tenant to the loop if it is new. Returns false if there is no room for it.
+    fn ensure_tenant(&mut self, name: &TenantName) -> bool {
+        if self.tenants.get(name).is_some() {
+            return true;
+        }
+        if self.is_full {
+            return false;
+        }
+        let is_added = self.roster.add(self.tenants, name);
+        self.is_full = !is_added;
+        is_added
+    }
+
+    /// Decides whether a tenant is admitted, and keeps it from being removed while the batch is distributed.
+    fn decide(&mut self, name: TenantName) {
+        let is_admitted = self.try_overtake(&name) && self.tenants.admits(&name, self.is_late);
+        if let Some(tenant) = self.tenants.get_mut(&name) {
+            tenant.active_at = telemetry::now();
+            tenant.is_being_read = true;
+        }
+        self.admitted.insert(name, is_admitted);
+    }
+
     /// Applies `fresh_first`, if it is set: lets the batch overtake the tenant's backlog, or returns false.
     fn try_overtake(&mut self, name: &TenantName) -> bool {
         if self.roster.fresh_first.is_none() {
@@ -120,18 +148,10 @@ impl Recipients for Admission<'_> {
         match target {
             Target::Tenant(name) if !self.admitted.contains_key(name.as_str()) => {
                 let shared_name = TenantName::from(name.as_str());
-                let is_known = self.tenants.get(&name).is_some();
-                if !is_known && (self.is_full || !self.roster.add(self.tenants, &shared_name)) {
-                    self.is_full = true;
+                if !self.ensure_tenant(&shared_name) {
                     return self.first_excess.get_or_insert(Target::ExcessTenant(name)).clone();
                 }
-
-                let is_admitted = self.try_overtake(&shared_name) && self.tenants.admits(&name, self.is_late);
-                if let Some(tenant) = self.tenants.get_mut(&shared_name) {
-                    tenant.active_at = telemetry::now();
-                    tenant.is_being_read = true;
-                }
-                self.admitted.insert(shared_name, is_admitted);
+                self.decide(shared_name);
                 Target::Tenant(name)
             }
             Target::InvalidTenant(_) => self.first_invalid.get_or_insert(target).clone(),
@@ -151,6 +171,13 @@ impl Recipients for Admission<'_> {
     fn note_copy(&mut self, bytes: usize) {
         self.copies.note_copy(bytes);
     }
+}
+
+/// Whether frame `seq` is no older than `fresh_first`, and the WAL has space for it to wait.
+fn may_be_overtaken(setup: &Setup, fresh_first: Option<Duration>, seq: u64) -> bool {
+    let age = setup.log.time_at(seq).map(|at| setup.store.telemetry().clock().age_of(at));
+    // Only the delivery of the oldest frames frees space.
+    age <= fresh_first && !setup.store.is_filling(setup.signal)
 }
 
 pub(super) fn stored_bytes(frames: &[Frame]) -> usize {
@@ -287,37 +314,7 @@ impl DestinationLoop {
         self.tracker.add(last + 1, counted.map(|frame| u64::from(frame.items)).sum(), stored_bytes(&frames), now);
 
         let start = self.main.position.clone();
-        let stateless_from = self.main.stateless_from;
-        if self.roster.fresh_first.is_some() {
-            self.main.recent.note_batch(&start, frames[frames.len() - 1].appended_at);
-            if frames.iter().any(|frame| self.roster.encoders.are_changed_by(frame)) {
-                self.main.stateless_from = last + 1;
-            }
-        }
-        let is_recent = |seq: u64| {
-            let age = self.setup.log.time_at(seq).map(|at| self.setup.store.telemetry().clock().age_of(at));
-            // Only the delivery of the oldest frames frees space.
-            age <= self.roster.fresh_first && !self.setup.store.is_filling(self.setup.signal)
-        };
-        let unread = self.main.reader.unread_bytes();
-
-        let mut admission = Admission {
-            seq: start.seq,
-            is_fresh: unread.is_some_and(|bytes| bytes <= stored_bytes(&frames) as u64),
-            may_wait: MayWait { is_recent: &is_recent, stateless_from, recent: &self.main.recent },
-            is_late: self.main.is_late(now),
-            copies: CopyLimit::new(&frames, self.tenants.window_bytes()),
-            tenants: &mut self.tenants,
-            roster: &self.roster,
-            admitted: BTreeMap::new(),
-            first_invalid: None,
-            first_excess: None,
-            is_full: false,
-        };
-        let (Slice { mut parts, finished, surplus }, end) = self.slicer.slice(frames, &start, last + 1, &mut admission);
-        let admitted = admission.admitted;
-        self.main.position = end;
-
+        let (Slice { parts, finished, surplus }, admitted) = self.slice_and_admit(frames, &start, last + 1, now);
         self.tracker.expect(last, surplus);
         for (outcome, records) in finished {
             self.tracker.finish(last, outcome, records);
@@ -328,12 +325,59 @@ impl DestinationLoop {
         }
 
         self.batch_size.last_tenants = parts.len();
+        self.hand_out_parts(parts, admitted, &start, last);
+        self.pass_segment();
+    }
+
+    /// Splits a batch by tenant, and moves the reader's position to `end`. Also returns which tenants are admitted.
+    fn slice_and_admit(
+        &mut self,
+        frames: Vec<Frame>,
+        start: &Position,
+        end: u64,
+        now: Instant,
+    ) -> (Slice, BTreeMap<TenantName, bool>) {
+        // Only earlier frames can be overtaken, so the admission needs the value from before this batch.
+        let stateless_from = self.main.stateless_from;
+        if self.roster.fresh_first.is_some() {
+            self.main.recent.note_batch(start, frames[frames.len() - 1].appended_at);
+            if frames.iter().any(|frame| self.roster.encoders.are_changed_by(frame)) {
+                self.main.stateless_from = end;
+            }
+        }
+
+        let unread = self.main.reader.unread_bytes();
+        let mut admission = Admission {
+            seq: start.seq,
+            is_fresh: unread.is_some_and(|bytes| bytes <= stored_bytes(&frames) as u64),
+            may_wait: MayWait {
+                is_recent: &|seq| may_be_overtaken(&self.setup, self.roster.fresh_first, seq),
+                stateless_from,
+                recent: &self.main.recent,
+            },
+            is_late: self.main.is_late(now),
+            copies: CopyLimit::new(&frames, self.tenants.window_bytes()),
+            tenants: &mut self.tenants,
+            roster: &self.roster,
+            admitted: BTreeMap::new(),
+            first_invalid: None,
+            first_excess: None,
+            is_full: false,
+        };
+        let (slice, after_batch) = self.slicer.slice(frames, start, end, &mut admission);
+        let admitted = admission.admitted;
+        self.main.position = after_batch;
+        (slice, admitted)
+    }
+
+    /// Gives the admitted tenants their parts of the batch from `start` to frame `last`, and leaves the others behind.
+    fn hand_out_parts(&mut self, mut parts: Parts, admitted: BTreeMap<TenantName, bool>, start: &Position, last: u64) {
         for (name, is_admitted) in admitted {
             let frames = parts.remove(&Target::Tenant(name.to_string())).unwrap_or_default();
             if is_admitted {
                 self.give(&name, frames, start.clone(), self.main.position.clone());
             } else {
-                self.leave_behind(&name, &frames, &start);
+                self.leave_behind(&name, &frames, start);
             }
             if let Some(tenant) = self.tenants.get_mut(&name) {
                 tenant.is_being_read = false;
@@ -344,7 +388,6 @@ impl DestinationLoop {
         for (target, frames) in parts {
             self.quarantine_unroutable(&target, &frames, last);
         }
-        self.pass_segment();
     }
 
     pub(super) fn amount(&self, frames: &[Frame]) -> Amount {

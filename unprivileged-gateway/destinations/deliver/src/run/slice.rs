@@ -6,6 +6,14 @@
 //!
 //! A *run* lasts from one start or reload to the next. An earlier run may have finished records beyond the cursor.
 //! Those get [`Outcome::Earlier`], so that they are neither sent nor counted again.
+//!
+//! A record is *finished* once it has an outcome. A finished frame that an encoder needs for its state is marked as
+//! *done* and stays in its part. What happens to a frame depends on the first of these that applies:
+//!
+//! 1. It is before [`Slicer::cursor`]. It only restores the state of the encoders, and gets no outcome.
+//! 2. It was never in this destination's backlog. It gets the outcome that [`exclusion`] gives it.
+//! 3. It is before [`Slicer::sent_upto`]. It only restores the unfinished lines and the counts of repeats.
+//! 4. Its repeats are merged, the records that earlier runs have finished are removed, and the rest is routed.
 
 use logs::chunk::join::LineAssembler;
 use process::route::{Recipients, Target};
@@ -44,7 +52,8 @@ pub(super) struct Slice {
     pub(super) parts: Parts,
     /// The outcomes of the records that are in no part, or that are done.
     pub(super) finished: Vec<(Outcome, u64)>,
-    /// See [`Split::surplus`].
+    /// The number of records after routing minus that in the frames. They differ because a line may have several
+    /// pieces in the WAL, and may end in a later frame.
     pub(super) surplus: i64,
 }
 
@@ -144,34 +153,41 @@ impl Slicer {
         window: &mut Window,
         slice: &mut Slice,
     ) -> Vec<Frame> {
-        // This is the outcome of a frame that is not to be sent to this destination at all.
-        let excluded = exclusion(&self.recipient, &mut frame);
-        let is_passed = frame.seq < self.cursor;
-        if !is_passed && let Some(outcome) = excluded {
+        // This also adapts the frame to a renamed destination, so every frame needs the call.
+        let excluded_as = exclusion(&self.recipient, &mut frame);
+        if frame.seq < self.cursor {
+            return self.for_state_unless_foreign(frame);
+        }
+        if let Some(outcome) = excluded_as {
             slice.finish(self.unless_counted(outcome, &frame), &frame);
+            return self.for_state_unless_foreign(frame);
         }
-        if is_passed || excluded.is_some() {
-            // A foreign frame is a copy for another destination, which must not change this encoder's state.
-            return if self.recipient.is_foreign(&frame) { Vec::new() } else { Vec::from_iter(self.for_state(frame)) };
-        }
-
-        // A frame that was sent is read only for the unfinished lines and the repeats that later frames continue.
         if frame.seq < self.sent_upto {
             slice.finish(Outcome::Earlier, &frame);
-            if let Some(repeats) = &self.repeats {
-                repeats.merge(frame, lines, window);
-            } else if let Some(chunk) = Chunk::open(&frame) {
-                chunk.read_open_lines(lines);
-            }
+            self.restore_lines_and_repeats(frame, lines, window);
             return Vec::new();
         }
 
         let Some(repeats) = &self.repeats else { return self.apply_history(frame, lines, slice) };
-        let outcome = self.unless_counted(Outcome::Unwanted, &frame);
+        let outcome_of_repeats = self.unless_counted(Outcome::Unwanted, &frame);
         let Merged { frames, repeats: merged_records, surplus } = repeats.merge(frame, lines, window);
-        slice.count(outcome, merged_records);
+        slice.count(outcome_of_repeats, merged_records);
         slice.surplus += surplus;
         frames.into_iter().flat_map(|frame| self.apply_history(frame, lines, slice)).collect()
+    }
+
+    /// A foreign frame is a copy for another destination, which must not change this encoder's state.
+    fn for_state_unless_foreign(&self, frame: Frame) -> Vec<Frame> {
+        if self.recipient.is_foreign(&frame) { Vec::new() } else { Vec::from_iter(self.for_state(frame)) }
+    }
+
+    /// Reads a frame that was sent, only for the unfinished lines and the repeats that later frames continue.
+    fn restore_lines_and_repeats(&self, frame: Frame, lines: &mut LineAssembler, window: &mut Window) {
+        if let Some(repeats) = &self.repeats {
+            repeats.merge(frame, lines, window);
+        } else if let Some(chunk) = Chunk::open(&frame) {
+            chunk.read_open_lines(lines);
+        }
     }
 
     /// Removes the records that were finished under the rules of their time, whichever tenant they have now.
@@ -186,7 +202,7 @@ impl Slicer {
                 router.route(part, lines, &mut by_progress, &mut split);
             }
             slice.surplus += split.surplus;
-            unfinished = split.parts.remove(&UNFINISHED).unwrap_or_default();
+            unfinished = split.parts.remove(&UNFINISHED_PART).unwrap_or_default();
             for part in split.parts.into_values().flatten() {
                 slice.finish(Outcome::Earlier, &part);
                 if let Some(part) = self.for_state(part) {
@@ -199,9 +215,10 @@ impl Slicer {
     }
 }
 
-/// The two parts into which [`ByProgress`] divides a frame. Only their difference matters.
-const UNFINISHED: Target = Target::Tenant(String::new());
-const FINISHED: Target = Target::Unwanted;
+/// A router identifies parts by [`Target`], so two targets serve as the keys of the parts that [`ByProgress`] makes.
+/// They do not have their usual meaning here.
+const UNFINISHED_PART: Target = Target::Tenant(String::new());
+const FINISHED_PART: Target = Target::Unwanted;
 
 /// Separates the records of one frame that an earlier run has finished.
 struct ByProgress<'a> {
@@ -210,17 +227,25 @@ struct ByProgress<'a> {
     wants_finished: bool,
 }
 
+impl ByProgress<'_> {
+    /// Whether the earlier run has finished the records that its rules gave to `target`.
+    fn was_finished(&self, target: &Target) -> bool {
+        match target {
+            Target::Tenant(name) => self.generation.is_finished(name, self.seq),
+            // That run has quarantined these records.
+            Target::InvalidTenant(_) | Target::ExcessTenant(_) => true,
+            // That run has not sent these records, and the current `where` may select them.
+            Target::Unwanted => false,
+        }
+    }
+}
+
 impl Recipients for ByProgress<'_> {
     fn redirect(&mut self, target: Target) -> Target {
-        match target {
-            Target::Tenant(name) if !self.generation.is_finished(&name, self.seq) => UNFINISHED,
-            // The current `where` may select these records.
-            Target::Unwanted => UNFINISHED,
-            Target::Tenant(_) | Target::InvalidTenant(_) | Target::ExcessTenant(_) => FINISHED,
-        }
+        if self.was_finished(&target) { FINISHED_PART } else { UNFINISHED_PART }
     }
 
     fn wants(&mut self, target: &Target) -> bool {
-        self.wants_finished || *target == UNFINISHED
+        self.wants_finished || *target == UNFINISHED_PART
     }
 }

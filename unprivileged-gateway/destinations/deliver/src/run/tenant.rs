@@ -269,17 +269,8 @@ impl Tenant {
     /// into gaps. `is_fresh` says that the batch is at the end of the WAL.
     pub(super) fn overtake(&mut self, seq: u64, is_fresh: bool, may_wait: MayWait<'_>, now: Instant) -> bool {
         let has_room = self.has_room() && !self.engine.is_down();
-        let oldest = if self.first_omitted().is_some() { self.first_unfinished() } else { None };
-        let behind = self.behind.as_ref().map(|behind| behind.seq);
+        let may_overtake = self.backlog_may_wait(may_wait);
         let Some(overtaking) = &mut self.overtaking else { return true };
-
-        // Gaps are sent out of order, which neither changes of an encoder's state nor limited streams allow.
-        let may_become_gap = behind.is_none_or(|start| {
-            let is_stateless = start >= may_wait.stateless_from.max(self.restores_upto);
-            overtaking.has_room_for_gap() && self.limited.is_empty() && is_stateless
-        });
-        let has_backlog = behind.is_some() || !overtaking.gaps.is_empty();
-        let may_overtake = !has_backlog || (oldest.is_none_or(may_wait.is_recent) && may_become_gap);
         overtaking.is_in_order = !may_overtake;
 
         let silent_for = self.health.waiting_since.map_or(Duration::ZERO, |since| now - since);
@@ -291,6 +282,25 @@ impl Tenant {
             overtaking.add_gaps(start, seq, may_wait.recent);
         }
         true
+    }
+
+    /// Whether its backlog, if it has one, may be sent after newer records.
+    fn backlog_may_wait(&self, may_wait: MayWait<'_>) -> bool {
+        let Some(overtaking) = &self.overtaking else { return false };
+        if self.behind.is_none() && overtaking.gaps.is_empty() {
+            return true;
+        }
+        if let Some(oldest) = self.first_unfinished()
+            && !(may_wait.is_recent)(oldest)
+        {
+            return false;
+        }
+
+        // The frames from `behind` on would become gaps. Those are sent out of order, which neither changes of an
+        // encoder's state nor limited streams allow.
+        let Some(behind) = &self.behind else { return true };
+        let is_stateless = behind.seq >= may_wait.stateless_from.max(self.restores_upto);
+        overtaking.has_room_for_gap() && self.limited.is_empty() && is_stateless
     }
 
     /// Returns the frames between its first unfinished one and `upto` that are finished.

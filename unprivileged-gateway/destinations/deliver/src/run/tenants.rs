@@ -10,6 +10,14 @@
 //! One main reader serves all tenants. A tenant that cannot accept more falls *behind*: its records are omitted, and
 //! read again later to *catch up*. The reader is *late* if a read has been due for too long. A *troubled* tenant fails
 //! or is slow, and may be *evicted*: it gives its memory back, and gets those records from the WAL again.
+//!
+//! How much a class holds of the loop's memory decides which of its tenants get more:
+//!
+//! | the class holds | current tenants | tenants that are behind or troubled |
+//! |---|---|---|
+//! | less than 2/8 | all | all |
+//! | less than 3/8 | those that hold nothing | those that hold nothing |
+//! | less than 4/8 | those that hold nothing | none |
 
 use super::index::Index;
 use super::tenant::{SLOW_AFTER, Tenant, TenantName};
@@ -31,6 +39,22 @@ enum Class {
     /// The tenant works, and is behind.
     Behind,
     /// See [`Tenant::is_troubled`].
+    Troubled,
+}
+
+impl Class {
+    fn priority(self) -> Priority {
+        match self {
+            Class::Current | Class::Behind => Priority::Working,
+            Class::Troubled => Priority::Troubled,
+        }
+    }
+}
+
+/// Working tenants send before troubled ones, and each kind has its own limit for concurrent requests.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Priority {
+    Working,
     Troubled,
 }
 
@@ -57,8 +81,8 @@ struct Listing {
     next_read: Option<(MemoryGroup, u64)>,
     /// It is `Some` if the tenant can encode frames now. That index needs no order.
     encodable: Option<()>,
-    /// Whether it is troubled, and its place among the tenants whose engines may have a request.
-    turn: Option<(bool, u64)>,
+    /// Its priority, and its place among the tenants whose engines may have a request.
+    turn: Option<(Priority, u64)>,
     wake_at: Option<Instant>,
     /// Its size, if it is troubled and may have memory to give back.
     evictable: Option<usize>,
@@ -104,7 +128,7 @@ impl Entry {
             first_omitted: tenant.first_omitted(),
             next_read: tenant.next_read().map(|(position, _)| (group, position.seq)),
             encodable: if tenant.open.is_some() && tenant.can_encode() { Some(()) } else { None },
-            turn: turn.map(|turn| (is_troubled, turn)),
+            turn: turn.map(|turn| (class.priority(), turn)),
             wake_at: [*retry_at, slow_at, tenant.rests_until].into_iter().flatten().min(),
             evictable: if is_troubled && self.may_evict && held_bytes > 0 { Some(held_bytes) } else { None },
             accepted_at: if health.has_failed { None } else { health.accepted_at },
@@ -124,7 +148,7 @@ struct Indices {
     first_omitted: Index<u64>,
     next_read: Index<(MemoryGroup, u64)>,
     encodable: Index<()>,
-    turn: Index<(bool, u64)>,
+    turn: Index<(Priority, u64)>,
     wake_at: Index<Instant>,
     evictable: Index<usize>,
     accepted_at: Index<Instant>,
@@ -254,45 +278,50 @@ impl Tenants {
         (self.memory_bytes / divisor).clamp(1, self.options.window_bytes)
     }
 
-    /// Whether a tenant of this class may get more. Each class may fill a quarter of the memory. Beyond that, up to a
-    /// half for current tenants and three eighths for the others, only those that hold nothing get more, so that the
-    /// busy ones cannot starve them.
-    fn has_memory(&mut self, class: Class, holds_nothing: bool) -> bool {
-        let eighths = match (class, holds_nothing) {
-            (Class::Current, true) => 4,
-            (_, true) => 3,
-            (_, false) => 2,
-        };
-        let memory_bytes = self.memory_bytes;
+    /// Whether a tenant of this group may get more. Those that hold nothing have a higher limit, so that the busy ones
+    /// cannot starve them.
+    fn has_memory(&mut self, MemoryGroup { class, holds_nothing }: MemoryGroup) -> bool {
         let held = self.refresh_indices().held_bytes;
-        // Requests that hang change their class after they have got their memory, and cannot give it back.
-        // So the total needs a limit too.
-        let is_within =
-            held[class as usize] < memory_bytes / 8 * eighths && held.iter().sum::<usize>() < 2 * memory_bytes;
         if !self.is_shared {
             return true;
         }
-        is_within && (holds_nothing || self.has_slot(class == Class::Troubled))
+
+        let eighths = match class {
+            Class::Current if holds_nothing => 4,
+            Class::Behind | Class::Troubled if holds_nothing => 3,
+            _ => 2,
+        };
+        if held[class as usize] >= self.memory_bytes / 8 * eighths {
+            return false;
+        }
+        // Requests that hang change their class after they have got their memory, and cannot give it back.
+        // So the total needs a limit too.
+        if held.iter().sum::<usize>() >= 2 * self.memory_bytes {
+            return false;
+        }
+        holds_nothing || self.has_slot(class.priority())
     }
 
     /// Whether the limit for concurrent requests allows another one.
-    fn has_slot(&mut self, is_troubled: bool) -> bool {
+    fn has_slot(&mut self, priority: Priority) -> bool {
         let limit = self.options.concurrency.max(CONCURRENCY_MIN);
         let [current, behind, troubled] = self.refresh_indices().in_flight;
         let working = current + behind;
         if !self.is_shared {
             return true;
         }
-        if is_troubled { troubled < limit / 2 || troubled + working < limit } else { working < limit }
+        match priority {
+            Priority::Working => working < limit,
+            Priority::Troubled => troubled < limit / 2 || troubled + working < limit,
+        }
     }
 
     /// Whether the reader may continue. Unless it `is_late`, it waits for the tenants that work and are full.
     pub(super) fn can_read(&mut self, is_late: bool) -> bool {
-        // Ask for the tenant that has the highest limits.
-        let is_troubled = false;
-        let holds_nothing = true;
-        let has_room = self.refresh_indices().blocking == 0 && self.has_slot(is_troubled);
-        (has_room || is_late && self.is_shared) && self.has_memory(Class::Current, holds_nothing)
+        let all_have_room = self.refresh_indices().blocking == 0 && self.has_slot(Priority::Working);
+        let may_leave_behind = is_late && self.is_shared;
+        let with_highest_limit = MemoryGroup { class: Class::Current, holds_nothing: true };
+        (all_have_room || may_leave_behind) && self.has_memory(with_highest_limit)
     }
 
     /// Whether a tenant gets the records that have just been read. If the reader `is_late`, it leaves more tenants
@@ -301,9 +330,14 @@ impl Tenants {
         self.refresh_indices();
         let Some(Entry { tenant, listing, .. }) = self.entries.get(name) else { return false };
         let Listing { class, held_bytes, .. } = *listing;
-        let can_take = tenant.behind.is_none() && tenant.has_room();
+        if !self.is_shared {
+            return true;
+        }
+        if tenant.behind.is_some() || !tenant.has_room() {
+            return false;
+        }
         let skips_memory_check = class == Class::Current && !is_late;
-        !self.is_shared || (can_take && (skips_memory_check || self.has_memory(class, held_bytes == 0)))
+        skips_memory_check || self.has_memory(MemoryGroup { class, holds_nothing: held_bytes == 0 })
     }
 
     /// Returns the groups that may be given more.
@@ -314,8 +348,9 @@ impl Tenants {
         let mut groups = Vec::new();
         for class in [Class::Current, Class::Behind, Class::Troubled] {
             for holds_nothing in [false, true] {
-                if self.has_memory(class, holds_nothing) {
-                    groups.push(MemoryGroup { class, holds_nothing });
+                let group = MemoryGroup { class, holds_nothing };
+                if self.has_memory(group) {
+                    groups.push(group);
                 }
             }
         }
@@ -438,9 +473,9 @@ impl Tenants {
 
     /// Returns the tenant with the oldest turn that may send. Troubled tenants come after all others.
     fn next_in_turn(&mut self) -> Option<TenantName> {
-        for is_troubled in [false, true] {
-            if self.has_slot(is_troubled)
-                && let Some((_, name)) = self.indices.turn.between((is_troubled, 0), (is_troubled, u64::MAX)).next()
+        for priority in [Priority::Working, Priority::Troubled] {
+            if self.has_slot(priority)
+                && let Some((_, name)) = self.indices.turn.between((priority, 0), (priority, u64::MAX)).next()
             {
                 return Some(name.clone());
             }

@@ -7,6 +7,11 @@
 //! A backend confirms *items*, which are not always records of the WAL: the pieces of a line become one entry, and a
 //! data point may become several samples. The encoders report that difference ([`CursorTracker::expect`]). While items
 //! are unfinished, each of them is assumed to belong to a record of its own, so `sent` is never too high.
+//!
+//! For example, 10 data points become 14 samples. When 6 samples are confirmed, the other 8 may belong to 8 different
+//! points, so only 2 records count as sent. When all 14 are confirmed, 10 do.
+//!
+//! A line of a file is *open* after a batch if it ends in a later one. The cursor must stay before its beginning.
 
 use std::collections::VecDeque;
 use std::ops::Range;

@@ -8,9 +8,13 @@
 //! The *view* identifies the set of members that take part. A node's *incarnation* is a number that changes when it
 //! restarts, and is 0 while unknown. To *relay* is to send other members' decisions. A sampler that stops sends *last*
 //! messages.
+//!
+//! The *journal* lists the decisions to keep traces, and each node has a position in it. To *rewind* a node is to move
+//! that position back, so that the decisions from there on are relayed to it.
 
 use super::kept::Kept;
-use futures_util::future::LocalBoxFuture;
+use bytes::Bytes;
+use futures_util::future::{BoxFuture, LocalBoxFuture};
 use futures_util::stream::FuturesUnordered;
 use prost::Message as _;
 use sampling::message::{Ack, Chunk, Message};
@@ -18,6 +22,7 @@ use sampling::{Node, Rules};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use store::sampling::{ExchangeError, JournalPosition, Peer, Peers};
+use tokio::time::Timeout;
 
 const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A node that is no member gets a message in one of this many rounds, and less often if nothing follows the traces.
@@ -60,7 +65,60 @@ pub(super) struct Feed {
     pub(super) sent_bytes: u64,
 }
 
+/// The part of the journal that one message carries.
+struct Excerpt {
+    chunks: Vec<Chunk>,
+    /// The position after the chunks. It is `None` if the node gets no decisions for now.
+    reached: Option<JournalPosition>,
+}
+
+fn member_name(peer: &Peer) -> Option<&str> {
+    if let Peer::Member(name) = peer { Some(name.as_str()) } else { None }
+}
+
+/// Returns the message for a node, without its destination and its kept traces.
+fn message_for(peer: &Peer, node: &mut Node, has_all_kept: bool, is_last: bool, now_ms: u64) -> Message {
+    let member = member_name(peer);
+    let mut message = node.message(member.unwrap_or_default(), has_all_kept, now_ms);
+    message.is_last = is_last;
+    if member.is_none() {
+        // By this 0, a collector or an edge knows that the sender is its gateway and not a fellow member.
+        message.incarnation = 0;
+    } else if is_last {
+        message.missed_ms = node.participants().missed_by_name();
+    }
+    message
+}
+
+async fn await_ack(response: Timeout<BoxFuture<'static, Result<Bytes, ExchangeError>>>) -> Result<Ack, ExchangeError> {
+    match response.await {
+        Ok(Ok(bytes)) => Ack::decode(bytes).map_err(|error| ExchangeError::Failed(error.to_string())),
+        Ok(Err(error)) => Err(error),
+        Err(elapsed) => Err(ExchangeError::Failed(elapsed.to_string())),
+    }
+}
+
 impl Progress {
+    /// Rewinds a member or a collector, because a member that has gone may not have sent it all its decisions.
+    fn follow_new_view(&mut self, peer: &Peer, kept: &Kept, since_ms: u64, now_ms: u64) {
+        if matches!(peer, Peer::Member(_) | Peer::Collector(_)) && self.position.is_some() {
+            self.rewind(kept, since_ms);
+        }
+        if matches!(peer, Peer::Member(_)) {
+            self.next_ms = now_ms;
+        }
+    }
+
+    fn needs_message(&self, peer: &Peer, node: &Node, is_last: bool, now_ms: u64) -> bool {
+        if self.is_in_flight {
+            return false;
+        }
+        if is_last {
+            return !self.has_last;
+        }
+        now_ms >= self.next_ms || member_name(peer).is_some_and(|name| node.has_full_report(name))
+    }
+
     /// Makes the next messages repeat the decisions of all members since a time.
     fn rewind(&mut self, kept: &Kept, since_ms: u64) {
         let start = kept.journal.position_at(since_ms);
@@ -68,13 +126,17 @@ impl Progress {
         self.relays_before = kept.journal.end();
     }
 
-    /// Returns the next decisions for a node, and advances `position` past them. None before `since_ms` is relayed.
-    fn read_chunks(&self, peer: &Peer, kept: &Kept, position: &mut JournalPosition, since_ms: u64) -> Vec<Chunk> {
-        let relays = matches!(peer, Peer::Edge(_)) || *position < self.relays_before;
+    /// Reads the next decisions for a node. None from before `since_ms` is relayed.
+    fn next_excerpt(&self, peer: &Peer, kept: &Kept, is_last: bool, since_ms: u64) -> Excerpt {
+        // After a failure, a node gets no decisions until it responds again, except in a last message.
+        let start = if self.has_failed && !is_last { None } else { self.position };
+        let Some(mut position) = start else { return Excerpt { chunks: Vec::new(), reached: None } };
+
+        let relays = matches!(peer, Peer::Edge(_)) || position < self.relays_before;
         // After an error the position stays, and the node gets no verdict.
-        let mut chunks = kept.journal.read(position).unwrap_or_default();
+        let mut chunks = kept.journal.read(&mut position).unwrap_or_default();
         chunks.retain(|chunk| !chunk.groups.is_empty() && (chunk.is_own || (relays && chunk.decided_ms >= since_ms)));
-        chunks
+        Excerpt { chunks, reached: Some(position) }
     }
 }
 
@@ -129,43 +191,32 @@ impl Feed {
         let has_view_changed = self.view != node.view();
         self.view = node.view();
         for (peer, progress) in &mut self.nodes {
-            let member = if let Peer::Member(name) = peer { Some(name.as_str()) } else { None };
             let is_collector = matches!(peer, Peer::Collector(_));
             // A collector hears from every member, so it can only lack the last decisions of one that has gone.
             let since_ms = now_ms.saturating_sub(if is_collector { self.give_up_ms } else { self.late_ms });
-            if has_view_changed && (member.is_some() || is_collector) && progress.position.is_some() {
-                progress.rewind(kept, since_ms);
+            if has_view_changed {
+                progress.follow_new_view(peer, kept, since_ms, now_ms);
             }
-            if has_view_changed && member.is_some() {
-                progress.next_ms = now_ms;
-            }
-
-            let is_due = now_ms >= progress.next_ms || member.is_some_and(|name| node.has_full_report(name));
-            let needs_message = if is_last { !progress.has_last } else { is_due };
-            if progress.is_in_flight || !needs_message {
+            if !progress.needs_message(peer, node, is_last, now_ms) {
                 continue;
             }
 
-            // After a failure, a node gets no decisions until it responds again, except in a last message.
-            let mut reached = if progress.has_failed && !is_last { None } else { progress.position };
-            let chunks = match &mut reached {
-                Some(position) => progress.read_chunks(peer, kept, position, since_ms),
-                None => Vec::new(),
-            };
+            let Excerpt { chunks, reached } = progress.next_excerpt(peer, kept, is_last, since_ms);
             let is_at_end = reached == Some(kept.journal.end());
             // After a recent failed write, even the whole journal may lack some kept traces.
             let has_all_kept = is_at_end && now_ms > kept.failed_ms + self.give_up_ms;
-            let mut message = node.message(member.unwrap_or_default(), has_all_kept, now_ms);
-            message = Message { destination: self.destination.clone(), kept: chunks, is_last, ..message };
-            if member.is_none() {
-                // By this 0, a collector or an edge knows that the sender is its gateway and not a fellow member.
-                message.incarnation = 0;
-            } else if is_last {
-                message.missed_ms = node.participants().missed_by_name();
-            }
+            let mut message = message_for(peer, node, has_all_kept, is_last, now_ms);
+            message.destination.clone_from(&self.destination);
+            message.kept = chunks;
 
-            let pause_ms = if member.is_some() { node.round_ms(now_ms) } else { ROUNDS_OF_FOLLOWERS * self.round_ms };
-            progress.next_ms = if reached.is_none() || is_at_end { now_ms + pause_ms } else { now_ms };
+            let has_more_decisions = reached.is_some() && !is_at_end;
+            progress.next_ms = if has_more_decisions {
+                now_ms
+            } else if matches!(peer, Peer::Member(_)) {
+                now_ms + node.round_ms(now_ms)
+            } else {
+                now_ms + ROUNDS_OF_FOLLOWERS * self.round_ms
+            };
             progress.is_in_flight = true;
 
             let bytes = message.encode_to_vec();
@@ -174,11 +225,7 @@ impl Feed {
             let peer = peer.clone();
             let view = self.view;
             self.in_flight.push(Box::pin(async move {
-                let result = match response.await {
-                    Ok(Ok(bytes)) => Ack::decode(bytes).map_err(|error| ExchangeError::Failed(error.to_string())),
-                    Ok(Err(error)) => Err(error),
-                    Err(elapsed) => Err(ExchangeError::Failed(elapsed.to_string())),
-                };
+                let result = await_ack(response).await;
                 Exchanged { peer, reached, view, is_last, result }
             }));
         }
@@ -193,25 +240,22 @@ impl Feed {
         progress.has_last = is_last && (has_all || matches!(result, Err(ExchangeError::NoSampler)));
         let was_failing = std::mem::replace(&mut progress.has_failed, result.is_err());
 
-        match (&peer, &result) {
-            (Peer::Member(name), Ok(ack)) => node.acknowledged(name, ack, cursors, now_ms),
-            (Peer::Member(name), Err(ExchangeError::NoSampler)) => node.refused(name, now_ms),
-            (Peer::Member(name), Err(ExchangeError::Failed(why))) => {
-                if !was_failing {
-                    tracing::info!(member = name, why, "tail sampling waits for a member");
+        if let Peer::Member(name) = &peer {
+            match &result {
+                Ok(ack) => node.acknowledged(name, ack, cursors, now_ms),
+                Err(ExchangeError::NoSampler) => node.refused(name, now_ms),
+                Err(ExchangeError::Failed(why)) => {
+                    if !was_failing {
+                        tracing::info!(member = name, why, "tail sampling waits for a member");
+                    }
+                    node.failed(name);
                 }
-                node.failed(name);
             }
+        } else if matches!(result, Ok(Ack { has_followers: false, .. }) | Err(ExchangeError::NoSampler)) {
             // This collector or edge needs no decisions, so it is only asked now and then whether that has changed.
-            (_, Ok(Ack { has_followers: false, .. }) | Err(ExchangeError::NoSampler)) => {
-                *progress = Progress {
-                    next_ms: now_ms + ROUNDS_OF_OTHERS * self.round_ms,
-                    has_last: is_last,
-                    ..Progress::default()
-                };
-                return;
-            }
-            _ => {}
+            let next_ms = now_ms + ROUNDS_OF_OTHERS * self.round_ms;
+            *progress = Progress { next_ms, has_last: is_last, ..Progress::default() };
+            return;
         }
 
         let Ok(ack) = result else {

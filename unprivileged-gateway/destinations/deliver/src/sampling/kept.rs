@@ -65,61 +65,71 @@ impl Kept {
     /// Reads the recent decisions from the journal. Also returns the unfinished traces, as [`traces_since`] does.
     pub(super) fn restore(journal: Journal, rules: &Rules, now_ms: u64) -> (Kept, Vec<(TraceId, u64)>) {
         let lifetime_ms = rules.late_ms + rules.give_up_ms() + EXTRA_LIFETIME_MS;
-        let mut traces = Recent::new(lifetime_ms, rules.memory_bytes / MEMORY_DIVISOR);
-        let mut forgotten = Forgotten {
-            filters: Passed::new(Vec::new(), 0..0, now_ms),
-            removals: 0,
-            lifetime_ms: rules.late_ms,
-            bytes_max: rules.memory_bytes / FORGOTTEN_DIVISOR,
+        let mut kept = Kept {
+            traces: Recent::new(lifetime_ms, rules.memory_bytes / MEMORY_DIVISOR),
+            forgotten: Forgotten {
+                filters: Passed::new(Vec::new(), 0..0, now_ms),
+                removals: 0,
+                lifetime_ms: rules.late_ms,
+                bytes_max: rules.memory_bytes / FORGOTTEN_DIVISOR,
+            },
+            journal,
+            received: Vec::new(),
+            is_caught_up: false,
+            failed_ms: 0,
+            unreadable_ms: 0,
+            started_ms: now_ms,
         };
+        let unfinished = kept.load_journal(lifetime_ms, now_ms);
+        kept.is_caught_up = unfinished.is_empty();
+        (kept, unfinished)
+    }
+
+    /// Remembers the decisions of the journal's last `lifetime_ms`, and returns the traces that are unfinished.
+    fn load_journal(&mut self, lifetime_ms: u64, now_ms: u64) -> Vec<(TraceId, u64)> {
+        // The lifetime of the decisions runs only while there is a sampler to apply them.
+        let (last_file_ms, _) = self.journal.end();
+        let ended_ms = last_file_ms.min(now_ms);
+        let mut position = self.journal.position_at(ended_ms.saturating_sub(lifetime_ms));
 
         let mut unfinished = Vec::new();
-        // The lifetime of the decisions runs only while there is a sampler to apply them.
-        let (last_file_ms, _) = journal.end();
-        let ended_ms = last_file_ms.min(now_ms);
-        let mut position = journal.position_at(ended_ms.saturating_sub(lifetime_ms));
-        let mut unreadable_ms = 0;
-        while position < journal.end() {
-            let chunks = match journal.read(&mut position) {
-                Ok(chunks) => chunks,
+        while position < self.journal.end() {
+            match self.journal.read(&mut position) {
+                Ok(chunks) => {
+                    // A decision keeps the age that it had at the end of the journal.
+                    let (file_ms, _) = position;
+                    let learnt_ms = now_ms - ended_ms.saturating_sub(file_ms);
+                    for chunk in chunks {
+                        self.load_chunk(&chunk, &mut unfinished, learnt_ms, now_ms);
+                    }
+                }
                 Err(error) => {
                     tracing::error!(%error, "cannot read the journal of tail sampling; waiting spans are sent");
-                    unreadable_ms = now_ms;
+                    self.unreadable_ms = now_ms;
                     break;
-                }
-            };
-            let (file_ms, _) = position;
-            for chunk in chunks {
-                // Such a chunk reports progress: either all earlier traces are finished, or all that it does not list.
-                if chunk.groups.is_empty() || chunk.is_caught_up {
-                    unfinished.retain(|(id, _)| !chunk.has_finished(key(*id)));
-                }
-                // The decision keeps the age that it had at the end of the journal.
-                let learnt_ms = now_ms - ended_ms.saturating_sub(file_ms);
-                for group in &chunk.groups {
-                    for id in group.ids() {
-                        let evicted = traces.insert(key(id), group.threshold, learnt_ms);
-                        forgotten.add(evicted, now_ms);
-                    }
-                    unfinished.extend(traces_since(group));
                 }
             }
         }
+        unfinished
+    }
 
-        let is_caught_up = unfinished.is_empty();
-        (
-            Kept {
-                traces,
-                forgotten,
-                journal,
-                received: Vec::new(),
-                is_caught_up,
-                failed_ms: 0,
-                unreadable_ms,
-                started_ms: now_ms,
-            },
-            unfinished,
-        )
+    fn load_chunk(&mut self, chunk: &Chunk, unfinished: &mut Vec<(TraceId, u64)>, learnt_ms: u64, now_ms: u64) {
+        // Such a chunk reports progress: either all earlier traces are finished, or all that it does not list.
+        if chunk.groups.is_empty() || chunk.is_caught_up {
+            unfinished.retain(|(id, _)| !chunk.has_finished(key(*id)));
+        }
+        for group in &chunk.groups {
+            for id in group.ids() {
+                self.remember(id, group.threshold, learnt_ms, now_ms);
+            }
+            unfinished.extend(traces_since(group));
+        }
+    }
+
+    /// Puts a trace into the table, where its lifetime runs from `learnt_ms`.
+    fn remember(&mut self, id: TraceId, threshold: Threshold, learnt_ms: u64, now_ms: u64) {
+        let evicted = self.traces.insert(key(id), threshold, learnt_ms);
+        self.forgotten.add(evicted, now_ms);
     }
 
     /// Notes the time from which the journal has every decision.
@@ -147,21 +157,7 @@ impl Kept {
         });
         let mut chunks: Vec<Chunk> = received.chain(own).collect();
         for chunk in &mut chunks {
-            // A member that has just joined gets the earlier decisions, which are not news to the cluster.
-            let learnt_ms = if chunk.decided_ms < self.started_ms { chunk.decided_ms } else { now_ms };
-            let learnt_ms = learnt_ms.max(self.traces.oldest_ms(now_ms));
-            for group in &mut chunk.groups {
-                let threshold = group.threshold;
-                group.retain(|id| {
-                    let is_new = self.traces.get(key(id)).is_none();
-                    if is_new {
-                        let evicted = self.traces.insert(key(id), threshold, learnt_ms);
-                        self.forgotten.add(evicted, now_ms);
-                    }
-                    is_new
-                });
-            }
-            chunk.groups.retain(|group| !group.ids.is_empty());
+            self.remember_new_traces(chunk, now_ms);
         }
         chunks.retain(|chunk| !chunk.groups.is_empty());
 
@@ -169,6 +165,24 @@ impl Kept {
         let Forgotten { filters, lifetime_ms, bytes_max, .. } = &mut self.forgotten;
         filters.expire(now_ms.saturating_sub(*lifetime_ms), *bytes_max);
         chunks
+    }
+
+    /// Remembers the traces of a chunk that are new, and removes the others from the chunk.
+    fn remember_new_traces(&mut self, chunk: &mut Chunk, now_ms: u64) {
+        // A member that has just joined gets the earlier decisions, which are not news to the cluster.
+        let learnt_ms = if chunk.decided_ms < self.started_ms { chunk.decided_ms } else { now_ms };
+        let learnt_ms = learnt_ms.max(self.traces.oldest_ms(now_ms));
+        for group in &mut chunk.groups {
+            let threshold = group.threshold;
+            group.retain(|id| {
+                let is_new = self.traces.get(key(id)).is_none();
+                if is_new {
+                    self.remember(id, threshold, learnt_ms, now_ms);
+                }
+                is_new
+            });
+        }
+        chunk.groups.retain(|group| !group.ids.is_empty());
     }
 
     /// Whether a trace that is not in the table may have been kept.

@@ -2,6 +2,9 @@
 //!
 //! [`sampling::Passed`] names the periods that may have such records, and the search index narrows them to blocks. One
 //! job runs at a time, for all traces that are due. A record that a release has sent is skipped.
+//!
+//! A *stream* walks over one WAL, and *passes* a frame by copying the records of the traces that are kept by then. A
+//! *period* is a range of passed frames. A *release* sends records that were held back, also by copying them.
 
 use super::kept::Kept;
 use super::stream::{StreamError, outcome};
@@ -120,7 +123,7 @@ impl Late {
                 Frames::Found(joined(found.unwrap_or_else(|| job.traces.values().flatten().cloned().collect())));
         }
 
-        let records = job.read(copier, kept)?;
+        let records = job.copy_batch(copier, kept)?;
         if matches!(&job.frames, Frames::Found(left) if left.is_empty()) {
             match outcome(&copier.shard().log, &job.copies) {
                 Outcome::Pending => return Ok(records),
@@ -136,7 +139,7 @@ impl Late {
 
 impl Job {
     /// Copies the traces' records from the next batch of frames, and returns their number.
-    fn read(&mut self, copier: &Copier, kept: &Kept) -> Result<u64, StreamError> {
+    fn copy_batch(&mut self, copier: &Copier, kept: &Kept) -> Result<u64, StreamError> {
         let Job { traces, frames: Frames::Found(left), released, copies } = self else { return Ok(0) };
         let Some(range) = left.last_mut() else { return Ok(0) };
         if released.is_none() {
@@ -152,22 +155,13 @@ impl Job {
         let mut records = 0;
         for mut frame in frames.into_iter().take_while(|frame| frame.seq < range.end).collect::<Vec<_>>() {
             if matches!(copier.role(&mut frame), FrameRole::Undecided | FrameRole::Inherited) {
-                // A member that has handed the frame over has sent these traces, listed by the low half of their keys.
                 let sent = copier.sent_from(&frame).unwrap_or_default();
                 // The closure returns `None` to skip a record, and otherwise the sampling threshold of its copy.
                 let copied = copier.copy(&frame, &mut |id, record| {
-                    if sent.binary_search(&(key(id) as u32)).is_ok() {
+                    if was_sent_before_hand_over(&sent, id) || !was_passed_in(traces, id, frame.seq) {
                         return None;
                     }
-                    let passed = traces.get(&id)?;
-                    if !passed.iter().any(|seqs| seqs.contains(&frame.seq)) {
-                        return None;
-                    }
-                    // Equal records share a key, so only as many are skipped as were released.
-                    if let Some(times_released) = released.get_mut(&record.key())
-                        && *times_released > 0
-                    {
-                        *times_released -= 1;
+                    if take_released(released, record.key()) {
                         return None;
                     }
                     Some(kept.traces.get(key(id)).unwrap_or(0))
@@ -187,4 +181,25 @@ impl Job {
         }
         Ok(records)
     }
+}
+
+/// `sent` has the sorted low halves of the keys of the traces that a leaving member has sent from a frame.
+fn was_sent_before_hand_over(sent: &[u32], id: TraceId) -> bool {
+    sent.binary_search(&(key(id) as u32)).is_ok()
+}
+
+/// Whether `id` is one of `traces`, and frame `seq` may have records of it that were not chosen.
+fn was_passed_in(traces: &Traces, id: TraceId, seq: u64) -> bool {
+    traces.get(&id).is_some_and(|ranges| ranges.iter().any(|seqs| seqs.contains(&seq)))
+}
+
+/// Counts off one released record with this key, and returns false if none is left. Equal records share a key, so only
+/// as many are skipped as were released.
+fn take_released(released: &mut HashMap<u64, u32>, record_key: u64) -> bool {
+    let Some(times_released) = released.get_mut(&record_key) else { return false };
+    if *times_released == 0 {
+        return false;
+    }
+    *times_released -= 1;
+    true
 }

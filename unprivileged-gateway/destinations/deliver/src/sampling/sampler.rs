@@ -11,7 +11,7 @@ use super::SamplerSettings;
 use super::feed::{Exchanged, Feed};
 use super::kept::{Kept, traces_since};
 use super::report::{Reporter, arrived_ms, summarise};
-use super::stream::{Gate, Stream};
+use super::stream::{Gate, Stream, StreamError};
 use api::{SamplerStatus, SamplingLedger};
 use config::CompiledSampling;
 use futures_util::StreamExt;
@@ -61,9 +61,8 @@ pub(super) struct Sampler {
     reporters: Vec<Reporter>,
     upstream: BTreeMap<String, Upstream>,
     saved_participants: Participants,
-    /// The times of the last round and of the last call of [`Sampler::tidy`].
-    round_ms: u64,
-    tidy_ms: u64,
+    last_round_ms: u64,
+    last_tidy_ms: u64,
     status: SamplerStatus,
 }
 
@@ -78,24 +77,8 @@ impl Sampler {
             serde_json::from_slice(&files.read_file(PARTICIPANTS_FILE).unwrap_or_default()).unwrap_or_default();
         let (kept, unfinished) = Kept::restore(Journal::open(files.clone()), &rules, now_ms);
 
-        let of_logs = settings.followers.iter().map(|follower| (Signal::Logs, follower));
-        let mut streams = Vec::new();
-        for (signal, (recipient, routing)) in [(Signal::Traces, &settings.sampled)].into_iter().chain(of_logs) {
-            for shard in releases.store().shards(signal) {
-                let copier = Copier::new(&releases, shard, recipient.clone(), routing, &settings.files);
-                streams.push(Stream::new(copier, files.clone(), &rules, now_ms));
-            }
-        }
-
-        let mut status = releases.store().telemetry().sampling().get(settings.id().as_str()).unwrap_or_default();
-        status.destination = settings.id().to_string();
-        status.ledgers.retain(|ledger| streams.iter().any(|stream| is_of(ledger, stream)));
-        for name in rules.policies.iter().filter(|policy| !policy.drops).map(|policy| &policy.name) {
-            status.kept_traces.entry(name.clone()).or_default();
-        }
-        for doubt in Doubt::ALL {
-            status.kept_traces.entry(doubt.name().to_owned()).or_default();
-        }
+        let streams = open_streams(&settings, &releases, &files, &rules, now_ms);
+        let status = initial_status(&settings, &releases, &rules, &streams);
 
         let incarnation = fastrand::u64(1..);
         let mut sampler = Sampler {
@@ -104,8 +87,8 @@ impl Sampler {
             reporters: releases.store().shards(Signal::Traces).iter().map(|_| Reporter::default()).collect(),
             upstream: BTreeMap::new(),
             saved_participants: participants,
-            round_ms: 0,
-            tidy_ms: 0,
+            last_round_ms: 0,
+            last_tidy_ms: 0,
             settings,
             releases,
             files,
@@ -117,7 +100,7 @@ impl Sampler {
             status,
         };
         // Tell the node if no span of an earlier run waits for a decision.
-        if sampler.streams[..sampler.reporters.len()].iter().all(|stream| stream.undecided().0 == 0) {
+        if sampler.trace_streams().iter().all(|stream| stream.undecided().0 == 0) {
             sampler.node.start_empty(now_ms);
         }
         sampler.find_late(unfinished.into_iter());
@@ -132,7 +115,7 @@ impl Sampler {
             tokio::select! {
                 biased;
                 () = stop.cancelled() => break,
-                Some(exchanged) = self.feed.in_flight.next() => self.finish(exchanged),
+                Some(exchanged) = self.feed.in_flight.next() => self.finish_exchange(exchanged),
                 Some((message, reply)) = inbox.recv() => drop(reply.send(self.receive(message))),
                 () = pause(pause_ms) => {}
             }
@@ -143,9 +126,9 @@ impl Sampler {
 
     /// Does what is due, and returns the time until the next turn.
     fn turn(&mut self, now_ms: u64) -> u64 {
-        let is_round = !(self.round_ms..self.round_ms + self.node.round_ms(now_ms)).contains(&now_ms);
+        let is_round = !(self.last_round_ms..self.last_round_ms + self.node.round_ms(now_ms)).contains(&now_ms);
         if is_round {
-            self.round_ms = now_ms;
+            self.last_round_ms = now_ms;
             self.follow_members(now_ms);
             self.note_progress(now_ms);
         }
@@ -169,7 +152,7 @@ impl Sampler {
             let is_last = false;
             self.feed.send(peers, &mut self.node, &self.kept, is_last, now_ms);
         }
-        if now_ms.abs_diff(self.tidy_ms) >= TIDY_EVERY_MS {
+        if now_ms.abs_diff(self.last_tidy_ms) >= TIDY_EVERY_MS {
             self.tidy(now_ms);
         }
         self.publish(now_ms);
@@ -180,7 +163,7 @@ impl Sampler {
     /// Returns the time until the next round or message, or a shorter one while spans arrive or copies are unfinished.
     fn pause_ms(&self, read_bytes: usize, now_ms: u64) -> u64 {
         let is_busy = read_bytes > 0 || self.streams.iter().any(|it| it.has_unsynced() || !it.late.is_idle());
-        let next_ms = self.feed.next_ms().unwrap_or(u64::MAX).min(self.round_ms + self.node.round_ms(now_ms));
+        let next_ms = self.feed.next_ms().unwrap_or(u64::MAX).min(self.last_round_ms + self.node.round_ms(now_ms));
         let pause_ms = next_ms.saturating_sub(now_ms);
         if !is_busy {
             return pause_ms;
@@ -189,9 +172,13 @@ impl Sampler {
         pause_ms.min(if has_read_little { 4 * BUSY_PAUSE_MS } else { BUSY_PAUSE_MS })
     }
 
+    fn trace_streams(&self) -> &[Stream] {
+        &self.streams[..self.reporters.len()]
+    }
+
     /// Returns the position of the first undecided frame in each shard of traces.
     fn cursors(&self) -> Vec<u64> {
-        self.streams[..self.reporters.len()].iter().map(|stream| stream.position).collect()
+        self.trace_streams().iter().map(|stream| stream.position).collect()
     }
 
     fn follow_members(&mut self, now_ms: u64) {
@@ -279,27 +266,23 @@ impl Sampler {
     fn pass(&mut self, now_ms: u64) -> bool {
         let Sampler { node, rules, kept, status, .. } = self;
         let decided_ms = self.upstream.values().map(|gateway| gateway.decided_ms).fold(node.decided_ms(), u64::min);
-        // A log line arrives before its span, which is exported only when it ends. So it waits for later decisions.
-        let lead_ms = rules.wait_ms / 2;
-        let is_line_decided = |frame: &Frame| {
-            arrived_ms(frame) + lead_ms <= decided_ms || arrived_ms(frame) + lead_ms + rules.give_up_ms() < now_ms
-        };
 
         let mut has_more = false;
         let mut error = None;
         for stream in &mut self.streams {
             let shard = stream.copier.shard().shard;
-            let is_span_decided = |frame: &Frame| node.is_decided(shard, frame.seq, arrived_ms(frame));
-            let is_decided: &dyn Fn(&Frame) -> bool =
-                if stream.signal() == Signal::Traces { &is_span_decided } else { &is_line_decided };
+            let signal = stream.signal();
+            let gate = Gate {
+                is_decided: &|frame: &Frame| match signal {
+                    Signal::Traces => node.is_decided(shard, frame.seq, arrived_ms(frame)),
+                    _ => is_log_frame_decided(frame, rules, decided_ms, now_ms),
+                },
+                applied_after_ms: rules.patience_ms + 3 * rules.round_ms(),
+            };
             let ledger = ledger_of(status, stream);
             stream.late.search(&stream.copier, self.releases.samplers());
-            let gate = Gate { is_decided, applied_after_ms: rules.patience_ms + 3 * rules.round_ms() };
-            match stream.pass(&gate, kept, ledger, now_ms) {
-                Ok(has_frames) => match stream.copy_late(kept, ledger) {
-                    Ok(()) => has_more |= has_frames || stream.late.is_reading(),
-                    Err(failure) => error = Some(failure.to_string()),
-                },
+            match advance_stream(stream, &gate, kept, ledger, now_ms) {
+                Ok(stream_has_more) => has_more |= stream_has_more,
                 Err(failure) => error = Some(failure.to_string()),
             }
         }
@@ -335,7 +318,7 @@ impl Sampler {
         Ack { has_followers, ..self.node.receive(message, now_ms) }
     }
 
-    fn finish(&mut self, exchanged: Exchanged) {
+    fn finish_exchange(&mut self, exchanged: Exchanged) {
         let cursors = self.cursors();
         let now_ms = self.now_ms();
         self.feed.finish(exchanged, &mut self.node, &self.kept, &cursors, now_ms);
@@ -363,7 +346,7 @@ impl Sampler {
     }
 
     fn tidy(&mut self, now_ms: u64) {
-        self.tidy_ms = now_ms;
+        self.last_tidy_ms = now_ms;
         if self.node.participants().has_members() {
             self.save_participants();
         } else {
@@ -406,8 +389,25 @@ impl Sampler {
             let is_last = true;
             self.feed.send(peers, &mut self.node, &self.kept, is_last, now_ms);
             let Some(exchanged) = self.feed.in_flight.next().await else { return };
-            self.finish(exchanged);
+            self.finish_exchange(exchanged);
             pause(BUSY_PAUSE_MS / 10).await;
+        }
+    }
+
+    /// Continues until the late records are copied and all copies are synced.
+    async fn finish_copies(&mut self, now_ms: u64) {
+        loop {
+            for stream in &mut self.streams {
+                stream.close(now_ms);
+                stream.late.search(&stream.copier, self.releases.samplers());
+                let ledger = ledger_of(&mut self.status, stream);
+                // `stop` notes what is left, which the next process or the successor copies.
+                let _ = stream.copy_late(&self.kept, ledger);
+            }
+            if self.streams.iter().all(|stream| !stream.has_unsynced() && stream.late.is_idle()) {
+                break;
+            }
+            pause(BUSY_PAUSE_MS / 5).await;
         }
     }
 
@@ -419,22 +419,7 @@ impl Sampler {
         self.save_changed_participants();
         let _ = timeout(STOP_TIMEOUT, self.send_last(now_ms)).await;
 
-        let finish = async {
-            loop {
-                for stream in &mut self.streams {
-                    stream.close(now_ms);
-                    stream.late.search(&stream.copier, self.releases.samplers());
-                    let ledger = ledger_of(&mut self.status, stream);
-                    // What is left is noted below, and is copied by the next process or by the successor.
-                    let _ = stream.copy_late(&self.kept, ledger);
-                }
-                if self.streams.iter().all(|stream| !stream.has_unsynced() && stream.late.is_idle()) {
-                    break;
-                }
-                pause(BUSY_PAUSE_MS / 5).await;
-            }
-        };
-        let _ = timeout(STOP_TIMEOUT, finish).await;
+        let _ = timeout(STOP_TIMEOUT, self.finish_copies(now_ms)).await;
         for stream in &mut self.streams {
             stream.close(now_ms);
         }
@@ -444,6 +429,59 @@ impl Sampler {
         let destination = self.settings.id().name().to_owned();
         self.releases.samplers().leave_farewell(Message { destination, ..self.node.farewell() });
     }
+}
+
+/// Opens a stream for each shard of traces, and then one for each follower and shard of logs.
+fn open_streams(
+    settings: &SamplerSettings,
+    releases: &Arc<Releases>,
+    files: &Arc<dyn Disk>,
+    rules: &Rules,
+    now_ms: u64,
+) -> Vec<Stream> {
+    let of_logs = settings.followers.iter().map(|follower| (Signal::Logs, follower));
+    let mut streams = Vec::new();
+    for (signal, (recipient, routing)) in [(Signal::Traces, &settings.sampled)].into_iter().chain(of_logs) {
+        for shard in releases.store().shards(signal) {
+            let copier = Copier::new(releases, shard, recipient.clone(), routing, &settings.files);
+            streams.push(Stream::new(copier, files.clone(), rules, now_ms));
+        }
+    }
+    streams
+}
+
+/// Continues the status from before a reload, if any, with a counter for each reason to keep a trace.
+fn initial_status(settings: &SamplerSettings, releases: &Releases, rules: &Rules, streams: &[Stream]) -> SamplerStatus {
+    let mut status = releases.store().telemetry().sampling().get(settings.id().as_str()).unwrap_or_default();
+    status.destination = settings.id().to_string();
+    status.ledgers.retain(|ledger| streams.iter().any(|stream| is_of(ledger, stream)));
+    for name in rules.policies.iter().filter(|policy| !policy.drops).map(|policy| &policy.name) {
+        status.kept_traces.entry(name.clone()).or_default();
+    }
+    for doubt in Doubt::ALL {
+        status.kept_traces.entry(doubt.name().to_owned()).or_default();
+    }
+    status
+}
+
+/// Whether a frame of logs has waited long enough for the decisions, which are complete up to `decided_ms`.
+fn is_log_frame_decided(frame: &Frame, rules: &Rules, decided_ms: u64, now_ms: u64) -> bool {
+    // A log line arrives before its span, which is exported only when it ends. So it waits for later decisions.
+    let needed_ms = arrived_ms(frame) + rules.wait_ms / 2;
+    needed_ms <= decided_ms || needed_ms + rules.give_up_ms() < now_ms
+}
+
+/// Passes a stream's decided frames, and continues its late copies. Returns whether it has more to do at once.
+fn advance_stream(
+    stream: &mut Stream,
+    gate: &Gate<'_>,
+    kept: &mut Kept,
+    ledger: &mut SamplingLedger,
+    now_ms: u64,
+) -> Result<bool, StreamError> {
+    let has_frames = stream.pass(gate, kept, ledger, now_ms)?;
+    stream.copy_late(kept, ledger)?;
+    Ok(has_frames || stream.late.is_reading())
 }
 
 async fn pause(ms: u64) {

@@ -85,20 +85,21 @@ impl TraceChooser {
             return None;
         }
 
-        match kept.traces.used_ms(key) {
-            Some(learnt_ms) if self.is_inherited => {
-                // The member that has left is assumed to have sent a trace that was kept long before the frame arrived.
-                let is_applied = self.sent.is_none() && learnt_ms + self.applied_after_ms < self.arrived_ms;
-                if is_applied { None } else { kept.traces.get(key) }
+        if let Some(learnt_ms) = kept.traces.used_ms(key) {
+            if !self.is_inherited {
+                return kept.traces.renew(key, now_ms);
             }
-            Some(_) => kept.traces.renew(key, now_ms),
-            // An ID of 0 means that the record has no trace, so no decision will come.
-            None if !self.is_inherited && (self.takes_all || id == 0) => Some(ALWAYS_KEPT),
-            None => {
-                passed.add(key);
-                None
-            }
+            // The member that has left is assumed to have sent a trace that was kept long before the frame arrived.
+            let is_assumed_sent = self.sent.is_none() && learnt_ms + self.applied_after_ms < self.arrived_ms;
+            return if is_assumed_sent { None } else { kept.traces.get(key) };
         }
+
+        // The trace is not kept so far. An ID of 0 means that the record has no trace, so no decision will come.
+        if !self.is_inherited && (self.takes_all || id == 0) {
+            return Some(ALWAYS_KEPT);
+        }
+        passed.add(key);
+        None
     }
 }
 
@@ -183,6 +184,7 @@ impl Stream {
         result
     }
 
+    /// Copies from the decided frames, and extends `step` over them. After an error, `step` covers what was passed.
     fn pass_batches(
         &mut self,
         gate: &Gate<'_>,
@@ -193,16 +195,7 @@ impl Stream {
     ) -> Result<bool, StreamError> {
         for _ in 0..BATCHES_PER_TURN {
             if self.waiting.is_empty() {
-                let batch = self.reader.read(BATCH_BYTES)?;
-                for gap in batch.skipped {
-                    ledger.damaged += gap.items;
-                    step.items += gap.items;
-                    step.seq = gap.to;
-                }
-                for mut frame in batch.frames {
-                    let role = receive(&self.copier, &mut frame);
-                    self.waiting.push_back((frame, role));
-                }
+                self.read_batch(ledger, step)?;
             }
 
             let ready = self.waiting.iter().take_while(|(frame, role)| self.can_pass(frame, *role, gate)).count();
@@ -228,6 +221,21 @@ impl Stream {
             }
         }
         Ok(true)
+    }
+
+    /// Adds the next frames to the waiting ones, and extends `step` over those that are unreadable.
+    fn read_batch(&mut self, ledger: &mut SamplingLedger, step: &mut Step) -> Result<(), StreamError> {
+        let batch = self.reader.read(BATCH_BYTES)?;
+        for gap in batch.skipped {
+            ledger.damaged += gap.items;
+            step.items += gap.items;
+            step.seq = gap.to;
+        }
+        for mut frame in batch.frames {
+            let role = receive(&self.copier, &mut frame);
+            self.waiting.push_back((frame, role));
+        }
+        Ok(())
     }
 
     fn can_pass(&self, frame: &Frame, role: FrameRole, gate: &Gate<'_>) -> bool {

@@ -80,6 +80,49 @@ fn split_into_sections(frames: &[Frame], range: Range<usize>, cores: usize) -> V
     sections
 }
 
+/// Packs the streams that the encoder holds into pushes. Their entries come from the frames `seqs`.
+///
+/// Loki reports limits only for the last stream of a push. So the rates decide which streams go alone, how the others
+/// are ordered, and which of them a success leaves unconfirmed (ADR 34).
+fn finish_pushes(
+    encoder: &mut Encoder,
+    rates: &mut StreamRates,
+    part: &Part,
+    special: SpecialStreams<'_>,
+    seqs: Range<u64>,
+    out: &mut PushBatch,
+) {
+    let SpecialStreams { tenant, deferred, is_isolated } = special;
+    let planner = RefCell::new(rates.round(tenant, telemetry::now(), now_ns()));
+    let packing = Packing {
+        keep: &|labels: &str| {
+            !deferred.contains(labels) && part.streams.as_ref().is_none_or(|only| only.contains(labels))
+        },
+        alone: &|stream: loki::Part<'_>| {
+            planner.borrow_mut().is_alone(stream.labels(), stream.amount) || is_isolated(stream.labels())
+        },
+        arrange: &|streams| planner.borrow_mut().arrange(streams),
+    };
+
+    for encoded in encoder.finish(&packing) {
+        let is_late = false;
+        let mut push = Push::loki(encoded, is_late, seqs.clone());
+        push.unconfirmed = planner.borrow_mut().unconfirmed(&push.streams).into();
+        out.pushes.push(push);
+    }
+}
+
+/// What one thread has made of a section, apart from the entries, which are in its encoder.
+struct EncodedSection {
+    reached: EncodePosition,
+    out: PushBatch,
+}
+
+/// Waits for a thread, and passes its panic on.
+fn join<T>(thread: thread::ScopedJoinHandle<'_, T>) -> T {
+    thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
 impl RecipientFilter<'_> {
     /// Encodes the next round for Loki. A large request may span several rounds. Returns `None` after the last.
     pub(crate) fn loki(
@@ -90,7 +133,6 @@ impl RecipientFilter<'_> {
         position: &mut EncodePosition,
         special: SpecialStreams<'_>,
     ) -> Option<PushBatch> {
-        let SpecialStreams { tenant, deferred, is_isolated } = special;
         let first_seq = frames[..position.part.frames.end].get(position.at)?.seq;
 
         let mut out = PushBatch::default();
@@ -101,23 +143,7 @@ impl RecipientFilter<'_> {
         let last_index = if position.is_within_frame { position.at } else { position.at - 1 };
         let last_seq = frames[last_index].seq;
 
-        // Loki reports limits only for the last stream of a push. So the rates decide which streams go alone, how the
-        // others are ordered, and which of them a success leaves unconfirmed (ADR 34).
-        let keep = |labels: &str| {
-            !deferred.contains(labels) && position.part.streams.as_ref().is_none_or(|only| only.contains(labels))
-        };
-        let round = RefCell::new(rates.round(tenant, telemetry::now(), now_ns()));
-        let alone = |stream: loki::Part<'_>| {
-            round.borrow_mut().is_alone(stream.labels(), stream.amount) || is_isolated(stream.labels())
-        };
-        let packing = Packing { keep: &keep, alone: &alone, arrange: &|parts| round.borrow_mut().arrange(parts) };
-
-        for encoded in encoder.finish(&packing) {
-            let is_late = false;
-            let mut push = Push::loki(encoded, is_late, first_seq..last_seq + 1);
-            push.unconfirmed = round.borrow_mut().unconfirmed(&push.streams).into();
-            out.pushes.push(push);
-        }
+        finish_pushes(encoder, rates, &position.part, special, first_seq..last_seq + 1, &mut out);
         Some(out)
     }
 
@@ -143,7 +169,7 @@ impl RecipientFilter<'_> {
 
         for (helper, result) in helpers.iter().zip(results) {
             // If a thread could not be started, the caller continues from the start of its section.
-            let Some((reached, section)) = result else { break };
+            let Some(EncodedSection { reached, out: section }) = result else { break };
             main.append(helper);
             out.rejected.extend(section.rejected);
             out.cut += section.cut;
@@ -169,34 +195,41 @@ impl RecipientFilter<'_> {
         frames: &[Frame],
         sections: &[Range<usize>],
         mut assembler: LineAssembler,
-    ) -> Vec<Option<(EncodePosition, PushBatch)>> {
-        let start_of = |range: &Range<usize>, assembler: LineAssembler| {
-            EncodePosition::new(Part { frames: range.clone(), streams: None }, assembler)
-        };
-        let encode = |encoder: &mut Encoder, mut position: EncodePosition| {
-            let mut out = PushBatch::default();
-            self.encode_frames(encoder, frames, &mut position, 2 * PUSH_BYTES / sections.len(), &mut out);
-            (position, out)
-        };
-
+    ) -> Vec<Option<EncodedSection>> {
+        let until_bytes = 2 * PUSH_BYTES / sections.len();
         let last = sections.len() - 1;
         thread::scope(|scope| {
             let (thread_helpers, other_helpers) = helpers.split_at_mut(last);
             let mut threads = Vec::new();
-            for (range, encoder) in sections.iter().zip(thread_helpers) {
-                let position = start_of(range, assembler.clone());
-                let builder = thread::Builder::new().name("encode".into());
-                threads.push(builder.spawn_scoped(scope, || encode(encoder, position)));
+            for (section, encoder) in sections.iter().zip(thread_helpers) {
+                let open_lines = assembler.clone();
+                let spawned = thread::Builder::new().name("encode".into()).spawn_scoped(scope, move || {
+                    self.encode_section(encoder, frames, section, open_lines, until_bytes)
+                });
+                threads.push(spawned);
                 // The next section needs the lines that this one leaves unfinished.
-                self.skim(&mut assembler, &frames[range.clone()]);
+                self.skim(&mut assembler, &frames[section.clone()]);
             }
-            let last_result = encode(&mut other_helpers[0], start_of(&sections[last], assembler));
 
-            let join = |thread: thread::ScopedJoinHandle<'_, _>| {
-                thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-            };
+            let last_result =
+                self.encode_section(&mut other_helpers[0], frames, &sections[last], assembler, until_bytes);
             threads.into_iter().map(|thread| thread.ok().map(join)).chain([Some(last_result)]).collect()
         })
+    }
+
+    /// `open_lines` has the lines of files that are unfinished before the section.
+    fn encode_section(
+        self,
+        encoder: &mut Encoder,
+        frames: &[Frame],
+        section: &Range<usize>,
+        open_lines: LineAssembler,
+        until_bytes: usize,
+    ) -> EncodedSection {
+        let mut position = EncodePosition::new(Part { frames: section.clone(), streams: None }, open_lines);
+        let mut out = PushBatch::default();
+        self.encode_frames(encoder, frames, &mut position, until_bytes, &mut out);
+        EncodedSection { reached: position, out }
     }
 
     /// Encodes frames until the part ends or the encoder holds `until_bytes`.

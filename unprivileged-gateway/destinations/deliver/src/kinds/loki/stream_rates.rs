@@ -14,6 +14,9 @@
 //!
 //! A stream is *busy* if it needs more than the lowest expected burst. A load is *proven* once a stream with that load
 //! has come last in a push, where Loki would report it.
+//!
+//! For example, a stream sends 100 KiB twice, a second apart. At 64 KiB/s it needs a burst of 136 KiB, and at 128 KiB/s
+//! or more one of 100 KiB. A stream that needs no more at any rate may precede it, whatever Loki's limit is.
 
 use crate::push::{Unconfirmed, source_of};
 use logs::loki::{Amount, Part};
@@ -82,6 +85,13 @@ struct LoadedPart<T> {
     load: Load,
     /// Whether the stream is busy for the first time.
     is_new: bool,
+}
+
+/// A push that is being filled, beginning with its last stream.
+struct PlannedPush<T> {
+    /// The load that counts as proven with its response. Only a stream within that load may join it.
+    proves: Load,
+    parts_from_end: Vec<T>,
 }
 
 /// What is known about the limit of one tenant.
@@ -187,17 +197,10 @@ impl Round<'_> {
     }
 
     fn arrange_by<'s, T>(&mut self, parts: Vec<T>, describe: impl Fn(&T) -> (&'s str, usize)) -> Vec<Vec<T>> {
-        let now = self.now;
         let mut loaded = Vec::with_capacity(parts.len());
         for part in parts {
             let (labels, bytes) = describe(&part);
-            let stream = self.stream(labels);
-            stream.load = stream.load.after(now.duration_since(stream.loaded_at).as_secs_f32(), bytes as f32);
-            stream.loaded_at = now;
-            if !stream.load.is_within(Load::QUIET) {
-                stream.busy_since.get_or_insert(now);
-            }
-            loaded.push(LoadedPart { part, load: stream.load, is_new: stream.busy_since == Some(now) });
+            loaded.push(self.add_load(part, labels, bytes));
         }
         // The streams that most need to come last are sorted to the end: new ones, then unproven ones, then heavy ones.
         loaded.sort_by_key(|LoadedPart { load, is_new, .. }| {
@@ -205,19 +208,32 @@ impl Round<'_> {
             (*is_new, !load.is_within(self.proven), burst_at_lowest_rate)
         });
 
-        // Each push is filled from its end, and is paired with the load that its response will prove. The new streams
-        // are placed first, so each of them finds only pushes that end with a new one.
-        let mut pushes: Vec<(Load, Vec<T>)> = Vec::new();
+        // The new streams are placed first, so each of them finds only pushes that end with a new one.
+        let mut pushes: Vec<PlannedPush<T>> = Vec::new();
         for LoadedPart { part, load, .. } in loaded.into_iter().rev() {
-            match pushes.iter_mut().find(|(proven, _)| load.is_within(*proven)) {
-                Some((_, parts)) => parts.push(part),
-                None => pushes.push((load.max(self.proven), vec![part])),
+            match pushes.iter_mut().find(|push| load.is_within(push.proves)) {
+                Some(push) => push.parts_from_end.push(part),
+                None => pushes.push(PlannedPush { proves: load.max(self.proven), parts_from_end: vec![part] }),
             }
         }
 
-        let tenant = self.rates.tenant(self.tenant, now);
-        tenant.proven = pushes.iter().fold(tenant.proven, |highest, (proven, _)| highest.max(*proven));
-        pushes.into_iter().map(|(_, parts)| parts.into_iter().rev().collect()).collect()
+        let tenant = self.rates.tenant(self.tenant, self.now);
+        for push in &pushes {
+            tenant.proven = tenant.proven.max(push.proves);
+        }
+        pushes.into_iter().map(|push| push.parts_from_end.into_iter().rev().collect()).collect()
+    }
+
+    /// Adds the `bytes` of a part to the load of its stream.
+    fn add_load<T>(&mut self, part: T, labels: &str, bytes: usize) -> LoadedPart<T> {
+        let now = self.now;
+        let stream = self.stream(labels);
+        stream.load = stream.load.after(now.duration_since(stream.loaded_at).as_secs_f32(), bytes as f32);
+        stream.loaded_at = now;
+        if !stream.load.is_within(Load::QUIET) {
+            stream.busy_since.get_or_insert(now);
+        }
+        LoadedPart { part, load: stream.load, is_new: stream.busy_since == Some(now) }
     }
 
     /// Returns the streams of a push whose entries Loki may drop without reporting it.

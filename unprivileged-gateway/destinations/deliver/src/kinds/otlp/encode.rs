@@ -1,7 +1,7 @@
 //! Encodes frames as OTLP requests. A sender's request is copied without decoding, and small ones are concatenated.
 //!
-//! A frame first becomes `parts`: request bodies, each with its number of items. [`Joined`] makes pushes of them. One
-//! call encodes a *round* of about [`PUSH_BYTES`], which may end within a frame.
+//! A frame first becomes one or more [`EncodedRequest`]s, and [`Joined`] makes pushes of them. One call encodes a
+//! *round* of about [`PUSH_BYTES`], which may end within a frame.
 //!
 //! [`PushBatch::surplus`] is the number of items that were read minus the records of their frames. So items are added
 //! to it as they are read, and a frame's records are subtracted when the frame ends.
@@ -31,6 +31,47 @@ const LINE_OVERHEAD_BYTES: usize = 64;
 /// The approximate size of a pod's attributes.
 const POD_ATTRIBUTES_BYTES: usize = 512;
 
+/// The uncompressed body of a request, and its number of items.
+struct EncodedRequest {
+    body: Bytes,
+    items: u64,
+}
+
+/// What a round has encoded so far.
+struct Round {
+    out: PushBatch,
+    bytes: usize,
+    /// OTLP records and translated series are counted differently, so they never share a request.
+    records: Joined,
+    translated: Joined,
+}
+
+impl Round {
+    /// Adds requests of frame `seq`. `original_of_last` is the last of them as its sender has compressed it.
+    fn add(&mut self, content: Content, mut requests: Vec<EncodedRequest>, original_of_last: Option<&Bytes>, seq: u64) {
+        let joined = if content == Content::TranslatedSeries { &mut self.translated } else { &mut self.records };
+        // A frame that `process` has emptied has nothing to send.
+        requests.retain(|request| !request.body.is_empty());
+
+        let count = requests.len();
+        for (at, EncodedRequest { body, items }) in requests.into_iter().enumerate() {
+            self.bytes += body.len();
+            let is_last = at + 1 == count;
+            if is_last && let Some(original) = original_of_last {
+                self.out.pushes.extend(joined.add_alone(body, original.clone(), items, seq));
+            } else if let Some(full) = joined.add(body, items, seq) {
+                self.out.pushes.push(full);
+            }
+        }
+    }
+
+    fn finish(mut self) -> PushBatch {
+        self.out.pushes.extend(self.records.take());
+        self.out.pushes.extend(self.translated.take());
+        self.out
+    }
+}
+
 impl RecipientFilter<'_> {
     /// Encodes the next round for OTLP, if any, by concatenating requests up to [`REQUEST_BYTES`].
     /// `series` translates frames of Prometheus series. Without it, they are counted as dropped.
@@ -44,55 +85,61 @@ impl RecipientFilter<'_> {
         if position.at >= position.part.frames.end {
             return None;
         }
-        let mut out = PushBatch::default();
-        let mut round_bytes = 0;
-        // OTLP records and translated series are counted differently, so they never share a request.
-        let mut records = Joined::new(self.kind(), Content::Records);
-        let mut translated = Joined::new(self.kind(), Content::TranslatedSeries);
-        while position.at < position.part.frames.end && round_bytes < PUSH_BYTES {
+        let mut round = Round {
+            out: PushBatch::default(),
+            bytes: 0,
+            records: Joined::new(self.kind(), Content::Records),
+            translated: Joined::new(self.kind(), Content::TranslatedSeries),
+        };
+        while position.at < position.part.frames.end && round.bytes < PUSH_BYTES {
             let frame = &frames[position.at];
-            let mut parts = Vec::new();
             if let Some(series) = &mut series {
                 series.begin_record(frame.seq);
             }
-            if frame.is_done(self.id) {
-                if let Some(series) = &mut series {
-                    // The destination already has this frame, but the start times of later points depend on it.
-                    series.skip(std::slice::from_ref(frame));
-                }
-                let more = false;
-                position.step(more);
-                continue;
-            }
 
-            // The sender's compressed body can be forwarded if no attributes are added to it.
-            let decoded = frame_codec::open(frame);
-            let is_unchanged = decoded.as_ref().is_ok_and(|decoded| decoded.intake_meta.resources.is_empty());
-            let original = frame.original.as_ref().filter(|body| is_unchanged && is_compressed_with(compression, body));
-            let (more, joined) = match (decoded, series.as_deref_mut()) {
-                (Ok(decoded), Some(series)) if decoded.kind == FrameKind::Series => {
-                    (self.translate_series(series, frame, &decoded, position, &mut parts, &mut out), &mut translated)
-                }
-                (decoded, _) => (self.encode_requests(frame, decoded, position, &mut parts, &mut out), &mut records),
-            };
-
-            // A frame that `process` has emptied has nothing to send.
-            parts.retain(|(body, _)| !body.is_empty());
-            let count = parts.len();
-            for (at, (body, items)) in parts.into_iter().enumerate() {
-                round_bytes += body.len();
-                // Unfinished lines of files that time out at this frame come before the sender's own request.
-                let is_senders_request = !more && at + 1 == count;
-                if is_senders_request && let Some(original) = original {
-                    out.pushes.extend(joined.add_alone(body, original.clone(), items, frame.seq));
-                } else if let Some(full) = joined.add(body, items, frame.seq) {
-                    out.pushes.push(full);
-                }
+            let mut has_more = false;
+            if !frame.is_done(self.id) {
+                has_more = self.encode_otlp_frame(series.as_deref_mut(), compression, frame, position, &mut round);
+            } else if let Some(series) = &mut series {
+                // The destination already has this frame, but the start times of later points depend on it.
+                series.skip(std::slice::from_ref(frame));
             }
-            position.step(more);
+            position.step(has_more);
         }
-        out.pushes.extend([records.take(), translated.take()].into_iter().flatten());
-        Some(out)
+        Some(round.finish())
+    }
+
+    /// Adds the next requests of a frame to the round. Returns `true` if more of the frame remains.
+    fn encode_otlp_frame(
+        self,
+        series: Option<&mut SeriesAsOtlp>,
+        compression: Compression,
+        frame: &Frame,
+        position: &mut EncodePosition,
+        round: &mut Round,
+    ) -> bool {
+        // The sender's compressed body can be forwarded if no attributes are added to it.
+        let decoded = frame_codec::open(frame);
+        let is_unchanged = decoded.as_ref().is_ok_and(|decoded| decoded.intake_meta.resources.is_empty());
+        let original = frame.original.as_ref().filter(|body| is_unchanged && is_compressed_with(compression, body));
+
+        let mut requests = Vec::new();
+        let out = &mut round.out;
+        let (content, has_more) = match (decoded, series) {
+            (Ok(decoded), Some(series)) if decoded.kind == FrameKind::Series => {
+                let has_more = self.translate_series(series, frame, &decoded, position, &mut requests, out);
+                (Content::TranslatedSeries, has_more)
+            }
+            (decoded, _) => {
+                let has_more = self.encode_requests(frame, decoded, position, &mut requests, out);
+                (Content::Records, has_more)
+            }
+        };
+
+        // The sender's own request is the frame's last, after any unfinished lines of files that time out at it.
+        let original_of_last = if has_more { None } else { original };
+        round.add(content, requests, original_of_last, frame.seq);
+        has_more
     }
 
     /// Translates a frame of series into its next request. Returns `true` if more of the frame remains.
@@ -102,28 +149,28 @@ impl RecipientFilter<'_> {
         frame: &Frame,
         decoded: &DecodedFrame,
         position: &mut EncodePosition,
-        parts: &mut Vec<(Bytes, u64)>,
+        requests: &mut Vec<EncodedRequest>,
         out: &mut PushBatch,
     ) -> bool {
-        let round = match series.round(&decoded.intake_meta, &decoded.raw, position.point) {
-            Ok(round) => round,
+        let translated = match series.round(&decoded.intake_meta, &decoded.raw, position.point) {
+            Ok(translated) => translated,
             Err(error) => {
                 out.rejected.push(self.malformed(frame, &error.to_string()));
                 return false;
             }
         };
         // `target_info` becomes attributes, and a histogram may gain a bucket.
-        out.surplus += (samples_in(&round.request) + u64::from(round.unfit)) as i64;
-        if round.next.is_none() {
+        out.surplus += (samples_in(&translated.request) + u64::from(translated.unfit)) as i64;
+        if translated.next.is_none() {
             out.surplus -= i64::from(frame.items);
         }
-        if round.unfit > 0 {
-            *out.dropped.entry(NO_OTLP_FORM).or_default() += u64::from(round.unfit);
+        if translated.unfit > 0 {
+            *out.dropped.entry(NO_OTLP_FORM).or_default() += u64::from(translated.unfit);
         }
         // The push counts its samples itself.
-        parts.push((round.request.into(), 0));
-        position.point = round.next.unwrap_or_default();
-        round.next.is_some()
+        requests.push(EncodedRequest { body: translated.request.into(), items: 0 });
+        position.point = translated.next.unwrap_or_default();
+        translated.next.is_some()
     }
 
     /// Encodes one frame as requests. Returns `true` if more of the frame remains.
@@ -132,21 +179,21 @@ impl RecipientFilter<'_> {
         frame: &Frame,
         decoded: Result<DecodedFrame, model::Malformed>,
         position: &mut EncodePosition,
-        parts: &mut Vec<(Bytes, u64)>,
+        requests: &mut Vec<EncodedRequest>,
         out: &mut PushBatch,
     ) -> bool {
         match decoded {
             Ok(DecodedFrame { kind: FrameKind::OtlpLogs | FrameKind::LogChunk | FrameKind::LogRecords, .. })
                 if self.signal == Signal::Logs =>
             {
-                self.encode_logs(frame, position, parts, out)
+                self.encode_logs(frame, position, requests, out)
             }
             Ok(DecodedFrame { kind: FrameKind::Series, .. }) => {
                 *out.dropped.entry(NOT_OTLP).or_default() += u64::from(frame.items);
                 false
             }
             Ok(DecodedFrame { intake_meta, raw, .. }) => {
-                self.with_pod_attributes(frame, &intake_meta, &raw, position, parts, out)
+                self.with_pod_attributes(frame, &intake_meta, &raw, position, requests, out)
             }
             Err(e) => {
                 out.rejected.push(self.malformed(frame, &e.to_string()));
@@ -160,7 +207,7 @@ impl RecipientFilter<'_> {
         self,
         frame: &Frame,
         position: &mut EncodePosition,
-        parts: &mut Vec<(Bytes, u64)>,
+        requests: &mut Vec<EncodedRequest>,
         out: &mut PushBatch,
     ) -> bool {
         let chunk = match Chunk::read(frame) {
@@ -181,14 +228,14 @@ impl RecipientFilter<'_> {
                 cut += 1;
             }
             if let Some(full) = builder.add(&line, self.files, OTLP_LINE_BYTES, REQUEST_BYTES) {
-                parts.push((full.body.into(), u64::from(full.items)));
+                requests.push(EncodedRequest { body: full.body.into(), items: u64::from(full.items) });
             }
             bytes += line.text.len() + line.metadata.as_bytes().len() + LINE_OVERHEAD_BYTES;
             bytes < PUSH_BYTES
         };
         let more = chunk.walk(&mut position.assembler, &mut position.lines, &mut take);
         if let Some(last) = builder.finish(self.files) {
-            parts.push((last.body.into(), u64::from(last.items)));
+            requests.push(EncodedRequest { body: last.body.into(), items: u64::from(last.items) });
         }
         out.cut += cut;
         out.surplus += lines;
@@ -200,7 +247,7 @@ impl RecipientFilter<'_> {
             out.surplus -= i64::from(frame.items);
         }
         let Some(raw) = chunk.otlp() else { return false };
-        self.with_pod_attributes(frame, &chunk.decoded.intake_meta, raw, position, parts, out)
+        self.with_pod_attributes(frame, &chunk.decoded.intake_meta, raw, position, requests, out)
     }
 
     /// Adds pod attributes to a request, and splits it if it becomes too large. Returns `true` if more of it remains.
@@ -210,11 +257,11 @@ impl RecipientFilter<'_> {
         intake_meta: &IntakeMetadata,
         raw: &Bytes,
         position: &mut EncodePosition,
-        parts: &mut Vec<(Bytes, u64)>,
+        requests: &mut Vec<EncodedRequest>,
         out: &mut PushBatch,
     ) -> bool {
         if intake_meta.resources.is_empty() {
-            parts.push((raw.clone(), u64::from(frame.items)));
+            requests.push(EncodedRequest { body: raw.clone(), items: u64::from(frame.items) });
             return false;
         }
         let mut resume_at = Some(position.resource);
@@ -235,7 +282,7 @@ impl RecipientFilter<'_> {
             let whole = from == attributes::ResumePoint::default() && resume_at.is_none();
             let items =
                 if whole { frame.items } else { otlp::check(self.kind(), &body).map_or(0, |counts| counts.items) };
-            parts.push((body.into(), u64::from(items)));
+            requests.push(EncodedRequest { body: body.into(), items: u64::from(items) });
         }
         position.resource = resume_at.unwrap_or_default();
         resume_at.is_some()
@@ -257,15 +304,7 @@ impl RecipientFilter<'_> {
         if frame.is_done(self.id) {
             return Some(out);
         }
-        let converted = frame_codec::open(frame).map_err(|e| e.to_string()).and_then(|decoded| match decoded.kind {
-            FrameKind::Pprof => {
-                let labels = &decoded.intake_meta.enrichment;
-                let body = store::profiles::to_otlp(labels, &decoded.raw).map_err(|e| e.to_string())?;
-                Ok((body, Labels::new(labels.iter().map(|(name, value)| (&name[..], &value[..]))).to_string()))
-            }
-            _ => Err("profiles pushed to /ingest can only be sent to `send.pyroscope` destinations".to_owned()),
-        });
-        match converted {
+        match profile_as_otlp(frame) {
             Ok((body, labels)) => {
                 let bytes = body.len();
                 out.pushes.push(Push::whole(body, bytes, labels, frame));
@@ -274,6 +313,17 @@ impl RecipientFilter<'_> {
         }
         Some(out)
     }
+}
+
+/// Returns the request for the profile of a frame, and the profile's labels as text.
+fn profile_as_otlp(frame: &Frame) -> Result<(Vec<u8>, String), String> {
+    let decoded = frame_codec::open(frame).map_err(|e| e.to_string())?;
+    if decoded.kind != FrameKind::Pprof {
+        return Err("profiles pushed to /ingest can only be sent to `send.pyroscope` destinations".to_owned());
+    }
+    let labels = &decoded.intake_meta.enrichment;
+    let body = store::profiles::to_otlp(labels, &decoded.raw).map_err(|e| e.to_string())?;
+    Ok((body, Labels::new(labels.iter().map(|(name, value)| (&name[..], &value[..]))).to_string()))
 }
 
 /// OTLP requests that are concatenated into one, which is a valid request again.

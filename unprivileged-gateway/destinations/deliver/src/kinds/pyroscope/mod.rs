@@ -22,7 +22,7 @@ use http::{HeaderMap, HeaderValue};
 use model::envelope::FrameKind;
 use model::labels::Labels;
 use net::http::{NoReply, SetupError};
-use packer::Packer;
+use packer::{LimitViolation, Packer};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use store::QuarantineItem;
@@ -88,47 +88,35 @@ impl Encoder for Packer {
     ) -> Option<PushBatch> {
         let mut out = PushBatch::default();
         for frame in frames[position.take_rest()?].iter().filter(|frame| !frame.is_done(filter.id)) {
-            let items = u64::from(frame.items);
-            let DecodedFrame { intake_meta, raw, .. } = match frame_codec::open(frame) {
-                Ok(decoded) if decoded.kind == FrameKind::Pprof => decoded,
+            match frame_codec::open(frame) {
+                Ok(decoded) if decoded.kind == FrameKind::Pprof => self.encode_pprof(filter, frame, decoded, &mut out),
                 Ok(DecodedFrame { kind: FrameKind::PyroscopeIngest, intake_meta, raw }) => {
                     let body = ingest::encode(&intake_meta.enrichment, &raw);
                     let application = ingest::application(&intake_meta.enrichment).unwrap_or_default();
                     out.pushes.push(Push::whole(body, raw.len(), application, frame));
-                    continue;
                 }
-                Ok(_) => {
-                    out.rejected.push(filter.malformed(frame, "the frame is not a profile"));
-                    continue;
-                }
-                Err(e) => {
-                    out.rejected.push(filter.malformed(frame, &e.to_string()));
-                    continue;
-                }
-            };
-
-            let labels = self.labels(&intake_meta.enrichment);
-            let shown = Labels::new(labels.iter().map(|(name, value)| (*name, *value))).to_string();
-            if let Err(violation) = self.evaluate(&labels, &raw) {
-                out.rejected.push(
-                    QuarantineItem::new(
-                        filter.id,
-                        filter.signal,
-                        frame.seq,
-                        violation.reason,
-                        &violation.detail,
-                        "pprof",
-                    )
-                    .with_labels(shown)
-                    .with_payload(raw, items),
-                );
-                continue;
+                Ok(_) => out.rejected.push(filter.malformed(frame, "the frame is not a profile")),
+                Err(e) => out.rejected.push(filter.malformed(frame, &e.to_string())),
             }
-
-            let mut request = Vec::new();
-            self.put(&mut request, frame, &labels, &raw);
-            out.pushes.push(Push::whole(request, Packer::length(&raw), shown, frame));
         }
         Some(out)
+    }
+}
+
+impl Packer {
+    /// Adds the push for a profile to `out`, or rejects the profile if it exceeds a limit.
+    fn encode_pprof(&self, filter: RecipientFilter<'_>, frame: &Frame, decoded: DecodedFrame, out: &mut PushBatch) {
+        let DecodedFrame { intake_meta, raw, .. } = decoded;
+        let labels = self.labels(&intake_meta.enrichment);
+        let shown = Labels::new(labels.iter().map(|(name, value)| (*name, *value))).to_string();
+        if let Err(LimitViolation { reason, detail }) = self.evaluate(&labels, &raw) {
+            let item = QuarantineItem::new(filter.id, filter.signal, frame.seq, reason, &detail, "pprof");
+            out.rejected.push(item.with_labels(shown).with_payload(raw, u64::from(frame.items)));
+            return;
+        }
+
+        let mut request = Vec::new();
+        self.put(&mut request, frame, &labels, &raw);
+        out.pushes.push(Push::whole(request, Packer::length(&raw), shown, frame));
     }
 }

@@ -6,7 +6,7 @@
 //! Each frame is split into [`Part`]s, which are then packed into requests. The parts of one *queue*, such as a scrape
 //! target, are sent in order. [`Zeros`] are synthetic samples of 0 at the start times of OTLP series.
 
-use super::otlp_metrics::{OtlpMetrics, Round};
+use super::otlp_metrics::{OtlpMetrics, Points, Round};
 use super::zeros::Zeros;
 use crate::checkpoints::{Checkpoints, StatePlace};
 use crate::encoder::{self, Encoder as _};
@@ -54,6 +54,16 @@ pub fn options(to: &config::RemoteWrite) -> Result<Options, RuleError> {
     })
 }
 
+/// Each scrape target has its own queue, which is never that of OTLP.
+fn queue_of_target(intake_meta: &IntakeMetadata) -> u64 {
+    xxh3_64(intake_meta.peer.as_bytes()).max(OTLP_QUEUE + 1)
+}
+
+struct LastScrape {
+    series: u32,
+    received_at_ns: u64,
+}
+
 pub(crate) struct SeriesEncoder {
     encoder: Encoder,
     samples_max: u32,
@@ -63,8 +73,8 @@ pub(crate) struct SeriesEncoder {
     sums: OtlpMetrics,
     zeros: Zeros,
     ledger: Arc<Ledger>,
-    /// For each target, the number of series in its last scrape and the time of that scrape.
-    active: HashMap<u64, (u32, u64)>,
+    /// The targets that are not silent, by their queues.
+    active: HashMap<u64, LastScrape>,
     /// The number of active series that was reported last, and the time of that report.
     counted: u64,
     counted_at: Instant,
@@ -149,20 +159,14 @@ impl SeriesEncoder {
         self.sums.begin_record(frame.seq);
         let DecodedFrame { kind, intake_meta, raw } = frame_codec::open(frame)?;
         let received_at_ns = intake_meta.received_at;
-        let mut queue = OTLP_QUEUE;
         let record = match kind {
             FrameKind::Series if intake_meta.is_pushed() => self.encoder.split_pushed(&raw)?,
-            FrameKind::Series => {
-                // Each scrape target has its own queue, which is never that of OTLP.
-                queue = xxh3_64(intake_meta.peer.as_bytes()).max(OTLP_QUEUE + 1);
-                self.encoder.split(&raw, SplitOptions::default())?
-            }
+            FrameKind::Series => self.encoder.split(&raw, SplitOptions::default())?,
             FrameKind::OtlpMetrics => self.split_otlp(frame.seq, &intake_meta, raw, parts.len(), out)?,
             _ => return Err(Malformed { part: "record", what: "the frame contains no metrics", at: 0 }),
         };
 
-        let SeriesEncoder { ledger, active, .. } = self;
-        let remote = &ledger.account().remote;
+        let remote = &self.ledger.account().remote;
         for (rule, count) in record.dropped {
             remote.dropped(rule, count);
             *out.dropped.entry(rule).or_default() += u64::from(count);
@@ -175,13 +179,22 @@ impl SeriesEncoder {
             return Ok(());
         }
 
-        // A large scrape consists of several frames with the same receive time.
-        let before = active.get(&queue).filter(|(_, at)| *at == received_at_ns).map_or(0, |(series, _)| *series);
-        let series = record.parts.iter().map(|part| part.tally.items()).fold(before, u32::saturating_add);
-        active.insert(queue, (series, received_at_ns));
-        let target_part = |part| TargetPart { queue, line: None, seq: frame.seq, received_at_ns, part };
-        parts.extend(record.parts.into_iter().map(target_part));
+        let queue = if kind == FrameKind::Series { queue_of_target(&intake_meta) } else { OTLP_QUEUE };
+        self.note_active(queue, &record.parts, received_at_ns);
+        let seq = frame.seq;
+        parts.extend(record.parts.into_iter().map(|part| TargetPart { queue, line: None, seq, received_at_ns, part }));
         Ok(())
+    }
+
+    /// Notes the number of series in the latest scrape of a queue's target.
+    fn note_active(&mut self, queue: u64, parts: &[Part], received_at_ns: u64) {
+        // A large scrape consists of several frames with the same receive time.
+        let in_earlier_frames = match self.active.get(&queue) {
+            Some(last) if last.received_at_ns == received_at_ns => last.series,
+            _ => 0,
+        };
+        let series = parts.iter().map(|part| part.tally.items()).fold(in_earlier_frames, u32::saturating_add);
+        self.active.insert(queue, LastScrape { series, received_at_ns });
     }
 
     /// Translates an OTLP request into parts, which will follow `parts_before` others, and queues their zeros.
@@ -196,26 +209,17 @@ impl SeriesEncoder {
         let SeriesEncoder { encoder, sums, zeros, ledger, .. } = self;
         let mut record = SplitRecord::default();
         // This holds each round's zeros, with the number of parts that precede them.
-        let mut rounds = Vec::new();
-        let points = sums.request(&raw, intake_meta, |Round { zeros, series, late }| {
+        let mut zeros_by_round = Vec::new();
+        let points = sums.request(&raw, intake_meta, |round| {
             let preceding = parts_before + record.parts.len();
-            // Late samples are older than some that were sent, and may be rejected, so they get parts of their own.
-            // `once` keeps a series from occurring twice in a part.
-            for (series, late) in [(series, false), (late, true)] {
-                let SplitRecord { parts, dropped } = encoder.split(series, SplitOptions { once: true, late })?;
-                record.parts.extend(parts);
-                for (rule, count) in dropped {
-                    *record.dropped.entry(rule).or_default() += count;
-                }
-            }
-            // Zeros are split like late samples, because the other series already provide their metric families.
-            rounds.push((preceding, encoder.split(zeros, SplitOptions { once: true, late: true })?.parts));
+            let zero_parts = split_round(encoder, round, &mut record)?;
+            zeros_by_round.push((preceding, zero_parts));
             Ok(())
         })?;
 
         let remote = &ledger.account().remote;
         let received_at_ns = intake_meta.received_at;
-        for (preceding, parts) in rounds {
+        for (preceding, parts) in zeros_by_round {
             for part in parts {
                 remote.entered(part.tally);
                 zeros.add(preceding, TargetPart { queue: OTLP_QUEUE, line: None, seq, received_at_ns, part });
@@ -223,19 +227,7 @@ impl SeriesEncoder {
         }
         sums.report_collisions(&ledger.id);
 
-        // A rule drops samples, and a point counts as dropped in proportion to them.
-        let mut kept_points = u64::from(points.translated);
-        for (rule, samples) in std::mem::take(&mut record.dropped) {
-            remote.dropped(rule, samples);
-            let share = u64::from(samples) * u64::from(points.translated);
-            let dropped_points = share.div_ceil(points.samples.max(1).into()).min(kept_points);
-            kept_points -= dropped_points;
-            *out.dropped.entry(rule).or_default() += dropped_points;
-        }
-        // The WAL counts points and the backend counts samples, so the difference is reported.
-        let kept_samples: u32 = record.parts.iter().map(|part| part.tally.items()).sum();
-        out.surplus += i64::from(kept_samples) - kept_points as i64;
-
+        count_in_points(&mut record, &points, ledger, out);
         let skipped = [(NOT_NEWER, points.repeated), (TOO_FAR_AHEAD, points.too_far_ahead)];
         record.dropped.extend(skipped.into_iter().filter(|(_, count)| *count > 0));
         remote.restarted(points.restarted);
@@ -251,9 +243,9 @@ impl SeriesEncoder {
     fn count_active(&mut self) {
         if telemetry::now() - self.counted_at >= COUNT_ACTIVE_EVERY {
             self.counted_at = telemetry::now();
-            let newest = self.active.values().map(|(_, at)| *at).max().unwrap_or(0);
-            self.active.retain(|_, (_, at)| *at + ACTIVE_FOR_NS >= newest);
-            let series = self.active.values().map(|(series, _)| u64::from(*series)).sum();
+            let newest = self.active.values().map(|scrape| scrape.received_at_ns).max().unwrap_or(0);
+            self.active.retain(|_, scrape| scrape.received_at_ns + ACTIVE_FOR_NS >= newest);
+            let series = self.active.values().map(|scrape| u64::from(scrape.series)).sum();
             self.ledger.account().remote.active(std::mem::replace(&mut self.counted, series), series);
         }
     }
@@ -281,6 +273,40 @@ impl Drop for SeriesEncoder {
     }
 }
 
+/// Adds the samples of one round of a translation to `record`, and returns the parts with its zeros.
+fn split_round(encoder: &mut Encoder, round: Round<'_>, record: &mut SplitRecord) -> Result<Vec<Part>, Malformed> {
+    // `once` keeps a series from occurring twice in a part. Late samples are older than some that were sent, and may
+    // be rejected, so they get parts of their own.
+    append(record, encoder.split(round.series, SplitOptions { once: true, late: false })?);
+    append(record, encoder.split(round.late, SplitOptions { once: true, late: true })?);
+    // Zeros are split like late samples, because the other series already provide their metric families.
+    Ok(encoder.split(round.zeros, SplitOptions { once: true, late: true })?.parts)
+}
+
+fn append(record: &mut SplitRecord, more: SplitRecord) {
+    record.parts.extend(more.parts);
+    for (rule, count) in more.dropped {
+        *record.dropped.entry(rule).or_default() += count;
+    }
+}
+
+/// Moves the dropped samples of `record` to `out` as a proportional number of points, and reports the surplus.
+///
+/// The WAL counts OTLP points, whereas rules and backends count samples. If 10 points become 40 samples and a rule
+/// drops 8 of those, 2 points count as dropped. The other 32 samples stand for 8 points, so the surplus is 24.
+fn count_in_points(record: &mut SplitRecord, points: &Points, ledger: &Ledger, out: &mut PushBatch) {
+    let mut kept_points = u64::from(points.translated);
+    for (rule, samples) in std::mem::take(&mut record.dropped) {
+        ledger.account().remote.dropped(rule, samples);
+        let share = u64::from(samples) * u64::from(points.translated);
+        let dropped_points = share.div_ceil(points.samples.max(1).into()).min(kept_points);
+        kept_points -= dropped_points;
+        *out.dropped.entry(rule).or_default() += dropped_points;
+    }
+    let kept_samples: u32 = record.parts.iter().map(|part| part.tally.items()).sum();
+    out.surplus += i64::from(kept_samples) - kept_points as i64;
+}
+
 #[derive(Default)]
 struct OpenRequest {
     parts: Vec<TargetPart>,
@@ -291,38 +317,42 @@ struct OpenRequest {
 
 /// Puts each part into the first request that has space and does not precede an earlier part of its queue.
 fn pack(parts: Vec<TargetPart>, protocol: Protocol, samples_max: u32) -> Vec<Push> {
-    /// The number of newest requests that are searched for space.
-    const OPEN_MAX: usize = 8;
     /// The number of samples that keeps further parts out of a request.
     const FULL: u32 = u32::MAX;
     let mut requests = Vec::<OpenRequest>::new();
     let mut last_of_queue = HashMap::<u64, usize>::new();
-    for part in parts {
-        let samples = part.part.tally.items();
-        let series = &part.part.series;
-        // Only the series of OTLP parts are known, so two parts of a target never share a request.
-        let earliest = match last_of_queue.get(&part.queue) {
-            Some(&last) if !series.is_empty() && series.iter().all(|id| !requests[last].series.contains(id)) => last,
-            Some(&last) => last + 1,
-            None => 0,
-        };
-
+    for target in parts {
         // In protocol 2 each part has its own symbol table.
-        let is_alone = protocol == Protocol::Two || part.part.is_late;
-        let mut open = earliest.max(requests.len().saturating_sub(OPEN_MAX))..requests.len();
-        let at = open.find(|at| !is_alone && requests[*at].samples.saturating_add(samples) <= samples_max);
-        let at = at.unwrap_or(requests.len());
-        if at == requests.len() {
+        let is_alone = protocol == Protocol::Two || target.part.is_late;
+        let previous = last_of_queue.get(&target.queue).copied();
+        let shared = if is_alone { None } else { request_to_join(&requests, &target.part, previous, samples_max) };
+        let at = shared.unwrap_or(requests.len());
+        if shared.is_none() {
             requests.push(OpenRequest::default());
         }
 
-        last_of_queue.insert(part.queue, at);
+        last_of_queue.insert(target.queue, at);
         let request = &mut requests[at];
-        request.samples = if is_alone { FULL } else { request.samples + samples };
-        request.series.extend(series);
-        request.parts.push(part);
+        request.samples = if is_alone { FULL } else { request.samples + target.part.tally.items() };
+        request.series.extend(&target.part.series);
+        request.parts.push(target);
     }
     requests.into_iter().map(|request| Push::series(protocol, request.parts)).collect()
+}
+
+/// Returns the index of the first request that a part may join. The last part of its queue is in request `previous`.
+fn request_to_join(requests: &[OpenRequest], part: &Part, previous: Option<usize>, samples_max: u32) -> Option<usize> {
+    /// The number of newest requests that are searched for space.
+    const OPEN_MAX: usize = 8;
+    // Only the series of OTLP parts are known, so two parts of a target never share a request.
+    let are_series_known = !part.series.is_empty();
+    let earliest = match previous {
+        Some(at) if are_series_known && part.series.iter().all(|id| !requests[at].series.contains(id)) => at,
+        Some(at) => at + 1,
+        None => 0,
+    };
+    let first = earliest.max(requests.len().saturating_sub(OPEN_MAX));
+    (first..requests.len()).find(|at| requests[*at].samples.saturating_add(part.tally.items()) <= samples_max)
 }
 
 #[cfg(test)]
