@@ -9,10 +9,13 @@
 //! enough, [`crate::full_disk`] takes over.
 //!
 //! Limitation: a destination that never advances retains everything from its cursor on. The status shows which one.
+//!
+//! A *tombstone* is the record of a destination's removal. An *evictable* destination, such as the local view, may lose
+//! its backlog. The frames from `pinned_seq` on are *pinned*. A segment's `upper` is the number after its last frame.
 
 use crate::commit::RESERVE;
 use crate::log::{Committer, Inner, Registry};
-use crate::segment;
+use crate::segment::{self, Segment};
 use crate::space::Level;
 use crate::state::RegisteredDestination;
 use std::io;
@@ -85,12 +88,8 @@ impl Inner {
 
         let ignored_kinds: &[String] = if is_under_pressure { &self.evictable } else { &[] };
         let is_delivered = oldest.upper <= lowest_synced_cursor(&registry, ignored_kinds);
-        // If space allows, a delivered segment stays for `retain_ns`. It also stays for `recent.age_ns`, unless later
-        // segments already hold `recent.bytes`. An age of 0 turns its rule off.
-        let is_within =
-            |age_ns: u64| age_ns > 0 && oldest.last_time.max(oldest.first_time) >= self.aged_until(age_ns, now + 1);
         let later_bytes = visible.totals.bytes.saturating_sub(visible.segments.get(1)?.bytes_before);
-        let is_recent = is_within(self.retain_ns) || is_within(self.recent.age_ns) && later_bytes < self.recent.bytes;
+        let is_recent = self.is_recent(oldest, later_bytes, now);
         let is_retained = is_recent && !is_under_pressure && self.space.may_retain(&self.name);
         if !is_delivered || is_retained {
             return None;
@@ -101,12 +100,24 @@ impl Inner {
         if is_pinned { None } else { Some(oldest.n) }
     }
 
+    /// Whether a delivered segment stays if space allows. It does for `retain_ns`, and also for `recent.age_ns` unless
+    /// the later segments already hold `recent.bytes`.
+    fn is_recent(&self, segment: &Segment, later_bytes: u64, now: u64) -> bool {
+        self.was_written_within(segment, self.retain_ns, now)
+            || (self.was_written_within(segment, self.recent.age_ns, now) && later_bytes < self.recent.bytes)
+    }
+
+    /// An age of 0 turns its rule off, and so includes no segment.
+    fn was_written_within(&self, segment: &Segment, age_ns: u64, now: u64) -> bool {
+        age_ns > 0 && segment.last_time.max(segment.first_time) >= self.aged_until(age_ns, now + 1)
+    }
+
     fn is_under_pressure(&self) -> bool {
         self.out_of_space.load(Acquire) || self.space.pressure(&self.name).level >= Level::High85
     }
 
-    /// Under pressure, rolls a delivered active segment so that it can be deleted. It rolls twice, because two
-    /// snapshots must follow a deleted segment. Reopens the intake once the reserve is allocated.
+    /// Under pressure, rolls a delivered active segment so that it can be deleted. Reopens the intake once the reserve
+    /// is allocated.
     pub(crate) fn free_space(&self, committer: &mut Committer, now: u64) {
         if committer.frozen {
             return;
@@ -117,13 +128,7 @@ impl Inner {
             && !committer.delete_failed
             && self.is_under_pressure()
         {
-            let roll = true;
-            for _ in 0..2 {
-                if !self.would_free(committer) || self.write_group(committer, now, roll).is_err() {
-                    break;
-                }
-                self.delete(committer, now);
-            }
+            self.roll_and_delete(committer, now);
         }
 
         self.out_of_space.store(committer.reserve_used, Release);
@@ -131,6 +136,20 @@ impl Inner {
             self.intake.lock().closed = None;
             self.visible.lock().closed = None;
             tracing::info!(log = self.name, "reallocated the reserve; intake is open again");
+        }
+    }
+
+    /// Rolls up to twice, because two snapshots must follow a deleted segment.
+    fn roll_and_delete(&self, committer: &mut Committer, now: u64) {
+        for _ in 0..2 {
+            if !self.would_free(committer) {
+                return;
+            }
+            let roll = true;
+            if self.write_group(committer, now, roll).is_err() {
+                return;
+            }
+            self.delete(committer, now);
         }
     }
 

@@ -96,6 +96,11 @@ impl CommitGroup {
         CommitGroup { place, base, synced, buf, ..CommitGroup::default() }
     }
 
+    /// Creates the first group of a new segment, which begins with the segment's encoded header.
+    pub(crate) fn at_segment_start(place: SegmentRef, header: BytesMut) -> CommitGroup {
+        CommitGroup { place, buf: header, ..CommitGroup::default() }
+    }
+
     /// The group that follows this one in the same segment.
     pub(crate) fn next_group(&self, buf: BytesMut) -> CommitGroup {
         let last_point = self.points.last().map(|p| p.offset).or(self.last_point);

@@ -5,6 +5,8 @@
 //!
 //! Frames are sent one *epoch*, which is one start of this node, at a time. A *hole* is a range of unreadable frames. A
 //! *gap* tells the other node that a range of sequence numbers will not be sent.
+//!
+//! If every destination has the frames 5 and 6 but one lacks 7, the items are the gap `5..7` and then frame 7.
 
 use crate::frame::Frame;
 use crate::log::Log;
@@ -104,9 +106,9 @@ struct UnackedFrame {
 struct EpochReader {
     epoch: Epoch,
     /// The number after the last one that was reported.
-    next: u64,
-    /// The number after the last one that was examined. The frames from `next` to here form the next gap.
-    passed: u64,
+    reported_upto: u64,
+    /// The number after the last one that was examined. The frames from `reported_upto` to here form the next gap.
+    examined_upto: u64,
     reader: Reader,
     /// The holes that were read but not yet processed. They precede `frames`.
     holes: VecDeque<Skipped>,
@@ -186,7 +188,8 @@ impl HandOverReader {
         let ReadBatch { frames, skipped } = batch;
         let holes = skipped.into();
         let frames = frames.into();
-        self.current = Some(EpochReader { epoch, next, passed: next, reader, holes, frames, ended: false });
+        self.current =
+            Some(EpochReader { epoch, reported_upto: next, examined_upto: next, reader, holes, frames, ended: false });
         Ok(Some(range))
     }
 
@@ -197,11 +200,11 @@ impl HandOverReader {
         while !current.ended {
             if self.unacked.len() >= UNACKED_MAX {
                 // Frames that no destination needs are acknowledged too, but only after they were announced.
-                return Ok(current.take_gap(current.passed, 0).unwrap_or(HandOverItem::Wait));
+                return Ok(current.take_pending_gap().unwrap_or(HandOverItem::Wait));
             }
 
             if let Some(skipped) = current.holes.pop_front() {
-                current.passed = current.passed.max(skipped.to);
+                current.examined_upto = current.examined_upto.max(skipped.to);
                 self.unacked.push_back(unacked_hole(&skipped));
                 if let Some(gap) = current.take_gap(skipped.to, skipped.items) {
                     return Ok(gap);
@@ -210,10 +213,7 @@ impl HandOverReader {
             }
 
             let Some(frame) = current.frames.pop_front() else {
-                let ReadBatch { frames, skipped } = current.reader.read(READ_BYTES)?;
-                current.ended = frames.is_empty() && skipped.is_empty();
-                current.holes = skipped.into();
-                current.frames = frames.into();
+                current.refill()?;
                 continue;
             };
             if frame.epoch != current.epoch {
@@ -228,19 +228,19 @@ impl HandOverReader {
                 current.frames.push_front(frame);
                 return Ok(gap);
             }
-            current.passed = frame.seq + 1;
+            current.examined_upto = frame.seq + 1;
             self.unacked.push_back(unacked_frame(&self.destinations, &frame));
             if is_needed {
-                current.next = frame.seq + 1;
+                current.reported_upto = frame.seq + 1;
                 return Ok(HandOverItem::Frame { frame, done });
             }
         }
-        Ok(current.take_gap(current.passed, 0).unwrap_or(HandOverItem::End))
+        Ok(current.take_pending_gap().unwrap_or(HandOverItem::End))
     }
 
     /// Records that the other node has synced everything below `upto`, and returns the cursor movements.
     pub fn ack(&mut self, upto: u64) -> Result<Vec<CursorAdvance>, InvalidAck> {
-        let sent = self.current.as_ref().map_or(0, |current| current.next);
+        let sent = self.current.as_ref().map_or(0, |current| current.reported_upto);
         if upto > sent {
             return Err(InvalidAck { upto, sent });
         }
@@ -296,13 +296,27 @@ fn unacked_hole(skipped: &Skipped) -> UnackedFrame {
 }
 
 impl EpochReader {
+    /// Reads the next holes and frames, or notes that there are none.
+    fn refill(&mut self) -> Result<(), ReadError> {
+        let ReadBatch { frames, skipped } = self.reader.read(READ_BYTES)?;
+        self.ended = frames.is_empty() && skipped.is_empty();
+        self.holes = skipped.into();
+        self.frames = frames.into();
+        Ok(())
+    }
+
+    /// Returns the gap of the frames that were examined and not yet reported, which no destination needs.
+    fn take_pending_gap(&mut self) -> Option<HandOverItem> {
+        self.take_gap(self.examined_upto, 0)
+    }
+
     /// Returns the gap up to `to`, which then counts as reported, or `None` if it is empty.
     fn take_gap(&mut self, to: u64, damaged: u64) -> Option<HandOverItem> {
-        let from = self.next;
+        let from = self.reported_upto;
         if to <= from {
             return None;
         }
-        self.next = to;
+        self.reported_upto = to;
         Some(HandOverItem::Gap { from, to, damaged })
     }
 }

@@ -7,13 +7,15 @@
 //!
 //! | topic | modules |
 //! |---|---|
-//! | appending | [`log`](Log::append), `group`, `record` |
+//! | options and shared state | `log` |
+//! | appending | [`append`](Log::append), `group`, `record` |
+//! | recognising duplicates | `origin`, `streams` |
 //! | syncing and acknowledging | `commit` ([`Synced`]) |
 //! | destinations, cursors, reading | `destinations`, `state`, `reader`, `visible` |
 //! | recovery | `recover`, `open` |
 //! | disk space | `space`, `delete`, `full_disk` |
 //! | limits of a backlog's size and age | `cutoff` ([`keep_newest`]) |
-//! | several WALs of one signal | `shard` ([`MergedReader`]) |
+//! | several WALs of one signal | `shard`, `merged_reader` ([`MergedReader`]) |
 //! | read-only inspection | [`inspect`] |
 //! | offset lookup | [`Index`] |
 //! | reading by offset, for a search | `segment_reader` ([`SegmentReader`]) |
@@ -26,6 +28,7 @@
 //! - `recover.rs` and `scan.rs` handle crashes and bad checksums, which `simulated_disk.rs` injects.
 //! - `full_disk.rs` handles a full disk, `cutoff.rs` applies `at_most`, and `delete.rs` deletes segments.
 
+mod append;
 mod commit;
 mod cutoff;
 mod delete;
@@ -60,10 +63,12 @@ pub mod simulated_volume;
 mod space;
 mod state;
 mod stats;
+mod streams;
 mod visible;
 mod volume;
 mod wire;
 
+pub use append::{Appended, NewFrame, PENDING_BYTES_MAX, Refused};
 pub use commit::{CommitFailed, Synced};
 pub use cutoff::keep_newest;
 pub use destinations::Registration;
@@ -74,10 +79,7 @@ pub use hand_over::{
     CursorAdvance, DESTINATIONS_MAX, EpochRange, HandOverItem, HandOverReader, InvalidAck, UNACKED_MAX,
 };
 pub use index::Index;
-pub use log::{
-    Appended, EarliestTime, Log, LogOptions, NewFrame, Outcome, PENDING_BYTES_MAX, PendingBytes, ROLL_AGE_NS,
-    RecentFrames, Refused, TAIL_BYTES,
-};
+pub use log::{EarliestTime, Log, LogOptions, Outcome, PendingBytes, ROLL_AGE_NS, RecentFrames, TAIL_BYTES};
 pub use merged_reader::{MergedItem, MergedReader};
 pub use open::OpenError;
 pub use origin::{Epoch, FileKey, FrameOrigin, NodeId, Stream, Watermark};

@@ -6,14 +6,15 @@
 //! disk.
 //!
 //! The *tail* consists of the intact records after the last offset that is known to be synced. A WAL is *frozen* if a
-//! later version has written one of its segments; it is then only read.
+//! later version has written one of its segments; it is then only read. The *reserve* is a file that is deleted on a
+//! full disk, so that cursors can still be written. The intake is closed without it.
 
 use crate::commit::{AbortOnPanic, is_full, segment_header};
-use crate::disk::Disk;
+use crate::disk::{Disk, DiskFile};
 use crate::group::{CommitGroup, RunningTotals, SegmentRef};
 use crate::log::{AppendState, Committer, Inner, Log, LogOptions, Registry};
-use crate::record::{self, HEADER_BYTES, PAYLOAD_BYTES_MAX, kind};
-use crate::recover::{self, COPY_BYTES, RecoveredLog, Recovery, SeqRange, StateFound, TEMPORARY};
+use crate::record::{self, HEADER_BYTES, Header, PAYLOAD_BYTES_MAX, kind};
+use crate::recover::{self, COPY_BYTES, RecoveredLog, Recovery, SeqRange, StateFound, TEMPORARY, UnsyncedRecord};
 use crate::scan;
 use crate::segment::{self, Segment, SegmentHeader};
 use crate::state::{LiveState, oldest_needed};
@@ -25,12 +26,28 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::*;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
+const NO_RESERVE: &str = "the disk is full, so the reserve cannot be allocated";
+
 /// The reason why a WAL cannot be opened. A WAL on a failing disk does open, with its intake closed.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// The directory cannot be listed, or a segment cannot be opened.
     #[error("cannot read the {log} WAL: {source}; check the disk and the permissions of the WAL's directory")]
     Unreadable { log: String, source: std::io::Error },
+}
+
+/// Why no segment could be begun after a recovery.
+struct Unwritable {
+    why: String,
+    is_disk_full: bool,
+}
+
+impl From<io::Error> for Unwritable {
+    fn from(error: io::Error) -> Unwritable {
+        let is_disk_full = is_full(&error);
+        let problem = if is_disk_full { "the disk is full" } else { "failed to create a segment" };
+        Unwritable { why: format!("{problem} ({error})"), is_disk_full }
+    }
 }
 
 /// Creates an empty WAL from the options and fills it by recovery.
@@ -88,9 +105,9 @@ fn open(disk: Arc<dyn Disk>, options: LogOptions, now: u64) -> io::Result<(Log, 
         space: options.space,
         name: options.name,
     };
-    let mut c = inner.committer.lock();
-    let recovery = inner.restart(&mut c, now)?;
-    drop(c);
+    let mut committer = inner.committer.lock();
+    let recovery = inner.restart(&mut committer, now)?;
+    drop(committer);
     Ok((Log(Arc::new(inner)), recovery))
 }
 
@@ -107,18 +124,18 @@ impl Log {
     pub fn reopen(&self, now: u64) -> Result<(), crate::CommitFailed> {
         let _guard = AbortOnPanic;
         let inner = &*self.0;
-        let mut c = inner.committer.lock();
+        let mut committer = inner.committer.lock();
         let failed = |why: String| crate::CommitFailed { log: inner.name.clone(), why };
         // If writes still work, at most the reserve file is missing, and no recovery is needed.
-        if c.write_error.is_none() && !c.frozen {
-            if c.reserve_used && !inner.allocate_reserve(&mut c) {
-                return Err(failed("the disk is full, so the reserve cannot be allocated".into()));
+        if committer.write_error.is_none() && !committer.frozen {
+            if committer.reserve_used && !inner.allocate_reserve(&mut committer) {
+                return Err(failed(NO_RESERVE.into()));
             }
             inner.intake.lock().closed = None;
             inner.visible.lock().closed = None;
             return Ok(());
         }
-        let recovery = inner.restart(&mut c, now).map_err(|e| failed(e.to_string()))?;
+        let recovery = inner.restart(&mut committer, now).map_err(|error| failed(error.to_string()))?;
         match recovery.closed {
             Some(why) => Err(failed(why)),
             None => Ok(()),
@@ -128,77 +145,72 @@ impl Log {
 
 impl Inner {
     /// Runs recovery and begins a segment. If that cannot be written, the report says why the intake is closed.
-    pub(crate) fn restart(&self, c: &mut Committer, now: u64) -> io::Result<Recovery> {
+    pub(crate) fn restart(&self, committer: &mut Committer, now: u64) -> io::Result<Recovery> {
+        // Segments are numbered from 1, so this means that the process has not yet found or created any.
+        let is_first_open = committer.newest == 0;
         let mut recovered = recover::run(&*self.disk)?;
         let mut report = recovered.report.clone();
-        c.frozen = recovered.frozen.is_some();
-        c.stale_segments.clone_from(&recovered.stale_numbers);
-        c.start_unknown_at_oldest |= matches!(report.state, StateFound::PartlyDamaged | StateFound::Lost);
-        c.with_snapshot = recovered.with_snapshot.clone();
-        let is_first_open = c.newest == 0;
-        c.newest = c.newest.max(recovered.newest);
+        committer.note_recovered(&recovered);
         if is_first_open {
             report.damaged.extend(self.missing_before_oldest(&recovered));
         }
         self.restore_destinations(&mut recovered.state);
 
-        let created = match &recovered.frozen {
-            Some(why) => Err(io::Error::other(why.clone())),
-            None => self.begin_segment(c, &mut recovered, now),
-        };
-        let closed = match created {
+        match self.begin_segment(committer, &mut recovered, now) {
             Ok(segment) => {
-                c.write_error = None;
+                committer.write_error = None;
                 // The new snapshot has the cursors, so all progress markers from a full disk are obsolete.
                 self.remove_markers(None);
-                self.install_recovered(c, recovered, Some(segment));
-                let has_reserve = self.allocate_reserve(c);
-                if has_reserve {
-                    None
-                } else {
-                    Some("the disk is full, so the reserve cannot be allocated".to_string())
-                }
+                self.install_recovered(committer, recovered, Some(segment));
+                let has_reserve = self.allocate_reserve(committer);
+                report.closed = if has_reserve { None } else { Some(NO_RESERVE.to_string()) };
             }
-            Err(e) => {
-                let why = match (c.frozen, is_full(&e)) {
-                    (true, _) => e.to_string(),
-                    (false, true) => format!("the disk is full ({e})"),
-                    (false, false) => format!("failed to create a segment ({e})"),
-                };
-                c.write_error = Some(why.clone());
+            Err(unwritable) => {
+                committer.write_error = Some(unwritable.why.clone());
                 // A failed `reopen` keeps the state in memory, but at the start there is none yet.
                 if is_first_open {
-                    if is_full(&e)
-                        && !recovered.tail.is_empty()
-                        && let Err(error) = self.sync_tail_in_place(&mut recovered)
-                    {
-                        tracing::warn!(
-                            log = self.name,
-                            %error,
-                            "failed to sync the newest records; they are not sent until there is free disk space"
-                        );
-                    }
-                    self.install_recovered(c, recovered, None);
+                    self.install_for_reading(committer, recovered, &unwritable);
                 }
-                Some(why)
+                report.closed = Some(unwritable.why);
             }
-        };
+        }
 
-        self.intake.lock().closed.clone_from(&closed);
+        self.intake.lock().closed.clone_from(&report.closed);
         let registry = self.registry.lock();
         let mut visible = self.visible.lock();
-        visible.closed.clone_from(&closed);
-        report.waiting = registry.by_uid.values().map(|r| (r.id(), visible.waiting(&r.cursor))).collect();
-        report.closed = closed;
+        visible.closed.clone_from(&report.closed);
+        report.waiting = registry
+            .by_uid
+            .values()
+            .map(|destination| (destination.id(), visible.waiting(&destination.cursor)))
+            .collect();
         Ok(report)
+    }
+
+    /// Makes the backlog available to readers although no segment could be begun.
+    fn install_for_reading(&self, committer: &mut Committer, mut recovered: RecoveredLog, unwritable: &Unwritable) {
+        if unwritable.is_disk_full && !recovered.tail.is_empty() {
+            let synced = self.sync_tail_in_place(&mut recovered);
+            if let Err(error) = synced {
+                tracing::warn!(
+                    log = self.name,
+                    %error,
+                    "failed to sync the newest records; they are not sent until there is free disk space"
+                );
+            }
+        }
+        self.install_recovered(committer, recovered, None);
     }
 
     /// Returns the frames between a destination's cursor and the oldest readable segment. The WAL itself never deletes
     /// those.
     fn missing_before_oldest(&self, recovered: &RecoveredLog) -> Option<SeqRange> {
         let needed = oldest_needed(recovered.state.destinations.values(), &self.evictable)?;
-        // If a segment's header is lost, only a reader can determine where the segment begins.
-        let oldest = recovered.segments.iter().find(|s| s.nonce.is_some()).filter(|s| s.data_at > 0)?;
+        let oldest = recovered.segments.iter().find(|segment| segment.is_readable())?;
+        if !oldest.has_header() {
+            // Only a reader can determine where this segment begins.
+            return None;
+        }
         let is_missing = needed.seq < oldest.first_seq && needed.items < oldest.items_before;
         is_missing.then_some(SeqRange { from: needed.seq, to: oldest.first_seq })
     }
@@ -206,110 +218,105 @@ impl Inner {
     /// Applies the destinations in memory, which are never older than those on disk, to a recovered state.
     fn restore_destinations(&self, state: &mut LiveState) {
         let registry = self.registry.lock();
-        state.destinations.retain(|uid, _| registry.leaving.iter().all(|d| d.uid != *uid));
+        state.destinations.retain(|uid, _| registry.leaving.iter().all(|destination| destination.uid != *uid));
         state.destinations.extend(registry.by_uid.clone());
     }
 
     /// Creates the segment that follows a recovery. On a full disk it frees space and retries once.
-    fn begin_segment(&self, c: &mut Committer, recovered: &mut RecoveredLog, now: u64) -> io::Result<Segment> {
+    fn begin_segment(
+        &self,
+        committer: &mut Committer,
+        recovered: &mut RecoveredLog,
+        now: u64,
+    ) -> Result<Segment, Unwritable> {
+        if let Some(why) = &recovered.frozen {
+            return Err(Unwritable { why: why.clone(), is_disk_full: false });
+        }
+
         // The tail's frames may count as received only once they are durable. So the watermarks are raised in a copy of
         // the state, which is adopted on success.
         let mut with_tail = recovered.state.clone();
-        for seen in recovered.tail.iter().filter_map(|t| t.seen.as_ref()) {
+        for seen in recovered.tail.iter().filter_map(|record| record.seen.as_ref()) {
             seen.apply(&mut with_tail.marks);
         }
 
-        let attempt = |c: &mut Committer, recovered: &RecoveredLog| {
-            self.begin_with_tail(c, recovered, &with_tail, now).inspect_err(|_| drop(self.disk.remove(TEMPORARY)))
-        };
-        let mut created = attempt(c, recovered);
+        let mut created = self.write_segment_or_clean_up(committer, recovered, &with_tail, now);
         if created.as_ref().is_err_and(is_full) {
-            self.release_reserve(c);
-            if c.destinations_registered {
-                self.delete_delivered(c, recovered);
+            self.release_reserve(committer);
+            if committer.destinations_registered {
+                self.delete_delivered(committer, recovered);
             }
-            created = attempt(c, recovered);
+            created = self.write_segment_or_clean_up(committer, recovered, &with_tail, now);
         }
-        if created.is_ok() {
-            recovered.state = with_tail;
-        }
-        created
+        let segment = created?;
+        recovered.state = with_tail;
+        Ok(segment)
     }
 
-    /// Writes the segment header, snapshot and tail, and makes them durable before any reader sees them.
-    fn begin_with_tail(
+    fn write_segment_or_clean_up(
         &self,
-        c: &mut Committer,
+        committer: &mut Committer,
         recovered: &RecoveredLog,
         state: &LiveState,
         now: u64,
     ) -> io::Result<Segment> {
-        let n = c.newest + 1;
-        let last = recovered.segments.last();
-        let (previous, previous_end) = last.map_or((0, 0), |s| (s.n, s.end));
-        let place = SegmentRef { segment: n, nonce: (c.nonce)(), previous, previous_end };
-        let first = recovered.tail.iter().find(|t| t.header.kind == kind::FRAME).map(|t| &t.header);
-        let after = RunningTotals { next_seq: state.next_seq, items: state.items, bytes: state.bytes };
-        let before = first.map_or(after, RunningTotals::before);
-        let (buf, mut segment) = segment_header(self, &place, &recovered.segments, state.next_seq, before, now);
-        let new_header = SegmentHeader::read(&buf).map(|(new_header, _)| new_header);
+        let written = self.write_segment(committer, recovered, state, now);
+        if written.is_err() {
+            let _ = self.disk.remove(TEMPORARY);
+        }
+        written
+    }
+
+    /// Writes the segment header, snapshot and tail, and makes them durable before any reader sees them.
+    fn write_segment(
+        &self,
+        committer: &mut Committer,
+        recovered: &RecoveredLog,
+        state: &LiveState,
+        now: u64,
+    ) -> io::Result<Segment> {
+        let number = committer.newest + 1;
+        let (previous, previous_end) = recovered.segments.last().map_or((0, 0), |last| (last.n, last.end));
+        let place = SegmentRef { segment: number, nonce: (committer.nonce)(), previous, previous_end };
+
+        // The state's totals include the tail, but the segment begins before it.
+        let totals = RunningTotals { next_seq: state.next_seq, items: state.items, bytes: state.bytes };
+        let first_tail_frame = first_frame(&recovered.tail);
+        let before_tail = first_tail_frame.map_or(totals, RunningTotals::before);
+        let (encoded_header, mut segment) =
+            segment_header(self, &place, &recovered.segments, state.next_seq, before_tail, now);
 
         let file = self.disk.create(TEMPORARY)?;
-        let mut group = CommitGroup::new(place, 0, 0, buf);
-        group.push_state(kind::SNAPSHOT, &state.snapshot(), self.epoch, &before, now);
-        for t in &recovered.tail {
-            // Recovery read this record intact. If it is unreadable now, it is skipped and readers report it as
-            // missing.
-            let len = t.header.record_bytes();
-            let b = scan::read(&*t.file, t.at, len);
-            if b.len() < len {
-                continue;
-            }
-            let h = &t.header;
-            let ext = &b[HEADER_BYTES..h.payload_at()];
-            let payload = &b[h.payload_at()..];
-            let totals = RunningTotals::before(h);
-            // The frames of a group have consecutive numbers, which those of a torn tail need not have.
-            let follows_hole = h.kind == kind::FRAME && group.frames > 0 && h.seq != group.first_seq + group.frames;
-            if follows_hole || group.buf.len() >= COPY_BYTES {
-                file.write_all_at(&group.buf, group.base)?;
-                segment.points.extend_from_slice(&group.points);
-                group = group.next_group(BytesMut::new());
-            }
-            let rehash = false;
-            group.push(h, ext, &[payload], &totals, rehash);
-        }
-        file.write_all_at(&group.buf, group.base)?;
+        let mut group = CommitGroup::at_segment_start(place, encoded_header.clone());
+        group.push_state(kind::SNAPSHOT, &state.snapshot(), self.epoch, &before_tail, now);
+        write_with_tail(&*file, group, &recovered.tail, &mut segment)?;
+        write_size_into_header(&*file, &encoded_header, segment.end)?;
+        self.sync_and_rename(&*file, number)?;
 
-        if let Some(new_header) = new_header {
-            // The size is known only now. The rename follows the sync, so a reader may rely on this field.
-            file.write_all_at(&SegmentHeader { synced_before_rename: group.end(), ..new_header }.bytes(), 0)?;
-        }
+        committer.newest = number;
+        committer.place = place;
+        committer.end = segment.end;
+        committer.file = Some(file);
+        committer.with_snapshot.push(number);
+        committer.opened_at = now;
+        committer.dir_dirty = false;
+        committer.holds_frames = first_tail_frame.is_some();
+        Ok(segment)
+    }
+
+    /// Makes the temporary file durable as segment `number`.
+    fn sync_and_rename(&self, file: &dyn DiskFile, number: u64) -> io::Result<()> {
         file.sync_data()?;
         // An interrupted recovery may have left the previous segment's name unsynced. That segment holds the only copy
         // of its tail, so this one must not survive a power cut without it.
         self.disk.sync_dir()?;
-        self.disk.rename(TEMPORARY, &segment::name(n))?;
-        self.disk.sync_dir()?;
-
-        segment.points.extend_from_slice(&group.points);
-        segment.end = group.end();
-        segment.file_bytes = segment.end;
-        segment.upper = state.next_seq;
-        c.newest = n;
-        c.place = place;
-        c.end = segment.end;
-        c.file = Some(file);
-        c.with_snapshot.push(n);
-        c.opened_at = now;
-        c.dir_dirty = false;
-        c.holds_frames = first.is_some();
-        Ok(segment)
+        self.disk.rename(TEMPORARY, &segment::name(number))?;
+        self.disk.sync_dir()
     }
 
     /// Replaces the state in memory with the recovered one, except cursors, which may have moved meanwhile.
     /// `begun` is the new segment, or `None` if it could not be written.
-    fn install_recovered(&self, c: &mut Committer, recovered: RecoveredLog, begun: Option<Segment>) {
+    fn install_recovered(&self, committer: &mut Committer, recovered: RecoveredLog, begun: Option<Segment>) {
         let mut intake = self.intake.lock();
         let mut registry = self.registry.lock();
         let mut visible = self.visible.lock();
@@ -317,8 +324,7 @@ impl Inner {
         state.next_seq = state.next_seq.max(intake.totals.next_seq);
         let totals = RunningTotals { next_seq: state.next_seq, items: state.items, bytes: state.bytes };
         // A tail that could not be copied stays hidden from readers.
-        let uncopied = if begun.is_none() { &tail[..] } else { &[] };
-        let first_hidden = uncopied.iter().map(|record| &record.header).find(|header| header.kind == kind::FRAME);
+        let first_hidden = if begun.is_none() { first_frame(&tail) } else { None };
         let visible_totals = first_hidden.map_or(totals, RunningTotals::before);
 
         for (uid, stored) in state.destinations {
@@ -327,7 +333,7 @@ impl Inner {
         }
         intake.totals = totals;
         intake.marks = state.marks.clone();
-        intake.group = CommitGroup::new(c.place, c.end, c.end, BytesMut::new());
+        intake.group = CommitGroup::new(committer.place, committer.end, committer.end, BytesMut::new());
 
         visible.marks = state.marks;
         visible.totals = visible_totals;
@@ -343,6 +349,67 @@ impl Inner {
         self.space.set_used(&self.name, bytes);
         self.synced_seq.store(visible_totals.next_seq, Release);
     }
+}
+
+impl Committer {
+    fn note_recovered(&mut self, recovered: &RecoveredLog) {
+        self.frozen = recovered.frozen.is_some();
+        self.stale_segments.clone_from(&recovered.stale_numbers);
+        self.start_unknown_at_oldest |= matches!(recovered.report.state, StateFound::PartlyDamaged | StateFound::Lost);
+        self.with_snapshot = recovered.with_snapshot.clone();
+        self.newest = self.newest.max(recovered.newest);
+    }
+}
+
+fn first_frame(tail: &[UnsyncedRecord]) -> Option<&Header> {
+    tail.iter().map(|record| &record.header).find(|header| header.kind == kind::FRAME)
+}
+
+/// Writes `group` and then copies of the tail's records, in groups of about [`COPY_BYTES`].
+fn write_with_tail(
+    file: &dyn DiskFile,
+    mut group: CommitGroup,
+    tail: &[UnsyncedRecord],
+    segment: &mut Segment,
+) -> io::Result<()> {
+    for record in tail {
+        let header = &record.header;
+        let bytes = scan::read(&*record.file, record.at, header.record_bytes());
+        // Recovery read this record intact. If it is unreadable now, it is skipped and readers report it as missing.
+        if bytes.len() < header.record_bytes() {
+            continue;
+        }
+
+        // The frames of a group have consecutive numbers, which those of a torn tail need not have.
+        let follows_hole =
+            header.kind == kind::FRAME && group.frames > 0 && header.seq != group.first_seq + group.frames;
+        if follows_hole || group.buf.len() >= COPY_BYTES {
+            extend_segment(file, &group, segment)?;
+            group = group.next_group(BytesMut::new());
+        }
+
+        let ext = &bytes[HEADER_BYTES..header.payload_at()];
+        let payload = &bytes[header.payload_at()..];
+        let rehash = false;
+        group.push(header, ext, &[payload], &RunningTotals::before(header), rehash);
+    }
+    extend_segment(file, &group, segment)
+}
+
+/// Writes a group without a sync, and adds it to the segment's entry.
+fn extend_segment(file: &dyn DiskFile, group: &CommitGroup, segment: &mut Segment) -> io::Result<()> {
+    file.write_all_at(&group.buf, group.base)?;
+    segment.points.extend_from_slice(&group.points);
+    segment.end = group.end();
+    segment.file_bytes = segment.end;
+    Ok(())
+}
+
+/// Writes the header again with the size of the file. The rename follows the sync, so a reader may rely on that size.
+fn write_size_into_header(file: &dyn DiskFile, encoded_header: &[u8], size: u64) -> io::Result<()> {
+    // Decoding fails only for a header that lists more than `segment::ENDS_MAX` segments.
+    let Some((header, _)) = SegmentHeader::read(encoded_header) else { return Ok(()) };
+    file.write_all_at(&SegmentHeader { synced_before_rename: size, ..header }.bytes(), 0)
 }
 
 /// The copy buffer must be smaller than the largest [`record`], which then bounds the largest copy.

@@ -3,6 +3,10 @@
 //! A reader sees nothing past the synced end, reads each sequence number once, and never stops at damage. Unreadable
 //! frames are returned as a range before the frames that follow them. Limitation: a returned payload keeps its whole
 //! group in memory.
+//!
+//! A *group* holds the records of one commit. A *hole* is a range of frames that cannot be read. `items` are telemetry
+//! records, and each frame states how many came before it. So if the frames read so far end at record 100, and the next
+//! one has `items_before` 130, the hole between them had 30 records.
 
 use crate::disk::DiskFile;
 use crate::frame::{Frame, Location};
@@ -92,6 +96,13 @@ enum ReadSource {
     Disk(DiskPosition),
 }
 
+/// Whether a read may add frames from another source to its batch.
+enum Progress {
+    Continue,
+    /// The reader has caught up, or has met a hole, which only the beginning of a batch can report.
+    EndBatch,
+}
+
 /// A position in a segment file.
 struct DiskPosition {
     segment: u64,
@@ -151,27 +162,38 @@ impl Reader {
         let mut batch = ReadBatch::default();
         let mut bytes_left = max_bytes;
         loop {
-            let more = match self.next_source() {
-                ReadSource::CaughtUp { next, items } => {
-                    self.caught_up(next, items, &mut batch);
-                    false
-                }
-                ReadSource::Memory(group) => self.walk_memory(&group, &mut batch, &mut bytes_left),
-                ReadSource::Disk(on_disk) => match self.walk_disk(&on_disk, &mut batch, &mut bytes_left) {
-                    Ok(more) => more,
-                    Err(error) if batch.frames.is_empty() && batch.skipped.is_empty() => return Err(error),
-                    // The position has passed the batch, so it must be returned. The next read meets the error again.
-                    Err(_) => false,
-                },
-            };
-            if !more || bytes_left == 0 {
-                break;
+            match self.read_next_source(&mut batch, &mut bytes_left) {
+                Ok(Progress::Continue) if bytes_left > 0 => {}
+                Ok(_) => break,
+                Err(error) if batch.frames.is_empty() && batch.skipped.is_empty() => return Err(error),
+                // The position has passed the batch, so it must be returned. The next read meets the error again.
+                Err(_) => break,
             }
         }
         if !self.is_search {
             self.inner.read_bytes.fetch_max(self.bytes, Ordering::Relaxed);
         }
         Ok(batch)
+    }
+
+    fn read_next_source(&mut self, batch: &mut ReadBatch, bytes_left: &mut usize) -> Result<Progress, ReadError> {
+        match self.next_source() {
+            ReadSource::CaughtUp { next, items } => {
+                self.caught_up(next, items, batch);
+                Ok(Progress::EndBatch)
+            }
+            ReadSource::Memory(group) => Ok(self.walk_memory(&group, batch, bytes_left)),
+            ReadSource::Disk(on_disk) => {
+                let is_open = self.enter_segment(&on_disk)?;
+                if !is_open {
+                    // Its frames are a hole. A reader that begins in it cannot tell that from the numbers of records.
+                    self.skipped_unreadable = true;
+                    self.tried.push(on_disk.segment);
+                    return Ok(Progress::Continue);
+                }
+                Ok(self.walk_disk(&on_disk, batch, bytes_left))
+            }
+        }
     }
 
     fn next_source(&mut self) -> ReadSource {
@@ -245,6 +267,8 @@ impl Reader {
     }
 
     /// Reports the hole up to `to`, split at each cursor in it, so that every destination can count its own part.
+    ///
+    /// If the hole has the records 100 to 130, a cursor with 110 `items` splits it into parts of 10 and 20 records.
     fn report_hole(&self, to: u64, items: u64, batch: &mut ReadBatch) {
         let registry = self.inner.registry.lock();
         let is_needed = oldest_needed(registry.by_uid.values(), &self.inner.evictable).is_some_and(|c| c.seq < to);
@@ -274,19 +298,20 @@ impl Reader {
         }
     }
 
-    /// Adds frames of a group in memory to the batch. Returns false if the batch must end here, because a hole follows.
-    fn walk_memory(&mut self, group: &SyncedGroup, batch: &mut ReadBatch, bytes_left: &mut usize) -> bool {
+    /// Adds frames of a group in memory to the batch.
+    fn walk_memory(&mut self, group: &SyncedGroup, batch: &mut ReadBatch, bytes_left: &mut usize) -> Progress {
         let from = if self.resume_group == group.first_seq { self.resume_at } else { group.records_at };
-        for (at, h) in frames_from(group, from) {
-            if h.seq < self.next {
+        for (at, header) in frames_from(group, from) {
+            if header.seq < self.next {
                 continue;
             }
-            if !self.check_gap(&h, batch) {
-                return false;
+            if self.waits_for_next_batch(&header, batch) {
+                return Progress::EndBatch;
             }
+            self.move_to(&header, batch);
             self.resume_group = group.first_seq;
-            self.resume_at = at + h.record_bytes();
-            self.add_to_batch(&h, group.frame(at, &h), batch, bytes_left);
+            self.resume_at = at + header.record_bytes();
+            self.add_to_batch(&header, group.frame(at, &header), batch, bytes_left);
             if *bytes_left == 0 {
                 break;
             }
@@ -294,65 +319,61 @@ impl Reader {
         if self.next < group.next_seq && *bytes_left > 0 {
             self.next = group.next_seq;
         }
-        true
+        Progress::Continue
     }
 
-    /// Like [`Reader::walk_memory`], for a segment file.
-    fn walk_disk(
-        &mut self,
-        on_disk: &DiskPosition,
-        batch: &mut ReadBatch,
-        bytes_left: &mut usize,
-    ) -> Result<bool, ReadError> {
+    /// Opens a segment near the next frame, unless it is open already. Returns false if it is unreadable or gone.
+    fn enter_segment(&mut self, on_disk: &DiskPosition) -> Result<bool, ReadError> {
         let &DiskPosition { segment, nonce, at, end, known } = on_disk;
         let Some(nonce) = nonce else {
-            // Neither the header nor a marker is readable, so the whole segment is a hole.
-            self.skipped_unreadable = true;
+            // Neither the header nor a marker is readable, so no checksum can be verified.
             self.count_damage("segments");
-            self.tried.push(segment);
-            return Ok(true);
+            return Ok(false);
         };
-        if self.disk.as_ref().is_none_or(|d| d.segment != segment) {
-            let mut disk = match self.open(segment, nonce, at, end) {
-                Ok(disk) => disk,
-                Err(error) if error.source.kind() == ErrorKind::NotFound => {
-                    // The segment was deleted after the table was read. Its frames are reported as missing with the
-                    // next frame. A reader that begins in it cannot tell that from the numbers of records.
-                    self.tried.push(segment);
-                    self.skipped_unreadable = true;
-                    return Ok(true);
-                }
-                Err(error) => return Err(error),
-            };
-            self.tried.push(segment);
-            let known = known.or_else(|| self.look_up(&mut disk));
-            self.disk = Some(disk);
-            if let Some(p) = known.filter(|p| p.seq == self.next) {
-                self.items.get_or_insert(p.items_before);
-            }
+        if self.disk.as_ref().is_some_and(|disk| disk.segment == segment) {
+            return Ok(true);
         }
 
+        let mut disk = match self.open(segment, nonce, at, end) {
+            Ok(disk) => disk,
+            // The segment was deleted after the table was read.
+            Err(error) if error.source.kind() == ErrorKind::NotFound => return Ok(false),
+            Err(error) => return Err(error),
+        };
+        self.tried.push(segment);
+        let start = known.or_else(|| self.seek_by_index(&mut disk));
+        self.disk = Some(disk);
+        if let Some(start) = start
+            && start.seq == self.next
+        {
+            self.items.get_or_insert(start.items_before);
+        }
+        Ok(true)
+    }
+
+    /// Adds frames of the open segment to the batch.
+    fn walk_disk(&mut self, on_disk: &DiskPosition, batch: &mut ReadBatch, bytes_left: &mut usize) -> Progress {
+        let &DiskPosition { segment, end, .. } = on_disk;
         // The positions before the first and after the last frame are remembered, because a cursor may stop there.
         let mut first = None;
         let mut last = None;
         while *bytes_left > 0 {
-            let Some(r) = self.next_disk_frame(end) else { break };
-            if r.header.seq < self.next {
+            let Some(record) = self.next_disk_frame(end) else { break };
+            if record.header.seq < self.next {
                 // The frame was already read, or is below the requested position.
-                self.items = Some(self.items.unwrap_or(0).max(r.header.items_before + u64::from(r.header.items)));
+                self.items =
+                    Some(self.items.unwrap_or(0).max(record.header.items_before + u64::from(record.header.items)));
                 continue;
             }
-            if !self.check_gap(&r.header, batch) {
-                self.deferred = Some(r);
-                return Ok(false);
+            if self.waits_for_next_batch(&record.header, batch) {
+                self.deferred = Some(record);
+                return Progress::EndBatch;
             }
+            self.move_to(&record.header, batch);
 
-            first.get_or_insert_with(|| FramePosition::of(&r.header, r.at));
-            let ScannedRecord { at: offset, header, ext, payload, .. } = *r;
-            let bytes_before = header.bytes_before + payload.len() as u64;
-            let seq = header.seq + 1;
-            let items_before = header.items_before + u64::from(header.items);
-            last = Some(FramePosition { seq, offset: 0, items_before, bytes_before, appended_at: header.appended_at });
+            let ScannedRecord { at: offset, header, ext, payload, .. } = *record;
+            first.get_or_insert_with(|| FramePosition::of(&header, offset));
+            last = Some(position_after(&header));
             let (origin, done) = record::read_ext(&ext).unwrap_or_default();
             let location = Some(Location { segment, offset });
             let frame = Frame { location, ..Frame::of(&header, origin, done, payload) };
@@ -360,26 +381,26 @@ impl Reader {
         }
         if !self.is_search {
             let mut visible = self.inner.visible.lock();
-            for p in first.into_iter().chain(last) {
-                visible.remember_position(p);
+            for position in first.into_iter().chain(last) {
+                visible.remember_position(position);
             }
         }
-        Ok(true)
+        Progress::Continue
     }
 
     /// Queries the index for a nearer position, and uses it only if the frame is there.
-    fn look_up(&self, disk: &mut SegmentCursor) -> Option<FramePosition> {
+    fn seek_by_index(&self, disk: &mut SegmentCursor) -> Option<FramePosition> {
         let index = self.inner.index.lock().clone()?;
-        let p = index.position_before(&self.inner.name, disk.segment, disk.nonce, self.next)?;
-        if p.offset >= disk.scanner.end {
+        let position = index.position_before(&self.inner.name, disk.segment, disk.nonce, self.next)?;
+        if position.offset >= disk.scanner.end {
             return None;
         }
-        if !disk.scanner.is_frame_at(p.offset, p.seq) {
+        if !disk.scanner.is_frame_at(position.offset, position.seq) {
             index.discard("an indexed offset does not hold the expected frame");
             return None;
         }
-        disk.scanner.at = disk.scanner.at.max(p.offset);
-        Some(p)
+        disk.scanner.at = disk.scanner.at.max(position.offset);
+        Some(position)
     }
 
     fn open(&self, segment: u64, nonce: u64, at: u64, end: u64) -> Result<SegmentCursor, ReadError> {
@@ -406,7 +427,7 @@ impl Reader {
         loop {
             match disk.scanner.next() {
                 ScanStep::End => return None,
-                ScanStep::Record(r) if r.header.kind == kind::FRAME => return Some(r),
+                ScanStep::Record(record) if record.header.kind == kind::FRAME => return Some(record),
                 ScanStep::Record(_) | ScanStep::Marker(_) => {}
                 ScanStep::Bad { .. } => {
                     self.skipped_unreadable = true;
@@ -418,31 +439,48 @@ impl Reader {
         }
     }
 
-    /// Reports a gap between the last frame and this one. Returns false if the frames in the batch must be returned
-    /// first.
-    fn check_gap(&mut self, h: &Header, batch: &mut ReadBatch) -> bool {
-        let lost = h.items_before.saturating_sub(self.items.unwrap_or(h.items_before));
+    /// Returns the number of records in the hole before this frame, or `None` if there is no hole.
+    fn hole_before(&self, header: &Header) -> Option<u64> {
+        let lost = header.items_before.saturating_sub(self.items.unwrap_or(header.items_before));
         // A jump in the numbers alone is no loss, because recovery and failed writes leave numbers unused.
-        if h.seq > self.next && (self.skipped_unreadable || lost > 0) {
-            if !batch.frames.is_empty() {
-                return false;
-            }
-            self.report_hole(h.seq, lost, batch);
-        }
-        self.skipped_unreadable = false;
-        self.next = h.seq;
-        self.items = Some(h.items_before);
-        true
+        let is_hole = header.seq > self.next && (self.skipped_unreadable || lost > 0);
+        if is_hole { Some(lost) } else { None }
     }
 
-    fn add_to_batch(&mut self, h: &Header, frame: Frame, batch: &mut ReadBatch, bytes_left: &mut usize) {
+    /// Whether a frame has to wait for the next batch, because a hole separates it from the frames in this one.
+    fn waits_for_next_batch(&self, header: &Header, batch: &ReadBatch) -> bool {
+        !batch.frames.is_empty() && self.hole_before(header).is_some()
+    }
+
+    /// Moves the position to a frame, and reports any hole before it.
+    fn move_to(&mut self, header: &Header, batch: &mut ReadBatch) {
+        if let Some(lost) = self.hole_before(header) {
+            self.report_hole(header.seq, lost, batch);
+        }
+        self.skipped_unreadable = false;
+        self.next = header.seq;
+        self.items = Some(header.items_before);
+    }
+
+    fn add_to_batch(&mut self, header: &Header, frame: Frame, batch: &mut ReadBatch, bytes_left: &mut usize) {
         /// A frame counts as if it were compressed by at most this factor, which bounds a decompressed batch.
         const RATIO_MAX: usize = 32;
         *bytes_left = bytes_left.saturating_sub(frame.payload.len().max(frame.raw_len as usize / RATIO_MAX).max(1));
-        self.next = h.seq + 1;
-        self.bytes = h.bytes_before + frame.payload.len() as u64;
+        self.next = header.seq + 1;
+        self.bytes = header.bytes_before + frame.payload.len() as u64;
         self.tried.clear();
-        self.items = Some(h.items_before + u64::from(h.items));
+        self.items = Some(header.items_before + u64::from(header.items));
         batch.frames.push(frame);
+    }
+}
+
+/// Returns the totals after a frame, with that frame's time and without an offset.
+fn position_after(header: &Header) -> FramePosition {
+    FramePosition {
+        seq: header.seq + 1,
+        offset: 0,
+        items_before: header.items_before + u64::from(header.items),
+        bytes_before: header.bytes_before + u64::from(header.payload_len),
+        appended_at: header.appended_at,
     }
 }

@@ -8,12 +8,14 @@
 //!
 //! The *base* is the segment with the newest intact snapshot. A segment's *stated* end is the one that a later segment
 //! records for it. A *hole* is a range of unreadable bytes; its frames count as *torn* if it is in the tail.
+//! The *nonce* of a segment seeds its checksums. *Sync markers* between the records repeat it, in case the header is
+//! lost. To *walk* a segment is to read all its records.
 
 use crate::disk::{Disk, DiskFile};
 use crate::group::{FramePosition, POINT_EVERY_BYTES, RunningTotals};
 use crate::origin::ReceivedRange;
 use crate::progress_marker::apply_markers;
-use crate::record::{self, HEADER_BYTES, Header, kind};
+use crate::record::{self, HEADER_BYTES, Header, Marker, kind};
 use crate::scan::{self, ScanStep, Scanner};
 use crate::segment::{self, Compatibility, Segment, SegmentHeader};
 use crate::state::{self, DestinationId, LiveState};
@@ -129,30 +131,38 @@ pub(crate) fn run(disk: &dyn Disk) -> io::Result<RecoveredLog> {
     }
     drop_stale_segments(&mut segment_files, &mut recovered);
     recovered.report.segments = segment_files.len();
+    recovered.frozen = segment_files.iter().find_map(frozen_reason);
 
     let base = find_base(&segment_files, &ends);
     let mut walk = Walk { state: LiveState { next_seq: 1, ..LiveState::default() }, ..Walk::default() };
     for (i, segment_file) in segment_files.iter().enumerate() {
-        if let Some(h) = segment_file.header.as_ref().filter(|h| h.understood() != Compatibility::Fully) {
-            recovered.frozen.get_or_insert(format!(
-                "segment {} was written by a later version (masks {:#x}, {:#x}); upgrade the gateway to that version",
-                segment::name(segment_file.n),
-                h.read_safe,
-                h.must_understand
-            ));
-        }
         let stated_end = ends.get(&segment_file.n).copied();
         let is_before_base = base.is_some_and(|base| segment_file.n < base);
-        let segment = match stated_end {
-            Some(end) if is_before_base => segment_from_header(segment_file, end),
-            _ => walk.segment(segment_file, stated_end, base, i),
-        };
-        recovered.segments.push(segment);
+        if is_before_base && let Some(end) = stated_end {
+            recovered.segments.push(segment_from_header(segment_file, end));
+        } else {
+            walk.first_walked.get_or_insert(i);
+            recovered.segments.push(walk.walk_segment(segment_file, stated_end, base));
+        }
     }
 
     apply_markers(&names, recovered.newest, &mut walk.state);
     finish(&mut recovered, walk, base, &segment_files);
     Ok(recovered)
+}
+
+/// Returns why the WAL may only be read, if a later version has marked this segment accordingly.
+fn frozen_reason(segment_file: &SegmentFile) -> Option<String> {
+    let header = segment_file.header.as_ref()?;
+    if header.understood() == Compatibility::Fully {
+        return None;
+    }
+    Some(format!(
+        "segment {} was written by a later version (masks {:#x}, {:#x}); upgrade the gateway to that version",
+        segment::name(segment_file.n),
+        header.read_safe,
+        header.must_understand
+    ))
 }
 
 /// Opens segment `n` and reads its header. The ends that it states for earlier segments are added to `ends`.
@@ -164,7 +174,7 @@ pub(crate) fn open_segment_file(disk: &dyn Disk, n: u64, ends: &mut BTreeMap<u64
         head = scan::read(&*file, 0, len);
     }
     let mut segment_file = SegmentFile { n, file, bytes, header: None, nonce: None, data_at: 0 };
-    match SegmentHeader::read(&head).filter(|(h, _)| h.segment == n) {
+    match SegmentHeader::read(&head).filter(|(header, _)| header.segment == n) {
         Some((header, len)) => {
             ends.extend(header.ends.iter().map(|(k, v)| (*k, *v)));
             if header.understood() != Compatibility::Not {
@@ -175,38 +185,46 @@ pub(crate) fn open_segment_file(disk: &dyn Disk, n: u64, ends: &mut BTreeMap<u64
         }
         None => {
             // The header is lost, but a marker still has the nonce and the end of the previous segment.
-            let mut at = 0;
-            while at < bytes && segment_file.nonce.is_none() {
-                let b = scan::read(&*segment_file.file, at, scan::WINDOW_BYTES);
-                if let Some(m) = segment::find_marker(&b, at, n, None) {
-                    segment_file.nonce = Some(m.nonce);
-                    // Segments are numbered from 1, and 0 means that there was no previous one.
-                    if m.previous != 0 {
-                        ends.insert(m.previous, m.previous_end);
-                    }
+            if let Some(marker) = first_marker(&segment_file) {
+                segment_file.nonce = Some(marker.nonce);
+                // Segments are numbered from 1, and 0 means that there was no previous one.
+                if marker.previous != 0 {
+                    ends.insert(marker.previous, marker.previous_end);
                 }
-                if b.len() < scan::WINDOW_BYTES {
-                    break;
-                }
-                // The windows overlap, so that a marker across their boundary is found.
-                at += (b.len() - record::MARKER_BYTES + 1) as u64;
             }
         }
     }
     Ok(segment_file)
 }
 
+fn first_marker(segment_file: &SegmentFile) -> Option<Marker> {
+    let mut at = 0;
+    while at < segment_file.bytes {
+        let window = scan::read(&*segment_file.file, at, scan::WINDOW_BYTES);
+        if let Some(marker) = segment::find_marker(&window, at, segment_file.n, None) {
+            return Some(marker);
+        }
+        if window.len() < scan::WINDOW_BYTES {
+            break;
+        }
+        // The windows overlap, so that a marker across their boundary is found.
+        at += (window.len() - record::MARKER_BYTES + 1) as u64;
+    }
+    None
+}
+
 /// Drops deleted segments that have reappeared. The newest header lists every earlier segment that existed when it was
 /// written.
 fn drop_stale_segments(segment_files: &mut Vec<SegmentFile>, recovered: &mut RecoveredLog) {
-    let Some((newest, listed)) = segment_files.iter().rev().find_map(|p| Some((p.n, p.header.as_ref()?.ends.clone())))
+    let Some((newest, listed)) =
+        segment_files.iter().rev().find_map(|file| Some((file.n, file.header.as_ref()?.ends.clone())))
     else {
         return;
     };
-    segment_files.retain(|p| {
-        let stale = p.n < newest && !listed.contains_key(&p.n);
+    segment_files.retain(|file| {
+        let stale = file.n < newest && !listed.contains_key(&file.n);
         if stale {
-            recovered.stale_numbers.push(p.n);
+            recovered.stale_numbers.push(file.n);
         }
         !stale
     });
@@ -214,7 +232,7 @@ fn drop_stale_segments(segment_files: &mut Vec<SegmentFile>, recovered: &mut Rec
 
 /// Returns the newest segment that has an intact snapshot below its recorded end.
 fn find_base(segment_files: &[SegmentFile], ends: &BTreeMap<u64, u64>) -> Option<u64> {
-    segment_files.iter().rev().find(|p| snapshot(p, ends.get(&p.n).copied()).is_some()).map(|p| p.n)
+    segment_files.iter().rev().find(|file| snapshot(file, ends.get(&file.n).copied()).is_some()).map(|file| file.n)
 }
 
 fn snapshot(segment_file: &SegmentFile, stated_end: Option<u64>) -> Option<LiveState> {
@@ -224,7 +242,9 @@ fn snapshot(segment_file: &SegmentFile, stated_end: Option<u64>) -> Option<LiveS
     // The snapshot is preceded by at most the rest of the header, a marker and a torn marker.
     for _ in 0..4 {
         match scanner.next() {
-            ScanStep::Record(r) if r.header.kind == kind::SNAPSHOT => return LiveState::read(&r.payload),
+            ScanStep::Record(record) if record.header.kind == kind::SNAPSHOT => {
+                return LiveState::read(&record.payload);
+            }
             ScanStep::Record(_) | ScanStep::End => return None,
             ScanStep::Marker(_) | ScanStep::Bad { .. } => {}
         }
@@ -234,18 +254,18 @@ fn snapshot(segment_file: &SegmentFile, stated_end: Option<u64>) -> Option<LiveS
 
 /// Describes a segment from its header alone.
 fn segment_from_header(segment_file: &SegmentFile, end: u64) -> Segment {
-    let h = segment_file.header.as_ref();
+    let header = segment_file.header.as_ref();
     Segment {
         n: segment_file.n,
         nonce: segment_file.nonce,
         data_at: segment_file.data_at,
         end,
         file_bytes: segment_file.bytes,
-        first_seq: h.map_or(UNKNOWN_SEQ, |h| h.first_seq),
+        first_seq: header.map_or(UNKNOWN_SEQ, |header| header.first_seq),
         upper: 0,
-        items_before: h.map_or(0, |h| h.items_before),
-        bytes_before: h.map_or(0, |h| h.bytes_before),
-        first_time: h.map_or(0, |h| h.first_time),
+        items_before: header.map_or(0, |header| header.items_before),
+        bytes_before: header.map_or(0, |header| header.bytes_before),
+        first_time: header.map_or(0, |header| header.first_time),
         last_time: 0,
         points: Vec::new(),
     }
@@ -265,6 +285,42 @@ struct OpenHole {
     first_seq: u64,
     bytes: u64,
     in_tail: bool,
+}
+
+/// What the walk has learnt about the segment that it is in.
+struct SegmentFindings {
+    segment: Segment,
+    /// The number that the next frame has unless some are missing.
+    expected_seq: u64,
+    holes: Vec<Hole>,
+    /// Each record and marker states how far the file was synced when it was written. This is the maximum.
+    synced: u64,
+}
+
+impl SegmentFindings {
+    fn add_marker(&mut self, marker: &Marker) {
+        self.synced = self.synced.max(marker.synced);
+        close_hole(&mut self.holes, marker.next_seq);
+        self.expected_seq = self.expected_seq.max(marker.next_seq);
+        if self.segment.first_seq == UNKNOWN_SEQ {
+            self.segment.first_seq = marker.next_seq;
+            self.segment.items_before = marker.items_before;
+        }
+    }
+
+    fn add_hole(&mut self, at: u64, bytes: u64) {
+        self.holes.push(Hole { at, bytes, from: self.expected_seq, to: None });
+    }
+
+    fn add_record(&mut self, record: &scan::ScannedRecord) {
+        self.synced = self.synced.max(record.header.synced);
+        close_hole(&mut self.holes, record.header.seq);
+        if record.header.kind == kind::FRAME {
+            note_point(&mut self.segment, record.at, &record.header);
+            self.expected_seq = record.header.seq + 1;
+            self.segment.upper = self.segment.upper.max(self.expected_seq);
+        }
+    }
 }
 
 /// The findings of reading segments record by record, oldest first.
@@ -287,129 +343,105 @@ struct Walk {
 
 impl Walk {
     /// Reads all records of a segment, replays them from the base on, and returns its entry for the segment table.
-    fn segment(
-        &mut self,
-        segment_file: &SegmentFile,
-        stated_end: Option<u64>,
-        base: Option<u64>,
-        index: usize,
-    ) -> Segment {
-        self.first_walked.get_or_insert(index);
-        let synced_at_rename = segment_file.header.as_ref().map_or(0, |h| h.synced_before_rename);
+    fn walk_segment(&mut self, segment_file: &SegmentFile, stated_end: Option<u64>, base: Option<u64>) -> Segment {
+        let synced_at_rename = segment_file.header.as_ref().map_or(0, |header| header.synced_before_rename);
         let end = stated_end.unwrap_or(segment_file.bytes.max(synced_at_rename));
-        let mut s = segment_from_header(segment_file, end);
-        // The checksums are seeded with the nonce, so without it the whole segment is one hole.
+        let segment = segment_from_header(segment_file, end);
         let Some(nonce) = segment_file.nonce else {
-            if segment_file.bytes > 0 && end > 0 {
-                self.open_holes.push(OpenHole {
-                    first_seq: self.state.next_seq,
-                    bytes: segment_file.bytes,
-                    in_tail: true,
-                });
-                self.unreadable += segment_file.bytes;
+            // No checksum can be verified, so the whole segment is one hole.
+            let bytes = segment_file.bytes;
+            if bytes > 0 && end > 0 {
+                self.open_holes.push(OpenHole { first_seq: self.state.next_seq, bytes, in_tail: true });
+                self.unreadable += bytes;
             }
-            s.end = stated_end.unwrap_or(0);
-            return s;
+            return Segment { end: stated_end.unwrap_or(0), ..segment };
         };
 
-        let replay = base.is_none_or(|b| segment_file.n >= b);
         let mut scanner = Scanner::new(segment_file.file.clone(), segment_file.n, nonce, segment_file.data_at, end);
-        let mut expected_seq = if segment_file.header.is_some() { s.first_seq } else { UNKNOWN_SEQ };
-        let mut holes: Vec<Hole> = Vec::new();
-        // Each record and marker states how far the file was synced when it was written. This is the maximum.
-        let mut synced: u64 = synced_at_rename;
+        let mut findings =
+            SegmentFindings { expected_seq: segment.first_seq, segment, holes: Vec::new(), synced: synced_at_rename };
         let first_tail = self.tail.len();
         loop {
             match scanner.next() {
                 ScanStep::End => break,
-                ScanStep::Marker(m) => {
-                    synced = synced.max(m.synced);
-                    close_hole(&mut holes, m.next_seq);
-                    expected_seq = expected_seq.max(m.next_seq);
-                    if s.first_seq == UNKNOWN_SEQ {
-                        s.first_seq = m.next_seq;
-                        s.items_before = m.items_before;
-                    }
-                }
-                ScanStep::Bad { from, to } => {
-                    holes.push(Hole { at: from, bytes: to - from, from: expected_seq, to: None });
-                }
-                ScanStep::Record(r) => {
+                ScanStep::Marker(marker) => findings.add_marker(&marker),
+                ScanStep::Bad { from, to } => findings.add_hole(from, to - from),
+                ScanStep::Record(record) => {
                     self.whole_ends.insert(segment_file.n, scanner.at);
-                    synced = synced.max(r.header.synced);
-                    close_hole(&mut holes, r.header.seq);
-                    if r.header.kind == kind::FRAME {
-                        self.frames_seen = true;
-                        note_point(&mut s, r.at, &r.header);
-                        expected_seq = r.header.seq + 1;
-                        s.upper = s.upper.max(expected_seq);
-                    }
-                    if replay {
-                        self.replay(segment_file, &r, base);
-                    }
-                    // A record belongs to the tail until a later one shows that it was synced.
-                    if !matches!(r.header.kind, kind::SNAPSHOT | kind::PADDING) {
-                        let seen = if replay { received_range(&r) } else { None };
-                        let file = segment_file.file.clone();
-                        let header = r.header.clone();
-                        self.tail.push(UnsyncedRecord { segment: segment_file.n, file, at: r.at, header, seen });
-                    }
+                    findings.add_record(&record);
+                    self.apply_record(segment_file, &record, base);
                 }
             }
-            self.remove_synced_from_tail(first_tail, stated_end.unwrap_or(synced));
+            self.remove_synced_from_tail(first_tail, stated_end.unwrap_or(findings.synced));
         }
 
-        let synced = stated_end.unwrap_or(synced);
+        let synced = stated_end.unwrap_or(findings.synced);
         self.remove_synced_from_tail(first_tail, synced);
-        self.classify_holes(holes, synced);
+        self.classify_holes(findings.holes, synced);
         self.skip_numbers_past_end(segment_file, nonce, end);
-        s.end = synced.min(end);
-        s
+        Segment { end: synced.min(end), ..findings.segment }
+    }
+
+    /// Replays a record unless it precedes the base, and keeps it in the tail until it is known to be synced.
+    fn apply_record(&mut self, segment_file: &SegmentFile, record: &scan::ScannedRecord, base: Option<u64>) {
+        self.frames_seen |= record.header.kind == kind::FRAME;
+        let is_replayed = base.is_none_or(|base| segment_file.n >= base);
+        if is_replayed {
+            self.replay(segment_file, record, base);
+        }
+
+        if !matches!(record.header.kind, kind::SNAPSHOT | kind::PADDING) {
+            let seen = if is_replayed { received_range(record) } else { None };
+            let file = segment_file.file.clone();
+            let header = record.header.clone();
+            self.tail.push(UnsyncedRecord { segment: segment_file.n, file, at: record.at, header, seen });
+        }
     }
 
     /// Removes the records below `synced` from the tail, and applies their source ranges to the watermarks.
     /// The records before index `first` stay, because their offsets refer to earlier segments.
     fn remove_synced_from_tail(&mut self, first: usize, synced: u64) {
-        let keep = self.tail[first..].iter().position(|t| t.at >= synced).map_or(self.tail.len(), |i| first + i);
-        for synced in self.tail.drain(first..keep) {
-            if let Some(seen) = synced.seen {
+        let keep =
+            self.tail[first..].iter().position(|record| record.at >= synced).map_or(self.tail.len(), |i| first + i);
+        for record in self.tail.drain(first..keep) {
+            if let Some(seen) = record.seen {
                 seen.apply(&mut self.state.marks);
             }
         }
     }
 
-    fn replay(&mut self, segment_file: &SegmentFile, r: &scan::ScannedRecord, base: Option<u64>) {
-        let h = &r.header;
-        match h.kind {
+    fn replay(&mut self, segment_file: &SegmentFile, record: &scan::ScannedRecord, base: Option<u64>) {
+        let header = &record.header;
+        match header.kind {
             kind::SNAPSHOT if Some(segment_file.n) == base => {
-                self.snapshot_end = r.at + h.record_bytes() as u64;
-                if let Some(s) = LiveState::read(&r.payload) {
-                    self.state = s;
+                self.snapshot_end = record.at + header.record_bytes() as u64;
+                if let Some(state) = LiveState::read(&record.payload) {
+                    self.state = state;
                 }
             }
             kind::FRAME => {
-                let items = u64::from(h.items);
-                let bytes = u64::from(h.payload_len);
-                self.raise_totals(h.seq + 1, h.items_before + items, h.bytes_before + bytes);
+                let items = u64::from(header.items);
+                let bytes = u64::from(header.payload_len);
+                self.raise_totals(header.seq + 1, header.items_before + items, header.bytes_before + bytes);
             }
             kind::DESTINATION => {
-                self.state.replay_destination(&r.payload);
+                self.state.replay_destination(&record.payload);
             }
             kind::CURSOR => {
-                self.state.replay_cursor(&r.payload);
+                self.state.replay_cursor(&record.payload);
             }
             _ => {}
         }
-        self.raise_totals(h.seq, h.items_before, h.bytes_before);
+        self.raise_totals(header.seq, header.items_before, header.bytes_before);
     }
 
     /// Raises the totals. A record's running totals include all earlier frames, readable or not, so a hole in the tail
     /// keeps its sequence numbers and record count, and readers report it.
     fn raise_totals(&mut self, next_seq: u64, items: u64, bytes: u64) {
-        let s = &mut self.state;
-        s.next_seq = s.next_seq.max(next_seq);
-        s.items = s.items.max(items);
-        s.bytes = s.bytes.max(bytes);
+        let state = &mut self.state;
+        state.next_seq = state.next_seq.max(next_seq);
+        state.items = state.items.max(items);
+        state.bytes = state.bytes.max(bytes);
     }
 
     /// Records that a failed sync left past a segment's end are not read, but their numbers are not reused.
@@ -418,8 +450,8 @@ impl Walk {
         loop {
             match scanner.next() {
                 ScanStep::End => return,
-                ScanStep::Record(r) if r.header.kind == kind::FRAME => {
-                    self.state.next_seq = self.state.next_seq.max(r.header.seq + 1);
+                ScanStep::Record(record) if record.header.kind == kind::FRAME => {
+                    self.state.next_seq = self.state.next_seq.max(record.header.seq + 1);
                 }
                 ScanStep::Record(_) | ScanStep::Marker(_) | ScanStep::Bad { .. } => {}
             }
@@ -441,16 +473,53 @@ impl Walk {
             }
         }
     }
+
+    /// A cursor proves that the frames before it have existed, even if they are unreadable now.
+    fn raise_totals_to_cursors(&mut self) {
+        let cursors: Vec<_> = self.state.destinations.values().map(|destination| destination.cursor).collect();
+        for cursor in cursors {
+            self.raise_totals(cursor.seq, cursor.items, cursor.bytes);
+        }
+    }
+
+    /// Skips as many sequence numbers as the open holes could have held, and lists them as torn or damaged.
+    fn close_open_holes(&mut self) {
+        let skipped: u64 = self.open_holes.iter().map(|hole| hole.bytes / HEADER_BYTES as u64 + 1).sum();
+        self.state.next_seq += skipped;
+        for hole in &self.open_holes {
+            let list = if hole.in_tail { &mut self.torn } else { &mut self.damaged };
+            list.push(SeqRange { from: hole.first_seq.max(1), to: self.state.next_seq });
+        }
+    }
+
+    /// Lets readers see the tail where it is, because a WAL that may only be read cannot copy it.
+    fn accept_tail_in_place(&mut self, segments: &mut [Segment]) {
+        let past_every_record = u64::MAX;
+        self.remove_synced_from_tail(0, past_every_record);
+        for segment in segments {
+            segment.end = segment.end.max(self.whole_ends.get(&segment.n).copied().unwrap_or(0));
+        }
+    }
+
+    fn state_found(&self, base: Option<u64>, segment_files: &[SegmentFile]) -> StateFound {
+        let Some(newest) = segment_files.last() else { return StateFound::Empty };
+        match base {
+            None if self.frames_seen || self.unreadable > 0 => StateFound::Lost,
+            None => StateFound::Empty,
+            Some(base) if self.unreadable > 0 || base != newest.n => StateFound::PartlyDamaged,
+            Some(_) => StateFound::Whole,
+        }
+    }
 }
 
 /// The source range covered by a frame's origin or by a gap record.
-fn received_range(r: &scan::ScannedRecord) -> Option<ReceivedRange> {
-    match r.header.kind {
+fn received_range(record: &scan::ScannedRecord) -> Option<ReceivedRange> {
+    match record.header.kind {
         kind::FRAME => {
-            let (origin, _) = record::read_ext(&r.ext)?;
-            origin.map(|origin| ReceivedRange::of(&origin, r.header.appended_at))
+            let (origin, _) = record::read_ext(&record.ext)?;
+            origin.map(|origin| ReceivedRange::of(&origin, record.header.appended_at))
         }
-        kind::GAP => state::read_gap(&r.payload, r.header.appended_at),
+        kind::GAP => state::read_gap(&record.payload, record.header.appended_at),
         _ => None,
     }
 }
@@ -465,62 +534,41 @@ fn close_hole(holes: &mut [Hole], seq: u64) {
     }
 }
 
-fn note_point(s: &mut Segment, at: u64, h: &Header) {
-    s.last_time = s.last_time.max(h.appended_at);
-    if s.points.last().is_none_or(|p| at - p.offset >= POINT_EVERY_BYTES) {
-        s.points.push(FramePosition::of(h, at));
+fn note_point(segment: &mut Segment, at: u64, header: &Header) {
+    segment.last_time = segment.last_time.max(header.appended_at);
+    if segment.points.last().is_none_or(|point| at - point.offset >= POINT_EVERY_BYTES) {
+        segment.points.push(FramePosition::of(header, at));
     }
 }
 
 /// Moves the findings of the walk into `recovered` and its report.
 fn finish(recovered: &mut RecoveredLog, mut walk: Walk, base: Option<u64>, segment_files: &[SegmentFile]) {
-    // A cursor proves that the frames before it have existed, even if they are unreadable now.
-    let cursors: Vec<_> = walk.state.destinations.values().map(|d| d.cursor).collect();
-    for c in cursors {
-        walk.raise_totals(c.seq, c.items, c.bytes);
-    }
-
-    // Skip as many sequence numbers as the unreadable bytes could have held.
-    let skipped: u64 = walk.open_holes.iter().map(|hole| hole.bytes / HEADER_BYTES as u64 + 1).sum();
-    walk.state.next_seq += skipped;
-    let mut torn = std::mem::take(&mut walk.torn);
-    let mut damaged = std::mem::take(&mut walk.damaged);
-    for hole in &walk.open_holes {
-        let list = if hole.in_tail { &mut torn } else { &mut damaged };
-        list.push(SeqRange { from: hole.first_seq.max(1), to: walk.state.next_seq });
-    }
-
+    walk.raise_totals_to_cursors();
+    walk.close_open_holes();
     if recovered.frozen.is_some() {
-        // This WAL is never written, so the tail cannot be copied and is read in place.
-        let past_every_record = u64::MAX;
-        walk.remove_synced_from_tail(0, past_every_record);
-        for s in &mut recovered.segments {
-            s.end = s.end.max(walk.whole_ends.get(&s.n).copied().unwrap_or(0));
-        }
+        walk.accept_tail_in_place(&mut recovered.segments);
     }
+
+    set_upper_bounds(&mut recovered.segments, walk.first_walked, &walk.state);
+    if let Some(segment) = recovered.segments.iter().find(|segment| Some(segment.n) == base)
+        && segment.end >= walk.snapshot_end
+    {
+        recovered.with_snapshot.push(segment.n);
+    }
+    recovered.report.state = walk.state_found(base, segment_files);
 
     // Frames are sorted and deduplicated. State records follow them in their original order.
-    let (mut frames, others): (Vec<_>, Vec<_>) = walk.tail.into_iter().partition(|t| t.header.kind == kind::FRAME);
-    frames.sort_by_key(|t| t.header.seq);
-    frames.dedup_by_key(|t| t.header.seq);
+    let (mut frames, others): (Vec<_>, Vec<_>) =
+        walk.tail.into_iter().partition(|record| record.header.kind == kind::FRAME);
+    frames.sort_by_key(|record| record.header.seq);
+    frames.dedup_by_key(|record| record.header.seq);
     recovered.report.tail_frames = frames.len() as u64;
     recovered.tail = frames.into_iter().chain(others).collect();
-    set_upper_bounds(&mut recovered.segments, walk.first_walked, &walk.state);
-    recovered.with_snapshot =
-        recovered.segments.iter().filter(|s| Some(s.n) == base && s.end >= walk.snapshot_end).map(|s| s.n).collect();
 
-    let newest = segment_files.last().map(|p| p.n);
-    recovered.report.state = match base {
-        _ if segment_files.is_empty() => StateFound::Empty,
-        None if walk.frames_seen || walk.unreadable > 0 => StateFound::Lost,
-        None => StateFound::Empty,
-        Some(_) if walk.unreadable > 0 || base != newest => StateFound::PartlyDamaged,
-        Some(_) => StateFound::Whole,
-    };
-    torn.truncate(RANGES_MAX);
-    damaged.truncate(RANGES_MAX);
-    recovered.report.torn = torn;
-    recovered.report.damaged = damaged;
+    walk.torn.truncate(RANGES_MAX);
+    walk.damaged.truncate(RANGES_MAX);
+    recovered.report.torn = walk.torn;
+    recovered.report.damaged = walk.damaged;
     recovered.report.unreadable_bytes = walk.unreadable;
     recovered.state = walk.state;
     recovered.base = base;
@@ -531,16 +579,16 @@ fn finish(recovered: &mut RecoveredLog, mut walk: Walk, base: Option<u64>, segme
 fn set_upper_bounds(segments: &mut [Segment], first_walked: Option<usize>, state: &LiveState) {
     let walked = first_walked.unwrap_or(segments.len());
     let mut next = RunningTotals { next_seq: state.next_seq, items: state.items, bytes: state.bytes };
-    for (i, s) in segments.iter_mut().enumerate().rev() {
-        if i < walked || s.nonce.is_none() {
-            s.upper = s.upper.max(next.next_seq);
+    for (i, segment) in segments.iter_mut().enumerate().rev() {
+        if i < walked || !segment.is_readable() {
+            segment.upper = segment.upper.max(next.next_seq);
         }
-        if s.first_seq == UNKNOWN_SEQ {
-            s.first_seq = next.next_seq;
-            s.items_before = next.items;
-            s.bytes_before = next.bytes;
+        if segment.first_seq == UNKNOWN_SEQ {
+            segment.first_seq = next.next_seq;
+            segment.items_before = next.items;
+            segment.bytes_before = next.bytes;
         }
-        s.upper = s.upper.max(s.first_seq);
-        next = RunningTotals { next_seq: s.first_seq, items: s.items_before, bytes: s.bytes_before };
+        segment.upper = segment.upper.max(segment.first_seq);
+        next = RunningTotals { next_seq: segment.first_seq, items: segment.items_before, bytes: segment.bytes_before };
     }
 }

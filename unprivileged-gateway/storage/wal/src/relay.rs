@@ -6,7 +6,8 @@
 //!
 //! An *epoch* is one start of the other node. Each is a [`Stream`], whose [`Watermark`] lists the stored ranges.
 
-use crate::log::{Log, Refused};
+use crate::append::Refused;
+use crate::log::Log;
 use crate::origin::{Epoch, NodeId, Stream, Watermark};
 
 /// The sequence numbers up to which a stream is stored without a hole.

@@ -214,6 +214,18 @@ pub(crate) struct Segment {
     pub(crate) points: Vec<FramePosition>,
 }
 
+impl Segment {
+    /// Whether the checksums of its records can be verified.
+    pub(crate) fn is_readable(&self) -> bool {
+        self.nonce.is_some()
+    }
+
+    /// Whether its header is intact. If not, reading begins at the first byte.
+    pub(crate) fn has_header(&self) -> bool {
+        self.data_at > 0
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -97,15 +97,15 @@ impl VisibleState {
 
     /// The size of all segment files.
     pub(crate) fn bytes(&self) -> u64 {
-        self.segments.iter().map(|s| s.file_bytes).sum()
+        self.segments.iter().map(|segment| segment.file_bytes).sum()
     }
 
     pub(crate) fn count_damage(&mut self, kind: &'static str) {
         *self.damage.entry(kind).or_default() += 1;
     }
 
-    pub(crate) fn remember_position(&mut self, p: FramePosition) {
-        self.known_positions.insert(p.seq, p);
+    pub(crate) fn remember_position(&mut self, position: FramePosition) {
+        self.known_positions.insert(position.seq, position);
         if self.known_positions.len() > KNOWN_POSITIONS_MAX {
             self.known_positions.pop_first();
         }
@@ -124,10 +124,10 @@ impl VisibleState {
                 appended_at: 0,
             });
         }
-        if let Some(p) = self.known_positions.get(&seq) {
-            return Some(*p);
+        if let Some(position) = self.known_positions.get(&seq) {
+            return Some(*position);
         }
-        let group = self.groups.iter().find(|c| c.first_seq <= seq && seq < c.next_seq)?;
+        let group = self.groups.iter().find(|group| group.first_seq <= seq && seq < group.next_seq)?;
         let (at, header) = frames_of(group).find(|(_, header)| header.seq >= seq)?;
         Some(FramePosition { seq, ..FramePosition::of(&header, group.base + at as u64) })
     }
@@ -154,23 +154,33 @@ impl VisibleState {
 
     /// Returns the append time of the frame, or of one shortly before it.
     pub(crate) fn time_at(&self, seq: u64) -> Option<u64> {
-        if let Some(p) = self.exact_position(seq) {
-            return Some(p.appended_at);
+        if let Some(position) = self.exact_position(seq) {
+            return Some(position.appended_at);
         }
-        let s = self.segments.iter().rev().find(|s| s.first_seq <= seq).or(self.segments.first())?;
-        let remembered =
-            self.known_positions.range(..=seq).next_back().map(|(_, p)| p).filter(|p| p.seq >= s.first_seq);
-        let point = s.points.iter().rev().find(|p| p.seq <= seq);
+        let segment = self.segments.iter().rev().find(|segment| segment.first_seq <= seq).or(self.segments.first())?;
+        let remembered = self
+            .known_positions
+            .range(..=seq)
+            .next_back()
+            .map(|(_, position)| position)
+            .filter(|position| position.seq >= segment.first_seq);
+        let point = segment.points.iter().rev().find(|position| position.seq <= seq);
         // Each of these is the time of a position before the frame, so the latest is the closest.
-        let times = [Some(s.first_time), remembered.map(|p| p.appended_at), point.map(|p| p.appended_at)];
+        let times = [
+            Some(segment.first_time),
+            remembered.map(|position| position.appended_at),
+            point.map(|position| position.appended_at),
+        ];
         times.into_iter().flatten().max()
     }
 
     pub(crate) fn destination(&self, r: &RegisteredDestination) -> DestinationStats {
-        let synced = r.synced.map_or(0, |c| c.seq);
+        let synced = r.synced.map_or(0, |cursor| cursor.seq);
         let older = self.segments.len().saturating_sub(1);
-        let holds_segments =
-            self.segments[..older].iter().filter(|s| s.upper > synced && s.upper > s.first_seq).count();
+        let holds_segments = self.segments[..older]
+            .iter()
+            .filter(|segment| segment.upper > synced && segment.upper > segment.first_seq)
+            .count();
         DestinationStats {
             id: r.id(),
             configured: r.configured,
@@ -189,7 +199,23 @@ impl VisibleState {
             return spares;
         }
 
+        self.keep_group(group, next_seq, &mut spares);
+
+        // The search index has no cursor, but needs its frames as a destination does.
         let passed = self.followed_from.map_or(passed, |seq| seq.min(passed));
+        while let Some(old) =
+            self.remove_oldest_group_if(|state, oldest| state.should_evict(oldest, limit, passed, spares.is_empty()))
+        {
+            // A buffer can be reused only if no reader still refers to it.
+            if let Some(Ok(buf)) = Arc::into_inner(old).map(|group| group.bytes.try_into_mut()) {
+                spares.extend(reusable_buffer(buf));
+            }
+        }
+        spares
+    }
+
+    /// Adds a group to those in memory. If it is copied out of its buffer, that buffer may become a spare.
+    fn keep_group(&mut self, group: CommitGroup, next_seq: u64, spares: &mut Vec<BytesMut>) {
         let CommitGroup { first_seq, base, records_at, originals, .. } = group;
         let (capacity, bytes) = if group.buf.len() * COPY_OUT_RATIO < group.buf.capacity() {
             // A small group in a large buffer would keep the whole buffer allocated.
@@ -212,16 +238,6 @@ impl VisibleState {
             bytes,
             originals,
         }));
-
-        while let Some(old) =
-            self.remove_oldest_group_if(|state, oldest| state.should_evict(oldest, limit, passed, spares.is_empty()))
-        {
-            // A buffer can be reused only if no reader still refers to it.
-            if let Some(Ok(buf)) = Arc::into_inner(old).map(|c| c.bytes.try_into_mut()) {
-                spares.extend(reusable_buffer(buf));
-            }
-        }
-        spares
     }
 
     fn should_evict(&self, oldest: &SyncedGroup, limit: usize, passed: u64, needs_buffer: bool) -> bool {
@@ -237,7 +253,10 @@ impl VisibleState {
         &mut self,
         condition: impl FnOnce(&VisibleState, &SyncedGroup) -> bool,
     ) -> Option<Arc<SyncedGroup>> {
-        let oldest = self.groups.front().filter(|oldest| condition(self, oldest))?;
+        let oldest = self.groups.front()?;
+        if !condition(self, oldest) {
+            return None;
+        }
         self.group_memory -= oldest.capacity;
         self.filled_bytes -= oldest.bytes.len();
         self.groups.pop_front()
